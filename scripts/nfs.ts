@@ -15,7 +15,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { lockedForMs, type PoolMount } from "../src/model/storage/mount.ts";
 import { type Images, makeImages } from "./nfs/images.ts";
-import { Machine } from "./nfs/machine.ts";
+import { Machine } from "./machine/machine.ts";
 
 const LEASE_S = 10;
 /** A question that hangs for so long has no answer. */

@@ -1,10 +1,11 @@
 /** The file systems of the two machines of scripts/nfs.ts, made anew for each run: Debian's cloud kernel, its NFS tools, qemu-io, and roost's own code. */
-import { copyFile, readdir, readFile, writeFile } from "node:fs/promises";
-import { basename, join } from "node:path";
-import { moduleBytes, staticBusybox, unpackKernel, unpackPackages } from "../guest.ts";
+import { writeFile } from "node:fs/promises";
+import { join } from "node:path";
+import { unpackKernel, unpackPackages } from "../guest.ts";
 import { cpioArchive, type CpioEntry } from "../guest/cpio.ts";
 import { CHECKOUT } from "../lab/places.ts";
 import { run } from "../lab/run.ts";
+import { baseSystem, fileEntry, kernelIn, withLibraries } from "../machine/files.ts";
 
 export interface Images {
   kernelPath: string;
@@ -16,7 +17,6 @@ const DRIVERS = ["virtio_pci", "virtio_net", "nfsd", "nfsv4"];
 const TOOLS = ["exportfs", "rpc.nfsd", "rpc.mountd", "nfsdcld", "mount.nfs"];
 /** What the client asks by the product's own code. */
 const SOURCES = ["scripts/nfs/ask.ts", "src/base/writes-ended.ts", "src/storage/mount.ts"];
-const LIBRARIES = "lib/x86_64-linux-gnu";
 
 export async function makeImages(work: string): Promise<Images> {
   const tree = await unpackKernel(work);
@@ -24,11 +24,9 @@ export async function makeImages(work: string): Promise<Images> {
   // The C library must be the one of the loader, which is this host's.
   const libraries = [...depends.matchAll(/Depends: (lib(?!c6)\S+)/g)].map((found) => found[1] ?? "");
   await unpackPackages(work, ["nfs-kernel-server", "nfs-common", "libtirpc-common", ...new Set(libraries)]);
-  const boot = await readdir(join(tree, "boot"));
-  const kernelPath = join(work, "vmlinuz");
-  await copyFile(join(tree, "boot", boot.find((file) => file.startsWith("vmlinuz-")) ?? "vmlinuz"), kernelPath);
+  const kernelPath = await kernelIn(tree);
 
-  const common = [...system(), ...(await modules(tree)), ...(await programs(tree))];
+  const common = [...(await baseSystem(tree, DRIVERS)), ...system(), ...(await programs(tree))];
   const serverPath = join(work, "server.cpio");
   const clientPath = join(work, "client.cpio");
   const diskPath = join(work, "disk.qcow2");
@@ -45,8 +43,7 @@ export async function makeImages(work: string): Promise<Images> {
 }
 
 function system(): CpioEntry[] {
-  const folders = ["bin", "dev", "etc", "lib", LIBRARIES, "lib64", "lib/modules", "mnt", "proc", "run", "sbin", "srv", "sys", "tmp"];
-  folders.push("var", "var/lib", "var/lib/nfs");
+  const folders = ["mnt", "srv", "var", "var/lib", "var/lib/nfs"];
   const files: Record<string, string> = {
     "etc/hosts": "127.0.0.1 localhost\n10.0.0.1 server\n10.0.0.2 client\n",
     "etc/passwd": "root:x:0:0::/:/bin/sh\n",
@@ -58,26 +55,7 @@ function system(): CpioEntry[] {
   };
   return [
     ...folders.map((path): CpioEntry => ({ path, kind: "folder" })),
-    { path: "dev/console", kind: "device", mode: 0o600, device: { major: 5, minor: 1 } },
     ...Object.entries(files).map(([path, content]): CpioEntry => ({ path, kind: "file", mode: 0o644, content })),
-  ];
-}
-
-/** The drivers with what they depend on, in the order in which they can be loaded. */
-async function modules(tree: string): Promise<CpioEntry[]> {
-  const found = new Map<string, Buffer>();
-  const add = async (name: string): Promise<void> => {
-    const bytes = found.has(name) ? null : await moduleBytes(tree, name);
-    if (bytes === null) return; // built into the kernel
-    const needs = /\0depends=([^\0]*)\0/.exec(bytes.toString("latin1"))?.[1] ?? "";
-    for (const other of needs.split(",").filter((text) => text !== "")) await add(other);
-    found.set(name, bytes);
-  };
-  for (const name of DRIVERS) await add(name);
-  const order = [...found.keys()].map((name) => `${name}.ko\n`).join("");
-  return [
-    ...[...found].map(([name, content]): CpioEntry => ({ path: `lib/modules/${name}.ko`, kind: "file", mode: 0o644, content })),
-    { path: "lib/modules/order", kind: "file", mode: 0o644, content: order },
   ];
 }
 
@@ -90,30 +68,10 @@ async function programs(tree: string): Promise<CpioEntry[]> {
   );
   const qemuIo = (await run(["sh", "-c", "command -v qemu-io"])).trim();
   return [
-    await fileEntry("bin/busybox", await staticBusybox()),
-    { path: "bin/sh", kind: "link", content: "busybox" },
-    await fileEntry("init", join(import.meta.dirname, "init.sh")),
+    await fileEntry("etc/rc", join(import.meta.dirname, "rc.sh")),
     await fileEntry("etc/netconfig", join(tree, "etc/netconfig")),
     ...(await withLibraries([...tools, ["bin/qemu-io", qemuIo]], tree)),
   ];
-}
-
-/** Programs, by their paths in the machine, with the libraries that they need. */
-async function withLibraries(files: readonly (readonly [string, string])[], tree: string): Promise<CpioEntry[]> {
-  const env = { LD_LIBRARY_PATH: ["lib", "usr/lib"].map((folder) => join(tree, folder, "x86_64-linux-gnu")).join(":") };
-  const entries = new Map<string, CpioEntry>();
-  for (const [path, source] of files) {
-    entries.set(path, await fileEntry(path, source));
-    for (const [, library = ""] of (await run(["ldd", source], { env })).matchAll(/(\/\S+) \(0x/g)) {
-      const place = library.startsWith("/lib64/") ? library.slice(1) : `${LIBRARIES}/${basename(library)}`;
-      if (!entries.has(place)) entries.set(place, await fileEntry(place, library));
-    }
-  }
-  return [...entries.values()];
-}
-
-async function fileEntry(path: string, source: string): Promise<CpioEntry> {
-  return { path, kind: "file", content: await readFile(source) };
 }
 
 function foldersOf(files: readonly { path: string }[]): CpioEntry[] {

@@ -9,12 +9,14 @@ export interface MachineOptions {
   cmdline: string;
   memoryMib: number;
   /** UDP ports on this host by which two machines are one network. */
-  network: { own: number; other: number };
+  network?: { own: number; other: number };
+  /** Its clock counts instructions, and skips the time in which it is idle. So what it measures does not depend on the load of this host. */
+  ownTime?: boolean;
 }
 
 /** Emulated, beside others' work: a boot took two minutes on a busy host. */
 const BOOT_LIMIT_MS = 600_000;
-const COMMAND_LIMIT_MS = 120_000;
+const COMMAND_LIMIT_MS = 600_000;
 const LOOK_MS = 20;
 
 export class Machine {
@@ -30,20 +32,18 @@ export class Machine {
   }
 
   static async boot(options: MachineOptions): Promise<Machine> {
-    const { own, other } = options.network;
-    const mac = `52:54:00:00:${(own >> 8).toString(16).padStart(2, "0")}:${(own & 255).toString(16).padStart(2, "0")}`;
     const boot = ["-kernel", options.kernelPath, "-initrd", options.initrdPath];
     const cmdline = ["-append", `console=ttyS0 quiet panic=-1 no_timer_check ${options.cmdline}`];
-    const net = [
-      "-netdev",
-      `socket,id=net,udp=127.0.0.1:${other},localaddr=127.0.0.1:${own}`,
-      "-device",
-      `virtio-net-pci,netdev=net,mac=${mac}`,
-    ];
+    const net = options.network === undefined ? ["-nic", "none"] : networkCard(options.network);
+    const clock = options.ownTime === true ? ["-icount", "shift=0,sleep=off"] : [];
     const memory = ["-m", String(options.memoryMib)];
-    const process = spawn("qemu-system-x86_64", ["-accel", "tcg", "-nographic", "-no-reboot", ...memory, ...boot, ...cmdline, ...net], {
-      stdio: ["pipe", "pipe", "inherit"],
-    });
+    const process = spawn(
+      "qemu-system-x86_64",
+      ["-accel", "tcg", "-nographic", "-no-reboot", ...memory, ...boot, ...cmdline, ...net, ...clock],
+      {
+        stdio: ["pipe", "pipe", "inherit"],
+      },
+    );
     const machine = new Machine(options.name, process);
     try {
       await machine.#hear(/machine is up/, 0, BOOT_LIMIT_MS);
@@ -91,4 +91,9 @@ export class Machine {
       await new Promise((resolve) => setTimeout(resolve, LOOK_MS));
     }
   }
+}
+
+function networkCard({ own, other }: { own: number; other: number }): string[] {
+  const mac = `52:54:00:00:${(own >> 8).toString(16).padStart(2, "0")}:${(own & 255).toString(16).padStart(2, "0")}`;
+  return ["-netdev", `socket,id=net,udp=127.0.0.1:${other},localaddr=127.0.0.1:${own}`, "-device", `virtio-net-pci,netdev=net,mac=${mac}`];
 }

@@ -1,12 +1,5 @@
-#!/bin/busybox sh
-# First process of the two machines of scripts/nfs.ts: an NFS server, and a client that holds a disk. Then it does what comes on the serial console, line by line.
-/bin/busybox --install -s /bin
-export PATH=/bin:/sbin
-mount -t proc proc /proc
-mount -t sysfs sys /sys
-mount -t devtmpfs dev /dev
-for folder in /srv /run /tmp; do mount -t tmpfs tmpfs $folder; done
-for module in $(cat /lib/modules/order); do insmod /lib/modules/$module; done
+# Sets up the two machines of scripts/nfs.ts: an NFS server, and a client that holds a disk.
+mount -t tmpfs tmpfs /srv
 for word in $(cat /proc/cmdline); do case $word in address=*) address=${word#address=} ;; lease=*) lease=${word#lease=} ;; esac; done
 # A server tells its clients apart by their names: two of one name end each other's locks.
 hostname $address
@@ -26,7 +19,3 @@ if [ -n "$lease" ]; then
   rpc.mountd -N 3
   echo Y >/proc/fs/nfsd/v4_end_grace
 fi
-exec </dev/ttyS0 >/dev/ttyS0 2>&1
-stty -echo
-echo machine is up
-while read -r line; do eval "$line" </dev/null; done
