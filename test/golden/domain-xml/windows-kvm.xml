@@ -79,6 +79,9 @@
     <console type="pty">
       <target type="serial" port="0"/>
     </console>
+    <channel type="unix">
+      <target type="virtio" name="org.qemu.guest_agent.0"/>
+    </channel>
     <input type="tablet" bus="usb"/>
     <graphics type="vnc">
       <listen type="socket"/>

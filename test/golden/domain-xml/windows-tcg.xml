@@ -41,6 +41,9 @@
     <console type="pty">
       <target type="serial" port="0"/>
     </console>
+    <channel type="unix">
+      <target type="virtio" name="org.qemu.guest_agent.0"/>
+    </channel>
     <memballoon model="virtio"/>
     <panic model="isa"/>
   </devices>
