@@ -30,7 +30,7 @@ export interface Informants {
   publicKey: string;
   connections: readonly NodeConnection[];
   /** What the keeper reports, not what the option says. A watchdog that is too slow does not count, and neither does a file that no program reads. */
-  keeper: () => Promise<Pick<KeeperStatus, "guardian" | "freezes">>;
+  keeper: () => Promise<Pick<KeeperStatus, "guardian" | "watchdogMs" | "freezes">>;
   /** The option. */
   wantedGuardian: string;
   diskStuck: boolean;
@@ -75,7 +75,7 @@ export async function nodeInfo(informants: Informants): Promise<NodeInfo> {
   const memoryMib = memoryOption(config.memory);
   const probed = await probeNode({ memoryMib, reserveMib: memoryMib === null ? null : 0 });
   const { values, problems } = probes.current;
-  const { guardian, freezes } = await informants.keeper();
+  const { guardian, watchdogMs, freezes } = await informants.keeper();
   const { lostAddress, networks } = informants;
   const wrong = [
     ...(lostAddress === null ? [] : [`${LOST_ADDRESS} ${lostAddress}`]),
@@ -110,6 +110,7 @@ export async function nodeInfo(informants: Informants): Promise<NodeInfo> {
     ...(problems.length === 0 ? {} : { probeProblems: problems }),
     ...(await load.sample(probed.memoryMib)),
     guardian,
+    ...(watchdogMs === undefined ? {} : { watchdogMs }),
     electionMs: longestElectionMs(Number(config.raftTickMs)),
     ...(wrong.length === 0 ? {} : { problems: wrong }),
     ...(resetFor.length === 0 ? {} : { resetFor: [...resetFor] }),

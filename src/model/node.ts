@@ -236,6 +236,8 @@ export interface NodeInfo {
   reserveMib: number;
   /** What resets the host when agent and keeper are both gone (HA-3). If null, expiry proves nothing. */
   guardian: string | null;
+  /** The time-out of the watchdog that its keeper uses; absent: it uses none. */
+  watchdogMs?: number;
   /** The longest time that the node waits without a leader before it looks for another one, ms; absent: not reported. */
   electionMs?: number;
   pools: PoolStatus[];
@@ -355,6 +357,7 @@ export const nodeInfoSchema = like<NodeInfo>({
   memoryMib: number,
   reserveMib: number,
   guardian: nullable(text),
+  watchdogMs: optional(number),
   electionMs: optional(number),
   pools: list(
     like<PoolStatus>({

@@ -426,13 +426,13 @@ t.test("settings keep to their ranges and to each other", async (t) => {
   t.match(await faultOf(reset("ha.claimMs")), { kind: "precondition", reason: /at least 4 ×/ }, "a default has to go with the others, too");
 });
 
-t.test("claims stay long enough for an election on every node that answers", async (t) => {
+t.test("claims stay long enough for the elections and the watchdogs of the nodes", async (t) => {
   const cluster = await testCluster(2);
   const { store } = cluster;
-  const tell = async (i: number, electionMs: number): Promise<void> => {
+  const tell = async (i: number, electionMs: number, watchdogMs = 1_000): Promise<void> => {
     const nodeId = cluster.nodeIds[i] ?? "";
     store.origin = nodeId;
-    await store.propose({ type: "node.info", nodeId, info: nodeInfo({ electionMs }) }, { actor: `node:${nodeId}` });
+    await store.propose({ type: "node.info", nodeId, info: nodeInfo({ electionMs, watchdogMs }) }, { actor: `node:${nodeId}` });
   };
   const profile = (name: string): Promise<unknown> => clusterService.ApplyProfile({ profile: name, requestId: "" }, cluster.as());
   const alarms = async (): Promise<unknown> => (await clusterService.GetCluster({ consistency: "CONSISTENCY_STALE" }, cluster.as())).alarms;
@@ -446,11 +446,15 @@ t.test("claims stay long enough for an election on every node that answers", asy
   t.match(await profile("aggressive").catch((thrown: unknown) => (thrown as RoostError).hint), /--raft-tick-ms 50/);
   const claim = { key: "ha.claimMs", value: "2900", requestId: "", vdc: "", reset: false };
   t.match(await faultOf(clusterService.UpdateSetting(claim, cluster.as())), { reason: /leave 1900 ms/ }, "nor one by one");
+  await tell(1, 1_000, 3_000);
+  t.match(await faultOf(profile("aggressive")), { reason: /watchdog takes 3000 ms on n2, and claims of 1800 ms leave 1150 ms/ });
   await tell(1, 1_000);
   await profile("aggressive");
   t.same(await alarms(), []);
   await tell(1, 2_000);
   t.match(await alarms(), [/on n2, .*; restart/], "one that comes back with slow ticks");
+  await tell(1, 1_000, 3_000);
+  t.match(await alarms(), [/on n2, .*wdctl --settimeout 1/], "or with a slow watchdog");
   await profile("default");
   t.same(await alarms(), []);
 });

@@ -5,13 +5,14 @@
  * - `file`: the keeper writes the deadline to DIR/run/guardian. The node's init or a service manager polls the file and resets the host when an
  *   armed deadline is past, so it acts even if nobody here does anything. While it polls, it holds a lock on the file, which shows that it is
  *   there: the kernel releases the lock when the process ends, and unlike a written answer it waits for no disk.
- * - `watchdog`: the keeper pets a Linux watchdog device, but never so late that the device would act after the deadline.
+ * - `watchdog`: the keeper pets a Linux watchdog device, but never so late that the device would act after the deadline (watchdog.ts).
  * - `none`: the node reports that it has no guardian, so the expiry of its claims proves nothing.
  */
 import { closeSync, fsyncSync, openSync, readdirSync, readFileSync, statSync, writeSync } from "node:fs";
 import { basename } from "node:path";
 import type { Logger } from "../../base/log.ts";
 import type { Feed } from "./machine.ts";
+import { readTimeoutMs, Watchdog } from "./watchdog.ts";
 
 export type GuardianKind = { kind: "file" } | { kind: "watchdog"; device: string } | { kind: "none" };
 
@@ -28,12 +29,13 @@ export interface Guardian {
   readonly name: string | null;
   /** Passes the new deadline to the guardian before it returns. Throws if that fails, or if the guardian would act too late. */
   feed(feed: Feed): void;
-  /** Called every PET_MS with the current time. Absent if the guardian needs no petting. */
-  pet?(nowMs: number): void;
+  /** Called every `petMs`. Absent if the guardian needs no petting. */
+  pet?(): void;
+  readonly petMs?: number;
+  /** The time-out of its device, if it is a watchdog. */
+  readonly watchdogMs?: number;
   close(): void;
 }
-
-export const PET_MS = 250;
 
 /** The file holds `<bootId> <deadlineMs>` or `<bootId> disarmed`, padded with blanks to this width, so that one small write replaces all of it. */
 const RECORD_BYTES = 128;
@@ -64,8 +66,10 @@ export function readFeed(path: string, bootId: string): Feed | null {
 export interface GuardianOptions {
   feedPath: string;
   bootId: string;
-  /** A claim's duration less the time for killing, ms. A watchdog with a longer time-out is not used. */
-  usableMs: number;
+  /** A watchdog with a longer time-out is not used. */
+  roomMs: number;
+  /** What an earlier keeper of this boot told the guardian. */
+  inherited: Feed;
   log: Logger;
   /** Replaced in tests. */
   sysPath?: string;
@@ -77,24 +81,30 @@ export interface GuardianOptions {
  * the deadline from it. Only for kind `file` must another process poll it.
  */
 export function openGuardian(kind: GuardianKind, options: GuardianOptions): Guardian {
-  const { feedPath, bootId, usableMs, log } = options;
+  const { feedPath, bootId, roomMs, inherited, nowMs, log } = options;
   const fd = openFeedFile(feedPath);
   const write = (feed: Feed): void => {
     const written = writeSync(fd, formatFeed(bootId, feed), 0, "latin1");
     if (written !== RECORD_BYTES) throw new Error(`${feedPath}: wrote ${written} of ${RECORD_BYTES} bytes`);
   };
+  const file = { feed: write, close: () => closeSync(fd) };
   if (kind.kind === "watchdog") {
-    const timeoutMs = readTimeoutMs(kind.device, options.sysPath ?? "/sys/class/watchdog");
-    if (timeoutMs + PET_MS <= usableMs) return new WatchdogGuardian(kind.device, timeoutMs, options.nowMs, write, () => closeSync(fd));
-    log.error("NO GUARDIAN: the watchdog's time-out is longer than a claim allows, so VMs of this node are not recovered by expiry", {
-      device: kind.device,
-      timeoutMs,
-      atMostMs: usableMs - PET_MS,
-      todo: "make it shorter (modprobe softdog soft_margin=3) and restart the keeper",
-    });
+    const { device } = kind;
+    const sysFolder = `${options.sysPath ?? "/sys/class/watchdog"}/${basename(device) === "watchdog" ? "watchdog0" : basename(device)}`;
+    const timeoutMs = readTimeoutMs(sysFolder);
+    if (timeoutMs !== null && timeoutMs <= roomMs) return new Watchdog({ device, sysFolder, timeoutMs, inherited, file, nowMs, log });
+    log.error(
+      "NO GUARDIAN: the watchdog's time-out is unknown or longer than a claim allows, so VMs of this node are not recovered by expiry",
+      {
+        device,
+        timeoutMs,
+        atMostMs: roomMs,
+        todo: "make it shorter (modprobe softdog soft_margin=3) and restart the keeper",
+      },
+    );
   }
-  if (kind.kind === "file") return new PolledGuardian(feedPath, log, write, () => closeSync(fd));
-  return { name: null, feed: write, close: () => closeSync(fd) };
+  if (kind.kind === "file") return new PolledGuardian(feedPath, log, file.feed, file.close);
+  return { name: null, ...file };
 }
 
 /** True if a living process holds a flock on this file. */
@@ -122,6 +132,7 @@ function hasOpen(pid: string, file: { dev: bigint; ino: bigint }): boolean {
 }
 
 class PolledGuardian implements Guardian {
+  readonly petMs = 250;
   readonly #feedPath: string;
   readonly #log: Logger;
   readonly feed: (feed: Feed) => void;
@@ -171,60 +182,5 @@ function openFeedFile(path: string): number {
     const fd = openSync(path, "wx+", 0o600);
     fsyncSync(fd);
     return fd;
-  }
-}
-
-/** Reads the device's own time-out, because Node has no ioctl to change it. The operator sets it with the kernel module's parameter. */
-function readTimeoutMs(device: string, sysPath: string): number {
-  const path = `${sysPath}/${basename(device) === "watchdog" ? "watchdog0" : basename(device)}/timeout`;
-  const timeoutMs = Number(readFileSync(path, "latin1").trim()) * 1_000;
-  if (!(timeoutMs > 0)) throw new Error(`${path} has no time-out`);
-  return timeoutMs;
-}
-
-class WatchdogGuardian implements Guardian {
-  readonly name: string;
-  readonly #fd: number;
-  readonly #timeoutMs: number;
-  readonly #write: (feed: Feed) => void;
-  readonly #closeFeed: () => void;
-  #feed: Feed = { armed: false };
-  readonly #nowMs: () => number;
-  #lastPetMs: number;
-
-  constructor(device: string, timeoutMs: number, nowMs: () => number, write: (feed: Feed) => void, closeFeed: () => void) {
-    this.#timeoutMs = timeoutMs;
-    this.#fd = openSync(device, "w");
-    this.#nowMs = nowMs;
-    // Opening the device starts its countdown. Read the clock afterwards, so that the recorded time is never too early.
-    this.#lastPetMs = nowMs();
-    this.name = `watchdog:${device}`;
-    this.#write = write;
-    this.#closeFeed = closeFeed;
-  }
-
-  feed(feed: Feed): void {
-    // After the last pet the host may live on past this new deadline, and a pet cannot be taken back.
-    const actsMs = this.#lastPetMs + this.#timeoutMs;
-    const late = feed.armed && actsMs > feed.deadlineMs;
-    // Store an earlier deadline even so, so that no pet follows after it.
-    if (late && !this.#feed.armed) throw new Error(`the watchdog would act at ${actsMs}, after ${feed.deadlineMs}`);
-    this.#write(feed);
-    this.#feed = feed;
-    if (late) throw new Error(`the watchdog would act at ${actsMs}, after ${feed.deadlineMs}`);
-  }
-
-  pet(nowMs: number): void {
-    // A pet at time t lets the host live until t + time-out. That must not be after the deadline.
-    if (this.#feed.armed && nowMs + this.#timeoutMs > this.#feed.deadlineMs) return;
-    writeSync(this.#fd, "\0");
-    this.#lastPetMs = this.#nowMs();
-  }
-
-  close(): void {
-    // Writing `V` stops the device. Do so only if no VM needs the guardian.
-    if (!this.#feed.armed) writeSync(this.#fd, "V");
-    closeSync(this.#fd);
-    this.#closeFeed();
   }
 }

@@ -7,6 +7,7 @@
  */
 import type { KillRecipe } from "../../hypervisor/driver.ts";
 import { PARK_MAX_MS } from "../../model/node.ts";
+import { WATCHDOG_PET_MS } from "../../model/watchdog.ts";
 import { MAX_GRANTED_MS, MAX_REGISTERED } from "./protocol.ts";
 import { isRecoveredSince } from "../../model/heartbeat.ts";
 import type { Acknowledgement, VmGeneration } from "../../model/heartbeat.ts";
@@ -46,6 +47,8 @@ export interface KeeperState {
   readonly bootId: string;
   readonly nonce: string;
   readonly killLeadMs: number;
+  /** The time-out of the guardian, if it is a watchdog; else 0. */
+  readonly watchdogMs: number;
   /** VMs that are frozen at the deadline; the others are ended. */
   readonly freezable: ReadonlySet<string>;
   /** A VM that was frozen for this long is ended: a restart is better than a thaw. */
@@ -113,12 +116,19 @@ export interface StepResult {
  * The first state of a new keeper. `feed` is what an earlier keeper of this boot told the guardian; null if
  * there is none, or if it is from another boot, of which nothing runs any more.
  */
-export function startKeeper(options: { bootId: string; nonce: string; killLeadMs: number; feed: Feed | null }): KeeperState {
+export function startKeeper(options: {
+  bootId: string;
+  nonce: string;
+  killLeadMs: number;
+  watchdogMs?: number;
+  feed: Feed | null;
+}): KeeperState {
   const inherited = options.feed?.armed === true ? options.feed.deadlineMs : 0;
   return {
     bootId: options.bootId,
     nonce: options.nonce,
     killLeadMs: options.killLeadMs,
+    watchdogMs: options.watchdogMs ?? 0,
     freezable: new Set(),
     freezeMs: 0,
     seq: 0,
@@ -178,6 +188,7 @@ export function statusOf(state: KeeperState, nowMs: number, extra: { pid: number
     nonce: state.nonce,
     pid: extra.pid,
     guardian: extra.guardian,
+    ...(state.watchdogMs === 0 ? {} : { watchdogMs: state.watchdogMs }),
     freezes: true,
     nowMs,
     deadlineMs: deadlineMs(state),
@@ -352,7 +363,10 @@ function acknowledge(state: KeeperState, ack: Acknowledgement, nowMs: number): H
   }
   const heard = Math.max(next.heard, ack.seq);
   const grantedMs = ack.grantedMs > 0 ? ack.grantedMs : next.grantedMs;
-  return acceptUntil({ ...next, heard, grantedMs, ackedMs: Math.max(next.ackedMs, mintedAtMs + ack.grantedMs) });
+  const untilMs = mintedAtMs + ack.grantedMs;
+  // A watchdog cannot be petted for a deadline that is nearer than its time-out. It would reset the host before the VMs are frozen.
+  const isTooLate = state.watchdogMs > 0 && untilMs < nowMs + state.watchdogMs + WATCHDOG_PET_MS;
+  return acceptUntil({ ...next, heard, grantedMs, ackedMs: isTooLate ? next.ackedMs : Math.max(next.ackedMs, untilMs) });
 }
 
 function register(state: KeeperState, asked: Registration, nowMs: number): Handled {

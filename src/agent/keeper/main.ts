@@ -12,7 +12,8 @@ import type { KillRecipe } from "../../hypervisor/driver.ts";
 import { freeze, thaw } from "../../hypervisor/freeze.ts";
 import type { Freeze } from "../../hypervisor/freeze.ts";
 import { isGone, kill, noteProcesses } from "../../hypervisor/kill.ts";
-import { openGuardian, PET_MS, readFeed } from "./guardian.ts";
+import { watchdogRoomMs } from "../../model/watchdog.ts";
+import { openGuardian, readFeed } from "./guardian.ts";
 import type { Guardian, GuardianKind } from "./guardian.ts";
 import { RunLog } from "../runs/log.ts";
 import type { Stamp } from "../runs/records.ts";
@@ -88,10 +89,12 @@ export async function runKeeper(options: KeeperOptions, effects: KeeperEffects):
   if (await pingKeeper(options.dataDir, 1_000)) throw new RoostError({ kind: "exists", what: "keeper", name: paths.socket });
   killStaleKeeper(options.dataDir, effects.log);
   const clock = effects.clock ?? openBootClock();
+  const feed = readFeed(paths.feed, clock.bootId);
   const guardian = openGuardian(options.guardian, {
     feedPath: paths.feed,
     bootId: clock.bootId,
-    usableMs: (options.claimMs ?? CLAIM_MS) - options.killLeadMs,
+    roomMs: watchdogRoomMs({ "ha.claimMs": options.claimMs ?? CLAIM_MS, "ha.killLeadMs": options.killLeadMs }),
+    inherited: feed ?? { armed: false },
     nowMs: () => clock.nowMs(),
     log: effects.log,
   });
@@ -99,7 +102,8 @@ export async function runKeeper(options: KeeperOptions, effects: KeeperEffects):
     bootId: clock.bootId,
     nonce: randomBytes(16).toString("hex"),
     killLeadMs: options.killLeadMs,
-    feed: readFeed(paths.feed, clock.bootId),
+    watchdogMs: guardian.watchdogMs ?? 0,
+    feed,
   });
   const runs = new RunLog({ path: paths.runs, log: effects.log });
   const keeper = new Keeper(state, clock, guardian, effects.log, effects.domains ?? realDomains(effects.log), paths.socket, runs);
@@ -169,7 +173,7 @@ class Keeper {
     chmodSync(this.#socketPath, 0o600);
     this.#socketInode = statSync(this.#socketPath).ino;
     this.#server.on("error", (error) => this.#log.error("the keeper's socket failed", { reason: error.message }));
-    if (this.#guardian.pet !== undefined) this.#petTimer = setInterval(() => this.#pet(), PET_MS);
+    if (this.#guardian.pet !== undefined) this.#petTimer = setInterval(() => this.#pet(), this.#guardian.petMs);
     this.#noteTimer = setInterval(() => this.#note(), NOTE_MS);
     this.#log.info("keeper started", {
       nonce: this.#state.nonce.slice(0, 8),
@@ -199,7 +203,7 @@ class Keeper {
 
   #pet(): void {
     try {
-      this.#guardian.pet?.(this.#clock.nowMs());
+      this.#guardian.pet?.();
     } catch (error) {
       this.#log.error("the guardian could not be fed; it will reset the host", { reason: asRoostError(error).message });
     }

@@ -108,6 +108,8 @@ export interface KeeperStatus {
   /** False from the keeper's start until the agent's `settled`. */
   settled: boolean;
   guardian: string | null;
+  /** The time-out of its watchdog; absent: it uses none. */
+  watchdogMs?: number;
   /** It can freeze VMs. Absent in older versions: it ends them. */
   freezes?: true;
   vms: RegisteredVm[];

@@ -14,6 +14,7 @@ import { MIN_DESTROYED_PREFIX } from "../../base/ids.ts";
 import { formatDuration } from "../../base/units.ts";
 import { newestBackup } from "../../model/backup.ts";
 import { electionFault, electionRoomMs } from "../../model/elections.ts";
+import { watchdogFault, watchdogRoomMs } from "../../model/watchdog.ts";
 import { isName, labelFaults, NAME_RULE } from "../../model/definition.ts";
 import {
   allSettings,
@@ -119,10 +120,12 @@ function requireTolerable(view: View, settings: Settings, key: SettingKey): void
   );
 }
 
-/** Shorter claims must leave enough time for an election. Claims that are too short already may be made longer step by step. */
-function requireElections(view: View, settings: Settings): void {
-  if (electionRoomMs(settings) >= electionRoomMs(clusterOf(view).settings)) return;
-  const fault = electionFault(view, settings);
+/** Shorter claims must leave enough time for an election and for the watchdogs. Claims that are too short already may be made longer step by step. */
+function requireLongClaims(view: View, settings: Settings): void {
+  const before = clusterOf(view).settings;
+  const fault =
+    (electionRoomMs(settings) < electionRoomMs(before) ? electionFault(view, settings) : null) ??
+    (watchdogRoomMs(settings) < watchdogRoomMs(before) ? watchdogFault(view, settings) : null);
   if (fault !== null) throw new RoostError({ kind: "precondition", reason: fault.reason }, fault.todo);
 }
 
@@ -348,7 +351,7 @@ export const clusterService: ServiceMethods<"ClusterService", CallContext> = {
     const conflict = vdc === "" ? settingsConflict({ ...clusterOf(view).settings, [parsed.key]: parsed.value }) : null;
     if (conflict !== null) throw new RoostError({ kind: "precondition", reason: conflict }, "change the other setting first");
     requireTolerable(view, { ...clusterOf(view).settings, [parsed.key]: parsed.value }, parsed.key);
-    if (vdc === "") requireElections(view, { ...clusterOf(view).settings, [parsed.key]: parsed.value });
+    if (vdc === "") requireLongClaims(view, { ...clusterOf(view).settings, [parsed.key]: parsed.value });
     // Of the older settings the cluster always has a value. Their reset stores the default of today.
     const command: Command =
       request.reset && (vdc !== "" || isUnsettable(parsed.key))
@@ -371,7 +374,7 @@ export const clusterService: ServiceMethods<"ClusterService", CallContext> = {
     }
     let { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     if (wanted !== undefined) {
-      requireElections(view, { ...clusterOf(view).settings, ...wanted.values });
+      requireLongClaims(view, { ...clusterOf(view).settings, ...wanted.values });
       await propose(context, { type: "settings.profile", profile: request.profile, values: wanted.values }, request.requestId);
       view = context.store.view();
     }

@@ -6,6 +6,7 @@ import { RoostError } from "../../base/errors.ts";
 import { someOf } from "../../base/some-of.ts";
 import { type Verdict, verdict } from "../../model/digest.ts";
 import { electionFault } from "../../model/elections.ts";
+import { watchdogFault } from "../../model/watchdog.ts";
 import { isAnswering, leftOutNodes } from "../../model/node.ts";
 import type { View } from "../../model/view.ts";
 import { clusterLevel, heldBackBy, PROGRAM_LEVEL } from "../../state/levels.ts";
@@ -122,6 +123,8 @@ export function alarmsOf(view: View, leftOut: number | null): Alarm[] {
     });
   const elections = view.cluster === null ? null : electionFault(view, view.cluster.settings);
   if (elections !== null) alarms.push({ about: "elections", text: `${elections.reason}; ${elections.todo}` });
+  const watchdogs = view.cluster === null ? null : watchdogFault(view, view.cluster.settings);
+  if (watchdogs !== null) alarms.push({ about: "watchdogs", text: `${watchdogs.reason}; ${watchdogs.todo}` });
   return alarms;
 }
 

@@ -67,6 +67,14 @@ t.test("each heartbeat says which acknowledgement was taken last", async (t) => 
   t.equal(heard(1_900), later);
 });
 
+t.test("an acknowledgement gives no time if the watchdog cannot be petted for it", async (t) => {
+  const k = new Talk();
+  k.state = { ...k.state, watchdogMs: 3_000 };
+  const [first, second] = [k.beat(1_000), k.beat(1_500)];
+  t.strictSame(k.ack(1_950, first), { ok: true, deadlineMs: 5_000 }); // 1950 + 3000 + 50 = 5000
+  t.strictSame(k.ack(2_460, second), { ok: true, deadlineMs: 5_000 }); // 2460 + 3000 + 50 > 5500
+});
+
 t.test("a deadline counts from the heartbeat's mint, never from its acknowledgement", async (t) => {
   const k = new Talk();
   const seq = k.beat(1_000);

@@ -1,0 +1,123 @@
+/**
+ * A Linux watchdog device as the guardian. The device resets the host one time-out after its last pet. These count as a pet (the kernel's
+ * drivers/watchdog/watchdog_dev.c): opening it, writing to it, and closing it, also by the death of the process. A close right after a `V` stops it.
+ */
+import { closeSync, constants, openSync, readFileSync, writeSync } from "node:fs";
+import { asRoostError } from "../../base/errors.ts";
+import type { Logger } from "../../base/log.ts";
+import { WATCHDOG_PET_MS } from "../../model/watchdog.ts";
+import type { Feed } from "./machine.ts";
+
+export interface WatchdogOptions {
+  device: string;
+  /** The device's folder in /sys/class/watchdog. */
+  sysFolder: string;
+  timeoutMs: number;
+  /** What an earlier keeper of this boot told the guardian. Its VMs may still run. */
+  inherited: Feed;
+  /** Where the next keeper finds the feed. */
+  file: { feed(feed: Feed): void; close(): void };
+  nowMs: () => number;
+  log: Logger;
+}
+
+/** The device's time-out, ms; null if its driver does not say it. The keeper cannot change it, because Node has no ioctl. */
+export function readTimeoutMs(sysFolder: string): number | null {
+  const timeoutMs = Number(attribute(sysFolder, "timeout")) * 1_000;
+  return timeoutMs > 0 ? timeoutMs : null;
+}
+
+function attribute(sysFolder: string, name: string): string | null {
+  try {
+    return readFileSync(`${sysFolder}/${name}`, "latin1").trim();
+  } catch {
+    return null; // old drivers have no folder there
+  }
+}
+
+export class Watchdog {
+  readonly petMs = WATCHDOG_PET_MS;
+  readonly #options: WatchdogOptions;
+  #feed: Feed;
+  #fd: number | null = null;
+  /** When the device resets the host without another pet; null while this keeper cannot rely on it. */
+  #actsMs: number | null = null;
+  #stopsAtClose = false;
+  /** The last trouble that was written to the log. */
+  #said = "";
+
+  constructor(options: WatchdogOptions) {
+    this.#options = options;
+    this.#feed = options.inherited;
+    this.pet();
+  }
+
+  get name(): string | null {
+    return this.#actsMs === null ? null : `watchdog:${this.#options.device}`;
+  }
+
+  get watchdogMs(): number {
+    return this.#options.timeoutMs;
+  }
+
+  feed(feed: Feed): void {
+    const before = this.#feed;
+    this.#options.file.feed(feed);
+    this.#feed = feed;
+    // At once: when the last VM has gone just in time, the device is about to act.
+    const isPetted = this.pet();
+    if (isPetted || !feed.armed || this.#actsMs === null) return;
+    if (before.armed && this.#actsMs <= feed.deadlineMs) return;
+    // Only a pet arms the device, because the last one was a `V`. One that is armed keeps the earlier deadline, so that no pet follows after it.
+    if (!before.armed) this.feed(before);
+    throw new Error(`the watchdog would act at ${this.#actsMs}, after ${feed.deadlineMs}`);
+  }
+
+  /** False if the device cannot be opened, or if a pet would let the host live past the deadline. */
+  pet(): boolean {
+    const { nowMs, timeoutMs } = this.#options;
+    const leftMs = this.#feed.armed ? this.#feed.deadlineMs - timeoutMs - nowMs() : Infinity;
+    if (leftMs < 0 || this.#stopsAtClose) return false;
+    this.#fd ??= this.#open();
+    if (this.#fd === null) return false;
+    // While no VM needs the guardian, the end of this process stops the device.
+    writeSync(this.#fd, this.#feed.armed ? "\0" : "V");
+    // This may be the last pet that is allowed. If the device stayed open, the death of this process would be a later one.
+    const isLast = leftMs < 2 * WATCHDOG_PET_MS;
+    if (isLast) this.#release();
+    this.#actsMs = nowMs() + timeoutMs;
+    this.#stopsAtClose = isLast && attribute(this.#options.sysFolder, "state") === "inactive";
+    if (this.#stopsAtClose) this.#giveUp("its driver stops it when the keeper ends");
+    return true;
+  }
+
+  close(): void {
+    this.#release();
+    this.#options.file.close();
+  }
+
+  #open(): number | null {
+    try {
+      const fd = openSync(this.#options.device, constants.O_WRONLY | constants.O_APPEND);
+      this.#said = "";
+      return fd;
+    } catch (error) {
+      const isTaken = (error as NodeJS.ErrnoException).code === "EBUSY";
+      this.#giveUp(isTaken ? "another program has it, such as systemd with RuntimeWatchdogSec" : asRoostError(error).message);
+      return null;
+    }
+  }
+
+  #release(): void {
+    if (this.#fd !== null) closeSync(this.#fd);
+    this.#fd = null;
+  }
+
+  #giveUp(reason: string): void {
+    const { device, log } = this.#options;
+    this.#actsMs = null;
+    if (reason !== this.#said)
+      log.error("NO GUARDIAN: the watchdog cannot be used, so VMs of this node are not recovered by expiry", { device, reason });
+    this.#said = reason;
+  }
+}
