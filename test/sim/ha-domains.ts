@@ -88,11 +88,12 @@ function freeze(host: SimHost, shared: Shared, { vmId, generation }: KeeperEffec
       if (world.chance(0.2))
         world.afterIn(host.hostProcess, world.between(0, world.chance(0.5) ? 10 : 9_000), () => resumeByStranger(host, shared, one));
       step(2, 10, () => {
-        // Somebody copies the disks, or the domain goes on meanwhile.
-        const isRefused = world.chance(0.05) || one.running;
-        one.open &&= isRefused;
+        // Somebody has begun a backup after the keeper ended the last one.
+        const isBackedUp = world.chance(0.05);
+        one.open &&= isBackedUp || one.running;
         one.startsSeen = shared.startsOf(vmId);
-        if (isRefused && mutation !== "release-unseen") return answer("halted", true);
+        if (isBackedUp && mutation !== "freeze-during-backup") return answer("halted", true);
+        if (one.running && mutation !== "release-while-running") return answer("halted", true);
         if (mutation !== "resume-by-stranger") one.stopped = true;
         one.broken = world.chance(0.1);
         answer("frozen", true);

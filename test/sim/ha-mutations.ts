@@ -44,7 +44,8 @@ export const FREEZE_MUTATIONS = [
   { name: "adopt-frozen", takes: "that what an earlier keeper froze is ended, not adopted as paused", seed: 26 },
   { name: "resume-by-stranger", takes: "the signal that keeps a frozen VM from hearing anybody else", seed: 17 },
   { name: "refused-thaw-is-frozen", takes: "that a VM is killed whose thaw was refused, and has opened some of its disks", seed: 1 },
-  { name: "release-unseen", takes: "looking whether QEMU released the disks, and whether the guest stands still", seed: 23 },
+  { name: "freeze-during-backup", takes: "that a VM is not frozen while a backup holds its disks", seed: 23 },
+  { name: "release-while-running", takes: "looking whether the guest stood still when its disks were released", seed: 10 },
   { name: "settle-while-writing", takes: "that a new keeper knows all only when the writes of what it never knew have ended", seed: 5 },
   { name: "freeze-migrating", takes: "that a VM which is migrating is not frozen", seed: 18 },
 ] as const;
