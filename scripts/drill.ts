@@ -1,6 +1,7 @@
 /**
  * Drills on a lab with real guests: `npm run drill -- --kind KIND[,KIND…] --trials N [--nodes 3|5] [--vms N] [--seed S] [--profile aggressive]
- * [--set SETTING=VALUE]… [--qemu PATH] [-o json|table]`. PATH is an emulator that the nodes use instead of the host's. Kinds: test/support/drill/faults.ts, blip, storage, zone, migrate, and soak, which goes by --minutes M. Several kinds run one
+ * [--set SETTING=VALUE]… [--qemu PATH|RELEASE] [-o json|table]`. The nodes use this emulator, or that of a Debian release, instead of the host's.
+ * Kinds: test/support/drill/faults.ts, blip, deadline, storage, zone, migrate, and soak, which goes by --minutes M. Several kinds run one
  * after the other on one cluster, each with its table row and its JSON. Exit code 1 if a VM ran twice, moved without a reason, or that cannot
  * be judged. SIGTERM or SIGINT: no further trial, and what there is is told; a second one breaks off. Needs root, libvirt and network
  * namespaces.
@@ -9,7 +10,7 @@ import { spawn } from "node:child_process";
 import { availableParallelism, cpus, loadavg, release } from "node:os";
 import { join } from "node:path";
 import { parseArgs } from "node:util";
-import { runBlips } from "../test/support/drill/blips.ts";
+import { atRandom, runBlips, stepByStep } from "../test/support/drill/blips.ts";
 import { DrillCluster } from "../test/support/drill/cluster.ts";
 import { type DrillOptions, runDrill, runSoak } from "../test/support/drill/drill.ts";
 import { type Kind, KINDS } from "../test/support/drill/faults.ts";
@@ -19,6 +20,7 @@ import { runStorage } from "../test/support/drill/storage.ts";
 import { runZones } from "../test/support/drill/zones.ts";
 import { Lab } from "./lab/lab.ts";
 import { namespacesRefused } from "./lab/namespaces.ts";
+import { qemuOf } from "./lab/other-qemu.ts";
 
 const { values } = parseArgs({
   options: {
@@ -37,7 +39,7 @@ const { values } = parseArgs({
 
 /** A marker disk holds 120 runs of its VM, and a third to a half of the trials hits it. */
 const MAX_TRIALS = 200;
-const OTHERS = ["blip", "storage", "zone", "migrate", "soak"] as const;
+const OTHERS = ["blip", "deadline", "storage", "zone", "migrate", "soak"] as const;
 type Other = (typeof OTHERS)[number];
 
 function whole(name: "trials" | "nodes" | "vms" | "seed" | "minutes", min: number, max: number): number {
@@ -83,7 +85,8 @@ async function main(): Promise<number> {
   };
   process.on("SIGINT", () => void onSignal());
   process.on("SIGTERM", () => void onSignal());
-  const { profile, set: settings, qemu } = values;
+  const { profile, set: settings } = values;
+  const qemu = values.qemu === "" || values.qemu.includes("/") ? values.qemu : await qemuOf(values.qemu, say);
   const [smallDisks, ownStorage] = [kinds.includes("disk-full"), kinds.includes("storage")];
   cluster = await DrillCluster.up({ base, nodes, vmsPerNode, smallDisks, ownStorage, settings, profile, qemu, say });
   try {
@@ -110,7 +113,8 @@ type Options = Omit<DrillOptions, "kind"> & { minutes: number };
 
 function trialsOf(cluster: DrillCluster, kind: Kind | Other, options: Options): Promise<DrillResult> {
   if (kind === "soak") return busy(runSoak(cluster, options));
-  if (kind === "blip") return runBlips(cluster, options);
+  if (kind === "blip") return runBlips(cluster, atRandom, options);
+  if (kind === "deadline") return runBlips(cluster, stepByStep, options);
   if (kind === "storage") return runStorage(cluster, options);
   if (kind === "migrate") return runMigrations(cluster, options);
   return kind === "zone" ? runZones(cluster, options) : runDrill(cluster, { ...options, kind });

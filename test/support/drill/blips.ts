@@ -14,6 +14,7 @@ import { type DrillResult, Judge } from "./judge.ts";
 /** Half of the blips end about when VMs are frozen, or would be killed. */
 const AROUND_DEADLINE_MS = [2_500, 5_000] as const;
 const LONGER_MS = [5_000, 40_000] as const;
+const STEP_MS = 50;
 const GO_ON_MS = 60_000;
 
 interface Blip {
@@ -29,15 +30,26 @@ const NO_AGENTS: Blip = { what: "no agents", begin: (node) => node.kill("agent")
 const ONE_CUT_OFF: Blip = { ...NO_NETWORK, what: "one node cut off", isOfOneNode: true };
 const BLIPS = [NO_NETWORK, NO_NETWORK, NO_AGENTS, ONE_CUT_OFF] as const;
 
+/** Says what fails in a trial, and for how long. */
+type Schedule = (random: Random, trial: number) => Blip & { lastsMs: number };
+
+export const atRandom: Schedule = (random) => {
+  const blip = BLIPS[random.below(BLIPS.length)]!;
+  const [least, most] = blip.isOfOneNode === true || random.below(2) === 0 ? AROUND_DEADLINE_MS : LONGER_MS;
+  return { ...blip, lastsMs: least + random.below(most - least) };
+};
+
+/** In 50 trials the moment of healing passes the freeze, the deadline, and the start on another node. */
+export const stepByStep: Schedule = (_random, trial) => ({ ...ONE_CUT_OFF, lastsMs: AROUND_DEADLINE_MS[0] + trial * STEP_MS });
+
 /** The times are from the end of the failure until each VM's process goes on. */
-export async function runBlips(cluster: DrillCluster, options: Omit<DrillOptions, "kind">): Promise<DrillResult> {
+export async function runBlips(cluster: DrillCluster, schedule: Schedule, options: Omit<DrillOptions, "kind">): Promise<DrillResult> {
   const random = seededRandom(options.seed);
   let before = await cluster.whole();
   const judge = await Judge.of(cluster);
   const { result } = judge;
   while (result.trials < options.trials && options.signal?.aborted !== true) {
-    const { what, isOfOneNode = false, begin, end } = BLIPS[random.below(BLIPS.length)]!;
-    const lastsMs = durationMs(random, isOfOneNode);
+    const { what, isOfOneNode = false, begin, end, lastsMs } = schedule(random, result.trials);
     const { nodes } = cluster.lab;
     const struck = isOfOneNode ? [nodes[random.below(nodes.length)]!] : nodes;
     await Promise.all(struck.map(begin));
@@ -62,11 +74,6 @@ export async function runBlips(cluster: DrillCluster, options: Omit<DrillOptions
   }
   await judge.end();
   return result;
-}
-
-function durationMs(random: Random, isShort: boolean): number {
-  const [least, most] = isShort || random.below(2) === 0 ? AROUND_DEADLINE_MS : LONGER_MS;
-  return least + random.below(most - least);
 }
 
 /** Pids of VMs whose process is stopped. */
