@@ -151,7 +151,8 @@ export const METHODS: { readonly [S in ServiceName]: { readonly [M in MethodName
     // It reads any file of the node.
     ImportImage: admin("image", "POST /images"),
     CaptureImage: inVdc(operate("image", "POST /images/capture")),
-    UploadImage: andVoters(admin("image", "PATCH /image-uploads/{upload}")),
+    // Over HTTP it is called by the tus protocol (src/web/tus.ts).
+    UploadImage: andVoters(admin("image", null)),
     DownloadImage: inVdc(andNodes(operate("image", null))),
     DeleteImage: inVdc(operate("image", "DELETE /images/{image}")),
   },

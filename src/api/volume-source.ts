@@ -34,9 +34,13 @@ function checkSource(source: string, checksum: string): void {
       message: "expected the absolute path of an image on the node, such as /srv/debian-12.qcow2, or its address, https://...",
     });
   if (isFile(source) && checksum !== "") faults.push({ field: "checksum", message: "expected none: a file of a node is copied as it is" });
-  if (checksum !== "" && !/^(?:[0-9a-f]{64}|[0-9a-f]{128})$/i.test(checksum))
-    faults.push({ field: "checksum", message: "expected a sha256 (64 hexadecimal digits) or a sha512 (128)" });
+  faults.push(...checksumFaults(checksum));
   if (faults.length > 0) throw new RoostError({ kind: "invalid", violations: faults });
+}
+
+export function checksumFaults(checksum: string): Violation[] {
+  if (checksum === "" || /^(?:[0-9a-f]{64}|[0-9a-f]{128})$/i.test(checksum)) return [];
+  return [{ field: "checksum", message: "expected a sha256 (64 hexadecimal digits) or a sha512 (128)" }];
 }
 
 function addressFaults(address: string, checksum: string): Violation[] {

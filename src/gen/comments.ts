@@ -251,6 +251,7 @@ export const comments: Readonly<Record<string, string>> = {
   "GetHaResponse.votersMayFail": "Voters that may yet fall silent.",
   "GetHaResponse.waits": "What is waited for now, and until when.",
   "GetHaResponse.withoutExpiry": "Nodes where expiry is no proof, and why.",
+  "GetImageResponse.upload": "Name of the upload that it was made from; empty: none.",
   "GetLoginWaysResponse.provider": "URL of the identity provider; empty: there is none. Everybody can have a password.",
   "GetMetricsRequest.node": "Empty: the node that answers.",
   "GetNetworkRequest.network": "Name, id, or the beginning of one.",

@@ -5,19 +5,22 @@ const BASE = "/api/v1";
 /** Why the API did not do what was asked: in words, with the way out, and with the faults of single fields. */
 export class Refusal extends Error {
   readonly status: number;
+  /** For programs: `CONFLICT`. */
+  readonly reason: string;
   readonly hint: string;
   readonly fields: readonly { field: string; message: string }[];
 
-  constructor(status: number, message: string, hint = "", fields: Refusal["fields"] = []) {
+  constructor(status: number, message: string, { reason = "", hint = "", violations = [] }: Problem) {
     super(message);
     this.status = status;
     this.hint = hint;
-    this.fields = fields;
+    this.reason = reason;
+    this.fields = violations;
   }
 }
 
 interface Problem {
-  title?: string;
+  reason?: string;
   detail?: string;
   hint?: string;
   violations?: { field: string; message: string }[];
@@ -36,25 +39,20 @@ export function read<T>(path: string, query: Record<string, string> = {}): Promi
 }
 
 /** @throws Refusal also when no node answers (status 0) */
-export function send<T>(method: string, path: string, body?: object): Promise<T> {
+export async function send<T>(method: string, path: string, body?: object): Promise<T> {
   const content = body === undefined ? {} : { body: JSON.stringify(body), headers: { "content-type": "application/json" } };
-  return request<T>(path, { method, ...content });
+  const answer = await request(path, { method, ...content });
+  return (await answer.json().catch(noAnswer)) as T;
 }
 
-/** Sends bytes as they are. The other fields are in the address. */
-export function sendBytes<T>(method: string, path: string, body: Blob): Promise<T> {
-  return request<T>(path, { method, body, headers: { "content-type": "application/octet-stream" } });
+/** For what is no JSON. Throws as `send` does. */
+export async function request(path: string, content: RequestInit): Promise<Response> {
+  const answer = await fetch(BASE + path, content).catch(noAnswer);
+  if (answer.ok) return answer;
+  const { detail = `The answer has status ${answer.status}.`, ...more } = (await answer.json().catch(() => ({}))) as Problem;
+  throw new Refusal(answer.status, detail, more);
 }
 
-async function request<T>(path: string, content: RequestInit): Promise<T> {
-  let answer: Response;
-  try {
-    answer = await fetch(BASE + path, content);
-  } catch {
-    throw new Refusal(0, "The node that serves this page does not answer.", "Open the page on another node.");
-  }
-  const json = (await answer.json().catch(() => ({}))) as unknown;
-  if (answer.ok) return json as T;
-  const problem = json as Problem;
-  throw new Refusal(answer.status, problem.detail ?? problem.title ?? answer.statusText, problem.hint, problem.violations);
+function noAnswer(): never {
+  throw new Refusal(0, "The node that serves this page does not answer.", { hint: "Open the page on another node." });
 }

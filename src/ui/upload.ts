@@ -1,60 +1,65 @@
-/** Sends an image file to a node, piece by piece. After a break it goes on, also if the page was closed and the same file is given again. */
-import type { UploadImageResponse__Output } from "../gen/roost/v1/image.ts";
-import { Refusal, sendBytes } from "./api.ts";
+/** Sends an image file by the tus protocol (docs/images.md). After a break it goes on, also if the page was closed and the same file is given again. */
+import { Refusal, request } from "./api.ts";
 
-/** A slow line sends one in the time that the node waits for it. */
-const PIECE_BYTES = 2 ** 20;
+/** The page learns after each piece how far the upload is. */
+const PIECE_BYTES = 4 * 2 ** 20;
 const AGAIN_MS = 1_000;
 const PATIENCE_MS = 300_000;
 /** No answer, or one of a node that cannot do it now. */
 const PASSING: readonly number[] = [0, 503, 504];
-
-/** What `POST /images` needs to make an image of it. */
-export interface Uploaded {
-  source: string;
-  node: string;
-  pool: string;
-}
+const TUS = { "tus-resumable": "1.0.0" };
 
 /**
- * @param image name of the image that is to be made
+ * Returns the id of the task that makes the image; empty if the answer with it was lost.
  * @param sent called with the bytes that the node has
  * @throws Refusal
  */
-export async function upload(file: File, image: string, sent: (bytes: number) => void): Promise<Uploaded> {
-  const name = await nameOf(file);
-  let at = { node: "", pool: "" };
-  let offset = 0;
-  const send = async (piece: Blob): Promise<void> => {
-    const query = new URLSearchParams({ image, offset: String(offset), ...at }).toString();
-    const answer = await patiently(at.node !== "", () =>
-      sendBytes<UploadImageResponse__Output>("PATCH", `/image-uploads/${name}?${query}`, piece),
-    );
-    at = { node: answer.node, pool: answer.pool };
-    offset = answer.receivedBytes;
-    sent(offset);
-  };
-  // Without bytes the node says what it has from an earlier try.
-  await send(new Blob([]));
-  while (offset < file.size) await send(file.slice(offset, offset + PIECE_BYTES));
-  return { source: `upload:${name}/${file.size}`, ...at };
-}
-
-/** The same for the same file. To read all of it for a checksum would take too long. */
-async function nameOf({ name, size, lastModified }: File): Promise<string> {
-  const about = new TextEncoder().encode(JSON.stringify([name, size, lastModified]));
-  const hash = new Uint8Array(await crypto.subtle.digest("SHA-256", about));
-  return Array.from(hash, (byte) => byte.toString(16).padStart(2, "0")).join("");
-}
-
-async function patiently<T>(isBegun: boolean, act: () => Promise<T>): Promise<T> {
-  const endMs = Date.now() + PATIENCE_MS;
+export async function upload(
+  file: File,
+  about: { image: string; checksum: string; pool: string },
+  sent: (bytes: number) => void,
+): Promise<string> {
+  // To read the whole file for a checksum would take too long.
+  const key = `upload ${JSON.stringify([file.name, file.size, file.lastModified, about])}`;
+  const path = localStorage.getItem(key) ?? (await begin(file, about));
+  localStorage.setItem(key, path);
+  /** null: the node has to be asked. */
+  let offset: number | null = null;
+  let movedMs = Date.now();
   for (;;) {
     try {
-      return await act();
+      const { headers }: Response = await request(path, offset === null ? { method: "HEAD", headers: TUS } : piece(file, offset));
+      if (offset !== null) movedMs = Date.now();
+      offset = Number(headers.get("upload-offset"));
+      sent(offset);
+      if (offset < file.size) continue;
+      localStorage.removeItem(key);
+      return headers.get("roost-task") ?? "";
     } catch (thrown) {
-      if (!isBegun || !(thrown instanceof Refusal) || !PASSING.includes(thrown.status) || Date.now() > endMs) throw thrown;
+      if (!(thrown instanceof Refusal) || Date.now() - movedMs > PATIENCE_MS) throw thrown;
+      // A piece from before the break may have arrived late.
+      const passes = thrown.reason === "CONFLICT" || PASSING.includes(thrown.status);
+      if (!passes && offset === null) {
+        localStorage.removeItem(key);
+        // The answer to HEAD has no text. This one says why.
+        await begin(file, about);
+      }
+      if (!passes) throw thrown;
+      offset = null;
       await new Promise((resolve) => setTimeout(resolve, AGAIN_MS));
     }
   }
+}
+
+/** Returns the path of the new upload. */
+async function begin(file: File, about: Record<string, string>): Promise<string> {
+  const pairs = Object.entries(about).map(([key, text]) => `${key} ${btoa(String.fromCodePoint(...new TextEncoder().encode(text)))}`);
+  const headers = { ...TUS, "upload-length": String(file.size), "upload-metadata": pairs.join(",") };
+  const answer = await request("/image-uploads", { method: "POST", headers });
+  return `/image-uploads/${answer.headers.get("location")?.split("/").at(-1)}`;
+}
+
+function piece(file: File, offset: number): RequestInit {
+  const headers = { ...TUS, "upload-offset": String(offset), "content-type": "application/offset+octet-stream" };
+  return { method: "PATCH", headers, body: file.slice(offset, offset + PIECE_BYTES) };
 }

@@ -1,6 +1,7 @@
 /** One HTTP request with its answer, whether it came by HTTP/1.1 or HTTP/2. */
 import type { IncomingMessage, ServerResponse } from "node:http";
 import { gzip } from "node:zlib";
+import type { Calls } from "../api/server.ts";
 import { invalid, RoostError } from "../base/errors.ts";
 import { type CallInfo, MAX_REQUEST_BYTES } from "../base/rpc/grpc-call.ts";
 import type { RequestMemory } from "../base/rpc/request-memory.ts";
@@ -54,12 +55,43 @@ export async function readBody(exchange: Exchange): Promise<Buffer> {
   return Buffer.concat(parts);
 }
 
+/**
+ * Reads a body of any length, in pieces of about this size. The sender waits while a piece is used. One who sends nothing for a while is cut off.
+ * @throws RoostError `exhausted` if he sends too many bodies, `unavailable` if this one breaks off
+ */
+export async function* readPieces(exchange: Exchange, pieceBytes: number): AsyncGenerator<Buffer> {
+  const { request } = exchange;
+  await memoryFor(exchange, 2 * pieceBytes);
+  const late = setTimeout(() => request.destroy(), BODY_LIMIT_MS);
+  const parts: Buffer[] = [];
+  let bytes = 0;
+  try {
+    // The connection has to stay if a piece is refused, so that the sender hears why.
+    for await (const part of request.iterator({ destroyOnReturn: false }) as AsyncIterable<Buffer>) {
+      late.refresh();
+      parts.push(part);
+      bytes += part.length;
+      if (bytes < pieceBytes) continue;
+      bytes = 0;
+      yield Buffer.concat(parts.splice(0));
+    }
+  } catch {
+    throw new RoostError({ kind: "unavailable", reason: "the request broke off" });
+  } finally {
+    clearTimeout(late);
+    request.resume();
+  }
+  if (bytes > 0) yield Buffer.concat(parts);
+}
+
 function tooLarge(most: number): RoostError {
   return invalid("", `the body is larger than ${most} bytes`);
 }
 
 /** Resolves when there is room. It is free again when the answer has ended. */
-async function memoryFor({ response, token, from, memory }: Exchange, bytes: number): Promise<void> {
+async function memoryFor({ response, token, from, memory, signal }: Exchange, bytes: number): Promise<void> {
+  // Its answer has ended already, so nothing would free the room.
+  if (signal.aborted) throw new RoostError({ kind: "unavailable", reason: "the request broke off" });
   await new Promise<void>((read, refuse) => {
     const request = { caller: token ?? from, bytes, aheadBytes: SMALL_BYTES, read };
     if (memory.take(request)) response.once("close", () => memory.free(request));
@@ -91,4 +123,17 @@ export function sendJson(
 /** The same for the functions that answer gRPC. */
 export function infoOf({ token, from, signal }: Pick<Exchange, "token" | "from" | "signal">, path: string): CallInfo {
   return { path, certificate: null, token, from, deadlineMs: Infinity, signal };
+}
+
+/** Calls a method of the API with the rights of whoever sent the request. */
+export async function callMethod<T>(calls: Calls, exchange: Exchange, path: string, request: object): Promise<T> {
+  const method = calls.methods.get(path);
+  const info = infoOf(exchange, path);
+  if (method?.kind !== "unary") throw new Error(`${path} is no method with one answer`);
+  try {
+    // An empty message has the defaults of all fields.
+    return (await method.call({ ...(method.decode(Buffer.alloc(0)) as object), ...request }, info)) as T;
+  } catch (thrown) {
+    throw calls.faultOf(thrown, info);
+  }
 }

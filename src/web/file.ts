@@ -1,4 +1,4 @@
-/** Bytes that are sent as they are: answers such as a backup of the cluster, and pieces of uploads. */
+/** Bytes that are sent as they are: answers such as a backup of the cluster. */
 import { Readable } from "node:stream";
 import { pipeline } from "node:stream/promises";
 import type protobuf from "protobufjs";
@@ -11,11 +11,6 @@ export function isFile({ fieldsArray: [first, ...others] }: protobuf.Type): bool
 
 /** The type of bytes as they are. */
 export const RAW = "application/octet-stream";
-
-/** True if a request of this type may have its bytes as the body, and its other fields in the address. */
-export function takesBytes({ fields }: protobuf.Type): boolean {
-  return fields["data"]?.type === "bytes";
-}
 
 /** The client sees by the end of the connection if the file is not complete. */
 export async function sendFile({ response }: Exchange, pieces: AsyncIterable<unknown>): Promise<void> {

@@ -3,7 +3,7 @@ import type { Calls } from "../api/server.ts";
 import { hostPort, splitListen, webPort } from "../base/config.ts";
 import { RoostError } from "../base/errors.ts";
 import type { Node__Output } from "../gen/roost/v1/node.ts";
-import { type Exchange, infoOf, sendJson } from "./exchange.ts";
+import { callMethod, type Exchange, sendJson } from "./exchange.ts";
 import { WrongVerb } from "./problem.ts";
 
 export const METRICS = "/metrics";
@@ -17,27 +17,15 @@ export async function answerMetrics(calls: Calls, exchange: Exchange): Promise<v
   const { pathname, searchParams } = exchange.url;
   if (exchange.request.method !== "GET") throw new WrongVerb(exchange.request.method, pathname, "GET");
   if (pathname === TARGETS) {
-    const { nodes } = await call<{ nodes: Listed[] }>(calls, exchange, "/roost.v1.NodeService/ListNodes", {
+    const { nodes } = await callMethod<{ nodes: Listed[] }>(calls, exchange, "/roost.v1.NodeService/ListNodes", {
       consistency: "CONSISTENCY_STALE",
     });
     return sendJson(exchange, 200, targetsOf(nodes));
   }
   if (pathname !== METRICS) throw new RoostError({ kind: "not-found", what: "page", name: pathname }, `${METRICS} and ${TARGETS} exist`);
   const request = { node: searchParams.get("node") ?? "" };
-  const { text } = await call<{ text: string }>(calls, exchange, "/roost.v1.UsageService/GetMetrics", request);
+  const { text } = await callMethod<{ text: string }>(calls, exchange, "/roost.v1.UsageService/GetMetrics", request);
   exchange.response.writeHead(200, { "content-type": "text/plain; version=0.0.4; charset=utf-8" }).end(text);
-}
-
-async function call<T>(calls: Calls, exchange: Exchange, path: string, request: object): Promise<T> {
-  const method = calls.methods.get(path);
-  const info = infoOf(exchange, path);
-  if (method?.kind !== "unary") throw new Error(`${path} is no method with one answer`);
-  try {
-    // An empty message has the defaults of all fields.
-    return (await method.call({ ...(method.decode(Buffer.alloc(0)) as object), ...request }, info)) as T;
-  } catch (thrown) {
-    throw calls.faultOf(thrown, info);
-  }
 }
 
 /** Every voter gives the same list, so that Prometheus can ask several of them and has each target once. */

@@ -4,9 +4,10 @@ import { METHODS, type MethodRule } from "../api/methods.ts";
 import { VERSION } from "../base/version.ts";
 import { comments } from "../gen/comments.ts";
 import { EVENTS_PATH } from "./events.ts";
-import { isFile, RAW, takesBytes } from "./file.ts";
+import { isFile, RAW } from "./file.ts";
 import { shortNames, typesOf } from "./json.ts";
 import { hasBody, PREFIX, type Route, ROUTES } from "./routes.ts";
+import { TUS_BYTES, TUS_VERSION } from "./tus.ts";
 
 type Schema = Record<string, unknown>;
 
@@ -29,7 +30,7 @@ export function openApi(): object {
     },
     servers: [{ url: PREFIX }],
     security: [{ token: [] }, { session: [] }],
-    paths: { ...paths, "/session": SESSION_PATH },
+    paths: { ...paths, "/session": SESSION_PATH, ...UPLOAD_PATHS },
     components: {
       schemas: { ...Object.fromEntries([...schemas].toSorted(([a], [b]) => (a < b ? -1 : 1))), Problem: PROBLEM },
       responses: {
@@ -73,6 +74,33 @@ const SESSION_PATH = {
   },
 };
 
+function tusOperation(operationId: string, description: string, status: number, headers: readonly string[]): object {
+  return {
+    operationId,
+    tags: ["Image"],
+    description: `${description}\n\nThe protocol is tus ${TUS_VERSION}. ${rightText(METHODS.ImageService.UploadImage)}`,
+    parameters: ["Tus-Resumable", ...headers].map((name) => ({ name, in: "header", required: true, schema: { type: "string" } })),
+    responses: { [status]: { description: "Done." }, default: { $ref: "#/components/responses/Problem" } },
+  };
+}
+
+const UPLOAD_PATHS = {
+  "/image-uploads": {
+    post: tusOperation("BeginUpload", "Location says where the bytes go. Metadata: image or filename; checksum, pool, node.", 201, [
+      "Upload-Length",
+      "Upload-Metadata",
+    ]),
+  },
+  "/image-uploads/{upload}": {
+    parameters: [{ name: "upload", in: "path", required: true, schema: { type: "string" } }],
+    head: tusOperation("GetUpload", "Upload-Offset says how many bytes have arrived.", 200, []),
+    patch: {
+      ...tusOperation("ContinueUpload", "After the last byte Roost-Task names the task that makes the image.", 204, ["Upload-Offset"]),
+      requestBody: { content: { [TUS_BYTES]: {} } },
+    },
+  },
+};
+
 const PROBLEM: Schema = {
   type: "object",
   description: "RFC 9457",
@@ -96,12 +124,11 @@ function operation({ verb, segments, path }: Route, schemas: Schemas): object {
   const [, service = "", name = ""] = /^\/roost\.v1\.(\w+)\/(\w+)$/.exec(path) ?? [];
   const { request, response } = typesOf(path);
   const inPath = segments.flatMap((segment) => /^\{(\w+)\}$/.exec(segment)?.[1] ?? []);
-  const isRaw = hasBody(verb) && takesBytes(request);
-  const others = request.fieldsArray.filter(({ name }) => !inPath.includes(name) && !(isRaw && name === "data"));
+  const others = request.fieldsArray.filter(({ name }) => !inPath.includes(name));
   const isChange = request.fields["requestId"] !== undefined;
   const parameters = [
     ...inPath.map((field) => ({ name: field, in: "path", required: true, schema: fieldSchema(request.fields[field]!, schemas) })),
-    ...(hasBody(verb) && !isRaw ? [] : others.map((field) => ({ name: field.name, in: "query", schema: fieldSchema(field, schemas) }))),
+    ...(hasBody(verb) ? [] : others.map((field) => ({ name: field.name, in: "query", schema: fieldSchema(field, schemas) }))),
     ...(isChange ? [{ name: "Idempotency-Key", in: "header", schema: { type: "string" }, description: "The same as requestId." }] : []),
   ];
   const body = { type: "object", properties: propertiesOf(others, schemas), additionalProperties: false };
@@ -113,7 +140,7 @@ function operation({ verb, segments, path }: Route, schemas: Schemas): object {
       .filter(Boolean)
       .join("\n\n"),
     ...(parameters.length === 0 ? {} : { parameters }),
-    ...(hasBody(verb) ? { requestBody: { content: isRaw ? { [RAW]: {} } : { "application/json": { schema: body } } } } : {}),
+    ...(hasBody(verb) ? { requestBody: { content: { "application/json": { schema: body } } } } : {}),
     responses: {
       "200": done(path, response, schemas),
       default: { $ref: "#/components/responses/Problem" },

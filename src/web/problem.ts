@@ -34,13 +34,23 @@ const TITLES: Record<Fault["kind"], string> = {
   internal: "A bug of roost",
 };
 
+/** An error for which a protocol demands another HTTP status than that of its kind. */
+export class WithStatus extends RoostError {
+  readonly status: number;
+
+  constructor(status: number, { fault, hint }: RoostError) {
+    super(fault, hint);
+    this.status = status;
+  }
+}
+
 /** The address exists, but not for this HTTP method. */
-export class WrongVerb extends RoostError {
+export class WrongVerb extends WithStatus {
   /** `GET, POST`: for the header that says so. */
   readonly allow: string;
 
   constructor(verb: string | undefined, pathname: string, allow: string) {
-    super({ kind: "unsupported", what: `${verb} ${pathname}` }, `use ${allow}`);
+    super(405, new RoostError({ kind: "unsupported", what: `${verb} ${pathname}` }, `use ${allow}`));
     this.allow = allow;
   }
 }
@@ -57,6 +67,6 @@ export function problemOf(error: RoostError, isKnown: boolean): Problem {
   const { fault, hint } = error;
   const { message: _message, ...all } = toDetail(fault, hint);
   const members = Object.fromEntries(Object.entries(all).filter(([, value]) => value !== "" && value !== 0));
-  const status = error instanceof WrongVerb ? 405 : fault.kind === "denied" && !isKnown ? 401 : STATUS[fault.kind];
+  const status = error instanceof WithStatus ? error.status : fault.kind === "denied" && !isKnown ? 401 : STATUS[fault.kind];
   return { title: TITLES[fault.kind], status, detail: describe(fault), ...members };
 }

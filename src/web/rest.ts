@@ -8,19 +8,16 @@ import type { Method } from "../base/rpc/grpc-server.ts";
 import { EVENTS_PATH, resumedFrom, sendEvents } from "./events.ts";
 import { type Exchange, infoOf, readBody, sendJson } from "./exchange.ts";
 import { encodeRequest, type MethodTypes, parseBody, toJson, typesOf } from "./json.ts";
-import { isFile, RAW, sendFile, takesBytes } from "./file.ts";
+import { isFile, sendFile } from "./file.ts";
 import { findRoute, type FoundRoute, hasBody, PREFIX } from "./routes.ts";
 
 async function requestOf(exchange: Exchange, { route, fields }: FoundRoute, { request: type }: MethodTypes): Promise<Uint8Array> {
   const { request, url } = exchange;
   const query = Object.fromEntries([...new Set(url.searchParams.keys())].map((key) => [key, valuesIn(url.searchParams, key)]));
-  const isRaw = request.headers["content-type"] === RAW && takesBytes(type);
-  const isInBody = hasBody(route.verb) && !isRaw;
+  const isInBody = hasBody(route.verb);
   if (isInBody && Object.keys(query).length > 0)
     throw invalid(Object.keys(query)[0] ?? "", `${route.verb} takes this field in its body, not in the address`);
-  const given: Record<string, unknown> = isInBody
-    ? parseBody(await readBody(exchange))
-    : { ...query, ...(isRaw ? { data: await readBody(exchange) } : {}) };
+  const given: Record<string, unknown> = isInBody ? parseBody(await readBody(exchange)) : query;
   for (const [name, value] of Object.entries(fields))
     if (given[name] !== undefined && given[name] !== value) throw invalid(name, `the address says ${JSON.stringify(value)}`);
   const id = request.headers["idempotency-key"];

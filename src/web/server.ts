@@ -22,6 +22,7 @@ import { type Problem, problemOf, WrongVerb } from "./problem.ts";
 import { answerRest } from "./rest.ts";
 import { PREFIX } from "./routes.ts";
 import { answerLogin, answerSession, LOGIN_PREFIX, PROVIDER, SESSION, tokenIn } from "./session.ts";
+import { answerUpload, UPLOADS } from "./tus.ts";
 
 /** Streams at the same time on one connection. */
 const MAX_STREAMS = 128;
@@ -214,6 +215,7 @@ type Answerer = (calls: Calls, exchange: Exchange) => Promise<void>;
 /** Null: the page. */
 function answererOf(pathname: string): Answerer | null {
   if (pathname === SESSION) return answerSession;
+  if (pathname === UPLOADS || pathname.startsWith(`${UPLOADS}/`)) return answerUpload;
   if (pathname.startsWith(`${PREFIX}/`)) return answerRest;
   if (pathname === METRICS || pathname.startsWith(`${METRICS}/`)) return answerMetrics;
   return pathname.startsWith(LOGIN_PREFIX) ? answerLogin : null;

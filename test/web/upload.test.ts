@@ -1,45 +1,85 @@
-/** Images that a browser sends (WEB-10): the page's own code, over a connection that breaks. */
+/** Images that are sent by the tus protocol (STO-7). The page's client is in upload.real.test.ts, a client of others in lab.long.test.ts. */
+import { request } from "node:https";
 import t from "tap";
-import { upload } from "../../src/ui/upload.ts";
+import { userService } from "../../src/api/services/user.ts";
+import { RoostError } from "../../src/base/errors.ts";
+import { imagesIn } from "../../src/model/storage/image.ts";
 import { testCluster } from "../support/api.ts";
 import { takeUploads } from "../support/uploads.ts";
-import { webDoor } from "../support/web.ts";
+import { type WebAnswer, webDoor } from "../support/web.ts";
 
-const IMAGE = Buffer.alloc(5 * 2 ** 19 + 7, "an image that is longer than a piece, ");
+t.setTimeout(120_000);
+const IMAGE = Buffer.alloc(9 * 2 ** 20 + 7, "an image that is longer than any other request may be, ");
+const UPLOADS = "/api/v1/image-uploads";
 
-t.test("a file is sent in pieces, and only the rest after a break", async (t) => {
-  const cluster = await testCluster();
-  const node = await takeUploads(cluster, t.testdir());
-  const { call, login } = await webDoor(t, cluster);
-  const cookie = await login();
-  let calls = 0;
-  t.intercept(globalThis, "fetch", {
-    value: async (path: string, { method = "", headers, body }: RequestInit) => {
-      if (++calls === 3) throw new TypeError("the network is gone");
-      const bytes = Buffer.from(await (body as Blob).arrayBuffer());
-      const answer = await call(method, path, { ...(headers as Record<string, string>), cookie }, bytes);
-      return Response.json(answer.body, { status: answer.status });
-    },
+const cluster = await testCluster();
+const node = await takeUploads(cluster, t.testdir());
+const { call, login, port, ca } = await webDoor(t, cluster);
+const tus = { cookie: await login(), "tus-resumable": "1.0.0" };
+const at = (offset: number) => ({ ...tus, "content-type": "application/offset+octet-stream", "upload-offset": String(offset) });
+const hasImage = (name: string): boolean => imagesIn(cluster.store.view()).has(name);
+
+function create(about: Record<string, string>, bytes = IMAGE.length, headers = {}): Promise<WebAnswer> {
+  const pairs = Object.entries(about).map(([key, text]) => `${key} ${btoa(text)}`);
+  return call("POST", UPLOADS, { ...tus, "upload-length": String(bytes), "upload-metadata": pairs.join(","), ...headers });
+}
+const begin = async (...asked: Parameters<typeof create>): Promise<string> => new URL((await create(...asked)).headers.location!).pathname;
+
+t.test("one request carries the whole file; after a cut only the rest is sent, and the last byte makes the image", async (t) => {
+  t.match(await call("OPTIONS", UPLOADS), { status: 204, headers: { "tus-version": "1.0.0", "tus-extension": "creation" } });
+  const path = await begin({ filename: "Debian 13.qcow2", filetype: "" });
+  const cut = request({ host: "127.0.0.1", port, ca, path, method: "PATCH", headers: { ...at(0), "content-length": IMAGE.length } });
+  cut.on("error", () => {});
+  await new Promise<void>((arrived) => {
+    node.after = () => void (node.offsets.length > 0 && arrived());
+    cut.write(IMAGE.subarray(0, 1.5 * 2 ** 20));
   });
-  const file = new File([IMAGE], "debian.qcow2", { lastModified: 1 });
-  const sent: number[] = [];
-  const { source, ...place } = await upload(file, "debian", (bytes) => void sent.push(bytes));
-  t.same(sent, [0, 2 ** 20, 2 ** 21, IMAGE.length]);
-  t.same(place, { node: "n1", pool: "default" });
-  sent.length = 0;
-  await upload(file, "debian", (bytes) => void sent.push(bytes));
-  t.same(sent, [IMAGE.length], "the same file again: the node has all of it");
+  cut.destroy();
+  const offset = Number((await call("HEAD", path, tus)).headers["upload-offset"]);
+  t.ok(offset >= 2 ** 20 && !hasImage("debian-13"));
+  const whole = { "upload-offset": String(IMAGE.length) };
+  t.match(await call("PATCH", path, at(offset), IMAGE.subarray(offset)), { status: 204, headers: { ...whole, "roost-task": /^t/ } });
+  t.ok(hasImage("debian-13") && (await node.arrived()).equals(IMAGE));
+  t.match(await call("HEAD", path, tus), { status: 200, headers: whole }, "for a client that has missed the last answer");
+  t.match(await create({ image: "debian-13" }), { status: 409, body: { detail: /exists already/ } });
+});
 
-  t.match(await call("POST", "/api/v1/images", { cookie }, { name: "debian", source, ...place }), { status: 200 });
-  t.ok((await node.arrived()).equals(IMAGE));
-  const packed = new File(["\u001f\u008b"], "packed.gz");
-  await t.rejects(
-    upload(packed, "debian", () => {}),
-    { status: 409, message: /exists already/ },
-  );
-  const wrong = new File(["<html>"], "page.qcow2");
-  await t.rejects(
-    upload(wrong, "other", () => {}),
-    { status: 400, message: /a web page/ },
-  );
+t.test("an upload that broke after its last byte becomes an image when the client asks how far it is", async (t) => {
+  const path = await begin({ image: "late" }, 5);
+  node.offsets.length = 0;
+  node.after = () => {
+    if (node.offsets.length > 0) throw new RoostError({ kind: "unavailable", reason: "the node is away" });
+  };
+  t.match(await call("POST", path, { ...at(0), "x-http-method-override": "PATCH" }, Buffer.from("image")), { status: 503 });
+  node.after = () => {};
+  t.notOk(hasImage("late"));
+  t.match(await call("HEAD", path, tus), { headers: { "upload-offset": "5" } });
+  t.ok(hasImage("late"));
+});
+
+t.test("what is wrong is refused with the status that the protocol says, and adds nothing", async (t) => {
+  const wrong = (detail: RegExp) => ({ status: 400, body: { detail } });
+  t.match(await create({}), wrong(/expected image/));
+  t.match(await create({ image: "../a b" }), wrong(/image: expected/));
+  t.match(await create({ image: "a", checksum: "abc" }), wrong(/sha256/));
+  t.match(await create({ image: "a" }, -1), wrong(/Upload-Length/));
+  t.match(await create({ image: "a" }, 0), wrong(/empty/));
+  t.match(await create({}, 1, { "upload-metadata": "image a b" }), wrong(/BASE64/));
+  t.match(await create({ image: "a" }, 1, { "tus-resumable": "0.2.2" }), { status: 412 });
+  const path = await begin({ image: "small" }, 6);
+  const bytes = Buffer.from("abc");
+  t.match(await call("PATCH", path, at(3), bytes), { status: 409 });
+  t.match(await call("PATCH", path, { ...at(0), "content-type": "text/plain" }, bytes), { status: 415 });
+  t.match(await call("PATCH", path, at(0), Buffer.alloc(7)), { status: 413 });
+  t.match(await call("PATCH", path, { ...at(0), "transfer-encoding": "chunked" }, Buffer.alloc(7)), { status: 413 });
+  t.match(await call("PATCH", path, at(0), Buffer.from("<html>")), wrong(/a web page/));
+  t.match(await call("GET", path, tus), { status: 405 });
+  t.match(await call("HEAD", `${UPLOADS}/nothing`, tus), { status: 404 });
+
+  for (const [name, role] of Object.entries({ ann: "admin", otto: "operator" }))
+    await userService.CreateUser({ name, description: "", grants: { role, vdcs: {} }, requestId: "" }, cluster.as());
+  const cookie = await login({ kind: "user", name: "otto", grants: { role: "operator" }, endsMs: Infinity });
+  t.match(await call("PATCH", path, { ...at(0), cookie }, bytes), { status: 403 }, "the address gives no right");
+  t.match(await call("PATCH", path, { ...at(0), cookie: "" }, bytes), { status: 401 });
+  t.equal((await call("HEAD", path, tus)).headers["upload-offset"], "0");
 });

@@ -115,7 +115,9 @@ export const imageService: ServiceMethods<"ImageService", CallContext> = {
 
   async GetImage(request, context) {
     const { view, info } = await readState(context, request.consistency);
-    return { image: toImage(view, request.image, findImage(view, request.image)), read: info };
+    const copies = findImage(view, request.image);
+    const [upload = ""] = copies.flatMap(({ source }) => uploadOf(source)?.name ?? []);
+    return { image: toImage(view, request.image, copies), read: info, upload };
   },
 
   async ImportImage({ name, source, checksum, pool, node, requestId }, context) {

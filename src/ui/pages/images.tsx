@@ -1,6 +1,7 @@
 /** Images, from which VMs are made. */
 import { useSignal } from "@preact/signals";
 import type { JSX } from "preact";
+import { imageNameFrom } from "../../base/image-name.ts";
 import { Speed } from "../../base/speed.ts";
 import type { Image__Output, ListImagesResponse__Output } from "../../gen/roost/v1/image.ts";
 import { send } from "../api.ts";
@@ -9,7 +10,7 @@ import { FileField, type Sent } from "../parts/file-field.tsx";
 import { Deleting, Field, TextField, useSending } from "../parts/forms.tsx";
 import { may, useReading } from "../store.ts";
 import { count, memory, names } from "../text.ts";
-import { upload, type Uploaded } from "../upload.ts";
+import { upload } from "../upload.ts";
 
 const STATES = { making: ["go", "arrives"], ready: ["run", "ready"], deleting: ["go", "is deleted"] } as const;
 
@@ -64,15 +65,6 @@ export function Images(): JSX.Element {
   );
 }
 
-/** `Debian 13.qcow2` becomes `debian-13`. */
-function nameFrom(file: string): string {
-  const plain = file.replace(/\.\w+$/, "").toLowerCase();
-  return plain
-    .replaceAll(/[^a-z0-9]+/g, "-")
-    .slice(0, 63)
-    .replaceAll(/^-|-$/g, "");
-}
-
 function Import(): JSX.Element {
   const name = useSignal("");
   const source = useSignal("");
@@ -80,11 +72,11 @@ function Import(): JSX.Element {
   const file = useSignal<File | null>(null);
   const sent = useSignal<Sent | null>(null);
   const { trying, refused } = useSending();
-  const sendFile = async (image: string, one: File): Promise<Uploaded> => {
+  const sendFile = async (image: string, one: File): Promise<string> => {
     const speed = new Speed();
     sent.value = { bytes: 0, speed: null };
     try {
-      return await upload(one, image, (bytes) => {
+      return await upload(one, { image, checksum: checksum.value.trim(), pool: "" }, (bytes) => {
         sent.value = { bytes, speed: speed.of({ done: bytes, total: one.size }, Date.now()) };
       });
     } finally {
@@ -94,8 +86,7 @@ function Import(): JSX.Element {
   const submit = async (): Promise<void> => {
     const body = { name: name.value.trim(), source: source.value.trim(), checksum: checksum.value.trim() };
     const isTaken = await trying(`${body.name} is not imported.`, async () => {
-      const uploaded = file.value === null ? {} : await sendFile(body.name, file.value);
-      await send("POST", "/images", { ...body, ...uploaded });
+      await (file.value === null ? send("POST", "/images", body) : sendFile(body.name, file.value));
     });
     if (!isTaken) return;
     name.value = source.value = checksum.value = "";
@@ -124,7 +115,7 @@ function Import(): JSX.Element {
           onFile={(one) => {
             file.value = one;
             source.value = "";
-            if (name.value === "") name.value = nameFrom(one.name);
+            if (name.value === "") name.value = imageNameFrom(one.name);
           }}
         />
         <div class="even gapped">

@@ -50,7 +50,7 @@ function Editor({ vm, before, close }: { vm: Vm; before: string; close: () => vo
   const change = async (plan: boolean): Promise<Answer> => {
     const { changesOf, readText } = await import("../definition.ts");
     const { input, violations } = readText(text.value);
-    if (violations.length > 0) return { ...NOTHING, refusal: new Refusal(400, "The text is wrong.", "", violations) };
+    if (violations.length > 0) return { ...NOTHING, refusal: new Refusal(400, "The text is wrong.", { violations }) };
     try {
       const body = { definition: input, revision: revision.value, plan };
       const answer = await send<ChangeVmResponse__Output>("PUT", `/vms/${vm.id}`, body);

@@ -60,6 +60,8 @@ export type GetImageRequest = Sent<GetImageRequest__Output>;
 export interface GetImageResponse__Output {
   image: Image__Output | null;
   read: ReadInfo__Output | null;
+  /** Name of the upload that it was made from; empty: none. */
+  upload: string;
 }
 export type GetImageResponse = Sent<GetImageResponse__Output>;
 

@@ -1,0 +1,143 @@
+/**
+ * Uploads of images by the tus protocol 1.0 with its extension `creation` (https://tus.io/protocols/resumable-upload, STO-7). The address of an upload
+ * contains all that its client said at the beginning. So nothing is remembered here, and the upload goes on at any node and after any restart. The
+ * address gives no right: each request calls `UploadImage` or `ImportImage` in the name of its sender.
+ */
+import type { Calls } from "../api/server.ts";
+import { checksumFaults } from "../api/volume-source.ts";
+import { asRoostError, invalid, RoostError } from "../base/errors.ts";
+import { imageNameFrom } from "../base/image-name.ts";
+import { newId } from "../base/ids.ts";
+import type { GetImageResponse__Output, ImportImageResponse__Output, UploadImageResponse__Output } from "../gen/roost/v1/image.ts";
+import { callMethod, type Exchange, readPieces } from "./exchange.ts";
+import { WithStatus, WrongVerb } from "./problem.ts";
+import { PREFIX } from "./routes.ts";
+
+export const UPLOADS = `${PREFIX}/image-uploads`;
+export const TUS_VERSION = "1.0.0";
+export const TUS_BYTES = "application/offset+octet-stream";
+
+const SERVICE = "/roost.v1.ImageService";
+const PIECE_BYTES = 2 ** 20;
+const BYTES = /^\d{1,15}$/;
+
+interface Upload {
+  upload: string;
+  image: string;
+  bytes: number;
+  checksum: string;
+  pool: string;
+  node: string;
+}
+
+export async function answerUpload(calls: Calls, exchange: Exchange): Promise<void> {
+  const { request, response, url } = exchange;
+  const verb = String(request.headers["x-http-method-override"] ?? request.method);
+  response.setHeader("tus-resumable", TUS_VERSION);
+  response.setHeader("tus-version", TUS_VERSION);
+  response.setHeader("cache-control", "no-store");
+  if (verb === "OPTIONS") return void response.writeHead(204, { "tus-extension": "creation" }).end();
+  if (request.headers["tus-resumable"] !== TUS_VERSION)
+    throw new WithStatus(412, invalid("Tus-Resumable", `expected ${TUS_VERSION}`, "send the image with a client of the tus protocol"));
+  if (url.pathname === UPLOADS || url.pathname === `${UPLOADS}/`) {
+    if (verb !== "POST") throw new WrongVerb(verb, url.pathname, "POST, OPTIONS");
+    return void response.writeHead(201, { location: url.origin + addressOf(await begin(calls, exchange)) }).end();
+  }
+  if (verb !== "HEAD" && verb !== "PATCH") throw new WrongVerb(verb, url.pathname, "HEAD, PATCH, OPTIONS");
+  const upload = uploadAt(url.pathname);
+  const isDone = await isImported(calls, exchange, upload);
+  const before = isDone ? upload.bytes : (await add(calls, exchange, upload)).receivedBytes;
+  const received = verb === "PATCH" ? await receive(calls, exchange, upload, before) : before;
+  // Also for HEAD: the import may have failed after the last byte, and a client that hears of all bytes asks no more.
+  if (received === upload.bytes && !isDone) response.setHeader("roost-task", await startImport(calls, exchange, upload));
+  response.writeHead(verb === "PATCH" ? 204 : 200, { "upload-offset": received, "upload-length": upload.bytes }).end();
+}
+
+/** Refuses now what would be refused after the last byte, and chooses pool and node. */
+async function begin(calls: Calls, exchange: Exchange): Promise<Upload> {
+  const bytes = bytesIn(exchange, "Upload-Length");
+  if (bytes === 0) throw invalid("Upload-Length", "expected an image, not an empty file");
+  const { filename = "", image = imageNameFrom(filename), checksum = "", pool = "", node = "" } = metadataOf(exchange);
+  if (image === "") throw invalid("Upload-Metadata", "expected image, the name that it gets, or filename");
+  const violations = checksumFaults(checksum);
+  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
+  const asked = { upload: newId(), image, bytes, checksum, pool, node };
+  const place = await add(calls, exchange, asked);
+  return { ...asked, pool: place.pool, node: place.node };
+}
+
+/** Takes a body of any length. Returns how many bytes the node has then. */
+async function receive(calls: Calls, exchange: Exchange, upload: Upload, before: number): Promise<number> {
+  const { headers } = exchange.request;
+  if (headers["content-type"] !== TUS_BYTES) throw new WithStatus(415, invalid("Content-Type", `expected ${TUS_BYTES}`));
+  let offset = bytesIn(exchange, "Upload-Offset");
+  const requireAt = (received: number): void => {
+    if (received === offset) return;
+    throw new RoostError({ kind: "conflict", reason: `the upload has ${received} bytes, not ${offset}` }, "HEAD says where it goes on");
+  };
+  const requireRoom = (bytes: number): void => {
+    if (offset + bytes > upload.bytes) throw new WithStatus(413, invalid("", `the body goes beyond the upload's ${upload.bytes} bytes`));
+  };
+  requireAt(before);
+  requireRoom(Number(headers["content-length"] ?? 0));
+  for await (const data of readPieces(exchange, PIECE_BYTES)) {
+    requireRoom(data.length);
+    const { receivedBytes } = await add(calls, exchange, upload, { offset, data });
+    offset += data.length;
+    requireAt(receivedBytes);
+  }
+  return offset;
+}
+
+/** Without a piece it only asks how much has arrived. */
+function add(calls: Calls, exchange: Exchange, { upload, image, pool, node }: Upload, piece = {}): Promise<UploadImageResponse__Output> {
+  return callMethod(calls, exchange, `${SERVICE}/UploadImage`, { upload, image, pool, node, ...piece });
+}
+
+/** Returns the id of its task. */
+async function startImport(calls: Calls, exchange: Exchange, { upload, image, bytes, ...rest }: Upload): Promise<string> {
+  const request = { name: image, source: `upload:${upload}/${bytes}`, ...rest };
+  return (await callMethod<ImportImageResponse__Output>(calls, exchange, `${SERVICE}/ImportImage`, request)).taskId;
+}
+
+/** A client that has missed the last answer asks again. */
+async function isImported(calls: Calls, exchange: Exchange, { upload, image }: Upload): Promise<boolean> {
+  try {
+    return (await callMethod<GetImageResponse__Output>(calls, exchange, `${SERVICE}/GetImage`, { image })).upload === upload;
+  } catch (thrown) {
+    if (asRoostError(thrown).fault.kind === "not-found") return false;
+    throw thrown;
+  }
+}
+
+function bytesIn({ request }: Exchange, header: string): number {
+  const text = String(request.headers[header.toLowerCase()]);
+  if (!BYTES.test(text)) throw invalid(header, "expected a number of bytes");
+  return Number(text);
+}
+
+/** `image ZGViaWFu,pool bmZz`. Clients add keys of their own, so unknown ones are no error. */
+function metadataOf({ request }: Exchange): Partial<Record<string, string>> {
+  const pairs = String(request.headers["upload-metadata"] ?? "")
+    .split(",")
+    .filter((pair) => pair !== "");
+  return Object.fromEntries(
+    pairs.map((pair) => {
+      const [, key, value = ""] = /^(\S+)(?: ([A-Za-z0-9+/]+={0,2}))?$/.exec(pair.trim()) ?? [];
+      if (key === undefined) throw invalid("Upload-Metadata", "expected KEY BASE64,KEY BASE64");
+      return [key, Buffer.from(value, "base64").toString("utf8")];
+    }),
+  );
+}
+
+function addressOf({ upload, image, bytes, checksum, pool, node }: Upload): string {
+  return `${UPLOADS}/${Buffer.from([upload, image, bytes, checksum, pool, node].join(" ")).toString("base64url")}`;
+}
+
+function uploadAt(pathname: string): Upload {
+  const text = Buffer.from(pathname.slice(UPLOADS.length + 1), "base64url").toString("utf8");
+  const [upload = "", image = "", bytes = "", checksum = "", pool = "", node] = text.split(" ");
+  if (upload === "" || node === undefined || !BYTES.test(bytes))
+    throw new RoostError({ kind: "not-found", what: "upload", name: pathname }, `POST ${UPLOADS} begins one`);
+  return { upload, image, bytes: Number(bytes), checksum, pool, node };
+}
