@@ -215,6 +215,12 @@ export const METHODS: { readonly [S in ServiceName]: { readonly [M in MethodName
     PauseReceiver: admin("cluster", "POST /alerts/receivers/{name}/pause"),
     DeleteReceiver: admin("cluster", "DELETE /alerts/receivers/{name}"),
   },
+  SubscriptionService: {
+    ListSubscriptions: inVdc(view("user", "GET /subscriptions")),
+    CreateSubscription: inVdc(view("user", "POST /subscriptions")),
+    AcknowledgeEvents: inVdc(view("user", "POST /subscriptions/{subscription}/acknowledge")),
+    DeleteSubscription: inVdc(view("user", "DELETE /subscriptions/{subscription}")),
+  },
   UsageService: {
     ListUsage: inVdc(andNodes(view("vm", "GET /usage"))),
     GetUsageHistory: inVdc(andNodes(view("vm", "GET /usage/history"))),

@@ -27,6 +27,7 @@ import { nodeService } from "./services/node.ts";
 import { policyService } from "./services/policy.ts";
 import { poolService } from "./services/pool.ts";
 import { schedulerService } from "./services/scheduler.ts";
+import { subscriptionService } from "./services/subscription.ts";
 import { taskService } from "./services/task.ts";
 import { usageService } from "./services/usage.ts";
 import { userService } from "./services/user.ts";
@@ -92,6 +93,7 @@ const SERVICES: { readonly [Service in ServiceName]: ServiceMethods<Service, Cal
   PolicyService: policyService,
   PoolService: poolService,
   SchedulerService: schedulerService,
+  SubscriptionService: subscriptionService,
   TaskService: taskService,
   UsageService: usageService,
   UserService: userService,

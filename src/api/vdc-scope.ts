@@ -107,6 +107,11 @@ function vdcsOf(view: View, command: Command): readonly (string | null)[] {
       return [view.volumes?.get(command.volumeId)?.vdc ?? null];
     case "task.cancel":
       return [view.tasks.get(command.taskId)?.vdc ?? null];
+    // They belong to users, and their service checks whose they are.
+    case "subscription.create":
+    case "subscription.acknowledge":
+    case "subscription.delete":
+      return [];
     default:
       return [null];
   }

@@ -20,6 +20,7 @@ import { addNetworkCommands, listNetworks } from "./commands/network.ts";
 import { addLoginCommands } from "./commands/login.ts";
 import { addNodeCommands } from "./commands/node.ts";
 import { addPolicyCommands, addZoneCommands } from "./commands/policy.ts";
+import { addSubscriptionCommands } from "./commands/subscription.ts";
 import { addTaskCommands } from "./commands/task.ts";
 import { addTopCommand } from "./commands/top.ts";
 import { addTrashCommands } from "./commands/trash.ts";
@@ -88,6 +89,7 @@ export function buildProgram({ io, handlers, listDir }: ProgramOptions): Command
   addTopCommand(program, io);
   addAlertCommands(program, io);
   addEventCommands(program, io);
+  addSubscriptionCommands(program, io);
   addLogCommand(program, io);
   addDoctorCommand(program, io, handlers);
   addSettingsCommands(program, io);

@@ -2,6 +2,7 @@
 
 /** Comments of proto/ by message, field and method: `Vm`, `Vm.state`, `VmService.CreateVm`. What has none is missing. */
 export const comments: Readonly<Record<string, string>> = {
+  "AcknowledgeEventsRequest.subscription": "Its name. An admin names that of another user as OWNER/NAME.",
   "AdoptVmRequest.domain": "Name or id that it has there.",
   "AdoptVmRequest.name": "Its name in the cluster; empty takes the one that it has.",
   "AdoptVmRequest.plan": "Only say what would be.",
@@ -131,6 +132,7 @@ export const comments: Readonly<Record<string, string>> = {
   "CreateVmResponse.unknown": "Of a plan: what could not be found out.",
   "CreateVmResponse.warnings": "What is allowed and seldom meant, such as a MAC address that another VM has, too.",
   "DeleteImageResponse.taskIds": "One for each copy.",
+  "DeleteSubscriptionRequest.subscription": "As in AcknowledgeEventsRequest.",
   "DeleteVmRequest.now": "Its disks are deleted at once; else they are kept in the trash for a while.",
   "DeleteVmRequest.revision": "The VM's revision when it was looked at: refused if anything of it has changed since. 0: as it is now.",
   "DeleteVmRequest.vm": "Name, id, or a unique prefix of an id of 8 characters or more. Whoever has looked at the VM names its id: a name may be another VM's by now.",
@@ -560,6 +562,12 @@ export const comments: Readonly<Record<string, string>> = {
   "StopAgentResponse.keptVms": "VMs under HA that run here, by name: the keeper stays for them.",
   "StopAgentResponse.parkedMs": "0: not parked.",
   "StopAgentResponse.quorumEnds": "Without this node too few voters are there: until one is back nothing can be changed, and HA VMs of all nodes end with their claims.",
+  "Subscription.acknowledged": "Events up to and with this revision are not sent again.",
+  "Subscription.owner": "A user's name; root@ for root of any node.",
+  "Subscription.state": "current: nothing has happened since. behind: something has. overrun: some of it is no longer kept.",
+  "SubscriptionService.AcknowledgeEvents": "Says that the reader has dealt with all events up to a revision. It never goes back, so it may be repeated.",
+  "SubscriptionService.CreateSubscription": "It belongs to the caller, and begins with the next event.",
+  "SubscriptionService.ListSubscriptions": "The caller's own; an admin gets all.",
   "TableDifference.first": "First character of the first keys that differ; empty if the table differs as a whole.",
   "TakeOverPoolRequest.node": "Empty for a shared pool: any node that answers.",
   "Task.action": "deploy, recover, shutdown, force-shutdown, restart, force-restart, pause, unpause, delete, migrate, import-volume, delete-volume.",
@@ -704,6 +712,7 @@ export const comments: Readonly<Record<string, string>> = {
   "VolumeService.ImportVolume": "Copies an image into a pool, from a file of a node or from an address. Answers at once; the task does it.",
   "WatchEventsRequest.noFollow": "True: end after the events that exist already.",
   "WatchEventsRequest.subjectIds": "Only events of these objects; empty for all.",
+  "WatchEventsRequest.subscription": "Begin after what this subscription has acknowledged, or at from_revision if that is later.",
   "WatchEventsResponse.bookmark": "Everything up to and with this revision has been sent: a watcher goes on from the next, on any node. 0 with an event.",
   "WatchEventsResponse.event": "Absent in a bookmark.",
   "WatchLogRequest.lines": "How many of the last lines; 0: 200.",

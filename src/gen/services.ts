@@ -13,6 +13,7 @@ import type { NodeService } from "./roost/v1/node.ts";
 import type { PolicyService } from "./roost/v1/policy.ts";
 import type { PoolService } from "./roost/v1/pool.ts";
 import type { SchedulerService } from "./roost/v1/scheduler.ts";
+import type { SubscriptionService } from "./roost/v1/subscription.ts";
 import type { TaskService } from "./roost/v1/task.ts";
 import type { UsageService } from "./roost/v1/usage.ts";
 import type { UserService } from "./roost/v1/user.ts";
@@ -36,6 +37,7 @@ export interface Services {
   PolicyService: PolicyService;
   PoolService: PoolService;
   SchedulerService: SchedulerService;
+  SubscriptionService: SubscriptionService;
   TaskService: TaskService;
   UsageService: UsageService;
   UserService: UserService;

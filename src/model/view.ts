@@ -17,6 +17,7 @@ import type { Policy, ZoneRole } from "./placement/policy.ts";
 import type { Pool } from "./storage/pool.ts";
 import type { TrashedVm } from "./storage/trash.ts";
 import type { Volume } from "./storage/volume.ts";
+import type { Subscription } from "./subscription.ts";
 import type { Task } from "./task/task.ts";
 import type { Vdc, VdcUsage } from "./vdc.ts";
 import type { Vm } from "./vm.ts";
@@ -46,6 +47,10 @@ export interface View {
   /** Problems that last or have ended lately, and who is told of them, by name; absent if the view is not of a running cluster. */
   readonly alerts?: ReadonlyMap<string, Alert>;
   readonly receivers?: ReadonlyMap<string, Receiver>;
+  /** By OWNER/NAME. */
+  readonly subscriptions?: ReadonlyMap<string, Subscription>;
+  /** The revisions of which events are kept. */
+  readonly events?: { readonly from: number; readonly newest: number };
   /** What nodes say of the backups of the state that they make, by node id; absent: nothing. */
   readonly backups?: ReadonlyMap<string, Backup>;
   /** What users changed, or were refused to change, by revision; absent: not kept. */

@@ -20,6 +20,7 @@ import * as pool from "./appliers/pool.ts";
 import * as recovery from "./appliers/recovery.ts";
 import * as secrets from "./appliers/secrets.ts";
 import * as shutdown from "./appliers/shutdown.ts";
+import * as subscription from "./appliers/subscription.ts";
 import * as task from "./appliers/task.ts";
 import * as token from "./appliers/token.ts";
 import * as trash from "./appliers/trash.ts";
@@ -138,6 +139,9 @@ const APPLIERS: { [T in CommandType]: Applier<T> } = {
   "receiver.set": alert.setReceiver,
   "receiver.pause": alert.pause,
   "receiver.delete": alert.removeReceiver,
+  "subscription.create": subscription.create,
+  "subscription.acknowledge": subscription.acknowledge,
+  "subscription.delete": subscription.remove,
   "provider.set": provider.set,
   "provider.unset": provider.unset,
   "provider.enter": provider.enter,

@@ -52,8 +52,9 @@ export function audited(
 ): RowChange[] {
   const { actor, atMs, command, via = LOCAL_SOCKET } = envelope;
   const isAsked = actor.startsWith("user:") || actor === "anonymous";
-  // What benchmarks write is no change of the cluster.
-  if (!isAsked || command.type === "bench.put" || clusterLevel(state) < AUDIT_LEVEL) return [];
+  // What benchmarks write, and how far a reader has come, is no change of the cluster.
+  if (!isAsked || command.type === "bench.put" || command.type === "subscription.acknowledge" || clusterLevel(state) < AUDIT_LEVEL)
+    return [];
   const { outcome, events } = said;
   const names = [...new Set(events.map(({ subjectName }) => subjectName))];
   const row: AuditRow = {

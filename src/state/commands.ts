@@ -14,6 +14,7 @@ import { POLICY_COMMANDS } from "./commands/policy.ts";
 import { POOL_COMMANDS } from "./commands/pool.ts";
 import { SECRETS_COMMANDS } from "./commands/secrets.ts";
 import { PROVIDER_COMMANDS } from "./commands/provider.ts";
+import { SUBSCRIPTION_COMMANDS } from "./commands/subscription.ts";
 import { TASK_COMMANDS } from "./commands/task.ts";
 import { USER_COMMANDS } from "./commands/user.ts";
 import { VDC_COMMANDS } from "./commands/vdc.ts";
@@ -35,6 +36,7 @@ export const COMMANDS = {
   ...USER_COMMANDS,
   ...PROVIDER_COMMANDS,
   ...ALERT_COMMANDS,
+  ...SUBSCRIPTION_COMMANDS,
   ...BACKUP_COMMANDS,
   ...BENCH_COMMANDS,
 };

@@ -107,6 +107,7 @@ export type EventKind =
   | "alert.began"
   | "alert.ended"
   | "receiver.changed"
+  | "subscription.changed"
   | "fencing.changed"
   | "fence.began"
   | "fence.try"

@@ -23,6 +23,7 @@ import { HistoryRows } from "./history-rows.ts";
 import { LeaseRows } from "./lease-rows.ts";
 import { OwnAnswers } from "./requests.ts";
 import { Table, type TableRows } from "./table.ts";
+import type { Subscription } from "../model/subscription.ts";
 import { TaskRows } from "./tasks/index.ts";
 import { TrashRows } from "./trash-rows.ts";
 import { VmRows } from "./vm-rows.ts";
@@ -166,6 +167,8 @@ export const TABLES = {
   receivers: table({ prefix: "45", rows: () => new Table<Receiver>(), level: 4, scheduler: "nothing" }),
   /** By the id of the node that makes them. */
   backups: table({ prefix: "46", rows: () => new Table<Backup>(), level: 4, scheduler: "nothing" }),
+  /** By OWNER/NAME. */
+  subscriptions: table({ prefix: "47", rows: () => new Table<Subscription>(), level: 4, scheduler: "nothing" }),
 };
 
 export type TableName = keyof typeof TABLES;

@@ -315,7 +315,7 @@ t.test("events: all kept, then on, with no gap and none twice", async (t) => {
   const context = { ...cluster.as(), signal: abort.signal };
   const past: number[] = [];
   for await (const { event } of clusterService.WatchEvents(
-    { fromRevision: 0, subjectIds: [], noFollow: true, consistency: "CONSISTENCY_LINEARIZABLE" },
+    { fromRevision: 0, subjectIds: [], subscription: "", noFollow: true, consistency: "CONSISTENCY_LINEARIZABLE" },
     cluster.as(),
   ))
     if (event !== null && event !== undefined) past.push(event.revision ?? 0);
@@ -323,7 +323,7 @@ t.test("events: all kept, then on, with no gap and none twice", async (t) => {
   const followed: string[] = [];
   const marks: number[] = [];
   for await (const { event, bookmark } of clusterService.WatchEvents(
-    { fromRevision: 1, subjectIds: [], noFollow: false, consistency: "CONSISTENCY_LINEARIZABLE" },
+    { fromRevision: 1, subjectIds: [], subscription: "", noFollow: false, consistency: "CONSISTENCY_LINEARIZABLE" },
     context,
   )) {
     if (event === undefined || event === null) {

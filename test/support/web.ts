@@ -43,7 +43,7 @@ export async function webDoor(t: Pick<typeof tap, "teardown">, cluster: TestClus
     const parts: Buffer[] = [];
     for await (const part of response as AsyncIterable<Buffer>) parts.push(part);
     const text = Buffer.concat(parts).toString("utf8");
-    const isJson = /json/.test(response.headers["content-type"] ?? "");
+    const isJson = text !== "" && /json/.test(response.headers["content-type"] ?? "");
     return { status: response.statusCode ?? 0, headers: response.headers, body: isJson ? (JSON.parse(text) as unknown) : text };
   };
   return {

@@ -53,6 +53,7 @@ import { isSeen } from "../vdc-scope.ts";
 import { eventsFrom } from "../watch.ts";
 import { secretsMethods, toCaChange } from "./secrets.ts";
 import { QUORUM_SILENCE_MS, alarmsOf, levelHeldBackBy, stateMethods } from "./state.ts";
+import { nextRevisionOf } from "./subscription.ts";
 
 const HOUR_MS = 3_600_000;
 const DEFAULT_TOKEN_MS = HOUR_MS;
@@ -407,10 +408,11 @@ export const clusterService: ServiceMethods<"ClusterService", CallContext> = {
   },
 
   async *WatchEvents(request, context) {
-    await readState(context, request.consistency);
+    const { view } = await readState(context, request.consistency);
     if (request.fromRevision < 0) throw invalid("from_revision", "expected 0 or a revision");
+    const from = Math.max(request.fromRevision, request.subscription === "" ? 0 : nextRevisionOf(context, view, request.subscription));
     const wanted = new Set(request.subjectIds);
-    for await (const told of eventsFrom(context.store, request.fromRevision, !request.noFollow, context.signal)) {
+    for await (const told of eventsFrom(context.store, from, !request.noFollow, context.signal)) {
       if ("upTo" in told) yield { bookmark: told.upTo };
       else if (!isSeen(context.identity, told.event)) continue;
       else if (wanted.size === 0 || wanted.has(told.event.subjectId) || wanted.has(told.event.objectId ?? ""))

@@ -26,10 +26,16 @@ export function addEventCommands(program: Command, io: Io): void {
       "print new events until you interrupt it; --timeout has no effect; after a lost connection it continues, with another node if necessary",
     )
     .option("--from <revision>", "begin with this revision; to continue, use the last revision that you got + 1")
-    .action((options: { follow?: boolean; from?: string }, command: Command) =>
+    .option("--subscription <name>", "print what this subscription has not acknowledged, and acknowledge it (roost subscription)")
+    .option("--no-ack", "with --subscription: leave that to `roost subscription ack`")
+    .action((options: { follow?: boolean; from?: string; subscription?: string; ack: boolean }, command: Command) =>
       withSession(io, command, async (session) => {
-        const from = options.from === undefined ? 0 : Number(options.from);
-        if (!Number.isSafeInteger(from) || from < 0) throw invalid("--from", `expected a revision, not ${JSON.stringify(options.from)}`);
+        const { from = "0", subscription = "", ack } = options;
+        if (subscription === "" && !ack) throw invalid("--no-ack", "expected --subscription with it");
+        if (subscription !== "" && from !== "0")
+          throw invalid("--from", "a subscription knows where it begins", "roost subscription ack skips events");
+        if (options.follow === true && subscription !== "" && session.format === "yaml")
+          throw invalid("--output", "yaml is printed only at the end", "follow a subscription with -o json");
         const structured = session.format === "json" || session.format === "yaml";
         // With --follow each line is one object. Otherwise everything is one array, like every list.
         const isLines = session.format === "json" && options.follow === true;
@@ -39,30 +45,50 @@ export function addEventCommands(program: Command, io: Io): void {
           else if (structured) rows.push(eventRow(event));
           else io.out(line(io, event));
         };
-        if (options.follow === true) await followEvents(session, command.optsWithGlobals<GlobalOptions>(), from, tell);
-        else await eventsOnce(session, from, tell);
+        const printed = async (client: RpcClient, revision: number): Promise<void> => {
+          if (subscription !== "" && ack)
+            await client.call("SubscriptionService", "AcknowledgeEvents", { subscription, revision }, session.limits);
+        };
+        const reader = { fromRevision: revisionIn("--from", from), subscription, tell, printed };
+        let upTo = 0;
+        if (options.follow === true) await followEvents(session, command.optsWithGlobals<GlobalOptions>(), reader);
+        else upTo = await eventsOnce(session, reader);
         if (structured && !isLines) await printValue(io, session.format === "yaml" ? "yaml" : "json", rows);
+        if (upTo > 0) await printed(session.client, upTo);
       }),
     );
 }
 
-async function eventsOnce(session: Session, fromRevision: number, tell: (event: Event__Output) => void): Promise<void> {
+export function revisionIn(field: string, text: string): number {
+  if (!/^\d{1,15}$/.test(text)) throw invalid(field, `expected a revision, not ${JSON.stringify(text)}`);
+  return Number(text);
+}
+
+interface Reader {
+  fromRevision: number;
+  /** Empty: none. */
+  subscription: string;
+  tell: (event: Event__Output) => void;
+  /** All events up to this revision are printed. */
+  printed: (client: RpcClient, revision: number) => Promise<void>;
+}
+
+/** Returns the revision up to which it has told all. */
+async function eventsOnce(session: Session, { fromRevision, subscription, tell }: Reader): Promise<number> {
   const limits = { signal: session.io.signal, timeoutMs: session.limits.timeoutMs };
-  const request = { fromRevision, noFollow: true, consistency: session.consistency };
-  for await (const { event } of session.client.watch("ClusterService", "WatchEvents", request, limits)) {
-    if (event !== null) tell(event);
+  const request = { fromRevision, subscription, noFollow: true, consistency: session.consistency };
+  let upTo = 0;
+  for await (const { event, bookmark } of session.client.watch("ClusterService", "WatchEvents", request, limits)) {
+    if (event === null) upTo = bookmark;
+    else tell(event);
   }
+  return upTo;
 }
 
 /**
  * Follows the events until it is interrupted. After a lost connection it continues after the last bookmark, and leaves out what was printed already.
  */
-async function followEvents(
-  session: Session,
-  flags: GlobalOptions,
-  fromRevision: number,
-  tell: (event: Event__Output) => void,
-): Promise<void> {
+async function followEvents(session: Session, flags: GlobalOptions, { fromRevision, subscription, tell, printed }: Reader): Promise<void> {
   const { io } = session;
   let next = fromRevision;
   let told = { revision: -1, position: -1 };
@@ -72,12 +98,13 @@ async function followEvents(
     try {
       // Asks the node for the others while it still answers, to be able to continue without it.
       lasting ??= clientFor(session.format, await connectLasting(io, flags, session));
-      const request = { fromRevision: next, noFollow: false, consistency: session.consistency };
+      const request = { fromRevision: next, subscription, noFollow: false, consistency: session.consistency };
       const stream = lasting.watch("ClusterService", "WatchEvents", request, { signal: io.signal });
       for await (const { event, bookmark } of stream) {
         cutMs = null;
         if (event === null) {
           next = Math.max(next, bookmark + 1);
+          await printed(lasting, bookmark);
           continue;
         }
         if (event.revision < told.revision || (event.revision === told.revision && event.position <= told.position)) continue;

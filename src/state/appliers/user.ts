@@ -6,6 +6,7 @@ import { requireVdcs } from "./vdc.ts";
 import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
+import { removeSubscriptionsOf } from "./subscription.ts";
 import { requireSealedText } from "./secrets.ts";
 
 /** No certificate is valid for longer. So after this time nothing of a deleted user is left. */
@@ -109,6 +110,7 @@ export function remove(tx: Transaction, { userId }: Command<"user.delete">): Com
   const { id, name, createdAtMs, createdBy } = user;
   const past = { id, name, createdAtMs, createdBy, grants: {}, tokens: [], credentialsSince: tx.index, deletedAtMs: tx.atMs };
   tx.put("users", userId, { ...past, revision: tx.index });
+  removeSubscriptionsOf(tx, name);
   tx.emit("user.deleted", userId, name, "deleted");
   return { ids: [userId] };
 }

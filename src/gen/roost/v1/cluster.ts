@@ -433,6 +433,8 @@ export interface WatchEventsRequest__Output {
   /** True: end after the events that exist already. */
   noFollow: boolean;
   consistency: Consistency;
+  /** Begin after what this subscription has acknowledged, or at from_revision if that is later. */
+  subscription: string;
 }
 export type WatchEventsRequest = Sent<WatchEventsRequest__Output>;
 

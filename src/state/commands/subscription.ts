@@ -1,0 +1,9 @@
+/** Subscriptions to the events. `key` is OWNER/NAME. */
+import { text, whole } from "../../base/schema.ts";
+import { command } from "./declaration.ts";
+
+export const SUBSCRIPTION_COMMANDS = {
+  "subscription.create": command({ owner: text, name: text }, { level: 4 }),
+  "subscription.acknowledge": command({ key: text, revision: whole }, { level: 4 }),
+  "subscription.delete": command({ key: text }, { level: 4 }),
+};
