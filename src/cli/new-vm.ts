@@ -3,9 +3,9 @@ import { invalid } from "../base/errors.ts";
 import { formatBytesExact } from "../base/units.ts";
 import { WINDOWS } from "../base/windows.ts";
 import { getImage } from "./commands/image.ts";
-import { pairOf } from "./pair.ts";
+import { pairOf } from "../base/pair.ts";
 import type { Session } from "./session.ts";
-import { wholeNumber } from "./whole-number.ts";
+import { wholeNumber } from "../base/whole-number.ts";
 
 /** Flags and help. */
 export const NEW_VM_OPTIONS: readonly (readonly [flags: string, about: string])[] = [

@@ -8,7 +8,7 @@ import { printValue } from "../output.ts";
 import { withSession } from "../session.ts";
 import type { Session } from "../session.ts";
 import { facts } from "../table.ts";
-import { wholeNumber } from "../whole-number.ts";
+import { wholeNumber } from "../../base/whole-number.ts";
 
 /** Writes use only this many keys, because the rows of a benchmark stay in the state. */
 const KEYS = 1_000;

@@ -11,7 +11,7 @@ import { networkRow } from "../rows.ts";
 import { eachOf, findAll, showEach, withSession } from "../session.ts";
 import type { Session } from "../session.ts";
 import { facts, table } from "../table.ts";
-import { wholeNumber } from "../whole-number.ts";
+import { wholeNumber } from "../../base/whole-number.ts";
 
 const COLUMNS: Column<Network__Output>[] = [
   { header: "NAME", cell: (row) => row.name },

@@ -1,5 +1,5 @@
 /** Options such as `--label tier=front`. */
-import { invalid } from "../base/errors.ts";
+import { invalid } from "./errors.ts";
 
 /** @throws RoostError `invalid` */
 export function pairOf(option: string, text: string): [key: string, value: string] {

@@ -1,5 +1,5 @@
 /** Numbers that options take. */
-import { invalid } from "../base/errors.ts";
+import { invalid } from "./errors.ts";
 
 /** @throws RoostError `invalid` for anything but a whole number within the bounds. */
 export function wholeNumber(option: string, text: string, min: number, max: number): number {

@@ -1,0 +1,89 @@
+/** Single values of a definition, as `roost vm set` and the page's form change them. */
+import { type DefinitionInput, readDefinition, writeDefinition } from "./definition.ts";
+import { invalid, RoostError } from "./errors.ts";
+import { pairOf } from "./pair.ts";
+import { wholeNumber } from "./whole-number.ts";
+
+export interface SetOptions {
+  name?: string;
+  cpus?: string;
+  memory?: string;
+  description?: string;
+  diskSize?: string[];
+  addDisk?: string[];
+  removeDisk?: string[];
+  cdrom?: string;
+  addNic?: string[];
+  removeNic?: string[];
+  label?: string[];
+  removeLabel?: string[];
+  ha?: string;
+  priority?: string;
+  restart?: string;
+  plan?: boolean;
+}
+
+/** The options as a file would say them, so that they are read and checked in the same way. */
+export function withOptions(definition: DefinitionInput, options: SetOptions): DefinitionInput {
+  const { name, cpus, memory, description, diskSize = [], label = [], removeLabel = [], ha, priority, restart } = options;
+  const plain = writeDefinition(definition);
+  if (name !== undefined) plain["name"] = name;
+  if (cpus !== undefined) plain["cpus"] = wholeNumber("--cpus", cpus, 1, 512);
+  if (memory !== undefined) plain["memory"] = memory;
+  if (description !== undefined) plain["description"] = description;
+  if (restart !== undefined) plain["restart"] = restart;
+  for (const text of diskSize) {
+    const [target, size] = pairOf("--disk-size", text);
+    const disk = ((plain["disks"] ?? []) as Record<string, unknown>[]).find((one) => one["target"] === target);
+    if (disk === undefined)
+      throw invalid("--disk-size", `there is no disk ${target}`, "`roost vm show` lists the disks; `roost vm edit` adds one");
+    disk["size"] = size;
+  }
+  changeDevices(plain, options);
+  const gone = new Set(removeLabel);
+  const labels = Object.entries((plain["labels"] ?? {}) as Record<string, string>).filter(([key]) => !gone.has(key));
+  plain["labels"] = Object.fromEntries([...labels, ...label.map((text) => pairOf("--label", text))]);
+  const { enabled, ...others } = (plain["ha"] ?? {}) as Record<string, unknown>;
+  const isOn = ha === undefined ? enabled : haOf(ha);
+  plain["ha"] = {
+    ...others,
+    ...(isOn === undefined ? {} : { enabled: isOn }),
+    ...(priority === undefined ? {} : { priority: wholeNumber("--priority", priority, 0, 1_000) }),
+  };
+  const { input, violations } = readDefinition(plain);
+  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations }, "nothing was changed");
+  return input;
+}
+
+type Plain = Record<string, unknown>;
+
+function changeDevices(plain: Plain, { addDisk = [], removeDisk = [], cdrom, addNic = [], removeNic = [] }: SetOptions): void {
+  const listOf = (key: string): Plain[] => (plain[key] ?? []) as Plain[];
+  const without = (option: string, all: Plain[], names: readonly string[], keys: readonly string[]): Plain[] => {
+    for (const name of names)
+      if (!all.some((one) => keys.some((key) => one[key] === name)))
+        throw invalid(option, `the VM has no ${name}`, "`roost vm show` lists its disks and network cards");
+    return all.filter((one) => !keys.some((key) => names.includes(one[key] as string)));
+  };
+  let disks = without("--remove-disk", listOf("disks"), removeDisk, ["target"]);
+  if (cdrom !== undefined) {
+    const drive = disks.find((disk) => disk["device"] === "cdrom");
+    disks = disks.filter((disk) => disk !== drive);
+    const { source: _source, pool: _pool, image: _image, ...same } = drive ?? {};
+    const medium = cdrom.includes("/") ? { source: cdrom } : { image: cdrom };
+    if (cdrom !== "none") disks.push({ ...same, device: "cdrom", ...medium });
+  }
+  for (const text of addDisk) {
+    const [size = "", pool = disks[0]?.["pool"]] = text.split("/").toReversed();
+    if (pool === undefined) throw invalid("--add-disk", `expected POOL/${size}, because the VM has no disk yet`);
+    disks.push({ pool, size });
+  }
+  const nics = without("--remove-nic", listOf("nics"), removeNic, ["ip", "mac"]);
+  plain["disks"] = disks;
+  plain["nics"] = [...nics, ...addNic.map((network) => ({ network }))];
+}
+
+function haOf(text: string): boolean | undefined {
+  if (text !== "on" && text !== "off" && text !== "auto") throw invalid("--ha", `expected on, off or auto, not ${JSON.stringify(text)}`);
+  return text === "auto" ? undefined : text === "on";
+}
