@@ -18,7 +18,7 @@ export const NEW_VM_OPTIONS: readonly (readonly [flags: string, about: string])[
   ["--cpus <number>", "default: 2"],
   ["--memory <size>", "default: 2GiB"],
   ["--disk <size>", "size of its disk (default: 20GiB, or the image's if that is larger)"],
-  ["--pool <pool>", "where its disk is made (default: where the image is)"],
+  ["--pool <pool>", "where its disk is made (default: the shared pool if there is one, else where the image is)"],
   ["--network <network...>", "a network card in each of these networks; none: no card (default: default)"],
   ["--firmware <firmware>", "bios or uefi (default: bios)"],
   ["--secure-boot", "UEFI that starts only signed systems"],

@@ -8,6 +8,7 @@ import { isPlain } from "../base/plain-text.ts";
 import { keyOf } from "../base/shape.ts";
 import { didYouMean } from "../base/suggest.ts";
 import { hash32 } from "./hash.ts";
+import { DEFAULT_POOL } from "./storage/pool.ts";
 import { checkRank, checkRequirements, printFault } from "./expression/check.ts";
 import { checkGuestContext } from "./guest-context.ts";
 import { parseIp } from "./network/address.ts";
@@ -323,9 +324,15 @@ function checkDisks(disks: ReceivedDefinition["disks"], key: string, faults: Fau
   for (const target of context.keptTargets ?? []) if (!taken.has(target)) taken.set(target, -1);
   return disks.map((disk, i) => {
     const from = withSource(disk, `${key}[${i}]`, faults, context);
-    const pool = from.pool === "" && from.source === "" ? (context.pool ?? "") : from.pool;
+    // The copy of an image stays beside the image, unless there is a pool in which HA protects it.
+    const takesUsual = from.source === "" || (isCopyOfImage(disk) && context.pool !== DEFAULT_POOL);
+    const pool = from.pool === "" && takesUsual ? (context.pool ?? "") : from.pool;
     return checkDisk({ ...from, pool }, `${key}[${i}]`, taken, faults);
   });
+}
+
+export function isCopyOfImage({ image, device, clone }: ReceivedDisk): boolean {
+  return image !== "" && device !== "cdrom" && clone !== false;
 }
 
 /** An image is another name for the source. */

@@ -120,11 +120,14 @@ t.test("disks: targets are dealt out around those that are taken", async (t) => 
 
 await t.test("an image is another name for a source", (t) => {
   const images = new Map([["debian", "local/image-debian"]]);
-  const disksOf = (disk: object) => checkDefinition(received(readDefinition({ ...MINIMAL, disks: [disk] }).input), { ...CONTEXT, images });
+  const disksOf = (disk: object, pool = "default") =>
+    checkDefinition(received(readDefinition({ ...MINIMAL, disks: [disk] }).input), { ...CONTEXT, images, pool });
   const made = disksOf({ image: "debian", size: "20GiB" });
   t.match(made.ok && made.definition.disks, [{ pool: "local", source: "local/image-debian", clone: true, sizeBytes: 20 * 2 ** 30 }]);
   const elsewhere = disksOf({ image: "debian", pool: "fast" });
   t.match(elsewhere.ok && elsewhere.definition.disks, [{ pool: "fast", source: "local/image-debian", sizeBytes: null }]);
+  t.match(disksOf({ image: "debian" }, "shared"), { definition: { disks: [{ pool: "shared" }] } }, "its copy goes where HA protects it");
+  t.match(disksOf({ image: "debian", device: "cdrom" }, "shared"), { definition: { disks: [{ pool: "local" }] } }, "a CD is not copied");
   const wrong = disksOf({ image: "debain" });
   t.match(wrong, {
     violations: [{ field: "disks[0].image", message: 'no image is named "debain" (did you mean "debian"?); there are debian' }],

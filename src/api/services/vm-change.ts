@@ -2,7 +2,7 @@
 import type { ReceivedDefinition } from "../../base/definition.ts";
 import { invalid, RoostError, type Violation } from "../../base/errors.ts";
 import type { ChangeVmRequest__Output, ChangeVmResponse } from "../../gen/roost/v1/vm.ts";
-import { checkDefinition } from "../../model/definition.ts";
+import { checkDefinition, isCopyOfImage } from "../../model/definition.ts";
 import { faultsInView } from "../../model/definition-view.ts";
 import { defaultNetwork, withBridges } from "../../model/network/network.ts";
 import { imageSources } from "../../model/storage/image.ts";
@@ -69,8 +69,8 @@ function check(view: View, vm: Vm, said: ReceivedDefinition): VmDefinition {
   const keptTargets = [...(view.volumes?.values() ?? [])].flatMap(({ id, removed }) =>
     removed !== undefined && id.startsWith(`${vm.id}-`) ? id.slice(vm.id.length + 1) : [],
   );
-  const asked = withPools(view, withAddresses(said, present, network), present);
-  const checked = checkDefinition(asked, { vmId: vm.id, arch: present.arch, network, images, keptTargets });
+  const asked = withPools(withAddresses(said, present, network), present);
+  const checked = checkDefinition(asked, { vmId: vm.id, arch: present.arch, network, images, keptTargets, pool: usualPool(view) });
   const own = checked.ok ? [] : checked.violations;
   if (vm.hardware !== undefined)
     for (const field of ["firmware", "tpm"] as const)
@@ -83,11 +83,11 @@ function check(view: View, vm: Vm, said: ReceivedDefinition): VmDefinition {
 }
 
 /** A disk that names no pool stays in its own. */
-function withPools(view: View, said: ReceivedDefinition, present: VmDefinition): ReceivedDefinition {
+function withPools(said: ReceivedDefinition, present: VmDefinition): ReceivedDefinition {
   const disks = said.disks.map((disk, i) => {
-    if (disk.pool !== "" || disk.source !== "" || disk.image !== "") return disk;
+    if (disk.pool !== "" || disk.source !== "" || (disk.image !== "" && !isCopyOfImage(disk))) return disk;
     const has = disk.target === "" ? present.disks[i] : present.disks.find(({ target }) => target === disk.target);
-    return { ...disk, pool: has?.pool ?? usualPool(view) ?? "" };
+    return { ...disk, pool: has?.pool ?? "" };
   });
   return { ...said, disks };
 }
