@@ -32,11 +32,13 @@ export async function followTask(session: Session, task: { id: string; name: str
       session.client.watch("TaskService", "WatchTask", follow, limits),
     )) {
       if (now === null) continue;
-      const line = `${now.id} ${now.action}: ${taskLine(io, now)}`;
+      const doing = taskLine(io, now);
+      const line = `${now.id} ${now.action}: ${doing}`;
       const bytes =
         now.endedAtMs === 0 ? now.jobs.find(({ state, progress }) => state === "sent" && progress?.unit === "bytes")?.progress : null;
       const pace = speedText(bytes === null || bytes === undefined ? null : speed.of(bytes, io.nowMs()));
-      if (line !== told) {
+      const isBetweenJobs = told !== "" && now.endedAtMs === 0 && doing === now.state;
+      if (line !== told && !isBetweenJobs) {
         told = line;
         const at = paint(io, "dim", `+${((io.nowMs() - startMs) / 1000).toFixed(1)}s`, "err");
         io.err(`${at} ${task.name}: ${line}${pace}\n`);

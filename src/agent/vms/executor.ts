@@ -147,7 +147,9 @@ export class Executor {
       if (plan.goal === "end") memory.delete(plan.vmId);
     } catch (error) {
       const reason = asRoostError(error).message;
-      log.warn("a plan failed", { reason });
+      // Each migration ends in this way on its source.
+      if (work.abort.signal.aborted) log.info("a plan was stopped", { reason });
+      else log.warn("a plan failed", { reason });
       if (plan.job !== null && !work.abort.signal.aborted) {
         memory.job(plan, plan.job).lastProblem = reason;
         memory.step(plan, plan.job, STEPS.waits, reason);
