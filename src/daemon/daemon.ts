@@ -6,10 +6,12 @@ import { mkdir } from "node:fs/promises";
 import { openBootClock } from "../agent/keeper/boot-clock.ts";
 import { systemClock } from "../base/clock.ts";
 import type { NodeConfig } from "../base/config.ts";
+import { asRoostError } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
 import { changeIdentity, type Identity } from "../cluster/joining/identity.ts";
 import { OwnCertificate } from "../cluster/joining/own-certificate.ts";
 import { bootsOf } from "../model/outage.ts";
+import { openWayToPools } from "./data-folder.ts";
 import { endAtSignal, endWhenRemoved, endWithCluster } from "./ending.ts";
 import { followOwnRow } from "./own-row.ts";
 import { startAlerts } from "./parts/alerts.ts";
@@ -74,6 +76,9 @@ export async function startDaemon(config: NodeConfig, identity: Identity, { log,
 
   // This node's own work. The API serves before the agent starts, because other nodes may call this one as soon as it is ready.
   const hypervisor = await openHypervisor(context, replica, bootClock);
+  await openWayToPools(config.data).catch((error: unknown) =>
+    log.error("QEMU may not reach the pools in the data folder", { reason: asRoostError(error).message }),
+  );
   const networks = await startNetworks(context, replica, consensus.removed);
   const agent = await openAgent(context, { replica, keeper, hypervisor, serialLogs, networks, bootId: bootClock.bootId });
   const { ready } = agent.agent;

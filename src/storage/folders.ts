@@ -17,10 +17,13 @@ export interface HostFolders {
 
 /** The part of the data folder in which pools may be. */
 const VOLUMES = "volumes";
+const DISKS = "disks";
+/** All parts of the data folder that hold disks of VMs. */
+export const POOL_FOLDERS: readonly string[] = [VOLUMES, DISKS];
 
 /** The folder of the pool `default`. Users cannot name it, so no other pool can lie in it or around it. */
 export function ownPoolOf({ data }: HostFolders): string {
-  return join(data, "disks");
+  return join(data, DISKS);
 }
 
 /** Why the API may not reach the path, for people; null if it may. Links are resolved first, so that none leads out. */

@@ -43,6 +43,16 @@ t.test("installed as any service of Debian", async (t) => {
 
   await apt("install", "--no-install-recommends", "/root/roost.deb");
   t.match(await roost("up"), /cluster with one node is up/);
+
+  // QEMU is not root here, as it is in a lab.
+  await roost("image", "import", "tiny", "/srv/shared/guest.raw", "--wait");
+  await roost("vm", "create", "v0", "--image", "tiny", "--cpus", "1", "--memory", "16MiB", "--disk", "16MiB", "--wait");
+  await roost("vm", "force-shutdown", "v0", "--wait");
+  const owner = await host.run(["find", "/var/lib/roost/disks", "-name", "vm-*-vda.*", "-printf", "%u"]);
+  t.equal(owner, "libvirt-qemu", "the end of a domain leaves its disk to QEMU, who may use it on another node by then");
+  const open = await host.run(["find", "/var/lib/roost", "-mindepth", "1", "-maxdepth", "1", "-perm", "/077"]);
+  t.equal(open.trim(), "/var/lib/roost/disks", "other users reach nothing else in the data folder");
+
   await roost("pool", "create", "shared", "--path", "/srv/shared", "--shared");
   await waitFor("the pools", async () => (await roost("pool", "list", "-o", "json")).split('"available": true').length === 3, 30_000);
   await host.run(["sh", "-c", `printf '%s' '${VM}' >/root/v1.yaml`]);

@@ -30,7 +30,7 @@ export class SerialLogs {
 
   /** Also shortens files that grew while no agent ran, because they may fill the disk. */
   static async open(folder: string, { clock, log }: { clock: Clock; log: Logger }): Promise<SerialLogs> {
-    await mkdir(folder, { recursive: true, mode: 0o755 });
+    await mkdir(folder, { recursive: true, mode: 0o700 });
     const logs = new SerialLogs(folder, clock, log);
     await logs.cut();
     return logs;

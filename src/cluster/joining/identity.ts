@@ -79,10 +79,15 @@ function isIdentity(value: unknown): value is Identity {
   return typeof clusterId === "string" && typeof nodeId === "string" && typeof peerId === "number" && typeof tls === "object";
 }
 
-/** Writes the file whole or not at all. Resolves when it is on disk. */
+/** For a node whose agent does not run. Closes the folder to other users, because its databases may be new. */
 export async function saveIdentity(dataDir: string, identity: Identity): Promise<void> {
   await mkdir(dataDir, { recursive: true, mode: 0o700 });
   await chmod(dataDir, 0o700);
+  await writeIdentity(dataDir, identity);
+}
+
+/** Writes the file whole or not at all. Resolves when it is on disk. */
+async function writeIdentity(dataDir: string, identity: Identity): Promise<void> {
   await writeDurably(join(dataDir, FILE), JSON.stringify(identity, null, 2));
 }
 
@@ -93,7 +98,7 @@ export function changeIdentity(dataDir: string, changes: Partial<Identity>): Pro
   const changed = changing.then(async () => {
     const known = await loadIdentity(dataDir);
     if (known === null) throw new RoostError({ kind: "precondition", reason: `${dataDir} no longer has a node` });
-    await saveIdentity(dataDir, { ...known, ...changes });
+    await writeIdentity(dataDir, { ...known, ...changes });
   });
   changing = changed.catch(() => {});
   return changed;

@@ -3,6 +3,7 @@ import { RoostError } from "../../base/errors.ts";
 import type { Device, DeviceName, DomainDevices } from "../driver.ts";
 import type { LibvirtDriverContext } from "./context.ts";
 import { buildDeviceXml, emptyDriveXml, readDevices, type SeenDevice } from "./domain-xml.ts";
+import { handOver, qemuOwner } from "./owner.ts";
 import { constants } from "./protocol.gen.ts";
 import type { NonnullDomain } from "./protocol.gen.ts";
 
@@ -22,7 +23,7 @@ export async function devicesOf({ client }: Calls, dom: NonnullDomain): Promise<
 }
 
 export async function plug({ client }: Calls, dom: NonnullDomain, device: Device): Promise<void> {
-  const xml = buildDeviceXml(device);
+  const xml = buildDeviceXml(device, "disk" in device && (await handOver(await qemuOwner(client), { disks: [device.disk] })));
   if ("nic" in device) return void (await client.call("DOMAIN_ATTACH_DEVICE_FLAGS", { dom, xml, flags: LIVE }));
   const { target, bus, device: kind } = device.disk;
   const { devices, hasScsi } = await seen(client, dom);

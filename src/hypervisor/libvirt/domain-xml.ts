@@ -32,6 +32,8 @@ export interface DomainXmlOptions {
   arch: string;
   /** Where the domain finds its TPM. Absent: it has none. */
   tpmSocket?: string;
+  /** QEMU's user has the files that the guest writes, and libvirt must not change that (owner.ts). */
+  isHandedOver?: boolean;
 }
 
 /** libvirt's definition of `spec`; the caller has validated it. Memory in MiB, file paths absolute on the node. */
@@ -79,7 +81,7 @@ export function buildDomainXml(spec: DomainSpec, options: DomainXmlOptions): str
           ...(spec.firmware === undefined ? [] : slots(spec)),
         ],
         disk: spec.disks.map((one) => ({
-          ...disk(one),
+          ...disk(one, options.isHandedOver === true),
           ...(spec.boot === null ? { boot: { "@_order": String(bootOrder(spec.disks, one)) } } : {}),
         })),
         interface: spec.nics.map(nic),
@@ -98,8 +100,8 @@ export function buildDomainXml(spec: DomainSpec, options: DomainXmlOptions): str
 }
 
 /** A single device, for a domain that runs. */
-export function buildDeviceXml(device: Device): string {
-  return builder.build("disk" in device ? { disk: disk(device.disk) } : { interface: nic(device.nic) });
+export function buildDeviceXml(device: Device, isHandedOver = false): string {
+  return builder.build("disk" in device ? { disk: disk(device.disk, isHandedOver) } : { interface: nic(device.nic) });
 }
 
 /** The drive with this target and nothing in it. */
@@ -267,12 +269,12 @@ function os(spec: DomainSpec, options: DomainXmlOptions): Record<string, unknown
 }
 
 /** Secure boot needs the q35 machine. All VMs with UEFI have it, so that secure boot can be switched on later. */
-function uefi({ kind, nvramPath }: FirmwareSpec, { arch }: DomainXmlOptions): Record<string, unknown> {
+function uefi({ kind, nvramPath }: FirmwareSpec, { arch, isHandedOver }: DomainXmlOptions): Record<string, unknown> {
   const secure = kind === "uefi-secure" ? { "@_secure": "yes" } : {};
   return {
     type: { "@_arch": arch, "@_machine": "q35", "#text": "hvm" },
     loader: { "@_readonly": "yes", ...secure, "@_type": "pflash", "#text": FIRMWARE_FILES[kind].code },
-    nvram: nvramPath,
+    nvram: isHandedOver === true ? { "@_type": "file", source: { "@_file": nvramPath, ...KEEP_OWNER } } : nvramPath,
   };
 }
 
@@ -297,29 +299,35 @@ function bootOrder(disks: readonly DiskAttachment[], one: DiskAttachment): numbe
   return inOrder.indexOf(one) + 1;
 }
 
-function disk(attachment: DiskAttachment): Record<string, unknown> {
+const KEEP_OWNER = { seclabel: { "@_model": "dac", "@_relabel": "no" } };
+
+export function isReadonly({ readonly, device }: DiskAttachment): boolean {
+  return readonly || device === "cdrom";
+}
+
+function disk(attachment: DiskAttachment, isHandedOver: boolean): Record<string, unknown> {
   const cache = attachment.cache === "default" ? {} : { "@_cache": attachment.cache };
-  const isReadonly = attachment.readonly || attachment.device === "cdrom";
+  const readonly = isReadonly(attachment);
   // Space that the guest frees, or fills with zeros because it cannot free it, becomes free in the pool.
-  const givesBack = isReadonly ? {} : { "@_discard": "unmap", "@_detect_zeroes": "unmap" };
+  const givesBack = readonly ? {} : { "@_discard": "unmap", "@_detect_zeroes": "unmap" };
   return {
     "@_type": attachment.source.kind,
     "@_device": attachment.device,
     // If a disk fails or is full, the guest is paused instead of getting errors. So the problem is visible, and the guest can go on later.
     driver: { "@_name": "qemu", "@_type": attachment.source.format, ...cache, "@_error_policy": "stop", ...givesBack },
-    ...place(attachment.source),
+    ...place(attachment.source, isHandedOver && !readonly),
     // This prevents QEMU from reading a backing file from the image. A guest with access to the image could have written any path there after the
     // check.
     backingStore: {},
     target: { "@_dev": attachment.target, "@_bus": attachment.bus },
-    ...(isReadonly ? { readonly: {} } : {}),
+    ...(readonly ? { readonly: {} } : {}),
     ...(attachment.shareable === true ? { shareable: {} } : {}),
   };
 }
 
 /** `<source>`, and `<auth>` if the storage needs a login. */
-function place(address: DiskAddress): Record<string, unknown> {
-  if (address.kind === "file") return { source: { "@_file": address.path } };
+function place(address: DiskAddress, keepsOwner: boolean): Record<string, unknown> {
+  if (address.kind === "file") return { source: { "@_file": address.path, ...(keepsOwner ? KEEP_OWNER : {}) } };
   if (address.kind === "block") return { source: { "@_dev": address.path } };
   const { protocol, name, hosts, auth, initiator } = address;
   const secret = { "@_type": protocol === "rbd" ? "ceph" : "iscsi", "@_uuid": auth?.secretId };

@@ -24,11 +24,20 @@ export function hasLibvirtCode(error: unknown, code: number): boolean {
 
 /** The RoostError for an error reply to `call`. */
 export function libvirtError(call: string, failure: LibvirtFailure): RoostError {
-  return new RoostError(fault(call, failure), undefined, { cause: failure });
+  const closed = /Could not open '([^']+)': Permission denied/.exec(failure.message)?.[1];
+  const hint =
+    closed === undefined
+      ? undefined
+      : `QEMU runs as a user of its own, who must be allowed to pass each folder on the way (chmod o+x): namei -l ${closed}`;
+  return new RoostError(fault(call, failure), hint, { cause: failure });
 }
 
+/** What stands before QEMU's own words if it ends at its start: the time, and the option that it was reading. */
+const QEMU_PREFIX =
+  /internal error: (?:process exited while connecting to|qemu unexpectedly closed the) monitor[^:]*: \S+Z [\w-]+: (?:-\w+ \{.*?\}: )?/i;
+
 function fault(call: string, { code, message }: LibvirtFailure): Fault {
-  const reason = `libvirt refused ${call.toLowerCase()}: ${message}`;
+  const reason = `libvirt refused ${call.toLowerCase()}: ${message.replace(QEMU_PREFIX, "QEMU: ")}`;
   switch (code) {
     case constants.VIR_ERR_NO_DOMAIN:
       return { kind: "not-found", what: "domain", name: /'([^']+)'/.exec(message)?.[1] ?? message };

@@ -45,7 +45,7 @@ export function migratedXml(source: string, spec: DomainSpec, options: DomainXml
     }
   }
   const nvram = boot === undefined ? undefined : find(boot, "nvram");
-  if (nvram !== undefined && spec.firmware !== undefined) nvram["nvram"] = [{ "#text": spec.firmware.nvramPath }];
+  if (nvram !== undefined && spec.firmware !== undefined) Object.assign(nvram, { ":@": {} }, find(named("os")[0]!, "nvram"));
   const devices = theirs.find((child) => nameOf(child) === "devices");
   const isDisk = (device: Element): boolean => nameOf(device) === "disk";
   const ownDisks = new Map(

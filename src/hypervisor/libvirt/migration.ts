@@ -20,11 +20,11 @@ import type { Duplex } from "node:stream";
 import { RoostError, asRoostError } from "../../base/errors.ts";
 import type { DomainRef, DomainSpec, Emigration, Immigration, PushOptions } from "../driver.ts";
 import { noSuchDomain, refKey } from "../refs.ts";
-import { endTpm, startTpm, tpmSocket } from "../tpm.ts";
+import { endTpm, startTpm } from "../tpm.ts";
 import type { LibvirtDriverContext } from "./context.ts";
 import { domainName } from "./mark.ts";
 import { migratedXml } from "./migrated-xml.ts";
-import { qemuOwner } from "./owner.ts";
+import { prepareHost } from "./prepare.ts";
 import { constants } from "./protocol.gen.ts";
 import type { NonnullDomain, TypedParam } from "./protocol.gen.ts";
 
@@ -129,14 +129,13 @@ export async function takeBack(context: LibvirtDriverContext, ref: DomainRef): P
 }
 
 export async function immigrate(context: LibvirtDriverContext, spec: DomainSpec, offer: Uint8Array): Promise<Immigration> {
-  const { client, inventory, arriving, emulatorPath, arch, startTimeoutMs, migrationFolder } = context;
+  const { client, inventory, arriving, startTimeoutMs, migrationFolder } = context;
   const other = await inventory.lookup(spec.vmId);
   if (other !== null) throw new RoostError({ kind: "precondition", reason: `domain ${other.name} of this VM runs already` });
-  const { kvm } = await context.acceleration();
   const { xml, cookie } = decodeWords(offer);
-  const host = { kvm, emulatorPath, arch, ...(spec.tpm === undefined ? {} : { tpmSocket: tpmSocket(migrationFolder, spec) }) };
+  const host = await prepareHost(context, spec);
   const dom_xml = migratedXml(xml, spec, host);
-  const owner = await qemuOwner(client);
+  const { owner } = host;
   const place = await makePlace(context, owner);
   const name = domainName(spec, spec.name);
   // libvirt's AppArmor profile allows the domain's QEMU to listen at a socket with this name (virt-aa-helper.c).

@@ -1,7 +1,34 @@
+/**
+ * QEMU runs as a user of its own on most hosts. libvirt would give it the VM's files at the start, and give them back to root at the end. But a
+ * domain also ends when its VM runs on another node by then, after a migration or a failover. On NFS that node could not write any more. So roost
+ * hands over the files that a guest writes, and they stay QEMU's.
+ */
+import { chown } from "node:fs/promises";
+import type { DomainSpec } from "../driver.ts";
 import type { LibvirtClient } from "./client.ts";
+import { isReadonly } from "./domain-xml.ts";
 import { readDacOwner } from "./host-xml.ts";
 
+export interface Owner {
+  uid: number;
+  gid: number;
+}
+
 /** The user as which QEMU runs; null: the same as libvirt's daemon. */
-export async function qemuOwner(client: LibvirtClient): Promise<{ uid: number; gid: number } | null> {
+export async function qemuOwner(client: LibvirtClient): Promise<Owner | null> {
   return readDacOwner((await client.call("CONNECT_GET_CAPABILITIES", null)).capabilities);
+}
+
+/** Gives QEMU's user the files that the guest writes. False if this is left to libvirt. */
+export async function handOver(owner: Owner | null, { disks, firmware }: Pick<DomainSpec, "disks" | "firmware">): Promise<boolean> {
+  if (owner === null || owner.uid === 0) return false;
+  const paths = disks.flatMap((disk) => (disk.source.kind === "file" && !isReadonly(disk) ? disk.source.path : []));
+  if (firmware !== undefined) paths.push(firmware.nvramPath);
+  try {
+    for (const path of paths) await chown(path, owner.uid, owner.gid);
+    return true;
+  } catch {
+    // The agent is not root, or the storage does not allow it. libvirt tries it, too, and says what is wrong if QEMU cannot open a file.
+    return false;
+  }
 }

@@ -33,9 +33,9 @@ import { processMark } from "./mark.ts";
 import { constants } from "./protocol.gen.ts";
 import type { NonnullDomain, TypedParam } from "./protocol.gen.ts";
 import { definedStatus, noSuchDomain, refKey } from "../refs.ts";
-import { endTpm, startTpm, tpmSocket } from "../tpm.ts";
+import { endTpm, startTpm } from "../tpm.ts";
 import { emigrate, immigrate, takeBack } from "./migration.ts";
-import { qemuOwner } from "./owner.ts";
+import { prepareHost } from "./prepare.ts";
 
 /** Pause before a domain is destroyed again, if libvirt could not end it at once because its process waits for a disk. */
 const DESTROY_RETRY_MS = 200;
@@ -76,19 +76,18 @@ export class LibvirtSession implements Session {
 
   async start(ref: DomainRef, options: { paused: boolean }): Promise<void> {
     this.requireOpen();
-    const { client, inventory, defined, emulatorPath, arch, startTimeoutMs, migrationFolder } = this.context;
+    const { client, inventory, defined, startTimeoutMs, migrationFolder } = this.context;
     const spec = defined.get(refKey(ref));
     if (spec === undefined) throw noSuchDomain(ref);
     const other = await inventory.lookup(ref.vmId);
     if (other !== null) throw new RoostError({ kind: "precondition", reason: `domain ${other.name} of this VM runs already` });
-    const { kvm } = await this.context.acceleration();
-    const host = { kvm, emulatorPath, arch, ...(spec.tpm === undefined ? {} : { tpmSocket: tpmSocket(migrationFolder, spec) }) };
+    const host = await prepareHost(this.context, spec);
     const xml = spec.hardware === undefined ? buildDomainXml(spec, host) : adoptedXml(spec.hardware, spec, host);
     const giveBack = spec.hardware === undefined ? null : await retire(client, ref);
     const expected = { vmId: spec.vmId, generation: spec.generation, clusterId: spec.clusterId, name: spec.name };
     inventory.expect(expected);
     const flags = options.paused ? constants.VIR_DOMAIN_START_PAUSED : 0;
-    if (spec.tpm !== undefined) await startTpm(migrationFolder, spec, await qemuOwner(client));
+    if (spec.tpm !== undefined) await startTpm(migrationFolder, spec, host.owner);
     try {
       await client.call("DOMAIN_CREATE_XML", { xml_desc: xml, flags }, { timeoutMs: startTimeoutMs });
     } catch (error) {
