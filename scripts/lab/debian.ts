@@ -18,7 +18,7 @@ const CACHE = join(CHECKOUT, ".lab", "debian");
 /** What the package depends on, so that installing it needs no network; and what a usual installation has beside it. */
 const PACKAGES = [
   ..."systemd-sysv dbus udev libvirt-daemon-system libvirt-clients qemu-system-x86 qemu-utils".split(" "),
-  ..."dnsmasq-base nftables iproute2 procps kmod curl".split(" "),
+  ..."dnsmasq-base nftables iproute2 procps kmod curl openssh-client ovmf swtpm swtpm-tools systemd-container apparmor".split(" "),
 ];
 const RECIPE = ["mmdebstrap", "--variant=minbase", "--mode=root", "--format=dir", `--include=${PACKAGES.join(",")}`].concat([
   `--aptopt=APT::Install-Recommends "false"`,
@@ -27,7 +27,7 @@ const RECIPE = ["mmdebstrap", "--variant=minbase", "--mode=root", "--format=dir"
 ]);
 
 /** Path of the root file system. Making it takes some two minutes and 400 MB. */
-async function debianRoot(progress: Progress): Promise<string> {
+export async function debianRoot(progress: Progress): Promise<string> {
   const root = join(CACHE, "root");
   const recipe = createHash("sha256").update(RECIPE.join("\n")).digest("hex");
   if ((await readFile(join(CACHE, "recipe"), "utf8").catch(() => "")) === recipe) return root;

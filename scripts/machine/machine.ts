@@ -8,6 +8,8 @@ export interface MachineOptions {
   initrdPath: string;
   cmdline: string;
   memoryMib: number;
+  /** A raw image, which is /dev/vda in the machine. */
+  diskPath?: string;
   /** UDP ports on this host by which two machines are one network. */
   network?: { own: number; other: number };
   /** Its clock counts instructions, and skips the time in which it is idle. So what it measures does not depend on the load of this host. */
@@ -35,11 +37,12 @@ export class Machine {
     const boot = ["-kernel", options.kernelPath, "-initrd", options.initrdPath];
     const cmdline = ["-append", `console=ttyS0 quiet panic=-1 no_timer_check ${options.cmdline}`];
     const net = options.network === undefined ? ["-nic", "none"] : networkCard(options.network);
+    const disk = options.diskPath === undefined ? [] : ["-drive", `file=${options.diskPath},format=raw,if=virtio,cache=unsafe`];
     const clock = options.ownTime === true ? ["-icount", "shift=0,sleep=off"] : [];
     const memory = ["-m", String(options.memoryMib)];
     const process = spawn(
       "qemu-system-x86_64",
-      ["-accel", "tcg", "-nographic", "-no-reboot", ...memory, ...boot, ...cmdline, ...net, ...clock],
+      ["-accel", "tcg", "-cpu", "Nehalem", "-nographic", "-no-reboot", ...memory, ...boot, ...cmdline, ...net, ...disk, ...clock],
       {
         stdio: ["pipe", "pipe", "inherit"],
       },
