@@ -6,6 +6,7 @@ import type { Store } from "../cluster/store.ts";
 import { hasRole, vdcsWith } from "../model/access/rights.ts";
 import { isSame } from "../model/definition.ts";
 import { vmOfVolume } from "../model/doctor.ts";
+import { networkNamed } from "../model/network/network.ts";
 import { imagesIn } from "../model/storage/image.ts";
 import { capturedFrom, referenceTo, type Volume } from "../model/storage/volume.ts";
 import { isOwnDisk } from "../model/storage/written.ts";
@@ -150,12 +151,12 @@ function added(view: View, { vmId, definition }: Command<"vm.change">): VmDefini
 
 /**
  * On a bridge of the hosts a VM can take any address, also that of a VM of another vdc, and roost filters nothing there (NET-1). Virtual networks let
- * each VM send by its own addresses only.
+ * each VM send by its own addresses only. On a LAN that holds, too, but a VM could ask for the MAC address of any machine there.
  */
 function requireNetworks(identity: UserIdentity, view: View, { nics }: VmDefinition): void {
   for (const { network, bridge } of nics) {
-    if (network !== undefined) continue;
-    const what = `a NIC on ${bridge}, a bridge of the hosts,`;
+    if (network !== undefined && networkNamed(view, network)?.lan === undefined) continue;
+    const what = network === undefined ? `a NIC on ${bridge}, a bridge of the hosts,` : `a NIC on ${network}, a LAN of the hosts,`;
     requireRight(identity, view, { right: "operator", scope: null, what });
   }
 }

@@ -163,6 +163,10 @@ export function imageRow({ sizeBytes, format, checksum, ...rest }: Image__Output
 export function networkRow({ nodes, ...rest }: Network__Output): object {
   return {
     ...rest,
+    gateway: orNull(rest.gateway),
+    hostBridge: orNull(rest.hostBridge),
+    vlan: rest.vlan === 0 ? null : rest.vlan,
+    fixed: rest.fixed.map(({ ip, mac }) => ({ ip, mac: orNull(mac) })),
     nodes: nodes.map(({ node, mode, problem, address }) => ({
       node,
       mode: orNull(mode),

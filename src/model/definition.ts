@@ -11,8 +11,9 @@ import { hash32 } from "./hash.ts";
 import { DEFAULT_POOL } from "./storage/pool.ts";
 import { checkRank, checkRequirements, printFault } from "./expression/check.ts";
 import { checkGuestContext } from "./guest-context.ts";
+import { isUnicastMac } from "./mac.ts";
 import { parseIp } from "./network/address.ts";
-import { isNetworkBridge } from "./network/bridge.ts";
+import { isBridgeName, isNetworkBridge } from "./network/bridge.ts";
 import { nvramsOf } from "./storage/nvram.ts";
 import { DEFAULT_VDC, VM_CHOICES, VM_LIMITS } from "./vm.ts";
 import type { BootDefinition, ContextDefinition, CpuDefinition, DiskDefinition, HaDefinition, NicDefinition, VmDefinition } from "./vm.ts";
@@ -457,12 +458,12 @@ function checkNicPlace(
     if (ip !== "" && parseIp(ip) === null) faults.add(`${field}.ip`, `expected an IPv4 address such as 10.0.0.7, not ${quote(ip)}`);
     return { network, ...(ip === "" ? {} : { ip }), bridge };
   }
-  // Linux: IFNAMSIZ is 16, with the closing zero.
-  if (!/^[A-Za-z0-9_.-]{1,15}$/.test(bridge) || /^\.+$/.test(bridge))
+  if (!isBridgeName(bridge))
     faults.add(`${field}.bridge`, `expected the name of a bridge on the node${bridge === "" ? "" : `, not ${quote(bridge)}`}`);
   if (isNetworkBridge(bridge))
     faults.add(`${field}.bridge`, `${bridge} belongs to a virtual network: name that with network (roost network list -o wide)`);
-  if (ip !== "") faults.add(`${field}.ip`, "expected a network too: roost gives no addresses on a bridge of the nodes");
+  if (ip !== "")
+    faults.add(`${field}.ip`, "expected a network too: roost gives addresses on a bridge of the nodes after roost network create --bridge");
   return { bridge };
 }
 
@@ -472,12 +473,6 @@ export function generatedMac(vmId: string, index: number): string {
   const high = hash32(`${index}/${vmId}`) & 0xff;
   const hex = high.toString(16).padStart(2, "0") + low.toString(16).padStart(8, "0");
   return `02:${hex.match(/../g)?.join(":") ?? ""}`;
-}
-
-function isUnicastMac(mac: string): boolean {
-  if (!/^(?:[0-9a-f]{2}:){5}[0-9a-f]{2}$/.test(mac)) return false;
-  // The lowest bit of the first byte marks group addresses (IEEE 802).
-  return (Number.parseInt(mac.slice(0, 2), 16) & 1) === 0 && mac !== "00:00:00:00:00:00";
 }
 
 /** Checks labels of VMs and of nodes: the same rules apply to both. */

@@ -23,3 +23,9 @@ export function cardsByMac(definitions: Iterable<VmDefinition>): Map<string, Car
   }
   return cards;
 }
+
+export function isUnicastMac(mac: string): boolean {
+  if (!/^(?:[0-9a-f]{2}:){5}[0-9a-f]{2}$/.test(mac)) return false;
+  // The lowest bit of the first byte marks group addresses (IEEE 802).
+  return (Number.parseInt(mac.slice(0, 2), 16) & 1) === 0 && mac !== "00:00:00:00:00:00";
+}

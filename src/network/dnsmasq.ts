@@ -29,26 +29,46 @@ export function serverFiles(network: LocalNetwork, folder: string): ServerFiles 
     // Leases never end: an address belongs to its VM. A MAC address that is not in the file gets no answer.
     `dhcp-range=${subnet.split("/")[0]},static,${netmaskOf(network)},infinite`,
     `dhcp-hostsfile=${folder}/leases`,
-    "dhcp-authoritative",
+    "dhcp-ignore=tag:!known",
     // Else the host's log has four lines for each VM that boots.
     "quiet-dhcp",
     // What was given out before means nothing: the cluster's state is the truth.
     "leasefile-ro",
-    `dhcp-option=option:router,${gateway}`,
-    `dhcp-option=option:dns-server,${gateway}`,
+    // An option without a value is not sent.
+    `dhcp-option=option:router${gateway === null ? "" : `,${gateway}`}`,
     `dhcp-option=option:mtu,${mtu}`,
-    "no-hosts",
-    `addn-hosts=${folder}/names`,
-    `domain=${DOMAIN}`,
-    `local=/${DOMAIN}/`,
-    "expand-hosts",
-    "domain-needed",
+    ...(network.lan === undefined ? routedOptions(network, folder) : lanOptions(network)),
   ];
   return {
     options: lines(options),
     leases: lines(hosts.map(({ mac, ip, name }) => `${mac},${ip},${name},infinite`)),
     names: lines(hosts.map(({ ip, name }) => `${ip} ${name}`)),
   };
+}
+
+function routedOptions({ gateway, dns }: LocalNetwork, folder: string): string[] {
+  return [
+    "dhcp-authoritative",
+    `dhcp-option=option:dns-server,${gateway}`,
+    "no-hosts",
+    `addn-hosts=${folder}/names`,
+    `domain=${DOMAIN}`,
+    `local=/${DOMAIN}/`,
+    "expand-hosts",
+    "domain-needed",
+    ...(dns === undefined ? [] : ["no-resolv", ...dns.map((server) => `server=${server}`)]),
+  ];
+}
+
+/** The server has no address of the LAN. So it answers DHCP by broadcast, and VMs cannot ask it for names. */
+function lanOptions(network: LocalNetwork): string[] {
+  const { subnet, dns = [] } = network;
+  return [
+    "port=0",
+    `shared-network=${interfacesOf(network).bridge},${subnet.split("/")[0]}`,
+    "dhcp-broadcast",
+    ["dhcp-option=option:dns-server", ...dns].join(","),
+  ];
 }
 
 function netmaskOf({ prefix }: LocalNetwork): string {

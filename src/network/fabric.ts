@@ -2,6 +2,8 @@
  * The contract of what makes virtual networks on a node (NET-8). It is told everything that shall be there, compares that with what is there, and
  * changes the difference. So a call may be repeated at any time, and one without networks leaves nothing behind.
  */
+import type { Forward } from "../model/network/forward.ts";
+import type { Lan } from "../model/network/network.ts";
 
 /** One network as this node shall have it. Addresses are IPv4 texts. */
 export interface LocalNetwork {
@@ -13,12 +15,25 @@ export interface LocalNetwork {
   subnet: string;
   prefix: number;
   mtu: number;
-  /** The same on every node. */
-  gateway: string;
-  /** This node's own address, by which it reaches VMs on other nodes; null: none was left. */
+  /** The same on every node. On a LAN: its router; null: it has none. */
+  gateway: string | null;
+  /** Absent: the nodes are connected by VXLAN, and route for the VMs. */
+  lan?: Lan;
+  /** On a LAN: the DNS servers of the VMs. Elsewhere: those that the node asks for them; absent: the host's. */
+  dns?: readonly string[];
+  /** Absent: none. */
+  forwards?: readonly LocalForward[];
+  /** This node's own address, by which it reaches VMs on other nodes; null: none was left, or it is a LAN. */
   own: string | null;
   /** All VMs of the network, wherever they run: what DHCP and DNS answer. Sorted by address. */
   hosts: readonly { name: string; ip: string; mac: string }[];
+}
+
+export interface LocalForward extends Forward {
+  /** Of the VM, wherever it runs. */
+  ip: string;
+  /** Whom the VM's firewalls let in at that port. The VM's own node cannot judge this, because it sees the forwarding node as the sender. */
+  from: Passage["from"];
 }
 
 /** A NIC of a VM that this node runs or receives. */
@@ -57,10 +72,29 @@ export interface Fabric {
    * @returns by the network's id what is wrong with it, for people; networks that are as they shall be are not in it. Never throws.
    */
   apply(wanted: NodeNetworks, looksAnew: boolean): Promise<ReadonlyMap<string, string>>;
+  /** By the network's id: what the last `apply` had to leave out, although VMs can use the network. */
+  readonly warnings?: ReadonlyMap<string, string>;
 }
 
 /**
  * For nodes that may make no bridges, or share their host's network with other nodes: the hypervisor gives each VM a way out, and nothing more
  * (NET-0). Also for simulated VMs, which need nothing.
  */
-export const outgoingFabric: Fabric = { mode: "outgoing", apply: () => Promise.resolve(new Map()) };
+export const outgoingFabric: Fabric = {
+  mode: "outgoing",
+  apply: ({ networks }) =>
+    Promise.resolve(
+      new Map(
+        networks.flatMap(({ id, lan }) =>
+          lan === undefined
+            ? []
+            : [
+                [
+                  id,
+                  `this node may make no bridges, so it cannot put VMs on ${lan.bridge}; run it as root, as the only node of its host, and not at a loopback address`,
+                ],
+              ],
+        ),
+      ),
+    ),
+};

@@ -4,21 +4,27 @@
  *     VMs ── bridge (gateway's address, the same on all nodes) ── VXLAN ── other nodes
  *                │
  *                └── port ═ own interface (this node's own address, and its route to the network)
+ *
+ * On a LAN, roost only adds a port to the host's bridge. The VMs have a bridge of their own, so that their DHCP stays off the LAN.
+ *
+ *     VMs ── bridge ── (VLAN ──) uplink ═ port ── the host's bridge ── LAN
  */
-import { macOf } from "../model/network/network.ts";
+import { VXLAN_PORT } from "../model/network/forward.ts";
+import { type Lan, macOf } from "../model/network/network.ts";
 import type { GuestNic, LocalNetwork, NodeNetworks } from "./fabric.ts";
-import { interfacesOf, isOurs, VXLAN_PORT, vxlanIdOf } from "./names.ts";
+import { bridgeIpOf, interfacesOf, isOurs, vxlanIdOf } from "./names.ts";
 
 /** An interface as `ip -json -details address` tells of it; only what is looked at here. */
 export interface Link {
   ifname: string;
   /** MAC address. */
   address?: string;
+  ifalias?: string;
   mtu?: number;
   flags?: readonly string[];
   /** The bridge whose port it is. */
   master?: string;
-  linkinfo?: { info_kind?: string; info_data?: { id?: number; local?: string; port?: number } };
+  linkinfo?: { info_kind?: string; info_data?: { id?: number; local?: string; port?: number; vlan_filtering?: number } };
   addr_info?: readonly { family: string; local: string; prefixlen: number }[];
 }
 
@@ -38,30 +44,94 @@ export interface Steps {
 /** Frames to everybody, and to addresses that were not learned yet, go to the entries of this one. */
 const ANYBODY = "00:00:00:00:00:00";
 
+/** A bridge takes the lowest MAC address of its ports. With the highest there is, the host's bridge keeps the one that the LAN knows. */
+const HIGHEST_MAC = "fe:ff:ff:ff:ff:ff";
+
+/** All but `lanSteps`. */
 export function stepsTo({ networks, nics, underlay }: NodeNetworks, links: readonly Link[], fdb: readonly FdbEntry[]): Steps {
   const there = new Map(links.map((link) => [link.ifname, link]));
-  const wanted = new Set<string>(networks.flatMap((network) => Object.values(interfacesOf(network))));
+  const wanted = new Set<string>(networks.flatMap((network) => keptOf(network, there)));
   const steps: Steps = { ip: [], bridge: [] };
-  // The other end of a pair goes with it.
-  const isPairEnd = (name: string): boolean => name.endsWith("-pt") && there.has(name.replace("-pt", "-ip"));
+  // The other end of a pair goes with it, and so does a VLAN on that end.
+  const isPairEnd = (name: string): boolean => /-(?:pt|up|vl)$/.test(name);
   for (const name of there.keys()) if (isOurs(name) && !wanted.has(name) && !isPairEnd(name)) steps.ip.push(`link delete dev ${name}`);
   for (const network of networks) {
-    steps.ip.push(...bridgeSteps(network, there), ...vxlanSteps(network, underlay.own, there), ...ownSteps(network, there));
+    steps.ip.push(...bridgeSteps(network, there));
+    if (network.lan === undefined) {
+      steps.ip.push(...vxlanSteps(network, underlay.own, there), ...ownSteps(network, there));
+      steps.bridge.push(...floodSteps(network, underlay, there, fdb));
+    } else if (!isPairFor(network, there)) steps.ip.push(...pairSteps(network, network.lan));
     steps.ip.push(...nicSteps(network, nics, there));
-    steps.bridge.push(...floodSteps(network, underlay, there, fdb));
   }
   return steps;
+}
+
+/** A network may have the number of a deleted one, whose interfaces lead elsewhere. */
+function keptOf(network: LocalNetwork, there: ReadonlyMap<string, Link>): string[] {
+  const { bridge, vxlan, own, hostPort } = interfacesOf(network);
+  if (network.lan === undefined) return [bridge, vxlan, own];
+  return isPairFor(network, there) ? [bridge, hostPort] : [bridge];
+}
+
+function isPairFor(network: LocalNetwork, there: ReadonlyMap<string, Link>): boolean {
+  return network.lan !== undefined && there.get(interfacesOf(network).hostPort)?.ifalias === aliasOf(network.lan);
+}
+
+function aliasOf({ bridge, vlan }: Lan): string {
+  return `${bridge}/${vlan ?? "untagged"}`;
+}
+
+function pairSteps(network: LocalNetwork, lan: Lan): string[] {
+  const { hostPort, uplink } = interfacesOf(network);
+  return [
+    `link add name ${hostPort} address ${HIGHEST_MAC} type veth peer name ${uplink}`,
+    `link set dev ${hostPort} alias ${aliasOf(lan)}`,
+  ];
+}
+
+/**
+ * Connects a network to its LAN. These steps change only interfaces of roost.
+ * @param links as they are after `stepsTo`
+ * @returns a text if the host cannot have the LAN: why, for people
+ */
+export function lanSteps(network: LocalNetwork, lan: Lan, links: readonly Link[]): Steps | string {
+  const there = new Map(links.map((link) => [link.ifname, link]));
+  const host = there.get(lan.bridge);
+  if (host === undefined) return `this node has no bridge ${lan.bridge}; make it in the host's network settings (docs/networks.md)`;
+  if (host.linkinfo?.info_kind !== "bridge")
+    return `${lan.bridge} is no bridge, and roost changes no interface of the host; make a bridge over it (docs/networks.md)`;
+  const { mtu = network.mtu } = host;
+  if (mtu < network.mtu)
+    return `${lan.bridge} takes packets of ${mtu} bytes, not ${network.mtu}; raise its MTU, or make the network with --mtu ${mtu}`;
+  const { bridge, hostPort, uplink, vlan } = interfacesOf(network);
+  const inner = lan.vlan === undefined ? uplink : vlan;
+  const ip = [
+    ...upkeep(uplink, there.get(uplink), network),
+    ...(lan.vlan === undefined || there.has(vlan)
+      ? []
+      : [`link add link ${uplink} name ${vlan} type vlan id ${lan.vlan}`, `link set dev ${vlan} addrgenmode none`]),
+    ...portSteps(inner, there.get(inner), bridge),
+    ...(lan.vlan === undefined ? [] : upkeep(vlan, there.get(vlan), network)),
+    // A bridge also takes the lowest MTU of its ports.
+    ...upkeep(hostPort, there.get(hostPort), { mtu }),
+    ...portSteps(hostPort, there.get(hostPort), lan.bridge),
+  ];
+  const isFiltered = lan.vlan !== undefined && host.linkinfo.info_data?.vlan_filtering === 1;
+  return { ip, bridge: isFiltered ? [`vlan add dev ${hostPort} vid ${lan.vlan}`] : [] };
 }
 
 function bridgeSteps(network: LocalNetwork, there: ReadonlyMap<string, Link>): string[] {
   const { bridge } = interfacesOf(network);
   const found = there.get(bridge);
-  const make = found === undefined ? [`link add name ${bridge} address ${macOf(network.gateway)} mtu ${network.mtu} type bridge`] : [];
+  const ip = bridgeIpOf(network);
+  const make = found === undefined ? [`link add name ${bridge} address ${macOf(ip)} mtu ${network.mtu} type bridge`] : [];
   return [
     ...make,
-    ...upkeep(bridge, found, { mtu: network.mtu, mac: macOf(network.gateway) }),
+    ...upkeep(bridge, found, { mtu: network.mtu, mac: macOf(ip) }),
     // The node's own interface has the route.
-    ...addressSteps(bridge, found, `${network.gateway}/${network.prefix}`, " noprefixroute"),
+    ...(network.lan === undefined
+      ? addressSteps(bridge, found, `${ip}/${network.prefix}`, " noprefixroute")
+      : addressSteps(bridge, found, `${ip}/32`, " scope link")),
   ];
 }
 

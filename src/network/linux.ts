@@ -7,12 +7,15 @@ import type { Clock } from "../base/clock.ts";
 import { asRoostError } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
 import { runProgram } from "../base/process/run.ts";
+import { someOf } from "../base/some-of.ts";
 import { overlap, parseBlock } from "../model/network/address.ts";
+import { portText } from "../model/network/forward.ts";
 import type { Fabric, LocalNetwork, NodeNetworks } from "./fabric.ts";
 import { letThroughScript, takeBackScript } from "./host-settings.ts";
-import { type FdbEntry, type Link, stepsTo } from "./links.ts";
+import { type FdbEntry, lanSteps, type Link, type Steps, stepsTo } from "./links.ts";
+import { LIST_LISTENERS, listenedPorts } from "./listeners.ts";
 import { rulesOf, TABLES } from "./nftables.ts";
-import { interfacesOf } from "./names.ts";
+import { bridgeIpOf, interfacesOf } from "./names.ts";
 import { packageOf } from "./programs.ts";
 import { parseRoutes, type Route, ROUTES_PATH, routeText } from "./routes.ts";
 import { Servers } from "./servers.ts";
@@ -27,16 +30,29 @@ export interface LinuxEffects {
 /** All of them answer within milliseconds. */
 const LIMIT_MS = 10_000;
 
+/** A host with a thousand VMs has as many interfaces, and `ip` prints 2 KiB about each. */
+const OUTPUT_BYTES = 64 * 2 ** 20;
+
+interface Made {
+  /** Ids of the networks whose bridges are there. */
+  ids: ReadonlySet<string>;
+  /** By the network's id. */
+  problems: ReadonlyMap<string, string>;
+}
+
 export class LinuxFabric implements Fabric {
   readonly mode = "bridged";
+  readonly warnings = new Map<string, string>();
   readonly #enter: readonly string[];
   readonly #servers: Servers;
   readonly #notePath: string;
   readonly #log: Logger;
   /** The rules that nftables has taken last. */
   #rules = "";
+  /** The NICs that these rules are for, each as JSON. */
+  #ruledNics = new Set<string>();
   /** What was made last, without fault; null: nothing, or it had one. */
-  #made: { text: string; inTheWay: ReadonlyMap<string, string> } | null = null;
+  #made: (Made & { text: string }) | null = null;
 
   /** @param folder for notes, and for the files of the DHCP and DNS servers */
   constructor(folder: string, { clock, log, enter = [] }: LinuxEffects) {
@@ -49,18 +65,21 @@ export class LinuxFabric implements Fabric {
   async apply(wanted: NodeNetworks, looksAnew: boolean): Promise<ReadonlyMap<string, string>> {
     // VMs that come and go on other nodes are news for DHCP and DNS only.
     const text = JSON.stringify(wanted, (key, value: unknown) => (key === "hosts" ? undefined : value));
-    const all = (why: string): ReadonlyMap<string, string> => new Map(wanted.networks.map(({ id }) => [id, why]));
-    if (looksAnew || this.#made?.text !== text) {
-      this.#made = null;
-      const inTheWay = new Map<string, string>();
-      const why = await problemOf(() => this.#make(wanted, inTheWay));
-      if (why !== null) return all(why);
-      this.#made = { text, inTheWay };
+    try {
+      if (looksAnew || this.#made?.text !== text) {
+        this.#made = null;
+        this.#made = { text, ...(await this.#make(wanted)) };
+      }
+      return await this.#serve(wanted, this.#made);
+    } catch (thrown) {
+      return new Map(wanted.networks.map(({ id }) => [id, problemOf(thrown)]));
     }
-    const problems = new Map(this.#made.inTheWay);
-    const served = wanted.networks.filter(({ id }) => !problems.has(id));
-    const why = await problemOf(() => this.#servers.serve(served));
-    if (why !== null) return all(why);
+  }
+
+  async #serve({ networks }: NodeNetworks, made: Made): Promise<ReadonlyMap<string, string>> {
+    const problems = new Map(made.problems);
+    const served = networks.filter(({ id }) => made.ids.has(id));
+    await this.#servers.serve(served);
     for (const network of served) {
       const problem = this.#servers.problemOf(network);
       if (problem !== null) problems.set(network.id, problem);
@@ -68,21 +87,60 @@ export class LinuxFabric implements Fabric {
     return problems;
   }
 
-  /** All but the servers. @param inTheWay gets the networks that cannot be on this host, and why */
-  async #make(wanted: NodeNetworks, inTheWay: Map<string, string>): Promise<void> {
-    const links = JSON.parse(await this.#run(["ip", "-json", "-details", "address"])) as Link[];
+  /** All but the servers. */
+  async #make(wanted: NodeNetworks): Promise<Made> {
+    const problems = new Map<string, string>();
+    const links = await this.#links();
     const areThere = new Set(links.map(({ ifname }) => ifname));
     const routes = parseRoutes(await this.#run(["cat", ROUTES_PATH]));
     for (const network of wanted.networks) {
       // A route that came later must not take a network from VMs that run.
-      const why = areThere.has(interfacesOf(network).bridge) ? null : whyNotHere(network, routes);
-      if (why !== null) inTheWay.set(network.id, why);
+      const why = network.lan !== undefined || areThere.has(interfacesOf(network).bridge) ? null : whyNotHere(network, routes);
+      if (why !== null) problems.set(network.id, why);
     }
-    const possible = { ...wanted, networks: wanted.networks.filter(({ id }) => !inTheWay.has(id)) };
+    const possible = { ...wanted, networks: await this.#withFreePorts(wanted.networks.filter(({ id }) => !problems.has(id))) };
     // The rules come first: a NIC without any may send nothing, a bridge without any lets everything through.
-    await this.#setRules(possible);
+    await this.#setRules(possible).catch(async (thrown: unknown) => {
+      await this.#closeUnruled(possible, areThere);
+      throw thrown;
+    });
     await this.#setLinks(possible, links);
     await this.#setHost(possible);
+    // LANs come last: until the host has its settings, the new interfaces would answer there for the node's own address.
+    await this.#joinLans(possible, problems);
+    return { ids: new Set(possible.networks.map(({ id }) => id)), problems };
+  }
+
+  /** Without the forwards at whose ports programs of the host listen. */
+  async #withFreePorts(networks: readonly LocalNetwork[]): Promise<readonly LocalNetwork[]> {
+    this.warnings.clear();
+    if (networks.every(({ forwards }) => forwards === undefined)) return networks;
+    const used = listenedPorts(await this.#run(LIST_LISTENERS), networks.map(bridgeIpOf));
+    return networks.map(({ forwards = [], ...network }) => {
+      const taken = forwards.map(portText).filter((port) => used.has(port));
+      if (taken.length > 0)
+        this.warnings.set(
+          network.id,
+          `${someOf(taken)} is not forwarded here, because a program of the host listens there; choose another port`,
+        );
+      return { ...network, forwards: forwards.filter((forward) => !used.has(portText(forward))) };
+    });
+  }
+
+  /** Each by itself, so that one that fails keeps no other network from the node. */
+  async #joinLans({ networks }: NodeNetworks, problems: Map<string, string>): Promise<void> {
+    let links: Link[] | undefined;
+    for (const network of networks) {
+      if (network.lan === undefined) continue;
+      const steps = lanSteps(network, network.lan, (links ??= await this.#links()));
+      const why = typeof steps === "string" ? steps : await this.#take(steps).then(() => null, problemOf);
+      if (why !== null)
+        problems.set(network.id, why.includes("Unknown device type") ? "this node's kernel has no VLANs; try modprobe 8021q" : why);
+    }
+  }
+
+  async #links(): Promise<Link[]> {
+    return JSON.parse(await this.#run(["ip", "-json", "-details", "address"])) as Link[];
   }
 
   async #setRules(wanted: NodeNetworks): Promise<void> {
@@ -92,14 +150,25 @@ export class LinuxFabric implements Fabric {
       // Firewalls of the host may take away all that is there when they start.
       const areThere = TABLES.every((table) => tables.includes(`table ${table}\n`));
       if (areThere || wanted.networks.length === 0) return;
+      this.#ruledNics.clear();
     }
     await this.#run(["nft", "-f", "-"], rules);
     this.#rules = rules;
+    this.#ruledNics = new Set(wanted.nics.map((nic) => JSON.stringify(nic)));
+  }
+
+  /** Takes NICs off their bridges if their firewalls are not in force: older rules may let more in. `stepsTo` puts them back. */
+  async #closeUnruled({ nics }: NodeNetworks, areThere: ReadonlySet<string>): Promise<void> {
+    const open = nics.filter((nic) => nic.allow !== null && areThere.has(nic.port) && !this.#ruledNics.has(JSON.stringify(nic)));
+    await this.#take({ ip: open.map(({ port }) => `link set dev ${port} nomaster`), bridge: [] });
   }
 
   async #setLinks(wanted: NodeNetworks, links: readonly Link[]): Promise<void> {
     const fdb = JSON.parse(await this.#run(["bridge", "-json", "fdb"])) as FdbEntry[];
-    const { ip, bridge } = stepsTo(wanted, links, fdb);
+    await this.#take(stepsTo(wanted, links, fdb));
+  }
+
+  async #take({ ip, bridge }: Steps): Promise<void> {
     if (ip.length > 0) await this.#run(["ip", "-batch", "-"], `${ip.join("\n")}\n`);
     if (bridge.length > 0) await this.#run(["bridge", "-batch", "-"], `${bridge.join("\n")}\n`);
   }
@@ -117,6 +186,7 @@ export class LinuxFabric implements Fabric {
     const options = {
       what: `making networks (${program})`,
       timeoutMs: LIMIT_MS,
+      maxBytes: OUTPUT_BYTES,
       ...(packageName === undefined ? {} : { package: packageName }),
     };
     return (await runProgram(first, rest, input === undefined ? options : { ...options, input })).stdout;
@@ -130,13 +200,8 @@ function whyNotHere({ subnet }: LocalNetwork, routes: readonly Route[]): string 
   return rival === undefined ? null : `${subnet} overlaps ${routeText(rival)}, which this node reaches by ${rival.interface}`;
 }
 
-/** What went wrong, with what to do, for people; null: nothing. */
-async function problemOf(work: () => Promise<void>): Promise<string | null> {
-  try {
-    await work();
-    return null;
-  } catch (thrown) {
-    const { message, hint } = asRoostError(thrown);
-    return hint === undefined ? message : `${message}; ${hint}`;
-  }
+/** What went wrong, with what to do, for people. */
+function problemOf(thrown: unknown): string {
+  const { message, hint } = asRoostError(thrown);
+  return hint === undefined ? message : `${message}; ${hint}`;
 }

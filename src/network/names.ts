@@ -1,12 +1,13 @@
 /** Names and numbers that follow from a network's number. Linux allows 15 characters for an interface. */
+import { formatIp } from "../model/network/address.ts";
 import { bridgeOf } from "../model/network/bridge.ts";
 import type { LocalNetwork } from "./fabric.ts";
 
 /** The least VXLAN id that roost takes: other programs on the same hosts begin at 1 or 4096. */
 const FIRST_VXLAN_ID = 0x72_6f_00;
 
-/** UDP port of VXLAN (RFC 7348). */
-export const VXLAN_PORT = 4789;
+/** 169.254.96.0. Link-local addresses (RFC 3927) are in nobody's way, and clouds use those from 169.254.169.0 on. */
+const FIRST_SERVER_IP = 0xa9_fe_60_00;
 
 export interface InterfaceNames {
   bridge: string;
@@ -15,15 +16,32 @@ export interface InterfaceNames {
   /** The node's own place on the network: the interface that has its address, and its port on the bridge. */
   own: string;
   ownPort: string;
+  /** The way to a LAN: the port on the host's bridge, its other end, and the interface that adds the VLAN's tag. */
+  hostPort: string;
+  uplink: string;
+  vlan: string;
 }
 
 export function interfacesOf(network: Pick<LocalNetwork, "number">): InterfaceNames {
   const bridge = bridgeOf(network);
-  return { bridge, vxlan: `${bridge}-vx`, own: `${bridge}-ip`, ownPort: `${bridge}-pt` };
+  return {
+    bridge,
+    vxlan: `${bridge}-vx`,
+    own: `${bridge}-ip`,
+    ownPort: `${bridge}-pt`,
+    hostPort: `${bridge}-br`,
+    uplink: `${bridge}-up`,
+    vlan: `${bridge}-vl`,
+  };
+}
+
+/** The address of the network's bridge, from which DHCP answers. On a LAN it takes none of the LAN's addresses. */
+export function bridgeIpOf({ lan, gateway, number }: LocalNetwork): string {
+  return lan === undefined && gateway !== null ? gateway : formatIp(FIRST_SERVER_IP + number);
 }
 
 export function isOurs(name: string): boolean {
-  return /^roost\d+(?:-(?:vx|ip|pt))?$/.test(name);
+  return /^roost\d+(?:-(?:vx|ip|pt|br|up|vl))?$/.test(name);
 }
 
 export function vxlanIdOf({ number }: Pick<LocalNetwork, "number">): number {

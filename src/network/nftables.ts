@@ -2,9 +2,10 @@
  * The rules of a node's networks as one text for `nft -f`, which takes all of it or nothing (NET-10). Pure.
  * The interface of a VM that is not named here may send nothing: so a NIC is closed until its rules are there.
  */
+import { VXLAN_PORT } from "../model/network/forward.ts";
 import { macOf } from "../model/network/network.ts";
-import type { GuestNic, NodeNetworks, Passage } from "./fabric.ts";
-import { interfacesOf, VXLAN_PORT, vxlanIdOf } from "./names.ts";
+import type { GuestNic, LocalForward, NodeNetworks, Passage } from "./fabric.ts";
+import { bridgeIpOf, interfacesOf, vxlanIdOf } from "./names.ts";
 
 /** Linux asks from here on by default, others from 49152 (RFC 6335). */
 const FIRST_ASKING_PORT = 32_768;
@@ -21,22 +22,18 @@ export function rulesOf(wanted: NodeNetworks): string {
 /** What passes between the ports of the bridges. */
 function bridgeTable({ networks, nics }: NodeNetworks): string {
   const closed = nics.filter(({ allow }) => allow !== null);
+  const routed = networks.filter(({ lan }) => lan === undefined);
+  const lans = networks.filter(({ lan }) => lan !== undefined);
+  const vxlans = routed.map((network) => quoted(interfacesOf(network).vxlan));
+  const gateways = routed.map(bridgeIpOf);
+  const uplinks = lans.map(interfacesOf).flatMap(({ uplink, vlan }) => [quoted(uplink), quoted(vlan)]);
+  const lanGuests = nics.filter((nic) => lans.some(({ number }) => number === nic.number)).map(({ port }) => quoted(port));
   return `table bridge roost {
-${set(
-  "vxlans",
-  "ifname",
-  networks.map((network) => quoted(interfacesOf(network).vxlan)),
-)}
-${set(
-  "gateways",
-  "ipv4_addr",
-  networks.map(({ gateway }) => gateway),
-)}
-${set(
-  "gateway_macs",
-  "ether_addr",
-  networks.map(({ gateway }) => macOf(gateway)),
-)}
+${set("vxlans", "ifname", vxlans)}
+${set("gateways", "ipv4_addr", gateways)}
+${set("gateway_macs", "ether_addr", gateways.map(macOf))}
+${set("uplinks", "ifname", uplinks)}
+${set("lan_guests", "ifname", lanGuests)}
 ${set(
   "guest_macs",
   "ifname . ether_addr",
@@ -51,10 +48,14 @@ ${set(
     type filter hook prerouting priority -300; policy accept;
     iifname "rg*" jump from_guest
     iifname @vxlans jump from_nodes
+    iifname @uplinks jump lan_border
   }
   # A VM sends by its own addresses only.
   chain from_guest {
     iifname . ether saddr != @guest_macs drop
+    # It enters no other VLAN, and is nobody's DHCP server.
+    ether type { 0x8100, 0x88a8 } drop
+    udp dport 68 drop
     # By these a hypervisor tells where a VM has moved to.
     ether type 0x8035 accept
     arp saddr ip 0.0.0.0 accept
@@ -70,8 +71,21 @@ ${set(
     arp daddr ip @gateways drop
     udp dport { 67, 68 } drop
   }
+  # The LAN has its own DHCP server, and the VMs have theirs. Neither hears the clients of the other.
+  chain lan_border {
+    ether type { 0x8100, 0x88a8 } drop
+    udp dport { 67, 68 } drop
+  }
+  # On the bridge of a LAN the node is only the VMs' DHCP server. Else it would be a way around the LAN's router.
+  chain input {
+    type filter hook input priority 0; policy accept;
+    iifname @lan_guests ip daddr 255.255.255.255 udp dport 67 accept
+    iifname @lan_guests drop
+    iifname @uplinks drop
+  }
   chain forward {
     type filter hook forward priority 0; policy accept;
+    oifname @uplinks jump lan_border
     oifname @vxlans ether daddr @gateway_macs drop${closed.map(({ port }) => `\n    oifname ${quoted(port)} jump to_${port}`).join("")}
   }
 ${closed.map(guestChain).join("")}  # What goes on, or answers, may always come. Not every kernel keeps connections of bridges in mind, so each packet is judged by itself: a TCP
@@ -85,6 +99,7 @@ ${closed.map(guestChain).join("")}  # What goes on, or answers, may always come.
   }
   chain output {
     type filter hook output priority 0; policy accept;
+    oifname @uplinks drop
     oifname @vxlans ether saddr @gateway_macs drop
   }
 }
@@ -107,14 +122,25 @@ function matchOf({ protocol, ports, from }: Passage): string {
 /** What the node itself sends, gets and routes. */
 function ipTable({ networks, underlay }: NodeNetworks): string {
   const ids = networks.map((network) => String(vxlanIdOf(network))).join(", ");
+  const subnets = networks.filter(({ lan }) => lan === undefined).map(({ subnet }) => subnet);
+  const bridges = networks.map((network) => quoted(interfacesOf(network).bridge));
+  const bridgeMacs = networks.map((network) => macOf(bridgeIpOf(network)));
+  const uplinks = networks.filter(({ lan }) => lan !== undefined).map((network) => quoted(interfacesOf(network).uplink));
+  const forwards = networks.flatMap((network) => network.forwards ?? []);
   return `table ip roost {
-${set(
-  "subnets",
-  "ipv4_addr",
-  networks.map(({ subnet }) => subnet),
-  " flags interval;",
-)}
+${set("subnets", "ipv4_addr", subnets, " flags interval;")}
+${set("bridges", "ifname", bridges)}
+${set("bridge_macs", "ether_addr", bridgeMacs)}
+${set("uplinks", "ifname", uplinks)}
 ${set("nodes", "ipv4_addr", underlay.others)}
+  chain prerouting {
+    type filter hook prerouting priority -300; policy accept;
+    # Below a VLAN the node would hear the LAN's broadcasts a second time.
+    iifname @uplinks drop
+    # With br_netfilter, which Docker loads, a packet that the node has routed comes here again while it crosses the bridge. NAT would take it
+    # for another connection, and change its port.
+    iifname @bridges ether daddr != @bridge_macs notrack
+  }
   chain input {
     type filter hook input priority -10; policy accept;
     # The id of a VXLAN is 24 bits, 32 after the end of the UDP header.
@@ -124,7 +150,29 @@ ${set("nodes", "ipv4_addr", underlay.others)}
     type nat hook postrouting priority 100; policy accept;
     ip saddr @subnets ip daddr != @subnets masquerade
   }
+${forwards.length === 0 ? "" : forwardChains(forwards)}}
+`;
 }
+
+/** For connections to any address of the host, also from the host itself and from VMs. */
+function forwardChains(forwards: readonly LocalForward[]): string {
+  const rules = forwards
+    .filter(({ from }) => from === null || from.length > 0)
+    .map(({ protocol, port, from, ip, vmPort }) => `    ${matchOf({ protocol, ports: [port, port], from })}dnat to ${ip}:${vmPort}\n`);
+  const hooks = ["prerouting", "output"].map(
+    (hook) => `  chain forwards_${hook} {
+    type nat hook ${hook} priority -100; policy accept;
+    ip daddr != 127.0.0.0/8 ip daddr != @subnets fib daddr type local jump forwards
+  }
+`,
+  );
+  return `  chain forwards {
+${rules.join("")}  }
+${hooks.join("")}  # The VM may run on another node. Its answers come back here only if they go to this node's own address.
+  chain forwards_postrouting {
+    type nat hook postrouting priority 99; policy accept;
+    ct status dnat ip daddr @subnets masquerade
+  }
 `;
 }
 

@@ -18,6 +18,8 @@ export interface ServerEffects {
 interface Server {
   program: WatchedProgram;
   files: ServerFiles;
+  /** MAC addresses by address, of all leases since its start. It remembers those of deleted VMs, too. */
+  given: Map<string, string>;
 }
 
 export class Servers {
@@ -49,7 +51,8 @@ export class Servers {
     const folder = join(this.#folder, bridge);
     const files = serverFiles(network, folder);
     const server = this.#servers.get(bridge);
-    if (server !== undefined && !needsStart(server.files, files)) {
+    if (server !== undefined && !needsStart(server, files, network)) {
+      for (const { ip, mac } of network.hosts) server.given.set(ip, mac);
       if (server.files.leases === files.leases && server.files.names === files.names) return;
       await writeFiles(folder, files);
       server.files = files;
@@ -59,7 +62,7 @@ export class Servers {
     await mkdir(folder, { recursive: true, mode: 0o755 });
     await writeFiles(folder, files);
     const program = this.#programOf(bridge, network.name);
-    this.#servers.set(bridge, { program, files });
+    this.#servers.set(bridge, { program, files, given: new Map(network.hosts.map(({ ip, mac }) => [ip, mac])) });
     await program.start();
   }
 
@@ -87,17 +90,8 @@ export class Servers {
 }
 
 /** dnsmasq reads its options once. It also keeps in mind who has an address, and would refuse to give it to another MAC address. */
-function needsStart(before: ServerFiles, after: ServerFiles): boolean {
-  if (before.options !== after.options) return true;
-  const macs = new Map(pairsOf(before).map(([mac, ip]) => [ip, mac]));
-  return pairsOf(after).some(([mac, ip]) => macs.has(ip) && macs.get(ip) !== mac);
-}
-
-function pairsOf({ leases }: ServerFiles): [mac: string | undefined, ip: string | undefined][] {
-  return leases.split("\n").map((line) => {
-    const [mac, ip] = line.split(",");
-    return [mac, ip];
-  });
+function needsStart({ files, given }: Server, { options }: ServerFiles, { hosts }: LocalNetwork): boolean {
+  return files.options !== options || hosts.some(({ ip, mac }) => (given.get(ip) ?? mac) !== mac);
 }
 
 async function writeFiles(folder: string, files: ServerFiles): Promise<void> {

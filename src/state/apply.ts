@@ -12,6 +12,7 @@ import * as firewall from "./appliers/firewall.ts";
 import * as fencing from "./appliers/fencing.ts";
 import * as digest from "./appliers/digest.ts";
 import * as drain from "./appliers/drain.ts";
+import * as forward from "./appliers/forward.ts";
 import * as network from "./appliers/network.ts";
 import * as node from "./appliers/node.ts";
 import * as removal from "./appliers/removal.ts";
@@ -110,6 +111,8 @@ const APPLIERS: { [T in CommandType]: Applier<T> } = {
   "image.delete": volume.removeImage,
   "network.create": network.create,
   "network.delete": network.remove,
+  "forward.add": forward.add,
+  "forward.remove": forward.remove,
   "firewall.set": firewall.set,
   "firewall.delete": firewall.remove,
   "vdc.create": vdc.create,

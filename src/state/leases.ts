@@ -1,8 +1,8 @@
 /** Gives VMs their addresses when they are created, and takes them back with them (NET-2): no lease is held by nobody. */
 import { invalid, RoostError } from "../base/errors.ts";
-import { formatIp } from "../model/network/address.ts";
+import { formatIp, parseIp } from "../model/network/address.ts";
 import { bridgeOf } from "../model/network/bridge.ts";
-import { macOf, type Network, rangeOf, whyNotLeased } from "../model/network/network.ts";
+import { ipOfMac, macOf, type Network, rangeOf, subnetOf, whyNotLeased } from "../model/network/network.ts";
 import { definitionsOf, type NicDefinition, type Vm, type VmDefinition } from "../model/vm.ts";
 import type { Transaction } from "./transaction.ts";
 
@@ -17,7 +17,8 @@ export function withLeasesAgain(tx: Transaction, vmId: string, definition: VmDef
   const nics = definition.nics.map((nic): NicDefinition => {
     if (nic.network === undefined || nic.ip === undefined || tx.get("leases", nic.ip) === undefined) return nic;
     const { ip, ...rest } = nic;
-    return { ...rest, mac: nic.mac === macOf(ip) ? "" : nic.mac };
+    const listed = listedMac(tx.get("networks", tx.state.networkIdByName.get(nic.network) ?? ""), ip);
+    return { ...rest, mac: nic.mac === (listed ?? macOf(ip)) ? "" : nic.mac };
   });
   return withLeases(tx, vmId, { ...definition, nics });
 }
@@ -47,8 +48,11 @@ function lease(tx: Transaction, vmId: string, nic: NicDefinition, field: string)
   if (nic.network === undefined) return nic;
   const network = tx.get("networks", tx.state.networkIdByName.get(nic.network) ?? "");
   if (network === undefined) throw invalid(`${field}.network`, `no network is named ${nic.network}`, "`roost network list` shows them");
-  const ip = nic.ip === undefined ? freeIn(tx, network) : requireFree(tx, network, nic.ip, `${field}.ip`);
-  const mac = nic.mac === "" ? macOf(ip) : nic.mac;
+  const asked = nic.ip ?? network.fixed?.find(({ mac }) => mac === nic.mac)?.ip;
+  const ip = asked === undefined ? freeIn(tx, network, nic.mac) : requireFree(tx, network, asked, `${field}.ip`);
+  const mac = nic.mac === "" ? (listedMac(network, ip) ?? macOf(ip)) : nic.mac;
+  const why = whyNotMac(network, ip, mac);
+  if (why !== null) throw invalid(`${field}.mac`, why, "leave mac out to get the right one");
   const same =
     tx.state.leases.withMac(network.id, mac) ?? tx.written("leases").find((row) => row.networkId === network.id && row.mac === mac);
   if (same !== undefined)
@@ -57,11 +61,32 @@ function lease(tx: Transaction, vmId: string, nic: NicDefinition, field: string)
   return { ...nic, ip, mac, bridge: bridgeOf(network) };
 }
 
-function freeIn(tx: Transaction, network: Network): string {
-  const { last } = rangeOf(network);
-  for (let ip = tx.state.leases.lowestOf(network); ip <= last; ip++) {
-    const text = formatIp(ip);
-    if (tx.get("leases", text) === undefined) return text;
+function listedMac(network: Network | undefined, ip: string): string | undefined {
+  return network?.fixed?.find((address) => address.ip === ip)?.mac;
+}
+
+/** Null: a NIC with this address may have this MAC address. */
+function whyNotMac(network: Network, ip: string, mac: string): string | null {
+  const pair = network.fixed?.find((address) => address.mac !== undefined && (address.ip === ip) !== (address.mac === mac));
+  if (pair !== undefined) return `in network ${network.name}, ${pair.ip} and ${pair.mac} belong together`;
+  // With the MAC address of the gateway or of a node, a VM would get the packets that others send there.
+  const owner = ipOfMac(mac) ?? "";
+  const number = parseIp(owner) ?? -1;
+  const { first, last } = subnetOf(network);
+  const isKept = network.lan === undefined && number >= first && number <= last && whyNotLeased(network, owner) !== null;
+  return isKept ? `${mac} is kept for the nodes of network ${network.name}` : null;
+}
+
+/** @param mac the NIC's own; empty: it takes any */
+function freeIn(tx: Transaction, network: Network, mac: string): string {
+  const isFree = (ip: string): boolean => tx.get("leases", ip) === undefined;
+  if (network.fixed === undefined) {
+    const { last } = rangeOf(network);
+    for (let ip = tx.state.leases.lowestOf(network); ip <= last; ip++) if (isFree(formatIp(ip))) return formatIp(ip);
+  } else {
+    const free = network.fixed.filter(({ ip }) => isFree(ip));
+    const found = free.find((address) => mac === "" || address.mac === undefined) ?? free[0];
+    if (found !== undefined) return found.ip;
   }
   throw new RoostError(
     { kind: "exhausted", reason: `network ${network.name} has no address left: all ${network.size} are leased` },

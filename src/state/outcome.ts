@@ -69,6 +69,7 @@ export type EventKind =
   | "volume.deleted"
   | "network.created"
   | "network.deleted"
+  | "network.forward"
   | "firewall.changed"
   | "policy.created"
   | "policy.changed"

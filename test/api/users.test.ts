@@ -428,6 +428,10 @@ tap.test("whoever works in one vdc only uses virtual networks, and no bridge of 
   }
   const olga = await certified("olga");
   t.match(await on(olga, "web1", "web", { mac }), refused, "she could take the address of a VM that she does not see");
+  const office = { name: "office", hostBridge: "br0", base: "192.168.1.99", size: 9, prefix: 24 };
+  await root.call("NetworkService", "CreateNetwork", office, LIMITS);
+  const onLan = olga.call("VmService", "CreateVm", { definitions: [{ ...vm("web1", "web"), nics: [{ network: "office" }] }] }, LIMITS);
+  t.match(await faultOf(onLan), { kind: "denied", reason: /^a NIC on office, a LAN of the hosts/ });
   await createVm(olga, "web2", "web");
   t.equal(await on(root, "web3", "web", { stopped: true }), null);
   await olga.call("VmService", "StartVm", { vm: "web3" }, LIMITS);

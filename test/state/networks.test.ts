@@ -95,3 +95,45 @@ t.test("a cluster may be founded with its level and a network", async (t) => {
   t.equal(log.state.cluster?.level, PROGRAM_LEVEL);
   t.match([...log.state.networks.values()], [{ name: "default", number: 1 }]);
 });
+
+t.test("a fixed network gives the addresses of its list, each with its MAC address", async (t) => {
+  const log = withLan();
+  const mac = "52:54:00:00:00:05";
+  const fixed = [{ ip: "10.5.0.5", mac }, { ip: "10.5.0.9" }];
+  log.ok({ type: "network.create", network: { ...lan, id: "f", name: "f", base: "10.5.0.4", size: 2, fixed } });
+  const nics = (nic: object) => ({ nics: [{ ...onLan, network: "f", ...nic }] });
+  const refused = (nic: object) =>
+    log.refused({ type: "vm.create", vms: [{ id: "x", definition: definition("x", nics(nic)), hold: true, nodeId: null, power: "off" }] });
+  t.match(refused({ ip: "10.5.0.6" }), { violations: [{ message: /not among the addresses of network f: 10.5.0.5/ }] });
+  for (const nic of [
+    { ip: "10.5.0.9", mac },
+    { ip: "10.5.0.5", mac: "52:54:00:00:00:06" },
+  ])
+    t.match(refused(nic), { violations: [{ message: /belong together/ }] });
+  t.match(refused({ mac: "02:00:0a:05:01:fe" }), { violations: [{ message: /kept for the nodes/ }] }, "the gateway's MAC address");
+  log.create("own", nics({ mac: "52:54:00:00:00:06" }), "off");
+  log.create("any", nics({}), "off");
+  t.equal(addressOf(log, "own"), "10.5.0.9");
+  t.match(log.vm("any").definition.nics, [{ ip: "10.5.0.5", mac }]);
+  t.match(refused({}), { kind: "exhausted" });
+});
+
+t.test("no VM gets the address of a node", async (t) => {
+  const log = new CommandLog();
+  const node = { ...joining("n1"), peerAddress: "10.0.0.7:7711" };
+  log.ok({ type: "cluster.init", clusterId: "c", name: "lab", caCertificate: "", caKey: "", node, level: PROGRAM_LEVEL });
+  t.match(log.refused({ type: "network.create", network: { ...lan, lan: { bridge: "br0" } } }), {
+    reason: /10.0.0.7, which is the address of node n1/,
+  });
+});
+
+t.test("a forward ends with its VM, and does not lead to the next one with the address", async (t) => {
+  const log = withLan();
+  const add = { type: "forward.add", networkId: lan.id, forward: { protocol: "tcp", port: 2_222, vmPort: 22 } } as const;
+  log.create("a", { nics: [onLan] }, "off");
+  log.ok({ ...add, vmId: "a" });
+  remove(log, "a");
+  log.create("b", { nics: [onLan] }, "off");
+  t.equal(log.state.leases.get("10.0.0.1")?.forwards, undefined);
+  log.ok({ ...add, vmId: "b" });
+});

@@ -22,13 +22,14 @@ export interface NetworksDeps {
 
 /** So often the host is looked at although the state says nothing new. */
 const LOOK_MS = 30_000;
-/** So long after something went wrong. */
+/** So long after something went wrong; twice as long each time that it is still wrong. */
 const AGAIN_MS = 2_000;
 
 /** Events after which the node's networks may have to be others. */
 const ABOUT: ReadonlySet<Event["kind"]> = new Set<Event["kind"]>([
   "network.created",
   "network.deleted",
+  "network.forward",
   "firewall.changed",
   "vm.created",
   "vm.changed",
@@ -52,6 +53,7 @@ export class Networks {
   /** What was applied last, without fault; null: nothing, or it had one. */
   #applied: string | null = null;
   #running: Promise<void> | null = null;
+  #againMs = AGAIN_MS;
   #again = false;
   #stopped = false;
   #changed = (): void => {};
@@ -133,12 +135,15 @@ export class Networks {
     if (text === this.#applied) return;
     const problems = await fabric.apply(wanted, this.#applied === null);
     this.#applied = problems.size === 0 && unknown === "" ? text : null;
-    const statuses = wanted.networks.map(({ id, own }): NetworkStatus => {
-      const problem = problems.get(id) ?? (own === null && fabric.mode === "bridged" ? "the subnet has no address left for this node" : "");
+    const statuses = wanted.networks.map(({ id, own, lan }): NetworkStatus => {
+      const problem =
+        problems.get(id) ??
+        (own === null && lan === undefined && fabric.mode === "bridged" ? "the subnet has no address left for this node" : "");
       if (problem === "") this.#usable.add(id);
-      return { networkId: id, mode: fabric.mode, problem: problem === "" ? unknown : problem };
+      return { networkId: id, mode: fabric.mode, problem: problem === "" ? (fabric.warnings?.get(id) ?? unknown) : problem };
     });
-    if (statuses.length > 0) this.#lookAgain(this.#applied === null ? AGAIN_MS : LOOK_MS);
+    if (statuses.length > 0) this.#lookAgain(this.#applied === null ? this.#againMs : LOOK_MS);
+    this.#againMs = this.#applied === null ? Math.min(2 * this.#againMs, LOOK_MS) : AGAIN_MS;
     if (JSON.stringify(statuses) === JSON.stringify(this.#statuses)) return;
     this.#statuses = statuses;
     for (const { networkId, problem } of statuses) if (problem !== "") log.warn("a network is not as it should be", { networkId, problem });

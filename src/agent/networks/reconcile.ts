@@ -1,10 +1,13 @@
 /** What networks this node shall have, as the cluster's state says (NET-10). Pure. */
 import { parseIp } from "../../model/network/address.ts";
 import { type Allowed, allowedTo } from "../../model/network/firewall.ts";
-import { gatewayOf, type Network, nodeAddresses, portOf, subnetText } from "../../model/network/network.ts";
+import type { Forward } from "../../model/network/forward.ts";
+import type { Lease } from "../../model/network/lease.ts";
+import { gatewayOf, nameServersOf, type Network, nodeAddresses, portOf, subnetText } from "../../model/network/network.ts";
+import type { Node } from "../../model/node.ts";
 import type { View } from "../../model/view.ts";
 import { definitionsOf, type Vm } from "../../model/vm.ts";
-import type { GuestNic, LocalNetwork, NodeNetworks, Passage } from "../../network/fabric.ts";
+import type { GuestNic, LocalForward, LocalNetwork, NodeNetworks, Passage } from "../../network/fabric.ts";
 
 /** `underlay` are the addresses of the nodes, still as their operators wrote them: names too. */
 export function wantedNetworks(view: View, nodeId: string): NodeNetworks {
@@ -14,14 +17,12 @@ export function wantedNetworks(view: View, nodeId: string): NodeNetworks {
   // A witness runs no VMs, and a node that was removed is no part of the cluster any more.
   const networks =
     me === undefined || me.witness === true ? [] : [...(view.networks?.values() ?? [])].toSorted((a, b) => a.number - b.number);
-  const leases = hostsByNetwork(view);
+  const leases = Map.groupBy(view.leases?.values() ?? [], ({ networkId }) => networkId);
   return {
-    networks: networks.map((network): LocalNetwork => {
-      const { id, name, number, prefix, mtu } = network;
-      const own = nodeAddresses(network, hosts).get(nodeId) ?? null;
-      return { id, name, number, prefix, mtu, subnet: subnetText(network), gateway: gatewayOf(network), own, hosts: leases.get(id) ?? [] };
-    }),
-    nics: networks.length === 0 ? [] : nicsOn(view, nodeId, networks),
+    networks: networks.map((network) =>
+      localNetwork(view, network, nodeAddresses(network, hosts).get(nodeId) ?? null, leases.get(network.id) ?? []),
+    ),
+    nics: networks.length === 0 ? [] : nicsOn(view, nodeId, networks, hosts),
     underlay: {
       own: hostOf(me?.peerAddress ?? ""),
       others: hosts.flatMap(({ id, peerAddress }) => (id === nodeId ? [] : [hostOf(peerAddress)])).toSorted(),
@@ -29,32 +30,70 @@ export function wantedNetworks(view: View, nodeId: string): NodeNetworks {
   };
 }
 
-function hostsByNetwork(view: View): Map<string, LocalNetwork["hosts"]> {
-  const byNetwork = Map.groupBy(view.leases?.values() ?? [], ({ networkId }) => networkId);
-  return new Map(
-    [...byNetwork].map(([networkId, leases]) => [
-      networkId,
-      leases
-        .toSorted((a, b) => (parseIp(a.ip) ?? 0) - (parseIp(b.ip) ?? 0))
-        .map(({ ip, mac, vmId }) => ({ name: view.vms.get(vmId)?.definition.name ?? vmId, ip, mac })),
-    ]),
+function localNetwork(view: View, network: Network, own: string | null, leases: readonly Lease[]): LocalNetwork {
+  const { id, name, number, prefix, mtu, lan } = network;
+  const sorted = leases
+    .map((lease) => ({ lease, order: parseIp(lease.ip) ?? 0 }))
+    .toSorted((a, b) => a.order - b.order)
+    .map(({ lease }) => lease);
+  const dns = lan === undefined ? network.dns : nameServersOf(network);
+  const forwards = sorted.flatMap((lease) => forwardsOf(view, lease));
+  return {
+    id,
+    name,
+    number,
+    prefix,
+    mtu,
+    subnet: subnetText(network),
+    gateway: gatewayOf(network),
+    own,
+    hosts: sorted.map(({ ip, mac, vmId }) => ({ name: view.vms.get(vmId)?.definition.name ?? vmId, ip, mac })),
+    ...(lan === undefined ? {} : { lan }),
+    ...(dns === undefined ? {} : { dns }),
+    ...(forwards.length === 0 ? {} : { forwards }),
+  };
+}
+
+function forwardsOf(view: View, { ip, vmId, forwards }: Lease): LocalForward[] {
+  const vm = view.vms.get(vmId);
+  if (forwards === undefined || vm === undefined) return [];
+  const allow = passagesTo(view, vm);
+  return forwards.map((forward) => {
+    const sources = allow?.filter((passage) => opens(passage, forward)).map(({ from }) => from) ?? [null];
+    return { ...forward, ip, from: sources.includes(null) ? null : [...new Set(sources.flatMap((from) => from ?? []))] };
+  });
+}
+
+function opens({ protocol, ports }: Passage, forward: Forward): boolean {
+  return (
+    (protocol === "any" || protocol === forward.protocol) && (ports === null || (ports[0] <= forward.vmPort && forward.vmPort <= ports[1]))
   );
 }
 
 /** Of all VMs that run here, or are on their way. */
-function nicsOn(view: View, nodeId: string, networks: readonly Network[]): GuestNic[] {
-  const numbers = new Map(networks.map(({ name, number }) => [name, number]));
+function nicsOn(view: View, nodeId: string, networks: readonly Network[], hosts: readonly Node[]): GuestNic[] {
+  const byName = new Map(networks.map((network) => [network.name, network]));
   const vms = [...(view.claimsByNode.get(nodeId) ?? [])].toSorted().map((id) => view.vms.get(id));
   const nicsOf = (vm: Vm): GuestNic[] => {
-    const allow = allowedTo(view, vm.definition)?.map((allowed) => passageOf(view, allowed)) ?? null;
+    const allow = passagesTo(view, vm);
     // Also those that it is about to get, so that they are never without rules.
     const nics = new Map(definitionsOf(vm).flatMap((definition) => definition.nics.map((nic) => [nic.ip, nic])));
-    return [...nics.values()].flatMap(({ network = "", ip, mac }) => {
-      const number = numbers.get(network);
-      return number === undefined || ip === undefined ? [] : [{ port: portOf(ip), number, mac, ip, allow }];
+    return [...nics.values()].flatMap(({ network: name = "", ip, mac }) => {
+      const network = byName.get(name);
+      if (network === undefined || ip === undefined) return [];
+      // What is forwarded comes from a node, which has judged the real sender already.
+      const forwarded = (view.leases?.get(ip)?.forwards ?? [])
+        .filter((forward) => allow?.some((passage) => opens(passage, forward)) === true)
+        .map(({ protocol, vmPort }): Passage => ({ protocol, ports: [vmPort, vmPort], from: [...nodeAddresses(network, hosts).values()] }));
+      return [{ port: portOf(ip), number: network.number, mac, ip, allow: allow === null ? null : [...allow, ...forwarded] }];
     });
   };
   return vms.flatMap((vm) => (vm === undefined ? [] : nicsOf(vm)));
+}
+
+/** Null: the VM is behind no firewall. */
+function passagesTo(view: View, { definition }: Vm): Passage[] | null {
+  return allowedTo(view, definition)?.map((allowed) => passageOf(view, allowed)) ?? null;
 }
 
 /** Labels stand for the addresses that VMs with them have now. */

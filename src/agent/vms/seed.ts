@@ -7,7 +7,7 @@ import { mkdir, readdir, rm, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { isoImage } from "../../base/iso9660.ts";
 import type { DiskAttachment } from "../../hypervisor/driver.ts";
-import { DOMAIN, gatewayOf, networkNamed } from "../../model/network/network.ts";
+import { DOMAIN, gatewayOf, nameServersOf, networkNamed } from "../../model/network/network.ts";
 import type { View } from "../../model/view.ts";
 import type { ContextDefinition, NicDefinition, Vm } from "../../model/vm.ts";
 
@@ -60,10 +60,10 @@ function interfaceOf(view: View, nodeId: string, { network: name, ip, mac }: Nic
     ? {
         type: "static",
         address: `${ip}/${network.prefix}`,
-        dns_nameservers: [gatewayOf(network)],
-        dns_search: [DOMAIN],
+        dns_nameservers: nameServersOf(network),
+        dns_search: network.lan === undefined ? [DOMAIN] : [],
         // One way out is enough.
-        ...(index === 0 ? { gateway: gatewayOf(network) } : {}),
+        ...(index === 0 && gatewayOf(network) !== null ? { gateway: gatewayOf(network) } : {}),
       }
     : { type: "dhcp" };
   return { type: "physical", name: `eth${index}`, mac_address: mac, subnets: [subnet] };

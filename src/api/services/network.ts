@@ -1,9 +1,16 @@
 /** Virtual networks, and which VM has which address in them. */
 import { invalid, RoostError } from "../../base/errors.ts";
 import type { ServiceMethods } from "../../base/rpc/rpc.ts";
-import type { Lease as LeaseMessage, Network as NetworkMessage } from "../../gen/roost/v1/network.ts";
+import type {
+  CreateNetworkRequest__Output,
+  Forward__Output,
+  Lease as LeaseMessage,
+  Network as NetworkMessage,
+} from "../../gen/roost/v1/network.ts";
 import { formatIp, parseIp } from "../../model/network/address.ts";
+import { networkFaults } from "../../model/network/faults.ts";
 import { firewallFaults, isBehind } from "../../model/network/firewall.ts";
+import type { Forward } from "../../model/network/forward.ts";
 import type { Lease } from "../../model/network/lease.ts";
 import { bridgeOf } from "../../model/network/bridge.ts";
 import {
@@ -12,7 +19,7 @@ import {
   gatewayOf,
   MTU,
   type Network,
-  networkFaults,
+  type NewNetwork,
   networkNamed,
   nodeAddresses,
   prefixFor,
@@ -24,7 +31,7 @@ import type { View } from "../../model/view.ts";
 import { NETWORKS_LEVEL, whyBelow } from "../../state/levels.ts";
 import { answeredBefore, propose, readState } from "../context.ts";
 import type { CallContext } from "../context.ts";
-import { findNetwork, pageByText } from "../lookup.ts";
+import { findNetwork, findVm, pageByText } from "../lookup.ts";
 import { seenByNodes } from "../seen.ts";
 
 function toNetwork(view: View, network: Network): NetworkMessage {
@@ -38,7 +45,11 @@ function toNetwork(view: View, network: Network): NetworkMessage {
     subnet: subnetText(network),
     first: formatIp(first),
     last: formatIp(last),
-    gateway: gatewayOf(network),
+    gateway: gatewayOf(network) ?? "",
+    hostBridge: network.lan?.bridge ?? "",
+    vlan: network.lan?.vlan ?? 0,
+    dns: network.dns ?? [],
+    fixed: (network.fixed ?? []).map(({ ip, mac = "" }) => ({ ip, mac })),
     mtu,
     size,
     leased: [...(view.leases?.values() ?? [])].filter((lease) => lease.networkId === id).length,
@@ -64,6 +75,15 @@ function toLease(view: View, { ip, mac, networkId, vmId }: Lease): LeaseMessage 
   };
 }
 
+function toForward(view: View, { ip, networkId, vmId }: Omit<Lease, "mac">, forward: Forward): Forward__Output {
+  return { ...forward, ip, network: view.networks?.get(networkId)?.name ?? networkId, vm: view.vms.get(vmId)?.definition.name ?? vmId };
+}
+
+function protocolOf(said: string): Forward["protocol"] {
+  if (said !== "" && said !== "tcp" && said !== "udp") throw invalid("protocol", "expected tcp or udp");
+  return said === "" ? "tcp" : said;
+}
+
 /**
  * The same as for the network `default` of a new cluster, in a range that no other network uses. When a node makes the network, it reports if it
  * reaches something else at these addresses.
@@ -72,6 +92,44 @@ function freeRange(view: View): Pick<Network, "base" | "size" | "prefix"> {
   const range = defaultRange([...(view.networks?.values() ?? [])].map(subnetOf));
   if (range === null) throw invalid("base", "all usual ranges are taken by other networks", "name one: 10.20.0.0, for example");
   return range;
+}
+
+function askedRange(view: View, request: CreateNetworkRequest__Output): Pick<Network, "base" | "size" | "prefix" | "fixed"> {
+  const { base, size, prefix, hostBridge } = request;
+  // The prefix of a LAN cannot be guessed.
+  const prefixOf = (from: number, count: number): number => (prefix === 0 && hostBridge === "" ? prefixFor(from, count) : prefix);
+  if (request.fixed.length > 0) {
+    if (base !== "") throw invalid("fixed", "expected a list of addresses or a base, not both");
+    const fixed = request.fixed
+      .map(({ ip, mac }) => (mac === "" ? { ip } : { ip, mac: mac.toLowerCase() }))
+      .toSorted((a, b) => (parseIp(a.ip) ?? 0) - (parseIp(b.ip) ?? 0));
+    const [first = 1, last = 1] = [fixed[0], fixed.at(-1)].map((address) => parseIp(address?.ip ?? "") ?? 1);
+    return { base: formatIp(first - 1), size: fixed.length, prefix: prefixOf(first - 1, last - first + 1), fixed };
+  }
+  if (base !== "") return { base, size, prefix: prefixOf(parseIp(base) ?? 0, size) };
+  if (hostBridge === "") return freeRange(view);
+  throw invalid(
+    "base",
+    "expected addresses of the LAN that nobody else has or gives out",
+    "--base 192.168.1.199 --size 50 gives VMs 192.168.1.200 to 192.168.1.249",
+  );
+}
+
+/** With defaults for what the request leaves out; not checked yet. */
+function askedNetwork(view: View, request: CreateNetworkRequest__Output): Omit<NewNetwork, "id"> {
+  const { name, mtu, hostBridge: bridge, vlan, gateway, dns } = request;
+  if (vlan !== 0 && bridge === "") throw invalid("vlan", "expected a bridge of the hosts too, which carries the VLAN", "add --bridge br0");
+  const standard = networkNamed(view, defaultNetwork(view) ?? "");
+  const betweenNodes = standard === null || standard.lan !== undefined ? MTU.usual : standard.mtu;
+  const usualMtu = bridge === "" ? betweenNodes : MTU.lan;
+  return {
+    name,
+    ...askedRange(view, request),
+    mtu: mtu === 0 ? usualMtu : mtu,
+    ...(bridge === "" ? {} : { lan: vlan === 0 ? { bridge } : { bridge, vlan } }),
+    ...(gateway === "" ? {} : { gateway }),
+    ...(dns.length === 0 ? {} : { dns }),
+  };
 }
 
 export const networkService: ServiceMethods<"NetworkService", CallContext> = {
@@ -86,16 +144,14 @@ export const networkService: ServiceMethods<"NetworkService", CallContext> = {
     return { network: toNetwork(view, findNetwork(view, network)), read: info };
   },
 
-  async CreateNetwork({ name, base, size, prefix, mtu, requestId }, context) {
+  async CreateNetwork(request, context) {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const tooEarly = whyBelow(view, NETWORKS_LEVEL, "a virtual network");
     if (tooEarly !== null) throw tooEarly;
-    const usualMtu = networkNamed(view, defaultNetwork(view) ?? "")?.mtu ?? MTU.usual;
-    const range = base === "" ? freeRange(view) : { base, size, prefix: prefix === 0 ? prefixFor(parseIp(base) ?? 0, size) : prefix };
-    const network = { id: context.newId(), name, ...range, mtu: mtu === 0 ? usualMtu : mtu };
+    const network = { id: context.newId(), ...askedNetwork(view, request) };
     const violations = networkFaults(network);
     if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
-    const { ids } = await propose(context, { type: "network.create", network }, requestId);
+    const { ids } = await propose(context, { type: "network.create", network }, request.requestId);
     const [id = ""] = ids ?? [];
     await seenByNodes(context, ({ info }) => info?.networks?.some(({ networkId }) => networkId === id) === true);
     const after = context.store.view();
@@ -116,6 +172,29 @@ export const networkService: ServiceMethods<"NetworkService", CallContext> = {
     const leases = [...(view.leases?.values() ?? [])].filter(({ networkId }) => only === null || networkId === only);
     const page = pageByText(leases, ({ ip }) => String(parseIp(ip) ?? 0).padStart(10, "0"), { pageSize, pageToken });
     return { leases: page.rows.map((lease) => toLease(view, lease)), nextPageToken: page.nextPageToken, read: info };
+  },
+
+  async ListForwards({ network, consistency }, context) {
+    const { view, info } = await readState(context, consistency);
+    const only = network === "" ? null : findNetwork(view, network).id;
+    const leases = [...(view.leases?.values() ?? [])].filter(({ networkId }) => only === null || networkId === only);
+    const forwards = leases.flatMap((lease) => (lease.forwards ?? []).map((forward) => toForward(view, lease, forward)));
+    return { forwards: forwards.toSorted((a, b) => a.port - b.port || (a.protocol < b.protocol ? -1 : 1)), read: info };
+  },
+
+  async AddForward({ network, protocol, port, vm, vmPort, requestId }, context) {
+    const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
+    const target = { networkId: findNetwork(view, network).id, vmId: findVm(view, vm).id };
+    const forward = { protocol: protocolOf(protocol), port, vmPort };
+    const { ids } = await propose(context, { type: "forward.add", ...target, forward }, requestId);
+    return { forward: toForward(view, { ...target, ip: ids?.[0] ?? "" }, forward) };
+  },
+
+  async RemoveForward({ network, protocol, port, requestId }, context) {
+    const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
+    const networkId = findNetwork(view, network).id;
+    await propose(context, { type: "forward.remove", networkId, protocol: protocolOf(protocol), port }, requestId);
+    return {};
   },
 
   async ListFirewalls({ consistency }, context) {

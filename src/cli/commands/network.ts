@@ -12,13 +12,15 @@ import { eachOf, findAll, showEach, withSession } from "../session.ts";
 import type { Session } from "../session.ts";
 import { facts, table } from "../table.ts";
 import { wholeNumber } from "../../base/whole-number.ts";
+import { addForwardCommands } from "./network-forward.ts";
 
 const COLUMNS: Column<Network__Output>[] = [
   { header: "NAME", cell: (row) => row.name },
   { header: "SUBNET", cell: (row) => row.subnet },
-  { header: "ADDRESSES", cell: (row) => `${row.first} to ${row.last}` },
+  { header: "ADDRESSES", cell: addressesText },
   { header: "LEASED", cell: (row) => `${row.leased} of ${row.size}`, right: true },
   { header: "GATEWAY", cell: (row) => row.gateway },
+  { header: "LAN", cell: lanText },
   { header: "MTU", cell: (row) => String(row.mtu), right: true, wide: true },
   { header: "BRIDGE", cell: (row) => row.bridge, wide: true },
   { header: "ID", cell: (row) => row.id, wide: true },
@@ -32,6 +34,19 @@ const LEASE_COLUMNS: Column<Lease__Output>[] = [
   { header: "VM", cell: (row) => row.vm },
 ];
 
+function addressesText({ first, last, fixed }: Network__Output): string {
+  return fixed.length === 0 ? `${first} to ${last}` : `${fixed.length} fixed`;
+}
+
+function lanText({ hostBridge, vlan }: Network__Output): string {
+  return vlan === 0 ? hostBridge : `${hostBridge}, VLAN ${vlan}`;
+}
+
+function dnsText({ hostBridge, gateway, dns }: Network__Output): string {
+  if (dns.length === 0) return gateway;
+  return `${hostBridge === "" ? `${gateway}, which asks ` : ""}${dns.join(", ")}`;
+}
+
 function noteOf({ nodes }: Network__Output): string {
   const bad = nodes.filter(({ problem }) => problem !== "");
   return bad.length === 0 ? "" : `${bad.length} of ${nodes.length} nodes: ${bad[0]?.problem ?? ""}`;
@@ -44,8 +59,11 @@ function networkText(network: Network__Output): string {
       ["Network", network.name],
       ["ID", network.id],
       ["Subnet", network.subnet],
-      ["Addresses", `${network.first} to ${network.last}, ${network.leased} of ${network.size} leased (roost lease list)`],
-      ["Gateway", `${network.gateway}, also DNS`],
+      ["Addresses", `${addressesText(network)}, ${network.leased} of ${network.size} leased (roost lease list)`],
+      ["Fixed", network.fixed.map(({ ip, mac }) => (mac === "" ? ip : `${ip}=${mac}`)).join(", ")],
+      ["LAN", lanText(network)],
+      ["Gateway", network.gateway || "none"],
+      ["DNS", dnsText(network) || "none"],
       ["MTU", String(network.mtu)],
       ["Bridge", network.bridge],
       ["Created", timeText(network.createdAtMs)],
@@ -72,6 +90,11 @@ interface CreateOptions {
   size: string;
   prefix?: string;
   mtu?: string;
+  fixed?: string[];
+  bridge?: string;
+  vlan?: string;
+  gateway?: string;
+  dns?: string[];
 }
 
 export function addNetworkCommands(program: Command, io: Io): void {
@@ -99,8 +122,13 @@ export function addNetworkCommands(program: Command, io: Io): void {
     .description("make a network; --base 10.20.0.0 --size 250 gives VMs 10.20.0.1 to 10.20.0.250")
     .option("--base <address>", "base address; VMs get the addresses after it; default: 64000 addresses that no other network has")
     .option("--size <number>", "how many addresses VMs can have", "250")
+    .option("--fixed <address...>", "in place of --base: the only addresses that VMs get, each as IP or IP=MAC")
+    .option("--bridge <name>", "put the VMs on the LAN of this bridge, which you made on the nodes; needs --prefix")
+    .option("--vlan <id>", "the VLAN on that bridge")
+    .option("--gateway <address>", "with --bridge: the LAN's router; without: the address at which the nodes route")
+    .option("--dns <address...>", "DNS servers; default: the gateway")
     .option("--prefix <bits>", "length of the subnet's prefix; default: enough for the addresses and 254 nodes")
-    .option("--mtu <bytes>", "largest packet of the VMs; default: the same as in the network `default`")
+    .option("--mtu <bytes>", "largest packet of the VMs; default: the same as in the network `default`, on a LAN 1500")
     .action((name: string, options: CreateOptions, command: Command) =>
       withSession(io, command, async (session) => {
         const request = {
@@ -109,12 +137,19 @@ export function addNetworkCommands(program: Command, io: Io): void {
           size: wholeNumber("--size", options.size, 1, 2 ** 24),
           prefix: options.prefix === undefined ? 0 : wholeNumber("--prefix", options.prefix, 8, 30),
           mtu: options.mtu === undefined ? 0 : wholeNumber("--mtu", options.mtu, 576, MTU_MAX),
+          fixed: (options.fixed ?? []).map((word) => word.split("=")).map(([ip = "", ...mac]) => ({ ip, mac: mac.join("=") })),
+          hostBridge: options.bridge ?? "",
+          vlan: options.vlan === undefined ? 0 : wholeNumber("--vlan", options.vlan, 1, 4_094),
+          gateway: options.gateway ?? "",
+          dns: options.dns ?? [],
           requestId: io.newId(),
         };
         const { network: made } = await session.client.call("NetworkService", "CreateNetwork", request, session.limits);
         if (made === null) throw new Error("the answer has no network");
         if (session.format === "json" || session.format === "yaml") return printValue(io, session.format, networkRow(made));
-        io.out(`${made.name}: created, ${made.first} to ${made.last} in ${made.subnet}\n`);
+        io.out(`${made.name}: created, ${addressesText(made)} in ${made.subnet}\n`);
+        if (noteOf(made) !== "") io.err(`warning: ${noteOf(made)} (roost network show ${made.name})\n`);
+        if (made.gateway === "") io.err(`warning: without --gateway its VMs reach ${made.subnet} only\n`);
       }),
     );
 
@@ -138,6 +173,8 @@ export function addNetworkCommands(program: Command, io: Io): void {
         });
       }),
     );
+
+  addForwardCommands(network, io);
 
   program
     .command("lease")

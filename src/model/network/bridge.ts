@@ -9,3 +9,8 @@ export function bridgeOf({ number }: { number: number }): string {
 export function isNetworkBridge(bridge: string): boolean {
   return /^roost\d+$/.test(bridge);
 }
+
+/** Linux: IFNAMSIZ is 16, with the closing zero. */
+export function isBridgeName(name: string): boolean {
+  return /^[A-Za-z0-9_.-]{1,15}$/.test(name) && !/^\.+$/.test(name);
+}

@@ -1,4 +1,5 @@
 /** An address of a network that a VM has, from its creation until it is deleted (NET-2). */
+import type { Forward } from "./forward.ts";
 
 export interface Lease {
   /** Also the row's key, since no two networks overlap. */
@@ -6,4 +7,6 @@ export interface Lease {
   mac: string;
   networkId: string;
   vmId: string;
+  /** They end with the lease, so they never lead to the next VM that gets the address. Absent: none. */
+  forwards?: Forward[];
 }

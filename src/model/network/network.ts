@@ -3,10 +3,11 @@
  *
  * The subnet of a network holds, from its lower end: the range that VMs get leases of, the nodes' own addresses, the gateway, the broadcast
  * address. Each node has the gateway's address, and one of its own by which it reaches VMs on other nodes.
+ *
+ * A network on a LAN has only the range. The rest of its subnet belongs to others, and so does its gateway.
  */
-import { like, text, whole } from "../../base/schema.ts";
-import type { Violation } from "../../base/errors.ts";
-import { isName, NAME_RULE } from "../definition.ts";
+import { like, list, optional, text, whole } from "../../base/schema.ts";
+import { someOf } from "../../base/some-of.ts";
 import type { View } from "../view.ts";
 import type { VmDefinition } from "../vm.ts";
 import { bridgeOf } from "./bridge.ts";
@@ -24,14 +25,46 @@ export interface Network {
   prefix: number;
   /** Largest packet that the VMs may send, bytes. VXLAN adds 50 to it on the wire between the nodes. */
   mtu: number;
+  /** A fixed network: VMs get these addresses only, sorted. `size` is their number, and `base` the address before the first. */
+  fixed?: FixedAddress[];
+  /** Absent: roost connects the nodes itself, by VXLAN. */
+  lan?: Lan;
+  /** Absent: the subnet's last address before the broadcast address; on a LAN, none. */
+  gateway?: string;
+  /** On a LAN the VMs ask these servers; absent: the gateway. Elsewhere the nodes ask them for the VMs; absent: those of the host. */
+  dns?: string[];
   createdAtMs: number;
   revision: number;
 }
 
-/** What is chosen when a network is made. */
-export type NewNetwork = Pick<Network, "id" | "name" | "base" | "size" | "prefix" | "mtu">;
+export interface FixedAddress {
+  ip: string;
+  /** Absent: any. */
+  mac?: string;
+}
 
-export const newNetworkSchema = like<NewNetwork>({ id: text, name: text, base: text, size: whole, prefix: whole, mtu: whole });
+/** A network outside of roost, which the nodes reach by a bridge that their owner made. */
+export interface Lan {
+  bridge: string;
+  /** IEEE 802.1Q; absent: frames have no tag. */
+  vlan?: number;
+}
+
+/** What is chosen when a network is made. */
+export type NewNetwork = Omit<Network, "number" | "createdAtMs" | "revision">;
+
+export const newNetworkSchema = like<NewNetwork>({
+  id: text,
+  name: text,
+  base: text,
+  size: whole,
+  prefix: whole,
+  mtu: whole,
+  fixed: optional(list(like<FixedAddress>({ ip: text, mac: optional(text) }))),
+  lan: optional(like<Lan>({ bridge: text, vlan: optional(whole) })),
+  gateway: optional(text),
+  dns: optional(list(text)),
+});
 
 /** The network of VMs that name none. */
 export const DEFAULT_NETWORK = "default";
@@ -41,9 +74,9 @@ export const DOMAIN = "roost.internal";
 
 /** What VXLAN over IPv4 adds to each packet, bytes (RFC 7348): outer Ethernet, IP and UDP headers, and its own. */
 export const VXLAN_BYTES = 50;
-export const MTU = { usual: 1_500 - VXLAN_BYTES, min: 576, max: 9_000 } as const;
+export const MTU = { usual: 1_500 - VXLAN_BYTES, lan: 1_500, min: 576, max: 9_000 } as const;
 
-const PREFIX = { shortest: 8, longest: 30 } as const;
+export const PREFIX = { shortest: 8, longest: 30 } as const;
 
 /** A subnet that is chosen by roost has room for so many nodes. */
 const NODES = 254;
@@ -57,27 +90,6 @@ export function prefixFor(base: number, size: number): number {
   return prefix;
 }
 
-/** Everything that is wrong with a network that is to be made; fields are named as the API names them. */
-export function networkFaults({ name, base, size, prefix, mtu }: NewNetwork): Violation[] {
-  const faults: Violation[] = [];
-  const expect = (isGood: boolean, field: string, message: string): void => void (isGood || faults.push({ field, message }));
-  const ip = parseIp(base);
-  expect(isName(name), "name", `expected ${NAME_RULE}`);
-  expect(ip !== null, "base", `expected an IPv4 address such as 10.20.0.0, not ${JSON.stringify(base)}`);
-  expect(Number.isSafeInteger(size) && size >= 1, "size", "expected a number of addresses from 1");
-  expect(Number.isSafeInteger(prefix) && prefix >= PREFIX.shortest && prefix <= PREFIX.longest, "prefix", "expected 8 to 30 bits");
-  expect(Number.isSafeInteger(mtu) && mtu >= MTU.min && mtu <= MTU.max, "mtu", `expected ${MTU.min} to ${MTU.max} bytes`);
-  if (ip === null || faults.length > 0) return faults;
-  const subnet = blockOf(ip, prefix);
-  // The gateway, the broadcast address, and one for a node are at the end.
-  expect(
-    ip + size <= subnet.last - 3,
-    "size",
-    `a subnet ${formatIp(subnet.first)}/${prefix} has room for ${Math.max(0, subnet.last - 3 - ip)}`,
-  );
-  return faults;
-}
-
 export function subnetOf({ base, prefix }: Pick<Network, "base" | "prefix">): IpRange {
   return blockOf(ipOf(base), prefix);
 }
@@ -87,13 +99,16 @@ export function subnetText(network: Pick<Network, "base" | "prefix">): string {
   return `${formatIp(subnetOf(network).first)}/${network.prefix}`;
 }
 
-/** The addresses that VMs get. */
-export function rangeOf({ base, size }: Pick<Network, "base" | "size">): IpRange {
-  return { first: ipOf(base) + 1, last: ipOf(base) + size };
+/** From the first address that VMs get to the last. A fixed network may have gaps in it. */
+export function rangeOf({ base, size, fixed }: Pick<Network, "base" | "size" | "fixed">): IpRange {
+  return { first: ipOf(base) + 1, last: fixed === undefined ? ipOf(base) + size : ipOf(fixed.at(-1)?.ip ?? base) };
 }
 
 /** Why no VM can have this address in the network; null if one can. */
-export function whyNotLeased(network: Network, ip: string): string | null {
+export function whyNotLeased(network: NewNetwork, ip: string): string | null {
+  const listed = network.fixed?.map((address) => address.ip);
+  if (listed !== undefined)
+    return listed.includes(ip) ? null : `${ip} is not among the addresses of network ${network.name}: ${someOf(listed)}`;
   const { first, last } = rangeOf(network);
   const number = parseIp(ip) ?? -1;
   if (number >= first && number <= last) return null;
@@ -127,15 +142,24 @@ export function withBridges(view: Pick<View, "networks" | "networkIdByName">, de
   return { ...definition, nics };
 }
 
-export function gatewayOf(network: Pick<Network, "base" | "prefix">): string {
-  return formatIp(subnetOf(network).last - 1);
+/** Null: a LAN without a way out. */
+export function gatewayOf(network: NewNetwork): string | null {
+  return network.gateway ?? (network.lan === undefined ? formatIp(subnetOf(network).last - 1) : null);
+}
+
+/** The DNS servers that VMs are told. */
+export function nameServersOf(network: NewNetwork): string[] {
+  if (network.lan !== undefined && network.dns !== undefined) return network.dns;
+  const gateway = gatewayOf(network);
+  return gateway === null ? [] : [gateway];
 }
 
 /**
  * The nodes' own addresses, by node id. A node gets the one that its peer id counts to from the gateway down, or the next one that is free. So
- * it keeps its address when other nodes come and go. A node for which none is left is not in the answer.
+ * it keeps its address when other nodes come and go. A node for which none is left is not in the answer. On a LAN nodes get none.
  */
 export function nodeAddresses(network: Network, nodes: Iterable<{ id: string; peerId: number }>): Map<string, string> {
+  if (network.lan !== undefined) return new Map();
   const highest = subnetOf(network).last - 2;
   const room = Math.max(0, highest - rangeOf(network).last);
   const taken = new Map<number, string>();

@@ -2,7 +2,8 @@
 import { RoostError } from "../../base/errors.ts";
 import { someOf } from "../../base/some-of.ts";
 import { overlap } from "../../model/network/address.ts";
-import { type Network, networkFaults, type NewNetwork, subnetOf, subnetText } from "../../model/network/network.ts";
+import { networkFaults } from "../../model/network/faults.ts";
+import { type Network, type NewNetwork, subnetOf, subnetText, whyNotLeased } from "../../model/network/network.ts";
 import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
@@ -25,6 +26,7 @@ export function add(tx: Transaction, network: NewNetwork): void {
       { kind: "precondition", reason: `${subnetText(network)} overlaps ${subnetText(rival)}, which is network ${rival.name}` },
       "choose another --base, or a longer --prefix",
     );
+  requireNoNode(tx, network);
   const numbers = new Set(others.map(({ number }) => number));
   let number = 1;
   while (numbers.has(number)) number++;
@@ -33,9 +35,26 @@ export function add(tx: Transaction, network: NewNetwork): void {
   tx.emit("network.created", row.id, row.name, `${row.size} addresses in ${subnetText(row)}`);
 }
 
-export function remove(tx: Transaction, { networkId }: Command<"network.delete">): CommandResult {
+/** A VM with the address of a node would cut that node off. */
+function requireNoNode(tx: Transaction, network: NewNetwork): void {
+  for (const { name, apiAddress, peerAddress } of tx.rows("nodes", ({ state }) => state !== "removed")) {
+    const ip = [apiAddress, peerAddress].map((address) => address.split(":")[0] ?? "").find((host) => whyNotLeased(network, host) === null);
+    if (ip !== undefined)
+      throw new RoostError(
+        { kind: "precondition", reason: `a VM would get ${ip}, which is the address of node ${name}` },
+        "choose addresses that nobody else has",
+      );
+  }
+}
+
+export function needNetwork(tx: Transaction, networkId: string): Network {
   const network = tx.get("networks", networkId);
   if (network === undefined) throw new RoostError({ kind: "not-found", what: "network", name: networkId });
+  return network;
+}
+
+export function remove(tx: Transaction, { networkId }: Command<"network.delete">): CommandResult {
+  const network = needNetwork(tx, networkId);
   const leases = tx.rows("leases", (lease) => lease.networkId === networkId);
   const users = new Set(leases.map(({ vmId }) => tx.get("vms", vmId)?.definition.name ?? vmId));
   if (users.size > 0)

@@ -1,14 +1,15 @@
-/** Virtual networks with their addresses, and the firewalls of VMs. */
+/** Virtual networks with their addresses, forwards, and the firewalls of VMs. */
 import { useSignal } from "@preact/signals";
 import type { JSX } from "preact";
 import type {
   Firewall__Output,
   ListFirewallsResponse__Output,
+  ListForwardsResponse__Output,
   ListNetworksResponse__Output,
   Network__Output,
 } from "../../gen/roost/v1/network.ts";
 import { Action, Ghost, Refused, State } from "../parts/basics.tsx";
-import { Deleting, TextField, useSending } from "../parts/forms.tsx";
+import { Deleting, Field, TextField, useSending } from "../parts/forms.tsx";
 import { may, seesCluster, useReading } from "../store.ts";
 import { count, names } from "../text.ts";
 
@@ -34,6 +35,7 @@ export function Networks(): JSX.Element {
               <th class="n">Leased</th>
               <th>State</th>
               <th class="lo">Gateway</th>
+              <th class="lo">DNS</th>
             </tr>
           </thead>
           <tbody>
@@ -43,6 +45,7 @@ export function Networks(): JSX.Element {
           </tbody>
         </table>
       )}
+      {seesCluster() && <Forwards networks={value?.networks ?? []} />}
       {seesCluster() && <Firewalls />}
     </>
   );
@@ -53,7 +56,10 @@ function Row({ network }: { network: Network__Output }): JSX.Element {
   return (
     <tr>
       <td class="clip">{network.name}</td>
-      <td>{network.subnet}</td>
+      <td>
+        {network.subnet}
+        <div class="soft">{kindOf(network)}</div>
+      </td>
       <td class="n">
         {network.leased} of {network.size}
       </td>
@@ -64,8 +70,101 @@ function Row({ network }: { network: Network__Output }): JSX.Element {
           <State shape="wait">{`${names(troubled.map(({ node }) => node))}: ${troubled[0]?.problem}`}</State>
         )}
       </td>
-      <td class="lo">{network.gateway}</td>
+      <td class="lo">{network.gateway || "none"}</td>
+      <td class="lo">{network.dns.join(", ") || network.gateway || "none"}</td>
     </tr>
+  );
+}
+
+function kindOf({ hostBridge, vlan, fixed, first, last }: Network__Output): string {
+  const addresses = fixed.length === 0 ? `${first} to ${last}` : names(fixed.map(({ ip }) => ip));
+  return hostBridge === "" ? addresses : `${addresses}, on ${vlan === 0 ? "the LAN" : `VLAN ${vlan}`} of ${hostBridge}`;
+}
+
+function Forwards({ networks }: { networks: readonly Network__Output[] }): JSX.Element {
+  const { value, refusal } = useReading<ListForwardsResponse__Output>("/forwards", ["network", "vm"]).value;
+  const { sending, refused } = useSending();
+  const routed = networks.filter(({ hostBridge }) => hostBridge === "").map(({ name }) => name);
+  return (
+    <section class="stack">
+      <div>
+        <h2>Forwards</h2>
+        <p class="soft">A port of every node leads to a port of a VM, wherever the VM runs.</p>
+      </div>
+      <Refused what="The forwards could not be read." refusal={refusal} />
+      {refused}
+      {value !== null && value.forwards.length > 0 && (
+        <table>
+          <thead>
+            <tr>
+              <th>Port</th>
+              <th>Leads to</th>
+              <th class="lo">Network</th>
+              <td />
+            </tr>
+          </thead>
+          <tbody>
+            {value.forwards.map(({ network, port, protocol, vm, vmPort }) => (
+              <tr key={`${port}/${protocol}`}>
+                <td>
+                  {port}/{protocol}
+                </td>
+                <td class="clip">
+                  {vm}, port {vmPort}
+                </td>
+                <td class="lo">{network}</td>
+                <td class="n">
+                  <Deleting
+                    role="admin"
+                    what={`forward ${port}/${protocol}`}
+                    onDelete={() => void sending("The forward stays.", "DELETE", `/networks/${network}/forwards/${protocol}/${port}`)}
+                  />
+                </td>
+              </tr>
+            ))}
+          </tbody>
+        </table>
+      )}
+      {may("admin", null) && routed.length > 0 && <AddForward networks={routed} />}
+    </section>
+  );
+}
+
+function AddForward({ networks }: { networks: readonly string[] }): JSX.Element {
+  const network = useSignal(networks.includes("default") ? "default" : (networks[0] ?? ""));
+  const from = useSignal("");
+  const to = useSignal("");
+  const { sending, refused } = useSending();
+  const [, port, protocol = "tcp"] = /^(\d{1,5})(?:\/(tcp|udp))?$/.exec(from.value.trim()) ?? [];
+  const [, vm, vmPort] = /^(.+):(\d{1,5})$/.exec(to.value.trim()) ?? [];
+  const submit = async (): Promise<void> => {
+    const forward = { protocol, port: Number(port), vm, vmPort: Number(vmPort) };
+    if (await sending("The port was not forwarded.", "POST", `/networks/${network.value}/forwards`, forward)) from.value = to.value = "";
+  };
+  return (
+    <>
+      <div class="even gapped">
+        <TextField id="port" label="Port of the nodes" placeholder="2222, or 5353/udp" value={from} />
+        <TextField id="to" label="VM and its port" placeholder="web1:22" value={to} />
+        <Field id="network" label="Network">
+          <select id="network" value={network.value} onChange={(event) => (network.value = event.currentTarget.value)}>
+            {networks.map((name) => (
+              <option key={name}>{name}</option>
+            ))}
+          </select>
+        </Field>
+      </div>
+      {refused}
+      <div class="acts">
+        <Action
+          role="admin"
+          blocked={port === undefined || vm === undefined ? "it needs a port, and a VM with its port" : null}
+          onClick={() => void submit()}
+        >
+          Forward
+        </Action>
+      </div>
+    </>
   );
 }
 

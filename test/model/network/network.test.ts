@@ -1,13 +1,13 @@
 /** Virtual networks: which addresses are whose. */
 import t from "tap";
 import { formatIp, overlap, parseBlock, parseIp } from "../../../src/model/network/address.ts";
+import { networkFaults } from "../../../src/model/network/faults.ts";
 import {
   defaultRange,
   gatewayOf,
   ipOfMac,
   macOf,
   type Network,
-  networkFaults,
   nodeAddresses,
   prefixFor,
   rangeOf,

@@ -10,6 +10,10 @@ export interface NetworkService {
   /** Refused while a VM has an address in it. */
   DeleteNetwork: Rpc<DeleteNetworkRequest__Output, DeleteNetworkResponse__Output>;
   ListLeases: Rpc<ListLeasesRequest__Output, ListLeasesResponse__Output>;
+  ListForwards: Rpc<ListForwardsRequest__Output, ListForwardsResponse__Output>;
+  /** Lets a port of every node lead to a port of a VM, for as long as the VM has its address. */
+  AddForward: Rpc<AddForwardRequest__Output, AddForwardResponse__Output>;
+  RemoveForward: Rpc<RemoveForwardRequest__Output, RemoveForwardResponse__Output>;
   ListFirewalls: Rpc<ListFirewallsRequest__Output, ListFirewallsResponse__Output>;
   /** Makes a firewall, or puts it in the place of the one with that name. */
   SetFirewall: Rpc<SetFirewallRequest__Output, SetFirewallResponse__Output>;
@@ -24,7 +28,7 @@ export interface Network__Output {
   /** The first and the last address that VMs get. */
   first: string;
   last: string;
-  /** The same on every node: router, DNS and DHCP server of the VMs. */
+  /** The same on every node: router, DNS and DHCP server of the VMs. On a LAN: its router, or empty. */
   gateway: string;
   mtu: number;
   /** How many addresses VMs can have, and how many of them are leased. */
@@ -34,8 +38,35 @@ export interface Network__Output {
   bridge: string;
   createdAtMs: number;
   nodes: NetworkNode__Output[];
+  /** The bridge of the hosts that leads to its LAN; empty: roost connects the nodes itself. */
+  hostBridge: string;
+  /** 0: none. */
+  vlan: number;
+  /** The DNS servers that it was made with. */
+  dns: string[];
+  /** The only addresses that VMs get; empty: all from first to last. */
+  fixed: FixedAddress__Output[];
 }
 export type Network = Sent<Network__Output>;
+
+export interface FixedAddress__Output {
+  ip: string;
+  /** The VM with the address has this MAC address; empty: any. */
+  mac: string;
+}
+export type FixedAddress = Sent<FixedAddress__Output>;
+
+/** A port of every node that leads to a port of a VM. */
+export interface Forward__Output {
+  network: string;
+  /** tcp or udp. */
+  protocol: string;
+  port: number;
+  vm: string;
+  ip: string;
+  vmPort: number;
+}
+export type Forward = Sent<Forward__Output>;
 
 /** A network as one node has it. */
 export interface NetworkNode__Output {
@@ -98,11 +129,21 @@ export interface CreateNetworkRequest__Output {
   /** VMs get the addresses from the one after it on: 10.20.0.0 with size 250 gives 10.20.0.1 to 10.20.0.250. Empty takes a free range of 64000. */
   base: string;
   size: number;
-  /** Bits of the subnet's prefix; 0 takes the longest that has room for the range and for 254 nodes. */
+  /** Bits of the subnet's prefix; 0 takes the longest that has room for the range and for 254 nodes. A LAN needs its own. */
   prefix: number;
-  /** Bytes; 0 takes that of the network `default`, or 1450. */
+  /** Bytes; 0 takes that of the network `default`, or 1450; on a LAN 1500. */
   mtu: number;
   requestId: string;
+  /** A bridge that the hosts have: the VMs are on its LAN. Empty: roost connects the nodes itself, and routes. */
+  hostBridge: string;
+  /** The VLAN on that bridge, 1 to 4094; 0: none. */
+  vlan: number;
+  /** On a LAN: its router; empty: none. Elsewhere: the address at which the nodes route; empty takes the last of the subnet. */
+  gateway: string;
+  /** Up to three. On a LAN the VMs ask them; empty: the gateway. Elsewhere the nodes ask them for the VMs; empty: those of the host. */
+  dns: string[];
+  /** In place of base and size: the only addresses that VMs get. */
+  fixed: FixedAddress__Output[];
 }
 export type CreateNetworkRequest = Sent<CreateNetworkRequest__Output>;
 
@@ -135,6 +176,48 @@ export interface ListLeasesResponse__Output {
   read: ReadInfo__Output | null;
 }
 export type ListLeasesResponse = Sent<ListLeasesResponse__Output>;
+
+export interface ListForwardsRequest__Output {
+  /** Empty: of all networks. */
+  network: string;
+  consistency: Consistency;
+}
+export type ListForwardsRequest = Sent<ListForwardsRequest__Output>;
+
+export interface ListForwardsResponse__Output {
+  forwards: Forward__Output[];
+  read: ReadInfo__Output | null;
+}
+export type ListForwardsResponse = Sent<ListForwardsResponse__Output>;
+
+export interface AddForwardRequest__Output {
+  network: string;
+  /** tcp or udp; empty: tcp. */
+  protocol: string;
+  /** Of the nodes. */
+  port: number;
+  vm: string;
+  vmPort: number;
+  requestId: string;
+}
+export type AddForwardRequest = Sent<AddForwardRequest__Output>;
+
+export interface AddForwardResponse__Output {
+  forward: Forward__Output | null;
+}
+export type AddForwardResponse = Sent<AddForwardResponse__Output>;
+
+export interface RemoveForwardRequest__Output {
+  network: string;
+  /** tcp or udp; empty: tcp. */
+  protocol: string;
+  port: number;
+  requestId: string;
+}
+export type RemoveForwardRequest = Sent<RemoveForwardRequest__Output>;
+
+export type RemoveForwardResponse__Output = Record<never, never>;
+export type RemoveForwardResponse = Sent<RemoveForwardResponse__Output>;
 
 export interface ListFirewallsRequest__Output {
   consistency: Consistency;

@@ -1,0 +1,40 @@
+/** Forwards: a port of every node leads to a port of a VM (NET-9). Pure. */
+import type { Violation } from "../../base/errors.ts";
+import { like, oneOf, whole } from "../../base/schema.ts";
+
+export interface Forward {
+  protocol: "tcp" | "udp";
+  /** Of the nodes. */
+  port: number;
+  vmPort: number;
+}
+
+export const forwardSchema = like<Forward>({ protocol: oneOf("tcp", "udp"), port: whole, vmPort: whole });
+
+/** UDP ports between the nodes: that of VXLAN (RFC 7348), and the one that roost takes for WireGuard. */
+export const VXLAN_PORT = 4789;
+export const WIREGUARD_PORT = 7713;
+
+/** Without these a node could not be reached, or its VMs not. */
+const KEPT: Readonly<Record<string, string>> = {
+  "22/tcp": "SSH",
+  "67/udp": "DHCP",
+  "68/udp": "DHCP",
+  [`${VXLAN_PORT}/udp`]: "VXLAN",
+  [`${WIREGUARD_PORT}/udp`]: "WireGuard",
+};
+
+/** `2222/tcp`. No two forwards of a cluster have the same. */
+export function portText({ port, protocol }: { port: number; protocol: string }): string {
+  return `${port}/${protocol}`;
+}
+
+/** @param nodeAddresses `host:port` at which the nodes listen */
+export function forwardFaults(forward: Forward, nodeAddresses: readonly string[]): Violation[] {
+  const wrong = (["port", "vmPort"] as const).filter((field) => forward[field] < 1 || forward[field] > 65_535);
+  const faults = wrong.map((field) => ({ field, message: `expected 1 to 65535, not ${forward[field]}` }));
+  const isOfRoost = forward.protocol === "tcp" && nodeAddresses.some((address) => address.endsWith(`:${forward.port}`));
+  const use = isOfRoost ? "roost" : KEPT[portText(forward)];
+  if (use !== undefined) faults.push({ field: "port", message: `the nodes need ${portText(forward)} for ${use}: choose another port` });
+  return faults;
+}

@@ -1,0 +1,93 @@
+/** Networks in which the nodes route, from the cluster's state to real packets: forwards, DHCP and DNS, rules that fail (NET-5, NET-9, NET-10). */
+import { rm, writeFile } from "node:fs/promises";
+import { join } from "node:path";
+import t from "tap";
+import { portOf } from "../../src/model/network/network.ts";
+import { PluggedHosts } from "../support/plugged-hosts.ts";
+import { INNER, Site } from "./site.ts";
+
+const GATEWAY = "10.200.0.1";
+
+t.setTimeout(300_000);
+t.test("a network with its own gateway and DNS", async (t) => {
+  const site = await Site.make(t);
+  const { hosts, log } = site;
+  log.ok({ type: "network.create", network: { ...INNER, base: GATEWAY, gateway: GATEWAY, dns: [PluggedHosts.outside] } });
+  const web = await site.guest("web", 1, { network: "inner" });
+  const other = await site.guest("other", 1, { network: "inner" });
+  for (const name of ["web", "other"]) await hosts.ip(name, `route add default via ${GATEWAY}`);
+  await site.serve(t, "web", 22);
+  const forward = (port: number, vmPort: number, protocol: "tcp" | "udp" = "tcp"): Promise<string[]> => {
+    log.ok({ type: "forward.add", networkId: "inner", vmId: "web", forward: { protocol, port, vmPort } });
+    return site.apply();
+  };
+  const firewall = (...allow: string[]): Promise<string[]> => {
+    log.ok({ type: "firewall.set", firewall: { name: "web", vms: ["web"], labels: {}, allow } });
+    return site.apply();
+  };
+
+  t.test("two clones with one machine id get their own addresses, and names from the network's server", async (t) => {
+    t.equal(await site.dhcp("web"), `${web}/16 via ${GATEWAY} dns ${GATEWAY}`);
+    t.match(await site.dhcp("other"), `${other}/16`);
+    await site.dnsmasq(t, "lan", ["--address=/printer.test/10.99.0.7"]);
+    t.match(await site.sh("web", `busybox nslookup -type=a printer.test ${GATEWAY}`), "10.99.0.7");
+  });
+
+  t.test("TCP to the world works, also where br_netfilter shows the answers to NAT a second time", async (t) => {
+    await site.serve(t, "lan", 80);
+    t.equal(await site.ask("web", PluggedHosts.outside, 80), "lan");
+  });
+
+  t.test("the address of a deleted VM goes to another MAC address", async (t) => {
+    const ip = await site.guest("first", 2, { network: "inner" });
+    t.match(await site.dhcp("first"), `${ip}/16`);
+    log.ok({ type: "vm.desire", vmId: "first", action: "delete", nodeId: null });
+    log.done("first", "unconfigure");
+    await hosts.ip("h2", `link delete ${portOf(ip)}`);
+    await site.apply();
+    await site.guest("second", 2, { network: "inner", ip, mac: "52:54:00:00:00:02" });
+    t.match(await site.sh("second", "busybox udhcpc -i eth0 -f -n -q -t8 -T1 -s /bin/true"), `lease of ${ip} obtained`);
+  });
+
+  t.test("a forward leads to the VM from everywhere, at every node", async (t) => {
+    t.same(await forward(2_222, 22), []);
+    for (const from of ["lan", "h1", "other", "web"])
+      for (const node of ["10.99.0.1", "10.99.0.2"]) t.equal(await site.ask(from, node, 2_222), "web", `${from} → ${node}`);
+    await site.serve(t, "lan", 2_222);
+    t.equal(await site.ask("other", PluggedHosts.outside, 2_222), "lan", "that port of others stays theirs");
+  });
+
+  t.test("also by UDP, at the port that roost's own DNS has in the network", async (t) => {
+    await site.dnsmasq(t, "web", ["--address=/web.test/10.99.0.8"]);
+    t.same(await forward(53, 53, "udp"), []);
+    t.match(await site.sh("lan", "busybox nslookup -type=a web.test 10.99.0.2"), "10.99.0.8");
+    t.match(await site.sh("other", `busybox nslookup -type=a web.roost.internal ${GATEWAY}`), web);
+  });
+
+  t.test("the VM's firewall judges the real sender", async (t) => {
+    await firewall("tcp/22@10.200.0.0/16");
+    t.match(await site.ask("lan", "10.99.0.2", 2_222), "refused");
+    await firewall(`tcp/22@${PluggedHosts.outside}`);
+    t.equal(await site.ask("lan", "10.99.0.2", 2_222), "web");
+    await firewall("any");
+  });
+
+  t.test("a program of the host keeps its port", async (t) => {
+    await site.serve(t, "h2", 8_080);
+    t.match(await forward(8_080, 22), [/^h2 inner: 8080\/tcp is not forwarded here/]);
+    t.same([await site.ask("lan", "10.99.0.1", 8_080), await site.ask("lan", "10.99.0.2", 8_080)], ["web", "h2"]);
+    log.ok({ type: "forward.remove", networkId: "inner", protocol: "tcp", port: 8_080 });
+    t.same(await site.apply(), []);
+    t.match(await site.ask("lan", "10.99.0.1", 8_080), "refused", "a removed forward is closed");
+  });
+
+  t.test("a firewall that cannot be set leaves its VM closed, and others as they are", async (t) => {
+    await writeFile(join(site.folder, "nft"), "#!/bin/sh\necho out of memory >&2; exit 1\n", { mode: 0o755 });
+    t.match(await firewall("tcp/22"), [/^h1 inner: .*out of memory/]);
+    t.notOk(await hosts.reaches("other", web));
+    await site.reach("h2", other);
+    await rm(join(site.folder, "nft"));
+    t.same(await site.apply(), []);
+    t.equal(await site.ask("other", web, 22), "web");
+  });
+});

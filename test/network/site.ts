@@ -1,0 +1,109 @@
+/** A cluster's state, and two hosts whose real networks follow it. Guests are namespaces. Needs root. */
+import { chmod, mkdtemp, rm, writeFile } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import type { Test } from "tap";
+import { waitFor } from "../../scripts/lab/wait.ts";
+import { wantedNetworks } from "../../src/agent/networks/reconcile.ts";
+import { systemClock } from "../../src/base/clock.ts";
+import { silentLogger } from "../../src/base/log.ts";
+import type { NewNetwork } from "../../src/model/network/network.ts";
+import type { NicDefinition } from "../../src/model/vm.ts";
+import { LinuxFabric } from "../../src/network/linux.ts";
+import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
+import { CommandLog } from "../state/log.ts";
+import { PluggedHosts } from "../support/plugged-hosts.ts";
+
+export const INNER: NewNetwork = { id: "inner", name: "inner", base: "10.200.0.0", size: 250, prefix: 16, mtu: 1_450 };
+
+/** Node n1 is on host h1, at 10.99.0.1. */
+export class Site {
+  readonly log = CommandLog.withNodes(2, { level: PROGRAM_LEVEL, bridges: ["roost1", "roost2", "roost3"] });
+  readonly hosts: PluggedHosts;
+  readonly fabrics: LinuxFabric[];
+  /** Programs in it go before the machine's own. */
+  readonly folder: string;
+
+  private constructor(hosts: PluggedHosts, folder: string) {
+    this.hosts = hosts;
+    this.folder = folder;
+    this.log.ok({ type: "level.raise", level: PROGRAM_LEVEL });
+    this.fabrics = ["h1", "h2"].map((host) => {
+      const enter = [...hosts.enter(host), "sh", "-ec", `PATH=${folder}:$PATH; exec "$@"`, "sh"];
+      return new LinuxFabric(join(folder, host), { clock: systemClock, log: silentLogger, enter });
+    });
+  }
+
+  static async make(t: Pick<Test, "teardown">): Promise<Site> {
+    const folder = await mkdtemp(join(tmpdir(), "roost-net-"));
+    // The servers read their files as another user.
+    await chmod(folder, 0o755);
+    await writeFile(join(folder, "told"), '#!/bin/sh\n[ "$1" != bound ] || echo "told $ip/$mask via $router dns $dns"\n', { mode: 0o755 });
+    const site = new Site(await PluggedHosts.make(2), folder);
+    t.teardown(async () => {
+      await site.clear();
+      await site.hosts.remove();
+      await rm(folder, { recursive: true });
+    });
+    return site;
+  }
+
+  /** Makes the hosts' networks as the state says, and returns what is wrong with them. */
+  async apply(): Promise<string[]> {
+    const problems: string[] = [];
+    for (const [i, fabric] of this.fabrics.entries()) {
+      const wanted = wantedNetworks(this.log.state, `n${i + 1}`);
+      const underlay = { ...wanted.underlay, own: `10.99.0.${i + 1}`, others: [`10.99.0.${2 - i}`] };
+      const found = await fabric.apply({ ...wanted, underlay }, true);
+      problems.push(...[...found, ...fabric.warnings].map(([id, problem]) => `h${i + 1} ${id}: ${problem}`));
+    }
+    return problems;
+  }
+
+  async clear(): Promise<void> {
+    for (const fabric of this.fabrics) await fabric.apply({ networks: [], nics: [], underlay: { own: "", others: [] } }, true);
+  }
+
+  /** Creates a VM on host 1 or 2, and returns its address. */
+  async guest(name: string, host: number, nic: Partial<NicDefinition>): Promise<string> {
+    this.log.running(name, `n${host}`, { nics: [{ bridge: "", mac: "", model: "virtio", ...nic }] });
+    const { ip = "", mac, bridge } = this.log.vm(name).definition.nics[0]!;
+    await this.apply();
+    await this.hosts.plug(name, `h${host}`, bridge, { ip, mac });
+    return ip;
+  }
+
+  /** What DHCP tells a guest; empty: nobody answered. All guests send the same client id, as clones with one machine id do. */
+  async dhcp(guest: string, tries = 8): Promise<string> {
+    const options = `-i eth0 -f -n -q -t${tries} -T1 -x 61:ff0102030405 -s ${this.folder}/told`.split(" ");
+    return /told (.*)/.exec(await this.hosts.said(guest, ["busybox", "udhcpc", ...options]))?.[1] ?? "";
+  }
+
+  async sh(name: string, script: string): Promise<string> {
+    return (await this.hosts.said(name, ["sh", "-c", script])).trim();
+  }
+
+  /** Fails the test if no ping is ever answered. */
+  async reach(from: string, to: string): Promise<void> {
+    await waitFor(`a ping from ${from} to ${to}`, () => this.hosts.reaches(from, to), 30_000);
+  }
+
+  /** Starts a server that says the name of its host or guest. */
+  async serve(t: Pick<Test, "teardown">, name: string, port: number): Promise<void> {
+    const server = this.hosts.start(name, ["busybox", "nc", "-ll", "-p", String(port), "-e", "/bin/echo", name]);
+    t.teardown(() => void server.kill());
+    await this.hosts.listens(name, [port]);
+  }
+
+  /** The name that the server says, or why there is none. */
+  async ask(from: string, address: string, port: number): Promise<string> {
+    return await this.sh(from, `busybox nc -w 8 ${address} ${port}`);
+  }
+
+  /** Starts a DHCP or DNS server that is not roost's. */
+  async dnsmasq(t: Pick<Test, "teardown">, name: string, options: readonly string[]): Promise<void> {
+    const server = this.hosts.start(name, ["dnsmasq", "--no-daemon", "--conf-file=/dev/null", "--no-resolv", "--leasefile-ro", ...options]);
+    t.teardown(() => void server.kill());
+    await this.hosts.listens(name, [53]);
+  }
+}
