@@ -26,6 +26,8 @@ export const PACKAGES: Readonly<Record<string, string>> = {
   nftables: "rules of virtual networks",
   iptables: "rules as Docker makes them, to live beside them",
   "dnsmasq-base": "DHCP and DNS of virtual networks",
+  "wireguard-tools": "encrypts virtual networks",
+  "wireguard-go": "the same on kernels without WireGuard",
   "openssh-client": "to log in to test guests",
   curl: "downloads images",
   "util-linux": "unshare and nsenter for the lab's nodes",

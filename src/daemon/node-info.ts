@@ -94,6 +94,7 @@ export async function nodeInfo(informants: Informants): Promise<NodeInfo> {
     bridges,
     ...(foreign.length === 0 ? {} : { foreign }),
     networks: [...networks.statuses()],
+    ...(networks.wireguardKey === undefined ? {} : { wireguardKey: networks.wireguardKey }),
     pools: await pools.statuses(),
     ...(firmwares.length === 0 ? {} : { firmwares }),
     ...(driver.kind === "libvirt" && hasTpms() ? { tpm: true as const } : {}),

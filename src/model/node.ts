@@ -247,6 +247,8 @@ export interface NodeInfo {
   foreign?: ForeignVm[];
   /** Virtual networks; absent: not reported. */
   networks?: NetworkStatus[];
+  /** Its public key, new after each boot; absent: the node has no WireGuard. */
+  wireguardKey?: string;
 }
 
 /** A VM of the node's hypervisor that belongs to no roost. */
@@ -373,5 +375,6 @@ export const nodeInfoSchema = like<NodeInfo>({
   ),
   bridges: list(text),
   foreign: optional(list(like<ForeignVm>({ id: text, name: text, isRunning: flag, memoryMib: whole, cpus: whole }))),
+  wireguardKey: optional(text),
   networks: optional(list(like<NetworkStatus>({ networkId: text, mode: oneOf("bridged", "outgoing"), problem: text }))),
 });

@@ -37,6 +37,7 @@ export interface Settings {
   /** 0: never. */
   "state.backupMs": number;
   "usage.everyMs": number;
+  "network.encryption": "none" | "wireguard";
   "node.certificateMs": number;
   "vm.bootTimeoutMs": number;
   "vm.shutdownTimeoutMs": number;
@@ -288,6 +289,13 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
     max: 60_000,
     level: 4,
     about: "How often nodes measure what they and their VMs use. With thousands of VMs, less often saves work of the hypervisors.",
+  },
+  "network.encryption": {
+    kind: "choice",
+    initial: "none",
+    choices: ["none", "wireguard"],
+    level: 4,
+    about: "wireguard: the packets of VMs are encrypted between the nodes, except on LANs. All nodes need wireguard-tools, and UDP 7713.",
   },
   "node.certificateMs": {
     kind: "number",

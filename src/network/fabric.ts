@@ -62,6 +62,15 @@ export interface NodeNetworks {
   nics: readonly GuestNic[];
   /** By which the nodes reach each other: this node's address, and those of the others. */
   underlay: { own: string; others: readonly string[] };
+  /** Absent: VXLAN goes between the nodes as it is. */
+  tunnel?: Tunnel;
+}
+
+/** WireGuard between the nodes. A node's address in the tunnel follows from its peer id. */
+export interface Tunnel {
+  peerId: number;
+  /** The other nodes that have told their public keys. */
+  peers: readonly { peerId: number; host: string; key: string }[];
 }
 
 export interface Fabric {
@@ -74,6 +83,8 @@ export interface Fabric {
   apply(wanted: NodeNetworks, looksAnew: boolean): Promise<ReadonlyMap<string, string>>;
   /** By the network's id: what the last `apply` had to leave out, although VMs can use the network. */
   readonly warnings?: ReadonlyMap<string, string>;
+  /** The node's public key, as of the last `apply`; undefined: it has no WireGuard. */
+  readonly wireguardKey?: string | undefined;
 }
 
 /**

@@ -12,7 +12,7 @@
 import { VXLAN_PORT } from "../model/network/forward.ts";
 import { type Lan, macOf } from "../model/network/network.ts";
 import type { GuestNic, LocalNetwork, NodeNetworks } from "./fabric.ts";
-import { bridgeIpOf, interfacesOf, isOurs, vxlanIdOf } from "./names.ts";
+import { bridgeIpOf, interfacesOf, isOurs, TUNNEL, vxlanIdOf } from "./names.ts";
 
 /** An interface as `ip -json -details address` tells of it; only what is looked at here. */
 export interface Link {
@@ -48,9 +48,10 @@ const ANYBODY = "00:00:00:00:00:00";
 const HIGHEST_MAC = "fe:ff:ff:ff:ff:ff";
 
 /** All but `lanSteps`. */
-export function stepsTo({ networks, nics, underlay }: NodeNetworks, links: readonly Link[], fdb: readonly FdbEntry[]): Steps {
+export function stepsTo({ networks, nics, underlay, tunnel }: NodeNetworks, links: readonly Link[], fdb: readonly FdbEntry[]): Steps {
   const there = new Map(links.map((link) => [link.ifname, link]));
   const wanted = new Set<string>(networks.flatMap((network) => keptOf(network, there)));
+  if (tunnel !== undefined) wanted.add(TUNNEL);
   const steps: Steps = { ip: [], bridge: [] };
   // The other end of a pair goes with it, and so does a VLAN on that end.
   const isPairEnd = (name: string): boolean => /-(?:pt|up|vl)$/.test(name);
@@ -159,6 +160,11 @@ function ownSteps(network: LocalNetwork, there: ReadonlyMap<string, Link>): stri
     ...upkeep(own, found, { mtu: network.mtu, mac }),
     ...addressSteps(own, found, `${network.own}/${network.prefix}`),
   ];
+}
+
+/** @param address with its prefix */
+export function tunnelSteps(found: Link | undefined, address: string, mtu: number): string[] {
+  return [...upkeep(TUNNEL, found ?? { ifname: TUNNEL }, { mtu }), ...addressSteps(TUNNEL, found, address, " scope link")];
 }
 
 function portSteps(name: string, found: Link | undefined, bridge: string): string[] {

@@ -19,6 +19,7 @@ import { bridgeIpOf, interfacesOf } from "./names.ts";
 import { packageOf } from "./programs.ts";
 import { parseRoutes, type Route, ROUTES_PATH, routeText } from "./routes.ts";
 import { Servers } from "./servers.ts";
+import { throughTunnel, Wireguard } from "./wireguard.ts";
 
 export interface LinuxEffects {
   clock: Clock;
@@ -45,6 +46,7 @@ export class LinuxFabric implements Fabric {
   readonly warnings = new Map<string, string>();
   readonly #enter: readonly string[];
   readonly #servers: Servers;
+  readonly #wireguard: Wireguard;
   readonly #notePath: string;
   readonly #log: Logger;
   /** The rules that nftables has taken last. */
@@ -60,6 +62,11 @@ export class LinuxFabric implements Fabric {
     this.#log = log;
     this.#notePath = join(folder, "forwarding-was-off");
     this.#servers = new Servers(join(folder, "servers"), { clock, log, enter });
+    this.#wireguard = new Wireguard(join(folder, "wireguard"), (command, input) => this.#run(command, input));
+  }
+
+  get wireguardKey(): string | undefined {
+    return this.#wireguard.publicKey;
   }
 
   async apply(wanted: NodeNetworks, looksAnew: boolean): Promise<ReadonlyMap<string, string>> {
@@ -68,7 +75,7 @@ export class LinuxFabric implements Fabric {
     try {
       if (looksAnew || this.#made?.text !== text) {
         this.#made = null;
-        this.#made = { text, ...(await this.#make(wanted)) };
+        this.#made = { text, ...(await this.#make(throughTunnel(wanted))) };
       }
       return await this.#serve(wanted, this.#made);
     } catch (thrown) {
@@ -106,6 +113,7 @@ export class LinuxFabric implements Fabric {
     });
     await this.#setLinks(possible, links);
     await this.#setHost(possible);
+    await this.#setTunnel(possible, links, problems);
     // LANs come last: until the host has its settings, the new interfaces would answer there for the node's own address.
     await this.#joinLans(possible, problems);
     return { ids: new Set(possible.networks.map(({ id }) => id)), problems };
@@ -124,6 +132,15 @@ export class LinuxFabric implements Fabric {
           `${someOf(taken)} is not forwarded here, because a program of the host listens there; choose another port`,
         );
       return { ...network, forwards: forwards.filter((forward) => !used.has(portText(forward))) };
+    });
+  }
+
+  async #setTunnel({ networks, tunnel }: NodeNetworks, links: readonly Link[], problems: Map<string, string>): Promise<void> {
+    if (networks.length > 0) await this.#wireguard.prepare();
+    const routed = networks.filter(({ lan }) => lan === undefined);
+    if (tunnel === undefined || routed.length === 0) return;
+    await this.#wireguard.connect(tunnel, Math.max(...routed.map(({ mtu }) => mtu)), links).catch((thrown: unknown) => {
+      for (const { id } of routed) problems.set(id, problemOf(thrown));
     });
   }
 

@@ -9,6 +9,9 @@ const FIRST_VXLAN_ID = 0x72_6f_00;
 /** 169.254.96.0. Link-local addresses (RFC 3927) are in nobody's way, and clouds use those from 169.254.169.0 on. */
 const FIRST_SERVER_IP = 0xa9_fe_60_00;
 
+/** WireGuard's interface, for all networks. No network has the number 0. */
+export const TUNNEL = "roost0-wg";
+
 export interface InterfaceNames {
   bridge: string;
   /** The way to the other nodes. */
@@ -41,7 +44,7 @@ export function bridgeIpOf({ lan, gateway, number }: LocalNetwork): string {
 }
 
 export function isOurs(name: string): boolean {
-  return /^roost\d+(?:-(?:vx|ip|pt|br|up|vl))?$/.test(name);
+  return /^roost\d+(?:-(?:vx|ip|pt|br|up|vl|wg))?$/.test(name);
 }
 
 export function vxlanIdOf({ number }: Pick<LocalNetwork, "number">): number {

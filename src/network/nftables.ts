@@ -4,11 +4,15 @@
  */
 import { VXLAN_PORT } from "../model/network/forward.ts";
 import { macOf } from "../model/network/network.ts";
-import type { GuestNic, LocalForward, NodeNetworks, Passage } from "./fabric.ts";
-import { bridgeIpOf, interfacesOf, vxlanIdOf } from "./names.ts";
+import type { GuestNic, LocalForward, LocalNetwork, NodeNetworks, Passage } from "./fabric.ts";
+import { bridgeIpOf, interfacesOf, TUNNEL, vxlanIdOf } from "./names.ts";
 
 /** Linux asks from here on by default, others from 49152 (RFC 6335). */
 const FIRST_ASKING_PORT = 32_768;
+
+/** What WireGuard adds to a packet at most, with its padding, and the headers of a TCP segment. */
+const WIREGUARD_BYTES = 80;
+const TCP_IP_BYTES = 40;
 
 /** Each family of nftables has tables of its own. */
 export const TABLES = ["bridge roost", "ip roost"] as const;
@@ -20,7 +24,7 @@ export function rulesOf(wanted: NodeNetworks): string {
 }
 
 /** What passes between the ports of the bridges. */
-function bridgeTable({ networks, nics }: NodeNetworks): string {
+function bridgeTable({ networks, nics, tunnel }: NodeNetworks): string {
   const closed = nics.filter(({ allow }) => allow !== null);
   const routed = networks.filter(({ lan }) => lan === undefined);
   const lans = networks.filter(({ lan }) => lan !== undefined);
@@ -85,7 +89,7 @@ ${set(
   }
   chain forward {
     type filter hook forward priority 0; policy accept;
-    oifname @uplinks jump lan_border
+${tunnel === undefined ? "" : routed.map(smallerSegments).join("")}    oifname @uplinks jump lan_border
     oifname @vxlans ether daddr @gateway_macs drop${closed.map(({ port }) => `\n    oifname ${quoted(port)} jump to_${port}`).join("")}
   }
 ${closed.map(guestChain).join("")}  # What goes on, or answers, may always come. Not every kernel keeps connections of bridges in mind, so each packet is judged by itself: a TCP
@@ -106,6 +110,22 @@ ${closed.map(guestChain).join("")}  # What goes on, or answers, may always come.
 `;
 }
 
+/** TCP between nodes leaves room for WireGuard, because fragments are slow. The kernel only ever lowers this size. */
+function smallerSegments(network: LocalNetwork): string {
+  const size = network.mtu - WIREGUARD_BYTES - TCP_IP_BYTES;
+  return `    oifname ${quoted(interfacesOf(network).vxlan)} tcp flags & syn == syn tcp option maxseg size set ${size}\n`;
+}
+
+/** The VXLANs with these ids pass nowhere but in the tunnel, whatever their addresses and the host's routes are. */
+function tunnelChains(ids: string): string {
+  const chain = (hook: string, name: string): string => `  chain tunnel_${hook} {
+    type filter hook ${hook} priority -10; policy accept;
+    udp dport ${VXLAN_PORT} @th,96,24 { ${ids} } ${name} != ${quoted(TUNNEL)} drop
+  }
+`;
+  return chain("input", "iifname") + chain("output", "oifname");
+}
+
 /** What may come to a VM behind a firewall. */
 function guestChain({ port, allow }: GuestNic): string {
   const rules = (allow ?? []).filter(({ from }) => from === null || from.length > 0).map((passage) => `    ${matchOf(passage)}accept\n`);
@@ -120,21 +140,26 @@ function matchOf({ protocol, ports, from }: Passage): string {
 }
 
 /** What the node itself sends, gets and routes. */
-function ipTable({ networks, underlay }: NodeNetworks): string {
+function ipTable({ networks, underlay, tunnel }: NodeNetworks): string {
   const ids = networks.map((network) => String(vxlanIdOf(network))).join(", ");
   const subnets = networks.filter(({ lan }) => lan === undefined).map(({ subnet }) => subnet);
   const bridges = networks.map((network) => quoted(interfacesOf(network).bridge));
+  const owns = networks.map((network) => quoted(interfacesOf(network).own));
   const bridgeMacs = networks.map((network) => macOf(bridgeIpOf(network)));
   const uplinks = networks.filter(({ lan }) => lan !== undefined).map((network) => quoted(interfacesOf(network).uplink));
   const forwards = networks.flatMap((network) => network.forwards ?? []);
   return `table ip roost {
 ${set("subnets", "ipv4_addr", subnets, " flags interval;")}
 ${set("bridges", "ifname", bridges)}
+${set("owns", "ifname", owns)}
 ${set("bridge_macs", "ether_addr", bridgeMacs)}
 ${set("uplinks", "ifname", uplinks)}
 ${set("nodes", "ipv4_addr", underlay.others)}
   chain prerouting {
     type filter hook prerouting priority -300; policy accept;
+    # NAT would give a VM's own VXLAN packets the address of this node, which the other nodes believe.
+    iifname @bridges udp dport ${VXLAN_PORT} @th,96,24 { ${ids} } ether daddr @bridge_macs drop
+    iifname @owns udp dport ${VXLAN_PORT} @th,96,24 { ${ids} } drop
     # Below a VLAN the node would hear the LAN's broadcasts a second time.
     iifname @uplinks drop
     # With br_netfilter, which Docker loads, a packet that the node has routed comes here again while it crosses the bridge. NAT would take it
@@ -146,7 +171,7 @@ ${set("nodes", "ipv4_addr", underlay.others)}
     # The id of a VXLAN is 24 bits, 32 after the end of the UDP header.
     udp dport ${VXLAN_PORT} @th,96,24 { ${ids} } ip saddr != @nodes drop
   }
-  chain postrouting {
+${tunnel === undefined ? "" : tunnelChains(ids)}  chain postrouting {
     type nat hook postrouting priority 100; policy accept;
     ip saddr @subnets ip daddr != @subnets masquerade
   }

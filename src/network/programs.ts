@@ -15,8 +15,12 @@ export function packageOf(program: string): string | undefined {
   return PACKAGES[program];
 }
 
+export function isInstalled(program: string, exists: (path: string) => boolean = existsSync): boolean {
+  return FOLDERS.some((folder) => exists(join(folder, program)));
+}
+
 /** Packages that this host lacks, sorted. */
 export function missingPackages(exists: (path: string) => boolean = existsSync): string[] {
-  const missing = Object.keys(PACKAGES).filter((program) => !FOLDERS.some((folder) => exists(join(folder, program))));
+  const missing = Object.keys(PACKAGES).filter((program) => !isInstalled(program, exists));
   return [...new Set(missing.map((program) => PACKAGES[program] ?? ""))].toSorted();
 }

@@ -29,7 +29,9 @@ export class Site {
     this.folder = folder;
     this.log.ok({ type: "level.raise", level: PROGRAM_LEVEL });
     this.fabrics = ["h1", "h2"].map((host) => {
-      const enter = [...hosts.enter(host), "sh", "-ec", `PATH=${folder}:$PATH; exec "$@"`, "sh"];
+      // Each host has its own /run, where wireguard-go keeps its socket.
+      const script = `mkdir -p ${folder}/run-${host}; mount -n --bind ${folder}/run-${host} /run; PATH=${folder}:$PATH; exec "$@"`;
+      const enter = [...hosts.enter(host), "sh", "-ec", script, "sh"];
       return new LinuxFabric(join(folder, host), { clock: systemClock, log: silentLogger, enter });
     });
   }
@@ -53,8 +55,10 @@ export class Site {
     const problems: string[] = [];
     for (const [i, fabric] of this.fabrics.entries()) {
       const wanted = wantedNetworks(this.log.state, `n${i + 1}`);
-      const underlay = { ...wanted.underlay, own: `10.99.0.${i + 1}`, others: [`10.99.0.${2 - i}`] };
-      const found = await fabric.apply({ ...wanted, underlay }, true);
+      const other = `10.99.0.${2 - i}`;
+      wanted.underlay = { own: `10.99.0.${i + 1}`, others: [other] };
+      for (const peer of wanted.tunnel?.peers ?? []) peer.host = other;
+      const found = await fabric.apply(wanted, true);
       problems.push(...[...found, ...fabric.warnings].map(([id, problem]) => `h${i + 1} ${id}: ${problem}`));
     }
     return problems;

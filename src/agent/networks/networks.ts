@@ -2,7 +2,7 @@
 import type { Clock } from "../../base/clock.ts";
 import { asRoostError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
-import type { Store } from "../../cluster/store.ts";
+import type { Change, Store } from "../../cluster/store.ts";
 import { bridgeOf } from "../../model/network/bridge.ts";
 
 import type { NetworkStatus } from "../../model/node.ts";
@@ -36,6 +36,7 @@ const ABOUT: ReadonlySet<Event["kind"]> = new Set<Event["kind"]>([
   "vm.deleted",
   "vm.placed",
   "vm.migration",
+  "cluster.setting",
   "node.state",
   "node.edited",
 ]);
@@ -53,6 +54,9 @@ export class Networks {
   /** What was applied last, without fault; null: nothing, or it had one. */
   #applied: string | null = null;
   #running: Promise<void> | null = null;
+  /** WireGuard keys by node id, as the state had them last. */
+  readonly #keys = new Map<string, string>();
+  #ownKey: string | undefined;
   #againMs = AGAIN_MS;
   #again = false;
   #stopped = false;
@@ -64,15 +68,15 @@ export class Networks {
     this.#deps = deps;
   }
 
-  /** Calls back when `statuses` says something else. */
+  /** Calls back when `statuses` or `wireguardKey` says something else. */
   onChange(listener: () => void): void {
     this.#changed = listener;
   }
 
   /** Resolves when the networks that the local state knows are there. From then on they follow the state. */
   async start(): Promise<void> {
-    this.#stop = this.#deps.store.subscribe(({ events }) => {
-      if (events.some(({ kind }) => ABOUT.has(kind))) void this.#follow();
+    this.#stop = this.#deps.store.subscribe((change) => {
+      if (this.#hasNewKeys(change) || change.events.some(({ kind }) => ABOUT.has(kind))) void this.#follow();
     });
     await this.#follow();
   }
@@ -95,6 +99,10 @@ export class Networks {
     return this.#statuses;
   }
 
+  get wireguardKey(): string | undefined {
+    return this.#ownKey;
+  }
+
   /** Bridges of networks on which VMs can be started here. */
   bridges(): string[] {
     const { networks } = this.#deps.store.view();
@@ -110,6 +118,18 @@ export class Networks {
     return this.#statuses.flatMap(({ networkId, problem }) =>
       problem === "" ? [] : [`network ${networks?.get(networkId)?.name ?? networkId}: ${problem}`],
     );
+  }
+
+  /** A node has another key after each boot, and no event tells of it. */
+  #hasNewKeys({ changedIds, view }: Change): boolean {
+    let isNew = false;
+    for (const id of changedIds) {
+      const key = view.nodes.get(id)?.info?.wireguardKey;
+      if (key === undefined || key === this.#keys.get(id)) continue;
+      this.#keys.set(id, key);
+      isNew = true;
+    }
+    return isNew;
   }
 
   /** One pass at a time; what comes meanwhile is looked at in one more. */
@@ -144,7 +164,8 @@ export class Networks {
     });
     if (statuses.length > 0) this.#lookAgain(this.#applied === null ? this.#againMs : LOOK_MS);
     this.#againMs = this.#applied === null ? Math.min(2 * this.#againMs, LOOK_MS) : AGAIN_MS;
-    if (JSON.stringify(statuses) === JSON.stringify(this.#statuses)) return;
+    if (JSON.stringify(statuses) === JSON.stringify(this.#statuses) && fabric.wireguardKey === this.#ownKey) return;
+    this.#ownKey = fabric.wireguardKey;
     this.#statuses = statuses;
     for (const { networkId, problem } of statuses) if (problem !== "") log.warn("a network is not as it should be", { networkId, problem });
     this.#changed();
@@ -169,7 +190,12 @@ export class Networks {
     const others = (await Promise.all(wanted.underlay.others.map(ipOf))).flat();
     const why =
       unknown.length === 0 ? "" : `VMs on other nodes may not be reached, for their addresses are not known (${unknown.join("; ")})`;
-    return { wanted: { ...wanted, underlay: { own, others } }, unknown: why };
+    const peers = (wanted.tunnel?.peers ?? []).flatMap((peer) => {
+      const host = this.#addresses.get(peer.host);
+      return host === undefined ? [] : [{ ...peer, host }];
+    });
+    const tunnel = wanted.tunnel === undefined ? {} : { tunnel: { ...wanted.tunnel, peers } };
+    return { wanted: { ...wanted, ...tunnel, underlay: { own, others } }, unknown: why };
   }
 
   #lookAgain(afterMs: number): void {

@@ -5,9 +5,10 @@ import type { Forward } from "../../model/network/forward.ts";
 import type { Lease } from "../../model/network/lease.ts";
 import { gatewayOf, nameServersOf, type Network, nodeAddresses, portOf, subnetText } from "../../model/network/network.ts";
 import type { Node } from "../../model/node.ts";
+import { allSettings } from "../../model/settings.ts";
 import type { View } from "../../model/view.ts";
 import { definitionsOf, type Vm } from "../../model/vm.ts";
-import type { GuestNic, LocalForward, LocalNetwork, NodeNetworks, Passage } from "../../network/fabric.ts";
+import type { GuestNic, LocalForward, LocalNetwork, NodeNetworks, Passage, Tunnel } from "../../network/fabric.ts";
 
 /** `underlay` are the addresses of the nodes, still as their operators wrote them: names too. */
 export function wantedNetworks(view: View, nodeId: string): NodeNetworks {
@@ -17,17 +18,27 @@ export function wantedNetworks(view: View, nodeId: string): NodeNetworks {
   // A witness runs no VMs, and a node that was removed is no part of the cluster any more.
   const networks =
     me === undefined || me.witness === true ? [] : [...(view.networks?.values() ?? [])].toSorted((a, b) => a.number - b.number);
+  const isEncrypted = me !== undefined && networks.length > 0 && allSettings(view.cluster)["network.encryption"] === "wireguard";
   const leases = Map.groupBy(view.leases?.values() ?? [], ({ networkId }) => networkId);
   return {
     networks: networks.map((network) =>
       localNetwork(view, network, nodeAddresses(network, hosts).get(nodeId) ?? null, leases.get(network.id) ?? []),
     ),
     nics: networks.length === 0 ? [] : nicsOn(view, nodeId, networks, hosts),
+    ...(isEncrypted ? { tunnel: tunnelOf(me, hosts) } : {}),
     underlay: {
       own: hostOf(me?.peerAddress ?? ""),
       others: hosts.flatMap(({ id, peerAddress }) => (id === nodeId ? [] : [hostOf(peerAddress)])).toSorted(),
     },
   };
+}
+
+/** 32 bytes in base64. A key goes into a file of settings, so nothing else is believed. */
+const WIREGUARD_KEY = /^[A-Za-z0-9+/]{42}[AEIMQUYcgkosw048]=$/;
+
+function tunnelOf(me: Node, hosts: readonly Node[]): Tunnel {
+  const all = hosts.map(({ peerId, peerAddress, info }) => ({ peerId, host: hostOf(peerAddress), key: info?.wireguardKey ?? "" }));
+  return { peerId: me.peerId, peers: all.filter(({ peerId, key }) => peerId !== me.peerId && WIREGUARD_KEY.test(key)) };
 }
 
 function localNetwork(view: View, network: Network, own: string | null, leases: readonly Lease[]): LocalNetwork {

@@ -19,7 +19,7 @@ import { VDC_LEVEL } from "../quotas.ts";
 import { addVolumes } from "../tasks/vm-volumes.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
-import { add as addNetwork } from "./network.ts";
+import { add as addNetwork, requireWireguard } from "./network.ts";
 import { newNode } from "./node.ts";
 import { loseSightWithoutDaemon, moved, notReadyOf, servingState } from "./node-moves.ts";
 import { add as addPool } from "./pool.ts";
@@ -77,6 +77,7 @@ export function updateSetting(tx: Transaction, command: Command<"setting.update"
     tx.emit("cluster.setting", cluster.id, command.key, `${command.key} of vdc ${command.vdc}: ${parsed.value}`);
     return { ids: [command.key] };
   }
+  if (parsed.key === "network.encryption" && parsed.value === "wireguard") requireWireguard(tx);
   const settings = { ...cluster.settings, [parsed.key]: parsed.value } as Settings;
   const conflict = settingsConflict(settings);
   if (conflict !== null) throw invalid(command.key, conflict);

@@ -47,6 +47,20 @@ function requireNoNode(tx: Transaction, network: NewNetwork): void {
   }
 }
 
+/** The VMs of a node without WireGuard would be cut off from the others. */
+export function requireWireguard(tx: Transaction): void {
+  const connected = tx.rows(
+    "nodes",
+    ({ state, info }) => state !== "removed" && info?.networks?.some(({ mode }) => mode === "bridged") === true,
+  );
+  const without = connected.filter(({ info }) => info?.wireguardKey === undefined).map(({ name }) => name);
+  if (without.length > 0)
+    throw new RoostError(
+      { kind: "precondition", reason: `there is no WireGuard on ${someOf(without)}` },
+      "apt install wireguard-tools there; a node notices it within 30 s",
+    );
+}
+
 export function needNetwork(tx: Transaction, networkId: string): Network {
   const network = tx.get("networks", networkId);
   if (network === undefined) throw new RoostError({ kind: "not-found", what: "network", name: networkId });

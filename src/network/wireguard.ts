@@ -1,0 +1,93 @@
+/** WireGuard below the VXLANs, for nodes whose network is not trusted (NET-8). wg(8) explains its settings. */
+import { createPrivateKey, generateKeyPairSync } from "node:crypto";
+import { mkdir, readFile, rename, writeFile } from "node:fs/promises";
+import { dirname } from "node:path";
+import { RoostError } from "../base/errors.ts";
+import { formatIp } from "../model/network/address.ts";
+import { WIREGUARD_PORT } from "../model/network/forward.ts";
+import { VXLAN_BYTES } from "../model/network/network.ts";
+import type { NodeNetworks, Tunnel } from "./fabric.ts";
+import { type Link, tunnelSteps } from "./links.ts";
+import { TUNNEL } from "./names.ts";
+import { isInstalled } from "./programs.ts";
+
+/** 169.254.64.0/19, just below the addresses of DHCP servers (names.ts). */
+const INSIDE = { base: 0xa9_fe_40_00, prefix: 19, size: 8_190 } as const;
+
+type Run = (command: readonly string[], input?: string) => Promise<string>;
+
+/** The same networks, with VXLANs between the nodes' addresses in the tunnel. So nothing is sent while the tunnel is missing. */
+export function throughTunnel(wanted: NodeNetworks): NodeNetworks {
+  const { tunnel } = wanted;
+  return tunnel === undefined ? wanted : { ...wanted, underlay: { own: insideOf(tunnel), others: tunnel.peers.map(insideOf) } };
+}
+
+function insideOf({ peerId }: { peerId: number }): string {
+  return formatIp(INSIDE.base + 1 + ((peerId - 1) % INSIDE.size));
+}
+
+export class Wireguard {
+  readonly #keyPath: string;
+  readonly #run: Run;
+  #keys: { secret: string; public: string } | undefined;
+
+  /** @param keyPath the private key outlives the agent there. wg reads its settings from a file beside it. */
+  constructor(keyPath: string, run: Run) {
+    this.#keyPath = keyPath;
+    this.#run = run;
+  }
+
+  get publicKey(): string | undefined {
+    return this.#keys?.public;
+  }
+
+  /** Makes the node's key if the host has WireGuard. The others know it early, so that all can change to the tunnel at once. */
+  async prepare(): Promise<void> {
+    if (this.#keys !== undefined || !isInstalled("wg")) return;
+    const pem = await readFile(this.#keyPath, "utf8").catch(() => this.#newKey());
+    const { d = "", x = "" } = createPrivateKey(pem).export({ format: "jwk" });
+    this.#keys = { secret: Buffer.from(d, "base64url").toString("base64"), public: Buffer.from(x, "base64url").toString("base64") };
+  }
+
+  /** @param mtu the largest of the networks. WireGuard sends in fragments what is too large for the wire, so VMs keep theirs. */
+  async connect(tunnel: Tunnel, mtu: number, links: readonly Link[]): Promise<void> {
+    if (this.#keys === undefined) throw missing("wireguard-tools");
+    const found = links.find(({ ifname }) => ifname === TUNNEL);
+    if (found === undefined) await this.#addInterface();
+    const peers = tunnel.peers.map(
+      (peer) => `[Peer]\nPublicKey = ${peer.key}\nEndpoint = ${peer.host}:${WIREGUARD_PORT}\nAllowedIPs = ${insideOf(peer)}/32\n`,
+    );
+    const path = `${this.#keyPath}.conf`;
+    await writeFile(path, `[Interface]\nPrivateKey = ${this.#keys.secret}\nListenPort = ${WIREGUARD_PORT}\n${peers.join("")}`, {
+      mode: 0o600,
+    });
+    await this.#run(["wg", "syncconf", TUNNEL, path]);
+    const steps = tunnelSteps(found, `${insideOf(tunnel)}/${INSIDE.prefix}`, mtu + VXLAN_BYTES);
+    if (steps.length > 0) await this.#run(["ip", "-batch", "-"], `${steps.join("\n")}\n`);
+  }
+
+  async #addInterface(): Promise<void> {
+    try {
+      await this.#run(["ip", "link", "add", "name", TUNNEL, "type", "wireguard"]);
+    } catch {
+      if (!isInstalled("wireguard-go")) throw missing("wireguard-go");
+      // For kernels without WireGuard. In a session of its own it outlives the agent; it ends when its interface is deleted.
+      await this.#run(["setsid", "--fork", "--wait", "wireguard-go", TUNNEL]);
+    }
+  }
+
+  async #newKey(): Promise<string> {
+    const pem = generateKeyPairSync("x25519").privateKey.export({ type: "pkcs8", format: "pem" }).toString();
+    await mkdir(dirname(this.#keyPath), { recursive: true, mode: 0o755 });
+    await writeFile(`${this.#keyPath}.new`, pem, { mode: 0o600 });
+    await rename(`${this.#keyPath}.new`, this.#keyPath);
+    return pem;
+  }
+}
+
+function missing(name: string): RoostError {
+  return new RoostError(
+    { kind: "precondition", reason: "this node has no WireGuard, so its VMs reach no other node" },
+    `apt install ${name}`,
+  );
+}
