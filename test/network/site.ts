@@ -24,24 +24,25 @@ export class Site {
   /** Programs in it go before the machine's own. */
   readonly folder: string;
 
-  private constructor(hosts: PluggedHosts, folder: string) {
+  private constructor(hosts: PluggedHosts, folder: string, isPlain: boolean) {
     this.hosts = hosts;
     this.folder = folder;
     this.log.ok({ type: "level.raise", level: PROGRAM_LEVEL });
     this.fabrics = ["h1", "h2"].map((host) => {
       // Each host has its own /run, where wireguard-go keeps its socket.
       const script = `mkdir -p ${folder}/run-${host}; mount -n --bind ${folder}/run-${host} /run; PATH=${folder}:$PATH; exec "$@"`;
-      const enter = [...hosts.enter(host), "sh", "-ec", script, "sh"];
+      const enter = isPlain ? hosts.enterNetwork(host) : [...hosts.enter(host), "sh", "-ec", script, "sh"];
       return new LinuxFabric(join(folder, host), { clock: systemClock, log: silentLogger, enter });
     });
   }
 
-  static async make(t: Pick<Test, "teardown">): Promise<Site> {
+  /** @param options `isPlain`, for measuring: the hosts share /run and PATH, which makes each command faster */
+  static async make(t: Pick<Test, "teardown">, { hosts = 2, isPlain = false } = {}): Promise<Site> {
     const folder = await mkdtemp(join(tmpdir(), "roost-net-"));
     // The servers read their files as another user.
     await chmod(folder, 0o755);
     await writeFile(join(folder, "told"), '#!/bin/sh\n[ "$1" != bound ] || echo "told $ip/$mask via $router dns $dns"\n', { mode: 0o755 });
-    const site = new Site(await PluggedHosts.make(2), folder);
+    const site = new Site(await PluggedHosts.make(hosts), folder, isPlain);
     t.teardown(async () => {
       await site.clear();
       await site.hosts.remove();
@@ -95,7 +96,7 @@ export class Site {
   /** Starts a server that says the name of its host or guest. */
   async serve(t: Pick<Test, "teardown">, name: string, port: number): Promise<void> {
     const server = this.hosts.start(name, ["busybox", "nc", "-ll", "-p", String(port), "-e", "/bin/echo", name]);
-    t.teardown(() => void server.kill());
+    t.teardown(() => void server.kill("SIGKILL"));
     await this.hosts.listens(name, [port]);
   }
 
@@ -107,7 +108,7 @@ export class Site {
   /** Starts a DHCP or DNS server that is not roost's. */
   async dnsmasq(t: Pick<Test, "teardown">, name: string, options: readonly string[]): Promise<void> {
     const server = this.hosts.start(name, ["dnsmasq", "--no-daemon", "--conf-file=/dev/null", "--no-resolv", "--leasefile-ro", ...options]);
-    t.teardown(() => void server.kill());
+    t.teardown(() => void server.kill("SIGKILL"));
     await this.hosts.listens(name, [53]);
   }
 }

@@ -41,6 +41,11 @@ export class PluggedHosts {
     return ["ip", "netns", "exec", this.#prefix + name];
   }
 
+  /** Faster, but /sys stays that of this machine. */
+  enterNetwork(name: string): string[] {
+    return ["nsenter", `--net=/run/netns/${this.#prefix}${name}`];
+  }
+
   async ip(name: string, words: string): Promise<void> {
     await run(["ip", "-n", this.#prefix + name, ...words.split(" ")]);
   }

@@ -1,0 +1,102 @@
+/**
+ * A node's reconcile with 1,000 leases and 100 nodes, and TCP over roost's VXLAN beside a bare VXLAN bridge. Needs root.
+ * Hosts and guests are network namespaces: an emulated guest would be slower than either network, and hide the difference.
+ */
+import { wantedNetworks } from "../../src/agent/networks/reconcile.ts";
+import { macOf } from "../../src/model/network/network.ts";
+import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
+import { INNER, Site } from "../network/site.ts";
+import { CommandLog } from "../state/log.ts";
+
+const NODES = 100;
+const LEASES = 1_000;
+const ROUNDS = 7;
+
+const SINK = "net.createServer((s) => s.on('error', () => {}).resume()).listen(5001)";
+/** Prints Gbit/s after a second. */
+const SOURCE = `const piece = Buffer.alloc(2 ** 20);
+const s = net.connect(5001, process.argv[1], async () => {
+  const startMs = performance.now();
+  while (performance.now() - startMs < 1000) await new Promise((sent) => s.write(piece, sent));
+  console.log(String((s.bytesWritten * 8) / (performance.now() - startMs) / 1e6));
+  s.destroy();
+})`;
+
+function report(what: string, values: readonly number[]): void {
+  const sorted = values.toSorted((a, b) => a - b).map((value) => value.toFixed(2));
+  process.stdout.write(`${what.padEnd(50)} ${sorted[sorted.length >> 1]}  (${sorted[0]} to ${sorted.at(-1)})\n`);
+}
+
+async function reconcile(site: Site): Promise<void> {
+  const log = CommandLog.withNodes(NODES, { level: PROGRAM_LEVEL, bridges: ["roost1"], memoryMib: 2 ** 20 });
+  log.ok({ type: "level.raise", level: PROGRAM_LEVEL });
+  log.ok({ type: "network.create", network: { ...INNER, size: 2 * LEASES } });
+  const add = (node: number): void =>
+    log.running(`v${log.state.vms.size}`, `n${node}`, { nics: [{ network: "inner", bridge: "", mac: "", model: "virtio" }] });
+  for (let i = 0; i < LEASES; i++) add(1 + (i % NODES));
+  const underlay = { own: "10.99.0.1", others: Array.from({ length: NODES - 1 }, (_, i) => `10.99.0.${i + 2}`) };
+  const pass = async (looksAnew: boolean): Promise<number> => {
+    const startMs = performance.now();
+    const problems = await site.fabrics[0]!.apply({ ...wantedNetworks(log.state, "n1"), underlay }, looksAnew);
+    if (problems.size > 0) throw new Error([...problems.values()].join("; "));
+    return performance.now() - startMs;
+  };
+  const rounds = async (what: string, node: number | null): Promise<void> => {
+    const times: number[] = [];
+    for (let i = 0; i < ROUNDS; i++) {
+      if (node !== null) add(node);
+      times.push(await pass(node === null));
+    }
+    report(`ms: ${what}`, times);
+  };
+  const kernel = (): Promise<string> => site.sh("h1", "nft list ruleset; ls /sys/class/net; bridge fdb | grep dst");
+  report("ms: the first pass", [await pass(true)]);
+  const before = await kernel();
+  await rounds("a VM is created on another node", 2);
+  process.stdout.write(`    rules, interfaces and VXLAN entries here: ${before === (await kernel()) ? "unchanged" : "CHANGED"}\n`);
+  await rounds("a VM is created on this node", 1);
+  await rounds("the look at the host, every 30 s", null);
+  await site.clear();
+}
+
+async function throughput(site: Site): Promise<void> {
+  const { hosts, log } = site;
+  log.ok({ type: "network.create", network: INNER });
+  await site.guest("g1", 1, { network: "inner" });
+  const ours = await site.guest("g2", 2, { network: "inner" });
+  // These two hosts have no rules, and track no connections.
+  for (const i of [3, 4]) {
+    await hosts.ip(`h${i}`, "link add name bare up type bridge");
+    await hosts.ip(`h${i}`, `link add name vx up mtu ${INNER.mtu} master bare type vxlan id 1 remote 10.99.0.${7 - i} dstport 4789`);
+    await hosts.plug(`g${i}`, `h${i}`, "bare", { ip: `10.201.0.${i}`, mac: macOf(`10.201.0.${i}`) });
+  }
+  for (const i of [1, 2, 3, 4]) await hosts.ip(`g${i}`, `link set eth0 mtu ${INNER.mtu}`);
+  for (const name of ["g2", "g4"]) {
+    const sink = hosts.start(name, [process.execPath, "-e", SINK]);
+    ends.push(() => sink.kill());
+    await hosts.listens(name, [5_001]);
+  }
+  const send = async (from: string, to: string): Promise<number> => Number(await hosts.said(from, [process.execPath, "-e", SOURCE, to]));
+  const bare: number[] = [];
+  const roost: number[] = [];
+  for (let i = 0; i < ROUNDS; i++) {
+    bare.push(await send("g3", "10.201.0.4"));
+    roost.push(await send("g1", ours));
+  }
+  report("Gbit/s: bare VXLAN bridge", bare);
+  report("Gbit/s: roost", roost);
+  report(
+    "roost / bare, in turns",
+    roost.map((rate, i) => rate / bare[i]!),
+  );
+}
+
+const ends: (() => unknown)[] = [];
+try {
+  const site = await Site.make({ teardown: (end) => void ends.push(end) }, { hosts: 4, isPlain: true });
+  process.stdout.write(`medians of ${ROUNDS} rounds, with the least and the most\n`);
+  await reconcile(site);
+  await throughput(site);
+} finally {
+  for (const end of ends.toReversed()) await end();
+}

@@ -1,0 +1,39 @@
+/** Runs vlan-scene.ts in an emulated machine with Debian's kernel, because not every kernel that runs tests has VLANs and WireGuard. */
+import { writeFile } from "node:fs/promises";
+import { join } from "node:path";
+import { build } from "esbuild";
+import t from "tap";
+import { unpackKernel } from "../../scripts/guest.ts";
+import { cpioArchive } from "../../scripts/guest/cpio.ts";
+import { run } from "../../scripts/lab/run.ts";
+import { baseSystem, fileEntry, kernelIn, withLibraries } from "../../scripts/machine/files.ts";
+import { Machine } from "../../scripts/machine/machine.ts";
+
+const DRIVERS = "crc32c_generic bridge veth vxlan 8021q wireguard nf_tables nft_meta_bridge nft_ct nft_masq nft_chain_nat".split(" ");
+
+t.setTimeout(1_800_000);
+t.test("VLANs, and the kernel's WireGuard", async (t) => {
+  const work = t.testdir();
+  const outfile = join(work, "scene.mjs");
+  const banner = { js: 'const require = process.getBuiltinModule("module").createRequire(import.meta.url);' };
+  await build({
+    entryPoints: [join(import.meta.dirname, "fixtures/vlan-scene.ts")],
+    bundle: true,
+    platform: "node",
+    format: "esm",
+    banner,
+    outfile,
+  });
+  const programs: [string, string][] = [["bin/node", process.execPath]];
+  for (const name of ["sh", "ip", "bridge", "nft", "dnsmasq", "wg"])
+    programs.push([`bin/${name}`, (await run(["sh", "-c", `command -v ${name}`])).trim()]);
+  const tree = await unpackKernel(work);
+  // The shell of busybox would run its own `ip`.
+  const system = (await baseSystem(tree, DRIVERS)).filter(({ path }) => path !== "bin/sh");
+  const initrdPath = join(work, "machine.cpio");
+  await writeFile(initrdPath, cpioArchive([...system, await fileEntry("scene.mjs", outfile), ...(await withLibraries(programs, tree))]));
+  const machine = await Machine.boot({ name: "host", kernelPath: await kernelIn(tree), initrdPath, cmdline: "", memoryMib: 1_024 });
+  t.teardown(() => machine.reset());
+  await machine.run("mkdir -p /var/run; ln -s /proc/self/fd/0 /dev/stdin; echo nobody:x:65534:65534::/: > /etc/passwd");
+  t.equal(await machine.run("node /scene.mjs > /said 2>&1; cat /said"), "all is as expected");
+});
