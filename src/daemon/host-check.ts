@@ -41,6 +41,8 @@ export interface HostFacts {
   hasVirtlogd: boolean;
   /** Packages without which there are no virtual networks here. */
   missingForNetworks: string[];
+  /** firewalld runs, and the interfaces of virtual networks are in none of its zones. */
+  isBehindFirewalld: boolean;
 }
 
 const SPACE_ERROR_BYTES = 2 ** 30;
@@ -113,6 +115,13 @@ export function hostFindings(facts: HostFacts): HostFinding[] {
       `VMs get no network here: ${missing.replace(" ", " and ")} missing`,
       `apt install ${missing}   (Debian, Ubuntu)`,
     );
+  if (facts.isBehindFirewalld)
+    add(
+      "network",
+      "warning",
+      "firewalld runs and does not know roost's networks, so VMs get no addresses and reach no other node",
+      "firewall-cmd --permanent --zone=trusted --add-interface=roost+; firewall-cmd --permanent --add-port=7710-7712/tcp --add-port=4789/udp --add-port=7713/udp; firewall-cmd --reload",
+    );
   return found;
 }
 
@@ -131,6 +140,7 @@ export async function lookAtHost(config: NodeConfig): Promise<HostFacts> {
     hasGuardian: guardianWord(config) !== "none",
     hasVirtlogd: config.driver === "simulated" || !existsSync("/run/libvirt") || existsSync("/run/libvirt/virtlogd-sock"),
     missingForNetworks: config.driver === "simulated" ? [] : missingPackages(),
+    isBehindFirewalld: config.driver !== "simulated" && (await isBehindFirewalld()),
   };
 }
 
@@ -197,6 +207,12 @@ async function clockState(): Promise<boolean | null> {
   const asked = runProgram("timedatectl", ["show", "--property=NTPSynchronized", "--value"], { timeoutMs: ASK_MS });
   const word = await asked.then(({ stdout }) => stdout.trim()).catch(() => "");
   return word === "yes" ? true : word === "no" ? false : null;
+}
+
+async function isBehindFirewalld(): Promise<boolean> {
+  // Its exit code for "no zone". It has another one if firewalld does not run.
+  const asked = runProgram("firewall-cmd", ["--get-zone-of-interface=roost+"], { timeoutMs: ASK_MS, answers: [2] });
+  return await asked.then(() => true).catch(() => false);
 }
 
 async function freeBytes(path: string): Promise<number> {

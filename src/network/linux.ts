@@ -6,7 +6,7 @@ import { join } from "node:path";
 import type { Clock } from "../base/clock.ts";
 import { asRoostError } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
-import { runProgram } from "../base/process/run.ts";
+import { ProgramError, runProgram } from "../base/process/run.ts";
 import { someOf } from "../base/some-of.ts";
 import { overlap, parseBlock } from "../model/network/address.ts";
 import { portText } from "../model/network/forward.ts";
@@ -219,6 +219,9 @@ function whyNotHere({ subnet }: LocalNetwork, routes: readonly Route[]): string 
 
 /** What went wrong, with what to do, for people. */
 function problemOf(thrown: unknown): string {
+  // The last line of nft only underlines a word. Its first two say what is wrong, and in which rule.
+  const [, why, rule] = /^\S+ Error: (.*)\n\s*(.{1,120})/m.exec(thrown instanceof ProgramError ? thrown.stderr : "") ?? [];
+  if (why !== undefined) return `nftables refused "${rule}": ${why}`;
   const { message, hint } = asRoostError(thrown);
   return hint === undefined ? message : `${message}; ${hint}`;
 }

@@ -52,8 +52,15 @@ function noteOf({ nodes }: Network__Output): string {
   return bad.length === 0 ? "" : `${bad.length} of ${nodes.length} nodes: ${bad[0]?.problem ?? ""}`;
 }
 
+const OUTGOING = "VMs only reach out; for more, the node needs root, a host of its own and an address other than loopback";
+
 function networkText(network: Network__Output): string {
-  const nodes = network.nodes.map(({ node, mode, address, problem }) => [node, mode, address, problem]);
+  const nodes = network.nodes.map(({ node, mode, address, problem }) => [
+    node,
+    mode,
+    address,
+    problem === "" && mode === "outgoing" ? OUTGOING : problem,
+  ]);
   return [
     facts([
       ["Network", network.name],

@@ -52,6 +52,7 @@ export function Networks(): JSX.Element {
 }
 
 function Row({ network }: { network: Network__Output }): JSX.Element {
+  const outgoing = network.nodes.filter(({ mode }) => mode === "outgoing").map(({ node }) => node);
   const troubled = network.nodes.filter(({ problem }) => problem !== "");
   return (
     <tr>
@@ -65,7 +66,7 @@ function Row({ network }: { network: Network__Output }): JSX.Element {
       </td>
       <td>
         {troubled.length === 0 ? (
-          <State shape="run">on all nodes</State>
+          <State shape="run">{outgoing.length === 0 ? "on all nodes" : `VMs only reach out on ${names(outgoing)}`}</State>
         ) : (
           <State shape="wait">{`${names(troubled.map(({ node }) => node))}: ${troubled[0]?.problem}`}</State>
         )}

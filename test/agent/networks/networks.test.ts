@@ -3,7 +3,7 @@ import t from "tap";
 import { Networks } from "../../../src/agent/networks/networks.ts";
 import { wantedNetworks } from "../../../src/agent/networks/reconcile.ts";
 import { silentLogger } from "../../../src/base/log.ts";
-import type { Fabric, NodeNetworks } from "../../../src/network/fabric.ts";
+import { type Fabric, type NodeNetworks, outgoingFabric } from "../../../src/network/fabric.ts";
 import { PROGRAM_LEVEL } from "../../../src/state/levels.ts";
 import { CommandLog, joining } from "../../state/log.ts";
 import { MemoryStore } from "../../support/memory-store.ts";
@@ -44,6 +44,9 @@ t.test("what a node shall have", async (t) => {
   log.running("client", "n2", { nics: [onLan], labels: { app: "web" } });
   t.same(from(), ["10.0.0.3"], "a label stands for the VMs that have it");
   t.same(wantedNetworks(log.state, "gone").networks, [], "a node that is no part of the cluster has none");
+  log.ok({ type: "network.create", network: { ...lan, id: "office", name: "office", base: "10.1.0.0", lan: { bridge: "br0" } } });
+  const problems = await outgoingFabric.apply(wantedNetworks(log.state, "n1"), true);
+  t.match([...problems], [["office", /may make no bridges/]], "a node without rights does not pretend to be on a LAN");
 });
 
 t.test("networks follow the state, and a fault is told and tried again", async (t) => {
