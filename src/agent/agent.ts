@@ -16,6 +16,7 @@ import type { View } from "../model/view.ts";
 import type { Vm } from "../model/vm.ts";
 import { clusterLevel, ENDS_LEVEL, LEAVING_LEVEL } from "../state/levels.ts";
 import { isTaskId } from "../model/task/task.ts";
+import type { NicsUp } from "./networks/nic-scripts.ts";
 import { Confiner } from "./vms/confiner.ts";
 import { Executor } from "./vms/executor.ts";
 import { Hypervisor } from "./hypervisor.ts";
@@ -57,6 +58,8 @@ export interface AgentDeps {
   /** @param notReady why the hypervisor does not answer, if it does not; then it is not asked */
   nodeInfo: (notReady: NotReady | null) => Promise<NodeInfo>;
   serialLogPath(vm: Vm): string | null;
+  /** Absent: the scripts of NICs are not run. */
+  nicsUp?: NicsUp;
   /** Called when the host has ended a VM: returns whether the host is shutting down. */
   isHostEnding: () => Promise<boolean>;
   /** This node's certificate, for calls to other agents. */
@@ -236,6 +239,7 @@ export class Agent {
         occupy: (ref, run) =>
           this.#running && !this.#hello.isDue && executor?.occupy({ ...ref, goal: "immigrate", job: null, actions: [] }, run) === true,
         arriving: (vm, signal) => volumes.arriving(vm, signal),
+        nicsUp: this.#deps.nicsUp,
         spec: (vm, ref, attachments) => specOf(vm, ref, attachments, place),
         log: this.#log,
       },
@@ -454,6 +458,7 @@ export class Agent {
         memory: this.#memory,
         tell: tellingBy(this.#options, () => store.view().nodes.get(nodeId)?.run ?? null, this.#propose, this.#log),
         serialLogPath,
+        nicsUp: this.#deps.nicsUp,
         clock,
         log: this.#log,
         view: () => store.view(),

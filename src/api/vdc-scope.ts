@@ -154,7 +154,9 @@ function added(view: View, { vmId, definition }: Command<"vm.change">): VmDefini
  * each VM send by its own addresses only. On a LAN that holds, too, but a VM could ask for the MAC address of any machine there.
  */
 function requireNetworks(identity: UserIdentity, view: View, { nics }: VmDefinition): void {
-  for (const { network, bridge } of nics) {
+  for (const { network, bridge, script } of nics) {
+    if (script !== undefined)
+      requireRight(identity, view, { right: "operator", scope: null, what: "a NIC's script, which runs on the hosts," });
     if (network !== undefined && networkNamed(view, network)?.lan === undefined) continue;
     const what = network === undefined ? `a NIC on ${bridge}, a bridge of the hosts,` : `a NIC on ${network}, a LAN of the hosts,`;
     requireRight(identity, view, { right: "operator", scope: null, what });

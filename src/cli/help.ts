@@ -54,6 +54,7 @@ const VM_FILE = `A VM definition, in YAML or JSON. All fields but name, cpus and
     - network: default         # roost network list; ip and mac are chosen if not given; model: virtio
       ip: 10.200.0.7
     - bridge: br0              # one that the nodes have; somebody there gives the address
+      script: shape            # a program in each node's folder nic-scripts, run when the card comes up
   context:                     # what cloud-init tells the guest at its first boot; context: {} tells its name and addresses
     hostname: web              # default: the VM's name
     user: ann                  # with all rights; default: the image's own

@@ -414,6 +414,7 @@ export const comments: Readonly<Record<string, string>> = {
   "Nic.mac": "Empty takes the one that belongs to the address in the network, or on a bridge one of its own.",
   "Nic.model": "virtio, e1000, e1000e.",
   "Nic.network": "A virtual network. Without network and bridge: `default`.",
+  "Nic.script": "A program in the folder nic-scripts of each node's data folder. The node runs it when the card comes up there.",
   "Node.certificateEndsMs": "When its certificate ends, wall clock ms; 0 where it has not said so yet. It is renewed long before.",
   "Node.cpuModels": "Models and features that a guest can have here; only in GetNode.",
   "Node.cpuTopology": "Null where the agent could not find it out.",

@@ -148,6 +148,7 @@ export function laterFields(definition: VmDefinition): { key: string; level: num
   return [
     ...RULES.flatMap(([field, { level = 1 }]) => (level > 1 && Object.hasOwn(definition, field) ? [{ key: keyOf(field), level }] : [])),
     ...(definition.nics.some(({ model }) => model === "e1000e") ? [{ key: "nics.model: e1000e", level: 4 }] : []),
+    ...(definition.nics.some(({ script }) => script !== undefined) ? [{ key: "nics.script", level: 4 }] : []),
     ...(isNewWish ? [{ key: `ha.on-quorum-loss: ${onQuorumLoss}`, level: 4 }] : []),
   ];
 }
@@ -425,14 +426,16 @@ type ReceivedNic = ReceivedDefinition["nics"][number];
 
 /** Who says nothing gets one NIC, where there is a network for it. */
 function nicsOf({ nics, noNics }: ReceivedDefinition, { network = null }: DefinitionContext): ReceivedNic[] {
-  return nics.length > 0 || noNics || network === null ? nics : [{ network, ip: "", bridge: "", mac: "", model: "" }];
+  return nics.length > 0 || noNics || network === null ? nics : [{ network, ip: "", bridge: "", mac: "", model: "", script: "" }];
 }
 
 function checkNics(nics: readonly ReceivedNic[], key: string, faults: Faults, context: DefinitionContext): NicDefinition[] {
   if (nics.length > VM_LIMITS.nics) faults.add(key, `expected at most ${VM_LIMITS.nics} nics, not ${nics.length}`);
   const seen = new Map<string, number>();
   return nics.map((nic, i) => {
-    const place = checkNicPlace(nic, `${key}[${i}]`, faults, context);
+    const place = { ...checkNicPlace(nic, `${key}[${i}]`, faults, context), ...(nic.script === "" ? {} : { script: nic.script }) };
+    if (nic.script !== "" && !isScriptName(nic.script))
+      faults.add(`${key}[${i}].script`, `expected the name of a file in the nodes' folder nic-scripts, not ${quote(nic.script)}`);
     const model = faults.choice(`${key}[${i}].model`, nic.model, VM_CHOICES.nicModel, "virtio");
     // On a network it follows from the address.
     if (nic.mac === "" && place.network !== undefined) return { ...place, mac: "", model };
@@ -443,6 +446,11 @@ function checkNics(nics: readonly ReceivedNic[], key: string, faults: Faults, co
     seen.set(mac, i);
     return { ...place, mac, model };
   });
+}
+
+/** No path, so that it leads out of no folder. */
+export function isScriptName(name: string): boolean {
+  return /^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$/.test(name);
 }
 
 /** On a virtual network, perhaps with an address in it, or on a bridge of the node. */

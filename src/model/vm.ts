@@ -59,6 +59,8 @@ const nic = object({
   /** Empty: it follows from the address, which is chosen when the VM is created. */
   mac: text,
   model: oneOf(...VM_CHOICES.nicModel),
+  /** The name of a program that the node runs when the NIC comes up (NET-3). */
+  script: optional(text),
 });
 
 const context = object({

@@ -432,6 +432,10 @@ tap.test("whoever works in one vdc only uses virtual networks, and no bridge of 
   await root.call("NetworkService", "CreateNetwork", office, LIMITS);
   const onLan = olga.call("VmService", "CreateVm", { definitions: [{ ...vm("web1", "web"), nics: [{ network: "office" }] }] }, LIMITS);
   t.match(await faultOf(onLan), { kind: "denied", reason: /^a NIC on office, a LAN of the hosts/ });
+  const withScript = (by: RpcClient, script: string): Promise<unknown> =>
+    faultOf(by.call("VmService", "CreateVm", { definitions: [{ ...vm("web1", "web"), nics: [{ script }] }] }, LIMITS));
+  t.match(await withScript(olga, "shape"), { kind: "denied", reason: /^a NIC's script/ });
+  t.match(await withScript(root, "/bin/sh"), { kind: "invalid" }, "nobody names a path");
   await createVm(olga, "web2", "web");
   t.equal(await on(root, "web3", "web", { stopped: true }), null);
   await olga.call("VmService", "StartVm", { vm: "web3" }, LIMITS);

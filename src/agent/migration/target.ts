@@ -10,6 +10,7 @@ import type { Attachments, DomainRef, DomainSpec, Session } from "../../hypervis
 import { settingsOf } from "../../model/placement/placement.ts";
 import type { View } from "../../model/view.ts";
 import type { Vm } from "../../model/vm.ts";
+import type { NicsUp } from "../networks/nic-scripts.ts";
 import { Wire } from "./wire.ts";
 
 export interface TargetDeps {
@@ -23,6 +24,7 @@ export interface TargetDeps {
   occupy(ref: DomainRef, run: (tools: { session: Session; signal: AbortSignal; register: () => Promise<void> }) => Promise<void>): boolean;
   arriving(vm: Vm, signal: AbortSignal): Promise<Attachments>;
   spec(vm: Vm, ref: DomainRef, attachments: Attachments): DomainSpec;
+  nicsUp?: NicsUp | undefined;
   log: Logger;
 }
 
@@ -63,6 +65,7 @@ export async function immigrate(deps: TargetDeps, caller: string, stream: Duplex
         const immigration = await session.immigrate(spec, Buffer.from(offer, "base64"));
         const ended = AbortSignal.any([signal, wire.gone]);
         try {
+          await deps.nicsUp?.(vm, vm.definition.nics, () => session.devices(ref), ended);
           wire.say({ say: "ticket", ticket: Buffer.from(immigration.ticket).toString("base64") });
           // QEMU sees from the data where they end, and may close the stream first. `complete` says whether everything has arrived.
           const carried = Promise.allSettled([

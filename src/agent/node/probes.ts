@@ -8,6 +8,7 @@ import type { Clock } from "../../base/clock.ts";
 import { asRoostError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import { runProgram } from "../../base/process/run.ts";
+import { whyNotTrusted } from "../../base/process/trusted.ts";
 
 export interface Probed {
   /** Sorted by key. */
@@ -125,8 +126,8 @@ async function executables(folder: string, problems: string[]): Promise<string[]
   for (const name of names) {
     const row = await stat(join(folder, name)).catch(() => null);
     if (row === null || !row.isFile() || (row.mode & 0o111) === 0) continue;
-    if ((row.mode & 0o022) !== 0) problems.push(`${name}: other users may write to it, so it is not run (chmod go-w)`);
-    else if (row.uid !== 0 && row.uid !== process.getuid?.()) problems.push(`${name}: belongs to user ${row.uid}: not run`);
+    const why = whyNotTrusted(row);
+    if (why !== null) problems.push(`${name}: ${why}`);
     else if (found.length >= FILES) problems.push(`${name}: there are ${FILES} probes already: not run`);
     else found.push(name);
   }

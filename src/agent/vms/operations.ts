@@ -10,6 +10,7 @@ import { claimOn } from "../../model/claims.ts";
 import type { Claim, NicDefinition, Vm } from "../../model/vm.ts";
 import type { Hypervisor } from "../hypervisor.ts";
 import type { Keeper, KeeperReply } from "../keeper/client.ts";
+import type { NicsUp } from "../networks/nic-scripts.ts";
 import { cpuPlacementOf } from "./cpu-placement.ts";
 import { sharedDisks } from "./last-writes.ts";
 import { untold } from "./memory.ts";
@@ -56,6 +57,7 @@ export interface OperationDeps {
   view: () => View;
   /** The file for the serial console; null for none. */
   serialLogPath: (vm: Vm) => string | null;
+  nicsUp?: NicsUp | undefined;
   clock: Clock;
 }
 
@@ -171,6 +173,8 @@ export class Operations {
           daemon.doubt();
           throw error;
         }
+        if (this.#deps.nicsUp !== undefined)
+          await hypervisor("running the scripts of its NICs", (session) => this.#nicsUp(session, this.#row().definition.nics));
         return this.#step(STEPS.startedPaused, "");
       case "confirm":
         this.#row();
@@ -257,7 +261,23 @@ export class Operations {
     for (const disk of this.#newDisks) await change(disk.target, STEPS.plugged, () => session.plug(ref, { disk }));
     // One with the same address may still be there.
     for (const nic of addedNics.filter(({ mac }) => !this.#left.has(mac)))
-      await change(nic.mac, STEPS.plugged, () => session.plug(ref, { nic }));
+      await change(nic.mac, STEPS.plugged, () => this.#plugNic(session, nic));
+  }
+
+  /** A NIC whose script fails is taken out again. */
+  async #plugNic(session: Session, nic: NicAttachment): Promise<void> {
+    const asked = this.#row().plugging?.nics.filter(({ mac }) => mac === nic.mac) ?? [];
+    await session.plug(this.ref, { nic });
+    try {
+      await this.#nicsUp(session, asked);
+    } catch (thrown) {
+      await session.unplug(this.ref, { nic: nic.mac });
+      throw thrown;
+    }
+  }
+
+  async #nicsUp(session: Session, nics: readonly NicDefinition[]): Promise<void> {
+    await this.#deps.nicsUp?.(this.#row(), nics, () => session.devices(this.ref), this.#signal);
   }
 
   async #deviceChanges(session: Session): Promise<DeviceChanges> {

@@ -96,7 +96,7 @@ function withPools(said: ReceivedDefinition, present: VmDefinition): ReceivedDef
 function withAddresses(said: ReceivedDefinition, present: VmDefinition, standard: string | null): ReceivedDefinition {
   // As for a new VM, who says nothing about NICs gets one on the standard network.
   const isUnsaid = said.nics.length === 0 && !said.noNics && standard !== null;
-  const all = isUnsaid ? [{ network: standard, ip: "", bridge: "", mac: "", model: "" }] : said.nics;
+  const all = isUnsaid ? [{ network: standard, ip: "", bridge: "", mac: "", model: "", script: "" }] : said.nics;
   const named = new Set(all.flatMap(({ ip, mac }) => [ip, mac.toLowerCase()]));
   const nics = all.map((nic, i) => {
     const has = present.nics[i];

@@ -6,6 +6,7 @@ import { KnownPools } from "../../agent/jobs/known-pools.ts";
 import { OpenPools } from "../../agent/jobs/pools.ts";
 import { JobWorker } from "../../agent/jobs/worker.ts";
 import type { Networks } from "../../agent/networks/networks.ts";
+import { scriptsIn } from "../../agent/networks/nic-scripts.ts";
 import { LoadMeter } from "../../agent/node/load.ts";
 import { Probes } from "../../agent/node/probes.ts";
 import { areWell, clean, prepare, type PrepareOptions, takeBack } from "../../agent/vms/disks.ts";
@@ -121,6 +122,7 @@ export async function openAgent(context: PartContext, needs: AgentNeeds): Promis
       }),
       nodeInfo: describe,
       serialLogPath: (vm) => serialLogs.pathOf(vm),
+      nicsUp: scriptsIn(join(config.data, "nic-scripts")),
       isHostEnding: () => isHostEnding(),
       identity: () => certificate.tls,
       clock,

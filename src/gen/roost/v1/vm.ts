@@ -165,6 +165,8 @@ export interface Nic__Output {
   mac: string;
   /** virtio, e1000, e1000e. */
   model: string;
+  /** A program in the folder nic-scripts of each node's data folder. The node runs it when the card comes up there. */
+  script: string;
 }
 export type Nic = Sent<Nic__Output>;
 

@@ -1,0 +1,81 @@
+/** Real guests, as an operator has them: on the LAN of br0, behind a forward, over WireGuard, and with a script for a NIC (NET-1, 3, 8, 9). */
+import { copyFile, mkdir, readFile, writeFile } from "node:fs/promises";
+import { join } from "node:path";
+import t from "tap";
+import { ensureGuest, GUEST_MEMORY_MIB, guestCmdline } from "../../scripts/guest.ts";
+import { waitFor } from "../../scripts/lab/lab.ts";
+import { run, tryRun } from "../../scripts/lab/run.ts";
+import { clusterForTest } from "../support/e2e.ts";
+import { labRefused } from "../support/lab.ts";
+
+t.setTimeout(900_000);
+t.test("guests that are reached from outside of the cluster", { skip: await labRefused() }, async (t) => {
+  const cluster = await clusterForTest(t, "lan", 2);
+  const { lab } = cluster;
+  const [n1, n2] = [lab.node("n1"), lab.node("n2")];
+  const roost = (words: string): Promise<string> => cluster.must(words.split(" "));
+  const guest = await ensureGuest(() => {});
+  await copyFile(guest.kernelPath, join(lab.sharedDir, "vmlinuz"));
+  await copyFile(guest.loginInitrdPath, join(lab.sharedDir, "initramfs.gz"));
+  const key = join(lab.base, "key");
+  await run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key]);
+  const publicKey = (await readFile(`${key}.pub`, "utf8")).trim();
+  const definition = (name: string, nics: string): { input: string } => ({
+    input: `name: ${name}
+cpus: 1
+memory: ${GUEST_MEMORY_MIB}MiB
+ha: {enabled: false}
+boot: {kernel: shared/vmlinuz, initrd: shared/initramfs.gz, cmdline: "${guestCmdline(name)}"}
+context: {ssh-keys: ["${publicKey}"]}
+nics: [${nics}]
+`,
+  });
+  const create = ["vm", "create", "-f", "-", "--node", "n1", "--wait"];
+  const login = async (name: string, ip: string, port: number): Promise<void> => {
+    const options = ["-oStrictHostKeyChecking=no", "-oUserKnownHostsFile=/dev/null", "-oConnectTimeout=15", "-oBatchMode=yes"];
+    const ssh = ["ssh", "-i", key, ...options, `-p${port}`, `root@${ip}`, "hostname"];
+    await waitFor(`${name} at ${ip}:${port}`, async () => (await tryRun(ssh)).stdout.trim() === name, 180_000, { everyMs: 1_000 });
+  };
+  const script = async (dataDir: string): Promise<void> => {
+    await mkdir(join(dataDir, "nic-scripts"));
+    await writeFile(join(dataDir, "nic-scripts/label"), '#!/bin/sh\nip link set "$ROOST_INTERFACE" alias "$ROOST_VM-$ROOST_NETWORK"\n', {
+      mode: 0o755,
+    });
+  };
+  for (const node of [n1, n2])
+    await node.must(
+      `ip link add name br0 up type bridge; ip address flush dev eth0; ip link set eth0 master br0; ip address add ${node.ip}/24 dev br0`,
+    );
+
+  await script(n1.dataDir);
+  await roost(`network create office --bridge br0 --prefix 24 --gateway ${lab.subnet}.254 --fixed ${lab.subnet}.200=52:54:00:00:02:00`);
+  await cluster.must(create, definition("desk", "{network: office, script: label}"));
+  await login("desk", `${lab.subnet}.200`, 22);
+  t.match(await n1.must("ip link"), "desk-office", "the script ran at the start");
+  await t.rejects(roost("vm migrate desk --node n2 --wait"), /label: there is no such file/);
+  await script(n2.dataDir);
+  await roost("vm migrate desk --node n2 --wait");
+  t.match(await n2.must("ip link"), "desk-office", "and at the move");
+  await login("desk", `${lab.subnet}.200`, 22);
+  await cluster.must(["vm", "apply", "-f", "-"], definition("desk", "{network: office, script: label}, {network: default, script: label}"));
+  await waitFor("the script of an added NIC", async () => (await n2.must("ip link")).includes("desk-default"), 60_000);
+  await roost("vm delete desk --yes --wait");
+
+  await cluster.must(create, definition("web", "{network: default}"));
+  await roost("network forward add default 2222:web:22");
+  for (const { ip } of [n1, n2]) await login("web", ip, 2_222);
+
+  await roost("settings set network.encryption wireguard");
+  const hasTunnel = async (): Promise<boolean> => (await n2.exec("wg show")).stdout.includes("peer:");
+  await waitFor("the tunnel", hasTunnel, 60_000);
+  await login("web", n2.ip, 2_222);
+  t.match(await n2.must("wg show"), "latest handshake");
+  await n2.stopAgent();
+  await login("web", n2.ip, 2_222);
+  const before = await n1.must("wg show all peers");
+  await n2.kill("all");
+  await n2.powerOn();
+  await n2.startAgent();
+  await login("web", n2.ip, 2_222);
+  t.not(await n1.must("wg show all peers"), before, "after a boot the node is reached by its new key");
+});
