@@ -26,7 +26,7 @@ export function add(tx: Transaction, network: NewNetwork): void {
       { kind: "precondition", reason: `${subnetText(network)} overlaps ${subnetText(rival)}, which is network ${rival.name}` },
       "choose another --base, or a longer --prefix",
     );
-  requireNoNode(tx, network);
+  if (network.lan !== undefined) requireNoNode(tx, network);
   const numbers = new Set(others.map(({ number }) => number));
   let number = 1;
   while (numbers.has(number)) number++;
@@ -35,7 +35,7 @@ export function add(tx: Transaction, network: NewNetwork): void {
   tx.emit("network.created", row.id, row.name, `${row.size} addresses in ${subnetText(row)}`);
 }
 
-/** A VM with the address of a node would cut that node off. */
+/** A VM with the address of a node would cut that node off. Outside of LANs each node refuses a subnet that it reaches elsewhere. */
 function requireNoNode(tx: Transaction, network: NewNetwork): void {
   for (const { name, apiAddress, peerAddress } of tx.rows("nodes", ({ state }) => state !== "removed")) {
     const ip = [apiAddress, peerAddress].map((address) => address.split(":")[0] ?? "").find((host) => whyNotLeased(network, host) === null);

@@ -71,8 +71,8 @@ function Row({ network }: { network: Network__Output }): JSX.Element {
           <State shape="wait">{`${names(troubled.map(({ node }) => node))}: ${troubled[0]?.problem}`}</State>
         )}
       </td>
-      <td class="lo">{network.gateway || "none"}</td>
-      <td class="lo">{network.dns.join(", ") || network.gateway || "none"}</td>
+      <td class="lo clip">{network.gateway || "none"}</td>
+      <td class="lo clip">{network.dns.join(", ") || network.gateway || "none"}</td>
     </tr>
   );
 }
