@@ -29,6 +29,7 @@ export function hostParts(xml: string): string[] {
   const devices = childrenOf(find(domain, "devices"));
   const os = find(domain, "os");
   const found = [
+    ...repeatedIn(domain),
     ...childrenOf(domain).flatMap((part) => (PARTS.has(nameOf(part)) ? [] : [nameOf(part)])),
     ...(attributesOf(os)["@_firmware"] === undefined ? [] : ["os firmware"]),
     ...others(os, BOOT),
@@ -36,6 +37,14 @@ export function hostParts(xml: string): string[] {
     ...devices.flatMap(ofDevice),
   ];
   return [...new Set(found)];
+}
+
+/** libvirt reads the devices of all such lists, and the checks here only those of the first. */
+export function repeatedIn(domain: Element): string[] {
+  const names = childrenOf(domain).map(nameOf);
+  return ["devices", "os", "features", "cpu", "clock", "pm", "uuid"].flatMap((name) =>
+    names.indexOf(name) === names.lastIndexOf(name) ? [] : [`a second ${name}`],
+  );
 }
 
 function ofDevice(device: Element): string[] {

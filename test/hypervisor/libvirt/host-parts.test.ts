@@ -48,3 +48,7 @@ t.test("so does a machine with a firmware or kernel of its host", async (t) => {
     "os",
   ]);
 });
+
+t.test("nothing hides in a second list of devices, which libvirt reads too", async (t) => {
+  t.same(hostParts(machine("", "<devices><hostdev mode='subsystem' type='usb'/></devices><devices/>")).includes("a second devices"), true);
+});

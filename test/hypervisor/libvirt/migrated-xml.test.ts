@@ -100,3 +100,43 @@ void t.test("a guest that writes to a snapshot which others made gets no older d
   t.throws(() => migratedXml(source, specOn("n2", 8), OPTIONS), /disk vda is \/n1\/vda\.1797991629 now/);
   t.end();
 });
+
+/** What the thief of the source node could write: at this text, that one. */
+const FORGED: readonly (readonly [at: string | RegExp, forged: string])[] = [
+  [OPTIONS.emulatorPath, "/srv/evil"],
+  ["</domain>", "<qemu:commandline><qemu:arg value='evil'/></qemu:commandline></domain>"],
+  ["</domain>", "<seclabel type='static' model='dac'><label>evil</label></seclabel></domain>"],
+  ["</domain>", "<devices><disk type='file'><target dev='evil'/></disk></devices></domain>"],
+  ["</os>", "<initrd>/evil</initrd></os>"],
+  ["</os>", "<acpi><table type='slic'>evil</table></acpi></os>"],
+  ["</devices>", "<filesystem><source dir='evil'/></filesystem></devices>"],
+  ["</devices>", "<hostdev type='pci'><alias name='evil'/></hostdev></devices>"],
+  ["</devices>", "<serial type='file'><source path='evil'/></serial></devices>"],
+  ["</devices>", "<channel type='unix'><source mode='connect' path='/run/evil'/></channel></devices>"],
+  ["</devices>", "<audio id='1' type='file' path='evil'/></devices>"],
+  ["</interface>", "<script path='evil'/></interface>"],
+  ["</interface>", "<rom file='evil'/></interface>"],
+  ['bridge="br0"', 'bridge="evil"'],
+  ['type="qcow2"', 'type="evil"'],
+];
+
+void t.test("a stolen source gets no program, file, device or network of this host", (t) => {
+  for (const [at, forged] of FORGED) {
+    const source = fromSource(specOn("n1", 7)).replace(at, forged);
+    t.match(source, /evil/);
+    try {
+      t.notOk(migratedXml(source, specOn("n2", 8), OPTIONS).includes("evil"), forged);
+    } catch (thrown) {
+      t.match(thrown, { fault: { kind: "invalid" } }, forged);
+    }
+  }
+  const here = specOn("n2", 8);
+  const xml = migratedXml(
+    fromSource(specOn("n1", 7)),
+    { ...here, disks: here.disks.map((disk) => ({ ...disk, readonly: true })) },
+    OPTIONS,
+  );
+  t.match(xml, "<readonly/>", "nor writes to what the VM only reads");
+  t.match(xml, "<backingStore/>", "nor has libvirt follow a path in an image");
+  t.end();
+});
