@@ -19,7 +19,7 @@ export function findUser(view: View, text: string, caller: UserIdentity): User {
   const wanted = text === "" ? caller.name : text;
   const user = view.users?.get(view.userIdByName?.get(wanted) ?? wanted);
   if (user !== undefined && isActive(user)) return user;
-  const names = [...(view.users?.values() ?? [])].filter(isActive).map(({ name }) => name);
+  const names = [...(view.users?.values() ?? [])].filter((one) => isActive(one) && administers(caller, one)).map(({ name }) => name);
   const hint = text === "" ? "say which user is meant" : "roost user list shows them";
   throw new RoostError({ kind: "not-found", what: "user", name: wanted }, `${hint}${didYouMean(wanted, names)}`);
 }
@@ -53,6 +53,23 @@ export function endOf(context: CallContext, askedMs: number, usualMs: number): n
       reason: `what ${name} has shown ends in ${formatDuration(endsMs - nowMs)}, and nothing that this user issues lasts longer`,
     },
     "ask for less time, or an admin whose own context lasts longer",
+  );
+}
+
+const BRIEF_MS = 86_400_000;
+
+/** True if the caller's certificate or token ends within a day. It was probably lent for one job. */
+export function isBrief(context: CallContext): boolean {
+  const { session, endsMs } = callerOf(context);
+  return session === undefined && endsMs - context.nowMs() <= BRIEF_MS;
+}
+
+/** For ways to log in that have no end. Throws `denied` if the caller's own access ends within a day. */
+export function requireLasting(context: CallContext, what: string): void {
+  if (!isBrief(context)) return;
+  throw new RoostError(
+    { kind: "denied", reason: `${what} gives access without an end, and what ${callerOf(context).name} has shown ends within a day` },
+    "ask an admin whose context lasts longer, or run the command on a node as root",
   );
 }
 

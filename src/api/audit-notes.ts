@@ -1,5 +1,7 @@
 /** What the answering node notes for the audit log (USR-3): refused calls, and those that matter though they change nothing in the cluster's state. */
+import { X509Certificate } from "node:crypto";
 import { asRoostError } from "../base/errors.ts";
+import { serialOf } from "../base/rpc/client-certificate.ts";
 import type { CallInfo } from "../base/rpc/grpc-call.ts";
 import { type AuditEntry, LOCAL_SOCKET, shortened } from "../model/access/audit.ts";
 import { userNamed } from "../model/access/user.ts";
@@ -33,8 +35,8 @@ function noting(action: string, method: Method): Method {
   return (request, context) => {
     const isLogin = action === "Login";
     const subject = isLogin ? knownName(request, context) : (request.user ?? "");
-    const note = (refused: string): void =>
-      add(context, { actor: actorOf(context.identity), from: context.from, action, subject, refused });
+    const note = (refused: string, done?: string): void =>
+      add(context, { actor: actorOf(context.identity), from: context.from, action, subject, refused }, done);
     const answer = method(request, context);
     // A stream is asked for now, and may take long.
     if (!(answer instanceof Promise)) {
@@ -44,7 +46,7 @@ function noting(action: string, method: Method): Method {
     return answer.then(
       (value: unknown) => {
         // Whoever begins the session notes it, whatever the way to log in.
-        if (!isLogin) note("");
+        if (!isLogin) note("", serialIn(value as { certificate?: string }));
         return value;
       },
       (thrown: unknown) => {
@@ -55,6 +57,11 @@ function noting(action: string, method: Method): Method {
       },
     );
   };
+}
+
+/** By this number a single certificate is revoked. */
+function serialIn({ certificate }: { certificate?: string }): string | undefined {
+  return certificate === undefined ? undefined : `serial ${serialOf(new X509Certificate(certificate).serialNumber)}`;
 }
 
 /** A session begins. */
@@ -85,13 +92,14 @@ export function noteRefusal(context: ServerContext, info: CallInfo, error: Error
   add(context, { actor, from: info.from, action: info.path.split("/")[2] ?? info.path, subject: "", refused: error.message });
 }
 
-function add({ notes, nowMs }: ServerContext, { from, refused, actor, ...what }: Omit<AuditEntry, "atMs" | "done">): void {
+function add({ notes, nowMs }: ServerContext, { from, refused, actor, ...what }: Omit<AuditEntry, "atMs" | "done">, done = "done"): void {
   notes.add({
     atMs: nowMs(),
     actor: shortened(actor),
     from: from === "" ? LOCAL_SOCKET : from,
     ...what,
-    done: refused === "" ? "done" : "",
+    subject: shortened(what.subject),
+    done: refused === "" ? done : "",
     refused: shortened(refused),
   });
 }

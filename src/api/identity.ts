@@ -59,7 +59,7 @@ export function hasUsers({ users }: View): boolean {
 export function identityOf({ certificate, token }: Pick<CallInfo, "certificate" | "token">, view: View, at: At): Identity {
   // If a caller sends both, the token counts, because he sends it on purpose.
   if (token !== null) return userOfToken(token, view, at);
-  return certificate === null ? { kind: "anonymous" } : ofCertificate(certificate, view);
+  return certificate === null ? { kind: "anonymous" } : ofCertificate(certificate, view, at);
 }
 
 export interface At {
@@ -69,10 +69,13 @@ export interface At {
   vault: Vault;
 }
 
-function ofCertificate({ name, unit, endsMs }: ClientCertificate, view: View): Identity {
+function ofCertificate({ name, unit, endsMs, serial = "" }: ClientCertificate, view: View, { nowMs }: At): Identity {
   const subject = parseCommonName(name);
   if (subject === null) throw new RoostError({ kind: "denied", reason: "the certificate names neither a user nor a node of this cluster" });
   if (subject.kind === "node") return subject;
+  // TLS looks at the end only when a connection begins, and a connection can stay for ever.
+  if (endsMs <= nowMs)
+    throw new RoostError({ kind: "denied", reason: `this certificate of ${subject.name} has ended` }, "roost context issue makes another");
   const made = readUnit(unit);
   if (made.nodeId !== null) return rootElsewhere(view, made.nodeId, endsMs);
   if (!hasUsers(view)) return { kind: "user", name: subject.name, grants: { role: "admin" }, endsMs };
@@ -83,7 +86,7 @@ function ofCertificate({ name, unit, endsMs }: ClientCertificate, view: View): I
       `an admin makes one: roost user create ${subject.name} --role ROLE`,
     );
   }
-  if (made.revision < user.credentialsSince) {
+  if (made.revision < user.credentialsSince || user.revokedSerials?.includes(serial) === true) {
     throw new RoostError(
       { kind: "denied", reason: `this certificate of ${user.name} was revoked` },
       `an admin issues another: roost context issue --user ${user.name}`,

@@ -61,7 +61,8 @@ export const METHODS: { readonly [S in ServiceName]: { readonly [M in MethodName
     RenewCertificate: { right: null, about: "node", open: true },
     GetCluster: andNodes(view("cluster", "GET /cluster")),
     InspectReplica: andNodes(view("cluster", "GET /cluster/replica")),
-    VerifyCluster: view("cluster", "POST /cluster/verify"),
+    // It writes to the log.
+    VerifyCluster: operate("cluster", "POST /cluster/verify"),
     WatchEvents: inVdc(view("cluster", "GET /events")),
     ListFailovers: view("cluster", "GET /failovers"),
     ListSettings: andNodes(view("cluster", "GET /settings")),

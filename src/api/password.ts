@@ -18,12 +18,15 @@ let waiting = 0;
 type Cost = typeof COST;
 
 async function hashed(password: string, salt: Buffer, { memory, passes, parallelism }: Cost, tagLength: number): Promise<Buffer> {
+  return await derive("argon2id", { message: password.normalize("NFKC"), nonce: salt, memory, passes, parallelism, tagLength });
+}
+
+/** Does work that computes a hash, after that of all callers before. */
+export async function inTurn<T>(work: () => Promise<T>): Promise<T> {
   if (waiting >= WAITING_MOST)
     throw new RoostError({ kind: "exhausted", reason: "too many passwords are being checked" }, "try again in a moment");
   waiting += 1;
-  const made = last.then(() =>
-    derive("argon2id", { message: password.normalize("NFKC"), nonce: salt, memory, passes, parallelism, tagLength }),
-  );
+  const made = last.then(work);
   last = made.catch(() => {});
   try {
     return await made;

@@ -62,12 +62,15 @@ function viewOf(view: View, vdcs: ReadonlySet<string>): View {
   const only = <T>(rows: ReadonlyMap<string, T> = new Map<string, T>(), isSeen: (row: T) => boolean): Map<string, T> =>
     new Map([...rows].filter(([, row]) => isSeen(row)));
   const vms = only(view.vms, ({ definition }) => vdcs.has(vdcOf(definition)));
+  const writers = writersIn(view);
+  const isShown = (volume: Volume): boolean =>
+    isForAll(volume) ? (writers.get(referenceTo(volume))?.some((vdc) => vdcs.has(vdc)) ?? true) : vdcs.has(volume.vdc);
   // Still usable as the replicated state, which is needed to find the answers to earlier requests.
   return Object.assign(Object.create(State.prototype) as View, view, {
     vms,
     vmIdByName: new Map([...vms.values()].map(({ id, definition }) => [definition.name, id])),
     trash: only(view.trash, ({ vm }) => vdcs.has(vdcOf(vm.definition))),
-    volumes: only(view.volumes, (volume) => vdcs.has(volume.vdc) || isForAll(volume)),
+    volumes: only(view.volumes, isShown),
     vdcs: only(view.vdcs, ({ name }) => vdcs.has(name)),
     tasks: only(view.tasks, ({ vdc }) => vdcs.has(vdc)),
   });
@@ -100,7 +103,11 @@ function vdcsOf(view: View, command: Command): readonly (string | null)[] {
       const from = capturedFrom(source);
       // Any other source may be a file of a host. Images of the vdc `default` are for all.
       if (from === null) return [null];
-      return [...volumesAt(view, from.reference).map((volume) => volume.vdc), vdc === DEFAULT_VDC ? null : vdc];
+      return [
+        ...volumesAt(view, from.reference).map((volume) => volume.vdc),
+        ...(writersIn(view).get(from.reference) ?? []),
+        vdc === DEFAULT_VDC ? null : vdc,
+      ];
     }
     case "image.delete":
       return (imagesIn(view).get(command.name) ?? []).map((volume) => (isForAll(volume) ? null : volume.vdc));
@@ -125,15 +132,23 @@ function vdcsOf(view: View, command: Command): readonly (string | null)[] {
 export function requireInVdcs(identity: Identity, view: View, { command, what }: { command: Command; what: string }): void {
   if (identity.kind !== "user" || hasRole(identity.grants, "operator", null) || command.type.startsWith("user.")) return;
   for (const vdc of new Set(vdcsOf(view, command))) requireRight(identity, view, { right: "operator", scope: vdc, what });
+  const writers = writersIn(view);
   for (const definition of askedBy(view, command)) {
     requireNetworks(identity, view, definition);
-    requireSources(identity, view, definition);
+    requireSources(identity, view, definition, writers);
   }
 }
 
 /** What VMs would get by the command. */
 function askedBy(view: View, command: Command): VmDefinition[] {
   if (command.type === "vm.create") return command.vms.map(({ definition }) => definition);
+  if (command.type === "vm.replace-disks") {
+    // They are copied anew, and the name of their source may be another tenant's by now.
+    const definition = view.vms.get(command.vmId)?.definition;
+    return definition === undefined
+      ? []
+      : [{ ...definition, boot: null, nics: [], disks: definition.disks.filter(({ target }) => command.targets.includes(target)) }];
+  }
   return command.type === "vm.change" ? [added(view, command)] : [];
 }
 
@@ -167,16 +182,17 @@ function requireNetworks(identity: UserIdentity, view: View, { nics }: VmDefinit
  * A disk that is copied from a volume of another vdc, or uses it in place, would show its data. A guest that writes to an image in place would change
  * the VMs that others make from it (SEC-4).
  */
-function requireSources(identity: UserIdentity, view: View, { boot, disks }: VmDefinition): void {
+function requireSources(identity: UserIdentity, view: View, { boot, disks }: VmDefinition, writers: Writers): void {
   const named = [boot?.kernel, boot?.initrd, ...disks.map(({ source }) => source)];
   for (const reference of named) {
     if (reference === null || reference === undefined) continue;
     const volumes = volumesAt(view, reference);
-    const foreign = volumes.find((volume) => !isForAll(volume) && !hasRole(identity.grants, "viewer", volume.vdc));
-    // A file without a row is an image that somebody has put into the pool, unless its name is that of a VM's disk.
-    const isStray = volumes.length === 0 && vmOfVolume(reference.split("/").at(-1) ?? "") !== null;
-    if (foreign === undefined && !isStray) continue;
-    requireRight(identity, view, { right: "viewer", scope: foreign?.vdc ?? null, what: `a disk from ${reference}` });
+    // A file without a row is an image that somebody has put into the pool, unless it has a name that roost gives. Then it is what a VM has left
+    // behind, or what another tenant may make later.
+    const isStray = volumes.every(({ inPlace }) => inPlace === true) && OWN_NAME.test(reference);
+    const owners = [...volumes.filter((volume) => !isForAll(volume)).map(({ vdc }) => vdc), ...(writers.get(reference) ?? [])];
+    for (const scope of isStray && owners.length === 0 ? [null] : owners)
+      requireRight(identity, view, { right: "operator", scope, what: `a disk from ${reference}` });
   }
   for (const disk of disks) {
     if (disk.source === null || isOwnDisk(disk) || disk.readonly) continue;
@@ -185,6 +201,22 @@ function requireSources(identity: UserIdentity, view: View, { boot, disks }: VmD
     const what = `writing to ${disk.source} itself (clone: false without readonly: true)`;
     for (const scope of scopes) requireRight(identity, view, { right: "operator", scope, what });
   }
+}
+
+/** Disks of VMs with whatever other tools have made of them, and images. */
+const OWN_NAME = /\/(?:vm-[\w-]+-[a-z]+\.[^/]+|image-[a-z0-9-]+)$/;
+
+/** By `POOL/FILE`, the vdcs whose VMs write to a file in place, as adopted VMs do. Such a file has their data, and is no image for all. */
+type Writers = ReadonlyMap<string, readonly string[]>;
+
+function writersIn({ vms, trash }: View): Writers {
+  const writers = new Map<string, string[]>();
+  for (const vm of [...vms.values(), ...[...(trash?.values() ?? [])].map((row) => row.vm)])
+    for (const definition of definitionsOf(vm))
+      for (const disk of definition.disks)
+        if (disk.source !== null && !isOwnDisk(disk) && !disk.readonly)
+          writers.set(disk.source, [...(writers.get(disk.source) ?? []), vdcOf(definition)]);
+  return writers;
 }
 
 function volumesAt(view: View, reference: string): Volume[] {

@@ -77,10 +77,13 @@ export async function ofPresentCa(context: ContextFile, client: RpcClient): Prom
 export function agreed(asked: readonly (readonly Member[] | null)[]): Member[] {
   const answers = asked.filter((answer) => answer !== null);
   if (2 * answers.length < asked.length) return [];
-  const counts = new Map<string, { member: Member; count: number }>();
-  for (const answer of answers)
-    for (const member of answer) counts.set(member.id, { member, count: (counts.get(member.id)?.count ?? 0) + 1 });
-  return [...counts.values()].filter(({ count }) => 2 * count > answers.length).map(({ member }) => member);
+  const isMost = (some: readonly Member[]): boolean => 2 * some.length > answers.length;
+  // Each answer counts once for a node, however often it names it.
+  const said = answers.flatMap((answer) => [...new Map(answer.map((member) => [member.id, member])).values()]);
+  return [...Map.groupBy(said, ({ id }) => id).values()].filter(isMost).map((all) => {
+    const usual = all.find(({ address }) => isMost(all.filter((other) => other.address === address))) ?? all[0]!;
+    return { ...usual, votes: isMost(all.filter(({ votes }) => votes)) };
+  });
 }
 
 /** The node that answers, and the nodes that it knows. Nodes that vote come first, because they accept every call. */

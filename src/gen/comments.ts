@@ -540,6 +540,7 @@ export const comments: Readonly<Record<string, string>> = {
   "ReplayedPlan.kind": "start, recover or migrate.",
   "ReplayedPlan.placedAgain": "VMs placed by the plan made again; -1 where its view is out of retention.",
   "RestartVmRequest.force": "Reset it now instead of asking the guest.",
+  "RevokeUserRequest.serial": "Only the certificate with this serial number, in hex. The audit log has it. Empty: everything.",
   "RevokeUserTokenRequest.user": "Empty: the caller himself.",
   "RoleRule": "A user who has this value in this claim gets the role.",
   "RoleRule.claim": "Claims within claims: realm_access.roles",

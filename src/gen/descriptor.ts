@@ -366,7 +366,7 @@ const json: unknown = { "nested": {
    "RestartVmResponse": {"fields":{"vm":{"type":"Vm","id":1},"task":{"type":"string","id":2}}},
    "RevokeTokenRequest": {"fields":{"id":{"type":"string","id":1},"requestId":{"type":"string","id":2}}},
    "RevokeTokenResponse": {"fields":{}},
-   "RevokeUserRequest": {"fields":{"user":{"type":"string","id":1},"requestId":{"type":"string","id":2}}},
+   "RevokeUserRequest": {"fields":{"user":{"type":"string","id":1},"requestId":{"type":"string","id":2},"serial":{"type":"string","id":3}}},
    "RevokeUserResponse": {"fields":{}},
    "RevokeUserTokenRequest": {"fields":{"user":{"type":"string","id":1},"name":{"type":"string","id":2},"requestId":{"type":"string","id":3}}},
    "RevokeUserTokenResponse": {"fields":{}},

@@ -153,6 +153,7 @@ const APPLIERS: { [T in CommandType]: Applier<T> } = {
   "user.end-sessions": user.endSessions,
   "user.set-password": user.setPassword,
   "user.revoke": user.revoke,
+  "user.revoke-certificate": user.revokeCertificate,
   "user.delete": user.remove,
   "user.add-token": user.addToken,
   "user.drop-token": user.dropToken,

@@ -17,6 +17,9 @@ import type { Event, EventKind } from "./outcome.ts";
 import type { RowChange, State } from "./state.ts";
 import type { Rows, TableName } from "./tables.ts";
 
+/** Characters of an event's message. It may quote what a node has said, and all replicas keep thousands of events. */
+const MESSAGE_MOST = 2_000;
+
 export class Transaction {
   readonly state: State;
   readonly envelope: Envelope;
@@ -160,7 +163,7 @@ export class Transaction {
       subjectId,
       subjectName,
       nodeId,
-      message,
+      message: message.length > MESSAGE_MOST && this.hasLevel(4) ? `${message.slice(0, MESSAGE_MOST).toWellFormed()}…` : message,
       actor: this.envelope.actor,
       ...(objectId === undefined ? {} : { objectId }),
       ...(vdc === undefined ? {} : { vdc }),

@@ -337,6 +337,15 @@ export class DirPool implements StoragePool {
         stopWatching();
       }
       if (want.sizeBytes !== null && want.sizeBytes > usable.sizeBytes) await this.#grow(temp, want.format, want.sizeBytes, work, options);
+      // Without such a name the content says the format, and a guest may have written the content.
+      if (want.format !== "raw" || name.endsWith(".raw")) return;
+      const { header } = await this.#in(work, () => inspect(temp, name));
+      if (header.format !== "raw")
+        throw invalid(
+          "format",
+          `${source.path} is raw, but begins like an image of another format`,
+          "copy it to a volume whose name ends in .raw",
+        );
     });
   }
 

@@ -1,99 +1,18 @@
 /** Users as they call: with certificates and tokens over TLS, within their roles (USR-1). */
-import { mkdtemp } from "node:fs/promises";
-import { tmpdir } from "node:os";
-import { join } from "node:path";
 import tap from "tap";
 import { keysNotShown } from "../../src/base/definition.ts";
-import { createKeyAndRequest } from "../../src/base/key-request.ts";
 import { Guesses } from "../../src/api/guesses.ts";
-import { startApi } from "../../src/api/server.ts";
-import { type Fault, RoostError } from "../../src/base/errors.ts";
-import { createClient, type RpcClient } from "../../src/base/rpc/rpc-client.ts";
+import { RoostError } from "../../src/base/errors.ts";
+import type { RpcClient } from "../../src/base/rpc/rpc-client.ts";
 import { exportVms } from "../../src/cli/commands/vm-export.ts";
 import type { Session } from "../../src/cli/session.ts";
 import { METHODS } from "../../src/api/methods.ts";
 import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
-import { nodeInfo, testCluster, type TestCluster } from "../support/api.ts";
+import { nodeInfo } from "../support/api.ts";
+import { create, createVm, faultOf, HOUR_MS, LIMITS, opened, tokenOf, vm } from "../support/users.ts";
 
 // Passwords are made to take long.
 tap.setTimeout(120_000);
-
-const LIMITS = { timeoutMs: 20_000 };
-const HOUR_MS = 3_600_000;
-
-interface Door {
-  cluster: TestCluster;
-  address: string;
-  /** Root on the node. */
-  root: RpcClient;
-  client: (proof: { cert?: string; key?: string; token?: string }) => RpcClient;
-  /** With a certificate that `by` issues. */
-  certified: (user: string, by?: RpcClient, ttlMs?: number) => Promise<RpcClient>;
-  /** With a token that `by` makes. */
-  withToken: (request: Parameters<typeof tokenOf>[1], by?: RpcClient) => Promise<RpcClient>;
-}
-
-let tokens = 0;
-
-async function tokenOf(
-  by: RpcClient,
-  request: { user: string; role?: string; vdcs?: Record<string, string>; only?: string[] },
-): Promise<string> {
-  const { user, role = "", vdcs = {}, only = [] } = request;
-  const made = await by.call("UserService", "CreateUserToken", { user, name: `t${++tokens}`, grants: { role, vdcs }, only }, LIMITS);
-  return made.token;
-}
-
-async function opened(t: Pick<typeof tap, "teardown">): Promise<Door> {
-  const cluster = await testCluster(1);
-  cluster.store.nowMs = Date.now();
-  cluster.store.state.write({ table: "cluster", key: "self", row: { ...cluster.store.state.cluster!, level: PROGRAM_LEVEL } });
-  for (const name of ["web", "db", "hidden"]) await cluster.store.propose({ type: "vdc.create", name, quota: {} }, { actor: "test" });
-  const identity = await cluster.identity({ kind: "node", nodeId: cluster.nodeIds[0]! });
-  const socketPath = join(await mkdtemp(join(tmpdir(), "roost-users-")), "s");
-  const api = await startApi(cluster.server, { socketPath, tls: { listen: ["127.0.0.1:0"], identity } });
-  t.teardown(() => api.close(0));
-  const address = `127.0.0.1:${api.port}`;
-  const kept = (client: RpcClient): RpcClient => {
-    t.teardown(() => client.close());
-    return client;
-  };
-  const root = kept(createClient({ endpoints: [socketPath] }));
-  const client: Door["client"] = ({ token, ...tls }) =>
-    kept(createClient({ endpoints: [address], tls: { ca: cluster.ca.certificatePem, ...tls }, ...(token === undefined ? {} : { token }) }));
-  return {
-    cluster,
-    address,
-    root,
-    client,
-    async certified(user, by = root, ttlMs = 0) {
-      const { keyPem: key, requestPem: certificateRequest } = await createKeyAndRequest();
-      const issued = await by.call("ClusterService", "IssueCertificate", { user, certificateRequest, ttlMs }, LIMITS);
-      return client({ cert: issued.certificate, key });
-    },
-    withToken: async (request, by = root) => client({ token: await tokenOf(by, request) }),
-  };
-}
-
-async function faultOf(call: Promise<unknown>): Promise<(Fault & { hint?: string | undefined }) | null> {
-  return await call.then(
-    () => null,
-    (thrown: unknown) => ({ ...(thrown as RoostError).fault, hint: (thrown as RoostError).hint }),
-  );
-}
-
-const vm = (name: string, vdc = ""): { name: string; vdc: string; cpus: number; memoryMib: number } => ({
-  name,
-  vdc,
-  cpus: 1,
-  memoryMib: 64,
-});
-
-const createVm = (by: RpcClient, name: string, vdc = ""): Promise<unknown> =>
-  by.call("VmService", "CreateVm", { definitions: [vm(name, vdc)], hold: true }, LIMITS);
-
-const create = (by: RpcClient, name: string, role: string, vdcs: Record<string, string> = {}): Promise<unknown> =>
-  by.call("UserService", "CreateUser", { name, grants: { role, vdcs } }, LIMITS);
 
 tap.test("until there is a user everybody with a certificate is an admin; then his role counts, with the same certificate", async (t) => {
   const { root, certified } = await opened(t);
@@ -142,7 +61,7 @@ tap.test("a link into a browser makes no certificate last longer, and a password
   await create(root, "alice", "admin");
   const password = "correct horse battery";
   await root.call("UserService", "SetPassword", { user: "alice", password }, LIMITS);
-  const alice = await certified("alice", root, 13 * HOUR_MS);
+  const alice = await certified("alice", root, 25 * HOUR_MS);
   const { url } = await alice.call("UserService", "CreateLoginLink", {}, LIMITS);
   const byLink = await client({}).call("UserService", "UseLoginLink", { code: url.split("/").at(-1) ?? "" }, LIMITS);
   t.match(await faultOf(certified("alice", client({ token: byLink.session }), 14 * HOUR_MS)), { kind: "denied", reason: /lasts longer/ });
@@ -338,12 +257,12 @@ tap.test("no disk is made of another vdc's data", async (t) => {
     const definition = { ...vm("web1", "web"), disks: disk(source, clone) };
     return faultOf(olga.call("VmService", "CreateVm", { definitions: [definition], hold: true }, LIMITS));
   };
-  const refused = { kind: "denied", reason: /^a disk from p\/vm-.* needs viewer in vdc hidden/ };
+  const refused = { kind: "denied", reason: /^a disk from p\/vm-.* needs operator in vdc hidden/ };
   t.match(await from(`p/vm-${id}-vda.qcow2`), refused);
   t.match(await from(`p/vm-${id}-vda.qcow2`, false), refused);
   t.match(
     await from("p/vm-00000000-gone-vda.qcow2"),
-    { kind: "denied", reason: /needs viewer in the cluster/ },
+    { kind: "denied", reason: /needs operator in the cluster/ },
     "what a VM has left behind",
   );
   t.equal(await from("p/debian.qcow2"), null, "images are for all");

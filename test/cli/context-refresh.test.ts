@@ -17,6 +17,9 @@ t.test("most of those that answer say who is of the cluster", (t) => {
   t.same(idsOf(members("n1", "n2", "n4"), members("n1", "n2", "n4"), null), ["n1", "n2", "n4"], "a new one");
   t.same(idsOf(members("n3"), null, null), [], "one alone does not count");
   t.same(idsOf(members("n1"), null), ["n1"]);
+  t.same(idsOf(members("n1"), members("n1"), members("n3", "n3", "n3")), ["n1"], "nor by saying it several times");
+  const worker = { id: "n3", address: "n3:1", votes: false };
+  t.same(agreed([[worker], [worker], [{ ...worker, votes: true }]]), [worker], "nor that it votes, to be shown tokens");
   t.end();
 });
 

@@ -37,7 +37,17 @@ t.test("a caller who is refused again and again is noted once a minute, and the 
     file.add(entry(100_000 + i));
     await file.read();
   }
-  t.same(readdirSync(folder).toSorted(), ["notes.log", "notes.log.1"]);
+  t.same(readdirSync(folder).toSorted(), ["notes.log", "notes.log.1", "notes.log.refused"]);
   t.ok(readdirSync(folder).every((name) => statSync(join(folder, name)).size < 1_500));
   t.match((await file.read()).at(-1), { atMs: 100_099 });
+});
+
+t.test("no number of refusals pushes out a login", async (t) => {
+  const file = new AuditFile(join(t.testdir(), "notes.log"), { log: silentLogger, maxBytes: 1_000 });
+  file.add(entry(1));
+  for (let i = 2; i < 50; i++) {
+    file.add(entry(i, { refused: `reason ${i}`, done: "" }));
+    await file.read();
+  }
+  t.same((await file.read())[0], entry(1));
 });

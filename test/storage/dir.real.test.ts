@@ -317,3 +317,14 @@ await t.test("full and read-only folders say so", { skip: process.getuid?.() ===
   t.match(told["read-only create"], { kind: "unavailable", message: /^making x\.raw: pool "p" \(.*small\) is mounted read-only$/ });
   t.match(told["read-only delete"], { kind: "unavailable", message: /^deleting keep\.raw: pool "p" \(.*small\) is mounted read-only$/ });
 });
+
+await t.test("a guest's raw disk that imitates a header becomes no image of that format", async (t) => {
+  const header = Buffer.alloc(512);
+  header.write("QFI\xfb\0\0\0\x03", "latin1");
+  const root = t.testdir({ pool: { "guest.raw": header } });
+  const pool = await shared(join(root, "pool"));
+  const from = await pool.attach("guest.raw", { format: null, exclusive: false });
+  t.match(await faultOf(pool.clone(from, "image-x", { format: "raw", sizeBytes: null })), { kind: "invalid" });
+  t.equal(await pool.stat("image-x"), null);
+  t.match(await pool.clone(from, "copy.raw", { format: "raw", sizeBytes: null }), { format: "raw" });
+});

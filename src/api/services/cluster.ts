@@ -3,7 +3,7 @@ import { invalid, RoostError } from "../../base/errors.ts";
 import type { Violation } from "../../base/errors.ts";
 import { parseAddress } from "../../base/rpc/rpc.ts";
 import type { ServiceMethods } from "../../base/rpc/rpc.ts";
-import { expiresAtMs, fingerprint, issue, USER_TTL_MS } from "../../cluster/joining/certificates.ts";
+import { expiresAtMs, fingerprint, fingerprints, issue, USER_TTL_MS } from "../../cluster/joining/certificates.ts";
 import { certificateFindings } from "../../cluster/joining/renewal.ts";
 import { secretsFindings } from "../../cluster/secrets/findings.ts";
 import { namesOf, nodeLifeMs, signFor, signForOther } from "../../cluster/joining/signing.ts";
@@ -54,6 +54,7 @@ import { eventsFrom } from "../watch.ts";
 import { secretsMethods, toCaChange } from "./secrets.ts";
 import { QUORUM_SILENCE_MS, alarmsOf, levelHeldBackBy, stateMethods } from "./state.ts";
 import { nextRevisionOf } from "./subscription.ts";
+import type { Node } from "../../model/node.ts";
 
 const HOUR_MS = 3_600_000;
 const DEFAULT_TOKEN_MS = HOUR_MS;
@@ -77,6 +78,16 @@ function checkJoin(request: JoinRequest__Output): void {
   if (request.zone !== "" && !isName(request.zone)) violations.push({ field: "zone", message: `expected ${NAME_RULE}` });
   violations.push(...labelFaults(request.labels, "labels"));
   if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
+}
+
+/** A join token gives the place of a node only if its own certificate opens nothing any more. Otherwise its thief could be a voter at once. */
+function requireShutOut({ name, lapsed, info }: Node, cluster: Cluster): void {
+  const own = info?.cas?.own;
+  if (lapsed !== undefined || (own !== undefined && !fingerprints(trustedCas(cluster)).includes(own))) return;
+  throw new RoostError(
+    { kind: "denied", reason: `node ${name} has a certificate of the present CA, and gets no other for a token` },
+    `if it has lost it: roost node remove ${name} --dead, then join with an empty data folder`,
+  );
 }
 
 /** New nodes could not find these nodes. */
@@ -256,6 +267,7 @@ export const clusterService: ServiceMethods<"ClusterService", CallContext> = {
     requireUsable(view.tokens.get(tokenId), shown, context.nowMs());
     const node = view.nodes.get(nodeId);
     if (node === undefined) throw new RoostError({ kind: "denied", reason: `this cluster has no node ${nodeId}` });
+    requireShutOut(node, state.cluster);
     // Signed before the token is used up, and handed out only after it.
     const signed = await signFor(node, request.certificateRequest, state, stamp);
     await propose(context, { type: "node.recertify", nodeId, ...shown }, "");
@@ -275,9 +287,15 @@ export const clusterService: ServiceMethods<"ClusterService", CallContext> = {
     if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const cluster = clusterOf(view);
+    const nowMs = context.nowMs();
+    const lastsMs = Math.min(ttlMs, endOf(context, request.ttlMs, DEFAULT_TOKEN_MS) - nowMs);
     const id = context.newId();
     const secret = secretText(context.newSecret(32));
-    const result = await propose(context, { type: "token.create", id, secretHash: hashSecret(secret), ttlMs, uses }, request.requestId);
+    const result = await propose(
+      context,
+      { type: "token.create", id, secretHash: hashSecret(secret), ttlMs: lastsMs, uses },
+      request.requestId,
+    );
     const made = result.ids?.[0] ?? id;
     if (made !== id) {
       throw new RoostError(

@@ -12,6 +12,7 @@ import type { View } from "../../model/view.ts";
 import { DEFAULT_VDC } from "../../model/vm.ts";
 import { IMAGES_LEVEL, whyBelow } from "../../state/levels.ts";
 import { needsVoter } from "../../state/rights.ts";
+import { requireRight } from "../auth.ts";
 import { answeredBefore, propose, readState, timeLeftMs } from "../context.ts";
 import type { CallContext } from "../context.ts";
 import { nodeName } from "../convert.ts";
@@ -106,6 +107,22 @@ function placeFor(view: View, { pool, node }: { pool: string; node: string }, ow
   return { pool: name, nodeId: able.includes(ownId) ? ownId : (able[0] ?? ownId) };
 }
 
+function isWorker({ identity, store }: CallContext): boolean {
+  return identity.kind === "node" && store.view().nodes.get(identity.nodeId)?.role !== "voter";
+}
+
+/** An image may be a tenant's disk. Its bytes are for the operators of its vdc, for voters, and for nodes that are to keep a copy. */
+function requireReader(context: CallContext, view: View, { image = "", vdc }: Volume): void {
+  const { identity } = context;
+  if (identity.kind !== "node") {
+    if (vdc !== DEFAULT_VDC) requireRight(identity, view, { right: "operator", scope: vdc, what: `a download of image ${image}` });
+  } else if (isWorker(context) && !findImage(view, image).some(({ nodeId }) => nodeId === identity.nodeId))
+    throw new RoostError({
+      kind: "denied",
+      reason: `node ${nodeName(view, identity.nodeId)} does not vote, and is to keep no copy of image ${image}`,
+    });
+}
+
 export const imageService: ServiceMethods<"ImageService", CallContext> = {
   async ListImages(request, context) {
     const { view, info } = await readState(context, request.consistency);
@@ -179,9 +196,11 @@ export const imageService: ServiceMethods<"ImageService", CallContext> = {
   },
 
   async *DownloadImage({ volume: id, image, from }, context) {
-    const view = context.store.view();
+    // A node may ask sooner than this one has heard that it is to keep a copy.
+    const { view } = await readState(context, isWorker(context) ? "CONSISTENCY_LINEARIZABLE" : "CONSISTENCY_STALE");
     const copies = image === "" ? [view.volumes?.get(id)] : findImage(view, image);
     const found = copies.flatMap((volume) => (volume?.image === undefined || volume.state !== "ready" ? [] : placesOf(view, volume)));
+    for (const { volume } of found) requireReader(context, view, volume);
     const here = found.find(({ node }) => node.id === context.nodeId);
     if (here !== undefined) return yield* context.hooks.readFile({ pool: here.volume.pool, file: here.volume.file, from }, context.signal);
     const there = found.find(({ node }) => isAnswering(node));
@@ -192,6 +211,7 @@ export const imageService: ServiceMethods<"ImageService", CallContext> = {
         { kind: "unavailable", reason: `no node that answers has a whole copy of image ${image}` },
         "roost image list shows where it is",
       );
+    if (view.nodes.get(context.nodeId)?.role !== "voter") throw needsVoter(view, context.nodeId, "it sends only images that it has itself");
     const client = context.hooks.nodeClient(there.node.id, there.node.apiAddress);
     try {
       yield* client.watch("ImageService", "DownloadImage", { volume: there.volume.id, from }, { signal: context.signal });

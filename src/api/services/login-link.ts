@@ -7,7 +7,8 @@ import { hostPort, splitListen, webPort } from "../../base/config.ts";
 import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { isActive, rootOf, userNamed } from "../../model/access/user.ts";
 import type { View } from "../../model/view.ts";
-import { callerOf } from "../about-users.ts";
+import { callerOf, isBrief } from "../about-users.ts";
+import { RECENT_MS } from "../identity.ts";
 import { type CallContext, readState } from "../context.ts";
 import { type Session, sessionMs } from "../session.ts";
 import { newSession, requireVoter } from "./login.ts";
@@ -23,6 +24,8 @@ interface Link {
   /** Of the link, and of the session that it begins; wall clock, ms. */
   endsMs: number;
   sessionEndsMs: number;
+  /** Of the state when the link was made. A revocation after it ends the session. */
+  revision: number;
 }
 
 /** By code, the oldest first. */
@@ -44,9 +47,11 @@ export const loginLinkMethods: Pick<ServiceMethods<"UserService", CallContext>, 
     const { name, endsMs: shownEndsMs } = callerOf(context);
     const endsMs = context.nowMs() + LINK_MS;
     const of = sessionOf(view, name);
+    // A session that is cut short counts as an old one, which gives no lasting access either.
+    const lastsMs = sessionMs(of) - (isBrief(context) ? 2 * RECENT_MS : 0);
     // Also for those who have logged in with their password: otherwise an old session could make itself a new one.
-    const sessionEndsMs = Math.min(context.nowMs() + sessionMs(of), shownEndsMs);
-    const link = { name, of, endsMs, sessionEndsMs };
+    const sessionEndsMs = Math.min(context.nowMs() + lastsMs, shownEndsMs);
+    const link = { name, of, endsMs, sessionEndsMs, revision: view.index };
     const code = Buffer.from(context.newSecret(CODE_BYTES)).toString("base64url");
     links.set(code, link);
     const [oldest] = links.keys();

@@ -3,15 +3,16 @@ import { invalid, RoostError } from "../../base/errors.ts";
 import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { networkOf } from "../../base/rpc/strangers.ts";
 import { sealedSecret } from "../../cluster/secrets/vault.ts";
+import { hasRole } from "../../model/access/rights.ts";
 import { type User, userNamed } from "../../model/access/user.ts";
 import { passwordPlace } from "../../model/keyring.ts";
 import type { View } from "../../model/view.ts";
-import { callerOf, findUser, requireAbout } from "../about-users.ts";
+import { callerOf, findUser, requireAbout, requireLasting } from "../about-users.ts";
 import { requireProof } from "../auth.ts";
 import { noteLogin } from "../audit-notes.ts";
 import { type CallContext, propose, readState } from "../context.ts";
 import { Guesses } from "../guesses.ts";
-import { hashPassword, isPassword } from "../password.ts";
+import { hashPassword, inTurn, isPassword } from "../password.ts";
 import { type Session, sessionKey, sessionMs, sessionText } from "../session.ts";
 
 const LEAST_PASSWORD = 10;
@@ -29,15 +30,35 @@ function hashOf(context: CallContext, view: View, user: User | undefined): strin
   return user === undefined || text === undefined ? undefined : context.vault.open(view, { place: passwordPlace(user.id), text });
 }
 
+/** True if it is the password of that user. Throws `exhausted` after too many guesses. */
+async function knows(context: CallContext, view: View, { name, password }: { name: string; password: string }): Promise<boolean> {
+  // Such guesses would cost no hash, and many of them would push the counts of real ones out.
+  if (password.length > MOST_PASSWORD || name.length > MOST_PASSWORD) return false;
+  const key = `${name} ${networkOf(context.from)}`;
+  const known = hashOf(context, view, userNamed(view, name));
+  // In its turn, so that guesses which come together are counted one after the other.
+  return await inTurn(async () => {
+    guesses.check(key, context.nowMs());
+    const isRight = await isPassword(password, known);
+    guesses.tell(key, isRight, context.nowMs());
+    return isRight;
+  });
+}
+
 /** @param who his name is for the logs */
 export function newSession(
   context: CallContext,
   view: View,
-  { name, of, endsMs = context.nowMs() + sessionMs(of) }: { name: string; of: Session["of"]; endsMs?: number },
+  {
+    name,
+    of,
+    endsMs = context.nowMs() + sessionMs(of),
+    revision = view.index,
+  }: { name: string; of: Session["of"]; endsMs?: number; revision?: number },
 ): { session: string; endsAtMs: number } {
   noteLogin(context, name);
   context.log.info("login", { user: name, from: context.from });
-  return { session: sessionText({ of, revision: view.index, endsMs }, sessionKey(context.vault, view)), endsAtMs: endsMs };
+  return { session: sessionText({ of, revision, endsMs }, sessionKey(context.vault, view)), endsAtMs: endsMs };
 }
 
 export const loginMethods: Pick<ServiceMethods<"UserService", CallContext>, "Login" | "EndSessions" | "SetPassword"> = {
@@ -46,12 +67,8 @@ export const loginMethods: Pick<ServiceMethods<"UserService", CallContext>, "Log
     // Also without a quorum, when people want to look at what is left.
     const { view } = await readState(context, "CONSISTENCY_STALE");
     requireVoter(context, view);
-    const key = `${name.slice(0, MOST_PASSWORD)} ${networkOf(context.from)}`;
-    guesses.check(key, context.nowMs());
     const user = userNamed(view, name);
-    const isRight = password.length <= MOST_PASSWORD && (await isPassword(password, hashOf(context, view, user)));
-    guesses.tell(key, isRight, context.nowMs());
-    if (!isRight || user === undefined) {
+    if (!(await knows(context, view, { name, password })) || user === undefined) {
       context.log.warn("wrong name or password", { from: context.from });
       throw new RoostError({ kind: "denied", reason: "wrong name or password" });
     }
@@ -75,15 +92,28 @@ export const loginMethods: Pick<ServiceMethods<"UserService", CallContext>, "Log
     if (user.name !== caller.name || user.passwordHash === undefined)
       requireProof(caller, `setting the password of ${user.name}`, "recent");
     // Somebody who finds an unlocked screen must not be able to take over the account.
-    if (user.name === caller.name && user.passwordHash !== undefined && !(await isPassword(oldPassword, hashOf(context, view, user))))
+    if (
+      user.name === caller.name &&
+      user.passwordHash !== undefined &&
+      !(await knows(context, view, { name: user.name, password: oldPassword }))
+    )
       throw new RoostError({ kind: "denied", reason: "the old password is wrong" }, "an admin, or root on a node, can set another");
     if (user.subject !== undefined)
       throw new RoostError({
         kind: "precondition",
         reason: `user ${user.name} logs in at the identity provider, and has no password here`,
       });
+    if (password !== "" && (user.name !== caller.name || user.passwordHash === undefined)) {
+      requireLasting(context, "a password");
+      // Otherwise everybody could outlast the certificate that he was given.
+      if (user.name === caller.name && !hasRole(caller.grants, "admin", null))
+        throw new RoostError(
+          { kind: "denied", reason: `the first password of ${user.name} is set by an admin, because a password has no end` },
+          `an admin types: roost user password ${user.name}; then you can change it`,
+        );
+    }
     const seal = (text: string): string => sealedSecret(view.cluster, { place: passwordPlace(user.id), text });
-    const hash = password === "" ? null : seal(await hashPassword(password));
+    const hash = password === "" ? null : seal(await inTurn(() => hashPassword(password)));
     await propose(context, { type: "user.set-password", userId: user.id, hash }, "");
     return {};
   },

@@ -9,6 +9,7 @@ import { isActive, isUserName, type User, userNamed } from "../../model/access/u
 import { isName, NAME_RULE } from "../../model/definition.ts";
 import { PROVIDER_SECRET } from "../../model/keyring.ts";
 import type { View } from "../../model/view.ts";
+import { requireLasting } from "../about-users.ts";
 import { type CallContext, propose, readState } from "../context.ts";
 import { hasUsers } from "../identity.ts";
 import { beginAt, type Checks, claimsFrom, isThisHost } from "../openid.ts";
@@ -145,6 +146,7 @@ export const providerMethods: Pick<
   },
 
   async SetProvider({ provider: given, clientSecret, requestId }, context) {
+    requireLasting(context, "an identity provider");
     if (given === null) throw invalid("provider", "expected the provider");
     const asked = readProvider(given);
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");

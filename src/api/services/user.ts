@@ -27,6 +27,7 @@ import { METHODS } from "../methods.ts";
 import { loginLinkMethods } from "./login-link.ts";
 import { loginMethods } from "./login.ts";
 import { providerMethods } from "./provider.ts";
+import { serialOf } from "../../base/rpc/client-certificate.ts";
 
 const DAY_MS = 86_400_000;
 const DEFAULT_TOKEN_MS = 90 * DAY_MS;
@@ -182,11 +183,22 @@ export const userService: ServiceMethods<"UserService", CallContext> = {
     return { user: latest(context, user.id) };
   },
 
-  async RevokeUser({ user: text, requestId }, context) {
+  async RevokeUser({ user: text, serial, requestId }, context) {
+    if (serial !== "" && !/^[0-9a-f]{24,32}$/i.test(serial.replaceAll(":", "")))
+      throw invalid(
+        "serial",
+        "expected the 32 hexadecimal digits of a certificate's serial number",
+        "roost audit log shows it where the certificate was issued",
+      );
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const user = findUser(view, text, callerOf(context));
     requireAbout(context, view, user, `revoking what ${user.name} has`);
-    await propose(context, { type: "user.revoke", userId: user.id }, requestId);
+    const userId = user.id;
+    await propose(
+      context,
+      serial === "" ? { type: "user.revoke", userId } : { type: "user.revoke-certificate", userId, serial: serialOf(serial) },
+      requestId,
+    );
     return {};
   },
 

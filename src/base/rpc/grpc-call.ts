@@ -7,6 +7,8 @@ export interface ClientCertificate {
   name: string;
   /** Its organizational unit; empty: none. */
   unit: string;
+  /** As `serialOf` writes it. Absent: it does not matter at this port. */
+  serial?: string;
   /** Wall clock, ms. */
   endsMs: number;
 }

@@ -25,7 +25,8 @@ import {
   refuse,
   type Status,
 } from "./grpc-call.ts";
-import { certificatesIn, isSignedBy, nodeOfCertificate } from "./node-certificate.ts";
+import { certificateOf, nodeCertificateOf } from "./client-certificate.ts";
+import { certificatesIn, isSignedBy } from "./node-certificate.ts";
 import { type LargeRequest, RequestMemory } from "./request-memory.ts";
 import { listenUnix } from "./rpc-listen.ts";
 import type { TlsIdentity } from "./rpc.ts";
@@ -565,26 +566,4 @@ function drained(stream: ServerHttp2Stream, signal: AbortSignal, limitMs: number
     signal.addEventListener("abort", done, { once: true });
     if (signal.aborted) done();
   });
-}
-
-/**
- * The client's certificate; null unless OpenSSL has verified one against the cluster's CA. `authorized` alone is not enough: a
- * resumed TLS 1.3 session counts as authorized even if the client never showed a certificate. So check that there is one, too.
- */
-function certificateOf(session: ServerHttp2Session): ClientCertificate | null {
-  const socket = session.socket as TLSSocket;
-  if (!socket.authorized) return null;
-  const certificate = socket.getPeerCertificate();
-  // Without a certificate Node returns an empty object, or undefined.
-  if ((certificate as Partial<typeof certificate> | undefined)?.raw === undefined) return null;
-  // A name that a certificate has several times comes as an array.
-  const { CN: name, OU: unit } = certificate.subject as { CN?: unknown; OU?: unknown };
-  if (typeof name !== "string" || name === "") return null;
-  return { name, unit: typeof unit === "string" ? unit : "", endsMs: Date.parse(certificate.valid_to) };
-}
-
-/** A node's certificate, whatever the time is; null for any other client. */
-function nodeCertificateOf(session: ServerHttp2Session, ca: string): ClientCertificate | null {
-  const nodeId = nodeOfCertificate((session.socket as TLSSocket).getPeerX509Certificate(), ca);
-  return nodeId === null ? null : { name: `node:${nodeId}`, unit: "", endsMs: Infinity };
 }

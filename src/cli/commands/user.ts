@@ -172,10 +172,13 @@ viewer looks; operator also works with VMs; admin also changes nodes, pools, set
   user
     .command("revoke <name...>")
     .description("end what a user calls with, at once, on all nodes: certificates, tokens, sessions, password")
-    .action((names: string[], _options: object, command: Command) =>
+    .option("--serial <hex>", "only the certificate with this serial number, which roost audit log shows")
+    .action((names: string[], { serial = "" }: { serial?: string }, command: Command) =>
       withSession(io, command, async ({ client, limits }) => {
         await eachItem(io, names, async (name) => {
-          await client.call("UserService", "RevokeUser", { user: name, requestId: io.newId() }, limits);
+          await client.call("UserService", "RevokeUser", { user: name, serial, requestId: io.newId() }, limits);
+          if (serial !== "")
+            return io.out(`${name}: a certificate with this serial is refused from now on; what was issued with it stays good\n`);
           io.out(
             `${name}: certificates, tokens, sessions and password are refused from now on; roost context issue --user ${name} gives access again\n`,
           );

@@ -1,6 +1,6 @@
 /** roost vm ssh and roost vm tunnel: connections to a guest's ports, through the cluster's API (NET-9). */
 import type { Command } from "commander";
-import { invalid } from "../../base/errors.ts";
+import { invalid, RoostError } from "../../base/errors.ts";
 import { contextsDir } from "../context.ts";
 import { Exit } from "../exit.ts";
 import { type GuestLogin, loginIn, loginOf, withLogin } from "../guest-login.ts";
@@ -64,6 +64,9 @@ async function ssh(
 ): Promise<number> {
   const { io } = session;
   const { id, definition } = await getVm(session, name);
+  // The node that answers may be stolen, and ssh would read a dash as one of its options.
+  if (![id, definition?.name ?? name].every((word) => /^\w[\w-]*$/.test(word)))
+    throw new RoostError({ kind: "damaged", what: `what the node says of vm ${name}` });
   await booted(session, id, SSH_PORT);
   const knownHosts = `${contextsDir(io)}/known_hosts`;
   const { keys, user } = await learn(session, id, knownHosts);

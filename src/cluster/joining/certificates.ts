@@ -92,7 +92,7 @@ export async function issue(ca: Ca, requestPem: string, options: IssueOptions): 
   ];
   if (options.subject.kind === "node") {
     // Nodes know each other by these ids, so a node must not get another's id as one of its names.
-    const asked = (options.names ?? []).filter((name) => name !== "" && !/^[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}$/i.test(name));
+    const asked = (options.names ?? []).filter((name) => isHost(name) && !/^[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}\.*$/i.test(name));
     const names = [SERVER_NAME, options.subject.nodeId, ...asked];
     extensions.push(
       new x509.SubjectAlternativeNameExtension(
@@ -183,4 +183,9 @@ function serialText(bytes: Uint8Array): string {
 
 function isIp(name: string): boolean {
   return /^\d+\.\d+\.\d+\.\d+$/.test(name) || name.includes(":");
+}
+
+/** False for a name with a star, which would stand for other hosts too. */
+function isHost(name: string): boolean {
+  return /^[\w.:-]+$/.test(name);
 }

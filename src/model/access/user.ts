@@ -12,6 +12,8 @@ export interface User {
   tokens: ApiToken[];
   /** Certificates and sessions that were made before this revision are refused. */
   credentialsSince: number;
+  /** Serial numbers of single certificates that are refused, too. Absent: none. */
+  revokedSerials?: string[];
   /** Issuer and subject of the identity provider at which he logs in, which also says what his roles are. Absent: the cluster does. */
   subject?: string;
   /** An argon2id hash, sealed. Absent: he has no password. */
@@ -53,6 +55,7 @@ export const apiTokenSchema = like<ApiToken>({
 export const USER_LIMITS = {
   users: 10_000,
   tokensPerUser: 100,
+  revokedSerials: 100,
   vdcs: 200,
   descriptionLength: 200,
 } as const;

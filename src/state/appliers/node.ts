@@ -70,11 +70,18 @@ export function join(tx: Transaction, command: Command<"node.join">): CommandRes
   if (namesake !== undefined && namesake.state !== "removed") {
     throw new RoostError({ kind: "exists", what: "node", name: command.node.name }, "choose another name with --name");
   }
+  requireAddresses(tx, command.node);
   refuseTaken(tx, command.node, "choose another with --listen or --advertise");
   tx.put("cluster", "self", { ...cluster, nextPeerId: cluster.nextPeerId + 1 });
   tx.putNode(newNode(tx, command.node, cluster.nextPeerId, token.id));
   tx.emit("node.state", command.node.id, command.node.name, "joining");
   return { ids: [command.node.id], peerId: cluster.nextPeerId };
+}
+
+/** Others call what a node names here. With a path they would call a socket of their own host, as root and without TLS. */
+function requireAddresses(tx: Transaction, { apiAddress, peerAddress }: Pick<Node, "apiAddress" | "peerAddress">): void {
+  if (tx.hasLevel(4) && ![apiAddress, peerAddress].every((address) => /^(?!\.)[\w.:%[\]-]{0,300}$/.test(address)))
+    throw invalid("address", "expected host:port");
 }
 
 /** Two nodes at the same address would receive each other's messages. */
@@ -109,6 +116,7 @@ export function abortJoin(tx: Transaction, command: Command<"node.join-abort">):
 
 export function hello(tx: Transaction, command: Command<"node.hello">): CommandResult {
   const node = ownNode(tx, command.nodeId);
+  requireAddresses(tx, command);
   // A hello that was sent before the park may arrive after it. It does not name the park, so it does not end it.
   const parkedMs = command.parkRevision === node.parkRevision ? 0 : node.parkedMs;
   const cluster = tx.needCluster();
@@ -335,6 +343,7 @@ export function edit(tx: Transaction, command: Command<"node.edit">): CommandRes
 
 export function readdress(tx: Transaction, { nodeId, apiAddress, peerAddress, by }: Command<"node.readdress">): CommandResult {
   const node = ownNode(tx, nodeId);
+  requireAddresses(tx, { apiAddress, peerAddress });
   refuseTaken(tx, { id: nodeId, peerAddress });
   if (node.apiAddress === apiAddress && node.peerAddress === peerAddress) return { ids: [nodeId] };
   tx.putNode({ ...node, apiAddress, peerAddress });

@@ -98,9 +98,22 @@ export function setPassword(tx: Transaction, { userId, hash }: Command<"user.set
 }
 
 export function revoke(tx: Transaction, { userId }: Command<"user.revoke">): CommandResult {
-  const { passwordHash: _, ...user } = needUser(tx, userId);
+  const { passwordHash: _, revokedSerials: __, ...user } = needUser(tx, userId);
   tx.put("users", userId, { ...user, tokens: [], credentialsSince: tx.index, revision: tx.index });
   tx.emit("user.revoked", userId, user.name, "password, certificates, tokens and sessions of before are refused");
+  return { ids: [userId] };
+}
+
+export function revokeCertificate(tx: Transaction, { userId, serial }: Command<"user.revoke-certificate">): CommandResult {
+  const user = needUser(tx, userId);
+  const revokedSerials = [...new Set([...(user.revokedSerials ?? []), serial])];
+  if (revokedSerials.length > USER_LIMITS.revokedSerials)
+    throw new RoostError(
+      { kind: "exhausted", reason: `${USER_LIMITS.revokedSerials} single certificates of ${user.name} are revoked already` },
+      `revoke all of them: roost user revoke ${user.name}`,
+    );
+  tx.put("users", userId, { ...user, revokedSerials, revision: tx.index });
+  tx.emit("user.revoked", userId, user.name, `the certificate with serial ${serial} is refused`);
   return { ids: [userId] };
 }
 

@@ -13,6 +13,7 @@ export const USER_COMMANDS = {
   "user.set-password": command({ userId: text, hash: nullable(text) }, { level: 4 }),
   /** From now on his present password, certificates, tokens and sessions are refused. */
   "user.revoke": command({ userId: text }, { level: 4 }),
+  "user.revoke-certificate": command({ userId: text, serial: text }, { level: 4 }),
   "user.delete": command({ userId: text }, { level: 4 }),
   "user.add-token": command({ userId: text, token: apiTokenSchema }, { level: 4 }),
   /** By the token's name. */

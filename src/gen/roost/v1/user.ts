@@ -282,6 +282,8 @@ export type SetPasswordResponse = Sent<SetPasswordResponse__Output>;
 export interface RevokeUserRequest__Output {
   user: string;
   requestId: string;
+  /** Only the certificate with this serial number, in hex. The audit log has it. Empty: everything. */
+  serial: string;
 }
 export type RevokeUserRequest = Sent<RevokeUserRequest__Output>;
 
