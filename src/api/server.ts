@@ -69,8 +69,8 @@ export interface ApiServer {
 export interface Calls {
   /** By gRPC path, `/roost.v1.VmService/ListVms`. */
   methods: ReadonlyMap<string, Method>;
-  /** True if the caller has shown a token or session that is valid now. */
-  isKnown(info: CallInfo): boolean;
+  /** Whose token or session the caller has shown; null: none that is valid now. */
+  userOf(info: CallInfo): string | null;
   /** What to tell the caller when a method has thrown something. To be called once for each failed call. */
   faultOf(thrown: unknown, info: CallInfo): RoostError;
   /** How old the state of this node may be, ms; Infinity if that is not known. */
@@ -132,7 +132,7 @@ export async function startApi(context: ServerContext, options: ApiOptions): Pro
           if (status !== null) noteRefusal(context, info, new Error(status.details), identify);
           return status;
         },
-        isKnown: (info) => isShown(info, identify),
+        callerOf: (info) => callerOf(context, info, identify),
       }));
       port = await server.listenTls(options.tls.listen, identity, "asked");
       closers.push((drainMs) => server.close(drainMs));
@@ -159,7 +159,7 @@ function callsOf(context: ServerContext, identify: (info: CallInfo) => Identity)
   serveAll({ add: (path, method) => void methods.set(path, method) }, adapterOf(context, identify));
   return {
     methods,
-    isKnown: (info) => isShown(info, identify),
+    userOf: (info) => callerOf(context, info, identify) ?? null,
     faultOf(thrown, info) {
       const error = asRoostError(thrown);
       noteFault(context, error, info, identify);
@@ -239,18 +239,22 @@ function noteFault(context: ServerContext, error: RoostError, info: CallInfo, id
  * the call. So a new service is closed until somebody opens it on purpose. `authorize` decides the rest.
  */
 function whyNotServed(info: CallInfo, identify: (info: CallInfo) => Identity): Status | null {
-  if (isOpen(info.path) || info.certificate !== null) return null;
-  if (info.token !== null && identify(info).kind === "user") return null;
+  if (isOpen(info.path) || identify(info).kind !== "anonymous") return null;
   return {
     code: CODE.unauthenticated,
     details: `${info.path} needs a certificate of this cluster that is good now, or a token: \`roost context issue\` prints one`,
   };
 }
 
-function isShown(info: CallInfo, identify: (info: CallInfo) => Identity): boolean {
+/** Whose share a connection takes (shares.ts). Voters call for all users, so they have no limit. What was revoked or removed is a stranger's. */
+function callerOf({ store }: ServerContext, info: CallInfo, identify: (info: CallInfo) => Identity): string | null | undefined {
   try {
-    return identify(info).kind === "user";
+    const identity = identify(info);
+    if (identity.kind !== "node") return identity.kind === "user" ? `user:${identity.name}` : undefined;
+    const node = store.view().nodes.get(identity.nodeId);
+    if (node?.state === "removed") return undefined;
+    return node?.role === "voter" ? null : actorOf(identity);
   } catch {
-    return false;
+    return undefined;
   }
 }

@@ -56,7 +56,8 @@ export async function sendEvents(calls: Calls, exchange: Exchange, { path, answe
     }
   } catch (thrown) {
     const error = calls.faultOf(thrown, infoOf(exchange, path));
-    if (!response.destroyed) response.write(textOf({ event: "problem", data: problemOf(error, calls.isKnown(infoOf(exchange, path))) }));
+    if (!response.destroyed)
+      response.write(textOf({ event: "problem", data: problemOf(error, calls.userOf(infoOf(exchange, path)) !== null) }));
   } finally {
     clearInterval(timer);
     await iterator.return?.(undefined);

@@ -6,6 +6,7 @@ import { invalid, RoostError } from "../base/errors.ts";
 import { type CallInfo, MAX_REQUEST_BYTES } from "../base/rpc/grpc-call.ts";
 import type { RequestMemory } from "../base/rpc/request-memory.ts";
 import { STRANGERS } from "../base/rpc/strangers.ts";
+import { SHARE, type Share, shareUsed } from "../base/rpc/shares.ts";
 
 const BODY_LIMIT_MS = 30_000;
 /** What a client can send before anybody reads it. */
@@ -25,6 +26,8 @@ export interface Exchange {
   signal: AbortSignal;
   /** For large requests. */
   memory: RequestMemory;
+  /** For large answers, until they are read. */
+  share: Share;
 }
 
 /**
@@ -102,9 +105,9 @@ async function memoryFor({ response, token, from, memory, signal }: Exchange, by
 /** From this size on, an answer is compressed. */
 const COMPRESSED_BYTES = 4_096;
 
-/** Does nothing if an answer has begun. */
+/** Does nothing if an answer has begun. Throws `exhausted` if the caller has too much unread already. */
 export function sendJson(
-  { request, response }: Pick<Exchange, "request" | "response">,
+  { request, response, share, signal }: Pick<Exchange, "request" | "response"> & Partial<Exchange>,
   status: number,
   value: object,
   type = "application/json",
@@ -115,6 +118,7 @@ export function sendJson(
     response.end(body);
   };
   const body = Buffer.from(JSON.stringify(value));
+  if (body.length > SHARE.call && signal?.aborted === false && share?.hold(response, body.length) === false) throw shareUsed();
   if (body.length < COMPRESSED_BYTES || !/\bgzip\b/.test(String(request.headers["accept-encoding"]))) return send(body);
   // In another thread. The first level saves nearly as much as the others, in a third of the time.
   gzip(body, { level: 1 }, (error, zipped) => (error === null ? send(zipped, { "content-encoding": "gzip" }) : send(body)));

@@ -4,6 +4,7 @@
  */
 import protobuf from "protobufjs";
 import { invalid, RoostError, type Violation } from "../base/errors.ts";
+import { requireFewParts } from "../base/rpc/request-parts.ts";
 import { didYouMean } from "../base/suggest.ts";
 import { descriptor } from "../gen/descriptor.ts";
 
@@ -138,8 +139,11 @@ function shortName({ name }: protobuf.Enum, value: string): string {
   return value.slice(prefix.length).toLowerCase();
 }
 
+/** Nobody reads more, and the answer would be many times as large as the request. */
+const FAULTS_MOST = 1_000;
+
 function fault({ place, violations }: Reading, message: string): undefined {
-  violations.push({ field: place.replace(/\.$/, ""), message });
+  if (violations.length < FAULTS_MOST) violations.push({ field: place.replace(/\.$/, ""), message });
 }
 
 function parsed(text: string): unknown {
@@ -164,8 +168,10 @@ function camelCase(text: string): string {
 /** @throws RoostError `invalid` */
 export function parseBody(bytes: Buffer): Record<string, unknown> {
   if (bytes.length === 0) return {};
+  const text = bytes.toString("utf8");
+  requireFewParts(text);
   try {
-    const value: unknown = JSON.parse(bytes.toString("utf8"));
+    const value: unknown = JSON.parse(text);
     if (isObject(value)) return value;
   } catch (thrown) {
     throw invalid("", `the body is no JSON: ${(thrown as Error).message}`);

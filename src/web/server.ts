@@ -12,6 +12,7 @@ import { asRoostError, RoostError } from "../base/errors.ts";
 import { cannotListen } from "../base/rpc/grpc-server.ts";
 import { RequestMemory } from "../base/rpc/request-memory.ts";
 import type { TlsIdentity } from "../base/rpc/rpc.ts";
+import { SHARE, type Share, Shares, shareUsed } from "../base/rpc/shares.ts";
 import { networkOf, STRANGERS, Strangers } from "../base/rpc/strangers.ts";
 import { CONSOLE, serveConsole } from "./console.ts";
 import { type Exchange, infoOf, sendJson } from "./exchange.ts";
@@ -73,7 +74,15 @@ export function makeWeb(calls: Calls, { identity, elsewhere }: WebOptions): WebS
     maxSessionMemory: MAX_SESSION_MIB,
     handshakeTimeout: STRANGERS.handshakeMs,
   });
-  const shared: Shared = { strangers, asked: new WeakMap(), running: new Map(), memory: new RequestMemory(), ca: identity.ca };
+  const shared: Shared = {
+    strangers,
+    asked: new WeakMap(),
+    running: new Map(),
+    memory: new RequestMemory(),
+    shares: new Shares(),
+    admitted: new WeakSet(),
+    ca: identity.ca,
+  };
   server.on("request", (request, response) => {
     // Its compatibility API is that of node:http, but the types do not say so.
     const [plain, answer] = [request as unknown as IncomingMessage, response as unknown as ServerResponse];
@@ -81,7 +90,7 @@ export function makeWeb(calls: Calls, { identity, elsewhere }: WebOptions): WebS
   });
   server.on("upgrade", (request: unknown, socket: Socket, head: Buffer) => {
     socket.on("error", () => {});
-    upgrade(calls, request as IncomingMessage, { socket, head }, strangers).catch((thrown: unknown) => {
+    upgrade(calls, request as IncomingMessage, { socket, head }, shared).catch((thrown: unknown) => {
       const { status, detail } = problemOf(asRoostError(thrown), false);
       socket.end(`HTTP/1.1 ${status} Refused\r\ncontent-type: text/plain\r\nconnection: close\r\n\r\n${detail}\n`);
     });
@@ -148,6 +157,9 @@ interface Shared {
   /** Calls of strangers that are under way, by network. */
   running: Map<string, number>;
   memory: RequestMemory;
+  shares: Shares;
+  /** Connections that count for a user's share. */
+  admitted: WeakSet<object>;
 }
 
 async function serve(calls: Calls, request: IncomingMessage, response: ServerResponse, shared: Shared): Promise<void> {
@@ -158,15 +170,18 @@ async function serve(calls: Calls, request: IncomingMessage, response: ServerRes
   for (const [name, value] of Object.entries(HEADERS)) response.setHeader(name, value);
   const token = tokenIn(request.headers);
   const from = socket.remoteAddress ?? "";
-  const isKnown = token !== null && calls.isKnown(infoOf({ token, from, signal: gone.signal }, ""));
-  if (isKnown) shared.strangers.known(socket);
-  else if (isTooMuch(request, shared.asked)) return;
+  const user = token === null ? null : calls.userOf(infoOf({ token, from, signal: gone.signal }, ""));
+  const isKnown = user !== null;
+  const share = shared.shares.of(user);
+  const isAdmitted = isKnown && admit(request, share, shared) && share.hold(response, 2 * SHARE.call);
+  if (!isAdmitted && isTooMuch(request, shared.asked)) return;
   // HTTP/2 has a pseudo-header in place of `host`.
   const origin = `https://${String(request.headers[":authority"] ?? request.headers.host)}`;
   try {
+    if (isKnown && !isAdmitted) throw shareUsed();
     if (!URL.canParse(request.url ?? "", origin)) throw new RoostError({ kind: "not-found", what: "address", name: request.url ?? "" });
     const url = new URL(request.url ?? "", origin);
-    const exchange: Exchange = { request, response, url, from, isKnown, token, signal: gone.signal, memory: shared.memory };
+    const exchange: Exchange = { request, response, url, from, isKnown, token, signal: gone.signal, memory: shared.memory, share };
     await answer(calls, exchange, shared);
   } catch (thrown) {
     if (thrown instanceof WrongVerb) response.setHeader("allow", thrown.allow);
@@ -177,10 +192,23 @@ async function serve(calls: Calls, request: IncomingMessage, response: ServerRes
   }
 }
 
+function connectionOf(request: IncomingMessage): http2.Http2Session | Socket {
+  return (request as IncomingMessage & { stream?: ServerHttp2Stream }).stream?.session ?? request.socket;
+}
+
+/** The connection is a user's from now on, and no stranger's. False if his share is used up. */
+function admit(request: IncomingMessage, share: Share, { admitted, strangers }: Shared): boolean {
+  const connection = connectionOf(request);
+  if (admitted.has(connection)) return true;
+  if (!share.hold(connection, SHARE.connection)) return false;
+  admitted.add(connection);
+  strangers.known(request.socket);
+  return true;
+}
+
 /** Ends the connection of a stranger who asks for more than a login can need. */
 function isTooMuch(request: IncomingMessage, asked: Shared["asked"]): boolean {
-  const { stream } = request as IncomingMessage & { stream?: ServerHttp2Stream };
-  const connection = stream?.session ?? request.socket;
+  const connection = connectionOf(request);
   const count = (asked.get(connection) ?? 0) + 1;
   asked.set(connection, count);
   if (count > STRANGERS.calls) connection.destroy();
@@ -198,14 +226,16 @@ async function upgrade(
   calls: Calls,
   request: IncomingMessage,
   { socket, head }: { socket: Socket; head: Buffer },
-  strangers: Strangers,
+  { strangers, shares }: Shared,
 ): Promise<void> {
   const url = new URL(request.url ?? "", `https://${request.headers.host}`);
   refuseOthers({ request, url });
   if (url.pathname !== CONSOLE) throw new RoostError({ kind: "not-found", what: "address", name: url.pathname });
   const token = tokenIn(request.headers);
   const info = infoOf({ token, from: socket.remoteAddress ?? "", signal: new AbortController().signal }, "");
-  if (token === null || !calls.isKnown(info)) throw new RoostError({ kind: "denied", reason: "log in first" });
+  const user = calls.userOf(info);
+  if (user === null) throw new RoostError({ kind: "denied", reason: "log in first" });
+  if (!shares.of(user).hold(socket, SHARE.pipe)) throw shareUsed();
   strangers.known(socket);
   await serveConsole(calls, request, { socket, head, token, ticket: url.searchParams.get("ticket") ?? "" });
 }

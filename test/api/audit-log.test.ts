@@ -44,7 +44,7 @@ t.test("logins, issued certificates and refused calls are noted with who and fro
   const from = "127.0.0.1";
   const find = (action: string): object[] => entries.filter((entry) => entry.action === action);
   t.match(find("user.create"), [{ subject: "boss", from: "socket" }, { subject: "ann" }]);
-  t.match(find("IssueCertificate"), [{ actor: "user:root@n1", subject: "ann", done: "done", node: "n1" }]);
+  t.match(find("IssueCertificate"), [{ actor: "user:root@n1", subject: "ann", done: /^serial [0-9a-f]{32}$/, node: "n1" }]);
   t.match(find("DeletePool"), [{ actor: "user:ann", from, refused: /needs admin/, done: "" }]);
   t.match(find("ListVms"), [{ actor: "anonymous", from, refused: /needs a certificate/ }]);
   t.match(find("Login"), [

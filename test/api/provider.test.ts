@@ -48,7 +48,7 @@ t.test("a login at the identity provider", async (t) => {
     t.teardown(() => made.close());
     return made;
   };
-  const alice = client(await cluster.identity({ kind: "user", name: "alice" }));
+  const alice = client(await cluster.identity({ kind: "user", name: "alice" }, 48 * 3_600_000));
   await alice.call("UserService", "CreateUser", { name: "alice", grants: { role: "admin" } }, LIMITS);
   const stranger = client({});
   const begin = { redirectUri: DONE };

@@ -14,7 +14,7 @@ t.test("a node that does not vote passes browsers on, and never sees what they s
   const { cluster, port, ca, login } = await webDoor(t, await testCluster(2));
   const cookie = await login();
   const [, worker = ""] = cluster.nodeIds;
-  const calls = { methods: new Map(), isKnown: () => t.fail("the worker reads a request") };
+  const calls = { methods: new Map(), userOf: () => t.fail("the worker reads a request") };
   // The first one does not answer any more.
   const elsewhere = (): string[] => ["127.0.0.1:1", `127.0.0.1:${port}`];
   const web = makeWeb(calls as never, { identity: await cluster.identity({ kind: "node", nodeId: worker }), elsewhere });

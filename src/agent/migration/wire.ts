@@ -11,8 +11,8 @@ import { within } from "../../base/time-limit.ts";
 /** Looks like a gRPC method. Only nodes may call it. */
 export const IMMIGRATE_METHOD = "/roost.agent.Migration/Immigrate";
 
-/** Largest message: a definition and a cookie in base64, or one read of QEMU's. */
-const MAX_MESSAGE_BYTES = 16 * 2 ** 20;
+/** Largest message: a definition and a cookie, or a console's last output, in base64. */
+const MAX_MESSAGE_BYTES = 2 ** 20;
 const CHUNK_BYTES = 256 * 1024;
 const WORDS_WAITING_MAX = 16;
 

@@ -73,7 +73,8 @@ export const consoleService: ServiceMethods<"ConsoleService", CallContext> = {
     return newTicket(context, actorOf(context.identity), {
       vm: vm.id,
       kind,
-      after,
+      // A copy, because a part would keep the whole request in memory.
+      after: Buffer.from(after.subarray(-PLACE_BYTES)),
       port: 0,
       last: false,
       waitMs: LONG_MS,

@@ -1,5 +1,6 @@
 /** One gRPC call over one HTTP/2 stream, on the server's side: message frames in both directions, deadline, status. */
 import type { IncomingHttpHeaders, ServerHttp2Stream } from "node:http2";
+import { type Share, Shares } from "./shares.ts";
 
 /** What the client's certificate says, once TLS has verified it. */
 export interface ClientCertificate {
@@ -61,6 +62,7 @@ const UNIT_MS: Record<string, number> = { H: 3_600_000, M: 60_000, S: 1_000, m: 
 const CONTENT_TYPE = "application/grpc";
 /** Each message begins with one byte that says whether it is compressed, and four bytes for its length. */
 const HEAD_BYTES = 5;
+const UNLIMITED = new Shares().of(null);
 
 /** The abort signal is made only when a handler asks for it, because most calls end before anybody could cancel them. */
 export class Call implements CallInfo {
@@ -71,6 +73,8 @@ export class Call implements CallInfo {
   readonly deadlineMs: number;
   #abort: AbortController | null = null;
   #over = false;
+  /** For what this call keeps in memory. */
+  share = UNLIMITED;
 
   constructor(headers: IncomingHttpHeaders, certificate: ClientCertificate | null, from: string) {
     this.from = from;
@@ -85,6 +89,11 @@ export class Call implements CallInfo {
     this.#abort ??= new AbortController();
     if (this.#over) this.#abort.abort();
     return this.#abort.signal;
+  }
+
+  within(share: Share): this {
+    this.share = share;
+    return this;
   }
 
   cancel(): void {
@@ -227,4 +236,30 @@ function escaped(text: string): string {
 /** Only a POST with gRPC's content type is a call. Anything else gets an ordinary HTTP answer. */
 export function isGrpc(method: unknown, contentType: unknown): boolean {
   return method === "POST" && typeof contentType === "string" && contentType.startsWith(CONTENT_TYPE);
+}
+
+/** Ends a call at its deadline. Timers cannot wait for more than 2^31 - 1 ms, so a later deadline gets none. */
+export function limited(call: CallInfo, end: () => void): NodeJS.Timeout | undefined {
+  const leftMs = call.deadlineMs - Date.now();
+  return leftMs < 2 ** 31 ? setTimeout(end, leftMs) : undefined;
+}
+
+/** Waits until the caller has read, or is gone. Returns false if neither happened within the limit, or if he has too much unread already. */
+export function drained(stream: ServerHttp2Stream, { signal, share }: Call, limitMs: number | undefined): Promise<boolean> {
+  const bytes = stream.writableLength;
+  if (!share.take(bytes)) return Promise.resolve(false);
+  return new Promise((resolve) => {
+    const end = (inTime: boolean): void => {
+      clearTimeout(late);
+      stream.off("drain", done);
+      signal.removeEventListener("abort", done);
+      share.free(bytes);
+      resolve(inTime);
+    };
+    const done = (): void => end(true);
+    const late = limitMs === undefined ? undefined : setTimeout(end, limitMs, false);
+    stream.once("drain", done);
+    signal.addEventListener("abort", done, { once: true });
+    if (signal.aborted) done();
+  });
 }

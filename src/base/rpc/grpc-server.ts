@@ -17,8 +17,10 @@ import {
   type CallInfo,
   type ClientCertificate,
   CODE,
+  drained,
   frame,
   isGrpc,
+  limited,
   MAX_REQUEST_BYTES,
   MAX_RESPONSE_BYTES,
   MessageReader,
@@ -30,6 +32,7 @@ import { certificatesIn, isSignedBy } from "./node-certificate.ts";
 import { type LargeRequest, RequestMemory } from "./request-memory.ts";
 import { listenUnix } from "./rpc-listen.ts";
 import type { TlsIdentity } from "./rpc.ts";
+import { SHARE, type Share, SHARE_USED, Shares } from "./shares.ts";
 import { STRANGERS, Strangers } from "./strangers.ts";
 
 export type Method =
@@ -68,8 +71,8 @@ export interface GrpcServerOptions {
   /** Called before any of the request is read. A status, or a RoostError thrown, refuses the call; null accepts it. */
   admit: (info: CallInfo, headers: IncomingHttpHeaders) => Status | null;
   statusOf: (error: RoostError, info: CallInfo) => Status;
-  /** A client without a certificate has shown as good a proof with this call, so that it is no stranger. Absent: there is no other proof. */
-  isKnown?: (info: CallInfo) => boolean;
+  /** Whose share a connection with this call takes; null: nobody's, it has no limit; undefined: a stranger's. Absent: the certificate says it. */
+  callerOf?: (info: CallInfo) => string | null | undefined;
   /** How much a caller may send ahead on one stream, bytes; default 1 MiB. */
   streamWindowBytes?: number;
 }
@@ -104,6 +107,7 @@ export class GrpcServer {
   readonly #servers: Server[] = [];
   readonly #strangers = new Strangers(systemClock);
   readonly #memory = new RequestMemory();
+  readonly #shares = new Shares();
   readonly #sessions = new Set<ServerHttp2Session>();
   readonly #sockets = new Set<Socket>();
   readonly #unlistenUnix: (() => Promise<void>)[] = [];
@@ -233,40 +237,38 @@ export class GrpcServer {
       this.#sessions.add(session);
       session.once("close", () => this.#sessions.delete(session));
       const certificate = certificateOf(session);
-      const from = session.socket.remoteAddress ?? "";
       if (clients === "nodes" && certificate === null) return session.destroy();
-      if (clients === "asked" && certificate === null) return this.#serveStranger(session);
-      this.#welcome(session);
-      session.on("stream", (stream, headers) => this.#onStream(stream, headers, new Call(headers, certificate, from), MAX_REQUEST_BYTES));
+      this.#serve(session, certificate, clients === "local");
     });
     // Ignore errors of a broken connection: its calls learn of it from their streams.
     server.on("sessionError", () => {});
     this.#pings ??= setInterval(() => this.#ping(), PING_EVERY_MS).unref();
   }
 
-  #welcome(session: ServerHttp2Session): void {
-    this.#strangers.known(session.socket);
-    session.setLocalWindowSize(SESSION_WINDOW_BYTES);
-  }
-
-  /**
-   * Serves a client without a certificate. Until it shows another proof it may only ask to join or to log in, which takes few and
-   * short calls. The limits keep such clients from filling this process's memory.
-   */
-  #serveStranger(session: ServerHttp2Session): void {
-    let calls = 0;
-    let open = 0;
-    let isKnown = false;
+  /** Until a client shows a good certificate or another proof, it may only ask to join or to log in, which takes few and short calls. */
+  #serve(session: ServerHttp2Session, certificate: ClientCertificate | null, isLocal: boolean): void {
     const from = session.socket.remoteAddress ?? "";
+    const { callerOf = () => certificate?.name } = this.#options;
+    const welcome = (call: Call): Share | null => {
+      const caller = isLocal ? null : callerOf(call);
+      if (caller === undefined) return null;
+      const share = this.#shares.of(caller);
+      if (!share.hold(session, SHARE.connection)) return null;
+      this.#strangers.known(session.socket);
+      session.setLocalWindowSize(SESSION_WINDOW_BYTES);
+      return share;
+    };
+    let share = welcome(new Call({}, certificate, from));
+    let [calls, open] = [0, 0];
     session.on("stream", (stream, headers) => {
-      const call = new Call(headers, null, from);
-      if (!isKnown && call.token !== null && this.#options.isKnown?.(call) === true) {
-        isKnown = true;
-        this.#welcome(session);
-      }
-      if (isKnown) return this.#onStream(stream, headers, call, MAX_REQUEST_BYTES);
+      // An error on a stream also closes it, so nothing is to be done here.
+      stream.on("error", () => {});
+      const call = new Call(headers, certificate, from);
+      share ??= welcome(call);
+      if (share !== null) return this.#onStream(stream, headers, call.within(share), MAX_REQUEST_BYTES);
       if (++calls > STRANGERS.calls || ++open > STRANGERS.callsAtOnce) return session.destroy();
       stream.once("close", () => (open -= 1));
+      if (callerOf(call) !== undefined) return refuse(stream, NO_SHARE);
       this.#onStream(stream, headers, call, STRANGERS.requestBytes);
     });
   }
@@ -280,14 +282,14 @@ export class GrpcServer {
   }
 
   #onStream(stream: ServerHttp2Stream, headers: IncomingHttpHeaders, call: Call, maxBytes: number): void {
-    // An error on a stream also closes it, so nothing is to be done here.
-    stream.on("error", () => {});
     if (!isGrpc(headers[":method"], headers["content-type"])) return stream.respond({ ":status": 415 }, { endStream: true });
     const { path } = call;
     const refused = this.#whyNot(call, headers);
     if (refused !== null) return refuse(stream, refused);
     const method = this.#methods.get(path);
     if (method === undefined) return refuse(stream, { code: CODE.unimplemented, details: `there is no method ${path}` });
+    if (!call.share.hold(stream, method.kind === "tunnel" || method.kind === "duplex" ? SHARE.pipe : SHARE.call))
+      return refuse(stream, NO_SHARE);
     if (method.kind === "tunnel") return this.#tunnel(stream, method, call);
     if (method.kind === "conversation") return this.#converse(stream, method, call);
     if (method.kind === "intake") return this.#receive(stream, method, call);
@@ -323,7 +325,7 @@ export class GrpcServer {
         late?.refresh();
         stream.resume();
       };
-      const wanted = { caller: callerOf(call), bytes: reader.coming, aheadBytes: this.#settings.initialWindowSize ?? 0, read };
+      const wanted = { caller: senderOf(call), bytes: reader.coming, aheadBytes: this.#settings.initialWindowSize ?? 0, read };
       if (!this.#memory.take(wanted)) return refuse(stream, TOO_MANY_LARGE);
       large = wanted;
       // A call that has begun needs its request until it ends, even if the caller has left.
@@ -362,6 +364,7 @@ export class GrpcServer {
         if (stream.destroyed || stream.closed) return;
         const message = method.encode(value);
         if (message.length > MAX_RESPONSE_BYTES) return refuse(stream, tooLarge(message.length));
+        if (message.length > SHARE.call && !call.share.hold(stream, message.length)) return refuse(stream, NO_SHARE);
         answer(stream, message);
       })
       .catch(fail);
@@ -421,7 +424,7 @@ export class GrpcServer {
           status = tooLarge(message.length);
           break;
         }
-        if (stream.write(frame(message)) || (await drained(stream, call.signal, method.takeLimitMs))) continue;
+        if (stream.write(frame(message)) || (await drained(stream, call, method.takeLimitMs))) continue;
         // Cancel at once, because a stream that is being written to may take long to close.
         call.cancel();
         stream.destroy();
@@ -438,10 +441,17 @@ export class GrpcServer {
   #receive(stream: ServerHttp2Stream, method: Method & { kind: "intake" }, call: Call): void {
     const take = method.open(call);
     const reader = new MessageReader(method.maxBytes);
+    let held = 0;
+    stream.once("close", () => call.share.free(held));
     stream.on("data", (chunk: Buffer) => {
       if (stream.closed) return;
       const messages = reader.push(chunk);
       if (!Array.isArray(messages)) return refuse(stream, messages);
+      if (reader.coming !== held) {
+        call.share.free(held);
+        held = call.share.take(reader.coming) ? reader.coming : 0;
+        if (held !== reader.coming) return refuse(stream, NO_SHARE);
+      }
       for (const message of messages) {
         const end = take(message);
         if (end !== null) return refuse(stream, end);
@@ -510,6 +520,7 @@ function decoded<T>({ decode }: { decode: (bytes: Buffer) => T }, bytes: Buffer)
   try {
     return decode(bytes);
   } catch (thrown) {
+    if (thrown instanceof RoostError) throw thrown;
     throw new RoostError({
       kind: "invalid",
       violations: [{ field: "", message: `the request is no message of this call: ${asRoostError(thrown).message}` }],
@@ -538,32 +549,10 @@ const TOO_MANY_LARGE: Status = {
   details: "too many large requests are under way: send fewer at the same time, and this one again when others have been answered",
 };
 
+const NO_SHARE: Status = { code: CODE.resourceExhausted, details: SHARE_USED };
 const DONE = Promise.resolve();
 
 /** Who shares one limit: everything that shows the same name or token, over whatever connections. */
-function callerOf({ certificate, token, from }: Call): string {
+function senderOf({ certificate, token, from }: Call): string {
   return token ?? certificate?.name ?? from;
-}
-
-/** Ends a call at its deadline. Timers cannot wait for more than 2^31 - 1 ms, so a later deadline gets none. */
-function limited(call: CallInfo, end: () => void): NodeJS.Timeout | undefined {
-  const leftMs = call.deadlineMs - Date.now();
-  return leftMs < 2 ** 31 ? setTimeout(end, leftMs) : undefined;
-}
-
-/** Waits until the caller has read, or is gone. Returns false if neither happened within the limit. */
-function drained(stream: ServerHttp2Stream, signal: AbortSignal, limitMs: number | undefined): Promise<boolean> {
-  return new Promise((resolve) => {
-    const end = (inTime: boolean): void => {
-      clearTimeout(late);
-      stream.off("drain", done);
-      signal.removeEventListener("abort", done);
-      resolve(inTime);
-    };
-    const done = (): void => end(true);
-    const late = limitMs === undefined ? undefined : setTimeout(end, limitMs, false);
-    stream.once("drain", done);
-    signal.addEventListener("abort", done, { once: true });
-    if (signal.aborted) done();
-  });
 }

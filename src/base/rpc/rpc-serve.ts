@@ -3,6 +3,7 @@ import type grpc from "@grpc/grpc-js";
 import type { RoostError } from "../errors.ts";
 import type { CallInfo } from "./grpc-call.ts";
 import { GrpcServer, type GrpcServerOptions } from "./grpc-server.ts";
+import { countingParts } from "./request-parts.ts";
 
 export interface Adapter<C> {
   /** Throws RoostError to refuse the call. */
@@ -16,7 +17,7 @@ export interface Adapter<C> {
 /** Makes a server that reports faults as the adapter says. */
 export function createServer(
   adapter: Pick<Adapter<unknown>, "statusOf">,
-  { admit = () => null, ...options }: Partial<Pick<GrpcServerOptions, "admit" | "isKnown">> = {},
+  { admit = () => null, ...options }: Partial<Pick<GrpcServerOptions, "admit" | "callerOf">> = {},
 ): GrpcServer {
   return new GrpcServer({
     ...options,
@@ -37,7 +38,7 @@ export function serve<C>(server: Pick<GrpcServer, "add">, definition: grpc.Servi
   for (const [name, method] of Object.entries(definition)) {
     const implementation = (methods as Record<string, unknown>)[name];
     if (typeof implementation !== "function") throw new Error(`no implementation of ${method.path}`);
-    const codec = { decode: method.requestDeserialize, encode: method.responseSerialize };
+    const codec = { decode: countingParts<unknown>(method.requestDeserialize), encode: method.responseSerialize };
     if (method.requestStream) {
       const run = implementation as DuplexFunction<C>;
       server.add(method.path, {

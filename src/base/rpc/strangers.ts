@@ -10,6 +10,8 @@ export const STRANGERS = {
   most: 128,
   /** So many more may wait. Beyond that, connections are closed at once. */
   waitingMost: 2_048,
+  /** So one address cannot fill the line, which would keep out everybody else, also the nodes. */
+  waitingPerAddress: 256,
   /** Time for the TLS handshake, ms. A client that has shown a certificate by then no longer counts as a stranger. */
   handshakeMs: 5_000,
   /** Time for everything that a client without a certificate may do, which is to join, ms. */
@@ -52,8 +54,10 @@ export class Strangers {
     // Whoever serves the socket later listens for its errors too. Until then only this does.
     socket.on("error", () => {});
     socket.once("close", () => this.#leave(key));
-    if (this.#waiting.size >= STRANGERS.waitingMost) return void socket.destroy();
-    this.#waiting.set(key, { socket, serve, from: networkOf(socket.remoteAddress ?? ""), sinceMs: 0 });
+    const from = networkOf(socket.remoteAddress ?? "");
+    const before = [...this.#waiting.values()].filter((other) => other.from === from).length;
+    if (this.#waiting.size >= STRANGERS.waitingMost || before >= STRANGERS.waitingPerAddress) return void socket.destroy();
+    this.#waiting.set(key, { socket, serve, from, sinceMs: 0 });
     this.#admit();
   }
 
@@ -109,5 +113,8 @@ function keyOf({ remoteAddress = "", remotePort = 0 }: Pick<Socket, "remoteAddre
 
 /** Counts IPv6 addresses by their /64 network, because whoever has one such address has 2^64 of them. */
 export function networkOf(address: string): string {
-  return address.includes(":") && !address.startsWith("::ffff:") ? address.split(":").slice(0, 4).join(":") : address;
+  if (!address.includes(":") || address.startsWith("::ffff:")) return address;
+  const [front = [], back = []] = address.split("::").map((part) => (part === "" ? [] : part.split(":")));
+  const zeros = Array.from({ length: 8 - front.length - back.length }, () => "0");
+  return [...front, ...zeros, ...back].slice(0, 4).join(":");
 }

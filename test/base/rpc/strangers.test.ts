@@ -51,7 +51,7 @@ t.test("an address has so many places, and who comes later waits for one", (t) =
   second!.destroy();
   t.equal(served.length, STRANGERS.perAddress + 3, "and so has who is gone");
   // One IPv6 network is one address.
-  for (let i = 0; i < 20; i++) come(`2001:db8:1:2::${i}`);
+  for (let i = 0; i < 20; i++) come(`2001:db8::${i}:1:2:3`);
   t.equal(served.length, 2 * STRANGERS.perAddress + 3);
   strangers.close();
   t.end();
@@ -62,6 +62,8 @@ t.test("many addresses have a limit, too, and the line has an end", (t) => {
   for (let i = 0; i < 40; i++) come(`10.1.0.${i}`, 10);
   t.equal(served.length, STRANGERS.most);
   come("10.2.0.1", STRANGERS.waitingMost);
+  t.equal(come("10.3.0.1")[0]!.destroyed, false, "one address does not fill it");
+  for (let i = 0; i < 8; i++) come(`10.4.0.${i}`, STRANGERS.waitingPerAddress);
   t.equal(come("10.3.0.1")[0]!.destroyed, true);
   strangers.close();
   t.end();
@@ -94,7 +96,7 @@ t.test("half a message keeps no more than its own bytes", (t) => {
   t.end();
 });
 
-t.test("a stranger has few calls at a time, a user as many as he likes", async (t) => {
+t.test("a stranger has few calls at a time, a user many", async (t) => {
   const cluster = await testCluster(1);
   const server = new GrpcServer({ admit: () => null, statusOf: () => ({ code: 13, details: "" }) });
   const calls = new EventEmitter();

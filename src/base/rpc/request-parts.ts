@@ -1,0 +1,54 @@
+/** Limits of how many parts a request consists (SEC-4). An empty message takes two bytes in a request, and hundreds when it is decoded. */
+import protobuf from "protobufjs";
+import { invalid, type RoostError } from "../errors.ts";
+
+/** Messages and numbers. A text counts a fifth. 500 definitions with 40 labels each are well below it. */
+const PARTS_MOST = 50_000;
+const TEXT_PART = 0.2;
+const DEPTH_MOST = 32;
+
+function tooMany(): RoostError {
+  return invalid(
+    "",
+    `expected a request of at most ${PARTS_MOST} parts, at most ${DEPTH_MOST} within each other`,
+    "send fewer things at once",
+  );
+}
+
+/** Counts what the decoder itself reads. A second parser could be made to see something else. */
+class CountingReader extends protobuf.BufferReader {
+  #parts = 0;
+
+  /** Each part begins with its tag, and most go on with a length or a number. */
+  override uint32(): number {
+    this.#parts += 0.5;
+    if (this.#parts > PARTS_MOST) throw tooMany();
+    return super.uint32();
+  }
+
+  override string(): string {
+    this.#parts -= 1 - TEXT_PART;
+    return super.string();
+  }
+}
+
+/** The same decoder, which throws `invalid` at a request of too many parts. */
+export function countingParts<T>(decode: (bytes: Buffer) => T): (bytes: Buffer) => T {
+  // The decoders of protobufjs take a reader in place of the bytes.
+  return (bytes) => decode(bytes.length < PARTS_MOST ? bytes : (new CountingReader(bytes) as unknown as Buffer));
+}
+
+/** The same check for JSON, before it is parsed. */
+export function requireFewParts(json: string): void {
+  let [parts, depth, isText] = [0, 0, false];
+  for (let i = 0; i < json.length; i++) {
+    const sign = json[i];
+    if (sign === '"') isText = !isText;
+    else if (isText) i += sign === "\\" ? 1 : 0;
+    else if (sign === "," || sign === "{" || sign === "[") {
+      parts += 0.5;
+      if (sign !== ",") depth += 1;
+      if (parts > PARTS_MOST || depth > DEPTH_MOST) throw tooMany();
+    } else if (sign === "}" || sign === "]") depth -= 1;
+  }
+}

@@ -1,0 +1,67 @@
+/**
+ * Limits the memory that one known caller can hold at a port, with all his connections together (SEC-4). Without it any viewer, or a stolen worker,
+ * could fill a voter with open calls and with answers that he does not read. strangers.ts limits callers who are not known.
+ */
+import { RoostError } from "../errors.ts";
+
+/** Bytes. Except for the first they are estimates of what each thing takes: `npm run bench -- floods` shows the sum. */
+export const SHARE = {
+  most: 24 * 2 ** 20,
+  connection: 96 * 1024,
+  call: 16 * 1024,
+  /** A call in which the caller can send ahead while nobody reads. */
+  pipe: 256 * 1024,
+} as const;
+
+export const SHARE_USED = "this caller has too many connections, calls or unread answers at this node: end some, and call again";
+
+export function shareUsed(): RoostError {
+  return new RoostError({ kind: "exhausted", reason: SHARE_USED });
+}
+
+/** A connection, a stream or an answer. */
+interface Closing {
+  once(event: "close", listener: () => void): unknown;
+}
+
+export class Shares {
+  readonly #used = new Map<string, number>();
+
+  /** @param caller null: there is no limit */
+  of(caller: string | null): Share {
+    return new Share(this.#used, caller);
+  }
+}
+
+export class Share {
+  readonly #used: Map<string, number>;
+  readonly #caller: string | null;
+
+  constructor(used: Map<string, number>, caller: string | null) {
+    this.#used = used;
+    this.#caller = caller;
+  }
+
+  /** False if nothing is left. The last thing may exceed the share, so that a single large answer is never refused. */
+  take(bytes: number): boolean {
+    if (this.#caller === null || bytes === 0) return true;
+    const used = this.#used.get(this.#caller) ?? 0;
+    if (used < SHARE.most) this.#used.set(this.#caller, used + bytes);
+    return used < SHARE.most;
+  }
+
+  free(bytes: number): void {
+    if (this.#caller === null) return;
+    const used = (this.#used.get(this.#caller) ?? 0) - bytes;
+    if (used > 0) this.#used.set(this.#caller, used);
+    else this.#used.delete(this.#caller);
+  }
+
+  /** Takes until the thing closes. It must not have closed yet. */
+  hold(thing: Closing, bytes: number): boolean {
+    if (this.#caller === null) return true;
+    if (!this.take(bytes)) return false;
+    thing.once("close", () => this.free(bytes));
+    return true;
+  }
+}

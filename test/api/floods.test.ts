@@ -1,0 +1,65 @@
+/** What one user can make a node hold or work on is limited (SEC-4). test/bench/floods.bench.ts measures the memory. */
+import http2 from "node:http2";
+import { once } from "node:events";
+import tap from "tap";
+import { SHARE } from "../../src/base/rpc/shares.ts";
+import { testCluster } from "../support/api.ts";
+import { faultOf, LIMITS, opened, vm } from "../support/users.ts";
+import { webDoor } from "../support/web.ts";
+
+tap.setTimeout(120_000);
+
+tap.test("a request of too many parts is not decoded, and the largest usual one is", async (t) => {
+  const { root } = await opened(t);
+  const many = { definitions: Array.from({ length: 60_000 }, () => ({})) };
+  const refused = { violations: [{ message: /at most 50000 parts/ }] };
+  t.match(await faultOf(root.call("VmService", "CreateVm", many, LIMITS)), refused);
+  const labels = Object.fromEntries(Array.from({ length: 40 }, (_, i) => [`k${i}`, "v"]));
+  const definitions = Array.from({ length: 500 }, (_, i) => ({ ...vm(`vm${i}`), labels }));
+  t.equal(await faultOf(root.call("VmService", "CreateVm", { definitions, stopped: true }, LIMITS)), null);
+
+  const { call, login } = await webDoor(t, await testCluster(1));
+  t.match(await call("POST", "/api/v1/vms", { cookie: await login() }, many), { status: 400, body: refused });
+  const deep = Buffer.from(`{"user":${"[".repeat(8_000)}${"]".repeat(8_000)}}`);
+  t.match(await call("POST", "/api/v1/login", {}, deep), { status: 400, body: refused });
+});
+
+tap.test("a user who holds too many calls is refused until he ends them, and nobody else is", async (t) => {
+  const { cluster, address, certified } = await opened(t);
+  const [alice, bob] = [await certified("alice"), await certified("bob")];
+  const session = http2.connect(`https://${address}`, await cluster.identity({ kind: "user", name: "alice" }));
+  t.teardown(() => session.destroy());
+  const headers = { ":method": "POST", ":path": "/roost.v1.ConsoleService/ConnectVm", "content-type": "application/grpc" };
+  await Promise.all(
+    Array.from({ length: SHARE.most / SHARE.pipe }, () =>
+      once(
+        session.request(headers).on("error", () => {}),
+        "response",
+      ),
+    ),
+  );
+  t.match(await faultOf(alice.call("VmService", "ListVms", {}, LIMITS)), { kind: "exhausted", reason: /too many connections, calls/ });
+  t.equal(await faultOf(bob.call("VmService", "ListVms", {}, LIMITS)), null);
+  session.destroy();
+  while ((await faultOf(alice.call("VmService", "ListVms", {}, LIMITS))) !== null);
+});
+
+tap.test("the same holds for streams of the web page", async (t) => {
+  const { port, ca, login } = await webDoor(t, await testCluster(1));
+  const headers = { ":path": "/api/v1/events", cookie: await login() };
+  const statuses = new Set<unknown>();
+  for (let i = 0; i < 8; i++) {
+    const session = http2.connect(`https://127.0.0.1:${port}`, { ca }).on("error", () => {});
+    t.teardown(() => session.destroy());
+    const answers = await Promise.all(
+      Array.from({ length: 100 }, () =>
+        once(
+          session.request(headers).on("error", () => {}),
+          "response",
+        ),
+      ),
+    );
+    for (const [answer] of answers) statuses.add((answer as http2.IncomingHttpHeaders)[":status"]);
+  }
+  t.same([...statuses], [200, 429]);
+});
