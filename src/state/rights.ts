@@ -2,7 +2,7 @@
  * What a node may propose (SEC-3, docs/design/019-who-asked.md). Voters are the control plane. Any other node can only report about itself. So a
  * thief of its key can make it report wrong things about itself, and nothing else.
  */
-import { RoostError } from "../base/errors.ts";
+import { invalid, RoostError } from "../base/errors.ts";
 import { someOf } from "../base/some-of.ts";
 import { isAnswering, type Node, removedRefusal } from "../model/node.ts";
 import type { View } from "../model/view.ts";
@@ -33,6 +33,19 @@ export function isReport(type: CommandType): boolean {
   return OWN_REPORTS.has(type);
 }
 
+const ID_MOST = 256;
+
+/** Every replica keeps tens of thousands of answers by their request's id, and refusals quote the ids in a command. */
+function hasLongId(value: unknown, field = ""): boolean {
+  if (typeof value === "string") return value.length > ID_MOST && /^(?:id|run|job)$|Id$/.test(field);
+  return (
+    typeof value === "object" &&
+    value !== null &&
+    !(value instanceof Uint8Array) &&
+    Object.entries(value).some(([name, one]) => hasLongId(one, name))
+  );
+}
+
 /** Why the node may not propose this command; null if it may. */
 export function whyNotTheirs(view: View, { origin, actor, requestId, command }: Envelope): RoostError | null {
   const node = view.nodes.get(origin);
@@ -41,7 +54,10 @@ export function whyNotTheirs(view: View, { origin, actor, requestId, command }: 
   if (node?.role === "voter" || clusterLevel(view) < RIGHTS_LEVEL) return null;
   // Made offline, after a disaster. No peer accepts it from another (src/cluster/consensus/sender-check.ts).
   if (command.type === "cluster.recover") return null;
-  if (OWN_REPORTS.has(command.type) && actor === `node:${origin}` && requestId.startsWith("#")) return null;
+  if (OWN_REPORTS.has(command.type) && actor === `node:${origin}` && requestId.startsWith("#"))
+    return clusterLevel(view) >= 4 && hasLongId({ requestId, command })
+      ? invalid("command", `expected ids of at most ${ID_MOST} characters`)
+      : null;
   return needsVoter(view, origin, "it reports for itself and changes nothing else");
 }
 

@@ -26,7 +26,8 @@ const FLOOD_MS = 4_000;
 const LIMITS = { timeoutMs: 60_000 };
 const MIB = 2 ** 20;
 const data = mkdtempSync(join(tmpdir(), "roost-floods-"));
-const roost = (...words: string[]): unknown => spawnSync(binary, [...words, "--data", data], { stdio: "ignore" });
+const roost = (...words: string[]): unknown =>
+  spawnSync(binary, [...words, "--data", data], { stdio: "ignore", env: { ...process.env, ROOST_ETC: join(data, "etc") } });
 const up = (): unknown => roost("up", "--name", "n1", "--listen", `127.0.0.1:${API}`, "--driver", "simulated", "--guardian", "none");
 
 interface Flood {

@@ -63,3 +63,14 @@ t.test("a VM's life on a node that does not vote", (t) => {
   t.equal(markOf("0123456789abcdef"), "89abcdef:");
   t.end();
 });
+
+t.test("what it makes every replica keep is short", (t) => {
+  const log = cluster();
+  const report: Command = { type: "node.info", nodeId: "n2", info: log.state.nodes.get("n2")!.info! };
+  const long = "x".repeat(100_000);
+  const by = { origin: "n2", actor: "node:n2" };
+  t.match(log.refused(report, { ...by, requestId: `#1.${long}` }), { kind: "invalid" });
+  log.refused({ ...report, nodeId: long }, by);
+  t.notOk(JSON.stringify([...log.state.rows()]).includes(long));
+  t.end();
+});
