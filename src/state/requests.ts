@@ -212,8 +212,18 @@ function plain({ revision, outcome }: AppliedRequest): PlainAnswer | null {
   return answer;
 }
 
+const TEXT_MOST = 1_000;
+
+/** A refusal may quote what the caller has sent, and tens of thousands of them are kept. */
+function shortened(refusal: Outcome): Outcome {
+  const cut = (_key: string, value: unknown): unknown =>
+    typeof value === "string" && value.length > TEXT_MOST ? `${value.slice(0, TEXT_MOST).toWellFormed()}…` : value;
+  return JSON.parse(JSON.stringify(refusal, cut)) as Outcome;
+}
+
 /** The rows that keep an answer. */
-export function remembered(state: State, envelope: Envelope, revision: number, outcome: Outcome): RowChange[] {
+export function remembered(state: State, envelope: Envelope, revision: number, whole: Outcome): RowChange[] {
+  const outcome = whole.ok || (state.cluster?.level ?? 1) < 4 ? whole : shortened(whole);
   const { requestId } = envelope;
   const time = requestTime(requestId);
   if (time === null) return [];

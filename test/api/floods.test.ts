@@ -63,3 +63,10 @@ tap.test("the same holds for streams of the web page", async (t) => {
   }
   t.same([...statuses], [200, 429]);
 });
+
+tap.test("a refusal that all replicas keep does not quote a long name whole", async (t) => {
+  const { root, cluster } = await opened(t);
+  const subscription = "x".repeat(100_000);
+  t.match(await faultOf(root.call("SubscriptionService", "DeleteSubscription", { subscription }, LIMITS)), { kind: "not-found" });
+  t.notOk(JSON.stringify([...cluster.store.state.rows()]).includes(subscription));
+});
