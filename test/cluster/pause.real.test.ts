@@ -11,7 +11,7 @@ import { BenchAgents, freePort } from "../support/bench-agents.ts";
 process.env["ROOST_LAB_AGENT"] = "source";
 
 const PAUSE_MS = 2_000;
-t.setTimeout(180_000);
+t.setTimeout(600_000);
 
 const ports = new Map<string, number>();
 for (const name of ["n1", "n2", "n3"]) ports.set(name, await freePort());

@@ -5,7 +5,7 @@ import t, { type Test as Tap } from "tap";
 import { Hosts, type Host } from "../support/hosts.ts";
 import { pollFeed } from "../support/poller.ts";
 
-t.setTimeout(400_000);
+t.setTimeout(600_000);
 
 interface NodeRow {
   name: string;

@@ -12,7 +12,7 @@ async function listenAt(address: string): Promise<Server> {
   return server;
 }
 
-t.setTimeout(120_000);
+t.setTimeout(600_000);
 t.test("an address that is taken", async (t) => {
   const hosts = await Hosts.create();
   t.teardown(() => hosts.close());

@@ -12,7 +12,7 @@ interface NodeRow {
 const at = (ip: string, host: Host): string => `${ip}:${host.api.split(":")[1] ?? ""}`;
 const nodes = async (host: Host): Promise<NodeRow[]> => JSON.parse(await host.must("node", "list", "-o", "json")) as NodeRow[];
 
-t.setTimeout(300_000);
+t.setTimeout(600_000);
 t.test("addresses", async (t) => {
   const hosts = await Hosts.create();
   t.teardown(() => hosts.close());

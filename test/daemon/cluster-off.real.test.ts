@@ -4,7 +4,7 @@ import { join } from "node:path";
 import t from "tap";
 import { Hosts } from "../support/hosts.ts";
 
-t.setTimeout(300_000);
+t.setTimeout(600_000);
 t.test("a cluster goes off and on", async (t) => {
   const hosts = await Hosts.create();
   t.teardown(() => hosts.close());

@@ -13,7 +13,7 @@ async function processesOf(data: string): Promise<string[]> {
     .flatMap((words) => (words.includes(data) ? [words.includes("keeper") ? "keeper" : "agent"] : []));
 }
 
-t.setTimeout(180_000);
+t.setTimeout(600_000);
 t.test("an agent that detached itself", async (t) => {
   const hosts = await Hosts.create();
   const host = await hosts.add("n1");

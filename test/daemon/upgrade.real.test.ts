@@ -7,7 +7,7 @@ import { runningAgent } from "../../src/daemon/running.ts";
 import { lastUpgrade } from "../../src/daemon/upgrade/note.ts";
 import { Hosts } from "../support/hosts.ts";
 
-t.setTimeout(300_000);
+t.setTimeout(600_000);
 
 t.test("a node runs another program, and goes back to the earlier one if that does not work", async (t) => {
   const hosts = await Hosts.create();

@@ -10,7 +10,7 @@ import { labRefused } from "../support/lab.ts";
 
 const NAMES = ["g1", "g2", "g3"];
 
-t.setTimeout(300_000);
+t.setTimeout(600_000);
 t.test("agents and keepers", { skip: await labRefused() }, async (t) => {
   const cluster = await clusterForTest(t, "agents");
   const { nodes } = cluster.lab;

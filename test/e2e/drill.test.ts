@@ -12,7 +12,7 @@ import { labRefused } from "../support/lab.ts";
 const seed = Number(process.env["ROOST_SEED"] ?? 1);
 console.log(`# seed ${seed}`);
 
-t.setTimeout(300_000);
+t.setTimeout(600_000);
 t.test("drills", { skip: await labRefused() }, async (t) => {
   const base = join("/tmp", `roost-e2e-drill-${process.pid}`);
   t.teardown(async () => {

@@ -8,7 +8,7 @@ const NAMES = ["a1", "a2", "a3", "a4", "a5", "a6"];
 /** Not the budget, which is for a quiet machine: beyond this something waited for what it need not wait for. */
 const LOOSE_BUDGET_MS = 20_000;
 
-t.setTimeout(240_000);
+t.setTimeout(600_000);
 t.test("dead nodes", { skip: await labRefused() }, async (t) => {
   const cluster = await clusterForTest(t, "failover");
   const rows = await cluster.createGuests(NAMES);

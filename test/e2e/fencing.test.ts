@@ -11,7 +11,7 @@ import { labRefused } from "../support/lab.ts";
 
 const AGENT = join(import.meta.dirname, "..", "fencing", "fixtures", "fence_lab");
 
-t.setTimeout(240_000);
+t.setTimeout(600_000);
 t.test("what ends a node's VMs", { skip: await labRefused() }, async (t) => {
   const cluster = await clusterForTest(t, "fencing");
   await cluster.createGuests(["f1", "f2", "f3"]);

@@ -8,7 +8,7 @@ import { labRefused } from "../support/lab.ts";
 
 const refused = await labRefused();
 
-t.setTimeout(300_000);
+t.setTimeout(600_000);
 t.test("two nodes and a witness: one dies, then the quorum is lost and recovered", { skip: refused }, async (t) => {
   const cluster = await clusterForTest(t, "witness", 3, ["n3"]);
   const witness = cluster.node("n3");

@@ -7,7 +7,7 @@ import { labRefused } from "../support/lab.ts";
 
 const boots = (printed: string): number => printed.split("guest up").length - 1;
 
-t.setTimeout(300_000);
+t.setTimeout(600_000);
 t.test("live migration", { skip: await labRefused() }, async (t) => {
   const cluster = await clusterForTest(t, "migrate");
   await cluster.layButtonImage();

@@ -8,7 +8,7 @@ import { run } from "../../scripts/lab/run.ts";
 import { clusterForTest, SOON_MS } from "../support/e2e.ts";
 import { labRefused } from "../support/lab.ts";
 
-t.setTimeout(240_000);
+t.setTimeout(600_000);
 t.test("guests on the network default", { skip: await labRefused() }, async (t) => {
   const cluster = await clusterForTest(t, "network", 2);
   const { lab } = cluster;

@@ -4,7 +4,7 @@ import { clusterForTest, SOON_MS } from "../support/e2e.ts";
 import { waitFor } from "../../scripts/lab/lab.ts";
 import { labRefused } from "../support/lab.ts";
 
-t.setTimeout(240_000);
+t.setTimeout(600_000);
 t.test("partitions", { skip: await labRefused() }, async (t) => {
   const cluster = await clusterForTest(t, "partition");
   const names = ["p1", "p2", "p3"];

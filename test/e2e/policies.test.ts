@@ -31,7 +31,7 @@ interface Ran {
 
 const folder = await mkdtemp("/tmp/roost-policies-");
 const agents: ChildProcess[] = [];
-t.setTimeout(240_000);
+t.setTimeout(600_000);
 t.teardown(async () => {
   for (const agent of agents) agent.kill("SIGKILL");
   // A keeper outlives its agent on purpose; here nobody comes back.

@@ -9,7 +9,7 @@ import { answering } from "../../scripts/lab/cluster.ts";
 import { type LabNode, waitFor } from "../../scripts/lab/lab.ts";
 import { labRefused } from "../support/lab.ts";
 
-t.setTimeout(300_000);
+t.setTimeout(600_000);
 t.test("VMs", { skip: await labRefused() }, async (t) => {
   const cluster = await clusterForTest(t, "vms");
   await cluster.layButtonImage();

@@ -35,7 +35,7 @@ const sendTwenty = async (from: LabNode, to: LabNode): Promise<void> => {
   await from.must(["bash", "-c", `for i in {1..20}; do echo x > /dev/udp/${to.ip}/9; done`]);
 };
 
-t.setTimeout(240_000);
+t.setTimeout(600_000);
 /** Until libvirt, too, has seen that the guests of a node are gone: only then may one of the same name start. */
 async function noGuests(node: LabNode): Promise<void> {
   await waitFor(

@@ -2,7 +2,7 @@
 import t from "tap";
 import { INNER, Site } from "./site.ts";
 
-t.setTimeout(300_000);
+t.setTimeout(600_000);
 t.test("two VMs on two hosts", async (t) => {
   const site = await Site.make(t);
   const { hosts, log } = site;

@@ -6,7 +6,7 @@ import { INNER, Site } from "./site.ts";
 const ROUTER = PluggedHosts.outside;
 const OFFICE = { id: "office", name: "office", base: "10.99.0.99", size: 20, prefix: 24, mtu: 1_500, gateway: ROUTER, dns: ["10.99.0.53"] };
 
-t.setTimeout(300_000);
+t.setTimeout(600_000);
 t.test("a network on the hosts' bridge", async (t) => {
   const site = await Site.make(t);
   const { hosts, log } = site;

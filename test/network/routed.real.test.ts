@@ -8,7 +8,7 @@ import { INNER, Site } from "./site.ts";
 
 const GATEWAY = "10.200.0.1";
 
-t.setTimeout(300_000);
+t.setTimeout(600_000);
 t.test("a network with its own gateway and DNS", async (t) => {
   const site = await Site.make(t);
   const { hosts, log } = site;

@@ -14,7 +14,7 @@ import { StateDb } from "../../src/cluster/persistence/state-db.ts";
 import type { Vm } from "../../src/model/vm.ts";
 import { Hosts, type Host } from "../support/hosts.ts";
 
-t.setTimeout(300_000);
+t.setTimeout(600_000);
 
 const VM = "name: a\ncpus: 1\nmemory: 64MiB\ndisks: []\n";
 

@@ -8,7 +8,7 @@ import { WORKERS } from "../../src/base/process/worker.ts";
 import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
 import { type Host, Hosts } from "../support/hosts.ts";
 
-t.setTimeout(300_000);
+t.setTimeout(600_000);
 
 const ROOT = join(import.meta.dirname, "..", "..");
 

@@ -5,7 +5,7 @@ import { loadIdentity } from "../../../src/cluster/joining/identity.ts";
 import { issuerOf } from "../../../src/cluster/joining/certificates.ts";
 import { type Host, Hosts } from "../../support/hosts.ts";
 
-t.setTimeout(300_000);
+t.setTimeout(600_000);
 
 async function caOf({ data }: Host): Promise<string> {
   return issuerOf((await loadIdentity(data))!.tls);

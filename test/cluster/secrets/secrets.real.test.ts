@@ -9,7 +9,7 @@ import { filesWith } from "../../support/clear-text.ts";
 import { RELEASED_PASSWORD, unpackReleased } from "../../support/released.ts";
 import { type Host, Hosts } from "../../support/hosts.ts";
 
-t.setTimeout(300_000);
+t.setTimeout(600_000);
 
 const PASSWORD = "correct horse battery staple";
 

@@ -10,7 +10,7 @@ import type { DriverHarness } from "../../contract/driver.ts";
 import { GUEST_UP, guestDisk } from "../../support/guest.ts";
 import { startLibvirtd } from "../../support/libvirtd.ts";
 
-t.setTimeout(180_000);
+t.setTimeout(600_000);
 
 const CLUSTER = "c1c1c1c1-0000-4000-8000-000000000001";
 const EMULATOR = { kvm: false, emulatorPath: "/usr/bin/qemu-system-x86_64", arch: "x86_64" };

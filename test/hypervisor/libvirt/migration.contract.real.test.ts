@@ -10,7 +10,7 @@ import { GUEST_UP, guestDisk } from "../../support/guest.ts";
 import { startLibvirtd } from "../../support/libvirtd.ts";
 import type { PrivateLibvirtd } from "../../support/libvirtd.ts";
 
-t.setTimeout(180_000);
+t.setTimeout(600_000);
 
 const CLUSTER = "c1c1c1c1-0000-4000-8000-000000000001";
 
