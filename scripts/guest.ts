@@ -10,7 +10,7 @@ import { copyFile, mkdir, mkdtemp, readdir, readFile, rename, rm, writeFile } fr
 import { join } from "node:path";
 import { gzipSync } from "node:zlib";
 import { cpioArchive, type CpioEntry } from "./guest/cpio.ts";
-import { writeGuestDisk } from "./guest/disk.ts";
+import { GRUB_PACKAGES, writeGuestDisk } from "./guest/disk.ts";
 import { run, tryRun } from "./lab/run.ts";
 import { CHECKOUT, type Progress } from "./lab/places.ts";
 
@@ -52,8 +52,6 @@ const MODULES = [
 /** An SSH server with the libraries that Debian builds it with, by the names under which it looks for them. */
 const LOGIN_PACKAGES = ["dropbear-bin", "libtomcrypt1", "libtommath1", "libgmp10", "libcrypt1", "zlib1g", "libc6"];
 const LOGIN_LIBRARIES = ["libtomcrypt.so.1", "libtommath.so.1", "libgmp.so.10", "libcrypt.so.1", "libz.so.1", "libc.so.6"];
-/** The boot loader, and the program that packs it; neither is installed. */
-const GRUB_PACKAGES = ["grub-common", "grub-pc-bin"];
 const LOADER = "ld-linux-x86-64.so.2";
 
 /** The kernel command line with which the guest names itself in its marks. */
@@ -95,10 +93,15 @@ export async function ensureGuest(progress: Progress, options: { force?: boolean
     await writeFile(join(out, "initramfs-login.gz"), Buffer.concat([initramfs, login]));
     progress("test guest: writing its disk");
     const disk = join(work, "disk");
-    await mkdir(disk);
+    const files = join(disk, "files");
+    await mkdir(files, { recursive: true });
+    await mkdir(join(files, "home"), { mode: 0o700 });
+    await copyFile(join(out, "vmlinuz"), join(files, "vmlinuz"));
+    await copyFile(join(out, "initramfs-login.gz"), join(files, "initrd.img"));
     await writeGuestDisk(join(out, "disk.raw"), {
-      kernel: join(out, "vmlinuz"),
-      initrd: join(out, "initramfs-login.gz"),
+      files,
+      partitionMib: 31,
+      fileSystem: ["-t", "ext3", "-J", "size=1"],
       cmdline: guestCmdline("guest"),
       grubTree: await unpackPackages(disk, GRUB_PACKAGES),
       work: disk,

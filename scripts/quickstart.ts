@@ -3,7 +3,7 @@
  * login, and the same VM after its node has died. Leaves the cluster up.
  *
  *   ./scripts/quickstart                   do it (a lab left from before is taken down first)
- *   ./scripts/quickstart --guest debian    with Debian's cloud image in place of the tiny test guest
+ *   ./scripts/quickstart --guest debian    with a real Debian in place of the tiny test guest
  *   ./scripts/quickstart --down            take it all down again
  */
 import { spawn } from "node:child_process";
@@ -14,6 +14,7 @@ import { KNOWN_IMAGES } from "../src/cli/known-images.ts";
 import { ensureGuest } from "./guest.ts";
 import { writeBootSectorDisk } from "./guest/boot-sector.ts";
 import { cloudImage } from "./guest/cloud-image.ts";
+import { ensureDebianGuest } from "./guest/debian.ts";
 import { answering, formCluster } from "./lab/cluster.ts";
 import { DEFAULT_BASE, Lab, waitFor, type LabNode } from "./lab/lab.ts";
 import { BINARY, built } from "./lab/built.ts";
@@ -26,8 +27,10 @@ const HELP = `usage: ./scripts/quickstart [--guest IMAGE] [--base DIR] [--down]
 
 Builds roost, starts a cluster of three nodes on this machine, and shows a VM that outlives its node.
 
-  --guest IMAGE   what the VM runs, in place of a tiny Linux: debian, ${[...KNOWN_IMAGES.keys()].join(", ")},
-                  the address of a cloud image, or a file. Without KVM it boots in minutes
+  --guest IMAGE   what the VM runs, in place of a tiny Linux. Without KVM it boots in minutes
+                    debian: made here from Debian's packages, with the guest agent
+                    ${[...KNOWN_IMAGES.keys()].join(", ")}: the distribution's cloud image
+                    or the address of a cloud image, or a file
   --base DIR      where the cluster's files are (default: ${DEFAULT_BASE})
   --down          removes the cluster`;
 
@@ -118,8 +121,9 @@ async function prepare(steps: Steps): Promise<{ lab: Lab; image: Image }> {
 
 /** The tiny guest if no other is asked for. */
 async function chosenImage(steps: Steps): Promise<Image> {
+  if (values.guest === "debian") return { name: "debian", path: (await ensureDebianGuest(steps.line)).imagePath, flags: [] };
   if (values.guest !== undefined)
-    return { name: "cloud", path: await cloudImage(values.guest === "debian" ? "debian-13" : values.guest, steps.line), flags: [] };
+    return { name: "cloud", path: await cloudImage(values.guest, steps.line), flags: [] };
   return { name: "tiny", path: (await ensureGuest(steps.line)).diskPath, flags: TINY };
 }
 

@@ -1,0 +1,68 @@
+/**
+ * A Debian like the cloud images that distributions publish, with cloud-init and the guest agent. It is made from Debian's packages, so it needs
+ * no other server than apt does. Made once, as root, and kept in `.lab/debian-guest/`.
+ */
+import { createHash } from "node:crypto";
+import { mkdir, readFile, rm, writeFile } from "node:fs/promises";
+import { dirname, join } from "node:path";
+import { unpackPackages } from "../guest.ts";
+import { CHECKOUT, type Progress } from "../lab/places.ts";
+import { run } from "../lab/run.ts";
+import { GRUB_PACKAGES, writeGuestDisk } from "./disk.ts";
+
+const FOLDER = join(CHECKOUT, ".lab", "debian-guest");
+const PACKAGES = [
+  ..."systemd-sysv dbus udev kmod linux-image-cloud-amd64 zstd e2fsprogs fdisk".split(" "),
+  ..."cloud-init cloud-guest-utils qemu-guest-agent openssh-server sudo".split(" "),
+  ..."systemd-resolved netbase iproute2 iputils-ping procps less ca-certificates".split(" "),
+];
+const BOOTSTRAP = [
+  ..."mmdebstrap --variant=minbase --mode=root --format=dir".split(" "),
+  `--include=${PACKAGES.join(",")}`,
+  ...["doc", "man", "locale"].map((name) => `--dpkgopt=path-exclude=/usr/share/${name}/*`),
+  '--customize-hook=rm -f "$1"/etc/ssh/ssh_host_*; chroot "$1" systemctl enable systemd-networkd',
+  '--customize-hook=chroot "$1" systemctl mask apt-daily.timer apt-daily-upgrade.timer e2scrub_reap.service',
+  "bookworm",
+];
+const FILES = {
+  "etc/hostname": "debian\n",
+  "etc/machine-id": "",
+  "etc/fstab": "LABEL=root / ext4 defaults,discard 0 1\n",
+  // An emulated guest needs minutes to make a locale or an RSA key, and systemd would give up waiting for devices.
+  "etc/cloud/cloud.cfg.d/90-slow.cfg": "locale: false\nssh_genkeytypes: [ed25519]\n",
+  "etc/systemd/system.conf.d/slow.conf": "[Manager]\nDefaultDeviceTimeoutSec=900s\nDefaultTimeoutStartSec=900s\n",
+};
+const DISK = { partitionMib: 1023, fileSystem: ["-t", "ext4", "-L", "root"], cmdline: "root=LABEL=root ro console=tty0 console=ttyS0" };
+
+export interface DebianGuest {
+  /** qcow2, for `roost image import`. */
+  imagePath: string;
+  /** The same files as a folder, for chroot. */
+  rootPath: string;
+}
+
+export async function ensureDebianGuest(progress: Progress): Promise<DebianGuest> {
+  const guest = { imagePath: join(FOLDER, "debian.qcow2"), rootPath: join(FOLDER, "root") };
+  const recipe = createHash("sha256").update(JSON.stringify([BOOTSTRAP, FILES, DISK])).digest("hex");
+  if ((await readFile(join(FOLDER, "recipe"), "utf8").catch(() => "")) === recipe) {
+    progress(`Debian: kept from ${FOLDER}`);
+    return guest;
+  }
+  progress("Debian: making an image from its packages, once; this takes some minutes");
+  await rm(FOLDER, { recursive: true, force: true });
+  const work = join(FOLDER, "work");
+  await mkdir(work, { recursive: true });
+  // With mounts of its own, so that a run that is broken off leaves no /dev in a folder that the next one deletes.
+  await run(["unshare", "--mount", ...BOOTSTRAP, guest.rootPath], { timeoutMs: 30 * 60_000 });
+  for (const [name, text] of Object.entries(FILES)) {
+    await mkdir(dirname(join(guest.rootPath, name)), { recursive: true });
+    await writeFile(join(guest.rootPath, name), text);
+  }
+  progress("Debian: writing its disk");
+  const raw = join(work, "disk.raw");
+  await writeGuestDisk(raw, { ...DISK, files: guest.rootPath, grubTree: await unpackPackages(work, GRUB_PACKAGES), work });
+  await run(["qemu-img", "convert", "-O", "qcow2", raw, guest.imagePath], { timeoutMs: 300_000 });
+  await rm(work, { recursive: true });
+  await writeFile(join(FOLDER, "recipe"), recipe);
+  return guest;
+}
