@@ -122,8 +122,7 @@ async function prepare(steps: Steps): Promise<{ lab: Lab; image: Image }> {
 /** The tiny guest if no other is asked for. */
 async function chosenImage(steps: Steps): Promise<Image> {
   if (values.guest === "debian") return { name: "debian", path: (await ensureDebianGuest(steps.line)).imagePath, flags: [] };
-  if (values.guest !== undefined)
-    return { name: "cloud", path: await cloudImage(values.guest, steps.line), flags: [] };
+  if (values.guest !== undefined) return { name: "cloud", path: await cloudImage(values.guest, steps.line), flags: [] };
   return { name: "tiny", path: (await ensureGuest(steps.line)).diskPath, flags: TINY };
 }
 

@@ -43,7 +43,9 @@ export interface DebianGuest {
 
 export async function ensureDebianGuest(progress: Progress): Promise<DebianGuest> {
   const guest = { imagePath: join(FOLDER, "debian.qcow2"), rootPath: join(FOLDER, "root") };
-  const recipe = createHash("sha256").update(JSON.stringify([BOOTSTRAP, FILES, DISK])).digest("hex");
+  const recipe = createHash("sha256")
+    .update(JSON.stringify([BOOTSTRAP, FILES, DISK]))
+    .digest("hex");
   if ((await readFile(join(FOLDER, "recipe"), "utf8").catch(() => "")) === recipe) {
     progress(`Debian: kept from ${FOLDER}`);
     return guest;

@@ -74,6 +74,14 @@ export function noteConnection(context: CallContext, what: string): void {
   add(context, { actor: actorOf(context.identity), from: context.from, action: "ConnectVm", subject: what, refused: "" });
 }
 
+/** Waits for the work, and notes how it has ended. A node that passes a user's call on has made the note itself. */
+export async function noted(context: CallContext, what: { action: string; subject: string }, work: Promise<void>): Promise<void> {
+  if (context.identity.kind === "node") return await work;
+  const error = await work.then(() => null, asRoostError);
+  add(context, { actor: actorOf(context.identity), from: context.from, ...what, refused: error?.message ?? "" });
+  if (error !== null) throw error;
+}
+
 /** Only of users that there are: people type their password there by mistake. */
 function knownName({ user = "" }: { user?: string }, { store }: CallContext): string {
   return userNamed(store.view(), user)?.name ?? "";

@@ -1,5 +1,6 @@
 /** What services get in addition to the request. Everything with an effect is passed in here, so that tests can run services without a network. */
 import type { Duplex } from "node:stream";
+import type { Guests } from "../agent/guests/guests.ts";
 import type { Consoles } from "../agent/vms/consoles.ts";
 import { invalid, RoostError, type Violation } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
@@ -84,6 +85,8 @@ export interface Hooks {
   move: (address: string, steps: { check: MoveStep; commit: MoveStep }) => Promise<void>;
   /** Of this node's VMs. */
   consoles: Pick<Consoles, "serial" | "screen">;
+  /** Of this node's VMs. null: its hypervisor reaches no guest agents. */
+  guests: Pick<Guests, "of"> | null;
   /** The bytes of a file in a pool of the answering node, from a position on. */
   readFile: (at: { pool: string; file: string; from: number }, signal: AbortSignal) => AsyncIterable<FilePart>;
   /** Keeps a piece of an upload in a pool of the answering node. Returns how many bytes are there. */

@@ -1,5 +1,6 @@
 /** Turns rows into messages. Only this file and its neighbours know the types of the protocol. */
 import { failoverBudgetMs } from "../ha/budget.ts";
+import { quiescedUntilMs, shownAddresses } from "../model/guest.ts";
 import { hasRole } from "../model/access/rights.ts";
 import type { JoinToken } from "../model/cluster.ts";
 import { differences } from "../model/definition.ts";
@@ -112,6 +113,10 @@ export function toVm(view: View, vm: Vm, reader: Identity): VmMessage {
     unpinned: vm.claim?.unpinned ?? "",
     policies: policiesOf(view, vm.id).map((policy) => policy.name),
     tasks: [...(view.tasksByObject.get(vm.id) ?? [])],
+    addresses: shownAddresses(vm.definition.nics, vm.guest),
+    hasGuestAgent: vm.guest?.addresses !== undefined,
+    quiescedBy: vm.guest?.quiesced?.owner ?? "",
+    quiescedUntilMs: quiescedUntilMs(vm.guest),
   };
 }
 

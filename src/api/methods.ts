@@ -132,6 +132,12 @@ export const METHODS: { readonly [S in ServiceName]: { readonly [M in MethodName
     ConnectVm: inVdc(andVoters(operate("vm", null))),
     CreateConsoleTicket: inVdc(operate("vm", "POST /vms/{vm}/console-tickets")),
   },
+  GuestService: {
+    SetGuestPassword: inVdc(andVoters(recently(operate("vm", "POST /vms/{vm}/password")))),
+    ChangeGuestKeys: inVdc(andVoters(recently(operate("vm", "POST /vms/{vm}/keys")))),
+    QuiesceVm: inVdc(andVoters(operate("vm", "POST /vms/{vm}/quiesce"))),
+    UnquiesceVm: inVdc(andVoters(operate("vm", "POST /vms/{vm}/unquiesce"))),
+  },
   PoolService: {
     ListPools: inVdc(andNodes(view("pool", "GET /pools"))),
     ListPoolKinds: inVdc(view("pool", "GET /pool-kinds")),

@@ -19,6 +19,7 @@ import { auditService } from "./services/audit.ts";
 import { benchService } from "./services/bench.ts";
 import { clusterService } from "./services/cluster.ts";
 import { consoleService } from "./services/console.ts";
+import { guestService } from "./services/guest.ts";
 import { doctorService } from "./services/doctor.ts";
 import { limitService } from "./services/limit.ts";
 import { imageService } from "./services/image.ts";
@@ -84,6 +85,7 @@ const SERVICES: { readonly [Service in ServiceName]: ServiceMethods<Service, Cal
   Bench: benchService,
   ClusterService: clusterService,
   ConsoleService: consoleService,
+  GuestService: guestService,
   DoctorService: doctorService,
   HaService: haService,
   ImageService: imageService,

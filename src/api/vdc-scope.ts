@@ -90,6 +90,7 @@ function vdcsOf(view: View, command: Command): readonly (string | null)[] {
   switch (command.type) {
     case "vm.create":
       return command.vms.map(({ definition }) => vdcOf(definition));
+    case "guest.quiesce":
     case "vm.change":
     case "vm.desire":
     case "vm.protect":

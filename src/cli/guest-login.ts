@@ -20,6 +20,11 @@ export function loginIn(printed: string): GuestLogin {
   return { keys: keys.match(KEY) ?? [], user: [...printed.matchAll(USER)].at(-1)?.[1] ?? null };
 }
 
+/** True while cloud-init sets the guest up. The SSH server listens by then, but keys and account are printed only at the end. */
+export function isBeingSetUp(printed: string): boolean {
+  return [...printed.matchAll(/Cloud-init v\. \S+ (running|finished)/g)].at(-1)?.[1] === "running";
+}
+
 /** @param file in OpenSSH's format, with the VM's id as the host, and the account as comment */
 export function loginOf(file: string, vmId: string): GuestLogin {
   const lines = file.split("\n").filter((line) => line.startsWith(`${vmId} `));

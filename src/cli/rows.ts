@@ -45,6 +45,8 @@ export function vmRow(vm: Vm__Output): object {
     pendingReasons: vm.pendingReasons.map(({ code, nodes, detail }) => ({ code, nodes, detail })),
     warnings: vm.warnings,
     waitsForRestart: vm.waitsForRestart,
+    addresses: vm.addresses.map(({ ip, mac, source }) => ({ ip, mac, source })),
+    quiesced: vm.quiescedBy === "" ? null : { by: vm.quiescedBy, untilMs: vm.quiescedUntilMs },
     labels: vm.definition?.labels ?? {},
     tasks: vm.tasks,
     failures: vm.failures,

@@ -22,6 +22,7 @@ import { openConsensus } from "./parts/consensus.ts";
 import { keepBackups } from "./parts/backups.ts";
 import type { PartContext } from "./parts/context.ts";
 import { startFencing } from "./parts/fencing.ts";
+import { startGuests } from "./parts/guests.ts";
 import { openHypervisor } from "./parts/hypervisor.ts";
 import { startKeeper } from "./parts/keeper.ts";
 import { startLeaderServices } from "./parts/leader.ts";
@@ -83,7 +84,8 @@ export async function startDaemon(config: NodeConfig, identity: Identity, { log,
   const agent = await openAgent(context, { replica, keeper, hypervisor, serialLogs, networks, bootId: bootClock.bootId });
   const { ready } = agent.agent;
   const usage = measureUsage(context, replica, hypervisor.driver);
-  const api = await serveApi(context, { consensus, keeper, hypervisor, serialLogs, agent, usage });
+  const guests = startGuests(context, replica, hypervisor.driver);
+  const api = await serveApi(context, { consensus, keeper, hypervisor, serialLogs, agent, usage, guests });
   agent.start();
   keepSerialLogs(context, serialLogs, replica, ready);
   keepLogsShort(context);

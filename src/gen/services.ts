@@ -5,6 +5,7 @@ import type { Bench } from "./roost/v1/bench.ts";
 import type { ClusterService } from "./roost/v1/cluster.ts";
 import type { ConsoleService } from "./roost/v1/console.ts";
 import type { DoctorService } from "./roost/v1/doctor.ts";
+import type { GuestService } from "./roost/v1/guest.ts";
 import type { HaService } from "./roost/v1/ha.ts";
 import type { ImageService } from "./roost/v1/image.ts";
 import type { LimitService } from "./roost/v1/task.ts";
@@ -29,6 +30,7 @@ export interface Services {
   ClusterService: ClusterService;
   ConsoleService: ConsoleService;
   DoctorService: DoctorService;
+  GuestService: GuestService;
   HaService: HaService;
   ImageService: ImageService;
   LimitService: LimitService;

@@ -14,9 +14,12 @@ import type { DiskAddress } from "../model/storage/address.ts";
 import type { DiskTrouble } from "../model/storage/disk-trouble.ts";
 import type { Counters } from "../model/usage.ts";
 import type { CpuDefinition, Firmware } from "../model/vm.ts";
+import type { GuestAgents } from "./guest-agents.ts";
 
 export interface Driver {
   readonly kind: DriverKind;
+  /** They need no session, so that guests cannot use sessions up. Absent: this hypervisor has no way to them. */
+  readonly guestAgents?: GuestAgents;
   /**
    * Opens a session, which all operations need. Sessions are counted (VM-16). Use `direct` while the hypervisor's daemon does not answer. Such a
    * session works without the daemon: it lists domains as `unseen`, and can destroy and undefine them. Everything else fails with `unavailable`.

@@ -26,6 +26,12 @@ export function withoutSecrets({ password, userData, files, ...others }: Context
   };
 }
 
+export function keyFaults(keys: readonly string[]): Violation[] {
+  if (keys.length > MAX_KEYS) return [{ field: "ssh-keys", message: `expected at most ${MAX_KEYS} keys` }];
+  const message = "expected a public key in one line, as ~/.ssh/id_ed25519.pub has it";
+  return keys.flatMap((key, i) => (PUBLIC_KEY.test(key) && isPlain(key) ? [] : [{ field: `ssh-keys[${i}]`, message }]));
+}
+
 type Received = NonNullable<ReceivedDefinition["context"]>;
 
 /** The row, without what was not said, and what is wrong; fields are those of the context, as people write them. */
@@ -36,9 +42,7 @@ export function checkGuestContext(said: Received): { context: ContextDefinition;
   const sshKeys = said.sshKeys.map((key) => key.trim());
   expect(hostname === "" || HOST_NAME.test(hostname), "hostname", "expected a host name such as web1 or web1.example.com");
   expect(user === "" || USER.test(user), "user", "expected the name of a Linux account, such as ann");
-  expect(sshKeys.length <= MAX_KEYS, "ssh-keys", `expected at most ${MAX_KEYS} keys`);
-  for (const [i, key] of sshKeys.entries())
-    expect(PUBLIC_KEY.test(key) && isPlain(key), `ssh-keys[${i}]`, "expected a public key in one line, as ~/.ssh/id_ed25519.pub has it");
+  faults.push(...keyFaults(sshKeys));
   expect(
     password === "" || PASSWORD_HASH.test(password),
     "password",

@@ -1,6 +1,7 @@
 /** What a VM is: the definition that users write, and the row that the cluster keeps. */
 import { flag, like, list, nullable, number, object, oneOf, optional, record, text, whole } from "../base/schema.ts";
 import type { TypeOf } from "../base/schema.ts";
+import type { Guest } from "./guest.ts";
 import type { VmDecision } from "./placement/certificate.ts";
 import type { Proof } from "./proof.ts";
 import type { DiskTrouble } from "./storage/disk-trouble.ts";
@@ -284,6 +285,8 @@ export interface Vm {
   diskTrouble?: DiskTrouble;
   /** The last time that the VM was frozen (HA-19), so that it is told once. `endedMs`: by its node's boot clock. Absent: never. */
   frozen?: { generation: number; endedMs: number };
+  /** Goes along in a live migration, and ends with the claim. Absent: nothing is known. */
+  guest?: Guest;
   /** The node that has the VM's node-local volumes; null if the VM never ran or has none. */
   homeNodeId: string | null;
   /** True if the VM is under HA, according to its definition and its pools. */

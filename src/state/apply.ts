@@ -30,6 +30,7 @@ import * as user from "./appliers/user.ts";
 import * as vdc from "./appliers/vdc.ts";
 import * as disks from "./appliers/vm-disks.ts";
 import * as migration from "./appliers/vm-migration.ts";
+import * as guests from "./appliers/guest.ts";
 import * as changes from "./appliers/vm-change.ts";
 import * as vm from "./appliers/vm.ts";
 import * as volume from "./appliers/volume.ts";
@@ -123,6 +124,9 @@ const APPLIERS: { [T in CommandType]: Applier<T> } = {
   "vm.undelete": trash.undelete,
   "trash.purge": trash.purge,
   "vm.change": changes.change,
+  "guest.addresses": guests.addresses,
+  "guest.quiesce": guests.quiesce,
+  "guest.unquiesced": guests.unquiesced,
   "vm.protect": changes.protect,
   "vm.rehome": vm.rehome,
   "vm.migrate": migration.migrate,

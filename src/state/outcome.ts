@@ -85,6 +85,7 @@ export type EventKind =
   | "vm.pending"
   | "vm.state"
   | "vm.frozen"
+  | "vm.guest"
   | "vm.disk"
   | "vm.deleted"
   | "task.created"

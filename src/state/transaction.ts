@@ -133,7 +133,9 @@ export class Transaction {
   }
 
   putVm(vm: Vm): void {
-    this.put("vms", vm.id, { ...vm, revision: this.index });
+    const row = { ...vm, revision: this.index };
+    if (row.claim === null) delete row.guest;
+    this.put("vms", vm.id, row);
   }
 
   /** Sets another state of the VM, with its history. A change that the table does not allow is a bug in the applier. */

@@ -52,5 +52,5 @@ const mostFree = computed(() => {
 
 /** The addresses that it has, the first one first. */
 export function addressesOf(vm: Vm): string[] {
-  return (vm.definition?.nics ?? []).flatMap((nic) => (nic.ip === "" ? [] : [nic.ip]));
+  return vm.addresses.map(({ ip }) => ip);
 }

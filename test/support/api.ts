@@ -155,6 +155,7 @@ export async function testCluster(nodes = 1, id: () => string = newId, nowMs = D
         const found = inspections.get(id) ?? nothing(id);
         return { ...found, missingPools: found.missingPools.map(({ poolId, ...pool }) => ({ name: poolId, ...pool })), revision: 0 };
       },
+      guests: null,
       consoles: { async *serial() {}, screen: () => Promise.reject(new Error("not here")) },
       async *readFile() {
         yield { data: Buffer.from("image"), totalBytes: 5 };

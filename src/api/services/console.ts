@@ -19,7 +19,7 @@ import { requireRight } from "../auth.ts";
 import { newTicket, useTicket } from "../console-tickets.ts";
 import { watched } from "../console-watchers.ts";
 import { type CallContext, readState } from "../context.ts";
-import { addressOf, dial } from "../guest-port.ts";
+import { connectTo, isUnleased } from "../guest-port.ts";
 import { actorOf } from "../identity.ts";
 import { findVm } from "../lookup.ts";
 import { changesWhile } from "../watch.ts";
@@ -56,7 +56,7 @@ export const consoleService: ServiceMethods<"ConsoleService", CallContext> = {
       case "tcp": {
         const { claim } = yield* running(context, vm, door.waitMs);
         // This node reaches the guest wherever it is, so the connection stays when it moves. But a firewall keeps out all nodes except its own.
-        const isDirect = door.kind === "tcp" && allowedTo(view, vm.definition) === null;
+        const isDirect = door.kind === "tcp" && !isUnleased(vm) && allowedTo(view, vm.definition) === null;
         const from = nodeOf(view, isDirect ? context.nodeId : claim.nodeId);
         return yield* atNode(context, from, vm, { door, typed, signal: context.signal });
       }
@@ -238,12 +238,15 @@ async function* running(context: CallContext, vm: Vm, waitMs: number): AsyncGene
 /** A connection to the guest's port. While the guest boots, it is tried again as long as the caller likes. */
 async function* reached({ store, nodeId, nowMs, signal }: CallContext, vm: Vm, door: VmDoor__Output): AsyncGenerator<Sent, Duplex> {
   const untilMs = nowMs() + door.waitMs;
-  for (let isTold = false; ; isTold = true) {
+  for (let told = ""; ;) {
     try {
-      return await dial(vm, addressOf(store.view(), nodeId, vm), door.port);
+      const view = store.view();
+      return await connectTo(view, nodeId, view.vms.get(vm.id) ?? vm, door.port);
     } catch (thrown) {
       if (signal.aborted || nowMs() >= untilMs || !store.view().vms.get(vm.id)?.claim) throw thrown;
-      if (!isTold) yield { status: `${vm.definition.name} takes no connections at port ${door.port} yet: waiting` };
+      const why = isUnleased(vm) ? asRoostError(thrown).message : `${vm.definition.name} takes no connections at port ${door.port} yet`;
+      if (why !== told) yield { status: `${why}: waiting` };
+      told = why;
       await setTimeout(AGAIN_MS, undefined, { signal }).catch(() => {});
     }
   }

@@ -60,7 +60,7 @@ async function knownPlace(io: Io, flags: TargetFlags): Promise<Place> {
   }
 }
 
-async function readPassword(io: Io, question: string): Promise<string> {
+export async function readPassword(io: Io, question: string): Promise<string> {
   const text = io.askSecret === null ? (await io.readStdin()).replace(/\r?\n$/, "") : await io.askSecret(question);
   if (text === "") throw invalid("", "no password was given");
   return text;

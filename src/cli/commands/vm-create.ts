@@ -1,6 +1,7 @@
 /** roost vm create: shows every fault of a file with its line, both those of the file itself and those that the cluster finds. */
 import { type DefinitionInput, readDefinition } from "../../base/definition.ts";
 import { invalid, RoostError } from "../../base/errors.ts";
+import { keyLines } from "../../base/key-lines.ts";
 import type { Violation } from "../../base/errors.ts";
 import { formatMib } from "../../base/units.ts";
 import type { Vm__Output } from "../../gen/roost/v1/vm.ts";
@@ -33,7 +34,7 @@ const HINT = "nothing was created; roost help vm-file shows a whole definition";
 export async function createVms(session: Session, vmName: string | undefined, options: CreateOptions): Promise<void> {
   const { io, client, limits } = session;
   const { name, file } = vmName === undefined ? await definitionsIn(session, options) : await fromOptions(session, vmName, options);
-  const keys = await Promise.all((options.sshKey ?? []).map(async (path) => (await readInput(session, path)).text.trim()));
+  const keys = await readKeys(session, options.sshKey ?? []);
   const request = {
     definitions: file.definitions.map((definition) => withKeys(definition, keys)),
     node: options.node ?? "",
@@ -130,6 +131,16 @@ async function fromOptions(session: Session, name: string, options: CreateOption
       locate: () => ({ text: name, line: 0, column: 0 }),
     },
   };
+}
+
+/** All public keys in these files. A private one does not leave this machine. */
+export async function readKeys(session: Session, paths: readonly string[]): Promise<string[]> {
+  const files = await Promise.all(paths.map((path) => readInput(session, path)));
+  return files.flatMap(({ name, text }) => {
+    const keys = text.includes("PRIVATE KEY") ? [] : keyLines(text);
+    if (keys.length === 0) throw invalid(name, "expected a public key, as ~/.ssh/id_ed25519.pub has it");
+    return keys;
+  });
 }
 
 /** The guests learn the keys at their first boot. */

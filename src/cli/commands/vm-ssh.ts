@@ -1,18 +1,21 @@
 /** roost vm ssh and roost vm tunnel: connections to a guest's ports, through the cluster's API (NET-9). */
+import { setTimeout } from "node:timers/promises";
 import type { Command } from "commander";
 import { invalid, RoostError } from "../../base/errors.ts";
 import { contextsDir } from "../context.ts";
-import { Exit } from "../exit.ts";
-import { type GuestLogin, loginIn, loginOf, withLogin } from "../guest-login.ts";
+import { EXIT, Exit } from "../exit.ts";
+import { type GuestLogin, isBeingSetUp, loginIn, loginOf, withLogin } from "../guest-login.ts";
 import type { Io } from "../io.ts";
 import { type GlobalOptions, type Session, withSession } from "../session.ts";
 import { getVm } from "./vm-verbs.ts";
 
 const SSH_PORT = 22;
+const AGAIN_MS = 1_000;
 
 interface SshOptions {
   login?: string;
   identity?: string;
+  now?: true;
 }
 
 export function addSshCommands(vm: Command, io: Io): void {
@@ -20,6 +23,7 @@ export function addSshCommands(vm: Command, io: Io): void {
     .description("log in to a VM, or run a command there: roost vm ssh web -- uptime; waits while it boots")
     .option("-l, --login <user>", "account in the guest (default: the one that has your key)")
     .option("-i, --identity <file>", "private key (default: as ssh does)")
+    .option("--now", "do not wait until cloud-init has finished")
     .action((name: string, words: string[], options: SshOptions, command: Command) =>
       withSession(io, command, async (session) => {
         const code = await ssh(session, command.optsWithGlobals<GlobalOptions>(), { name, words, options });
@@ -68,8 +72,8 @@ async function ssh(
   if (![id, definition?.name ?? name].every((word) => /^\w[\w-]*$/.test(word)))
     throw new RoostError({ kind: "damaged", what: `what the node says of vm ${name}` });
   await booted(session, id, SSH_PORT);
-  const knownHosts = `${contextsDir(io)}/known_hosts`;
-  const { keys, user } = await learn(session, id, knownHosts);
+  const knownHosts = knownHostsOf(io);
+  const { keys, user } = await learn(io, id, await (options.now === true ? outputOf(session, id) : afterSetUp(session, id, name)));
   const login = options.login ?? (definition?.context?.user || user);
   const again = [...io.ownProgram, "vm", "tunnel", id, String(SSH_PORT), ...targetFlags(flags)];
   const settings = {
@@ -93,12 +97,38 @@ async function ssh(
   ]);
 }
 
-/** What the guest has printed counts; otherwise what is known from before. */
-async function learn({ io, client }: Session, vm: string, knownHosts: string): Promise<GuestLogin> {
+/** The account that `roost vm ssh` logs in to; null: not known. */
+export async function usualAccount(session: Session, name: string): Promise<string | null> {
+  const { id, definition } = await getVm(session, name);
+  return definition?.context?.user || (await learn(session.io, id, await outputOf(session, id))).user;
+}
+
+const knownHostsOf = (io: Io): string => `${contextsDir(io)}/known_hosts`;
+
+/** Of the serial console. */
+async function outputOf({ io, client }: Session, vm: string): Promise<string> {
   const parts: Buffer[] = [];
   const requests = { first: { door: { vm, kind: "serial", last: true } }, more: nothing() };
   for await (const { data } of client.connect("ConsoleService", "ConnectVm", requests, { signal: io.signal })) parts.push(data);
-  const printed = loginIn(Buffer.concat(parts).toString());
+  return Buffer.concat(parts).toString();
+}
+
+/** The output when cloud-init has finished, or the time is over. */
+async function afterSetUp(session: Session, vm: string, name: string): Promise<string> {
+  const { io, waitMs } = session;
+  for (let waitedMs = 0; ; waitedMs += AGAIN_MS) {
+    const output = await outputOf(session, vm);
+    if (!isBeingSetUp(output) || waitedMs >= waitMs) return output;
+    if (waitedMs === 0) io.err(`cloud-init is setting ${name} up: waiting (--now does not)\n`);
+    await setTimeout(AGAIN_MS);
+    if (io.signal.aborted) throw new Exit(EXIT.interrupted);
+  }
+}
+
+/** What the guest has printed counts; otherwise what is known from before. */
+async function learn(io: Io, vm: string, output: string): Promise<GuestLogin> {
+  const knownHosts = knownHostsOf(io);
+  const printed = loginIn(output);
   const before = await io.readFile(knownHosts).catch(() => null);
   const file = before ?? "";
   const known = loginOf(file, vm);

@@ -24,6 +24,7 @@ import type { CreateOptions } from "./vm-create.ts";
 import { NEW_VM_OPTIONS } from "../new-vm.ts";
 import { exportVms } from "./vm-export.ts";
 import { addVmChanges } from "./vm-change.ts";
+import { addGuestCommands } from "./vm-guest.ts";
 import { addSshCommands } from "./vm-ssh.ts";
 import { addVncCommand } from "./vm-vnc.ts";
 import { addVmVerbs, getVm, listAll, WAIT } from "./vm-verbs.ts";
@@ -66,9 +67,19 @@ function columns(io: Io): Column<UsedVm>[] {
   ];
 }
 
-/** Only for NICs in virtual networks. For others only the guest knows its addresses. */
-function addressOf({ definition }: Vm__Output): string {
-  return (definition?.nics ?? []).flatMap(({ ip }) => (ip === "" ? [] : [ip])).join(",");
+function addressOf({ addresses }: Vm__Output): string {
+  return addresses.map(({ ip }) => ip).join(",");
+}
+
+const GUEST_SAYS: Record<string, string> = { confirmed: "confirms", guest: "says that it has", lease: "does not have" };
+
+function guestText({ hasGuestAgent, addresses }: Vm__Output): string {
+  if (!hasGuestAgent) return "";
+  return addresses.map(({ ip, source }) => `${GUEST_SAYS[source] ?? source} ${ip}`).join(", ") || "has no address";
+}
+
+function quiescedText({ quiescedBy, quiescedUntilMs }: Vm__Output): string {
+  return quiescedBy === "" ? "" : `by ${quiescedBy} until ${timeText(quiescedUntilMs)}`;
 }
 
 function nicText({ mac, bridge, network, ip }: Nic__Output): string {
@@ -85,6 +96,7 @@ function labelText(labels: Record<string, string>): string {
 function noteOf(vm: SeenVm): string {
   if (mayHaveEnded(vm)) return ENDED_NOTE;
   if (vm.desired === "deleted" && vm.state !== "deleted") return "being deleted";
+  if (vm.quiescedBy !== "") return `quiesced ${quiescedText(vm)}`;
   if (vm.hold) return `held: roost vm start ${vm.name}`;
   const first = vm.pendingReasons[0];
   if (first !== undefined && vm.wantedNode !== "")
@@ -129,6 +141,8 @@ function vmText(io: Io, vm: UsedVm): string {
       ],
       ["Node", vm.node === "" ? "" : `${vm.node}, generation ${formatGeneration(vm.generation)}`],
       ["Home", vm.homeNode],
+      ["Guest", guestText(vm)],
+      ["Quiesced", quiescedText(vm)],
       ["HA", vm.underHa ? `yes, priority ${definition?.ha?.priority ?? 0}` : "no"],
       ["CPUs", cpuText(vm)],
       ["About", (definition?.description ?? "").replaceAll(/\s+/g, " ").trim()],
@@ -214,6 +228,7 @@ export function addVmCommands(program: Command, io: Io): void {
   addAdopt(vm, io);
   addConsoleCommands(vm, io);
   addSshCommands(vm, io);
+  addGuestCommands(vm, io);
   addVncCommand(vm, io);
 
   vm.command("history <vm>")

@@ -2,6 +2,7 @@
 import { join } from "node:path";
 import { send } from "../../alerts/send.ts";
 import type { UsageSource } from "../../agent/usage/meter.ts";
+import type { Guests } from "../../agent/guests/guests.ts";
 import { inspectNode } from "../../agent/node/inspect.ts";
 import { Consoles } from "../../agent/vms/consoles.ts";
 import { checkDisks } from "../../agent/vms/disk-check.ts";
@@ -39,6 +40,7 @@ export interface ApiNeeds {
   hypervisor: HypervisorPart;
   agent: AgentPart;
   usage: UsageSource;
+  guests: Guests | null;
   serialLogs: SerialLogs;
 }
 
@@ -81,7 +83,10 @@ export async function serveApi(context: PartContext, needs: ApiNeeds): Promise<S
   return server;
 }
 
-function hooksOf(context: PartContext, { consensus, keeper, hypervisor, serialLogs, agent: part, usage }: ApiNeeds): Omit<Hooks, "move"> {
+function hooksOf(
+  context: PartContext,
+  { consensus, keeper, hypervisor, serialLogs, agent: part, usage, guests }: ApiNeeds,
+): Omit<Hooks, "move"> {
   const { identity, certificate, stopping } = context;
   const { replica } = consensus;
   const { agent, pools, folders } = part;
@@ -123,6 +128,7 @@ function hooksOf(context: PartContext, { consensus, keeper, hypervisor, serialLo
     },
     readLog: (wish, signal) => readLogs(context.config, wish, signal),
     usage,
+    guests,
     sendAlert: send,
     runs: () => hypervisor.runs(),
     nodeClient: (serverName, address) =>

@@ -16,6 +16,7 @@ import type { Mark } from "./domain-xml.ts";
 import { readFeatures, readGuestCpus, readHostCpu, readTopology } from "./host-xml.ts";
 import { EndSigns } from "./end-signs.ts";
 import { EventFeed } from "./event-feed.ts";
+import { LibvirtGuestAgents } from "./guest-agents.ts";
 import { Health } from "./health.ts";
 import { Inventory } from "./inventory.ts";
 import { processMark, uuidText } from "./mark.ts";
@@ -56,6 +57,7 @@ export interface LibvirtDriverDeps {
 
 export class LibvirtDriver implements Driver {
   readonly kind = "libvirt";
+  readonly guestAgents: LibvirtGuestAgents;
   private readonly context: LibvirtDriverContext;
   private readonly log: Logger;
   private readonly feed: EventFeed;
@@ -133,6 +135,7 @@ export class LibvirtDriver implements Driver {
         );
       },
     };
+    this.guestAgents = new LibvirtGuestAgents(client);
     this.health = new Health(client.options, this.context);
   }
 
@@ -180,6 +183,7 @@ export class LibvirtDriver implements Driver {
   }
 
   async close(): Promise<void> {
+    await this.guestAgents.close();
     await this.health.close();
     await this.context.client.close();
   }

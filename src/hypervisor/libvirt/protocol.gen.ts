@@ -217,13 +217,6 @@ export const constants = {
   VIR_DOMAIN_INTERFACE_ADDRESSES_SRC_LEASE: 0,
   VIR_DOMAIN_INTERFACE_ADDRESSES_SRC_AGENT: 1,
   VIR_DOMAIN_INTERFACE_ADDRESSES_SRC_ARP: 2,
-  VIR_DOMAIN_GUEST_INFO_USERS: 1,
-  VIR_DOMAIN_GUEST_INFO_OS: 2,
-  VIR_DOMAIN_GUEST_INFO_TIMEZONE: 4,
-  VIR_DOMAIN_GUEST_INFO_HOSTNAME: 8,
-  VIR_DOMAIN_GUEST_INFO_FILESYSTEM: 16,
-  VIR_DOMAIN_GUEST_INFO_DISKS: 32,
-  VIR_DOMAIN_GUEST_INFO_INTERFACES: 64,
   VIR_DOMAIN_AUTHORIZED_SSH_KEYS_SET_APPEND: 1,
   VIR_DOMAIN_AUTHORIZED_SSH_KEYS_SET_REMOVE: 2,
   VIR_ERR_OK: 0,
@@ -525,6 +518,10 @@ export interface DomainMigratePerform3ParamsRet { cookie_out: Uint8Array }
 export interface DomainMigrateFinish3ParamsArgs { params: TypedParam[]; cookie_in: Uint8Array; flags: number; cancelled: number }
 export interface DomainMigrateFinish3ParamsRet { dom: NonnullDomain; cookie_out: Uint8Array }
 export interface DomainMigrateConfirm3ParamsArgs { dom: NonnullDomain; params: TypedParam[]; cookie_in: Uint8Array; flags: number; cancelled: number }
+export interface DomainFsfreezeArgs { dom: NonnullDomain; mountpoints: string[]; flags: number }
+export interface DomainFsfreezeRet { filesystems: number }
+export interface DomainFsthawArgs { dom: NonnullDomain; mountpoints: string[]; flags: number }
+export interface DomainFsthawRet { filesystems: number }
 export interface DomainStatsRecord { dom: NonnullDomain; params: TypedParam[] }
 export interface ConnectGetAllDomainStatsArgs { doms: NonnullDomain[]; stats: number; flags: number }
 export interface ConnectGetAllDomainStatsRet { retStats: DomainStatsRecord[] }
@@ -535,10 +532,10 @@ export interface DomainInterfaceAddressesRet { ifaces: DomainInterface[] }
 export interface DomainSetUserPasswordArgs { dom: NonnullDomain; user: string | null; password: string | null; flags: number }
 export interface ConnectBaselineHypervisorCpuArgs { emulator: string | null; arch: string | null; machine: string | null; virttype: string | null; xmlCPUs: string[]; flags: number }
 export interface ConnectBaselineHypervisorCpuRet { cpu: string }
-export interface DomainGetGuestInfoArgs { dom: NonnullDomain; types: number; flags: number }
-export interface DomainGetGuestInfoRet { params: TypedParam[] }
 export interface DomainAgentSetResponseTimeoutArgs { dom: NonnullDomain; timeout: number; flags: number }
 export interface DomainAgentSetResponseTimeoutRet { result: number }
+export interface DomainAuthorizedSshKeysGetArgs { dom: NonnullDomain; user: string; flags: number }
+export interface DomainAuthorizedSshKeysGetRet { keys: string[] }
 export interface DomainAuthorizedSshKeysSetArgs { dom: NonnullDomain; user: string; keys: string[]; flags: number }
 export interface QemuDomainMonitorCommandArgs { dom: NonnullDomain; cmd: string; flags: number }
 export interface QemuDomainMonitorCommandRet { result: string }
@@ -636,6 +633,10 @@ export const schema: Schema = {
     DomainMigrateFinish3ParamsArgs: [["params",["array",64,["struct","TypedParam"]]],["cookie_in",["opaque",4194304]],["flags","uint"],["cancelled","int"]],
     DomainMigrateFinish3ParamsRet: [["dom",["struct","NonnullDomain"]],["cookie_out",["opaque",4194304]]],
     DomainMigrateConfirm3ParamsArgs: [["dom",["struct","NonnullDomain"]],["params",["array",64,["struct","TypedParam"]]],["cookie_in",["opaque",4194304]],["flags","uint"],["cancelled","int"]],
+    DomainFsfreezeArgs: [["dom",["struct","NonnullDomain"]],["mountpoints",["array",256,["string",4194304]]],["flags","uint"]],
+    DomainFsfreezeRet: [["filesystems","int"]],
+    DomainFsthawArgs: [["dom",["struct","NonnullDomain"]],["mountpoints",["array",256,["string",4194304]]],["flags","uint"]],
+    DomainFsthawRet: [["filesystems","int"]],
     DomainStatsRecord: [["dom",["struct","NonnullDomain"]],["params",["array",262144,["struct","TypedParam"]]]],
     ConnectGetAllDomainStatsArgs: [["doms",["array",16384,["struct","NonnullDomain"]]],["stats","uint"],["flags","uint"]],
     ConnectGetAllDomainStatsRet: [["retStats",["array",16384,["struct","DomainStatsRecord"]]]],
@@ -646,10 +647,10 @@ export const schema: Schema = {
     DomainSetUserPasswordArgs: [["dom",["struct","NonnullDomain"]],["user",["optional",["string",4194304]]],["password",["optional",["string",4194304]]],["flags","uint"]],
     ConnectBaselineHypervisorCpuArgs: [["emulator",["optional",["string",4194304]]],["arch",["optional",["string",4194304]]],["machine",["optional",["string",4194304]]],["virttype",["optional",["string",4194304]]],["xmlCPUs",["array",256,["string",4194304]]],["flags","uint"]],
     ConnectBaselineHypervisorCpuRet: [["cpu",["string",4194304]]],
-    DomainGetGuestInfoArgs: [["dom",["struct","NonnullDomain"]],["types","uint"],["flags","uint"]],
-    DomainGetGuestInfoRet: [["params",["array",2048,["struct","TypedParam"]]]],
     DomainAgentSetResponseTimeoutArgs: [["dom",["struct","NonnullDomain"]],["timeout","int"],["flags","uint"]],
     DomainAgentSetResponseTimeoutRet: [["result","int"]],
+    DomainAuthorizedSshKeysGetArgs: [["dom",["struct","NonnullDomain"]],["user",["string",4194304]],["flags","uint"]],
+    DomainAuthorizedSshKeysGetRet: [["keys",["array",2048,["string",4194304]]]],
     DomainAuthorizedSshKeysSetArgs: [["dom",["struct","NonnullDomain"]],["user",["string",4194304]],["keys",["array",2048,["string",4194304]]],["flags","uint"]],
     QemuDomainMonitorCommandArgs: [["dom",["struct","NonnullDomain"]],["cmd",["string",4194304]],["flags","uint"]],
     QemuDomainMonitorCommandRet: [["result",["string",4194304]]],
@@ -709,6 +710,8 @@ export interface Calls {
   DOMAIN_MIGRATE_FINISH3_PARAMS: { args: DomainMigrateFinish3ParamsArgs; ret: DomainMigrateFinish3ParamsRet };
   DOMAIN_MIGRATE_CONFIRM3_PARAMS: { args: DomainMigrateConfirm3ParamsArgs; ret: null };
   CONNECT_DOMAIN_EVENT_CALLBACK_REGISTER_ANY: { args: ConnectDomainEventCallbackRegisterAnyArgs; ret: ConnectDomainEventCallbackRegisterAnyRet };
+  DOMAIN_FSFREEZE: { args: DomainFsfreezeArgs; ret: DomainFsfreezeRet };
+  DOMAIN_FSTHAW: { args: DomainFsthawArgs; ret: DomainFsthawRet };
   DOMAIN_SET_TIME: { args: DomainSetTimeArgs; ret: null };
   CONNECT_GET_DOMAIN_CAPABILITIES: { args: ConnectGetDomainCapabilitiesArgs; ret: ConnectGetDomainCapabilitiesRet };
   CONNECT_GET_ALL_DOMAIN_STATS: { args: ConnectGetAllDomainStatsArgs; ret: ConnectGetAllDomainStatsRet };
@@ -717,8 +720,8 @@ export interface Calls {
   DOMAIN_SET_USER_PASSWORD: { args: DomainSetUserPasswordArgs; ret: null };
   DOMAIN_DETACH_DEVICE_ALIAS: { args: DomainDetachDeviceAliasArgs; ret: null };
   CONNECT_BASELINE_HYPERVISOR_CPU: { args: ConnectBaselineHypervisorCpuArgs; ret: ConnectBaselineHypervisorCpuRet };
-  DOMAIN_GET_GUEST_INFO: { args: DomainGetGuestInfoArgs; ret: DomainGetGuestInfoRet };
   DOMAIN_AGENT_SET_RESPONSE_TIMEOUT: { args: DomainAgentSetResponseTimeoutArgs; ret: DomainAgentSetResponseTimeoutRet };
+  DOMAIN_AUTHORIZED_SSH_KEYS_GET: { args: DomainAuthorizedSshKeysGetArgs; ret: DomainAuthorizedSshKeysGetRet };
   DOMAIN_AUTHORIZED_SSH_KEYS_SET: { args: DomainAuthorizedSshKeysSetArgs; ret: null };
   QEMU_DOMAIN_MONITOR_COMMAND: { args: QemuDomainMonitorCommandArgs; ret: QemuDomainMonitorCommandRet };
   QEMU_CONNECT_DOMAIN_MONITOR_EVENT_REGISTER: { args: QemuConnectDomainMonitorEventRegisterArgs; ret: QemuConnectDomainMonitorEventRegisterRet };
@@ -773,6 +776,8 @@ export const calls: {
   DOMAIN_MIGRATE_FINISH3_PARAMS: { number: 306, args: "DomainMigrateFinish3ParamsArgs", ret: "DomainMigrateFinish3ParamsRet" },
   DOMAIN_MIGRATE_CONFIRM3_PARAMS: { number: 307, args: "DomainMigrateConfirm3ParamsArgs", ret: null },
   CONNECT_DOMAIN_EVENT_CALLBACK_REGISTER_ANY: { number: 316, args: "ConnectDomainEventCallbackRegisterAnyArgs", ret: "ConnectDomainEventCallbackRegisterAnyRet" },
+  DOMAIN_FSFREEZE: { number: 335, args: "DomainFsfreezeArgs", ret: "DomainFsfreezeRet" },
+  DOMAIN_FSTHAW: { number: 336, args: "DomainFsthawArgs", ret: "DomainFsthawRet" },
   DOMAIN_SET_TIME: { number: 338, args: "DomainSetTimeArgs", ret: null },
   CONNECT_GET_DOMAIN_CAPABILITIES: { number: 342, args: "ConnectGetDomainCapabilitiesArgs", ret: "ConnectGetDomainCapabilitiesRet" },
   CONNECT_GET_ALL_DOMAIN_STATS: { number: 344, args: "ConnectGetAllDomainStatsArgs", ret: "ConnectGetAllDomainStatsRet" },
@@ -781,8 +786,8 @@ export const calls: {
   DOMAIN_SET_USER_PASSWORD: { number: 357, args: "DomainSetUserPasswordArgs", ret: null },
   DOMAIN_DETACH_DEVICE_ALIAS: { number: 392, args: "DomainDetachDeviceAliasArgs", ret: null },
   CONNECT_BASELINE_HYPERVISOR_CPU: { number: 394, args: "ConnectBaselineHypervisorCpuArgs", ret: "ConnectBaselineHypervisorCpuRet" },
-  DOMAIN_GET_GUEST_INFO: { number: 418, args: "DomainGetGuestInfoArgs", ret: "DomainGetGuestInfoRet" },
   DOMAIN_AGENT_SET_RESPONSE_TIMEOUT: { number: 420, args: "DomainAgentSetResponseTimeoutArgs", ret: "DomainAgentSetResponseTimeoutRet" },
+  DOMAIN_AUTHORIZED_SSH_KEYS_GET: { number: 424, args: "DomainAuthorizedSshKeysGetArgs", ret: "DomainAuthorizedSshKeysGetRet" },
   DOMAIN_AUTHORIZED_SSH_KEYS_SET: { number: 425, args: "DomainAuthorizedSshKeysSetArgs", ret: null },
   QEMU_DOMAIN_MONITOR_COMMAND: { program: constants.QEMU_PROGRAM, number: 1, args: "QemuDomainMonitorCommandArgs", ret: "QemuDomainMonitorCommandRet" },
   QEMU_CONNECT_DOMAIN_MONITOR_EVENT_REGISTER: { program: constants.QEMU_PROGRAM, number: 4, args: "QemuConnectDomainMonitorEventRegisterArgs", ret: "QemuConnectDomainMonitorEventRegisterRet" },

@@ -128,6 +128,12 @@ export const VM_COMMANDS = {
     afterRun: optional(afterRun),
     observed: vmObservation,
   }),
+  /** From the VM's node: what the guest agent says. */
+  "guest.addresses": command({ vmId: text, generation: whole, addresses: list(object({ mac: text, ip: text })) }, { level: 4 }),
+  /** The guest's file systems may stand still from now on. Whichever node has the VM after `forMs` lets them go on. */
+  "guest.quiesce": command({ vmId: text, forMs: whole }, { level: 4 }),
+  /** From the VM's node: they go on. `index`: of the command that had asked for it. */
+  "guest.unquiesced": command({ vmId: text, generation: whole, index: whole, why: oneOf("asked", "expired", "failed") }, { level: 4 }),
   /** The pause before the VM's next start is over, or an operator wants it now. */
   "vm.retry": command({ vmId: text }),
   /** An operator says that the data of these disks, by target, are lost for good. The next start may make their volumes again. */

@@ -222,8 +222,23 @@ export interface Vm__Output {
   nextDefinition: VmDefinition__Output | null;
   /** The fields in which `next_definition` differs, by the names that people write. */
   waitsForRestart: string[];
+  /** In the order of its network cards. */
+  addresses: VmAddress__Output[];
+  /** Its guest agent has told its addresses since the VM started. */
+  hasGuestAgent: boolean;
+  /** Who has quiesced its file systems, and until when; empty and 0 if nobody has. */
+  quiescedBy: string;
+  quiescedUntilMs: number;
 }
 export type Vm = Sent<Vm__Output>;
+
+export interface VmAddress__Output {
+  ip: string;
+  mac: string;
+  /** lease: roost has given it. confirmed: and the guest says that it has it. guest: only the guest says so, and it may lie. */
+  source: string;
+}
+export type VmAddress = Sent<VmAddress__Output>;
 
 export interface PendingReason__Output {
   code: string;

@@ -1,0 +1,43 @@
+/**
+ * The contract for talking to the agents inside guests (NET-11). A guest may answer anything, or nothing. So each call ends within seconds, and never
+ * delays another operation of the hypervisor. The caller makes one call at a time for each domain.
+ */
+import { RoostError } from "../base/errors.ts";
+import type { GuestAddress } from "../model/guest.ts";
+
+/** The same as the driver's `DomainRef`. */
+interface Ref {
+  vmId: string;
+  generation: number;
+}
+
+/** All calls throw GuestAgentError if the guest is the reason. */
+export interface GuestAgents {
+  /** Not checked. */
+  addresses(ref: Ref): Promise<GuestAddress[]>;
+  /** To the time of this node. */
+  setClock(ref: Ref): Promise<void>;
+  setPassword(ref: Ref, user: string, password: string): Promise<void>;
+  changeKeys(ref: Ref, user: string, change: { keys: string[]; remove: boolean }): Promise<void>;
+  /** The guest writes out its file systems, and holds back all further writes. */
+  quiesce(ref: Ref): Promise<void>;
+  /** False: nothing was quiesced. */
+  unquiesce(ref: Ref): Promise<boolean>;
+}
+
+const TROUBLES = {
+  absent: ["no guest agent runs in the VM", "wait until it has booted, or install qemu-guest-agent in it (docs/guests.md)"],
+  silent: ["the guest agent does not answer", "it may still do what was asked; `roost vm console` shows what the guest prints"],
+  refused: ["the guest agent refused", undefined],
+} as const;
+
+export class GuestAgentError extends RoostError {
+  /** Only with `absent` it is certain that nothing has reached the guest. */
+  readonly trouble: keyof typeof TROUBLES;
+
+  constructor(trouble: keyof typeof TROUBLES, detail = "") {
+    const [reason, hint] = TROUBLES[trouble];
+    super({ kind: "precondition", reason: detail === "" ? reason : `${reason}: ${detail}` }, hint);
+    this.trouble = trouble;
+  }
+}

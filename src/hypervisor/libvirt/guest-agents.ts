@@ -1,0 +1,129 @@
+/**
+ * QEMU's guest agents, through a connection to libvirt that nothing else uses. libvirtd works on 5 calls of a connection at a time, with 20 threads for
+ * all. So guests that do not answer cannot hold up the driver's own calls, and they leave threads for the keeper.
+ */
+import { asRoostError } from "../../base/errors.ts";
+import { plain } from "../../base/plain-text.ts";
+import type { GuestAddress } from "../../model/guest.ts";
+import type { DomainRef } from "../driver.ts";
+import { GuestAgentError, type GuestAgents } from "../guest-agents.ts";
+import { noSuchDomain } from "../refs.ts";
+import type { LibvirtClient } from "./client.ts";
+import { Connection } from "./connection.ts";
+import { LibvirtFailure } from "./errors.ts";
+import { nameHasMark, processMark, uuidBytes } from "./mark.ts";
+import { constants, type NonnullDomain } from "./protocol.gen.ts";
+
+/** Without this libvirt waits for ever. */
+const ANSWER_SECONDS = 3;
+/** libvirt waits twice in a call: for a greeting, and for the answer. */
+const CALL_MS = 10_000;
+const SAID_CHARACTERS = 200;
+/** Codes of libvirt 11.2 and later (virterror.h). */
+const AGENT_COMMAND_TIMEOUT = 112;
+const AGENT_COMMAND_FAILED = 113;
+
+export class LibvirtGuestAgents implements GuestAgents {
+  readonly #client: Pick<LibvirtClient, "socketPath" | "options">;
+  #connection: Promise<Connection> | null = null;
+
+  /** @param client knows where the daemon is */
+  constructor(client: Pick<LibvirtClient, "socketPath" | "options">) {
+    this.#client = client;
+  }
+
+  async addresses(ref: DomainRef): Promise<GuestAddress[]> {
+    const source = constants.VIR_DOMAIN_INTERFACE_ADDRESSES_SRC_AGENT;
+    const { ifaces } = await this.#ask(ref, (by, dom) => by.call("DOMAIN_INTERFACE_ADDRESSES", { dom, source, flags: 0 }));
+    return ifaces.flatMap(({ hwaddr, addrs }) => addrs.map(({ addr }) => ({ mac: hwaddr ?? "", ip: addr })));
+  }
+
+  async setClock(ref: DomainRef): Promise<void> {
+    await this.#ask(ref, (by, dom) => {
+      const nowMs = Date.now();
+      return by.call("DOMAIN_SET_TIME", { dom, seconds: BigInt(nowMs) / 1_000n, nseconds: (nowMs % 1_000) * 1e6, flags: 0 });
+    });
+  }
+
+  async setPassword(ref: DomainRef, user: string, password: string): Promise<void> {
+    await this.#ask(ref, (by, dom) => by.call("DOMAIN_SET_USER_PASSWORD", { dom, user, password, flags: 0 }));
+  }
+
+  async changeKeys(ref: DomainRef, user: string, { keys, remove }: { keys: string[]; remove: boolean }): Promise<void> {
+    const flags = remove ? constants.VIR_DOMAIN_AUTHORIZED_SSH_KEYS_SET_REMOVE : constants.VIR_DOMAIN_AUTHORIZED_SSH_KEYS_SET_APPEND;
+    await this.#ask(ref, async (by, dom) => {
+      // The guest removes whole lines only. It may have the same key with another comment, or with options.
+      const lines = remove ? linesWith(keys, (await by.call("DOMAIN_AUTHORIZED_SSH_KEYS_GET", { dom, user, flags: 0 })).keys) : keys;
+      if (lines.length === 0) throw new GuestAgentError("refused", `${user} has no such key`);
+      await by.call("DOMAIN_AUTHORIZED_SSH_KEYS_SET", { dom, user, keys: lines, flags });
+    });
+  }
+
+  async quiesce(ref: DomainRef): Promise<void> {
+    await this.#ask(ref, (by, dom) => by.call("DOMAIN_FSFREEZE", { dom, mountpoints: [], flags: 0 }));
+  }
+
+  async unquiesce(ref: DomainRef): Promise<boolean> {
+    try {
+      const { filesystems } = await this.#ask(ref, (by, dom) => by.call("DOMAIN_FSTHAW", { dom, mountpoints: [], flags: 0 }));
+      return filesystems > 0;
+    } catch (error) {
+      // An agent without these commands has quiesced nothing.
+      if (error instanceof GuestAgentError && /has (been disabled|not been found)/.test(error.message)) return false;
+      throw error;
+    }
+  }
+
+  async close(): Promise<void> {
+    await (await this.#connection?.catch(() => null))?.close();
+  }
+
+  async #ask<T>(ref: DomainRef, call: (by: Connection, dom: NonnullDomain) => Promise<T>): Promise<T> {
+    const connection = await this.#connect();
+    const { dom } = await connection.call("DOMAIN_LOOKUP_BY_UUID", { uuid: uuidBytes(ref.vmId) });
+    if (!nameHasMark(dom.name, processMark(ref))) throw noSuchDomain(ref);
+    await connection.call("DOMAIN_AGENT_SET_RESPONSE_TIMEOUT", { dom, timeout: ANSWER_SECONDS, flags: 0 });
+    return await call(connection, dom).catch((thrown: unknown) => {
+      throw ofGuest(thrown) ?? thrown;
+    });
+  }
+
+  #connect(): Promise<Connection> {
+    if (this.#connection !== null) return this.#connection;
+    const { socketPath, options } = this.#client;
+    const onClose = (): void => void (this.#connection = null);
+    // While 5 calls wait for guests, the daemon reads no ping.
+    const keepalive = { intervalMs: 60_000, count: 2 };
+    this.#connection = Connection.open(
+      { socketPath, uri: options.uri, callTimeoutMs: CALL_MS, keepalive, onClose },
+      options.connectTimeoutMs,
+    );
+    this.#connection.catch(onClose);
+    return this.#connection;
+  }
+}
+
+function linesWith(keys: readonly string[], lines: readonly string[]): string[] {
+  const wanted = new Set(keys.map((key) => key.split(" ")[1]));
+  return lines.filter((line) => !line.startsWith("#") && line.split(/\s+/).some((word) => wanted.has(word)));
+}
+
+/** Null: the guest is not the reason. */
+function ofGuest(thrown: unknown): GuestAgentError | null {
+  const { cause } = asRoostError(thrown);
+  if (!(cause instanceof LibvirtFailure)) return null;
+  switch (cause.code) {
+    case constants.VIR_ERR_ARGUMENT_UNSUPPORTED:
+      return new GuestAgentError("absent", "the VM has no channel for one");
+    case constants.VIR_ERR_AGENT_UNRESPONSIVE:
+    case constants.VIR_ERR_AGENT_UNSYNCED:
+    case AGENT_COMMAND_TIMEOUT:
+      return new GuestAgentError(cause.message.includes("not connected") ? "absent" : "silent");
+    case constants.VIR_ERR_INTERNAL_ERROR:
+    case AGENT_COMMAND_FAILED:
+      // These words are the guest's own.
+      return new GuestAgentError("refused", plain(cause.message.replace(/^.*?agent command '[\w-]+': /, "").slice(0, SAID_CHARACTERS)));
+    default:
+      return null;
+  }
+}
