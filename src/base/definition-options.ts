@@ -20,6 +20,7 @@ export interface SetOptions {
   ha?: string;
   priority?: string;
   restart?: string;
+  rerun?: boolean;
   plan?: boolean;
 }
 
@@ -38,6 +39,10 @@ export function withOptions(definition: DefinitionInput, options: SetOptions): D
     if (disk === undefined)
       throw invalid("--disk-size", `there is no disk ${target}`, "`roost vm show` lists the disks; `roost vm edit` adds one");
     disk["size"] = size;
+  }
+  if (options.rerun === true) {
+    if (plain["context"] === undefined) throw invalid("--rerun", "the VM has no context, so cloud-init is told nothing");
+    plain["context"] = { ...(plain["context"] as Plain), reruns: (definition.context?.reruns ?? 0) + 1 };
   }
   changeDevices(plain, options);
   const gone = new Set(removeLabel);

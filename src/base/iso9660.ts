@@ -4,17 +4,23 @@
  *
  *     sector 16  primary descriptor, 17 Joliet's, 18 the end of descriptors
  *            19  path tables: little-endian and big-endian, for each of the two
- *            23  the folder, 24 the folder with Joliet's names
- *            25  the files
+ *            23  the root, 24 the root with Joliet's names; two more for each folder on the way to the files
+ *                then the files
  */
 
 const SECTOR = 2_048;
-const FIRST_FILE = 25;
 
 /** The two descriptions of the same files: names in capital letters, and names as they are. */
 const TREES = [
-  { descriptor: 16, pathTable: 19, folder: 23, kind: 1, nameOf: (name: string) => Buffer.from(`${name.toUpperCase()};1`, "latin1") },
-  { descriptor: 17, pathTable: 21, folder: 24, kind: 2, nameOf: (name: string) => utf16(name) },
+  {
+    descriptor: 16,
+    pathTable: 19,
+    folder: 23,
+    kind: 1,
+    nameOf: (name: string) => Buffer.from(name.toUpperCase(), "latin1"),
+    version: ";1",
+  },
+  { descriptor: 17, pathTable: 21, folder: 24, kind: 2, nameOf: (name: string) => utf16(name), version: "" },
 ] as const;
 type Tree = (typeof TREES)[number];
 
@@ -26,11 +32,12 @@ interface Extent {
 /**
  * @param label the volume's name, at most 16 characters
  * @param files by name; a few, for the folder takes one sector
+ * @param path the folder of the files, from the root down
  */
-export function isoImage(label: string, files: ReadonlyMap<string, Uint8Array>, timeMs: number): Buffer {
+export function isoImage(label: string, files: ReadonlyMap<string, Uint8Array>, timeMs: number, path: readonly string[] = []): Buffer {
   const time = new Date(timeMs);
   const extents = new Map<string, Extent>();
-  let next = FIRST_FILE;
+  let next = folderAt(TREES[0], path.length + 1).sector;
   for (const [name, content] of [...files].toSorted(([a], [b]) => (a < b ? -1 : 1))) {
     extents.set(name, { sector: next, bytes: content.length });
     next += Math.max(1, Math.ceil(content.length / SECTOR));
@@ -38,10 +45,14 @@ export function isoImage(label: string, files: ReadonlyMap<string, Uint8Array>, 
   const image = Buffer.alloc(next * SECTOR);
   const put = (part: Uint8Array, sector: number): void => image.set(part, sector * SECTOR);
   for (const tree of TREES) {
-    put(descriptorOf(tree, label, next, time), tree.descriptor);
-    put(pathTableOf(tree, "little"), tree.pathTable);
-    put(pathTableOf(tree, "big"), tree.pathTable + 1);
-    put(folderOf(tree, extents, time), tree.folder);
+    put(descriptorOf(tree, { label, path, sectors: next }, time), tree.descriptor);
+    put(pathTableOf(tree, path, "little"), tree.pathTable);
+    put(pathTableOf(tree, path, "big"), tree.pathTable + 1);
+    const levels = [
+      ...path.map((name, depth) => [record(tree.nameOf(name), folderAt(tree, depth + 1), time, true)]),
+      [...extents].map(([name, extent]) => record(tree.nameOf(name + tree.version), extent, time, false)),
+    ];
+    for (const [depth, entries] of levels.entries()) put(folderOf(tree, depth, entries, time), folderAt(tree, depth).sector);
   }
   put(Buffer.from("\xffCD001\x01", "latin1"), 18);
   for (const [name, { sector }] of extents) put(files.get(name) ?? new Uint8Array(), sector);
@@ -49,7 +60,11 @@ export function isoImage(label: string, files: ReadonlyMap<string, Uint8Array>, 
 }
 
 /** ECMA-119, 8.4 and 8.5. */
-function descriptorOf(tree: Tree, label: string, sectors: number, time: Date): Buffer {
+function descriptorOf(
+  tree: Tree,
+  { label, path, sectors }: { label: string; path: readonly string[]; sectors: number },
+  time: Date,
+): Buffer {
   const block = Buffer.alloc(SECTOR);
   const isJoliet = tree.kind === 2;
   block.writeUInt8(tree.kind, 0);
@@ -71,7 +86,7 @@ function descriptorOf(tree: Tree, label: string, sectors: number, time: Date): B
     [128, SECTOR],
   ] as const)
     both16(block, at, value);
-  both32(block, 132, pathTableOf(tree, "little").length);
+  both32(block, 132, pathTableOf(tree, path, "little").length);
   block.writeUInt32LE(tree.pathTable, 140);
   block.writeUInt32BE(tree.pathTable + 1, 148);
   record("\0", { sector: tree.folder, bytes: SECTOR }, time, true).copy(block, 156);
@@ -85,30 +100,31 @@ function descriptorOf(tree: Tree, label: string, sectors: number, time: Date): B
   return block;
 }
 
-/** ECMA-119, 9.4: there is only the root. */
-function pathTableOf({ folder }: Tree, order: "little" | "big"): Buffer {
-  const table = Buffer.alloc(10);
-  table.writeUInt8(1, 0);
-  if (order === "little") {
-    table.writeUInt32LE(folder, 2);
-    table.writeUInt16LE(1, 6);
-  } else {
-    table.writeUInt32BE(folder, 2);
-    table.writeUInt16BE(1, 6);
-  }
-  return table;
+function folderAt({ folder }: Tree, depth: number): Extent {
+  return { sector: folder + depth * TREES.length, bytes: SECTOR };
 }
 
-function folderOf(tree: Tree, files: ReadonlyMap<string, Extent>, time: Date): Buffer {
-  const self = { sector: tree.folder, bytes: SECTOR };
-  const records = [
+/** ECMA-119, 9.4. Each row names its parent by the number of its row, from 1. */
+function pathTableOf(tree: Tree, path: readonly string[], order: "little" | "big"): Buffer {
+  const rows = [Buffer.alloc(1), ...path.map(tree.nameOf)].map((id, depth) => {
+    const row = Buffer.alloc((8 + id.length + 1) & ~1);
+    row.writeUInt8(id.length, 0);
+    row[order === "little" ? "writeUInt32LE" : "writeUInt32BE"](folderAt(tree, depth).sector, 2);
+    row[order === "little" ? "writeUInt16LE" : "writeUInt16BE"](Math.max(1, depth), 6);
+    id.copy(row, 8);
+    return row;
+  });
+  return Buffer.concat(rows);
+}
+
+function folderOf(tree: Tree, depth: number, entries: readonly Buffer[], time: Date): Buffer {
+  const folder = Buffer.concat([
     // The folder itself, and the one above it, which for the root is the same.
-    record("\0", self, time, true),
-    record("\x01", self, time, true),
-    ...[...files].map(([name, extent]) => record(tree.nameOf(name), extent, time, false)),
-  ];
-  const folder = Buffer.concat(records);
-  if (folder.length > SECTOR) throw new RangeError(`an image of ${files.size} files is not supported`);
+    record("\0", folderAt(tree, depth), time, true),
+    record("\x01", folderAt(tree, Math.max(0, depth - 1)), time, true),
+    ...entries,
+  ]);
+  if (folder.length > SECTOR) throw new RangeError(`an image of ${entries.length} files is not supported`);
   return folder;
 }
 

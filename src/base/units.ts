@@ -101,6 +101,8 @@ export function formatDurationExact(ms: number): string {
  * A setting's value for people, in the unit that its key ends with: `4s`, `64MiB`. Other values stay as they are. `roost settings set` can read it.
  */
 export function formatSetting(key: string, value: string): string {
+  // A whole key does not fit into a table.
+  if (key.endsWith("Keys")) return value.replaceAll(/^\S+ \S*(\S{8})/gm, "…$1").replaceAll("\n", ", ");
   const count = Number(value);
   // For every setting 0 means "none" or "never".
   if (value === "" || count === 0 || !Number.isSafeInteger(count)) return value;

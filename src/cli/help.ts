@@ -62,6 +62,8 @@ const VM_FILE = `A VM definition, in YAML or JSON. All fields but name, cpus and
     password: $6$salt$hash     # as \`openssl passwd -6\` prints it
     user-data: "#cloud-config" # more for cloud-init, as it is
     files: {/etc/motd: Welcome}
+    format: nocloud            # or configdrive, for guests that read only OpenStack's (docs/guests.md)
+    reruns: 0                  # roost vm set --rerun raises it: then cloud-init does its work again
   labels: { tier: front }
   description: Shop front, ask Ann   # for people
   vdc: web                     # the tenant; some settings can differ for each. Default: default

@@ -68,7 +68,7 @@ const json: unknown = { "nested": {
    "ConnectVmResponse": {"fields":{"status":{"type":"string","id":1},"data":{"type":"bytes","id":2}}},
    "Consistency": {"values":{"CONSISTENCY_UNSPECIFIED":0,"CONSISTENCY_LINEARIZABLE":1,"CONSISTENCY_STALE":2}},
    "ConsoleService": {"methods":{"ConnectVm":{"requestType":"ConnectVmRequest","requestStream":true,"responseType":"ConnectVmResponse","responseStream":true},"CreateConsoleTicket":{"requestType":"CreateConsoleTicketRequest","responseType":"CreateConsoleTicketResponse"}}},
-   "Context": {"fields":{"hostname":{"type":"string","id":1},"user":{"type":"string","id":2},"sshKeys":{"rule":"repeated","type":"string","id":3},"password":{"type":"string","id":4},"userData":{"type":"string","id":5},"files":{"keyType":"string","type":"string","id":6}}},
+   "Context": {"fields":{"hostname":{"type":"string","id":1},"user":{"type":"string","id":2},"sshKeys":{"rule":"repeated","type":"string","id":3},"password":{"type":"string","id":4},"userData":{"type":"string","id":5},"files":{"keyType":"string","type":"string","id":6},"format":{"type":"string","id":7},"reruns":{"type":"int32","id":8}}},
    "Cpu": {"fields":{"model":{"type":"string","id":1},"features":{"rule":"repeated","type":"string","id":2}}},
    "CpuPinning": {"fields":{"numa":{"type":"string","id":1}}},
    "CpuTopology": {"fields":{"sockets":{"type":"int32","id":1},"coresPerSocket":{"type":"int32","id":2},"threadsPerCore":{"type":"int32","id":3},"numa":{"rule":"repeated","type":"NumaNode","id":4}}},

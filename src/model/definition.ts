@@ -10,8 +10,8 @@ import { didYouMean } from "../base/suggest.ts";
 import { hash32 } from "./hash.ts";
 import { DEFAULT_POOL } from "./storage/pool.ts";
 import { checkRank, checkRequirements, printFault } from "./expression/check.ts";
-import { checkGuestContext } from "./guest-context.ts";
 import { isUnicastMac } from "./mac.ts";
+import { checkGuestContext, contextOf } from "./guest-context.ts";
 import { parseIp } from "./network/address.ts";
 import { isBridgeName, isNetworkBridge } from "./network/bridge.ts";
 import { nvramsOf } from "./storage/nvram.ts";
@@ -124,7 +124,7 @@ const RULES: readonly (readonly [field: string, rule: AnyRule])[] = Object.entri
 export function checkDefinition(input: ReceivedDefinition, context: DefinitionContext): Checked {
   const faults = new Faults();
   const row: Record<string, unknown> = {};
-  const said = { ...input, nics: nicsOf(input, context) };
+  const said = { ...input, nics: nicsOf(input, context), context: contextOf(input) };
   for (const [field, { check }] of RULES) {
     const kept = check(...([said[field as keyof ReceivedDefinition], keyOf(field), faults, context] as never[]));
     if (kept !== undefined) row[field] = kept;

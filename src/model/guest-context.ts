@@ -6,6 +6,7 @@ import type { ContextDefinition } from "./vm.ts";
 
 const MAX_KEYS = 64;
 const MAX_FILES = 32;
+const MAX_RERUNS = 1_000_000;
 
 /** As in authorized_keys(5), without options: the kind, the key, and perhaps a comment. */
 const PUBLIC_KEY =
@@ -34,9 +35,28 @@ export function keyFaults(keys: readonly string[]): Violation[] {
 
 type Received = NonNullable<ReceivedDefinition["context"]>;
 
+const EMPTY: Received = { hostname: "", user: "", sshKeys: [], password: "", userData: "", files: {}, format: "", reruns: 0 };
+
+/** A VM from an image gets a seed in any case, because a cloud image without one does not set up its network. */
+export function contextOf({ context, disks, os }: ReceivedDefinition): Received | null {
+  return context ?? (os !== "windows" && disks.some(({ image, device }) => image !== "" && device !== "cdrom") ? EMPTY : null);
+}
+
+/** What differs, and is done by cloud-init only once; by the names that people write. */
+export function doneOnce(before: ContextDefinition, after: ContextDefinition): string[] {
+  const fields = [
+    ["user", "user"],
+    ["sshKeys", "ssh-keys"],
+    ["password", "password"],
+    ["userData", "user-data"],
+    ["files", "files"],
+  ] as const;
+  return fields.flatMap(([field, name]) => (JSON.stringify(before[field]) === JSON.stringify(after[field]) ? [] : [name]));
+}
+
 /** The row, without what was not said, and what is wrong; fields are those of the context, as people write them. */
 export function checkGuestContext(said: Received): { context: ContextDefinition; faults: Violation[] } {
-  const { hostname, user, password, userData, files } = said;
+  const { hostname, user, password, userData, files, format, reruns } = said;
   const faults: Violation[] = [];
   const expect = (isGood: boolean, field: string, message: string): void => void (isGood || faults.push({ field, message }));
   const sshKeys = said.sshKeys.map((key) => key.trim());
@@ -53,6 +73,8 @@ export function checkGuestContext(said: Received): { context: ContextDefinition;
     "user-data",
     "expected what cloud-init takes: its first line is #cloud-config, #!/bin/sh or the like",
   );
+  expect(["", "nocloud", "configdrive"].includes(format), "format", "expected nocloud or configdrive");
+  expect(reruns >= 0 && reruns <= MAX_RERUNS, "reruns", `expected 0 to ${MAX_RERUNS}; leave it out, and use --rerun`);
   const paths = Object.keys(files);
   expect(paths.length <= MAX_FILES, "files", `expected at most ${MAX_FILES} files`);
   for (const path of paths)
@@ -73,6 +95,8 @@ export function checkGuestContext(said: Received): { context: ContextDefinition;
       ...(userData === "" ? {} : { userData }),
       // In one order, so that the same files give the same bytes everywhere.
       ...(paths.length === 0 ? {} : { files: Object.fromEntries(Object.entries(files).toSorted(([a], [b]) => (a < b ? -1 : 1))) }),
+      ...(format === "configdrive" ? { format } : {}),
+      ...(reruns === 0 ? {} : { reruns }),
     },
     faults,
   };

@@ -1,6 +1,8 @@
+import { keyLines } from "../base/key-lines.ts";
 import { either, number, record, type Schema, text } from "../base/schema.ts";
 import { formatSetting, parseDuration, parseMib } from "../base/units.ts";
 import { checkRank, printFault } from "./expression/check.ts";
+import { keyFaults } from "./guest-context.ts";
 
 /** Cluster-wide settings, held in the replicated state and changed live by `roost settings set KEY VALUE`. */
 export interface Settings {
@@ -47,6 +49,8 @@ export interface Settings {
   "vm.migrateMibps": number;
   "vm.configureTimeoutMs": number;
   "vm.operationTimeoutMs": number;
+  /** One in each line. */
+  "vm.sshKeys": string;
   "volume.importTimeoutMs": number;
   "tasks.kept": number;
   "trash.keepMs": number;
@@ -87,12 +91,12 @@ interface ChoiceRule {
   about: string;
 }
 
-interface RankRule {
-  kind: "rank";
+interface TextRule {
+  kind: "rank" | "keys";
   initial: string;
   about: string;
 }
-export type SettingRule = (NumberRule | ChoiceRule | RankRule) & {
+export type SettingRule = (NumberRule | ChoiceRule | TextRule) & {
   /** Below this level of the cluster nobody can change it, because some node does not know it. Absent: all nodes do. */
   level?: number;
   /** The default of clusters below a level, if a newer program changed it. So all nodes change to the new default together. */
@@ -353,6 +357,12 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
     max: 600_000,
     about: "Time limit of quick operations: power off, pause, unpause, reset, ask the guest.",
   },
+  "vm.sshKeys": {
+    kind: "keys",
+    initial: "",
+    level: 4,
+    about: "Public SSH keys that cloud-init gives to every guest at its first boot, in all vdcs, beside the VM's own.",
+  },
   "volume.importTimeoutMs": {
     kind: "number",
     initial: 21_600_000,
@@ -500,6 +510,8 @@ function initialOf(keys: readonly SettingKey[], level = Infinity): Partial<Setti
   );
 }
 
+const KEYS_CHARACTERS = 16 * 1024;
+
 /** Parses a setting's value. If it is not allowed, returns what was expected. */
 export function parseSetting(
   key: string,
@@ -515,6 +527,11 @@ export function parseSetting(
     const checked = checkRank(text);
     return checked.ok ? { ok: true, key: known, value: text } : { ok: false, expected: `a rank: ${printFault(text, checked.fault)}` };
   }
+  if (rule.kind !== "number") {
+    const keys = keyLines(text);
+    const fits = text.length <= KEYS_CHARACTERS && keyFaults(keys).length === 0;
+    return fits ? { ok: true, key: known, value: keys.join("\n") } : { ok: false, expected: expectedOf(known) };
+  }
   const united = key.endsWith("Ms") ? parseDuration(text) : /Mib(?:ps)?$/.test(key) ? parseMib(text.replace(/\/s$/, "")) : null;
   const value = united?.ok === true ? united.value : Number(text);
   const fits = text.trim() !== "" && value >= rule.min && value <= rule.max && rule.among?.includes(value) !== false;
@@ -526,6 +543,7 @@ export function expectedOf(key: SettingKey): string {
   const rule = SETTING_RULES[key];
   if (rule.kind === "choice") return `one of ${rule.choices.join(", ")}`;
   if (rule.kind === "rank") return "an expression over a node's values";
+  if (rule.kind !== "number") return `public keys, one in each line and 16KiB at most, such as "$(cat ~/.ssh/id_ed25519.pub)"`;
   if (rule.among !== undefined) return `one of ${rule.among.join(", ")}`;
   const range = `from ${formatSetting(key, String(rule.min))} to ${formatSetting(key, String(rule.max))}`;
   if (/Mib(?:ps)?$/.test(key)) return `a size ${range} (a bare number is MiB)`;

@@ -77,6 +77,10 @@ const context = object({
   userData: optional(text),
   /** Contents by absolute path in the guest. */
   files: optional(record(text)),
+  /** Of the seed. Absent: NoCloud. */
+  format: optional(oneOf("configdrive")),
+  /** How often cloud-init was asked to do its work again. Absent: never. */
+  reruns: optional(whole),
 });
 
 const ha = object({

@@ -1,18 +1,18 @@
 /**
  * The seed: a small disk from which cloud-init learns the guest's name, accounts and addresses at its first boot (NET-4). Every node makes the same
- * bytes for the same VM. So a VM that migrates finds its seed on the new node. docs.cloud-init.io/en/latest/reference/datasources/nocloud.html
- * describes the files.
+ * bytes for the same VM. So a VM that migrates finds its seed on the new node.
  */
 import { mkdir, readdir, rm, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { isoImage } from "../../base/iso9660.ts";
+import { keyLines } from "../../base/key-lines.ts";
 import type { DiskAttachment } from "../../hypervisor/driver.ts";
 import { DOMAIN, gatewayOf, nameServersOf, networkNamed } from "../../model/network/network.ts";
+import { allSettings } from "../../model/settings.ts";
 import type { View } from "../../model/view.ts";
 import type { ContextDefinition, NicDefinition, Vm } from "../../model/vm.ts";
+import { SEED_FORMATS, type SeedNic } from "./seed-formats.ts";
 
-/** Guests find the disk by this label. */
-const LABEL = "cidata";
 /**
  * The last possible target, so that later disks do not take its place. Virtio, because Debian's kernel for clouds has no drivers for SATA and IDE.
  */
@@ -21,26 +21,32 @@ const TARGET = "vdz";
 /** Texts by file name. */
 export function seedFiles(view: View, nodeId: string, { id, definition }: Pick<Vm, "id" | "definition">): Map<string, string> {
   const { context = {}, name, nics } = definition;
-  return new Map([
-    ["meta-data", `instance-id: ${id}\nlocal-hostname: ${context.hostname ?? name}\n`],
-    ["network-config", JSON.stringify({ version: 1, config: nics.map((nic, i) => interfaceOf(view, nodeId, nic, i)) })],
+  const sshKeys = [...new Set([...(context.sshKeys ?? []), ...keyLines(allSettings(view.cluster)["vm.sshKeys"])])];
+  const files = SEED_FORMATS[context.format ?? "nocloud"].files({
+    instanceId: context.reruns === undefined ? id : `${id}-${context.reruns}`,
+    hostname: context.hostname ?? name,
+    sshKeys: context.user === undefined ? sshKeys : [],
+    nics: nics.map((nic, i) => interfaceOf(view, nodeId, nic, i)),
     // The owner's own text stays as it is, and counts more than what roost adds.
-    ["user-data", context.userData ?? "#cloud-config\n{}\n"],
-    ["vendor-data", `#cloud-config\n${JSON.stringify(cloudConfig(context))}\n`],
-  ]);
+    userData: context.userData ?? "#cloud-config\n{}\n",
+    vendorData: `#cloud-config\n${JSON.stringify(cloudConfig({ ...context, sshKeys }))}\n`,
+  });
+  return new Map(Object.entries(files));
 }
 
 function cloudConfig({ user, sshKeys = [], password, files = {} }: ContextDefinition): object {
+  // cloud-init warns of an empty list.
+  const keys = sshKeys.length === 0 ? {} : { ssh_authorized_keys: sshKeys };
   const account = {
     name: user,
     shell: "/bin/bash",
     sudo: "ALL=(ALL) NOPASSWD:ALL",
-    ssh_authorized_keys: sshKeys,
+    ...keys,
     ...(password === undefined ? {} : { hashed_passwd: password, lock_passwd: false }),
   };
   // Without a user they belong to the image's own account.
   const ofDefault = {
-    ssh_authorized_keys: sshKeys,
+    ...keys,
     ...(password === undefined ? {} : { password, chpasswd: { expire: false } }),
   };
   const written = Object.entries(files).map(([path, content]) => ({ path, content }));
@@ -52,7 +58,7 @@ function cloudConfig({ user, sshKeys = [], password, files = {} }: ContextDefini
 }
 
 /** Version 1 of network-config, because cloud-init makes working files of it for every distribution, which it does not of version 2. */
-function interfaceOf(view: View, nodeId: string, { network: name, ip, mac }: NicDefinition, index: number): object {
+function interfaceOf(view: View, nodeId: string, { network: name, ip, mac }: NicDefinition, index: number): SeedNic {
   const network = name === undefined ? null : networkNamed(view, name);
   const status = view.nodes.get(nodeId)?.info?.networks?.find(({ networkId }) => networkId === network?.id);
   const isFixed = network !== null && ip !== undefined && status?.mode !== "outgoing";
@@ -84,7 +90,8 @@ export class Seeds {
     const files = new Map([...seedFiles(view, nodeId, vm)].map(([name, text]) => [name, Buffer.from(text)]));
     await mkdir(this.#folder, { recursive: true, mode: 0o711 });
     const path = join(this.#folder, `${vm.id}.iso`);
-    await writeFile(path, isoImage(LABEL, files, vm.createdAtMs), { mode: 0o600 });
+    const { label, folder } = SEED_FORMATS[vm.definition.context.format ?? "nocloud"];
+    await writeFile(path, isoImage(label, files, vm.createdAtMs, folder), { mode: 0o600 });
     return {
       source: { kind: "file", path, format: "raw" },
       target: TARGET,

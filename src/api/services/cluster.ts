@@ -47,6 +47,7 @@ import { endpointsOf } from "../endpoints.ts";
 import { actorOf } from "../identity.ts";
 import { certifiedUser, endOf } from "../about-users.ts";
 import { answeredBefore, propose, readState, timeLeftMs } from "../context.ts";
+import { requireProof } from "../auth.ts";
 import type { CallContext } from "../context.ts";
 import { nodeName, toEvent, toFailover, toLimit, toSetting, toToken } from "../convert.ts";
 import { isSeen } from "../vdc-scope.ts";
@@ -362,6 +363,7 @@ export const clusterService: ServiceMethods<"ClusterService", CallContext> = {
         turnedKey(request.key) ?? "roost settings list shows them",
       );
     }
+    if (parsed.key === "vm.sshKeys" && context.identity.kind === "user") requireProof(context.identity, "a key for all VMs", "recent");
     const fault = vdc === "" ? null : vdcSettingFault(parsed.key, vdc);
     if (fault !== null) throw invalid(fault.field, fault.message);
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");

@@ -4,6 +4,7 @@ import { invalid, RoostError, type Violation } from "../../base/errors.ts";
 import type { ChangeVmRequest__Output, ChangeVmResponse } from "../../gen/roost/v1/vm.ts";
 import { checkDefinition, isCopyOfImage } from "../../model/definition.ts";
 import { faultsInView } from "../../model/definition-view.ts";
+import { doneOnce } from "../../model/guest-context.ts";
 import { defaultNetwork, withBridges } from "../../model/network/network.ts";
 import { imageSources } from "../../model/storage/image.ts";
 import { usualPool } from "../../model/storage/pool.ts";
@@ -27,8 +28,12 @@ export async function changeVm(request: ChangeVmRequest__Output, context: CallCo
   if (before !== null) return { vm: toVm(view, vm, context.identity), task: before.taskIds?.[0] ?? "" };
   if (request.definition === null) throw invalid("definition", "expected the whole definition that the VM shall have");
 
-  const candidate = { id: vm.id, definition: check(view, vm, request.definition) };
-  const warnings = [...checkMacs(view, [candidate], NOTHING), ...unknownBridges(view, [candidate])];
+  const candidate = { id: vm.id, definition: withReruns(vm, check(view, vm, request.definition)) };
+  const warnings = [
+    ...checkMacs(view, [candidate], NOTHING),
+    ...unknownBridges(view, [candidate]),
+    ...needsRerun(vm, candidate.definition),
+  ];
   requireLevels(view, [candidate]);
   const seen = request.revision === 0 ? {} : { revision: request.revision };
   const command: Command<"vm.change"> = { type: "vm.change", vmId: vm.id, definition: candidate.definition, ...seen };
@@ -43,6 +48,25 @@ export async function changeVm(request: ChangeVmRequest__Output, context: CallCo
   const { taskIds } = await propose(context, command, request.requestId);
   const after = context.store.view();
   return { vm: toVm(after, after.vms.get(vm.id) ?? vm, context.identity), warnings, task: taskIds?.[0] ?? "" };
+}
+
+const rerunsOf = (definition?: VmDefinition): number => definition?.context?.reruns ?? 0;
+
+/** Files that people keep do not have the number, or an old one. That must not let cloud-init run again. */
+function withReruns(vm: Vm, wanted: VmDefinition): VmDefinition {
+  const { context } = wanted;
+  const reruns = Math.max(rerunsOf(wanted), rerunsOf(vm.nextDefinition), rerunsOf(vm.definition));
+  return context === undefined || reruns === 0 ? wanted : { ...wanted, context: { ...context, reruns } };
+}
+
+/** A warning, if a restart is not enough for the change. */
+function needsRerun(vm: Vm, wanted: VmDefinition): string[] {
+  const before = (vm.nextDefinition ?? vm.definition).context;
+  const hasBooted = vm.history.some(({ state }) => state === "running");
+  if (!hasBooted || before === undefined || wanted.context === undefined || rerunsOf(wanted) > rerunsOf(vm.definition)) return [];
+  const fields = doneOnce(before, wanted.context).join(", ");
+  const { name } = wanted;
+  return fields === "" ? [] : [`${name}: cloud-init takes ${fields} at the first boot only; to repeat that: roost vm set ${name} --rerun`];
 }
 
 /** A disk that cannot be made would keep the VM from starting again. */

@@ -37,6 +37,7 @@ export function addVmChanges(vm: Command, io: Io): void {
     .option("--restart <when>", "never, on-failure or always")
     .option("--description <text>", "for people")
     .option("--name <name>", "another name, for a single VM")
+    .option("--rerun", "at the next start cloud-init does its work again, with new SSH host keys")
     .option("--plan", "say what would change, and change nothing")
     .action((names: string[], options: SetOptions, command: Command) =>
       withSession(io, command, (session) => setVms(session, names, options)),

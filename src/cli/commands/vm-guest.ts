@@ -3,7 +3,7 @@ import type { Command } from "commander";
 import { invalid } from "../../base/errors.ts";
 import { parseDuration } from "../../base/units.ts";
 import type { Io } from "../io.ts";
-import { timeText } from "../output.ts";
+import { timeText } from "../moment.ts";
 import { type Session, withSession } from "../session.ts";
 import { readPassword } from "./login.ts";
 import { readKeys } from "./vm-create.ts";

@@ -62,3 +62,19 @@ t.test("keys and password are for the image's own account, or for the one that i
 t.test("what the owner says to cloud-init stays as it is", async (t) => {
   t.equal(told({ userData: "#!/bin/sh\nreboot\n" })["user-data"], "#!/bin/sh\nreboot\n");
 });
+
+t.test("a rerun is another instance, and a name stays a text", async (t) => {
+  t.equal(told({ reruns: 2, hostname: "no" })["meta-data"], 'instance-id: web1-2\nlocal-hostname: "no"\n');
+});
+
+t.test("the cluster's keys come beside the VM's own, in both formats", async (t) => {
+  const log = CommandLog.withNodes(1, { level: PROGRAM_LEVEL });
+  log.ok({ type: "level.raise", level: PROGRAM_LEVEL });
+  const other = KEY.replace("Gk7 ann", "Gk8 ben");
+  t.match(log.refused({ type: "setting.update", key: "vm.sshKeys", value: "~/.ssh/id_ed25519.pub" }), { kind: "invalid" });
+  log.ok({ type: "setting.update", key: "vm.sshKeys", value: `# admins\n${other}\n${KEY}\n` });
+  log.create("a", { context: { sshKeys: [KEY] } });
+  log.create("b", { context: { format: "configdrive" } });
+  t.match(seedFiles(log.state, "n1", log.vm("a")).get("meta-data"), `public-keys: ["${KEY}","${other}"]`);
+  t.match(seedFiles(log.state, "n1", log.vm("b")).get("meta_data.json"), `{"key0":"${other}","key1":"${KEY}"}`);
+});

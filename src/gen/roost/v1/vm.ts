@@ -151,6 +151,10 @@ export interface Context__Output {
   userData: string;
   /** Contents by absolute path in the guest. */
   files: { [key: string]: string };
+  /** Of the disk from which the guest reads this: nocloud or configdrive. Empty takes nocloud. */
+  format: string;
+  /** When this number rises, cloud-init does its work again at the next start. A change never lowers it. */
+  reruns: number;
 }
 export type Context = Sent<Context__Output>;
 
