@@ -48,6 +48,8 @@ const MODULES = [
   "cdrom",
   "isofs",
 ];
+/** The line of a guest agent. It is loaded only if a test asks for it. */
+const AGENT_MODULE = "virtio_console";
 
 /** An SSH server with the libraries that Debian builds it with, by the names under which it looks for them. */
 const LOGIN_PACKAGES = ["dropbear-bin", "libtomcrypt1", "libtommath1", "libgmp10", "libcrypt1", "zlib1g", "libc6"];
@@ -160,10 +162,10 @@ async function initramfsEntries(tree: string): Promise<CpioEntry[]> {
   entries.push({ path: "init", kind: "file", content: await readFile(join(import.meta.dirname, "guest", "init.sh")) });
   entries.push({ path: "network.sh", kind: "file", content: await readFile(join(import.meta.dirname, "guest", "network.sh")) });
   const order: string[] = [];
-  for (const module of MODULES) {
+  for (const module of [...MODULES, AGENT_MODULE]) {
     const bytes = await moduleBytes(tree, module);
     if (bytes === null) continue;
-    order.push(`${module}.ko\n`);
+    if (module !== AGENT_MODULE) order.push(`${module}.ko\n`);
     entries.push({ path: `lib/modules/${module}.ko`, kind: "file", mode: 0o644, content: bytes });
   }
   if (!order.includes("virtio_blk.ko\n")) throw new Error(`the kernel package has no virtio_blk module: the guest would see no disk`);

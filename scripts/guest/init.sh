@@ -17,6 +17,10 @@ for word in $($bb cat /proc/cmdline); do
     every=*) every=${word#*=} ;;
     # How the guest ends, and at what uptime in seconds: ends=panic@5
     ends=*) ends=${word#*=} after=${ends#*@} ends=${ends%@*} ;;
+    # A guest agent that opens its line and answers nothing.
+    agent=hangs)
+      $bb insmod /lib/modules/virtio_console.ko
+      while :; do $bb sleep 1; $bb sleep 9999 < $(echo /dev/vport*p1); done 2> /dev/null & ;;
   esac
 done
 

@@ -25,7 +25,7 @@ for disk in /dev/vd?; do
   $bb mount -t iso9660 -o ro $disk /seed 2> /dev/null && break
 done
 if [ -e /seed/meta-data ]; then
-  hostname=$($bb sed -n 's/^local-hostname: *//p' /seed/meta-data)
+  hostname=$($bb sed -n 's/^local-hostname: *"*\([^"]*\).*/\1/p' /seed/meta-data)
   [ -n "$hostname" ] && $bb hostname "$hostname"
   $bb grep -o 'ssh-[a-z0-9]* [A-Za-z0-9+/=]*' /seed/vendor-data > /root/.ssh/authorized_keys
   $bb chmod -R go-rwx /root

@@ -47,6 +47,7 @@ function contextOf(cluster: Cluster): CallContext {
       freeze: () => [],
       inspect: () => Promise.reject(new Error("not here")),
       inspectOther: () => Promise.reject(new Error("not here")),
+      guests: null,
       consoles: { async *serial() {}, screen: () => Promise.reject(new Error("not here")) },
       async *readFile() {},
       immigrate: () => {},

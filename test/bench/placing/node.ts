@@ -165,6 +165,7 @@ await startApi(
       freeze: () => [],
       inspect: () => Promise.reject(new Error("not here")),
       inspectOther: () => Promise.reject(new Error("not here")),
+      guests: null,
       consoles: { async *serial() {}, screen: () => Promise.reject(new Error("not here")) },
       async *readFile() {},
       immigrate: () => {},

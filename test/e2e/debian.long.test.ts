@@ -1,0 +1,114 @@
+/** A real Debian with cloud-init and the guest agent, by the commands that an operator types (NET-4, NET-9, NET-11). Each boot takes minutes. */
+import { readFile } from "node:fs/promises";
+import { join } from "node:path";
+import t from "tap";
+import { ensureDebianGuest } from "../../scripts/guest/debian.ts";
+import { answering } from "../../scripts/lab/cluster.ts";
+import { waitFor } from "../../scripts/lab/lab.ts";
+import { run } from "../../scripts/lab/run.ts";
+import { clusterForTest, type VmRow } from "../support/e2e.ts";
+import { labRefused } from "../support/lab.ts";
+
+const BOOT_MS = 20 * 60_000;
+const STEP_MS = 5 * 60_000;
+const ALL_MS = 60 * 60_000;
+
+interface Row extends VmRow {
+  addresses: { ip: string; source: string }[];
+  quiesced: object | null;
+}
+
+t.setTimeout(ALL_MS);
+t.test("a Debian guest", { skip: await labRefused(), timeout: ALL_MS }, async (t) => {
+  const { imagePath } = await ensureDebianGuest((line) => t.comment(line));
+  const cluster = await clusterForTest(t, "debian", 2);
+  const [n1, n2] = [cluster.node(1), cluster.node(2)];
+  const keyOf = (name: string): string => join(cluster.lab.base, name);
+  for (const name of ["ann", "ben", "all"]) await run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", keyOf(name)]);
+  const roost = (line: string, input = ""): Promise<string> => cluster.must(line.split(" "), { timeoutMs: STEP_MS, input });
+  const ssh = async (command: string, key = "ann"): Promise<string> =>
+    (await cluster.must(["vm", "ssh", "web1", "--timeout", "20m", "-i", keyOf(key), "--", command], { timeoutMs: BOOT_MS })).trim();
+  const row = (): Promise<Row> => cluster.json<Row>(["vm", "show", "web1"]);
+  const until = (what: string, is: () => Promise<unknown>): Promise<unknown> => waitFor(what, is, STEP_MS, { everyMs: 2_000 });
+  /** An emulated guest on a busy machine can take longer than a guest agent may. */
+  const patiently = (line: string, input = ""): Promise<unknown> => until(line, () => roost(line, input));
+  const clockIsSet = (): Promise<unknown> => until("the clock", async () => (await ssh("date +%Y")) !== "2001");
+  await roost("settings set ha.claimMs 12s");
+  await roost("settings set ha.killLeadMs 2500ms");
+  await roost("settings set ha.freezeMs 10m");
+
+  await cluster.must(["settings", "set", "vm.sshKeys", await readFile(`${keyOf("all")}.pub`, "utf8")]);
+  await roost(`image import debian ${imagePath} --wait`);
+  await roost(`vm create web1 --image debian --ssh-key ${keyOf("ann")}.pub --cpus 1 --node n2 --wait`);
+  t.equal(await ssh("echo $(whoami)@$(hostname)"), "debian@web1", "the first login, asked for while it boots");
+  t.match(await readFile(join(cluster.lab.base, "roost", "known_hosts"), "utf8"), / debian\n/, "its host key is the one that it printed");
+  t.equal(await ssh("sudo whoami", "all"), "root", "the cluster's key");
+  t.equal(await ssh("df -BG --output=size / | tail -1"), "20G", "its root has grown");
+  t.match(await ssh("cat /run/cloud-init/result.json"), /"errors": \[\]/);
+  t.match(await ssh(`ping -c1 -W20 ${cluster.lab.subnet}.254`), / 1 received/, "the world is reached");
+  await until("its address, confirmed", async () => (await row()).addresses[0]?.source === "confirmed");
+  t.match(await ssh("ip -br address"), (await row()).addresses[0]?.ip);
+
+  await patiently("vm password web1", "a: good öne\n");
+  const check = `perl -e '$hash = (getpwnam "debian")[1]; print crypt("a: good öne", $hash) eq $hash'`;
+  t.equal(await ssh(`sudo ${check}`), "1", "a password");
+  await patiently(`vm keys web1 ${keyOf("ben")}.pub`);
+  t.equal(await ssh("whoami", "ben"), "debian", "another key");
+  await patiently("vm keys web1 - --remove", `${(await readFile(`${keyOf("ben")}.pub`, "utf8")).trim()} another comment`);
+  await t.rejects(ssh("true", "ben"), /Permission denied/, "and taken away");
+  await t.rejects(roost(`vm keys web1 ${keyOf("ben")}.pub -l nobody-here`), /the guest agent refused: .*nobody-here/);
+
+  await ssh("sudo date -s 2001-06-01");
+  await roost("vm pause web1 --wait");
+  await roost("vm unpause web1 --wait");
+  await t.resolves(clockIsSet(), "its clock is set after a pause");
+
+  const { id, generation } = await row();
+  const fileSystems = (): Promise<string> => n2.must(["virsh", "qemu-agent-command", id, '{"execute":"guest-fsfreeze-status"}']);
+  await patiently("vm quiesce web1 --for 5m");
+  t.match(await fileSystems(), "frozen");
+  await roost("vm unquiesce web1");
+  t.match(await fileSystems(), "thawed");
+  await patiently("vm quiesce web1 --for 20s");
+  await n2.kill("libvirtd");
+  await n2.startLibvirtd();
+  await n2.kill("agent");
+  await n2.startAgent();
+  await answering(n2);
+  await until("the end of its time", async () => (await row()).quiesced === null);
+  t.match(await fileSystems(), "thawed", "the deadline outlives agent and libvirtd");
+  await t.rejects(roost("vm unquiesce web1"), /do not trust a copy/);
+
+  await ssh("sudo date -s 2001-06-01; sudo pkill -STOP qemu-ga");
+  await t.rejects(roost("vm password web1", "x"), /does not answer/, "an agent that hangs");
+  // n1 is the only voter. So n2 has no quorum, and nobody ends its claim.
+  await n1.pause("agent");
+  await until("the freeze", async () => cluster.runsNothing(n2));
+  await n1.resume("agent");
+  await ssh("sudo pkill -CONT qemu-ga");
+  await t.resolves(clockIsSet(), "its clock is set after a freeze, as soon as its agent answers");
+  t.equal((await row()).generation, generation, "without a restart");
+
+  const script = JSON.stringify("#!/bin/sh\necho again > /var/tmp/ran\n");
+  const file = (await roost("vm export web1")).replace(
+    "context:\n",
+    `context:\n  user: ann\n  format: configdrive\n  user-data: ${script}\n`,
+  );
+  t.match((await cluster.roost(["vm", "apply", "-f", "-"], { input: file })).stderr, /takes user, user-data .* --rerun/);
+  await roost("vm set web1 --rerun");
+  await roost("vm restart web1 --wait");
+  t.equal(await ssh("echo $(whoami) $(cat /var/tmp/ran /run/cloud-init/cloud-id)"), "ann again configdrive", "a rerun, from a ConfigDrive");
+  t.match(await ssh(`ping -c1 -W20 ${cluster.lab.subnet}.254`), / 1 received/);
+
+  // A bridge of the operator's own, where roost gives no addresses.
+  for (const node of [n1, n2]) {
+    await node.must("ip link add name lan0 type bridge && ip address add 192.168.77.1/24 dev lan0 && ip link set dev lan0 up");
+    await until("the bridge", async () => (await roost(`node show ${node.name} -o json`)).includes("lan0"));
+  }
+  const unit = "[Match]\\nMACAddress=52:54:00:77:00:05\\n[Network]\\nAddress=192.168.77.5/24\\n";
+  await ssh(`printf '${unit}' | sudo tee /etc/systemd/network/05-lan.network; sudo networkctl reload`);
+  const onBridge = (await roost("vm export web1")).replace(/nics:\n( .*\n)+/, 'nics: [{bridge: lan0, mac: "52:54:00:77:00:05"}]\n');
+  await roost("vm apply -f -", onBridge);
+  await until("its own address", async () => (await roost("vm list")).includes(" 192.168.77.5 "));
+  t.match(await ssh("echo $SSH_CONNECTION"), /192.168.77.5 22$/, "a login on a bridge of the host");
+});
