@@ -20,6 +20,11 @@ export function loginIn(printed: string): GuestLogin {
   return { keys: keys.match(KEY) ?? [], user: [...printed.matchAll(USER)].at(-1)?.[1] ?? null };
 }
 
+/** The same after a rerun, which makes new keys. A node where the VM was before still has the old ones in its log, so only the last boot counts. */
+export function loginAfterRerun(printed: string): GuestLogin {
+  return { ...loginIn(printed), keys: loginIn(printed.split("running 'init-local'").at(-1) ?? "").keys };
+}
+
 /** True while cloud-init sets the guest up. The SSH server listens by then, but keys and account are printed only at the end. */
 export function isBeingSetUp(printed: string): boolean {
   return [...printed.matchAll(/Cloud-init v\. \S+ (running|finished)/g)].at(-1)?.[1] === "running";

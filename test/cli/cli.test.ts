@@ -55,6 +55,8 @@ t.test("-o json of lists is an array of the documented fields", async (t) => {
     "pendingReasons",
     "warnings",
     "waitsForRestart",
+    "addresses",
+    "quiesced",
     "labels",
     "tasks",
     "failures",

@@ -60,10 +60,11 @@ t.test("ssh is called through the cluster, and checks these keys", { skip: isRoo
     row: { ...vm!, state: "running", claim, history, definition: { ...vm!.definition, nics } },
   });
   let printed = "";
+  const before: string[] = [];
   cluster.server.hooks.consoles = {
     ...cluster.server.hooks.consoles,
     serial: async function* () {
-      yield Buffer.from(printed);
+      yield Buffer.from(before.shift() ?? printed);
     },
   };
   const calls: string[][] = [];
@@ -77,13 +78,21 @@ t.test("ssh is called through the cluster, and checks these keys", { skip: isRoo
   const first = await ssh("web");
   t.match(first, /StrictHostKeyChecking=accept-new/, "nothing is known yet");
   t.ok(files.has(known), "ssh needs the folder");
-  printed = PRINTED;
+  // The SSH server listens before cloud-init has printed anything of use.
+  const begins = "Cloud-init v. 22.4.2 running 'init-local' at Fri\n";
+  const ends = "Cloud-init v. 22.4.2 finished at Fri\n";
+  before.push(begins);
+  printed = begins + PRINTED + ends;
   const second = await ssh("web", "-i", "key", "--", "uptime", "-p");
   t.match(second, new RegExp(`ProxyCommand='roost' 'vm' 'tunnel' '${vm!.id}' '22' .*HostKeyAlias=${vm!.id} .*StrictHostKeyChecking=yes`));
   t.ok(second.endsWith("-l debian -i key web -- uptime -p"), second);
   t.match(files.get(known), KEY);
   printed = "";
   t.match(await ssh("web", "-l", "ann"), /StrictHostKeyChecking=yes .* -l ann web$/, "also when the guest has printed much since");
+  const row = state.vms.get(vm!.id)!;
+  state.write({ table: "vms", key: row.id, row: { ...row, definition: { ...row.definition, context: { reruns: 1 } } } });
+  printed = begins + PRINTED + ends + begins + ends;
+  t.match(await ssh("web"), new RegExp(`HostKeyAlias=${row.id}-1 .*=accept-new`), "keys from before a rerun do not count");
 });
 
 /** Of a VNC server that says nothing more. */

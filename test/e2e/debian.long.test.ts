@@ -1,6 +1,7 @@
 /** A real Debian with cloud-init and the guest agent, by the commands that an operator types (NET-4, NET-9, NET-11). Each boot takes minutes. */
 import { readFile } from "node:fs/promises";
 import { join } from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
 import t from "tap";
 import { ensureDebianGuest } from "../../scripts/guest/debian.ts";
 import { answering } from "../../scripts/lab/cluster.ts";
@@ -84,10 +85,15 @@ t.test("a Debian guest", { skip: await labRefused(), timeout: ALL_MS }, async (t
   // n1 is the only voter. So n2 has no quorum, and nobody ends its claim.
   await n1.pause("agent");
   await until("the freeze", async () => cluster.runsNothing(n2));
+  await sleep(2_000); // a freeze of less than a second does not count
   await n1.resume("agent");
   await ssh("sudo pkill -CONT qemu-ga");
   await t.resolves(clockIsSet(), "its clock is set after a freeze, as soon as its agent answers");
   t.equal((await row()).generation, generation, "without a restart");
+
+  await patiently("vm quiesce web1 --for 10m");
+  await roost("vm migrate web1 --node n1 --wait");
+  await t.resolves(roost("vm unquiesce web1"), "it stays quiesced in a migration, and its new node lets it go on");
 
   const script = JSON.stringify("#!/bin/sh\necho again > /var/tmp/ran\n");
   const file = (await roost("vm export web1")).replace(

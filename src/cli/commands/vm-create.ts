@@ -133,12 +133,13 @@ async function fromOptions(session: Session, name: string, options: CreateOption
   };
 }
 
-/** All public keys in these files. A private one does not leave this machine. */
+/** All public keys in these files. Any other file, such as a private key, does not leave this machine. */
 export async function readKeys(session: Session, paths: readonly string[]): Promise<string[]> {
   const files = await Promise.all(paths.map((path) => readInput(session, path)));
   return files.flatMap(({ name, text }) => {
-    const keys = text.includes("PRIVATE KEY") ? [] : keyLines(text);
-    if (keys.length === 0) throw invalid(name, "expected a public key, as ~/.ssh/id_ed25519.pub has it");
+    const keys = keyLines(text);
+    if (keys.length === 0 || !keys.every((key) => /^(ssh|ecdsa|sk)-/.test(key)))
+      throw invalid(name, "expected a public key, as ~/.ssh/id_ed25519.pub has it");
     return keys;
   });
 }

@@ -2,9 +2,10 @@
 import { setTimeout } from "node:timers/promises";
 import type { Command } from "commander";
 import { invalid, RoostError } from "../../base/errors.ts";
+import type { Vm__Output } from "../../gen/roost/v1/vm.ts";
 import { contextsDir } from "../context.ts";
 import { EXIT, Exit } from "../exit.ts";
-import { type GuestLogin, isBeingSetUp, loginIn, loginOf, withLogin } from "../guest-login.ts";
+import { type GuestLogin, isBeingSetUp, loginAfterRerun, loginIn, loginOf, withLogin } from "../guest-login.ts";
 import type { Io } from "../io.ts";
 import { type GlobalOptions, type Session, withSession } from "../session.ts";
 import { getVm } from "./vm-verbs.ts";
@@ -67,19 +68,20 @@ async function ssh(
   { name, words, options }: { name: string; words: string[]; options: SshOptions },
 ): Promise<number> {
   const { io } = session;
-  const { id, definition } = await getVm(session, name);
+  const vm = await getVm(session, name);
+  const { id, definition } = vm;
   // The node that answers may be stolen, and ssh would read a dash as one of its options.
   if (![id, definition?.name ?? name].every((word) => /^\w[\w-]*$/.test(word)))
     throw new RoostError({ kind: "damaged", what: `what the node says of vm ${name}` });
   await booted(session, id, SSH_PORT);
   const knownHosts = knownHostsOf(io);
-  const { keys, user } = await learn(io, id, await (options.now === true ? outputOf(session, id) : afterSetUp(session, id, name)));
+  const { keys, user } = await learn(io, vm, await (options.now === true ? outputOf(session, id) : afterSetUp(session, id, name)));
   const login = options.login ?? (definition?.context?.user || user);
   const again = [...io.ownProgram, "vm", "tunnel", id, String(SSH_PORT), ...targetFlags(flags)];
   const settings = {
     // ssh replaces what follows a percent sign.
     ProxyCommand: again.map(quoted).join(" ").replaceAll("%", "%%"),
-    HostKeyAlias: id,
+    HostKeyAlias: aliasOf(vm),
     UserKnownHostsFile: `"${knownHosts}"`,
     GlobalKnownHostsFile: "none",
     HashKnownHosts: "no",
@@ -99,8 +101,15 @@ async function ssh(
 
 /** The account that `roost vm ssh` logs in to; null: not known. */
 export async function usualAccount(session: Session, name: string): Promise<string | null> {
-  const { id, definition } = await getVm(session, name);
-  return definition?.context?.user || (await learn(session.io, id, await outputOf(session, id))).user;
+  const vm = await getVm(session, name);
+  const { id, definition } = vm;
+  return definition?.context?.user || (await learn(session.io, vm, await outputOf(session, id))).user;
+}
+
+/** The name under which its host keys are kept. Each rerun makes new ones. */
+function aliasOf({ id, definition }: Vm__Output): string {
+  const reruns = definition?.context?.reruns ?? 0;
+  return reruns === 0 ? id : `${id}-${reruns}`;
 }
 
 const knownHostsOf = (io: Io): string => `${contextsDir(io)}/known_hosts`;
@@ -126,14 +135,15 @@ async function afterSetUp(session: Session, vm: string, name: string): Promise<s
 }
 
 /** What the guest has printed counts; otherwise what is known from before. */
-async function learn(io: Io, vm: string, output: string): Promise<GuestLogin> {
+async function learn(io: Io, vm: Vm__Output, output: string): Promise<GuestLogin> {
   const knownHosts = knownHostsOf(io);
-  const printed = loginIn(output);
+  const alias = aliasOf(vm);
+  const printed = alias === vm.id ? loginIn(output) : loginAfterRerun(output);
   const before = await io.readFile(knownHosts).catch(() => null);
   const file = before ?? "";
-  const known = loginOf(file, vm);
+  const known = loginOf(file, alias);
   const login = printed.keys.length === 0 ? { ...known, user: printed.user ?? known.user } : printed;
-  const after = printed.keys.length === 0 ? file : withLogin(file, vm, login);
+  const after = printed.keys.length === 0 ? file : withLogin(file, alias, login);
   // ssh adds to the file, but makes no folder for it.
   if (after !== before) await io.writeFile(knownHosts, after);
   return login;
