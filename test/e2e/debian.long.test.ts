@@ -23,6 +23,8 @@ t.setTimeout(ALL_MS);
 t.test("a Debian guest", { skip: await labRefused(), timeout: ALL_MS }, async (t) => {
   const { imagePath } = await ensureDebianGuest((line) => t.comment(line));
   const cluster = await clusterForTest(t, "debian", 2);
+  // The guest needs the processor more.
+  await cluster.sampler.stop();
   const [n1, n2] = [cluster.node(1), cluster.node(2)];
   const keyOf = (name: string): string => join(cluster.lab.base, name);
   for (const name of ["ann", "ben", "all"]) await run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", keyOf(name)]);

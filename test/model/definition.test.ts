@@ -124,6 +124,7 @@ await t.test("an image is another name for a source", (t) => {
     checkDefinition(received(readDefinition({ ...MINIMAL, disks: [disk] }).input), { ...CONTEXT, images, pool });
   const made = disksOf({ image: "debian", size: "20GiB" });
   t.match(made.ok && made.definition.disks, [{ pool: "local", source: "local/image-debian", clone: true, sizeBytes: 20 * 2 ** 30 }]);
+  t.strictSame(made.ok && made.definition.context, {}, "a cloud image without a seed would have no network");
   const elsewhere = disksOf({ image: "debian", pool: "fast" });
   t.match(elsewhere.ok && elsewhere.definition.disks, [{ pool: "fast", source: "local/image-debian", sizeBytes: null }]);
   t.match(disksOf({ image: "debian" }, "shared"), { definition: { disks: [{ pool: "shared" }] } }, "its copy goes where HA protects it");

@@ -82,6 +82,9 @@ export class LibvirtGuestAgents implements GuestAgents {
     const connection = await this.#connect();
     const { dom } = await connection.call("DOMAIN_LOOKUP_BY_UUID", { uuid: uuidBytes(ref.vmId) });
     if (!nameHasMark(dom.name, processMark(ref))) throw noSuchDomain(ref);
+    // libvirtd would write an error into the host's log for each call to an agent that is not there.
+    const { xml } = await connection.call("DOMAIN_GET_XML_DESC", { dom, flags: 0 });
+    if (!xml.includes("name='org.qemu.guest_agent.0' state='connected'")) throw new GuestAgentError("absent");
     await connection.call("DOMAIN_AGENT_SET_RESPONSE_TIMEOUT", { dom, timeout: ANSWER_SECONDS, flags: 0 });
     return await call(connection, dom).catch((thrown: unknown) => {
       throw ofGuest(thrown) ?? thrown;
@@ -113,8 +116,6 @@ function ofGuest(thrown: unknown): GuestAgentError | null {
   const { cause } = asRoostError(thrown);
   if (!(cause instanceof LibvirtFailure)) return null;
   switch (cause.code) {
-    case constants.VIR_ERR_ARGUMENT_UNSUPPORTED:
-      return new GuestAgentError("absent", "the VM has no channel for one");
     case constants.VIR_ERR_AGENT_UNRESPONSIVE:
     case constants.VIR_ERR_AGENT_UNSYNCED:
     case AGENT_COMMAND_TIMEOUT:
