@@ -32,7 +32,12 @@ const FILES = {
   "etc/cloud/cloud.cfg.d/90-slow.cfg": "locale: false\nssh_genkeytypes: [ed25519]\n",
   "etc/systemd/system.conf.d/slow.conf": "[Manager]\nDefaultDeviceTimeoutSec=900s\nDefaultTimeoutStartSec=900s\n",
 };
-const DISK = { partitionMib: 1023, fileSystem: ["-t", "ext4", "-L", "root"], cmdline: "root=LABEL=root ro console=tty0 console=ttyS0" };
+const DISK = {
+  partitionMib: 1023,
+  fileSystem: ["-t", "ext4", "-L", "root"],
+  // With random addresses an emulator translates the same libraries again for each process. So this image is for labs only.
+  cmdline: "root=LABEL=root ro console=ttyS0 norandmaps mitigations=off",
+};
 
 export interface DebianGuest {
   /** qcow2, for `roost image import`. */

@@ -13,9 +13,9 @@ import { domainName } from "./mark.ts";
 const NAMESPACE = "urn:roost:domain:1";
 /**
  * Size of the translation cache of an emulated guest. QEMU's default takes a gigabyte of address space for each guest. With 4 MiB a Linux guest
- * translates the same code again and again (7.8 s of CPU to boot, 2.1 s with 16).
+ * translates the same code again and again (7.8 s of CPU to boot, 2.1 s with 16). A whole distribution does so with 16, so larger guests get more.
  */
-const TCG_CACHE_MIB = 16;
+const tcgCacheMib = (memoryMib: number): number => (memoryMib < 1_024 ? 16 : Math.min(256, Math.floor(memoryMib / 8)));
 
 /** The content of the mark in a domain's metadata. */
 export interface Mark extends DomainRef {
@@ -43,7 +43,7 @@ export function buildDomainXml(spec: DomainSpec, options: DomainXmlOptions): str
   if (spec.firmware?.kind === "uefi-secure") features["smm"] = { "@_state": "on" };
   const isForWindows = spec.os === "windows";
   if (isForWindows && options.kvm) features["hyperv"] = HYPER_V;
-  if (!options.kvm) features["tcg"] = { "tb-cache": { "@_unit": "MiB", "#text": String(TCG_CACHE_MIB) } };
+  if (!options.kvm) features["tcg"] = { "tb-cache": { "@_unit": "MiB", "#text": String(tcgCacheMib(spec.memoryMib)) } };
   const document = {
     domain: {
       "@_type": options.kvm ? "kvm" : "qemu",

@@ -14,7 +14,7 @@
     <acpi/>
     <apic/>
     <tcg>
-      <tb-cache unit="MiB">16</tb-cache>
+      <tb-cache unit="MiB">256</tb-cache>
     </tcg>
   </features>
   <cpu mode="custom" match="exact" check="none">
