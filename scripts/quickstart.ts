@@ -70,7 +70,8 @@ async function quickstart(steps: Steps): Promise<void> {
   await run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key]);
   await roost("vm", "create", "web1", "--image", image.name, ...image.flags, "--ssh-key", `${key}.pub`, "--wait");
   await roost("vm", "list");
-  const login = ["vm", "ssh", "web1", "-i", key, "--"];
+  const patience = values.guest === undefined ? [] : ["--timeout", "20m"];
+  const login = ["vm", "ssh", "web1", "-i", key, ...patience, "--"];
   const home = await nodeOf(lab, "web1");
   if (home === null) throw new Error("web1 runs nowhere");
   if (isReal) await roost(...login, `echo "written on ${home.name}" > note; sync; uptime`);

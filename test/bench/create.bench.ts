@@ -41,7 +41,9 @@ async function main(): Promise<void> {
     const script = ["true", ...commands].map((command) => `{ ${command}; } >&2; date +%s%3N`).join("\n");
     return (await node.must(["bash", "-ec", script], LIMIT)).trim().split("\n").map(Number);
   };
-  const greets = (ip: string): string => `until timeout 0.5 bash -c 'read < /dev/tcp/${ip}/22' 2> /dev/null; do sleep 0.1; done`;
+  const greets = (ip: string): string => `until read -t 20 < /dev/tcp/${ip}/22; do sleep 0.05; done 2> /dev/null`;
+  // The kernel asks for an address once a second, which would hide smaller differences.
+  await node.must("echo 50 | tee /proc/sys/net/ipv4/neigh/*/retrans_time_ms");
   await cluster.must(["image", "import", "tiny", diskPath, "--wait"]);
   const all: { roost: Times; bare: Times }[] = [];
   // The first round fills caches, and does not count.
