@@ -53,7 +53,8 @@ export async function printValue(io: Io, format: "json" | "yaml", value: unknown
 
 export async function yamlText(value: unknown): Promise<string> {
   const { stringify } = await import("yaml");
-  return plainLines(stringify(value, forPrograms, { lineWidth: 0, aliasDuplicateObjects: false }));
+  // A tab may be part of a script for the guest.
+  return stringify(value, forPrograms, { lineWidth: 0, aliasDuplicateObjects: false }).replaceAll(/[^\t]+/g, plainLines);
 }
 
 /** One object of a stream. */

@@ -5,6 +5,8 @@ import { type Format, isForPeople } from "./output.ts";
 
 /** Fields with several lines of text, which roost itself has written. */
 const WITH_LINES: ReadonlySet<string> = new Set(["summary", "certificate", "caCertificate"]);
+/** Texts of a VM's definition whose lines and tabs must stay, because `vm set`, `edit` and `export` pass them on. No table shows them as they are. */
+const PASSED_ON = /\.(?:definition|nextDefinition)\.(?:description$|context\.userData$|context\.files\.)/;
 
 /** Programs get each text as it is. For people every text in an answer is on one line, with its special characters visible. */
 export function clientFor(format: Format, client: RpcClient): RpcClient {
@@ -21,9 +23,10 @@ export function clientFor(format: Format, client: RpcClient): RpcClient {
   };
 }
 
-function made<T>(value: T, field = ""): T {
+function made<T>(value: T, field = "", path = ""): T {
+  if (typeof value === "string" && PASSED_ON.test(path)) return value.replaceAll(/[^\t\r\n]+/g, plain) as T;
   if (typeof value === "string") return (WITH_LINES.has(field) ? plainLines(value) : plain(value)) as T;
   if (typeof value !== "object" || value === null || value instanceof Uint8Array) return value;
   if (Array.isArray(value)) return value.map((one) => made(one)) as T;
-  return Object.fromEntries(Object.entries(value).map(([key, one]) => [plain(key), made(one, key)])) as T;
+  return Object.fromEntries(Object.entries(value).map(([key, one]) => [plain(key), made(one, key, `${path}.${key}`)])) as T;
 }

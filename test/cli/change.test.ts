@@ -112,3 +112,17 @@ t.test("apply creates what is missing, changes what differs, and checks all of i
   t.match(await apply(wish), { code: 0, out: "web: changed\n  cpus: 1 → 2\ndb: created\n" });
   t.match(await apply(wish), { code: 0, out: "web: is so already\ndb: is so already\n" });
 });
+
+t.test("texts keep their lines and tabs in set, edit and export", async (t) => {
+  const cli = await hostWithVm(false);
+  t.teardown(() => cli.close());
+  const texts = { description: "one\ntwo", context: { userData: "#!/bin/sh\n\ttrue\n", files: { "/etc/motd": "a\r\nb\n" } } };
+  cli.files.set("web.yaml", JSON.stringify({ name: "web", cpus: 1, memory: "128MiB", ...texts }));
+  await cli.run(["vm", "apply", "-f", "web.yaml"]);
+  await cli.run(["vm", "set", "web", "--rerun"]);
+  await cli.run(["vm", "edit", "web"], editor([(text) => text.replace("cpus: 1", "cpus: 2")], ["y"]));
+  cli.files.set("web.yaml", (await cli.run(["vm", "export", "web"])).out);
+  t.equal((await cli.run(["vm", "apply", "-f", "web.yaml"])).out, "web: is so already\n");
+  const [vm] = cli.cluster.store.view().vms.values();
+  t.hasStrict(vm?.definition, { ...texts, cpus: 2, context: { ...texts.context, reruns: 1 } });
+});

@@ -62,6 +62,7 @@ function interfaceOf(view: View, nodeId: string, { network: name, ip, mac }: Nic
   const network = name === undefined ? null : networkNamed(view, name);
   const status = view.nodes.get(nodeId)?.info?.networks?.find(({ networkId }) => networkId === network?.id);
   const isFixed = network !== null && ip !== undefined && status?.mode !== "outgoing";
+  const gateway = network === null ? null : gatewayOf(network);
   const subnet = isFixed
     ? {
         type: "static",
@@ -69,7 +70,7 @@ function interfaceOf(view: View, nodeId: string, { network: name, ip, mac }: Nic
         dns_nameservers: nameServersOf(network),
         dns_search: network.lan === undefined ? [DOMAIN] : [],
         // One way out is enough.
-        ...(index === 0 && gatewayOf(network) !== null ? { gateway: gatewayOf(network) } : {}),
+        ...(index === 0 && gateway !== null ? { gateway } : {}),
       }
     : { type: "dhcp" };
   return { type: "physical", name: `eth${index}`, mac_address: mac, subnets: [subnet] };
