@@ -79,7 +79,10 @@ function whyNotMac(network: Network, ip: string, mac: string): string | null {
 
 /** @param mac the NIC's own; empty: it takes any */
 function freeIn(tx: Transaction, network: Network, mac: string): string {
-  const isFree = (ip: string): boolean => tx.get("leases", ip) === undefined;
+  // Another VM may have asked for the MAC address that follows from this address.
+  const isMacFree = (ip: string): boolean =>
+    mac !== "" || tx.get("leases", tx.state.leases.withMac(network.id, macOf(ip))?.ip ?? "") === undefined;
+  const isFree = (ip: string): boolean => tx.get("leases", ip) === undefined && isMacFree(ip);
   if (network.fixed === undefined) {
     const { last } = rangeOf(network);
     for (let ip = tx.state.leases.lowestOf(network); ip <= last; ip++) if (isFree(formatIp(ip))) return formatIp(ip);

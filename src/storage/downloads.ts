@@ -73,7 +73,8 @@ export class FolderDownloads implements Downloads {
     const work = `copying ${name} from another node`;
     const path = this.#pathOf(key);
     await this.#untilWhole(path, work, options, async ({ before }) => {
-      if (before === 0) await this.#folder.within(work, () => writeDurably(versionOf(path), name).then(() => writeFile(path, "")));
+      if (before === 0)
+        await this.#folder.within(work, () => writeDurably(versionOf(path), name).then(() => writeFile(path, "", { mode: 0o600 })));
       let size = before;
       let total: number | null = null;
       let checkedAt = -Infinity;

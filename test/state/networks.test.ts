@@ -137,3 +137,23 @@ t.test("a forward ends with its VM, and does not lead to the next one with the a
   t.equal(log.state.leases.get("10.0.0.1")?.forwards, undefined);
   log.ok({ ...add, vmId: "b" });
 });
+
+t.test("a VM that has the MAC address of the next free address keeps nobody from getting one", async (t) => {
+  const log = withLan();
+  log.create("a", { nics: [{ ...onLan, mac: "02:00:0a:00:00:02" }] }, "off");
+  log.create("b", { nics: [onLan] }, "off");
+  t.equal(addressOf(log, "b"), "10.0.0.3");
+});
+
+t.test("a node cannot take the place of another in the tunnel by naming its key", async (t) => {
+  const log = withLan();
+  for (const nodeId of ["n1", "n2", "n1"])
+    log.ok(
+      { type: "node.info", nodeId, info: { ...log.state.nodes.get(nodeId)!.info!, wireguardKey: "k" } },
+      { origin: nodeId, actor: `node:${nodeId}` },
+    );
+  t.same(
+    ["n1", "n2"].map((id) => log.state.nodes.get(id)?.info?.wireguardKey),
+    ["k", undefined],
+  );
+});

@@ -7,7 +7,8 @@ import { gatewayOf, nameServersOf, type Network, nodeAddresses, portOf, subnetTe
 import type { Node } from "../../model/node.ts";
 import { allSettings } from "../../model/settings.ts";
 import type { View } from "../../model/view.ts";
-import { definitionsOf, type Vm } from "../../model/vm.ts";
+import { vdcOf } from "../../model/vdc.ts";
+import { DEFAULT_VDC, definitionsOf, type Vm } from "../../model/vm.ts";
 import type { GuestNic, LocalForward, LocalNetwork, NodeNetworks, Passage, Tunnel } from "../../network/fabric.ts";
 
 /** `underlay` are the addresses of the nodes, still as their operators wrote them: names too. */
@@ -104,15 +105,17 @@ function nicsOn(view: View, nodeId: string, networks: readonly Network[], hosts:
 
 /** Null: the VM is behind no firewall. */
 function passagesTo(view: View, { definition }: Vm): Passage[] | null {
-  return allowedTo(view, definition)?.map((allowed) => passageOf(view, allowed)) ?? null;
+  return allowedTo(view, definition)?.map((allowed) => passageOf(view, allowed, vdcOf(definition))) ?? null;
 }
 
-/** Labels stand for the addresses that VMs with them have now. */
-function passageOf(view: View, { protocol, ports, from }: Allowed): Passage {
+/** Labels stand for the addresses that VMs with them have now. Those of other tenants do not count, because a tenant chooses his labels himself. */
+function passageOf(view: View, { protocol, ports, from }: Allowed, vdc: string): Passage {
   if (from === null) return { protocol, ports, from };
   if ("block" in from) return { protocol, ports, from: [from.block] };
   const [key, value] = from.label;
-  const vms = [...view.vms.values()].filter(({ definition }) => definition.labels[key] === value);
+  const vms = [...view.vms.values()].filter(
+    ({ definition }) => definition.labels[key] === value && [vdc, DEFAULT_VDC].includes(vdcOf(definition)),
+  );
   return { protocol, ports, from: vms.flatMap(({ definition }) => definition.nics.flatMap(({ ip }) => ip ?? [])).toSorted() };
 }
 

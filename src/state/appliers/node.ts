@@ -137,7 +137,7 @@ export function hello(tx: Transaction, command: Command<"node.hello">): CommandR
   if (heldMs > cluster.longestClaimMs) tx.put("cluster", "self", { ...cluster, longestClaimMs: heldMs });
   const row = withLapse(tx, {
     ...withRun(known, command),
-    info: command.info,
+    info: withOwnKey(tx, node, command.info),
     apiAddress: command.apiAddress,
     peerAddress: command.peerAddress,
     parkedMs,
@@ -175,9 +175,16 @@ export function withRun(node: Node, { run, afterRun }: { run?: string; afterRun?
   return { ...node, run, formerRuns: [...(node.formerRuns ?? []), ...former].slice(-FORMER_RUNS) };
 }
 
+/** WireGuard knows its peers by their keys. A node that named the key of another one would cut that one off. */
+function withOwnKey(tx: Transaction, node: Node, info: NodeInfo): NodeInfo {
+  const { wireguardKey: key, ...without } = info;
+  if (key === undefined || key === node.info?.wireguardKey || !tx.hasLevel(4)) return info;
+  return tx.rows("nodes", (other) => other.state !== "removed" && other.info?.wireguardKey === key).length === 0 ? info : without;
+}
+
 export function report(tx: Transaction, command: Command<"node.info">): CommandResult {
   const node = ownNode(tx, command.nodeId);
-  const row = withLapse(tx, { ...withoutOrder(tx, node, command.info), info: command.info });
+  const row = withLapse(tx, { ...withoutOrder(tx, node, command.info), info: withOwnKey(tx, node, command.info) });
   noteRenewal(tx, node, row);
   const isOther = row.lapsed !== node.lapsed || notReadyOf(tx, row)?.why !== notReadyOf(tx, node)?.why;
   const why = row.lapsed === node.lapsed ? "VMs can be started again" : "its certificate is good";

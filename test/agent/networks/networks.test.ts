@@ -43,6 +43,9 @@ t.test("what a node shall have", async (t) => {
   t.same(from(), [], "nobody has the label yet");
   log.running("client", "n2", { nics: [onLan], labels: { app: "web" } });
   t.same(from(), ["10.0.0.3"], "a label stands for the VMs that have it");
+  log.ok({ type: "vdc.create", name: "other", quota: {} });
+  log.create("intruder", { nics: [onLan], labels: { app: "web" }, vdc: "other" }, "off");
+  t.same(from(), ["10.0.0.3"], "but not for those of another tenant, who can give them any label");
   t.same(wantedNetworks(log.state, "gone").networks, [], "a node that is no part of the cluster has none");
   log.ok({ type: "network.create", network: { ...lan, id: "office", name: "office", base: "10.1.0.0", lan: { bridge: "br0" } } });
   const problems = await outgoingFabric.apply(wantedNetworks(log.state, "n1"), true);
