@@ -1,6 +1,9 @@
-/** The name that an uploaded file gets as an image, unless its sender says another. */
+/** Names of images and of their files. The web page needs them, too. */
 
-/** `Debian 13.qcow2` becomes `debian-13`. */
+/** The file of an image in its pool begins with this. */
+export const IMAGE_PREFIX = "image-";
+
+/** Of an upload whose sender says no name: `Debian 13.qcow2` becomes `debian-13`. */
 export function imageNameFrom(file: string): string {
   const plain = file.replace(/\.\w+$/, "").toLowerCase();
   return plain

@@ -430,7 +430,7 @@ const json: unknown = { "nested": {
    "TestReceiverResponse": {"fields":{}},
    "TestedFenceDevice": {"fields":{"name":{"type":"string","id":1},"level":{"type":"int32","id":2},"agent":{"type":"string","id":3},"power":{"type":"string","id":4},"problem":{"type":"string","id":5}}},
    "Token": {"fields":{"id":{"type":"string","id":1},"createdAtMs":{"type":"int64","id":2},"expiresAtMs":{"type":"int64","id":3},"usesLeft":{"type":"int32","id":4},"createdBy":{"type":"string","id":5}}},
-   "TrashedVm": {"fields":{"id":{"type":"string","id":1},"name":{"type":"string","id":2},"deletedAtMs":{"type":"int64","id":3},"deletedBy":{"type":"string","id":4},"keptUntilMs":{"type":"int64","id":5},"volumes":{"rule":"repeated","type":"string","id":6},"sizeBytes":{"type":"int64","id":7}}},
+   "TrashedVm": {"fields":{"id":{"type":"string","id":1},"name":{"type":"string","id":2},"deletedAtMs":{"type":"int64","id":3},"deletedBy":{"type":"string","id":4},"keptUntilMs":{"type":"int64","id":5},"volumes":{"rule":"repeated","type":"string","id":6},"sizeBytes":{"type":"int64","id":7},"vdc":{"type":"string","id":8}}},
    "UnaskedNode": {"fields":{"node":{"type":"string","id":1},"why":{"type":"string","id":2}}},
    "UndeleteVmRequest": {"fields":{"vm":{"type":"string","id":1},"name":{"type":"string","id":2},"requestId":{"type":"string","id":3}}},
    "UndeleteVmResponse": {"fields":{"vm":{"type":"Vm","id":1}}},

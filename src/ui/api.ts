@@ -17,6 +17,11 @@ export class Refusal extends Error {
     this.reason = reason;
     this.fields = violations;
   }
+
+  /** There was no answer, or one of a node that cannot do it now. */
+  get mayPass(): boolean {
+    return [0, 503, 504].includes(this.status);
+  }
 }
 
 interface Problem {
@@ -27,7 +32,15 @@ interface Problem {
 }
 
 /** What has no consistency to choose: the caller is who he is, and the doctor and the measurements ask the nodes themselves, users and settings are always the newest. */
-const WITHOUT_CONSISTENCY: ReadonlySet<string> = new Set(["/caller", "/doctor", "/usage", "/usage/history", "/users", "/settings"]);
+const WITHOUT_CONSISTENCY: ReadonlySet<string> = new Set([
+  "/caller",
+  "/doctor",
+  "/usage",
+  "/usage/history",
+  "/users",
+  "/settings",
+  "/audit/entries",
+]);
 
 /** Reads from the answering node's copy of the state. So the page also works where there is no majority. */
 export function read<T>(path: string, query: Record<string, string> = {}): Promise<T> {

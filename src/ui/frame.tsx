@@ -1,22 +1,24 @@
 /** What stands around each page: places at the side, search and the state of the connection above, and what changes the meaning of everything below. */
-import { useSignal } from "@preact/signals";
 import type { JSX } from "preact";
-import { useEffect } from "preact/hooks";
+import { useEffect, useRef } from "preact/hooks";
+import type { ListAlertsResponse__Output } from "../gen/roost/v1/alert.ts";
 import { send } from "./api.ts";
 import { ownPages, pageAt } from "./pages.tsx";
+import { openForm } from "./parts/ask.tsx";
+import { clock } from "./parts/basics.tsx";
 import { path } from "./place.ts";
 import { openSearch, Search } from "./search.tsx";
-import { caller, cluster, hasQuorum, nodes } from "./store.ts";
+import { caller, cluster, hasQuorum, nodes, seesCluster, useReading } from "./store.ts";
 import { isLive, link } from "./stream.ts";
-import { duration } from "./text.ts";
+import { count, duration } from "./text.ts";
 
 /** After this time without the cluster a note says how old the figures are. */
-const OLD_MS = 5_000;
+const OLD_MS = 4_000;
 
 export function Frame(): JSX.Element {
   const found = pageAt(path.value);
   const clusterName = cluster.value?.name ?? "roost";
-  const title = found === null ? "No such page" : found.name || found.page.name;
+  const title = found === null ? "No such page" : found.name || (found.page.name ?? "Create a VM");
   useEffect(() => void (document.title = `${title} · ${clusterName} · roost`), [title, clusterName]);
   return (
     <div class="shell">
@@ -26,16 +28,23 @@ export function Frame(): JSX.Element {
       <Side name={clusterName} at={found?.page.under ?? found?.page.path ?? ""} />
       <header class="top">
         <button type="button" class="find" onClick={openSearch}>
-          Search {clusterName} <kbd>Ctrl K</kbd>
+          <span>
+            Search<span class="lo"> {clusterName}</span>
+          </span>{" "}
+          <kbd>Ctrl K</kbd>
         </button>
+        {seesCluster() && <AlertCount />}
         <Age />
-        <button type="button" class="plain lo" onClick={() => void logOut()}>
-          Log out {caller.value?.name}
+        <button type="button" class="plain" onClick={() => void logOut()}>
+          <span>
+            Log out<span class="lo"> {caller.value?.name}</span>
+          </span>
         </button>
       </header>
       <main id="main" tabIndex={-1}>
         <NoQuorum />
         <NotLive />
+        {openForm.value}
         {found === null ? (
           <h1>There is no page at this address.</h1>
         ) : found.page.isFor?.() === false ? (
@@ -56,8 +65,14 @@ async function logOut(): Promise<void> {
 
 function Side({ name, at }: { name: string; at: string }): JSX.Element {
   const groups = Map.groupBy(ownPages(), (page) => page.group ?? 0);
+  // On a phone the places are a bar that is wider than the window.
+  const bar = useRef<HTMLElement>(null);
+  useEffect(() => {
+    const left = bar.current?.querySelector<HTMLElement>("[aria-current]")?.offsetLeft ?? 0;
+    bar.current?.scrollTo({ left: left - innerWidth / 2 });
+  }, [at]);
   return (
-    <nav class="side" aria-label="Pages">
+    <nav ref={bar} class="side" aria-label="Pages">
       <a class="mark" href="/">
         <svg width="20" height="20" viewBox="0 0 20 20" aria-hidden="true">
           <path fill="currentColor" d="M0 14h20v2H0zM2 7h4v5H2zM8 4h7v8H8z" />
@@ -79,18 +94,18 @@ function Side({ name, at }: { name: string; at: string }): JSX.Element {
   );
 }
 
-/** The time now, each second, for what is told as an age. */
-function useNow(): number {
-  const now = useSignal(Date.now());
-  useEffect(() => {
-    const timer = setInterval(() => (now.value = Date.now()), 1_000);
-    return () => clearInterval(timer);
-  }, []);
-  return now.value;
+function AlertCount(): JSX.Element | null {
+  const alerts = useReading<ListAlertsResponse__Output>("/alerts", ["alert"]).value.value?.alerts ?? [];
+  if (alerts.length === 0) return null;
+  return (
+    <a class={alerts.some(({ severity }) => severity === "error") ? "st bad" : "st wait"} href="/alerts">
+      {count(alerts.length, "alert")}
+    </a>
+  );
 }
 
 function Age(): JSX.Element {
-  const now = useNow();
+  const now = clock.value;
   return isLive.value ? (
     <span class="st run">Live</span>
   ) : (
@@ -101,7 +116,7 @@ function Age(): JSX.Element {
 }
 
 function NotLive(): JSX.Element | null {
-  const now = useNow();
+  const now = clock.value;
   const { connected, knownMs } = link.value;
   if (isLive.value || now - knownMs < OLD_MS || !hasQuorum.value) return null;
   return (

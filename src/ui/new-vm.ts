@@ -7,7 +7,7 @@ export interface Draft {
   name: string;
   /** Empty: an empty disk. */
   image: string;
-  /** Where an empty disk is made. A copy of an image is in the image's pool. */
+  /** Where its disk is made. */
   pool: string;
   /** Images in its CD drives, without those that are empty texts. */
   cds: readonly string[];
@@ -50,7 +50,8 @@ export const SIZES: readonly { cpus: number; memoryGib: number }[] = [
 export function definitionOf(draft: Draft): VmDefinition {
   const { machine, disk, nic } = WINDOWS;
   const first = {
-    ...(draft.image === "" ? { pool: draft.pool } : { image: draft.image }),
+    pool: draft.pool,
+    ...(draft.image === "" ? {} : { image: draft.image }),
     sizeBytes: Math.round(draft.diskGib * 2 ** 30),
     ...(draft.isWindows ? disk : {}),
   };
@@ -73,11 +74,6 @@ export function definitionOf(draft: Draft): VmDefinition {
 
 export function commandOf(yaml: string): string {
   return `roost vm create --file - <<'END'\n${yaml}END`;
-}
-
-export function curlOf(definition: VmDefinition, origin: string): string {
-  const json = JSON.stringify({ definitions: [definition] }).replaceAll("'", String.raw`'\''`);
-  return `curl --cacert ca.pem -H "Authorization: Bearer $TOKEN" \\\n  --json '${json}' \\\n  ${origin}/api/v1/vms`;
 }
 
 /** Where in the form the faults of a definition's key are shown. */

@@ -1,5 +1,7 @@
 /** Every page with its address. To add one, write a line here (docs/checklists/new-page.md). */
 import type { JSX } from "preact";
+import { Alerts } from "./pages/alerts.tsx";
+import { Audit } from "./pages/audit.tsx";
 import { CreateVm } from "./pages/create.tsx";
 import { EventList } from "./pages/events.tsx";
 import { Failovers } from "./pages/failovers.tsx";
@@ -13,9 +15,12 @@ import { Pools } from "./pages/pools.tsx";
 import { Settings } from "./pages/settings.tsx";
 import { TaskPage } from "./pages/task.tsx";
 import { TaskList } from "./pages/tasks.tsx";
+import { Trash } from "./pages/trash.tsx";
 import { Users } from "./pages/users.tsx";
+import { Vdcs } from "./pages/vdcs.tsx";
 import { VmPage } from "./pages/vm.tsx";
 import { VmList } from "./pages/vms.tsx";
+import { Volumes } from "./pages/volumes.tsx";
 import { WhatIf } from "./pages/what-if.tsx";
 import { may, mayAnywhere, nodes, seesCluster, vms } from "./store.ts";
 
@@ -42,18 +47,23 @@ export const PAGES: readonly Page[] = [
   { path: "/create", isFor: () => mayAnywhere("operator"), view: CreateVm, under: "/vms" },
   { path: "/nodes", name: "Nodes", isFor: seesCluster, group: 0, view: NodeList, count: () => nodes.value.length },
   { path: "/nodes/:name", isFor: seesCluster, view: NodePage },
+  { path: "/alerts", name: "Alerts", isFor: seesCluster, group: 1, view: Alerts },
   { path: "/failovers", name: "Failover", isFor: seesCluster, group: 1, view: Failovers },
   { path: "/failovers/:name", isFor: seesCluster, view: Failovers },
   { path: "/what-if", name: "What-if", isFor: seesCluster, group: 1, view: WhatIf },
   { path: "/images", name: "Images", group: 2, view: Images },
   { path: "/storage", name: "Storage", group: 2, view: Pools },
+  { path: "/volumes", name: "Volumes", group: 2, view: Volumes },
   { path: "/networks", name: "Networks", group: 2, view: Networks },
   { path: "/tasks", name: "Tasks", group: 3, view: TaskList },
   { path: "/tasks/:name", view: TaskPage },
   { path: "/events", name: "Events", group: 3, view: EventList },
-  { path: "/policies", name: "Policies", isFor: seesCluster, group: 3, view: Policies },
-  { path: "/users", name: "Users", isFor: () => may("admin", null), group: 3, view: Users },
-  { path: "/settings", name: "Settings", isFor: seesCluster, group: 3, view: Settings },
+  { path: "/audit", name: "Audit", isFor: () => may("admin", null), group: 3, view: Audit },
+  { path: "/trash", name: "Trash", group: 3, view: Trash },
+  { path: "/policies", name: "Policies", isFor: seesCluster, group: 4, view: Policies },
+  { path: "/vdcs", name: "Vdcs", group: 4, view: Vdcs },
+  { path: "/users", name: "Users", isFor: () => may("admin", null), group: 4, view: Users },
+  { path: "/settings", name: "Settings", isFor: seesCluster, group: 4, view: Settings },
 ];
 
 /** Those with a link at the side that the user's roles show. */

@@ -1,7 +1,7 @@
 /** Finds by name whatever the cluster has: `/` or Ctrl-K opens it from everywhere. */
 import { signal } from "@preact/signals";
-import type { JSX } from "preact";
-import { useEffect, useLayoutEffect, useRef } from "preact/hooks";
+import { createRef, type JSX } from "preact";
+import { useLayoutEffect } from "preact/hooks";
 import type { ListImagesResponse__Output } from "../gen/roost/v1/image.ts";
 import type { ListNetworksResponse__Output } from "../gen/roost/v1/network.ts";
 import type { ListPoolsResponse__Output } from "../gen/roost/v1/pool.ts";
@@ -12,6 +12,7 @@ import { go } from "./place.ts";
 import { cluster, nodes, useReading, vms } from "./store.ts";
 import { lookOf } from "./vm-state.ts";
 
+const dialog = createRef<HTMLDialogElement>();
 const open = signal(false);
 const asked = signal("");
 const at = signal(0);
@@ -22,6 +23,8 @@ export function openSearch(): void {
   asked.value = "";
   at.value = 0;
   open.value = true;
+  // Before the next key arrives: whoever types on at once would lose the first letters.
+  dialog.current?.showModal();
 }
 
 interface Hit {
@@ -70,11 +73,11 @@ function goTo(letter: string): void {
 
 export function Search(): JSX.Element {
   const hits = useHits();
-  const dialog = useRef<HTMLDialogElement>(null);
-  useEffect(() => {
+  useLayoutEffect(() => {
     let before = "";
     const onKey = (event: KeyboardEvent): void => {
-      const types = event.target instanceof Element && event.target.matches("input, select, textarea, dialog *");
+      const types =
+        event.target instanceof Element && event.target.matches("input, select, textarea, dialog *") && event.target.checkVisibility();
       const isSearch = (event.key === "k" && (event.ctrlKey || event.metaKey)) || (event.key === "/" && !types);
       if (isSearch) {
         event.preventDefault();
@@ -85,15 +88,10 @@ export function Search(): JSX.Element {
     addEventListener("keydown", onKey);
     return () => removeEventListener("keydown", onKey);
   }, []);
-  // Before the next key arrives: whoever types on at once would lose the first letters.
-  useLayoutEffect(() => {
-    if (open.value) dialog.current?.showModal();
-    else dialog.current?.close();
-  }, [open.value]);
 
   const choose = (hit: Hit | undefined): void => {
     if (hit === undefined) return;
-    open.value = false;
+    dialog.current?.close();
     go(hit.href);
   };
   const onKeyDown = (event: KeyboardEvent): void => {
@@ -103,7 +101,7 @@ export function Search(): JSX.Element {
     at.value = Math.min(hits.length - 1, Math.max(0, at.value + step));
   };
   return (
-    <dialog ref={dialog} aria-label="Search" onClose={() => (open.value = false)}>
+    <dialog ref={dialog} aria-label="Search" onClose={(event) => (open.value = event.currentTarget.open)}>
       <form
         class="stack"
         onSubmit={(event) => {
@@ -128,7 +126,7 @@ export function Search(): JSX.Element {
             {hits.map((hit, i) => (
               <tr key={`${hit.what} ${hit.name} ${hit.href}`} class={i === at.value ? "at" : undefined}>
                 <td>
-                  <a href={hit.href} onClick={() => (open.value = false)}>
+                  <a href={hit.href} onClick={() => dialog.current?.close()}>
                     {hit.name}
                   </a>
                 </td>

@@ -1,5 +1,6 @@
 /** How much memory VMs and nodes have, MiB, and how that becomes the width of what is drawn. */
 import type { CSSProperties } from "preact";
+import { isGone } from "./node-state.ts";
 import type { Node, Vm } from "./store.ts";
 
 /** Custom properties of base.css, in MiB: `--m` a VM's memory, `--of` its node's, `--max` the largest node's, `--free` what is left on the node. */
@@ -12,8 +13,9 @@ export function capacityOf(node: Node): number {
   return Math.max(0, node.memoryMib - node.reserveMib);
 }
 
+/** Nobody can have the memory of a node that is gone. */
 export function freeOf(node: Node): number {
-  return capacityOf(node) - node.memoryUsedMib;
+  return isGone(node) ? 0 : capacityOf(node) - node.memoryUsedMib;
 }
 
 export function memoryOf(vm: Vm | undefined): number {

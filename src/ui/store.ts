@@ -53,6 +53,7 @@ const RETRY_MS = 1_000;
 const GATHER_MS = 150;
 /** The pause after a reading is so many times as long as the reading was: in a large cluster something changes all the time. */
 const REST = 3;
+const MOST_REST_MS = 10_000;
 
 type Listener = (event: Event) => void;
 const listeners = new Set<Listener>();
@@ -70,9 +71,11 @@ export async function start(): Promise<void> {
   phase.value = "ready";
   listeners.add(gatherVms());
   listeners.add(again(loadNodes, (event) => /^(node|vm|cluster)\b/.test(event.kind)));
-  listeners.add(again(loadCluster, (event) => /^(node|cluster|ha)\b/.test(event.kind)));
+  const askCluster = gathered(loadCluster);
+  listeners.add((event) => void (/^(node|cluster)\b/.test(event.kind) && askCluster()));
   // Without a majority there are no events that could tell of it.
-  effect(() => void (isLive.value, loadCluster().catch(() => {})));
+  effect(() => void (isLive.value, askCluster()));
+  setInterval(() => void ((!isLive.value || !hasQuorum.value) && askCluster()), 2 * RETRY_MS);
   const told = (event: Event): void => listeners.forEach((listener) => listener(event));
   await follow(revision, { told, readAgain: loadAll, loggedOut: logOut });
 }
@@ -133,7 +136,7 @@ interface Page {
 }
 
 /** All pages of a list, with the revision of the first: events after it may concern any of them. */
-async function readAll<P extends Page, Row>(path: string, rowsOf: (page: P) => Row[]): Promise<{ rows: Row[]; revision: number }> {
+export async function readAll<P extends Page, Row>(path: string, rowsOf: (page: P) => Row[]): Promise<{ rows: Row[]; revision: number }> {
   const first = await read<P>(path);
   const rows = [...rowsOf(first)];
   for (let page = first; page.nextPageToken;) {
@@ -146,9 +149,7 @@ async function readAll<P extends Page, Row>(path: string, rowsOf: (page: P) => R
 /** Reads the VMs again of which events tell. */
 function gatherVms(): Listener {
   const changed = new Set<string>();
-  const load = gathered(async () => {
-    const ids = [...changed];
-    changed.clear();
+  const loadThese = async (ids: readonly string[]): Promise<void> => {
     if (ids.length > TOGETHER) return void (await loadVms());
     const { rows } = await readAll<ListVmsResponse__Output, Vm>(`/vms?${ids.map((id) => `ids=${id}`).join("&")}`, (page) => page.vms);
     const next = new Map(vms.value);
@@ -159,6 +160,17 @@ function gatherVms(): Listener {
       else next.set(id, vm);
     }
     vms.value = next;
+  };
+  const load = gathered(async () => {
+    const ids = [...changed];
+    changed.clear();
+    try {
+      await loadThese(ids);
+    } catch (error) {
+      // Their events do not come again.
+      for (const id of ids) changed.add(id);
+      throw error;
+    }
   });
   return (event) => {
     const id = event.kind.startsWith("vm.") ? event.subjectId : event.objectId;
@@ -175,20 +187,27 @@ function again(load: () => Promise<unknown>, concerns: (event: Event) => boolean
   };
 }
 
-/** One reading at a time. What is asked for meanwhile is one more reading after it. A reading that takes long is repeated seldom. */
+/**
+ * One reading at a time, so that an old answer never replaces a newer one. What is asked for meanwhile is one more reading after it. A reading that takes
+ * long is repeated seldom. One that got no answer is tried again; until then the page keeps what it knows.
+ */
 function gathered(load: () => Promise<unknown>): () => void {
   let asked = false;
   let busy = false;
-  let tookMs = 0;
   const run = async (): Promise<void> => {
     busy = true;
+    // The other events of the same message come first.
+    await Promise.resolve();
     while (asked) {
-      await new Promise((done) => setTimeout(done, Math.max(GATHER_MS, tookMs * REST)));
       asked = false;
       const beganMs = performance.now();
-      // Without an answer the page keeps what it knows; `link` says how old that is.
-      await load().catch(() => {});
-      tookMs = performance.now() - beganMs;
+      const failed = await load().then(
+        () => false,
+        (error: unknown) => error instanceof Refusal && error.mayPass,
+      );
+      asked ||= failed;
+      const restMs = failed ? RETRY_MS : Math.max(GATHER_MS, Math.min(MOST_REST_MS, (performance.now() - beganMs) * REST));
+      await new Promise((done) => setTimeout(done, restMs));
     }
     busy = false;
   };
@@ -210,19 +229,30 @@ export interface Reading<T> {
  * @param question for previews, which are read by POST
  */
 export function useReading<T>(path: string, kinds: readonly string[], question?: object): ReadonlySignal<Reading<T>> {
-  const asked = question === undefined ? "" : JSON.stringify(question);
-  const reading = useMemo(() => signal<Reading<T>>({ value: null, refusal: null }), [path, asked]);
+  const key = question === undefined || path === "" ? path : `${path} ${JSON.stringify(question)}`;
+  return useLoading(key, kinds, () => (question === undefined ? read<T>(path) : send<T>("POST", path, question)));
+}
+
+/** The same for what takes several requests. It begins anew when `key` changes. */
+export function useLoading<T>(key: string, kinds: readonly string[], load: () => Promise<T>): ReadonlySignal<Reading<T>> {
+  const reading = useMemo(() => signal<Reading<T>>({ value: null, refusal: null }), [key]);
   useEffect(() => {
-    if (path === "") return;
-    const load = async (): Promise<void> => {
+    if (key === "") return;
+    let isShown = true;
+    const ask = gathered(async () => {
       try {
-        reading.value = { value: await (question === undefined ? read<T>(path) : send<T>("POST", path, question)), refusal: null };
+        if (isShown) reading.value = { value: await load(), refusal: null };
       } catch (error) {
         if (error instanceof Refusal) reading.value = { value: reading.value.value, refusal: error };
+        throw error;
       }
+    });
+    ask();
+    const stop = listen((event) => void (kinds.some((kind) => event.kind.startsWith(kind)) && ask()));
+    return () => {
+      isShown = false;
+      stop();
     };
-    void load();
-    return listen(again(load, (event) => kinds.some((kind) => event.kind.startsWith(kind))));
-  }, [path, asked]);
+  }, [key]);
   return reading;
 }

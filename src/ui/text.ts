@@ -6,6 +6,11 @@ export function memory(mib: number): string {
   return mib % 1024 === 0 ? `${mib / 1024} GiB` : `${(mib / 1024).toFixed(1)} GiB`;
 }
 
+/** Sizes of disks and pools: `20 GiB`, `1.5 TiB`. */
+export function bytes(size: number): string {
+  return size < 2 ** 40 ? memory(Math.ceil(size / 2 ** 20)) : `${Number((size / 2 ** 40).toFixed(1))} TiB`;
+}
+
 /** What is free, always in GiB so that the numbers of several nodes can be compared: `9.0 GiB`. */
 export function room(mib: number): string {
   return `${(Math.max(0, Math.floor((mib / 1024) * 10)) / 10).toFixed(1)} GiB`;
@@ -25,12 +30,13 @@ export function duration(ms: number): string {
   return `${Math.round(s / 86_400)} days`;
 }
 
-/** `23:14` for today, else `2 Dec`. */
+/** `23:14` for today, else `2 Dec 23:14`. */
 export function moment(ms: number, nowMs: number = Date.now()): string {
   const at = new Date(ms);
+  const time = at.toLocaleTimeString("en-GB", { hour: "2-digit", minute: "2-digit" });
   return at.toDateString() === new Date(nowMs).toDateString()
-    ? at.toLocaleTimeString("en-GB", { hour: "2-digit", minute: "2-digit" })
-    : at.toLocaleDateString("en-GB", { day: "numeric", month: "short" });
+    ? time
+    : `${at.toLocaleDateString("en-GB", { day: "numeric", month: "short" })} ${time}`;
 }
 
 /** `1 VM`, `3 VMs`. */

@@ -5,8 +5,6 @@ import { Refusal, request } from "./api.ts";
 const PIECE_BYTES = 4 * 2 ** 20;
 const AGAIN_MS = 1_000;
 const PATIENCE_MS = 300_000;
-/** No answer, or one of a node that cannot do it now. */
-const PASSING: readonly number[] = [0, 503, 504];
 const TUS = { "tus-resumable": "1.0.0" };
 
 /**
@@ -38,7 +36,7 @@ export async function upload(
     } catch (thrown) {
       if (!(thrown instanceof Refusal) || Date.now() - movedMs > PATIENCE_MS) throw thrown;
       // A piece from before the break may have arrived late.
-      const passes = thrown.reason === "CONFLICT" || PASSING.includes(thrown.status);
+      const passes = thrown.reason === "CONFLICT" || thrown.mayPass;
       if (!passes && offset === null) {
         localStorage.removeItem(key);
         // The answer to HEAD has no text. This one says why.

@@ -8,8 +8,8 @@ export interface VmVerb {
   name: string;
   /** `web1 is …`, once it has begun. */
   done: string;
-  /** The action of the life cycle that has to be possible. */
-  action: VmAction;
+  /** The action of the life cycle that has to be possible. Absent: it always is. */
+  action?: VmAction;
   method: "POST" | "DELETE";
   /** Behind `/vms/ID`. */
   path: string;
@@ -30,6 +30,8 @@ export const VERBS = {
   restart: { name: "Restart", done: "restarting", action: "restart", method: "POST", path: "/restart", body: {} },
   pause: { name: "Pause", done: "paused", action: "pause", method: "POST", path: "/pause", body: {} },
   unpause: { name: "Continue", done: "going on", action: "unpause", method: "POST", path: "/unpause", body: {} },
+  protect: { name: "Protect", done: "protected", method: "POST", path: "/protect", body: { protected: true } },
+  unprotect: { name: "Unprotect", done: "unprotected", method: "POST", path: "/protect", body: { protected: false } },
   delete: { name: "Delete", done: "in the trash", action: "delete", method: "DELETE", path: "" },
 } as const satisfies Record<string, VmVerb>;
 
@@ -37,7 +39,7 @@ export const VERBS = {
 export function blockedBy(vm: Vm, verb: VmVerb): string | null {
   if (verb.action === "delete" && vm.definition?.protected === true) return "it is protected";
   const legal = legalActions(vm.state as Parameters<typeof legalActions>[0]);
-  return legal.includes(verb.action) ? null : `it is ${vm.state}`;
+  return verb.action === undefined || legal.includes(verb.action) ? null : `it is ${vm.state}`;
 }
 
 /** @throws Refusal */

@@ -41,12 +41,14 @@ export function needsSomeone(vm: Vm): boolean {
 export function whyWaiting(vm: Vm): string {
   const [first, ...others] = vm.pendingReasons;
   if (first === undefined) return vm.reason || vm.waits || "The scheduler has not looked at it yet.";
-  if (first.code === "memory" && others.length === 0) return `No node has ${memory(vm.definition?.memoryMib ?? 0)} free. ${mostFree.value}`;
+  const codes = vm.pendingReasons.map(({ code }) => code).filter((code) => code !== "node-not-ready");
+  if (codes.join() === "memory")
+    return `No node${others.length === 0 ? "" : " that is ready"} has ${memory(vm.definition?.memoryMib ?? 0)} free. ${mostFree.value}`;
   return vm.pendingReasons.map(({ nodes: many, detail }) => (many > 1 ? `${detail}, and ${many - 1} more alike` : detail)).join("; ");
 }
 
 const mostFree = computed(() => {
-  const [most] = nodes.value.toSorted((a, b) => freeOf(b) - freeOf(a));
+  const [most] = nodes.value.filter(({ state }) => state === "ready").toSorted((a, b) => freeOf(b) - freeOf(a));
   return most === undefined ? "" : `${most.name} has most, ${room(freeOf(most))}.`;
 });
 

@@ -6,6 +6,7 @@ import type { TrashedVm as TrashedVmMessage } from "../../gen/roost/v1/vm.ts";
 import { settingsOf } from "../../model/placement/placement.ts";
 import type { TrashedVm } from "../../model/storage/trash.ts";
 import { referenceTo } from "../../model/storage/volume.ts";
+import { vdcOf } from "../../model/vdc.ts";
 import type { View } from "../../model/view.ts";
 import { answeredBefore, propose, readState } from "../context.ts";
 import type { CallContext } from "../context.ts";
@@ -29,6 +30,7 @@ function toTrashed(view: View, { vm, atMs, by }: TrashedVm): TrashedVmMessage {
   return {
     id: vm.id,
     name: vm.definition.name,
+    vdc: vdcOf(vm.definition),
     deletedAtMs: atMs,
     deletedBy: withNames(view, by),
     keptUntilMs: atMs + settingsOf(view)["trash.keepMs"],

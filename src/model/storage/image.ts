@@ -3,14 +3,12 @@
  * `image`, or several if nodes have copies in pools of their own. Pure.
  */
 import { RoostError } from "../../base/errors.ts";
+import { IMAGE_PREFIX } from "../../base/image-name.ts";
 import type { View } from "../view.ts";
 import type { Vm } from "../vm.ts";
 import { roomOf } from "./room.ts";
 import { isOwnDisk } from "./written.ts";
 import { nodesWith, referenceTo, type Volume } from "./volume.ts";
-
-/** Of the files of images. */
-const PREFIX = "image-";
 
 /** The copies of each image, by its name. They have the same `POOL/FILE`. */
 export function imagesIn({ volumes }: Pick<View, "volumes">): Map<string, Volume[]> {
@@ -98,10 +96,10 @@ export function imagesFor(
 /** The name of the image whose file a `POOL/FILE` is; null if it is no image's. */
 export function imageOf(reference: string): string | null {
   const [, file = ""] = reference.split("/");
-  return file.startsWith(PREFIX) ? file.slice(PREFIX.length) : null;
+  return file.startsWith(IMAGE_PREFIX) ? file.slice(IMAGE_PREFIX.length) : null;
 }
 
 /** The file of an image in its pool. */
 export function imageFile(name: string): string {
-  return `${PREFIX}${name}`;
+  return `${IMAGE_PREFIX}${name}`;
 }

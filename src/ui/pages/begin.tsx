@@ -2,6 +2,7 @@
 import type { JSX } from "preact";
 import type { ListImagesResponse__Output } from "../../gen/roost/v1/image.ts";
 import { CapacityMap } from "../parts/capacity.tsx";
+import { Ask } from "../parts/ask.tsx";
 import { Code, State } from "../parts/basics.tsx";
 import { mayAnywhere, nodes, seesCluster, useReading } from "../store.ts";
 import { count, names } from "../text.ts";
@@ -28,7 +29,7 @@ function YourFirst(): JSX.Element {
 }
 
 function Steps(): JSX.Element {
-  const images = useReading<ListImagesResponse__Output>("/images", ["image", "volume", "task"]).value.value?.images ?? [];
+  const images = useReading<ListImagesResponse__Output>("/images", ["volume", "task"]).value.value?.images ?? [];
   return (
     <>
       <div>
@@ -38,11 +39,21 @@ function Steps(): JSX.Element {
       <CapacityMap nodes={nodes.value} vmsOf={new Map()} kept={new Map()} loss={null} />
       <ol class="begin">
         <Step number={1} title="Add a node" done={nodes.value.length > 1 ? names(nodes.value.map((node) => node.name)) : null}>
-          <p class="soft">One is enough to begin. With three, any one of them can die. This prints what to run on the next host:</p>
+          <p class="soft">One is enough to begin. With three, any one of them can die.</p>
+          <div class="acts">
+            <Ask role="admin" form={(forms) => forms.addNode()}>
+              Add a node
+            </Ask>
+          </div>
           <Code text="roost token create" />
         </Step>
         <Step number={2} title="Get an image" done={images.length > 0 ? names(images.map((image) => image.name)) : null}>
           <p class="soft">It is copied to the nodes that need it.</p>
+          <div class="acts">
+            <a class="btn" href="/images">
+              Import an image
+            </a>
+          </div>
           <Code text="roost image import debian-13" />
         </Step>
         <Step number={3} title="Create a VM" done={null}>

@@ -5,12 +5,14 @@ import { useEffect } from "preact/hooks";
 import type { ListImagesResponse__Output } from "../../gen/roost/v1/image.ts";
 import type { ListNetworksResponse__Output } from "../../gen/roost/v1/network.ts";
 import type { ListPoolsResponse__Output } from "../../gen/roost/v1/pool.ts";
+import type { ListVdcsResponse__Output } from "../../gen/roost/v1/vdc.ts";
 import type { CreateVmResponse__Output } from "../../gen/roost/v1/vm.ts";
 import { Refusal, send } from "../api.ts";
-import { commandOf, curlOf, definitionOf, type Draft, faultsIn, forSystem, type Place, SIZES } from "../new-vm.ts";
+import { commandOf, definitionOf, type Draft, faultsIn, forSystem, type Place, SIZES } from "../new-vm.ts";
 import { Action, Code, Ghost, openTab, Refused, State, Tabs } from "../parts/basics.tsx";
 import { Fault, Field, type FieldProps } from "../parts/forms.tsx";
 import { go, query } from "../place.ts";
+import { curl } from "../shell.ts";
 import { caller, may, useReading, vms } from "../store.ts";
 import { memory } from "../text.ts";
 
@@ -28,7 +30,7 @@ interface Answer {
 }
 
 export function CreateVm(): JSX.Element {
-  const images = useReading<ListImagesResponse__Output>("/images", ["image", "volume"]).value.value?.images;
+  const images = useReading<ListImagesResponse__Output>("/images", ["volume"]).value.value?.images;
   const pools = useReading<ListPoolsResponse__Output>("/pools", ["pool"]).value.value?.pools;
   const isKnown = images !== undefined && pools !== undefined;
   const draft = useSignal<Draft>({
@@ -53,7 +55,11 @@ export function CreateVm(): JSX.Element {
   const say = (part: Partial<Draft>): void => void (draft.value = { ...draft.value, ...part });
 
   useEffect(() => {
-    if (isKnown) say({ image: images[0]?.name ?? "", pool: pools.find(({ name }) => name === "default")?.name ?? pools[0]?.name ?? "" });
+    if (isKnown)
+      say({
+        image: images[0]?.name ?? "",
+        pool: images[0]?.pool ?? (pools.find(({ name }) => name === "default") ?? pools[0])?.name ?? "",
+      });
   }, [isKnown]);
   useEffect(() => {
     if (draft.value.name === "" || !isKnown) return;
@@ -69,15 +75,22 @@ export function CreateVm(): JSX.Element {
     const { plan, refusal } = await create(draft.value, false);
     if (plan !== null) {
       localStorage.setItem(KEY, draft.value.sshKey);
-      // Its page opens before the event has told of it.
-      vms.value = new Map([...vms.value, ...plan.vms.map((vm) => [vm.id, vm] as const)]);
+      // Its page opens before the event has told of it. If that was faster, it knows better.
+      vms.value = new Map([...plan.vms.map((vm) => [vm.id, vm] as const), ...vms.value]);
       return go(`/vms/${encodeURIComponent(draft.value.name)}`);
     }
     failed.value = refusal?.fields.length === 0 ? refusal : null;
     answer.value = { plan: null, refusal };
   };
   const { name } = draft.value;
-  const blocked = name === "" ? "it needs a name" : faults.value.size > 0 ? "something in the form is wrong" : null;
+  const blocked =
+    name === ""
+      ? "it needs a name"
+      : !isKnown
+        ? "the images are not known yet"
+        : faults.value.size > 0
+          ? "something in the form is wrong"
+          : null;
   return (
     <>
       <h1>Create a VM</h1>
@@ -92,7 +105,8 @@ export function CreateVm(): JSX.Element {
           <Fields
             draft={draft.value}
             say={say}
-            images={images?.map((image) => ({ name: image.name, size: image.sizeBytes })) ?? []}
+            images={images?.map((image) => ({ name: image.name, size: image.sizeBytes, pool: image.pool })) ?? []}
+            pools={pools ?? []}
             faults={faults.value}
           />
           <Refused what={`${name} was not created.`} refusal={failed.value} />
@@ -101,6 +115,7 @@ export function CreateVm(): JSX.Element {
               Create {name || "it"}
             </Action>
             <a href="/vms">Not now</a>
+            <input type="submit" hidden />
           </div>
         </form>
         <section class="stack gap">
@@ -130,12 +145,14 @@ interface FieldsProps {
   draft: Draft;
   say: (part: Partial<Draft>) => void;
   /** Size in bytes; 0: not known yet. */
-  images: readonly { name: string; size: number }[];
+  images: readonly { name: string; size: number; pool: string }[];
+  pools: readonly { name: string; shared: boolean }[];
   faults: ReadonlyMap<Place, string>;
 }
 
-function Fields({ draft, say, images, faults }: FieldsProps): JSX.Element {
+function Fields({ draft, say, images, pools, faults }: FieldsProps): JSX.Element {
   const networks = useReading<ListNetworksResponse__Output>("/networks", ["network"]).value.value?.networks ?? [];
+  const vdcs = useReading<ListVdcsResponse__Output>("/vdcs", ["vdc"]).value.value?.vdcs.filter(({ name }) => may("operator", name)) ?? [];
   const isListed = SIZES.some((size) => size.cpus === draft.cpus && size.memoryGib === draft.memoryGib);
   const isOther = useSignal(false);
   return (
@@ -149,7 +166,7 @@ function Fields({ draft, say, images, faults }: FieldsProps): JSX.Element {
             key={image.name}
             group="image"
             checked={draft.image === image.name}
-            pick={() => say({ image: image.name })}
+            pick={() => say({ image: image.name, pool: image.pool })}
             text={image.name}
             small={image.size === 0 ? "arrives" : memory(image.size / 2 ** 20)}
           />
@@ -181,6 +198,17 @@ function Fields({ draft, say, images, faults }: FieldsProps): JSX.Element {
       )}
       <div class="even gapped">
         <Count id="disk" label="Disk, GiB" value={draft.diskGib} say={(diskGib) => say({ diskGib })} fault={faults.get("disk")} />
+        {pools.length > 1 && (
+          <Field id="pool" label="In pool">
+            <select id="pool" value={draft.pool} onChange={(event) => say({ pool: event.currentTarget.value })}>
+              {pools.map(({ name, shared }) => (
+                <option key={name} value={name}>
+                  {name}, {shared ? "shared" : "on one node"}
+                </option>
+              ))}
+            </select>
+          </Field>
+        )}
         <Field id="network" label="Network" fault={faults.get("network")}>
           <select id="network" value={draft.network} onChange={(event) => say({ network: event.currentTarget.value })}>
             {!networks.some((network) => network.name === "default") && <option>default</option>}
@@ -193,10 +221,10 @@ function Fields({ draft, say, images, faults }: FieldsProps): JSX.Element {
         </Field>
       </div>
       <Machine draft={draft} say={say} fault={faults.get("machine")} />
-      {vdcsToUse().length > 1 && (
+      {vdcs.length > 1 && (
         <Field id="vdc" label="Virtual datacenter">
           <select id="vdc" value={draft.vdc} onChange={(event) => say({ vdc: event.currentTarget.value })}>
-            {vdcsToUse().map((vdc) => (
+            {vdcs.map(({ name: vdc }) => (
               <option key={vdc}>{vdc}</option>
             ))}
           </select>
@@ -363,11 +391,12 @@ function SameAsText({ draft }: { draft: Draft }): JSX.Element {
   const yaml = useSignal("");
   useEffect(() => void import("../definition.ts").then(({ definitionYaml }) => (yaml.value = definitionYaml(definition))), [draft]);
   const tab = openTab(TABS);
-  const text = tab === "yaml" ? yaml.value : tab === "command" ? commandOf(yaml.value) : curlOf(definition, location.origin);
+  const text =
+    tab === "yaml" ? yaml.value : tab === "command" ? commandOf(yaml.value) : curl("POST", "/vms", { definitions: [definition] });
   return (
     <div class="stack">
       <Tabs label="The same as text" tabs={TABS} />
-      <Code text={text} />
+      {yaml.value === "" ? <Ghost /> : <Code text={text} />}
       <p class="soft">All three say the same as the form, and follow it.</p>
     </div>
   );

@@ -3,19 +3,29 @@ import { useSignal } from "@preact/signals";
 import type { JSX } from "preact";
 import { imageNameFrom } from "../../base/image-name.ts";
 import { Speed } from "../../base/speed.ts";
-import type { Image__Output, ListImagesResponse__Output } from "../../gen/roost/v1/image.ts";
+import type { Image__Output, ImportImageResponse__Output, ListImagesResponse__Output } from "../../gen/roost/v1/image.ts";
+import type { ListPoolsResponse__Output } from "../../gen/roost/v1/pool.ts";
+import type { GetTaskResponse__Output } from "../../gen/roost/v1/task.ts";
 import { send } from "../api.ts";
-import { Action, Ghost, Refused, State } from "../parts/basics.tsx";
+import { Action, Code, State } from "../parts/basics.tsx";
 import { FileField, type Sent } from "../parts/file-field.tsx";
 import { Deleting, Field, TextField, useSending } from "../parts/forms.tsx";
+import { Table } from "../parts/table.tsx";
+import { TaskLine } from "../parts/tasks.tsx";
+import { curl, roost } from "../shell.ts";
 import { may, useReading } from "../store.ts";
-import { count, memory, names } from "../text.ts";
+import { bytes, count, names } from "../text.ts";
 import { upload } from "../upload.ts";
 
 const STATES = { making: ["go", "arrives"], ready: ["run", "ready"], deleting: ["go", "is deleted"] } as const;
 
+function stateOf({ state }: Image__Output): JSX.Element {
+  const [shape, word] = STATES[state as keyof typeof STATES] ?? (["off", state] as const);
+  return <State shape={shape}>{word}</State>;
+}
+
 export function Images(): JSX.Element {
-  const { value, refusal } = useReading<ListImagesResponse__Output>("/images", ["image", "volume", "task"]).value;
+  const { value, refusal } = useReading<ListImagesResponse__Output>("/images", ["volume", "task"]).value;
   const { sending, refused } = useSending();
   const remove = (image: Image__Output): void =>
     void sending(`${image.name} stays.`, "DELETE", `/images/${encodeURIComponent(image.name)}`);
@@ -24,42 +34,23 @@ export function Images(): JSX.Element {
       <h1>
         {value === null ? "Images" : value.images.length === 0 ? "There is no image yet." : `${count(value.images.length, "image")}.`}
       </h1>
-      <Refused what="The images could not be read." refusal={refusal} />
-      {value === null && refusal === null && <Ghost />}
       {refused}
-      {value !== null && value.images.length > 0 && (
-        <table>
-          <thead>
-            <tr>
-              <th>Name</th>
-              <th>State</th>
-              <th class="n">Size</th>
-              <th class="lo">Where</th>
-              <th class="lo">Needed by</th>
-              <td />
-            </tr>
-          </thead>
-          <tbody>
-            {value.images.map((image) => {
-              const [shape, word] = STATES[image.state as keyof typeof STATES] ?? (["off", image.state] as const);
-              return (
-                <tr key={image.name}>
-                  <td class="clip">{image.name}</td>
-                  <td>
-                    <State shape={shape}>{word}</State>
-                  </td>
-                  <td class="n">{image.sizeBytes === 0 ? "–" : memory(image.sizeBytes / 2 ** 20)}</td>
-                  <td class="lo">{image.nodes.length === 0 ? image.pool : names(image.nodes)}</td>
-                  <td class="lo">{names(image.usedBy) || "–"}</td>
-                  <td class="n">
-                    <Deleting what={`image ${image.name}`} onDelete={() => remove(image)} />
-                  </td>
-                </tr>
-              );
-            })}
-          </tbody>
-        </table>
-      )}
+      <Table
+        rows={value?.images}
+        refusal={refusal}
+        keyOf={({ name }) => name}
+        textsOf={({ name, pool }) => [name, pool]}
+        columns={[
+          ["Name", ({ name }) => name],
+          ["State", stateOf],
+          ["Where", ({ pool, nodes }) => (nodes.length === 0 ? pool : `${pool} on ${names(nodes)}`), "lo"],
+          ["Needed by", ({ usedBy }) => names(usedBy) || "–", "lo"],
+          ["Size", ({ sizeBytes }) => (sizeBytes === 0 ? "–" : bytes(sizeBytes)), "n"],
+        ]}
+        actions={(image) => (
+          <Deleting what={`image ${image.name}`} vdc={image.vdc === "default" ? null : image.vdc} onDelete={() => remove(image)} />
+        )}
+      />
       {may("admin", null) && <Import />}
     </>
   );
@@ -71,12 +62,18 @@ function Import(): JSX.Element {
   const checksum = useSignal("");
   const file = useSignal<File | null>(null);
   const sent = useSignal<Sent | null>(null);
+  const pools = useReading<ListPoolsResponse__Output>("/pools", ["pool"]).value.value?.pools ?? [];
+  const pool = useSignal("");
+  // An import that fails leaves no image. Only its task says why.
+  const taskId = useSignal("");
+  const task = useReading<GetTaskResponse__Output>(taskId.value && `/tasks/${taskId.value}`, ["task", "job"]).value.value?.task;
+  const body = { name: name.value.trim(), source: source.value.trim(), checksum: checksum.value.trim(), pool: pool.value };
   const { trying, refused } = useSending();
   const sendFile = async (image: string, one: File): Promise<string> => {
     const speed = new Speed();
     sent.value = { bytes: 0, speed: null };
     try {
-      return await upload(one, { image, checksum: checksum.value.trim(), pool: "" }, (bytes) => {
+      return await upload(one, { image, checksum: body.checksum, pool: body.pool }, (bytes) => {
         sent.value = { bytes, speed: speed.of({ done: bytes, total: one.size }, Date.now()) };
       });
     } finally {
@@ -84,9 +81,11 @@ function Import(): JSX.Element {
     }
   };
   const submit = async (): Promise<void> => {
-    const body = { name: name.value.trim(), source: source.value.trim(), checksum: checksum.value.trim() };
     const isTaken = await trying(`${body.name} is not imported.`, async () => {
-      await (file.value === null ? send("POST", "/images", body) : sendFile(body.name, file.value));
+      taskId.value =
+        file.value === null
+          ? (await send<ImportImageResponse__Output>("POST", "/images", body)).taskId
+          : await sendFile(body.name, file.value);
     });
     if (!isTaken) return;
     name.value = source.value = checksum.value = "";
@@ -134,13 +133,41 @@ function Import(): JSX.Element {
             />
           </Field>
           <TextField id="checksum" label="Its sha256 or sha512, if you know it" value={checksum} />
+          {pools.length > 1 && (
+            <Field id="pool" label="Into pool">
+              <select id="pool" value={pool.value} onChange={(event) => (pool.value = event.currentTarget.value)}>
+                <option value="">the usual one</option>
+                {pools.map((one) => (
+                  <option key={one.id}>{one.name}</option>
+                ))}
+              </select>
+            </Field>
+          )}
         </div>
         {refused}
         <div class="acts">
           <Action kind="main" role="admin" blocked={blocked} onClick={() => void submit()}>
             Import {name.value.trim() || "it"}
           </Action>
+          <input type="submit" hidden />
         </div>
+        {task && (
+          <ul class="list">
+            <TaskLine task={task} />
+          </ul>
+        )}
+        <details>
+          <summary>The same as a command</summary>
+          <div class="stack">
+            <Code
+              text={roost(["image", "import", body.name, file.value === null ? body.source : `./${file.value.name}`], {
+                checksum: body.checksum || false,
+                pool: body.pool || false,
+              })}
+            />
+            {file.value === null && <Code text={curl("POST", "/images", body)} />}
+          </div>
+        </details>
       </form>
     </section>
   );

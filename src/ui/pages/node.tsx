@@ -4,13 +4,14 @@ import type { JSX } from "preact";
 import type { ForecastHaResponse__Output, HaForecast__Output } from "../../gen/roost/v1/ha.ts";
 import type { DrainNodeResponse__Output, DrainStep__Output } from "../../gen/roost/v1/node.ts";
 import { isGone, lookOfNode, roleOf } from "../node-state.ts";
-import { Action, Ghost, Pair, Refused, State } from "../parts/basics.tsx";
+import { Ask } from "../parts/ask.tsx";
+import { Action, Ghost, Pair, Refused, Since, State } from "../parts/basics.tsx";
 import { CapacityMap } from "../parts/capacity.tsx";
 import { useSending } from "../parts/forms.tsx";
 import { UsageCharts } from "../parts/usage-charts.tsx";
 import { capacityOf, memoryOf } from "../sizes.ts";
 import { hasQuorum, may, type Node, nodes, useReading, type Vm, vms, vmsByName } from "../store.ts";
-import { count, duration, memory, names, seconds } from "../text.ts";
+import { bytes, count, duration, memory, names, seconds } from "../text.ts";
 
 export function NodePage({ name }: { name: string }): JSX.Element {
   const node = nodes.value.find((one) => one.name === name || one.id === name);
@@ -62,12 +63,25 @@ function Head({ node }: { node: Node }): JSX.Element {
         <div>
           <h1>{node.name}</h1>
           <p aria-live="polite">
-            <State shape={shape}>{word}</State> for {duration(Date.now() - node.stateSinceMs)}
+            <State shape={shape}>{word}</State> for <Since ms={node.stateSinceMs} />
             {node.stateWhy !== "" && node.state !== "ready" && `: ${node.stateWhy}`}
             {!isGone(node) && `; ${memory(node.memoryUsedMib)} of ${memory(capacityOf(node))} in ${count(node.vms, "VM")}`}
           </p>
         </div>
         <div class="acts">
+          {(node.state === "unreachable" || (isGone(node) && node.vms > 0)) && (
+            <Ask role="admin" form={(forms) => forms.fenceNode(node)}>
+              Fence
+            </Ask>
+          )}
+          {(isGone(node) || node.state === "maintenance") && (
+            <Ask role="admin" form={(forms) => forms.removeNode(node)}>
+              Remove
+            </Ask>
+          )}
+          <Ask role="admin" form={(forms) => forms.changeNode(node)}>
+            Zone and labels
+          </Ask>
           {node.state === "disabled" ? (
             <Action role="admin" onClick={() => run("enable")}>
               Take new VMs
@@ -92,9 +106,12 @@ function Head({ node }: { node: Node }): JSX.Element {
   );
 }
 
+/** Both fates of a VM stand in the same line. */
+const byVm = (a: { vm: string }, b: { vm: string }): number => a.vm.localeCompare(b.vm, "en", { numeric: true });
+
 function Death({ node }: { node: Node }): JSX.Element {
   const path = `/ha/forecast?nodes=${encodeURIComponent(node.name)}`;
-  const { value, refusal } = useReading<ForecastHaResponse__Output>(path, ["node", "vm", "setting"]).value;
+  const { value, refusal } = useReading<ForecastHaResponse__Output>(path, ["node", "vm", "cluster.setting"]).value;
   const forecast = value?.forecasts[0];
   return (
     <section class="stack">
@@ -108,7 +125,7 @@ function Death({ node }: { node: Node }): JSX.Element {
       {forecast !== undefined && forecast.vms.length > 0 && (
         <table>
           <tbody>
-            {forecast.vms.map((fate) => (
+            {forecast.vms.toSorted(byVm).map((fate) => (
               <Fate key={fate.vm} name={fate.vm}>
                 {fate.fate === "recovers" ? (
                   <State shape="go">starts on {fate.to}</State>
@@ -192,7 +209,7 @@ function DrainPlan({ node }: { node: Node }): JSX.Element {
       {steps.length > 0 && (
         <table>
           <tbody>
-            {steps.map((step) => (
+            {steps.toSorted(byVm).map((step) => (
               <Fate key={step.vm} name={step.vm}>
                 <Move step={step} />
               </Fate>
@@ -259,10 +276,7 @@ function Machine({ node }: { node: Node }): JSX.Element {
         ]),
     ...node.pools.map(
       (pool) =>
-        [
-          `Pool ${pool.name}`,
-          pool.available ? `${memory(pool.freeBytes / 2 ** 20)} free of ${memory(pool.totalBytes / 2 ** 20)}` : pool.problem,
-        ] as const,
+        [`Pool ${pool.name}`, pool.available ? `${bytes(pool.freeBytes)} free of ${bytes(pool.totalBytes)}` : pool.problem] as const,
     ),
     ...(node.certificateEndsMs === 0
       ? []

@@ -1,29 +1,32 @@
 /** All nodes: what each is doing, what it holds, and what its death would do. */
 import type { JSX } from "preact";
 import type { ForecastHaResponse__Output, HaForecast__Output } from "../../gen/roost/v1/ha.ts";
+import { Ask } from "../parts/ask.tsx";
 import { State } from "../parts/basics.tsx";
-import { lookOfNode, roleOf } from "../node-state.ts";
+import { isGone, lookOfNode, roleOf } from "../node-state.ts";
 import { capacityOf, freeOf } from "../sizes.ts";
 import { cluster, hasQuorum, type Node, nodes, useReading } from "../store.ts";
 import { count, names, room, seconds } from "../text.ts";
 
 export function NodeList(): JSX.Element {
-  const forecasts = useReading<ForecastHaResponse__Output>("/ha/forecast", ["node", "vm", "setting"]).value.value?.forecasts ?? [];
+  const forecasts = useReading<ForecastHaResponse__Output>("/ha/forecast", ["node", "vm", "cluster.setting"]).value.value?.forecasts ?? [];
   const alone = new Map(forecasts.filter(({ lost }) => lost.length === 1).map((forecast) => [forecast.lost[0], forecast]));
   const voters = nodes.value.filter((node) => roleOf(node) !== "does not vote").length;
   const others = nodes.value.filter((node) => node.state !== "ready");
   return (
     <>
-      <div>
-        <h1 aria-live="polite">
-          {others.length === 0
-            ? `${nodes.value.length === 1 ? "The node is" : `All ${nodes.value.length} nodes are`} ready.`
-            : `${names(others.map(({ name }) => name))} ${others.length === 1 ? "is" : "are"} not ready.`}
-        </h1>
-        <p class="soft">
-          {voters === 1 ? "1 node votes" : `${voters} nodes vote`}. Add one: <code>roost token create</code> prints what to run on the next
-          host.
-        </p>
+      <div class="head">
+        <div>
+          <h1 aria-live="polite">
+            {others.length === 0
+              ? `${nodes.value.length === 1 ? "The node is" : `All ${nodes.value.length} nodes are`} ready.`
+              : `${names(others.map(({ name }) => name))} ${others.length === 1 ? "is" : "are"} not ready.`}
+          </h1>
+          <p class="soft">{voters === 1 ? "1 node votes" : `${voters} nodes vote`}.</p>
+        </div>
+        <Ask kind="main" role="admin" form={(forms) => forms.addNode()}>
+          Add a node
+        </Ask>
       </div>
       <table>
         <thead>
@@ -71,7 +74,7 @@ function Row({ node, forecast }: { node: Node; forecast: HaForecast__Output | un
       <td class="lo">{roleOf(node)}</td>
       <td class="n">{node.vms}</td>
       <td class="n" title={`of ${room(capacityOf(node))}`}>
-        {room(freeOf(node))}
+        {isGone(node) ? "–" : room(freeOf(node))}
       </td>
       <td class="lo">{forecast === undefined || !hasQuorum.value ? "–" : fate(forecast)}</td>
     </tr>

@@ -1,14 +1,18 @@
 /** The first page. It answers without scrolling: is all well, what if a node dies now, is there room, what needs a hand, what is going on. */
 import { computed, useSignal } from "@preact/signals";
 import type { JSX } from "preact";
+import type { ListAlertsResponse__Output } from "../../gen/roost/v1/alert.ts";
 import type { DiagnoseResponse__Output } from "../../gen/roost/v1/doctor.ts";
 import type { ForecastHaResponse__Output, HaForecast__Output } from "../../gen/roost/v1/ha.ts";
 import type { ListTasksResponse__Output } from "../../gen/roost/v1/task.ts";
+import { isGone, lookOfNode } from "../node-state.ts";
 import { CapacityMap, keptRoom, WaitingRow } from "../parts/capacity.tsx";
 import { capacityOf, freeOf, memoryOf, memoryOfAll } from "../sizes.ts";
-import { Ghost, State } from "../parts/basics.tsx";
+import { Ask } from "../parts/ask.tsx";
+import { Ghost, NodeName, State } from "../parts/basics.tsx";
+import { findingKey, FindingLine, problemsOf } from "../parts/finding.tsx";
 import { TaskLine } from "../parts/tasks.tsx";
-import { cluster, hasQuorum, nodes, seesCluster, useReading, type Vm, vms, vmsByName } from "../store.ts";
+import { cluster, hasQuorum, nodes, seesCluster, useReading, vdcOf, type Vm, vms, vmsByName } from "../store.ts";
 import { count, memory, names, room, seconds } from "../text.ts";
 import { isWaiting, lookOf, needsSomeone, whyWaiting } from "../vm-state.ts";
 import { Begin } from "./begin.tsx";
@@ -63,16 +67,32 @@ function Answer(): JSX.Element {
   return (
     <div>
       <h1 aria-live="polite">
-        {sum} {first !== undefined && <Trouble vm={first} more={troubled.value.length - 1} />}
+        {sum} <GoneNodes /> {first !== undefined && <Trouble vm={first} more={troubled.value.length - 1} />}
       </h1>
       {seesCluster() && (
         <p class="soft">
           {others.length === 0 ? `${count(ready.length, "node")} ready` : `${ready.length} of ${count(nodes.value.length, "node")} ready; `}
-          {names(others.map((node) => `${node.name} is ${node.state}`))},{" "}
+          {names(others.map((node) => `${node.name}: ${lookOfNode(node).word}`))},{" "}
           {voters === nodes.value.length ? "all vote" : `${voters} of them vote${voters === 1 ? "s" : ""}`}.
         </p>
       )}
     </div>
+  );
+}
+
+function GoneNodes(): JSX.Element | null {
+  const [node, ...others] = nodes.value.filter(isGone);
+  if (node === undefined) return null;
+  if (others.length > 0)
+    return (
+      <>
+        <a href="/nodes">{others.length + 1} nodes</a> do not answer.
+      </>
+    );
+  return (
+    <>
+      <NodeName name={node.name} /> is {lookOfNode(node).word}.
+    </>
   );
 }
 
@@ -93,7 +113,7 @@ function Trouble({ vm, more }: { vm: Vm; more: number }): JSX.Element {
 }
 
 function Room(): JSX.Element {
-  const reading = useReading<ForecastHaResponse__Output>("/ha/forecast", ["node", "vm", "setting", "policy"]);
+  const reading = useReading<ForecastHaResponse__Output>("/ha/forecast", ["node", "vm", "cluster.setting", "policy"]);
   const lost = useSignal("");
   const forecasts = reading.value.value?.forecasts ?? [];
   const place = new Map(nodes.value.map((node, i) => [node.name, i]));
@@ -240,26 +260,19 @@ function LossPick({
 
 /** What waits for a person, with the way out. */
 function Hand(): JSX.Element {
-  const doctor = useReading<DiagnoseResponse__Output>(seesCluster() ? "/doctor" : "", ["node.state", "vm.failed"]);
+  const doctor = useReading<DiagnoseResponse__Output>(seesCluster() ? "/doctor" : "", ["node.state", "alert"]);
+  const alerts = useReading<ListAlertsResponse__Output>(seesCluster() ? "/alerts" : "", ["alert"]).value.value?.alerts;
   const alarms = cluster.value?.alarms ?? [];
   const findings = [
-    ...alarms.map((text) => ({ key: text, shape: "bad" as const, what: text, do: "", link: null })),
-    ...troubled.value.slice(0, MOST_FINDINGS).map((vm) => ({
-      key: vm.id,
-      shape: lookOf(vm).shape,
-      what: isWaiting(vm) ? `${vm.name} waits for a node` : `${vm.name}: ${lookOf(vm).word}`,
-      do: isWaiting(vm) ? whyWaiting(vm) : vm.reason,
-      link: { href: `/vms/${encodeURIComponent(vm.name)}?tab=${isWaiting(vm) ? "where" : "history"}`, text: "Why" },
-    })),
-    ...(doctor.value.value?.findings ?? [])
+    ...alarms.map((text) => (
+      <li key={text}>
+        <State shape="bad">{text}</State>
+      </li>
+    )),
+    ...troubled.value.slice(0, MOST_FINDINGS).map((vm) => <TroubledVm key={vm.id} vm={vm} />),
+    ...problemsOf(alerts, doctor.value.value?.findings)
       .filter(({ code }) => code !== "alarm")
-      .map((finding) => ({
-        key: `${finding.code} ${finding.where} ${finding.subject}`,
-        shape: finding.severity === "error" ? ("bad" as const) : ("off" as const),
-        what: `${finding.subject || finding.where}: ${finding.what}`,
-        do: finding.do,
-        link: null,
-      })),
+      .map((finding) => <FindingLine key={findingKey(finding)} finding={finding} />),
   ];
   const more = findings.length + Math.max(0, troubled.value.length - MOST_FINDINGS) - MOST_FINDINGS;
   return (
@@ -271,22 +284,34 @@ function Hand(): JSX.Element {
             {doctor.value.refusal?.message ?? (doctor.value.value === null && seesCluster() ? "Looking at every node …" : "Nothing.")}
           </li>
         )}
-        {findings.slice(0, MOST_FINDINGS).map((finding) => (
-          <li key={finding.key}>
-            <State shape={finding.shape}>{finding.what}</State>
-            {finding.do !== "" && <span class="soft">{finding.do}</span>}
-            {finding.link !== null && (
-              <span class="acts">
-                <a class="btn" href={finding.link.href}>
-                  {finding.link.text}
-                </a>
-              </span>
-            )}
+        {findings.slice(0, MOST_FINDINGS)}
+        {more > 0 && (
+          <li>
+            <a href={troubled.value.length > MOST_FINDINGS ? "/vms?q=needs:someone" : "/alerts"}>and {more} more</a>
           </li>
-        ))}
-        {more > 0 && <li class="soft">and {more} more: roost doctor</li>}
+        )}
       </ul>
     </section>
+  );
+}
+
+function TroubledVm({ vm }: { vm: Vm }): JSX.Element {
+  const { shape, word } = lookOf(vm);
+  return (
+    <li>
+      <State shape={shape}>{isWaiting(vm) ? `${vm.name} waits for a node` : `${vm.name}: ${word}`}</State>
+      <span class="soft">{isWaiting(vm) ? whyWaiting(vm) : vm.reason}</span>
+      <span class="acts">
+        <a class="btn" href={`/vms/${encodeURIComponent(vm.name)}?tab=${isWaiting(vm) ? "where" : "history"}`}>
+          Why
+        </a>
+        {isWaiting(vm) && (
+          <Ask vdc={vdcOf(vm)} form={(forms) => forms.changeVm(vm)}>
+            Change it
+          </Ask>
+        )}
+      </span>
+    </li>
   );
 }
 

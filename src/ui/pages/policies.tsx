@@ -1,12 +1,11 @@
 /** Policies: which VMs belong together, apart, or on certain nodes. */
 import type { JSX } from "preact";
 import type { LintPoliciesResponse__Output, ListPoliciesResponse__Output, Policy__Output } from "../../gen/roost/v1/policy.ts";
-import { Action, Code, Ghost, Refused, State } from "../parts/basics.tsx";
+import { Ask } from "../parts/ask.tsx";
+import { Action, Ghost, Refused, State } from "../parts/basics.tsx";
 import { Deleting, useSending } from "../parts/forms.tsx";
-import { may, useReading } from "../store.ts";
+import { useReading } from "../store.ts";
 import { count, names } from "../text.ts";
-
-const EXAMPLE = "roost policy create web-apart --rule must --label app=web --place different-nodes";
 
 export function Policies(): JSX.Element {
   const { value, refusal } = useReading<ListPoliciesResponse__Output>("/policies", ["policy", "vm.created", "vm.deleted"]).value;
@@ -14,15 +13,23 @@ export function Policies(): JSX.Element {
     useReading<LintPoliciesResponse__Output>("/policies/lint", ["policy", "node", "vm.created"], {}).value.value?.findings ?? [];
   return (
     <>
-      <h1>
-        {value === null
-          ? "Policies"
-          : value.policies.length === 0
-            ? "VMs run wherever there is room."
-            : findings.length === 0
-              ? `${count(value.policies.length, "policy", "policies")}, and nothing is wrong with ${value.policies.length === 1 ? "it" : "them"}.`
-              : `Something is wrong with ${names([...new Set(findings.flatMap(({ policies }) => policies))])}.`}
-      </h1>
+      <div class="head">
+        <div>
+          <h1>
+            {value === null
+              ? "Policies"
+              : value.policies.length === 0
+                ? "VMs run wherever there is room."
+                : findings.length === 0
+                  ? `${count(value.policies.length, "policy", "policies")}, and nothing is wrong with ${value.policies.length === 1 ? "it" : "them"}.`
+                  : `Something is wrong with ${names([...new Set(findings.flatMap(({ policies }) => policies))])}.`}
+          </h1>
+          <p class="soft">A policy keeps VMs together, apart, or on certain nodes.</p>
+        </div>
+        <Ask kind="main" form={(forms) => forms.createPolicy()}>
+          Make a policy
+        </Ask>
+      </div>
       <Refused what="The policies could not be read." refusal={refusal} />
       {value === null && refusal === null && <Ghost />}
       {findings.map(({ message, severity }) => (
@@ -31,11 +38,11 @@ export function Policies(): JSX.Element {
         </p>
       ))}
       {value !== null && value.policies.length > 0 && (
-        <table>
+        <table class="listed">
           <thead>
             <tr>
               <th>Name</th>
-              <th>VMs</th>
+              <th class="lo">VMs</th>
               <th>Rule</th>
               <th>State</th>
               <td />
@@ -47,15 +54,6 @@ export function Policies(): JSX.Element {
             ))}
           </tbody>
         </table>
-      )}
-      {may("operator", null) && (
-        <section class="stack">
-          <div>
-            <h2>Make one</h2>
-            <p class="soft">This keeps the VMs with the label app=web on different nodes:</p>
-          </div>
-          <Code text={EXAMPLE} />
-        </section>
       )}
     </>
   );
@@ -75,8 +73,10 @@ function Row({ policy }: { policy: Policy__Output }): JSX.Element {
   return (
     <tr>
       <td class="clip">{policy.name}</td>
-      <td title={policy.vms.join(", ")}>{names(policy.vms) || "none now"}</td>
-      <td>
+      <td class="lo" title={policy.vms.join(", ")}>
+        {names(policy.vms) || "none now"}
+      </td>
+      <td class="text">
         {ruleOf(policy)}
         {refused}
       </td>

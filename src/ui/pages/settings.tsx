@@ -1,6 +1,7 @@
 /** The cluster's settings, each with its default and its meaning. */
 import { useComputed, useSignal } from "@preact/signals";
 import type { JSX } from "preact";
+import { formatSetting } from "../../base/units.ts";
 import type { ListSettingsResponse__Output, Setting__Output } from "../../gen/roost/v1/cluster.ts";
 import { Action, Ghost, Refused } from "../parts/basics.tsx";
 import { useSending } from "../parts/forms.tsx";
@@ -8,13 +9,13 @@ import { query, refine } from "../place.ts";
 import { may, useReading } from "../store.ts";
 
 export function Settings(): JSX.Element {
-  const { value, refusal } = useReading<ListSettingsResponse__Output>("/settings", ["setting"]).value;
+  const { value, refusal } = useReading<ListSettingsResponse__Output>("/settings", ["cluster.setting"]).value;
   const filter = useComputed(() => (query.value.get("q") ?? "").toLowerCase());
   const all = value?.settings ?? [];
   const changed = all.filter((setting) => setting.value !== setting.defaultValue);
   const shown = all
     .filter(({ key, about }) => `${key} ${about}`.toLowerCase().includes(filter.value))
-    .toSorted((a, b) => Number(b.value !== b.defaultValue) - Number(a.value !== a.defaultValue));
+    .toSorted((a, b) => Number(b.value !== b.defaultValue) - Number(a.value !== a.defaultValue) || a.key.localeCompare(b.key, "en"));
   return (
     <>
       <h1>
@@ -35,7 +36,7 @@ export function Settings(): JSX.Element {
           value={filter.value}
           onInput={(event) => refine({ q: event.currentTarget.value })}
         />
-        <table>
+        <table class="settings">
           <tbody>
             {shown.map((setting) => (
               <One key={setting.key} setting={setting} />
@@ -56,15 +57,17 @@ export function Settings(): JSX.Element {
 function One({ setting }: { setting: Setting__Output }): JSX.Element {
   const typed = useSignal<string | null>(null);
   const { sending, refused } = useSending();
+  const value = formatSetting(setting.key, setting.value);
   const path = `/settings/${encodeURIComponent(setting.key)}`;
   const change = async (body: object): Promise<void> => {
-    if (await sending(`${setting.key} is still ${setting.value}.`, "PATCH", path, body)) typed.value = null;
+    if (await sending(`${setting.key} is still ${value}.`, "PATCH", path, body)) typed.value = null;
   };
   const isChanged = setting.value !== setting.defaultValue;
   return (
     <tr>
       <td>
-        {isChanged ? <b>{setting.key}</b> : setting.key} <span class="soft">{setting.about}</span>
+        {isChanged ? <b>{setting.key}</b> : setting.key}
+        <div class="small">{setting.about}</div>
         {setting.ignored !== "" && <div class="soft">{setting.ignored}</div>}
         {refused}
       </td>
@@ -72,21 +75,22 @@ function One({ setting }: { setting: Setting__Output }): JSX.Element {
         {may("admin", null) ? (
           <input
             aria-label={setting.key}
-            value={typed.value ?? setting.value}
+            value={typed.value ?? value}
             title={setting.expected}
+            onKeyDown={(event) => event.key === "Enter" && typed.value !== null && void change({ value: typed.value })}
             onInput={(event) => (typed.value = event.currentTarget.value)}
           />
         ) : (
-          setting.value
+          value
         )}
-        {typed.value !== null && typed.value !== setting.value && (
+        {typed.value !== null && typed.value !== value && (
           <Action role="admin" onClick={() => void change({ value: typed.value })}>
             Set
           </Action>
         )}
         {isChanged && typed.value === null && (
           <Action role="admin" onClick={() => void change({ reset: true })}>
-            Back to {setting.defaultValue || "the default"}
+            Back to {formatSetting(setting.key, setting.defaultValue) || "the default"}
           </Action>
         )}
       </td>

@@ -1,29 +1,38 @@
 /** One VM: its state in a sentence, what a failure would do to it, why it is where it is, its definition and its history. */
 import { useSignal } from "@preact/signals";
 import type { JSX } from "preact";
+import { useEffect, useRef } from "preact/hooks";
 import type { ForecastHaResponse__Output } from "../../gen/roost/v1/ha.ts";
 import type { GetVmResponse__Output } from "../../gen/roost/v1/vm.ts";
-import { Action, Ghost, NodeName, openTab, Pair, Refused, State, Tabs } from "../parts/basics.tsx";
+import { Ask } from "../parts/ask.tsx";
+import { Action, Ghost, NodeName, openTab, Pair, Refused, Since, State, Tabs } from "../parts/basics.tsx";
 import { DefinitionTab } from "../parts/definition-tab.tsx";
 import { useSending } from "../parts/forms.tsx";
 import { MoveDialog } from "../parts/move-vm.tsx";
 import { UsageCharts } from "../parts/usage-charts.tsx";
 import { Where } from "../parts/where.tsx";
+import { go } from "../place.ts";
 import { hasQuorum, nodes, may, seesCluster, useReading, type Vm, vdcOf, vms, vmsByName } from "../store.ts";
-import { duration, memory, moment, names, seconds } from "../text.ts";
+import { memory, moment, names, seconds } from "../text.ts";
 import { act, blockedBy, VERBS, type VmVerb } from "../vm-actions.ts";
 import { addressesOf, isWaiting, lookOf, whyWaiting } from "../vm-state.ts";
 
 const TABS = { summary: "Summary", where: "Where", definition: "Definition", history: "History" };
 
 export function VmPage({ name }: { name: string }): JSX.Element {
-  const vm = vmsByName.value.get(name) ?? vms.value.get(name);
+  const shownId = useRef("");
+  const vm = vmsByName.value.get(name) ?? vms.value.get(name) ?? vms.value.get(shownId.current);
+  shownId.current = vm?.id ?? "";
+  // The address follows a VM that gets another name.
+  useEffect(() => {
+    if (vm !== undefined && vm.name !== name) go(`/vms/${encodeURIComponent(vm.name)}${location.search}`, true);
+  }, [vm?.name]);
   if (vm === undefined)
     return (
       <div class="stack">
         <h1>There is no VM {name}.</h1>
         <p>
-          It may have been deleted: <a href="/vms">all VMs</a>.
+          It may be in <a href="/trash">the trash</a>, or have another name among <a href="/vms">all VMs</a>.
         </p>
       </div>
     );
@@ -74,7 +83,7 @@ function Head({ vm }: { vm: Vm }): JSX.Element {
                 on <NodeName name={vm.node} />
               </>
             )}
-            {addressesOf(vm)[0] !== undefined && `, ${addressesOf(vm)[0]}`}, for {duration(Date.now() - vm.stateSinceMs)}
+            {addressesOf(vm)[0] !== undefined && `, ${addressesOf(vm)[0]}`}, for <Since ms={vm.stateSinceMs} />
           </p>
         </div>
         <div class="acts">
@@ -87,7 +96,10 @@ function Head({ vm }: { vm: Vm }): JSX.Element {
           <Action vdc={vdcOf(vm)} onClick={() => openConsole(vm)}>
             Console
           </Action>
-          {may("operator", vdcOf(vm)) && <More button={button} />}
+          <Ask vdc={vdcOf(vm)} form={(forms) => forms.changeVm(vm)}>
+            Change
+          </Ask>
+          {may("operator", vdcOf(vm)) && <More vm={vm} button={button} />}
         </div>
       </div>
       {isWaiting(vm) && (
@@ -95,6 +107,7 @@ function Head({ vm }: { vm: Vm }): JSX.Element {
           <b class="st wait">No node takes it now.</b> {whyWaiting(vm)}
         </p>
       )}
+      {vm.waitsForRestart.length > 0 && <p class="soft">Changed from its next start on: {names(vm.waitsForRestart, 9)}.</p>}
       {refused}
       {moves.value && <MoveDialog vm={vm} close={() => (moves.value = false)} />}
     </>
@@ -107,15 +120,25 @@ function openConsole({ id, name }: Vm): void {
 }
 
 /** What is seldom needed, or cannot be taken back in a moment. */
-function More({ button }: { button: (verb: VmVerb) => JSX.Element }): JSX.Element {
+function More({ vm, button }: { vm: Vm; button: (verb: VmVerb) => JSX.Element }): JSX.Element {
   const open = useSignal(false);
   return (
     <>
       <button type="button" aria-expanded={open.value} onClick={() => (open.value = !open.value)}>
         More
       </button>
-      {open.value && button(VERBS.off)}
-      {open.value && button(VERBS.delete)}
+      {open.value && (
+        <>
+          {button(VERBS.off)}
+          <Ask vdc={vdcOf(vm)} form={(forms) => forms.captureImage(vm)}>
+            Make an image
+          </Ask>
+          {button(vm.definition?.protected === true ? VERBS.unprotect : VERBS.protect)}
+          <Ask vdc={vdcOf(vm)} blocked={blockedBy(vm, VERBS.delete)} form={(forms) => forms.deleteVm(vm)}>
+            Delete
+          </Ask>
+        </>
+      )}
     </>
   );
 }
@@ -136,8 +159,8 @@ function Summary({ vm }: { vm: Vm }): JSX.Element {
           {definition?.disks.map((disk, i) => (
             <Pair
               key={i}
-              name={`Disk ${disk.target || i + 1}`}
-              value={`${disk.sizeBytes > 0 ? `${memory(disk.sizeBytes / 2 ** 20)} ` : ""}in pool ${disk.pool}`}
+              name={`${disk.device === "cdrom" ? "CD" : "Disk"} ${disk.target || i + 1}`}
+              value={`${disk.sizeBytes > 0 ? `${memory(disk.sizeBytes / 2 ** 20)} ` : ""}in pool ${disk.pool}${disk.source && `, from ${disk.source}`}`}
             />
           ))}
           {definition?.nics.map((nic, i) => (
@@ -157,9 +180,13 @@ function Summary({ vm }: { vm: Vm }): JSX.Element {
             />
           )}
           {definition?.description && <Pair name="Description" value={definition.description} />}
-          {vm.waitsForRestart.length > 0 && <Pair name="From its next start" value={`${names(vm.waitsForRestart, 9)} as changed`} />}
           {vm.warnings.length > 0 && <Pair name="Warnings" value={vm.warnings.join("; ")} />}
         </dl>
+        <div class="acts">
+          <Ask vdc={vdcOf(vm)} form={(forms) => forms.changeDevices(vm)}>
+            Change disks and network cards
+          </Ask>
+        </div>
       </section>
     </div>
   );

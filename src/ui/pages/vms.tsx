@@ -3,11 +3,11 @@ import { computed, signal, useComputed, useSignal } from "@preact/signals";
 import type { JSX } from "preact";
 import { useEffect } from "preact/hooks";
 import { Rows } from "../parts/rows.tsx";
-import { State } from "../parts/basics.tsx";
+import { Since, State } from "../parts/basics.tsx";
 import { ManyVms } from "../parts/many-vms.tsx";
 import { go, query, refine } from "../place.ts";
 import { mayAnywhere, seesCluster, type Vm, vms } from "../store.ts";
-import { duration, memory } from "../text.ts";
+import { memory } from "../text.ts";
 import { type Column, filterOf, ordered, readOrder } from "../vm-list.ts";
 import { addressesOf, isWaiting, lookOf, whyWaiting } from "../vm-state.ts";
 
@@ -168,7 +168,9 @@ function Row({ vm, index, isAt }: { vm: Vm; index: number; isAt: boolean }): JSX
       <td class="lo">{addressesOf(vm)[0] ?? "–"}</td>
       <td class="n lo">{vm.definition?.cpus}</td>
       <td class="n">{memory(vm.definition?.memoryMib ?? 0)}</td>
-      <td class="n lo">{duration(Date.now() - vm.stateSinceMs)}</td>
+      <td class="n lo">
+        <Since ms={vm.stateSinceMs} />
+      </td>
     </tr>
   );
 }

@@ -4,6 +4,7 @@ import type { JSX } from "preact";
 import type { WhatIfResponse__Output } from "../../gen/roost/v1/scheduler.ts";
 import { Code, Ghost, hrefWith, Refused, State } from "../parts/basics.tsx";
 import { query, refine } from "../place.ts";
+import { roost } from "../shell.ts";
 import { isGone } from "../node-state.ts";
 import { capacityOf, freeOf, memoryOf, sizes } from "../sizes.ts";
 import { hasQuorum, nodes, useReading, vms } from "../store.ts";
@@ -25,7 +26,7 @@ export function WhatIf(): JSX.Element {
       .filter((text) => text !== ""),
   );
   const script = statements.value.join("; ");
-  const reading = useReading<WhatIfResponse__Output>(script === "" ? "" : "/what-if", ["node", "vm", "policy", "setting"], {
+  const reading = useReading<WhatIfResponse__Output>(script === "" ? "" : "/what-if", ["node", "vm", "policy", "cluster.setting"], {
     script,
     consistency: "stale",
   }).value;
@@ -177,7 +178,7 @@ function Answer({ answer, script }: { answer: WhatIfResponse__Output; script: st
               {notes.length > MOST_NOTES && <li>and {notes.length - MOST_NOTES} more</li>}
             </ul>
           )}
-          <Code text={`roost what-if '${script}'`} />
+          <Code text={roost(["what-if", script])} />
         </section>
         <section>
           <h2>What would wait, and why</h2>

@@ -1,10 +1,11 @@
 /** Small parts that every page uses. */
-import { useSignal } from "@preact/signals";
+import { signal, useSignal } from "@preact/signals";
 import type { ComponentChildren, JSX } from "preact";
 import type { Role } from "../../model/access/rights.ts";
 import type { Refusal } from "../api.ts";
 import { query } from "../place.ts";
 import { hasQuorum, may, seesCluster } from "../store.ts";
+import { duration } from "../text.ts";
 
 /** run: all is well. go: on its way. wait: waits. off: off or left over. bad: broken. */
 export type Shape = "run" | "go" | "wait" | "off" | "bad";
@@ -14,7 +15,7 @@ export function State({ shape, children }: { shape: Shape; children: ComponentCh
   return <span class={`st ${shape}`}>{children}</span>;
 }
 
-interface ActionProps {
+export interface ActionProps {
   children: ComponentChildren;
   onClick: () => void;
   /** Why it is not possible now. The button keeps the focus and says it; null: it is possible. */
@@ -66,6 +67,15 @@ export function Refused({ what, refusal }: { what: string; refusal: Refusal | nu
 /** A node's name, with a link for those who see its page. */
 export function NodeName({ name }: { name: string }): JSX.Element {
   return seesCluster() ? <a href={`/nodes/${encodeURIComponent(name)}`}>{name}</a> : <>{name}</>;
+}
+
+/** The time now, each second, for what is told as an age. */
+export const clock = signal(Date.now());
+setInterval(() => (clock.value = Date.now()), 1_000);
+
+/** A screen reader does not read each new second out. */
+export function Since({ ms }: { ms: number }): JSX.Element {
+  return <span aria-live="off">{duration(clock.value - ms)}</span>;
 }
 
 /** One line of a `dl`. */

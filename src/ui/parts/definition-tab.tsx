@@ -5,7 +5,6 @@ import { useEffect } from "preact/hooks";
 import type { ChangeVmResponse__Output } from "../../gen/roost/v1/vm.ts";
 import { Refusal, send } from "../api.ts";
 import { type Vm, vdcOf } from "../store.ts";
-import { names } from "../text.ts";
 import { Action, Code, Ghost, Refused, State } from "./basics.tsx";
 
 /** The plan follows the text after this pause. */
@@ -21,7 +20,6 @@ export function DefinitionTab({ vm }: { vm: Vm }): JSX.Element {
   if (isOpen.value) return <Editor vm={vm} before={yaml.value} close={() => (isOpen.value = false)} />;
   return (
     <div class="stack">
-      {vm.waitsForRestart.length > 0 && <p class="note">From its next start on: {names(vm.waitsForRestart, 9)}.</p>}
       <Code text={yaml.value} />
       <div class="acts">
         <Action vdc={vdcOf(vm)} onClick={() => (isOpen.value = true)}>

@@ -91,31 +91,36 @@ interface DeletingProps {
   what: string;
   onDelete: () => void;
   role?: Role;
+  vdc?: string | null;
 }
 
 /** Deletes at the second click only, because nothing brings it back. */
-export function Deleting({ what, onDelete, role = "operator" }: DeletingProps): JSX.Element {
+export function Deleting({ what, onDelete, role = "operator", vdc = null }: DeletingProps): JSX.Element {
   const asks = useSignal(false);
-  if (!asks.value)
-    return (
-      <Action role={role} onClick={() => (asks.value = true)}>
-        Delete<span class="hear"> {what}</span>
-      </Action>
-    );
+  // The same button both times, so that it keeps the focus. A double click counts once.
   return (
-    <span class="acts">
+    <span class="acts" onClickCapture={(event) => event.detail > 1 && event.stopPropagation()}>
       <Action
         role={role}
+        vdc={vdc}
         onClick={() => {
-          asks.value = false;
-          onDelete();
+          if (asks.value) onDelete();
+          asks.value = !asks.value;
         }}
       >
-        Delete {what} for good
+        {asks.value ? (
+          <span class="clip">Delete {what} for good</span>
+        ) : (
+          <>
+            Delete<span class="hear"> {what}</span>
+          </>
+        )}
       </Action>
-      <button type="button" onClick={() => (asks.value = false)}>
-        Not now
-      </button>
+      {asks.value && (
+        <button type="button" onClick={() => (asks.value = false)}>
+          Not now
+        </button>
+      )}
     </span>
   );
 }

@@ -15,7 +15,7 @@ export function Where({ vm }: { vm: Vm }): JSX.Element {
     "node",
     "vm",
     "policy",
-    "setting",
+    "cluster.setting",
   ]).value;
   if (value === null) return refusal === null ? <Ghost /> : <Refused what="Nobody can say why." refusal={refusal} />;
   const answers = value.whyNot;

@@ -504,6 +504,7 @@ export interface TrashedVm__Output {
   /** Its disks, as POOL/FILE, and their sizes together as far as they are known. */
   volumes: string[];
   sizeBytes: number;
+  vdc: string;
 }
 export type TrashedVm = Sent<TrashedVm__Output>;
 

@@ -1,0 +1,6 @@
+/** All forms and their dialog. They are loaded when the first one is opened, because the first page has to be small. */
+export { FormDialog } from "../parts/form-dialog.tsx";
+export * from "./access.ts";
+export * from "./alerts.ts";
+export * from "./cluster.ts";
+export * from "./vm.ts";

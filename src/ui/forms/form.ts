@@ -1,0 +1,81 @@
+/** What a form is: fields, and the call that their values make. parts/form-dialog.tsx draws it, with its plan, its faults and the same as text (WEB-9). */
+import { pairOf } from "../../base/pair.ts";
+
+export interface FormField {
+  label: string;
+  value?: string;
+  placeholder?: string;
+  /** Texts by value, to choose from. The first is chosen unless `value` says another. */
+  options?: Record<string, string>;
+  isNeeded?: true;
+  /** It is not shown, neither here nor in the form's texts. */
+  isSecret?: true;
+  /** It has a line of its own. */
+  isWide?: true;
+  /** The fields of the API whose faults are shown here. Absent: that with the field's key. */
+  faults?: RegExp;
+}
+
+export interface Call {
+  method: string;
+  path: string;
+  body?: object;
+}
+
+export interface Form<Key extends string = string> {
+  title: string;
+  /** What will happen. */
+  about: string;
+  /** On the button. */
+  verb: string;
+  fields: Record<Key, FormField>;
+  /** @throws RoostError `invalid` */
+  call(values: Record<Key, string>): Call;
+  /** The line for the shell that does the same. */
+  command(values: Record<Key, string>): string;
+  /** For calls that take `plan: true`: what their answer says, in sentences. */
+  plan?(answer: never): string[];
+  /** A text of the answer that is shown only this once. */
+  shows?(answer: never): { about: string; text: string };
+  /** The page that is opened when it is done. */
+  leadsTo?(values: Record<Key, string>): string;
+}
+
+/** Only gives the values the keys of the fields. */
+export function form<Key extends string>(whole: Form<Key>): Form {
+  return whole;
+}
+
+export function choices(values: readonly string[]): Record<string, string> {
+  return Object.fromEntries(values.map((value) => [value, value]));
+}
+
+/** `a, b` */
+export function listIn(text: string): string[] {
+  return text
+    .split(",")
+    .map((one) => one.trim())
+    .filter((one) => one !== "");
+}
+
+/** `a=1, b=2`. A comma that is not followed by a key belongs to the value. */
+export function pairsIn(field: string, text: string): Record<string, string> {
+  return text === "" ? {} : Object.fromEntries(text.split(/\s*,\s*(?=[^\s,=]+=)/).map((pair) => pairOf(field, pair)));
+}
+
+export function pairTexts(pairs: Readonly<Record<string, string>>): string[] {
+  return Object.entries(pairs).map(([key, value]) => `${key}=${value}`);
+}
+
+/** What somebody has made of these pairs by editing their text. */
+export function editedPairs(
+  field: string,
+  before: Readonly<Record<string, string>>,
+  text: string,
+): { set: Record<string, string>; removed: string[] } {
+  const now = text === pairTexts(before).join(", ") ? before : pairsIn(field, text);
+  return {
+    set: Object.fromEntries(Object.entries(now).filter(([key, value]) => before[key] !== value)),
+    removed: Object.keys(before).filter((key) => !Object.hasOwn(now, key)),
+  };
+}

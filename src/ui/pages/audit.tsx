@@ -1,0 +1,62 @@
+/** Who has changed what, and who was refused. */
+import { useSignal } from "@preact/signals";
+import type { JSX } from "preact";
+import type { AuditEntry__Output, ListAuditEntriesResponse__Output } from "../../gen/roost/v1/audit.ts";
+import { State } from "../parts/basics.tsx";
+import { Table, When } from "../parts/table.tsx";
+import { useReading } from "../store.ts";
+import { names } from "../text.ts";
+
+/** It does not follow the events: a refusal makes none, and each reading asks all nodes. */
+export function Audit(): JSX.Element {
+  const turn = useSignal(0);
+  return (
+    <>
+      <div class="head">
+        <div>
+          <h1>Who did what</h1>
+          <p class="soft">The newest 1,000 changes, logins and refusals, as they were when you asked.</p>
+        </div>
+        <button type="button" onClick={() => turn.value++}>
+          Read again
+        </button>
+      </div>
+      <Entries key={turn.value} />
+    </>
+  );
+}
+
+function Entries(): JSX.Element {
+  const { value, refusal } = useReading<ListAuditEntriesResponse__Output>("/audit/entries", []).value;
+  const silent = value?.silent.map(({ node }) => node) ?? [];
+  return (
+    <>
+      {silent.length > 0 && (
+        <p class="note">
+          <b class="st wait">{names(silent)} did not answer.</b> Logins and refusals there are missing.
+        </p>
+      )}
+      <Table
+        rows={value?.entries.map((entry, at) => ({ ...entry, at })).toReversed()}
+        refusal={refusal}
+        keyOf={({ at }) => String(at)}
+        textsOf={({ actor, from, action, subject, done, refused }) => [actor, from, action, subject, done, refused && `refused ${refused}`]}
+        columns={[
+          ["When", ({ atMs }) => <When ms={atMs} />],
+          ["Who", ({ actor }) => actor.replace(/^user:/, "")],
+          ["From", ({ from }) => from, "lo"],
+          ["Action", ({ action }) => action, "lo"],
+          ["What", whatOf, "text"],
+        ]}
+      />
+    </>
+  );
+}
+
+function whatOf({ action, subject, done, refused }: AuditEntry__Output): JSX.Element {
+  return (
+    <>
+      <b>{subject}</b> {refused === "" ? done === "done" ? action : done : <State shape="bad">refused: {refused}</State>}
+    </>
+  );
+}

@@ -1,0 +1,69 @@
+/** The data of all disks: whose they are, and which of them nobody needs. */
+import type { JSX } from "preact";
+import { IMAGE_PREFIX } from "../../base/image-name.ts";
+import type { ListVolumesResponse__Output, Volume__Output } from "../../gen/roost/v1/volume.ts";
+import { type Shape, State } from "../parts/basics.tsx";
+import { Deleting, useSending } from "../parts/forms.tsx";
+import { Table } from "../parts/table.tsx";
+import { readAll, useLoading } from "../store.ts";
+import { bytes, count, names } from "../text.ts";
+
+const LOOKS: Readonly<Record<string, readonly [Shape, string]>> = {
+  planned: ["off", "planned"],
+  making: ["go", "is made"],
+  trash: ["off", "in the trash"],
+  deleting: ["go", "is deleted"],
+};
+
+function lookOf({ file, state, usedBy }: Volume__Output): readonly [Shape, string] {
+  return LOOKS[state] ?? (file.startsWith(IMAGE_PREFIX) ? ["run", "an image"] : usedBy.length > 0 ? ["run", "in use"] : ["off", "unused"]);
+}
+
+function usersOf({ usedBy, vm }: Volume__Output): JSX.Element | string {
+  const [only = ""] = usedBy;
+  return usedBy.length === 1 ? <a href={`/vms/${encodeURIComponent(only)}`}>{only}</a> : names(usedBy) || vm || "–";
+}
+
+export function Volumes(): JSX.Element {
+  const { value, refusal } = useLoading("volumes", ["volume", "task", "vm"], () =>
+    readAll("/volumes", (page: ListVolumesResponse__Output) => page.volumes),
+  ).value;
+  const { sending, refused } = useSending();
+  const rows = value?.rows;
+  const size = bytes(rows?.reduce((sum, { sizeBytes }) => sum + sizeBytes, 0) ?? 0);
+  return (
+    <>
+      <div>
+        <h1>
+          {rows === undefined ? "Volumes" : rows.length === 0 ? "There is no volume yet." : `${count(rows.length, "volume")} with ${size}.`}
+        </h1>
+        <p class="soft">The data of disks and images. A VM's page adds, grows and removes its disks.</p>
+      </div>
+      {refused}
+      <Table
+        rows={rows}
+        refusal={refusal}
+        keyOf={({ id }) => id}
+        textsOf={(volume) => [volume.name, volume.node, volume.vm, volume.vdc, lookOf(volume)[1], ...volume.usedBy]}
+        columns={[
+          ["Name", ({ name }) => name, "text"],
+          ["VM", usersOf],
+          ["State", (volume) => <State shape={lookOf(volume)[0]}>{lookOf(volume)[1]}</State>, "lo"],
+          ["Where", ({ node }) => node || "all nodes", "lo"],
+          ["Size", ({ sizeBytes }) => (sizeBytes === 0 ? "–" : bytes(sizeBytes)), "n"],
+        ]}
+        actions={({ id, name, file, vdc, usedBy, inPlace }) =>
+          usedBy.length === 0 &&
+          !inPlace &&
+          !file.startsWith(IMAGE_PREFIX) && (
+            <Deleting
+              what={name}
+              vdc={vdc}
+              onDelete={() => void sending(`${name} stays.`, "DELETE", `/volumes/${encodeURIComponent(id)}`)}
+            />
+          )
+        }
+      />
+    </>
+  );
+}

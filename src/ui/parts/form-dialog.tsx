@@ -1,0 +1,200 @@
+/** Draws a form of ../forms: its fields with their faults, what would happen, and the same as a command and as a call of the API. */
+import { useSignal } from "@preact/signals";
+import type { JSX } from "preact";
+import { useEffect, useLayoutEffect, useRef } from "preact/hooks";
+import { RoostError } from "../../base/errors.ts";
+import { Refusal, send } from "../api.ts";
+import type { Form, FormField } from "../forms/form.ts";
+import { go } from "../place.ts";
+import { curl } from "../shell.ts";
+import { names } from "../text.ts";
+import { Action, Code, Refused } from "./basics.tsx";
+import { Fault } from "./forms.tsx";
+
+/** The plan follows the form after this pause. */
+const PAUSE_MS = 300;
+
+type Values = Record<string, string>;
+
+function valuesBy({ fields }: Form, valueOf: (field: FormField, key: string) => string): Values {
+  return Object.fromEntries(Object.entries(fields).map(([key, field]) => [key, valueOf(field, key)]));
+}
+
+/** Returns the answer or the refusal. What the form itself finds wrong looks like a refusal of the API. */
+async function attempt(form: Form, values: Values, plan: boolean): Promise<unknown> {
+  try {
+    const { method, path, body } = form.call(values);
+    return await send(method, path, plan ? { ...body, plan } : body);
+  } catch (error) {
+    if (error instanceof RoostError && error.fault.kind === "invalid") return new Refusal(400, error.message, error.fault);
+    if (error instanceof Refusal) return error;
+    throw error;
+  }
+}
+
+export function FormDialog({ form, closed }: { form: Form; closed: () => void }): JSX.Element {
+  const dialog = useRef<HTMLDialogElement>(null);
+  const shown = useSignal<{ about: string; text: string } | null>(null);
+  useLayoutEffect(() => dialog.current?.showModal(), []);
+  // This way the browser gives the focus back to the button that opened it.
+  const close = (): void => dialog.current?.close();
+  const done = (answer: unknown, values: Values): void => {
+    shown.value = form.shows?.(answer as never) ?? null;
+    if (shown.value === null) close();
+    if (form.leadsTo !== undefined) go(form.leadsTo(values));
+  };
+  return (
+    <dialog ref={dialog} aria-labelledby="form-title" onClose={closed}>
+      <div class="stack">
+        <div>
+          <h2 id="form-title">{form.title}</h2>
+          <p class="soft">{shown.value?.about ?? form.about}</p>
+        </div>
+        {shown.value === null ? (
+          <Filling form={form} done={done} close={close} />
+        ) : (
+          <>
+            <Code text={shown.value.text} />
+            <div class="acts">
+              <button type="button" onClick={close}>
+                Close
+              </button>
+            </div>
+          </>
+        )}
+      </div>
+    </dialog>
+  );
+}
+
+function Filling({ form, done, close }: { form: Form; done: (answer: unknown, values: Values) => void; close: () => void }): JSX.Element {
+  const typed = useSignal(valuesBy(form, ({ value, options = {} }) => value ?? Object.keys(options)[0] ?? ""));
+  const outcome = useSignal<Refusal | string[]>([]);
+  const isSent = useSignal(false);
+  /** Counts what was typed and sent. A plan that was asked for before is not shown. */
+  const turn = useRef(0);
+  const fields = Object.entries(form.fields);
+  const values = valuesBy(form, ({ isSecret }, key) => (isSecret ? typed.value[key] : typed.value[key]?.trim()) ?? "");
+  const missing = fields.filter(([key, { isNeeded }]) => isNeeded && values[key] === "").map(([, { label }]) => `“${label}”`);
+  const typedAt = useRef(0);
+  useEffect(() => {
+    const own = typedAt.current;
+    if (form.plan === undefined || missing.length > 0 || own === 0) return;
+    const plan = async (): Promise<void> => {
+      const answer = await attempt(form, values, true);
+      if (turn.current === own) outcome.value = answer instanceof Refusal ? answer : (form.plan?.(answer as never) ?? []);
+    };
+    const timer = setTimeout(() => void plan(), PAUSE_MS);
+    return () => clearTimeout(timer);
+  }, [typed.value]);
+  const say = (key: string, value: string): void => {
+    typedAt.current = ++turn.current;
+    typed.value = { ...typed.value, [key]: value };
+  };
+  const blocked = isSent.value ? "it is under way" : missing.length > 0 ? `fill in ${names(missing)}` : null;
+  const submit = async (): Promise<void> => {
+    turn.current++;
+    isSent.value = true;
+    const answer = await attempt(form, values, false);
+    isSent.value = false;
+    if (answer instanceof Refusal) outcome.value = answer;
+    else done(answer, values);
+  };
+  const refusal = outcome.value instanceof Refusal ? outcome.value : null;
+  const faults = Map.groupBy(
+    refusal?.fields ?? [],
+    ({ field }) => fields.find(([key, one]) => (one.faults ?? new RegExp(`\\b${key}\\b`)).test(field))?.[0],
+  );
+  return (
+    <form
+      class="stack"
+      onSubmit={(event) => {
+        event.preventDefault();
+        if (blocked === null) void submit();
+      }}
+    >
+      <div class="even gapped" hidden={fields.length === 0}>
+        {fields.map(([key, field]) => (
+          <Input
+            key={key}
+            id={`form-${key}`}
+            field={field}
+            value={typed.value[key] ?? ""}
+            fault={faults
+              .get(key)
+              ?.map(({ message }) => message)
+              .join("; ")}
+            say={(value) => say(key, value)}
+          />
+        ))}
+      </div>
+      {Array.isArray(outcome.value) && outcome.value.length > 0 && (
+        <div role="status">
+          <b>What would happen</b>
+          {outcome.value.map((line) => (
+            <p key={line}>{line}</p>
+          ))}
+        </div>
+      )}
+      {(faults.size === 0 || faults.has(undefined)) && <Refused what="This is not possible." refusal={refusal} />}
+      <div class="acts">
+        <Action kind="main" reads blocked={blocked} onClick={() => void submit()}>
+          {form.verb}
+        </Action>
+        <button type="button" onClick={close}>
+          Not now
+        </button>
+        <input type="submit" hidden />
+      </div>
+      <details>
+        <summary>The same as a command</summary>
+        <div class="stack">
+          {textsOf(form, values).map((text) => (
+            <Code key={text} text={text} />
+          ))}
+        </div>
+      </details>
+    </form>
+  );
+}
+
+function textsOf(form: Form, values: Values): string[] {
+  const open = valuesBy(form, ({ isSecret }, key) => (isSecret && values[key] !== "" ? "SECRET" : (values[key] ?? "")));
+  try {
+    const { method, path, body } = form.call(open);
+    return [form.command(open), curl(method, path, body)];
+  } catch (error) {
+    if (error instanceof RoostError) return ["# Something in the form is not right yet."];
+    throw error;
+  }
+}
+
+interface InputProps {
+  id: string;
+  field: FormField;
+  value: string;
+  fault: string | undefined;
+  say: (value: string) => void;
+}
+
+function Input({ id, field: { label, options, placeholder, isSecret, isWide }, value, fault, say }: InputProps): JSX.Element {
+  const common = { id, value, "aria-invalid": fault !== undefined, "aria-describedby": fault && `${id}-fault` };
+  const kind = isSecret ? ({ type: "password", autocomplete: "new-password" } as const) : { autocomplete: "off" };
+  return (
+    <div class={isWide ? "field wide" : "field"}>
+      <label for={id}>{label}</label>
+      {options === undefined ? (
+        <input {...common} {...kind} placeholder={placeholder} onInput={(event) => say(event.currentTarget.value)} />
+      ) : (
+        <select {...common} onChange={(event) => say(event.currentTarget.value)}>
+          {Object.entries(options).map(([key, text]) => (
+            <option key={key} value={key}>
+              {text}
+            </option>
+          ))}
+        </select>
+      )}
+      <Fault id={`${id}-fault`} text={fault} />
+    </div>
+  );
+}

@@ -1,0 +1,25 @@
+/** What the page does, as lines for a shell. They contain texts of other users, so every word is quoted as it needs. */
+
+function quoted(word: string): string {
+  return /^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", String.raw`'\''`)}'`;
+}
+
+type Flags = Record<string, string | readonly string[] | boolean | undefined>;
+
+/** `{ addDisk: ["1GiB"] }` is `--add-disk 1GiB`. What is undefined, false or an empty list is left out. */
+export function roost(words: readonly string[], flags: Flags = {}): string {
+  const options = Object.entries(flags).flatMap(([key, value = false]) => {
+    const flag = `--${key.replaceAll(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`)}`;
+    if (typeof value === "boolean") return value ? [flag] : [];
+    return [value].flat().flatMap((one) => [flag, one]);
+  });
+  return ["roost", ...words, ...options].map(quoted).join(" ");
+}
+
+export function curl(method: string, path: string, body?: object): string {
+  return [
+    `curl --cacert ca.pem -H "Authorization: Bearer $TOKEN"${method === "POST" ? "" : ` -X ${method}`}`,
+    ...(body === undefined ? [] : [`--json ${quoted(JSON.stringify(body))}`]),
+    quoted(`${location.origin}/api/v1${path}`),
+  ].join(" \\\n  ");
+}
