@@ -37,14 +37,18 @@ export const PACKAGES: Readonly<Record<string, string>> = {
   mmdebstrap: "the Debian of the hosts on which the package is tested",
 };
 
+/** For a package that only a test of the long tier needs. */
+export async function ensurePackage(name: string, progress: Progress): Promise<void> {
+  if ((await missingPackages([name])).length > 0) await install([name], progress);
+}
+
 /** Folders over which each node of the lab mounts its own; libvirt's packages leave some of them to be made. */
 const LIBVIRT_FOLDERS = ["/etc/libvirt", "/var/lib/libvirt", "/var/log/libvirt", "/var/cache/libvirt"];
 
 const APT_ENV = { DEBIAN_FRONTEND: "noninteractive", APT_LISTCHANGES_FRONTEND: "none", NEEDRESTART_SUSPEND: "1" };
 
 /** Names of packages that are not installed. */
-export async function missingPackages(): Promise<string[]> {
-  const names = Object.keys(PACKAGES);
+export async function missingPackages(names = Object.keys(PACKAGES)): Promise<string[]> {
   const asked = await tryRun(["dpkg-query", "-W", "-f=${Package} ${db:Status-Status}\n", ...names]).catch(() => {
     throw new RoostError(
       { kind: "unsupported", what: "a system without dpkg (the set-up scripts are made for Debian 12 and later)" },

@@ -4,11 +4,14 @@
  *
  *   node scripts/screenshots.ts FOLDER                  every page, 1440 px wide and light, 390 px wide and dark
  *   node scripts/screenshots.ts FOLDER /vms '/vms/db2?tab=where'   only these
+ *   node scripts/screenshots.ts FOLDER --swap           wide and dark, narrow and light
  *   npm run pictures                                    those of the README
  */
+import "../test/support/own-network.ts";
 import { mkdirSync } from "node:fs";
 import { join } from "node:path";
 import { site } from "../test/support/browser.ts";
+import { furnish } from "../test/support/furnished.ts";
 import { livingCluster } from "../test/support/living.ts";
 
 const GIB = 1024;
@@ -28,7 +31,12 @@ const PAGES = [
   "/what-if?do=drain n4; add 2 web1",
   "/images",
   "/storage",
+  "/volumes",
   "/networks",
+  "/alerts",
+  "/audit",
+  "/trash",
+  "/vdcs",
   "/tasks",
   "/events",
   "/policies",
@@ -42,7 +50,9 @@ const asked = words.filter((word) => word.startsWith("/"));
 const looks = [
   { width: 1440, dark: false },
   { width: 390, dark: true },
-].filter(({ width }) => width === 1440 || !words.includes("--wide"));
+]
+  .map((look) => (words.includes("--swap") ? { ...look, dark: !look.dark } : look))
+  .filter(({ width }) => width === 1440 || !words.includes("--wide"));
 if (folder === undefined) throw new Error("say into which folder: node scripts/screenshots.ts FOLDER");
 mkdirSync(folder, { recursive: true });
 
@@ -51,6 +61,7 @@ const cluster = await livingCluster(5, NODE_GIB * GIB + 256);
 const sizes = VMS.split(", ").map((vm) => vm.split(" ") as [name: string, gib: string]);
 await cluster.create(Object.fromEntries(sizes.map(([name, gib]) => [name, Number(gib) * GIB])));
 await cluster.create({ reports: 20 * GIB });
+await furnish(cluster);
 let hasDied = false;
 const web = await site({ teardown: (end) => void ends.unshift(end as () => unknown) }, cluster);
 for (const look of looks) {
@@ -67,7 +78,10 @@ for (const look of looks) {
       .first()
       .waitFor({ state: "detached", timeout: 10_000 })
       .catch(() => complaints.push(`${path} is still loading`));
-    const file = join(folder, `${path.replaceAll(/\W+/g, "-").replaceAll(/^-|-$/g, "") || "overview"}-${look.dark ? "phone" : "wide"}.png`);
+    const file = join(
+      folder,
+      `${path.replaceAll(/\W+/g, "-").replaceAll(/^-|-$/g, "") || "overview"}-${look.width === 390 ? "phone" : "wide"}.png`,
+    );
     await page.screenshot({ path: file });
     process.stdout.write(`${file}\n`);
   }

@@ -1,6 +1,7 @@
-/** Debian's Chromium on the web page of a cluster in memory. */
+/** Debian's Chromium on the web page of a cluster in memory. Import own-network.ts before it. */
 import { existsSync } from "node:fs";
-import { type Browser, type BrowserContext, chromium, type Page } from "playwright-core";
+import axeCore from "axe-core";
+import { type Browser, chromium, type Page } from "playwright-core";
 import type tap from "tap";
 import { userService } from "../../src/api/services/user.ts";
 import { writePage } from "../../scripts/ui.ts";
@@ -8,6 +9,7 @@ import type { TestCluster } from "./api.ts";
 import { webDoor } from "./web.ts";
 
 const CHROMIUM = "/usr/bin/chromium";
+const WAIT_MS = 60_000;
 type Ends = Pick<typeof tap, "teardown">;
 
 export interface Tab {
@@ -27,6 +29,8 @@ export interface Site {
   link(): Promise<string>;
   /** A browser at the overview, logged in unless it is to be a stranger's. */
   open(look?: Look, isKnown?: boolean): Promise<Tab>;
+  /** Tabs that stay open follow every event, and slow the next tests down. */
+  closeAll: () => Promise<void>;
 }
 
 /** @throws if it is not installed */
@@ -53,36 +57,61 @@ export async function site(t: Ends, cluster: TestCluster): Promise<Site> {
   return {
     origin,
     link,
-    async open({ width, dark } = { width: 1440, dark: false }, isKnown = true) {
-      const context = await browser.newContext({
-        ignoreHTTPSErrors: true,
-        viewport: { width, height: 900 },
-        colorScheme: dark ? "dark" : "light",
-      });
-      const tab = await watched(context, origin);
+    async open(look, isKnown = true) {
+      const tab = await newTab(browser, origin, look);
       await tab.page.goto(isKnown ? await link() : origin);
+      await tab.page.waitForSelector("main h1");
       return tab;
     },
+    closeAll: async () => void (await Promise.all(browser.contexts().map((context) => context.close()))),
   };
 }
 
-async function watched(context: BrowserContext, origin: string): Promise<Tab> {
+/** Until the page has drawn all that it reads. */
+export async function settled(page: Page): Promise<void> {
+  await page.waitForSelector("main h1");
+  await page.locator("[aria-busy]").first().waitFor({ state: "detached" });
+}
+
+/** What axe finds, with the elements, and whether the page scrolls sideways. */
+export async function flawsOf(page: Page): Promise<string[]> {
+  if (await page.evaluate("typeof axe === 'undefined'")) await page.evaluate(axeCore.source);
+  const { violations } = await page.evaluate<{ violations: { id: string; nodes: { html: string }[] }[] }>(
+    "axe.run({ resultTypes: ['violations'] })",
+  );
+  const fits = await page.evaluate<boolean>("document.documentElement.scrollWidth <= innerWidth");
+  return [...violations.map(({ id, nodes }) => `${id}: ${nodes.map(({ html }) => html).join(" ")}`), ...(fits ? [] : ["scrolls sideways"])];
+}
+
+/** Fills in the open form, by the keys of its fields. */
+export async function fillForm(page: Page, values: Record<string, string>): Promise<void> {
+  for (const [key, value] of Object.entries(values)) {
+    const field = page.locator(`#form-${key}`);
+    await field.waitFor();
+    await ((await page.locator(`select#form-${key}`).count()) > 0 ? field.selectOption(value) : field.fill(value));
+  }
+}
+
+export async function sendForm(page: Page, values: Record<string, string> = {}): Promise<void> {
+  await fillForm(page, values);
+  await page.click("dialog button.main");
+  await page.locator("dialog button.main").waitFor({ state: "detached" });
+}
+
+/** With cookies of its own. */
+export async function newTab(browser: Browser, origin: string, { width, dark }: Look = { width: 1440, dark: false }): Promise<Tab> {
+  const context = await browser.newContext({
+    ignoreHTTPSErrors: true,
+    viewport: { width, height: 900 },
+    colorScheme: dark ? "dark" : "light",
+    // axe would measure a colour that is on its way to another one.
+    reducedMotion: "reduce",
+  });
+  context.setDefaultTimeout(WAIT_MS);
   const page = await context.newPage();
-  const goTo = page.goto.bind(page);
-  page.goto = async (...args) => {
-    for (;;) {
-      try {
-        return await goTo(...args);
-      } catch (thrown) {
-        // The link of a login is still good: the request has not been sent.
-        if (!(thrown as Error).message.includes("ERR_NETWORK_CHANGED")) throw thrown;
-      }
-    }
-  };
   const complaints: string[] = [];
   page.on("console", (message) => {
-    // Chromium says this whenever any interface of the host changes, and the page tries again.
-    if (message.type() !== "error" || message.text().includes("ERR_NETWORK_CHANGED")) return;
+    if (message.type() !== "error") return;
     complaints.push(`${message.text()} ${message.location().url}`);
   });
   page.on("pageerror", (error) => complaints.push(error.stack ?? error.message));

@@ -1,8 +1,8 @@
 /** The window of a VM's console in a real browser, over guests in memory (CON-1, CON-3). */
-import axeCore from "axe-core";
+import "../support/own-network.ts";
 import t from "tap";
 import { RoostError } from "../../src/base/errors.ts";
-import { site, type Tab } from "../support/browser.ts";
+import { flawsOf, site, type Tab } from "../support/browser.ts";
 import { livingCluster } from "../support/living.ts";
 import { redScreen } from "../support/vnc-screen.ts";
 
@@ -12,13 +12,10 @@ await cluster.create({ web1: 512 });
 const web = await site(t, cluster);
 
 async function isTidy(t: Tap, { page, complaints }: Tab): Promise<void> {
-  await page.evaluate(axeCore.source);
-  const { violations } = await page.evaluate<{ violations: { id: string; nodes: { html: string }[] }[] }>("axe.run()");
-  t.same(violations, []);
-  t.ok(await page.evaluate("document.documentElement.scrollWidth <= innerWidth"), "it fits into the window");
+  t.same(await flawsOf(page), []);
   t.same(complaints, []);
 }
-type Tap = Pick<typeof t, "same" | "ok">;
+type Tap = Pick<typeof t, "same">;
 
 async function nextFrame({ page }: Tab): Promise<void> {
   await page.evaluate("new Promise(requestAnimationFrame)");
@@ -44,7 +41,9 @@ t.test("text: what the guest prints and what is typed, and it goes on where it w
   const from = await web.open();
   await from.page.goto(`${web.origin}/vms/web1`);
   const [popup] = await Promise.all([from.page.waitForEvent("popup"), from.page.click("button:text-is('Console')")]);
-  t.equal(popup.url(), `${web.origin}/console.html?vm=web1`);
+  await popup.waitForURL(`${web.origin}/console.html?vm=web1`);
+  // Its connection must not be the one that is lost below.
+  await popup.waitForSelector(".xterm-rows:has-text('login:')");
   await popup.close();
 
   const tab = await web.open({ width: 390, dark: false });

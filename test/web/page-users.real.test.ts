@@ -1,4 +1,5 @@
 /** The web page in a real browser, for its different users: how they log in, and what they see (WEB-2, USR-2, USR-5). */
+import "../support/own-network.ts";
 import t from "tap";
 import { userService } from "../../src/api/services/user.ts";
 import { site } from "../support/browser.ts";
@@ -7,8 +8,9 @@ import { livingCluster } from "../support/living.ts";
 
 const PASSWORD = "a long enough password";
 /** Pages about the whole cluster. */
-const OF_CLUSTER = /^\/(nodes|failovers|what-if|policies|users|settings)\b/;
+const OF_CLUSTER = /^\/(nodes|alerts|audit|failovers|what-if|policies|users|settings)\b/;
 
+t.setTimeout(240_000);
 const cluster = await livingCluster(3, 4 * 1024 + 256);
 await cluster.create({ theirs: 1024 });
 const web = await site(t, cluster);

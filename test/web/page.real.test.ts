@@ -1,13 +1,13 @@
 /** The web page in a real browser, over a cluster in memory (WEB-1..11). */
-import axeCore from "axe-core";
-import type { Page } from "playwright-core";
+import "../support/own-network.ts";
 import t from "tap";
 import { parse } from "yaml";
 import { readDefinition } from "../../src/base/definition.ts";
 import type { VmDefinition } from "../../src/gen/roost/v1/vm.ts";
 import { userService } from "../../src/api/services/user.ts";
 import { definition } from "../state/log.ts";
-import { site, type Tab } from "../support/browser.ts";
+import { flawsOf, settled, site, type Tab } from "../support/browser.ts";
+import { furnish } from "../support/furnished.ts";
 import { livingCluster } from "../support/living.ts";
 
 /** Every page, of things that are there and of things that are not. */
@@ -26,7 +26,13 @@ const PATHS = [
   "/what-if?do=fail n2; add 3 web1",
   "/images",
   "/storage",
+  "/volumes",
   "/networks",
+  "/alerts",
+  "/audit",
+  "/trash",
+  "/vdcs",
+  "/create",
   "/policies",
   "/users",
   "/settings",
@@ -47,6 +53,7 @@ const LOOKS = [
 const HOSTILE = `"><img src=x onerror=alert(1)>${"long".repeat(60)}`;
 const GIB = 1024;
 
+t.setTimeout(540_000);
 const cluster = await livingCluster(5, 16 * GIB + 256);
 await cluster.create({ web1: 2 * GIB, web2: 2 * GIB, db1: 8 * GIB, reports: 40 * GIB });
 const [web1] = cluster.store.state.vms.values();
@@ -55,30 +62,23 @@ cluster.store.state.write({
   key: web1!.id,
   row: { ...web1!, definition: { ...web1!.definition, description: HOSTILE, labels: { note: HOSTILE } } },
 });
+await furnish(cluster, HOSTILE.slice(0, 200));
 const web = await site(t, cluster);
 
-/** What axe finds, with the elements. */
-async function axe(page: Page): Promise<string[]> {
-  await page.evaluate(axeCore.source);
-  const { violations } = await page.evaluate<{ violations: { id: string; nodes: { html: string }[] }[] }>("axe.run()");
-  return violations.map(({ id, nodes }) => `${id}: ${nodes.map(({ html }) => html).join(" ")}`);
-}
+t.afterEach(web.closeAll);
 
 async function goTo({ page }: Tab, path: string): Promise<void> {
   await page.goto(web.origin + path);
-  await page.waitForSelector("main h1");
-  await page.locator("[aria-busy]").first().waitFor({ state: "detached" });
+  await settled(page);
 }
 
 t.test("no page has a complaint of axe, of the browser or of the content security policy, and none scrolls sideways", async (t) => {
-  t.setTimeout(240_000);
   for (const look of LOOKS) {
     const tab = await web.open(look);
     for (const path of PATHS) {
       const name = `${path} ${look.width} ${look.dark ? "dark" : "light"}`;
       await goTo(tab, path);
-      t.same(await axe(tab.page), [], name);
-      t.ok(await tab.page.evaluate("document.documentElement.scrollWidth <= innerWidth"), `${name} fits into the window`);
+      t.same(await flawsOf(tab.page), [], name);
       const broken = '[...document.querySelectorAll("td time")].filter((time) => time.getClientRects().length > 1).length';
       t.equal(await tab.page.evaluate(broken), 0, `${name} has each time of day on one line`);
     }
@@ -108,6 +108,7 @@ t.test("a VM is stopped by keyboard alone", async () => {
   await goTo(tab, "/");
   await tab.page.keyboard.press("/");
   await tab.page.keyboard.type("web2");
+  await tab.page.waitForSelector("dialog tr.at a:text-is('web2')");
   await tab.page.keyboard.press("Enter");
   await tab.page.waitForSelector("h1:text-is('web2')");
   await tab.page.focus("button:text-is('Stop')");
@@ -119,7 +120,7 @@ t.test("a VM is stopped by keyboard alone", async () => {
 
 t.test("the capacity map is one tab stop, in which arrows move", async (t) => {
   const { page } = await web.open();
-  await page.waitForSelector(".map a");
+  await page.waitForSelector(".map a[tabindex='0']");
   const at = () => page.evaluate<string>("document.activeElement.textContent");
   t.equal(await page.locator(".map a[tabindex='0']").count(), 1);
   t.equal(await page.locator(".map a:not([tabindex])").count(), 0);
@@ -165,9 +166,9 @@ t.test("a VM is created by the form, and its YAML, its command and its call say 
   await tab.page.fill("#name", "web9");
   await tab.page.fill("#key", "");
   await tab.page.waitForSelector("text=Runs on n");
-  const text = (await tab.page.textContent(".code"))!.replace("Copy", "");
+  const text = (await tab.page.textContent(".code:has-text('name: web9')"))!.replace("Copy", "");
   await tab.page.click("text=curl");
-  const call = (await tab.page.textContent(".code"))!;
+  const call = (await tab.page.textContent(".code:has-text('--json')"))!;
   await tab.page.click("text=Create web9");
   await tab.page.waitForSelector("h1:text-is('web9')");
   const made = (name: string) => {
@@ -238,7 +239,14 @@ t.test("a node that dies draws its failover, with the times of `roost ha show`",
   await tab.page.waitForSelector("h1:text-matches('^n\\\\d died')");
   const { failover } = cluster.store.state.vms.get(db1.id)!;
   const seconds = ((failover!.startedMs! - failover!.lastHeartbeatMs) / 1000).toFixed(2);
-  t.match(await tab.page.textContent(".steps"), `${seconds} sdb1 is started on`);
+  t.match(await tab.page.textContent(".steps:has-text('db1 is started')"), `${seconds} sdb1 is started on`);
+
+  const { name } = cluster.store.state.nodes.get(db1.claim!.nodeId)!;
+  await goTo(tab, "/");
+  t.match(await tab.page.textContent("h1"), `${name} is off.`);
+  const phone = await web.open({ width: 390, dark: false });
+  await goTo(phone, "/vms/reports?tab=where");
+  t.same(await flawsOf(phone.page), [], "the long reason of a dead node fits on a phone");
 });
 
 t.test("of 10,000 VMs only those in the window are drawn, and the filter finds one", async (t) => {

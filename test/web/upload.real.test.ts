@@ -1,26 +1,45 @@
 /** An image file that is dropped on the page Images, in a real browser (WEB-10). */
+import "../support/own-network.ts";
 import t from "tap";
+import { RoostError } from "../../src/base/errors.ts";
 import { testCluster } from "../support/api.ts";
 import { site } from "../support/browser.ts";
 import { takeUploads } from "../support/uploads.ts";
 
 t.setTimeout(120_000);
 
-t.test("a file that is dropped becomes an image with its name", async (t) => {
+const BYTES = 9 * 2 ** 20;
+
+t.test("a file that is dropped becomes an image with its name; after a cut and after a reload only the rest is sent", async (t) => {
   const cluster = await testCluster();
   const node = await takeUploads(cluster, t.testdir());
   const web = await site(t, cluster);
-  const { page, complaints } = await web.open();
-  await page.goto(`${web.origin}/images`);
-  await page.waitForSelector("#file");
-  await page.evaluate(`{
-    const dataTransfer = new DataTransfer();
-    dataTransfer.items.add(new File(["an image"], "Debian 13.qcow2"));
-    document.querySelector(".drop").dispatchEvent(new DragEvent("drop", { dataTransfer, bubbles: true, cancelable: true }));
-  }`);
-  await page.click("button:text-is('Import debian-13')");
+  const { page } = await web.open();
+  const drop = async (): Promise<void> => {
+    await page.goto(`${web.origin}/images`);
+    await page.waitForSelector("#file");
+    await page.evaluate(`{
+      const dataTransfer = new DataTransfer();
+      dataTransfer.items.add(new File(["an image ".repeat(${BYTES / 9})], "Debian 13.qcow2", { lastModified: 1 }));
+      document.querySelector(".drop").dispatchEvent(new DragEvent("drop", { dataTransfer, bubbles: true, cancelable: true }));
+    }`);
+    await page.click("button:text-is('Import debian-13')");
+  };
+  // The first fault passes by itself. The second one ends the upload.
+  const faults = ["unavailable", "exhausted"] as const;
+  let thrown = 0;
+  node.after = () => {
+    const kind = faults[thrown];
+    if (kind === undefined || node.offsets.length <= thrown) return;
+    thrown++;
+    throw new RoostError({ kind, reason: `the pool is ${kind}` });
+  };
+  await drop();
+  await page.waitForSelector(".note:has-text('the pool is exhausted')");
+  await drop();
   await page.waitForSelector("td:text-is('debian-13')");
-  t.equal((await node.arrived()).toString(), "an image");
-  t.equal(await page.inputValue("#file"), "", "the form is ready for the next one");
-  t.same(complaints, []);
+  t.ok((await node.arrived()).equals(Buffer.alloc(BYTES, "an image ")));
+  t.equal(node.offsets.lastIndexOf(0), 0, "it began once");
+  await page.waitForSelector("a[href^='/tasks/']");
+  await page.waitForSelector("button:has-text('Import it')");
 });

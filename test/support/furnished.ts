@@ -1,0 +1,38 @@
+/** Something for each list of the web page to show, in a cluster in memory. */
+import type { Command } from "../../src/state/commands.ts";
+import { alertService } from "../../src/api/services/alert.ts";
+import { vdcService } from "../../src/api/services/vdc.ts";
+import { vmService } from "../../src/api/services/vm.ts";
+import { definition, diskIn } from "../state/log.ts";
+import type { LivingCluster } from "./living.ts";
+
+/** @param text stands wherever people can write what they like */
+export async function furnish(cluster: LivingCluster, text = "the people of the shop"): Promise<void> {
+  const { store } = cluster;
+  const lead = (command: Command): Promise<unknown> => store.propose(command, { actor: "test", term: store.term });
+  await vdcService.CreateVdc({ name: "shop", description: text, quota: { vms: 20, memoryMib: 65_536 }, requestId: "" }, cluster.as());
+  const mail = { kind: "mail", host: "", server: "smtp://localhost", from: "roost@example.org", to: ["ann@example.org"] };
+  const receiver = { name: "admins", ...mail, least: "", repeatMs: 0, pausedUntilMs: 0, problem: "" };
+  await alertService.SetReceiver({ receiver, secret: "", requestId: "" }, cluster.as());
+  const vms = ["shop1", "old"].map((name) => ({
+    id: cluster.server.newId(),
+    definition: definition(name, { memoryMib: 128, vdc: "shop", disks: [{ ...diskIn("default"), sizeBytes: 2 ** 33 }] }),
+    hold: false,
+    nodeId: null,
+    power: "on" as const,
+  }));
+  await store.propose({ type: "vm.create", vms }, { actor: "user:ann" });
+  await cluster.live();
+  await vmService.DeleteVm({ vm: "old", now: false, revision: 0, requestId: "" }, cluster.as());
+  await cluster.live();
+  const problem = {
+    code: "pool",
+    severity: "warning",
+    where: "n2",
+    subject: "pool default",
+    what: "is 91 % full",
+    do: `ask ${text}`,
+  } as const;
+  await lead({ type: "alert.change", begin: ["over", "lasts"].map((id) => ({ id, problem })), end: [] });
+  await lead({ type: "alert.change", begin: [], end: ["over"] });
+}

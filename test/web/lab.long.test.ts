@@ -1,0 +1,383 @@
+/**
+ * The web page in Chromium, on three nodes of a lab with real guests (WEB-1..11, CON-1..3). It prints how long the page took, beside the aim.
+ * With PICTURES=FOLDER it keeps a picture of each page that it checks.
+ */
+import { writeFile, copyFile } from "node:fs/promises";
+import { join } from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
+import type { Page } from "playwright-core";
+import t from "tap";
+import { parse } from "yaml";
+import { ensureGuest, GUEST_MEMORY_MIB, guestCmdline } from "../../scripts/guest.ts";
+import { roostCommand } from "../../scripts/lab/agent.ts";
+import { waitFor } from "../../scripts/lab/lab.ts";
+import { run } from "../../scripts/lab/run.ts";
+import { ensurePackage } from "../../scripts/packages.ts";
+import { fillForm, flawsOf, newTab, sendForm, settled, startBrowser } from "../support/browser.ts";
+import { clusterForTest, guestDefinition, readSerial, SOON_MS } from "../support/e2e.ts";
+
+const guest = await ensureGuest(() => {});
+await ensurePackage("python3-tuspy", () => {});
+// Nothing can be downloaded after this.
+await import("../support/own-network.ts");
+
+t.setTimeout(2_400_000);
+const cluster = await clusterForTest(t, "page");
+// It asks for all VMs again and again. Other tests show that none runs twice.
+await cluster.sampler.stop();
+const [n1, n2, n3] = [cluster.node("n1"), cluster.node("n2"), cluster.node("n3")];
+/** Lines for a shell, as root of n1 pastes them. */
+const shell = (lines: string) =>
+  n1.must(["sh", "-ec", `roost() { ${roostCommand().join(" ")} "$@"; }\n${lines}`], { timeoutMs: 5 * SOON_MS });
+const create = (yaml: string, flags = "") => shell(`roost vm create -f - ${flags} <<'END'\n${yaml}\nEND`);
+const loginLink = async () => (await shell("roost ui --print")).trim();
+const origin = `https://${n1.ip}:7712`;
+const browser = await startBrowser(t);
+const { page } = await newTab(browser, origin);
+
+const press = (name: string, on = page) => on.getByRole("button", { name, exact: true }).click();
+const sees = (text: string | RegExp, on = page) => on.locator("body", { hasText: text }).waitFor();
+const running = (...names: string[]) => cluster.until("running", names, ({ state }) => state === "running");
+
+async function open(path: string, on = page): Promise<void> {
+  await on.goto(origin + path);
+  await settled(on);
+}
+
+async function timed(what: string, aimMs: number, step: () => Promise<unknown>): Promise<void> {
+  const beganMs = performance.now();
+  await step();
+  t.comment(`${what}: ${Math.round(performance.now() - beganMs)} ms (aim: ${aimMs})`);
+}
+
+async function flaws(name: string, on = page): Promise<string[]> {
+  const folder = process.env["PICTURES"];
+  const file = `${name.replaceAll(/\W+/g, "-")}-${on.viewportSize()?.width === 390 ? "phone" : "wide"}.png`;
+  if (folder !== undefined) await on.screenshot({ path: join(folder, file) });
+  return await flawsOf(on);
+}
+
+/** Goes there by the Tab key, and presses Enter, or types over what is there. */
+async function byKeys(selector: string, text?: string): Promise<void> {
+  await page.waitForSelector(`${selector}:not([aria-disabled])`);
+  for (let tabs = 0; (await page.locator(`${selector}:focus`).count()) === 0; tabs++) {
+    if (tabs > 100) throw new Error(`the Tab key does not reach ${selector}`);
+    await page.keyboard.press("Tab");
+  }
+  await (text === undefined ? page.keyboard.press("Enter") : page.keyboard.type(text));
+}
+
+async function consoleOf(query: string): Promise<Page> {
+  const window = await page.context().newPage();
+  await window.goto(`${origin}/console.html?${query}`);
+  return window;
+}
+
+await t.test("the link of `roost ui --print` logs in, once", async (t) => {
+  const link = await loginLink();
+  await page.goto(link);
+  await sees("3 nodes and no VM yet.");
+  t.same(await flaws("empty"), []);
+  const other = await newTab(browser, origin);
+  t.match(await (await other.page.goto(link))?.text(), /used already/);
+  await other.page.close();
+});
+
+await t.test("a tus client of others begins an upload at one node, and ends it at another", async (t) => {
+  await shell("roost user create admin --role admin");
+  const token = (await shell("roost user token create tus --user admin")).trim();
+  const ca = join(cluster.lab.base, "web-ca.pem");
+  await writeFile(ca, await page.evaluate<string>("fetch('/ca.pem').then((answer) => answer.text())"));
+  const script = `
+import hashlib
+from tusclient.client import TusClient
+file = "${guest.diskPath}"
+client = TusClient("${origin}/api/v1/image-uploads", headers={"Authorization": "Bearer ${token}"})
+about = {"image": "linux", "pool": "shared", "checksum": hashlib.sha256(open(file, "rb").read()).hexdigest()}
+first = client.uploader(file, chunk_size=3000000, metadata=about)
+first.upload_chunk()
+second = client.uploader(file, url=first.url.replace("${n1.ip}", "${n2.ip}"))
+print(second.offset)
+second.upload()`;
+  t.match(
+    await run(["/usr/bin/python3", "-c", script], { env: { REQUESTS_CA_BUNDLE: ca, no_proxy: "*" }, timeoutMs: 2 * SOON_MS }),
+    /^3000000/,
+  );
+  await open("/images");
+  await page.waitForSelector("tr:has-text('linux') .st:text-is('ready')");
+  await page.setInputFiles("#file", guest.diskPath);
+  await page.fill("#checksum", "0".repeat(64));
+  await page.keyboard.press("Enter");
+  t.match(await page.textContent("li:has(a.bad)"), /checksum|sha256/, "the page says why its own upload did not become an image");
+});
+
+await t.test("a form with faults shows all at their fields, and creates nothing", async (t) => {
+  await open("/create");
+  for (const [id, text] of Object.entries({ name: "Bad Name", key: "no key", disk: "-1" })) await page.fill(`#${id}`, text);
+  for (const id of ["name", "key", "disk"]) await page.waitForSelector(`.field:has(#${id}) .st.bad`);
+  await page.keyboard.press("Enter");
+  t.same(await flaws("faults"), []);
+  t.same(await cluster.vms(), []);
+});
+
+await t.test("by keyboard alone: create, console, stop, start; the form's YAML and command make the same VM", async (t) => {
+  await open("/vms");
+  await byKeys("a:text-is('Create a VM')");
+  await page.waitForSelector("#key");
+  await byKeys("#name", "byform");
+  await byKeys("input[name=size]:checked", "");
+  for (let i = 0; i < 3; i++) await page.keyboard.press("ArrowRight");
+  await byKeys("#cpus", "1");
+  await byKeys("#memory", "0.125");
+  await byKeys("#disk", "1");
+  await sees("Runs on n");
+  const code = async (part: string) => (await page.locator(".code", { hasText: part }).textContent())!.replace(/Copy$/, "");
+  const yaml = await code("size: 1GiB");
+  await byKeys("a:text-is('Command')");
+  const command = await code("roost vm create");
+  await byKeys("button.main");
+  await page.waitForSelector(".st:text-is('runs')");
+  const [window] = await Promise.all([page.waitForEvent("popup"), byKeys("button:text-is('Console')")]);
+  await sees("ROOST-GUEST mark", window);
+  await window.close();
+  await byKeys("button:text-is('Stop')");
+  await page.waitForSelector(".st:text-is('stopped')");
+  await byKeys("button:text-is('Start')");
+  await page.waitForSelector(".st:text-is('runs')");
+
+  const exported = async (name: string): Promise<unknown> =>
+    parse((await shell(`roost vm export ${name}`)).replaceAll(/\b(name|ip|mac): .*/g, "$1: byform"));
+  t.has(await exported("byform"), parse(yaml), "the export says all that the form's YAML says");
+  await shell(command.replace("byform", "bycommand"));
+  t.same(await exported("bycommand"), await exported("byform"));
+  await shell("roost vm delete byform bycommand --yes --wait");
+});
+
+await t.test("a VM that the command line creates appears; it waits, says what would help, and runs when that is done", async (t) => {
+  await cluster.layButtonImage();
+  await open("/vms");
+  await create(guestDefinition("picky", "shared/button.img").replace("16MiB", "900GiB"));
+  await timed("a new VM appears", 1_000, () => sees("picky"));
+  await open("/vms/picky?tab=where");
+  for (const { name } of cluster.lab.nodes) t.match(await page.textContent(`tr:has(td:text-is('${name}'))`), /memory|GiB/);
+  t.same(await flaws("waits"), []);
+  t.comment((await page.locator("section", { hasText: "What would make" }).innerText()).replaceAll("\n", " "));
+  await press("Change");
+  await sendForm(page, { memory: "16MiB" });
+  await page.waitForSelector(".st:text-is('runs')");
+});
+
+await t.test("serial: keys reach a guest on another node, a second window sees them, and both go on after a live migration", async (t) => {
+  await copyFile(guest.kernelPath, join(cluster.lab.sharedDir, "vmlinuz"));
+  await copyFile(guest.initrdPath, join(cluster.lab.sharedDir, "initrd"));
+  const boot = `{kernel: shared/vmlinuz, initrd: shared/initrd, cmdline: "${guestCmdline("talk")} every=900"}`;
+  await create(`name: talk\ncpus: 1\nmemory: ${GUEST_MEMORY_MIB}MiB\nnics: []\nboot: ${boot}`, "--node n2 --wait");
+  const windows = [await consoleOf("vm=talk"), await consoleOf("vm=talk")] as const;
+  const bothSee = (text: string) => Promise.all(windows.map((window) => sees(text, window)));
+  await bothSee("ROOST-GUEST mark");
+  await windows[0].keyboard.type("before-it-moves\n");
+  await bothSee("before-it-moves");
+  t.match(await n2.serialLog("talk"), "before-it-moves", "the guest's kernel has sent it back");
+  await open("/vms/talk");
+  await press("Move");
+  await page.click("dialog label:has-text('n3')");
+  await press("Move to n3");
+  await bothSee("talk on n3");
+  await windows[1].keyboard.type("after-it-moved\n");
+  await bothSee("after-it-moved");
+  t.match(await n3.serialLog("talk"), "after-it-moved");
+  t.same(await flaws("serial", windows[0]), []);
+  for (const window of windows) await window.close();
+  await shell("roost vm delete talk --yes --wait");
+});
+
+await t.test(
+  "screen: a picture, Ctrl-Alt-Del restarts the guest, tickets are for once and for 30 s, and QEMU has no TCP port",
+  async (t) => {
+    const [vm] = await cluster.createGuests(["web1", "web2", "web3"]);
+    const { name, node } = vm!;
+    const ticket = () =>
+      page.evaluate<string>(
+        `fetch("/api/v1/vms/${name}/console-tickets", { method: "POST", body: '{"kind":"vnc"}' }).then((a) => a.json()).then((a) => a.ticket)`,
+      );
+    const opens = (one: string) =>
+      page.evaluate<boolean>(`new Promise((done) => {
+      const socket = new WebSocket("wss://${n1.ip}:7712/api/v1/console?ticket=${one}");
+      socket.onmessage = ({ data }) => typeof data === "string" || (done(true), socket.close());
+      socket.onclose = () => done(false);
+    })`);
+    const [old, once] = [await ticket(), await ticket()];
+    const aged = sleep(31_000);
+    t.same([await opens(once), await opens(once)], [true, false]);
+    const window = await consoleOf(`vm=${name}&view=screen`);
+    const colours = `new Set(new Uint32Array(document.querySelector("canvas").getContext("2d").getImageData(0, 0, 300, 100).data.buffer)).size`;
+    await waitFor("text on the screen", async () => (await window.evaluate<number>(colours)) > 1, SOON_MS);
+    t.same(await flaws("screen", window), []);
+    await press("Keys", window);
+    await press("Ctrl-Alt-Del", window);
+    await waitFor("a second boot", async () => (await readSerial(cluster.node(node!), name))?.boots === 2, SOON_MS);
+    await window.close();
+    for (const one of cluster.lab.nodes) t.notMatch(await one.must("ss -ltnp"), /qemu|:59\d\d\s/);
+    await aged;
+    t.equal(await opens(old), false);
+  },
+);
+
+await t.test("the command of each form is one that roost takes", async (t) => {
+  const forms: [path: string, button: string, values: Record<string, string>, then: string][] = [
+    ["/vms/picky", "Change", { description: "it's <b>$(mine)", labels: "a=1, b=2" }, "it's <b>$(mine)"],
+    ["/vms/picky", "Change disks and network cards", { addDisk: "2MiB" }, "2 MiB in pool"],
+    ["/vdcs", "Make a vdc", { name: "shop", memoryMib: "2GiB" }, "of 2 GiB"],
+    ["/users", "Add a user", { name: "vera", vdcs: "shop=operator" }, "viewer, operator of shop"],
+    ["/nodes/n2", "Zone and labels", { labels: "rack=r1" }, "rack=r1"],
+    ["/policies", "Make a policy", { name: "apart", vms: "web1, web2", rule: "prefer" }, "different nodes"],
+    ["/alerts", "Add mail", { name: "ops", to: "a@example.org", from: "b@example.org", server: "smtp://127.0.0.1:1" }, "a@example.org"],
+    ["/alerts", "Pause", {}, "paused until"],
+    ["/trash?q=byform", "Bring back", { name: "back" }, "Nothing matches"],
+  ];
+  for (const [path, button, values, then] of forms) {
+    await open(path);
+    await press(button);
+    await fillForm(page, values);
+    await page.click("summary");
+    t.same(await flaws(`form ${button}`), [], button);
+    const command = (await page.textContent("dialog .code"))!.replace(/Copy$/, "");
+    await press("Not now");
+    await page.locator("summary").waitFor({ state: "detached" });
+    await shell(command);
+    await sees(then);
+  }
+});
+
+await t.test(
+  "a viewer has no delete, his call is refused with the right that it needs, and the audit tells; other sites are refused",
+  async (t) => {
+    const password = "a long enough password";
+    await open("/users?q=vera");
+    await press("Password");
+    await sendForm(page, { password });
+    const { page: hers } = await newTab(browser, origin);
+    await hers.goto(`${origin}/vms/web1`);
+    await hers.fill("#user", "vera");
+    await hers.fill("#password", password);
+    await hers.keyboard.press("Enter");
+    await sees("Details", hers);
+    t.equal(await hers.locator("main button").count(), 0);
+    t.match(await hers.evaluate(`fetch("/api/v1/vms/web1", { method: "DELETE" }).then((a) => a.text())`), /"status":403.*operator/);
+    await hers.close();
+    await open("/audit?q=vera");
+    await sees(/DeleteVm.*refused.*Login/);
+    const cookie = (await page.context().cookies()).map(({ name, value }) => `${name}=${value}`).join("; ");
+    const foreign = ["-H", "origin: https://example.org", "-b", cookie, "-X", "DELETE", `${origin}/api/v1/vms/web1`];
+    t.match(await run(["curl", "-ks", "--noproxy", "*", ...foreign]), /"status":403.*pages of https:..example.org/);
+    await running("web1");
+  },
+);
+
+await t.test("what-if shows moves, and no VM has an event", async (t) => {
+  const events = async () => (await cluster.json<{ kind: string }[]>(["events"])).filter(({ kind }) => !kind.startsWith("alert"));
+  const before = await events();
+  await open("/what-if");
+  await page.selectOption("select[aria-label='What if a node dies']", (await cluster.vm("web1")).node);
+  await page.waitForSelector(".new[title^='web1']", { state: "attached" });
+  t.same(await flaws("what-if"), []);
+  t.same(await events(), before);
+});
+
+await t.test("kill -9 of a node: the open page draws the steps in order, with the times of `roost ha show`", async (t) => {
+  if ((await cluster.vm("web1")).node !== "n3") await shell("roost vm migrate web1 --node n3 --wait");
+  await open("/failovers");
+  await n3.kill("all");
+  await sees("web1 is started on");
+  await running("web1", "web2", "web3", "picky");
+  const one = (await cluster.failovers()).find(({ vmName }) => vmName === "web1")!;
+  const at = (ms: number | null): string => `${((ms! - one.lastHeartbeatMs) / 1000).toFixed(2)} s`;
+  const steps = [
+    "last sign of life of n3",
+    `${at(one.suspectMs)}n3 counts as silent`,
+    `${at(one.proofMs)}proof`,
+    `${at(one.startedMs)}web1 is started on ${one.toNode}`,
+  ];
+  t.match(await page.textContent(".steps"), new RegExp(steps.join(".*")));
+  await page.waitForSelector("header a.bad");
+});
+
+await t.test("with a dead node no page has a flaw, an error in the console or a request to another server, in any look", async (t) => {
+  const places = await page.locator(".side li a").evaluateAll((links) => links.map((link) => link.getAttribute("href") ?? ""));
+  const others = [
+    "/create",
+    "/nodes/n1",
+    "/nodes/n3",
+    "/tasks/t1",
+    ...["summary", "where", "definition", "history"].map((tab) => `/vms/picky?tab=${tab}`),
+  ];
+  for (const width of [1440, 390]) {
+    const tab = await newTab(browser, origin, { width, dark: false });
+    await tab.page.goto(await loginLink());
+    for (const path of [...places, ...others]) {
+      await open(path, tab.page);
+      for (const colorScheme of ["light", "dark"] as const) {
+        await tab.page.emulateMedia({ colorScheme });
+        t.same(await flaws(`${colorScheme} ${path}`, tab.page), [], `${path} ${width} ${colorScheme}`);
+      }
+    }
+    t.same(tab.complaints, []);
+    await tab.page.close();
+  }
+  await cluster.powerOn(n3);
+  await cluster.untilNodes("ready", ["n3"], ({ state }) => state === "ready");
+});
+
+await t.test("a node is drained by keyboard alone", async (t) => {
+  const { node } = await cluster.vm("web1");
+  await open("/");
+  await page.keyboard.type(`/${node}\n`);
+  await byKeys(`button:text-is('Drain ${node}')`);
+  await sees("It can be switched off.");
+  t.not((await cluster.vm("web1")).node, node);
+  await byKeys(`button:text-is('Use ${node} again')`);
+  await sees("If you drain it");
+});
+
+await t.test("the agent that serves the page is killed: the page says so, and has each event once when it is back", async (t) => {
+  await open("/events?q=cut-");
+  const happens = (name: string) => cluster.roostOn(n2, ["vdc", "create", name, "--timeout", "50s"]);
+  await happens("cut-1");
+  await sees("cut-1");
+  await n1.kill("agent");
+  await timed("the page says that its node does not answer", 6_000, () => sees("does not answer"));
+  await happens("cut-2");
+  await n1.startAgent();
+  await page.waitForSelector(".st:text-is('Live')");
+  await happens("cut-3");
+  await sees("cut-3");
+  t.same(await page.locator("td b").allTextContents(), ["cut-3", "cut-2", "cut-1"]);
+});
+
+await t.test("without a quorum the page says that first, shows its age, and its buttons say why they do nothing", async (t) => {
+  await open("/vms/web1");
+  await Promise.all([n2.kill("agent"), n3.kill("agent")]);
+  await timed("the page says that there is no majority", 10_000, () => page.waitForSelector("main > :first-child:has-text('No majority')"));
+  await page.locator("header", { hasText: /\d s old/ }).waitFor();
+  t.match(await page.getAttribute("button[aria-disabled]:has-text('Stop')", "title"), /needs a majority/);
+  await page.goto(await loginLink());
+  await sees("when this was last known");
+  t.same(await flaws("no quorum"), []);
+  await Promise.all([n2.startAgent(), n3.startAgent()]);
+  await page.locator("main > [role=alert]").waitFor({ state: "detached" });
+});
+
+await t.test("of 10,000 VMs only those in the window are drawn", async (t) => {
+  await page.goto("about:blank");
+  for (let from = 0; from < 10_000; from += 500)
+    await create(
+      Array.from({ length: 500 }, (_, i) => `{name: many${from + i}, cpus: 1, memory: 16MiB, nics: []}`).join("\n---\n"),
+      "--stopped --timeout 60s",
+    );
+  await timed("the first rows of 10,000", 2_000, () => open("/vms"));
+  t.ok((await page.locator("tbody tr").count()) < 100);
+  await timed("the filter finds one", 200, async () => {
+    await page.fill(".filter", "many4321");
+    await page.waitForSelector("a:text-is('many4321')");
+  });
+});
