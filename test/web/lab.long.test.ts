@@ -73,6 +73,10 @@ async function consoleOf(query: string): Promise<Page> {
   return window;
 }
 
+t.afterEach(async (test) => {
+  if (!test.passing()) t.comment(await page.innerText("main"));
+});
+
 await t.test("the link of `roost ui --print` logs in, once", async (t) => {
   const link = await loginLink();
   await page.goto(link);
@@ -156,15 +160,17 @@ await t.test("by keyboard alone: create, console, stop, start; the form's YAML a
 await t.test("a VM that the command line creates appears; it waits, says what would help, and runs when that is done", async (t) => {
   await cluster.layButtonImage();
   await open("/vms");
-  await create(guestDefinition("picky", "shared/button.img").replace("16MiB", "900GiB"));
+  await shell("roost node disable n1 n2 n3");
+  await create(guestDefinition("picky", "shared/button.img"));
   await timed("a new VM appears", 1_000, () => sees("picky"));
   await open("/vms/picky?tab=where");
-  for (const { name } of cluster.lab.nodes) t.match(await page.textContent(`tr:has(td:text-is('${name}'))`), /memory|GiB/);
+  for (const { name } of cluster.lab.nodes) t.match(await page.textContent(`tr:has(td:text-is('${name}'))`), /disabled/);
   t.same(await flaws("waits"), []);
-  t.comment((await page.locator("section", { hasText: "What would make" }).innerText()).replaceAll("\n", " "));
-  await press("Change");
-  await sendForm(page, { memory: "16MiB" });
-  await page.waitForSelector(".st:text-is('runs')");
+  const [, node] = /What would make (n\d) take it.*enable/s.exec(await page.innerText("main")) ?? [];
+  await open(`/nodes/${node}`);
+  await press("Take new VMs");
+  t.match(await running("picky"), [{ node }]);
+  await shell("roost node enable n1 n2 n3");
 });
 
 await t.test("serial: keys reach a guest on another node, a second window sees them, and both go on after a live migration", async (t) => {

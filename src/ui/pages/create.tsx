@@ -1,7 +1,7 @@
 /** Creates a VM on one screen. Beside the form stands what would happen, and the same as YAML, command and curl. */
 import { useComputed, useSignal } from "@preact/signals";
 import type { JSX } from "preact";
-import { useEffect } from "preact/hooks";
+import { useEffect, useLayoutEffect, useRef } from "preact/hooks";
 import type { ListImagesResponse__Output } from "../../gen/roost/v1/image.ts";
 import type { ListNetworksResponse__Output } from "../../gen/roost/v1/network.ts";
 import type { ListPoolsResponse__Output } from "../../gen/roost/v1/pool.ts";
@@ -355,9 +355,14 @@ function Count({
   say: (value: number) => void;
   fault?: string | undefined;
 }): JSX.Element {
+  // What is typed stays as it is: "0." and an empty field are on their way to a number.
+  const input = useRef<HTMLInputElement>(null);
+  useLayoutEffect(() => {
+    if (input.current !== null && (input.current.valueAsNumber || 0) !== value) input.current.valueAsNumber = value;
+  }, [value]);
   return (
     <Field id={id} label={label} fault={fault}>
-      <input id={id} type="number" min="0" step="any" value={value} onInput={(event) => say(event.currentTarget.valueAsNumber || 0)} />
+      <input ref={input} id={id} type="number" min="0" step="any" onInput={(event) => say(event.currentTarget.valueAsNumber || 0)} />
     </Field>
   );
 }
