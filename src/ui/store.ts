@@ -1,6 +1,6 @@
 /**
- * What the pages know of the cluster: read once, then kept up to date by the events. Nothing is asked again without an event that says that it may have
- * changed. A page reads signals, and is drawn again when they change.
+ * What the pages know of the cluster: read once, then kept up to date by the events. Only measurements and progress are asked for again without an
+ * event. A page reads signals, and is drawn again when they change.
  */
 import { computed, effect, type ReadonlySignal, signal } from "@preact/signals";
 import { useEffect, useMemo } from "preact/hooks";
@@ -217,6 +217,10 @@ function gathered(load: () => Promise<unknown>): () => void {
   };
 }
 
+/** In place of a kind of event, for what changes without one: measurements and progress. */
+export const TIME = "time";
+const TIME_MS = 5_000;
+
 /** What one page needs beside the signals above. */
 export interface Reading<T> {
   value: T | null;
@@ -248,9 +252,11 @@ export function useLoading<T>(key: string, kinds: readonly string[], load: () =>
       }
     });
     ask();
+    const timer = kinds.includes(TIME) ? setInterval(() => document.hidden || ask(), TIME_MS) : undefined;
     const stop = listen((event) => void (kinds.some((kind) => event.kind.startsWith(kind)) && ask()));
     return () => {
       isShown = false;
+      clearInterval(timer);
       stop();
     };
   }, [key]);

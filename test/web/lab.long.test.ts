@@ -142,16 +142,21 @@ await t.test("by keyboard alone: create, console, stop, start; the form's YAML a
   await byKeys("button.main");
   await page.waitForSelector(".st:text-is('runs')");
   const [window] = await Promise.all([page.waitForEvent("popup"), byKeys("button:text-is('Console')")]);
-  await sees("ROOST-GUEST mark", window);
+  await sees("byform on n", window);
   await window.close();
-  await byKeys("button:text-is('Stop')");
+  await byKeys("button:text-is('More')");
+  await byKeys("button:text-is('Turn off at once')");
   await page.waitForSelector(".st:text-is('stopped')");
   await byKeys("button:text-is('Start')");
   await page.waitForSelector(".st:text-is('runs')");
 
   const exported = async (name: string): Promise<unknown> =>
     parse((await shell(`roost vm export ${name}`)).replaceAll(/\b(name|ip|mac): .*/g, "$1: byform"));
-  t.has(await exported("byform"), parse(yaml), "the export says all that the form's YAML says");
+  t.has(
+    await exported("byform"),
+    parse(yaml.replace("image: linux", "source: shared/image-linux")),
+    "the export adds defaults, and names the image's file",
+  );
   await shell(command.replace("byform", "bycommand"));
   t.same(await exported("bycommand"), await exported("byform"));
   await shell("roost vm delete byform bycommand --yes --wait");

@@ -65,7 +65,7 @@ t.test("vdcs, users, receivers, policies and nodes; the audit tells of it", asyn
 
   await open("/users");
   await press("Add a user");
-  await sendForm(page, { name: "ann", vdcs: "shop=viewer" });
+  await sendForm(page, { name: "ann", role: "admin", vdcs: "shop=viewer" });
   await press("New token", "admin, viewer of shop");
   await sendForm(page, { name: "ci" });
   t.match(await page.textContent("dialog .code"), /^roost_/);

@@ -96,6 +96,7 @@ export function CreateVm(): JSX.Element {
       <h1>Create a VM</h1>
       <div class="two">
         <form
+          noValidate
           class="stack gap"
           onSubmit={(event) => {
             event.preventDefault();
@@ -203,7 +204,7 @@ function Fields({ draft, say, images, pools, faults }: FieldsProps): JSX.Element
             <select id="pool" value={draft.pool} onChange={(event) => say({ pool: event.currentTarget.value })}>
               {pools.map(({ name, shared }) => (
                 <option key={name} value={name}>
-                  {name}, {shared ? "shared" : "on one node"}
+                  {name}, {shared ? "on all nodes" : "on one node"}
                 </option>
               ))}
             </select>
@@ -219,17 +220,17 @@ function Fields({ draft, say, images, pools, faults }: FieldsProps): JSX.Element
             ))}
           </select>
         </Field>
+        {vdcs.length > 1 && (
+          <Field id="vdc" label="Virtual datacenter">
+            <select id="vdc" value={draft.vdc} onChange={(event) => say({ vdc: event.currentTarget.value })}>
+              {vdcs.map(({ name: vdc }) => (
+                <option key={vdc}>{vdc}</option>
+              ))}
+            </select>
+          </Field>
+        )}
       </div>
       <Machine draft={draft} say={say} fault={faults.get("machine")} />
-      {vdcs.length > 1 && (
-        <Field id="vdc" label="Virtual datacenter">
-          <select id="vdc" value={draft.vdc} onChange={(event) => say({ vdc: event.currentTarget.value })}>
-            {vdcs.map(({ name: vdc }) => (
-              <option key={vdc}>{vdc}</option>
-            ))}
-          </select>
-        </Field>
-      )}
       {draft.image !== "" && (
         <Field id="key" label="SSH key that may log in" fault={faults.get("key")}>
           <input

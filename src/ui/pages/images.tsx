@@ -13,7 +13,7 @@ import { Deleting, Field, TextField, useSending } from "../parts/forms.tsx";
 import { Table } from "../parts/table.tsx";
 import { TaskLine } from "../parts/tasks.tsx";
 import { curl, roost } from "../shell.ts";
-import { may, useReading } from "../store.ts";
+import { may, TIME, useReading } from "../store.ts";
 import { bytes, count, names } from "../text.ts";
 import { upload } from "../upload.ts";
 
@@ -66,7 +66,7 @@ function Import(): JSX.Element {
   const pool = useSignal("");
   // An import that fails leaves no image. Only its task says why.
   const taskId = useSignal("");
-  const task = useReading<GetTaskResponse__Output>(taskId.value && `/tasks/${taskId.value}`, ["task", "job"]).value.value?.task;
+  const task = useReading<GetTaskResponse__Output>(taskId.value && `/tasks/${taskId.value}`, [TIME, "task", "job"]).value.value?.task;
   const body = { name: name.value.trim(), source: source.value.trim(), checksum: checksum.value.trim(), pool: pool.value };
   const { trying, refused } = useSending();
   const sendFile = async (image: string, one: File): Promise<string> => {

@@ -12,7 +12,7 @@ import { Ask } from "../parts/ask.tsx";
 import { Ghost, NodeName, State } from "../parts/basics.tsx";
 import { findingKey, FindingLine, problemsOf } from "../parts/finding.tsx";
 import { TaskLine } from "../parts/tasks.tsx";
-import { cluster, hasQuorum, nodes, seesCluster, useReading, vdcOf, type Vm, vms, vmsByName } from "../store.ts";
+import { cluster, hasQuorum, nodes, seesCluster, TIME, useReading, vdcOf, type Vm, vms, vmsByName } from "../store.ts";
 import { count, memory, names, room, seconds } from "../text.ts";
 import { isWaiting, lookOf, needsSomeone, whyWaiting } from "../vm-state.ts";
 import { Begin } from "./begin.tsx";
@@ -69,7 +69,7 @@ function Answer(): JSX.Element {
       <h1 aria-live="polite">
         {sum} <GoneNodes /> {first !== undefined && <Trouble vm={first} more={troubled.value.length - 1} />}
       </h1>
-      {seesCluster() && (
+      {seesCluster() && hasQuorum.value && (
         <p class="soft">
           {others.length === 0 ? `${count(ready.length, "node")} ready` : `${ready.length} of ${count(nodes.value.length, "node")} ready; `}
           {names(others.map((node) => `${node.name}: ${lookOfNode(node).word}`))},{" "}
@@ -91,7 +91,7 @@ function GoneNodes(): JSX.Element | null {
     );
   return (
     <>
-      <NodeName name={node.name} /> is {lookOfNode(node).word}.
+      Node <NodeName name={node.name} /> is {lookOfNode(node).word}.
     </>
   );
 }
@@ -186,7 +186,7 @@ function calm(forecasts: readonly HaForecast__Output[]): string {
   const alone = forecasts.filter((forecast) => !forecast.quorum);
   if (forecasts.length === 0) return "The forecast is being made.";
   if (alone.length > 0)
-    return `Without ${names(alone.map(({ lost }) => lost[0] ?? ""))} there is no majority, and nothing would be recovered.`;
+    return `Without ${alone.length > 1 ? "any one of " : ""}${names(alone.map(({ lost }) => lost[0] ?? ""))} there is no majority, and nothing would be recovered.`;
   const worst = forecasts.toSorted((a, b) => failing(b) - failing(a))[0];
   if (worst !== undefined && failing(worst) > 0) {
     const down = worst.vms.filter(({ fate }) => fate !== "recovers").map(({ vm }) => vm);
@@ -316,7 +316,7 @@ function TroubledVm({ vm }: { vm: Vm }): JSX.Element {
 }
 
 function GoingOn(): JSX.Element {
-  const tasks = useReading<ListTasksResponse__Output>(`/tasks?pageSize=${MOST_TASKS}`, ["task", "vm"]);
+  const tasks = useReading<ListTasksResponse__Output>(`/tasks?pageSize=${MOST_TASKS}`, [TIME, "task", "vm"]);
   const all = tasks.value.value?.tasks;
   return (
     <section>

@@ -1,15 +1,26 @@
 /** Pools, where the disks of VMs lie: how much room each node has in them, and what is wrong with them. */
 import type { JSX } from "preact";
 import type { ListPoolsResponse__Output, Pool__Output, PoolOnNode__Output } from "../../gen/roost/v1/pool.ts";
+import { isGone } from "../node-state.ts";
 import { Ask } from "../parts/ask.tsx";
 import { Ghost, Refused, State } from "../parts/basics.tsx";
 import { Deleting, useSending } from "../parts/forms.tsx";
-import { useReading } from "../store.ts";
+import { nodes, useReading } from "../store.ts";
 import { bytes, count, names } from "../text.ts";
+
+/** What a node said before it fell silent does not hold any more. A shared pool does not need that node. */
+function asItIsNow(pool: Pool__Output): Pool__Output {
+  const gone = new Set(nodes.value.filter(isGone).map(({ name }) => name));
+  const now = pool.nodes.flatMap((one) =>
+    !gone.has(one.node) ? [one] : pool.shared ? [] : [{ ...one, available: false, problem: "its node does not answer" }],
+  );
+  return { ...pool, nodes: now.toSorted((a, b) => a.node.localeCompare(b.node, "en", { numeric: true })) };
+}
 
 export function Pools(): JSX.Element {
   const { value, refusal } = useReading<ListPoolsResponse__Output>("/pools", ["pool", "node"]).value;
-  const broken = value?.pools.filter((pool) => pool.nodes.some((node) => !node.available)) ?? [];
+  const pools = value?.pools.map(asItIsNow);
+  const broken = pools?.filter((pool) => pool.nodes.some((node) => !node.available)) ?? [];
   return (
     <>
       <div class="head">
@@ -28,7 +39,7 @@ export function Pools(): JSX.Element {
       </div>
       <Refused what="The pools could not be read." refusal={refusal} />
       {value === null && refusal === null && <Ghost />}
-      {value?.pools.map((pool) => (
+      {pools?.map((pool) => (
         <OnePool key={pool.id} pool={pool} />
       ))}
     </>

@@ -15,7 +15,7 @@ export function Settings(): JSX.Element {
   const changed = all.filter((setting) => setting.value !== setting.defaultValue);
   const shown = all
     .filter(({ key, about }) => `${key} ${about}`.toLowerCase().includes(filter.value))
-    .toSorted((a, b) => Number(b.value !== b.defaultValue) - Number(a.value !== a.defaultValue) || a.key.localeCompare(b.key, "en"));
+    .toSorted((a, b) => Number(b.value !== b.defaultValue) - Number(a.value !== a.defaultValue));
   return (
     <>
       <h1>

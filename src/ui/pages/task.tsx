@@ -4,7 +4,7 @@ import type { GetTaskResponse__Output, Job__Output, Task__Output } from "../../g
 import { Action, Ghost, Refused, type Shape, State } from "../parts/basics.tsx";
 import { useSending } from "../parts/forms.tsx";
 import { isOpen, taskText } from "../parts/tasks.tsx";
-import { useReading } from "../store.ts";
+import { TIME, useReading } from "../store.ts";
 import { moment, seconds } from "../text.ts";
 
 const JOBS: Readonly<Record<string, readonly [Shape, string]>> = {
@@ -20,7 +20,7 @@ const JOBS: Readonly<Record<string, readonly [Shape, string]>> = {
 };
 
 export function TaskPage({ name }: { name: string }): JSX.Element {
-  const { value, refusal } = useReading<GetTaskResponse__Output>(`/tasks/${encodeURIComponent(name)}`, ["task", "job", "vm"]).value;
+  const { value, refusal } = useReading<GetTaskResponse__Output>(`/tasks/${encodeURIComponent(name)}`, [TIME, "task", "job", "vm"]).value;
   const task = value?.task;
   if (task === undefined || task === null)
     return (

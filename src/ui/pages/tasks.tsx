@@ -3,11 +3,11 @@ import type { JSX } from "preact";
 import type { ListTasksResponse__Output } from "../../gen/roost/v1/task.ts";
 import { Ghost, Refused } from "../parts/basics.tsx";
 import { isOpen, TaskLine } from "../parts/tasks.tsx";
-import { useReading } from "../store.ts";
+import { TIME, useReading } from "../store.ts";
 import { count } from "../text.ts";
 
 export function TaskList(): JSX.Element {
-  const { value, refusal } = useReading<ListTasksResponse__Output>("/tasks?pageSize=100", ["task", "job", "vm"]).value;
+  const { value, refusal } = useReading<ListTasksResponse__Output>("/tasks?pageSize=100", [TIME, "task", "job", "vm"]).value;
   const open = value?.tasks.filter(isOpen) ?? [];
   const ended = value?.tasks.filter((task) => !isOpen(task)) ?? [];
   const [first] = open;

@@ -128,15 +128,6 @@ function Filling({ form, done, close }: { form: Form; done: (answer: unknown, va
           />
         ))}
       </div>
-      {Array.isArray(outcome.value) && outcome.value.length > 0 && (
-        <div role="status">
-          <b>What would happen</b>
-          {outcome.value.map((line) => (
-            <p key={line}>{line}</p>
-          ))}
-        </div>
-      )}
-      {(faults.size === 0 || faults.has(undefined)) && <Refused what="This is not possible." refusal={refusal} />}
       <div class="acts">
         <Action kind="main" reads blocked={blocked} onClick={() => void submit()}>
           {form.verb}
@@ -146,6 +137,16 @@ function Filling({ form, done, close }: { form: Form; done: (answer: unknown, va
         </button>
         <input type="submit" hidden />
       </div>
+      {/* Below the buttons, so that they do not move while somebody aims at them. */}
+      {Array.isArray(outcome.value) && outcome.value.length > 0 && (
+        <div role="status">
+          <b>What would happen</b>
+          {outcome.value.map((line) => (
+            <p key={line}>{line}</p>
+          ))}
+        </div>
+      )}
+      {(faults.size === 0 || faults.has(undefined)) && <Refused what="This is not possible." refusal={refusal} />}
       <details>
         <summary>The same as a command</summary>
         <div class="stack">

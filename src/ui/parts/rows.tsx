@@ -1,7 +1,7 @@
 /** A table of any length that draws only the rows that can be seen. All rows have the same height. */
 import { useSignal } from "@preact/signals";
 import type { ComponentChildren, JSX } from "preact";
-import { useEffect, useLayoutEffect, useRef } from "preact/hooks";
+import { useLayoutEffect, useRef } from "preact/hooks";
 
 /** Rows above and below the window that are drawn, too. */
 const SPARE = 8;
@@ -29,7 +29,7 @@ export function Rows<Item>({ items, row, head, columns, label }: RowsProps<Item>
     const to = Math.ceil((above + innerHeight) / height) + SPARE;
     if (from !== seen.value.from || to !== seen.value.to || height !== seen.value.height) seen.value = { from, to, height };
   };
-  useEffect(() => {
+  useLayoutEffect(() => {
     addEventListener("scroll", look, { passive: true });
     addEventListener("resize", look);
     return () => {

@@ -1,8 +1,8 @@
 /** What a node or a VM really used during the last hour: a line between its floor and its ceiling, with the present value and the peak. */
 import type { JSX } from "preact";
 import type { GetUsageHistoryResponse__Output, Usage__Output } from "../../gen/roost/v1/usage.ts";
-import { useReading } from "../store.ts";
-import { moment } from "../text.ts";
+import { TIME, useReading } from "../store.ts";
+import { memory, moment } from "../text.ts";
 
 const WIDTH = 300;
 const HEIGHT = 72;
@@ -19,6 +19,7 @@ interface Line {
 
 const LINES: readonly Line[] = [
   { title: "CPU", of: (usage) => usage.cpuPercent, text: (value) => `${Math.round(value)} %`, most: 100 },
+  { title: "Memory", of: (usage) => usage.memoryMib, text: memory },
   { title: "Disk", of: (usage) => usage.diskReadRate + usage.diskWriteRate, text: rate },
   { title: "Network", of: (usage) => usage.netRxRate + usage.netTxRate, text: rate },
 ];
@@ -31,7 +32,7 @@ function rate(bytes: number): string {
 }
 
 export function UsageCharts({ of }: { of: { vm: string } | { node: string } }): JSX.Element | null {
-  const { value } = useReading<GetUsageHistoryResponse__Output>(`/usage/history?${new URLSearchParams(of).toString()}`, ["task"]).value;
+  const { value } = useReading<GetUsageHistoryResponse__Output>(`/usage/history?${new URLSearchParams(of).toString()}`, [TIME]).value;
   if (value === null || value.points.length < 2) return null;
   return (
     <section class="stack">
