@@ -78,7 +78,7 @@ function quorumProblems(view: View): Problem[] {
 function silentProblems(view: View, nowMs: number): Problem[] {
   return [...view.nodes.values()].flatMap((node): Problem[] => {
     if (node.state !== "unreachable" && node.state !== "fenced") return [];
-    const what = `is ${node.state}: ${waitOfNode(view, node, nowMs)}`;
+    const what = `is ${node.state}: ${node.state === "fenced" ? node.stateWhy : waitOfNode(view, node, nowMs)}`;
     const todo = `look at the machine; roost ha show says what happens to its VMs`;
     return [{ code: "node", severity: "error", where: node.name, subject: `node ${node.name}`, what, do: todo }];
   });

@@ -1,4 +1,5 @@
 /** The page of networks in a real browser. */
+import "../support/own-network.ts";
 import t from "tap";
 import { definition } from "../state/log.ts";
 import { site } from "../support/browser.ts";

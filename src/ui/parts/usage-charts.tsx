@@ -19,7 +19,7 @@ interface Line {
 
 const LINES: readonly Line[] = [
   { title: "CPU", of: (usage) => usage.cpuPercent, text: (value) => `${Math.round(value)} %`, most: 100 },
-  { title: "Memory", of: (usage) => usage.memoryMib, text: memory },
+  { title: "Memory", of: (usage) => usage.memoryBytes / 2 ** 20, text: memory },
   { title: "Disk", of: (usage) => usage.diskReadRate + usage.diskWriteRate, text: rate },
   { title: "Network", of: (usage) => usage.netRxRate + usage.netTxRate, text: rate },
 ];
