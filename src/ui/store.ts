@@ -2,7 +2,7 @@
  * What the pages know of the cluster: read once, then kept up to date by the events. Only measurements and progress are asked for again without an
  * event. A page reads signals, and is drawn again when they change.
  */
-import { computed, effect, type ReadonlySignal, signal } from "@preact/signals";
+import { computed, type ReadonlySignal, signal } from "@preact/signals";
 import { useEffect, useMemo } from "preact/hooks";
 import { type Role, ROLES } from "../model/access/rights.ts";
 import type { GetClusterResponse__Output } from "../gen/roost/v1/cluster.ts";
@@ -74,7 +74,7 @@ export async function start(): Promise<void> {
   const askCluster = gathered(loadCluster);
   listeners.add((event) => void (/^(node|cluster)\b/.test(event.kind) && askCluster()));
   // Without a majority there are no events that could tell of it.
-  effect(() => void (isLive.value, askCluster()));
+  isLive.subscribe(askCluster);
   setInterval(() => void ((!isLive.value || !hasQuorum.value) && askCluster()), 2 * RETRY_MS);
   const told = (event: Event): void => listeners.forEach((listener) => listener(event));
   await follow(revision, { told, readAgain: loadAll, loggedOut: logOut });
