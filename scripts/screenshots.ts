@@ -1,5 +1,5 @@
 /**
- * Takes pictures of the web page, over a cluster in memory with five nodes and 24 VMs. Those for README and docs are made by this, so they never show
+ * Takes pictures of the web page, over a cluster in memory with five nodes and 25 VMs. Those for README and docs are made by this, so they never show
  * an old page.
  *
  *   node scripts/screenshots.ts FOLDER                  every page, 1440 px wide and light, 390 px wide and dark
@@ -68,7 +68,8 @@ for (const look of looks) {
   const { page, complaints } = await web.open(look);
   for (const path of asked.length > 0 ? asked : PAGES) {
     // The other pages show a cluster that is whole.
-    if (path === "/failovers" && !hasDied) await cluster.die(cluster.nodeIds[3]!);
+    if (path === "/failovers" && !hasDied)
+      await cluster.die([...cluster.store.state.vms.values()].find((vm) => vm.definition.name === "wiki")!.claim!.nodeId);
     hasDied ||= path === "/failovers";
     await page.goto(web.origin + path);
     await page.waitForSelector("main h1");

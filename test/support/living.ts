@@ -22,7 +22,9 @@ export interface LivingCluster extends TestCluster {
 
 /** @param memoryMib of each node; 256 are the node's own */
 export async function livingCluster(nodes: number, memoryMib: number): Promise<LivingCluster> {
-  const cluster = await testCluster(nodes);
+  // Among equal nodes the scheduler decides by ids. With these, each run has the same VMs on the same nodes.
+  let made = 0;
+  const cluster = await testCluster(nodes, () => `${String(++made).padStart(8, "0")}-0000-4000-8000-${String(made).padStart(12, "0")}`);
   const { store, nodeIds, server } = cluster;
   const service = placingService(store, { clock: systemClock, newId: server.newId });
   const as = async (nodeId: string, command: Command): Promise<void> => {

@@ -296,7 +296,7 @@ await t.test("what-if shows moves, and no VM has an event", async (t) => {
 });
 
 await t.test("kill -9 of a node: the open page draws the steps in order, with the times of `roost ha show`", async (t) => {
-  if ((await cluster.vm("web1")).node !== "n3") await shell("roost vm migrate web1 --node n3 --wait");
+  if ((await cluster.vm("web1")).node !== "n3") await shell("roost vm migrate web1 --node n3 --force --wait");
   await open("/failovers");
   await n3.kill("all");
   await sees("web1 is started on");
