@@ -85,7 +85,7 @@ export async function up(options: StartOptions & { clusterName: string | null })
   if (known?.witness !== true) await tellIfNoVms(config);
   if (options.foreground) return await runForeground(config, kept, known === null ? "founded" : "started");
   await startAgent(config, kept, options.configFile);
-  if (known !== null) await refuseIfOut(config);
+  await (known === null ? untilFounderIsReady(config) : refuseIfOut(config));
   if (known?.witness !== true) await tellOfHost(config);
   if (known !== null && expiresAtMs(known.tls.cert) < Date.now()) process.stderr.write(`warning: ${ENDED}\n`);
   print(
@@ -94,6 +94,15 @@ export async function up(options: StartOptions & { clusterName: string | null })
       : `node ${known.name} is up; \`roost node list\` shows the cluster\n`,
   );
   return 0;
+}
+
+/** The operator's next command needs the node's pool. A node that is late is only a warning, because the recovery key must still be shown. */
+async function untilFounderIsReady(config: NodeConfig): Promise<void> {
+  const founder = await loadIdentity(config.data);
+  if (founder === null) return;
+  await untilReady(config, founder.nodeId).catch(() =>
+    process.stderr.write(`warning: the node is not ready yet\n  its log: ${logOf(config)}\n`),
+  );
 }
 
 /**
