@@ -13,6 +13,7 @@ export interface SetOptions {
   addDisk?: string[];
   removeDisk?: string[];
   cdrom?: string;
+  bootOrder?: string;
   addNic?: string[];
   removeNic?: string[];
   label?: string[];
@@ -33,6 +34,7 @@ export function withOptions(definition: DefinitionInput, options: SetOptions): D
   if (memory !== undefined) plain["memory"] = memory;
   if (description !== undefined) plain["description"] = description;
   if (restart !== undefined) plain["restart"] = restart;
+  if (options.bootOrder !== undefined) plain["boot-order"] = options.bootOrder === "default" ? [] : options.bootOrder.split(",");
   for (const text of diskSize) {
     const [target, size] = pairOf("--disk-size", text);
     const disk = ((plain["disks"] ?? []) as Record<string, unknown>[]).find((one) => one["target"] === target);

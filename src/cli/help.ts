@@ -74,6 +74,7 @@ const VM_FILE = `A VM definition, in YAML or JSON. All fields but name, cpus and
   cpu:
     model: host                # or a model as libvirt names it; default: the best with which the VM can still migrate
     features: [avx2]           # run only on nodes that have these
+  boot-order: [cdrom, vda]     # what the firmware tries first; default: the disks, then the CDs
   clock: local                 # the guest's hardware clock shows local time, as Windows expects; default: utc
   firmware: uefi-secure        # bios, uefi, or uefi with secure boot (docs/firmware.md); default: bios
   tpm: true                    # a TPM 2.0, as Windows 11 asks for

@@ -695,6 +695,7 @@ export const comments: Readonly<Record<string, string>> = {
   "VmAddress.source": "lease: roost has given it. confirmed: and the guest says that it has it. guest: only the guest says so, and it may lie.",
   "VmDefinition": "Driver-neutral definition (VM-1). People write it in YAML with the same fields (src/base/definition.ts), in this order.",
   "VmDefinition.arch": "As in `uname -m`; empty takes the answering node's.",
+  "VmDefinition.bootOrder": "What the firmware tries first: targets of disks, or cdrom for all CDs. The other disks follow, and then the other CDs.",
   "VmDefinition.clock": "What the guest's hardware clock shows: utc or local; empty takes utc. Windows expects local time.",
   "VmDefinition.context": "Unset: the guest gets no seed, and is as its image has it.",
   "VmDefinition.cpuPinning": "Unset: its CPUs are shared.",

@@ -213,6 +213,8 @@ export interface DomainSpec extends DomainRef {
   boot: DirectBoot | null;
   disks: DiskAttachment[];
   nics: NicAttachment[];
+  /** What the firmware tries first: targets of disks, or `cdrom`. */
+  bootOrder?: readonly string[];
   /** The guest's hardware clock shows the node's local time; absent: UTC. */
   clock?: "local";
   /** The guest is started by UEFI. Absent: by a BIOS, or it boots a kernel directly. */

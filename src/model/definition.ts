@@ -86,6 +86,7 @@ const FIELDS: { readonly [Field in Exclude<keyof ReceivedDefinition, "noNics">]:
     check: (said, key, faults) => (said === null ? undefined : { numa: faults.choice(`${key}.numa`, said.numa, VM_CHOICES.numa, "any") }),
   },
   cpu: { live: false, check: checkCpu },
+  bootOrder: { live: false, level: 4, check: (said) => (said.length === 0 ? undefined : [...new Set(said)]) },
   clock: {
     live: false,
     level: 4,
@@ -293,9 +294,13 @@ function checkBoot(boot: ReceivedDefinition["boot"], key: string, faults: Faults
   return { kernel, initrd: initrd === "" ? null : initrd, cmdline };
 }
 
-/** Whether the VM can have its firmware and TPM, with everything else that it has. */
+/** Whether the VM can have its boot order, firmware and TPM, with everything else that it has. */
 function checkMachine(definition: VmDefinition, faults: Faults): void {
-  const { arch, boot, disks, firmware } = definition;
+  const { arch, boot, bootOrder, disks, firmware } = definition;
+  const bootable = [...disks.map(({ target }) => target), "cdrom"];
+  const unknown = bootOrder?.find((name) => !bootable.includes(name));
+  if (unknown !== undefined) faults.add("boot-order", `expected some of ${bootable.join(", ")}, not ${quote(unknown)}`);
+  if (bootOrder !== undefined && boot !== null) faults.add("boot-order", "has no effect beside boot, which starts a kernel directly");
   for (const field of ["firmware", "tpm"] as const) {
     if (definition[field] === undefined) continue;
     if (arch !== "x86_64") faults.add(field, `cannot be given to a VM for ${arch}: only x86_64 has it`);

@@ -138,6 +138,8 @@ export const vmDefinitionSchema = object({
   cpuPinning: optional(nullable(object({ numa: oneOf(...VM_CHOICES.numa) }))),
   /** The CPU that the guest sees; absent or null: the driver decides. */
   cpu: optional(nullable(cpu)),
+  /** What the firmware tries first: targets of disks, or `cdrom`. Absent: the disks, then the CDs. */
+  bootOrder: optional(list(text)),
   /** The guest's hardware clock shows the node's local time. Absent: UTC. */
   clock: optional(oneOf("local")),
   /** What starts the guest. `uefi-secure`: with secure boot. Absent: a BIOS. */

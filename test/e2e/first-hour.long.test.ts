@@ -4,6 +4,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import t from "tap";
 import { ensureGuest } from "../../scripts/guest.ts";
+import { writeBootSectorDisk } from "../../scripts/guest/boot-sector.ts";
 import { BINARY } from "../../scripts/lab/built.ts";
 import { type DebianHost, DebianHosts } from "../../scripts/lab/debian.ts";
 import { waitFor } from "../../scripts/lab/wait.ts";
@@ -53,6 +54,16 @@ t.test("the first hour", async (t) => {
   const boot = await bootOfWeb2();
   await type(h1, "roost vm set web2 --add-disk 1GiB");
   await type(h1, `${CREATE} uefi --secure-boot --tpm && roost vm migrate uefi --wait && roost vm force-shutdown uefi --wait`);
+
+  await writeBootSectorDisk(h1.path("/tmp/rescue.raw"), "rescue");
+  const disks = "[{image: tiny}, {image: rescue}]";
+  await type(
+    h1,
+    `roost image import rescue /tmp/rescue.raw --wait && echo '{name: sick, cpus: 1, memory: 256MiB, disks: ${disks}}' >sick.yaml`,
+  );
+  await type(h1, "roost vm create -f sick.yaml --node h1 --stopped && roost vm set sick --boot-order vdb && roost vm start sick --wait");
+  await t.resolves(until(h1, "grep -a rescue /var/lib/roost/serial/sick-*"), "a VM boots from the disk that its boot order names");
+  await type(h1, "roost vm delete sick --yes --now --wait");
 
   await type(h1, "roost node disable h1");
   await h2.shutDown(LIMIT_MS);

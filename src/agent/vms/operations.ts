@@ -422,6 +422,7 @@ export function specOf(
     cpus,
     cpu: vm.definition.cpu ?? null,
     cpuPlacement: cpuPlacementOf(view(), vm, nodeId),
+    ...(vm.definition.bootOrder === undefined ? {} : { bootOrder: vm.definition.bootOrder }),
     ...(vm.definition.clock === undefined ? {} : { clock: vm.definition.clock }),
     ...(vm.definition.os === undefined ? {} : { os: vm.definition.os }),
     ...(vm.definition.watchdog === true ? { watchdog: true as const } : {}),

@@ -100,6 +100,8 @@ function check(view: View, vm: Vm, said: ReceivedDefinition): VmDefinition {
     for (const field of ["firmware", "tpm"] as const)
       if (said[field] !== "" && said[field] !== false)
         own.push({ field, message: "cannot be given to an adopted VM, which keeps the machine that it had" });
+  if (vm.hardware !== undefined && said.bootOrder.length > 0)
+    own.push({ field: "boot-order", message: "cannot be given to an adopted VM, which keeps the order that it had" });
   const fields = new Set(own.map(({ field }) => field));
   const others = faultsInView(view, null)(checked.ok ? checked.definition : checked.partial).filter(({ field }) => !fields.has(field));
   if (!checked.ok || own.length + others.length > 0) throw new RoostError({ kind: "invalid", violations: [...own, ...others] }, NOTHING);

@@ -28,6 +28,7 @@ export function addVmChanges(vm: Command, io: Io): void {
     .option("--add-disk <size...>", "add empty disks, such as 20GiB, or POOL/20GiB for another pool than that of the first disk")
     .option("--remove-disk <disk...>", "take disks away, such as vdb; their data stay in the trash for a while")
     .option("--cdrom <image>", "put an image (roost image list) or POOL/FILE into the CD drive; none: take out what is in it")
+    .option("--boot-order <disks>", "what the firmware tries first, such as cdrom or vdb,vda; default: the disks, then the CDs")
     .option("--add-nic <network...>", "add network cards")
     .option("--remove-nic <address...>", "take network cards away, by their IP or MAC address")
     .option("--label <key=value...>", "add labels, or change them")

@@ -82,7 +82,7 @@ export function buildDomainXml(spec: DomainSpec, options: DomainXmlOptions): str
         ],
         disk: spec.disks.map((one) => ({
           ...disk(one, options.isHandedOver === true),
-          ...(spec.boot === null ? { boot: { "@_order": String(bootOrder(spec.disks, one)) } } : {}),
+          ...(spec.boot === null ? { boot: { "@_order": String(bootPlace(spec, one)) } } : {}),
         })),
         interface: spec.nics.map(nic),
         ...serial(spec.serialLogPath),
@@ -291,12 +291,14 @@ function slots({ disks, nics }: DomainSpec): Record<string, unknown>[] {
 }
 
 /**
- * The firmware tries all disks, and then the CD-ROMs. So an installer boots beside an empty disk, and the installed system boots from then on. What
- * has no order is never tried.
+ * After what the VM names, the firmware tries all disks, and then the CD-ROMs. So an installer boots beside an empty disk, and the installed system
+ * boots from then on. What has no order is never tried.
  */
-function bootOrder(disks: readonly DiskAttachment[], one: DiskAttachment): number {
-  const inOrder = [...disks.filter(({ device }) => device === "disk"), ...disks.filter(({ device }) => device === "cdrom")];
-  return inOrder.indexOf(one) + 1;
+function bootPlace({ disks, bootOrder = [] }: DomainSpec, one: DiskAttachment): number {
+  const inOrder = [...bootOrder, "disk", "cdrom"].flatMap((name) =>
+    disks.filter(({ target, device }) => name === target || name === device),
+  );
+  return [...new Set(inOrder)].indexOf(one) + 1;
 }
 
 const KEEP_OWNER = { seclabel: { "@_model": "dac", "@_relabel": "no" } };

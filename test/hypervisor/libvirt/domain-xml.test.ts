@@ -174,3 +174,12 @@ void t.test("lists of CPUs as libvirt writes them", (t) => {
   t.equal(cpuList([0, 2, 4]), "0,2,4");
   t.end();
 });
+
+t.test("what the VM names boots first", async (t) => {
+  const places = (bootOrder: string[]): string[] | null =>
+    buildDomainXml({ ...LARGE, disks: LARGE.disks.slice(0, 3), bootOrder }, TCG).match(/(?<=<boot order=")\d/g);
+  // Of vda, sda and a CD.
+  t.strictSame(places([]), ["1", "2", "3"]);
+  t.strictSame(places(["cdrom"]), ["2", "3", "1"]);
+  t.strictSame(places(["sda", "cdrom"]), ["3", "1", "2"]);
+});

@@ -72,6 +72,8 @@ export interface VmDefinition__Output {
   /** Unset: its CPUs are shared. */
   cpuPinning: CpuPinning__Output | null;
   cpu: Cpu__Output | null;
+  /** What the firmware tries first: targets of disks, or cdrom for all CDs. The other disks follow, and then the other CDs. */
+  bootOrder: string[];
   /** What the guest's hardware clock shows: utc or local; empty takes utc. Windows expects local time. */
   clock: string;
   /** What starts the guest: bios, uefi, or uefi-secure, which starts only systems that Microsoft has signed (secure boot); empty takes bios. */
