@@ -101,7 +101,8 @@ sub spawn {
 # Killed, but not all of its threads have ended yet: it can be reaped, and started again, only when they have.
 sub is_ending {
     my $pid = $pid_of{$_[0]} or return 0;
-    return (slurp("/proc/$pid/stat") // '') =~ /.*\) [ZX]/s;
+    # A process that ends loses its command line first, and becomes a zombie later.
+    return (slurp("/proc/$pid/cmdline") // '') eq '';
 }
 
 sub start_libvirtd {
