@@ -58,7 +58,7 @@ export function CreateVm(): JSX.Element {
     if (isKnown)
       say({
         image: images[0]?.name ?? "",
-        pool: images[0]?.pool ?? (pools.find(({ name }) => name === "default") ?? pools[0])?.name ?? "",
+        pool: suggestedPool(pools, images[0]?.pool),
       });
   }, [isKnown]);
   useEffect(() => {
@@ -151,6 +151,13 @@ interface FieldsProps {
   faults: ReadonlyMap<Place, string>;
 }
 
+/** The shared pool if there is exactly one, because HA protects the VM there. The command line chooses in the same way. */
+function suggestedPool(pools: FieldsProps["pools"], ofImage: string | undefined): string {
+  const [shared, another] = pools.filter((pool) => pool.shared);
+  if (shared !== undefined && another === undefined) return shared.name;
+  return ofImage ?? (pools.find(({ name }) => name === "default") ?? pools[0])?.name ?? "";
+}
+
 function Fields({ draft, say, images, pools, faults }: FieldsProps): JSX.Element {
   const networks = useReading<ListNetworksResponse__Output>("/networks", ["network"]).value.value?.networks ?? [];
   const vdcs = useReading<ListVdcsResponse__Output>("/vdcs", ["vdc"]).value.value?.vdcs.filter(({ name }) => may("operator", name)) ?? [];
@@ -167,7 +174,7 @@ function Fields({ draft, say, images, pools, faults }: FieldsProps): JSX.Element
             key={image.name}
             group="image"
             checked={draft.image === image.name}
-            pick={() => say({ image: image.name, pool: image.pool })}
+            pick={() => say({ image: image.name, pool: suggestedPool(pools, image.pool) })}
             text={image.name}
             small={image.size === 0 ? "arrives" : memory(image.size / 2 ** 20)}
           />
