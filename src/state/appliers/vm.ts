@@ -119,6 +119,12 @@ function refuseUnlike({ definition, desired, revision }: Vm, command: Command<"v
     throw new RoostError({ kind: "precondition", reason: `vm ${name} is protected` }, `roost vm unprotect ${name} lets it be deleted`);
 }
 
+/** The node that was named for a VM that was created stopped or held, if this is its first start. */
+function createdFor(tx: Transaction, { desired, history }: Vm): string | null {
+  const isFirst = desired.hold || history.every(({ state }) => state === "stopped");
+  return tx.hasLevel(4) && isFirst && tx.state.nodes.has(desired.nodeId ?? "") ? desired.nodeId : null;
+}
+
 /** @returns the task that does it. */
 function asked(tx: Transaction, vm: Vm, { action, nodeId, keepDisks = false }: Command<"vm.desire">): Task {
   const who = tx.envelope.actor;
@@ -127,7 +133,7 @@ function asked(tx: Transaction, vm: Vm, { action, nodeId, keepDisks = false }: C
     case "start":
     case "deploy": {
       if (nodeId !== null) refuseElsewhere(tx, vm, nodeId);
-      const desired = { ...vm.desired, power: "on" as const, hold: false, nodeId: vm.definedOn ?? nodeId };
+      const desired = { ...vm.desired, power: "on" as const, hold: false, nodeId: vm.definedOn ?? nodeId ?? createdFor(tx, vm) };
       const { endedSoon: _, ...before } = vm;
       const row = tx.moved({ ...before, desired, failures: 0, retryAtMs: 0, pendingReasons: [] }, "pending", `${action} by ${who}`);
       tx.putVm(row);
