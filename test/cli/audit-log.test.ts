@@ -19,9 +19,7 @@ t.test("changes, issued certificates and refusals in one list", async (t) => {
     done: "",
     refused: "DeleteVm needs operator in the cluster; eve has viewer",
   });
-  golden(
-    t,
-    "audit-log",
-    text + (await transcript(host, ["audit log", "audit log --user eve -o json", "audit log --since tomorrow", "audit log --limit 0"])),
-  );
+  const lists = await transcript(host, ["audit log", "audit log --user eve -o json", "audit log --since tomorrow", "audit log --limit 0"]);
+  // A certificate's serial number is random.
+  golden(t, "audit-log", text + lists.replace(/serial [0-9a-f]{24,32}/, "serial <number>"));
 });
