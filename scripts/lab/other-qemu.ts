@@ -1,6 +1,6 @@
 /** QEMU of another Debian release, unpacked into a folder of its own. Nothing is installed. */
 import { existsSync } from "node:fs";
-import { mkdir, rm, writeFile } from "node:fs/promises";
+import { appendFile, mkdir, readdir, rm, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { CHECKOUT, type Progress } from "./places.ts";
 import { run } from "./run.ts";
@@ -22,6 +22,8 @@ export async function qemuOf(release: string, progress: Progress): Promise<strin
   const firmware = ["share/qemu", "share/seabios", "lib/ipxe/qemu"].map((folder) => `-L "${root}/usr/${folder}"`).join(" ");
   // roost knows an emulator by the name of its process. So the loader is started under QEMU's name.
   await run(["cp", `${libraries}/ld-linux-x86-64.so.2`, `${libraries}/qemu-system-x86_64`]);
+  // QEMU takes the host's module if it has none of that name, and then crashes. It passes over an empty one.
+  for (const name of await readdir("/usr/lib/x86_64-linux-gnu/qemu")) await appendFile(`${libraries}/qemu/${name}`, "");
   const script = `#!/bin/sh
 export QEMU_MODULE_DIR="${libraries}/qemu"
 exec "${libraries}/qemu-system-x86_64" --library-path "${libraries}" "${root}/usr/bin/qemu-system-x86_64" ${firmware} "$@"
