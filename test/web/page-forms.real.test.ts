@@ -111,3 +111,24 @@ t.test("a change is shown although the reading after its event got no answer", a
   await cluster.store.propose({ type: "vm.protect", vmId, protected: true }, { actor: "test" });
   await sees("Unprotect");
 });
+
+t.test("a network is made and deleted, a pool is made, and a new node gets its token", async (t) => {
+  await open("/networks");
+  await press("Make a network");
+  await sendForm(page, { name: "back" });
+  await sees("2 networks.");
+  t.same(await flawsOf(page), []);
+  await press("Delete network back");
+  await press("Delete network back for good");
+  await sees("1 network.");
+
+  await open("/storage");
+  await press("Make a pool");
+  await sendForm(page, { name: "fast", path: "/srv/fast" });
+  await sees("/srv/fast");
+
+  await open("/nodes");
+  await press("Add a node");
+  await sendForm(page);
+  t.match(await page.textContent("dialog .code"), /^roost1\./);
+});

@@ -3,4 +3,5 @@ export { FormDialog } from "../parts/form-dialog.tsx";
 export * from "./access.ts";
 export * from "./alerts.ts";
 export * from "./cluster.ts";
+export * from "./network.ts";
 export * from "./vm.ts";

@@ -8,6 +8,7 @@ import type {
   ListNetworksResponse__Output,
   Network__Output,
 } from "../../gen/roost/v1/network.ts";
+import { Ask } from "../parts/ask.tsx";
 import { Action, Ghost, Refused, State } from "../parts/basics.tsx";
 import { Deleting, Field, TextField, useSending } from "../parts/forms.tsx";
 import { may, seesCluster, useReading } from "../store.ts";
@@ -15,15 +16,22 @@ import { count, names } from "../text.ts";
 
 export function Networks(): JSX.Element {
   const { value, refusal } = useReading<ListNetworksResponse__Output>("/networks", ["network", "node", "vm"]).value;
+  const { sending, refused } = useSending();
   return (
     <>
-      <h1>
-        {value === null
-          ? "Networks"
-          : value.networks.length === 0
-            ? "There is no virtual network."
-            : `${count(value.networks.length, "network")}.`}
-      </h1>
+      <div class="head">
+        <h1>
+          {value === null
+            ? "Networks"
+            : value.networks.length === 0
+              ? "There is no virtual network."
+              : `${count(value.networks.length, "network")}.`}
+        </h1>
+        <Ask kind="main" role="admin" form={(forms) => forms.createNetwork()}>
+          Make a network
+        </Ask>
+      </div>
+      {refused}
       <Refused what="The networks could not be read." refusal={refusal} />
       {value === null && refusal === null && <Ghost />}
       {value !== null && value.networks.length > 0 && (
@@ -36,11 +44,16 @@ export function Networks(): JSX.Element {
               <th>State</th>
               <th class="lo">Gateway</th>
               <th class="lo">DNS</th>
+              <td />
             </tr>
           </thead>
           <tbody>
             {value.networks.map((network) => (
-              <Row key={network.id} network={network} />
+              <Row
+                key={network.id}
+                network={network}
+                onDelete={() => void sending(`${network.name} stays.`, "DELETE", `/networks/${network.id}`)}
+              />
             ))}
           </tbody>
         </table>
@@ -51,7 +64,7 @@ export function Networks(): JSX.Element {
   );
 }
 
-function Row({ network }: { network: Network__Output }): JSX.Element {
+function Row({ network, onDelete }: { network: Network__Output; onDelete: () => void }): JSX.Element {
   const outgoing = network.nodes.filter(({ mode }) => mode === "outgoing").map(({ node }) => node);
   const troubled = network.nodes.filter(({ problem }) => problem !== "");
   return (
@@ -73,6 +86,7 @@ function Row({ network }: { network: Network__Output }): JSX.Element {
       </td>
       <td class="lo clip">{network.gateway || "none"}</td>
       <td class="lo clip">{network.dns.join(", ") || network.gateway || "none"}</td>
+      <td class="n">{network.leased === 0 && <Deleting role="admin" what={`network ${network.name}`} onDelete={onDelete} />}</td>
     </tr>
   );
 }
