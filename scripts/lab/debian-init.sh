@@ -34,6 +34,8 @@ ln -s pts/ptmx dev/ptmx
 ln -s /proc/self/fd dev/fd
 for at in 0:stdin 1:stdout 2:stderr; do ln -s "/proc/self/fd/${at%:*}" "dev/${at#*:}"; done
 if [ -e proc/sysrq-trigger ]; then mount --bind dev/null proc/sysrq-trigger; fi
+# The network namespace outlives a boot; a real host's settings do not.
+echo 0 >proc/sys/net/ipv4/ip_forward
 echo "$name" >etc/hostname
 echo "$name" >proc/sys/kernel/hostname
 [ -s etc/machine-id ] || tr -d - <proc/sys/kernel/random/uuid >etc/machine-id
