@@ -10,7 +10,7 @@ const [nodes = "1000", count = "10000", pictures] = process.argv.slice(2);
 const BATCH = 500;
 const ROUNDS = 3;
 
-const cluster = await livingCluster(Number(nodes), 4_096);
+const cluster = await livingCluster(Number(nodes), 16_384);
 const vms = Array.from({ length: Number(count) }, (_, i) => ({
   id: cluster.server.newId(),
   definition: definition(`vm${i}`),
