@@ -1,5 +1,5 @@
 /** Lost quorum, backups and watchers, with agents as processes that are killed (RAFT-6, RAFT-8, STA-1, STA-3). */
-import { readFile, stat, writeFile } from "node:fs/promises";
+import { cp, mkdtemp, readFile, stat, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { createServer } from "node:tls";
 import t from "tap";
@@ -20,6 +20,21 @@ const VM = "name: a\ncpus: 1\nmemory: 64MiB\ndisks: []\n";
 
 async function names(host: Host): Promise<string[]> {
   return (JSON.parse(await host.must("vm", "list", "-o", "json")) as { name: string }[]).map(({ name }) => name);
+}
+
+/** A new voter gets the key of the cluster's secrets a moment after its vote, and writes its tables later again. */
+async function untilKeysAreStored(voters: readonly Host[]): Promise<void> {
+  const isStored = async ({ data }: Host): Promise<boolean> => {
+    const { nodeId } = (await loadIdentity(data))!;
+    // The agent holds the lock of the database itself.
+    const copy = await mkdtemp(`${data}-copy-`);
+    await cp(join(data, "state"), copy, { recursive: true });
+    const db = await StateDb.open(copy);
+    const { state } = await db.load().finally(() => db.close());
+    return state.cluster?.keyring?.copies[nodeId] !== undefined;
+  };
+  // A copy that was made during a write may not open.
+  for (const host of voters) await host.until("holding the key of the secrets", () => isStored(host).catch(() => false));
 }
 
 /** What it has instead from here on: a certificate that ended a minute ago. */
@@ -55,6 +70,7 @@ t.test(
     const hosts = await Hosts.create();
     t.teardown(() => hosts.close());
     const [n1, n2, n3] = (await hosts.form(3)) as [Host, Host, Host];
+    await untilKeysAreStored([n1, n2, n3]);
     const file = join(hosts.root, "vm.yaml");
     await writeFile(file, VM);
     await n1.must("vm", "create", "-f", file);
@@ -190,6 +206,7 @@ t.test("five nodes, two survive: the one with more goes on, the other follows it
     "five voters",
     async () => (JSON.parse(await n1.must("cluster", "show", "-o", "json")) as { voters: number }).voters === 5,
   );
+  await untilKeysAreStored([n4, n5]);
   await n4.kill();
   const file = join(hosts.root, "vm.yaml");
   await writeFile(file, VM);
