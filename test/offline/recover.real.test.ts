@@ -30,7 +30,8 @@ async function untilKeysAreStored(voters: readonly Host[]): Promise<void> {
     const copy = await mkdtemp(`${data}-copy-`);
     await cp(join(data, "state"), copy, { recursive: true });
     const db = await StateDb.open(copy);
-    const { state } = await db.load().finally(() => db.close());
+    const { state } = await db.load();
+    await db.close();
     return state.cluster?.keyring?.copies[nodeId] !== undefined;
   };
   // A copy that was made during a write may not open.
