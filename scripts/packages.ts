@@ -30,6 +30,8 @@ export const PACKAGES: Readonly<Record<string, string>> = {
   "wireguard-go": "the same on kernels without WireGuard",
   "openssh-client": "to log in to test guests",
   curl: "downloads images",
+  gpgv: "checks the signature of a list of images",
+  gnupg: "signs such a list in tests",
   "util-linux": "unshare and nsenter for the lab's nodes",
   procps: "ps",
   "xz-utils": "compressed kernel modules",

@@ -10,7 +10,7 @@ import { spawn } from "node:child_process";
 import { join, relative } from "node:path";
 import { parseArgs, styleText } from "node:util";
 import { asRoostError } from "../src/base/errors.ts";
-import { KNOWN_IMAGES } from "../src/cli/known-images.ts";
+import { KNOWN_IMAGES } from "../src/base/known-images.ts";
 import { ensureGuest } from "./guest.ts";
 import { writeBootSectorDisk } from "./guest/boot-sector.ts";
 import { cloudImage } from "./guest/cloud-image.ts";

@@ -4,11 +4,13 @@ import { createReadStream, existsSync } from "node:fs";
 import { mkdir, rename, rm } from "node:fs/promises";
 import { basename, join, resolve } from "node:path";
 import { pipeline } from "node:stream/promises";
-import { findKnownImage, KNOWN_IMAGES } from "../../src/cli/known-images.ts";
+import { KNOWN_IMAGES } from "../../src/base/known-images.ts";
+import { findPublished } from "../../src/storage/published.ts";
 import { CHECKOUT, type Progress } from "../lab/places.ts";
 import { run } from "../lab/run.ts";
 
 const FOLDER = join(CHECKOUT, ".lab", "images");
+const LIST_MS = 30_000;
 const DOWNLOAD_MS = 30 * 60_000;
 
 /**
@@ -18,7 +20,8 @@ const DOWNLOAD_MS = 30 * 60_000;
 export async function cloudImage(source: string, progress: Progress): Promise<string> {
   const known = KNOWN_IMAGES.get(source);
   if (known === undefined && !source.includes("://")) return resolve(source);
-  const { source: address, checksum } = known === undefined ? { source, checksum: "" } : await findKnownImage(known, "x86_64");
+  const { source: address, checksum } =
+    known === undefined ? { source, checksum: "" } : await findPublished(known, "x86_64", { timeoutMs: LIST_MS });
   const path = join(FOLDER, basename(new URL(address).pathname));
   if (existsSync(path)) {
     progress(`image: kept from ${path}`);

@@ -21,6 +21,7 @@ import type { View } from "../model/view.ts";
 import type { VmDefinition } from "../model/vm.ts";
 import type { Command } from "../state/commands.ts";
 import type { FilePart } from "../storage/pool.ts";
+import type { findPublished } from "../storage/published.ts";
 import { firstAnswer, requestTime } from "../state/requests.ts";
 import type { CommandResult } from "../state/outcome.ts";
 import type { Consistency, ReadInfo } from "../gen/roost/v1/common.ts";
@@ -63,6 +64,8 @@ export interface Hooks {
   clockOf: (apiAddress: string, limits: { timeoutMs: number; signal: AbortSignal }) => Promise<number>;
   /** Why the answering node refuses a pool in that folder; null if it accepts it. */
   whyNoPool: (path: string) => Promise<RoostError | null>;
+  /** Reads the list of checksums of a well-known cloud image, by the answering node's way to the internet. */
+  findPublished: typeof findPublished;
   fencing: FencingHook;
   /** Returns for each VM which problems the preparation of its disks on the answering node would have. Makes nothing. */
   checkDisks: (definitions: readonly VmDefinition[], signal: AbortSignal) => Promise<Violation[][]>;

@@ -8,8 +8,9 @@ import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { writeDurably } from "../base/durable-file.ts";
 import { asRoostError, isRetryable, RoostError } from "../base/errors.ts";
-import { cleanEnvironment, lastWords, ProgramError, runProgram } from "../base/process/run.ts";
+import { ProgramError } from "../base/process/run.ts";
 import { check } from "./checksum.ts";
+import { curl, curlSaid } from "./curl.ts";
 import { errorCode } from "./faults.ts";
 import { unlinkIfThere } from "./files.ts";
 import { lookAtImage } from "./image.ts";
@@ -28,7 +29,6 @@ export interface Folder {
 /** How often progress and free space are checked. */
 const LOOK_MS = 500;
 const CHECK_ROOM_BYTES = 64 * 2 ** 20;
-const CONNECT_SECONDS = 10;
 /** A connection that brings nothing for this long is replaced. */
 const SILENT_SECONDS = 30;
 const FIRST_WAIT_MS = 250;
@@ -46,9 +46,6 @@ const CURL = { httpError: 22, cannotWrite: 23, cannotResume: 33 };
 const PASSING: readonly unknown[] = [5, 6, 7, 16, 18, 28, 35, 52, 55, 56, 92];
 const NO_MORE = 416;
 const PASSING_STATUS = [408, 425, 429, 500, 502, 503, 504];
-
-/** Ways to the internet that the agent was started with. */
-const PROXIES = ["http_proxy", "https_proxy", "no_proxy", "HTTPS_PROXY", "NO_PROXY"];
 
 export class FolderDownloads implements Downloads {
   readonly #folder: Folder;
@@ -156,8 +153,6 @@ export class FolderDownloads implements Downloads {
       if (thrown instanceof RoostError && thrown.fault.kind === "exhausted") full.abort(thrown);
     });
     const resume = before === 0 ? [] : ["--continue-at", String(before), "--header", `If-Range: ${version}`];
-    // A server that answered by TLS must not lead to one that does not.
-    const protocols = url.startsWith("https:") ? "=https" : "=http,https";
     let kept = version;
     let keeping = Promise.resolve();
     const keep = (now: string): void => {
@@ -166,32 +161,21 @@ export class FolderDownloads implements Downloads {
       keeping = keeping.then(() => this.#folder.within(work, () => writeDurably(versionOf(path), now))).catch(() => {});
     };
     try {
-      await runProgram(
-        "curl",
-        [
-          ["--disable", "--silent", "--show-error", "--fail", "--globoff", "--location", "--max-redirs", "10"],
-          ["--proto", protocols, "--proto-redir", protocols],
-          ["--connect-timeout", String(CONNECT_SECONDS), "--speed-limit", "1", "--speed-time", String(SILENT_SECONDS)],
-          ["--dump-header", "-", "--output", path, ...resume, "--url", url],
-        ].flat(),
-        {
-          what: work,
-          signal,
-          package: "curl",
-          env: { ...cleanEnvironment(), ...Object.fromEntries(PROXIES.map((name) => [name, process.env[name]])) },
-          onOutput: (part) => {
-            answer.add(part);
-            if (answer.version !== null && answer.version !== kept) keep(answer.version);
-          },
+      await curl(url, ["--speed-limit", "1", "--speed-time", String(SILENT_SECONDS), "--dump-header", "-", "--output", path, ...resume], {
+        what: work,
+        signal,
+        onOutput: (part) => {
+          answer.add(part);
+          if (answer.version !== null && answer.version !== kept) keep(answer.version);
         },
-      );
+      });
     } catch (thrown) {
       if (!(thrown instanceof ProgramError) || thrown.exit === null) throw thrown;
       // There is nothing after the bytes that are here already.
       if (answer.status === NO_MORE && answer.wholeBytes === before) return;
       const isPassing = thrown.exit === CURL.httpError ? PASSING_STATUS.includes(answer.status) : PASSING.includes(thrown.exit);
       const isOther = thrown.exit === CURL.cannotResume || answer.status === NO_MORE;
-      const reason = `${work}: ${lastWords(thrown.stderr).replace(/^curl: \(\d+\) /, "")}`;
+      const reason = `${work}: ${curlSaid(thrown)}`;
       if (isPassing || isOther) throw new Broken(reason, isOther);
       if (thrown.exit === CURL.cannotWrite)
         throw new RoostError({ kind: "unavailable", reason }, "roost pool list says what is wrong there");

@@ -38,6 +38,7 @@ function contextOf(cluster: Cluster): CallContext {
       lastEntry: () => Promise.resolve({ lastIndex: 0, lastTerm: 0 }),
       leftOut: () => null,
       async *readLog() {},
+      findPublished: () => Promise.reject(new Error("no internet here")),
       whyNoPool: () => Promise.resolve(null),
       clockOf: async () => Date.now(),
       fencing: { faults: () => Promise.resolve([]), power: () => Promise.resolve("on" as const) },

@@ -138,6 +138,8 @@ export async function testCluster(nodes = 1, id: () => string = newId, nowMs = D
       lastEntry: async () => ({ lastIndex: store.state.index, lastTerm: store.state.term }),
       leftOut: () => null,
       clockOf: async () => server.nowMs(),
+      findPublished: ({ folder, file, maker }) =>
+        Promise.resolve({ source: folder + file("amd64"), checksum: "ab".repeat(32), trust: `the checksum is from ${maker}'s list` }),
       whyNoPool: () => Promise.resolve(null),
       fencing: { faults: (...asked) => fencing.faults(...asked), power: (...asked) => fencing.power(...asked) },
       checkDisks: (definitions) => Promise.resolve(definitions.map(() => [])),

@@ -1,5 +1,6 @@
 /** Images: import, list and delete them. Each is one or several volumes (src/model/storage/image.ts). */
 import { invalid, RoostError } from "../../base/errors.ts";
+import { KNOWN_IMAGES } from "../../base/known-images.ts";
 import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { didYouMean } from "../../base/suggest.ts";
 import type { Image } from "../../gen/roost/v1/image.ts";
@@ -12,6 +13,7 @@ import type { View } from "../../model/view.ts";
 import { DEFAULT_VDC } from "../../model/vm.ts";
 import { IMAGES_LEVEL, whyBelow } from "../../state/levels.ts";
 import { needsVoter } from "../../state/rights.ts";
+import type { Published } from "../../storage/published.ts";
 import { requireRight } from "../auth.ts";
 import { answeredBefore, propose, readState, timeLeftMs } from "../context.ts";
 import type { CallContext } from "../context.ts";
@@ -36,6 +38,11 @@ function toImage(view: View, name: string, copies: readonly Volume[]): Image {
     vdc: first?.vdc ?? DEFAULT_VDC,
     createdAtMs: first?.createdAtMs ?? 0,
   };
+}
+
+/** The name of an image may have a version in it: ubuntu-24.04. */
+function checkName(field: string, name: string): void {
+  if (!isName(name.replaceAll(/(?<=\d)\.(?=\d)/g, "-"))) throw invalid(field, `expected ${NAME_RULE}; a dot may stand between two digits`);
 }
 
 function findImage(view: View, name: string): Volume[] {
@@ -107,6 +114,15 @@ function placeFor(view: View, { pool, node }: { pool: string; node: string }, ow
   return { pool: name, nodeId: able.includes(ownId) ? ownId : (able[0] ?? ownId) };
 }
 
+/** The name of a well-known image becomes its address and checksum. A checksum that the caller knows counts more than that of the list. */
+async function lookUp(context: CallContext, { source, checksum }: { source: string; checksum: string }): Promise<Published> {
+  const known = KNOWN_IMAGES.get(source);
+  if (known === undefined) return { source, checksum, trust: "" };
+  const arch = [...context.store.view().nodes.values()].find(({ info }) => (info?.arch ?? "") !== "")?.info?.arch ?? "x86_64";
+  const found = await context.hooks.findPublished(known, arch, { timeoutMs: timeLeftMs(context), signal: context.signal });
+  return checksum === "" ? found : { source: found.source, checksum, trust: "" };
+}
+
 function isWorker({ identity, store }: CallContext): boolean {
   return identity.kind === "node" && store.view().nodes.get(identity.nodeId)?.role !== "voter";
 }
@@ -138,21 +154,22 @@ export const imageService: ServiceMethods<"ImageService", CallContext> = {
   },
 
   async ImportImage({ name, source, checksum, pool, node, requestId }, context) {
-    if (!isName(name)) throw invalid("name", `expected ${NAME_RULE}`);
+    checkName("name", name);
     const view = context.store.view();
     const tooEarly = whyBelow(view, IMAGES_LEVEL, "an image");
     if (tooEarly !== null) throw tooEarly;
-    const from = newSource(context, { path: source, checksum });
+    const { trust, ...found } = await lookUp(context, { source, checksum });
+    const from = newSource(context, { path: found.source, checksum: found.checksum });
     const { nodeId, ...place } = placeFor(view, { pool, node }, context.nodeId);
     const volume = { id: context.newId(), ...place, file: imageFile(name), ...from, image: name };
     const { taskIds } = await propose(context, { type: "volume.import", volume, nodeId }, requestId);
     const now = context.store.view();
     const copies = imagesIn(now).get(name);
-    return { image: copies === undefined ? null : toImage(now, name, copies), taskId: taskIds?.[0] ?? "" };
+    return { image: copies === undefined ? null : toImage(now, name, copies), taskId: taskIds?.[0] ?? "", trust };
   },
 
   async CaptureImage({ name, vm, volume, pool, forAll, requestId }, context) {
-    if (!isName(name)) throw invalid("name", `expected ${NAME_RULE}`);
+    checkName("name", name);
     if ((vm === "") === (volume === "")) throw invalid("volume", "expected either a vm or a volume");
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const tooEarly = whyBelow(view, IMAGES_LEVEL, "an image");
@@ -176,7 +193,7 @@ export const imageService: ServiceMethods<"ImageService", CallContext> = {
   async UploadImage({ upload, image, offset, data, ...asked }, context) {
     if (uploadOf(`upload:${upload}/0`) === null)
       throw invalid("upload", "expected a name of 1 to 64 letters, digits, dashes and underscores");
-    if (!isName(image)) throw invalid("image", `expected ${NAME_RULE}`);
+    checkName("image", image);
     const view = context.store.view();
     const tooEarly = whyBelow(view, IMAGES_LEVEL, "an upload");
     if (tooEarly !== null) throw tooEarly;

@@ -2,6 +2,7 @@
 import { resolve } from "node:path";
 import type { Command } from "commander";
 import { invalid } from "../../base/errors.ts";
+import { KNOWN_IMAGES } from "../../base/known-images.ts";
 import { formatBytes } from "../../base/units.ts";
 import type { Image__Output } from "../../gen/roost/v1/image.ts";
 import { confirm, YES } from "../confirm.ts";
@@ -10,7 +11,6 @@ import { followTask } from "../follow-task.ts";
 import type { Handlers } from "../handlers.ts";
 import type { Io } from "../io.ts";
 import { timeText } from "../moment.ts";
-import { findKnownImage, KNOWN_IMAGES } from "../known-images.ts";
 import { printList, printValue } from "../output.ts";
 import type { Column } from "../output.ts";
 import { imageRow } from "../rows.ts";
@@ -69,13 +69,7 @@ async function sourceOf(
   { name, source }: { name: string; source: string },
   { checksum = "", pool = "", node = "" }: ImportOptions,
 ): Promise<{ source: string; checksum: string; pool: string; node: string }> {
-  const { client, consistency, limits } = session;
-  const known = KNOWN_IMAGES.get(source);
-  if (known !== undefined) {
-    const { nodes } = await client.call("NodeService", "ListNodes", { consistency }, limits);
-    return { ...(await findKnownImage(known, nodes.find(({ arch }) => arch !== "")?.arch ?? "x86_64")), pool, node };
-  }
-  if (source.includes("://")) return { source, checksum, pool, node };
+  if (source.includes("://") || KNOWN_IMAGES.has(source)) return { source, checksum, pool, node };
   if (node !== "") return { source: resolve(source), checksum, pool, node };
   if (source === "-") return withChecksum(await uploadInput(session, { image: name, pool }), checksum);
   const file = await openToSend(resolve(source));
@@ -167,7 +161,8 @@ export function addImageCommands(program: Command, io: Io, handlers: Handlers): 
           );
         const from = await sourceOf(session, handlers, { name, source: source ?? name }, options);
         const request = { name, ...from, requestId: io.newId() };
-        const { taskId } = await session.client.call("ImageService", "ImportImage", request, session.limits);
+        const { taskId, trust } = await session.client.call("ImageService", "ImportImage", request, session.limits);
+        if (trust !== "") io.err(`${name}: ${trust}\n`);
         await told(session, name, taskId, wait);
       }),
     );

@@ -17,6 +17,7 @@ import { createClient } from "../../base/rpc/rpc-client.ts";
 import { changeIdentity } from "../../cluster/joining/identity.ts";
 import { readParts } from "../../storage/files.ts";
 import { whyNoPool } from "../../storage/folders.ts";
+import { findPublished } from "../../storage/published.ts";
 import { unsupported } from "../../storage/pool.ts";
 import { AuditFile } from "../audit-file.ts";
 import { LINGER_MS } from "../ending.ts";
@@ -112,6 +113,7 @@ function hooksOf(
     },
     clockOf,
     // A witness has no pools.
+    findPublished,
     whyNoPool: async (path) => (identity.witness === true ? null : await whyNoPool(path, folders)),
     fencing: fencingHook(context),
     async checkDisks(definitions, signal) {

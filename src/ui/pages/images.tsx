@@ -2,6 +2,7 @@
 import { useSignal } from "@preact/signals";
 import type { JSX } from "preact";
 import { imageNameFrom } from "../../base/image-name.ts";
+import { KNOWN_IMAGES } from "../../base/known-images.ts";
 import { Speed } from "../../base/speed.ts";
 import type { Image__Output, ImportImageResponse__Output, ListImagesResponse__Output } from "../../gen/roost/v1/image.ts";
 import type { ListPoolsResponse__Output } from "../../gen/roost/v1/pool.ts";
@@ -65,8 +66,9 @@ function Import(): JSX.Element {
   const pools = useReading<ListPoolsResponse__Output>("/pools", ["pool"]).value.value?.pools ?? [];
   const pool = useSignal("");
   // An import that fails leaves no image. Only its task says why.
-  const taskId = useSignal("");
-  const task = useReading<GetTaskResponse__Output>(taskId.value && `/tasks/${taskId.value}`, [TIME, "task", "job"]).value.value?.task;
+  const begun = useSignal({ taskId: "", trust: "" });
+  const { taskId, trust } = begun.value;
+  const task = useReading<GetTaskResponse__Output>(taskId && `/tasks/${taskId}`, [TIME, "task", "job"]).value.value?.task;
   const body = { name: name.value.trim(), source: source.value.trim(), checksum: checksum.value.trim(), pool: pool.value };
   const { trying, refused } = useSending();
   const sendFile = async (image: string, one: File): Promise<string> => {
@@ -82,10 +84,10 @@ function Import(): JSX.Element {
   };
   const submit = async (): Promise<void> => {
     const isTaken = await trying(`${body.name} is not imported.`, async () => {
-      taskId.value =
+      begun.value =
         file.value === null
-          ? (await send<ImportImageResponse__Output>("POST", "/images", body)).taskId
-          : await sendFile(body.name, file.value);
+          ? await send<ImportImageResponse__Output>("POST", "/images", body)
+          : { taskId: await sendFile(body.name, file.value), trust: "" };
     });
     if (!isTaken) return;
     name.value = source.value = checksum.value = "";
@@ -119,18 +121,25 @@ function Import(): JSX.Element {
         />
         <div class="even gapped">
           <TextField id="name" label="Name" placeholder="debian" value={name} />
-          <Field id="source" label="Or its address">
+          <Field id="source" label="Or its address, or a well-known name">
             <input
               id="source"
+              list="known-images"
               autocomplete="off"
-              placeholder="https://…/debian.qcow2"
+              placeholder="debian-13, or https://…/debian.qcow2"
               value={source.value}
               disabled={sent.value !== null}
               onInput={(event) => {
                 source.value = event.currentTarget.value;
                 file.value = null;
+                if (name.value === "" && KNOWN_IMAGES.has(source.value)) name.value = source.value;
               }}
             />
+            <datalist id="known-images">
+              {[...KNOWN_IMAGES.keys()].map((known) => (
+                <option key={known} value={known} />
+              ))}
+            </datalist>
           </Field>
           <TextField id="checksum" label="Its sha256 or sha512, if you know it" value={checksum} />
           {pools.length > 1 && (
@@ -154,6 +163,7 @@ function Import(): JSX.Element {
         {task && (
           <ul class="list">
             <TaskLine task={task} />
+            {trust !== "" && <li class="soft">{trust}</li>}
           </ul>
         )}
         <details>

@@ -156,6 +156,7 @@ await startApi(
       lastEntry: async () => ({ lastIndex: replica.view().index, lastTerm: replica.view().term }),
       leftOut: () => null,
       async *readLog() {},
+      findPublished: () => Promise.reject(new Error("no internet here")),
       whyNoPool: () => Promise.resolve(null),
       clockOf: async () => Date.now(),
       fencing: { faults: () => Promise.resolve([]), power: () => Promise.resolve("on" as const) },

@@ -68,7 +68,7 @@ export type GetImageResponse = Sent<GetImageResponse__Output>;
 export interface ImportImageRequest__Output {
   /** Definitions use it: `image: debian`. */
   name: string;
-  /** Address (https://, http://), absolute path on the node, or `upload:NAME/BYTES`: what UploadImage took under this name, and its size. */
+  /** Address (https://, http://), name of a well-known cloud image (`debian-13`), absolute path on the node, or `upload:NAME/BYTES`: what UploadImage took under this name, and its size. */
   source: string;
   /** As in ImportVolumeRequest. */
   checksum: string;
@@ -83,6 +83,8 @@ export type ImportImageRequest = Sent<ImportImageRequest__Output>;
 export interface ImportImageResponse__Output {
   image: Image__Output | null;
   taskId: string;
+  /** For a well-known cloud image: where its checksum is from, and whether a signature was checked. For people. */
+  trust: string;
 }
 export type ImportImageResponse = Sent<ImportImageResponse__Output>;
 

@@ -1,0 +1,44 @@
+/**
+ * Cloud images that can be imported by name. Their checksums and the keys of their makers are not here, because those grow old: a node reads them at the
+ * import (storage/published.ts).
+ */
+
+export interface KnownImage {
+  maker: string;
+  /** Address of the folder that has the image and the list of checksums. */
+  folder: string;
+  list: string;
+  /** @param arch as these distributions call it: amd64, arm64 */
+  file: (arch: string) => string;
+  /** Absent: the makers do not sign the list. */
+  signed?: {
+    /** The file beside the list that has its OpenPGP signature. */
+    signature: string;
+    /** Path of the makers' keys on a node, and the Debian package that brings them. */
+    keyring: string;
+    package: string;
+  };
+}
+
+const debian = (release: number, name: string): KnownImage => ({
+  maker: "Debian",
+  folder: `https://cloud.debian.org/images/cloud/${name}/latest/`,
+  list: "SHA512SUMS",
+  file: (arch) => `debian-${release}-generic-${arch}.qcow2`,
+});
+
+const ubuntu = (release: string): KnownImage => ({
+  maker: "Ubuntu",
+  folder: `https://cloud-images.ubuntu.com/releases/${release}/release/`,
+  list: "SHA256SUMS",
+  file: (arch) => `ubuntu-${release}-server-cloudimg-${arch}.img`,
+  signed: { signature: "SHA256SUMS.gpg", keyring: "/usr/share/keyrings/ubuntu-cloudimage-keyring.gpg", package: "ubuntu-cloud-keyring" },
+});
+
+export const KNOWN_IMAGES: ReadonlyMap<string, KnownImage> = new Map([
+  ["debian-12", debian(12, "bookworm")],
+  ["debian-13", debian(13, "trixie")],
+  ["ubuntu-22.04", ubuntu("22.04")],
+  ["ubuntu-24.04", ubuntu("24.04")],
+  ["ubuntu-26.04", ubuntu("26.04")],
+]);
