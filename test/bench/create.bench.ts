@@ -69,6 +69,8 @@ async function main(): Promise<void> {
     // Paused, the VM keeps its lease on this node. Its port is deleted, so that the bare domain can have the name.
     await cluster.must(["vm", "pause", name, "--wait"]);
     await node.must(`ip link delete dev "$(virsh -q domiflist ${id} | awk '{ print $1; exit }')"`);
+    // With the old entry the node would send SYNs to a guest that still boots, and wait longer after each.
+    await node.must(`ip neighbour flush to ${ip}`);
     const copy = `qemu-img convert -f raw -O qcow2 ${diskPath} ${disk}; qemu-img resize ${disk} 20G`;
     const [beganMs = 0, ...after] = await timed(copy, `virsh create ${xml}`, greets(ip));
     const [made = 0, runs = 0, greeted = 0] = after.map((ms) => ms - beganMs);
