@@ -167,6 +167,7 @@ export function networkRow({ nodes, ...rest }: Network__Output): object {
     ...rest,
     gateway: orNull(rest.gateway),
     hostBridge: orNull(rest.hostBridge),
+    domain: orNull(rest.domain),
     vlan: rest.vlan === 0 ? null : rest.vlan,
     fixed: rest.fixed.map(({ ip, mac }) => ({ ip, mac: orNull(mac) })),
     nodes: nodes.map(({ node, mode, problem, address }) => ({

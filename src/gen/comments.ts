@@ -403,6 +403,7 @@ export const comments: Readonly<Record<string, string>> = {
   "MoveNodeRequest.address": "host or host:port of its API; without a port it keeps its own. Other nodes use the port after it.",
   "Network.bridge": "Name of its bridge on the nodes.",
   "Network.dns": "The DNS servers that it was made with.",
+  "Network.domain": "VMs find each other as NAME.DOMAIN; empty: on a LAN, whose DNS servers do not know them.",
   "Network.first": "The first and the last address that VMs get.",
   "Network.fixed": "The only addresses that VMs get; empty: all from first to last.",
   "Network.gateway": "The same on every node: router, DNS and DHCP server of the VMs. On a LAN: its router, or empty.",

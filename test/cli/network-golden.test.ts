@@ -49,6 +49,7 @@ t.test("networks, and the addresses of VMs in them", async (t) => {
       "network create more --base 10.30.0 --size 3 --prefix 31",
       "network list",
       "network show back",
+      "network boot-script back",
       "vm create -f web.yaml --node n1",
       "vm create -f db.yaml",
       "vm create -f db.yaml --node n2",

@@ -1,8 +1,9 @@
 /** Networks in which the nodes route, from the cluster's state to real packets: forwards, DHCP and DNS, rules that fail (NET-5, NET-9, NET-10). */
-import { rm, writeFile } from "node:fs/promises";
+import { readFile, rm, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import t from "tap";
-import { portOf } from "../../src/model/network/network.ts";
+import { bootScript } from "../../src/cli/boot-script.ts";
+import { DOMAIN, macOf, portOf } from "../../src/model/network/network.ts";
 import { PluggedHosts } from "../support/plugged-hosts.ts";
 import { INNER, Site } from "./site.ts";
 
@@ -31,6 +32,25 @@ t.test("a network with its own gateway and DNS", async (t) => {
     t.match(await site.dhcp("other"), `${other}/16`);
     await site.dnsmasq(t, "lan", ["--address=/printer.test/10.99.0.7"]);
     t.match(await site.sh("web", `busybox nslookup -type=a printer.test ${GATEWAY}`), "10.99.0.7");
+  });
+
+  t.test("the boot script gives a guest without DHCP its address, its way out and its DNS server", async (t) => {
+    const ip = await site.guest("plain", 2, { network: "inner" });
+    await hosts.ip("plain", "address flush dev eth0");
+    await hosts.ip("plain", `link add name eth1 address ${macOf("10.201.0.9")} type veth peer name eth2 address 52:54:00:00:00:09`);
+    const fixed = [{ ip: "10.200.0.77", mac: "52:54:00:00:00:09" }];
+    const told = { ...INNER, subnet: "10.200.0.0/16", gateway: GATEWAY, hostBridge: "", dns: [], domain: DOMAIN, fixed };
+    const [script, resolver] = [join(site.folder, "boot.sh"), join(site.folder, "resolv.conf")];
+    await writeFile(script, bootScript(told).replace("/etc/resolv.conf", resolver));
+    t.equal(await site.sh("plain", `busybox sh ${script} && dash ${script}`), "", "also a second time, and in another shell");
+    t.same((await site.sh("plain", "ip -4 -o address show scope global | awk '{ print $2, $4 }' | sort")).split("\n"), [
+      `eth0 ${ip}/16`,
+      "eth2 10.200.0.77/16",
+    ]);
+    t.equal(await readFile(resolver, "utf8"), `nameserver ${GATEWAY}\nsearch roost.internal\n`);
+    await hosts.ip("plain", "link delete dev eth1");
+    await site.reach("plain", web);
+    await site.reach("plain", PluggedHosts.outside);
   });
 
   t.test("TCP to the world works, also where br_netfilter shows the answers to NAT a second time", async (t) => {

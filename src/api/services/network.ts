@@ -16,6 +16,7 @@ import { bridgeOf } from "../../model/network/bridge.ts";
 import {
   defaultNetwork,
   defaultRange,
+  DOMAIN,
   gatewayOf,
   MTU,
   type Network,
@@ -49,6 +50,7 @@ function toNetwork(view: View, network: Network): NetworkMessage {
     hostBridge: network.lan?.bridge ?? "",
     vlan: network.lan?.vlan ?? 0,
     dns: network.dns ?? [],
+    domain: network.lan === undefined ? DOMAIN : "",
     fixed: (network.fixed ?? []).map(({ ip, mac = "" }) => ({ ip, mac })),
     mtu,
     size,

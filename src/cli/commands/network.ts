@@ -2,6 +2,7 @@
 import type { Command } from "commander";
 import { allPages } from "../../base/pages.ts";
 import type { Lease__Output, Network__Output } from "../../gen/roost/v1/network.ts";
+import { bootScript } from "../boot-script.ts";
 import { confirm, YES } from "../confirm.ts";
 import type { Io } from "../io.ts";
 import { timeText } from "../moment.ts";
@@ -71,6 +72,7 @@ function networkText(network: Network__Output): string {
       ["LAN", lanText(network)],
       ["Gateway", network.gateway || "none"],
       ["DNS", dnsText(network) || "none"],
+      ["Names", network.domain && `VM.${network.domain}`],
       ["MTU", String(network.mtu)],
       ["Bridge", network.bridge],
       ["Created", timeText(network.createdAtMs)],
@@ -179,6 +181,13 @@ export function addNetworkCommands(program: Command, io: Io): void {
           io.out(`${name}: deleted\n`);
         });
       }),
+    );
+
+  network
+    .command("boot-script <network>")
+    .description("print a script that gives a guest without cloud-init and DHCP its address, from its MAC address")
+    .action((name: string, _options: object, command: Command) =>
+      withSession(io, command, async (session) => io.out(bootScript(await getNetwork(session, name)))),
     );
 
   addForwardCommands(network, io);

@@ -46,6 +46,8 @@ export interface Network__Output {
   dns: string[];
   /** The only addresses that VMs get; empty: all from first to last. */
   fixed: FixedAddress__Output[];
+  /** VMs find each other as NAME.DOMAIN; empty: on a LAN, whose DNS servers do not know them. */
+  domain: string;
 }
 export type Network = Sent<Network__Output>;
 
