@@ -168,6 +168,7 @@ export const METHODS: { readonly [S in ServiceName]: { readonly [M in MethodName
     GetNetwork: inVdc(view("network", "GET /networks/{network}")),
     ListLeases: view("network", "GET /leases"),
     CreateNetwork: admin("network", "POST /networks"),
+    UpdateNetwork: admin("network", "PATCH /networks/{network}"),
     DeleteNetwork: admin("network", "DELETE /networks/{network}"),
     ListForwards: view("network", "GET /forwards"),
     AddForward: admin("network", "POST /networks/{network}/forwards"),

@@ -111,6 +111,7 @@ const APPLIERS: { [T in CommandType]: Applier<T> } = {
   "image.copy": volume.copyImage,
   "image.delete": volume.removeImage,
   "network.create": network.create,
+  "network.change": network.change,
   "network.delete": network.remove,
   "forward.add": forward.add,
   "forward.remove": forward.remove,

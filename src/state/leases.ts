@@ -93,7 +93,7 @@ function freeIn(tx: Transaction, network: Network, mac: string): string {
   }
   throw new RoostError(
     { kind: "exhausted", reason: `network ${network.name} has no address left: all ${network.size} are leased` },
-    "delete VMs that are not needed, or use another network",
+    `roost network set ${network.name} ${network.fixed === undefined ? "--size" : "--fixed"} gives it more; or delete VMs that are not needed`,
   );
 }
 

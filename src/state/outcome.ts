@@ -68,6 +68,7 @@ export type EventKind =
   | "volume.created"
   | "volume.deleted"
   | "network.created"
+  | "network.changed"
   | "network.deleted"
   | "network.forward"
   | "firewall.changed"

@@ -157,3 +157,41 @@ t.test("a node cannot take the place of another in the tunnel by naming its key"
     ["k", undefined],
   );
 });
+
+t.test("a range grows and shrinks, but takes no address from a VM or a node", async (t) => {
+  const log = withLan(2);
+  for (const name of ["a", "b"]) log.running(name, "n1", { nics: [onLan] });
+  const change = { type: "network.change", networkId: "lan-id" } as const;
+  t.match(log.refused({ ...change, size: 1 }), { reason: "b (10.0.0.2) would lose an address in network lan" });
+  // 10.0.1.254 is the gateway, .253 and .252 are the two nodes: 507 addresses are before them.
+  t.match(log.refused({ ...change, size: 508 }), { violations: [{ field: "size", message: "expected 1 fewer" }] });
+  t.match(log.refused({ ...change, fixed: [{ ip: "10.0.0.1" }] }), { violations: [{ field: "fixed" }] });
+  t.match(log.refused({ ...change, dns: ["one"] }), { violations: [{ field: "dns" }] });
+  log.ok({ ...change, dns: ["192.0.2.53"] });
+  log.ok({ ...change, size: 507 });
+  log.running("c", "n1", { nics: [onLan] });
+  t.equal(addressOf(log, "c"), "10.0.0.3");
+  t.match(log.state.networks.get("lan-id"), { size: 507, dns: ["192.0.2.53"] }, "what is not said stays");
+  log.ok({ ...change, dns: [] });
+  t.equal(log.state.networks.get("lan-id")?.dns, undefined);
+});
+
+t.test("a fixed network gets another list", async (t) => {
+  const log = withLan();
+  const first = { ip: "192.0.2.9", mac: "00:50:56:00:12:34" };
+  const network = { id: "p", name: "public", base: "192.0.2.8", size: 1, fixed: [first], prefix: 26, mtu: 1_500, lan: { bridge: "br0" } };
+  log.ok({ type: "network.create", network });
+  const create = (id: string): unknown =>
+    log.ok({
+      type: "vm.create",
+      vms: [{ id, definition: definition(id, { nics: [{ ...onLan, network: "public" }] }), hold: true, nodeId: null, power: "off" }],
+    });
+  create("a");
+  const change = { type: "network.change", networkId: "p" } as const;
+  t.match(log.refused({ ...change, size: 2 }), { violations: [{ field: "size" }] });
+  t.match(log.refused({ ...change, fixed: [{ ip: "198.51.100.9" }] }), { violations: [{ message: "expected addresses in 192.0.2.0/26" }] });
+  t.match(log.refused({ ...change, fixed: [{ ...first, mac: "00:50:56:00:12:35" }] }), { reason: "a (192.0.2.9) would lose" });
+  log.ok({ ...change, fixed: [first, { ip: "192.0.2.4" }] });
+  create("b");
+  t.same([addressOf(log, "a"), addressOf(log, "b")], ["192.0.2.9", "192.0.2.4"]);
+});

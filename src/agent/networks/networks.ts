@@ -28,6 +28,7 @@ const AGAIN_MS = 2_000;
 /** Events after which the node's networks may have to be others. */
 const ABOUT: ReadonlySet<Event["kind"]> = new Set<Event["kind"]>([
   "network.created",
+  "network.changed",
   "network.deleted",
   "network.forward",
   "firewall.changed",

@@ -17,6 +17,8 @@ import {
   defaultNetwork,
   defaultRange,
   DOMAIN,
+  type FixedAddress,
+  fixedRange,
   gatewayOf,
   MTU,
   type Network,
@@ -96,17 +98,19 @@ function freeRange(view: View): Pick<Network, "base" | "size" | "prefix"> {
   return range;
 }
 
+function askedFixed({ fixed }: Pick<CreateNetworkRequest__Output, "fixed">): FixedAddress[] {
+  return fixed.map(({ ip, mac }) => (mac === "" ? { ip } : { ip, mac: mac.toLowerCase() }));
+}
+
 function askedRange(view: View, request: CreateNetworkRequest__Output): Pick<Network, "base" | "size" | "prefix" | "fixed"> {
   const { base, size, prefix, hostBridge } = request;
   // The prefix of a LAN cannot be guessed.
   const prefixOf = (from: number, count: number): number => (prefix === 0 && hostBridge === "" ? prefixFor(from, count) : prefix);
   if (request.fixed.length > 0) {
     if (base !== "") throw invalid("fixed", "expected a list of addresses or a base, not both");
-    const fixed = request.fixed
-      .map(({ ip, mac }) => (mac === "" ? { ip } : { ip, mac: mac.toLowerCase() }))
-      .toSorted((a, b) => (parseIp(a.ip) ?? 0) - (parseIp(b.ip) ?? 0));
-    const [first = 1, last = 1] = [fixed[0], fixed.at(-1)].map((address) => parseIp(address?.ip ?? "") ?? 1);
-    return { base: formatIp(first - 1), size: fixed.length, prefix: prefixOf(first - 1, last - first + 1), fixed };
+    const range = fixedRange(askedFixed(request));
+    const { first, last } = rangeOf(range);
+    return { ...range, prefix: prefixOf(first - 1, last - first + 1) };
   }
   if (base !== "") return { base, size, prefix: prefixOf(parseIp(base) ?? 0, size) };
   if (hostBridge === "") return freeRange(view);
@@ -159,6 +163,21 @@ export const networkService: ServiceMethods<"NetworkService", CallContext> = {
     const after = context.store.view();
     const row = after.networks?.get(id);
     return { network: row === undefined ? null : toNetwork(after, row) };
+  },
+
+  async UpdateNetwork(request, context) {
+    const { network, size, fixed, dns, clearDns, requestId } = request;
+    if (clearDns && dns.length > 0) throw invalid("dns", "expected servers or clear_dns, not both");
+    const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
+    const networkId = findNetwork(view, network).id;
+    const changes = {
+      ...(size === 0 ? {} : { size }),
+      ...(fixed.length === 0 ? {} : { fixed: askedFixed(request) }),
+      ...(dns.length === 0 && !clearDns ? {} : { dns }),
+    };
+    await propose(context, { type: "network.change", networkId, ...changes }, requestId);
+    const after = context.store.view();
+    return { network: toNetwork(after, findNetwork(after, networkId)) };
   },
 
   async DeleteNetwork({ network, requestId }, context) {

@@ -1,5 +1,6 @@
 /** roost network … and roost lease …: virtual networks, and who has which address in them. */
 import type { Command } from "commander";
+import { invalid } from "../../base/errors.ts";
 import { allPages } from "../../base/pages.ts";
 import type { Lease__Output, Network__Output } from "../../gen/roost/v1/network.ts";
 import { bootScript } from "../boot-script.ts";
@@ -93,6 +94,8 @@ export async function listNetworks({ client, consistency, limits }: Session): Pr
 
 /** Ethernet's largest frames. */
 const MTU_MAX = 9_000;
+/** The largest subnet is a /8. */
+const SIZE_MAX = 2 ** 24;
 
 interface CreateOptions {
   base?: string;
@@ -104,6 +107,32 @@ interface CreateOptions {
   vlan?: string;
   gateway?: string;
   dns?: string[];
+}
+
+type SetOptions = Partial<Pick<CreateOptions, "size" | "fixed" | "dns">>;
+
+function fixedIn({ fixed = [] }: SetOptions): { ip: string; mac: string }[] {
+  return fixed.map((word) => word.split("=")).map(([ip = "", ...mac]) => ({ ip, mac: mac.join("=") }));
+}
+
+async function setNetwork({ io, client, limits, format }: Session, name: string, options: SetOptions): Promise<void> {
+  const { size, fixed, dns = [] } = options;
+  if (size === undefined && fixed === undefined && dns.length === 0) throw invalid("options", "expected --size, --fixed or --dns");
+  const clearDns = dns.join() === "default";
+  const request = {
+    network: name,
+    size: size === undefined ? 0 : wholeNumber("--size", size, 1, SIZE_MAX),
+    fixed: fixedIn(options),
+    dns: clearDns ? [] : dns,
+    clearDns,
+    requestId: io.newId(),
+  };
+  const { network } = await client.call("NetworkService", "UpdateNetwork", request, limits);
+  if (network === null) throw new Error("the answer has no network");
+  if (format === "json" || format === "yaml") return printValue(io, format, networkRow(network));
+  io.out(`${network.name}: changed, ${addressesText(network)} in ${network.subnet}, DNS ${dnsText(network) || "none"}\n`);
+  if (dns.length > 0 && network.hostBridge !== "" && network.leased > 0)
+    io.err("warning: its VMs keep their DNS servers until they boot again; those with cloud-init also need roost vm set VM --rerun\n");
 }
 
 export function addNetworkCommands(program: Command, io: Io): void {
@@ -143,10 +172,10 @@ export function addNetworkCommands(program: Command, io: Io): void {
         const request = {
           name,
           base: options.base ?? "",
-          size: wholeNumber("--size", options.size, 1, 2 ** 24),
+          size: wholeNumber("--size", options.size, 1, SIZE_MAX),
           prefix: options.prefix === undefined ? 0 : wholeNumber("--prefix", options.prefix, 8, 30),
           mtu: options.mtu === undefined ? 0 : wholeNumber("--mtu", options.mtu, 576, MTU_MAX),
-          fixed: (options.fixed ?? []).map((word) => word.split("=")).map(([ip = "", ...mac]) => ({ ip, mac: mac.join("=") })),
+          fixed: fixedIn(options),
           hostBridge: options.bridge ?? "",
           vlan: options.vlan === undefined ? 0 : wholeNumber("--vlan", options.vlan, 1, 4_094),
           gateway: options.gateway ?? "",
@@ -160,6 +189,16 @@ export function addNetworkCommands(program: Command, io: Io): void {
         if (noteOf(made) !== "") io.err(`warning: ${noteOf(made)} (roost network show ${made.name})\n`);
         if (made.gateway === "") io.err(`warning: without --gateway its VMs reach ${made.subnet} only\n`);
       }),
+    );
+
+  network
+    .command("set <network>")
+    .description("give a network more or fewer addresses, or other DNS servers; its VMs keep their addresses")
+    .option("--size <number>", "how many addresses VMs can have, within its subnet")
+    .option("--fixed <address...>", "for a network with a list of addresses: the whole new list, each as IP or IP=MAC")
+    .option("--dns <address...>", "DNS servers, or the word default")
+    .action((name: string, options: SetOptions, command: Command) =>
+      withSession(io, command, (session) => setNetwork(session, name, options)),
     );
 
   network

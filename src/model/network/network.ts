@@ -53,6 +53,8 @@ export interface Lan {
 /** What is chosen when a network is made. */
 export type NewNetwork = Omit<Network, "number" | "createdAtMs" | "revision">;
 
+export const fixedAddressSchema = like<FixedAddress>({ ip: text, mac: optional(text) });
+
 export const newNetworkSchema = like<NewNetwork>({
   id: text,
   name: text,
@@ -60,7 +62,7 @@ export const newNetworkSchema = like<NewNetwork>({
   size: whole,
   prefix: whole,
   mtu: whole,
-  fixed: optional(list(like<FixedAddress>({ ip: text, mac: optional(text) }))),
+  fixed: optional(list(fixedAddressSchema)),
   lan: optional(like<Lan>({ bridge: text, vlan: optional(whole) })),
   gateway: optional(text),
   dns: optional(list(text)),
@@ -102,6 +104,12 @@ export function subnetText(network: Pick<Network, "base" | "prefix">): string {
 /** From the first address that VMs get to the last. A fixed network may have gaps in it. */
 export function rangeOf({ base, size, fixed }: Pick<Network, "base" | "size" | "fixed">): IpRange {
   return { first: ipOf(base) + 1, last: fixed === undefined ? ipOf(base) + size : ipOf(fixed.at(-1)?.ip ?? base) };
+}
+
+/** The fields of a fixed network with these addresses. */
+export function fixedRange(addresses: readonly FixedAddress[]): Required<Pick<Network, "base" | "size" | "fixed">> {
+  const fixed = addresses.toSorted((a, b) => ipOf(a.ip) - ipOf(b.ip));
+  return { base: formatIp((parseIp(fixed[0]?.ip ?? "") ?? 1) - 1), size: fixed.length, fixed };
 }
 
 /** Why no VM can have this address in the network; null if one can. */

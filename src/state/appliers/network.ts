@@ -1,9 +1,18 @@
 /** Virtual networks, and the addresses that VMs have in them (NET-1, NET-2). */
-import { RoostError } from "../../base/errors.ts";
+import { invalid, RoostError } from "../../base/errors.ts";
 import { someOf } from "../../base/some-of.ts";
 import { overlap } from "../../model/network/address.ts";
 import { networkFaults } from "../../model/network/faults.ts";
-import { type Network, type NewNetwork, subnetOf, subnetText, whyNotLeased } from "../../model/network/network.ts";
+import type { Lease } from "../../model/network/lease.ts";
+import {
+  fixedRange,
+  type Network,
+  type NewNetwork,
+  nodeAddresses,
+  subnetOf,
+  subnetText,
+  whyNotLeased,
+} from "../../model/network/network.ts";
 import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
@@ -33,6 +42,60 @@ export function add(tx: Transaction, network: NewNetwork): void {
   const row: Network = { ...network, number, createdAtMs: tx.atMs, revision: tx.index };
   tx.put("networks", row.id, row);
   tx.emit("network.created", row.id, row.name, `${row.size} addresses in ${subnetText(row)}`);
+}
+
+export function change(tx: Transaction, { networkId, size, fixed, dns }: Command<"network.change">): CommandResult {
+  const before = needNetwork(tx, networkId);
+  if (size !== undefined && before.fixed !== undefined)
+    throw invalid("size", `network ${before.name} has a list of addresses`, "give the whole new list: --fixed");
+  if (fixed !== undefined && before.fixed === undefined)
+    throw invalid("fixed", `network ${before.name} has a range of addresses`, "change its --size");
+  const { dns: formerDns = [], ...kept } = before;
+  const servers = dns ?? formerDns;
+  const row: Network = {
+    ...kept,
+    ...(size === undefined ? {} : { size }),
+    ...(fixed === undefined ? {} : fixedRange(fixed)),
+    ...(servers.length === 0 ? {} : { dns: servers }),
+    revision: tx.index,
+  };
+  const violations = networkFaults(row);
+  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
+  if (subnetText(row) !== subnetText(before)) throw invalid("fixed", `expected addresses in ${subnetText(before)}`);
+  if (row.lan === undefined) requireRoomForNodes(tx, before, row);
+  else requireNoNode(tx, row);
+  requireLeasesKept(tx, row);
+  tx.put("networks", row.id, row);
+  tx.emit(
+    "network.changed",
+    row.id,
+    row.name,
+    `${row.size} addresses in ${subnetText(row)}${row.dns === undefined ? "" : `, DNS ${row.dns.join(", ")}`}`,
+  );
+  return { ids: [row.id] };
+}
+
+/** The nodes' own addresses lie behind those of the VMs. */
+function requireRoomForNodes(tx: Transaction, before: Network, after: Network): void {
+  const hosts = tx.rows("nodes", ({ state, witness }) => state !== "removed" && witness !== true);
+  const lacking = nodeAddresses(before, hosts).size - nodeAddresses(after, hosts).size;
+  if (lacking > 0)
+    throw invalid(
+      after.fixed === undefined ? "size" : "fixed",
+      `expected ${lacking} fewer at the end: each node needs an address in ${subnetText(after)}`,
+    );
+}
+
+function requireLeasesKept(tx: Transaction, network: Network): void {
+  const isLost = ({ ip, mac }: Lease): boolean =>
+    whyNotLeased(network, ip) !== null || (network.fixed?.find((one) => one.ip === ip)?.mac ?? mac) !== mac;
+  const lost = tx.rows("leases", (lease) => lease.networkId === network.id && isLost(lease));
+  if (lost.length === 0) return;
+  const losers = lost.map(({ vmId, ip }) => `${tx.get("vms", vmId)?.definition.name ?? vmId} (${ip})`);
+  throw new RoostError(
+    { kind: "precondition", reason: `${someOf(losers)} would lose an address in network ${network.name}` },
+    "keep these addresses with their MAC addresses, or take the NICs out first",
+  );
 }
 
 /** A VM with the address of a node would cut that node off. Outside of LANs each node refuses a subnet that it reaches elsewhere. */

@@ -1,12 +1,17 @@
 /** Virtual networks, whose leases come and go with VMs, and firewalls. */
-import { oneOf, text, whole } from "../../base/schema.ts";
+import { list, oneOf, optional, text, whole } from "../../base/schema.ts";
 import { firewallSchema } from "../../model/network/firewall.ts";
 import { forwardSchema } from "../../model/network/forward.ts";
-import { newNetworkSchema } from "../../model/network/network.ts";
+import { fixedAddressSchema, newNetworkSchema } from "../../model/network/network.ts";
 import { command } from "./declaration.ts";
 
 export const NETWORK_COMMANDS = {
   "network.create": command({ network: newNetworkSchema }, { level: 4 }),
+  /** What is absent stays as it is. An empty `dns` takes the servers away. */
+  "network.change": command(
+    { networkId: text, size: optional(whole), fixed: optional(list(fixedAddressSchema)), dns: optional(list(text)) },
+    { level: 4 },
+  ),
   "network.delete": command({ networkId: text }, { level: 4 }),
   "forward.add": command({ networkId: text, vmId: text, forward: forwardSchema }, { level: 4 }),
   "forward.remove": command({ networkId: text, protocol: oneOf("tcp", "udp"), port: whole }, { level: 4 }),

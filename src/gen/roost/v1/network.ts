@@ -7,6 +7,8 @@ export interface NetworkService {
   GetNetwork: Rpc<GetNetworkRequest__Output, GetNetworkResponse__Output>;
   /** Each node makes it within seconds. */
   CreateNetwork: Rpc<CreateNetworkRequest__Output, CreateNetworkResponse__Output>;
+  /** Changes the addresses that VMs get, or the DNS servers. Refused if a VM would lose its address. */
+  UpdateNetwork: Rpc<UpdateNetworkRequest__Output, UpdateNetworkResponse__Output>;
   /** Refused while a VM has an address in it. */
   DeleteNetwork: Rpc<DeleteNetworkRequest__Output, DeleteNetworkResponse__Output>;
   ListLeases: Rpc<ListLeasesRequest__Output, ListLeasesResponse__Output>;
@@ -42,7 +44,7 @@ export interface Network__Output {
   hostBridge: string;
   /** 0: none. */
   vlan: number;
-  /** The DNS servers that it was made with. */
+  /** The DNS servers that its owner has named. */
   dns: string[];
   /** The only addresses that VMs get; empty: all from first to last. */
   fixed: FixedAddress__Output[];
@@ -153,6 +155,25 @@ export interface CreateNetworkResponse__Output {
   network: Network__Output | null;
 }
 export type CreateNetworkResponse = Sent<CreateNetworkResponse__Output>;
+
+export interface UpdateNetworkRequest__Output {
+  network: string;
+  /** Of a range: how many addresses VMs can have, within the same subnet. 0: as it is. */
+  size: number;
+  /** Of a fixed network: its whole list. Empty: as it is. */
+  fixed: FixedAddress__Output[];
+  /** As in CreateNetworkRequest. Empty: as they are. */
+  dns: string[];
+  /** Back to the gateway or to the hosts' servers, as in a network that was made without `dns`. */
+  clearDns: boolean;
+  requestId: string;
+}
+export type UpdateNetworkRequest = Sent<UpdateNetworkRequest__Output>;
+
+export interface UpdateNetworkResponse__Output {
+  network: Network__Output | null;
+}
+export type UpdateNetworkResponse = Sent<UpdateNetworkResponse__Output>;
 
 export interface DeleteNetworkRequest__Output {
   network: string;
