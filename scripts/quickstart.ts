@@ -3,7 +3,7 @@
  * login, and the same VM after its node has died. Leaves the cluster up.
  *
  *   ./scripts/quickstart                   do it (a lab left from before is taken down first)
- *   ./scripts/quickstart --guest debian    with a real Debian in place of the tiny test guest
+ *   ./scripts/quickstart --guest debian    with a real Debian, also where KVM does not work
  *   ./scripts/quickstart --down            take it all down again
  */
 import { spawn } from "node:child_process";
@@ -27,7 +27,8 @@ const HELP = `usage: ./scripts/quickstart [--guest IMAGE] [--base DIR] [--down]
 
 Builds roost, starts a cluster of three nodes on this machine, and shows a VM that outlives its node.
 
-  --guest IMAGE   what the VM runs, in place of a tiny Linux. Without KVM it boots in minutes
+  --guest IMAGE   what the VM runs. Default: debian where KVM works, else tiny
+                    tiny: a Linux that boots in seconds, also without KVM
                     debian: made here from Debian's packages, with the guest agent
                     ${[...KNOWN_IMAGES.keys()].join(", ")}: the distribution's cloud image
                     or the address of a cloud image, or a file
@@ -70,7 +71,7 @@ async function quickstart(steps: Steps): Promise<void> {
   await run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key]);
   await roost("vm", "create", "web1", "--image", image.name, ...image.flags, "--ssh-key", `${key}.pub`, "--wait");
   await roost("vm", "list");
-  const patience = values.guest === undefined ? [] : ["--timeout", "20m"];
+  const patience = image.name === "tiny" ? [] : ["--timeout", "20m"];
   const login = ["vm", "ssh", "web1", "-i", key, ...patience, "--"];
   const home = await nodeOf(lab, "web1");
   if (home === null) throw new Error("web1 runs nowhere");
@@ -108,23 +109,28 @@ async function prepare(steps: Steps): Promise<{ lab: Lab; image: Image }> {
   else steps.line("this is not root: the VM will be simulated, without a login, and nothing is installed");
   const [lab, chosen] = await allOrNone([
     steps.step("three hosts on this machine", () => Lab.up({ base: values.base, nodes: 3, replace: true, progress: () => {} })),
-    isRoot ? chosenImage(steps) : Promise.resolve(null),
+    isRoot ? imageOf(values.guest ?? "tiny", steps) : Promise.resolve(null),
     build(steps),
   ] as const);
   await steps.step("a cluster of them", () => formCluster(lab));
 
-  if (chosen !== null) return { lab, image: chosen };
+  if (chosen !== null) return { lab, image: values.guest === undefined && (await hasKvm(lab)) ? await imageOf("debian", steps) : chosen };
   // Simulated VMs never read it.
   const path = join(lab.base, "tiny.raw");
   await writeBootSectorDisk(path, "tiny");
   return { lab, image: { name: "tiny", path, flags: TINY } };
 }
 
-/** The tiny guest if no other is asked for. */
-async function chosenImage(steps: Steps): Promise<Image> {
-  if (values.guest === "debian") return { name: "debian", path: (await ensureDebianGuest(steps.line)).imagePath, flags: [] };
-  if (values.guest !== undefined) return { name: "cloud", path: await cloudImage(values.guest, steps.line), flags: [] };
-  return { name: "tiny", path: (await ensureGuest(steps.line)).diskPath, flags: TINY };
+/** @param guest as `--guest` takes it */
+async function imageOf(guest: string, steps: Steps): Promise<Image> {
+  if (guest === "tiny") return { name: "tiny", path: (await ensureGuest(steps.line)).diskPath, flags: TINY };
+  if (guest === "debian") return { name: "debian", path: (await ensureDebianGuest(steps.line)).imagePath, flags: [] };
+  return { name: "cloud", path: await cloudImage(guest, steps.line), flags: [] };
+}
+
+/** Only the nodes know it, because they have tried it. Some machines have a /dev/kvm on which no guest runs. */
+async function hasKvm(lab: Lab): Promise<boolean> {
+  return (await asked<{ hardwareAccelerated: boolean }[]>(lab, "node", "list")).every(({ hardwareAccelerated }) => hardwareAccelerated);
 }
 
 /** Builds dist/roost unless it is newer than all that it is made of. */
