@@ -10,7 +10,7 @@
  *     VMs ── bridge ── (VLAN ──) uplink ═ port ── the host's bridge ── LAN
  */
 import { VXLAN_PORT } from "../model/network/forward.ts";
-import { type Lan, macOf } from "../model/network/network.ts";
+import { type Lan, macOf, VXLAN_BYTES } from "../model/network/network.ts";
 import type { GuestNic, LocalNetwork, NodeNetworks } from "./fabric.ts";
 import { bridgeIpOf, interfacesOf, isOurs, TUNNEL, vxlanIdOf } from "./names.ts";
 
@@ -119,6 +119,14 @@ export function lanSteps(network: LocalNetwork, lan: Lan, links: readonly Link[]
   ];
   const isFiltered = lan.vlan !== undefined && host.linkinfo.info_data?.vlan_filtering === 1;
   return { ip, bridge: isFiltered ? [`vlan add dev ${hostPort} vid ${lan.vlan}`] : [] };
+}
+
+/** Why the largest packets of the VMs cannot pass between this node and the others, for people; null if they can. */
+export function whyTooLarge({ lan, mtu }: LocalNetwork, { own, others }: NodeNetworks["underlay"], links: readonly Link[]): string | null {
+  const nic = links.find(({ addr_info = [] }) => addr_info.some(({ local }) => local === own));
+  const needed = mtu + VXLAN_BYTES;
+  if (lan !== undefined || others.length === 0 || nic?.mtu === undefined || nic.mtu >= needed) return null;
+  return `${nic.ifname} takes packets of ${nic.mtu} bytes and VXLAN needs ${needed}, so large packets from other nodes are lost; raise its MTU, or use a network with --mtu ${nic.mtu - VXLAN_BYTES}`;
 }
 
 function bridgeSteps(network: LocalNetwork, there: ReadonlyMap<string, Link>): string[] {

@@ -12,7 +12,7 @@ import { overlap, parseBlock } from "../model/network/address.ts";
 import { portText } from "../model/network/forward.ts";
 import type { Fabric, LocalNetwork, NodeNetworks } from "./fabric.ts";
 import { letThroughScript, takeBackScript } from "./host-settings.ts";
-import { type FdbEntry, lanSteps, type Link, type Steps, stepsTo } from "./links.ts";
+import { type FdbEntry, lanSteps, type Link, type Steps, stepsTo, whyTooLarge } from "./links.ts";
 import { LIST_LISTENERS, listenedPorts } from "./listeners.ts";
 import { rulesOf, TABLES } from "./nftables.ts";
 import { bridgeIpOf, interfacesOf } from "./names.ts";
@@ -106,6 +106,10 @@ export class LinuxFabric implements Fabric {
       if (why !== null) problems.set(network.id, why);
     }
     const possible = { ...wanted, networks: await this.#withFreePorts(wanted.networks.filter(({ id }) => !problems.has(id))) };
+    for (const network of possible.networks) {
+      const why = whyTooLarge(network, wanted.underlay, links);
+      if (why !== null) this.warnings.set(network.id, why);
+    }
     // The rules come first: a NIC without any may send nothing, a bridge without any lets everything through.
     await this.#setRules(possible).catch(async (thrown: unknown) => {
       await this.#closeUnruled(possible, areThere);
