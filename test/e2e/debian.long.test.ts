@@ -1,60 +1,20 @@
-/** A real Debian with cloud-init and the guest agent, by the commands that an operator types (NET-4, NET-9, NET-11). Each boot takes minutes. */
+/** What is done to a real Debian after its first boot, by the commands that an operator types (NET-4, NET-9, NET-11). Each boot takes minutes. */
 import { readFile } from "node:fs/promises";
-import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import t from "tap";
-import { ensureDebianGuest } from "../../scripts/guest/debian.ts";
 import { answering } from "../../scripts/lab/cluster.ts";
-import { waitFor } from "../../scripts/lab/lab.ts";
-import { run } from "../../scripts/lab/run.ts";
-import { clusterForTest, type VmRow } from "../support/e2e.ts";
 import { labRefused } from "../support/lab.ts";
+import { debianGuest } from "./debian.ts";
 
-const BOOT_MS = 20 * 60_000;
-const STEP_MS = 5 * 60_000;
 const ALL_MS = 60 * 60_000;
-
-interface Row extends VmRow {
-  addresses: { ip: string; source: string }[];
-  quiesced: object | null;
-}
 
 t.setTimeout(ALL_MS);
 t.test("a Debian guest", { skip: await labRefused(), timeout: ALL_MS }, async (t) => {
-  const { imagePath } = await ensureDebianGuest((line) => t.comment(line));
-  const cluster = await clusterForTest(t, "debian", 2);
-  // The guest needs the processor more.
-  await cluster.sampler.stop();
+  const { cluster, keyOf, roost, ssh, row, until, patiently } = await debianGuest(t);
   const [n1, n2] = [cluster.node(1), cluster.node(2)];
-  const keyOf = (name: string): string => join(cluster.lab.base, name);
-  for (const name of ["ann", "ben", "all"]) await run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", keyOf(name)]);
-  const roost = (line: string, input = ""): Promise<string> => cluster.must(line.split(" "), { timeoutMs: STEP_MS, input });
-  const ssh = async (command: string, key = "ann"): Promise<string> =>
-    (await cluster.must(["vm", "ssh", "web1", "--timeout", "20m", "-i", keyOf(key), "--", command], { timeoutMs: BOOT_MS })).trim();
-  const row = (): Promise<Row> => cluster.json<Row>(["vm", "show", "web1"]);
-  const until = (what: string, is: () => Promise<unknown>): Promise<unknown> => waitFor(what, is, STEP_MS, { everyMs: 2_000 });
-  /** An emulated guest on a busy machine can take longer than a guest agent may. */
-  const patiently = (line: string, input = ""): Promise<unknown> => until(line, () => roost(line, input));
   const clockIsSet = (): Promise<unknown> => until("the clock", async () => (await ssh("date +%Y")) !== "2001");
-  await roost("settings set ha.claimMs 12s");
-  await roost("settings set ha.killLeadMs 2500ms");
-  await roost("settings set ha.freezeMs 10m");
+  await ssh("true");
 
-  await cluster.must(["settings", "set", "vm.sshKeys", await readFile(`${keyOf("all")}.pub`, "utf8")]);
-  await roost(`image import debian ${imagePath} --wait`);
-  await roost(`vm create web1 --image debian --ssh-key ${keyOf("ann")}.pub --cpus 1 --node n2 --wait`);
-  t.equal(await ssh("echo $(whoami)@$(hostname)"), "debian@web1", "the first login, asked for while it boots");
-  t.match(await readFile(join(cluster.lab.base, "roost", "known_hosts"), "utf8"), / debian\n/, "its host key is the one that it printed");
-  t.equal(await ssh("sudo whoami", "all"), "root", "the cluster's key");
-  t.equal(await ssh("df -BG --output=size / | tail -1"), "20G", "its root has grown");
-  t.match(await ssh("cat /run/cloud-init/result.json"), /"errors": \[\]/);
-  t.match(await ssh(`ping -c1 -W20 ${cluster.lab.subnet}.254`), / 1 received/, "the world is reached");
-  await until("its address, confirmed", async () => (await row()).addresses[0]?.source === "confirmed");
-  t.match(await ssh("ip -br address"), (await row()).addresses[0]?.ip);
-
-  await patiently("vm password web1", "a: good öne\n");
-  const check = `perl -e '$hash = (getpwnam "debian")[1]; print crypt("a: good öne", $hash) eq $hash'`;
-  t.equal(await ssh(`sudo ${check}`), "1", "a password");
   await patiently(`vm keys web1 ${keyOf("ben")}.pub`);
   t.equal(await ssh("whoami", "ben"), "debian", "another key");
   await patiently("vm keys web1 - --remove", `${(await readFile(`${keyOf("ben")}.pub`, "utf8")).trim()} another comment`);
