@@ -7,7 +7,8 @@ import { VERSION } from "../base/version.ts";
 import type { Leadership } from "../cluster/store.ts";
 import { newestBackup } from "../model/backup.ts";
 import type { Counters } from "../model/usage.ts";
-import { isAnswering } from "../model/node.ts";
+import { foreignUse, isAnswering, type Node } from "../model/node.ts";
+import { nodeUsage, usageOf } from "../model/placement/capacity.ts";
 import { settingsOf } from "../model/placement/placement.ts";
 import { FINISHED } from "../model/task/task.ts";
 import { vdcOf } from "../model/vdc.ts";
@@ -36,6 +37,7 @@ export function metricsOf(measured: Measured): Metric[] {
       "How long this node has heard no leader; +Inf: never since its start.",
       one(leadership.silentMs / 1_000),
     ),
+    gauge("roost_raft_term", "Raft's term. It rises with each election.", one(leadership.term)),
     gauge("roost_state_revision", "The newest change of the cluster's state that this node has.", one(view.index)),
     gauge(
       "roost_node_certificate_expires_timestamp_seconds",
@@ -45,7 +47,7 @@ export function metricsOf(measured: Measured): Metric[] {
     ...poolMetrics(view, nodeId),
     ...nodeMetrics(measured.usage),
     ...vmMetrics(view, measured.usage),
-    ...(leadership.leading ? clusterMetrics(view) : []),
+    ...(leadership.leading ? [...clusterMetrics(view), ...schedulerMetrics(view)] : []),
     counter("process_cpu_seconds_total", "CPU time of the agent.", one(process.cpuSeconds)),
     gauge("process_resident_memory_bytes", "Memory of the agent.", one(process.memoryBytes)),
     gauge("process_start_time_seconds", "When the agent started.", one(process.startedSeconds)),
@@ -187,6 +189,31 @@ function clusterMetrics(view: View): Metric[] {
       "roost_cluster_tasks",
       "Tasks that have not ended, by their state.",
       by(tasks, ({ state }) => state),
+    ),
+  ];
+}
+
+function schedulerMetrics(view: View): Metric[] {
+  const hosts = [...view.nodes.values()].filter(({ state, witness }) => state !== "removed" && witness !== true);
+  const usage = usageOf(view);
+  const ofHosts = (mibOf: (node: Node) => number): Sample[] =>
+    hosts.map((node) => ({ labels: { node: node.name }, value: mibOf(node) * 2 ** 20 }));
+  const refused = [...view.vms.values()].flatMap(({ pendingReasons }) => pendingReasons);
+  return [
+    gauge(
+      "roost_cluster_node_memory_promised_bytes",
+      "Memory of the VMs that are placed on the node, and of those that others have made there.",
+      ofHosts(({ id, info }) => nodeUsage(usage, id).memoryMib + foreignUse(info).memoryMib),
+    ),
+    gauge(
+      "roost_cluster_node_memory_for_vms_bytes",
+      "Memory of the node, less its reserve.",
+      ofHosts(({ info }) => (info === null ? 0 : info.memoryMib - info.reserveMib)),
+    ),
+    gauge(
+      "roost_cluster_vms_refused",
+      "VMs that no node takes, by the nodes' reasons. A VM counts once for each reason.",
+      [...Map.groupBy(refused, ({ code }) => code)].map(([reason, of]) => ({ labels: { reason }, value: of.length })),
     ),
   ];
 }

@@ -29,6 +29,16 @@ t.test("each fact is told once: VMs by their node, the cluster by its leader", a
     power: "on" as const,
   }));
   await store.propose({ type: "vm.create", vms }, { actor: "test" });
+  const reasons = [{ code: "memory", nodes: 2, detail: "" }];
+  const generationOf = (i: number): number => store.view().vms.get(vms[i]!.id)!.generation;
+  await store.propose(
+    {
+      type: "vm.place",
+      placements: [{ vmId: vms[0]!.id, generation: generationOf(0), nodeId: nodeIds[0]! }],
+      rejections: [{ vmId: vms[1]!.id, generation: generationOf(1), reasons }],
+    },
+    { actor: "test" },
+  );
   server.hooks.usage = {
     node: () => ({ total: { ...totals, memoryTotalBytes: 9 }, rates: null }),
     vms: () => [{ total: { ...totals, vmId: vms[0]!.id, generation: 1 }, rates: null }],
@@ -41,7 +51,11 @@ t.test("each fact is told once: VMs by their node, the cluster by its leader", a
     "roost_node_memory_size_bytes 9",
     "roost_leader 1",
     'roost_cluster_node_up{node="n2"} 1',
-    'roost_cluster_vms{state="pending"} 2',
+    'roost_cluster_vms{state="pending"} 1',
+    'roost_cluster_vms_refused{reason="memory"} 1',
+    `roost_cluster_node_memory_promised_bytes{node="n1"} ${vms[0]!.definition.memoryMib * 2 ** 20}`,
+    'roost_cluster_node_memory_promised_bytes{node="n2"} 0',
+    "roost_raft_term 1",
     "roost_cluster_voters_up 1",
   ])
     t.ok(leader.includes(line), line);
