@@ -39,6 +39,8 @@ export interface MethodRule {
   open?: true;
   /** Absent: the same as null. */
   rest?: RestAddress;
+  /** More addresses of the same method, each by its name in OpenAPI. */
+  alsoAt?: Readonly<Record<string, NonNullable<RestAddress>>>;
 }
 
 const user = (rest: RestAddress): MethodRule => ({ right: "user", about: "user", rest });
@@ -204,7 +206,7 @@ export const METHODS: { readonly [S in ServiceName]: { readonly [M in MethodName
     ExportPlanFile: view("cluster", "GET /scheduler/plan-file"),
   },
   TaskService: {
-    ListTasks: inVdc(view("task", "GET /tasks")),
+    ListTasks: { ...inVdc(view("task", "GET /tasks")), alsoAt: { ListTasksOfVm: "GET /vms/{vm}/tasks" } },
     GetTask: inVdc(view("task", "GET /tasks/{task}")),
     WatchTask: inVdc(view("task", "GET /tasks/{task}/watch")),
     CancelTask: inVdc(operate("task", "POST /tasks/{task}/cancel")),

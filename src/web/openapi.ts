@@ -120,7 +120,7 @@ const PROBLEM: Schema = {
   },
 };
 
-function operation({ verb, segments, path }: Route, schemas: Schemas): object {
+function operation({ name: operationId, verb, segments, path }: Route, schemas: Schemas): object {
   const [, service = "", name = ""] = /^\/roost\.v1\.(\w+)\/(\w+)$/.exec(path) ?? [];
   const { request, response } = typesOf(path);
   const inPath = segments.flatMap((segment) => /^\{(\w+)\}$/.exec(segment)?.[1] ?? []);
@@ -134,7 +134,7 @@ function operation({ verb, segments, path }: Route, schemas: Schemas): object {
   const body = { type: "object", properties: propertiesOf(others, schemas), additionalProperties: false };
   const comment = comments[`${service}.${name}`];
   return {
-    operationId: name,
+    operationId,
     tags: [service.replace(/Service$/, "")],
     description: [comment, rightText((METHODS as Record<string, Record<string, MethodRule>>)[service]![name]!)]
       .filter(Boolean)

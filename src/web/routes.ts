@@ -1,11 +1,13 @@
 /** The addresses of the REST API, from the table of methods. */
-import { METHODS } from "../api/methods.ts";
+import { type MethodRule, METHODS } from "../api/methods.ts";
 import { invalid, RoostError } from "../base/errors.ts";
 import { WrongVerb } from "./problem.ts";
 
 export const PREFIX = "/api/v1";
 
 export interface Route {
+  /** No other route has it. It is the name of the method, unless this is a second address. */
+  name: string;
   verb: string;
   /** `["vms", "{vm}", "start"]` */
   segments: readonly string[];
@@ -14,11 +16,12 @@ export interface Route {
 }
 
 export const ROUTES: readonly Route[] = Object.entries(METHODS).flatMap(([service, methods]) =>
-  Object.entries(methods).flatMap(([method, { rest = null }]) => {
-    if (rest === null) return [];
-    const [verb = "", address = ""] = rest.split(" ");
-    return [{ verb, segments: address.split("/").slice(1), path: `/roost.v1.${service}/${method}` }];
-  }),
+  Object.entries<MethodRule>(methods).flatMap(([method, { rest = null, alsoAt }]) =>
+    Object.entries({ ...(rest !== null && { [method]: rest }), ...alsoAt }).map(([name, at]) => {
+      const [verb = "", address = ""] = at.split(" ");
+      return { name, verb, segments: address.split("/").slice(1), path: `/roost.v1.${service}/${method}` };
+    }),
+  ),
 );
 
 export interface FoundRoute {

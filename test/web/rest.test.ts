@@ -48,6 +48,15 @@ t.test("a link logs a browser in once", async (t) => {
   t.match(await call("GET", "/api/v1/caller", { cookie: other }), { status: 401 }, "and no longer");
 });
 
+t.test("the tasks of a VM are below its address", async (t) => {
+  const { call, login } = await webDoor(t, await testCluster());
+  const cookie = await login();
+  await call("POST", "/api/v1/vms", { cookie }, { definitions: ["web", "db"].map((name) => ({ name, cpus: 1, memoryMib: 128 })) });
+  const { body } = await call("GET", "/api/v1/vms/db/tasks", { cookie });
+  t.match(body, { tasks: { length: 1, 0: { objectName: "db" } } });
+  t.match(await call("GET", "/api/v1/vms/none/tasks", { cookie }), { status: 404 });
+});
+
 t.test("a browser logs in at the identity provider", async (t) => {
   const { call, login, port } = await webDoor(t, await testCluster());
   const done = `https://127.0.0.1:${port}/login/provider`;
