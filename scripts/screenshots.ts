@@ -42,6 +42,7 @@ const PAGES = [
   "/policies",
   "/users",
   "/settings",
+  "/proof",
   "/failovers",
 ];
 

@@ -76,7 +76,8 @@ function toDefinition(definition: VmDefinition, withSecrets: boolean): NonNullab
 }
 
 /** Without the devices that the VM is about to get or lose. */
-function waitsForRestart(view: View, { id, definition, nextDefinition = definition }: Vm): string[] {
+function waitsForRestart(view: View, { id, definition, nextDefinition }: Vm): string[] {
+  if (nextDefinition === undefined) return [];
   const isPlugging = (view.tasksByObject.get(id) ?? []).some((taskId) => view.tasks.get(taskId)?.action === "reconfigure");
   return differences(definition, nextDefinition).filter((field) => !isPlugging || (field !== "disks" && field !== "nics"));
 }
@@ -136,6 +137,7 @@ export function toNode(view: View, node: Node, usage: Usage, leaderId: string | 
     state: node.state,
     stateSinceMs: node.stateSinceMs,
     stateWhy: withNames(view, node.stateWhy),
+    silentSinceMs: node.state === "unreachable" ? (node.silence?.sinceMs ?? 0) : 0,
     role: node.witness === true && node.role === "voter" ? "witness" : node.role,
     witness: node.witness === true,
     ...(node.drain === undefined

@@ -440,6 +440,7 @@ export const comments: Readonly<Record<string, string>> = {
   "Node.problems": "What is wrong with the node itself, in a few words each.",
   "Node.removing": "Somebody has said that it goes for good, and it is not gone yet.",
   "Node.role": "voter, witness (a voter that runs no VMs), learner, follower, none.",
+  "Node.silentSinceMs": "The last sign of life of a node that is unreachable, wall clock ms; 0 for all others.",
   "Node.state": "joining, ready, disabled, draining, maintenance, unreachable, fenced, removed.",
   "Node.tpm": "VMs can have a TPM here; only in GetNode.",
   "Node.values": "What the executables of the node's probes folder printed, for requirements and rank, and what went wrong with them.",

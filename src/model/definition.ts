@@ -174,6 +174,7 @@ export function differences(before: VmDefinition, after: VmDefinition): string[]
 
 /** Compares parts of definitions. The order of keys says nothing. */
 export function isSame(a: unknown, b: unknown): boolean {
+  if (a === b) return true;
   const sorted = (_key: string, part: unknown): unknown =>
     typeof part === "object" && part !== null && !Array.isArray(part)
       ? Object.fromEntries(Object.entries(part).toSorted(([one], [other]) => (one < other ? -1 : 1)))

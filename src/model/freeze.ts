@@ -1,6 +1,6 @@
 /** Which VMs stand still, and which are ended, when their node has had no quorum for as long as a claim lasts (HA-19). */
 import { splitReference } from "./definition.ts";
-import { allSettings } from "./settings.ts";
+import { settingsOf } from "./placement/placement.ts";
 import { cacheOf } from "./storage/cache.ts";
 import type { View } from "./view.ts";
 import type { DiskDefinition, Vm } from "./vm.ts";
@@ -18,7 +18,7 @@ export interface DeadlineRules {
 /** Null if the state is not here yet. */
 export function deadlineRules(view: View, nodeId: string): DeadlineRules | null {
   if (view.cluster === null) return null;
-  const settings = allSettings(view.cluster);
+  const settings = settingsOf(view);
   const freezable = [...(view.claimsByNode.get(nodeId) ?? [])].filter((vmId) => {
     const vm = view.vms.get(vmId);
     return vm !== undefined && whyEnded(view, vm, nodeId) === null;
@@ -30,7 +30,7 @@ export function deadlineRules(view: View, nodeId: string): DeadlineRules | null 
 export function whyEnded(view: View, vm: Vm, nodeId: string): string | null {
   const { onQuorumLoss } = vm.definition.ha;
   if (onQuorumLoss === "kill") return "its on-quorum-loss is kill";
-  if (onQuorumLoss !== "freeze" && allSettings(view.cluster)["ha.onQuorumLoss"] !== "freeze") return "ha.onQuorumLoss is kill";
+  if (onQuorumLoss !== "freeze" && settingsOf(view)["ha.onQuorumLoss"] !== "freeze") return "ha.onQuorumLoss is kill";
   const node = view.nodes.get(nodeId);
   const name = node?.name ?? nodeId;
   if (node?.info?.actions?.includes("freeze") !== true)

@@ -50,13 +50,20 @@ const ALTERNATIVES_MAX = 3;
 const TRIES_MAX = 3_000;
 /** Most VMs of a node that are considered for moving away. The smallest ones that make enough room come first. */
 const MOVABLE_MAX = 24;
+/** So many nodes are searched, divided by the size of the cluster: all of 50, 3 of 1,000. One search takes the longer the more nodes there are. */
+const SEARCHED_MAX = 2_500;
 
-/** The smallest change for each node, or for one node, that would make the VM fit there. The easiest node comes first. */
+/**
+ * The smallest change for each node, or for one node, that would make the VM fit there. The easiest node comes first. In a large cluster only the nodes
+ * that are nearest to taking the VM are searched; the others are neither `possible` nor `exact`.
+ */
 export function whyNot(present: State, vmId: string, nodeId: string | null): WhyNot[] {
   const scratch = scratchOf(present);
   if (!scratch.vms.has(vmId)) return [];
   const nodes = [...scratch.nodes.values()].filter((node) => node.state !== "removed" && (nodeId === null || node.id === nodeId));
-  return nodes
+  const { searched, others } = nearest(scratch, scratch.vms.get(vmId)!, nodes);
+  const open = { fits: false, possible: false, changes: [], alternatives: [], exact: false };
+  return searched
     .map((node) => new Search(scratch, vmId, node.id).answer())
     .sort(
       (a, b) =>
@@ -64,7 +71,23 @@ export function whyNot(present: State, vmId: string, nodeId: string | null): Why
         a.changes.length - b.changes.length ||
         cost(a.changes) - cost(b.changes) ||
         (a.nodeName < b.nodeName ? -1 : 1),
-    );
+    )
+    .concat(others.map(({ id, name }) => ({ ...open, nodeId: id, nodeName: name })));
+}
+
+/** A node that takes the VM as it is needs no search, and does not count. */
+function nearest(state: State, vm: Vm, nodes: readonly Node[]): { searched: Node[]; others: Node[] } {
+  const settings = settingsOf(state);
+  const sorted = nodes
+    .map((node) => ({
+      node,
+      causes: vm.claim?.nodeId === node.id ? 0 : causesOf(refusalsOn(state, vm, node)),
+      freeMib: limitsOf(node, settings).memoryMib - nodeUsage(state.usage, node.id).memoryMib,
+    }))
+    .sort((a, b) => a.causes - b.causes || b.freeMib - a.freeMib);
+  const end = sorted.filter(({ causes }) => causes === 0).length + Math.ceil(SEARCHED_MAX / nodes.length);
+  const all = sorted.map(({ node }) => node);
+  return { searched: all.slice(0, end), others: all.slice(end) };
 }
 
 /** The request to the scheduler for this VM alone. A VM that runs would have to migrate. */

@@ -43,18 +43,18 @@ const WITHOUT_CONSISTENCY: ReadonlySet<string> = new Set([
 ]);
 
 /** Reads from the answering node's copy of the state. So the page also works where there is no majority. */
-export function read<T>(path: string, query: Record<string, string> = {}): Promise<T> {
+export function read<T>(path: string, query: Record<string, string> = {}, signal: AbortSignal | null = null): Promise<T> {
   const all = new URLSearchParams({
     ...(WITHOUT_CONSISTENCY.has(path.split("?", 1)[0] ?? "") ? {} : { consistency: "stale" }),
     ...query,
   }).toString();
-  return send<T>("GET", all === "" ? path : `${path}${path.includes("?") ? "&" : "?"}${all}`);
+  return send<T>("GET", all === "" ? path : `${path}${path.includes("?") ? "&" : "?"}${all}`, undefined, signal);
 }
 
 /** @throws Refusal also when no node answers (status 0) */
-export async function send<T>(method: string, path: string, body?: object): Promise<T> {
+export async function send<T>(method: string, path: string, body?: object, signal: AbortSignal | null = null): Promise<T> {
   const content = body === undefined ? {} : { body: JSON.stringify(body), headers: { "content-type": "application/json" } };
-  const answer = await request(path, { method, ...content });
+  const answer = await request(path, { method, signal, ...content });
   return (await answer.json().catch(noAnswer)) as T;
 }
 

@@ -1,5 +1,6 @@
 /** What the loss of a node did to its VMs, put together from the time lines of the single VMs. */
 import type { Failover__Output } from "../gen/roost/v1/cluster.ts";
+import { count, inOrder, names } from "./text.ts";
 
 export type Failover = Failover__Output;
 
@@ -29,7 +30,7 @@ export function lossesOf(failovers: readonly Failover[]): Loss[] {
         atMs: first.lastHeartbeatMs,
         proofMs: first.proofMs - first.lastHeartbeatMs,
         budgetMs: Math.max(...vms.map((vm) => vm.budgetMs)),
-        vms: vms.toSorted((a, b) => (a.startedMs || Infinity) - (b.startedMs || Infinity) || a.vmName.localeCompare(b.vmName, "en")),
+        vms: vms.toSorted((a, b) => (a.startedMs || Infinity) - (b.startedMs || Infinity) || inOrder(a.vmName, b.vmName)),
       };
     })
     .toSorted((a, b) => b.atMs - a.atMs);
@@ -51,6 +52,20 @@ export function doneAfter({ vms }: Loss): number | null {
   return all.includes(null) ? null : Math.max(...all.map((ms) => ms ?? 0));
 }
 
+/** How far it has come, in a sentence or two. */
+export function lossText({ node, vms }: Loss): string {
+  const [first] = vms;
+  const open = vms.filter((vm) => vm.startedMs === 0).map((vm) => vm.vmName);
+  if (first?.proofKind === "release")
+    return `${first.vmName} ended on ${node}${open.length === 0 ? ` and runs again on ${first.toNode}` : ", and starts again"}.`;
+  if (open.length === 0)
+    return vms.length === 1 ? `${node} died. ${first?.vmName ?? ""} runs again.` : `${node} died. All its ${vms.length} VMs run again.`;
+  const rest = vms.some((vm) => vm.toNode === "") ? (open.length === 1 ? "waits" : "wait") : open.length === 1 ? "starts" : "start";
+  return `${node} died. ${vms.length - open.length} of its ${count(vms.length, "VM")} run again, ${names(open, 2)} ${rest}.`;
+}
+
+const MOST_STARTS = 12;
+
 export interface Step {
   /** After the last sign of life, ms. */
   afterMs: number;
@@ -63,6 +78,10 @@ export function stepsOf({ node, vms }: Loss): Step[] {
   if (first === undefined) return [];
   const after = (ms: number): number => ms - first.lastHeartbeatMs;
   const planned = vms.filter((vm) => vm.plannedMs > 0);
+  const starts = vms
+    .filter((vm) => vm.startedMs > 0)
+    .map((vm) => ({ afterMs: after(vm.startedMs), text: `${vm.vmName} is started on ${vm.toNode}` }));
+  const last = starts.slice(MOST_STARTS).at(-1);
   const ended = first.proofKind === "release";
   return [
     { afterMs: 0, text: ended ? `${first.vmName} ended on ${node}` : `last sign of life of ${node}` },
@@ -80,8 +99,7 @@ export function stepsOf({ node, vms }: Loss): Step[] {
           },
         ]
       : []),
-    ...vms
-      .filter((vm) => vm.startedMs > 0)
-      .map((vm) => ({ afterMs: after(vm.startedMs), text: `${vm.vmName} is started on ${vm.toNode}` })),
+    ...starts.slice(0, MOST_STARTS),
+    ...(last === undefined ? [] : [{ afterMs: last.afterMs, text: `the last of ${starts.length - MOST_STARTS} more: ${last.text}` }]),
   ].toSorted((a, b) => a.afterMs - b.afterMs);
 }

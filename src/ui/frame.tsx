@@ -2,15 +2,17 @@
 import type { JSX } from "preact";
 import { useEffect, useRef } from "preact/hooks";
 import type { ListAlertsResponse__Output } from "../gen/roost/v1/alert.ts";
+import type { ListTasksResponse__Output } from "../gen/roost/v1/task.ts";
 import { send } from "./api.ts";
-import { ownPages, pageAt } from "./pages.tsx";
+import { Keys } from "./keys.tsx";
+import { loadLaterPages, ownPages, pageAt } from "./pages.tsx";
 import { openForm } from "./parts/ask.tsx";
 import { clock } from "./parts/basics.tsx";
 import { path } from "./place.ts";
 import { openSearch, Search } from "./search.tsx";
 import { caller, cluster, hasQuorum, nodes, seesCluster, useReading } from "./store.ts";
 import { isLive, link } from "./stream.ts";
-import { count, duration } from "./text.ts";
+import { count, duration, figure, moment, names } from "./text.ts";
 
 /** After this time without the cluster a note says how old the figures are. */
 const OLD_MS = 4_000;
@@ -18,8 +20,9 @@ const OLD_MS = 4_000;
 export function Frame(): JSX.Element {
   const found = pageAt(path.value);
   const clusterName = cluster.value?.name ?? "roost";
-  const title = found === null ? "No such page" : found.name || (found.page.name ?? "Create a VM");
+  const title = found === null ? "No such page" : found.name || (found.page.name ?? found.page.title ?? "");
   useEffect(() => void (document.title = `${title} · ${clusterName} · roost`), [title, clusterName]);
+  useEffect(() => void loadLaterPages(), []);
   return (
     <div class="shell">
       <a class="skip" href="#main">
@@ -35,6 +38,7 @@ export function Frame(): JSX.Element {
         </button>
         {seesCluster() && <AlertCount />}
         <Age />
+        <TaskCount />
         <button type="button" class="plain" onClick={() => void logOut()}>
           <span>
             Log out<span class="lo"> {caller.value?.name}</span>
@@ -44,6 +48,7 @@ export function Frame(): JSX.Element {
       <main id="main" tabIndex={-1}>
         <NoQuorum />
         <NotLive />
+        <ShutDown />
         {openForm.value}
         {found === null ? (
           <h1>There is no page at this address.</h1>
@@ -54,6 +59,7 @@ export function Frame(): JSX.Element {
         )}
       </main>
       <Search />
+      <Keys />
     </div>
   );
 }
@@ -84,7 +90,7 @@ function Side({ name, at }: { name: string; at: string }): JSX.Element {
           {pages.map((page) => (
             <li key={page.path}>
               <a href={page.path} aria-current={at === page.path || at.startsWith(`${page.path}/`) ? "page" : undefined}>
-                {page.name} {page.count !== undefined && <i>{page.count()}</i>}
+                {page.name} {page.count !== undefined && <i>{figure(page.count())}</i>}
               </a>
             </li>
           ))}
@@ -100,6 +106,16 @@ function AlertCount(): JSX.Element | null {
   return (
     <a class={alerts.some(({ severity }) => severity === "error") ? "st bad" : "st wait"} href="/alerts">
       {count(alerts.length, "alert")}
+    </a>
+  );
+}
+
+function TaskCount(): JSX.Element | null {
+  const open = useReading<ListTasksResponse__Output>("/tasks?states=open&pageSize=99&fields=tasks.id,nextPageToken", ["task"]).value.value;
+  if (open === null || open.tasks.length === 0) return null;
+  return (
+    <a class="lo" href="/tasks">
+      {open.nextPageToken === "" ? count(open.tasks.length, "task") : "99+ tasks"}
     </a>
   );
 }
@@ -123,6 +139,20 @@ function NotLive(): JSX.Element | null {
     <p class="note" role="status">
       <b class="st wait">{connected ? `${location.hostname} is cut off from the cluster.` : `${location.hostname} does not answer.`}</b>{" "}
       What you see is {duration(now - knownMs)} old. The page goes on by itself when the node is back. Every other voter serves it, too.
+    </p>
+  );
+}
+
+/** Why VMs are off, or wait, although nothing is wrong with them. */
+function ShutDown(): JSX.Element | null {
+  const shutdown = cluster.value?.shutdown ?? null;
+  if (shutdown === null) return null;
+  const { phase, actor, beganMs, vms, running, away } = shutdown;
+  return (
+    <p class="note" role="status">
+      <b class="st wait">{phase === "outage" ? "All hosts were off." : `${actor} shut the cluster down at ${moment(beganMs)}.`}</b>{" "}
+      {running.length > 0 && `Not off yet: ${names(running)}. `}
+      {count(vms, "VM")} will run again when the nodes are back.{away.length > 0 && ` Still away: ${names(away)}.`}
     </p>
   );
 }

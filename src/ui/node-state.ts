@@ -6,7 +6,7 @@ const LOOKS: Readonly<Record<string, readonly [Shape, string]>> = {
   joining: ["go", "joins"],
   ready: ["run", "ready"],
   disabled: ["off", "takes no new VMs"],
-  draining: ["go", "is drained"],
+  draining: ["go", "being drained"],
   maintenance: ["off", "drained"],
   unreachable: ["bad", "silent"],
   fenced: ["bad", "off"],

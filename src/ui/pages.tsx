@@ -1,27 +1,18 @@
 /** Every page with its address. To add one, write a line here (docs/checklists/new-page.md). */
+import { signal } from "@preact/signals";
 import type { JSX } from "preact";
-import { Alerts } from "./pages/alerts.tsx";
-import { Audit } from "./pages/audit.tsx";
-import { CreateVm } from "./pages/create.tsx";
 import { EventList } from "./pages/events.tsx";
 import { Failovers } from "./pages/failovers.tsx";
-import { Images } from "./pages/images.tsx";
-import { Networks } from "./pages/networks.tsx";
 import { NodePage } from "./pages/node.tsx";
 import { NodeList } from "./pages/nodes.tsx";
 import { Overview } from "./pages/overview.tsx";
-import { Policies } from "./pages/policies.tsx";
-import { Pools } from "./pages/pools.tsx";
-import { Settings } from "./pages/settings.tsx";
+import { ProofPage } from "./pages/proof.tsx";
 import { TaskPage } from "./pages/task.tsx";
 import { TaskList } from "./pages/tasks.tsx";
-import { Trash } from "./pages/trash.tsx";
-import { Users } from "./pages/users.tsx";
-import { Vdcs } from "./pages/vdcs.tsx";
 import { VmPage } from "./pages/vm.tsx";
 import { VmList } from "./pages/vms.tsx";
-import { Volumes } from "./pages/volumes.tsx";
-import { WhatIf } from "./pages/what-if.tsx";
+import type * as Later from "./pages/later.ts";
+import { Ghost } from "./parts/basics.tsx";
 import { may, mayAnywhere, nodes, seesCluster, vms } from "./store.ts";
 
 export interface Page {
@@ -30,6 +21,8 @@ export interface Page {
   view: (props: { name: string }) => JSX.Element | null;
   /** Its link at the side. Pages without a name are reached from others. */
   name?: string;
+  /** Of a page without a link and without a name in its address. */
+  title?: string;
   /** Of a page without a link: whose link is marked instead. Absent: that of the path above it. */
   under?: string;
   /** Links of one group stand together. */
@@ -40,30 +33,47 @@ export interface Page {
   count?: () => number;
 }
 
+const laterPages = signal<typeof Later | "failed" | null>(null);
+
+/** Called when the first page is there, and not when one of them is opened: the node may be away by then. */
+export async function loadLaterPages(): Promise<void> {
+  laterPages.value = await import("./pages/later.ts").catch(() => "failed" as const);
+}
+
+function later(name: keyof typeof Later): Page["view"] {
+  return () => {
+    if (laterPages.value === null) return <Ghost />;
+    if (laterPages.value === "failed") return <h1>This page did not arrive. Load it again.</h1>;
+    const View = laterPages.value[name];
+    return <View />;
+  };
+}
+
 export const PAGES: readonly Page[] = [
   { path: "/", name: "Overview", group: 0, view: Overview },
   { path: "/vms", name: "VMs", group: 0, view: VmList, count: () => vms.value.size },
   { path: "/vms/:name", view: VmPage },
-  { path: "/create", isFor: () => mayAnywhere("operator"), view: CreateVm, under: "/vms" },
+  { path: "/create", title: "Create a VM", isFor: () => mayAnywhere("operator"), view: later("CreateVm"), under: "/vms" },
   { path: "/nodes", name: "Nodes", isFor: seesCluster, group: 0, view: NodeList, count: () => nodes.value.length },
   { path: "/nodes/:name", isFor: seesCluster, view: NodePage },
-  { path: "/alerts", name: "Alerts", isFor: seesCluster, group: 1, view: Alerts },
+  { path: "/alerts", name: "Alerts", isFor: seesCluster, group: 1, view: later("Alerts") },
   { path: "/failovers", name: "Failover", isFor: seesCluster, group: 1, view: Failovers },
   { path: "/failovers/:name", isFor: seesCluster, view: Failovers },
-  { path: "/what-if", name: "What-if", isFor: seesCluster, group: 1, view: WhatIf },
-  { path: "/images", name: "Images", group: 2, view: Images },
-  { path: "/storage", name: "Storage", group: 2, view: Pools },
-  { path: "/volumes", name: "Volumes", group: 2, view: Volumes },
-  { path: "/networks", name: "Networks", group: 2, view: Networks },
+  { path: "/proof", title: "The proof", isFor: seesCluster, view: ProofPage, under: "/failovers" },
+  { path: "/what-if", name: "What-if", isFor: seesCluster, group: 1, view: later("WhatIf") },
+  { path: "/images", name: "Images", group: 2, view: later("Images") },
+  { path: "/storage", name: "Storage", group: 2, view: later("Pools") },
+  { path: "/volumes", name: "Volumes", group: 2, view: later("Volumes") },
+  { path: "/networks", name: "Networks", group: 2, view: later("Networks") },
   { path: "/tasks", name: "Tasks", group: 3, view: TaskList },
   { path: "/tasks/:name", view: TaskPage },
   { path: "/events", name: "Events", group: 3, view: EventList },
-  { path: "/audit", name: "Audit", isFor: () => may("admin", null), group: 3, view: Audit },
-  { path: "/trash", name: "Trash", group: 3, view: Trash },
-  { path: "/policies", name: "Policies", isFor: seesCluster, group: 4, view: Policies },
-  { path: "/vdcs", name: "Vdcs", group: 4, view: Vdcs },
-  { path: "/users", name: "Users", isFor: () => may("admin", null), group: 4, view: Users },
-  { path: "/settings", name: "Settings", isFor: seesCluster, group: 4, view: Settings },
+  { path: "/audit", name: "Audit", isFor: () => may("admin", null), group: 3, view: later("Audit") },
+  { path: "/trash", name: "Trash", group: 3, view: later("Trash") },
+  { path: "/policies", name: "Policies", isFor: seesCluster, group: 4, view: later("Policies") },
+  { path: "/vdcs", name: "Vdcs", group: 4, view: later("Vdcs") },
+  { path: "/users", name: "Users", isFor: () => may("admin", null), group: 4, view: later("Users") },
+  { path: "/settings", name: "Settings", isFor: seesCluster, group: 4, view: later("Settings") },
 ];
 
 /** Those with a link at the side that the user's roles show. */

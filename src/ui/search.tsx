@@ -1,16 +1,16 @@
 /** Finds by name whatever the cluster has: `/` or Ctrl-K opens it from everywhere. */
 import { signal } from "@preact/signals";
 import { createRef, type JSX } from "preact";
-import { useLayoutEffect } from "preact/hooks";
 import type { ListImagesResponse__Output } from "../gen/roost/v1/image.ts";
 import type { ListNetworksResponse__Output } from "../gen/roost/v1/network.ts";
 import type { ListPoolsResponse__Output } from "../gen/roost/v1/pool.ts";
 import type { ListTasksResponse__Output } from "../gen/roost/v1/task.ts";
+import { lookOfNode } from "./node-state.ts";
 import { ownPages } from "./pages.tsx";
 import { taskText } from "./parts/tasks.tsx";
 import { go } from "./place.ts";
 import { cluster, nodes, useReading, vms } from "./store.ts";
-import { lookOf } from "./vm-state.ts";
+import { addressesOf, lookOf } from "./vm-state.ts";
 
 const dialog = createRef<HTMLDialogElement>();
 const open = signal(false);
@@ -51,13 +51,19 @@ function useHits(): Hit[] {
   const tasks = useReading<ListTasksResponse__Output>(read("/tasks?pageSize=100"), []).value.value?.tasks ?? [];
   const text = asked.value.trim().toLowerCase();
   if (!open.value) return [];
-  if (text === "") return ownPages().map(({ name, path }) => ({ name, what: "page", href: path }));
+  if (text === "")
+    return ownPages()
+      .slice(0, MOST)
+      .map(({ name, path }) => ({ name, what: "page", href: path }));
   const name = (one: { name: string }): string => one.name;
   const on = (path: string, one: string): string => `${path}/${encodeURIComponent(one)}`;
   return [
     ...hitsIn(ownPages(), text, name, ({ path }) => ({ what: "page", href: path })),
-    ...hitsIn(nodes.value, text, name, (node) => ({ what: `node, ${node.state}`, href: on("/nodes", node.name) })),
+    ...hitsIn(nodes.value, text, name, (node) => ({ what: `node, ${lookOfNode(node).word}`, href: on("/nodes", node.name) })),
     ...hitsIn(vms.value.values(), text, name, (vm) => ({ what: `VM, ${lookOf(vm).word}`, href: on("/vms", vm.name) })),
+    ...[...vms.value.values()]
+      .filter((vm) => addressesOf(vm).includes(text))
+      .map((vm) => ({ name: vm.name, what: `VM at ${text}`, href: on("/vms", vm.name) })),
     ...hitsIn(images, text, name, () => ({ what: "image", href: "/images" })),
     ...hitsIn(pools, text, name, () => ({ what: "pool", href: "/storage" })),
     ...hitsIn(networks, text, name, () => ({ what: "network", href: "/networks" })),
@@ -65,30 +71,8 @@ function useHits(): Hit[] {
   ];
 }
 
-/** Places by `g` and their first letter. */
-function goTo(letter: string): void {
-  const page = ownPages().find(({ name }) => name.toLowerCase().startsWith(letter));
-  if (page !== undefined) go(page.path);
-}
-
 export function Search(): JSX.Element {
   const hits = useHits();
-  useLayoutEffect(() => {
-    let before = "";
-    const onKey = (event: KeyboardEvent): void => {
-      const types =
-        event.target instanceof Element && event.target.matches("input, select, textarea, dialog *") && event.target.checkVisibility();
-      const isSearch = (event.key === "k" && (event.ctrlKey || event.metaKey)) || (event.key === "/" && !types);
-      if (isSearch) {
-        event.preventDefault();
-        openSearch();
-      } else if (!types && !event.ctrlKey && !event.metaKey && before === "g") goTo(event.key);
-      before = types ? "" : event.key;
-    };
-    addEventListener("keydown", onKey);
-    return () => removeEventListener("keydown", onKey);
-  }, []);
-
   const choose = (hit: Hit | undefined): void => {
     if (hit === undefined) return;
     dialog.current?.close();
@@ -113,6 +97,7 @@ export function Search(): JSX.Element {
           <input
             type="search"
             aria-label={`Search ${cluster.value?.name ?? ""}`}
+            placeholder="A VM or its address, a node, an image, a page"
             value={asked.value}
             onKeyDown={onKeyDown}
             onInput={(event) => {
@@ -137,6 +122,7 @@ export function Search(): JSX.Element {
           </tbody>
         </table>
         {hits.length === 0 && <p class="soft">Nothing has this in its name.</p>}
+        <p class="small lo">On every page, ? lists the keys.</p>
       </form>
     </dialog>
   );

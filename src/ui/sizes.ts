@@ -1,7 +1,7 @@
 /** How much memory VMs and nodes have, MiB, and how that becomes the width of what is drawn. */
 import type { CSSProperties } from "preact";
 import { isGone } from "./node-state.ts";
-import type { Node, Vm } from "./store.ts";
+import type { Node, VmRow } from "./store.ts";
 
 /** Custom properties of base.css, in MiB: `--m` a VM's memory, `--of` its node's, `--max` the largest node's, `--free` what is left on the node. */
 export function sizes(values: Record<`--${string}`, number | string>): CSSProperties {
@@ -18,10 +18,10 @@ export function freeOf(node: Node): number {
   return isGone(node) ? 0 : capacityOf(node) - node.memoryUsedMib;
 }
 
-export function memoryOf(vm: Vm | undefined): number {
+export function memoryOf(vm: VmRow | undefined): number {
   return vm?.definition?.memoryMib ?? 0;
 }
 
-export function memoryOfAll(vms: readonly Vm[]): number {
+export function memoryOfAll(vms: readonly VmRow[]): number {
   return vms.reduce((sum, vm) => sum + memoryOf(vm), 0);
 }

@@ -11,13 +11,31 @@ import type { ListNodesResponse__Output, Node__Output } from "../gen/roost/v1/no
 import type { ListVmsResponse__Output, Vm__Output } from "../gen/roost/v1/vm.ts";
 import { read, Refusal, send } from "./api.ts";
 import { type Event, follow, isLive } from "./stream.ts";
+import { byName } from "./text.ts";
 
 export type Vm = Vm__Output;
 export type Node = Node__Output;
 
-/** By id. */
-export const vms = signal<ReadonlyMap<string, Vm>>(new Map());
+const ROW = ["id", "name", "state", "stateSinceMs", "desired", "node", "reason", "pendingReasons", "revision"] as const;
+const ROW_DEFINITION = ["cpus", "memoryMib", "vdc", "labels", "protected"] as const;
+const ROW_FIELDS = [...ROW, "addresses.ip", ...ROW_DEFINITION.map((field) => `definition.${field}`)].map((field) => `vms.${field}`);
+
+/** What lists and maps show of a VM. The page knows this of every VM, and reads the rest when it is needed: that is five times as much. */
+export interface VmRow extends Pick<Vm, (typeof ROW)[number]> {
+  addresses: readonly { ip: string }[];
+  definition: Pick<NonNullable<Vm["definition"]>, (typeof ROW_DEFINITION)[number]> | null;
+}
+
+/** By id, in the order of their names. It always has all of them, so that no total is wrong. */
+export const vms = signal<ReadonlyMap<string, VmRow>>(new Map());
 export const vmsByName = computed(() => new Map([...vms.value.values()].map((vm) => [vm.name, vm])));
+/** By the name of their node, the largest first. */
+export const vmsByNode = computed(() => {
+  const groups = Map.groupBy(vms.value.values(), (vm) => vm.node);
+  groups.delete("");
+  for (const group of groups.values()) group.sort((a, b) => (b.definition?.memoryMib ?? 0) - (a.definition?.memoryMib ?? 0));
+  return groups;
+});
 /** Without those that were removed, by name. */
 export const nodes = signal<readonly Node[]>([]);
 export const cluster = signal<GetClusterResponse__Output | null>(null);
@@ -42,18 +60,27 @@ export function mayAnywhere(role: Role): boolean {
   return [null, ...Object.keys(caller.value?.grants?.vdcs ?? {})].some((vdc) => may(role, vdc));
 }
 
-export function vdcOf(vm: Vm): string {
+export function vdcOf(vm: VmRow): string {
   return vm.definition?.vdc || "default";
 }
 
-/** At most this many changed VMs are asked for by their ids, because addresses must not be too long. For more the list is read. */
+export async function wholeVm({ id }: VmRow): Promise<Vm> {
+  return (await read<{ vm: Vm }>(`/vms/${id}`)).vm;
+}
+
+/** At most this many changed VMs are asked for in one request, because addresses must not be too long. */
 const TOGETHER = 200;
+/** If more have changed, the whole list is read. */
+const MOST_CHANGED = 2_000;
 const RETRY_MS = 1_000;
 /** Changes within this time are read together. */
 const GATHER_MS = 150;
-/** The pause after a reading is so many times as long as the reading was: in a large cluster something changes all the time. */
-const REST = 3;
-const MOST_REST_MS = 10_000;
+/**
+ * The pause after a reading is so many times as long as the reading was. In a large cluster something changes all the time, and the node has other work:
+ * so the pauses grow while the changes do not stop.
+ */
+const REST = { first: 3, most: 12 };
+const MOST_REST_MS = 30_000;
 
 type Listener = (event: Event) => void;
 const listeners = new Set<Listener>();
@@ -113,9 +140,7 @@ export function seesCluster(): boolean {
 async function loadNodes(): Promise<void> {
   if (!seesCluster()) return;
   const all = await readAll<ListNodesResponse__Output, Node>("/nodes", (page) => page.nodes);
-  nodes.value = all.rows
-    .filter((node) => node.state !== "removed")
-    .toSorted((a, b) => a.name.localeCompare(b.name, "en", { numeric: true }));
+  nodes.value = all.rows.filter((node) => node.state !== "removed").toSorted(byName);
 }
 
 async function loadCluster(): Promise<void> {
@@ -125,9 +150,22 @@ async function loadCluster(): Promise<void> {
 
 /** Returns the revision of the state that the list shows. */
 async function loadVms(): Promise<number> {
-  const { rows, revision } = await readAll<ListVmsResponse__Output, Vm>("/vms", (page) => page.vms);
-  vms.value = new Map(rows.map((vm) => [vm.id, vm]));
+  const { rows, revision } = await readVms([]);
+  keepVms(rows);
   return revision;
+}
+
+/** @param ids empty: all */
+function readVms(ids: readonly string[]): Promise<{ rows: VmRow[]; revision: number }> {
+  const query = [`fields=${ROW_FIELDS.join()},nextPageToken,read`, ...ids.map((id) => `ids=${id}`)].join("&");
+  return readAll(`/vms?${query}`, (page: ListVmsResponse__Output) => page.vms);
+}
+
+/** Sorting is quick when nearly all are in order already. */
+function keepVms(rows: VmRow[]): void {
+  const sorted = new Map<string, VmRow>();
+  for (const vm of rows.sort(byName)) sorted.set(vm.id, vm);
+  vms.value = sorted;
 }
 
 interface Page {
@@ -150,16 +188,16 @@ export async function readAll<P extends Page, Row>(path: string, rowsOf: (page: 
 function gatherVms(): Listener {
   const changed = new Set<string>();
   const loadThese = async (ids: readonly string[]): Promise<void> => {
-    if (ids.length > TOGETHER) return void (await loadVms());
-    const { rows } = await readAll<ListVmsResponse__Output, Vm>(`/vms?${ids.map((id) => `ids=${id}`).join("&")}`, (page) => page.vms);
+    if (ids.length > MOST_CHANGED) return void (await loadVms());
+    const fresh = new Map<string, VmRow | null>(ids.map((id) => [id, null]));
+    for (let at = 0; at < ids.length; at += TOGETHER)
+      for (const vm of (await readVms(ids.slice(at, at + TOGETHER))).rows) fresh.set(vm.id, vm);
     const next = new Map(vms.value);
-    const fresh = new Map(rows.map((vm) => [vm.id, vm]));
-    for (const id of ids) {
-      const vm = fresh.get(id);
-      if (vm === undefined) next.delete(id);
+    for (const [id, vm] of fresh) {
+      if (vm === null) next.delete(id);
       else next.set(id, vm);
     }
-    vms.value = next;
+    keepVms([...next.values()]);
   };
   const load = gathered(async () => {
     const ids = [...changed];
@@ -173,11 +211,17 @@ function gatherVms(): Listener {
     }
   });
   return (event) => {
-    const id = event.kind.startsWith("vm.") ? event.subjectId : event.objectId;
-    if (!event.kind.startsWith("vm.") && !vms.value.has(id)) return;
+    const id = concernsVm(event);
+    if (id === null) return;
     changed.add(id);
     load();
   };
+}
+
+/** The id of the VM that an event is about; null: it is about none. */
+export function concernsVm({ kind, subjectId, objectId }: Event): string | null {
+  if (kind.startsWith("vm.")) return subjectId;
+  return vms.value.has(objectId) ? objectId : null;
 }
 
 function again(load: () => Promise<unknown>, concerns: (event: Event) => boolean): Listener {
@@ -191,14 +235,14 @@ function again(load: () => Promise<unknown>, concerns: (event: Event) => boolean
  * One reading at a time, so that an old answer never replaces a newer one. What is asked for meanwhile is one more reading after it. A reading that takes
  * long is repeated seldom. One that got no answer is tried again; until then the page keeps what it knows.
  */
-function gathered(load: () => Promise<unknown>): () => void {
+export function gathered(load: () => Promise<unknown>): () => void {
   let asked = false;
   let busy = false;
   const run = async (): Promise<void> => {
     busy = true;
     // The other events of the same message come first.
     await Promise.resolve();
-    while (asked) {
+    for (let rest = REST.first; asked; rest = Math.min(REST.most, rest + 1)) {
       asked = false;
       const beganMs = performance.now();
       const failed = await load().then(
@@ -206,7 +250,7 @@ function gathered(load: () => Promise<unknown>): () => void {
         (error: unknown) => error instanceof Refusal && error.mayPass,
       );
       asked ||= failed;
-      const restMs = failed ? RETRY_MS : Math.max(GATHER_MS, Math.min(MOST_REST_MS, (performance.now() - beganMs) * REST));
+      const restMs = failed ? RETRY_MS : Math.max(GATHER_MS, Math.min(MOST_REST_MS, (performance.now() - beganMs) * rest));
       await new Promise((done) => setTimeout(done, restMs));
     }
     busy = false;
@@ -221,6 +265,9 @@ function gathered(load: () => Promise<unknown>): () => void {
 export const TIME = "time";
 const TIME_MS = 5_000;
 
+/** The events after which something is read again: the beginning of their kind, or a test. */
+type Kinds = readonly (string | ((event: Event) => boolean))[];
+
 /** What one page needs beside the signals above. */
 export interface Reading<T> {
   value: T | null;
@@ -232,20 +279,20 @@ export interface Reading<T> {
  * path reads nothing.
  * @param question for previews, which are read by POST
  */
-export function useReading<T>(path: string, kinds: readonly string[], question?: object): ReadonlySignal<Reading<T>> {
+export function useReading<T>(path: string, kinds: Kinds, question?: object): ReadonlySignal<Reading<T>> {
   const key = question === undefined || path === "" ? path : `${path} ${JSON.stringify(question)}`;
-  return useLoading(key, kinds, () => (question === undefined ? read<T>(path) : send<T>("POST", path, question)));
+  return useLoading(key, kinds, (left) => (question === undefined ? read<T>(path, {}, left) : send<T>("POST", path, question, left)));
 }
 
-/** The same for what takes several requests. It begins anew when `key` changes. */
-export function useLoading<T>(key: string, kinds: readonly string[], load: () => Promise<T>): ReadonlySignal<Reading<T>> {
+/** The same for what takes several requests. It begins anew when `key` changes. `left` tells the node that nobody waits for the answer any more. */
+export function useLoading<T>(key: string, kinds: Kinds, load: (left: AbortSignal) => Promise<T>): ReadonlySignal<Reading<T>> {
   const reading = useMemo(() => signal<Reading<T>>({ value: null, refusal: null }), [key]);
   useEffect(() => {
     if (key === "") return;
-    let isShown = true;
+    const left = new AbortController();
     const ask = gathered(async () => {
       try {
-        if (isShown) reading.value = { value: await load(), refusal: null };
+        if (!left.signal.aborted) reading.value = { value: await load(left.signal), refusal: null };
       } catch (error) {
         if (error instanceof Refusal) reading.value = { value: reading.value.value, refusal: error };
         throw error;
@@ -253,9 +300,11 @@ export function useLoading<T>(key: string, kinds: readonly string[], load: () =>
     });
     ask();
     const timer = kinds.includes(TIME) ? setInterval(() => document.hidden || ask(), TIME_MS) : undefined;
-    const stop = listen((event) => void (kinds.some((kind) => event.kind.startsWith(kind)) && ask()));
+    const stop = listen(
+      (event) => void (kinds.some((kind) => (typeof kind === "string" ? event.kind.startsWith(kind) : kind(event))) && ask()),
+    );
     return () => {
-      isShown = false;
+      left.abort();
       clearInterval(timer);
       stop();
     };

@@ -33,9 +33,16 @@ export interface Follower {
   readAgain: () => Promise<number>;
 }
 
+let seen = 0;
+
+/** Up to this revision the page has heard of everything. */
+export function latestRevision(): number {
+  return seen;
+}
+
 /** Hands on all events after `revision`, until the user is logged out. */
 export async function follow(revision: number, { told, loggedOut, readAgain }: Follower): Promise<void> {
-  let seen = revision;
+  seen = revision;
   const heard = ({ revision: upTo, events = [], ageMs }: Message): void => {
     if (upTo !== undefined) seen = Math.max(seen, upTo);
     // -1: the node has just started, and does not know yet.

@@ -1,18 +1,40 @@
 /** Numbers and times as the page writes them. */
 
-/** Sizes of VMs and nodes: `512 MiB`, `8 GiB`, `1.5 GiB`. */
+const NAMES = new Intl.Collator("en", { numeric: true });
+
+/** n2 comes before n10. */
+export function inOrder(a: string, b: string): number {
+  return NAMES.compare(a, b);
+}
+
+export function byName(a: { name: string }, b: { name: string }): number {
+  return inOrder(a.name, b.name);
+}
+
+/** Sizes of VMs and nodes: `512 MiB`, `8 GiB`, `1.5 GiB`, `5.4 TiB`. */
 export function memory(mib: number): string {
   if (Math.abs(mib) < 1024) return `${Math.round(mib)} MiB`;
+  if (mib >= 2 ** 20) return `${Number((mib / 2 ** 20).toFixed(1))} TiB`;
   return mib % 1024 === 0 ? `${mib / 1024} GiB` : `${(mib / 1024).toFixed(1)} GiB`;
+}
+
+/** The cluster's own texts count in MiB: `needs 20480 MiB, 7680 MiB free of 23040`. Other sizes than free room are never rounded: somebody may type them. */
+export function inGib(text: string): string {
+  if (!text.includes(" MiB")) return text;
+  return text
+    .replaceAll(/(?<=MiB free of )\d+/g, (mib) => memory(Number(mib)))
+    .replaceAll(/\b(\d{4,})(?: MiB)? free/g, (_all, mib: string) => `${room(Number(mib))} free`)
+    .replaceAll(/\b(\d+) MiB/g, (all, mib: string) => (Number(mib) % 512 === 0 ? memory(Number(mib)) : all));
 }
 
 /** Sizes of disks and pools: `20 GiB`, `1.5 TiB`. */
 export function bytes(size: number): string {
-  return size < 2 ** 40 ? memory(Math.ceil(size / 2 ** 20)) : `${Number((size / 2 ** 40).toFixed(1))} TiB`;
+  return memory(Math.ceil(size / 2 ** 20));
 }
 
-/** What is free, always in GiB so that the numbers of several nodes can be compared: `9.0 GiB`. */
+/** What is free, never in MiB so that the numbers of several nodes can be compared: `9.0 GiB`. */
 export function room(mib: number): string {
+  if (mib >= 2 ** 22) return memory(mib);
   return `${(Math.max(0, Math.floor((mib / 1024) * 10)) / 10).toFixed(1)} GiB`;
 }
 
@@ -30,22 +52,31 @@ export function duration(ms: number): string {
   return `${Math.round(s / 86_400)} days`;
 }
 
+/** Making one of these takes a hundred times as long as using it. */
+const MINUTE = new Intl.DateTimeFormat("en-GB", { timeStyle: "short" });
+const SECOND = new Intl.DateTimeFormat("en-GB", { timeStyle: "medium" });
+const DAY = new Intl.DateTimeFormat("en-GB", { day: "numeric", month: "short" });
+
 /** `23:14` for today, else `2 Dec 23:14`. */
-export function moment(ms: number, nowMs: number = Date.now()): string {
-  const at = new Date(ms);
-  const time = at.toLocaleTimeString("en-GB", { hour: "2-digit", minute: "2-digit" });
-  return at.toDateString() === new Date(nowMs).toDateString()
-    ? time
-    : `${at.toLocaleDateString("en-GB", { day: "numeric", month: "short" })} ${time}`;
+export function moment(ms: number, exact: "minute" | "second" = "minute"): string {
+  const time = (exact === "minute" ? MINUTE : SECOND).format(ms);
+  return new Date(ms).toDateString() === new Date().toDateString() ? time : `${DAY.format(ms)} ${time}`;
+}
+
+const FIGURES = new Intl.NumberFormat("en");
+
+/** `10,000`. */
+export function figure(n: number): string {
+  return FIGURES.format(n);
 }
 
 /** `1 VM`, `3 VMs`. */
 export function count(n: number, noun: string, plural = `${noun}s`): string {
-  return `${n} ${n === 1 ? noun : plural}`;
+  return `${figure(n)} ${n === 1 ? noun : plural}`;
 }
 
 /** `a`, `a and b`, `a, b and 4 more`. */
 export function names(all: readonly string[], most = 3): string {
-  if (all.length > most) return `${all.slice(0, most - 1).join(", ")} and ${all.length - most + 1} more`;
+  if (all.length > most) return `${all.slice(0, most - 1).join(", ")} and ${figure(all.length - most + 1)} more`;
   return all.length < 2 ? (all[0] ?? "") : `${all.slice(0, -1).join(", ")} and ${all.at(-1)}`;
 }

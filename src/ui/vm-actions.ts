@@ -1,7 +1,7 @@
 /** What can be done with a VM, as the API offers it. */
 import { legalActions, type VmAction } from "../model/lifecycle.ts";
 import { send } from "./api.ts";
-import type { Vm } from "./store.ts";
+import type { VmRow } from "./store.ts";
 
 export interface VmVerb {
   /** On the button. */
@@ -36,13 +36,13 @@ export const VERBS = {
 } as const satisfies Record<string, VmVerb>;
 
 /** Why a verb is not possible now; null: it is. */
-export function blockedBy(vm: Vm, verb: VmVerb): string | null {
+export function blockedBy(vm: VmRow, verb: VmVerb): string | null {
   if (verb.action === "delete" && vm.definition?.protected === true) return "it is protected";
   const legal = legalActions(vm.state as Parameters<typeof legalActions>[0]);
   return verb.action === undefined || legal.includes(verb.action) ? null : `it is ${vm.state}`;
 }
 
 /** @throws Refusal */
-export function act(vm: Vm, verb: VmVerb): Promise<unknown> {
+export function act(vm: VmRow, verb: VmVerb): Promise<unknown> {
   return send(verb.method, `/vms/${vm.id}${verb.path}`, verb.body);
 }

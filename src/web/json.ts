@@ -25,21 +25,49 @@ export function typesOf(path: string): MethodTypes {
   return { request, response };
 }
 
-/** @param message as a service returns it, with fields left out */
-export function toJson(type: protobuf.Type, message: object): Record<string, unknown> {
-  const given = message as Record<string, unknown>;
-  return Object.fromEntries(type.fieldsArray.map((field) => [field.name, fieldToJson(field, given[field.name] ?? null)]));
+/** The fields of a message that somebody wants. Null in place of a mask: all fields. */
+export type Mask = Map<protobuf.Field, Mask | null>;
+
+/** In the query of a GET it names the fields of the answer. */
+export const FIELDS = "fields";
+
+/**
+ * @param paths `vms.name,vms.definition.cpus,nextPageToken`
+ * @throws RoostError `invalid` for a field that does not exist
+ */
+export function maskOf(type: protobuf.Type, paths: string): Mask {
+  const mask: Mask = new Map();
+  for (const path of paths.split(",")) addTo(mask, type, path.split("."), path);
+  return mask;
 }
 
-function fieldToJson(field: protobuf.Field, value: unknown): unknown {
-  if (field.repeated) return ((value ?? []) as unknown[]).map((one) => oneToJson(field, one));
-  if (field.map) return Object.fromEntries(Object.entries(value ?? {}).map(([key, one]) => [key, oneToJson(field, one)]));
-  if (value !== null) return oneToJson(field, value);
+function addTo(mask: Mask, type: unknown, [name = "", ...rest]: readonly string[], path: string): void {
+  if (!(type instanceof protobuf.Type)) throw invalid(FIELDS, `${shown(path)}: there is no such field`);
+  const field = fieldOf(type, camelCase(name));
+  if (field === undefined) throw invalid(FIELDS, `${shown(path)}: there is no such field${didYouMean(name, Object.keys(type.fields))}`);
+  const inner = mask.get(field) ?? new Map<protobuf.Field, Mask | null>();
+  if (rest.length > 0) addTo(inner, field.resolvedType, rest, path);
+  mask.set(field, rest.length === 0 || mask.get(field) === null ? null : inner);
+}
+
+/** @param message as a service returns it, with fields left out */
+export function toJson(type: protobuf.Type, message: object, mask: Mask | null = null): Record<string, unknown> {
+  const given = message as Record<string, unknown>;
+  const json: Record<string, unknown> = {};
+  for (const field of mask?.keys() ?? type.fieldsArray)
+    json[field.name] = fieldToJson(field, given[field.name] ?? null, mask?.get(field) ?? null);
+  return json;
+}
+
+function fieldToJson(field: protobuf.Field, value: unknown, mask: Mask | null): unknown {
+  if (field.repeated) return ((value ?? []) as unknown[]).map((one) => oneToJson(field, one, mask));
+  if (field.map) return Object.fromEntries(Object.entries(value ?? {}).map(([key, one]) => [key, oneToJson(field, one, mask)]));
+  if (value !== null) return oneToJson(field, value, mask);
   return field.resolvedType instanceof protobuf.Type || field.partOf !== null ? null : EMPTY[kindOf(field)];
 }
 
-function oneToJson({ type, resolvedType }: protobuf.Field, value: unknown): unknown {
-  if (resolvedType instanceof protobuf.Type) return toJson(resolvedType, value as object);
+function oneToJson({ type, resolvedType }: protobuf.Field, value: unknown, mask: Mask | null): unknown {
+  if (resolvedType instanceof protobuf.Type) return toJson(resolvedType, value as object, mask);
   if (type === "bytes") return Buffer.from(value as Uint8Array).toString("base64");
   // As in protocol buffers, a whole number has no fraction.
   return typeof value === "number" && type !== "double" && type !== "float" ? Math.trunc(value) : value;

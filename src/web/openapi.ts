@@ -5,7 +5,7 @@ import { VERSION } from "../base/version.ts";
 import { comments } from "../gen/comments.ts";
 import { EVENTS_PATH } from "./events.ts";
 import { isFile, RAW } from "./file.ts";
-import { shortNames, typesOf } from "./json.ts";
+import { FIELDS, shortNames, typesOf } from "./json.ts";
 import { hasBody, PREFIX, type Route, ROUTES } from "./routes.ts";
 import { TUS_BYTES, TUS_VERSION } from "./tus.ts";
 
@@ -120,6 +120,13 @@ const PROBLEM: Schema = {
   },
 };
 
+const FIELDS_PARAMETER = {
+  name: FIELDS,
+  in: "query",
+  schema: { type: "string" },
+  description: "The answer has only these fields: `vms.name,vms.definition.cpus,nextPageToken`.",
+};
+
 function operation({ name: operationId, verb, segments, path }: Route, schemas: Schemas): object {
   const [, service = "", name = ""] = /^\/roost\.v1\.(\w+)\/(\w+)$/.exec(path) ?? [];
   const { request, response } = typesOf(path);
@@ -129,6 +136,7 @@ function operation({ name: operationId, verb, segments, path }: Route, schemas: 
   const parameters = [
     ...inPath.map((field) => ({ name: field, in: "path", required: true, schema: fieldSchema(request.fields[field]!, schemas) })),
     ...(hasBody(verb) ? [] : others.map((field) => ({ name: field.name, in: "query", schema: fieldSchema(field, schemas) }))),
+    ...(verb === "GET" && !isFile(response) && !path.includes("/Watch") ? [FIELDS_PARAMETER] : []),
     ...(isChange ? [{ name: "Idempotency-Key", in: "header", schema: { type: "string" }, description: "The same as requestId." }] : []),
   ];
   const body = { type: "object", properties: propertiesOf(others, schemas), additionalProperties: false };

@@ -7,7 +7,7 @@ import { invalid, RoostError } from "../base/errors.ts";
 import type { Method } from "../base/rpc/grpc-server.ts";
 import { EVENTS_PATH, resumedFrom, sendEvents } from "./events.ts";
 import { type Exchange, infoOf, readBody, sendJson } from "./exchange.ts";
-import { encodeRequest, type MethodTypes, parseBody, toJson, typesOf } from "./json.ts";
+import { encodeRequest, FIELDS, type Mask, maskOf, type MethodTypes, parseBody, toJson, typesOf } from "./json.ts";
 import { isFile, sendFile } from "./file.ts";
 import { findRoute, type FoundRoute, hasBody, PREFIX } from "./routes.ts";
 
@@ -32,6 +32,13 @@ function valuesIn(query: URLSearchParams, key: string): string | string[] {
   return all.length === 1 ? (all[0] ?? "") : all;
 }
 
+/** Takes the mask out of the query, because it is no field of the request. */
+function takeMask(query: URLSearchParams, { response }: MethodTypes): Mask | null {
+  const paths = query.getAll(FIELDS);
+  query.delete(FIELDS);
+  return paths.length === 0 ? null : maskOf(response, paths.join(","));
+}
+
 const OPENAPI = `${PREFIX}/openapi.json`;
 
 /** Answers a request under `PREFIX`. Throws what the caller has to be told, as long as nothing was sent. */
@@ -47,6 +54,7 @@ export async function answerRest(calls: Calls, exchange: Exchange): Promise<void
   const method = calls.methods.get(path);
   const info = infoOf(exchange, path);
   try {
+    const mask = method?.kind === "unary" && found.route.verb === "GET" ? takeMask(exchange.url.searchParams, types) : null;
     const request = decodedBy(method, await requestOf(exchange, found, types));
     if (method?.kind === "stream") {
       const answers = method.call(request, info);
@@ -55,7 +63,7 @@ export async function answerRest(calls: Calls, exchange: Exchange): Promise<void
         : await sendEvents(calls, exchange, { path, answers, type: types.response });
     }
     if (method?.kind !== "unary") throw new Error(`${path} cannot be called over REST`);
-    sendJson(exchange, 200, toJson(types.response, (await method.call(request, info)) as object));
+    sendJson(exchange, 200, toJson(types.response, (await method.call(request, info)) as object, mask));
   } catch (thrown) {
     throw calls.faultOf(thrown, info);
   }

@@ -1,19 +1,25 @@
-/** The web page in Chromium over a large cluster in memory: `page [NODES] [VMS] [FOLDER for pictures]`, 1,000 and 10,000 by default. */
+/**
+ * The web page in Chromium over a large cluster in memory: `page [NODES] [VMS] [FOLDER for pictures]`, 1,000 and 10,000 by default. "agent" is the
+ * longest time for which the thread that serves the page stood still, "page" the same of the browser.
+ */
 import "../support/own-network.ts";
 import { loadavg } from "node:os";
 import { join } from "node:path";
+import { monitorEventLoopDelay } from "node:perf_hooks";
+import { setTimeout as sleep } from "node:timers/promises";
 import { definition } from "../state/log.ts";
-import { site } from "../support/browser.ts";
+import { settled, site } from "../support/browser.ts";
 import { livingCluster } from "../support/living.ts";
 
 const [nodes = "1000", count = "10000", pictures] = process.argv.slice(2);
 const BATCH = 500;
 const ROUNDS = 3;
+const CHANGES = { eachSecond: 200, together: 10, forMs: 5_000 };
 
 const cluster = await livingCluster(Number(nodes), 16_384);
 const vms = Array.from({ length: Number(count) }, (_, i) => ({
   id: cluster.server.newId(),
-  definition: definition(`vm${i}`),
+  definition: definition(`vm${i}`, { memoryMib: [256, 512, 1_024, 2_048][i % 4]! }),
   hold: false,
   nodeId: null,
   power: "on" as const,
@@ -22,33 +28,94 @@ for (let i = 0; i < vms.length; i += BATCH) {
   await cluster.store.propose({ type: "vm.create", vms: vms.slice(i, i + BATCH) }, { actor: "bench" });
   await cluster.live();
 }
+await cluster.create({ large: 15_000 });
+await cluster.die(cluster.nodeIds.at(-1)!);
 const ends: (() => unknown)[] = [];
 const web = await site({ teardown: (end) => void ends.push(end) }, cluster);
-const { page } = await web.open();
+const { page, complaints } = await web.open();
+await page.addInitScript(
+  `longestMs = 0; new PerformanceObserver((list) => (longestMs = Math.max(longestMs, ...list.getEntries().map((one) => one.duration)))).observe({ type: "longtask" })`,
+);
+const stalls = monitorEventLoopDelay();
+stalls.enable();
 
-async function measure(what: string, work: (round: number) => Promise<unknown>): Promise<void> {
+/** @param work returns its time, ms */
+async function measure(what: string, work: (round: number) => Promise<number>, rounds = ROUNDS): Promise<void> {
+  stalls.reset();
+  await page.evaluate("longestMs = 0");
+  const before = performance.eventLoopUtilization();
   const timesMs: number[] = [];
-  for (let round = 0; round < ROUNDS; round++) {
-    const beganMs = performance.now();
-    await work(round);
-    timesMs.push(Math.round(performance.now() - beganMs));
-  }
-  console.log(`${what.padEnd(10)} ${timesMs.join(" ")} ms, load ${loadavg()[0]!.toFixed(1)}`);
-  if (pictures !== undefined) await page.screenshot({ path: join(pictures, `${what}.png`) });
+  for (let round = 0; round < rounds; round++) timesMs.push(Math.round(await work(round)));
+  const busy = Math.round(performance.eventLoopUtilization(before).utilization * 100);
+  const still = `agent ${Math.round(stalls.max / 1e6)} ms (${busy} % busy), page ${await page.evaluate<number>("longestMs")} ms`;
+  console.log(`${what.padEnd(18)} ${`${timesMs.join(" ")} ms`.padEnd(20)} ${still}, load ${loadavg()[0]!.toFixed(1)}`);
+  if (pictures !== undefined) await page.screenshot({ path: join(pictures, `${what.replaceAll(/\W+/g, "-")}.png`) });
 }
 
-async function open(path: string, shown: string): Promise<void> {
+/** From the first request until all is drawn. */
+async function open(path: string): Promise<number> {
   await page.goto(web.origin + path);
-  await page.waitForSelector(shown);
+  await settled(page);
+  return await page.evaluate<number>("performance.now()");
 }
 
-await measure("overview", () => open("/", "h1:has-text('VMs')"));
-await measure("nodes", () => open("/nodes", "tbody a"));
-await measure("vms", () => open("/vms", "tbody a"));
-await measure("filter", async (round) => {
-  const name = `vm${vms.length - 1 - round}`;
-  await page.fill("input[type=search].filter", name);
-  await page.waitForSelector(`a:text-is('${name}')`);
-});
+/** From the key to the frame after the one that shows the VM, by the browser's clock. */
+function filter(name: string): Promise<number> {
+  return page.evaluate<number>(`(async () => {
+    const frame = () => new Promise(requestAnimationFrame);
+    const beganMs = performance.now();
+    const field = document.querySelector(".filter");
+    field.value = "${name}";
+    field.dispatchEvent(new Event("input"));
+    do await frame();
+    while (document.querySelector("tbody a")?.textContent !== "${name}");
+    await frame();
+    return performance.now() - beganMs;
+  })()`);
+}
+
+/** Returns how long the frames took at most. */
+async function change(): Promise<number> {
+  const frames = page.evaluate<number>(`(async () => {
+    let longestMs = 0;
+    for (const endMs = performance.now() + ${CHANGES.forMs}; performance.now() < endMs; ) {
+      const beganMs = performance.now();
+      await new Promise(requestAnimationFrame);
+      longestMs = Math.max(longestMs, performance.now() - beganMs);
+    }
+    return longestMs;
+  })()`);
+  const beganMs = performance.now();
+  for (let done = 0; performance.now() - beganMs < CHANGES.forMs;) {
+    for (const end = done + CHANGES.together; done < end; done++) {
+      const { id: vmId, definition } = cluster.store.state.vms.get(vms[done % vms.length]!.id)!;
+      await cluster.store.propose({ type: "vm.protect", vmId, protected: definition.protected !== true }, { actor: "bench" });
+    }
+    await sleep(Math.max(0, beganMs + (done / CHANGES.eachSecond) * 1_000 - performance.now()));
+  }
+  return await frames;
+}
+
+const PAGES = {
+  overview: "/",
+  nodes: "/nodes",
+  node: "/nodes/n7",
+  where: "/vms/vm7?tab=where",
+  waiting: "/vms/large?tab=where",
+  "what-if": "/what-if?do=fail n2; drain n3; add 20 vm3",
+  failovers: "/failovers",
+  tasks: "/tasks",
+  events: "/events",
+  vms: "/vms",
+};
+for (const [what, path] of Object.entries(PAGES)) await measure(what, () => open(path), what === "vms" ? ROUNDS : 1);
+console.log(`${await page.locator("tbody tr").count()} rows are drawn`);
+await measure("filter", (round) => filter(`vm${vms.length - 1 - round}`));
+console.log(`The longest frame, with ${CHANGES.eachSecond} changes a second:`);
+for (const what of ["vms", "overview", "nodes", "waiting", "events"] as const) {
+  await open(PAGES[what]);
+  await measure(`${what}, changing`, change, 1);
+}
+for (const complaint of complaints) console.log(complaint);
 for (const end of ends) await end();
 process.exit(0);

@@ -45,6 +45,19 @@ t.test("by example", async (t) => {
   ]);
 });
 
+t.test("in a large cluster only the nearest nodes are searched, and each of the others when it is asked for", async (t) => {
+  // 2500 / 100 nodes: n0 fits, and n1 to n25 are searched.
+  const cluster = Array.from({ length: 100 }, (_, i) => `node n${i} cpus=8 memory=${1000 - i}\n`).join("");
+  const why = (node: string) => runSchedulerExplain(cluster, "vm x cpus=1 memory=1000\n", "x", node).json.whyNot;
+  const all = why("all");
+  t.equal(all.length, 100);
+  t.match(
+    [all[0], all[1], all[25], all[26]],
+    [{ fits: true }, { node: "n1", possible: true }, { node: "n25", possible: true }, { node: "n26", possible: false }],
+  );
+  t.match(why("n99"), [{ possible: true }]);
+});
+
 t.test("two at once where one is not enough, and what else would do", async (t) => {
   const cluster =
     "node n1 cpus=8 memory=1000\nnode n2 cpus=8 memory=650\nvm a cpus=1 memory=300 node=n1\nvm b cpus=1 memory=300 node=n1\nvm c cpus=1 memory=300 node=n1\n";

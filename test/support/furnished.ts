@@ -1,10 +1,30 @@
 /** Something for each list of the web page to show, in a cluster in memory. */
+import type { UsageSource } from "../../src/agent/usage/meter.ts";
+import type { Rates } from "../../src/model/usage.ts";
+import type { Vm } from "../../src/model/vm.ts";
 import type { Command } from "../../src/state/commands.ts";
 import { alertService } from "../../src/api/services/alert.ts";
 import { vdcService } from "../../src/api/services/vdc.ts";
 import { vmService } from "../../src/api/services/vm.ts";
 import { definition, diskIn } from "../state/log.ts";
 import type { LivingCluster } from "./living.ts";
+
+/** Waves, so that charts and meters have something to draw. Only the first node answers. */
+function madeUsage({ store }: LivingCluster): UsageSource {
+  const ratesAt = (step: number): Rates => {
+    const share = 0.35 + 0.2 * Math.sin(step / 40) + 0.08 * Math.sin(step / 7) + 0.04 * Math.sin(step);
+    const rate = share * 2 ** 24;
+    const memoryBytes = 2 ** 30 + share * 2 ** 28;
+    return { cpuPercent: share * 100, memoryBytes, diskReadRate: 0, diskWriteRate: rate * share, netRxRate: rate, netTxRate: 0 };
+  };
+  const used = ({ id: vmId, number }: Vm) =>
+    ({ total: { vmId, cpus: 1 }, rates: ratesAt(number * 31) }) as ReturnType<UsageSource["vms"]>[0];
+  return {
+    node: () => null,
+    vms: () => [...store.state.vms.values()].map(used),
+    since: (_vmId, fromMs) => Array.from({ length: 360 }, (_, i) => ({ atMs: fromMs + (i * (Date.now() - fromMs)) / 360, ...ratesAt(i) })),
+  };
+}
 
 /** @param text stands wherever people can write what they like */
 export async function furnish(cluster: LivingCluster, text = "the people of the shop"): Promise<void> {
@@ -25,6 +45,7 @@ export async function furnish(cluster: LivingCluster, text = "the people of the 
   await cluster.live();
   await vmService.DeleteVm({ vm: "old", now: false, revision: 0, requestId: "" }, cluster.as());
   await cluster.live();
+  cluster.server.hooks.usage = madeUsage(cluster);
   const problem = {
     code: "pool",
     severity: "warning",

@@ -39,6 +39,7 @@ const PATHS = [
   "/tasks",
   "/tasks/t1",
   "/events",
+  "/proof",
   "/failovers",
   "/failovers/gone",
   "/nowhere",

@@ -115,6 +115,20 @@ t.test("requests and answers are JSON, and each wrong field is named", async (t)
   t.match(await call("DELETE", "/api/v1/vms/web", { cookie }), { status: 200, body: { vm: { desired: "deleted" } } });
 });
 
+t.test("an answer has only the fields that were asked for", async (t) => {
+  const { call, login } = await webDoor(t, await testCluster());
+  const cookie = await login();
+  await call("POST", "/api/v1/vms", { cookie }, { definitions: [{ name: "web", cpus: 2, memoryMib: 128 }] });
+  const only = async (fields: string): Promise<unknown> => (await call("GET", `/api/v1/vms?fields=${fields}`, { cookie })).body;
+  t.strictSame(await only("vms.name,vms.definition.memory_mib,nextPageToken"), {
+    vms: [{ name: "web", definition: { memoryMib: 128 } }],
+    nextPageToken: "",
+  });
+  for (const fields of ["vms,vms.name", "vms.name&fields=vms"]) t.strictSame(await only(fields), await only("vms"), fields);
+  t.match(await only("vms.nmae"), { status: 400, detail: /vms.nmae.*did you mean.*name/i });
+  for (const fields of ["", "vms.name.first", "__proto__"]) t.match(await only(fields), { status: 400 }, fields);
+});
+
 t.test("pages of other sites are refused, whatever cookie the browser sends", async (t) => {
   const { call, login, port } = await webDoor(t, await testCluster());
   const cookie = await login();

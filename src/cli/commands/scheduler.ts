@@ -310,7 +310,17 @@ function whyNotText(answers: readonly WhyNot__Output[]): string {
   return table(
     ["NODE", "FITS", "WHAT WOULD HAVE TO CHANGE"],
     answers.flatMap((one) => [
-      [one.node, one.fits ? "yes" : "no", one.fits ? "" : one.possible ? setText(one.changes) : "no known change would help"],
+      [
+        one.node,
+        one.fits ? "yes" : "no",
+        one.fits
+          ? ""
+          : one.possible
+            ? setText(one.changes)
+            : one.exact
+              ? "no known change would help"
+              : `the search ended early: try --why-not ${one.node}`,
+      ],
       ...one.alternatives.map((set) => ["", "", `or ${setText(set.changes)}`]),
     ]),
   ).replaceAll(/^- +- +or /gm, (found) => " ".repeat(found.length - 3) + "or ");

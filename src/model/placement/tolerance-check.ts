@@ -5,8 +5,9 @@
 import { limitsOf, nodeUsage, replaceVm, usageOf } from "./capacity.ts";
 import type { Usage } from "./capacity.ts";
 import type { Node } from "../node.ts";
+import { awaitedHome } from "../outage.ts";
 import { isPinned } from "./pinning.ts";
-import { PLACEMENT_CHECKS, checkPlacement, settingsOf } from "./placement.ts";
+import { PLACEMENT_CHECKS, checkPlacement, localPool, poolsOf, settingsOf } from "./placement.ts";
 import { isBetweenVms, isMust, policiesOf } from "./policy.ts";
 import { homelessVms, mortalNodes, mortalZones, smallerLossesCount, vmsAtRiskOn } from "./tolerance.ts";
 import type { Evidence, Losses, ToleranceProof } from "./tolerance.ts";
@@ -147,25 +148,40 @@ function alike(view: View, vms: readonly Vm[]): { nodes: Node[]; memoryMib: numb
   const context = { view, settings: settingsOf(view) };
   const fixed = PLACEMENT_CHECKS.filter(({ kind }) => kind === "fixed");
   const groups = new Map<string, { nodes: Node[]; memoryMib: number; cpus: number; example: Vm }>();
-  const known = new Map<string, Node[]>();
-  const nodesFor = (vm: Vm): Node[] => {
-    const { name: _, memoryMib: _memory, cpus: _cpus, ...rest } = vm.definition;
-    // Everything on which the checks of rows can depend, except the node.
-    const key = JSON.stringify([rest, vm.homeNodeId, view.policies.size === 0 ? "" : vm.id]);
+  const known = new Map<string, { nodes: Node[]; key: string }>();
+  const nodesFor = (vm: Vm): { nodes: Node[]; key: string } => {
     const asked = { ...vm, desired: { ...vm.desired, nodeId: null } };
-    const allows = (node: Node): boolean => node.state === "ready" && fixed.every((link) => link.check(context, asked, node) === null);
-    const found = known.get(key) ?? [...view.nodes.values()].filter(allows);
-    known.set(key, found);
+    const facts = factsOf(view, asked);
+    let found = known.get(facts);
+    if (found === undefined) {
+      const allows = (node: Node): boolean => node.state === "ready" && fixed.every((link) => link.check(context, asked, node) === null);
+      const nodes = [...view.nodes.values()].filter(allows);
+      known.set(facts, (found = { nodes, key: nodes.map(({ id }) => id).join(" ") }));
+    }
     return found;
   };
   for (const vm of vms) {
-    const nodes = nodesFor(vm);
-    const key = nodes.map(({ id }) => id).join(" ");
+    const { nodes, key } = nodesFor(vm);
     const group = groups.get(key) ?? { nodes, memoryMib: 0, cpus: 0, example: vm };
     const { memoryMib, cpus } = sizeOf(vm);
     groups.set(key, { ...group, memoryMib: Math.max(group.memoryMib, memoryMib), cpus: Math.max(group.cpus, cpus) });
   }
   return [...groups.values()];
+}
+
+/**
+ * Everything on which the checks of rows can depend, except the node. What differs from VM to VM and decides nothing is left out, or each VM would be
+ * checked on each node. A new field of the definition counts until it is named here.
+ */
+function factsOf(view: View, vm: Vm): string {
+  const { definition } = vm;
+  const unused = { name: 0, memoryMib: 0, cpus: 0, description: 0, context: 0, labels: 0, disks: 0 };
+  return JSON.stringify([
+    { ...definition, ...unused, nics: definition.nics.map(({ bridge }) => bridge) },
+    poolsOf(definition),
+    localPool(view, definition) === null ? awaitedHome(view, vm) : [vm.homeNodeId, awaitedHome(view, vm)],
+    policiesOf(view, vm.id).map(({ id }) => id),
+  ]);
 }
 
 /** Sum of the `count` largest. */

@@ -1,16 +1,19 @@
 /** What happened in the cluster, the newest first. New events come by themselves. */
-import { useComputed, useSignal } from "@preact/signals";
+import { computed, useSignal } from "@preact/signals";
 import type { JSX } from "preact";
 import { useEffect } from "preact/hooks";
 import { Ghost } from "../parts/basics.tsx";
+import { Filter, filter, matches } from "../parts/filter.tsx";
 import { query, refine } from "../place.ts";
-import { cluster, listen } from "../store.ts";
-import { type Event, eventsSince } from "../stream.ts";
-import { moment } from "../text.ts";
+import { gathered, listen, nodes, vms } from "../store.ts";
+import { type Event, eventsSince, latestRevision } from "../stream.ts";
+import { inGib, moment } from "../text.ts";
 
 /** So many revisions back the page begins. */
 const BACK = 1_000;
-const MOST_ROWS = 300;
+const MOST_ROWS = 100;
+/** Most events are of this kind, and say nothing that the others do not say. */
+const STEPS = /^(job\.(sent|done|skipped)|task\.(created|started|done))$/;
 /** Older ones are forgotten, so that the page can stay open for days. */
 const MOST_KEPT = 5_000;
 
@@ -18,47 +21,89 @@ function keyOf({ revision, position }: Event): string {
   return `${revision}.${position}`;
 }
 
+/** The colour of an event that somebody should see. */
+function toneOf({ kind, message }: Event): string | undefined {
+  if (/failed|unknown|diverged/.test(kind) || (kind.endsWith(".state") && /→ (failed|unknown|unreachable|fenced)/.test(message)))
+    return "st bad";
+  return /^(alert\.began|vm\.pending|vm\.frozen)$/.test(kind) ? "st wait" : undefined;
+}
+
+/** These messages are not clear without their kind, which a phone does not show. */
+function textOf({ kind, message }: Event): string {
+  const [, step] = /^(?:task|job|failover|fence)\.(.*)/.exec(kind) ?? [];
+  return `${step === undefined ? "" : `${step}: `}${kind === "vm.desired" ? "asked for: " : ""}${inGib(message)}`;
+}
+
+/** The page of what it is about, if that is still there. */
+function Subject({ event: { subjectId, subjectName } }: { event: Event }): JSX.Element {
+  const href = vms.value.has(subjectId)
+    ? `/vms/${subjectId}`
+    : nodeIds.value.has(subjectId)
+      ? `/nodes/${subjectId}`
+      : /^t\d+$/.test(subjectId)
+        ? `/tasks/${subjectId}`
+        : null;
+  return href === null ? <>{subjectName}</> : <a href={href}>{subjectName}</a>;
+}
+
+const nodeIds = computed(() => new Set(nodes.value.map(({ id }) => id)));
+
 export function EventList(): JSX.Element {
   const events = useSignal<readonly Event[] | null>(null);
-  const filter = useComputed(() => (query.value.get("q") ?? "").toLowerCase());
+  /** What is shown while the list stands still. */
+  const held = useSignal<readonly Event[] | null>(null);
   useEffect(() => {
-    const revision = cluster.value?.read?.revision ?? 0;
-    // Events that are no longer kept cannot be asked for: then all that are kept are read.
-    void eventsSince(Math.max(1, revision - BACK))
-      .catch(() => eventsSince(0))
-      .catch(() => [])
-      .then((past) => {
-        // Some may have been told meanwhile.
-        const told = events.value ?? [];
-        const known = new Set(told.map(keyOf));
-        events.value = [...told, ...past.toReversed().filter((event) => !known.has(keyOf(event)))].slice(0, MOST_KEPT);
-      });
-    return listen((event) => (events.value = [event, ...(events.value ?? [])].slice(0, MOST_KEPT)));
+    /** The oldest first. Null until the past is read. */
+    let past: Event[] | null = null;
+    const told: Event[] = [];
+    const draw = gathered(async () => {
+      // Events that are no longer kept cannot be asked for: then all that are kept are read.
+      past ??= await eventsSince(Math.max(1, latestRevision() - BACK))
+        .catch(() => eventsSince(0))
+        .catch(() => []);
+      const last = past.at(-1)?.revision ?? 0;
+      past = past.concat(told.splice(0).filter(({ revision }) => revision > last)).slice(-MOST_KEPT);
+      events.value = past.toReversed();
+    });
+    draw();
+    return listen((event) => {
+      told.push(event);
+      draw();
+    });
   }, []);
-  const shown = (events.value ?? []).filter((event) =>
-    [event.kind, event.subjectName, event.message, event.actor].some((text) => text.toLowerCase().includes(filter.value)),
+  const hasJobs = query.value.has("jobs");
+  const shown = (held.value ?? events.value ?? []).filter(
+    (event) => (hasJobs || !STEPS.test(event.kind)) && matches([event.kind, event.subjectName, event.message, event.actor]),
   );
   return (
     <>
       <h1>Events</h1>
       <div class="stack">
-        <input
-          class="filter"
-          type="search"
-          aria-label="Filter"
-          placeholder="Filter: a name, vm.state, a user"
-          value={filter.value}
-          onInput={(event) => refine({ q: event.currentTarget.value })}
-        />
+        <div class="head">
+          <Filter by="a name, vm.state, a user" />
+          <label class="acts">
+            <input type="checkbox" checked={hasJobs} onChange={() => refine({ jobs: hasJobs ? null : "1" })} />
+            Each step of tasks
+          </label>
+          <label class="acts">
+            <input
+              type="checkbox"
+              checked={held.value !== null}
+              onChange={() => (held.value = held.value === null ? events.value : null)}
+            />
+            Hold still
+          </label>
+        </div>
         {events.value === null && <Ghost />}
         {events.value !== null && shown.length === 0 && (
-          <p>{filter.value === "" ? "Nothing has happened lately." : "No event matches this filter."}</p>
+          <p>{filter.value === "" ? "Nothing has happened lately." : "None of the latest events matches this filter."}</p>
         )}
         {shown.length > 0 && (
           <table class="events">
             <thead>
               <tr>
                 <th>When</th>
+                <th>About</th>
                 <th>What</th>
                 <th class="lo">Kind</th>
                 <th class="lo">By</th>
@@ -68,13 +113,16 @@ export function EventList(): JSX.Element {
               {shown.slice(0, MOST_ROWS).map((event) => (
                 <tr key={keyOf(event)}>
                   <td>
-                    <time title={new Date(event.atMs).toLocaleString()}>{event.atMs === 0 ? "–" : moment(event.atMs)}</time>
+                    <time class="soft">{event.atMs === 0 ? "–" : moment(event.atMs, "second")}</time>
                   </td>
-                  <td>
-                    <b>{event.subjectName}</b> {event.message}
+                  <td class="clip">
+                    <Subject event={event} />
                   </td>
-                  <td class="lo">{event.kind}</td>
-                  <td class="lo">{event.actor}</td>
+                  <td class="what">
+                    <span class={toneOf(event)}>{textOf(event)}</span>
+                  </td>
+                  <td class="lo soft">{event.kind}</td>
+                  <td class="lo soft clip">{event.actor}</td>
                 </tr>
               ))}
             </tbody>
@@ -82,7 +130,7 @@ export function EventList(): JSX.Element {
         )}
         {shown.length > MOST_ROWS && (
           <p class="soft">
-            The newest {MOST_ROWS} of {shown.length}. All that are kept: <code>roost events --from 1</code>
+            The newest {MOST_ROWS}. The filter also finds older ones. All that are kept: <code>roost events --from 1</code>
           </p>
         )}
       </div>

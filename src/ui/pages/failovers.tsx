@@ -1,13 +1,13 @@
 /** What happened after a node died: each VM's way back, against the time that the settings promise. It draws itself while it happens. */
 import type { JSX } from "preact";
 import type { ListFailoversResponse__Output } from "../../gen/roost/v1/cluster.ts";
-import { doneAfter, type Failover, type Loss, lossesOf, startedAfter, stepsOf } from "../failovers.ts";
-import { Ghost, Refused, State } from "../parts/basics.tsx";
-import { nodes, useReading } from "../store.ts";
-import { count, moment, names, seconds } from "../text.ts";
-
-/** Room at the right end of the lanes, as a share of the longest time. */
-const SPARE = 1.05;
+import { doneAfter, type Failover, type Loss, lossesOf, lossText, startedAfter, stepsOf } from "../failovers.ts";
+import { eachOf, useForecasts } from "../losses.ts";
+import { Ghost, NodeName, Refused, Since, State } from "../parts/basics.tsx";
+import { type Lane, Lanes } from "../parts/lanes.tsx";
+import { type Node, nodes, useReading, vmsByNode } from "../store.ts";
+import { byName, moment, names, seconds } from "../text.ts";
+import { ProofSection } from "./proof.tsx";
 
 const PROOFS: Readonly<Record<string, string>> = {
   expiry: "its time ran out",
@@ -20,18 +20,26 @@ export function Failovers({ name }: { name: string }): JSX.Element {
   const { value, refusal } = useReading<ListFailoversResponse__Output>("/failovers", ["vm", "node"]).value;
   if (value === null) return refusal === null ? <Waiting /> : <Refused what="The failovers could not be read." refusal={refusal} />;
   const losses = lossesOf(value.failovers);
-  const shown = name === "" ? losses[0] : losses.find(({ key }) => key === name);
-  const silent = nodes.value.filter((node) => node.state === "unreachable");
+  const isProven = (node: Node): boolean => losses.some((loss) => loss.node === node.name && loss.atMs + loss.proofMs >= node.stateSinceMs);
+  const silent = nodes.value
+    .filter((node) => node.state === "unreachable" && !isProven(node))
+    .toSorted((a, b) => b.stateSinceMs - a.stateSinceMs);
+  const drawn = name === "" ? silent.find((node) => node.vms > 0 && node.stateSinceMs > (losses[0]?.atMs ?? 0)) : undefined;
+  const others = silent.filter((node) => node !== drawn).map((node) => node.name);
+  const shown = drawn !== undefined ? undefined : name === "" ? losses[0] : losses.find(({ key }) => key === name);
   return (
     <>
-      {silent.map((node) => (
-        <p key={node.id} class="note" role="status">
-          <b class="st wait">{node.name} is silent.</b> Its VMs start elsewhere as soon as it is proven that they do not run there any more.{" "}
-          {node.waits}
+      {others.length > 0 && (
+        <p class="note" role="status">
+          <b class="st wait">
+            {names(others)} {others.length === 1 ? "is" : "are"} silent.
+          </b>{" "}
+          VMs start elsewhere as soon as it is proven that they do not run there any more.
         </p>
-      ))}
-      {shown === undefined ? <Nothing isGone={name !== ""} /> : <OneLoss loss={shown} />}
+      )}
+      {drawn !== undefined ? <Silence node={drawn} /> : shown !== undefined ? <OneLoss loss={shown} /> : <Nothing isGone={name !== ""} />}
       <Earlier losses={losses.filter((loss) => loss !== shown)} />
+      {name === "" && drawn === undefined && shown === undefined && <ProofSection />}
     </>
   );
 }
@@ -59,15 +67,38 @@ function Nothing({ isGone }: { isGone: boolean }): JSX.Element {
   );
 }
 
-function sentence({ node, vms }: Loss): string {
-  const [first] = vms;
-  const running = vms.filter((vm) => vm.startedMs > 0);
-  const open = vms.filter((vm) => vm.startedMs === 0).map((vm) => vm.vmName);
-  if (first?.proofKind === "release")
-    return `${first.vmName} ended on ${node}${running.length > 0 ? ` and runs again on ${first.toNode}` : ", and starts again"}.`;
-  if (open.length === 0)
-    return vms.length === 1 ? `${node} died. ${first?.vmName ?? ""} runs again.` : `${node} died. All its ${vms.length} VMs run again.`;
-  return `${node} died. ${running.length} of its ${count(vms.length, "VM")} run again, ${names(open, 2)} ${open.length === 1 ? "is" : "are"} on the way.`;
+/** A node does not answer, and nothing proves yet that it is dead. The forecast says how it would go on. */
+function Silence({ node }: { node: Node }): JSX.Element {
+  const forecast = useForecasts(eachOf(node.name)).value?.[0];
+  const fates = new Map(forecast?.vms.map((fate) => [fate.vm, fate]));
+  const lanes = (vmsByNode.value.get(node.name) ?? []).toSorted(byName).map(({ name }) => {
+    const { to = "", why = "" } = fates.get(name) ?? {};
+    return { name, startedMs: null, state: <State shape="wait">{to === "" ? why || "waits" : `would start on ${to}`}</State> };
+  });
+  const atMs = node.silentSinceMs || node.stateSinceMs;
+  return (
+    <>
+      <div>
+        <h1 aria-live="polite">
+          <NodeName name={node.name} /> is silent. Its {lanes.length === 1 ? "VM waits" : `${lanes.length} VMs wait`} for the proof that it
+          is off.
+        </h1>
+        <p class="soft">
+          Its last sign of life was <Since ms={atMs} /> ago. If it answers in time, nothing moves.
+        </p>
+      </div>
+      {forecast !== undefined && (
+        <Lanes
+          atMs={atMs}
+          silentMs={node.stateSinceMs - atMs}
+          proofMs={forecast.proofMs}
+          isProven={false}
+          budgetMs={forecast.budgetMs}
+          lanes={lanes}
+        />
+      )}
+    </>
+  );
 }
 
 function OneLoss({ loss }: { loss: Loss }): JSX.Element {
@@ -76,14 +107,20 @@ function OneLoss({ loss }: { loss: Loss }): JSX.Element {
   return (
     <>
       <div>
-        <h1 aria-live="polite">{sentence(loss)}</h1>
+        <h1 aria-live="polite">{lossText(loss)}</h1>
         <p class="soft">
           {moment(loss.atMs)}
           {done === null ? "" : `, all were started ${seconds(done)} after the last sign of life`}
-          {loss.budgetMs > 0 ? `; the budget is ${seconds(loss.budgetMs)}.` : "."}
+          {loss.budgetMs > 0 ? `; the budget is ${seconds(loss.budgetMs)}.` : "."}{" "}
+          <a href={`/failovers/${encodeURIComponent(loss.key)}`}>Link to this one</a>
         </p>
       </div>
-      <Lanes loss={loss} />
+      <Lanes
+        {...loss}
+        silentMs={first === undefined || first.proofKind === "release" ? 0 : first.suspectMs - loss.atMs}
+        isProven
+        lanes={loss.vms.map(laneOf)}
+      />
       <div class="two">
         <section class="stack">
           <h2>Why no VM ran twice</h2>
@@ -132,69 +169,21 @@ function safety({ node, vms }: Loss): string {
   }
 }
 
-function Lanes({ loss }: { loss: Loss }): JSX.Element {
-  const now = Math.max(...loss.vms.map((vm) => startedAfter(vm) ?? 0));
-  const longest = Math.max(loss.budgetMs, loss.proofMs, now, 1) * SPARE;
-  const at = (ms: number): string => `${((ms / longest) * 100).toFixed(2)}%`;
-  const [first] = loss.vms;
-  const silentMs = first === undefined ? 0 : first.suspectMs - first.lastHeartbeatMs;
-  const hasProof = first?.proofKind !== "release";
-  return (
-    <section class="stack" aria-label="Time lines">
-      <ul class="lanes">
-        <li aria-hidden="true">
-          <span />
-          <div class="lane axis">
-            {hasProof && <Mark x={at(0)} kind="at first lo" text="last sign of life" />}
-            {hasProof && silentMs / longest > 0.15 && (loss.proofMs - silentMs) / longest > 0.25 && (
-              <Mark x={at(silentMs)} kind="at first lo" text={`${seconds(silentMs)}, silent`} />
-            )}
-            {hasProof && <Mark x={at(loss.proofMs)} kind="at lo" text={`${seconds(loss.proofMs)}, proof`} />}
-            {loss.budgetMs > 0 && (loss.budgetMs - loss.proofMs) / longest > 0.09 && <Mark x={at(loss.budgetMs)} kind="at" text="budget" />}
-            {loss.budgetMs > 0 && <span class="end" style={{ "--x": at(loss.budgetMs) }} />}
-          </div>
-          <span />
-        </li>
-        {loss.vms.map((vm) => (
-          <Lane key={vm.vmId} vm={vm} loss={loss} silentMs={silentMs} at={at} />
-        ))}
-      </ul>
-    </section>
-  );
-}
-
-function Mark({ x, kind, text }: { x: string; kind: string; text: string }): JSX.Element {
-  return (
-    <span class={kind} style={{ "--x": x }}>
-      {text}
-    </span>
-  );
-}
-
-function Lane({ vm, loss, silentMs, at }: { vm: Failover; loss: Loss; silentMs: number; at: (ms: number) => string }): JSX.Element {
-  const started = startedAfter(vm);
-  return (
-    <li>
-      <span class="clip">
-        <a href={`/vms/${encodeURIComponent(vm.vmName)}`} title={vm.vmName}>
-          {vm.vmName}
-        </a>
-      </span>
-      <div class="lane">
-        <span style={{ "--x": "0%", "--w": at(silentMs) }} />
-        <span class="go" style={{ "--x": at(silentMs), "--w": at(loss.proofMs - silentMs) }} />
-        {started !== null && <span class="on" style={{ "--x": at(loss.proofMs), "--w": at(Math.max(0, started - loss.proofMs)) }} />}
-        {loss.budgetMs > 0 && <span class="end" style={{ "--x": at(loss.budgetMs) }} />}
-      </div>
-      {started === null ? (
-        <State shape={vm.toNode === "" ? "wait" : "go"}>{vm.toNode === "" ? "waits for a place" : `starts on ${vm.toNode}`}</State>
-      ) : (
-        <State shape="run">
-          runs on {vm.toNode} <span class="soft lo">after {seconds(started)}</span>
-        </State>
-      )}
-    </li>
-  );
+function laneOf(vm: Failover): Lane {
+  const startedMs = startedAfter(vm);
+  const state =
+    startedMs !== null ? (
+      <State shape="run">
+        runs on {vm.toNode} <span class="soft lo">after {seconds(startedMs)}</span>
+      </State>
+    ) : vm.toNode === "" ? (
+      <a class="st wait" href={`/vms/${encodeURIComponent(vm.vmName)}?tab=where`}>
+        waits for a place
+      </a>
+    ) : (
+      <State shape="go">starts on {vm.toNode}</State>
+    );
+  return { name: vm.vmName, startedMs, state };
 }
 
 function Earlier({ losses }: { losses: readonly Loss[] }): JSX.Element | null {

@@ -1,8 +1,8 @@
 /** One node: what it holds, and side by side what its death and what a drain would do to the same VMs. */
 import { useSignal } from "@preact/signals";
 import type { JSX } from "preact";
-import type { ForecastHaResponse__Output, HaForecast__Output } from "../../gen/roost/v1/ha.ts";
 import type { DrainNodeResponse__Output, DrainStep__Output } from "../../gen/roost/v1/node.ts";
+import { eachOf, type Forecast, useForecasts } from "../losses.ts";
 import { isGone, lookOfNode, roleOf } from "../node-state.ts";
 import { Ask } from "../parts/ask.tsx";
 import { Action, Ghost, Pair, Refused, Since, State } from "../parts/basics.tsx";
@@ -10,8 +10,8 @@ import { CapacityMap } from "../parts/capacity.tsx";
 import { useSending } from "../parts/forms.tsx";
 import { UsageCharts } from "../parts/usage-charts.tsx";
 import { capacityOf, memoryOf } from "../sizes.ts";
-import { hasQuorum, may, type Node, nodes, useReading, type Vm, vms, vmsByName } from "../store.ts";
-import { bytes, count, duration, memory, names, seconds } from "../text.ts";
+import { hasQuorum, may, type Node, nodes, useReading, type VmRow, vmsByName, vmsByNode } from "../store.ts";
+import { bytes, count, duration, inGib, inOrder, memory, names, seconds } from "../text.ts";
 
 export function NodePage({ name }: { name: string }): JSX.Element {
   const node = nodes.value.find((one) => one.name === name || one.id === name);
@@ -24,11 +24,10 @@ export function NodePage({ name }: { name: string }): JSX.Element {
         </p>
       </div>
     );
-  const here = [...vms.value.values()].filter((vm) => vm.node === node.name).toSorted((a, b) => memoryOf(b) - memoryOf(a));
   return (
     <>
       <Head node={node} />
-      <CapacityMap nodes={[node]} vmsOf={new Map([[node.name, here]])} kept={new Map()} loss={null} />
+      <CapacityMap nodes={[node]} vmsOf={vmsByNode.value} kept={new Map()} loss={null} />
       {!isGone(node) && (
         <div class="two">
           <Death node={node} />
@@ -107,12 +106,11 @@ function Head({ node }: { node: Node }): JSX.Element {
 }
 
 /** Both fates of a VM stand in the same line. */
-const byVm = (a: { vm: string }, b: { vm: string }): number => a.vm.localeCompare(b.vm, "en", { numeric: true });
+const byVm = (a: { vm: string }, b: { vm: string }): number => inOrder(a.vm, b.vm);
 
 function Death({ node }: { node: Node }): JSX.Element {
-  const path = `/ha/forecast?nodes=${encodeURIComponent(node.name)}`;
-  const { value, refusal } = useReading<ForecastHaResponse__Output>(path, ["node", "vm", "cluster.setting"]).value;
-  const forecast = value?.forecasts[0];
+  const { value, refusal } = useForecasts(eachOf(node.name));
+  const forecast = value?.[0];
   return (
     <section class="stack">
       <div>
@@ -141,7 +139,7 @@ function Death({ node }: { node: Node }): JSX.Element {
   );
 }
 
-function deathText(node: Node, { quorum, vms: all, recovers, budgetMs }: HaForecast__Output): string {
+function deathText(node: Node, { quorum, vms: all, recovers, budgetMs }: Forecast): string {
   if (!quorum) return `Without ${node.name} there is no majority, and nothing would be recovered.`;
   if (all.length === 0) return "Nothing runs here.";
   const which =
@@ -151,7 +149,7 @@ function deathText(node: Node, { quorum, vms: all, recovers, budgetMs }: HaForec
 
 /** A VM, what would become of it, and its size. */
 function Fate({ name, children }: { name: string; children: JSX.Element }): JSX.Element {
-  const vm: Vm | undefined = vmsByName.value.get(name);
+  const vm: VmRow | undefined = vmsByName.value.get(name);
   return (
     <tr>
       <td class="clip">
@@ -252,7 +250,7 @@ function drainText(steps: readonly DrainStep__Output[], inTheWay: readonly Drain
 function Move({ step: { action, to, reasons } }: { step: DrainStep__Output }): JSX.Element {
   if (action === "migrate") return <State shape="go">moves to {to}</State>;
   if (action === "restart") return <State shape="go">restarts elsewhere</State>;
-  return <State shape="wait">{`stays: ${reasons.join("; ")}`}</State>;
+  return <State shape="wait">{`stays: ${inGib(reasons.join("; "))}`}</State>;
 }
 
 function Machine({ node }: { node: Node }): JSX.Element {

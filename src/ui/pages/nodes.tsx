@@ -1,50 +1,103 @@
 /** All nodes: what each is doing, what it holds, and what its death would do. */
 import type { JSX } from "preact";
-import type { ForecastHaResponse__Output, HaForecast__Output } from "../../gen/roost/v1/ha.ts";
+import { eachOf, type Forecast, lossName, MOST_FORECASTS, useForecasts } from "../losses.ts";
+import { isGone, lookOfNode, roleOf } from "../node-state.ts";
 import { Ask } from "../parts/ask.tsx";
 import { State } from "../parts/basics.tsx";
-import { isGone, lookOfNode, roleOf } from "../node-state.ts";
-import { capacityOf, freeOf } from "../sizes.ts";
-import { cluster, hasQuorum, type Node, nodes, useReading } from "../store.ts";
-import { count, names, room, seconds } from "../text.ts";
+import { Filter, filter, matches } from "../parts/filter.tsx";
+import { Rows } from "../parts/rows.tsx";
+import { capacityOf, freeOf, sizes } from "../sizes.ts";
+import { cluster, hasQuorum, type Node, nodes } from "../store.ts";
+import { count, figure, names, room, seconds } from "../text.ts";
+
+const FILTERED_FROM = 10;
+
+function textsOf(node: Node): string[] {
+  const labels = Object.entries(node.labels).map(([key, value]) => `${key}=${value}`);
+  return [node.name, lookOfNode(node).word, roleOf(node), `zone:${node.zone}`, node.apiAddress, ...labels];
+}
 
 export function NodeList(): JSX.Element {
-  const forecasts = useReading<ForecastHaResponse__Output>("/ha/forecast", ["node", "vm", "cluster.setting"]).value.value?.forecasts ?? [];
-  const alone = new Map(forecasts.filter(({ lost }) => lost.length === 1).map((forecast) => [forecast.lost[0], forecast]));
-  const voters = nodes.value.filter((node) => roleOf(node) !== "does not vote").length;
-  const others = nodes.value.filter((node) => node.state !== "ready");
+  const all = nodes.value;
+  const isQuiet = (node: Node): number => Number(lookOfNode(node).shape === "run");
+  const shown = (filter.value === "" ? all : all.filter((node) => matches(textsOf(node)))).toSorted((a, b) => isQuiet(a) - isQuiet(b));
+  const hasFates = shown.length <= MOST_FORECASTS;
+  const living = shown.filter((node) => !isGone(node)).map(({ name }) => name);
+  const forecasts = useForecasts(all.length <= MOST_FORECASTS ? "" : hasFates ? eachOf(...living) : null).value;
+  const fates = new Map(forecasts?.map((forecast) => [lossName(forecast), forecast]));
+  const voters = all.filter((node) => roleOf(node) !== "does not vote").length;
+  const others = all.filter((node) => node.state !== "ready");
+  const largest = Math.max(1, ...all.map(capacityOf));
+  const hasZones = all.some(({ zone }) => zone !== "");
   return (
     <>
       <div class="head">
         <div>
           <h1 aria-live="polite">
             {others.length === 0
-              ? `${nodes.value.length === 1 ? "The node is" : `All ${nodes.value.length} nodes are`} ready.`
+              ? `${all.length === 1 ? "The node is" : `All ${figure(all.length)} nodes are`} ready.`
               : `${names(others.map(({ name }) => name))} ${others.length === 1 ? "is" : "are"} not ready.`}
           </h1>
-          <p class="soft">{voters === 1 ? "1 node votes" : `${voters} nodes vote`}.</p>
+          <p class="soft">
+            {voters === 1 ? "1 node votes" : `${voters} nodes vote`}.
+            {!hasFates && ` Filter for ${MOST_FORECASTS} nodes or fewer to see what the death of each would do.`}
+          </p>
         </div>
         <Ask kind="main" role="admin" form={(forms) => forms.addNode()}>
           Add a node
         </Ask>
       </div>
-      <table>
-        <thead>
-          <tr>
-            <th>Node</th>
-            <th>State</th>
-            <th class="lo">Role</th>
-            <th class="n">VMs</th>
-            <th class="n">Free</th>
-            <th class="lo">If it died now</th>
-          </tr>
-        </thead>
-        <tbody>
-          {nodes.value.map((node) => (
-            <Row key={node.id} node={node} forecast={alone.get(node.name)} />
-          ))}
-        </tbody>
-      </table>
+      <div class="stack">
+        {(all.length >= FILTERED_FROM || filter.value !== "") && <Filter by="a name, silent, zone:a, rack=7" />}
+        {shown.length === 0 ? (
+          <p>
+            No node matches <code>{filter.value}</code>. <a href="/nodes">Show all {all.length}</a>
+          </p>
+        ) : (
+          <Rows
+            label="Nodes"
+            kind="nodes"
+            items={shown}
+            columns={6 + Number(hasZones) + Number(hasFates)}
+            head={
+              <tr>
+                <th>Node</th>
+                <th class="state">State</th>
+                {hasZones && <th class="zone lo">Zone</th>}
+                <th class="role lo">Role</th>
+                <th class="cpus n">VMs</th>
+                <th class="used lo">Memory</th>
+                <th class="memory n">Free</th>
+                {hasFates && <th class="fate lo">If it died now</th>}
+              </tr>
+            }
+            row={(node, i) => (
+              <tr key={node.id} class="line" aria-rowindex={i + 1}>
+                <td class="clip">
+                  <a href={`/nodes/${encodeURIComponent(node.name)}`} title={node.name}>
+                    {node.name}
+                  </a>
+                </td>
+                <td class="clip">
+                  <State shape={lookOfNode(node).shape}>{lookOfNode(node).word}</State>
+                </td>
+                {hasZones && <td class="clip lo">{node.zone || "–"}</td>}
+                <td class="clip lo">{roleOf(node)}</td>
+                <td class="n">{node.vms}</td>
+                <td class="used lo">
+                  <div class="bar" style={sizes({ "--max": largest, "--of": Math.max(1, capacityOf(node)) })}>
+                    <span class="old" style={sizes({ "--m": node.memoryUsedMib })} />
+                  </div>
+                </td>
+                <td class="n" title={`of ${room(capacityOf(node))}`}>
+                  {isGone(node) ? "–" : room(freeOf(node))}
+                </td>
+                {hasFates && <td class="fate clip lo">{fate(hasQuorum.value ? fates.get(node.name) : undefined)}</td>}
+              </tr>
+            )}
+          />
+        )}
+      </div>
       {cluster.value !== null && cluster.value.alarms.length > 0 && (
         <section>
           <h2>Needs a hand</h2>
@@ -59,34 +112,12 @@ export function NodeList(): JSX.Element {
   );
 }
 
-function Row({ node, forecast }: { node: Node; forecast: HaForecast__Output | undefined }): JSX.Element {
-  const { shape, word } = lookOfNode(node);
-  return (
-    <tr>
-      <td class="clip">
-        <a href={`/nodes/${encodeURIComponent(node.name)}`} title={node.name}>
-          {node.name}
-        </a>
-      </td>
-      <td>
-        <State shape={shape}>{word}</State>
-      </td>
-      <td class="lo">{roleOf(node)}</td>
-      <td class="n">{node.vms}</td>
-      <td class="n" title={`of ${room(capacityOf(node))}`}>
-        {isGone(node) ? "–" : room(freeOf(node))}
-      </td>
-      <td class="lo">{forecast === undefined || !hasQuorum.value ? "–" : fate(forecast)}</td>
-    </tr>
-  );
-}
-
-function fate({ quorum, vms, recovers, budgetMs }: HaForecast__Output): JSX.Element | string {
+function fate(forecast: Forecast | undefined): JSX.Element | string {
+  if (forecast === undefined) return "–";
+  const { quorum, vms, recovers, budgetMs } = forecast;
   if (!quorum) return <State shape="bad">no majority is left</State>;
   if (vms.length === 0) return "nothing runs there";
   const down = vms.length - recovers;
   if (down === 0) return `${vms.length === 1 ? "its VM runs" : `all ${vms.length} VMs run`} again within ${seconds(budgetMs)}`;
-  return (
-    <State shape="wait">{`${down} of ${count(vms.length, "VM")} ${down === 1 ? "does" : "do"} not run again by ${down === 1 ? "itself" : "themselves"}`}</State>
-  );
+  return <State shape="wait">{`${down} of ${count(vms.length, "VM")} would not run again`}</State>;
 }

@@ -2,8 +2,7 @@
 import { useSignal } from "@preact/signals";
 import type { JSX } from "preact";
 import { useEffect, useRef } from "preact/hooks";
-import type { ForecastHaResponse__Output } from "../../gen/roost/v1/ha.ts";
-import type { GetVmResponse__Output } from "../../gen/roost/v1/vm.ts";
+import { eachOf, useForecasts } from "../losses.ts";
 import { Ask } from "../parts/ask.tsx";
 import { Action, Ghost, NodeName, openTab, Pair, Refused, Since, State, Tabs } from "../parts/basics.tsx";
 import { DefinitionTab } from "../parts/definition-tab.tsx";
@@ -12,7 +11,7 @@ import { MoveDialog } from "../parts/move-vm.tsx";
 import { UsageCharts } from "../parts/usage-charts.tsx";
 import { Where } from "../parts/where.tsx";
 import { go } from "../place.ts";
-import { hasQuorum, nodes, may, seesCluster, useReading, type Vm, vdcOf, vms, vmsByName } from "../store.ts";
+import { concernsVm, hasQuorum, may, seesCluster, useLoading, type Vm, type VmRow, vdcOf, vms, vmsByName, wholeVm } from "../store.ts";
 import { memory, moment, names, seconds } from "../text.ts";
 import { act, blockedBy, VERBS, type VmVerb } from "../vm-actions.ts";
 import { addressesOf, isWaiting, lookOf, whyWaiting } from "../vm-state.ts";
@@ -21,13 +20,13 @@ const TABS = { summary: "Summary", where: "Where", definition: "Definition", his
 
 export function VmPage({ name }: { name: string }): JSX.Element {
   const shownId = useRef("");
-  const vm = vmsByName.value.get(name) ?? vms.value.get(name) ?? vms.value.get(shownId.current);
-  shownId.current = vm?.id ?? "";
+  const row = vmsByName.value.get(name) ?? vms.value.get(name) ?? vms.value.get(shownId.current);
+  shownId.current = row?.id ?? "";
   // The address follows a VM that gets another name.
   useEffect(() => {
-    if (vm !== undefined && vm.name !== name) go(`/vms/${encodeURIComponent(vm.name)}${location.search}`, true);
-  }, [vm?.name]);
-  if (vm === undefined)
+    if (row !== undefined && row.name !== name) go(`/vms/${encodeURIComponent(row.name)}${location.search}`, true);
+  }, [row?.name]);
+  if (row === undefined)
     return (
       <div class="stack">
         <h1>There is no VM {name}.</h1>
@@ -36,6 +35,12 @@ export function VmPage({ name }: { name: string }): JSX.Element {
         </p>
       </div>
     );
+  return <Whole row={row} />;
+}
+
+function Whole({ row }: { row: VmRow }): JSX.Element {
+  const { value: vm, refusal } = useLoading(row.id, ["policy", (event) => concernsVm(event) === row.id], () => wholeVm(row)).value;
+  if (vm === null) return refusal === null ? <Ghost /> : <Refused what={`${row.name} could not be read.`} refusal={refusal} />;
   // Only who sees the nodes may be told where else a VM could run.
   const { where: _, ...others } = TABS;
   const tabs = seesCluster() ? TABS : others;
@@ -193,8 +198,7 @@ function Summary({ vm }: { vm: Vm }): JSX.Element {
 }
 
 function IfItsNodeDied({ vm }: { vm: Vm }): JSX.Element | null {
-  const path = vm.node === "" || !seesCluster() ? "" : `/ha/forecast?nodes=${encodeURIComponent(vm.node)}`;
-  const forecast = useReading<ForecastHaResponse__Output>(path, ["node", "vm"]).value.value?.forecasts[0];
+  const forecast = useForecasts(vm.node === "" || !seesCluster() ? null : eachOf(vm.node)).value?.[0];
   const fate = forecast?.vms.find((one) => one.vm === vm.name);
   if (forecast === undefined || !hasQuorum.value) return null;
   if (!forecast.quorum) return <p>If {vm.node} died, there would be no majority, and nothing would be recovered.</p>;
@@ -212,19 +216,16 @@ function IfItsNodeDied({ vm }: { vm: Vm }): JSX.Element | null {
 }
 
 function History({ vm }: { vm: Vm }): JSX.Element {
-  const { value, refusal } = useReading<GetVmResponse__Output>(`/vms/${vm.id}`, ["vm"]).value;
-  const history = value?.vm?.history;
-  if (history === undefined) return refusal === null ? <Ghost /> : <Refused what="The history could not be read." refusal={refusal} />;
   return (
     <ol class="steps">
-      {history.toReversed().map((entry, i) => (
+      {vm.history.toReversed().map((entry, i) => (
         <li key={i}>
           <time class="soft" title={new Date(entry.atMs).toLocaleString()}>
-            {moment(entry.atMs)}
+            {moment(entry.atMs, "second")}
           </time>
           <span>
             {entry.state}
-            {entry.node === "" ? "" : ` on ${nodes.value.find((node) => node.id === entry.node)?.name ?? entry.node}`}
+            {entry.node === "" ? "" : ` on ${entry.node}`}
             {entry.why !== "" && <span class="soft">: {entry.why}</span>}
           </span>
         </li>

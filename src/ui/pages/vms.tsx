@@ -1,13 +1,15 @@
 /** All VMs. Those that need someone come first; filter and order are in the address. */
-import { computed, signal, useComputed, useSignal } from "@preact/signals";
+import { computed, signal, useComputed } from "@preact/signals";
 import type { JSX } from "preact";
-import { useEffect } from "preact/hooks";
+import { useMemo } from "preact/hooks";
+import type { ListUsageResponse__Output } from "../../gen/roost/v1/usage.ts";
+import { Filter, filter } from "../parts/filter.tsx";
 import { Rows } from "../parts/rows.tsx";
 import { Since, State } from "../parts/basics.tsx";
 import { ManyVms } from "../parts/many-vms.tsx";
-import { go, query, refine } from "../place.ts";
-import { mayAnywhere, seesCluster, type Vm, vms } from "../store.ts";
-import { memory } from "../text.ts";
+import { query, refine } from "../place.ts";
+import { mayAnywhere, nodes, seesCluster, TIME, useReading, type VmRow, vms } from "../store.ts";
+import { figure, memory } from "../text.ts";
 import { type Column, filterOf, ordered, readOrder } from "../vm-list.ts";
 import { addressesOf, isWaiting, lookOf, whyWaiting } from "../vm-state.ts";
 
@@ -23,27 +25,35 @@ const chips = computed(() => {
 const chosen = signal<ReadonlySet<string>>(new Set());
 
 /** A VM, or below it the reason why it waits. */
-type Line = { vm: Vm; isReason: boolean };
+type Line = { vm: VmRow; isReason: boolean };
+
+/** Each node is asked what its VMs use. So the list shows it only up to this number of nodes. */
+const MOST_MEASURED = 16;
+
+/** How busy the CPUs of each VM are, percent by its id. */
+function loadsOf(usage: ListUsageResponse__Output | null): Map<string, number> {
+  return new Map(usage?.vms.flatMap(({ vmId, usage }) => (usage === null ? [] : [[vmId, usage.cpuPercent]])));
+}
+
+function linesOf(shown: readonly VmRow[]): Line[] {
+  const lines: Line[] = [];
+  for (const vm of shown) {
+    lines.push({ vm, isReason: false });
+    if (isWaiting(vm)) lines.push({ vm, isReason: true });
+  }
+  return lines;
+}
 
 export function VmList(): JSX.Element {
-  const filter = useComputed(() => query.value.get("q") ?? "");
   const orderText = useComputed(() => query.value.get("order") ?? "");
   const order = useComputed(() => readOrder(orderText.value));
+  const isMeasured = seesCluster() && nodes.value.length <= MOST_MEASURED;
+  const usage = useReading<ListUsageResponse__Output>(isMeasured ? "/usage?fields=vms.vmId,vms.usage.cpuPercent" : "", [TIME]);
+  const loads = useMemo(() => computed(() => (isMeasured ? loadsOf(usage.value.value) : null)), [usage]);
   // The filter changes with each key, and the order seldom.
-  const all = useComputed(() => ordered([...vms.value.values()], order.value));
-  const shown = useComputed(() => all.value.filter(filterOf(filter.value)));
-  const lines = useComputed<Line[]>(() =>
-    shown.value.flatMap((vm) =>
-      isWaiting(vm)
-        ? [
-            { vm, isReason: false },
-            { vm, isReason: true },
-          ]
-        : [{ vm, isReason: false }],
-    ),
-  );
-  const at = useRowKeys(() => shown.value);
-  const isAll = shown.value.length > 0 && shown.value.every((vm) => chosen.value.has(vm.id));
+  const all = useMemo(() => ordered([...vms.value.values()], order.value, loads.value), [vms.value, order.value, loads.value]);
+  const shown = all.filter(filterOf(filter.value));
+  const isAll = shown.length > 0 && shown.every((vm) => chosen.value.has(vm.id));
   return (
     <>
       <div class="head">
@@ -56,26 +66,26 @@ export function VmList(): JSX.Element {
       </div>
       <div class="stack">
         <div class="head">
-          <input
-            class="filter"
-            type="search"
-            aria-label="Filter"
-            placeholder="Filter: a name, state:runs, node:n4, tier=front"
-            value={filter.value}
-            onInput={(event) => refine({ q: event.currentTarget.value })}
-          />
-          <Chips filter={filter.value} />
+          <Filter by="a name, state:runs, node:n4, tier=front" />
+          <Chips />
         </div>
-        {shown.value.length === 0 ? (
+        {shown.length === 0 ? (
           <p>
-            {vms.value.size === 0 ? "There is no VM yet." : "No VM matches this filter."}{" "}
-            {vms.value.size > 0 && <a href="/vms">Show all {vms.value.size}</a>}
+            {vms.value.size === 0 ? (
+              "There is no VM yet."
+            ) : (
+              <>
+                No VM matches <code>{filter.value}</code>.
+              </>
+            )}{" "}
+            {vms.value.size > 0 && <a href="/vms">Show all {figure(vms.value.size)}</a>}
           </p>
         ) : (
           <Rows
             label="VMs"
-            items={lines.value}
-            columns={8}
+            kind="vms"
+            items={linesOf(shown)}
+            columns={isMeasured ? 9 : 8}
             head={
               <tr>
                 <th class="pickcol">
@@ -83,23 +93,24 @@ export function VmList(): JSX.Element {
                     type="checkbox"
                     aria-label="All that are listed"
                     checked={isAll}
-                    onChange={() => (chosen.value = new Set(isAll ? [] : shown.value.map((vm) => vm.id)))}
+                    onChange={() => (chosen.value = new Set(isAll ? [] : shown.map((vm) => vm.id)))}
                   />
                 </th>
                 <Head column="name" text="Name" order={order.value} />
                 <Head column="state" text="State" order={order.value} />
                 <Head column="node" text="Node" order={order.value} />
-                <th class="lo">Address</th>
+                <th class="address lo">Address</th>
                 <Head column="cpus" text="CPUs" order={order.value} kind="n lo" />
                 <Head column="memory" text="Memory" order={order.value} kind="n" />
-                <Head column="since" text="Since" order={order.value} kind="n lo" />
+                {isMeasured && <Head column="load" text="CPU now" order={order.value} kind="n lo" />}
+                <Head column="since" text="For" order={order.value} kind="n lo" />
               </tr>
             }
             row={(line, i) =>
               line.isReason ? (
-                <Reason key={`${line.vm.id} why`} vm={line.vm} />
+                <Reason key={`${line.vm.id} why`} vm={line.vm} columns={isMeasured ? 9 : 8} />
               ) : (
-                <Row key={line.vm.id} vm={line.vm} index={i} isAt={at.value === line.vm.id} />
+                <Row key={line.vm.id} vm={line.vm} index={i} load={loads.value === null ? null : loads.value.get(line.vm.id)} />
               )
             }
           />
@@ -110,7 +121,7 @@ export function VmList(): JSX.Element {
   );
 }
 
-function Chips({ filter }: { filter: string }): JSX.Element {
+function Chips(): JSX.Element {
   return (
     <span class="acts">
       {chips.value.map(
@@ -120,9 +131,9 @@ function Chips({ filter }: { filter: string }): JSX.Element {
               key={text}
               class="chip"
               href={text === "" ? "/vms" : `/vms?q=${encodeURIComponent(text)}`}
-              aria-current={text === filter ? "true" : undefined}
+              aria-current={text === filter.value ? "true" : undefined}
             >
-              {name} {count}
+              {name} {figure(count)}
             </a>
           ),
       )}
@@ -137,11 +148,16 @@ interface HeadProps {
   kind?: string;
 }
 
-function Head({ column, text, order, kind }: HeadProps): JSX.Element {
+const LARGEST_FIRST: readonly Column[] = ["cpus", "memory", "load"];
+
+function Head({ column, text, order, kind = "" }: HeadProps): JSX.Element {
   const isThis = order.column === column;
   return (
-    <th class={kind} aria-sort={isThis ? (order.down ? "descending" : "ascending") : undefined}>
-      <button type="button" onClick={() => refine({ order: isThis && !order.down ? `-${column}` : column })}>
+    <th class={`${column} ${kind}`} aria-sort={isThis ? (order.down ? "descending" : "ascending") : undefined}>
+      <button
+        type="button"
+        onClick={() => refine({ order: (isThis ? !order.down : LARGEST_FIRST.includes(column)) ? `-${column}` : column })}
+      >
         {text}
         {isThis ? (order.down ? " ↓" : " ↑") : ""}
       </button>
@@ -149,10 +165,11 @@ function Head({ column, text, order, kind }: HeadProps): JSX.Element {
   );
 }
 
-function Row({ vm, index, isAt }: { vm: Vm; index: number; isAt: boolean }): JSX.Element {
+/** @param load undefined: not known of this VM; null: the list has no such column */
+function Row({ vm, index, load }: { vm: VmRow; index: number; load: number | undefined | null }): JSX.Element {
   const { shape, word } = lookOf(vm);
   return (
-    <tr class={isAt ? "line at" : "line"} aria-rowindex={index + 1}>
+    <tr class="line" aria-rowindex={index + 1}>
       <td>
         <input type="checkbox" aria-label={vm.name} checked={chosen.value.has(vm.id)} onChange={() => choose(vm.id)} />
       </td>
@@ -165,9 +182,15 @@ function Row({ vm, index, isAt }: { vm: Vm; index: number; isAt: boolean }): JSX
         <State shape={shape}>{word}</State>
       </td>
       <td class="clip">{vm.node || "–"}</td>
-      <td class="lo">{addressesOf(vm)[0] ?? "–"}</td>
+      <td class="clip lo">{addressesOf(vm)[0] ?? "–"}</td>
       <td class="n lo">{vm.definition?.cpus}</td>
       <td class="n">{memory(vm.definition?.memoryMib ?? 0)}</td>
+      {load !== null && (
+        <td class="n lo">
+          {load !== undefined && <meter value={load} max={100} aria-hidden="true" />}
+          <span class="percent">{load === undefined ? "–" : `${Math.round(load)} %`}</span>
+        </td>
+      )}
       <td class="n lo">
         <Since ms={vm.stateSinceMs} />
       </td>
@@ -175,11 +198,11 @@ function Row({ vm, index, isAt }: { vm: Vm; index: number; isAt: boolean }): JSX
   );
 }
 
-function Reason({ vm }: { vm: Vm }): JSX.Element {
+function Reason({ vm, columns }: { vm: VmRow; columns: number }): JSX.Element {
   return (
     <tr class="why">
       <td />
-      <td colSpan={7} class="soft">
+      <td colSpan={columns - 1} class="soft">
         <div class="reason">
           <span title={whyWaiting(vm)}>{whyWaiting(vm)}</span>
           {seesCluster() && (
@@ -197,33 +220,4 @@ function choose(id: string): void {
   const next = new Set(chosen.value);
   if (!next.delete(id)) next.add(id);
   chosen.value = next;
-}
-
-/** `j` and `k` walk through the rows, `x` chooses one, Enter opens it. Returns the id of the row that they are at. */
-function useRowKeys(shown: () => readonly Vm[]): { readonly value: string } {
-  const at = useSignal("");
-  useEffect(() => {
-    const onKey = (event: KeyboardEvent): void => {
-      if (
-        event.ctrlKey ||
-        event.metaKey ||
-        event.altKey ||
-        (event.target instanceof Element && event.target.matches("input[type=search], select, dialog *"))
-      )
-        return;
-      const all = shown();
-      const i = all.findIndex((vm) => vm.id === at.value);
-      const vm = all[i];
-      const step = { j: 1, k: -1 }[event.key];
-      if (step !== undefined) {
-        const next = all[Math.min(all.length - 1, Math.max(0, i + step))];
-        at.value = next?.id ?? "";
-        document.querySelector(".line.at")?.scrollIntoView({ block: "nearest" });
-      } else if (event.key === "x" && vm !== undefined) choose(vm.id);
-      else if (event.key === "Enter" && vm !== undefined && event.target === document.body) go(`/vms/${encodeURIComponent(vm.name)}`);
-    };
-    addEventListener("keydown", onKey);
-    return () => removeEventListener("keydown", onKey);
-  }, []);
-  return at;
 }

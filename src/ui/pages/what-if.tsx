@@ -1,15 +1,17 @@
 /** Questions to a copy of the cluster: nodes die or are drained, VMs come. Before and after stand side by side, and nothing changes. */
-import { useComputed } from "@preact/signals";
+import { computed, useComputed } from "@preact/signals";
 import type { JSX } from "preact";
-import type { WhatIfResponse__Output } from "../../gen/roost/v1/scheduler.ts";
+import type { WhatIfMove__Output, WhatIfResponse__Output } from "../../gen/roost/v1/scheduler.ts";
 import { Code, Ghost, hrefWith, Refused, State } from "../parts/basics.tsx";
+import { NamePick } from "../parts/name-pick.tsx";
+import { Table } from "../parts/table.tsx";
 import { query, refine } from "../place.ts";
 import { roost } from "../shell.ts";
 import { isGone } from "../node-state.ts";
 import { capacityOf, freeOf, memoryOf, sizes } from "../sizes.ts";
-import { hasQuorum, nodes, useReading, vms } from "../store.ts";
+import { hasQuorum, nodes, useReading, type VmRow, vms, vmsByName, vmsByNode } from "../store.ts";
 import { count, memory, moment, names, room } from "../text.ts";
-import { isWaiting } from "../vm-state.ts";
+import { isWaiting, reasonsText } from "../vm-state.ts";
 
 /** A VM with its size, MiB, as it is drawn. */
 interface Tile {
@@ -17,6 +19,13 @@ interface Tile {
   mib: number;
   isNew: boolean;
 }
+
+function tileOf(vm: VmRow): Tile {
+  return { name: vm.name, mib: memoryOf(vm), isNew: false };
+}
+
+/** What is on each node now. */
+const tilesNow = computed(() => new Map([...vmsByNode.value].map(([node, here]) => [node, here.map(tileOf)])));
 
 export function WhatIf(): JSX.Element {
   const statements = useComputed(() =>
@@ -42,6 +51,15 @@ export function WhatIf(): JSX.Element {
       <Question statements={statements.value} ask={ask} />
       <Refused what="This cannot be played." refusal={reading.refusal} />
       {script !== "" && reading.value === null && reading.refusal === null && <Ghost />}
+      {script === "" && (
+        <Side
+          title="Now"
+          shown={nodes.value.slice(0, MANY_NODES).map(({ name }) => name)}
+          vmsOf={tilesNow.value}
+          lost={new Set()}
+          waiting={[]}
+        />
+      )}
       {reading.value !== null && <Answer answer={reading.value} script={script} />}
     </>
   );
@@ -61,6 +79,11 @@ function sentence({ stranded, steps, nodes: after }: WhatIfResponse__Output): st
 /** The statements, each of which can be taken away, and what can be added. */
 function Question({ statements, ask }: { statements: readonly string[]; ask: (all: readonly string[]) => void }): JSX.Element {
   const add = (text: string): void => ask([...statements, text]);
+  const living = nodes.value.filter((node) => !isGone(node)).map(({ name }) => name);
+  const zones = [...new Set(nodes.value.map(({ zone }) => zone))].filter(Boolean).sort();
+  const pick = (label: string, of: readonly string[], picked: (name: string) => void): JSX.Element => (
+    <NamePick label={`What if ${label}`} empty={`${label}…`} names={of} pick={(name) => name === "" || picked(name)} />
+  );
   return (
     <section class="acts gap" aria-label="The question">
       {statements.length > 0 && (
@@ -77,13 +100,10 @@ function Question({ statements, ask }: { statements: readonly string[]; ask: (al
       )}
       <div class="acts">
         <span class="small">What if {statements.length > 0 && "also"}</span>
-        <Pick label="a node dies" of={nodes.value.map(({ name }) => name)} pick={(name) => add(`fail ${name}`)} />
-        <Pick label="a node is drained" of={nodes.value.map(({ name }) => name)} pick={(name) => add(`drain ${name}`)} />
-        <Pick
-          label="one more VM comes, like"
-          of={[...vms.value.values()].map(({ name }) => name).toSorted((a, b) => a.localeCompare(b, "en", { numeric: true }))}
-          pick={(name) => ask(oneMore(statements, name))}
-        />
+        {pick("a node dies", living, (name) => add(`fail ${name}`))}
+        {pick("a zone dies", zones, (name) => add(`fail zone ${name}`))}
+        {pick("a node is drained", living, (name) => add(`drain ${name}`))}
+        {pick("one more VM comes, like", [...vmsByName.value.keys()], (name) => ask(oneMore(statements, name)))}
       </div>
     </section>
   );
@@ -96,37 +116,14 @@ function oneMore(statements: readonly string[], name: string): string[] {
   return at < 0 ? [...statements, `add 1 ${name}`] : statements.with(at, `add ${(adds[at] ?? 0) + 1} ${name}`);
 }
 
-/** Looks like a button, and offers names. */
-function Pick({ label, of, pick }: { label: string; of: readonly string[]; pick: (name: string) => void }): JSX.Element | null {
-  if (of.length === 0) return null;
-  return (
-    <select
-      aria-label={`What if ${label}`}
-      value=""
-      onChange={(event) => {
-        const { value } = event.currentTarget;
-        event.currentTarget.value = "";
-        if (value !== "") pick(value);
-      }}
-    >
-      <option value="">{label}…</option>
-      {of.map((name) => (
-        <option key={name}>{name}</option>
-      ))}
-    </select>
-  );
-}
-
 const MOST_NOTES = 6;
 const MOST_WAITING = 12;
 /** From this number of nodes on only those are drawn on which something changes. */
-const MANY_NODES = 16;
+const MANY_NODES = 10;
 
 function Answer({ answer, script }: { answer: WhatIfResponse__Output; script: string }): JSX.Element {
-  const before = new Map<string, Tile[]>();
-  for (const vm of vms.value.values()) if (vm.node !== "") put(before, vm.node, { name: vm.name, mib: memoryOf(vm), isNew: false });
-  for (const tiles of before.values()) tiles.sort((a, b) => b.mib - a.mib);
-  const after = new Map([...before].map(([node, tiles]) => [node, [...tiles]]));
+  const before = tilesNow.value;
+  const after = new Map(before);
   for (const { vm, from, to, memoryMib } of answer.steps.flatMap(({ moves }) => moves)) {
     after.set(
       from,
@@ -138,17 +135,27 @@ function Answer({ answer, script }: { answer: WhatIfResponse__Output; script: st
     answer.nodes.filter(({ stateBefore, stateAfter }) => stateBefore !== stateAfter && stateAfter !== "ready").map(({ node }) => node),
   );
   const changed = new Set(answer.steps.flatMap(({ moves }) => moves.flatMap(({ from, to }) => [from, to])).concat([...lost]));
-  const shown = nodes.value.length < MANY_NODES ? nodes.value : nodes.value.filter(({ name }) => changed.has(name)).slice(0, MANY_NODES);
-  const waitsNow = [...vms.value.values()].filter(isWaiting).map((vm) => ({ name: vm.name, mib: memoryOf(vm), isNew: false }));
+  const shown =
+    nodes.value.length < MANY_NODES
+      ? nodes.value
+      : nodes.value
+          .filter(({ name }) => changed.has(name))
+          .sort((a, b) => Number(lost.has(b.name)) - Number(lost.has(a.name)))
+          .slice(0, MANY_NODES);
+  const waitsNow = [...vms.value.values()].filter(isWaiting).map(tileOf);
   const waitsThen = answer.stranded.map(({ vm, memoryMib }) => ({ name: vm, mib: memoryMib, isNew: false }));
   const notes = answer.steps.flatMap((step) => step.notes);
   return (
     <>
       <div class="two">
-        <Side title="Now" shown={shown.map(({ name }) => name)} vmsOf={before} lost={new Set()} waiting={waitsNow} left={before} />
-        <Side title="Then" shown={shown.map(({ name }) => name)} vmsOf={after} lost={lost} waiting={waitsThen} left={before} />
+        <Side title="Now" shown={shown.map(({ name }) => name)} vmsOf={before} lost={new Set()} waiting={waitsNow} />
+        <Side title="Then" shown={shown.map(({ name }) => name)} vmsOf={after} lost={lost} waiting={waitsThen} />
       </div>
-      {shown.length < nodes.value.length && <p class="soft">Only nodes on which something changes are drawn.</p>}
+      {shown.length < nodes.value.length && (
+        <p class="soft">
+          {shown.length} of {count(nodes.value.length, "node")} are drawn. Something changes on {[...changed].filter(Boolean).length}.
+        </p>
+      )}
       <div class="two">
         <section class="stack">
           <h2>What would change</h2>
@@ -187,15 +194,37 @@ function Answer({ answer, script }: { answer: WhatIfResponse__Output; script: st
             {answer.stranded.slice(0, MOST_WAITING).map(({ vm, reasons, state }) => (
               <li key={vm}>
                 <State shape="wait">{vm}</State>
-                <span class="soft">{reasons.map(({ detail }) => detail).join("; ") || state}</span>
+                <span class="soft">{reasonsText(reasons) || state}</span>
               </li>
             ))}
             {answer.stranded.length > MOST_WAITING && <li class="soft">and {answer.stranded.length - MOST_WAITING} more</li>}
           </ul>
         </section>
       </div>
+      <Moves moves={answer.steps.flatMap(({ moves }) => moves)} />
       {!hasQuorum.value && <p class="soft">The copy is of the last known state.</p>}
     </>
+  );
+}
+
+/** The name of a small VM does not fit into its tile. */
+function Moves({ moves }: { moves: readonly WhatIfMove__Output[] }): JSX.Element | null {
+  if (moves.length === 0) return null;
+  return (
+    <section class="stack">
+      <h2>Each move</h2>
+      <Table
+        rows={moves.map((move, i) => ({ ...move, i }))}
+        refusal={null}
+        keyOf={({ i }) => String(i)}
+        columns={[
+          ["VM", ({ vm }) => vm],
+          ["From", ({ from }) => from || "–"],
+          ["To", ({ to }) => to || "no node"],
+          ["Memory", ({ memoryMib }) => memory(memoryMib), "n"],
+        ]}
+      />
+    </section>
   );
 }
 
@@ -220,11 +249,10 @@ interface SideProps {
   vmsOf: ReadonlyMap<string, readonly Tile[]>;
   lost: ReadonlySet<string>;
   waiting: readonly Tile[];
-  /** What lost nodes had. */
-  left: ReadonlyMap<string, readonly Tile[]>;
 }
 
-function Side({ title, shown, vmsOf, lost, waiting, left }: SideProps): JSX.Element {
+function Side({ title, shown, vmsOf, lost, waiting }: SideProps): JSX.Element {
+  const left = tilesNow.value;
   const byName = new Map(nodes.value.map((node) => [node.name, node]));
   const largest = Math.max(1, ...nodes.value.map(capacityOf));
   return (
@@ -238,14 +266,19 @@ function Side({ title, shown, vmsOf, lost, waiting, left }: SideProps): JSX.Elem
           const node = byName.get(name);
           if (node === undefined) return null;
           const isLost = lost.has(name) || isGone(node);
-          const tiles = isLost ? (left.get(name) ?? []) : (vmsOf.get(name) ?? []);
+          const tiles = vmsOf.get(name) ?? [];
+          // A node that is drained may keep some of its VMs.
+          const gone = isLost ? (left.get(name) ?? []).filter((tile) => !tiles.includes(tile)) : [];
           const added = tiles.reduce((sum, { mib }) => sum + mib, 0) - (left.get(name) ?? []).reduce((sum, { mib }) => sum + mib, 0);
           return (
-            <li key={name} class={isLost ? "gone" : undefined}>
+            <li key={name}>
               <span class="clip">{name}</span>
               <div class="bar" style={sizes({ "--of": Math.max(1, capacityOf(node)) })}>
                 {tiles.map((tile) => (
                   <Drawn key={tile.name} tile={tile} kind={tile.isNew ? "new" : "old"} />
+                ))}
+                {gone.map((tile) => (
+                  <Drawn key={`${tile.name} left`} tile={tile} kind="left" />
                 ))}
               </div>
               <span class="n soft">{isLost ? "–" : room(freeOf(node) - added).replace(" GiB", "")}</span>
@@ -279,7 +312,7 @@ function fitting(tiles: readonly Tile[], mib: number): Tile[] {
   });
 }
 
-function Drawn({ tile: { name, mib }, kind }: { tile: Tile; kind: "old" | "new" | "need" }): JSX.Element {
+function Drawn({ tile: { name, mib }, kind }: { tile: Tile; kind: "old" | "new" | "left" | "need" }): JSX.Element {
   const props = { class: kind, style: sizes({ "--m": mib }), title: `${name}, ${memory(mib)}` };
   return kind === "new" ? <b {...props}>{name}</b> : <span {...props}>{name}</span>;
 }

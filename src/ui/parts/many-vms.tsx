@@ -2,7 +2,7 @@
 import { type Signal, useSignal } from "@preact/signals";
 import type { JSX } from "preact";
 import { Refusal } from "../api.ts";
-import { type Vm, vdcOf, vms } from "../store.ts";
+import { type VmRow, vdcOf, vms } from "../store.ts";
 import { count, names } from "../text.ts";
 import { act, blockedBy, VERBS, type VmVerb } from "../vm-actions.ts";
 import { Action } from "./basics.tsx";
@@ -14,14 +14,14 @@ const OFFERED = [VERBS.start, VERBS.stop, VERBS.restart] as const;
 interface Result {
   verb: VmVerb;
   done: string[];
-  refused: { vm: Vm; why: string }[];
+  refused: { vm: VmRow; why: string }[];
 }
 
 export function ManyVms({ chosen }: { chosen: Signal<ReadonlySet<string>> }): JSX.Element | null {
   const result = useSignal<Result | null>(null);
   const busy = useSignal(false);
   const all = [...chosen.value].flatMap((id) => vms.value.get(id) ?? []);
-  const run = async (verb: VmVerb, targets: readonly Vm[]): Promise<void> => {
+  const run = async (verb: VmVerb, targets: readonly VmRow[]): Promise<void> => {
     busy.value = true;
     result.value = await actOnAll(verb, targets);
     busy.value = false;
@@ -50,7 +50,7 @@ export function ManyVms({ chosen }: { chosen: Signal<ReadonlySet<string>> }): JS
 }
 
 /** The vdc that all of them are in; null: there are several. */
-function oneVdc(vms: readonly Vm[]): string | null {
+function oneVdc(vms: readonly VmRow[]): string | null {
   const [vdc = null, ...others] = new Set(vms.map(vdcOf));
   return others.length === 0 ? vdc : null;
 }
@@ -61,7 +61,7 @@ function Outcome({
   close,
 }: {
   result: Result;
-  again: (verb: VmVerb, vms: Vm[]) => Promise<void>;
+  again: (verb: VmVerb, vms: VmRow[]) => Promise<void>;
   close: () => void;
 }): JSX.Element {
   const { verb, done, refused } = result;
@@ -93,7 +93,7 @@ function Outcome({
   );
 }
 
-async function actOnAll(verb: VmVerb, targets: readonly Vm[]): Promise<Result> {
+async function actOnAll(verb: VmVerb, targets: readonly VmRow[]): Promise<Result> {
   const result: Result = { verb, done: [], refused: [] };
   const queue = [...targets];
   const lane = async (): Promise<void> => {

@@ -5,7 +5,7 @@ import { useLayoutEffect, useRef } from "preact/hooks";
 
 /** Rows above and below the window that are drawn, too. */
 const SPARE = 8;
-const FIRST = 60;
+const FIRST = 32;
 
 interface RowsProps<Item> {
   items: readonly Item[];
@@ -15,9 +15,11 @@ interface RowsProps<Item> {
   head: ComponentChildren;
   columns: number;
   label: string;
+  /** The class that gives the columns their widths. They must not depend on which rows are drawn. */
+  kind: string;
 }
 
-export function Rows<Item>({ items, row, head, columns, label }: RowsProps<Item>): JSX.Element {
+export function Rows<Item>({ items, row, head, columns, label, kind }: RowsProps<Item>): JSX.Element {
   const body = useRef<HTMLTableSectionElement>(null);
   const seen = useSignal({ from: 0, to: FIRST, height: 0 });
   const look = (): void => {
@@ -42,7 +44,7 @@ export function Rows<Item>({ items, row, head, columns, label }: RowsProps<Item>
   const from = Math.min(seen.value.from, Math.max(0, items.length - 1));
   const to = Math.min(seen.value.to, items.length);
   return (
-    <table class="rows" aria-label={label} aria-rowcount={items.length}>
+    <table class={`rows long ${kind}`} aria-label={label} aria-rowcount={items.length}>
       <thead>{head}</thead>
       <tbody ref={body}>
         {from > 0 && <Space columns={columns} height={from * height} />}

@@ -2,9 +2,9 @@
 import { useSignal } from "@preact/signals";
 import type { ComponentChildren, JSX } from "preact";
 import type { Refusal } from "../api.ts";
-import { query, refine } from "../place.ts";
 import { moment } from "../text.ts";
 import { Ghost, Refused } from "./basics.tsx";
+import { Filter, filter, matches } from "./filter.tsx";
 
 /** So many rows are drawn at first, and so many more at each click. */
 const ROWS = 100;
@@ -26,21 +26,10 @@ export function Table<Row>({ rows, refusal, keyOf, columns, actions, textsOf }: 
   const most = useSignal(ROWS);
   if (rows === undefined) return refusal === null ? <Ghost /> : <Refused what="The list could not be read." refusal={refusal} />;
   if (rows.length === 0) return null;
-  const filter = query.value.get("q") ?? "";
-  const words = filter.toLowerCase().split(" ");
-  const found = rows.filter((row) => words.every((word) => textsOf?.(row).some((text) => text.toLowerCase().includes(word)) ?? true));
+  const found = textsOf === undefined ? rows : rows.filter((row) => matches(textsOf(row)));
   return (
     <div class="stack">
-      {textsOf !== undefined && (rows.length >= FILTERED_FROM || filter !== "") && (
-        <input
-          class="filter"
-          type="search"
-          aria-label="Filter"
-          placeholder="Filter"
-          value={filter}
-          onInput={(event) => refine({ q: event.currentTarget.value })}
-        />
-      )}
+      {textsOf !== undefined && (rows.length >= FILTERED_FROM || filter.value !== "") && <Filter />}
       <table class="listed" hidden={found.length === 0}>
         <thead>
           <tr>

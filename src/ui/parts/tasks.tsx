@@ -1,7 +1,10 @@
 /** A task in one line: what was done to which object, and how far it is. */
 import type { JSX } from "preact";
 import type { Task__Output } from "../../gen/roost/v1/task.ts";
+import { vms } from "../store.ts";
 import { moment } from "../text.ts";
+import { isWaiting, whyWaiting } from "../vm-state.ts";
+import { Since } from "./basics.tsx";
 
 /** What a task does, has done, or could not do, for the actions that people ask for. */
 const WORDS: Readonly<Record<string, readonly [doing: string, done: string]>> = {
@@ -23,6 +26,9 @@ const WORDS: Readonly<Record<string, readonly [doing: string, done: string]>> = 
 
 const OPEN: ReadonlySet<string> = new Set(["waiting", "running", "rolling-back"]);
 
+/** For the query of a list: all other states. */
+export const ENDED = "states=done&states=failed&states=cancelled&states=unknown";
+
 export function isOpen(task: Task__Output): boolean {
   return OPEN.has(task.state);
 }
@@ -30,6 +36,7 @@ export function isOpen(task: Task__Output): boolean {
 export function taskText(task: Task__Output): string {
   const [doing, done] = WORDS[task.action] ?? [`${task.action} goes on`, `${task.action} is done`];
   const to = (task.action === "migrate" || task.action === "copy-image") && task.targetNode !== "" ? ` to ${task.targetNode}` : "";
+  if (task.waits[0]?.kind === "scheduler") return `${task.objectName} waits for a node`;
   if (isOpen(task)) return `${task.objectName} ${doing}${to}`;
   return task.state === "done" ? `${task.objectName} ${done}${to}` : `${task.objectName}: ${task.action} ${task.state}`;
 }
@@ -41,22 +48,37 @@ function progressOf(task: Task__Output): { percent: number; what: string } | nul
   return { percent: Math.round((progress.done / progress.total) * 100), what: progress.what };
 }
 
+/** Why an open task does not get on; empty if it does. */
+function waitOf({ waits: [wait], objectId }: Task__Output): string {
+  const vm = wait?.kind === "scheduler" ? vms.value.get(objectId) : undefined;
+  return vm !== undefined && isWaiting(vm) ? whyWaiting(vm) : (wait?.text ?? "");
+}
+
 export function TaskLine({ task }: { task: Task__Output }): JSX.Element {
   const progress = progressOf(task);
   const isBad = task.state === "failed" || task.state === "unknown";
+  const why = isBad ? task.summary : isOpen(task) && progress === null ? waitOf(task) : "";
   return (
     <li>
-      <span class="head">
-        <a class={isBad ? "st bad" : undefined} href={`/tasks/${task.id}`}>
+      <span class="head line">
+        <a class={isBad ? "st bad" : isOpen(task) ? "st go" : undefined} href={`/tasks/${task.id}`}>
           {taskText(task)}
         </a>
         {progress === null ? (
-          <time class="soft">{isOpen(task) ? (task.waits[0]?.text ?? "now") : moment(task.endedAtMs || task.createdAtMs)}</time>
+          <time class="soft">
+            {isOpen(task) ? (
+              <>
+                for <Since ms={task.createdAtMs} />
+              </>
+            ) : (
+              moment(task.endedAtMs || task.createdAtMs)
+            )}
+          </time>
         ) : (
           <span class="soft">{progress.percent} %</span>
         )}
       </span>
-      {isBad && <span class="soft">{task.summary}</span>}
+      {why !== "" && <span class="soft">{why}</span>}
       {progress !== null && <progress value={progress.percent} max={100} aria-label={`${taskText(task)}: ${progress.what}`} />}
     </li>
   );

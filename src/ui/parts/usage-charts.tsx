@@ -1,11 +1,15 @@
-/** What a node or a VM really used during the last hour: a line between its floor and its ceiling, with the present value and the peak. */
+/** What a node or a VM really used during the last hour or day: a line between its floor and its ceiling, with the present value and the peak. */
+import { type Signal, useSignal } from "@preact/signals";
 import type { JSX } from "preact";
 import type { GetUsageHistoryResponse__Output, Usage__Output } from "../../gen/roost/v1/usage.ts";
+import { query, refine } from "../place.ts";
 import { TIME, useReading } from "../store.ts";
 import { memory, moment } from "../text.ts";
 
 const WIDTH = 300;
 const HEIGHT = 72;
+/** The ceiling is so many times the peak, so that the line does not lie on it. */
+const HEADROOM = 1.1;
 /** A gap between two points of more than this many steps is not drawn over. */
 const GAP_STEPS = 2.5;
 
@@ -13,7 +17,7 @@ interface Line {
   title: string;
   of: (usage: Usage__Output) => number;
   text: (value: number) => string;
-  /** The ceiling; absent: the peak. */
+  /** The ceiling; absent: above the peak. */
   most?: number;
 }
 
@@ -31,54 +35,79 @@ function rate(bytes: number): string {
   return `${value < 10 ? value.toFixed(1) : Math.round(value)} ${unit}`;
 }
 
+const WINDOWS = { hour: 3_600_000, day: 86_400_000 } as const;
+
 export function UsageCharts({ of }: { of: { vm: string } | { node: string } }): JSX.Element | null {
-  const { value } = useReading<GetUsageHistoryResponse__Output>(`/usage/history?${new URLSearchParams(of).toString()}`, [TIME]).value;
-  if (value === null || value.points.length < 2) return null;
+  const last = query.value.get("last") === "day" ? "day" : "hour";
+  const asked = new URLSearchParams({ ...of, windowMs: String(WINDOWS[last]) });
+  const { value } = useReading<GetUsageHistoryResponse__Output>(`/usage/history?${asked.toString()}`, [TIME]).value;
+  // The time under the pointer. All four show it, so that one sees what happened together.
+  const cursorMs = useSignal<number | null>(null);
+  const isEmpty = value === null || value.points.length < 2;
+  if (isEmpty && !query.value.has("last")) return null;
   return (
     <section class="stack">
-      <h2>The last hour</h2>
-      <div class="four">
-        {LINES.map((line) => (
-          <Chart key={line.title} line={line} history={value} />
-        ))}
+      <div class="head">
+        <h2>The last {last}</h2>
+        <button type="button" class="plain" onClick={() => refine({ last: last === "day" ? "hour" : "day" })}>
+          Show the last {last === "day" ? "hour" : "day"}
+        </button>
+      </div>
+      <div class="four charts">
+        {!isEmpty && LINES.map((line) => <Chart key={line.title} line={line} history={value} cursorMs={cursorMs} />)}
+        {isEmpty && value !== null && <p class="soft">Too little was measured so far.</p>}
       </div>
     </section>
   );
 }
 
-function Chart({ line, history: { points, stepMs } }: { line: Line; history: GetUsageHistoryResponse__Output }): JSX.Element {
+interface ChartProps {
+  line: Line;
+  history: GetUsageHistoryResponse__Output;
+  cursorMs: Signal<number | null>;
+}
+
+function Chart({ line, history: { points, stepMs }, cursorMs }: ChartProps): JSX.Element {
   const values = points.flatMap(({ atMs, usage }) => (usage === null ? [] : [{ atMs, value: line.of(usage) }]));
   const [first, last] = [values[0], values.at(-1)];
   const beginMs = first?.atMs ?? 0;
   const lengthMs = Math.max(1, (last?.atMs ?? 0) - beginMs);
   const peak = Math.max(0, ...values.map(({ value }) => value));
-  const most = line.most ?? Math.max(1, peak);
+  const most = line.most ?? Math.max(1, peak * HEADROOM);
+  const xOf = (atMs: number): string => (((atMs - beginMs) / lengthMs) * WIDTH).toFixed(1);
   const path = values
     .map(({ atMs, value }, i) => {
       const isCut = i === 0 || atMs - (values[i - 1]?.atMs ?? 0) > GAP_STEPS * stepMs;
-      const x = ((atMs - beginMs) / lengthMs) * WIDTH;
-      return `${isCut ? "M" : "L"}${x.toFixed(1)} ${(HEIGHT - 1 - (value / most) * (HEIGHT - 3)).toFixed(1)}`;
+      return `${isCut ? "M" : "L"}${xOf(atMs)} ${(HEIGHT - 1 - (value / most) * (HEIGHT - 3)).toFixed(1)}`;
     })
     .join("");
   const now = line.text(last?.value ?? 0);
+  const pointedMs = cursorMs.value;
+  const pointed = pointedMs === null ? undefined : values.find(({ atMs }) => atMs >= pointedMs - stepMs / 2);
   return (
     <figure class="chart">
       <figcaption class="head">
         <span>{line.title}</span>
-        <b>{now}</b>
+        <b>{pointed === undefined ? now : line.text(pointed.value)}</b>
       </figcaption>
       <svg
         viewBox={`0 0 ${WIDTH} ${HEIGHT}`}
         preserveAspectRatio="none"
         role="img"
-        aria-label={`${line.title} over the last hour, now ${now}, at most ${line.text(peak)}`}
+        aria-label={`${line.title} since ${moment(beginMs)}, now ${now}, at most ${line.text(peak)}`}
+        onPointerMove={({ clientX, currentTarget }) => {
+          const { left, width } = currentTarget.getBoundingClientRect();
+          cursorMs.value = beginMs + ((clientX - left) / width) * lengthMs;
+        }}
+        onPointerLeave={() => (cursorMs.value = null)}
       >
         <line x1="0" x2={WIDTH} y1={HEIGHT - 1} y2={HEIGHT - 1} />
         <line x1="0" x2={WIDTH} y1="2" y2="2" />
         <path d={path} />
+        {pointed !== undefined && <line class="cursor" x1={xOf(pointed.atMs)} x2={xOf(pointed.atMs)} y1="2" y2={HEIGHT} />}
       </svg>
       <span class="small head">
-        <span>{moment(beginMs)} to now</span>
+        <span>{pointed === undefined ? `${moment(beginMs)} to now` : `at ${moment(pointed.atMs, "second")}`}</span>
         <span>peak {line.text(peak)}</span>
       </span>
     </figure>

@@ -1,16 +1,16 @@
 /** A VM drawn into every node: where it fits, where it sticks out and by how much, why it is where it is, and the smallest change that would do. */
 import type { JSX } from "preact";
 import type { ExplainVmResponse__Output, NodeVerdict__Output, WhyNot__Output } from "../../gen/roost/v1/scheduler.ts";
-import { type Node, nodes, useReading, type Vm } from "../store.ts";
-import { memory, moment, room } from "../text.ts";
+import { type Node, nodes, useReading, type VmRow } from "../store.ts";
+import { inGib, memory, moment, room } from "../text.ts";
 import { isWaiting } from "../vm-state.ts";
 import { Ghost, Refused } from "./basics.tsx";
-import { capacityOf, memoryOf, sizes } from "../sizes.ts";
+import { capacityOf, freeOf, memoryOf, sizes } from "../sizes.ts";
 
 /** More than these are not drawn: the ones that are nearest to taking it are. */
-const MOST_NODES = 16;
+const MOST_NODES = 12;
 
-export function Where({ vm }: { vm: Vm }): JSX.Element {
+export function Where({ vm }: { vm: VmRow }): JSX.Element {
   const { value, refusal } = useReading<ExplainVmResponse__Output>(`/vms/${vm.id}/explain?whyNot=all`, [
     "node",
     "vm",
@@ -42,28 +42,32 @@ function Drawn({
   answers,
   verdicts,
 }: {
-  vm: Vm;
+  vm: VmRow;
   answers: readonly WhyNot__Output[];
   verdicts: readonly NodeVerdict__Output[];
 }): JSX.Element {
   const byName = new Map(nodes.value.map((node) => [node.name, node]));
-  const rows = answers.flatMap((answer) => {
+  const all = answers.flatMap((answer) => {
     const node = byName.get(answer.node);
     return node === undefined || node.witness ? [] : [{ answer, node }];
   });
+  const fitting = all.filter(({ answer, node }) => answer.fits && node.name !== vm.node).sort((a, b) => freeOf(b.node) - freeOf(a.node));
+  const here = all.filter(({ node }) => node.name === vm.node);
+  const rows = [...here, ...fitting, ...all.filter(({ answer }) => !answer.fits)].slice(0, MOST_NODES);
   const largest = Math.max(1, ...rows.map(({ node }) => capacityOf(node)));
   // The bars leave as much room at their end as the VM would stick out.
   const longest = Math.max(largest, ...rows.map(({ node }) => busyOf(node, vm) + memoryOf(vm)));
   return (
     <>
       <ul class="map over" style={sizes({ "--max": largest, "--fit": `${Math.floor((largest / longest) * 98)}%` })}>
-        {rows.slice(0, MOST_NODES).map(({ answer, node }) => (
+        {rows.map(({ answer, node }) => (
           <Place key={node.id} vm={vm} node={node} answer={answer} verdict={verdicts.find((verdict) => verdict.nodeId === node.id)} />
         ))}
       </ul>
-      {rows.length > MOST_NODES && (
+      {all.length > MOST_NODES && (
         <p class="soft">
-          The {MOST_NODES} of {rows.length} nodes that are nearest to taking it.
+          {MOST_NODES} of {all.length} nodes:{" "}
+          {fitting.length < MOST_NODES ? "those nearest to taking it" : `it fits on ${fitting.length}, and these have most room`}.
         </p>
       )}
     </>
@@ -71,12 +75,12 @@ function Drawn({
 }
 
 /** Memory of a node that other VMs have, MiB. */
-function busyOf(node: Node, vm: Vm): number {
+function busyOf(node: Node, vm: VmRow): number {
   return Math.max(0, node.memoryUsedMib - (vm.node === node.name ? memoryOf(vm) : 0));
 }
 
 interface PlaceProps {
-  vm: Vm;
+  vm: VmRow;
   node: Node;
   answer: WhyNot__Output;
   verdict: NodeVerdict__Output | undefined;
@@ -92,7 +96,7 @@ function Place({ vm, node, answer, verdict }: PlaceProps): JSX.Element {
   const why =
     verdict?.refusals.map(({ detail }) => withoutNode(detail, node.name))[0] ??
     answer.changes[0]?.text ??
-    "no change that is known would help";
+    (answer.exact ? "no change that is known would help" : "a rule keeps it away");
   return (
     <li>
       <a href={`/nodes/${encodeURIComponent(node.name)}`}>{node.name}</a>
@@ -104,7 +108,15 @@ function Place({ vm, node, answer, verdict }: PlaceProps): JSX.Element {
       </div>
       <span class="verdict">
         {isHere ? <b>here</b> : answer.fits ? <b>fits</b> : <b>{shortMib > 0 ? "too full" : "no"}</b>}{" "}
-        <span class="soft">{isHere ? "now" : answer.fits ? `${room(free)} free` : shortMib > 0 ? `${memory(shortMib)} short` : why}</span>
+        <span class="soft">
+          {isHere
+            ? "now"
+            : answer.fits
+              ? `${room(free)} free`
+              : shortMib > 0
+                ? `${room(free)} free, ${memory(shortMib)} short`
+                : inGib(why)}
+        </span>
       </span>
     </li>
   );
@@ -115,7 +127,7 @@ function Decision({
   answer,
   verdicts,
 }: {
-  vm: Vm;
+  vm: VmRow;
   answer: ExplainVmResponse__Output;
   verdicts: readonly NodeVerdict__Output[];
 }): JSX.Element {
@@ -162,7 +174,7 @@ function Decision({
 
 /** `n1: needs …` in the row of n1. */
 function withoutNode(text: string, node: string): string {
-  return text.startsWith(`${node}: `) ? text.slice(node.length + 2) : text;
+  return inGib(text.startsWith(`${node}: `) ? text.slice(node.length + 2) : text);
 }
 
 function Change({ answer }: { answer: WhyNot__Output }): JSX.Element {
@@ -174,12 +186,12 @@ function Change({ answer }: { answer: WhyNot__Output }): JSX.Element {
       </div>
       <ul class="stack">
         {answer.changes.map(({ text }) => (
-          <li key={text}>{text}</li>
+          <li key={text}>{inGib(text)}</li>
         ))}
       </ul>
       {answer.alternatives.map(({ changes }, i) => (
         <p key={i} class="soft">
-          Or: {changes.map(({ text }) => text).join("; ")}
+          Or: {changes.map(({ text }) => inGib(text)).join("; ")}
         </p>
       ))}
     </section>

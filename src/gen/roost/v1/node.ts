@@ -109,6 +109,8 @@ export interface Node__Output {
   waits: string;
   /** When its certificate ends, wall clock ms; 0 where it has not said so yet. It is renewed long before. */
   certificateEndsMs: number;
+  /** The last sign of life of a node that is unreachable, wall clock ms; 0 for all others. */
+  silentSinceMs: number;
   /** Its VMs are to leave, or have left. */
   drain: Drain__Output | null;
   /** A planned restart is under way (HA-9): nobody recovers its VMs before. 0: not parked. */

@@ -1,0 +1,65 @@
+/** Chooses one of any number of names: from a list if they are few, else by typing. */
+import { useSignal } from "@preact/signals";
+import type { JSX } from "preact";
+import { useId } from "preact/hooks";
+
+const MOST = 50;
+
+interface NamePickProps {
+  /** For screen readers. */
+  label: string;
+  /** Stands in it while nothing is chosen. */
+  empty: string;
+  names: readonly string[];
+  /** Absent: it is empty again after each choice. */
+  value?: string;
+  pick: (name: string) => void;
+}
+
+export function NamePick({ label, empty, names, value = "", pick }: NamePickProps): JSX.Element | null {
+  const id = useId();
+  const typed = useSignal<string | null>(null);
+  if (names.length === 0) return null;
+  if (names.length <= MOST)
+    return (
+      <select
+        aria-label={label}
+        value={value}
+        onChange={({ currentTarget: field }) => {
+          const name = field.value;
+          field.value = value;
+          pick(name);
+        }}
+      >
+        <option value="">{empty}</option>
+        {names.map((name) => (
+          <option key={name}>{name}</option>
+        ))}
+      </select>
+    );
+  return (
+    <>
+      <input
+        aria-label={label}
+        placeholder={empty}
+        size={Math.max(12, empty.length + 2)}
+        list={id}
+        value={typed.value ?? value}
+        onInput={({ currentTarget: field }) => (typed.value = field.value)}
+        onChange={({ currentTarget: field }) => {
+          if (field.value !== "" && !names.includes(field.value)) return;
+          pick(field.value);
+          typed.value = null;
+        }}
+      />
+      <datalist id={id}>
+        {names
+          .filter((name) => name.includes(typed.value ?? ""))
+          .slice(0, MOST)
+          .map((name) => (
+            <option key={name} value={name} />
+          ))}
+      </datalist>
+    </>
+  );
+}
