@@ -1,8 +1,7 @@
 /** The scheduler's questions over a store in memory: explained, why not, replayed, what if, exported. */
-import { NO_UPGRADES } from "../support/api.ts";
+import { IDLE_HOOKS } from "../support/idle-hooks.ts";
 import t from "tap";
 import { RoostError } from "../../src/base/errors.ts";
-import { createClient } from "../../src/base/rpc/rpc-client.ts";
 import { silentLogger } from "../../src/base/log.ts";
 import type { CallContext } from "../../src/api/context.ts";
 import { schedulerService } from "../../src/api/services/scheduler.ts";
@@ -27,32 +26,7 @@ function contextOf(cluster: Cluster): CallContext {
     vault: new Vault("n1", newKeyPair()),
     log: silentLogger,
     notes: { add: () => {}, read: () => Promise.resolve([]) },
-    hooks: {
-      upload: () => Promise.resolve(0),
-      stopAgent: async () => {},
-      move: async () => {},
-      usage: { node: () => null, vms: () => [], since: () => [] },
-      upgrades: NO_UPGRADES,
-      sendAlert: async () => {},
-      describeForeign: () => Promise.reject(new Error("not here")),
-      lastEntry: () => Promise.resolve({ lastIndex: 0, lastTerm: 0 }),
-      leftOut: () => null,
-      async *readLog() {},
-      findPublished: () => Promise.reject(new Error("no internet here")),
-      whyNoPool: () => Promise.resolve(null),
-      clockOf: async () => Date.now(),
-      fencing: { faults: () => Promise.resolve([]), power: () => Promise.resolve("on" as const) },
-      checkDisks: (definitions) => Promise.resolve(definitions.map(() => [])),
-      runs: () => Promise.resolve({ runs: [], sinceMs: 0, lost: 0 }),
-      nodeClient: () => createClient({ endpoints: ["/nowhere.sock"] }),
-      freeze: () => [],
-      inspect: () => Promise.reject(new Error("not here")),
-      inspectOther: () => Promise.reject(new Error("not here")),
-      guests: null,
-      consoles: { async *serial() {}, screen: () => Promise.reject(new Error("not here")) },
-      async *readFile() {},
-      immigrate: () => {},
-    },
+    hooks: IDLE_HOOKS,
     identity: { kind: "user", name: "root", grants: { role: "admin" }, endsMs: Infinity },
     from: "",
     deadlineMs: Infinity,

@@ -1,12 +1,12 @@
 /** Real guests, as an operator has them: on the LAN of br0, behind a forward, over WireGuard, and with a script for a NIC (NET-1, 3, 8, 9). */
-import { copyFile, mkdir, readFile, writeFile } from "node:fs/promises";
+import { mkdir, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import t from "tap";
-import { ensureGuest, GUEST_MEMORY_MIB, guestCmdline } from "../../scripts/guest.ts";
 import { waitFor } from "../../scripts/lab/lab.ts";
-import { run, tryRun } from "../../scripts/lab/run.ts";
+import { tryRun } from "../../scripts/lab/run.ts";
 import { clusterForTest } from "../support/e2e.ts";
 import { labRefused } from "../support/lab.ts";
+import { loginGuest } from "./login-guest.ts";
 
 t.setTimeout(900_000);
 t.test("guests that are reached from outside of the cluster", { skip: await labRefused() }, async (t) => {
@@ -14,21 +14,9 @@ t.test("guests that are reached from outside of the cluster", { skip: await labR
   const { lab } = cluster;
   const [n1, n2] = [lab.node("n1"), lab.node("n2")];
   const roost = (words: string): Promise<string> => cluster.must(words.split(" "));
-  const guest = await ensureGuest(() => {});
-  await copyFile(guest.kernelPath, join(lab.sharedDir, "vmlinuz"));
-  await copyFile(guest.loginInitrdPath, join(lab.sharedDir, "initramfs.gz"));
-  const key = join(lab.base, "key");
-  await run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key]);
-  const publicKey = (await readFile(`${key}.pub`, "utf8")).trim();
+  const { key, definition: ofGuest } = await loginGuest(lab);
   const definition = (name: string, nics: string): { input: string } => ({
-    input: `name: ${name}
-cpus: 1
-memory: ${GUEST_MEMORY_MIB}MiB
-ha: {enabled: false}
-boot: {kernel: shared/vmlinuz, initrd: shared/initramfs.gz, cmdline: "${guestCmdline(name)}"}
-context: {ssh-keys: ["${publicKey}"]}
-nics: [${nics}]
-`,
+    input: `${ofGuest(name)}ha: {enabled: false}\nnics: [${nics}]\n`,
   });
   const create = ["vm", "create", "-f", "-", "--node", "n1", "--wait"];
   const login = async (name: string, ip: string, port: number): Promise<void> => {

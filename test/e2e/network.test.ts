@@ -1,29 +1,15 @@
 /** A VM that says nothing of networks: it has an address and a name, takes a key from its definition, and is reached from other nodes (NET-0, NET-4). */
-import { copyFile, readFile } from "node:fs/promises";
-import { join } from "node:path";
 import t from "tap";
-import { ensureGuest, GUEST_MEMORY_MIB, guestCmdline } from "../../scripts/guest.ts";
 import { waitFor } from "../../scripts/lab/lab.ts";
-import { run } from "../../scripts/lab/run.ts";
 import { clusterForTest, SOON_MS } from "../support/e2e.ts";
 import { labRefused } from "../support/lab.ts";
+import { loginGuest } from "./login-guest.ts";
 
 t.setTimeout(600_000);
 t.test("guests on the network default", { skip: await labRefused() }, async (t) => {
   const cluster = await clusterForTest(t, "network", 2);
   const { lab } = cluster;
-  const guest = await ensureGuest(() => {});
-  await copyFile(guest.kernelPath, join(lab.sharedDir, "vmlinuz"));
-  await copyFile(guest.loginInitrdPath, join(lab.sharedDir, "initramfs.gz"));
-  const key = join(lab.base, "key");
-  await run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key]);
-  const publicKey = (await readFile(`${key}.pub`, "utf8")).trim();
-  const definition = (name: string): string => `name: ${name}
-cpus: 1
-memory: ${GUEST_MEMORY_MIB}MiB
-boot: {kernel: shared/vmlinuz, initrd: shared/initramfs.gz, cmdline: "${guestCmdline(name)}"}
-context: {ssh-keys: ["${publicKey}"]}
-`;
+  const { key, definition } = await loginGuest(lab);
   await cluster.must(["vm", "create", "-f", "-", "--node", "n1", "--wait"], { input: definition("web1") });
   await cluster.must(["vm", "create", "-f", "-", "--node", "n2", "--wait"], { input: definition("web2") });
   const leases = await cluster.json<{ ip: string; vm: string }[]>(["lease", "list"]);

@@ -1,11 +1,10 @@
 /** A cluster in memory with one or more ready nodes, and the API's context over it. */
 import { splitListen } from "../../src/base/config.ts";
 import { newId, newSecret } from "../../src/base/ids.ts";
-import { createClient } from "../../src/base/rpc/rpc-client.ts";
 import { RoostError } from "../../src/base/errors.ts";
 import { silentLogger } from "../../src/base/log.ts";
 import { type Identity, rootOn } from "../../src/api/identity.ts";
-import type { CallContext, FencingHook, ServerContext, UpgradesHook } from "../../src/api/context.ts";
+import type { CallContext, FencingHook, ServerContext } from "../../src/api/context.ts";
 import { storeFor } from "../../src/api/vdc-scope.ts";
 import { addressesOf, movedTo } from "../../src/cluster/joining/addresses.ts";
 import { chainOf, createCa, createKeyAndRequest, issue } from "../../src/cluster/joining/certificates.ts";
@@ -18,6 +17,7 @@ import type { TlsIdentity } from "../../src/base/rpc/rpc.ts";
 import type { Inspection } from "../../src/model/doctor.ts";
 import type { AuditEntry } from "../../src/model/access/audit.ts";
 import type { NodeInfo } from "../../src/model/node.ts";
+import { IDLE_HOOKS } from "./idle-hooks.ts";
 
 /** 2048 MiB, of which 256 are the node's own: 1792 MiB for VMs. */
 export function nodeInfo(changes: Partial<NodeInfo> = {}): NodeInfo {
@@ -69,14 +69,6 @@ function nothing(nodeId: string): Inspection {
     sessions: 0,
   };
 }
-
-/** A node to which nobody gives another program. */
-export const NO_UPGRADES: UpgradesHook = {
-  receive: ({ size }) => Promise.resolve(size),
-  plan: () => Promise.reject(new Error("not here")),
-  begin: () => Promise.reject(new Error("not here")),
-  last: () => Promise.resolve(null),
-};
 
 /** `id` mints every id of the cluster; golden files pass one that counts, and a time at which its CA was made. */
 export async function testCluster(nodes = 1, id: () => string = newId, nowMs = Date.now()): Promise<TestCluster> {
@@ -135,21 +127,15 @@ export async function testCluster(nodes = 1, id: () => string = newId, nowMs = D
     log: silentLogger,
     notes: { add: (entry) => void notes.push(entry), read: () => Promise.resolve(notes) },
     hooks: {
+      ...IDLE_HOOKS,
       lastEntry: async () => ({ lastIndex: store.state.index, lastTerm: store.state.term }),
-      leftOut: () => null,
       clockOf: async () => server.nowMs(),
       findPublished: ({ folder, file, maker }) =>
         Promise.resolve({ source: folder + file("amd64"), checksum: "ab".repeat(32), trust: `the checksum is from ${maker}'s list` }),
-      whyNoPool: () => Promise.resolve(null),
       fencing: { faults: (...asked) => fencing.faults(...asked), power: (...asked) => fencing.power(...asked) },
-      checkDisks: (definitions) => Promise.resolve(definitions.map(() => [])),
       async *readLog({ lines }) {
         for (let i = 1; i <= Math.min(lines, 3); i++) yield { timeMs: i * 1_000, level: "info", text: `line ${i}` };
       },
-      usage: { node: () => null, vms: () => [], since: () => [] },
-      sendAlert: async () => {},
-      runs: () => Promise.resolve({ runs: [], sinceMs: 0, lost: 0 }),
-      nodeClient: () => createClient({ endpoints: ["/nowhere.sock"] }),
       freeze: () => freeze(store.state),
       inspect: async () => inspections.get(first) ?? nothing(first),
       inspectOther: async (apiAddress) => {
@@ -157,15 +143,11 @@ export async function testCluster(nodes = 1, id: () => string = newId, nowMs = D
         const found = inspections.get(id) ?? nothing(id);
         return { ...found, missingPools: found.missingPools.map(({ poolId, ...pool }) => ({ name: poolId, ...pool })), revision: 0 };
       },
-      guests: null,
-      consoles: { async *serial() {}, screen: () => Promise.reject(new Error("not here")) },
       async *readFile() {
         yield { data: Buffer.from("image"), totalBytes: 5 };
       },
       upload: ({ offset, data }) => Promise.resolve(offset + data.length),
-      immigrate: () => {},
       stopAgent: async (request) => void stops.push(request),
-      upgrades: NO_UPGRADES,
       describeForeign: (name) => Promise.reject(new RoostError({ kind: "not-found", what: "domain", name })),
       move: async (address, { check, commit }) => {
         const to = movedTo(addressesOf(splitListen("10.0.0.1"), splitListen("10.0.0.1")), address);

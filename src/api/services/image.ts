@@ -118,8 +118,7 @@ function placeFor(view: View, { pool, node }: { pool: string; node: string }, ow
 async function lookUp(context: CallContext, { source, checksum }: { source: string; checksum: string }): Promise<Published> {
   const known = KNOWN_IMAGES.get(source);
   if (known === undefined) return { source, checksum, trust: "" };
-  const arch = [...context.store.view().nodes.values()].find(({ info }) => (info?.arch ?? "") !== "")?.info?.arch ?? "x86_64";
-  const found = await context.hooks.findPublished(known, arch, { timeoutMs: timeLeftMs(context), signal: context.signal });
+  const found = await context.hooks.findPublished(known, context.arch, { timeoutMs: timeLeftMs(context), signal: context.signal });
   return checksum === "" ? found : { source: found.source, checksum, trust: "" };
 }
 

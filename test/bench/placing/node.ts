@@ -3,12 +3,11 @@
  * scheduler's loop and API. What is left out is the agent: the rows of the simulated nodes are in the tables from the start,
  * the same on all three.
  */
-import { NO_UPGRADES } from "../../support/api.ts";
+import { IDLE_HOOKS } from "../../support/idle-hooks.ts";
 import { Session } from "node:inspector/promises";
 import type { Profiler } from "node:inspector";
 import { systemClock } from "../../../src/base/clock.ts";
 import { newId, newSecret } from "../../../src/base/ids.ts";
-import { createClient } from "../../../src/base/rpc/rpc-client.ts";
 import { silentLogger } from "../../../src/base/log.ts";
 import type { TlsIdentity } from "../../../src/base/rpc/rpc.ts";
 import { startWorker } from "../../../src/base/process/worker.ts";
@@ -149,32 +148,7 @@ await startApi(
     vault: new Vault(config.id, newKeyPair()),
     log: silentLogger,
     notes: { add: () => {}, read: () => Promise.resolve([]) },
-    hooks: {
-      upload: () => Promise.resolve(0),
-      usage: { node: () => null, vms: () => [], since: () => [] },
-      sendAlert: async () => {},
-      lastEntry: async () => ({ lastIndex: replica.view().index, lastTerm: replica.view().term }),
-      leftOut: () => null,
-      async *readLog() {},
-      findPublished: () => Promise.reject(new Error("no internet here")),
-      whyNoPool: () => Promise.resolve(null),
-      clockOf: async () => Date.now(),
-      fencing: { faults: () => Promise.resolve([]), power: () => Promise.resolve("on" as const) },
-      checkDisks: (definitions) => Promise.resolve(definitions.map(() => [])),
-      runs: () => Promise.resolve({ runs: [], sinceMs: 0, lost: 0 }),
-      nodeClient: () => createClient({ endpoints: ["/nowhere.sock"] }),
-      freeze: () => [],
-      inspect: () => Promise.reject(new Error("not here")),
-      inspectOther: () => Promise.reject(new Error("not here")),
-      guests: null,
-      consoles: { async *serial() {}, screen: () => Promise.reject(new Error("not here")) },
-      async *readFile() {},
-      immigrate: () => {},
-      stopAgent: async () => {},
-      move: async () => {},
-      upgrades: NO_UPGRADES,
-      describeForeign: () => Promise.reject(new Error("not here")),
-    },
+    hooks: { ...IDLE_HOOKS, lastEntry: async () => ({ lastIndex: replica.view().index, lastTerm: replica.view().term }) },
   },
   { socketPath: config.socket, tls: null },
 );
