@@ -6,6 +6,7 @@ import type { ReceivedDefinition } from "../base/definition.ts";
 import type { Violation } from "../base/errors.ts";
 import { isPlain } from "../base/plain-text.ts";
 import { keyOf } from "../base/shape.ts";
+import { KNOWN_IMAGES } from "../base/known-images.ts";
 import { didYouMean } from "../base/suggest.ts";
 import { hash32 } from "./hash.ts";
 import { DEFAULT_POOL } from "./storage/pool.ts";
@@ -351,7 +352,10 @@ function withSource(disk: ReceivedDisk, field: string, faults: Faults, { images 
   if (source !== undefined) return { ...disk, source };
   const known =
     images.size === 0 ? "there is none yet: roost image import" : `there are ${[...images.keys()].toSorted().slice(0, 20).join(", ")}`;
-  faults.add(`${field}.image`, `no image is named ${quote(disk.image)}${didYouMean(disk.image, [...images.keys()])}; ${known}`);
+  const way = KNOWN_IMAGES.has(disk.image)
+    ? `; get it first: roost image import ${disk.image}`
+    : `${didYouMean(disk.image, [...images.keys()])}; ${known}`;
+  faults.add(`${field}.image`, `no image is named ${quote(disk.image)}${way}`);
   // Something legal, so that nothing else is said about a missing source.
   return { ...disk, source: [...images.values()][0] ?? "default/unknown" };
 }

@@ -60,6 +60,7 @@ t.test("images, and VMs that are made from them", async (t) => {
       "image list",
       "image import typo https://example.org/typo.qcow2 --wait",
       "task show t6",
+      "vm create u --image ubuntu-24.04",
       "image import ubuntu-24.04 --wait",
       "vm create u --image ubuntu-24.04 --memory 256MiB --stopped",
       `image import mine debian-13 --checksum ${"cd".repeat(32)} --wait`,
