@@ -40,6 +40,7 @@ export const PURE: readonly string[] = [
   "placing/waiting.ts",
   "placing/request.ts",
   "placing/replay.ts",
+  "placing/effects.ts",
   "placing/explain.ts",
   "placing/export.ts",
   "placing/why-not.ts",

@@ -47,6 +47,8 @@ export interface ServerContext {
   /** For the audit log. */
   notes: AuditNotes;
   hooks: Hooks;
+  /** The store is a copy (trial.ts). No node follows it, so a method must not wait for one. */
+  isTrial?: true;
 }
 
 export interface Hooks {

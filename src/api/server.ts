@@ -2,6 +2,7 @@
 import { IMMIGRATE_METHOD } from "../agent/migration/wire.ts";
 import { asRoostError, invalid, RoostError } from "../base/errors.ts";
 import { grantsText } from "../model/access/rights.ts";
+import type { Trial } from "../model/trial.ts";
 import { hiddenIn } from "../base/plain-text.ts";
 import { serviceDefinition } from "../base/rpc/rpc.ts";
 import type { ServiceMethods, ServiceName, TlsIdentity } from "../base/rpc/rpc.ts";
@@ -14,6 +15,7 @@ import { authorize, isOpen } from "./auth.ts";
 import type { CallContext, ServerContext } from "./context.ts";
 import { noteRefusal, withNotes } from "./audit-notes.ts";
 import { actorOf, type Identity, identityOf, rootOn } from "./identity.ts";
+import { ruleOf } from "./methods.ts";
 import { alertService } from "./services/alert.ts";
 import { auditService } from "./services/audit.ts";
 import { benchService } from "./services/bench.ts";
@@ -38,6 +40,7 @@ import { networkService } from "./services/network.ts";
 import { volumeService } from "./services/volume.ts";
 import { Health, serveHealth, serveReflection } from "./standard.ts";
 import { statusOf } from "./status.ts";
+import { tryOut } from "./trial.ts";
 import { storeFor } from "./vdc-scope.ts";
 
 export interface ApiOptions {
@@ -70,6 +73,8 @@ export interface ApiServer {
 export interface Calls {
   /** By gRPC path, `/roost.v1.VmService/ListVms`. */
   methods: ReadonlyMap<string, Method>;
+  /** Says what the method of `info.path` would do, and changes nothing. Throws `invalid` if it has no plan. */
+  plan(request: unknown, info: CallInfo): Promise<Trial>;
   /** Whose token or session the caller has shown; null: none that is valid now. */
   userOf(info: CallInfo): string | null;
   /** What to tell the caller when a method has thrown something. To be called once for each failed call. */
@@ -161,6 +166,14 @@ function callsOf(context: ServerContext, identify: (info: CallInfo) => Identity)
   serveAll({ add: (path, method) => void methods.set(path, method) }, adapterOf(context, identify));
   return {
     methods,
+    plan(request, info) {
+      const [, service = "", name = ""] = /(\w+)\/(\w+)$/.exec(info.path) ?? [];
+      const method = (SERVICES[service as ServiceName] as Record<string, (request: unknown, context: CallContext) => unknown>)[name];
+      if (method === undefined || ruleOf(info.path)?.plans !== true)
+        throw invalid("", `${name} has no plan`, "only calls have one that change the cluster's state and nothing else");
+      const contextOf = (server: ServerContext): CallContext => adapterOf(server, identify).contextOf(info, request);
+      return tryOut(context, contextOf, (own) => method(request, own));
+    },
     userOf: (info) => callerOf(context, info, identify) ?? null,
     faultOf(thrown, info) {
       const error = asRoostError(thrown);

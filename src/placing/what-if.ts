@@ -20,6 +20,8 @@ import type { VmObservation } from "../state/commands/vm.ts";
 import { scratchOf } from "../state/history.ts";
 import { ownRequestId } from "../state/requests.ts";
 import type { State } from "../state/state.ts";
+import type { CommandResult, Event } from "../state/outcome.ts";
+import { TABLE_NAMES, type TableName, TABLES } from "../state/tables.ts";
 import { planWithReserve } from "./admission.ts";
 import { planDrain } from "./drain.ts";
 import type { DrainStep } from "./drain.ts";
@@ -125,6 +127,26 @@ export function whatIfChanged(present: State, command: Command<"vm.change">): Vm
   return vm;
 }
 
+/** Who gives a command, and when by the wall clock. */
+export interface Asker {
+  actor: string;
+  atMs: number;
+}
+
+export interface Done {
+  /** A copy, right after the command and the scheduler's next look. */
+  state: State;
+  result: CommandResult;
+  /** Of the command alone. */
+  events: Event[];
+}
+
+/** Any command. @throws RoostError as the command would */
+export function whatIfDone(present: State, command: Command, asker: Asker): Done {
+  const tables = TABLE_NAMES.filter((name) => TABLES[name].bookkeeping !== true && name !== "history");
+  return new World(present, [], { tables, asker }).carryOut(command);
+}
+
 /** On a node that runs it, or wanted no more. */
 function recovered(vm: Vm | undefined): boolean {
   return vm === undefined || vm.desired.power === "off" || (vm.claim !== null && vm.state !== "unknown");
@@ -138,11 +160,18 @@ class World {
   readonly failedHa = new Set<string>();
   readonly #definitions: ReadonlyMap<string, VmDefinition>;
   readonly #voterId: string;
+  readonly #asker: Asker;
   #notes: string[] = [];
   #requests = 0;
 
-  constructor(present: State, definitions: readonly VmDefinition[]) {
-    this.state = scratchOf(present, READ_BY_COMMANDS);
+  /** @param tables those that are copied beside what the scheduler reads */
+  constructor(
+    present: State,
+    definitions: readonly VmDefinition[],
+    { tables = READ_BY_COMMANDS, asker = { actor: "user:what-if", atMs: 0 } }: { tables?: readonly TableName[]; asker?: Asker } = {},
+  ) {
+    this.state = scratchOf(present, tables);
+    this.#asker = asker;
     this.#voterId = [...present.nodes.values()].find((node) => node.role === "voter" && node.state !== "removed")?.id ?? "";
     this.#definitions = new Map(definitions.map((one) => [one.name, one]));
   }
@@ -165,6 +194,15 @@ class World {
     this.#say(command);
   }
 
+  carryOut(command: Command): Done {
+    const { result, events } = this.#say(command);
+    // Its power device is supposed to work.
+    if (command.type === "fence.begin")
+      this.#refusal({ type: "node.fence", nodeId: command.nodeId, proof: { kind: "operator", nodeId: command.nodeId, user: "" } });
+    if (settingsOf(this.state)["scheduler.enabled"] === "on") this.#settle();
+    return { state: this.state, result, events };
+  }
+
   #do(statement: Statement): void {
     switch (statement.verb) {
       case "fail": {
@@ -176,7 +214,7 @@ class World {
       case "enable": {
         const { id: nodeId, drain } = this.#node(statement, statement.node);
         if (statement.verb === "enable" && drain !== undefined) this.#say({ type: "node.undrain", nodeId, why: "what-if" });
-        return this.#say({ type: "node.enable", nodeId, enabled: statement.verb === "enable" });
+        return void this.#say({ type: "node.enable", nodeId, enabled: statement.verb === "enable" });
       }
       case "drain":
         return this.#drain(this.#node(statement, statement.node));
@@ -186,7 +224,7 @@ class World {
       case "stop":
         return this.#end(this.#vm(statement, statement.vm), statement.verb === "remove");
       case "start":
-        return this.#say({ type: "vm.desire", vmId: this.#vm(statement, statement.vm).id, action: "start", nodeId: null });
+        return void this.#say({ type: "vm.desire", vmId: this.#vm(statement, statement.vm).id, action: "start", nodeId: null });
       case "resize": {
         const vm = this.#vm(statement, statement.vm);
         const { cpus, memoryMib } = statement;
@@ -201,12 +239,12 @@ class World {
             `column ${statement.column}`,
             `${statement.key}: expected ${parsed.expected}, not ${JSON.stringify(statement.value)}`,
           );
-        return this.#say({ type: "setting.update", key: parsed.key, value: parsed.value });
+        return void this.#say({ type: "setting.update", key: parsed.key, value: parsed.value });
       }
       case "policy": {
         const policyId = this.state.policyIdByName.get(statement.policy);
         if (policyId === undefined) throw unknown(statement, "policy", statement.policy, [...this.state.policyIdByName.keys()]);
-        return this.#say({ type: "policy.enable", policyId, enabled: statement.enabled });
+        return void this.#say({ type: "policy.enable", policyId, enabled: statement.enabled });
       }
     }
   }
@@ -328,14 +366,15 @@ class World {
   }
 
   /** @param reporter the node whose agent says it; left out, it is asked through a node that votes. */
-  #say(command: Command, reporter?: string): void {
+  #say(command: Command, reporter?: string): Omit<Done, "state"> {
     const { state } = this;
     const requestId = ownRequestId(state.index, `what-if-${++this.#requests}`);
     const origin = reporter ?? this.#voterId;
-    const actor = reporter === undefined ? "user:what-if" : `node:${reporter}`;
-    const envelope = { requestId, origin, atMs: 0, actor, term: state.term, command };
-    const { outcome } = apply(state, envelope, { index: state.index + 1, term: state.term });
+    const actor = reporter === undefined ? this.#asker.actor : `node:${reporter}`;
+    const envelope = { requestId, origin, atMs: this.#asker.atMs, actor, term: state.term, command };
+    const { outcome, events } = apply(state, envelope, { index: state.index + 1, term: state.term });
     if (!outcome.ok) throw new RoostError(outcome.fault, outcome.hint);
+    return { result: outcome.result, events };
   }
 
   /** @returns why the cluster refuses it, or null if it is done. */

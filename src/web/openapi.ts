@@ -141,10 +141,11 @@ function operation({ name: operationId, verb, segments, path }: Route, schemas: 
   ];
   const body = { type: "object", properties: propertiesOf(others, schemas), additionalProperties: false };
   const comment = comments[`${service}.${name}`];
+  const rule = (METHODS as Record<string, Record<string, MethodRule>>)[service]![name]!;
   return {
     operationId,
     tags: [service.replace(/Service$/, "")],
-    description: [comment, rightText((METHODS as Record<string, Record<string, MethodRule>>)[service]![name]!)]
+    description: [comment, rightText(rule), rule.plans && "With /plan before its address it only says what would happen."]
       .filter(Boolean)
       .join("\n\n"),
     ...(parameters.length === 0 ? {} : { parameters }),

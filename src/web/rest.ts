@@ -39,6 +39,8 @@ function takeMask(query: URLSearchParams, { response }: MethodTypes): Mask | nul
   return paths.length === 0 ? null : maskOf(response, paths.join(","));
 }
 
+/** It is in the address and not in a header, because a node that does not know it must refuse the call, and not carry it out. */
+const PLANS = `${PREFIX}/plan`;
 const OPENAPI = `${PREFIX}/openapi.json`;
 
 /** Answers a request under `PREFIX`. Throws what the caller has to be told, as long as nothing was sent. */
@@ -48,7 +50,9 @@ export async function answerRest(calls: Calls, exchange: Exchange): Promise<void
     if (!exchange.isKnown) throw new RoostError({ kind: "denied", reason: "the description of the API is for users" }, "send a token");
     return sendJson(exchange, 200, (await import("./openapi.ts")).openApi());
   }
-  const found = findRoute(exchange.request.method ?? "", exchange.url.pathname);
+  const { pathname } = exchange.url;
+  const isPlan = pathname.startsWith(`${PLANS}/`);
+  const found = findRoute(exchange.request.method ?? "", isPlan ? PREFIX + pathname.slice(PLANS.length) : pathname);
   const { path } = found.route;
   const types = typesOf(path);
   const method = calls.methods.get(path);
@@ -56,6 +60,10 @@ export async function answerRest(calls: Calls, exchange: Exchange): Promise<void
   try {
     const mask = method?.kind === "unary" && found.route.verb === "GET" ? takeMask(exchange.url.searchParams, types) : null;
     const request = decodedBy(method, await requestOf(exchange, found, types));
+    if (isPlan) {
+      const { answer, ...rest } = await calls.plan(request, info);
+      return sendJson(exchange, 200, { answer: toJson(types.response, answer as object), ...rest });
+    }
     if (method?.kind === "stream") {
       const answers = method.call(request, info);
       return isFile(types.response)

@@ -47,7 +47,11 @@ export async function livingCluster(nodes: number, memoryMib: number): Promise<L
     store.state.write({ table: "volumes", key: name, row });
   }
   for (const nodeId of nodeIds) {
-    await as(nodeId, { type: "node.info", nodeId, info: nodeInfo({ memoryMib, cpus: 32, pools, bridges: ["roost1"] }) });
+    await as(nodeId, {
+      type: "node.info",
+      nodeId,
+      info: nodeInfo({ memoryMib, cpus: 32, pools, bridges: ["roost1"], actions: ["migrate", "pause"] }),
+    });
     store.state.write({ table: "nodes", key: nodeId, row: { ...store.state.nodes.get(nodeId)!, role: "voter" } });
   }
   const work = async (): Promise<void> => {

@@ -44,7 +44,8 @@ async function change(
 
 /** Waits until Raft has removed the node, or until this time is over. Then the answer shows that the removal is still under way. */
 async function untilRemoved(context: CallContext, nodeId: string): Promise<void> {
-  const { store } = context;
+  const { store, isTrial } = context;
+  if (isTrial) return;
   const isOver = (): boolean => store.view().nodes.get(nodeId)?.state === "removed";
   let unsubscribe = (): void => {};
   const over = new Promise<void>((resolve) => {

@@ -73,10 +73,13 @@ export function isBehind({ vms, labels }: Firewall, definition: Pick<VmDefinitio
   return wanted.length > 0 && wanted.every(([key, value]) => definition.labels[key] === value);
 }
 
-/** What may come to the VM, of all firewalls that it is behind; null: it is behind none, and everything may. */
-export function allowedTo(view: Pick<View, "firewalls">, definition: Pick<VmDefinition, "name" | "labels">): Allowed[] | null {
+/** The rules of all firewalls that the VM is behind; null: it is behind none, and everything may come to it. */
+export function rulesFor(view: Pick<View, "firewalls">, definition: Pick<VmDefinition, "name" | "labels">): string[] | null {
   const firewalls = [...(view.firewalls?.values() ?? [])].filter((firewall) => isBehind(firewall, definition));
-  if (firewalls.length === 0) return null;
-  const rules = [...new Set(firewalls.flatMap(({ allow }) => allow))].toSorted();
-  return rules.map(parseAllowed).filter((rule) => rule !== null);
+  return firewalls.length === 0 ? null : [...new Set(firewalls.flatMap(({ allow }) => allow))].toSorted();
+}
+
+/** The same, parsed. */
+export function allowedTo(view: Pick<View, "firewalls">, definition: Pick<VmDefinition, "name" | "labels">): Allowed[] | null {
+  return rulesFor(view, definition)?.flatMap((rule) => parseAllowed(rule) ?? []) ?? null;
 }

@@ -1,0 +1,93 @@
+/** Compares the state before a change with the state after it, and says what differs for each VM. It knows no commands, so it holds for all. Pure. */
+import { rulesFor } from "../model/network/firewall.ts";
+import { checkPlacement, localPool } from "../model/placement/placement.ts";
+import { policiesOf } from "../model/placement/policy.ts";
+import type { Effect } from "../model/trial.ts";
+import type { Vm } from "../model/vm.ts";
+import type { State } from "../state/state.ts";
+
+interface Side {
+  state: State;
+  vm: Vm;
+}
+
+/**
+ * VMs with the same effect stand together.
+ * @param after a copy of `before`. Rows that were not changed are the same objects in both.
+ */
+export function effectsOnVms(before: State, after: State, isSeen: (vm: Vm) => boolean): Effect[] {
+  const hasOtherRules = before.cluster?.settings !== after.cluster?.settings || differ(before.policies, after.policies);
+  const hasOtherFirewalls = differ(before.firewalls, after.firewalls);
+  const found = [...before.vms.values()].filter(isSeen).flatMap((vm) => {
+    const { name } = vm.definition;
+    const row = after.vms.get(vm.id);
+    if (row === undefined || (row.desired.deleted && !vm.desired.deleted))
+      return [{ name, would: vm.claim === null ? "be deleted" : "be turned off at once, and be deleted" }];
+    const [was, is] = [
+      { state: before, vm },
+      { state: after, vm: row },
+    ];
+    const nodeId = row.claim?.nodeId ?? row.homeNodeId ?? "";
+    const isTouched = row !== vm || before.nodes.get(nodeId) !== after.nodes.get(nodeId);
+    const all = [
+      ...(isTouched ? [running(was, is), protection(was, is), disks(was, is)] : []),
+      ...(isTouched || hasOtherRules ? [nextStart(was, is), ...policies(was, is)] : []),
+      ...(isTouched || hasOtherFirewalls ? [firewall(was, is)] : []),
+    ];
+    return all.flatMap((would) => (would === null ? [] : [{ name, would }]));
+  });
+  return [...Map.groupBy(found, ({ would }) => would)].map(([would, vms]) => ({ vms: vms.map(({ name }) => name).toSorted(), would }));
+}
+
+function differ<Row>(before: ReadonlyMap<string, Row>, after: ReadonlyMap<string, Row>): boolean {
+  return before.size !== after.size || [...before].some(([key, row]) => after.get(key) !== row);
+}
+
+function running({ vm: was }: Side, { state, vm }: Side): string | null {
+  const nameOf = (nodeId: string): string => state.nodes.get(nodeId)?.name ?? nodeId;
+  const target = vm.migration?.claim.nodeId;
+  if (target !== undefined && target !== was.migration?.claim.nodeId) return `move to ${nameOf(target)}, and go on running meanwhile`;
+  if (vm.desired.power === "off") return was.desired.power === "on" ? "stop" : null;
+  if (vm.claim !== null) return vm.claim.generation === was.claim?.generation ? null : `start on ${nameOf(vm.claim.nodeId)}`;
+  const waited = was.claim === null && was.desired.power === "on";
+  // Other changes do not concern a VM that waits anyway.
+  if (waited && vm.definition === was.definition && vm.desired === was.desired) return null;
+  const why = vm.pendingReasons.map(({ detail }) => detail).join("; ") || vm.reason || "no node takes it now";
+  return `${waited ? "still " : ""}wait: ${why}`;
+}
+
+function protection({ vm: was }: Side, { vm }: Side): string | null {
+  if (was.underHa === vm.underHa) return null;
+  return vm.underHa ? "run again elsewhere after a failure" : "stay down after a failure";
+}
+
+function disks(was: Side, { state, vm }: Side): string | null {
+  const home = state.nodes.get(vm.homeNodeId ?? "");
+  const isRemoved = home?.removing !== undefined && was.state.nodes.get(home.id)?.removing === undefined;
+  return isRemoved && localPool(state, vm.definition) !== null ? `lose the disks that only ${home.name} has` : null;
+}
+
+/** A VM that runs is not sent away by a change. That shows only when it starts again. */
+function nextStart(was: Side, is: Side): string | null {
+  const refusalOf = ({ state, vm }: Side): string | null => {
+    const node = state.nodes.get(vm.claim?.nodeId ?? "");
+    if (node === undefined) return null;
+    return checkPlacement(state, { ...vm, definition: vm.nextDefinition ?? vm.definition }, node, { usage: state.usage })?.detail ?? null;
+  };
+  const why = is.vm.claim?.generation === was.vm.claim?.generation ? refusalOf(is) : null;
+  return why === null || why === refusalOf(was) ? null : `go on running, but need another node at the next start: ${why}`;
+}
+
+function policies(was: Side, is: Side): string[] {
+  const [before = [], after = []] = [was, is].map(({ state, vm }) => policiesOf(state, vm.id).map(({ name }) => name));
+  return [
+    ...after.filter((name) => !before.includes(name)).map((name) => `be placed by policy ${name}`),
+    ...before.filter((name) => !after.includes(name)).map((name) => `no longer be placed by policy ${name}`),
+  ];
+}
+
+function firewall(was: Side, is: Side): string | null {
+  const [before, after] = [was, is].map(({ state, vm }) => rulesFor(state, vm.definition)?.join(", "));
+  if (before === after) return null;
+  return after === undefined ? "be open to all" : after === "" ? "let nothing in" : `let in only ${after}`;
+}

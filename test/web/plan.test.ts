@@ -1,0 +1,77 @@
+/** Every change can be tried first, under /plan (WEB-9). */
+import t from "tap";
+import { userService } from "../../src/api/services/user.ts";
+import type { Trial } from "../../src/model/trial.ts";
+import { furnish } from "../support/furnished.ts";
+import { livingCluster } from "../support/living.ts";
+import { webDoor } from "../support/web.ts";
+
+const cluster = await livingCluster(3, 8 * 1024 + 256);
+const { store } = cluster;
+await furnish(cluster);
+// Each node has one of the first three, so none has room for the last.
+for (const name of ["web1", "web2", "web3"]) await cluster.create({ [name]: 2048 });
+await cluster.create({ large: 8 * 1024 });
+const { call, login } = await webDoor(t, cluster);
+const cookie = await login();
+const vmNamed = (name: string) => store.state.vms.get(store.state.vmIdByName.get(name)!)!;
+const nodeOf = (name: string) => store.state.nodes.get(vmNamed(name).claim!.nodeId)!;
+
+/** Fails if the state has changed by it. */
+async function plan(verb: string, path: string, body?: object, as = cookie) {
+  const before = JSON.stringify([...store.state.rows()]);
+  const answer = await call(verb, `/api/v1/plan${path}`, { cookie: as }, body);
+  if (JSON.stringify([...store.state.rows()]) !== before) throw new Error(`the plan of ${path} has changed the state`);
+  return { status: answer.status, ...(answer.body as Trial & { detail: string }) };
+}
+
+/** As sentences, or the refusal. */
+async function effects(...asked: Parameters<typeof plan>): Promise<string> {
+  const { status, detail, effects } = await plan(...asked);
+  return status === 200 ? effects.map(({ vms, would }) => `${vms.join()} would ${would}`).join("\n") : detail;
+}
+
+t.test("a plan has the call's answer and events, or its refusal", async (t) => {
+  t.match(await plan("POST", "/pools", { name: "fast", path: "/srv/fast", shared: true }), {
+    answer: { pool: { name: "fast" } },
+    events: [{ kind: "pool.created", subjectName: "fast" }],
+  });
+  t.match(await plan("DELETE", "/pools/default"), { status: 409, detail: /used by shop1/ });
+  t.match(await plan("POST", "/vdcs", { name: "No Name" }), { status: 400, violations: [{ field: "name" }] });
+  t.match(await plan("POST", "/alerts/receivers/admins/test", {}), { status: 400, detail: /TestReceiver has no plan/ });
+});
+
+t.test("a plan says what follows for which VMs", async (t) => {
+  const { name: node } = nodeOf("web1");
+  t.equal(await effects("POST", "/vdcs", { name: "lab" }), "", "a VM that waits anyway is not named");
+  t.equal(await effects("DELETE", "/vms/web1"), "web1 would be turned off at once, and be deleted");
+  t.equal(await effects("POST", "/vms/web1/shutdown", {}), "web1 would stop");
+  t.match(await effects("POST", "/vms/web1/migrate", {}), /^web1 would move to n\d, and go on running meanwhile$/);
+  const sized = (name: string, memoryMib: number) => effects("PUT", `/vms/${name}`, { definition: { name, cpus: 1, memoryMib } });
+  t.match(await sized("large", 1024), /^large would start on n\d$/);
+  t.match(await sized("large", 8_000), /^large would still wait: /);
+  const policy = { name: "away", rule: "must-not", members: ["web1"], nodes: [node] };
+  t.match(await effects("POST", "/policies", { policy }), /^web1 would .* another node .*\nweb1 would be placed by policy away$/);
+  const firewall = { name: "web", vms: ["web1", "shop1"], allow: ["tcp/80"] };
+  t.equal(await effects("PUT", "/firewalls", { firewall }), "shop1,web1 would let in only tcp/80");
+  await call("PUT", "/api/v1/firewalls", { cookie }, { firewall });
+  t.equal(await effects("DELETE", "/firewalls/web"), "shop1,web1 would be open to all");
+  await store.propose({ type: "node.suspect", nodeId: nodeOf("web1").id, silentMs: 2_000 }, { actor: "test", term: store.term });
+  t.match(await effects("POST", `/nodes/${node}/fence`, { confirmed: true }), /web1 would start on n\d/);
+  t.match(await effects("DELETE", `/nodes/${node}?dead=true&confirmed=true`), /web1 would start on n\d/);
+});
+
+t.test("a plan needs the rights of its call, and tells nothing of other vdcs", async (t) => {
+  for (const [name, grants] of Object.entries({ ann: { role: "admin", vdcs: {} }, sam: { role: "", vdcs: { shop: "operator" } } }))
+    await userService.CreateUser({ name, description: "", grants, requestId: "" }, cluster.as());
+  const sam = await login({ kind: "user", name: "sam", grants: { vdcs: { shop: "operator" } }, endsMs: Infinity });
+  t.match(await plan("DELETE", "/firewalls/web", undefined, sam), { status: 403 });
+  t.match(await plan("DELETE", "/vms/web1", undefined, sam), { status: 404 });
+  // Nobody has placed it yet, so the scheduler does that on the copy.
+  const vms = [
+    { id: "other", definition: { ...vmNamed("web1").definition, name: "other" }, hold: false, nodeId: null, power: "on" as const },
+  ];
+  await store.propose({ type: "vm.create", vms }, { actor: "test" });
+  t.match(await effects("DELETE", "/vms/shop1"), "other would start");
+  t.equal(await effects("DELETE", "/vms/shop1", undefined, sam), "shop1 would be turned off at once, and be deleted");
+});
