@@ -3,6 +3,7 @@ import { invalid, RoostError } from "../../base/errors.ts";
 import { MIN_DESTROYED_PREFIX } from "../../base/ids.ts";
 import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import type { TrashedVm as TrashedVmMessage } from "../../gen/roost/v1/vm.ts";
+import { isName, NAME_RULE } from "../../model/definition.ts";
 import { settingsOf } from "../../model/placement/placement.ts";
 import type { TrashedVm } from "../../model/storage/trash.ts";
 import { referenceTo } from "../../model/storage/volume.ts";
@@ -41,6 +42,7 @@ function toTrashed(view: View, { vm, atMs, by }: TrashedVm): TrashedVmMessage {
 
 export const trashMethods: Pick<ServiceMethods<"VmService", CallContext>, "UndeleteVm" | "ListTrash" | "EmptyTrash"> = {
   async UndeleteVm({ vm, name, requestId }, context) {
+    if (name !== "" && !isName(name)) throw invalid("name", `expected ${NAME_RULE}`);
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const first = answeredBefore(context, view, requestId);
     const id = first?.ids?.[0] ?? findTrashed(view, vm).vm.id;
