@@ -71,9 +71,9 @@ export function alertsService(deps: AlertDeps): LeaderService {
       .map(([, problem]) => problem)
       .toSorted((a, b) => (a.severity === b.severity ? 0 : a.severity === "error" ? -1 : 1))
       .slice(0, room)
-      .map(({ code, severity, where, subject, what, do: todo }) => ({
+      .map(({ code, severity, where, subject, what, do: todo, about }) => ({
         id: newId(),
-        problem: { code, severity, where, subject, what, do: todo },
+        problem: { code, severity, where, subject, what, do: todo, ...(about === undefined ? {} : { about }) },
       }));
     if (begin.length + end.length > 0) await store.propose({ type: "alert.change", begin, end }, { actor: "leader", term });
   };

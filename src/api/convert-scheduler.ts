@@ -54,7 +54,7 @@ export function toVerdict(verdict: Verdict): VerdictMessage {
 }
 
 export function toWhyNot({ nodeName: node, fits, possible, changes, alternatives, exact }: WhyNot): WhyNotMessage {
-  const said = (set: readonly Change[]): PlacementChange[] => set.map(({ kind, text }) => ({ kind, text }));
+  const said = (set: readonly Change[]): PlacementChange[] => set.map(({ kind, text, remedy = null }) => ({ kind, text, remedy }));
   return { node, fits, possible, changes: said(changes), alternatives: alternatives.map((set) => ({ changes: said(set) })), exact };
 }
 

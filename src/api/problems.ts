@@ -6,7 +6,7 @@ import { certificateFindings } from "../cluster/joining/renewal.ts";
 import { secretsFindings } from "../cluster/secrets/findings.ts";
 import { type Problem, problemKey } from "../model/alert.ts";
 import { backupProblems } from "../model/backup.ts";
-import { diagnose } from "../model/doctor.ts";
+import { concerning, diagnose } from "../model/doctor.ts";
 import { describeImpossible } from "../model/placement/tolerance-text.ts";
 import { settingsOf } from "../model/placement/placement.ts";
 import { goalOf } from "../model/placement/tolerance.ts";
@@ -54,7 +54,9 @@ export async function inspectProblems(context: CallContext): Promise<Problem[]> 
   const unseen = (unasked ?? []).flatMap(({ node = "", why }): Problem[] => {
     const what = `answers, but could not be asked what is there: ${why}`;
     const isKnown = known.has(problemKey({ code: "node", where: node ?? "", subject: `node ${node}` }));
-    return isKnown ? [] : [{ code: "unasked", severity: "warning", where: node ?? "", subject: `node ${node}`, what, do: "roost doctor" }];
+    return isKnown
+      ? []
+      : [{ code: "unasked", severity: "warning", where: node ?? "", ...concerning("node", node ?? ""), what, do: "roost doctor" }];
   });
   return [...found, ...unseen, ...roomProblems(view)];
 }
@@ -80,7 +82,7 @@ function silentProblems(view: View, nowMs: number): Problem[] {
     if (node.state !== "unreachable" && node.state !== "fenced") return [];
     const what = `is ${node.state}: ${node.state === "fenced" ? node.stateWhy : waitOfNode(view, node, nowMs)}`;
     const todo = `look at the machine; roost ha show says what happens to its VMs`;
-    return [{ code: "node", severity: "error", where: node.name, subject: `node ${node.name}`, what, do: todo }];
+    return [{ code: "node", severity: "error", where: node.name, ...concerning("node", node.name), what, do: todo }];
   });
 }
 
@@ -89,7 +91,7 @@ function recoveryProblems(view: View, nowMs: number): Problem[] {
     if ((vm.state !== "recovering" && vm.state !== "unknown") || nowMs - vm.stateSinceMs < RECOVERY_MS) return [];
     const { name } = vm.definition;
     const what = `is ${vm.state} and waits for ${waitOfVm(view, vm, nowMs)}`;
-    return [{ code: "recovery", severity: "error", where: "cluster", subject: `vm ${name}`, what, do: `roost explain ${name}` }];
+    return [{ code: "recovery", severity: "error", where: "cluster", ...concerning("vm", name), what, do: `roost explain ${name}` }];
   });
 }
 

@@ -2,7 +2,7 @@
  * Alerts (OBS-2). An alert is a finding that lasts: what `doctor`, `cluster show` and `ha show` say. The leader keeps them as rows, sends them to
  * receivers, and notes there what it has sent. So a new leader goes on where the last one stopped.
  */
-import { like, list, oneOf, optional, tagged, text, whole } from "../base/schema.ts";
+import { like, list, object, oneOf, optional, tagged, text, whole } from "../base/schema.ts";
 import type { Violation } from "../base/errors.ts";
 import { type Finding, findingKey } from "./doctor.ts";
 import { isName, NAME_RULE } from "./definition.ts";
@@ -21,6 +21,7 @@ export const problemSchema = like<Problem>({
   subject: text,
   what: text,
   do: text,
+  about: optional(object({ kind: oneOf("vm", "node", "pool", "task"), name: text })),
 });
 
 export interface Alert extends Problem {

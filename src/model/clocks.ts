@@ -35,6 +35,7 @@ export function clockFindings(clocks: readonly NodeClock[]): Finding[] {
         severity: size >= SEVERE_MS ? "error" : "warning",
         where: node,
         subject: "its clock",
+        about: { kind: "node", name: node },
         what: `is ${formatDuration(Math.round(size / unit) * unit)} ${offMs > 0 ? "ahead of" : "behind"} ${others}`,
         do: `set it by NTP there (chrony or systemd-timesyncd; \`timedatectl\` shows it): certificates and tokens depend on it`,
       },

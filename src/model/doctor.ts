@@ -70,6 +70,20 @@ export interface Finding {
   subject: string;
   what: string;
   do: string;
+  /** For programs. Absent: the cluster as a whole, or several things. */
+  about?: About;
+}
+
+export interface About {
+  kind: "vm" | "node" | "pool" | "task";
+  /** Of a task: its id. */
+  name: string;
+}
+
+type Subject = Required<Pick<Finding, "subject" | "about">>;
+
+export function concerning(kind: About["kind"], name: string): Subject {
+  return { subject: `${kind} ${name}`, about: { kind, name } };
 }
 
 const SILENT: ReadonlySet<string> = new Set(["unreachable", "fenced", "removed"]);
@@ -115,7 +129,7 @@ function roomFindings(view: View): Finding[] {
         code: "pool-room",
         severity: room === "full" ? "error" : "warning",
         where: pool.shared ? "cluster" : node.name,
-        subject: `pool ${pool.name}`,
+        ...concerning("pool", pool.name),
         what: `is ${roomText(status)}${room === "full" ? ": nothing new is made there, and guests that write are stopped when it is full" : ""}`,
         do: `${trashIn(view, pool, node.id)}free space, delete VMs that you do not need, or make its file system larger`,
       });
@@ -131,7 +145,7 @@ function roomFindings(view: View): Finding[] {
       code: "disk-trouble",
       severity: "error",
       where: view.nodes.get(vm.claim?.nodeId ?? "")?.name ?? "cluster",
-      subject: `vm ${vm.definition.name}`,
+      ...concerning("vm", vm.definition.name),
       what: `is paused: ${vm.reason ?? "a disk failed"}`,
       do: `${help}; ${next}`,
     });
@@ -151,7 +165,7 @@ function macFindings(view: View): Finding[] {
         code: "same-mac",
         severity: bridges.length < cards.length ? "error" : "warning",
         where: `bridge ${bridges.join(", ")}`,
-        subject: `vm ${first.vm}`,
+        ...concerning("vm", first.vm),
         what: `has the MAC address ${mac}, and so has ${others.map(({ vm }) => vm).join(", ")}: if they are in the same network, neither can be reached reliably`,
         do: "create all but one of them again from `roost vm export`, without mac",
       },
@@ -168,8 +182,9 @@ function nodeFindings(view: View, inspection: Inspection): Finding[] {
   const { nodeId } = inspection;
   const where = view.nodes.get(nodeId)?.name ?? nodeId;
   const found: Finding[] = [];
-  const add = (code: FindingCode, severity: Finding["severity"], subject: string, what: string, todo: string): void => {
-    found.push({ code, severity, where, subject, what, do: todo });
+  const add = (code: FindingCode, severity: Finding["severity"], subject: string | Subject, what: string, todo: string): void => {
+    const told = typeof subject === "string" ? { subject, about: { kind: "node" as const, name: where } } : subject;
+    found.push({ code, severity, where, ...told, what, do: todo });
   };
   const notReady = view.nodes.get(nodeId)?.info?.notReady;
   if (notReady !== undefined) {
@@ -202,7 +217,7 @@ function nodeFindings(view: View, inspection: Inspection): Finding[] {
     add(
       "pool",
       "error",
-      `pool ${name}`,
+      concerning("pool", name),
       `is not there: ${pool.problem}`,
       `repair this on ${where}; or, if nobody needs the pool: roost pool delete ${name}`,
     );
@@ -233,7 +248,7 @@ function nodeFindings(view: View, inspection: Inspection): Finding[] {
       add(
         "lost-domain",
         "error",
-        `vm ${vm.definition.name}`,
+        concerning("vm", vm.definition.name),
         `should be ${vm.state}, but it has no domain there`,
         `the agent of ${where} reports it within seconds; if it stays, look at its log`,
       );
@@ -268,7 +283,7 @@ function mountFindings(view: View): Finding[] {
     poolMountFindings(view, pool).map(({ nodes, ...finding }) => ({
       code: "pool-mount" as const,
       where: someOf(nodes),
-      subject: `pool ${pool.name}`,
+      ...concerning("pool", pool.name),
       ...finding,
     })),
   );
@@ -281,7 +296,7 @@ function folderFindings(view: View): Finding[] {
       const outside = node.state === "removed" ? undefined : node.info?.pools.find(({ poolId }) => poolId === id)?.outside;
       if (outside === undefined) return [];
       const what = `still works, because it was created before this was checked: ${outside.why}`;
-      return [{ code: "pool-folder", severity: "warning", where: node.name, subject: `pool ${name}`, what, do: outside.todo }];
+      return [{ code: "pool-folder", severity: "warning", where: node.name, ...concerning("pool", name), what, do: outside.todo }];
     }),
   );
 }
@@ -296,7 +311,17 @@ function fencingFindings(view: View): Finding[] {
       const node = view.nodes.get(nodeId)?.name ?? nodeId;
       const what = `${device.agent} no longer gets ${refused.join(", ")}: only options that are known to be harmless are allowed`;
       const todo = `add the device again without it: roost node fencing set ${node} --device ${device.name} …; then: roost node fencing test ${node}`;
-      return [{ code: "fence-options", severity: "warning", where: node, subject: `fence device ${device.name}`, what, do: todo }];
+      return [
+        {
+          code: "fence-options",
+          severity: "warning",
+          where: node,
+          subject: `fence device ${device.name}`,
+          about: { kind: "node", name: node },
+          what,
+          do: todo,
+        },
+      ];
     }),
   );
 }
@@ -308,7 +333,7 @@ function webFindings(view: View): Finding[] {
     if (problem === undefined) return [];
     const [what = "", ...todo] = problem.replace(/^it /, "").split("; ");
     const then = "the agent takes the port as soon as it is free";
-    return [{ code: "web", severity: "warning", where: node.name, subject: `node ${node.name}`, what, do: [...todo, then].join("; ") }];
+    return [{ code: "web", severity: "warning", where: node.name, ...concerning("node", node.name), what, do: [...todo, then].join("; ") }];
   });
 }
 
@@ -361,6 +386,7 @@ function volumeFindings(view: View, inspections: readonly Inspection[]): Finding
       severity: "error",
       where: poolText(poolId, nodeId),
       subject: `volume ${name}`,
+      about: { kind: "pool", name: view.pools.get(poolId)?.name ?? poolId },
       what: `belongs to ${whose}`,
       do: "check whether somebody still needs its contents, then delete the file",
     });
@@ -379,7 +405,7 @@ function volumeFindings(view: View, inspections: readonly Inspection[]): Finding
         code: "lost-volume",
         severity: "error",
         where: poolText(poolId, nodeId),
-        subject: `vm ${vm.definition.name}`,
+        ...concerning("vm", vm.definition.name),
         what: `its volume ${name} does not exist any more`,
         do: "restore the file from a backup; a start does not make a new one, because the VM's data would be lost",
       });
@@ -414,6 +440,7 @@ function jobFindings(view: View, task: Task, job: Job): Finding[] {
   const node = job.nodeId === null ? undefined : view.nodes.get(job.nodeId);
   const where = node?.name ?? "cluster";
   const subject = `task ${task.id} (${task.action} of ${task.object.name})`;
+  const about: About = { kind: "task", name: task.id };
   const show = `roost task show ${task.id}`;
   const isUndo = job.state === "undo-waiting" || job.state === "undo-sent";
   const open = isUndo || job.state === "sent" || (job.state === "waiting" && job.error !== null);
@@ -421,7 +448,15 @@ function jobFindings(view: View, task: Task, job: Job): Finding[] {
   if (node !== undefined && SILENT.has(node.state) && job.state !== "waiting") {
     const what = `${isUndo ? "the undo of " : ""}${job.name} waits for ${node.name}, which is ${node.state}`;
     return [
-      { code: "job-waits", severity: "warning", where, subject, what, do: `start ${node.name} again, or fence it if it is off: ${show}` },
+      {
+        code: "job-waits",
+        severity: "warning",
+        where,
+        subject,
+        about,
+        what,
+        do: `start ${node.name} again, or fence it if it is off: ${show}`,
+      },
     ];
   }
   if (job.error === null || (!isUndo && job.attempt < PATIENCE)) return [];
@@ -432,6 +467,7 @@ function jobFindings(view: View, task: Task, job: Job): Finding[] {
       severity: "error",
       where,
       subject,
+      about,
       what,
       do: `${job.error.hint === "" ? "remove the cause" : job.error.hint}; it is tried again by itself: ${show}`,
     },

@@ -8,6 +8,7 @@ import { stateText, type Node, type NodeInfo } from "../model/node.ts";
 import { checkPlacement, localPool, poolsOf, settingsOf } from "../model/placement/placement.ts";
 import type { Refusal } from "../model/placement/placement.ts";
 import { agrees, describePolicy, isMust, membersOf, nodesOfOthers, policiesOf } from "../model/placement/policy.ts";
+import { type Remedy, remedy } from "../model/remedy.ts";
 import type { Vm, VmDefinition } from "../model/vm.ts";
 import { refusalsOf } from "../scheduler/explain.ts";
 import { plan } from "../scheduler/plan.ts";
@@ -23,6 +24,8 @@ export interface Change {
   kind: ChangeKind;
   /** For people: `move db (2048 MiB, 2 vCPUs) from n1 to n3`. */
   text: string;
+  /** Absent: no single command makes it. */
+  remedy?: Remedy;
   /** Makes the new row from the present one. Several changes of one set may edit the same row, one after the other. */
   edit: (state: State) => RowChange;
   /** Memory that has to move, or that the VM loses, MiB; 0 if the change is not about memory. */
@@ -224,9 +227,14 @@ function candidates(state: State, vm: Vm, node: Node, refusal: Refusal, partial:
     vmAs(text, "definition", (row) => ({ ...row, definition: { ...row.definition, ...make } }));
   switch (refusal.code) {
     case "node-not-ready":
-      return [nodeAs(readyText(node), "state", (row) => ({ ...row, state: "ready" }))];
+      return [{ ...nodeAs("", "state", (row) => ({ ...row, state: "ready" })), ...makingReady(node) }];
     case "requested-node":
-      return [vmAs(`ask for ${node.name} or for no node`, "request", (row) => ({ ...row, desired: { ...row.desired, nodeId: null } }))];
+      return [
+        {
+          ...vmAs(`ask for ${node.name} or for no node`, "request", (row) => ({ ...row, desired: { ...row.desired, nodeId: null } })),
+          remedy: remedy("vm start", [vm.definition.name]),
+        },
+      ];
     case "partition": {
       const partition = node.partition ?? "";
       return [defined(partition === "" ? "take the VM out of its partition" : `put the VM into partition ${partition}`, { partition })];
@@ -255,9 +263,10 @@ function candidates(state: State, vm: Vm, node: Node, refusal: Refusal, partial:
     }
     case "requirements":
       return [
-        ...labelsWanted(vm, node).map(([name, value]) =>
-          nodeAs(`label ${node.name} ${name}=${value}`, "label", (row) => ({ ...row, labels: { ...row.labels, [name]: value } })),
-        ),
+        ...labelsWanted(vm, node).map(([name, value]) => ({
+          ...nodeAs(`label ${node.name} ${name}=${value}`, "label", (row) => ({ ...row, labels: { ...row.labels, [name]: value } })),
+          remedy: remedy("node set", [node.name], { label: `${name}=${value}` }),
+        })),
         defined(`change the VM's requirements: ${why}`, { requirements: null }),
       ];
     case "cpu":
@@ -278,15 +287,18 @@ function candidates(state: State, vm: Vm, node: Node, refusal: Refusal, partial:
   }
 }
 
-function readyText(node: Node): string {
+function makingReady(node: Node): Pick<Change, "text" | "remedy"> {
   switch (node.state) {
     case "disabled":
-      return `enable ${node.name} (roost node enable ${node.name})`;
+      return { text: `enable ${node.name} (roost node enable ${node.name})`, remedy: remedy("node enable", [node.name]) };
     case "maintenance":
     case "draining":
-      return `end the ${node.state === "draining" ? "drain" : "maintenance"} of ${node.name}`;
+      return {
+        text: `end the ${node.state === "draining" ? "drain" : "maintenance"} of ${node.name}`,
+        remedy: remedy("node undrain", [node.name]),
+      };
     default:
-      return `bring ${node.name} back: it is ${stateText(node)}${node.stateWhy === "" ? "" : ` (${node.stateWhy})`}`;
+      return { text: `bring ${node.name} back: it is ${stateText(node)}${node.stateWhy === "" ? "" : ` (${node.stateWhy})`}` };
   }
 }
 
@@ -318,6 +330,7 @@ function policyChanges(state: State, vm: Vm, node: Node): Change[] {
     found.push({
       kind: "policy",
       text: `disable ${describePolicy(state, policy)}`,
+      remedy: remedy("policy disable", [policy.name]),
       edit: () => ({ table: "policies", key: policy.id, row: { ...policy, enabled: false } }),
       memoryMib: 0,
     });
@@ -342,6 +355,7 @@ function roomChanges(state: State, vm: Vm, node: Node, refusal: Refusal, partial
     found.push({
       kind: "shrink",
       text: `give the VM at most ${freeMib} MiB, ${short.memoryMib} MiB less`,
+      remedy: remedy("vm set", [definition.name], { memory: `${freeMib}MiB` }),
       edit: vmEdit(vm.id, (row) => ({ ...row, definition: { ...row.definition, memoryMib: freeMib } })),
       memoryMib: short.memoryMib,
     });
@@ -349,6 +363,7 @@ function roomChanges(state: State, vm: Vm, node: Node, refusal: Refusal, partial
     found.push({
       kind: "shrink",
       text: `give the VM at most ${freeCpus} vCPUs, ${short.cpus} fewer`,
+      remedy: remedy("vm set", [definition.name], { cpus: String(freeCpus) }),
       edit: vmEdit(vm.id, (row) => ({ ...row, definition: { ...row.definition, cpus: freeCpus } })),
       memoryMib: 0,
     });
@@ -358,6 +373,7 @@ function roomChanges(state: State, vm: Vm, node: Node, refusal: Refusal, partial
     found.push({
       kind: "setting",
       text: `raise scheduler.cpuRatio from ${cluster.settings["scheduler.cpuRatio"]} to ${ratio}`,
+      remedy: remedy("settings set", ["scheduler.cpuRatio", String(ratio)]),
       edit: () => ({ table: "cluster", key: "self", row: { ...cluster, settings: { ...cluster.settings, "scheduler.cpuRatio": ratio } } }),
       memoryMib: 0,
     });
@@ -383,6 +399,7 @@ function moves(state: State, vm: Vm, node: Node, short: { memoryMib: number; cpu
     found.push({
       kind: "stop",
       text: `stop ${name} (${memoryMib} MiB, ${cpus} vCPUs) on ${node.name}`,
+      remedy: remedy("vm shutdown", [name]),
       edit: vmEdit(other.id, (row) => ({ ...row, claim: null, state: "stopped", desired: { ...row.desired, power: "off" } })),
       memoryMib,
     });
@@ -407,6 +424,7 @@ function moveAway(state: State, other: Vm, from: Node): Change | null {
   return {
     kind: "move",
     text: `move ${name} (${memoryMib} MiB, ${cpus} vCPUs) from ${from.name} to ${best.name}`,
+    remedy: remedy("vm migrate", [name], { node: best.name }),
     edit: vmEdit(other.id, (row) => ({ ...row, claim: { ...claim, nodeId }, homeNodeId: nodeId })),
     memoryMib,
   };

@@ -6,6 +6,7 @@ import { sealedSecret } from "../../cluster/secrets/vault.ts";
 import type { Alert as AlertMessage, Receiver as ReceiverMessage, Receiver__Output } from "../../gen/roost/v1/alert.ts";
 import { type Alert, type Delivery, type Receiver, receiverFaults } from "../../model/alert.ts";
 import { receiverPlace } from "../../model/keyring.ts";
+import { remediesOf } from "../../model/remedy.ts";
 import type { View } from "../../model/view.ts";
 import { type CallContext, propose, readState } from "../context.ts";
 
@@ -15,7 +16,10 @@ export const alertService: ServiceMethods<"AlertService", CallContext> = {
   async ListAlerts(request, context) {
     const { view, info } = await readState(context, request.consistency);
     const alerts = [...(view.alerts?.values() ?? [])].filter(({ endedAtMs }) => request.all || endedAtMs === undefined);
-    return { alerts: alerts.toSorted((a, b) => b.beganAtMs - a.beganAtMs || (a.id < b.id ? -1 : 1)).map(toAlert), read: info };
+    return {
+      alerts: alerts.toSorted((a, b) => b.beganAtMs - a.beganAtMs || (a.id < b.id ? -1 : 1)).map((alert) => toAlert(view, alert)),
+      read: info,
+    };
   },
 
   async ListReceivers(request, context) {
@@ -102,8 +106,9 @@ function deliveryOf({ kind, server, from, to }: Receiver__Output, secret: string
   throw new RoostError({ kind: "invalid", violations });
 }
 
-function toAlert({ id, code, severity, where, subject, what, do: todo, beganAtMs, endedAtMs = 0, told }: Alert): AlertMessage {
-  return { id, code, severity, where, subject, what, do: todo, beganAtMs, endedAtMs, told: Object.keys(told).toSorted() };
+function toAlert(view: View, alert: Alert): AlertMessage {
+  const { revision: _, about = null, endedAtMs = 0, told, ...rest } = alert;
+  return { ...rest, about, endedAtMs, told: Object.keys(told).toSorted(), remedies: endedAtMs === 0 ? remediesOf(view, alert) : [] };
 }
 
 function toReceiver({ name, by, least, repeatMs, pausedUntilMs = 0, problem = "" }: Receiver): ReceiverMessage {

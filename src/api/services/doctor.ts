@@ -6,9 +6,10 @@ import { certificateFindings } from "../../cluster/joining/renewal.ts";
 import { secretsFindings } from "../../cluster/secrets/findings.ts";
 import { unguarded } from "../../ha/unguarded.ts";
 import { clockFindings, commonAheadMs, type NodeClock } from "../../model/clocks.ts";
-import { diagnose, findingKey } from "../../model/doctor.ts";
+import { concerning, diagnose, findingKey } from "../../model/doctor.ts";
 import type { Finding, Inspection } from "../../model/doctor.ts";
 import type { Node } from "../../model/node.ts";
+import { remediesOf } from "../../model/remedy.ts";
 import type { View } from "../../model/view.ts";
 import type { Event } from "../../state/outcome.ts";
 import type { InspectNodeResponse__Output } from "../../gen/roost/v1/node.ts";
@@ -64,7 +65,12 @@ export const doctorService: ServiceMethods<"DoctorService", CallContext> = {
         ? { node, why: "nodes with different clocks do not accept each other's certificates" }
         : { node, why },
     );
-    return { findings, asked: look.inspections.map(({ nodeId }) => name(nodeId)), unasked, revision: look.view.index };
+    return {
+      findings: findings.map((finding) => ({ ...finding, remedies: remediesOf(look.view, finding) })),
+      asked: look.inspections.map(({ nodeId }) => name(nodeId)),
+      unasked,
+      revision: look.view.index,
+    };
   },
 };
 
@@ -131,7 +137,17 @@ export function downFindings(view: View): Finding[] {
     const [subject, verb] = names.length === 1 ? ["vm", "is"] : ["VMs", "are"];
     const what = `${verb} down or cut off with the node, which is ${node.state}`;
     const todo = `start ${node.name} again; roost vm list says which of them wait for it`;
-    return [{ code: "node-down", severity: "error", where: node.name, subject: `${subject} ${someOf(names)}`, what, do: todo }];
+    return [
+      {
+        code: "node-down",
+        severity: "error",
+        where: node.name,
+        subject: `${subject} ${someOf(names)}`,
+        about: { kind: "node", name: node.name },
+        what,
+        do: todo,
+      },
+    ];
   });
 }
 
@@ -143,7 +159,17 @@ export function guardianFindings(view: View): Finding[] {
     const found = unguarded(view, node);
     if (found === null || found.todo === "") return [];
     const what = `are not recovered by themselves if it dies: ${found.why}`;
-    return [{ code: "no-guardian", severity: "warning", where: node.name, subject: "its VMs", what, do: found.todo }];
+    return [
+      {
+        code: "no-guardian",
+        severity: "warning",
+        where: node.name,
+        subject: "its VMs",
+        about: { kind: "node", name: node.name },
+        what,
+        do: found.todo,
+      },
+    ];
   });
 }
 
@@ -158,7 +184,7 @@ export function failedFindings(view: View): Finding[] {
         code: "vm-failed",
         severity: "error",
         where: "cluster",
-        subject: `vm ${name}`,
+        ...concerning("vm", name),
         what: `is off: ${vm.reason ?? "it failed"}`,
         do: todo,
       },

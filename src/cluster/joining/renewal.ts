@@ -163,7 +163,15 @@ export function certificateFindings(view: View, nowMs: number): Finding[] {
   if (cluster === null) return [];
   const found: Finding[] = [];
   const add = (severity: Finding["severity"], where: string, subject: string, what: string, todo: string): void =>
-    void found.push({ code: "certificate", severity, where, subject, what, do: todo });
+    void found.push({
+      code: "certificate",
+      severity,
+      where,
+      subject,
+      what,
+      do: todo,
+      ...(where === "cluster" ? {} : { about: { kind: "node", name: where } }),
+    });
   const caLeftMs = expiresAtMs(cluster.caCertificate) - nowMs;
   if (caLeftMs < CA_WARNING_MS) {
     const todo = "`roost cluster rotate-ca` replaces it while everything runs";

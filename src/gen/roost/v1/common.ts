@@ -44,3 +44,23 @@ export interface ReadInfo__Output {
   ageMs: number;
 }
 export type ReadInfo = Sent<ReadInfo__Output>;
+
+/** What a finding or an alert is about. */
+export interface About__Output {
+  /** vm, node, pool, task. */
+  kind: string;
+  /** Of a task: its id. */
+  name: string;
+}
+export type About = Sent<About__Output>;
+
+/** One thing that helps, as the words of a `roost` command. Nothing does it by itself: some remedies destroy data, or need somebody who has seen the machine. */
+export interface Remedy__Output {
+  /** vm start, vm shutdown, vm unpause, vm migrate, vm set, vm replace-disk, node fence, node remove, node enable, node undrain, node set, task cancel, pool create, pool delete, trash empty, policy disable, settings set, token create. */
+  command: string;
+  /** The words after it: names of what it is done with, or a setting and its value. */
+  arguments: string[];
+  /** Its options, without their dashes: {"memory": "3GiB"}. */
+  options: { [key: string]: string };
+}
+export type Remedy = Sent<Remedy__Output>;
