@@ -64,7 +64,7 @@ function toHa({ onQuorumLoss, ...ha }: HaDefinition): HaMessage {
   return { ...ha, onQuorumLoss: onQuorumLoss === "stop" ? "" : onQuorumLoss };
 }
 
-function toDefinition(definition: VmDefinition, withSecrets: boolean): NonNullable<VmMessage["definition"]> {
+export function toDefinition(definition: VmDefinition, withSecrets: boolean): NonNullable<VmMessage["definition"]> {
   const { context, ha, nics } = definition;
   return {
     ...definition,

@@ -22,6 +22,11 @@ export type PolicyInput = Omit<Policy, "id" | "revision" | "vms">;
 /** Stands in answers where a secret of the guest is that the caller may not see. */
 export const NOT_SHOWN = "(hidden: only operators see it)";
 
+/** Stands above what `roost vm export` prints. */
+export const EXPORT_NOTE = `# This is the definition, without the data: \`roost vm create\` makes a VM with new disks, copied from their sources.
+# To make a second VM beside this one, change the name and leave out mac and ip.
+`;
+
 /** Keys of what the caller was not shown: `context.password`, `context.files./etc/key`. */
 export function keysNotShown({ context }: Pick<ReceivedDefinition, "context">): string[] {
   if (context === null) return [];
@@ -50,9 +55,17 @@ function vmFields(): Fields {
 }
 
 export function readPolicy(plain: unknown): { input: PolicyInput; violations: Violation[] } {
-  const { id: _id, revision: _revision, vms: _vms, ...fields } = fieldsOf("Policy");
   const violations: Violation[] = [];
-  return { input: readObject(plain, fields, "", violations) ?? {}, violations };
+  return { input: readObject(plain, policyFields(), "", violations) ?? {}, violations };
+}
+
+export function writePolicy(policy: PolicyInput): Record<string, unknown> {
+  return writeObject(policy, policyFields());
+}
+
+function policyFields(): Fields {
+  const { id: _id, revision: _revision, vms: _vms, ...fields } = fieldsOf("Policy");
+  return fields;
 }
 
 /** How a message's field stands in the descriptor. */

@@ -1,12 +1,17 @@
 /** Definitions as people write them, by the same code as `roost vm export` and `vm apply`. A file of its own, because the first page does not need it. */
 import { stringify } from "yaml";
 import { type DefinitionInput, readDefinition, writeDefinition } from "../base/definition.ts";
+export { EXPORT_NOTE } from "../base/definition.ts";
 export { changesOf, wantedOf } from "../base/definition-changes.ts";
 import { RoostError, type Violation } from "../base/errors.ts";
 import { readYaml } from "../base/yaml.ts";
 
 export function definitionYaml(definition: DefinitionInput): string {
-  return stringify(writeDefinition(definition), { lineWidth: 0, aliasDuplicateObjects: false });
+  return yamlOf(writeDefinition(definition));
+}
+
+export function yamlOf(plain: Record<string, unknown>): string {
+  return stringify(plain, { lineWidth: 0, aliasDuplicateObjects: false });
 }
 
 /** Reads it back, with the faults of the text. What the values mean is checked by the API. */

@@ -1,4 +1,4 @@
-/** What the form for a new VM says, and the definition, command and call that say the same. */
+/** What the form for a new VM says, and the definition that says the same. */
 import type { VmDefinition } from "../gen/roost/v1/vm.ts";
 import { WINDOWS } from "../base/windows.ts";
 import type { Refusal } from "./api.ts";
@@ -7,7 +7,7 @@ export interface Draft {
   name: string;
   /** Empty: an empty disk. */
   image: string;
-  /** Where its disk is made. */
+  /** Where its disk is made. Empty: the API chooses. */
   pool: string;
   /** Images in its CD drives, without those that are empty texts. */
   cds: readonly string[];
@@ -50,7 +50,7 @@ export const SIZES: readonly { cpus: number; memoryGib: number }[] = [
 export function definitionOf(draft: Draft): VmDefinition {
   const { machine, disk, nic } = WINDOWS;
   const first = {
-    pool: draft.pool,
+    ...(draft.pool === "" ? {} : { pool: draft.pool }),
     ...(draft.image === "" ? {} : { image: draft.image }),
     sizeBytes: Math.round(draft.diskGib * 2 ** 30),
     ...(draft.isWindows ? disk : {}),
@@ -72,22 +72,19 @@ export function definitionOf(draft: Draft): VmDefinition {
   };
 }
 
-export function commandOf(yaml: string): string {
-  return `roost vm create --file - <<'END'\n${yaml}END`;
-}
-
 /** Where in the form the faults of a definition's key are shown. */
 const PLACES: readonly [key: RegExp, place: Place][] = [
   [/^name/, "name"],
   [/^(cpus|memory)/, "size"],
   [/^disks\[0\]\.(image|source)/, "image"],
+  [/^disks\[0\]\.pool/, "pool"],
   [/^disks\[[1-9]/, "cd"],
   [/^(firmware|tpm|os)/, "machine"],
   [/^disks/, "disk"],
   [/^nics/, "network"],
   [/^context/, "key"],
 ];
-export type Place = "name" | "image" | "size" | "disk" | "cd" | "machine" | "network" | "key" | "other";
+export type Place = "name" | "image" | "size" | "disk" | "pool" | "cd" | "machine" | "network" | "key" | "other";
 
 /** The faults that the API found, by their place in the form. */
 export function faultsIn(refusal: Refusal | null): ReadonlyMap<Place, string> {

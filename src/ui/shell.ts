@@ -16,6 +16,14 @@ export function roost(words: readonly string[], flags: Flags = {}): string {
   return ["roost", ...words, ...options].map(quoted).join(" ");
 }
 
+/** A command with a text on its standard input. @param text ends with a line end */
+export function withInput(command: string, text: string): string {
+  // The text must not end the input early: what follows would be run.
+  let end = "END";
+  while (text.split("\n").includes(end)) end += "_";
+  return `${command} <<'${end}'\n${text}${end}`;
+}
+
 export function curl(method: string, path: string, body?: object): string {
   return [
     `curl --cacert ca.pem -H "Authorization: Bearer $TOKEN"${method === "POST" ? "" : ` -X ${method}`}`,

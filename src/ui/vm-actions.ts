@@ -10,33 +10,23 @@ export interface VmVerb {
   done: string;
   /** The action of the life cycle that has to be possible. Absent: it always is. */
   action?: VmAction;
-  method: "POST" | "DELETE";
   /** Behind `/vms/ID`. */
   path: string;
   body?: object;
 }
 
 export const VERBS = {
-  start: { name: "Start", done: "starting", action: "start", method: "POST", path: "/start", body: {} },
-  stop: { name: "Stop", done: "stopping", action: "shutdown", method: "POST", path: "/shutdown", body: {} },
-  off: {
-    name: "Turn off at once",
-    done: "being turned off",
-    action: "force-shutdown",
-    method: "POST",
-    path: "/shutdown",
-    body: { force: true },
-  },
-  restart: { name: "Restart", done: "restarting", action: "restart", method: "POST", path: "/restart", body: {} },
-  pause: { name: "Pause", done: "paused", action: "pause", method: "POST", path: "/pause", body: {} },
-  unpause: { name: "Continue", done: "going on", action: "unpause", method: "POST", path: "/unpause", body: {} },
-  protect: { name: "Protect", done: "protected", method: "POST", path: "/protect", body: { protected: true } },
-  unprotect: { name: "Unprotect", done: "unprotected", method: "POST", path: "/protect", body: { protected: false } },
-  delete: { name: "Delete", done: "in the trash", action: "delete", method: "DELETE", path: "" },
+  start: { name: "Start", done: "starting", action: "start", path: "/start", body: {} },
+  stop: { name: "Stop", done: "stopping", action: "shutdown", path: "/shutdown", body: {} },
+  restart: { name: "Restart", done: "restarting", action: "restart", path: "/restart", body: {} },
+  pause: { name: "Pause", done: "paused", action: "pause", path: "/pause", body: {} },
+  unpause: { name: "Continue", done: "going on", action: "unpause", path: "/unpause", body: {} },
+  protect: { name: "Protect", done: "protected", path: "/protect", body: { protected: true } },
+  unprotect: { name: "Unprotect", done: "unprotected", path: "/protect", body: { protected: false } },
 } as const satisfies Record<string, VmVerb>;
 
 /** Why a verb is not possible now; null: it is. */
-export function blockedBy(vm: VmRow, verb: VmVerb): string | null {
+export function blockedBy(vm: VmRow, verb: Partial<VmVerb>): string | null {
   if (verb.action === "delete" && vm.definition?.protected === true) return "it is protected";
   const legal = legalActions(vm.state as Parameters<typeof legalActions>[0]);
   return verb.action === undefined || legal.includes(verb.action) ? null : `it is ${vm.state}`;
@@ -44,5 +34,5 @@ export function blockedBy(vm: VmRow, verb: VmVerb): string | null {
 
 /** @throws Refusal */
 export function act(vm: VmRow, verb: VmVerb): Promise<unknown> {
-  return send(verb.method, `/vms/${vm.id}${verb.path}`, verb.body);
+  return send("POST", `/vms/${vm.id}${verb.path}`, verb.body);
 }

@@ -92,6 +92,11 @@ export async function fillForm(page: Page, values: Record<string, string>): Prom
   }
 }
 
+/** The texts that can be copied, in that part of the page. */
+export async function codesIn(page: Page, part: string): Promise<string[]> {
+  return (await page.locator(`${part} .code`).allTextContents()).map((text) => text.replace(/Copy$/, ""));
+}
+
 export async function sendForm(page: Page, values: Record<string, string> = {}): Promise<void> {
   await fillForm(page, values);
   await page.click("dialog button.main");

@@ -7,13 +7,12 @@ import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Page } from "playwright-core";
 import t from "tap";
-import { parse } from "yaml";
 import { ensureGuest, GUEST_MEMORY_MIB, guestCmdline } from "../../scripts/guest.ts";
 import { roostCommand } from "../../scripts/lab/agent.ts";
 import { waitFor } from "../../scripts/lab/lab.ts";
 import { run } from "../../scripts/lab/run.ts";
 import { ensurePackage } from "../../scripts/packages.ts";
-import { fillForm, flawsOf, newTab, sendForm, settled, startBrowser } from "../support/browser.ts";
+import { codesIn, fillForm, flawsOf, newTab, sendForm, settled, startBrowser } from "../support/browser.ts";
 import { clusterForTest, guestDefinition, readSerial, SOON_MS } from "../support/e2e.ts";
 
 const guest = await ensureGuest(() => {});
@@ -135,10 +134,11 @@ await t.test("by keyboard alone: create, console, stop, start; the form's YAML a
   await byKeys("#memory", "0.125");
   await byKeys("#disk", "1");
   await sees("Runs on n");
-  const code = async (part: string) => (await page.locator(".code", { hasText: part }).textContent())!.replace(/Copy$/, "");
-  const yaml = await code("size: 1GiB");
+  await sees(/size: 1GiB.*will print/s);
+  const [yaml] = await codesIn(page, "main");
   await byKeys("a:text-is('Command')");
-  const command = await code("roost vm create");
+  await sees("roost vm create --file");
+  const [command] = await codesIn(page, "main");
   await byKeys("button.main");
   await page.waitForSelector(".st:text-is('runs')");
   const [window] = await Promise.all([page.waitForEvent("popup"), byKeys("button:text-is('Console')")]);
@@ -146,20 +146,16 @@ await t.test("by keyboard alone: create, console, stop, start; the form's YAML a
   await window.close();
   await byKeys("button:text-is('More')");
   await byKeys("button:text-is('Turn off at once')");
+  await byKeys("dialog button.main");
   await page.waitForSelector(".st:text-is('stopped')");
   await byKeys("button:text-is('Start')");
   await page.waitForSelector(".st:text-is('runs')");
 
-  const exported = async (name: string): Promise<unknown> =>
-    parse((await shell(`roost vm export ${name}`)).replaceAll(/\b(name|ip|mac): .*/g, "$1: byform"));
-  t.has(
-    await exported("byform"),
-    parse(yaml.replace("image: linux", "source: shared/image-linux")),
-    "the export adds defaults, and names the image's file",
-  );
-  await shell(command.replace("byform", "bycommand"));
-  t.same(await exported("bycommand"), await exported("byform"));
-  await shell("roost vm delete byform bycommand --yes --wait");
+  t.equal(await shell("roost vm export byform"), yaml);
+  await shell("roost vm delete byform --now --yes --wait");
+  await shell(command!);
+  t.equal(await shell("roost vm export byform"), yaml);
+  await shell("roost vm delete byform --yes --wait");
 });
 
 await t.test("a VM that the command line creates appears; it waits, says what would help, and runs when that is done", async (t) => {
@@ -172,8 +168,9 @@ await t.test("a VM that the command line creates appears; it waits, says what wo
   for (const { name } of cluster.lab.nodes) t.match(await page.textContent(`tr:has(td:text-is('${name}'))`), /disabled/);
   t.same(await flaws("waits"), []);
   const [, node] = /What would make (n\d) take it.*enable/s.exec(await page.innerText("main")) ?? [];
-  await open(`/nodes/${node}`);
-  await press("Take new VMs");
+  await press(`Let ${node} take new VMs`);
+  await sees(`picky would start on ${node}`);
+  await sendForm(page);
   t.match(await running("picky"), [{ node }]);
   await shell("roost node enable n1 n2 n3");
 });
@@ -191,8 +188,9 @@ await t.test("serial: keys reach a guest on another node, a second window sees t
   t.match(await n2.serialLog("talk"), "before-it-moves", "the guest's kernel has sent it back");
   await open("/vms/talk");
   await press("Move");
-  await page.click("dialog label:has-text('n3')");
-  await press("Move to n3");
+  await fillForm(page, { node: "n3" });
+  await sees("talk would move to n3");
+  await sendForm(page);
   await bothSee("talk on n3");
   await windows[1].keyboard.type("after-it-moved\n");
   await bothSee("after-it-moved");

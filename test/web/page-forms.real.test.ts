@@ -1,134 +1,495 @@
-/** An operator's daily jobs by the forms of the web page, in a real browser over a cluster in memory (WEB-9, WEB-10). */
+/**
+ * Every form of the web page, in a real browser over a cluster in memory (WEB-3, WEB-9, WEB-10). Each is opened by its button, says what would happen
+ * without doing it, and then does the same as the `roost` command and the YAML that it shows.
+ */
 import "../support/own-network.ts";
+import { readdirSync, readFileSync } from "node:fs";
+import { join } from "node:path";
 import t from "tap";
-import { fillForm, flawsOf, sendForm, site } from "../support/browser.ts";
+import { RoostError } from "../../src/base/errors.ts";
+import type { Problem } from "../../src/model/alert.ts";
+import { concerning } from "../../src/model/doctor.ts";
+import type { Command } from "../../src/state/commands.ts";
+import { codesIn, fillForm, flawsOf, site } from "../support/browser.ts";
 import { furnish } from "../support/furnished.ts";
 import { livingCluster } from "../support/living.ts";
+import { shellOn } from "../support/shell.ts";
 
 t.setTimeout(400_000);
 const cluster = await livingCluster(3, 8 * 1024);
 await furnish(cluster);
-const { state } = cluster.store;
+const { store, server } = cluster;
+const { state } = store;
 const web = await site(t, cluster);
+const shell = await shellOn(t, cluster);
 const { page } = await web.open({ width: 390, dark: true });
 
-const open = (path: string) => page.goto(web.origin + path);
-const press = (name: string, row?: string) =>
-  (row === undefined ? page : page.locator("tr", { hasText: row })).getByRole("button", { name, exact: true }).click();
-const sees = (text: string) => page.locator("main", { hasText: text }).waitFor();
+const KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIOMqqnkVzrm0SdG6UOoqKLsabgH5C9okWi0dh2l9GKJl ada";
+/** What a command reads from its standard input. */
+const SECRET = "https://localhost/a-long-secret";
 
-t.test("a VM is changed without YAML: faults at their fields, the plan first, and the same as a command", async (t) => {
-  await open("/vms/shop1");
-  await press("Change");
-  await fillForm(page, { memory: "lots" });
-  await page.waitForSelector("#form-memory-fault");
-  await fillForm(page, { memory: "1GiB", description: "it's $(mine)", name: "shop2" });
-  await sees("memory: 128MiB → 1GiB, after a restart");
-  await sees("name: shop1 → shop2");
-  await page.click("summary");
-  await sees(String.raw`roost vm set shop1 --memory 1GiB --name shop2 --description 'it'\''s $(mine)'`);
-  t.same(await flawsOf(page), []);
-  await page.press("#form-name", "Enter");
-  await page.waitForURL("**/vms/shop2");
-  await press("Change disks and network cards");
-  await sendForm(page, { vda: "10GiB", addDisk: "1GiB", addNic: "default" });
-  const vm = state.vms.get(state.vmIdByName.get("shop2")!)!;
-  t.match(vm.nextDefinition, {
-    memoryMib: 1024,
-    disks: [{ sizeBytes: 10 * 2 ** 30 }, { sizeBytes: 2 ** 30 }],
-    nics: [{ network: "default" }],
+const vmNamed = (name: string) => state.vms.get(state.vmIdByName.get(name)!)!;
+const nodeNamed = (name: string) => state.nodes.get(state.nodeIdByName.get(name)!)!;
+const lead = (command: Command) => store.propose(command, { actor: "test", term: store.term });
+const alert = (problem: Pick<Problem, "code" | "subject"> & Partial<Problem>) =>
+  lead({
+    type: "alert.change",
+    begin: [{ id: server.newId(), problem: { severity: "error", where: "cluster", what: "is broken", do: "mend it", ...problem } }],
+    end: [],
   });
+async function must(...lines: string[]): Promise<void> {
+  for (const line of lines) {
+    const { code, err } = await shell(line);
+    if (code !== 0) throw new Error(`${line}: ${err}`);
+    await cluster.live();
+  }
+}
+async function tellOf(name: string, more: object): Promise<void> {
+  const { id, info } = nodeNamed(name);
+  store.origin = id;
+  const told = store.propose({ type: "node.info", nodeId: id, info: { ...info!, ...more } }, { actor: `node:${id}` });
+  store.origin = cluster.nodeIds[0]!;
+  await told;
+}
+
+/** What was asked of the cluster, and of guests. While `holds` is true it is only noted. */
+const asked = { all: [] as unknown[], holds: false };
+function note(what: unknown): void {
+  asked.all.push(what);
+  if (asked.holds) throw new RoostError({ kind: "precondition", reason: "it is only noted" });
+}
+const propose = store.propose.bind(store);
+store.propose = async (command, options) => (note(command), await propose(command, options));
+const guest = {
+  setPassword: async (...all: unknown[]) => note(all.slice(0, 2)),
+  changeKeys: async (...all: unknown[]) => note(all.slice(0, 3)),
+};
+server.hooks.guests = { of: () => guest as never };
+// The answer to a removal waits until Raft has let the node go.
+store.subscribe(() => {
+  const node = [...state.nodes.values()].find(({ removing, state }) => removing !== undefined && state !== "removed");
+  if (node !== undefined) state.write({ table: "nodes", key: node.id, row: { ...node, state: "removed" } });
+});
+const foreign = { id: "f", name: "legacy", cpus: 1, memoryMib: 512 };
+server.hooks.describeForeign = async () => ({
+  ...foreign,
+  arch: "x86_64",
+  isLocalTime: false,
+  disks: [],
+  nics: [],
+  hardware: "<domain/>",
+  bound: [],
+  leftOut: [],
+  faults: [],
 });
 
-t.test("a VM comes back from the trash, and only a second click deletes for good", async (t) => {
-  await open("/trash");
-  await press("Bring back");
-  await sendForm(page, { name: "again" });
-  await page.click("a:text-is('again')");
-  await press("More");
-  await press("Delete");
-  await sendForm(page);
-  await cluster.live();
-  await open("/trash");
-  await press("Delete again");
-  t.equal(state.trash.size, 1);
-  await press("Delete again for good");
-  await sees("The trash is empty.");
+/** Without what is new in each call. The page also says which revision of a VM it has seen. */
+async function askedBy(act: () => Promise<unknown>, holds: boolean): Promise<unknown> {
+  Object.assign(asked, { all: [], holds });
+  await act();
+  asked.holds = false;
+  return JSON.parse(
+    JSON.stringify(asked.all, (key, value: unknown) =>
+      /^(id|revision|actor|user|createdBy)$|secret|hash|(At|until)Ms$/i.test(key) ? undefined : value,
+    ),
+  );
+}
+
+interface Case {
+  before?: () => Promise<unknown>;
+  at: string;
+  /** Buttons, one after the other. */
+  press: string[];
+  /** A text of the table's row that has the button. */
+  row?: string;
+  /** Values with which that field has a fault, before anything is sent. */
+  wrong?: [field: string, value: string];
+  fill?: Record<string, string>;
+  /** Of the plan. null: it has none. */
+  would: RegExp | null;
+  /** On the page, afterwards. */
+  shows?: string | RegExp;
+  /** What it has begun is left under way. */
+  isLeft?: true;
+}
+
+/** By the name of the form's function, in the order in which they are used. */
+const CASES: Record<string, Case> = {
+  changeVm: {
+    at: "/vms/shop1",
+    press: ["Change"],
+    wrong: ["memory", "lots"],
+    fill: { memory: "1GiB", description: "it's $(mine)" },
+    would: /memory: 128MiB → 1GiB, after a restart/,
+    shows: "it's $(mine)",
+  },
+  changeDevices: {
+    at: "/vms/shop1",
+    press: ["Change disks and network cards"],
+    wrong: ["vda", "1GiB"],
+    fill: { vda: "10GiB", addDisk: "1GiB", addNic: "default" },
+    would: /disks\[vdb]: added/,
+  },
+  resetVm: { at: "/vms/shop1", press: ["More", "Reset"], would: /shop1/ },
+  abortMove: {
+    before: async () => {
+      await cluster.create({ mover: 128 });
+      await shell("roost vm migrate mover");
+    },
+    at: "/vms/mover",
+    press: ["Give up the move"],
+    would: /mover/,
+  },
+  moveVm: { before: () => cluster.create({ mover2: 128 }), at: "/vms/mover2", press: ["Move"], would: /mover2 would move to n\d/ },
+  turnOffVm: { at: "/vms/shop1", press: ["More", "Turn off at once"], would: /shop1 would stop/ },
+  captureImage: {
+    at: "/vms/shop1",
+    press: ["More", "Make an image"],
+    wrong: ["name", "No Name"],
+    fill: { name: "golden" },
+    would: /golden/,
+    shows: "golden",
+  },
+  replaceDisk: {
+    before: () => alert({ code: "lost-volume", ...concerning("vm", "shop1") }),
+    at: "/alerts",
+    press: ["Give up the disk of shop1"],
+    fill: { confirmation: "shop1" },
+    would: /vda given up/,
+  },
+  startVm: {
+    async before() {
+      state.write({ table: "vms", key: vmNamed("shop1").id, row: { ...vmNamed("shop1"), state: "failed", homeNodeId: null } });
+      await alert({ code: "vm-failed", ...concerning("vm", "shop1") });
+    },
+    at: "/alerts",
+    press: ["Start shop1"],
+    would: /shop1 would start on n\d/,
+  },
+  setGuestPassword: {
+    async before() {
+      await must("roost vm create guest --image alpine-3.23 --memory 128MiB --node n1");
+      await tellOf("n1", { driver: "libvirt" });
+    },
+    at: "/vms/guest",
+    press: ["More", "Set a password"],
+    fill: { user: "root", password: SECRET },
+    would: null,
+  },
+  changeGuestKey: { at: "/vms/guest", press: ["More", "SSH key"], fill: { user: "root", key: KEY }, would: null },
+  unpauseVm: {
+    async before() {
+      await must("roost vm pause guest");
+      await alert({ code: "disk-trouble", ...concerning("vm", "guest") });
+    },
+    at: "/alerts",
+    press: ["Let guest continue"],
+    would: /guest/,
+  },
+  undeleteVm: { at: "/trash", press: ["Bring back"], wrong: ["name", "No Name"], fill: { name: "again" }, would: /again/, shows: "again" },
+  deleteVm: { at: "/vms/again", press: ["More", "Delete"], would: /again would be deleted/ },
+  emptyTrash: { at: "/trash", press: ["Delete again"], would: /again/, shows: "The trash is empty." },
+  adoptVm: {
+    before: () => tellOf("n1", { foreign: [{ ...foreign, isRunning: false }] }),
+    at: "/nodes/n1",
+    press: ["Adopt"],
+    would: /1 CPU, 512 MiB/,
+    shows: "legacy",
+  },
+
+  createPool: {
+    at: "/storage",
+    press: ["Make a pool"],
+    wrong: ["name", "default"],
+    fill: { name: "fast", path: "/srv/fast", files: "own" },
+    would: /No VM is changed/,
+    shows: "/srv/fast",
+  },
+  takeOverPool: {
+    before() {
+      const missing = {
+        poolId: state.poolIdByName.get("fast"),
+        available: false,
+        problem: "its marker is missing",
+        totalBytes: 0,
+        freeBytes: 0,
+      };
+      return tellOf("n2", { pools: [...nodeNamed("n2").info!.pools, missing] });
+    },
+    at: "/storage",
+    press: ["Take over"],
+    row: "n2",
+    would: /n2 is to use/,
+  },
+  deletePool: { at: "/storage", press: ["Delete pool fast"], would: /its files stay/, shows: "1 pool" },
+  importVolume: {
+    at: "/volumes",
+    press: ["Import a volume"],
+    wrong: ["path", "relative"],
+    fill: { name: "data.raw", path: "/srv/data.raw" },
+    would: /data.raw/,
+    isLeft: true,
+  },
+  cancelTask: { at: "/tasks/LAST", press: ["Cancel and undo"], would: /cancel/ },
+  deleteVolume: {
+    before: () => must("roost volume import default/data.raw /srv/data.raw"),
+    at: "/volumes",
+    press: ["Delete default/data.raw"],
+    would: /data.raw/,
+  },
+  deleteImage: { at: "/images", press: ["Delete image debian-13"], would: /debian-13/ },
+
+  createNetwork: {
+    at: "/networks",
+    press: ["Make a network"],
+    wrong: ["vlan", "many"],
+    fill: { name: "dmz", base: "192.168.20.9", size: "50", prefix: "24", bridge: "br0", vlan: "20" },
+    would: /dmz/,
+    shows: "on VLAN 20 of br0",
+  },
+  changeNetwork: {
+    at: "/networks",
+    press: ["Change"],
+    row: "dmz",
+    fill: { size: "60", dns: "192.168.20.2" },
+    would: /dmz/,
+    shows: "0 of 60",
+  },
+  deleteNetwork: { at: "/networks", press: ["Delete network dmz"], would: /dmz/, shows: "1 network." },
+  addForward: {
+    at: "/networks",
+    press: ["Forward a port"],
+    wrong: ["vmPort", "0"],
+    fill: { port: "5353", protocol: "udp", vm: "guest", vmPort: "53" },
+    would: /5353/,
+    shows: "guest, port 53",
+  },
+  removeForward: { at: "/networks", press: ["Delete forward 5353/udp"], would: /5353/ },
+  setFirewall: {
+    at: "/networks",
+    press: ["Make a firewall"],
+    wrong: ["allow", "http"],
+    fill: { name: "web", vms: "guest, app=web", allow: "tcp/80, icmp" },
+    would: /guest would let in only icmp, tcp\/80/,
+  },
+  deleteFirewall: { at: "/networks", press: ["Delete firewall web"], would: /guest would be open to all/ },
+
+  createPolicy: {
+    at: "/policies",
+    press: ["Make a policy"],
+    wrong: ["vms", "nobody"],
+    fill: { name: "away", vms: "guest", where: "off", nodes: "n3" },
+    would: /guest would be placed by policy away/,
+    shows: "must not run on n3",
+  },
+  changePolicy: {
+    at: "/policies",
+    press: ["Change"],
+    fill: { nodes: "n1" },
+    would: /guest would go on running, but need another node/,
+    shows: "must not run on n1",
+  },
+  disablePolicy: { at: "/policies", press: ["Turn off"], would: /guest would no longer be placed by policy away/ },
+  enablePolicy: { at: "/policies", press: ["Turn on"], would: /guest is on n1, but/ },
+  deletePolicy: { at: "/policies", press: ["Delete policy away"], would: /no longer/, shows: "VMs run wherever there is room." },
+
+  setVdc: {
+    at: "/vdcs",
+    press: ["Quota"],
+    row: "shop",
+    wrong: ["vms", "few"],
+    fill: { vms: "1", memoryMib: "" },
+    would: /shop/,
+    shows: "A quota of shop is used up.",
+  },
+  deleteVdc: { at: "/vdcs", press: ["Delete vdc web"], would: /web/ },
+  createUser: {
+    at: "/users",
+    press: ["Add a user"],
+    wrong: ["name", "No Name"],
+    fill: { name: "ann", role: "admin", vdcs: "shop=viewer" },
+    would: /ann/,
+    shows: "admin, viewer of shop",
+  },
+  changeRoles: {
+    before: () => must("roost user create bob --role viewer --vdc shop=admin"),
+    at: "/users",
+    press: ["Roles"],
+    row: "bob",
+    wrong: ["vdcs", "shop=king"],
+    fill: { role: "operator", vdcs: "" },
+    would: /bob/,
+    shows: /bob\s*operator\s*certificate/,
+  },
+  setPassword: { at: "/users", press: ["Password"], row: "bob", fill: { password: SECRET }, would: null },
+  createToken: {
+    at: "/users",
+    press: ["New token"],
+    row: "bob",
+    wrong: ["name", "No Name"],
+    fill: { name: "ci" },
+    would: /ci/,
+    shows: /roost_/,
+  },
+  revokeToken: { at: "/users", press: ["Revoke a token"], would: /ci/ },
+  revokeUser: { at: "/users", press: ["Revoke all"], row: "bob", would: /bob/ },
+  deleteUser: { at: "/users", press: ["Delete user bob"], would: /bob/, shows: "1 user." },
+
+  addWebhook: {
+    at: "/alerts",
+    press: ["Add a webhook"],
+    wrong: ["secret", "no address"],
+    fill: { name: "chat", secret: SECRET },
+    would: /chat/,
+  },
+  addMail: {
+    at: "/alerts",
+    press: ["Add mail"],
+    wrong: ["to", "nobody"],
+    fill: { name: "ops", to: "a@example.org", from: "b@example.org", server: "smtp://localhost" },
+    would: /ops/,
+  },
+  pauseReceiver: { at: "/alerts", press: ["Pause"], row: "chat", would: /chat/, shows: "paused until" },
+  deleteReceiver: { at: "/alerts", press: ["Delete receiver chat"], would: /chat/ },
+  changeSetting: {
+    at: "/settings?q=eventsKept",
+    press: ["state.eventsKept=5000"],
+    wrong: ["value", "many"],
+    fill: { value: "6000" },
+    would: /6000/,
+    shows: "Back to 20000",
+  },
+  resetSetting: { at: "/settings?q=eventsKept", press: ["Back to 20000"], would: /20000/, shows: "All settings have their defaults." },
+
+  addNode: { at: "/nodes", press: ["Add a node"], would: null, shows: /roost1\./ },
+  changeNode: {
+    at: "/nodes/n2",
+    press: ["Zone and labels"],
+    wrong: ["labels", "No Key=1"],
+    fill: { labels: "rack=r1" },
+    would: /n2/,
+    shows: "rack=r1",
+  },
+  enableNode: {
+    async before() {
+      await must("roost node disable n1 n2 n3");
+      await cluster.create({ large: 7_000 });
+    },
+    at: "/vms/large?tab=where",
+    press: ["Let n1 take new VMs"],
+    would: /large would start on n1/,
+    shows: "runs",
+  },
+  stopVm: {
+    before: () =>
+      must(
+        "roost node set n1 --label here=yes",
+        `roost vm create --file - <<END\n{name: picky, cpus: 1, memory: 7000MiB, requirements: 'name = "n1"'}\nEND`,
+      ),
+    at: "/vms/picky?tab=where",
+    press: ["Stop large"],
+    would: /large would stop/,
+  },
+  undrainNode: {
+    before: () =>
+      must(
+        "roost node drain n2",
+        `roost vm create --file - <<END\n{name: second, cpus: 1, memory: 1GiB, requirements: 'name = "n2"'}\nEND`,
+      ),
+    at: "/vms/second?tab=where",
+    press: ["Use n2 again"],
+    would: /n2/,
+  },
+  formOfRemedy: {
+    before: () =>
+      must(
+        "roost node enable n2",
+        `roost vm create --file - <<END\n{name: third, cpus: 1, memory: 7680MiB, requirements: 'name = "n2"'}\nEND`,
+      ),
+    at: "/vms/third?tab=where",
+    press: ["Change third"],
+    would: /memory: 7680MiB → .*third would start on n2/,
+  },
+  fenceNode: {
+    async before() {
+      await must("roost node enable n3", "roost vm create last --disk 1GiB --memory 128MiB --node n3");
+      await lead({ type: "node.suspect", nodeId: nodeNamed("n3").id, silentMs: 2_000 });
+      await alert({ code: "node", where: "n3", ...concerning("node", "n3") });
+    },
+    at: "/alerts",
+    press: ["Fence n3"],
+    fill: { confirmation: "n3" },
+    would: /last.* would start on n\d/,
+  },
+  removeNode: { at: "/nodes/n3", press: ["Remove"], fill: { vms: "lost", confirmation: "n3" }, would: /being removed/ },
+};
+
+t.test("no form is without a case", (t) => {
+  const folder = join(import.meta.dirname, "../../src/ui/forms");
+  const texts = readdirSync(folder).flatMap((file) => (file === "form.ts" ? [] : readFileSync(join(folder, file), "utf8")));
+  const forms = [...texts.join("\n").matchAll(/^export (?:async )?function (\w+)/gm)].map(([, name]) => name!);
+  t.same(Object.keys(CASES).toSorted(), forms.toSorted());
+  t.end();
 });
 
-t.test("vdcs, users, receivers, policies and nodes; the audit tells of it", async (t) => {
-  await open("/vdcs");
-  await press("Quota", "shop");
-  await sendForm(page, { vms: "1", memoryMib: "" });
-  await sees("A quota of shop is used up.");
-  t.same(state.vdcs.get("shop")?.quota, { vms: 1 });
+async function openForm({ at, press, row }: Case): Promise<void> {
+  const path = at.replace("LAST", () => `t${Math.max(...[...state.tasks.keys()].map((id) => Number(id.slice(1))))}`);
+  // The page is not loaded anew, which would double the time of this test.
+  for (const next of ["/nowhere", path])
+    await page.evaluate(`history.pushState(null, "", "${next}"), dispatchEvent(new Event("popstate"))`);
+  for (const [name = "", value] of press.map((text) => text.split("="))) {
+    const place = row === undefined ? page : page.locator("tr", { hasText: row });
+    if (value === undefined) await place.getByRole("button", { name, exact: true }).first().click();
+    else
+      await place
+        .getByLabel(name)
+        .fill(value)
+        .then(() => page.keyboard.press("Enter"));
+  }
+  await page.waitForSelector("dialog[open]");
+}
 
-  await open("/users");
-  await press("Add a user");
-  await sendForm(page, { name: "ann", role: "admin", vdcs: "shop=viewer" });
-  await press("New token", "admin, viewer of shop");
-  await sendForm(page, { name: "ci" });
-  t.match(await page.textContent("dialog .code"), /^roost_/);
+for (const [name, one] of Object.entries(CASES))
+  t.test(name, async (t) => {
+    const { wrong, fill = {}, would } = one;
+    await one.before?.();
+    const { index } = state;
+    await openForm(one);
+    if (wrong !== undefined) {
+      const before = await page.inputValue(`#form-${wrong[0]}`);
+      await fillForm(page, { ...fill, [wrong[0]]: wrong[1] });
+      await page.waitForSelector(`#form-${wrong[0]}-fault`);
+      await fillForm(page, { [wrong[0]]: before });
+    }
+    await fillForm(page, fill);
+    if (would !== null) await page.locator("dialog [role=status]", { hasText: would }).waitFor();
+    t.equal(state.index, index, "the plan changes nothing");
+    if (name === "changeVm" || name === "fenceNode") t.same(await flawsOf(page), []);
+    const texts = await codesIn(page, "dialog");
+    t.notMatch(texts.join(), SECRET);
+    const byLines = [];
+    for (const line of texts.slice(0, -1)) {
+      let err = "";
+      byLines.push({ line, asked: await askedBy(async () => ({ err } = await shell(line, SECRET)), true) });
+      t.match(err, "it is only noted", line);
+    }
+    const byClick = await askedBy(async () => {
+      await page.click("dialog button.main");
+      await page.locator("dialog button.main").waitFor({ state: "detached" });
+    }, false);
+    for (const { line, asked } of byLines) t.same(asked, byClick, line);
+    if (one.isLeft !== true) await cluster.live();
+    if (one.shows !== undefined) await page.locator("body", { hasText: one.shows }).waitFor();
+  });
 
-  await open("/alerts");
-  await press("Add a webhook");
-  await fillForm(page, { name: "chat", secret: "https://localhost/x7k2" });
-  t.notMatch(await page.textContent("details"), /x7k2/);
-  await sendForm(page);
-  await press("Pause", "chat");
-  await sendForm(page);
-  await sees("paused until");
-
-  await open("/policies");
-  await press("Make a policy");
-  await fillForm(page, { name: "away", vms: "shop2", where: "off", nodes: "n3" });
-  await sees("It is about shop2.");
-  await sendForm(page);
-  await sees("must not run on n3");
-
-  await open("/nodes/n2");
-  await press("Zone and labels");
-  await sendForm(page, { labels: "rack=r1" });
-  await sees("rack=r1");
-  await open("/audit?q=policy.create");
-  await sees("away");
-});
-
-t.test("a setting that is changed is shown as it is then", async () => {
-  await open("/settings?q=eventsKept");
-  await page.getByLabel("state.eventsKept").fill("5000");
-  await page.keyboard.press("Enter");
-  await sees("Back to 20000");
+t.afterEach(async (test) => {
+  if (!test.passing()) t.comment(await page.innerText("body"));
 });
 
 t.test("a change is shown although the reading after its event got no answer", async () => {
-  await open("/vms");
-  await sees("shop2");
+  await page.goto(`${web.origin}/vms/shop1`);
+  await page.click("button:text-is('More')");
   await page.route(/\/vms\?ids=/, (route) => route.abort(), { times: 1 });
-  const vmId = state.vmIdByName.get("shop2")!;
-  await page.click("a:text-is('shop2')");
-  await press("More");
-  await cluster.store.propose({ type: "vm.protect", vmId, protected: true }, { actor: "test" });
-  await sees("Unprotect");
-});
-
-t.test("a network is made and deleted, a pool is made, and a new node gets its token", async (t) => {
-  await open("/networks");
-  await press("Make a network");
-  await sendForm(page, { name: "back" });
-  await sees("2 networks.");
-  t.same(await flawsOf(page), []);
-  await press("Delete network back");
-  await press("Delete network back for good");
-  await sees("1 network.");
-
-  await open("/storage");
-  await press("Make a pool");
-  await sendForm(page, { name: "fast", path: "/srv/fast" });
-  await sees("/srv/fast");
-
-  await open("/nodes");
-  await press("Add a node");
-  await sendForm(page);
-  t.match(await page.textContent("dialog .code"), /^roost1\./);
+  await store.propose({ type: "vm.protect", vmId: vmNamed("shop1").id, protected: true }, { actor: "test" });
+  await page.waitForSelector("button:text-is('Unprotect')");
 });

@@ -1,14 +1,12 @@
 /** The web page in a real browser, over a cluster in memory (WEB-1..11). */
 import "../support/own-network.ts";
 import t from "tap";
-import { parse } from "yaml";
-import { readDefinition } from "../../src/base/definition.ts";
-import type { VmDefinition } from "../../src/gen/roost/v1/vm.ts";
 import { userService } from "../../src/api/services/user.ts";
 import { definition } from "../state/log.ts";
-import { flawsOf, settled, site, type Tab } from "../support/browser.ts";
+import { codesIn, flawsOf, settled, site, type Tab } from "../support/browser.ts";
 import { furnish } from "../support/furnished.ts";
 import { livingCluster } from "../support/living.ts";
+import { shellOn } from "../support/shell.ts";
 
 /** Every page, of things that are there and of things that are not. */
 const PATHS = [
@@ -156,7 +154,7 @@ t.test("the search finds whatever has a name", async (t) => {
   t.equal(new URL(page.url()).pathname, "/images");
 });
 
-t.test("a VM is created by the form, and its YAML, its command and its call say the same", async (t) => {
+t.test("a VM is created by the form, whose YAML is its export; the command and the call make an equal one", async (t) => {
   const tab = await web.open();
   await goTo(tab, "/create");
   await tab.page.fill("#name", "Bad Name");
@@ -165,26 +163,30 @@ t.test("a VM is created by the form, and its YAML, its command and its call say 
   await tab.page.waitForSelector(".field:has(#key) .st.bad");
   t.equal(await tab.page.getAttribute("button.main", "aria-disabled"), "true", "with faults it cannot be created");
   await tab.page.fill("#name", "web9");
-  await tab.page.fill("#key", "");
-  await tab.page.waitForSelector("text=Runs on n");
-  const text = (await tab.page.textContent(".code:has-text('name: web9')"))!.replace("Copy", "");
-  await tab.page.click("text=curl");
-  const call = (await tab.page.textContent(".code:has-text('--json')"))!;
-  await tab.page.click("text=Create web9");
-  await tab.page.waitForSelector("h1:text-is('web9')");
-  const made = (name: string) => {
-    const { nics, ...definition } = [...cluster.store.state.vms.values()].find((vm) => vm.definition.name === name)!.definition;
-    return { ...definition, name: "", nics: nics.length };
+  await tab.page.fill("#key", "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIOMqqnkVzrm0SdG6UOoqKLsabgH5C9okWi0dh2l9GKJl ada");
+  await tab.page.waitForSelector(".code:has-text('ip: '):has-text('ada')");
+  const [yaml] = await codesIn(tab.page, "main");
+  await tab.page.click("a:text-is('Command')");
+  await tab.page.waitForSelector(".code:has-text('--file')");
+  const [command] = await codesIn(tab.page, "main");
+  await tab.page.click("a:text-is('curl')");
+  const [, body] = /--json '(.*)'/.exec((await tab.page.textContent(".code:has-text('--json')"))!)!;
+  const shell = await shellOn(t, cluster);
+  const ways = {
+    async form() {
+      await tab.page.click("text=Create web9");
+      await tab.page.waitForSelector("h1:text-is('web9')");
+    },
+    command: () => shell(command!),
+    call: () => tab.page.evaluate(`fetch("/api/v1/vms", { method: "POST", body: ${JSON.stringify(body)} }).then(({ ok }) => ok)`),
+    yaml: () => shell("roost vm create --file -", yaml),
   };
-  const { input } = readDefinition(parse(text));
-  const { definitions } = JSON.parse(/--json '(.*)'/.exec(call)![1]!) as { definitions: VmDefinition[] };
-  for (const [name, definition] of Object.entries({ yaml: input, curl: definitions[0] })) {
-    const body = JSON.stringify({ definitions: [{ ...definition, name }] });
-    const answer = await tab.page.evaluate(
-      `fetch("/api/v1/vms", { method: "POST", body: ${JSON.stringify(body)} }).then((answer) => answer.text())`,
-    );
-    t.match(answer, `"name":"${name}"`);
-    t.same(made(name), made("web9"), name);
+  for (const [way, create] of Object.entries(ways)) {
+    await create();
+    t.equal((await shell("roost vm export web9")).out, yaml, way);
+    // Its name and its address are free for the next one.
+    await shell("roost vm delete web9 --now");
+    await cluster.live();
   }
 });
 

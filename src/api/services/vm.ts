@@ -15,7 +15,7 @@ import type { CommandResult } from "../../state/outcome.ts";
 import { actorOf } from "../identity.ts";
 import { answeredBefore, propose, readState } from "../context.ts";
 import type { CallContext } from "../context.ts";
-import { nodeName, toHistory, toVm } from "../convert.ts";
+import { nodeName, toDefinition, toHistory, toVm } from "../convert.ts";
 import { faultsAtOnce, planCreate } from "../create-plan.ts";
 import { findDeletion, findNode, findVm, page, stateOf } from "../lookup.ts";
 import { trashMethods } from "./trash.ts";
@@ -274,7 +274,7 @@ async function answerPlan(
   const planned = vms.map((vm) => ({
     name: vm.definition.name,
     state: request.stopped ? "stopped" : "pending",
-    definition: vm.definition,
+    definition: toDefinition(vm.definition, true),
     desired: request.stopped ? "off" : "on",
     hold: request.hold,
     wantedNode: request.node,

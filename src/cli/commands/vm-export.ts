@@ -1,14 +1,10 @@
 /** roost vm export: prints definitions with every default written out, so that reading them back changes nothing (VM-21). */
-import { keysNotShown, writeDefinition } from "../../base/definition.ts";
+import { EXPORT_NOTE, keysNotShown, writeDefinition } from "../../base/definition.ts";
 import { paint } from "../io.ts";
 import { printValue, yamlText } from "../output.ts";
 import { eachItem } from "../session.ts";
 import type { Session } from "../session.ts";
 import { getVm } from "./vm-verbs.ts";
-
-const WHAT = `# This is the definition, without the data: \`roost vm create\` makes a VM with new disks, copied from their sources.
-# To make a second VM beside this one, change the name and leave out mac and ip.
-`;
 
 export async function exportVms(session: Session, names: string[]): Promise<void> {
   const { io, format } = session;
@@ -28,6 +24,6 @@ export async function exportVms(session: Session, names: string[]): Promise<void
     // The VMs that exist are printed, even if others are missing.
     const found = [...new Set(names)].flatMap((name) => definitions.get(name) ?? []);
     if (format === "json" && (found.length > 0 || names.length > 1)) await printValue(io, "json", names.length === 1 ? found[0] : found);
-    if (format !== "json" && found.length > 0) io.out(WHAT + (await Promise.all(found.map(yamlText))).join("---\n"));
+    if (format !== "json" && found.length > 0) io.out(EXPORT_NOTE + (await Promise.all(found.map(yamlText))).join("---\n"));
   }
 }

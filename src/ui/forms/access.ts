@@ -5,7 +5,7 @@ import type { CreateUserTokenResponse__Output, User__Output } from "../../gen/ro
 import type { Vdc__Output } from "../../gen/roost/v1/vdc.ts";
 import { roost } from "../shell.ts";
 import { caller } from "../store.ts";
-import { choices, editedPairs, form, type Form, type FormField, pairsIn, pairTexts } from "./form.ts";
+import { choices, deletion, editedPairs, form, type Form, type FormField, pairsIn, pairTexts, question } from "./form.ts";
 
 const ROLE = {
   label: "Role in the whole cluster",
@@ -40,6 +40,7 @@ export function changeRoles({ id, name, grants }: User__Output): Form {
     title: `Roles of ${name}`,
     about: "They hold from the user's next call on.",
     verb: "Change the roles",
+    edits: true,
     fields: { role: { ...ROLE, value: grants?.role || "none" }, vdcs: { ...VDCS, value: pairTexts(before).join(", ") } },
     call: ({ role, vdcs }) => ({ method: "PATCH", path: `/users/${id}`, body: { grants: { role, vdcs: changed(vdcs) } } }),
     command: ({ role, vdcs }) => roost(["user", "set", name], { role, vdc: pairTexts(changed(vdcs)) }),
@@ -58,6 +59,7 @@ export function setPassword({ id, name, hasPassword }: User__Output): Form {
     },
     call: (body) => ({ method: "PUT", path: `/users/${id}/password`, body }),
     command: () => roost(["user", "password", name]),
+    plan: null,
   };
 }
 
@@ -89,10 +91,21 @@ export function revokeToken(user: User__Output): Form {
     title: `Revoke a token of ${user.name}`,
     about: "Programs that use it are refused from then on.",
     verb: "Revoke it",
+    isFinal: true,
     fields: { name: { label: "Token", options: choices(user.tokens.map(({ name }) => name)) } },
     call: ({ name }) => ({ method: "DELETE", path: `/users/${user.id}/tokens/${encodeURIComponent(name)}` }),
     command: ({ name }) => roost(["user", "token", "revoke", name], { user: user.name }),
   });
+}
+
+export function revokeUser({ id, name }: User__Output): Form {
+  const about = "The sessions, tokens and certificates that the user has now end. This is for a laptop that was lost.";
+  const call = { method: "POST", path: `/users/${id}/revoke`, body: {} };
+  return { ...question(`Revoke all that ${name} has`, about, call, ["user", "revoke", name]), isFinal: true };
+}
+
+export function deleteUser({ id, name }: User__Output): Form {
+  return deletion(`user ${name}`, "The user's sessions, tokens and certificates end. VMs stay.", `/users/${id}`, ["user", "delete", name]);
 }
 
 const whole = (text: string): Parsed =>
@@ -123,6 +136,7 @@ export function setVdc(vdc: Vdc__Output | null): Form {
     title: vdc === null ? "Make a vdc" : `Quota of ${vdc.name}`,
     about: "Its VMs together get at most this. Those that are there already stay.",
     verb: vdc === null ? "Make the vdc" : "Change the quota",
+    ...(vdc === null ? {} : { edits: true }),
     fields: {
       ...(vdc === null ? { name: { label: "Name", isNeeded: true } } : {}),
       ...Object.fromEntries(limits),
@@ -134,7 +148,7 @@ export function setVdc(vdc: Vdc__Output | null): Form {
         if (!parsed.ok) throw invalid(key, `expected ${parsed.expected}`);
         return [key, parsed.value] as const;
       });
-      const body = { name, description, quota: Object.fromEntries(amounts) };
+      const body = { name, ...(description === (vdc?.description ?? "") ? {} : { description }), quota: Object.fromEntries(amounts) };
       return vdc === null ? { method: "POST", path: "/vdcs", body } : { method: "PATCH", path: `/vdcs/${vdc.name}`, body };
     },
     command: ({ name = "", description, ...values }) =>
@@ -143,4 +157,8 @@ export function setVdc(vdc: Vdc__Output | null): Form {
         description: description !== (vdc?.description ?? "") && description,
       }),
   };
+}
+
+export function deleteVdc({ name }: Vdc__Output): Form {
+  return deletion(`vdc ${name}`, "It has to be empty.", `/vdcs/${name}`, ["vdc", "delete", name]);
 }

@@ -1,6 +1,6 @@
 /** Forms about who is told of alerts. */
 import { roost } from "../shell.ts";
-import { type Call, form, type Form, listIn } from "./form.ts";
+import { type Call, deletion, form, type Form, listIn } from "./form.ts";
 
 const HOUR_MS = 3_600_000;
 const ABOUT = "It is told when an alert begins, each day while it lasts, and when it is over. A receiver with the same name is replaced.";
@@ -54,4 +54,8 @@ export function pauseReceiver(name: string): Form {
     call: ({ hours }) => ({ method: "POST", path: `/alerts/receivers/${name}/pause`, body: { pauseMs: Number(hours) * HOUR_MS } }),
     command: ({ hours }) => roost(["alert", "pause", name], { for: `${hours}h` }),
   });
+}
+
+export function deleteReceiver(name: string): Form {
+  return deletion(`receiver ${name}`, "It is told of no alert any more.", `/alerts/receivers/${name}`, ["alert", "delete", name]);
 }

@@ -1,5 +1,6 @@
 /** What a form is: fields, and the call that their values make. parts/form-dialog.tsx draws it, with its plan, its faults and the same as text (WEB-9). */
 import { pairOf } from "../../base/pair.ts";
+import { roost } from "../shell.ts";
 
 export interface FormField {
   label: string;
@@ -33,8 +34,18 @@ export interface Form<Key extends string = string> {
   call(values: Record<Key, string>): Call;
   /** The line for the shell that does the same. */
   command(values: Record<Key, string>): string;
-  /** For calls that take `plan: true`: what their answer says, in sentences. */
-  plan?(answer: never): string[];
+  /** The same as a file, if the command line takes one. `command` is the line that reads it from standard input. */
+  yaml?(values: Record<Key, string>): { command: string; text: string } | null;
+  /** Each form shows the plan of its call (docs/rest.md#plans). This adds what the call's own answer says, in sentences. null: its call has no plan. */
+  plan?: ((answer: never) => string[]) | null;
+  /** Its fields show something as it is now, so there is nothing to do until one is changed. */
+  edits?: true;
+  /** It cannot be taken back, so its button waits until the plan is shown. */
+  isFinal?: true;
+  /** Its button waits until this name is typed. */
+  confirms?: string;
+  /** What stands in the fields at first, as if somebody had typed it. */
+  typed?: Record<string, string>;
   /** A text of the answer that is shown only this once. */
   shows?(answer: never): { about: string; text: string };
   /** The page that is opened when it is done. */
@@ -44,6 +55,16 @@ export interface Form<Key extends string = string> {
 /** Only gives the values the keys of the fields. */
 export function form<Key extends string>(whole: Form<Key>): Form {
   return whole;
+}
+
+/** A form without fields, whose title is also on its button. */
+export function question(title: string, about: string, call: Call, words: readonly string[]): Form {
+  return { title, about, verb: title, fields: {}, call: () => call, command: () => roost(words) };
+}
+
+/** @param what `image debian` */
+export function deletion(what: string, about: string, path: string, words: readonly string[]): Form {
+  return { ...question(`Delete ${what}`, about, { method: "DELETE", path }, words), isFinal: true };
 }
 
 export function choices(values: readonly string[]): Record<string, string> {
@@ -61,6 +82,12 @@ export function listIn(text: string): string[] {
 /** `a=1, b=2`. A comma that is not followed by a key belongs to the value. */
 export function pairsIn(field: string, text: string): Record<string, string> {
   return text === "" ? {} : Object.fromEntries(text.split(/\s*,\s*(?=[^\s,=]+=)/).map((pair) => pairOf(field, pair)));
+}
+
+/** `web1, tier=front` */
+export function chosenBy(field: string, text: string): { named: string[]; labels: Record<string, string> } {
+  const all = listIn(text);
+  return { named: all.filter((one) => !one.includes("=")), labels: pairsIn(field, all.filter((one) => one.includes("=")).join()) };
 }
 
 export function pairTexts(pairs: Readonly<Record<string, string>>): string[] {

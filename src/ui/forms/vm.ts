@@ -1,12 +1,13 @@
-/** Forms about one VM. */
+/** Forms that change what a VM is and has. */
 import { changesOf, wantedOf } from "../../base/definition-changes.ts";
 import { type SetOptions, withOptions } from "../../base/definition-options.ts";
 import { formatBytesExact } from "../../base/units.ts";
 import type { ListImagesResponse__Output } from "../../gen/roost/v1/image.ts";
 import type { ListNetworksResponse__Output } from "../../gen/roost/v1/network.ts";
-import type { ChangeVmResponse__Output, TrashedVm__Output } from "../../gen/roost/v1/vm.ts";
+import type { ChangeVmResponse__Output } from "../../gen/roost/v1/vm.ts";
 import { read } from "../api.ts";
-import { roost } from "../shell.ts";
+import { definitionYaml } from "../definition.ts";
+import { roost, withInput } from "../shell.ts";
 import type { Vm } from "../store.ts";
 import { choices, editedPairs, form, type Form, type FormField, pairTexts } from "./form.ts";
 
@@ -23,6 +24,7 @@ function changing(
     title,
     about: "What it cannot take while it runs waits for its next start.",
     verb: `Change ${vm.name}`,
+    edits: true,
     fields,
     call: (values) => ({
       method: "PUT",
@@ -30,6 +32,11 @@ function changing(
       body: { definition: withOptions(wantedOf(vm), options(values)), revision: vm.revision },
     }),
     command: (values) => roost(["vm", "set", vm.name], { ...options(values) }),
+    // A file finds its VM by the name. With another name it would make a second VM.
+    yaml: (values) =>
+      options(values).name === undefined
+        ? { command: "roost vm apply --file -", text: definitionYaml(withOptions(wantedOf(vm), options(values))) }
+        : null,
     plan: (answer: ChangeVmResponse__Output) => [...changesOf(vm, answer.vm ?? vm), ...answer.warnings],
   };
 }
@@ -101,26 +108,53 @@ export function captureImage(vm: Vm): Form {
   });
 }
 
-export function deleteVm(vm: Vm): Form {
+export function replaceDisk(vm: Vm): Form {
+  const disks = (vm.definition?.disks ?? []).filter(({ device, source, clone }) => device !== "cdrom" && (source === "" || clone === true));
   return form({
-    title: `Delete ${vm.name}`,
-    about: "If it runs, it is turned off at once. Its disks go into the trash, for as long as the cluster keeps them there.",
-    verb: `Delete ${vm.name}`,
-    fields: {},
-    call: () => ({ method: "DELETE", path: `/vms/${vm.id}` }),
-    command: () => roost(["vm", "delete", vm.name]),
-    leadsTo: () => "/vms",
+    title: `Give up a disk of ${vm.name}`,
+    about: "This is for a disk whose file is lost, and that no backup has. The next start makes it anew, without its data.",
+    verb: "Give it up",
+    isFinal: true,
+    confirms: vm.name,
+    fields: { disk: { label: "Disk", options: choices(disks.map(({ target }) => target)) } },
+    call: ({ disk }) => ({ method: "POST", path: `/vms/${vm.id}/replace-disks`, body: { disks: [disk] } }),
+    command: ({ disk }) => roost(["vm", "replace-disk", vm.name, disk]),
   });
 }
 
-export function undeleteVm(vm: TrashedVm__Output): Form {
+function account(vm: Vm): FormField {
+  return { label: "Account in the guest", value: vm.definition?.context?.user ?? "", placeholder: "root", isNeeded: true };
+}
+
+export function setGuestPassword(vm: Vm): Form {
   return form({
-    title: `Bring ${vm.name} back`,
-    about: "It comes back with its disks, and is off.",
-    verb: "Bring it back",
-    fields: { name: { label: "Name", value: vm.name, isNeeded: true } },
-    call: ({ name }) => ({ method: "POST", path: `/trash/${vm.id}/undelete`, body: { name } }),
-    command: ({ name }) => roost(["vm", "undelete", vm.id], { name }),
-    leadsTo: ({ name }) => `/vms?q=${encodeURIComponent(name)}`,
+    title: `Set a password in ${vm.name}`,
+    about: "Its guest agent does that. The cluster does not keep the password.",
+    verb: "Set the password",
+    fields: { user: account(vm), password: { label: "New password", isSecret: true, isNeeded: true } },
+    call: (body) => ({ method: "POST", path: `/vms/${vm.id}/password`, body }),
+    command: ({ user }) => roost(["vm", "password", vm.name], { login: user }),
+    plan: null,
+  });
+}
+
+export function changeGuestKey(vm: Vm): Form {
+  return form({
+    title: `An SSH key in ${vm.name}`,
+    about: "Its guest agent does that at once.",
+    verb: "Change the keys",
+    fields: {
+      user: account(vm),
+      does: { label: "The key", options: { add: "may log in", remove: "may not log in any more" } },
+      key: { label: "Public key", placeholder: "ssh-ed25519 AAAA… ada@laptop", isNeeded: true, isWide: true, faults: /key/i },
+    },
+    call: ({ user, does, key }) => ({
+      method: "POST",
+      path: `/vms/${vm.id}/keys`,
+      body: { user, sshKeys: [key], remove: does === "remove" },
+    }),
+    command: ({ user, does, key }) =>
+      withInput(roost(["vm", "keys", vm.name, "-"], { login: user, remove: does === "remove" }), `${key}\n`),
+    plan: null,
   });
 }

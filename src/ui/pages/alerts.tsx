@@ -3,10 +3,10 @@ import { useSignal } from "@preact/signals";
 import type { JSX } from "preact";
 import type { ListAlertsResponse__Output, ListReceiversResponse__Output, Receiver__Output } from "../../gen/roost/v1/alert.ts";
 import type { DiagnoseResponse__Output } from "../../gen/roost/v1/doctor.ts";
-import { Ask } from "../parts/ask.tsx";
+import { Ask, Deleting } from "../parts/ask.tsx";
 import { Action, State } from "../parts/basics.tsx";
 import { findingKey, FindingLine, problemsOf } from "../parts/finding.tsx";
-import { Deleting, useSending } from "../parts/forms.tsx";
+import { useSending } from "../parts/forms.tsx";
 import { Table, When } from "../parts/table.tsx";
 import { useReading } from "../store.ts";
 import { count, duration, moment, names } from "../text.ts";
@@ -104,7 +104,7 @@ function Receivers(): JSX.Element {
                   Pause
                 </Ask>
               )}
-              <Deleting what={`receiver ${name}`} role="admin" onDelete={() => void sending(`${name} stays.`, "DELETE", path)} />
+              <Deleting what={`receiver ${name}`} role="admin" form={(forms) => forms.deleteReceiver(name)} />
             </>
           );
         }}

@@ -1,20 +1,17 @@
 /** Creates a VM on one screen. Beside the form stands what would happen, and the same as YAML, command and curl. */
 import { useComputed, useSignal } from "@preact/signals";
 import type { JSX } from "preact";
-import { useEffect, useLayoutEffect, useRef } from "preact/hooks";
+import { useEffect } from "preact/hooks";
 import type { ListImagesResponse__Output } from "../../gen/roost/v1/image.ts";
-import type { ListNetworksResponse__Output } from "../../gen/roost/v1/network.ts";
-import type { ListPoolsResponse__Output } from "../../gen/roost/v1/pool.ts";
-import type { ListVdcsResponse__Output } from "../../gen/roost/v1/vdc.ts";
-import type { CreateVmResponse__Output } from "../../gen/roost/v1/vm.ts";
+import type { CreateVmResponse__Output, VmDefinition__Output } from "../../gen/roost/v1/vm.ts";
 import { Refusal, send } from "../api.ts";
-import { commandOf, definitionOf, type Draft, faultsIn, forSystem, type Place, SIZES } from "../new-vm.ts";
+import type * as Writer from "../definition.ts";
+import { definitionOf, type Draft, faultsIn } from "../new-vm.ts";
 import { Action, Code, Ghost, openTab, Refused, State, Tabs } from "../parts/basics.tsx";
-import { Fault, Field, type FieldProps } from "../parts/forms.tsx";
+import { NewVmFields } from "../parts/new-vm-fields.tsx";
 import { go, query } from "../place.ts";
-import { curl } from "../shell.ts";
+import { curl, withInput } from "../shell.ts";
 import { caller, may, useReading, vms } from "../store.ts";
-import { memory } from "../text.ts";
 
 /** The plan follows the form after this pause. */
 const PAUSE_MS = 250;
@@ -31,8 +28,7 @@ interface Answer {
 
 export function CreateVm(): JSX.Element {
   const images = useReading<ListImagesResponse__Output>("/images", ["volume"]).value.value?.images;
-  const pools = useReading<ListPoolsResponse__Output>("/pools", ["pool"]).value.value?.pools;
-  const isKnown = images !== undefined && pools !== undefined;
+  const isKnown = images !== undefined;
   const draft = useSignal<Draft>({
     name: query.value.get("name") ?? "",
     image: "",
@@ -55,11 +51,8 @@ export function CreateVm(): JSX.Element {
   const say = (part: Partial<Draft>): void => void (draft.value = { ...draft.value, ...part });
 
   useEffect(() => {
-    if (isKnown)
-      say({
-        image: images[0]?.name ?? "",
-        pool: suggestedPool(pools, images[0]?.pool),
-      });
+    const asked = images?.find(({ name }) => name === query.value.get("image"));
+    if (isKnown) say({ image: (asked ?? images[0])?.name ?? "" });
   }, [isKnown]);
   useEffect(() => {
     if (draft.value.name === "" || !isKnown) return;
@@ -83,6 +76,7 @@ export function CreateVm(): JSX.Element {
     answer.value = { plan: null, refusal };
   };
   const { name } = draft.value;
+  const planned = name === "" ? null : (answer.value.plan?.vms[0]?.definition ?? null);
   const blocked =
     name === ""
       ? "it needs a name"
@@ -103,11 +97,11 @@ export function CreateVm(): JSX.Element {
             if (blocked === null) void submit();
           }}
         >
-          <Fields
+          <NewVmFields
             draft={draft.value}
             say={say}
-            images={images?.map((image) => ({ name: image.name, size: image.sizeBytes, pool: image.pool })) ?? []}
-            pools={pools ?? []}
+            images={images?.map((image) => ({ name: image.name, size: image.sizeBytes })) ?? []}
+            plannedPool={planned?.disks[0]?.pool ?? ""}
             faults={faults.value}
           />
           <Refused what={`${name} was not created.`} refusal={failed.value} />
@@ -121,7 +115,7 @@ export function CreateVm(): JSX.Element {
         </form>
         <section class="stack gap">
           <Outcome name={name} answer={answer.value} />
-          <SameAsText draft={draft.value} />
+          <SameAsText draft={draft.value} planned={planned} />
         </section>
       </div>
     </>
@@ -140,239 +134,6 @@ async function create(draft: Draft, plan: boolean): Promise<Answer> {
     if (!(error instanceof Refusal)) throw error;
     return { plan: null, refusal: error };
   }
-}
-
-interface FieldsProps {
-  draft: Draft;
-  say: (part: Partial<Draft>) => void;
-  /** Size in bytes; 0: not known yet. */
-  images: readonly { name: string; size: number; pool: string }[];
-  pools: readonly { name: string; shared: boolean }[];
-  faults: ReadonlyMap<Place, string>;
-}
-
-/** The shared pool if there is exactly one, because HA protects the VM there. The command line chooses in the same way. */
-function suggestedPool(pools: FieldsProps["pools"], ofImage: string | undefined): string {
-  const [shared, another] = pools.filter((pool) => pool.shared);
-  if (shared !== undefined && another === undefined) return shared.name;
-  return ofImage ?? (pools.find(({ name }) => name === "default") ?? pools[0])?.name ?? "";
-}
-
-function Fields({ draft, say, images, pools, faults }: FieldsProps): JSX.Element {
-  const networks = useReading<ListNetworksResponse__Output>("/networks", ["network"]).value.value?.networks ?? [];
-  const vdcs = useReading<ListVdcsResponse__Output>("/vdcs", ["vdc"]).value.value?.vdcs.filter(({ name }) => may("operator", name)) ?? [];
-  const isListed = SIZES.some((size) => size.cpus === draft.cpus && size.memoryGib === draft.memoryGib);
-  const isOther = useSignal(false);
-  return (
-    <>
-      <Field id="name" label="Name" fault={faults.get("name")}>
-        <input id="name" autocomplete="off" value={draft.name} onInput={(event) => say({ name: event.currentTarget.value })} />
-      </Field>
-      <Choice label="Image" fault={faults.get("image")}>
-        {images.map((image) => (
-          <Pick
-            key={image.name}
-            group="image"
-            checked={draft.image === image.name}
-            pick={() => say({ image: image.name, pool: suggestedPool(pools, image.pool) })}
-            text={image.name}
-            small={image.size === 0 ? "arrives" : memory(image.size / 2 ** 20)}
-          />
-        ))}
-        <Pick group="image" checked={draft.image === ""} pick={() => say({ image: "" })} text="None" small="an empty disk" />
-      </Choice>
-      {draft.image === "" && <Cds draft={draft} say={say} images={images.map(({ name }) => name)} fault={faults.get("cd")} />}
-      <Choice label="Size" fault={faults.get("size")}>
-        {SIZES.map((size) => (
-          <Pick
-            key={`${size.cpus} ${size.memoryGib}`}
-            group="size"
-            checked={!isOther.value && size.cpus === draft.cpus && size.memoryGib === draft.memoryGib}
-            pick={() => {
-              isOther.value = false;
-              say(size);
-            }}
-            text={size.cpus === 1 ? "1 CPU" : `${size.cpus} CPUs`}
-            small={`${size.memoryGib} GiB`}
-          />
-        ))}
-        <Pick group="size" checked={isOther.value || !isListed} pick={() => (isOther.value = true)} text="Other" small="" />
-      </Choice>
-      {(isOther.value || !isListed) && (
-        <div class="even gapped">
-          <Count id="cpus" label="CPUs" value={draft.cpus} say={(cpus) => say({ cpus })} />
-          <Count id="memory" label="Memory, GiB" value={draft.memoryGib} say={(memoryGib) => say({ memoryGib })} />
-        </div>
-      )}
-      <div class="even gapped">
-        <Count id="disk" label="Disk, GiB" value={draft.diskGib} say={(diskGib) => say({ diskGib })} fault={faults.get("disk")} />
-        {pools.length > 1 && (
-          <Field id="pool" label="In pool">
-            <select id="pool" value={draft.pool} onChange={(event) => say({ pool: event.currentTarget.value })}>
-              {pools.map(({ name, shared }) => (
-                <option key={name} value={name}>
-                  {name}, {shared ? "on all nodes" : "on one node"}
-                </option>
-              ))}
-            </select>
-          </Field>
-        )}
-        <Field id="network" label="Network" fault={faults.get("network")}>
-          <select id="network" value={draft.network} onChange={(event) => say({ network: event.currentTarget.value })}>
-            {!networks.some((network) => network.name === "default") && <option>default</option>}
-            {networks.map((network) => (
-              <option key={network.id} value={network.name}>
-                {network.name}, {network.subnet}
-              </option>
-            ))}
-          </select>
-        </Field>
-        {vdcs.length > 1 && (
-          <Field id="vdc" label="Virtual datacenter">
-            <select id="vdc" value={draft.vdc} onChange={(event) => say({ vdc: event.currentTarget.value })}>
-              {vdcs.map(({ name: vdc }) => (
-                <option key={vdc}>{vdc}</option>
-              ))}
-            </select>
-          </Field>
-        )}
-      </div>
-      <Machine draft={draft} say={say} fault={faults.get("machine")} />
-      {draft.image !== "" && (
-        <Field id="key" label="SSH key that may log in" fault={faults.get("key")}>
-          <input
-            id="key"
-            autocomplete="off"
-            placeholder="ssh-ed25519 AAAA… ada@laptop"
-            value={draft.sshKey}
-            onInput={(event) => say({ sshKey: event.currentTarget.value })}
-          />
-        </Field>
-      )}
-      <label class="acts">
-        <input type="checkbox" checked={draft.recovers} onChange={(event) => say({ recovers: event.currentTarget.checked })} /> Run it again
-        elsewhere if its node dies
-      </label>
-      {faults.has("other") && <Fault text={faults.get("other")} />}
-    </>
-  );
-}
-
-type PartProps = Pick<FieldsProps, "draft" | "say"> & { fault: string | undefined };
-
-/** An installer and, for Windows, its drivers. */
-function Cds({ draft, say, images, fault }: PartProps & { images: readonly string[] }): JSX.Element {
-  const drives = ["Installs from the CD", "Second CD, such as drivers"];
-  return (
-    <div class="even gapped">
-      {drives.map((label, i) => (
-        <Field key={label} id={`cd${i}`} label={label} fault={i === 0 ? fault : undefined}>
-          <select
-            id={`cd${i}`}
-            value={draft.cds[i] ?? ""}
-            onChange={(event) => say({ cds: drives.map((_, k) => (k === i ? event.currentTarget.value : (draft.cds[k] ?? ""))) })}
-          >
-            <option value="">None</option>
-            {images.map((image) => (
-              <option key={image}>{image}</option>
-            ))}
-          </select>
-        </Field>
-      ))}
-    </div>
-  );
-}
-
-const FIRMWARES = { bios: "BIOS", uefi: "UEFI", "uefi-secure": "UEFI with secure boot" } as const;
-
-function Machine({ draft, say, fault }: PartProps): JSX.Element {
-  return (
-    <div class="even gapped">
-      <Field id="system" label="System">
-        <select
-          id="system"
-          value={draft.isWindows ? "windows" : "other"}
-          onChange={(event) => say(forSystem(draft, event.currentTarget.value === "windows"))}
-        >
-          <option value="other">Linux and others</option>
-          <option value="windows">Windows</option>
-        </select>
-      </Field>
-      <Field id="firmware" label="Starts with" fault={fault}>
-        <select
-          id="firmware"
-          value={draft.firmware}
-          onChange={(event) => say({ firmware: event.currentTarget.value as Draft["firmware"] })}
-        >
-          {Object.entries(FIRMWARES).map(([firmware, text]) => (
-            <option key={firmware} value={firmware}>
-              {text}
-            </option>
-          ))}
-        </select>
-      </Field>
-      <label class="acts">
-        <input type="checkbox" checked={draft.tpm} onChange={(event) => say({ tpm: event.currentTarget.checked })} /> TPM 2.0
-      </label>
-    </div>
-  );
-}
-
-function Choice({ label, fault, children }: Omit<FieldProps, "id">): JSX.Element {
-  return (
-    <fieldset class="field">
-      <legend class="small">{label}</legend>
-      <div class="pick even">{children}</div>
-      <Fault text={fault} />
-    </fieldset>
-  );
-}
-
-function Pick({
-  group,
-  checked,
-  pick,
-  text,
-  small,
-}: {
-  group: string;
-  checked: boolean;
-  pick: () => void;
-  text: string;
-  small: string;
-}): JSX.Element {
-  return (
-    <label>
-      <input type="radio" name={group} checked={checked} onChange={pick} />
-      <span>{text}</span>
-      {small !== "" && <small class="small">{small}</small>}
-    </label>
-  );
-}
-
-function Count({
-  id,
-  label,
-  value,
-  say,
-  fault,
-}: {
-  id: string;
-  label: string;
-  value: number;
-  say: (value: number) => void;
-  fault?: string | undefined;
-}): JSX.Element {
-  // What is typed stays as it is: "0." and an empty field are on their way to a number.
-  const input = useRef<HTMLInputElement>(null);
-  useLayoutEffect(() => {
-    if (input.current !== null && (input.current.valueAsNumber || 0) !== value) input.current.valueAsNumber = value;
-  }, [value]);
-  return (
-    <Field id={id} label={label} fault={fault}>
-      <input ref={input} id={id} type="number" min="0" step="any" onInput={(event) => say(event.currentTarget.valueAsNumber || 0)} />
-    </Field>
-  );
 }
 
 function Outcome({ name, answer }: { name: string; answer: Answer }): JSX.Element {
@@ -399,18 +160,28 @@ function Outcome({ name, answer }: { name: string; answer: Answer }): JSX.Elemen
   );
 }
 
-function SameAsText({ draft }: { draft: Draft }): JSX.Element {
-  const definition = definitionOf(draft);
-  const yaml = useSignal("");
-  useEffect(() => void import("../definition.ts").then(({ definitionYaml }) => (yaml.value = definitionYaml(definition))), [draft]);
+/**
+ * The YAML is the plan's definition, so it has all that the API adds, as `roost vm export` prints it later. The command and the call say only what the
+ * form says. So they can be used again for another VM, which gets its own addresses.
+ */
+function SameAsText({ draft, planned }: { draft: Draft; planned: VmDefinition__Output | null }): JSX.Element {
+  const writer = useSignal<typeof Writer | null>(null);
+  useEffect(() => void import("../definition.ts").then((loaded) => (writer.value = loaded)), []);
   const tab = openTab(TABS);
-  const text =
-    tab === "yaml" ? yaml.value : tab === "command" ? commandOf(yaml.value) : curl("POST", "/vms", { definitions: [definition] });
+  const textBy = ({ definitionYaml, EXPORT_NOTE }: typeof Writer): string => {
+    if (tab === "curl") return curl("POST", "/vms", { definitions: [definitionOf(draft)] });
+    if (tab === "command") return withInput("roost vm create --file -", definitionYaml(definitionOf(draft)));
+    return planned === null ? definitionYaml(definitionOf(draft)) : EXPORT_NOTE + definitionYaml(planned);
+  };
   return (
     <div class="stack">
       <Tabs label="The same as text" tabs={TABS} />
-      {yaml.value === "" ? <Ghost /> : <Code text={text} />}
-      <p class="soft">All three say the same as the form, and follow it.</p>
+      {writer.value === null ? <Ghost /> : <Code text={textBy(writer.value)} />}
+      <p class="soft">
+        {tab === "yaml" && planned !== null
+          ? `This is what roost vm export ${planned.name} will print. If another VM takes the address first, this one gets the next.`
+          : "It says the same as the form, and follows it."}
+      </p>
     </div>
   );
 }

@@ -10,11 +10,12 @@ import type { GetTaskResponse__Output } from "../../gen/roost/v1/task.ts";
 import { send } from "../api.ts";
 import { Action, Code, State } from "../parts/basics.tsx";
 import { FileField, type Sent } from "../parts/file-field.tsx";
-import { Deleting, Field, TextField, useSending } from "../parts/forms.tsx";
+import { Field, TextField, useSending } from "../parts/forms.tsx";
+import { Deleting } from "../parts/ask.tsx";
 import { Table } from "../parts/table.tsx";
 import { TaskLine } from "../parts/tasks.tsx";
 import { curl, roost } from "../shell.ts";
-import { may, TIME, useReading } from "../store.ts";
+import { may, mayAnywhere, TIME, useReading } from "../store.ts";
 import { bytes, count, names } from "../text.ts";
 import { upload } from "../upload.ts";
 
@@ -27,15 +28,11 @@ function stateOf({ state }: Image__Output): JSX.Element {
 
 export function Images(): JSX.Element {
   const { value, refusal } = useReading<ListImagesResponse__Output>("/images", ["volume", "task"]).value;
-  const { sending, refused } = useSending();
-  const remove = (image: Image__Output): void =>
-    void sending(`${image.name} stays.`, "DELETE", `/images/${encodeURIComponent(image.name)}`);
   return (
     <>
       <h1>
         {value === null ? "Images" : value.images.length === 0 ? "There is no image yet." : `${count(value.images.length, "image")}.`}
       </h1>
-      {refused}
       <Table
         rows={value?.images}
         refusal={refusal}
@@ -49,7 +46,18 @@ export function Images(): JSX.Element {
           ["Size", ({ sizeBytes }) => (sizeBytes === 0 ? "–" : bytes(sizeBytes)), "n"],
         ]}
         actions={(image) => (
-          <Deleting what={`image ${image.name}`} vdc={image.vdc === "default" ? null : image.vdc} onDelete={() => remove(image)} />
+          <>
+            {mayAnywhere("operator") && image.state === "ready" && (
+              <a class="btn" href={`/create?image=${encodeURIComponent(image.name)}`}>
+                Create a VM<span class="hear"> from {image.name}</span>
+              </a>
+            )}
+            <Deleting
+              what={`image ${image.name}`}
+              vdc={image.vdc === "default" ? null : image.vdc}
+              form={(forms) => forms.deleteImage(image)}
+            />
+          </>
         )}
       />
       {may("admin", null) && <Import />}

@@ -8,6 +8,7 @@ import { Ask } from "../parts/ask.tsx";
 import { Action, Ghost, Pair, Refused, Since, State } from "../parts/basics.tsx";
 import { CapacityMap } from "../parts/capacity.tsx";
 import { useSending } from "../parts/forms.tsx";
+import { Table } from "../parts/table.tsx";
 import { UsageCharts } from "../parts/usage-charts.tsx";
 import { capacityOf, memoryOf } from "../sizes.ts";
 import { hasQuorum, may, type Node, nodes, useReading, type VmRow, vmsByName, vmsByNode } from "../store.ts";
@@ -35,6 +36,7 @@ export function NodePage({ name }: { name: string }): JSX.Element {
         </div>
       )}
       <UsageCharts of={{ node: node.name }} />
+      <Foreign node={node} />
       <Machine node={node} />
     </>
   );
@@ -251,6 +253,33 @@ function Move({ step: { action, to, reasons } }: { step: DrainStep__Output }): J
   if (action === "migrate") return <State shape="go">moves to {to}</State>;
   if (action === "restart") return <State shape="go">restarts elsewhere</State>;
   return <State shape="wait">{`stays: ${inGib(reasons.join("; "))}`}</State>;
+}
+
+function Foreign({ node }: { node: Node }): JSX.Element | null {
+  if (node.foreign.length === 0) return null;
+  return (
+    <section class="stack">
+      <div>
+        <h2>VMs that roost has not made</h2>
+        <p class="soft">roost counts their memory while they run, and leaves them alone.</p>
+      </div>
+      <Table
+        rows={node.foreign}
+        refusal={null}
+        keyOf={({ id }) => id}
+        columns={[
+          ["Name", ({ name }) => name],
+          ["State", ({ running }) => <State shape={running ? "run" : "off"}>{running ? "runs" : "stopped"}</State>],
+          ["Memory", ({ memoryMib }) => memory(memoryMib), "n"],
+        ]}
+        actions={({ name }) => (
+          <Ask role="admin" form={(forms) => forms.adoptVm(node, name)}>
+            Adopt
+          </Ask>
+        )}
+      />
+    </section>
+  );
 }
 
 function Machine({ node }: { node: Node }): JSX.Element {

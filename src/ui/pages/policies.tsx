@@ -1,9 +1,8 @@
 /** Policies: which VMs belong together, apart, or on certain nodes. */
 import type { JSX } from "preact";
 import type { LintPoliciesResponse__Output, ListPoliciesResponse__Output, Policy__Output } from "../../gen/roost/v1/policy.ts";
-import { Ask } from "../parts/ask.tsx";
-import { Action, Ghost, Refused, State } from "../parts/basics.tsx";
-import { Deleting, useSending } from "../parts/forms.tsx";
+import { Ask, Deleting } from "../parts/ask.tsx";
+import { Ghost, Refused, State } from "../parts/basics.tsx";
 import { useReading } from "../store.ts";
 import { count, names } from "../text.ts";
 
@@ -68,7 +67,6 @@ function ruleOf({ rule, nodes, nodeLabels, zones, place }: Policy__Output): stri
 }
 
 function Row({ policy }: { policy: Policy__Output }): JSX.Element {
-  const { sending, refused } = useSending();
   const isOn = policy.enabled !== false;
   return (
     <tr>
@@ -76,26 +74,15 @@ function Row({ policy }: { policy: Policy__Output }): JSX.Element {
       <td class="lo" title={policy.vms.join(", ")}>
         {names(policy.vms) || "none now"}
       </td>
-      <td class="text">
-        {ruleOf(policy)}
-        {refused}
-      </td>
+      <td class="text">{ruleOf(policy)}</td>
       <td>
         <State shape={isOn ? "run" : "off"}>{isOn ? "holds" : "off"}</State>
       </td>
       <td class="n">
         <span class="acts">
-          <Action
-            onClick={() =>
-              void sending(`${policy.name} stays as it is.`, "POST", `/policies/${policy.id}/${isOn ? "disable" : "enable"}`, {})
-            }
-          >
-            {isOn ? "Turn off" : "Turn on"}
-          </Action>
-          <Deleting
-            what={`policy ${policy.name}`}
-            onDelete={() => void sending(`${policy.name} stays.`, "DELETE", `/policies/${policy.id}`)}
-          />
+          <Ask form={(forms) => forms.changePolicy(policy)}>Change</Ask>
+          <Ask form={(forms) => (isOn ? forms.disablePolicy : forms.enablePolicy)(policy.name)}>{isOn ? "Turn off" : "Turn on"}</Ask>
+          <Deleting what={`policy ${policy.name}`} form={(forms) => forms.deletePolicy(policy)} />
         </span>
       </td>
     </tr>

@@ -2,9 +2,8 @@
 import type { JSX } from "preact";
 import type { ListPoolsResponse__Output, Pool__Output, PoolOnNode__Output } from "../../gen/roost/v1/pool.ts";
 import { isGone } from "../node-state.ts";
-import { Ask } from "../parts/ask.tsx";
+import { Ask, Deleting } from "../parts/ask.tsx";
 import { Ghost, Refused, State } from "../parts/basics.tsx";
-import { Deleting, useSending } from "../parts/forms.tsx";
 import { nodes, useReading } from "../store.ts";
 import { bytes, count, names } from "../text.ts";
 
@@ -47,7 +46,6 @@ export function Pools(): JSX.Element {
 }
 
 function OnePool({ pool }: { pool: Pool__Output }): JSX.Element {
-  const { sending, refused } = useSending();
   const [first] = pool.nodes;
   // All nodes see the same room of a shared pool.
   const rows =
@@ -61,13 +59,8 @@ function OnePool({ pool }: { pool: Pool__Output }): JSX.Element {
             {pool.shared ? "The same on all nodes" : "Each node has its own"}: {pool.path || pool.kind}
           </p>
         </div>
-        <Deleting
-          what={`pool ${pool.name}`}
-          role="admin"
-          onDelete={() => void sending(`${pool.name} stays.`, "DELETE", `/pools/${encodeURIComponent(pool.name)}`)}
-        />
+        <Deleting what={`pool ${pool.name}`} role="admin" form={(forms) => forms.deletePool(pool.name)} />
       </div>
-      {refused}
       {pool.findings.map((finding) => (
         <p key={finding.what} class="note">
           <b class="st wait">{finding.what}</b> {finding.do}
@@ -76,7 +69,7 @@ function OnePool({ pool }: { pool: Pool__Output }): JSX.Element {
       <table>
         <tbody>
           {rows.map((node) => (
-            <Room key={node.node} node={node} />
+            <Room key={node.node} pool={pool.name} node={node} />
           ))}
         </tbody>
       </table>
@@ -84,7 +77,7 @@ function OnePool({ pool }: { pool: Pool__Output }): JSX.Element {
   );
 }
 
-function Room({ node }: { node: PoolOnNode__Output }): JSX.Element {
+function Room({ pool, node }: { pool: string; node: PoolOnNode__Output }): JSX.Element {
   return (
     <tr>
       <td class="clip">{node.node}</td>
@@ -92,7 +85,17 @@ function Room({ node }: { node: PoolOnNode__Output }): JSX.Element {
       <td class="n lo">
         {node.available && <meter aria-label={`Used on ${node.node}`} max={node.totalBytes} value={node.totalBytes - node.freeBytes} />}
       </td>
-      <td class="n">{node.available ? `${bytes(node.freeBytes)} free of ${bytes(node.totalBytes)}` : "–"}</td>
+      <td class="n">
+        {node.available ? (
+          `${bytes(node.freeBytes)} free of ${bytes(node.totalBytes)}`
+        ) : nodes.value.some((one) => one.name === node.node && !isGone(one)) ? (
+          <Ask role="admin" form={(forms) => forms.takeOverPool(pool, node.node)}>
+            Take over
+          </Ask>
+        ) : (
+          "–"
+        )}
+      </td>
       <td class="n lo soft">{node.promisedBytes > 0 && `${bytes(node.promisedBytes)} promised to disks`}</td>
     </tr>
   );

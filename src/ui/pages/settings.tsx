@@ -3,8 +3,8 @@ import { useComputed, useSignal } from "@preact/signals";
 import type { JSX } from "preact";
 import { formatSetting } from "../../base/units.ts";
 import type { ListSettingsResponse__Output, Setting__Output } from "../../gen/roost/v1/cluster.ts";
+import { Ask, ask } from "../parts/ask.tsx";
 import { Action, Ghost, Refused } from "../parts/basics.tsx";
-import { useSending } from "../parts/forms.tsx";
 import { query, refine } from "../place.ts";
 import { may, useReading } from "../store.ts";
 
@@ -56,11 +56,11 @@ export function Settings(): JSX.Element {
 
 function One({ setting }: { setting: Setting__Output }): JSX.Element {
   const typed = useSignal<string | null>(null);
-  const { sending, refused } = useSending();
   const value = formatSetting(setting.key, setting.value);
-  const path = `/settings/${encodeURIComponent(setting.key)}`;
-  const change = async (body: object): Promise<void> => {
-    if (await sending(`${setting.key} is still ${value}.`, "PATCH", path, body)) typed.value = null;
+  const change = (): void => {
+    const text = typed.value ?? value;
+    typed.value = null;
+    void ask((forms) => ({ ...forms.changeSetting(setting), typed: { value: text } }));
   };
   const isChanged = setting.value !== setting.defaultValue;
   return (
@@ -69,7 +69,6 @@ function One({ setting }: { setting: Setting__Output }): JSX.Element {
         {isChanged ? <b>{setting.key}</b> : setting.key}
         <div class="small">{setting.about}</div>
         {setting.ignored !== "" && <div class="soft">{setting.ignored}</div>}
-        {refused}
       </td>
       <td class="value">
         {may("admin", null) ? (
@@ -77,21 +76,21 @@ function One({ setting }: { setting: Setting__Output }): JSX.Element {
             aria-label={setting.key}
             value={typed.value ?? value}
             title={setting.expected}
-            onKeyDown={(event) => event.key === "Enter" && typed.value !== null && void change({ value: typed.value })}
+            onKeyDown={(event) => event.key === "Enter" && typed.value !== null && change()}
             onInput={(event) => (typed.value = event.currentTarget.value)}
           />
         ) : (
           value
         )}
         {typed.value !== null && typed.value !== value && (
-          <Action role="admin" onClick={() => void change({ value: typed.value })}>
+          <Action role="admin" onClick={change}>
             Set
           </Action>
         )}
         {isChanged && typed.value === null && (
-          <Action role="admin" onClick={() => void change({ reset: true })}>
+          <Ask role="admin" form={(forms) => forms.resetSetting(setting)}>
             Back to {formatSetting(setting.key, setting.defaultValue) || "the default"}
-          </Action>
+          </Ask>
         )}
       </td>
     </tr>

@@ -1,8 +1,8 @@
 /** One task: each job with its steps and its undo, what it waits for, and what to do if it failed. */
 import type { JSX } from "preact";
 import type { GetTaskResponse__Output, Job__Output, Task__Output } from "../../gen/roost/v1/task.ts";
-import { Action, Ghost, Refused, type Shape, State } from "../parts/basics.tsx";
-import { useSending } from "../parts/forms.tsx";
+import { Ask } from "../parts/ask.tsx";
+import { Ghost, Refused, type Shape, State } from "../parts/basics.tsx";
 import { isOpen, taskText } from "../parts/tasks.tsx";
 import { TIME, useReading } from "../store.ts";
 import { moment, seconds } from "../text.ts";
@@ -77,7 +77,6 @@ export function TaskPage({ name }: { name: string }): JSX.Element {
 }
 
 function Head({ task }: { task: Task__Output }): JSX.Element {
-  const { sending, refused } = useSending();
   return (
     <div class="stack">
       <div class="head">
@@ -91,17 +90,16 @@ function Head({ task }: { task: Task__Output }): JSX.Element {
         </div>
         {isOpen(task) && (
           <div class="acts">
-            <Action
+            <Ask
               vdc={task.vdc || null}
               blocked={task.cancelledBy === "" ? null : `${task.cancelledBy} has cancelled it`}
-              onClick={() => void sending("It goes on.", "POST", `/tasks/${task.id}/cancel`, {})}
+              form={(forms) => forms.cancelTask(task.id)}
             >
               Cancel and undo
-            </Action>
+            </Ask>
           </div>
         )}
       </div>
-      {refused}
       {task.followedBy !== "" && (
         <p>
           It goes on as <a href={`/tasks/${task.followedBy}`}>{task.followedBy}</a>.

@@ -1,30 +1,30 @@
 /** VMs that were deleted, and can still be brought back. */
 import type { JSX } from "preact";
 import type { ListTrashResponse__Output } from "../../gen/roost/v1/vm.ts";
-import { Ask } from "../parts/ask.tsx";
-import { Deleting, useSending } from "../parts/forms.tsx";
+import { Ask, Deleting } from "../parts/ask.tsx";
 import { Table, When } from "../parts/table.tsx";
 import { useReading } from "../store.ts";
 import { bytes, count, duration } from "../text.ts";
 
 export function Trash(): JSX.Element {
   const { value, refusal } = useReading<ListTrashResponse__Output>("/trash", ["vm", "volume", "task"]).value;
-  const { sending, refused } = useSending();
   return (
     <>
-      <div>
-        <h1>
-          {value === null
-            ? "Trash"
-            : value.vms.length === 0
-              ? "The trash is empty."
-              : `${count(value.vms.length, "VM")} can be brought back.`}
-        </h1>
-        <p class="soft">
-          Deleted VMs stay here for a while. Single disks that were removed are <a href="/volumes?q=trash">among the volumes</a>.
-        </p>
+      <div class="head">
+        <div>
+          <h1>
+            {value === null
+              ? "Trash"
+              : value.vms.length === 0
+                ? "The trash is empty."
+                : `${count(value.vms.length, "VM")} can be brought back.`}
+          </h1>
+          <p class="soft">
+            Deleted VMs stay here for a while. Single disks that were removed are <a href="/volumes?q=trash">among the volumes</a>.
+          </p>
+        </div>
+        {value !== null && value.vms.length > 1 && <Ask form={(forms) => forms.emptyTrash(value.vms)}>Empty the trash</Ask>}
       </div>
-      {refused}
       <Table
         rows={value?.vms}
         refusal={refusal}
@@ -42,11 +42,7 @@ export function Trash(): JSX.Element {
             <Ask vdc={vm.vdc} form={(forms) => forms.undeleteVm(vm)}>
               Bring back
             </Ask>
-            <Deleting
-              what={vm.name}
-              vdc={vm.vdc}
-              onDelete={() => void sending(`${vm.name} stays.`, "POST", "/trash/empty", { vms: [vm.id] })}
-            />
+            <Deleting what={vm.name} vdc={vm.vdc} form={(forms) => forms.emptyTrash([vm])} />
           </>
         )}
       />

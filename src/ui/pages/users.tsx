@@ -1,8 +1,7 @@
 /** Who may do what. */
 import type { JSX } from "preact";
 import type { ListUsersResponse__Output, User__Output } from "../../gen/roost/v1/user.ts";
-import { Ask } from "../parts/ask.tsx";
-import { Deleting, useSending } from "../parts/forms.tsx";
+import { Ask, Deleting } from "../parts/ask.tsx";
 import { Table } from "../parts/table.tsx";
 import { useReading } from "../store.ts";
 import { count } from "../text.ts";
@@ -18,7 +17,6 @@ function waysOf({ hasPassword, tokens }: User__Output): string {
 
 export function Users(): JSX.Element {
   const { value, refusal } = useReading<ListUsersResponse__Output>("/users", ["user"]).value;
-  const { sending, refused } = useSending();
   const isFirst = value?.users.length === 0;
   return (
     <>
@@ -35,7 +33,6 @@ export function Users(): JSX.Element {
           Add a user
         </Ask>
       </div>
-      {refused}
       <Table
         rows={value?.users}
         refusal={refusal}
@@ -62,11 +59,10 @@ export function Users(): JSX.Element {
             <Ask role="admin" form={(forms) => forms.changeRoles(user)}>
               Roles
             </Ask>
-            <Deleting
-              what={`user ${user.name}`}
-              role="admin"
-              onDelete={() => void sending(`${user.name} stays.`, "DELETE", `/users/${user.id}`)}
-            />
+            <Ask role="admin" form={(forms) => forms.revokeUser(user)}>
+              Revoke all
+            </Ask>
+            <Deleting what={`user ${user.name}`} role="admin" form={(forms) => forms.deleteUser(user)} />
           </>
         )}
       />

@@ -1,8 +1,7 @@
 /** Virtual datacenters: what each has taken of its quota. */
 import type { JSX } from "preact";
 import type { ListVdcsResponse__Output, Vdc__Output, VdcAmounts__Output } from "../../gen/roost/v1/vdc.ts";
-import { Ask } from "../parts/ask.tsx";
-import { Deleting, useSending } from "../parts/forms.tsx";
+import { Ask, Deleting } from "../parts/ask.tsx";
 import { Table } from "../parts/table.tsx";
 import { useReading } from "../store.ts";
 import { bytes, count, memory, names } from "../text.ts";
@@ -25,7 +24,6 @@ function taken(vdc: Vdc__Output, key: Amount, text: (amount: number) => string =
 
 export function Vdcs(): JSX.Element {
   const { value, refusal } = useReading<ListVdcsResponse__Output>("/vdcs", ["vdc", "vm", "volume"]).value;
-  const { sending, refused } = useSending();
   const full = value?.vdcs.filter((vdc) => Object.keys(vdc.quota ?? {}).some((key) => isUsedUp(vdc, key as Amount))) ?? [];
   return (
     <>
@@ -44,7 +42,6 @@ export function Vdcs(): JSX.Element {
           Make a vdc
         </Ask>
       </div>
-      {refused}
       <Table
         rows={value?.vdcs}
         refusal={refusal}
@@ -64,13 +61,7 @@ export function Vdcs(): JSX.Element {
             <Ask role="admin" form={(forms) => forms.setVdc(vdc)}>
               Quota
             </Ask>
-            {vdc.name !== "default" && (
-              <Deleting
-                what={`vdc ${vdc.name}`}
-                role="admin"
-                onDelete={() => void sending(`${vdc.name} stays.`, "DELETE", `/vdcs/${vdc.name}`)}
-              />
-            )}
+            {vdc.name !== "default" && <Deleting what={`vdc ${vdc.name}`} role="admin" form={(forms) => forms.deleteVdc(vdc)} />}
           </>
         )}
       />

@@ -7,7 +7,6 @@ import { Ask } from "../parts/ask.tsx";
 import { Action, Ghost, NodeName, openTab, Pair, Refused, Since, State, Tabs } from "../parts/basics.tsx";
 import { DefinitionTab } from "../parts/definition-tab.tsx";
 import { useSending } from "../parts/forms.tsx";
-import { MoveDialog } from "../parts/move-vm.tsx";
 import { UsageCharts } from "../parts/usage-charts.tsx";
 import { Where } from "../parts/where.tsx";
 import { go } from "../place.ts";
@@ -61,7 +60,6 @@ function Whole({ row }: { row: VmRow }): JSX.Element {
 
 function Head({ vm }: { vm: Vm }): JSX.Element {
   const { trying, refused } = useSending();
-  const moves = useSignal(false);
   const { shape, word } = lookOf(vm);
   const button = (verb: VmVerb, kind?: "main"): JSX.Element => (
     <Action
@@ -95,9 +93,13 @@ function Head({ vm }: { vm: Vm }): JSX.Element {
           {isOn ? button(VERBS.restart) : button(VERBS.start, "main")}
           {isOn && button(VERBS.stop)}
           {vm.state === "paused" ? button(VERBS.unpause) : isOn && button(VERBS.pause)}
-          <Action blocked={vm.state === "running" ? null : `it ${word}`} onClick={() => (moves.value = true)}>
-            Move
-          </Action>
+          {vm.state === "migrating" ? (
+            <Ask form={(forms) => forms.abortMove(vm)}>Give up the move</Ask>
+          ) : (
+            <Ask blocked={vm.state === "running" || vm.state === "stopped" ? null : `it ${word}`} form={(forms) => forms.moveVm(vm)}>
+              Move
+            </Ask>
+          )}
           <Action vdc={vdcOf(vm)} onClick={() => openConsole(vm)}>
             Console
           </Action>
@@ -114,7 +116,6 @@ function Head({ vm }: { vm: Vm }): JSX.Element {
       )}
       {vm.waitsForRestart.length > 0 && <p class="soft">Changed from its next start on: {names(vm.waitsForRestart, 9)}.</p>}
       {refused}
-      {moves.value && <MoveDialog vm={vm} close={() => (moves.value = false)} />}
     </>
   );
 }
@@ -127,6 +128,7 @@ function openConsole({ id, name }: Vm): void {
 /** What is seldom needed, or cannot be taken back in a moment. */
 function More({ vm, button }: { vm: Vm; button: (verb: VmVerb) => JSX.Element }): JSX.Element {
   const open = useSignal(false);
+  const notRunning = vm.state === "running" ? null : "it does not run";
   return (
     <>
       <button type="button" aria-expanded={open.value} onClick={() => (open.value = !open.value)}>
@@ -134,12 +136,23 @@ function More({ vm, button }: { vm: Vm; button: (verb: VmVerb) => JSX.Element })
       </button>
       {open.value && (
         <>
-          {button(VERBS.off)}
+          <Ask vdc={vdcOf(vm)} blocked={blockedBy(vm, { action: "force-shutdown" })} form={(forms) => forms.turnOffVm(vm)}>
+            Turn off at once
+          </Ask>
+          <Ask vdc={vdcOf(vm)} blocked={blockedBy(vm, { action: "force-restart" })} form={(forms) => forms.resetVm(vm)}>
+            Reset
+          </Ask>
+          <Ask vdc={vdcOf(vm)} blocked={notRunning} form={(forms) => forms.setGuestPassword(vm)}>
+            Set a password
+          </Ask>
+          <Ask vdc={vdcOf(vm)} blocked={notRunning} form={(forms) => forms.changeGuestKey(vm)}>
+            SSH key
+          </Ask>
           <Ask vdc={vdcOf(vm)} form={(forms) => forms.captureImage(vm)}>
             Make an image
           </Ask>
           {button(vm.definition?.protected === true ? VERBS.unprotect : VERBS.protect)}
-          <Ask vdc={vdcOf(vm)} blocked={blockedBy(vm, VERBS.delete)} form={(forms) => forms.deleteVm(vm)}>
+          <Ask vdc={vdcOf(vm)} blocked={blockedBy(vm, { action: "delete" })} form={(forms) => forms.deleteVm(vm)}>
             Delete
           </Ask>
         </>

@@ -3,7 +3,7 @@ import type { JSX } from "preact";
 import { IMAGE_PREFIX } from "../../base/image-name.ts";
 import type { ListVolumesResponse__Output, Volume__Output } from "../../gen/roost/v1/volume.ts";
 import { type Shape, State } from "../parts/basics.tsx";
-import { Deleting, useSending } from "../parts/forms.tsx";
+import { Ask, Deleting } from "../parts/ask.tsx";
 import { Table } from "../parts/table.tsx";
 import { readAll, useLoading } from "../store.ts";
 import { bytes, count, names } from "../text.ts";
@@ -28,18 +28,25 @@ export function Volumes(): JSX.Element {
   const { value, refusal } = useLoading("volumes", ["volume", "task", "vm"], () =>
     readAll("/volumes", (page: ListVolumesResponse__Output) => page.volumes),
   ).value;
-  const { sending, refused } = useSending();
   const rows = value?.rows;
   const size = bytes(rows?.reduce((sum, { sizeBytes }) => sum + sizeBytes, 0) ?? 0);
   return (
     <>
-      <div>
-        <h1>
-          {rows === undefined ? "Volumes" : rows.length === 0 ? "There is no volume yet." : `${count(rows.length, "volume")} with ${size}.`}
-        </h1>
-        <p class="soft">The data of disks and images. A VM's page adds, grows and removes its disks.</p>
+      <div class="head">
+        <div>
+          <h1>
+            {rows === undefined
+              ? "Volumes"
+              : rows.length === 0
+                ? "There is no volume yet."
+                : `${count(rows.length, "volume")} with ${size}.`}
+          </h1>
+          <p class="soft">The data of disks and images. A VM's page adds, grows and removes its disks.</p>
+        </div>
+        <Ask role="admin" form={(forms) => forms.importVolume()}>
+          Import a volume
+        </Ask>
       </div>
-      {refused}
       <Table
         rows={rows}
         refusal={refusal}
@@ -52,15 +59,11 @@ export function Volumes(): JSX.Element {
           ["Where", ({ node }) => node || "all nodes", "lo"],
           ["Size", ({ sizeBytes }) => (sizeBytes === 0 ? "–" : bytes(sizeBytes)), "n"],
         ]}
-        actions={({ id, name, file, vdc, usedBy, inPlace }) =>
-          usedBy.length === 0 &&
-          !inPlace &&
-          !file.startsWith(IMAGE_PREFIX) && (
-            <Deleting
-              what={name}
-              vdc={vdc}
-              onDelete={() => void sending(`${name} stays.`, "DELETE", `/volumes/${encodeURIComponent(id)}`)}
-            />
+        actions={(volume) =>
+          volume.usedBy.length === 0 &&
+          !volume.inPlace &&
+          !volume.file.startsWith(IMAGE_PREFIX) && (
+            <Deleting what={volume.name} vdc={volume.vdc} form={(forms) => forms.deleteVolume(volume)} />
           )
         }
       />

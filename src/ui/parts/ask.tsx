@@ -13,11 +13,22 @@ effect(() => void (path.value, (openForm.value = null)));
 
 type Choice = (forms: typeof Forms) => Form | Promise<Form>;
 
-export function Ask({ form, ...action }: Omit<ActionProps, "onClick"> & { form: Choice }): JSX.Element {
-  return <Action {...action} onClick={() => void open(form)} />;
+type AskProps = Omit<ActionProps, "onClick"> & { form: Choice };
+
+export function Ask({ form, ...action }: AskProps): JSX.Element {
+  return <Action {...action} onClick={() => void ask(form)} />;
 }
 
-async function open(choose: Choice): Promise<void> {
+/** @param what for those who hear the page: `image debian` */
+export function Deleting({ what, ...props }: Omit<AskProps, "children"> & { what: string }): JSX.Element {
+  return (
+    <Ask {...props}>
+      Delete<span class="hear"> {what}</span>
+    </Ask>
+  );
+}
+
+export async function ask(choose: Choice): Promise<void> {
   try {
     const forms = await import("../forms/all.ts").catch(() => {
       throw new Refusal(0, "The node does not answer, or has another version now.", { hint: "Load the page again." });

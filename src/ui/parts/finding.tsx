@@ -1,17 +1,14 @@
-/** Something that is wrong, what to do, and a button to the page where that is done. */
+/** Something that is wrong, what to do, buttons that do it, and a link to what it is about. */
 import type { ComponentChildren, JSX } from "preact";
 import type { Alert__Output } from "../../gen/roost/v1/alert.ts";
+import type { About__Output } from "../../gen/roost/v1/common.ts";
 import type { Finding__Output } from "../../gen/roost/v1/doctor.ts";
-import { nodes, vmsByName } from "../store.ts";
 import { State } from "./basics.tsx";
+import { RemedyButton } from "./remedy.tsx";
 
-function placeOf({ code, where, subject, do: todo }: Finding__Output): { href: string; name: string } | null {
-  const task = /roost task show (\w+)/.exec(todo)?.[1];
-  if (task !== undefined) return { href: `/tasks/${task}`, name: "the task" };
-  const vm = subject.replace(/^vm /, "");
-  if (vmsByName.value.has(vm)) return { href: `/vms/${encodeURIComponent(vm)}`, name: vm };
-  if (/pool|volume/.test(code) || todo.includes("roost pool")) return { href: "/storage", name: "the pools" };
-  return nodes.value.some(({ name }) => name === where) ? { href: `/nodes/${encodeURIComponent(where)}`, name: where } : null;
+/** Pools have no page of their own. */
+function pathOf({ kind, name }: About__Output): string {
+  return kind === "pool" ? "/storage" : `/${kind}s/${encodeURIComponent(name)}`;
 }
 
 export function findingKey({ code, where, subject }: Finding__Output): string {
@@ -19,8 +16,7 @@ export function findingKey({ code, where, subject }: Finding__Output): string {
 }
 
 export function FindingLine({ finding, children }: { finding: Finding__Output; children?: ComponentChildren }): JSX.Element {
-  const { severity, where, subject, what } = finding;
-  const place = placeOf(finding);
+  const { severity, where, subject, what, about, remedies } = finding;
   return (
     <li>
       <State shape={severity === "error" ? "bad" : "wait"}>
@@ -28,9 +24,12 @@ export function FindingLine({ finding, children }: { finding: Finding__Output; c
       </State>
       <span class="soft">{finding.do}</span>
       <span class="acts">
-        {place !== null && (
-          <a class="btn" href={place.href}>
-            <span class="clip">Open {place.name}</span>
+        {remedies.map((remedy, i) => (
+          <RemedyButton key={i} remedy={remedy} />
+        ))}
+        {about !== null && (
+          <a class="btn" href={pathOf(about)}>
+            <span class="clip">Open {about.name}</span>
           </a>
         )}
         {children}

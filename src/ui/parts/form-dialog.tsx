@@ -3,16 +3,19 @@ import { useSignal } from "@preact/signals";
 import type { JSX } from "preact";
 import { useEffect, useLayoutEffect, useRef } from "preact/hooks";
 import { RoostError } from "../../base/errors.ts";
+import type { Trial } from "../../model/trial.ts";
 import { Refusal, send } from "../api.ts";
 import type { Form, FormField } from "../forms/form.ts";
 import { go } from "../place.ts";
-import { curl } from "../shell.ts";
+import { curl, withInput } from "../shell.ts";
 import { names } from "../text.ts";
-import { Action, Code, Refused } from "./basics.tsx";
+import { Action, Code, Ghost, Refused } from "./basics.tsx";
 import { Fault } from "./forms.tsx";
 
 /** The plan follows the form after this pause. */
-const PAUSE_MS = 300;
+const PAUSE_MS = 200;
+/** Of effects and of events. */
+const MOST_LINES = 8;
 
 type Values = Record<string, string>;
 
@@ -24,7 +27,7 @@ function valuesBy({ fields }: Form, valueOf: (field: FormField, key: string) => 
 async function attempt(form: Form, values: Values, plan: boolean): Promise<unknown> {
   try {
     const { method, path, body } = form.call(values);
-    return await send(method, path, plan ? { ...body, plan } : body);
+    return await send(method, plan ? `/plan${path}` : path, body);
   } catch (error) {
     if (error instanceof RoostError && error.fault.kind === "invalid") return new Refusal(400, error.message, error.fault);
     if (error instanceof Refusal) return error;
@@ -67,42 +70,71 @@ export function FormDialog({ form, closed }: { form: Form; closed: () => void })
   );
 }
 
+/** What would happen, in sentences. The events are told where nothing else says it. */
+function linesOf(form: Form, { answer, effects, events }: Trial): string[] {
+  const some = (lines: string[]): string[] =>
+    lines.length > MOST_LINES ? [...lines.slice(0, MOST_LINES - 1), `And ${lines.length - MOST_LINES + 1} more.`] : lines;
+  const said = [
+    ...(form.plan?.(answer as never) ?? []),
+    ...some(effects.map(({ vms, would }) => `${names(vms, 6)} would ${would}${would.endsWith(".") ? "" : "."}`)),
+  ];
+  if (said.length > 0) return said;
+  if (events.length === 0) return ["Nothing: it is like this already."];
+  const told = some(events.filter(({ kind }) => !kind.startsWith("job.")).map(({ subjectName, message }) => `${subjectName}: ${message}`));
+  return events.some(({ kind }) => /^(vm|task|network\.forward)\b/.test(kind)) ? told : [...told, "No VM is changed."];
+}
+
 function Filling({ form, done, close }: { form: Form; done: (answer: unknown, values: Values) => void; close: () => void }): JSX.Element {
-  const typed = useSignal(valuesBy(form, ({ value, options = {} }) => value ?? Object.keys(options)[0] ?? ""));
-  const outcome = useSignal<Refusal | string[]>([]);
+  const initial = valuesBy(form, ({ value, options = {} }) => value ?? Object.keys(options)[0] ?? "");
+  const typed = useSignal({ ...initial, ...form.typed });
+  const confirmation = useSignal("");
+  /** The plan or the refusal, with the values that it is for. */
+  const outcome = useSignal<{ of: Values; is: Refusal | string[] } | null>(null);
   const isSent = useSignal(false);
   /** Counts what was typed and sent. A plan that was asked for before is not shown. */
   const turn = useRef(0);
   const fields = Object.entries(form.fields);
   const values = valuesBy(form, ({ isSecret }, key) => (isSecret ? typed.value[key] : typed.value[key]?.trim()) ?? "");
   const missing = fields.filter(([key, { isNeeded }]) => isNeeded && values[key] === "").map(([, { label }]) => `“${label}”`);
-  const typedAt = useRef(0);
+  const isUnchanged = form.edits === true && fields.every(([key]) => values[key] === initial[key]?.trim());
+  const hasPlan = form.plan !== null && missing.length === 0 && !isUnchanged;
   useEffect(() => {
-    const own = typedAt.current;
-    if (form.plan === undefined || missing.length > 0 || own === 0) return;
+    if (!hasPlan) return;
+    const [own, of] = [turn.current, typed.value];
     const plan = async (): Promise<void> => {
       const answer = await attempt(form, values, true);
-      if (turn.current === own) outcome.value = answer instanceof Refusal ? answer : (form.plan?.(answer as never) ?? []);
+      if (turn.current === own) outcome.value = { of, is: answer instanceof Refusal ? answer : linesOf(form, answer as Trial) };
     };
-    const timer = setTimeout(() => void plan(), PAUSE_MS);
+    const timer = setTimeout(() => void plan(), own === 0 ? 0 : PAUSE_MS);
     return () => clearTimeout(timer);
   }, [typed.value]);
   const say = (key: string, value: string): void => {
-    typedAt.current = ++turn.current;
+    turn.current++;
     typed.value = { ...typed.value, [key]: value };
   };
-  const blocked = isSent.value ? "it is under way" : missing.length > 0 ? `fill in ${names(missing)}` : null;
+  const isFresh = outcome.value?.of === typed.value;
+  const obstacles: [is: boolean, why: string][] = [
+    [isSent.value, "it is under way"],
+    [missing.length > 0, `fill in ${names(missing)}`],
+    [isUnchanged, "nothing is changed yet"],
+    [form.isFinal === true && !isFresh, "the plan is not there yet"],
+    [confirmation.value.trim() !== (form.confirms ?? ""), `type ${form.confirms}`],
+  ];
+  const blocked = obstacles.find(([is]) => is)?.[1] ?? null;
   const submit = async (): Promise<void> => {
     turn.current++;
     isSent.value = true;
     const answer = await attempt(form, values, false);
     isSent.value = false;
-    if (answer instanceof Refusal) outcome.value = answer;
+    if (answer instanceof Refusal) outcome.value = { of: typed.value, is: answer };
     else done(answer, values);
   };
-  const refusal = outcome.value instanceof Refusal ? outcome.value : null;
+  // An old plan stays until the next one is there, so that nothing flickers.
+  const shown = hasPlan || isFresh ? (outcome.value?.is ?? null) : null;
+  const refusal = shown instanceof Refusal ? shown : null;
+  const isTaken = refusal?.reason === "EXISTS" && Object.hasOwn(form.fields, "name");
   const faults = Map.groupBy(
-    refusal?.fields ?? [],
+    isTaken ? [{ field: "name", message: refusal.message }] : (refusal?.fields ?? []),
     ({ field }) => fields.find(([key, one]) => (one.faults ?? new RegExp(`\\b${key}\\b`)).test(field))?.[0],
   );
   return (
@@ -113,7 +145,7 @@ function Filling({ form, done, close }: { form: Form; done: (answer: unknown, va
         if (blocked === null) void submit();
       }}
     >
-      <div class="even gapped" hidden={fields.length === 0}>
+      <div class="even gapped" hidden={fields.length === 0 && form.confirms === undefined}>
         {fields.map(([key, field]) => (
           <Input
             key={key}
@@ -127,28 +159,36 @@ function Filling({ form, done, close }: { form: Form; done: (answer: unknown, va
             say={(value) => say(key, value)}
           />
         ))}
+        {form.confirms !== undefined && (
+          <Input
+            id="form-confirmation"
+            field={{ label: `Type ${form.confirms} to confirm` }}
+            value={confirmation.value}
+            fault={undefined}
+            say={(value) => (confirmation.value = value)}
+          />
+        )}
       </div>
       <div class="acts">
         <Action kind="main" reads blocked={blocked} onClick={() => void submit()}>
           {form.verb}
         </Action>
-        <button type="button" onClick={close}>
+        {/* The key that has opened the form may still be down. */}
+        <button type="button" onClick={close} autofocus={form.isFinal === true && form.confirms === undefined && fields.length === 0}>
           Not now
         </button>
         <input type="submit" hidden />
       </div>
       {/* Below the buttons, so that they do not move while somebody aims at them. */}
-      {Array.isArray(outcome.value) && outcome.value.length > 0 && (
+      {hasPlan && refusal === null && (
         <div role="status">
           <b>What would happen</b>
-          {outcome.value.map((line) => (
-            <p key={line}>{line}</p>
-          ))}
+          {Array.isArray(shown) ? shown.map((line) => <p key={line}>{line}</p>) : <Ghost lines={1} />}
         </div>
       )}
       {(faults.size === 0 || faults.has(undefined)) && <Refused what="This is not possible." refusal={refusal} />}
       <details>
-        <summary>The same as a command</summary>
+        <summary>The same as a command{form.yaml === undefined ? " and by curl" : ", as YAML and by curl"}</summary>
         <div class="stack">
           {textsOf(form, values).map((text) => (
             <Code key={text} text={text} />
@@ -163,7 +203,8 @@ function textsOf(form: Form, values: Values): string[] {
   const open = valuesBy(form, ({ isSecret }, key) => (isSecret && values[key] !== "" ? "SECRET" : (values[key] ?? "")));
   try {
     const { method, path, body } = form.call(open);
-    return [form.command(open), curl(method, path, body)];
+    const yaml = form.yaml?.(open) ?? null;
+    return [form.command(open), ...(yaml === null ? [] : [withInput(yaml.command, yaml.text)]), curl(method, path, body)];
   } catch (error) {
     if (error instanceof RoostError) return ["# Something in the form is not right yet."];
     throw error;

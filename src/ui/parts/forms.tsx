@@ -2,8 +2,7 @@
 import { type Signal, useSignal } from "@preact/signals";
 import type { ComponentChildren, JSX } from "preact";
 import { Refusal, send } from "../api.ts";
-import type { Role } from "../../model/access/rights.ts";
-import { Action, Refused } from "./basics.tsx";
+import { Refused } from "./basics.tsx";
 
 /** What is wrong with a field stands below it. */
 export function Fault({ text, id }: { text: string | undefined; id?: string }): JSX.Element | null {
@@ -84,43 +83,4 @@ export function useSending(): Sending {
     sending: (failed, method, path, body) => trying(failed, () => send(method, path, body)),
     refused: last.value === null ? null : <Refused what={last.value.failed} refusal={last.value.refusal} />,
   };
-}
-
-interface DeletingProps {
-  /** As it is called in the question: `image debian`. */
-  what: string;
-  onDelete: () => void;
-  role?: Role;
-  vdc?: string | null;
-}
-
-/** Deletes at the second click only, because nothing brings it back. */
-export function Deleting({ what, onDelete, role = "operator", vdc = null }: DeletingProps): JSX.Element {
-  const asks = useSignal(false);
-  // The same button both times, so that it keeps the focus. A double click counts once.
-  return (
-    <span class="acts" onClickCapture={(event) => event.detail > 1 && event.stopPropagation()}>
-      <Action
-        role={role}
-        vdc={vdc}
-        onClick={() => {
-          if (asks.value) onDelete();
-          asks.value = !asks.value;
-        }}
-      >
-        {asks.value ? (
-          <span class="clip">Delete {what} for good</span>
-        ) : (
-          <>
-            Delete<span class="hear"> {what}</span>
-          </>
-        )}
-      </Action>
-      {asks.value && (
-        <button type="button" onClick={() => (asks.value = false)}>
-          Not now
-        </button>
-      )}
-    </span>
-  );
 }

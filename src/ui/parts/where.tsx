@@ -5,6 +5,7 @@ import { type Node, nodes, useReading, type VmRow } from "../store.ts";
 import { inGib, memory, moment, room } from "../text.ts";
 import { isWaiting } from "../vm-state.ts";
 import { Ghost, Refused } from "./basics.tsx";
+import { RemedyButton } from "./remedy.tsx";
 import { capacityOf, freeOf, memoryOf, sizes } from "../sizes.ts";
 
 /** More than these are not drawn: the ones that are nearest to taking it are. */
@@ -184,15 +185,20 @@ function Change({ answer }: { answer: WhyNot__Output }): JSX.Element {
         <h2>What would make {answer.node} take it</h2>
         <p class="soft">{answer.exact ? "No smaller change does." : "There may be a smaller change."}</p>
       </div>
-      <ul class="stack">
-        {answer.changes.map(({ text }) => (
-          <li key={text}>{inGib(text)}</li>
-        ))}
-      </ul>
-      {answer.alternatives.map(({ changes }, i) => (
-        <p key={i} class="soft">
-          Or: {changes.map(({ text }) => inGib(text)).join("; ")}
-        </p>
+      {[answer, ...answer.alternatives].map(({ changes }, i) => (
+        <ul key={i} class="list">
+          {changes.map(({ text, remedy }, k) => (
+            <li key={text}>
+              <span class={i === 0 ? undefined : "soft"}>
+                {k > 0 ? "And: " : i > 0 && "Or: "}
+                {inGib(text)}
+              </span>
+              <span class="acts">
+                <RemedyButton remedy={remedy} />
+              </span>
+            </li>
+          ))}
+        </ul>
       ))}
     </section>
   );

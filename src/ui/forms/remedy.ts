@@ -1,0 +1,68 @@
+/** The form for each remedy that the API names, with the remedy's values filled in. */
+import type { ListSettingsResponse__Output } from "../../gen/roost/v1/cluster.ts";
+import type { Remedy__Output } from "../../gen/roost/v1/common.ts";
+import type { GetNodeResponse__Output } from "../../gen/roost/v1/node.ts";
+import type { GetVmResponse__Output, ListTrashResponse__Output } from "../../gen/roost/v1/vm.ts";
+import type { RemedyCommand } from "../../model/remedy.ts";
+import { read, Refusal } from "../api.ts";
+import type { Node, Vm } from "../store.ts";
+import { cancelTask, changeSetting } from "./cluster.ts";
+import { type Form, pairTexts } from "./form.ts";
+import { addNode, changeNode, enableNode, fenceNode, removeNode, undrainNode } from "./node.ts";
+import { disablePolicy } from "./policy.ts";
+import { createPool, deletePool } from "./storage.ts";
+import { emptyTrash, moveVm, startVm, stopVm, unpauseVm } from "./vm-life.ts";
+import { changeVm, replaceDisk } from "./vm.ts";
+
+function there<Thing>(thing: Thing | null | undefined): Thing {
+  if (thing === null || thing === undefined) throw new Refusal(404, "What it is about is not there any more.", {});
+  return thing;
+}
+
+type Opener = (name: string, remedy: Remedy__Output) => Form | Promise<Form>;
+
+/** The fields of these forms have the names of the command's options. */
+function ofVm(formOf: (vm: Vm) => Form): Opener {
+  return async (name, { options }) => ({ ...formOf(there((await read<GetVmResponse__Output>(`/vms/${name}`)).vm)), typed: options });
+}
+
+function ofNode(formOf: (node: Node, remedy: Remedy__Output) => Form | Promise<Form>): Opener {
+  return async (name, remedy) => formOf(there((await read<GetNodeResponse__Output>(`/nodes/${name}`)).node), remedy);
+}
+
+const OPENERS: Readonly<Record<RemedyCommand, Opener>> = {
+  "vm start": ofVm(startVm),
+  "vm shutdown": ofVm(stopVm),
+  "vm unpause": ofVm(unpauseVm),
+  "vm migrate": ofVm(moveVm),
+  "vm set": ofVm(changeVm),
+  "vm replace-disk": ofVm(replaceDisk),
+  "node fence": ofNode(fenceNode),
+  "node remove": ofNode(removeNode),
+  "node enable": enableNode,
+  "node undrain": undrainNode,
+  // Of two labels with one key, the last counts.
+  "node set": ofNode((node, { options }) => ({
+    ...changeNode(node),
+    typed: { labels: [...pairTexts(node.labels), options["label"]].join(", ") },
+  })),
+  "pool create": createPool,
+  "pool delete": deletePool,
+  "task cancel": cancelTask,
+  "policy disable": disablePolicy,
+  "token create": addNode,
+  async "trash empty"(_first, { arguments: ids }) {
+    const vms = (await read<ListTrashResponse__Output>("/trash")).vms.filter(({ id }) => ids.includes(id));
+    // Without a VM the call would empty all of the trash.
+    there(vms[0]);
+    return emptyTrash(vms);
+  },
+  async "settings set"(key, { arguments: [, value = ""] }) {
+    const { settings } = await read<ListSettingsResponse__Output>("/settings");
+    return { ...changeSetting(there(settings.find((setting) => setting.key === key))), typed: { value } };
+  },
+};
+
+export function formOfRemedy(remedy: Remedy__Output): Form | Promise<Form> {
+  return OPENERS[remedy.command as RemedyCommand](remedy.arguments[0] ?? "", remedy);
+}

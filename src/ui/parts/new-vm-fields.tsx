@@ -1,0 +1,183 @@
+/** The fields of the form for a new VM, each with its faults. */
+import { useSignal } from "@preact/signals";
+import type { JSX } from "preact";
+import type { ListNetworksResponse__Output } from "../../gen/roost/v1/network.ts";
+import type { ListPoolsResponse__Output } from "../../gen/roost/v1/pool.ts";
+import type { ListVdcsResponse__Output } from "../../gen/roost/v1/vdc.ts";
+import { type Draft, forSystem, type Place, SIZES } from "../new-vm.ts";
+import { may, useReading } from "../store.ts";
+import { memory } from "../text.ts";
+import { Fault, Field } from "./forms.tsx";
+import { Choice, Count, Pick } from "./inputs.tsx";
+
+interface FieldsProps {
+  draft: Draft;
+  say: (part: Partial<Draft>) => void;
+  /** Size in bytes; 0: not known yet. */
+  images: readonly { name: string; size: number }[];
+  /** Where the API would make the disk. Empty: that is not known. */
+  plannedPool: string;
+  faults: ReadonlyMap<Place, string>;
+}
+
+export function NewVmFields({ draft, say, images, plannedPool, faults }: FieldsProps): JSX.Element {
+  const pools = useReading<ListPoolsResponse__Output>("/pools", ["pool"]).value.value?.pools ?? [];
+  const networks = useReading<ListNetworksResponse__Output>("/networks", ["network"]).value.value?.networks ?? [];
+  const vdcs = useReading<ListVdcsResponse__Output>("/vdcs", ["vdc"]).value.value?.vdcs.filter(({ name }) => may("operator", name)) ?? [];
+  const isListed = SIZES.some((size) => size.cpus === draft.cpus && size.memoryGib === draft.memoryGib);
+  const isOther = useSignal(false);
+  return (
+    <>
+      <Field id="name" label="Name" fault={faults.get("name")}>
+        <input id="name" autocomplete="off" value={draft.name} onInput={(event) => say({ name: event.currentTarget.value })} />
+      </Field>
+      <Choice label="Image" fault={faults.get("image")}>
+        {images.map((image) => (
+          <Pick
+            key={image.name}
+            group="image"
+            checked={draft.image === image.name}
+            pick={() => say({ image: image.name })}
+            text={image.name}
+            small={image.size === 0 ? "arrives" : memory(image.size / 2 ** 20)}
+          />
+        ))}
+        <Pick group="image" checked={draft.image === ""} pick={() => say({ image: "" })} text="None" small="an empty disk" />
+      </Choice>
+      {draft.image === "" && <Cds draft={draft} say={say} images={images.map(({ name }) => name)} fault={faults.get("cd")} />}
+      <Choice label="Size" fault={faults.get("size")}>
+        {SIZES.map((size) => (
+          <Pick
+            key={`${size.cpus} ${size.memoryGib}`}
+            group="size"
+            checked={!isOther.value && size.cpus === draft.cpus && size.memoryGib === draft.memoryGib}
+            pick={() => {
+              isOther.value = false;
+              say(size);
+            }}
+            text={size.cpus === 1 ? "1 CPU" : `${size.cpus} CPUs`}
+            small={`${size.memoryGib} GiB`}
+          />
+        ))}
+        <Pick group="size" checked={isOther.value || !isListed} pick={() => (isOther.value = true)} text="Other" small="" />
+      </Choice>
+      {(isOther.value || !isListed) && (
+        <div class="even gapped">
+          <Count id="cpus" label="CPUs" value={draft.cpus} say={(cpus) => say({ cpus })} />
+          <Count id="memory" label="Memory, GiB" value={draft.memoryGib} say={(memoryGib) => say({ memoryGib })} />
+        </div>
+      )}
+      <div class="even gapped">
+        <Count id="disk" label="Disk, GiB" value={draft.diskGib} say={(diskGib) => say({ diskGib })} fault={faults.get("disk")} />
+        {(pools.length > 1 || faults.has("pool")) && (
+          <Field id="pool" label="In pool" fault={faults.get("pool")}>
+            <select id="pool" value={draft.pool} onChange={(event) => say({ pool: event.currentTarget.value })}>
+              <option value="">the usual one{draft.pool === "" && plannedPool !== "" && `: ${plannedPool}`}</option>
+              {pools.map(({ name, shared }) => (
+                <option key={name} value={name}>
+                  {name}, {shared ? "on all nodes" : "on one node"}
+                </option>
+              ))}
+            </select>
+          </Field>
+        )}
+        <Field id="network" label="Network" fault={faults.get("network")}>
+          <select id="network" value={draft.network} onChange={(event) => say({ network: event.currentTarget.value })}>
+            {!networks.some((network) => network.name === "default") && <option>default</option>}
+            {networks.map((network) => (
+              <option key={network.id} value={network.name}>
+                {network.name}, {network.subnet}
+              </option>
+            ))}
+          </select>
+        </Field>
+        {vdcs.length > 1 && (
+          <Field id="vdc" label="Virtual datacenter">
+            <select id="vdc" value={draft.vdc} onChange={(event) => say({ vdc: event.currentTarget.value })}>
+              {vdcs.map(({ name: vdc }) => (
+                <option key={vdc}>{vdc}</option>
+              ))}
+            </select>
+          </Field>
+        )}
+      </div>
+      <Machine draft={draft} say={say} fault={faults.get("machine")} />
+      {draft.image !== "" && (
+        <Field id="key" label="SSH key that may log in" fault={faults.get("key")}>
+          <input
+            id="key"
+            autocomplete="off"
+            placeholder="ssh-ed25519 AAAA… ada@laptop"
+            value={draft.sshKey}
+            onInput={(event) => say({ sshKey: event.currentTarget.value })}
+          />
+        </Field>
+      )}
+      <label class="acts">
+        <input type="checkbox" checked={draft.recovers} onChange={(event) => say({ recovers: event.currentTarget.checked })} /> Run it again
+        elsewhere if its node dies
+      </label>
+      {faults.has("other") && <Fault text={faults.get("other")} />}
+    </>
+  );
+}
+
+type PartProps = Pick<FieldsProps, "draft" | "say"> & { fault: string | undefined };
+
+/** An installer and, for Windows, its drivers. */
+function Cds({ draft, say, images, fault }: PartProps & { images: readonly string[] }): JSX.Element {
+  const drives = ["Installs from the CD", "Second CD, such as drivers"];
+  return (
+    <div class="even gapped">
+      {drives.map((label, i) => (
+        <Field key={label} id={`cd${i}`} label={label} fault={i === 0 ? fault : undefined}>
+          <select
+            id={`cd${i}`}
+            value={draft.cds[i] ?? ""}
+            onChange={(event) => say({ cds: drives.map((_, k) => (k === i ? event.currentTarget.value : (draft.cds[k] ?? ""))) })}
+          >
+            <option value="">None</option>
+            {images.map((image) => (
+              <option key={image}>{image}</option>
+            ))}
+          </select>
+        </Field>
+      ))}
+    </div>
+  );
+}
+
+const FIRMWARES = { bios: "BIOS", uefi: "UEFI", "uefi-secure": "UEFI with secure boot" } as const;
+
+function Machine({ draft, say, fault }: PartProps): JSX.Element {
+  return (
+    <div class="even gapped">
+      <Field id="system" label="System">
+        <select
+          id="system"
+          value={draft.isWindows ? "windows" : "other"}
+          onChange={(event) => say(forSystem(draft, event.currentTarget.value === "windows"))}
+        >
+          <option value="other">Linux and others</option>
+          <option value="windows">Windows</option>
+        </select>
+      </Field>
+      <Field id="firmware" label="Starts with" fault={fault}>
+        <select
+          id="firmware"
+          value={draft.firmware}
+          onChange={(event) => say({ firmware: event.currentTarget.value as Draft["firmware"] })}
+        >
+          {Object.entries(FIRMWARES).map(([firmware, text]) => (
+            <option key={firmware} value={firmware}>
+              {text}
+            </option>
+          ))}
+        </select>
+      </Field>
+      <label class="acts">
+        <input type="checkbox" checked={draft.tpm} onChange={(event) => say({ tpm: event.currentTarget.checked })} /> TPM 2.0
+      </label>
+    </div>
+  );
+}
