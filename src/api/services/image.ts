@@ -49,7 +49,10 @@ function findImage(view: View, name: string): Volume[] {
   const images = imagesIn(view);
   const copies = images.get(name);
   if (copies !== undefined) return copies;
-  throw new RoostError({ kind: "not-found", what: "image", name }, `roost image list shows them${didYouMean(name, [...images.keys()])}`);
+  const hint = KNOWN_IMAGES.has(name)
+    ? `roost image import ${name} gets it`
+    : `roost image list shows them${didYouMean(name, [...images.keys()])}`;
+  throw new RoostError({ kind: "not-found", what: "image", name }, hint);
 }
 
 /** The pool for an image whose importer names none. */
