@@ -547,7 +547,7 @@ export const comments: Readonly<Record<string, string>> = {
   "Receiver.problem": "Why the last try to send failed; empty: it did not.",
   "Receiver.repeatMs": "After this time an alert that lasts is sent again; 0: never.",
   "Receiver.server": "smtp://USER@HOST:PORT, or smtps: for TLS from the beginning.",
-  "Remedy": "One thing that helps, as the words of a `roost` command. Nothing does it by itself: some remedies destroy data, or need somebody who has seen the machine.",
+  "Remedy": "One thing that helps, as the words of a `roost` command. Nothing does it by itself: some remedies destroy data, or need somebody who has seen the machine.\nWhat only a person can choose is left out, such as the name of a new pool.",
   "Remedy.arguments": "The words after it: names of what it is done with, or a setting and its value.",
   "Remedy.command": "vm start, vm shutdown, vm unpause, vm migrate, vm set, vm replace-disk, node fence, node remove, node enable, node undrain, node set, task cancel,\npool create, pool delete, trash empty, policy disable, settings set, token create.",
   "Remedy.options": "Its options, without their dashes: {\"memory\": \"3GiB\"}.",

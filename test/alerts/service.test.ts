@@ -16,6 +16,7 @@ const problem = (subject: string, severity: Problem["severity"] = "error"): Prob
   subject,
   what: "is full",
   do: "free space",
+  about: { kind: "pool", name: subject },
 });
 
 async function world() {
@@ -127,4 +128,11 @@ t.test("a pause holds alerts back, and what is over by then is never told", asyn
   t.strictSame(await look(3), []);
   found.now = [problem("pool b")];
   t.strictSame(await look(4), ["ops: began pool b"]);
+});
+
+t.test("an alert keeps what it is about, because its remedies follow from that", async (t) => {
+  const { store, found, look } = await world();
+  found.now = [problem("a")];
+  await look(2);
+  t.match([...store.state.alerts.values()], [{ about: { kind: "pool", name: "a" } }]);
 });

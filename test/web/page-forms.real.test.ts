@@ -290,7 +290,7 @@ const CASES: Record<string, Case> = {
     shows: "must not run on n1",
   },
   disablePolicy: { at: "/policies", press: ["Turn off"], would: /guest would no longer be placed by policy away/ },
-  enablePolicy: { at: "/policies", press: ["Turn on"], would: /guest is on n1, but/ },
+  enablePolicy: { at: "/policies", press: ["Turn on"], would: /guest would be placed by policy away/ },
   deletePolicy: { at: "/policies", press: ["Delete policy away"], would: /no longer/, shows: "VMs run wherever there is room." },
 
   setVdc: {
@@ -309,7 +309,7 @@ const CASES: Record<string, Case> = {
     wrong: ["name", "No Name"],
     fill: { name: "ann", role: "admin", vdcs: "shop=viewer" },
     would: /ann/,
-    shows: "admin, viewer of shop",
+    shows: "Password of ann",
   },
   changeRoles: {
     before: () => must("roost user create bob --role viewer --vdc shop=admin"),
@@ -331,8 +331,7 @@ const CASES: Record<string, Case> = {
     would: /ci/,
     shows: /roost_/,
   },
-  revokeToken: { at: "/users", press: ["Revoke a token"], would: /ci/ },
-  revokeUser: { at: "/users", press: ["Revoke all"], row: "bob", would: /bob/ },
+  revokeAccess: { at: "/users", press: ["Revoke"], row: "bob", would: /ci/ },
   deleteUser: { at: "/users", press: ["Delete user bob"], would: /bob/, shows: "1 user." },
 
   addWebhook: {
@@ -416,7 +415,7 @@ const CASES: Record<string, Case> = {
       await lead({ type: "node.suspect", nodeId: nodeNamed("n3").id, silentMs: 2_000 });
       await alert({ code: "node", where: "n3", ...concerning("node", "n3") });
     },
-    at: "/alerts",
+    at: "/",
     press: ["Fence n3"],
     fill: { confirmation: "n3" },
     would: /last.* would start on n\d/,
@@ -474,8 +473,9 @@ for (const [name, one] of Object.entries(CASES))
       t.match(err, "it is only noted", line);
     }
     const byClick = await askedBy(async () => {
-      await page.click("dialog button.main");
-      await page.locator("dialog button.main").waitFor({ state: "detached" });
+      const button = await page.waitForSelector("dialog button.main");
+      await button.click();
+      await button.waitForElementState("hidden");
     }, false);
     for (const { line, asked } of byLines) t.same(asked, byClick, line);
     if (one.isLeft !== true) await cluster.live();

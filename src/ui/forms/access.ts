@@ -5,7 +5,7 @@ import type { CreateUserTokenResponse__Output, User__Output } from "../../gen/ro
 import type { Vdc__Output } from "../../gen/roost/v1/vdc.ts";
 import { roost } from "../shell.ts";
 import { caller } from "../store.ts";
-import { choices, deletion, editedPairs, form, type Form, type FormField, pairsIn, pairTexts, question } from "./form.ts";
+import { deletion, editedPairs, form, type Form, type FormField, pairsIn, pairTexts } from "./form.ts";
 
 const ROLE = {
   label: "Role in the whole cluster",
@@ -17,7 +17,7 @@ const DAY_MS = 86_400_000;
 export function createUser(isFirst: boolean): Form {
   return form({
     title: "Add a user",
-    about: "Give the user a password or a token afterwards.",
+    about: "You are asked for a password next. A user for a program needs only a token.",
     verb: "Add the user",
     fields: { name: { label: "Name", isNeeded: true }, role: { ...ROLE, value: isFirst ? "admin" : "viewer" }, vdcs: VDCS },
     call: ({ name, role, vdcs }) => ({
@@ -27,6 +27,7 @@ export function createUser(isFirst: boolean): Form {
     }),
     command: ({ name, role, vdcs }) =>
       roost(["user", "create", name], { role: role !== "none" && role, vdc: pairTexts(pairsIn("vdcs", vdcs)) }),
+    next: ({ user }: { user: User__Output }) => setPassword(user),
   });
 }
 
@@ -86,22 +87,28 @@ export function createToken(user: User__Output): Form {
   });
 }
 
-export function revokeToken(user: User__Output): Form {
+export function revokeAccess({ id, name, tokens }: User__Output): Form {
+  // No token has this name.
+  const all = "*";
   return form({
-    title: `Revoke a token of ${user.name}`,
-    about: "Programs that use it are refused from then on.",
+    title: `Revoke what ${name} has`,
+    about: "Whoever uses it is refused from then on. The user stays, and can log in again.",
     verb: "Revoke it",
     isFinal: true,
-    fields: { name: { label: "Token", options: choices(user.tokens.map(({ name }) => name)) } },
-    call: ({ name }) => ({ method: "DELETE", path: `/users/${user.id}/tokens/${encodeURIComponent(name)}` }),
-    command: ({ name }) => roost(["user", "token", "revoke", name], { user: user.name }),
+    fields: {
+      what: {
+        label: "What",
+        options: {
+          ...Object.fromEntries(tokens.map((token) => [token.name, `the token ${token.name}`])),
+          [all]: "all sessions, tokens and certificates",
+        },
+        isWide: true,
+      },
+    },
+    call: ({ what }) =>
+      what === all ? { method: "POST", path: `/users/${id}/revoke`, body: {} } : { method: "DELETE", path: `/users/${id}/tokens/${what}` },
+    command: ({ what }) => (what === all ? roost(["user", "revoke", name]) : roost(["user", "token", "revoke", what], { user: name })),
   });
-}
-
-export function revokeUser({ id, name }: User__Output): Form {
-  const about = "The sessions, tokens and certificates that the user has now end. This is for a laptop that was lost.";
-  const call = { method: "POST", path: `/users/${id}/revoke`, body: {} };
-  return { ...question(`Revoke all that ${name} has`, about, call, ["user", "revoke", name]), isFinal: true };
 }
 
 export function deleteUser({ id, name }: User__Output): Form {

@@ -48,6 +48,8 @@ export interface Form<Key extends string = string> {
   typed?: Record<string, string>;
   /** A text of the answer that is shown only this once. */
   shows?(answer: never): { about: string; text: string };
+  /** The form that is opened when it is done. */
+  next?(answer: never): Form;
   /** The page that is opened when it is done. */
   leadsTo?(values: Record<Key, string>): string;
 }

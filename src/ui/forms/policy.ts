@@ -61,7 +61,10 @@ function planOf({ policy, findings, violations }: CreatePolicyResponse__Output):
   return [
     `It is about ${names(policy?.vms ?? [], 6) || "no VM yet"}.`,
     ...findings.map(({ message }) => message),
-    ...violations.slice(0, 5).map(({ vm, node, wish }) => `${vm} is on ${node}, but ${wish}.`),
+    // The effects tell of rules that must hold.
+    ...(policy?.rule.startsWith("prefer") === true ? violations : [])
+      .slice(0, 5)
+      .map(({ vm, node, wish }) => `${vm} is on ${node}, but ${wish}.`),
   ];
 }
 

@@ -8,7 +8,7 @@ import type { Image__Output, ImportImageResponse__Output, ListImagesResponse__Ou
 import type { ListPoolsResponse__Output } from "../../gen/roost/v1/pool.ts";
 import type { GetTaskResponse__Output } from "../../gen/roost/v1/task.ts";
 import { send } from "../api.ts";
-import { Action, Code, State } from "../parts/basics.tsx";
+import { Action, SameAsCommand, State } from "../parts/basics.tsx";
 import { FileField, type Sent } from "../parts/file-field.tsx";
 import { Field, TextField, useSending } from "../parts/forms.tsx";
 import { Deleting } from "../parts/ask.tsx";
@@ -174,18 +174,15 @@ function Import(): JSX.Element {
             {trust !== "" && <li class="soft">{trust}</li>}
           </ul>
         )}
-        <details>
-          <summary>The same as a command</summary>
-          <div class="stack">
-            <Code
-              text={roost(["image", "import", body.name, file.value === null ? body.source : `./${file.value.name}`], {
-                checksum: body.checksum || false,
-                pool: body.pool || false,
-              })}
-            />
-            {file.value === null && <Code text={curl("POST", "/images", body)} />}
-          </div>
-        </details>
+        <SameAsCommand
+          texts={[
+            roost(["image", "import", body.name, file.value === null ? body.source : `./${file.value.name}`], {
+              checksum: body.checksum || false,
+              pool: body.pool || false,
+            }),
+            ...(file.value === null ? [curl("POST", "/images", body)] : []),
+          ]}
+        />
       </form>
     </section>
   );

@@ -36,7 +36,7 @@ export function Networks(): JSX.Element {
             <tr>
               <th>Name</th>
               <th>Addresses</th>
-              <th class="n">Leased</th>
+              <th class="n lo">Leased</th>
               <th>State</th>
               <th class="lo">Gateway</th>
               <th class="lo">DNS</th>
@@ -64,9 +64,9 @@ function Row({ network }: { network: Network__Output }): JSX.Element {
       <td class="clip">{network.name}</td>
       <td>
         {network.subnet}
-        <div class="soft">{kindOf(network)}</div>
+        <div class="soft lo">{kindOf(network)}</div>
       </td>
-      <td class="n">
+      <td class="n lo">
         {network.leased} of {network.size}
       </td>
       <td>

@@ -5,11 +5,12 @@ import type { DrainNodeResponse__Output, DrainStep__Output } from "../../gen/roo
 import { eachOf, type Forecast, useForecasts } from "../losses.ts";
 import { isGone, lookOfNode, roleOf } from "../node-state.ts";
 import { Ask } from "../parts/ask.tsx";
-import { Action, Ghost, Pair, Refused, Since, State } from "../parts/basics.tsx";
+import { Action, Ghost, Pair, Refused, SameAsCommand, Since, State } from "../parts/basics.tsx";
 import { CapacityMap } from "../parts/capacity.tsx";
 import { useSending } from "../parts/forms.tsx";
 import { Table } from "../parts/table.tsx";
 import { UsageCharts } from "../parts/usage-charts.tsx";
+import { curl, roost } from "../shell.ts";
 import { capacityOf, memoryOf } from "../sizes.ts";
 import { hasQuorum, may, type Node, nodes, useReading, type VmRow, vmsByName, vmsByNode } from "../store.ts";
 import { bytes, count, duration, inGib, inOrder, memory, names, seconds } from "../text.ts";
@@ -171,7 +172,8 @@ function DrainPlan({ node }: { node: Node }): JSX.Element {
   const allowRestart = useSignal(false);
   const { run, refused } = useVerbs(node);
   const isDrained = ENDS.includes(node.state);
-  const question = { preview: true, allowRestart: allowRestart.value };
+  const wish = { allowRestart: allowRestart.value };
+  const question = { preview: true, ...wish };
   const { value, refusal } = useReading<DrainNodeResponse__Output>(
     isDrained ? "" : `/nodes/${node.id}/drain`,
     ["node", "vm"],
@@ -225,15 +227,11 @@ function DrainPlan({ node }: { node: Node }): JSX.Element {
       )}
       {refused}
       <div class="acts">
-        <Action
-          kind="main"
-          role="admin"
-          blocked={value === null ? "the plan is not there yet" : null}
-          onClick={() => run("drain", { allowRestart: allowRestart.value })}
-        >
+        <Action kind="main" role="admin" blocked={value === null ? "the plan is not there yet" : null} onClick={() => run("drain", wish)}>
           Drain {node.name}
         </Action>
       </div>
+      <SameAsCommand texts={[roost(["node", "drain", node.name], wish), curl("POST", `/nodes/${node.name}/drain`, wish)]} />
     </section>
   );
 }

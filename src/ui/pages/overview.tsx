@@ -111,18 +111,24 @@ function Hand(): JSX.Element {
   const doctor = useReading<DiagnoseResponse__Output>(seesCluster() ? "/doctor" : "", ["node.state", "alert"]);
   const alerts = useReading<ListAlertsResponse__Output>(seesCluster() ? "/alerts" : "", ["alert"]).value.value?.alerts;
   const alarms = cluster.value?.alarms ?? [];
+  const problems = problemsOf(alerts, doctor.value.value?.findings).filter(({ code }) => code !== "alarm");
+  // What has a button comes first. Of findings with the same button one is enough, and it stands for the VMs that it is about.
+  const errors = problems.filter(({ severity, remedies }) => severity === "error" && remedies.length > 0);
+  const causes = [...new Map(errors.map((one) => [JSON.stringify(one.remedies), one])).values()];
+  const named = new Set(causes.map(({ about }) => `${about?.kind} ${about?.name}`));
+  const others = troubled.value.filter(({ name, node }) => !named.has(`vm ${name}`) && !named.has(`node ${node}`));
+  const line = (finding: (typeof problems)[number]): JSX.Element => <FindingLine key={findingKey(finding)} finding={finding} />;
   const findings = [
     ...alarms.map((text) => (
       <li key={text}>
         <State shape="bad">{text}</State>
       </li>
     )),
-    ...troubled.value.slice(0, MOST_FINDINGS).map((vm) => <TroubledVm key={vm.id} vm={vm} />),
-    ...problemsOf(alerts, doctor.value.value?.findings)
-      .filter(({ code }) => code !== "alarm")
-      .map((finding) => <FindingLine key={findingKey(finding)} finding={finding} />),
+    ...causes.map(line),
+    ...others.slice(0, MOST_FINDINGS).map((vm) => <TroubledVm key={vm.id} vm={vm} />),
+    ...problems.filter((one) => !errors.includes(one)).map(line),
   ];
-  const more = findings.length + Math.max(0, troubled.value.length - MOST_FINDINGS) - MOST_FINDINGS;
+  const more = findings.length + Math.max(0, others.length - MOST_FINDINGS) - MOST_FINDINGS;
   return (
     <section>
       <h2>Needs a hand</h2>
@@ -135,7 +141,7 @@ function Hand(): JSX.Element {
         {findings.slice(0, MOST_FINDINGS)}
         {more > 0 && (
           <li>
-            <a href={troubled.value.length > MOST_FINDINGS ? "/vms?q=needs:someone" : "/alerts"}>and {more} more</a>
+            <a href={others.length > MOST_FINDINGS ? "/vms?q=needs:someone" : "/alerts"}>and {more} more</a>
           </li>
         )}
       </ul>

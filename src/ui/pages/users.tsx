@@ -45,11 +45,6 @@ export function Users(): JSX.Element {
         ]}
         actions={(user) => (
           <>
-            {user.tokens.length > 0 && (
-              <Ask role="admin" form={(forms) => forms.revokeToken(user)}>
-                Revoke a token
-              </Ask>
-            )}
             <Ask role="admin" form={(forms) => forms.createToken(user)}>
               New token
             </Ask>
@@ -59,8 +54,8 @@ export function Users(): JSX.Element {
             <Ask role="admin" form={(forms) => forms.changeRoles(user)}>
               Roles
             </Ask>
-            <Ask role="admin" form={(forms) => forms.revokeUser(user)}>
-              Revoke all
+            <Ask role="admin" form={(forms) => forms.revokeAccess(user)}>
+              Revoke
             </Ask>
             <Deleting what={`user ${user.name}`} role="admin" form={(forms) => forms.deleteUser(user)} />
           </>

@@ -60,6 +60,7 @@ function Whole({ row }: { row: VmRow }): JSX.Element {
 
 function Head({ vm }: { vm: Vm }): JSX.Element {
   const { trying, refused } = useSending();
+  const hasMore = useSignal(false);
   const { shape, word } = lookOf(vm);
   const button = (verb: VmVerb, kind?: "main"): JSX.Element => (
     <Action
@@ -106,9 +107,14 @@ function Head({ vm }: { vm: Vm }): JSX.Element {
           <Ask vdc={vdcOf(vm)} form={(forms) => forms.changeVm(vm)}>
             Change
           </Ask>
-          {may("operator", vdcOf(vm)) && <More vm={vm} button={button} />}
+          {may("operator", vdcOf(vm)) && (
+            <button type="button" aria-expanded={hasMore.value} onClick={() => (hasMore.value = !hasMore.value)}>
+              More
+            </button>
+          )}
         </div>
       </div>
+      {hasMore.value && <More vm={vm} button={button} />}
       {isWaiting(vm) && (
         <p class="note">
           <b class="st wait">No node takes it now.</b> {whyWaiting(vm)}
@@ -125,39 +131,31 @@ function openConsole({ id, name }: Vm): void {
   open(`/console.html?vm=${encodeURIComponent(name)}`, `console-${id}`, "popup,width=980,height=640")?.focus();
 }
 
-/** What is seldom needed, or cannot be taken back in a moment. */
+/** What is seldom needed, or cannot be taken back in a moment. It has a line of its own, so that the other buttons stay where they are. */
 function More({ vm, button }: { vm: Vm; button: (verb: VmVerb) => JSX.Element }): JSX.Element {
-  const open = useSignal(false);
   const notRunning = vm.state === "running" ? null : "it does not run";
   return (
-    <>
-      <button type="button" aria-expanded={open.value} onClick={() => (open.value = !open.value)}>
-        More
-      </button>
-      {open.value && (
-        <>
-          <Ask vdc={vdcOf(vm)} blocked={blockedBy(vm, { action: "force-shutdown" })} form={(forms) => forms.turnOffVm(vm)}>
-            Turn off at once
-          </Ask>
-          <Ask vdc={vdcOf(vm)} blocked={blockedBy(vm, { action: "force-restart" })} form={(forms) => forms.resetVm(vm)}>
-            Reset
-          </Ask>
-          <Ask vdc={vdcOf(vm)} blocked={notRunning} form={(forms) => forms.setGuestPassword(vm)}>
-            Set a password
-          </Ask>
-          <Ask vdc={vdcOf(vm)} blocked={notRunning} form={(forms) => forms.changeGuestKey(vm)}>
-            SSH key
-          </Ask>
-          <Ask vdc={vdcOf(vm)} form={(forms) => forms.captureImage(vm)}>
-            Make an image
-          </Ask>
-          {button(vm.definition?.protected === true ? VERBS.unprotect : VERBS.protect)}
-          <Ask vdc={vdcOf(vm)} blocked={blockedBy(vm, { action: "delete" })} form={(forms) => forms.deleteVm(vm)}>
-            Delete
-          </Ask>
-        </>
-      )}
-    </>
+    <div class="acts more">
+      <Ask vdc={vdcOf(vm)} blocked={blockedBy(vm, { action: "force-shutdown" })} form={(forms) => forms.turnOffVm(vm)}>
+        Turn off at once
+      </Ask>
+      <Ask vdc={vdcOf(vm)} blocked={blockedBy(vm, { action: "force-restart" })} form={(forms) => forms.resetVm(vm)}>
+        Reset
+      </Ask>
+      <Ask vdc={vdcOf(vm)} blocked={notRunning} form={(forms) => forms.setGuestPassword(vm)}>
+        Set a password
+      </Ask>
+      <Ask vdc={vdcOf(vm)} blocked={notRunning} form={(forms) => forms.changeGuestKey(vm)}>
+        SSH key
+      </Ask>
+      <Ask vdc={vdcOf(vm)} form={(forms) => forms.captureImage(vm)}>
+        Make an image
+      </Ask>
+      {button(vm.definition?.protected === true ? VERBS.unprotect : VERBS.protect)}
+      <Ask vdc={vdcOf(vm)} blocked={blockedBy(vm, { action: "delete" })} form={(forms) => forms.deleteVm(vm)}>
+        Delete
+      </Ask>
+    </div>
   );
 }
 

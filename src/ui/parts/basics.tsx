@@ -59,7 +59,8 @@ export function Refused({ what, refusal }: { what: string; refusal: Refusal | nu
   if (refusal === null) return null;
   return (
     <p class="note bad" role="alert">
-      <b class="st bad">{what}</b> {refusal.message} {refusal.hint !== "" && <span>{refusal.hint}</span>}
+      <b class="st bad">{what}</b>{" "}
+      <span>{[refusal.message, refusal.hint].filter(Boolean).join(/[.?]$/.test(refusal.message) ? " " : "; ")}</span>
     </p>
   );
 }
@@ -114,6 +115,20 @@ export function Code({ text }: { text: string }): JSX.Element {
         {copied.value ? "Copied" : "Copy"}
       </button>
     </pre>
+  );
+}
+
+/** What a form does, as lines for a shell. */
+export function SameAsCommand({ texts, hasYaml = false }: { texts: readonly string[]; hasYaml?: boolean }): JSX.Element {
+  return (
+    <details>
+      <summary>The same as a command{hasYaml && " and as YAML"}</summary>
+      <div class="stack">
+        {texts.map((text) => (
+          <Code key={text} text={text} />
+        ))}
+      </div>
+    </details>
   );
 }
 

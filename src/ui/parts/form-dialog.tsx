@@ -9,7 +9,8 @@ import type { Form, FormField } from "../forms/form.ts";
 import { go } from "../place.ts";
 import { curl, withInput } from "../shell.ts";
 import { names } from "../text.ts";
-import { Action, Code, Ghost, Refused } from "./basics.tsx";
+import { ask } from "./ask.tsx";
+import { Action, Code, Ghost, Refused, SameAsCommand } from "./basics.tsx";
 import { Fault } from "./forms.tsx";
 
 /** The plan follows the form after this pause. */
@@ -44,6 +45,8 @@ export function FormDialog({ form, closed }: { form: Form; closed: () => void })
   const done = (answer: unknown, values: Values): void => {
     shown.value = form.shows?.(answer as never) ?? null;
     if (shown.value === null) close();
+    const next = form.next?.(answer as never);
+    if (next !== undefined) void ask(() => next);
     if (form.leadsTo !== undefined) go(form.leadsTo(values));
   };
   return (
@@ -117,6 +120,7 @@ function Filling({ form, done, close }: { form: Form; done: (answer: unknown, va
     [isSent.value, "it is under way"],
     [missing.length > 0, `fill in ${names(missing)}`],
     [isUnchanged, "nothing is changed yet"],
+    [hasPlan && isFresh && outcome.value?.is instanceof Refusal && !outcome.value.is.mayPass, "it would be refused"],
     [form.isFinal === true && !isFresh, "the plan is not there yet"],
     [confirmation.value.trim() !== (form.confirms ?? ""), `type ${form.confirms}`],
   ];
@@ -187,14 +191,7 @@ function Filling({ form, done, close }: { form: Form; done: (answer: unknown, va
         </div>
       )}
       {(faults.size === 0 || faults.has(undefined)) && <Refused what="This is not possible." refusal={refusal} />}
-      <details>
-        <summary>The same as a command{form.yaml === undefined ? " and by curl" : ", as YAML and by curl"}</summary>
-        <div class="stack">
-          {textsOf(form, values).map((text) => (
-            <Code key={text} text={text} />
-          ))}
-        </div>
-      </details>
+      <SameAsCommand texts={textsOf(form, values)} hasYaml={form.yaml !== undefined} />
     </form>
   );
 }

@@ -1,6 +1,7 @@
 /** The fields of the form for a new VM, each with its faults. */
 import { useSignal } from "@preact/signals";
 import type { JSX } from "preact";
+import { useEffect, useRef } from "preact/hooks";
 import type { ListNetworksResponse__Output } from "../../gen/roost/v1/network.ts";
 import type { ListPoolsResponse__Output } from "../../gen/roost/v1/pool.ts";
 import type { ListVdcsResponse__Output } from "../../gen/roost/v1/vdc.ts";
@@ -26,10 +27,12 @@ export function NewVmFields({ draft, say, images, plannedPool, faults }: FieldsP
   const vdcs = useReading<ListVdcsResponse__Output>("/vdcs", ["vdc"]).value.value?.vdcs.filter(({ name }) => may("operator", name)) ?? [];
   const isListed = SIZES.some((size) => size.cpus === draft.cpus && size.memoryGib === draft.memoryGib);
   const isOther = useSignal(false);
+  const first = useRef<HTMLInputElement>(null);
+  useEffect(() => first.current?.focus(), []);
   return (
     <>
       <Field id="name" label="Name" fault={faults.get("name")}>
-        <input id="name" autocomplete="off" value={draft.name} onInput={(event) => say({ name: event.currentTarget.value })} />
+        <input ref={first} id="name" autocomplete="off" value={draft.name} onInput={(event) => say({ name: event.currentTarget.value })} />
       </Field>
       <Choice label="Image" fault={faults.get("image")}>
         {images.map((image) => (
