@@ -1,7 +1,7 @@
 /** One node: what it holds, and side by side what its death and what a drain would do to the same VMs. */
 import { useSignal } from "@preact/signals";
 import type { JSX } from "preact";
-import type { DrainNodeResponse__Output, DrainStep__Output } from "../../gen/roost/v1/node.ts";
+import type { DrainNodeResponse__Output, DrainStep__Output, GetNodeResponse__Output } from "../../gen/roost/v1/node.ts";
 import { eachOf, type Forecast, useForecasts } from "../losses.ts";
 import { isGone, lookOfNode, roleOf } from "../node-state.ts";
 import { Ask } from "../parts/ask.tsx";
@@ -12,7 +12,7 @@ import { Table } from "../parts/table.tsx";
 import { UsageCharts } from "../parts/usage-charts.tsx";
 import { curl, roost } from "../shell.ts";
 import { capacityOf, memoryOf } from "../sizes.ts";
-import { hasQuorum, may, type Node, nodes, useReading, type VmRow, vmsByName, vmsByNode } from "../store.ts";
+import { hasQuorum, may, type Node, nodes, TIME, useReading, type VmRow, vmsByName, vmsByNode } from "../store.ts";
 import { bytes, count, duration, inGib, inOrder, memory, names, seconds } from "../text.ts";
 
 export function NodePage({ name }: { name: string }): JSX.Element {
@@ -254,7 +254,9 @@ function Move({ step: { action, to, reasons } }: { step: DrainStep__Output }): J
 }
 
 function Foreign({ node }: { node: Node }): JSX.Element | null {
-  if (node.foreign.length === 0) return null;
+  // No event tells of them.
+  const foreign = useReading<GetNodeResponse__Output>(`/nodes/${node.id}`, [TIME, "vm.created"]).value.value?.node?.foreign ?? [];
+  if (foreign.length === 0) return null;
   return (
     <section class="stack">
       <div>
@@ -262,7 +264,7 @@ function Foreign({ node }: { node: Node }): JSX.Element | null {
         <p class="soft">roost counts their memory while they run, and leaves them alone.</p>
       </div>
       <Table
-        rows={node.foreign}
+        rows={foreign}
         refusal={null}
         keyOf={({ id }) => id}
         columns={[

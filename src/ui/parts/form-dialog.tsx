@@ -39,7 +39,11 @@ async function attempt(form: Form, values: Values, plan: boolean): Promise<unkno
 export function FormDialog({ form, closed }: { form: Form; closed: () => void }): JSX.Element {
   const dialog = useRef<HTMLDialogElement>(null);
   const shown = useSignal<{ about: string; text: string } | null>(null);
-  useLayoutEffect(() => dialog.current?.showModal(), []);
+  useLayoutEffect(() => {
+    dialog.current?.showModal();
+    // Typing replaces the first value, as it does in a field that the Tab key has reached.
+    if (document.activeElement instanceof HTMLInputElement) document.activeElement.select();
+  }, []);
   // This way the browser gives the focus back to the button that opened it.
   const close = (): void => dialog.current?.close();
   const done = (answer: unknown, values: Values): void => {
