@@ -8,7 +8,7 @@ import { isSame } from "../model/definition.ts";
 import { vmOfVolume } from "../model/doctor.ts";
 import { networkNamed } from "../model/network/network.ts";
 import { imagesIn } from "../model/storage/image.ts";
-import { capturedFrom, referenceTo, type Volume } from "../model/storage/volume.ts";
+import { capturedFrom, referenceTo, type Volume, withTrashed } from "../model/storage/volume.ts";
 import { isOwnDisk } from "../model/storage/written.ts";
 import { vdcOf } from "../model/vdc.ts";
 import type { View } from "../model/view.ts";
@@ -112,8 +112,10 @@ function vdcsOf(view: View, command: Command): readonly (string | null)[] {
     }
     case "image.delete":
       return (imagesIn(view).get(command.name) ?? []).map((volume) => (isForAll(volume) ? null : volume.vdc));
-    case "volume.delete":
-      return [view.volumes?.get(command.volumeId)?.vdc ?? null];
+    case "volume.delete": {
+      const volume = view.volumes?.get(command.volumeId);
+      return [volume === undefined || (volume.image !== undefined && isForAll(volume)) ? null : volume.vdc];
+    }
     case "task.cancel":
       return [view.tasks.get(command.taskId)?.vdc ?? null];
     // They belong to users, and their service checks whose they are.
@@ -133,11 +135,20 @@ function vdcsOf(view: View, command: Command): readonly (string | null)[] {
 export function requireInVdcs(identity: Identity, view: View, { command, what }: { command: Command; what: string }): void {
   if (identity.kind !== "user" || hasRole(identity.grants, "operator", null) || command.type.startsWith("user.")) return;
   for (const vdc of new Set(vdcsOf(view, command))) requireRight(identity, view, { right: "operator", scope: vdc, what });
+  if (command.type === "vm.change") requireFirewallsKept(identity, view, command);
   const writers = writersIn(view);
   for (const definition of askedBy(view, command)) {
     requireNetworks(identity, view, definition);
     requireSources(identity, view, definition, writers);
   }
+}
+
+/** A firewall follows a VM to its new name, and forgets the old one, which may have been meant for another VM. So a rename changes the firewall. */
+function requireFirewallsKept(identity: UserIdentity, view: View, { vmId, definition }: Command<"vm.change">): void {
+  const before = view.vms.get(vmId)?.definition.name ?? definition.name;
+  if (before === definition.name) return;
+  if ([...(view.firewalls?.values() ?? [])].some(({ vms }) => vms.includes(before) || vms.includes(definition.name)))
+    requireRight(identity, view, { right: "operator", scope: null, what: "a rename from or to a name that a firewall has" });
 }
 
 /** What VMs would get by the command. */
@@ -198,21 +209,23 @@ function requireSources(identity: UserIdentity, view: View, { boot, disks }: VmD
   for (const disk of disks) {
     if (disk.source === null || isOwnDisk(disk) || disk.readonly) continue;
     const volumes = volumesAt(view, disk.source);
-    const scopes = volumes.length === 0 ? [null] : volumes.map((volume) => (isForAll(volume) ? null : volume.vdc));
+    // The first bytes of an image say its format. A guest could make them a qcow2 header that names any file of the host.
+    const scopes =
+      volumes.length === 0 ? [null] : volumes.map((volume) => (isForAll(volume) || volume.image !== undefined ? null : volume.vdc));
     const what = `writing to ${disk.source} itself (clone: false without readonly: true)`;
     for (const scope of scopes) requireRight(identity, view, { right: "operator", scope, what });
   }
 }
 
 /** Disks of VMs with whatever other tools have made of them, and images. */
-const OWN_NAME = /\/(?:vm-[\w-]+-[a-z]+\.[^/]+|image-[a-z0-9-]+)$/;
+const OWN_NAME = /\/(?:vm-[\w-]+-[a-z]+\.[^/]+|image-[a-z0-9.-]+)$/;
 
 /** By `POOL/FILE`, the vdcs whose VMs write to a file in place, as adopted VMs do. Such a file has their data, and is no image for all. */
 type Writers = ReadonlyMap<string, readonly string[]>;
 
-function writersIn({ vms, trash }: View): Writers {
+function writersIn(view: View): Writers {
   const writers = new Map<string, string[]>();
-  for (const vm of [...vms.values(), ...[...(trash?.values() ?? [])].map((row) => row.vm)])
+  for (const vm of withTrashed(view))
     for (const definition of definitionsOf(vm))
       for (const disk of definition.disks)
         if (disk.source !== null && !isOwnDisk(disk) && !disk.readonly)

@@ -83,11 +83,17 @@ function changeDevices(plain: Plain, { addDisk = [], removeDisk = [], cdrom, add
   for (const text of addDisk) {
     const [size = "", pool = disks[0]?.["pool"]] = text.split("/").toReversed();
     if (pool === undefined) throw invalid("--add-disk", `expected POOL/${size}, because the VM has no disk yet`);
-    disks.push({ pool, size });
+    // Without a target the new disk would get that of a removed one, and so be the old one with all its data.
+    disks.push({ pool, size, ...(removeDisk.length === 0 ? {} : { target: targetAfter([...listOf("disks"), ...disks]) }) });
   }
   const nics = without("--remove-nic", listOf("nics"), removeNic, ["ip", "mac"]);
   plain["disks"] = disks;
   plain["nics"] = [...nics, ...addNic.map((network) => ({ network }))];
+}
+
+function targetAfter(disks: readonly Plain[]): string {
+  const letters = disks.map(({ target }) => String(target).charCodeAt(2));
+  return `vd${String.fromCharCode(Math.max(...letters) + 1)}`;
 }
 
 function haOf(text: string): boolean | undefined {

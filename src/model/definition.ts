@@ -30,7 +30,7 @@ export interface DefinitionContext {
   pool?: string | null;
   /** What the disks of each image are copied from, `POOL/FILE` by name; absent: there are no images. */
   images?: ReadonlyMap<string, string>;
-  /** Targets of disks that the VM has lost, and whose data are still kept. Disks without a target get others. Absent: none. */
+  /** Targets of disks that the VM has lost, and whose data are still there. Disks without a target get others. Absent: none. */
   keptTargets?: readonly string[];
 }
 
@@ -43,7 +43,7 @@ const ARCHS = ["x86_64", "aarch64", "riscv64", "ppc64le", "s390x"] as const;
 const CPU_WORD = /^[A-Za-z0-9][A-Za-z0-9._+-]{0,63}$/;
 const MIN_MEMORY_MIB = 16;
 const MAX_CMDLINE = 2_048;
-const MAX_DISK_BYTES = 2 ** 50;
+export const MAX_DISK_BYTES = 2 ** 50;
 const MAX_PRIORITY = 1_000;
 const TARGET_PREFIX: Record<DiskDefinition["bus"], string> = { virtio: "vd", sata: "sd", scsi: "sd", ide: "hd" };
 

@@ -3,22 +3,26 @@ import { invalid, RoostError } from "../base/errors.ts";
 import { formatIp, parseIp } from "../model/network/address.ts";
 import { bridgeOf } from "../model/network/bridge.ts";
 import { ipOfMac, macOf, type Network, rangeOf, subnetOf, whyNotLeased } from "../model/network/network.ts";
+import { vdcOf } from "../model/vdc.ts";
 import { definitionsOf, type NicDefinition, type Vm, type VmDefinition } from "../model/vm.ts";
 import type { Transaction } from "./transaction.ts";
 
 /** The VM's definition with an address and a MAC address for each of its NICs on a virtual network. What the definition names already is kept. */
 export function withLeases(tx: Transaction, vmId: string, definition: VmDefinition): VmDefinition {
   if (definition.nics.every(({ network }) => network === undefined)) return definition;
-  return { ...definition, nics: definition.nics.map((nic, i) => lease(tx, vmId, nic, `nics[${i}]`)) };
+  return { ...definition, nics: definition.nics.map((nic, i) => lease(tx, { vmId, vdc: vdcOf(definition) }, nic, `nics[${i}]`)) };
 }
 
 /** For a VM that gave its addresses back: the same ones where they are free, others where not. */
 export function withLeasesAgain(tx: Transaction, vmId: string, definition: VmDefinition): VmDefinition {
   const nics = definition.nics.map((nic): NicDefinition => {
-    if (nic.network === undefined || nic.ip === undefined || tx.get("leases", nic.ip) === undefined) return nic;
+    const network = tx.get("networks", tx.state.networkIdByName.get(nic.network ?? "") ?? "");
     const { ip, ...rest } = nic;
-    const listed = listedMac(tx.get("networks", tx.state.networkIdByName.get(nic.network) ?? ""), ip);
-    return { ...rest, mac: nic.mac === (listed ?? macOf(ip)) ? "" : nic.mac };
+    if (network === undefined || ip === undefined) return nic;
+    // The network may have been changed meanwhile.
+    if (whyNotLeased(network, ip) !== null || whyNotMac(network, ip, nic.mac) !== null) return { ...rest, mac: "" };
+    if (tx.get("leases", ip) === undefined) return nic;
+    return { ...rest, mac: nic.mac === (listedMac(network, ip) ?? macOf(ip)) ? "" : nic.mac };
   });
   return withLeases(tx, vmId, { ...definition, nics });
 }
@@ -30,7 +34,7 @@ export function withOwnLeases(tx: Transaction, vmId: string, definition: VmDefin
     const held = tx.get("leases", nic.ip ?? "");
     const network = tx.get("networks", held?.networkId ?? "");
     const isSame = held?.vmId === vmId && network?.name === nic.network && (nic.mac === "" || nic.mac === held.mac);
-    if (!isSame || network === undefined || kept.has(held.ip)) return lease(tx, vmId, nic, `nics[${i}]`);
+    if (!isSame || network === undefined || kept.has(held.ip)) return lease(tx, { vmId, vdc: vdcOf(definition) }, nic, `nics[${i}]`);
     kept.add(held.ip);
     return { ...nic, mac: held.mac, bridge: bridgeOf(network) };
   });
@@ -44,19 +48,19 @@ export function releaseLeases(tx: Transaction, vm: Vm, kept: readonly VmDefiniti
     if (!named.has(ip) && tx.get("leases", ip)?.vmId === vm.id) tx.put("leases", ip, null);
 }
 
-function lease(tx: Transaction, vmId: string, nic: NicDefinition, field: string): NicDefinition {
+function lease(tx: Transaction, { vmId, vdc }: { vmId: string; vdc: string }, nic: NicDefinition, field: string): NicDefinition {
   if (nic.network === undefined) return nic;
   const network = tx.get("networks", tx.state.networkIdByName.get(nic.network) ?? "");
   if (network === undefined) throw invalid(`${field}.network`, `no network is named ${nic.network}`, "`roost network list` shows them");
   const asked = nic.ip ?? network.fixed?.find(({ mac }) => mac === nic.mac)?.ip;
-  const ip = asked === undefined ? freeIn(tx, network, nic.mac) : requireFree(tx, network, asked, `${field}.ip`);
+  const ip = asked === undefined ? freeIn(tx, network, nic.mac) : requireFree(tx, network, asked, { field: `${field}.ip`, vdc });
   const mac = nic.mac === "" ? (listedMac(network, ip) ?? macOf(ip)) : nic.mac;
   const why = whyNotMac(network, ip, mac);
   if (why !== null) throw invalid(`${field}.mac`, why, "leave mac out to get the right one");
   const same =
     tx.state.leases.withMac(network.id, mac) ?? tx.written("leases").find((row) => row.networkId === network.id && row.mac === mac);
   if (same !== undefined)
-    throw invalid(`${field}.mac`, `${mac} is the address of vm ${nameOf(tx, same.vmId)} already`, "leave mac out to get another");
+    throw invalid(`${field}.mac`, `${mac} is the address of ${holderText(tx, same.vmId, vdc)} already`, "leave mac out to get another");
   tx.put("leases", ip, { ip, mac, networkId: network.id, vmId });
   return { ...nic, ip, mac, bridge: bridgeOf(network) };
 }
@@ -97,15 +101,17 @@ function freeIn(tx: Transaction, network: Network, mac: string): string {
   );
 }
 
-function requireFree(tx: Transaction, network: Network, ip: string, field: string): string {
+function requireFree(tx: Transaction, network: Network, ip: string, { field, vdc }: { field: string; vdc: string }): string {
   const why = whyNotLeased(network, ip);
   if (why !== null) throw invalid(field, why);
   const holder = tx.get("leases", ip);
   if (holder !== undefined)
-    throw invalid(field, `${ip} is the address of vm ${nameOf(tx, holder.vmId)} already`, "leave ip out to get a free one");
+    throw invalid(field, `${ip} is the address of ${holderText(tx, holder.vmId, vdc)} already`, "leave ip out to get a free one");
   return ip;
 }
 
-function nameOf(tx: Transaction, vmId: string): string {
-  return tx.get("vms", vmId)?.definition.name ?? vmId;
+/** @param vdc of the VM that asks for the address: its people may not know the VMs of other vdcs */
+function holderText(tx: Transaction, vmId: string, vdc: string): string {
+  const definition = tx.get("vms", vmId)?.definition;
+  return definition === undefined || vdcOf(definition) === vdc ? `vm ${definition?.name ?? vmId}` : "another vdc's VM";
 }

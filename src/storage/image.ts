@@ -4,6 +4,7 @@
  */
 import { type FileHandle, open, realpath, stat } from "node:fs/promises";
 import { invalid, RoostError } from "../base/errors.ts";
+import { MAX_DISK_BYTES } from "../model/definition.ts";
 import { errorCode } from "./faults.ts";
 import { type HostFolders, refuseOutOfReach } from "./folders.ts";
 import type { VolumeFormat, VolumeLocation } from "./pool.ts";
@@ -64,13 +65,15 @@ function readQcow2(bytes: Buffer, bytesRead: number): ImageHeader {
   if (bytesRead < 72) return { format: "qcow2", sizeBytes: 0, trouble: "its header is cut short" };
   const version = bytes.readUInt32BE(4);
   const features = version >= 3 && bytesRead >= 80 ? bytes.readBigUInt64BE(72) : 0n;
+  const sizeBytes = Number(bytes.readBigUInt64BE(24));
   let trouble: string | null = null;
   if (version !== 2 && version !== 3) trouble = `its qcow2 version ${version} is unknown`;
   else if (bytes.readBigUInt64BE(8) !== 0n) trouble = "it has a backing file";
   else if (bytes.readUInt32BE(32) !== 0) trouble = "it is encrypted";
   else if ((features & INCOMPATIBLE_DATA_FILE) !== 0n) trouble = "its data is in another file";
   else if ((features & INCOMPATIBLE_CORRUPT) !== 0n) trouble = "it is marked as corrupt";
-  return { format: "qcow2", sizeBytes: Number(bytes.readBigUInt64BE(24)), trouble };
+  else if (sizeBytes > MAX_DISK_BYTES) trouble = "it says that it is larger than 1024TiB";
+  return { format: "qcow2", sizeBytes, trouble };
 }
 
 /**

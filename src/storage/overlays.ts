@@ -19,7 +19,8 @@ export async function newerOverlay(path: string): Promise<string | null> {
   const folder = dirname(path);
   const { mtimeMs } = await stat(path);
   for (const entry of await readdir(folder, { withFileTypes: true })) {
-    if (!entry.isFile() || entry.name.startsWith(".") || MADE_WHOLE.test(entry.name)) continue;
+    // A guest decides how a raw disk begins, and could imitate the header of a snapshot.
+    if (!entry.isFile() || entry.name.startsWith(".") || entry.name.endsWith(".raw") || MADE_WHOLE.test(entry.name)) continue;
     const other = join(folder, entry.name);
     try {
       if (other === path || (await stat(other)).mtimeMs < mtimeMs) continue;

@@ -3,7 +3,7 @@ import type { Clock } from "../base/clock.ts";
 import type { LeaderService } from "../cluster/leadership.ts";
 import type { Store } from "../cluster/store.ts";
 import { settingsOf } from "../model/placement/placement.ts";
-import { usersOf } from "../model/storage/volume.ts";
+import { lentDisksOf, usersOf } from "../model/storage/volume.ts";
 
 /** Most VMs in one command, and most disks at once. The others follow with the next run. */
 const BATCH_MAX = 50;
@@ -17,9 +17,10 @@ export function trashService(store: Store, { clock }: { clock: Clock }): LeaderS
       const view = store.view();
       const keepMs = settingsOf(view)["trash.keepMs"];
       const nowMs = clock.wallMs();
-      const due = [...(view.trash ?? [])].filter(([, { atMs }]) => nowMs - atMs >= keepMs).map(([id]) => id);
-      if (due.length > 0)
-        await store.propose({ type: "trash.purge", vmIds: due.slice(0, BATCH_MAX), expired: true }, { actor: "trash", term });
+      const vmIds: string[] = [];
+      for (const { vm, atMs } of view.trash?.values() ?? [])
+        if (vmIds.length < BATCH_MAX && nowMs - atMs >= keepMs && lentDisksOf(view, vm).length === 0) vmIds.push(vm.id);
+      if (vmIds.length > 0) await store.propose({ type: "trash.purge", vmIds, expired: true }, { actor: "trash", term });
       const disks = [...(view.volumes?.values() ?? [])].filter(
         (volume) => volume.removed !== undefined && nowMs - volume.removed.atMs >= keepMs && volume.state === "ready",
       );

@@ -113,6 +113,29 @@ t.test("apply creates what is missing, changes what differs, and checks all of i
   t.match(await apply(wish), { code: 0, out: "web: is so already\ndb: is so already\n" });
 });
 
+t.test("a file takes no disk away by accident", async (t) => {
+  const cli = await hostWithVm(false);
+  t.teardown(() => cli.close());
+  const { store } = cli.cluster;
+  await store.propose({ type: "pool.create", pool: { id: "p", name: "p", kind: "dir", path: "/p", shared: true } }, { actor: "test" });
+  const apply = (disks: string, ...more: string[]) => {
+    cli.files.set("-", `${WEB}disks: [${disks}]\n`);
+    return cli.run(["vm", "apply", "-f", "-", ...more]);
+  };
+  const targets = () => [...store.view().vms.values()][0]?.definition.disks.map(({ target }) => target);
+  await apply("{pool: p, size: 1GiB}, {pool: p, size: 2GiB}, {pool: p, size: 3GiB}");
+  t.match(await apply("{pool: p, size: 1GiB}, {pool: p, size: 3GiB}", "--yes"), {
+    code: 2,
+    err: /disks\[1\].target: expected which disk this is: as vdb it would take vdc away/,
+  });
+  const older = "{pool: p, size: 1GiB, target: vda}, {pool: p, size: 2GiB, target: vdb}";
+  t.match(await apply(older), { code: 2, err: /vm web loses its disk vdc[^]*--yes/ });
+  t.same(targets(), ["vda", "vdb", "vdc"]);
+  t.match(await apply(older, "--yes"), { code: 0, out: /disks\[vdc\]: removed/ });
+  await cli.run(["vm", "set", "web", "--remove-disk", "vdb", "--add-disk", "2GiB"]);
+  t.same(targets(), ["vda", "vdc"], "the new disk is not the old one");
+});
+
 t.test("texts keep their lines and tabs in set, edit and export", async (t) => {
   const cli = await hostWithVm(false);
   t.teardown(() => cli.close());

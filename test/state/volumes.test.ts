@@ -77,10 +77,13 @@ t.test("a volume that a VM needs is not deleted", async (t) => {
   t.match(log.refused({ type: "volume.delete", volumeId: "vol" }), { reason: /in use by w$/ }, "v has its copy, w uses the file itself");
 });
 
-t.test("a deletion waits for the copies under way, and no start begins meanwhile", async (t) => {
+t.test("a deletion waits for the starts under way, and no start begins meanwhile", async (t) => {
   const log = imported();
   for (const id of ["a", "b"]) {
-    log.create(id, { disks: [fromBase] });
+    log.running(id, "n1", { disks: [fromBase] });
+    log.ok({ type: "vm.desire", vmId: id, action: "force-shutdown", nodeId: null });
+    log.done(id, "power-off");
+    log.ok({ type: "vm.desire", vmId: id, action: "start", nodeId: null });
     log.place(id, "n1");
   }
   const due = (): string[] => [...log.state.tasksDue].map((id) => (log.state.tasks.get(id) as Task).object.id).toSorted();
@@ -151,7 +154,10 @@ t.test("a removed node takes the volumes of its own pools with it, and nobody wa
   made(log);
   log.ok({ type: "volume.import", volume: { ...VOLUME, id: "late", file: "late.raw" }, nodeId: "n3" });
   log.sent("late");
-  log.ok({ type: "node.remove", nodeId: "n3", dead: false, proof: null });
+  log.suspect("n3");
+  const removal = { type: "node.remove", nodeId: "n3", dead: true } as const;
+  t.match(log.refused({ ...removal, proof: null }), { reason: "node n3 has the only copy of volume local/base.raw" });
+  log.ok({ ...removal, proof: { kind: "operator", nodeId: "n3", user: "root" } });
   log.ok({ type: "node.removed", nodeId: "n3" });
   t.same([...log.state.volumes.keys()], []);
   t.same([...log.state.tasksByObject.keys()], []);

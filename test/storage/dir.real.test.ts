@@ -143,7 +143,9 @@ await t.test("images that refer to other files, and foreign formats", async (t) 
   qemuImg("create", "-q", "-f", "vhdx", "disk.vhdx", "1M");
   qemuImg("create", "-q", "-f", "vpc", "disk.vhd", "1M");
   await writeFile(join(path, "short.qcow2"), "QFI\xfb\0\0\0\x03", "latin1");
+  qemuImg("create", "-q", "-f", "qcow2", "-o", "cluster_size=2M", "huge.qcow2", "1E");
   const wrong: [string, RegExp][] = [
+    ["huge.qcow2", /larger than 1024TiB/],
     ["backed.qcow2", /has a backing file/],
     ["split.qcow2", /data is in another file/],
     ["disk.vmdk", /is vmdk, which cannot be used as a disk/],
@@ -173,6 +175,8 @@ await t.test("images that refer to other files, and foreign formats", async (t) 
   // A guest can write any header into its raw disk; the name decides.
   await rename(join(path, "backed.qcow2"), join(path, "vm-1-vda.raw"));
   t.match(await pool.attach("vm-1-vda.raw", { format: null, exclusive: true }), { format: "raw" });
+  qemuImg("create", "-q", "-f", "qcow2", "-b", "plain.img", "-F", "qcow2", "data.raw");
+  t.match(await pool.attach("plain.img", { format: null, exclusive: true }), { format: "qcow2" }, "nor is it a snapshot of another disk");
 });
 
 await t.test("an image in use is seen, raw or qcow2, and left alone", async (t) => {

@@ -8,6 +8,7 @@ import { doneOnce } from "../../model/guest-context.ts";
 import { defaultNetwork, withBridges } from "../../model/network/network.ts";
 import { imageSources } from "../../model/storage/image.ts";
 import { usualPool } from "../../model/storage/pool.ts";
+import { isOwnDisk, lostDisks } from "../../model/storage/written.ts";
 import type { View } from "../../model/view.ts";
 import { definitionsOf, type DiskDefinition, type Vm, type VmDefinition } from "../../model/vm.ts";
 import { whatIfChanged } from "../../placing/what-if.ts";
@@ -90,12 +91,12 @@ function check(view: View, vm: Vm, said: ReceivedDefinition): VmDefinition {
     view,
     present.disks.map(({ source }) => source),
   );
-  const keptTargets = [...(view.volumes?.values() ?? [])].flatMap(({ id, removed }) =>
-    removed !== undefined && id.startsWith(`${vm.id}-`) ? id.slice(vm.id.length + 1) : [],
-  );
+  const keptTargets = [...(view.volumes?.values() ?? [])]
+    .flatMap(({ id, vmId }) => (vmId === null && id.startsWith(`${vm.id}-`) ? id.slice(vm.id.length + 1) : []))
+    .filter((kept) => !present.disks.some(({ target }) => target === kept));
   const asked = withPools(withAddresses(said, present, network), present);
   const checked = checkDefinition(asked, { vmId: vm.id, arch: present.arch, network, images, keptTargets, pool: usualPool(view) });
-  const own = checked.ok ? [] : checked.violations;
+  const own = checked.ok ? unclearDisks(said, present, checked.definition) : checked.violations;
   if (vm.hardware !== undefined)
     for (const field of ["firmware", "tpm"] as const)
       if (said[field] !== "" && said[field] !== false)
@@ -106,6 +107,20 @@ function check(view: View, vm: Vm, said: ReceivedDefinition): VmDefinition {
   const others = faultsInView(view, null)(checked.ok ? checked.definition : checked.partial).filter(({ field }) => !fields.has(field));
   if (!checked.ok || own.length + others.length > 0) throw new RoostError({ kind: "invalid", violations: [...own, ...others] }, NOTHING);
   return withBridges(view, checked.definition);
+}
+
+/**
+ * A disk without a target is known by its place in the list. If the first of two such disks is taken out of a file, the second takes its place, and the
+ * VM would lose the wrong one.
+ */
+function unclearDisks(said: ReceivedDefinition, present: VmDefinition, wanted: VmDefinition): Violation[] {
+  const lost = lostDisks(present.disks, wanted.disks);
+  return wanted.disks.flatMap((disk, i) => {
+    const other = lost.find(({ source }) => isOwnDisk(disk) && source === disk.source);
+    if (other === undefined || said.disks[i]?.target !== "") return [];
+    const message = `expected which disk this is: as ${disk.target} it would take ${other.target} away from the VM (roost vm export shows the targets)`;
+    return [{ field: `disks[${i}].target`, message }];
+  });
 }
 
 /** A disk that names no pool stays in its own. */

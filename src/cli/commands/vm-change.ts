@@ -5,6 +5,7 @@ import { asRoostError, invalid, RoostError, type Violation } from "../../base/er
 import type { CreateVmResponse__Output, Vm__Output } from "../../gen/roost/v1/vm.ts";
 import { changesOf, wantedOf } from "../../base/definition-changes.ts";
 import { type SetOptions, withOptions } from "../../base/definition-options.ts";
+import { confirm } from "../confirm.ts";
 import { type DefinitionFile, parseVmFile, splitField } from "../definition-file.ts";
 import { EXIT, Exit, printError } from "../exit.ts";
 import { type Draft, type Io, paint } from "../io.ts";
@@ -52,9 +53,8 @@ export function addVmChanges(vm: Command, io: Io): void {
     .description("make the VMs of a file as the file says: creates what is missing, and changes what differs")
     .requiredOption("-f, --file <file>", "YAML or JSON (roost help vm-file); - reads standard input")
     .option("--plan", "say what would be done, and do nothing")
-    .action((options: { file: string; plan?: boolean }, command: Command) =>
-      withSession(io, command, (session) => applyFile(session, options.file, options.plan === true)),
-    );
+    .option("-y, --yes", "do not ask before VMs lose disks that the file does not have")
+    .action((options: ApplyOptions, command: Command) => withSession(io, command, (session) => applyFile(session, options)));
 }
 
 async function setVms(session: Session, names: string[], options: SetOptions): Promise<void> {
@@ -238,7 +238,22 @@ function withLines(file: DefinitionFile<DefinitionInput>, name: string, error: u
   return violations === null ? error : located(file, name, violations, NOTHING);
 }
 
-async function applyFile(session: Session, path: string, plan: boolean): Promise<void> {
+interface ApplyOptions {
+  file: string;
+  plan?: boolean;
+  yes?: boolean;
+}
+
+/** A file may be older than a disk. Whoever applies it has not asked for that disk to go. */
+function lossesOf({ before, after }: Changed): string[] {
+  const kept = new Set(wantedOf(after).disks?.map(({ target }) => target));
+  const lost = wantedOf(before).disks?.filter(({ target, clone }) => clone !== false && !kept.has(target)) ?? [];
+  return lost.map(
+    ({ target }) => `vm ${before.name} loses its disk ${target}, which is not in the file; the trash keeps its data for a while`,
+  );
+}
+
+async function applyFile(session: Session, { file: path, plan = false, yes = false }: ApplyOptions): Promise<void> {
   const { io, client, limits } = session;
   const { name, text } = await readInput(session, path);
   const file = await parseVmFile(name, text);
@@ -269,12 +284,18 @@ async function applyFile(session: Session, path: string, plan: boolean): Promise
     missing.map(({ index }) => index),
     async () => planned.created(await create(true)),
   );
+  const losses: string[] = [];
   for (const { definition, index, before } of there)
-    await tryEach([index], async () => planned.changed(await change(session, before, definition, true)));
+    await tryEach([index], async () => {
+      const changed = await change(session, before, definition, true);
+      planned.changed(changed);
+      losses.push(...lossesOf(changed));
+    });
   if (faults.length > 0 || file.faults.length > 0) throw located(file, name, faults, NOTHING);
 
   const names = all.map(({ definition }) => definition.name ?? "");
   if (plan) return await planned.print(names);
+  await confirm(io, losses, "Apply the file?", yes);
   const done = new Results(session, false);
   try {
     done.created(await create(false));

@@ -7,8 +7,7 @@ import { IMAGE_PREFIX } from "../../base/image-name.ts";
 import type { View } from "../view.ts";
 import type { Vm } from "../vm.ts";
 import { roomOf } from "./room.ts";
-import { isOwnDisk } from "./written.ts";
-import { nodesWith, referenceTo, type Volume } from "./volume.ts";
+import { needsSource, nodesWith, referenceTo, type Volume } from "./volume.ts";
 
 /** The copies of each image, by its name. They have the same `POOL/FILE`. */
 export function imagesIn({ volumes }: Pick<View, "volumes">): Map<string, Volume[]> {
@@ -79,14 +78,12 @@ function isLocal(copies: readonly Volume[]): boolean {
 
 /** Images in pools of the nodes' own that the VM needs to start, or to get new disks and CDs while it runs, each with the copy that the node has. */
 export function imagesFor(
-  { volumes }: Pick<View, "volumes">,
+  view: Pick<View, "volumes">,
   images: ReadonlyMap<string, readonly Volume[]>,
-  { id, definition, plugging }: Vm,
+  vm: Vm,
   nodeId: string,
 ): { name: string; here: Volume | undefined }[] {
-  // A disk that was made needs its source no more.
-  const disks = [...definition.disks, ...(plugging?.disks ?? [])];
-  const needed = disks.filter((disk) => !isOwnDisk(disk) || volumes?.get(`${id}-${disk.target}`)?.state === "planned");
+  const needed = [...vm.definition.disks, ...(vm.plugging?.disks ?? [])].filter((disk) => needsSource(view, vm, disk));
   const sources = new Set(needed.map(({ source }) => source));
   return [...images]
     .filter(([, copies]) => isLocal(copies) && copies.some((volume) => sources.has(referenceTo(volume))))

@@ -5,7 +5,7 @@ import type { View } from "../view.ts";
 import { volumeNameOf } from "../doctor.ts";
 import { DEFAULT_VDC, definitionsOf, type DiskDefinition, type Vm } from "../vm.ts";
 import type { Pool } from "./pool.ts";
-import { isOwnDisk } from "./written.ts";
+import { isOwnDisk, isWritten } from "./written.ts";
 
 export interface Volume {
   id: string;
@@ -113,24 +113,50 @@ export function nodeOf(view: Pick<View, "vms" | "trash" | "pools" | "poolIdByNam
   return vm === undefined ? nodeId : (vm.claim?.nodeId ?? vm.homeNodeId);
 }
 
+/** True unless the disk is a copy that certainly was made. A row is `ready` as soon as a node may have made it, so only a guest's use proves it. */
+export function needsSource({ volumes }: Pick<View, "volumes">, vm: Vm, disk: DiskDefinition): boolean {
+  return !isOwnDisk(disk) || !isWritten(vm, disk.target) || volumes?.get(`${vm.id}-${disk.target}`)?.state === "planned";
+}
+
+type Using = Pick<View, "vms" | "trash" | "volumes" | "cluster">;
+
 /** VMs that need the volume, as a disk or boot file, or because they will copy a disk from it. In order of their numbers. */
-export function usersOf(view: Pick<View, "vms" | "trash">, volume: Volume): Vm[] {
+export function usersOf(view: Using, volume: Volume): Vm[] {
   const owner = view.vms.get(volume.vmId ?? "");
-  if (owner !== undefined) return [owner];
+  return owner === undefined ? naming(view, volume) : [owner];
+}
+
+/** Disks of the VM that other VMs need. VMs that were deleted do not count, so that two of them cannot keep each other. */
+export function lentDisksOf(view: Using, vm: Vm): { volume: Volume; users: Vm[] }[] {
+  return vm.definition.disks.flatMap(({ target }) => {
+    const volume = view.volumes?.get(`${vm.id}-${target}`);
+    if (volume?.vmId !== vm.id || volume.state === "planned") return [];
+    const users = naming(view, volume).filter(({ id, desired }) => id !== vm.id && view.vms.has(id) && !desired.deleted);
+    return users.length === 0 ? [] : [{ volume, users }];
+  });
+}
+
+function naming(view: Using, volume: Volume): Vm[] {
   const reference = referenceTo(volume);
-  const needs = (vm: Vm): boolean => {
-    const { definition, nextDefinition, homeNodeId } = vm;
-    if (volume.nodeId !== null && homeNodeId !== null && homeNodeId !== volume.nodeId) return false;
-    if (definitionsOf(vm).some(({ boot }) => boot?.kernel === reference || boot?.initrd === reference)) return true;
-    const isAdded = ({ target }: DiskDefinition): boolean => !definition.disks.some((disk) => disk.target === target);
-    return (
-      definition.disks.some(({ source, clone }) => source === reference && (!clone || homeNodeId === null)) ||
-      nextDefinition?.disks.some((disk) => disk.source === reference && (!disk.clone || isAdded(disk))) === true
+  // Before level 4 a VM could not get disks later.
+  const isNeeded = (vm: Vm, disk: DiskDefinition): boolean =>
+    (view.cluster?.level ?? 1) >= 4 ? needsSource(view, vm, disk) : !disk.clone || vm.homeNodeId === null;
+  // Any node can get an image from the one that has it.
+  const onlyOn = volume.image === undefined ? volume.nodeId : null;
+  const needs = (vm: Vm): boolean =>
+    (onlyOn === null || vm.homeNodeId === null || vm.homeNodeId === onlyOn) &&
+    definitionsOf(vm).some(
+      ({ boot, disks }) =>
+        boot?.kernel === reference || boot?.initrd === reference || disks.some((disk) => disk.source === reference && isNeeded(vm, disk)),
     );
-  };
-  // One in the trash may come back.
-  const trashed = [...(view.trash?.values() ?? [])].map(({ vm }) => vm);
-  return [...view.vms.values(), ...trashed].filter(needs).toSorted((a, b) => a.number - b.number);
+  return withTrashed(view)
+    .filter(needs)
+    .toSorted((a, b) => a.number - b.number);
+}
+
+/** All VMs. One in the trash may come back. */
+export function withTrashed({ vms, trash }: Pick<View, "vms" | "trash">): Vm[] {
+  return [...vms.values(), ...[...(trash?.values() ?? [])].map(({ vm }) => vm)];
 }
 
 /** Nodes that reach the volume's pool now, in order of their peer ids. */

@@ -9,6 +9,11 @@ export function isOwnDisk(disk: Pick<DiskDefinition, "source" | "clone">): boole
   return disk.clone || disk.source === null;
 }
 
+/** Own disks that a VM has before a change and not after it. */
+export function lostDisks(before: readonly DiskDefinition[], after: readonly DiskDefinition[]): DiskDefinition[] {
+  return before.filter((disk) => isOwnDisk(disk) && !after.some(({ target }) => target === disk.target));
+}
+
 export function isWritten(vm: Pick<Vm, "written" | "history">, target: string): boolean {
   // Rows from before level 3 have only their history.
   return vm.written === undefined ? vm.history.some(({ state }) => state === "running") : Object.hasOwn(vm.written, target);

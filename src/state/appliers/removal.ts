@@ -13,7 +13,7 @@ import { forgetNode } from "./policy.ts";
 import { remove as deleteVm } from "../tasks/effects.ts";
 import { isRecoverable, rehomeCleaning } from "./vm-moves.ts";
 import type { Command } from "../commands.ts";
-import { forgetVolumesOf } from "./volume.ts";
+import { forgetVolumesOf, onlyCopiesOn } from "./volume.ts";
 
 /** VMs that a refusal names. */
 const NAMED_MAX = 10;
@@ -60,7 +60,9 @@ function checkAlive(tx: Transaction, node: Node): void {
   }
   const running = tx.vmsOn(node.id);
   const bound = boundTo(tx, node).filter((vm) => vm.claim === null);
-  if (running.length + bound.length === 0) return;
+  if (running.length + bound.length === 0) {
+    return refuseOnlyCopies(tx, node, "another node gets an image by itself if it has room (roost image list); delete what is not needed");
+  }
   const parts = [
     ...(running.length > 0 ? [`holds ${names(running)}`] : []),
     ...(bound.length > 0 ? [`has the only disks of ${names(bound)}`] : []),
@@ -92,6 +94,13 @@ function checkDead(tx: Transaction, node: Node, command: Command<"node.remove">)
       "--confirmed gives them up with the node; the VMs can only be deleted then",
     );
   }
+  refuseOnlyCopies(tx, node, "--confirmed gives that up with the node");
+}
+
+function refuseOnlyCopies(tx: Transaction, node: Node, hint: string): void {
+  const only = tx.hasLevel(4) ? onlyCopiesOn(tx, node.id) : [];
+  if (only.length > 0)
+    throw new RoostError({ kind: "precondition", reason: `node ${node.name} has the only copy of ${someOf(only, NAMED_MAX)}` }, hint);
 }
 
 /** A node that a recover left out may run VMs that this state does not know. So it means nothing that it has no claims here (never-twice.md). */

@@ -17,6 +17,7 @@ import { addVolumes } from "../tasks/vm-volumes.ts";
 import type { Transaction } from "../transaction.ts";
 import { forgetVm } from "./policy.ts";
 import { beginCleaning } from "./vm-moves.ts";
+import { whyDisksStay } from "./volume.ts";
 
 /**
  * When the claim of a deleted VM has ended, for whatever reason, and only its disks are left, it goes into the trash, unless its owner wanted them
@@ -86,12 +87,15 @@ export function undelete(tx: Transaction, { vmId, name }: Command<"vm.undelete">
   return { ids: [vmId] };
 }
 
-/** Deletes the disks for good. With `expired`, VMs that were brought back meanwhile, or that have more time now, are left alone. */
+/** Deletes the disks for good. With `expired`, VMs that were brought back meanwhile, that have more time now, or whose disks others use, are left alone. */
 export function purge(tx: Transaction, { vmIds, expired }: Command<"trash.purge">): CommandResult {
   const taskIds: string[] = [];
   for (const vmId of vmIds) {
     const row = tx.get("trash", vmId);
     if (expired && (row === undefined || tx.atMs - row.atMs < tx.settings["trash.keepMs"])) continue;
+    const refusal = row === undefined ? null : whyDisksStay(tx, row.vm);
+    if (refusal !== null && expired) continue;
+    if (refusal !== null) throw refusal;
     taskIds.push(removeForGood(tx, taken(tx, vmId, "out of the trash").vm).id);
   }
   return { ids: [...vmIds], taskIds };

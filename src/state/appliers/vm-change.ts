@@ -5,8 +5,8 @@ import { formatBytes } from "../../base/units.ts";
 import { differences, takenAtOnce } from "../../model/definition.ts";
 import { checkPlacement, poolsOf } from "../../model/placement/placement.ts";
 import { nvramsOf } from "../../model/storage/nvram.ts";
-import { referenceTo } from "../../model/storage/volume.ts";
-import { isOwnDisk, withKnownWritten } from "../../model/storage/written.ts";
+import { referenceTo, usersOf, type Volume } from "../../model/storage/volume.ts";
+import { isOwnDisk, lostDisks, withKnownWritten } from "../../model/storage/written.ts";
 import { vdcOf } from "../../model/vdc.ts";
 import type { DiskDefinition, Shape, Vm, VmDefinition } from "../../model/vm.ts";
 import type { Command } from "../commands.ts";
@@ -31,6 +31,7 @@ export function change(tx: Transaction, { vmId, definition: asked, revision }: C
   const missing = poolsOf(asked).find((pool) => !tx.state.poolIdByName.has(pool));
   if (missing !== undefined) throw invalid("disks", `no pool is named ${JSON.stringify(missing)}`, "`roost pool list` shows the pools");
   requireDisksKept(tx, vm, asked);
+  requireProtectedKept(vm, asked);
   requireNvramKept(vm, asked);
   const wanted = withOwnLeases(tx, vm.id, asked);
   const changed = differences(vm.nextDefinition ?? vm.definition, wanted);
@@ -88,9 +89,10 @@ function requireDisksKept(tx: Transaction, vm: Vm, wanted: VmDefinition): void {
     const volume = tx.get("volumes", `${vm.id}-${target}`);
     const before = [...vm.definition.disks, ...(vm.plugging?.disks ?? [])].find((disk) => disk.target === target);
     if (before === undefined || !isOwnDisk(before)) {
-      if (volume?.removed === undefined || !isOwnDisk(after)) return [];
-      const message = `${target} is the target of a disk that was removed, and is in the trash: choose another one, or delete ${referenceTo(volume)} first`;
-      return [{ field: `${field}.target`, message }];
+      // Row and file of an own disk are named after its target. The row of a file that only this VM uses goes at once if the VM is off.
+      if (volume === undefined || volume.vmId === vm.id || !isOwnDisk(after) || isFreedAtOnce(tx, vm, wanted, volume)) return [];
+      const whose = volume.removed === undefined ? "which is in use" : "which was removed and is in the trash";
+      return [{ field: `${field}.target`, message: `${target} is kept for ${referenceTo(volume)}, ${whose}: choose another target` }];
     }
     if (vm.claim === null && volume?.state === "planned") return [];
     if (data(after) !== data(before))
@@ -101,6 +103,22 @@ function requireDisksKept(tx: Transaction, vm: Vm, wanted: VmDefinition): void {
     return [{ field: `${field}.size`, message: `expected ${formatBytes(least)} or more: a disk can only grow` }];
   });
   if (faults.length > 0) throw new RoostError({ kind: "invalid", violations: faults }, "nothing was changed");
+}
+
+function isFreedAtOnce(tx: Transaction, vm: Vm, wanted: VmDefinition, volume: Volume): boolean {
+  if (vm.claim !== null || volume.inPlace !== true || wanted.disks.some(({ source }) => source === referenceTo(volume))) return false;
+  return usersOf(tx.state, volume).every(({ id }) => id === vm.id);
+}
+
+/** An old file has neither the protection nor the disks that came later. So the protection counts that the VM has before the change. */
+function requireProtectedKept(vm: Vm, wanted: VmDefinition): void {
+  const { name, disks, protected: isProtected } = vm.nextDefinition ?? vm.definition;
+  const lost = lostDisks(disks, wanted.disks).map(({ target }) => target);
+  if (isProtected !== true || lost.length === 0) return;
+  throw new RoostError(
+    { kind: "precondition", reason: `vm ${name} is protected, and would lose its disk ${lost.join(", ")}` },
+    `nothing was changed; roost vm unprotect ${name} allows it`,
+  );
 }
 
 /** The NVRAM lies beside the first own disk. If that were one in another pool, a running VM could not move, and the next start would find new settings. */

@@ -28,6 +28,7 @@ import { decisionsWith } from "./vm-decisions.ts";
 import { beginCleaning, localPools } from "./vm-moves.ts";
 import { observeIncoming } from "./vm-migration.ts";
 import { observe } from "./vm-report.ts";
+import { whyDisksStay } from "./volume.ts";
 import type { Command } from "../commands.ts";
 
 const ENDS: ReadonlySet<VmAction> = new Set<VmAction>(["shutdown", "force-shutdown", "delete"]);
@@ -158,6 +159,8 @@ function asked(tx: Transaction, vm: Vm, { action, nodeId, keepDisks = false }: C
     case "delete": {
       const keeps = keepDisks && tx.hasLevel(3) && tx.settings["trash.keepMs"] > 0 && isWorthKeeping(vm);
       if (keeps) requirePlaceInTrash(tx);
+      const refusal = keeps ? null : whyDisksStay(tx, vm);
+      if (refusal !== null) throw refusal;
       const desired = { ...vm.desired, power: "off" as const, how: "force" as const, deleted: true };
       const row: Vm = { ...vm, desired: keeps ? { ...desired, keepDisks: true } : desired };
       tx.putVm(row);

@@ -4,9 +4,20 @@ import { someOf } from "../../base/some-of.ts";
 import { isAnswering } from "../../model/node.ts";
 import type { Pool } from "../../model/storage/pool.ts";
 import { imagesIn, refuseTaken } from "../../model/storage/image.ts";
-import { capturedFrom, nodeOf, nodesWith, referenceTo, sourceText, usersOf, type Volume } from "../../model/storage/volume.ts";
+import {
+  capturedFrom,
+  lentDisksOf,
+  nodeOf,
+  nodesWith,
+  referenceTo,
+  sourceText,
+  usersOf,
+  type Volume,
+  withTrashed,
+} from "../../model/storage/volume.ts";
 import type { Use } from "../../model/task/task.ts";
-import type { Vm } from "../../model/vm.ts";
+import { vdcOf } from "../../model/vdc.ts";
+import { DEFAULT_VDC, definitionsOf, type Vm, type VmDefinition } from "../../model/vm.ts";
 import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
 import { change, enqueue } from "../tasks/queue.ts";
@@ -22,6 +33,7 @@ export function importFile(tx: Transaction, { volume, nodeId }: Command<"volume.
       "roost pool list says why",
     );
   if (volume.image !== undefined) refuseTaken(tx.state, volume.image);
+  if (volume.image !== undefined && volume.vdc !== DEFAULT_VDC) refuseNamedByOthers(tx, reference, volume.vdc);
   const from = capturedFrom(volume.source);
   const { sizeBytes = null, uses = [] } = from === null ? {} : capture(tx, from.reference, nodeId);
   const place = pool.shared ? null : nodeId;
@@ -36,6 +48,14 @@ export function importFile(tx: Transaction, { volume, nodeId }: Command<"volume.
     `copy of ${sourceText(volume.source)} on ${node.name}`,
     uses,
   );
+}
+
+/** A VM goes on naming an image that is gone. If a tenant made one of that name, the VM could read his data, or boot what he has put there. */
+function refuseNamedByOthers(tx: Transaction, reference: string, vdc: string): void {
+  const names = ({ boot, disks }: VmDefinition): boolean =>
+    [boot?.kernel, boot?.initrd, ...disks.map(({ source }) => source)].includes(reference);
+  if (withTrashed(tx.state).some((vm) => vdcOf(vm.definition) !== vdc && definitionsOf(vm).some(names)))
+    throw new RoostError({ kind: "precondition", reason: `VMs of another vdc name ${reference} as a source` }, "choose another name");
 }
 
 /**
@@ -123,7 +143,7 @@ export function removeImage(tx: Transaction, { name }: Command<"image.delete">):
 }
 
 function removeOne(tx: Transaction, volume: Volume): CommandResult {
-  const what = volume.image === undefined ? `volume ${referenceTo(volume)}` : `image ${volume.image}`;
+  const what = textOf(volume);
   if (volume.vmId !== null) {
     const trashed = tx.get("trash", volume.vmId)?.vm.definition.name;
     if (trashed !== undefined)
@@ -154,6 +174,32 @@ function removeOne(tx: Transaction, volume: Volume): CommandResult {
   tx.put("volumes", row.id, row);
   const task = enqueue(tx, { action: "delete-volume", volume: row, cause: "asked", targetNodeId });
   return { ids: [row.id], taskIds: [task.id] };
+}
+
+/** The refusal to delete the VM's disks, if another VM needs one of them; else null. */
+export function whyDisksStay(tx: Transaction, vm: Vm): RoostError | null {
+  if (!tx.hasLevel(4)) return null;
+  const [lent] = lentDisksOf(tx.state, vm);
+  if (lent === undefined) return null;
+  const names = someOf(lent.users.map(({ definition }) => definition.name));
+  return new RoostError(
+    { kind: "precondition", reason: `${referenceTo(lent.volume)}, a disk of vm ${vm.definition.name}, is in use by ${names}` },
+    "take it out of these VMs first: roost vm set VM --remove-disk DISK",
+  );
+}
+
+/** What only this node has, beside the disks of VMs and the trash, for people. */
+export function onlyCopiesOn(tx: Transaction, nodeId: string): string[] {
+  const isKept = ({ state, nodeId: place }: Volume): boolean =>
+    state === "ready" && place !== nodeId && tx.get("nodes", place ?? "")?.removing === undefined;
+  return tx
+    .rows("volumes", (volume) => volume.nodeId === nodeId && volume.state === "ready" && volume.removed === undefined)
+    .filter((volume) => !tx.state.volumes.named(referenceTo(volume)).some(isKept))
+    .map(textOf);
+}
+
+function textOf(volume: Volume): string {
+  return volume.image === undefined ? `volume ${referenceTo(volume)}` : `image ${volume.image}`;
 }
 
 function poolOf(tx: Transaction, { pool: name }: Pick<Volume, "pool">): Pool {
