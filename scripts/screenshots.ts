@@ -5,21 +5,17 @@
  *   node scripts/screenshots.ts FOLDER                  every page, 1440 px wide and light, 390 px wide and dark
  *   node scripts/screenshots.ts FOLDER /vms '/vms/db2?tab=where'   only these
  *   node scripts/screenshots.ts FOLDER --swap           wide and dark, narrow and light
+ *   node scripts/screenshots.ts FOLDER --broken         another cluster: also --empty, --large, --alone (test/support/scenes.ts)
  *   npm run pictures                                    those of the README
  */
 import "../test/support/own-network.ts";
 import { mkdirSync } from "node:fs";
 import { join } from "node:path";
 import { site } from "../test/support/browser.ts";
-import { furnish } from "../test/support/furnished.ts";
-import { livingCluster } from "../test/support/living.ts";
+import { nodeOfVm, SCENES } from "../test/support/scenes.ts";
 
-const GIB = 1024;
-const NODE_GIB = 22.5;
-/** Names with GiB. */
-const VMS =
-  "db1 8, build1 6, metrics 5, git 4, api1 4, queue 3, web1 2, dns2 0.5, api3 4, cache2 4, web3 2, ldap1 1, ldap2 1, " +
-  "dns1 0.5, vpn 1, db2 8, build2 6, logs 6, api2 4, cache1 4, mail 4, web2 2, wiki 2";
+/** Some parts appear when they are read, and nothing says before that they will. */
+const DRAWN_MS = 300;
 const PAGES = [
   "/",
   "/vms",
@@ -58,23 +54,21 @@ if (folder === undefined) throw new Error("say into which folder: node scripts/s
 mkdirSync(folder, { recursive: true });
 
 const ends: (() => unknown)[] = [];
-const cluster = await livingCluster(5, NODE_GIB * GIB + 256);
-const sizes = VMS.split(", ").map((vm) => vm.split(" ") as [name: string, gib: string]);
-await cluster.create(Object.fromEntries(sizes.map(([name, gib]) => [name, Number(gib) * GIB])));
-await cluster.create({ reports: 20 * GIB });
-await furnish(cluster);
+const scene = (Object.keys(SCENES) as (keyof typeof SCENES)[]).find((name) => words.includes(`--${name}`)) ?? "usual";
+const cluster = await SCENES[scene]();
 let hasDied = false;
 const web = await site({ teardown: (end) => void ends.unshift(end as () => unknown) }, cluster);
 for (const look of looks) {
   const { page, complaints } = await web.open(look);
   for (const path of asked.length > 0 ? asked : PAGES) {
     // The other pages show a cluster that is whole.
-    if (path === "/failovers" && !hasDied)
-      await cluster.die([...cluster.store.state.vms.values()].find((vm) => vm.definition.name === "wiki")!.claim!.nodeId);
+    if (path === "/failovers" && !hasDied && scene === "usual") await cluster.die(nodeOfVm(cluster, "wiki"));
     hasDied ||= path === "/failovers";
     await page.goto(web.origin + path);
     await page.waitForSelector("main h1");
-    await page.waitForSelector("text=Live");
+    // The design's pictures have this font. Without it, the system's font stays.
+    if (words.includes("--inter")) await page.evaluate("document.documentElement.style.setProperty('--font', 'Inter, system-ui')");
+    await page.waitForSelector(scene === "alone" ? "text=s old" : "text=Live");
     await page
       .locator("[aria-busy]")
       .first()
@@ -84,6 +78,7 @@ for (const look of looks) {
       folder,
       `${path.replaceAll(/\W+/g, "-").replaceAll(/^-|-$/g, "") || "overview"}-${look.width === 390 ? "phone" : "wide"}.png`,
     );
+    await page.waitForTimeout(DRAWN_MS);
     await page.screenshot({ path: file });
     process.stdout.write(`${file}\n`);
   }

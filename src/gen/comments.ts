@@ -119,6 +119,7 @@ export const comments: Readonly<Record<string, string>> = {
   "CpuPinning.numa": "one: all, and the memory, of one NUMA node; any (or empty): wherever they are free.",
   "CreateConsoleTicketRequest.after": "Serial: the last bytes that the caller has got, if he has lost his connection.",
   "CreateConsoleTicketRequest.kind": "serial or vnc.",
+  "CreateConsoleTicketRequest.last": "Serial: end with the last output that there is now.",
   "CreateConsoleTicketRequest.vm": "Name, id or unique prefix of an id.",
   "CreateNetworkRequest.base": "VMs get the addresses from the one after it on: 10.20.0.0 with size 250 gives 10.20.0.1 to 10.20.0.250. Empty takes a free range of 64000.",
   "CreateNetworkRequest.dns": "Up to three. On a LAN the VMs ask them; empty: the gateway. Elsewhere the nodes ask them for the VMs; empty: those of the host.",

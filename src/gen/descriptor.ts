@@ -73,7 +73,7 @@ const json: unknown = { "nested": {
    "Cpu": {"fields":{"model":{"type":"string","id":1},"features":{"rule":"repeated","type":"string","id":2}}},
    "CpuPinning": {"fields":{"numa":{"type":"string","id":1}}},
    "CpuTopology": {"fields":{"sockets":{"type":"int32","id":1},"coresPerSocket":{"type":"int32","id":2},"threadsPerCore":{"type":"int32","id":3},"numa":{"rule":"repeated","type":"NumaNode","id":4}}},
-   "CreateConsoleTicketRequest": {"fields":{"vm":{"type":"string","id":1},"kind":{"type":"string","id":2},"after":{"type":"bytes","id":3}}},
+   "CreateConsoleTicketRequest": {"fields":{"vm":{"type":"string","id":1},"kind":{"type":"string","id":2},"after":{"type":"bytes","id":3},"last":{"type":"bool","id":4}}},
    "CreateConsoleTicketResponse": {"fields":{"ticket":{"type":"string","id":1},"endsAtMs":{"type":"int64","id":2}}},
    "CreateLoginLinkRequest": {"fields":{}},
    "CreateLoginLinkResponse": {"fields":{"url":{"type":"string","id":1},"endsAtMs":{"type":"int64","id":2}}},

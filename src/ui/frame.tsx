@@ -163,7 +163,9 @@ function NoQuorum(): JSX.Element | null {
   return (
     <p class="note bad" role="alert">
       <b class="st bad">No majority of the {voters} voters.</b> VMs under HA stand still or have stopped where their node is alone; all
-      others run on. Nothing can be changed until enough voters answer again. What you see is the last known state.
+      others run on. Nothing can be changed until enough voters answer again: bring their hosts or their network back. If they are lost for
+      good, <code>roost cluster recover --help</code> on a node that is left says how to go on without them. What you see is the last known
+      state.
     </p>
   );
 }

@@ -1,7 +1,7 @@
 /** What the loss of a node or a zone would do (HA-16, HA-17): how the page reads it, and how it says it. */
 import type { ForecastHaResponse__Output, GetHaResponse__Output, HaForecast__Output } from "../gen/roost/v1/ha.ts";
 import { nodes, type Reading, useReading } from "./store.ts";
-import { count, inGib, names, seconds } from "./text.ts";
+import { count, inGib, names, seconds, sentence } from "./text.ts";
 
 export type Forecast = HaForecast__Output;
 export type Proof = GetHaResponse__Output;
@@ -86,7 +86,7 @@ export function verdictOfProof(proof: Proof): Verdict {
     ...withoutExpiry.filter(({ todo }) => todo !== "").map(({ node, why }) => `${node}: ${why}`),
     ...unrecoverable.map(({ vm, why }) => `${vm}: ${why}`),
   ];
-  if (why !== undefined) return [`Not ${proof.zones || proof.nodes > 1 ? goal.toLowerCase() : "every node"} can die`, `${why}.`];
+  if (why !== undefined) return [`Not ${proof.zones || proof.nodes > 1 ? goal.toLowerCase() : "every node"} can die`, sentence(why)];
   if (verdict !== "protected")
     return [
       "Not every loss is proven to be safe",

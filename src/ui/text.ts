@@ -34,7 +34,7 @@ export function bytes(size: number): string {
 
 /** What is free, never in MiB so that the numbers of several nodes can be compared: `9.0 GiB`. */
 export function room(mib: number): string {
-  if (mib >= 2 ** 22) return memory(mib);
+  if (mib >= 2 ** 20) return memory(mib);
   return `${(Math.max(0, Math.floor((mib / 1024) * 10)) / 10).toFixed(1)} GiB`;
 }
 
@@ -73,6 +73,11 @@ export function figure(n: number): string {
 /** `1 VM`, `3 VMs`. */
 export function count(n: number, noun: string, plural = `${noun}s`): string {
   return `${figure(n)} ${n === 1 ? noun : plural}`;
+}
+
+/** The cluster's own texts begin with a small letter, and have no full stop. One that begins with a name keeps it as it is. */
+export function sentence(text: string): string {
+  return `${text.replace(/^(if|its?|the|no) /, (word) => word.charAt(0).toUpperCase() + word.slice(1))}${/[.?]$|^$/.test(text) ? "" : "."}`;
 }
 
 /** `a`, `a and b`, `a, b and 4 more`. */

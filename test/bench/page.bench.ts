@@ -7,9 +7,9 @@ import { loadavg } from "node:os";
 import { join } from "node:path";
 import { monitorEventLoopDelay } from "node:perf_hooks";
 import { setTimeout as sleep } from "node:timers/promises";
-import { definition } from "../state/log.ts";
 import { settled, site } from "../support/browser.ts";
 import { livingCluster } from "../support/living.ts";
+import { usualVm } from "../support/scenes.ts";
 
 const [nodes = "1000", count = "10000", pictures] = process.argv.slice(2);
 const BATCH = 500;
@@ -17,13 +17,7 @@ const ROUNDS = 3;
 const CHANGES = { eachSecond: 200, together: 10, forMs: 5_000 };
 
 const cluster = await livingCluster(Number(nodes), 16_384);
-const vms = Array.from({ length: Number(count) }, (_, i) => ({
-  id: cluster.server.newId(),
-  definition: definition(`vm${i}`, { memoryMib: [256, 512, 1_024, 2_048][i % 4]! }),
-  hold: false,
-  nodeId: null,
-  power: "on" as const,
-}));
+const vms = Array.from({ length: Number(count) }, (_, i) => usualVm(cluster, `vm${i}`, 256 * 2 ** (i % 4)));
 for (let i = 0; i < vms.length; i += BATCH) {
   await cluster.store.propose({ type: "vm.create", vms: vms.slice(i, i + BATCH) }, { actor: "bench" });
   await cluster.live();
@@ -104,6 +98,9 @@ const PAGES = {
   waiting: "/vms/large?tab=where",
   "what-if": "/what-if?do=fail n2; drain n3; add 20 vm3",
   failovers: "/failovers",
+  volumes: "/volumes",
+  storage: "/storage",
+  networks: "/networks",
   tasks: "/tasks",
   events: "/events",
   vms: "/vms",

@@ -12,6 +12,7 @@ import { describeImpossible } from "../../src/model/placement/tolerance-text.ts"
 import type { View } from "../../src/model/view.ts";
 import type { Vm } from "../../src/model/vm.ts";
 import { toleranceOf } from "../../src/scheduler/tolerance.ts";
+import { diskIn } from "../state/log.ts";
 import { seenPool, testNode, testPool, testView, testVm } from "../support/world.ts";
 
 const seed = Number(process.env["ROOST_SEED"] ?? 20_260);
@@ -233,6 +234,21 @@ t.test("arithmetic that is one MiB short is no evidence", async (t) => {
     available: 4,
     size: 0,
   });
+});
+
+t.test("the checker takes VMs as alike only if the same nodes may run them", async (t) => {
+  const nodes = ["n1", "n2", "n3"].map((id) =>
+    testNode(id, { memoryMib: 100, pools: [seenPool("local", true), seenPool("own", id === "n1")] }),
+  );
+  const goal = { nodes: 1, zones: false };
+  const room = { kind: "room", losses: { all: [], among: ["n1", "n2", "n3"], more: 1 } } as const;
+  const faults = (changes: Partial<Vm["definition"]>): string[] => {
+    const vms = [testVm("a", { memoryMib: 1 }, { claim: "n1" }), testVm("b", { memoryMib: 1, ...changes }, { claim: "n1" })];
+    return faultsOfProof(testView(nodes, vms, [testPool("own", true)]), { viewIndex: 7, goal, evidence: [room] });
+  };
+  t.same(faults({ description: "another one" }), []);
+  t.match(faults({ disks: [diskIn("own")] }), [/such as b/]);
+  t.match(faults({ nics: [{ bridge: "nowhere", mac: "", model: "virtio" }] }), [/such as b/]);
 });
 
 t.test("a loss that is impossible by slots: enough in all, and not in any place", async (t) => {

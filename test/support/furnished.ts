@@ -4,12 +4,17 @@ import type { Rates } from "../../src/model/usage.ts";
 import type { Vm } from "../../src/model/vm.ts";
 import type { Command } from "../../src/state/commands.ts";
 import { alertService } from "../../src/api/services/alert.ts";
+import { usageService } from "../../src/api/services/usage.ts";
 import { vdcService } from "../../src/api/services/vdc.ts";
 import { vmService } from "../../src/api/services/vm.ts";
 import { definition, diskIn } from "../state/log.ts";
 import type { LivingCluster } from "./living.ts";
 
-/** Waves, so that charts and meters have something to draw. Only the first node answers. */
+const BOOTED = ["Started systemd-logind.service", "Started ssh.service", "Started cloud-final.service", "Reached target multi-user.target"]
+  .map((line) => `[\u001b[32m  OK  \u001b[0m] ${line}.\r\n`)
+  .join("");
+
+/** Waves, so that charts and meters have something to draw. */
 function madeUsage({ store }: LivingCluster): UsageSource {
   const ratesAt = (step: number): Rates => {
     const share = 0.35 + 0.2 * Math.sin(step / 40) + 0.08 * Math.sin(step / 7) + 0.04 * Math.sin(step);
@@ -45,7 +50,31 @@ export async function furnish(cluster: LivingCluster, text = "the people of the 
   await cluster.live();
   await vmService.DeleteVm({ vm: "old", now: false, revision: 0, requestId: "" }, cluster.as());
   await cluster.live();
-  cluster.server.hooks.usage = madeUsage(cluster);
+  const { hooks } = cluster.server;
+  hooks.usage = madeUsage(cluster);
+  hooks.consoles.serial = async function* ({ definition: { name } }) {
+    yield Buffer.from(`${BOOTED}${text}\r\n\r\n${name} login: `);
+  };
+  // The other nodes have measured the same, and their guests have printed the same.
+  const nobody = hooks.nodeClient;
+  hooks.nodeClient = (nodeId, address) => {
+    const client = nobody(nodeId, address);
+    const there = { ...cluster.as({ kind: "node", nodeId }), nodeId };
+    const answers: Record<string, (request: never, context: typeof there) => unknown> = { ...usageService };
+    const call = (service: never, method: never, request: object, limits: never): unknown =>
+      answers[method]?.({ vm: "", node: "", ...request } as never, there) ?? client.call(service, method, request as never, limits);
+    async function* connect(_service: string, _method: string, { first }: { first: { door: { vm: string } } }) {
+      const vm = store.state.vms.get(first.door.vm)!;
+      for await (const data of hooks.consoles.serial(
+        vm,
+        { follow: false, after: Buffer.alloc(0) },
+        (async function* () {})(),
+        there.signal,
+      ))
+        yield { data };
+    }
+    return { ...client, call, connect } as unknown as typeof client;
+  };
   const problem = {
     code: "pool",
     severity: "warning",

@@ -6,6 +6,7 @@ import { definition } from "../state/log.ts";
 import { codesIn, flawsOf, settled, site, type Tab } from "../support/browser.ts";
 import { furnish } from "../support/furnished.ts";
 import { livingCluster } from "../support/living.ts";
+import { SCENES } from "../support/scenes.ts";
 import { shellOn } from "../support/shell.ts";
 
 /** Every page, of things that are there and of things that are not. */
@@ -136,6 +137,40 @@ t.test("the capacity map is one tab stop, in which arrows move", async (t) => {
   t.equal(await page.locator(".map :focus").count(), 0, "Tab leaves it");
 });
 
+t.test("keys walk through rows, choose and open them, and ? lists them", async (t) => {
+  const tab = await web.open();
+  const { page } = tab;
+  await page.keyboard.type("gv");
+  await page.waitForSelector("h1:text-is('VMs')");
+  await page.keyboard.type("jjjkx");
+  await page.waitForSelector("text=1 chosen");
+  t.equal(await page.getAttribute("tbody :checked", "aria-label"), "db1", "reports comes first, because it waits");
+  await page.keyboard.type("?");
+  await page.waitForSelector("dialog[open] dd:text-is('Failover')");
+  t.same(await flawsOf(page), []);
+  await page.keyboard.press("Escape");
+  await page.keyboard.type("fweb1");
+  await page.locator("a:text-is('db1')").waitFor({ state: "detached" });
+  await page.keyboard.press("Enter");
+  await page.keyboard.press("Enter");
+  await page.waitForSelector("h1:text-is('web1')");
+});
+
+t.test("on a phone the list of VMs has room for their names", async (t) => {
+  const tab = await web.open({ width: 390, dark: false });
+  await goTo(tab, "/vms");
+  t.equal(await tab.page.evaluate("[...document.querySelectorAll('.line td')].filter((td) => td.scrollWidth > td.clientWidth).length"), 0);
+});
+
+t.test("a VM's page has the last lines of its guest as plain text, and charts that tell the value under the pointer", async (t) => {
+  const tab = await web.open();
+  await goTo(tab, "/vms/web1");
+  t.match(await tab.page.textContent(".screen"), /^\[  OK  \] Started systemd-logind.service.\n.*<img src=x.*\nweb1 login: $/s);
+  await tab.page.hover(".chart svg");
+  await tab.page.waitForSelector(".chart:last-child :text-matches('^at \\\\d')");
+  t.same(tab.complaints, []);
+});
+
 t.test("the search finds whatever has a name", async (t) => {
   const tab = await web.open();
   const { page } = tab;
@@ -238,6 +273,12 @@ t.test("a node that dies draws its failover, with the times of `roost ha show`",
   await goTo(tab, "/failovers");
   await tab.page.waitForSelector("h1:text-is('No node has died.')");
   const db1 = [...cluster.store.state.vms.values()].find(({ definition: { name } }) => name === "db1")!;
+  await cluster.store.propose(
+    { type: "node.suspect", nodeId: db1.claim!.nodeId, silentMs: 1_500 },
+    { actor: "test", term: cluster.store.term },
+  );
+  await tab.page.waitForSelector(".lanes li:has-text('db1') :text('would start on')");
+  t.match(await tab.page.textContent("h1"), /is silent/);
   await cluster.die(db1.claim!.nodeId);
   await tab.page.waitForSelector("h1:text-matches('^n\\\\d died')");
   const { failover } = cluster.store.state.vms.get(db1.id)!;
@@ -272,4 +313,21 @@ t.test("of 10,000 VMs only those in the window are drawn, and the filter finds o
   await tab.page.locator("a:text-is('many9999')").waitFor({ state: "detached" });
   t.equal(await tab.page.locator("tbody .line").count(), 1);
   t.match(tab.page.url(), /q=many4321/);
+});
+
+t.test("with many nodes, zones and the longest names no page scrolls sideways, and the loss of a zone is drawn", async (t) => {
+  const large = await site(t, await SCENES.large());
+  const long = "w".repeat(62);
+  const paths = [`/vms/x${long}?tab=where`, `/nodes/a${long}`, "/what-if?do=fail zone a", "/?loss=zone b"];
+  for (const look of LOOKS) {
+    const { page, complaints } = await large.open(look);
+    for (const path of paths) {
+      await page.goto(large.origin + path);
+      await settled(page);
+      t.ok(await page.evaluate("document.documentElement.scrollWidth <= innerWidth"), `${path} ${look.width}`);
+    }
+    t.equal(await page.textContent("#room"), "Any one zone can die");
+    t.equal(await page.locator(".map .gone").count(), 16);
+    t.same([...complaints, ...(await flawsOf(page))], []);
+  }
 });

@@ -48,7 +48,10 @@ export const consoleService: ServiceMethods<"ConsoleService", CallContext> = {
     if (identity.kind === "node") return yield* onThisNode(context, vm, { door, typed, signal: context.signal });
     const { name } = vm.definition;
     requireLogin(context, view, vm);
-    noteConnection(context, `${name} (${door.kind === "tcp" ? `port ${door.port}` : door.kind})`);
+    noteConnection(
+      context,
+      `${name} (${door.kind === "tcp" ? `port ${door.port}` : door.kind === "serial" && door.last ? "last output" : door.kind})`,
+    );
     switch (door.kind) {
       case "serial":
         return yield* serial(context, vm.id, door, typed);
@@ -65,7 +68,7 @@ export const consoleService: ServiceMethods<"ConsoleService", CallContext> = {
     }
   },
 
-  async CreateConsoleTicket({ vm: name, kind, after }, context) {
+  async CreateConsoleTicket({ vm: name, kind, after, last }, context) {
     if (kind !== "serial" && kind !== "vnc") throw invalid("kind", `expected serial or vnc, not ${JSON.stringify(kind)}`);
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const vm = findVm(view, name);
@@ -76,7 +79,7 @@ export const consoleService: ServiceMethods<"ConsoleService", CallContext> = {
       // A copy, because a part would keep the whole request in memory.
       after: Buffer.from(after.subarray(-PLACE_BYTES)),
       port: 0,
-      last: false,
+      last,
       waitMs: LONG_MS,
       ticket: "",
       watcher: "",

@@ -10,7 +10,7 @@ import type {
 import { Ask, Deleting } from "../parts/ask.tsx";
 import { Ghost, Refused, State } from "../parts/basics.tsx";
 import { seesCluster, useReading } from "../store.ts";
-import { count, names } from "../text.ts";
+import { count, figure, names } from "../text.ts";
 
 export function Networks(): JSX.Element {
   const { value, refusal } = useReading<ListNetworksResponse__Output>("/networks", ["network", "node", "vm"]).value;
@@ -67,7 +67,7 @@ function Row({ network }: { network: Network__Output }): JSX.Element {
         <div class="soft lo">{kindOf(network)}</div>
       </td>
       <td class="n lo">
-        {network.leased} of {network.size}
+        {figure(network.leased)} of {figure(network.size)}
       </td>
       <td>
         {troubled.length === 0 ? (

@@ -36,7 +36,7 @@ export function NodePage({ name }: { name: string }): JSX.Element {
           {may("admin", null) && <DrainPlan node={node} />}
         </div>
       )}
-      <UsageCharts of={{ node: node.name }} />
+      <UsageCharts of={{ node: node.name }} memoryMib={node.memoryMib} />
       <Foreign node={node} />
       <Machine node={node} />
     </>
@@ -102,14 +102,23 @@ function Head({ node }: { node: Node }): JSX.Element {
           <b class="st wait">{problem}</b>
         </p>
       ))}
-      {node.waits !== "" && <p class="soft">{node.waits}</p>}
+      <Waits node={node} />
       {refused}
     </div>
   );
 }
 
-/** Both fates of a VM stand in the same line. */
-const byVm = (a: { vm: string }, b: { vm: string }): number => inOrder(a.vm, b.vm);
+/** The list of nodes does not have it, because it changes with the time. */
+function Waits({ node }: { node: Node }): JSX.Element | null {
+  const path = node.state === "ready" && node.parkedUntilMs === 0 ? "" : `/nodes/${node.id}?fields=node.waits`;
+  const waits = useReading<GetNodeResponse__Output>(path, [TIME, "node", "fence"]).value.value?.node?.waits ?? "";
+  if (waits === "") return null;
+  return (
+    <p class="note">
+      <b class="st wait">What is waited for:</b> {waits}. {isGone(node) && <a href="/failovers">The failover</a>}
+    </p>
+  );
+}
 
 function Death({ node }: { node: Node }): JSX.Element {
   const { value, refusal } = useForecasts(eachOf(node.name));
@@ -123,20 +132,16 @@ function Death({ node }: { node: Node }): JSX.Element {
       </div>
       <Refused what="Nobody can say." refusal={refusal} />
       {value === null && refusal === null && <Ghost />}
-      {forecast !== undefined && forecast.vms.length > 0 && (
-        <table>
-          <tbody>
-            {forecast.vms.toSorted(byVm).map((fate) => (
-              <Fate key={fate.vm} name={fate.vm}>
-                {fate.fate === "recovers" ? (
-                  <State shape="go">starts on {fate.to}</State>
-                ) : (
-                  <State shape="wait">{fate.why || "stays down"}</State>
-                )}
-              </Fate>
-            ))}
-          </tbody>
-        </table>
+      <Fates all={forecast?.vms ?? []} isBad={({ fate }) => fate !== "recovers"}>
+        {({ fate, to, why }) =>
+          fate === "recovers" ? <State shape="go">starts on {to}</State> : <State shape="wait">{why || "stays down"}</State>
+        }
+      </Fates>
+      {forecast !== undefined && forecast.recovers > 0 && (
+        <p class="soft">
+          No VM starts elsewhere before it is certain that it does not run here any more. That takes {seconds(forecast.proofMs)}.{" "}
+          <a href="/proof">The proof</a>
+        </p>
       )}
     </section>
   );
@@ -145,9 +150,48 @@ function Death({ node }: { node: Node }): JSX.Element {
 function deathText(node: Node, { quorum, vms: all, recovers, budgetMs }: Forecast): string {
   if (!quorum) return `Without ${node.name} there is no majority, and nothing would be recovered.`;
   if (all.length === 0) return "Nothing runs here.";
-  const which =
-    recovers === all.length ? (all.length === 1 ? "Its VM" : `All ${all.length} VMs`) : `${recovers} of ${count(all.length, "VM")}`;
-  return recovers === 0 ? "Its VMs would not run again by themselves." : `${which} would stop, and run again within ${seconds(budgetMs)}.`;
+  if (recovers === 0) return "Its VMs would stop, and not run again by themselves.";
+  const again = `run again within ${seconds(budgetMs)}.`;
+  if (recovers < all.length) return `All ${all.length} VMs would stop, and ${recovers} of them would ${again}`;
+  return `${all.length === 1 ? "Its VM" : `All ${all.length} VMs`} would stop, and ${again}`;
+}
+
+const MOST_FATES = 16;
+
+/** Both fates of a VM stand in the same line. Of many VMs, those with a bad fate come first, and the rest is counted. */
+function Fates<T extends { vm: string }>({
+  all,
+  isBad,
+  children,
+}: {
+  all: readonly T[];
+  isBad: (one: T) => boolean;
+  children: (one: T) => JSX.Element;
+}): JSX.Element | null {
+  const isOpen = useSignal(false);
+  if (all.length === 0) return null;
+  const rank = (one: T): number => Number(all.length > MOST_FATES && !isBad(one));
+  const sorted = all.toSorted((a, b) => rank(a) - rank(b) || inOrder(a.vm, b.vm));
+  return (
+    <>
+      <table>
+        <tbody>
+          {(isOpen.value ? sorted : sorted.slice(0, MOST_FATES)).map((one) => (
+            <Fate key={one.vm} name={one.vm}>
+              {children(one)}
+            </Fate>
+          ))}
+        </tbody>
+      </table>
+      {all.length > MOST_FATES && !isOpen.value && (
+        <div class="acts">
+          <button type="button" onClick={() => (isOpen.value = true)}>
+            Show all {all.length}
+          </button>
+        </div>
+      )}
+    </>
+  );
 }
 
 /** A VM, what would become of it, and its size. */
@@ -192,7 +236,7 @@ function DrainPlan({ node }: { node: Node }): JSX.Element {
         {refused}
         <div class="acts">
           <Action kind="main" role="admin" onClick={() => run("undrain")}>
-            Use {node.name} again
+            <span class="clip">Use {node.name} again</span>
           </Action>
         </div>
       </section>
@@ -208,17 +252,9 @@ function DrainPlan({ node }: { node: Node }): JSX.Element {
       </div>
       <Refused what="Nobody can say." refusal={refusal} />
       {value === null && refusal === null && <Ghost />}
-      {steps.length > 0 && (
-        <table>
-          <tbody>
-            {steps.toSorted(byVm).map((step) => (
-              <Fate key={step.vm} name={step.vm}>
-                <Move step={step} />
-              </Fate>
-            ))}
-          </tbody>
-        </table>
-      )}
+      <Fates all={steps} isBad={(step) => inTheWay.includes(step)}>
+        {(step) => <Move step={step} />}
+      </Fates>
       {couldRestart && (
         <label class="acts">
           <input type="checkbox" checked={allowRestart.value} onChange={() => (allowRestart.value = !allowRestart.value)} />
@@ -228,7 +264,7 @@ function DrainPlan({ node }: { node: Node }): JSX.Element {
       {refused}
       <div class="acts">
         <Action kind="main" role="admin" blocked={value === null ? "the plan is not there yet" : null} onClick={() => run("drain", wish)}>
-          Drain {node.name}
+          <span class="clip">Drain {node.name}</span>
         </Action>
       </div>
       <SameAsCommand texts={[roost(["node", "drain", node.name], wish), curl("POST", `/nodes/${node.name}/drain`, wish)]} />

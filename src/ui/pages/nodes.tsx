@@ -58,7 +58,7 @@ export function NodeList(): JSX.Element {
             label="Nodes"
             kind="nodes"
             items={shown}
-            columns={6 + Number(hasZones) + Number(hasFates)}
+
             head={
               <tr>
                 <th>Node</th>

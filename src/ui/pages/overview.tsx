@@ -12,7 +12,20 @@ import { Ask } from "../parts/ask.tsx";
 import { Ghost, NodeName, State } from "../parts/basics.tsx";
 import { findingKey, FindingLine, problemsOf } from "../parts/finding.tsx";
 import { ENDED, TaskLine } from "../parts/tasks.tsx";
-import { cluster, hasQuorum, nodes, seesCluster, TIME, useReading, vdcOf, type VmRow, vms, wholeVm } from "../store.ts";
+import {
+  cluster,
+  hasQuorum,
+  type Node,
+  nodes,
+  seesCluster,
+  TIME,
+  useReading,
+  vdcOf,
+  type VmRow,
+  vms,
+  vmsByNode,
+  wholeVm,
+} from "../store.ts";
 import { count, figure, moment, names } from "../text.ts";
 import { isWaiting, lookOf, needsSomeone, whyWaiting } from "../vm-state.ts";
 import { Begin } from "./begin.tsx";
@@ -23,7 +36,12 @@ const MOST_TASKS = 4;
 const MOST_OPEN = 20;
 
 const isEmpty = computed(() => vms.value.size === 0);
-const troubled = computed(() => [...vms.value.values()].filter(needsSomeone));
+/** Nodes that do not answer and still have VMs. Each is one thing that needs a hand, however many VMs it has. */
+const silent = computed(() => nodes.value.filter((node) => isGone(node) && node.vms > 0));
+const troubled = computed(() => {
+  const explained = new Set(silent.value.map(({ name }) => name));
+  return [...vms.value.values()].filter((vm) => needsSomeone(vm) && !explained.has(vm.node));
+});
 
 export function Overview(): JSX.Element {
   if (isEmpty.value) return <Begin />;
@@ -45,9 +63,6 @@ function Answer(): JSX.Element {
   const running = all.filter((vm) => lookOf(vm).shape === "run").length;
   const off = all.filter((vm) => vm.desired !== "on" && lookOf(vm).shape === "off").length;
   const [first] = troubled.value;
-  const ready = nodes.value.filter((node) => node.state === "ready");
-  const others = nodes.value.filter((node) => node.state !== "ready");
-  const voters = nodes.value.filter((node) => node.role === "voter" || node.role === "witness").length;
   const sum = hasQuorum.value
     ? running + off === all.length && off > 0
       ? `${count(running, "VM")} run${running === 1 ? "s" : ""}, ${figure(off)} ${off === 1 ? "is" : "are"} off.`
@@ -62,16 +77,25 @@ function Answer(): JSX.Element {
       <h1 aria-live="polite">
         {sum} <GoneNodes /> {first !== undefined && <Trouble vm={first} more={troubled.value.length - 1} />}
       </h1>
-      {seesCluster() && hasQuorum.value && (
-        <p class="soft">
-          {others.length > 0 && `${figure(ready.length)} of `}
-          {count(nodes.value.length, "node")} ready,{" "}
-          {voters === nodes.value.length ? (voters === 1 ? "it votes" : "all vote") : `${voters} of them vote${voters === 1 ? "s" : ""}`}.
-          {others.length > 0 && ` Not ready: ${names(others.map((node) => `${node.name} (${lookOfNode(node).word})`))}.`}
-        </p>
-      )}
+      {seesCluster() && hasQuorum.value && <p class="soft">{nodesText()}</p>}
     </div>
   );
+}
+
+function nodesText(): string {
+  const all = nodes.value;
+  const others = all.filter((node) => node.state !== "ready");
+  const voters = all.filter((node) => node.role === "voter" || node.role === "witness");
+  const answering = voters.filter((node) => !isGone(node)).length;
+  const ready = `${others.length > 0 ? `${figure(all.length - others.length)} of ` : ""}${count(all.length, "node")} ready`;
+  const votes =
+    answering < voters.length
+      ? `${figure(answering)} of ${figure(voters.length)} voters answer`
+      : voters.length === all.length && all.length > 1
+        ? "all vote"
+        : `${voters.length} ${voters.length === 1 ? "votes" : "vote"}`;
+  const rest = others.length === 0 ? "" : ` Not ready: ${names(others.map((node) => `${node.name} (${lookOfNode(node).word})`))}.`;
+  return `${ready}, ${votes}.${rest}`;
 }
 
 function GoneNodes(): JSX.Element | null {
@@ -94,7 +118,8 @@ function Trouble({ vm, more }: { vm: VmRow; more: number }): JSX.Element {
   const isMemory = vm.pendingReasons.some(({ code }) => code === "memory");
   return (
     <>
-      <a href={`/vms/${encodeURIComponent(vm.name)}?tab=where`}>{vm.name}</a> {lookOf(vm).word}
+      <a href={`/vms/${encodeURIComponent(vm.name)}?tab=where`}>{vm.name}</a> {vm.state === "unknown" && "is "}
+      {lookOf(vm).word}
       {isWaiting(vm) && isMemory ? " for memory" : ""}
       {more > 0 && (
         <>
@@ -117,6 +142,8 @@ function Hand(): JSX.Element {
   const causes = [...new Map(errors.map((one) => [JSON.stringify(one.remedies), one])).values()];
   const named = new Set(causes.map(({ about }) => `${about?.kind} ${about?.name}`));
   const others = troubled.value.filter(({ name, node }) => !named.has(`vm ${name}`) && !named.has(`node ${node}`));
+  const gone = silent.value.filter(({ name }) => !named.has(`node ${name}`));
+  const alike = [...Map.groupBy(others, (vm) => `${vm.state} ${whyOf(vm)}`).values()];
   const line = (finding: (typeof problems)[number]): JSX.Element => <FindingLine key={findingKey(finding)} finding={finding} />;
   const findings = [
     ...alarms.map((text) => (
@@ -125,10 +152,11 @@ function Hand(): JSX.Element {
       </li>
     )),
     ...causes.map(line),
-    ...others.slice(0, MOST_FINDINGS).map((vm) => <TroubledVm key={vm.id} vm={vm} />),
+    ...gone.map((node) => <SilentNode key={node.id} node={node} />),
+    ...alike.map((group) => <TroubledVms key={group[0]?.id} group={group} />),
     ...problems.filter((one) => !errors.includes(one)).map(line),
   ];
-  const more = findings.length + Math.max(0, others.length - MOST_FINDINGS) - MOST_FINDINGS;
+  const more = findings.length - MOST_FINDINGS;
   return (
     <section>
       <h2>Needs a hand</h2>
@@ -141,7 +169,7 @@ function Hand(): JSX.Element {
         {findings.slice(0, MOST_FINDINGS)}
         {more > 0 && (
           <li>
-            <a href={others.length > MOST_FINDINGS ? "/vms?q=needs:someone" : "/alerts"}>and {more} more</a>
+            <a href={gone.length + alike.length > MOST_FINDINGS ? "/vms?q=needs:someone" : "/alerts"}>and {more} more</a>
           </li>
         )}
       </ul>
@@ -149,17 +177,50 @@ function Hand(): JSX.Element {
   );
 }
 
-function TroubledVm({ vm }: { vm: VmRow }): JSX.Element {
-  const { shape, word } = lookOf(vm);
+function SilentNode({ node }: { node: Node }): JSX.Element {
+  const here = (vmsByNode.value.get(node.name) ?? []).map(({ name }) => name);
   return (
     <li>
-      <State shape={shape}>{isWaiting(vm) ? `${vm.name} waits for a node` : `${vm.name}: ${word}`}</State>
-      <span class="soft">{isWaiting(vm) ? whyWaiting(vm) : vm.reason}</span>
+      <State shape="bad">{`${node.name} is ${lookOfNode(node).word}, with ${count(node.vms, "VM")}`}</State>
+      <span class="soft">
+        Nobody knows whether {names(here)} still {here.length === 1 ? "runs" : "run"}.
+      </span>
+      <span class="acts">
+        <a class="btn" href="/failovers">
+          Follow the failover
+        </a>
+        <a class="btn" href={`/nodes/${encodeURIComponent(node.name)}`}>
+          <span class="clip">Open {node.name}</span>
+        </a>
+      </span>
+    </li>
+  );
+}
+
+function whyOf(vm: VmRow): string {
+  return isWaiting(vm) ? whyWaiting(vm) : vm.reason;
+}
+
+/** @param group VMs in the same state for the same reason */
+function TroubledVms({ group }: { group: readonly VmRow[] }): JSX.Element | null {
+  const [vm] = group;
+  if (vm === undefined) return null;
+  const { shape, word } = lookOf(vm);
+  const who = names(group.map(({ name }) => name));
+  return (
+    <li>
+      <State shape={shape}>{isWaiting(vm) ? `${who} ${group.length === 1 ? "waits" : "wait"} for a node` : `${who}: ${word}`}</State>
+      <span class="soft">{whyOf(vm)}</span>
       <span class="acts">
         <a class="btn" href={`/vms/${encodeURIComponent(vm.name)}?tab=${isWaiting(vm) ? "where" : "history"}`}>
           Why
         </a>
-        {isWaiting(vm) && (
+        {group.length > 1 && (
+          <a class="btn" href="/vms?q=needs:someone">
+            Show them
+          </a>
+        )}
+        {isWaiting(vm) && group.length === 1 && (
           <Ask vdc={vdcOf(vm)} form={async (forms) => forms.changeVm(await wholeVm(vm))}>
             Change it
           </Ask>

@@ -45,11 +45,21 @@ export function Pools(): JSX.Element {
   );
 }
 
+const MOST_ROWS = 24;
+
 function OnePool({ pool }: { pool: Pool__Output }): JSX.Element {
-  const [first] = pool.nodes;
   // All nodes see the same room of a shared pool.
-  const rows =
-    pool.shared && first !== undefined && pool.nodes.every(({ available }) => available) ? [{ ...first, node: "all nodes" }] : pool.nodes;
+  const working = pool.nodes.filter(({ available }) => available);
+  const [first] = working;
+  const alike =
+    pool.shared && first !== undefined
+      ? [{ ...first, node: working.length === pool.nodes.length ? "all nodes" : "all other nodes" }]
+      : working;
+  const all = [
+    ...pool.nodes.filter(({ available }) => !available),
+    ...(alike.length > MOST_ROWS ? alike.toSorted((a, b) => a.freeBytes - b.freeBytes) : alike),
+  ];
+  const rows = all.slice(0, MOST_ROWS);
   return (
     <section class="stack">
       <div class="head">
@@ -73,6 +83,7 @@ function OnePool({ pool }: { pool: Pool__Output }): JSX.Element {
           ))}
         </tbody>
       </table>
+      {rows.length < all.length && <p class="soft">and {count(all.length - rows.length, "more node")}, none of them with less room</p>}
     </section>
   );
 }

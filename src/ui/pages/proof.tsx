@@ -2,7 +2,7 @@
 import type { ComponentChildren, JSX } from "preact";
 import { type Proof, useProof, verdictOfProof } from "../losses.ts";
 import { Code, Ghost, Refused, State } from "../parts/basics.tsx";
-import { count, duration, inGib, names } from "../text.ts";
+import { count, duration, inGib, names, sentence } from "../text.ts";
 
 const MOST_LINES = 8;
 
@@ -73,7 +73,7 @@ function Conditions({ proof }: { proof: Proof }): JSX.Element {
         holds="There is room for every VM"
         fails={proof.verdict === "unproven" ? "It could not be shown that there is room" : "There would be no room for every VM"}
         faults={[
-          ...proof.impossible.map(({ text }) => `${inGib(text)}.`),
+          ...proof.impossible.map(({ text }) => sentence(inGib(text))),
           ...proof.open.map((loss) => `Not shown for the loss of ${loss}.`),
         ]}
       >

@@ -2,16 +2,33 @@
 import { useSignal } from "@preact/signals";
 import type { JSX } from "preact";
 import { useEffect, useRef } from "preact/hooks";
+import type { ListTasksResponse__Output } from "../../gen/roost/v1/task.ts";
 import { eachOf, useForecasts } from "../losses.ts";
 import { Ask } from "../parts/ask.tsx";
 import { Action, Ghost, NodeName, openTab, Pair, Refused, Since, State, Tabs } from "../parts/basics.tsx";
 import { DefinitionTab } from "../parts/definition-tab.tsx";
 import { useSending } from "../parts/forms.tsx";
+import { LastOutput } from "../parts/last-output.tsx";
+import { TaskLine } from "../parts/tasks.tsx";
 import { UsageCharts } from "../parts/usage-charts.tsx";
 import { Where } from "../parts/where.tsx";
 import { go } from "../place.ts";
-import { concernsVm, hasQuorum, may, seesCluster, useLoading, type Vm, type VmRow, vdcOf, vms, vmsByName, wholeVm } from "../store.ts";
-import { memory, moment, names, seconds } from "../text.ts";
+import {
+  concernsVm,
+  hasQuorum,
+  may,
+  seesCluster,
+  TIME,
+  useLoading,
+  useReading,
+  type Vm,
+  type VmRow,
+  vdcOf,
+  vms,
+  vmsByName,
+  wholeVm,
+} from "../store.ts";
+import { memory, moment, names, seconds, sentence } from "../text.ts";
 import { act, blockedBy, VERBS, type VmVerb } from "../vm-actions.ts";
 import { addressesOf, isWaiting, lookOf, whyWaiting } from "../vm-state.ts";
 
@@ -79,8 +96,8 @@ function Head({ vm }: { vm: Vm }): JSX.Element {
         <div>
           <h1>{vm.name}</h1>
           <p aria-live="polite">
+            {!hasQuorum.value && "Last known: "}
             <State shape={shape}>{word}</State>
-            {!hasQuorum.value && " when last known,"}
             {vm.node !== "" && (
               <>
                 {" "}
@@ -91,9 +108,13 @@ function Head({ vm }: { vm: Vm }): JSX.Element {
           </p>
         </div>
         <div class="acts">
-          {isOn ? button(VERBS.restart) : button(VERBS.start, "main")}
+          {!isOn && button(VERBS.start, "main")}
+          {vm.state === "paused" && button(VERBS.unpause, "main")}
+          <Action kind={isOn && vm.state === "running" ? "main" : undefined} vdc={vdcOf(vm)} onClick={() => openConsole(vm)}>
+            Console
+          </Action>
+          {isOn && button(VERBS.restart)}
           {isOn && button(VERBS.stop)}
-          {vm.state === "paused" ? button(VERBS.unpause) : isOn && button(VERBS.pause)}
           {vm.state === "migrating" ? (
             <Ask form={(forms) => forms.abortMove(vm)}>Give up the move</Ask>
           ) : (
@@ -101,9 +122,6 @@ function Head({ vm }: { vm: Vm }): JSX.Element {
               Move
             </Ask>
           )}
-          <Action vdc={vdcOf(vm)} onClick={() => openConsole(vm)}>
-            Console
-          </Action>
           <Ask vdc={vdcOf(vm)} form={(forms) => forms.changeVm(vm)}>
             Change
           </Ask>
@@ -118,6 +136,14 @@ function Head({ vm }: { vm: Vm }): JSX.Element {
       {isWaiting(vm) && (
         <p class="note">
           <b class="st wait">No node takes it now.</b> {whyWaiting(vm)}
+        </p>
+      )}
+      {shape === "bad" && (
+        <p class="note bad">
+          <b class="st bad">
+            {vm.state === "failed" ? "It has failed, and is not tried again by itself." : "Nobody knows whether it runs."}
+          </b>{" "}
+          {sentence(vm.reason)} {vm.state === "unknown" && seesCluster() && <a href="/failovers">Follow the failover</a>}
         </p>
       )}
       {vm.waitsForRestart.length > 0 && <p class="soft">Changed from its next start on: {names(vm.waitsForRestart, 9)}.</p>}
@@ -136,6 +162,7 @@ function More({ vm, button }: { vm: Vm; button: (verb: VmVerb) => JSX.Element })
   const notRunning = vm.state === "running" ? null : "it does not run";
   return (
     <div class="acts more">
+      {button(VERBS.pause)}
       <Ask vdc={vdcOf(vm)} blocked={blockedBy(vm, { action: "force-shutdown" })} form={(forms) => forms.turnOffVm(vm)}>
         Turn off at once
       </Ask>
@@ -163,48 +190,66 @@ function Summary({ vm }: { vm: Vm }): JSX.Element {
   const { definition } = vm;
   return (
     <div class="stack gap">
-      <IfItsNodeDied vm={vm} />
-      {vm.node !== "" && <UsageCharts of={{ vm: vm.name }} />}
-      <section class="stack">
-        <h2>Details</h2>
-        <dl>
-          <dt>CPUs</dt>
-          <dd>{definition?.cpus}</dd>
-          <dt>Memory</dt>
-          <dd>{memory(definition?.memoryMib ?? 0)}</dd>
-          {definition?.disks.map((disk, i) => (
+      <Going vm={vm} />
+      {vm.state !== "unknown" && <IfItsNodeDied vm={vm} />}
+      <div class="two">
+        <section class="stack">
+          <h2>Details</h2>
+          <dl>
+            <dt>CPUs</dt>
+            <dd>{definition?.cpus}</dd>
+            <dt>Memory</dt>
+            <dd>{memory(definition?.memoryMib ?? 0)}</dd>
+            {definition?.disks.map((disk, i) => (
+              <Pair
+                key={i}
+                name={`${disk.device === "cdrom" ? "CD" : "Disk"} ${disk.target || i + 1}`}
+                value={`${disk.sizeBytes > 0 ? `${memory(disk.sizeBytes / 2 ** 20)} ` : ""}in pool ${disk.pool}${disk.source && `, from ${disk.source}`}`}
+              />
+            ))}
+            {definition?.nics.map((nic, i) => (
+              <Pair key={i} name="Network" value={[nic.network || nic.bridge || "default", nic.ip, nic.mac].filter(Boolean).join(", ")} />
+            ))}
             <Pair
-              key={i}
-              name={`${disk.device === "cdrom" ? "CD" : "Disk"} ${disk.target || i + 1}`}
-              value={`${disk.sizeBytes > 0 ? `${memory(disk.sizeBytes / 2 ** 20)} ` : ""}in pool ${disk.pool}${disk.source && `, from ${disk.source}`}`}
+              name="After a failure"
+              value={vm.underHa ? `runs again elsewhere, priority ${definition?.ha?.priority ?? 0}` : "stays down until its node is back"}
             />
-          ))}
-          {definition?.nics.map((nic, i) => (
-            <Pair key={i} name="Network" value={[nic.network || nic.bridge || "default", nic.ip, nic.mac].filter(Boolean).join(", ")} />
-          ))}
-          <Pair
-            name="After a failure"
-            value={vm.underHa ? `runs again elsewhere, priority ${definition?.ha?.priority ?? 0}` : "stays down until its node is back"}
-          />
-          {vm.policies.length > 0 && <Pair name="Policies" value={names(vm.policies, 9)} />}
-          {Object.keys(definition?.labels ?? {}).length > 0 && (
-            <Pair
-              name="Labels"
-              value={Object.entries(definition?.labels ?? {})
-                .map(([key, value]) => `${key}=${value}`)
-                .join(", ")}
-            />
-          )}
-          {definition?.description && <Pair name="Description" value={definition.description} />}
-          {vm.warnings.length > 0 && <Pair name="Warnings" value={vm.warnings.join("; ")} />}
-        </dl>
-        <div class="acts">
-          <Ask vdc={vdcOf(vm)} form={(forms) => forms.changeDevices(vm)}>
-            Change disks and network cards
-          </Ask>
-        </div>
-      </section>
+            {vm.policies.length > 0 && <Pair name="Policies" value={names(vm.policies, 9)} />}
+            {Object.keys(definition?.labels ?? {}).length > 0 && (
+              <Pair
+                name="Labels"
+                value={Object.entries(definition?.labels ?? {})
+                  .map(([key, value]) => `${key}=${value}`)
+                  .join(", ")}
+              />
+            )}
+            {definition?.description && <Pair name="Description" value={definition.description} />}
+            {vm.warnings.length > 0 && <Pair name="Warnings" value={vm.warnings.join("; ")} />}
+          </dl>
+          <div class="acts">
+            <Ask vdc={vdcOf(vm)} form={(forms) => forms.changeDevices(vm)}>
+              Change disks and network cards
+            </Ask>
+          </div>
+        </section>
+        <LastOutput vm={vm} />
+      </div>
+      {vm.node !== "" && <UsageCharts of={{ vm: vm.name }} memoryMib={definition?.memoryMib ?? 0} />}
     </div>
+  );
+}
+
+/** What is being done with it, and how far that is. Why it waits for a node is said above. */
+function Going({ vm }: { vm: Vm }): JSX.Element | null {
+  const path = vm.tasks.length === 0 || isWaiting(vm) ? "" : `/tasks?vm=${vm.id}&states=open`;
+  const tasks = useReading<ListTasksResponse__Output>(path, [TIME, (event) => concernsVm(event) === vm.id]).value.value?.tasks ?? [];
+  if (tasks.length === 0) return null;
+  return (
+    <ul class="list">
+      {tasks.map((task) => (
+        <TaskLine key={task.id} task={task} />
+      ))}
+    </ul>
   );
 }
 

@@ -24,7 +24,7 @@ const chips = computed(() => {
 /** Ids of the chosen VMs. They stay chosen while another page is open. */
 const chosen = signal<ReadonlySet<string>>(new Set());
 
-/** A VM, or below it the reason why it waits. */
+/** A VM, or below it the reason why it waits or has failed. */
 type Line = { vm: VmRow; isReason: boolean };
 
 /** Each node is asked what its VMs use. So the list shows it only up to this number of nodes. */
@@ -39,7 +39,7 @@ function linesOf(shown: readonly VmRow[]): Line[] {
   const lines: Line[] = [];
   for (const vm of shown) {
     lines.push({ vm, isReason: false });
-    if (isWaiting(vm)) lines.push({ vm, isReason: true });
+    if (isWaiting(vm) || vm.state === "failed") lines.push({ vm, isReason: true });
   }
   return lines;
 }
@@ -85,7 +85,7 @@ export function VmList(): JSX.Element {
             label="VMs"
             kind="vms"
             items={linesOf(shown)}
-            columns={isMeasured ? 9 : 8}
+
             head={
               <tr>
                 <th class="pickcol">
@@ -108,7 +108,7 @@ export function VmList(): JSX.Element {
             }
             row={(line, i) =>
               line.isReason ? (
-                <Reason key={`${line.vm.id} why`} vm={line.vm} columns={isMeasured ? 9 : 8} />
+                <Reason key={`${line.vm.id} why`} vm={line.vm} />
               ) : (
                 <Row key={line.vm.id} vm={line.vm} index={i} load={loads.value === null ? null : loads.value.get(line.vm.id)} />
               )
@@ -198,16 +198,19 @@ function Row({ vm, index, load }: { vm: VmRow; index: number; load: number | und
   );
 }
 
-function Reason({ vm, columns }: { vm: VmRow; columns: number }): JSX.Element {
+function Reason({ vm }: { vm: VmRow }): JSX.Element {
+  const why = isWaiting(vm) ? whyWaiting(vm) : vm.reason;
   return (
     <tr class="why">
       <td />
-      <td colSpan={columns - 1} class="soft">
+      <td class="soft">
         <div class="reason">
-          <span title={whyWaiting(vm)}>{whyWaiting(vm)}</span>
-          {seesCluster() && (
+          <span title={why}>{why}</span>
+          {seesCluster() && isWaiting(vm) && (
             <a href={`/vms/${encodeURIComponent(vm.name)}?tab=where`}>
-              <u>Each node's reason</u>
+              <u>
+                <span class="lo">Each node's </span>reason
+              </u>
             </a>
           )}
         </div>

@@ -25,7 +25,7 @@ function usersOf({ usedBy, vm }: Volume__Output): JSX.Element | string {
 }
 
 export function Volumes(): JSX.Element {
-  const { value, refusal } = useLoading("volumes", ["volume", "task", "vm"], () =>
+  const { value, refusal } = useLoading("volumes", ["volume", "task", "vm.changed", "vm.created", "vm.deleted"], () =>
     readAll("/volumes", (page: ListVolumesResponse__Output) => page.volumes),
   ).value;
   const rows = value?.rows;
@@ -53,11 +53,11 @@ export function Volumes(): JSX.Element {
         keyOf={({ id }) => id}
         textsOf={(volume) => [volume.name, volume.node, volume.vm, volume.vdc, lookOf(volume)[1], ...volume.usedBy]}
         columns={[
-          ["Name", ({ name }) => name, "text"],
+          ["Name", ({ name }) => <span title={name}>{name.replace(/(?<=-[0-9a-f]{8})(-[0-9a-f]{4}){3}-[0-9a-f]{12}/, "…")}</span>, "text"],
           ["VM", usersOf],
           ["State", (volume) => <State shape={lookOf(volume)[0]}>{lookOf(volume)[1]}</State>, "lo"],
           ["Where", ({ node }) => node || "all nodes", "lo"],
-          ["Size", ({ sizeBytes }) => (sizeBytes === 0 ? "–" : bytes(sizeBytes)), "n"],
+          ["Size", ({ sizeBytes }) => (sizeBytes === 0 ? "–" : bytes(sizeBytes)), "n size"],
         ]}
         actions={(volume) =>
           volume.usedBy.length === 0 &&

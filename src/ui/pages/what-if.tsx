@@ -118,7 +118,7 @@ function oneMore(statements: readonly string[], name: string): string[] {
 
 const MOST_NOTES = 6;
 const MOST_WAITING = 12;
-/** From this number of nodes on only those are drawn on which something changes. */
+/** Of more nodes only some are drawn on which something changes. */
 const MANY_NODES = 10;
 
 function Answer({ answer, script }: { answer: WhatIfResponse__Output; script: string }): JSX.Element {
@@ -135,13 +135,10 @@ function Answer({ answer, script }: { answer: WhatIfResponse__Output; script: st
     answer.nodes.filter(({ stateBefore, stateAfter }) => stateBefore !== stateAfter && stateAfter !== "ready").map(({ node }) => node),
   );
   const changed = new Set(answer.steps.flatMap(({ moves }) => moves.flatMap(({ from, to }) => [from, to])).concat([...lost]));
+  const concerned = nodes.value.filter(({ name }) => changed.has(name));
+  const losing = concerned.filter(({ name }) => lost.has(name)).slice(0, MANY_NODES / 2);
   const shown =
-    nodes.value.length < MANY_NODES
-      ? nodes.value
-      : nodes.value
-          .filter(({ name }) => changed.has(name))
-          .sort((a, b) => Number(lost.has(b.name)) - Number(lost.has(a.name)))
-          .slice(0, MANY_NODES);
+    nodes.value.length <= MANY_NODES ? nodes.value : [...losing, ...concerned.filter(({ name }) => !lost.has(name))].slice(0, MANY_NODES);
   const waitsNow = [...vms.value.values()].filter(isWaiting).map(tileOf);
   const waitsThen = answer.stranded.map(({ vm, memoryMib }) => ({ name: vm, mib: memoryMib, isNew: false }));
   const notes = answer.steps.flatMap((step) => step.notes);
@@ -153,7 +150,7 @@ function Answer({ answer, script }: { answer: WhatIfResponse__Output; script: st
       </div>
       {shown.length < nodes.value.length && (
         <p class="soft">
-          {shown.length} of {count(nodes.value.length, "node")} are drawn. Something changes on {[...changed].filter(Boolean).length}.
+          {shown.length} of {count(nodes.value.length, "node")} are drawn. Something changes on {concerned.length}.
         </p>
       )}
       <div class="two">

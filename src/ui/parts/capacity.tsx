@@ -28,16 +28,12 @@ export function CapacityMap({ nodes, vmsOf, kept, loss, children }: CapacityMapP
   const largest = Math.max(1, ...nodes.map(capacityOf));
   const isDense = nodes.length >= DENSE_FROM;
   const shown = drawn(nodes, loss);
+  const scale = sizes({ "--max": largest, "--name": Math.max(5, ...shown.map(({ name }) => name.length)) });
   const list = useRef<HTMLUListElement>(null);
   useArrows(list);
   return (
     <>
-      <ul
-        ref={list}
-        aria-label="Memory of each node. Arrow keys move in it"
-        class={isDense ? "map dense" : "map"}
-        style={sizes({ "--max": largest, "--name": Math.max(5, ...shown.map(({ name }) => name.length)) })}
-      >
+      <ul ref={list} aria-label="Memory of each node. Arrow keys move in it" class={isDense ? "map dense" : "map"} style={scale}>
         {shown.map((node) => {
           const free = Math.max(0, freeOf(node));
           const here = vmsOf.get(node.name) ?? [];
@@ -69,8 +65,13 @@ export function CapacityMap({ nodes, vmsOf, kept, loss, children }: CapacityMapP
             </li>
           );
         })}
-        {children}
+        {!isDense && children}
       </ul>
+      {isDense && (
+        <ul class="map dense" style={scale}>
+          {children}
+        </ul>
+      )}
       {shown.length < nodes.length && (
         <p class="soft">
           {shown.length} of <a href="/nodes">{count(nodes.length, "node")}</a>: those{" "}

@@ -13,13 +13,12 @@ interface RowsProps<Item> {
   row: (item: Item, index: number) => JSX.Element;
   /** The `tr` of the head. */
   head: ComponentChildren;
-  columns: number;
   label: string;
   /** The class that gives the columns their widths. They must not depend on which rows are drawn. */
   kind: string;
 }
 
-export function Rows<Item>({ items, row, head, columns, label, kind }: RowsProps<Item>): JSX.Element {
+export function Rows<Item>({ items, row, head, label, kind }: RowsProps<Item>): JSX.Element {
   const body = useRef<HTMLTableSectionElement>(null);
   const seen = useSignal({ from: 0, to: FIRST, height: 0 });
   const look = (): void => {
@@ -47,18 +46,18 @@ export function Rows<Item>({ items, row, head, columns, label, kind }: RowsProps
     <table class={`rows long ${kind}`} aria-label={label} aria-rowcount={items.length}>
       <thead>{head}</thead>
       <tbody ref={body}>
-        {from > 0 && <Space columns={columns} height={from * height} />}
+        {from > 0 && <Space height={from * height} />}
         {items.slice(from, to).map((item, i) => row(item, from + i))}
-        {to < items.length && <Space columns={columns} height={(items.length - to) * height} />}
+        {to < items.length && <Space height={(items.length - to) * height} />}
       </tbody>
     </table>
   );
 }
 
-function Space({ columns, height }: { columns: number; height: number }): JSX.Element {
+function Space({ height }: { height: number }): JSX.Element {
   return (
     <tr class="space" aria-hidden="true">
-      <td colSpan={columns} style={{ height: `${height}px` }} />
+      <td style={{ height: `${height}px` }} />
     </tr>
   );
 }

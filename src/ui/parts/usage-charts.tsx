@@ -2,9 +2,10 @@
 import { type Signal, useSignal } from "@preact/signals";
 import type { JSX } from "preact";
 import type { GetUsageHistoryResponse__Output, Usage__Output } from "../../gen/roost/v1/usage.ts";
-import { query, refine } from "../place.ts";
+import { query } from "../place.ts";
 import { TIME, useReading } from "../store.ts";
 import { memory, moment } from "../text.ts";
+import { hrefWith } from "./basics.tsx";
 
 const WIDTH = 300;
 const HEIGHT = 72;
@@ -21,9 +22,9 @@ interface Line {
   most?: number;
 }
 
-const LINES: readonly Line[] = [
+const linesOf = (memoryMib: number): Line[] => [
   { title: "CPU", of: (usage) => usage.cpuPercent, text: (value) => `${Math.round(value)} %`, most: 100 },
-  { title: "Memory", of: (usage) => usage.memoryBytes / 2 ** 20, text: memory },
+  { title: "Memory", of: (usage) => usage.memoryBytes / 2 ** 20, text: memory, most: memoryMib },
   { title: "Disk", of: (usage) => usage.diskReadRate + usage.diskWriteRate, text: rate },
   { title: "Network", of: (usage) => usage.netRxRate + usage.netTxRate, text: rate },
 ];
@@ -37,8 +38,9 @@ function rate(bytes: number): string {
 
 const WINDOWS = { hour: 3_600_000, day: 86_400_000 } as const;
 
-export function UsageCharts({ of }: { of: { vm: string } | { node: string } }): JSX.Element | null {
+export function UsageCharts({ of, memoryMib }: { of: { vm: string } | { node: string }; memoryMib: number }): JSX.Element | null {
   const last = query.value.get("last") === "day" ? "day" : "hour";
+  const other = last === "day" ? "hour" : "day";
   const asked = new URLSearchParams({ ...of, windowMs: String(WINDOWS[last]) });
   const { value } = useReading<GetUsageHistoryResponse__Output>(`/usage/history?${asked.toString()}`, [TIME]).value;
   // The time under the pointer. All four show it, so that one sees what happened together.
@@ -49,12 +51,10 @@ export function UsageCharts({ of }: { of: { vm: string } | { node: string } }): 
     <section class="stack">
       <div class="head">
         <h2>The last {last}</h2>
-        <button type="button" class="plain" onClick={() => refine({ last: last === "day" ? "hour" : "day" })}>
-          Show the last {last === "day" ? "hour" : "day"}
-        </button>
+        <a href={hrefWith("last", other)}>Show the last {other}</a>
       </div>
-      <div class="four charts">
-        {!isEmpty && LINES.map((line) => <Chart key={line.title} line={line} history={value} cursorMs={cursorMs} />)}
+      <div class="four">
+        {!isEmpty && linesOf(memoryMib).map((line) => <Chart key={line.title} line={line} history={value} cursorMs={cursorMs} />)}
         {isEmpty && value !== null && <p class="soft">Too little was measured so far.</p>}
       </div>
     </section>
@@ -73,7 +73,7 @@ function Chart({ line, history: { points, stepMs }, cursorMs }: ChartProps): JSX
   const beginMs = first?.atMs ?? 0;
   const lengthMs = Math.max(1, (last?.atMs ?? 0) - beginMs);
   const peak = Math.max(0, ...values.map(({ value }) => value));
-  const most = line.most ?? Math.max(1, peak * HEADROOM);
+  const most = line.most === undefined ? Math.max(1, peak * HEADROOM) : Math.max(1, line.most, peak);
   const xOf = (atMs: number): string => (((atMs - beginMs) / lengthMs) * WIDTH).toFixed(1);
   const path = values
     .map(({ atMs, value }, i) => {

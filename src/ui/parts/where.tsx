@@ -1,8 +1,9 @@
 /** A VM drawn into every node: where it fits, where it sticks out and by how much, why it is where it is, and the smallest change that would do. */
 import type { JSX } from "preact";
 import type { ExplainVmResponse__Output, NodeVerdict__Output, WhyNot__Output } from "../../gen/roost/v1/scheduler.ts";
+import { lookOfNode } from "../node-state.ts";
 import { type Node, nodes, useReading, type VmRow } from "../store.ts";
-import { inGib, memory, moment, room } from "../text.ts";
+import { count, figure, inGib, memory, moment, room } from "../text.ts";
 import { isWaiting } from "../vm-state.ts";
 import { Ghost, Refused } from "./basics.tsx";
 import { RemedyButton } from "./remedy.tsx";
@@ -98,9 +99,20 @@ function Place({ vm, node, answer, verdict }: PlaceProps): JSX.Element {
     verdict?.refusals.map(({ detail }) => withoutNode(detail, node.name))[0] ??
     answer.changes[0]?.text ??
     (answer.exact ? "no change that is known would help" : "a rule keeps it away");
+  const [word, detail] = isHere
+    ? ["here", "now"]
+    : answer.fits
+      ? ["fits", `${room(free)} free`]
+      : node.state !== "ready"
+        ? [lookOfNode(node).word, ""]
+        : shortMib > 0
+          ? ["too full", `${room(free)} free, ${memory(shortMib)} short`]
+          : ["refuses:", inGib(why)];
   return (
     <li>
-      <a href={`/nodes/${encodeURIComponent(node.name)}`}>{node.name}</a>
+      <a class="clip" href={`/nodes/${encodeURIComponent(node.name)}`} title={node.name}>
+        {node.name}
+      </a>
       <div class="bar" style={sizes({ "--of": Math.max(1, capacityOf(node)) })}>
         <span class="busy" style={sizes({ "--m": busy })} />
         <span class={kind} style={sizes({ "--m": size })}>
@@ -108,16 +120,7 @@ function Place({ vm, node, answer, verdict }: PlaceProps): JSX.Element {
         </span>
       </div>
       <span class="verdict">
-        {isHere ? <b>here</b> : answer.fits ? <b>fits</b> : <b>{shortMib > 0 ? "too full" : "no"}</b>}{" "}
-        <span class="soft">
-          {isHere
-            ? "now"
-            : answer.fits
-              ? `${room(free)} free`
-              : shortMib > 0
-                ? `${room(free)} free, ${memory(shortMib)} short`
-                : inGib(why)}
-        </span>
+        <b>{word}</b> <span class="soft">{detail}</span>
       </span>
     </li>
   );
@@ -139,7 +142,8 @@ function Decision({
       <div>
         <h2>{isWaiting(vm) ? "Each node's reason" : `Why it came to ${answer.decision?.node || answer.node}`}</h2>
         <p class="soft">
-          {fitted} of {verdicts.length} nodes fitted{hasScores ? "; the lowest score won" : ""}
+          {figure(fitted)} of {count(verdicts.length, "node")} {isWaiting(vm) ? "fit" : "fitted"}
+          {hasScores ? "; the lowest score won" : ""}
           {isWaiting(vm) || answer.decision === null ? "" : `, ${moment(answer.decision.atMs)}`}.
         </p>
       </div>
@@ -154,7 +158,7 @@ function Decision({
         <tbody>
           {verdicts.slice(0, MOST_NODES).map((verdict) => (
             <tr key={verdict.nodeId}>
-              <td>{verdict.node}</td>
+              <td class="clip">{verdict.node}</td>
               <td>
                 {verdict.chosen ? (
                   <b>chosen</b>

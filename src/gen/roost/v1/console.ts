@@ -15,6 +15,8 @@ export interface CreateConsoleTicketRequest__Output {
   kind: string;
   /** Serial: the last bytes that the caller has got, if he has lost his connection. */
   after: Buffer;
+  /** Serial: end with the last output that there is now. */
+  last: boolean;
 }
 export type CreateConsoleTicketRequest = Sent<CreateConsoleTicketRequest__Output>;
 
