@@ -104,7 +104,17 @@ export async function start(): Promise<void> {
   isLive.subscribe(askCluster);
   setInterval(() => void ((!isLive.value || !hasQuorum.value) && askCluster()), 2 * RETRY_MS);
   const told = (event: Event): void => listeners.forEach((listener) => listener(event));
-  await follow(revision, { told, readAgain: loadAll, loggedOut: logOut });
+  await follow(revision, { told, readAgain, loggedOut: logOut });
+}
+
+/** What pages read beside the signals. */
+const readings = new Set<() => void>();
+
+/** Events were missed, so anything may have changed. */
+async function readAgain(): Promise<number> {
+  const revision = await loadAll();
+  for (const ask of readings) ask();
+  return revision;
 }
 
 /** Tries until the node answers. Returns the revision of what was read; null: the user has to log in. */
@@ -299,12 +309,14 @@ export function useLoading<T>(key: string, kinds: Kinds, load: (left: AbortSigna
       }
     });
     ask();
+    readings.add(ask);
     const timer = kinds.includes(TIME) ? setInterval(() => document.hidden || ask(), TIME_MS) : undefined;
     const stop = listen(
       (event) => void (kinds.some((kind) => (typeof kind === "string" ? event.kind.startsWith(kind) : kind(event))) && ask()),
     );
     return () => {
       left.abort();
+      readings.delete(ask);
       clearInterval(timer);
       stop();
     };

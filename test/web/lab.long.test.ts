@@ -341,10 +341,10 @@ await t.test("a node is drained by keyboard alone", async (t) => {
   const { node } = await cluster.vm("web1");
   await open("/");
   await page.keyboard.type(`/${node}\n`);
-  await byKeys(`button:text-is('Drain ${node}')`);
+  await byKeys(`button:has-text('Drain ${node}')`);
   await sees("It can be switched off.");
   t.not((await cluster.vm("web1")).node, node);
-  await byKeys(`button:text-is('Use ${node} again')`);
+  await byKeys(`button:has-text('Use ${node} again')`);
   await sees("If you drain it");
 });
 
@@ -360,7 +360,7 @@ await t.test("the agent that serves the page is killed: the page says so, and ha
   await page.waitForSelector(".st:text-is('Live')");
   await happens("cut-3");
   await sees("cut-3");
-  t.same(await page.locator("td b").allTextContents(), ["cut-3", "cut-2", "cut-1"]);
+  t.same(await page.locator("td.clip").allTextContents(), ["cut-3", "cut-2", "cut-1"]);
 });
 
 await t.test("without a quorum the page says that first, shows its age, and its buttons say why they do nothing", async (t) => {
