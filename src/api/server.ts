@@ -1,7 +1,7 @@
 /** The API on the network: one set of services behind the local socket, behind the TLS port, and behind other doors such as REST. */
 import { IMMIGRATE_METHOD } from "../agent/migration/wire.ts";
 import { asRoostError, invalid, RoostError } from "../base/errors.ts";
-import { grantsText } from "../model/access/rights.ts";
+import { grantsText, hasRole } from "../model/access/rights.ts";
 import type { Trial } from "../model/trial.ts";
 import { hiddenIn } from "../base/plain-text.ts";
 import { serviceDefinition } from "../base/rpc/rpc.ts";
@@ -41,6 +41,7 @@ import { volumeService } from "./services/volume.ts";
 import { Health, serveHealth, serveReflection } from "./standard.ts";
 import { statusOf } from "./status.ts";
 import { tryOut } from "./trial.ts";
+import { Turns } from "./turns.ts";
 import { storeFor } from "./vdc-scope.ts";
 
 export interface ApiOptions {
@@ -207,7 +208,13 @@ function serverOf(adapter: Adapter<CallContext>, health: Health, callers: Parame
 }
 
 function adapterOf(context: ServerContext, identify: (info: CallInfo) => Identity): Adapter<CallContext> {
+  const turns = new Turns();
   return {
+    inTurn({ identity }, info, begin) {
+      // An admin could stop the node anyway, and benchmarks measure many calls at once.
+      const waits = identity.kind === "user" && !hasRole(identity.grants, "admin", null) && ruleOf(info.path)?.about !== "bench";
+      return waits ? turns.run(identity.name, info, begin) : begin();
+    },
     contextOf(info, request) {
       const identity = identify(info);
       authorize(identity, info.path, context.store.view());

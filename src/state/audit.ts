@@ -12,34 +12,62 @@ import { Table } from "./table.ts";
 /** The level from which on proposals say where the caller is, and changes are kept. */
 export const AUDIT_LEVEL = 4;
 
-export class AuditRows extends Table<AuditRow> {
-  /** Keys, oldest first; those before `first` are gone. */
-  #order: string[] = [];
-  #first = 0;
+/** Keys of rows, oldest first. Rows may go from the middle. */
+class Order {
+  readonly #keys: string[] = [];
   #isSorted = true;
 
+  get size(): number {
+    return this.#keys.length;
+  }
+
+  add(key: string): void {
+    // A checkpoint or database may give them in another order.
+    this.#isSorted &&= key > (this.#keys.at(-1) ?? "");
+    this.#keys.push(key);
+  }
+
+  remove(key: string): void {
+    this.#keys.splice(this.#keys.indexOf(key), 1);
+  }
+
+  at(place: number): string {
+    if (!this.#isSorted) this.#keys.sort();
+    this.#isSorted = true;
+    return this.#keys[place] ?? "";
+  }
+}
+
+/** A user counts together with his tokens. */
+const userOf = (actor: string): string => actor.split("/")[0] ?? actor;
+
+export class AuditRows extends Table<AuditRow> {
+  readonly #all = new Order();
+  readonly #byUser = new Map<string, Order>();
+
   override write(key: string, row: AuditRow | null): void {
-    if (row !== null && !this.has(key)) {
-      // A checkpoint or database may give them in another order.
-      this.#isSorted &&= key > (this.#order.at(-1) ?? "");
-      this.#order.push(key);
+    const before = this.get(key);
+    if (before === undefined && row !== null) {
+      const own = this.#byUser.get(userOf(row.actor)) ?? new Order();
+      this.#byUser.set(userOf(row.actor), own);
+      for (const order of [this.#all, own]) order.add(key);
+    } else if (before !== undefined && row === null) {
+      const own = this.#byUser.get(userOf(before.actor));
+      for (const order of [this.#all, own]) order?.remove(key);
+      if (own?.size === 0) this.#byUser.delete(userOf(before.actor));
     }
     super.write(key, row);
   }
 
   /** @returns undefined if there is none */
   oldest(after = 0): AuditRow | undefined {
-    if (!this.#isSorted) {
-      this.#order.sort();
-      this.#first = 0;
-      this.#isSorted = true;
-    }
-    while (this.#first < this.#order.length && !this.has(this.#order[this.#first] ?? "")) this.#first++;
-    if (this.#first > AUDIT_LIMITS.rows) {
-      this.#order = this.#order.slice(this.#first);
-      this.#first = 0;
-    }
-    return this.get(this.#order[this.#first + after] ?? "");
+    return this.get(this.#all.at(after));
+  }
+
+  /** The row that goes when the log is full and the actor adds one. Whoever has much of the log pushes out only his own rows. */
+  pushedOutBy(actor: string): AuditRow | undefined {
+    const own = this.#byUser.get(userOf(actor));
+    return own !== undefined && own.size >= AUDIT_LIMITS.rowsOfOne ? this.get(own.at(0)) : this.oldest();
   }
 }
 
@@ -69,13 +97,12 @@ export function audited(
       : "",
     refused: outcome.ok ? "" : shortened(describe(outcome.fault)),
   };
-  const changes: RowChange[] = [{ table: "audit", key: eventKey(revision), row }];
-  for (const old of [state.audit.oldest(0), state.audit.oldest(1)]) {
-    if (old === undefined) break;
-    const isTooMany = state.audit.size + 1 - (changes.length - 1) > AUDIT_LIMITS.rows;
-    if (isTooMany || atMs - old.atMs > AUDIT_LIMITS.ageMs) changes.push({ table: "audit", key: eventKey(old.revision), row: null });
-  }
-  return changes;
+  const gone = [state.audit.oldest(0), state.audit.oldest(1)].filter((old) => old !== undefined && atMs - old.atMs > AUDIT_LIMITS.ageMs);
+  if (gone.length === 0 && state.audit.size >= AUDIT_LIMITS.rows) gone.push(state.audit.pushedOutBy(actor));
+  return [
+    { table: "audit", key: eventKey(revision), row },
+    ...gone.flatMap((old): RowChange[] => (old === undefined ? [] : [{ table: "audit", key: eventKey(old.revision), row: null }])),
+  ];
 }
 
 const IDS = ["vmId", "nodeId", "userId", "volumeId", "policyId", "taskId"] as const;

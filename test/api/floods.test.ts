@@ -2,9 +2,10 @@
 import http2 from "node:http2";
 import { once } from "node:events";
 import tap from "tap";
+import { AT_ONCE, Turns } from "../../src/api/turns.ts";
 import { SHARE } from "../../src/base/rpc/shares.ts";
 import { testCluster } from "../support/api.ts";
-import { faultOf, LIMITS, opened, vm } from "../support/users.ts";
+import { create, faultOf, LIMITS, opened, vm } from "../support/users.ts";
 import { webDoor } from "../support/web.ts";
 
 tap.setTimeout(120_000);
@@ -62,6 +63,39 @@ tap.test("the same holds for streams of the web page", async (t) => {
     for (const [answer] of answers) statuses.add((answer as http2.IncomingHttpHeaders)[":status"]);
   }
   t.same([...statuses], [200, 429]);
+});
+
+tap.test("of many calls that a user sends at once only a few are answered before the main thread reads again", async (t) => {
+  const { root, cluster, certified } = await opened(t);
+  await create(root, "alice", "admin");
+  await create(root, "vera", "viewer");
+  const [alice, vera] = [await certified("alice"), await certified("vera")];
+  let [now, most] = [0, 0];
+  const read = cluster.store.read.bind(cluster.store);
+  cluster.store.read = (...asked) => {
+    if (now === 0) setImmediate(() => (now = 0));
+    most = Math.max(most, ++now);
+    return read(...asked);
+  };
+  const mostOf = async (by: typeof root): Promise<number> => {
+    most = 0;
+    await Promise.all(Array.from({ length: 200 }, () => by.call("VmService", "ListVms", {}, LIMITS)));
+    return most;
+  };
+  // A round of this count can have the end of one round of the main thread, and the beginning of the next.
+  t.ok((await mostOf(vera)) <= 2 * AT_ONCE);
+  t.ok((await mostOf(alice)) > 2 * AT_ONCE, "an admin does not wait");
+});
+
+tap.test("calls that wait for something else do not keep the user's next ones, and a call whose caller has left is not done", async (t) => {
+  const turns = new Turns();
+  const stays = new AbortController();
+  const leaves = new AbortController();
+  for (let i = 0; i < AT_ONCE; i++) void turns.run("vera", stays, () => new Promise(() => {}));
+  const left = faultOf(turns.run("vera", leaves, () => Promise.resolve()));
+  leaves.abort();
+  t.match(await left, { kind: "unavailable" });
+  t.equal(await turns.run("vera", stays, () => Promise.resolve("done")), "done");
 });
 
 tap.test("a refusal that all replicas keep does not quote a long name whole", async (t) => {

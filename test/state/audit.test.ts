@@ -57,3 +57,22 @@ t.test("the oldest go when there are too many, or when they are too old, whateve
   t.equal(log.state.audit.size, AUDIT_LIMITS.rows - 1, "two go for one that comes, until none is too old");
   t.end();
 });
+
+t.test("a user who has much of the log pushes out only his own rows, also with his tokens", (t) => {
+  const log = started();
+  const row = { atMs: log.nowMs, from: "socket", action: "a", subject: "", done: "", refused: "" };
+  const first = 5_000_000;
+  const others = AUDIT_LIMITS.rows - AUDIT_LIMITS.rowsOfOne + 1;
+  log.state.index = 6_000_000;
+  for (let i = AUDIT_LIMITS.rows - 1; i >= 0; i--)
+    log.state.write({
+      table: "audit",
+      key: eventKey(first + i),
+      row: { ...row, actor: i < others ? "user:ann" : "user:eve", revision: first + i },
+    });
+  for (const name of ["a", "b", "c"]) log.ok({ type: "subscription.create", owner: "eve", name }, { actor: `user:eve/${name}` });
+  const kept = [0, 1, others, others + 1, others + 2].map((i) => log.state.audit.has(eventKey(first + i)));
+  t.same(kept, [false, true, false, false, true]);
+  t.equal(log.state.audit.size, AUDIT_LIMITS.rows);
+  t.end();
+});

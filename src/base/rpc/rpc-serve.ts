@@ -8,6 +8,8 @@ import { countingParts } from "./request-parts.ts";
 export interface Adapter<C> {
   /** Throws RoostError to refuse the call. */
   contextOf: (info: CallInfo, request: unknown) => C;
+  /** Lets a call with one request wait before it begins. Absent: all begin at once. */
+  inTurn?<T>(context: C, info: CallInfo, begin: () => Promise<T>): Promise<T>;
   /** Called before each further answer of a stream, and each second while both sides send; throws to end it. */
   recheck?(context: C, info: CallInfo): void;
   /** The gRPC status and trailers for a fault. */
@@ -35,6 +37,7 @@ type DuplexFunction<C> = (requests: AsyncIterable<unknown>, context: C) => Async
 
 /** Registers plain functions as methods of a gRPC service. `ServiceMethods` gives callers their types. */
 export function serve<C>(server: Pick<GrpcServer, "add">, definition: grpc.ServiceDefinition, methods: object, adapter: Adapter<C>): void {
+  const inTurn = <T>(context: C, info: CallInfo, begin: () => Promise<T>): Promise<T> => adapter.inTurn?.(context, info, begin) ?? begin();
   for (const [name, method] of Object.entries(definition)) {
     const implementation = (methods as Record<string, unknown>)[name];
     if (typeof implementation !== "function") throw new Error(`no implementation of ${method.path}`);
@@ -56,18 +59,27 @@ export function serve<C>(server: Pick<GrpcServer, "add">, definition: grpc.Servi
         ...codec,
         call(request, info) {
           const context = adapter.contextOf(info, request);
-          return checked(run(request, context), () => adapter.recheck?.(context, info));
+          const turn = (): Promise<void> => inTurn(context, info, () => Promise.resolve());
+          return checked(run(request, context), turn, () => adapter.recheck?.(context, info));
         },
       });
     } else {
       const run = implementation as UnaryFunction<C>;
-      server.add(method.path, { kind: "unary", ...codec, call: (request, info) => run(request, adapter.contextOf(info, request)) });
+      server.add(method.path, {
+        kind: "unary",
+        ...codec,
+        call(request, info) {
+          const context = adapter.contextOf(info, request);
+          return inTurn(context, info, () => run(request, context));
+        },
+      });
     }
   }
 }
 
 /** A stream may last for weeks, and its caller may lose his rights meanwhile. */
-async function* checked(answers: AsyncIterable<unknown>, check: () => void): AsyncGenerator<unknown> {
+async function* checked(answers: AsyncIterable<unknown>, turn: () => Promise<void>, check: () => void): AsyncGenerator<unknown> {
+  await turn();
   for await (const answer of answers) {
     check();
     yield answer;

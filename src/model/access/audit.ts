@@ -21,8 +21,8 @@ export interface AuditRow extends AuditEntry {
   revision: number;
 }
 
-/** The cluster keeps so many changes, and none for longer. Each node keeps them in memory. */
-export const AUDIT_LIMITS = { rows: 10_000, ageMs: 400 * 86_400_000, textLength: 300 } as const;
+/** The cluster keeps so many changes, and none for longer. Each node keeps them in memory. A user with `rowsOfOne` pushes out no rows of others. */
+export const AUDIT_LIMITS = { rows: 10_000, rowsOfOne: 2_500, ageMs: 400 * 86_400_000, textLength: 300 } as const;
 
 export const LOCAL_SOCKET = "socket";
 
