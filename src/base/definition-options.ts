@@ -92,7 +92,7 @@ function changeDevices(plain: Plain, { addDisk = [], removeDisk = [], cdrom, add
 }
 
 function targetAfter(disks: readonly Plain[]): string {
-  const letters = disks.map(({ target }) => String(target).charCodeAt(2));
+  const letters = disks.flatMap(({ target }) => (typeof target === "string" ? target.charCodeAt(2) : []));
   return `vd${String.fromCharCode(Math.max(...letters) + 1)}`;
 }
 

@@ -10,6 +10,7 @@ import { checkPlacement, settingsOf } from "../model/placement/placement.ts";
 import { goalOf } from "../model/placement/tolerance.ts";
 import type { Impossible } from "../model/placement/tolerance.ts";
 import { describeImpossible } from "../model/placement/tolerance-text.ts";
+import { vdcOf } from "../model/vdc.ts";
 import type { View } from "../model/view.ts";
 import type { Vm } from "../model/vm.ts";
 import type { Kept } from "../scheduler/kept.ts";
@@ -191,7 +192,7 @@ class Blame {
             this.#supposed.unplace([{ ...one, nodeId }]);
             return closed;
           });
-    this.#closed.set(this.#kindOf(one.vmId), { vms: [one.vmId], nodes, why: reasonOf(view, why) });
+    this.#closed.set(this.#kindOf(one.vmId), { vms: [one.vmId], nodes, why: reasonOf(view, why, [one]) });
   }
 
   #whyNot(): Impossible | null {
@@ -214,15 +215,18 @@ class Blame {
 }
 
 function untilNextPlan(view: View, placements: readonly PlannedPlacement[], why: Impossible): Reserve {
-  return { vms: placements.map(({ vmId }) => vmId), nodes: readyNodes(view), why: reasonOf(view, why) };
+  return { vms: placements.map(({ vmId }) => vmId), nodes: readyNodes(view), why: reasonOf(view, why, placements) };
 }
 
 function readyNodes(view: View): string[] {
   return [...view.nodes.values()].filter((node) => node.state === "ready").map(({ id }) => id);
 }
 
-function reasonOf(view: View, why: Impossible): string {
-  return `room is kept: ${describeImpossible(view, why)}`;
+/** The people of the waiting VMs read it. They may not know the VMs of other vdcs. */
+function reasonOf(view: View, why: Impossible, waiting: readonly PlannedPlacement[]): string {
+  const vdcOfId = (id: string): string => vdcOf(view.vms.get(id)?.definition ?? {});
+  const mayName = (id: string): boolean => waiting.every(({ vmId }) => vdcOfId(vmId) === vdcOfId(id));
+  return `room is kept: ${describeImpossible(view, why, mayName)}`;
 }
 
 /** Merges entries with the same nodes and the same reason. */

@@ -67,6 +67,15 @@ t.test("another node is taken where one would break it", async (t) => {
   ]);
 });
 
+t.test("the reason why a tenant's VM waits names no VM of another vdc", async (t) => {
+  const { create, run, vm } = await tolerating(2, 1);
+  await create("secret", { memoryMib: 3_072 });
+  await run();
+  await create("web", { memoryMib: 2_048, vdc: "shop", ha: { enabled: false, priority: 0, onQuorumLoss: "stop" } });
+  await run();
+  t.match(vm("web").pendingReasons.at(-1), { detail: /room is kept: if n\d died, another vdc's VM would need 3072 MiB/ });
+});
+
 t.test("recovery and restarts are never held back", async (t) => {
   const { create, run, vm, as, gone } = await tolerating(2, 1);
   await create("a", { memoryMib: 1_024 });

@@ -4,7 +4,7 @@ import { wantedCopies } from "../../src/model/storage/image.ts";
 import type { DiskDefinition, VmDefinition } from "../../src/model/vm.ts";
 import type { Command } from "../../src/state/commands.ts";
 import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
-import { CommandLog, diskIn, pool } from "./log.ts";
+import { CommandLog, definition, diskIn, pool } from "./log.ts";
 
 const DAY_MS = 86_400_000;
 const vda = diskIn("shared");
@@ -137,4 +137,15 @@ t.test("a VM comes back from the trash when its network has lost its address mea
   log.ok({ type: "network.change", networkId: "lan", size: 100 });
   log.ok({ type: "vm.undelete", vmId: "v", name: null });
   t.match(log.vm("v").definition.nics, [{ ip: "10.0.0.1" }]);
+});
+
+t.test("a VM is not adopted again while it is in the trash: when its time there is over, the new one would be deleted", async (t) => {
+  const log = cluster();
+  const vm = { id: "v", definition: definition("old", { disks: [inPlace("shared/old.raw", "vda")] }), hardware: "<domain/>" };
+  const adoption: Command = { type: "vm.create", vms: [{ ...vm, hold: false, nodeId: "n1", power: "off" }] };
+  log.ok(adoption);
+  log.ok(to(log, "v", { disks: [...vm.definition.disks, vdb] }));
+  log.ok(toTrash("v"));
+  t.ok(log.state.trash.has("v"));
+  t.match(log.refused(adoption), { reason: "vm old is in the trash" });
 });

@@ -4,12 +4,14 @@ import type { View } from "../view.ts";
 
 const NAMED_MAX = 3;
 
-/** `if n1 died, 3 VMs (a, b, c) would need 6144 MiB, with 4096 MiB free for them`. */
-export function describeImpossible(view: Pick<View, "nodes" | "vms">, impossible: Impossible): string {
+type MayName = (vmId: string) => boolean;
+
+/** `if n1 died, 3 VMs (a, b, c) would need 6144 MiB, with 4096 MiB free for them`. `mayName` says which VMs the reader may know. */
+export function describeImpossible(view: Pick<View, "nodes" | "vms">, impossible: Impossible, mayName: MayName = () => true): string {
   const { kind, vmIds, resource, needed, available, size } = impossible;
   const loss = `if ${describeLoss(view, impossible)} died`;
   const unit = resource === "cpus" ? "vCPUs" : "MiB";
-  const who = describeVms(view, vmIds);
+  const who = describeVms(view, vmIds, mayName);
   switch (kind) {
     case "node":
       return `${loss}, no node left may run ${who}`;
@@ -30,8 +32,8 @@ export function describeLoss(view: Pick<View, "nodes">, { lost, zone }: { lost: 
   return names.length < 2 ? (names[0] ?? "nothing") : `${names.slice(0, -1).join(", ")} and ${names.at(-1)}`;
 }
 
-function describeVms(view: Pick<View, "vms">, ids: readonly string[]): string {
-  const names = ids.slice(0, NAMED_MAX).map((id) => view.vms.get(id)?.definition.name ?? id);
+function describeVms(view: Pick<View, "vms">, ids: readonly string[], mayName: MayName): string {
+  const names = ids.slice(0, NAMED_MAX).map((id) => (mayName(id) ? (view.vms.get(id)?.definition.name ?? id) : "another vdc's VM"));
   if (ids.length === 1) return names[0]!;
   return `${ids.length} VMs (${[...names, ...(ids.length > NAMED_MAX ? ["…"] : [])].join(", ")})`;
 }

@@ -59,6 +59,10 @@ export function create(tx: Transaction, command: Command<"vm.create">): CommandR
   const taskIds: string[] = [];
   for (const { id, definition: asked, hold, nodeId, power, hardware } of command.vms) {
     if (tx.get("vms", id) !== undefined) throw new RoostError({ kind: "exists", what: "vm", name: id });
+    // An adopted VM brings its id along. When the one in the trash is deleted for good, it would take the new one's row and disks.
+    const trashed = tx.get("trash", id)?.vm.definition.name;
+    if (trashed !== undefined)
+      throw new RoostError({ kind: "precondition", reason: `vm ${trashed} is in the trash` }, `roost vm undelete ${id} brings it back`);
     if (tx.state.vmIdByName.has(asked.name) || names.has(asked.name))
       throw new RoostError({ kind: "exists", what: "vm", name: asked.name });
     if (nodeId !== null) tx.needNode(nodeId);
