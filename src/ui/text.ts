@@ -38,6 +38,11 @@ export function room(mib: number): string {
   return `${(Math.max(0, Math.floor((mib / 1024) * 10)) / 10).toFixed(1)} GiB`;
 }
 
+/** What is missing. It is rounded up as `room` is rounded down, so that both add up to what is needed. */
+export function lack(mib: number): string {
+  return mib < 1024 ? memory(mib) : `${(Math.ceil((mib / 1024) * 10) / 10).toFixed(1)} GiB`;
+}
+
 /** `4.75 s`. */
 export function seconds(ms: number): string {
   return `${Number((ms / 1000).toFixed(2))} s`;

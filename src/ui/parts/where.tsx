@@ -3,7 +3,7 @@ import type { JSX } from "preact";
 import type { ExplainVmResponse__Output, NodeVerdict__Output, WhyNot__Output } from "../../gen/roost/v1/scheduler.ts";
 import { lookOfNode } from "../node-state.ts";
 import { type Node, nodes, useReading, type VmRow } from "../store.ts";
-import { count, figure, inGib, memory, moment, room } from "../text.ts";
+import { count, figure, inGib, lack, moment, room } from "../text.ts";
 import { isWaiting } from "../vm-state.ts";
 import { Ghost, Refused } from "./basics.tsx";
 import { RemedyButton } from "./remedy.tsx";
@@ -106,7 +106,7 @@ function Place({ vm, node, answer, verdict }: PlaceProps): JSX.Element {
       : node.state !== "ready"
         ? [lookOfNode(node).word, ""]
         : shortMib > 0
-          ? ["too full", `${room(free)} free, ${memory(shortMib)} short`]
+          ? ["too full", `${room(free)} free, ${lack(shortMib)} short`]
           : ["refuses:", inGib(why)];
   return (
     <li>
@@ -189,21 +189,19 @@ function Change({ answer }: { answer: WhyNot__Output }): JSX.Element {
         <h2>What would make {answer.node} take it</h2>
         <p class="soft">{answer.exact ? "No smaller change does." : "There may be a smaller change."}</p>
       </div>
-      {[answer, ...answer.alternatives].map(({ changes }, i) => (
-        <ul key={i} class="list">
-          {changes.map(({ text, remedy }, k) => (
-            <li key={text}>
+      <ul class="list">
+        {[answer, ...answer.alternatives].flatMap(({ changes }, i) =>
+          changes.map(({ text, remedy }, k) => (
+            <li key={`${i} ${text}`} class="head">
               <span class={i === 0 ? undefined : "soft"}>
                 {k > 0 ? "And: " : i > 0 && "Or: "}
                 {inGib(text)}
               </span>
-              <span class="acts">
-                <RemedyButton remedy={remedy} />
-              </span>
+              <RemedyButton remedy={remedy} />
             </li>
-          ))}
-        </ul>
-      ))}
+          )),
+        )}
+      </ul>
     </section>
   );
 }
