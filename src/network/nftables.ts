@@ -14,6 +14,12 @@ const FIRST_ASKING_PORT = 32_768;
 const WIREGUARD_BYTES = 80;
 const TCP_IP_BYTES = 40;
 
+/**
+ * The mark of packets that the node itself sends to its VMs behind firewalls, as for `roost vm ssh`. An address would not do, because on a LAN anybody
+ * can send by the node's. The number is "roos" in ASCII.
+ */
+const OWN_MARK = "0x726f6f73";
+
 /** Each family of nftables has tables of its own. */
 export const TABLES = ["bridge roost", "ip roost"] as const;
 
@@ -95,6 +101,7 @@ ${tunnel === undefined ? "" : routed.map(smallerSegments).join("")}    oifname @
 ${closed.map(guestChain).join("")}  # What goes on, or answers, may always come. Not every kernel keeps connections of bridges in mind, so each packet is judged by itself: a TCP
   # connection begins with SYN alone, and answers to UDP go to the ports from which programs ask.
   chain answers {
+    meta mark ${OWN_MARK} accept
     ether type arp accept
     ip frag-off & 0x1fff != 0 accept
     tcp flags & (syn | ack) != syn accept
@@ -140,7 +147,8 @@ function matchOf({ protocol, ports, from }: Passage): string {
 }
 
 /** What the node itself sends, gets and routes. */
-function ipTable({ networks, underlay, tunnel }: NodeNetworks): string {
+function ipTable({ networks, nics, underlay, tunnel }: NodeNetworks): string {
+  const closed = nics.filter(({ allow }) => allow !== null).map(({ ip }) => ip);
   const ids = networks.map((network) => String(vxlanIdOf(network))).join(", ");
   const subnets = networks.filter(({ lan }) => lan === undefined).map(({ subnet }) => subnet);
   const bridges = networks.map((network) => quoted(interfacesOf(network).bridge));
@@ -155,6 +163,11 @@ ${set("owns", "ifname", owns)}
 ${set("bridge_macs", "ether_addr", bridgeMacs)}
 ${set("uplinks", "ifname", uplinks)}
 ${set("nodes", "ipv4_addr", underlay.others)}
+${set("closed", "ipv4_addr", closed)}
+  chain output {
+    type filter hook output priority 300; policy accept;
+    ip daddr @closed meta mark set ${OWN_MARK}
+  }
   chain prerouting {
     type filter hook prerouting priority -300; policy accept;
     # NAT would give a VM's own VXLAN packets the address of this node, which the other nodes believe.

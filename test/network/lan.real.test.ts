@@ -45,6 +45,17 @@ t.test("a network on the hosts' bridge", async (t) => {
     t.match(await site.sh("a", "ip neigh show 10.99.0.1"), "fe:fe:00:00:00:01", "only br0 answers for the node");
   });
 
+  t.test("a firewall keeps out all but the VM's own node", async (t) => {
+    await site.serve(t, "b", 22);
+    log.ok({ type: "firewall.set", firewall: { name: "shut", vms: ["b"], labels: {}, allow: [] } });
+    await site.apply();
+    t.equal(await site.ask("h2", b, 22), "b");
+    t.notOk(await hosts.reaches("h1", b));
+    t.notOk(await hosts.reaches("desk", b));
+    log.ok({ type: "firewall.delete", name: "shut" });
+    await site.apply();
+  });
+
   t.test("each DHCP server has its own clients", async (t) => {
     await site.dnsmasq(t, "lan", ["--dhcp-range=10.99.0.50,10.99.0.50", "--no-ping", "--dhcp-authoritative"]);
     await site.sh(

@@ -114,6 +114,8 @@ t.test("guests on three hosts", async (t) => {
       ["g2", 82, false],
       ["h2", 80, true],
       ["h2", 81, false],
+      // Its own node, by which roost vm ssh comes.
+      ["h1", 82, true],
     ] as const;
     for (const [from, port, isOpen] of cases) t.equal(await answers(from, port), isOpen, `${from} → ${port}`);
     t.notOk(await hosts.reaches("g2", GUESTS.g1.ip), "no ping");
