@@ -1,5 +1,5 @@
 /** Where `roost join` gets its token from. Never from the command line, because every user of the host can read it with `ps` (SEC-8). */
-import { RoostError } from "../base/errors.ts";
+import { invalid, RoostError } from "../base/errors.ts";
 import type { Io } from "./io.ts";
 
 const VARIABLE = "ROOST_TOKEN";
@@ -11,6 +11,12 @@ every user of this host could read it there, and join before this node does.
 
 /** @throws RoostError if there is no token, or if it was given as an argument */
 export async function readToken(io: Io, { file, argument }: { file: string | undefined; argument: string | undefined }): Promise<string> {
+  if (argument !== undefined && !argument.includes("roost1."))
+    throw invalid(
+      "",
+      "roost join takes no address or name",
+      "`roost token create` on a node of the cluster prints a token, which has the addresses; `roost join` asks for it",
+    );
   if (argument !== undefined) {
     throw new RoostError(
       { kind: "invalid", violations: [{ field: "", message: "every user of this host can read a token on the command line" }] },

@@ -24,6 +24,7 @@ import { exitNow } from "../base/process/exit-now.ts";
 import { helpersLast } from "../base/process/priority.ts";
 import { createClient } from "../base/rpc/rpc-client.ts";
 import { readConfigFile } from "../base/yaml.ts";
+import { ofOtherCluster, stopIfEmpty, unmarkOwnPool } from "./abandon.ts";
 import { confirmUntilTaken } from "./confirm.ts";
 import { type Daemon, startDaemon } from "./daemon.ts";
 import { logOf, serves, startAgent, untilReady } from "./detached.ts";
@@ -38,7 +39,7 @@ import { foundCluster, joinByToken, requireFree } from "../cluster/joining/found
 import { nodeKey } from "../cluster/secrets/node-key.ts";
 import { newRecoveryKey } from "../cluster/secrets/recovery-key.ts";
 import { changeIdentity, forgetNode, type Identity, loadIdentity, saveIdentity } from "../cluster/joining/identity.ts";
-import type { TokenText } from "../cluster/joining/tokens.ts";
+import { isToken, parseToken, type TokenText } from "../cluster/joining/tokens.ts";
 import { certifiedAnew, isOfOtherCa, readmit, tokenToComeBack } from "./readmit.ts";
 import { removedRefusal } from "../model/node.ts";
 import { type RunningAgent, runningAgent } from "./running.ts";
@@ -142,11 +143,20 @@ async function settledAgent(config: NodeConfig): Promise<{ running: RunningAgent
   }
 }
 
-export async function joinWith(token: string, options: StartOptions & { witness?: boolean }): Promise<number> {
+export async function joinWith(token: string, options: StartOptions & { witness?: boolean; abandon?: boolean }): Promise<number> {
   const { values: config, kept } = await configOf(options);
   refuseUnknownToService(config, options);
   const known = await loadIdentity(config.data);
-  if (known !== null && known.removed !== true) return await comeBack(config, kept, options, known, token);
+  const isNode = known !== null && known.removed !== true;
+  if (isNode) {
+    const { clusterId = known.clusterId } = isToken(token) ? parseToken(token) : {};
+    if (clusterId === known.clusterId) return await comeBack(config, kept, options, known, token);
+    if (options.abandon !== true) throw ofOtherCluster(known);
+    // Only the agent knows what its cluster has.
+    if (!(await settledAgent(config)).answers) await startAgent(config, kept, options.configFile);
+    await stopIfEmpty(config, known);
+    await settledAgent(config);
+  }
   if (known === null) {
     refuseLeftovers(config.data);
     await refuseMissing(config.data, process.env, { anew: true });
@@ -154,6 +164,7 @@ export async function joinWith(token: string, options: StartOptions & { witness?
   await requireFree(config);
   const identity = await joinByToken(config, token, options.witness);
   // Not earlier: until the cluster has accepted the host again, the old node's data may still be needed.
+  if (isNode) await unmarkOwnPool(config);
   if (known !== null) await forgetNode(config.data);
   await saveIdentity(config.data, identity);
   if (identity.witness !== true) await tellIfNoVms(config);
@@ -193,7 +204,7 @@ async function comeBackToNewCa(
   known: Identity,
   token: TokenText,
 ): Promise<number> {
-  if (await serves(config)) {
+  if ((await settledAgent(config)).answers) {
     throw new RoostError(
       { kind: "precondition", reason: `the agent of node ${known.name} runs with a certificate that the cluster does not accept any more` },
       "`roost down --no-park` stops it, its VMs keep running; then type the same again",

@@ -22,7 +22,7 @@ const DISKS = "disks";
 export const POOL_FOLDERS: readonly string[] = [VOLUMES, DISKS];
 
 /** The folder of the pool `default`. Users cannot name it, so no other pool can lie in it or around it. */
-export function ownPoolOf({ data }: HostFolders): string {
+export function ownPoolOf({ data }: Pick<HostFolders, "data">): string {
   return join(data, DISKS);
 }
 

@@ -211,7 +211,7 @@ t.test("daemon commands are handed over whole", async (t) => {
   await cli.run(["scheduler", "explain", "--cluster", "c", "--request", "r", "--vm", "a", "--why-not", "n2"]);
   t.same(cli.handled, [
     ["up", { flags: { data: "/d", name: "n1", listen: "10.0.0.1:1234" }, configFile: null, foreground: true, clusterName: "lab" }],
-    ["join", "roost1.abc", { flags: { data: "/d" }, configFile: "/c.yaml", foreground: false, witness: false }],
+    ["join", "roost1.abc", { flags: { data: "/d" }, configFile: "/c.yaml", foreground: false, witness: false, abandon: false }],
     ["keeper", ["--fd", "3", "x"]],
     ["explain", { cluster: "c", request: "r" }, { vm: "a", whyNot: "n2" }],
   ]);
@@ -304,7 +304,7 @@ t.test("options: file < environment < flag", async (t) => {
 t.test("memory of a node, with and without a unit", async (t) => {
   const mib = (memory: string): number | null => memoryOption(resolveConfig({ env: {}, flags: { memory } }).values.memory);
   t.same(["4GiB", "4096", "", "512 mib"].map(mib), [4_096, 4_096, null, 512]);
-  for (const wrong of ["4G", "0", "1KiB", "-1"]) t.throws(() => mib(wrong), /--memory: expected a size/, wrong);
+  for (const wrong of ["4X", "0", "1KiB", "-1"]) t.throws(() => mib(wrong), /--memory: expected a size/, wrong);
 });
 
 t.test("options that are kept: what was given once, until it is given anew", async (t) => {

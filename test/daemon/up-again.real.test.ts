@@ -47,3 +47,30 @@ t.test("an agent that detached itself", async (t) => {
   t.pass("a start that fails leaves no keeper behind");
   other.close();
 });
+
+t.test("roost up on a host that was to join", async (t) => {
+  const hosts = await Hosts.create();
+  const [first, second] = [await hosts.add("n1"), await hosts.add("n2")];
+  t.teardown(async () => {
+    await second.roost("down", "--no-park");
+    await hosts.close();
+  });
+  const flags = [...second.place, "--driver", "simulated", "--guardian", "none"];
+  await first.up();
+  await second.must("up", ...flags);
+  const join = ["join", ...(await second.tokenFlags((await first.must("token", "create")).trim())), ...flags];
+  t.match(await second.roost(...join), { code: 4, err: /the token is of another cluster\n.*roost join --abandon/ });
+
+  await second.must("vm", "create", "web", "--disk", "1MiB", "--cpus", "1", "--memory", "128MiB", "--wait");
+  t.match(await second.roost(...join, "--abandon"), { code: 4, err: /has VMs: web/ });
+  await second.must("vm", "delete", "web", "--yes", "--wait");
+  t.match(await second.roost(...join, "--abandon"), { code: 4, err: /has disks or images/ }, "the trash may have somebody's only copy");
+  await second.must("trash", "empty", "--yes", "--wait");
+  await second.must("down");
+  t.match(await second.must(...join, "--abandon"), "node n2 has joined and is ready");
+  t.match(
+    await first.must("vm", "create", "db", "--disk", "1MiB", "--cpus", "1", "--memory", "128MiB", "--node", "n2", "--wait"),
+    /running/,
+    "its pool is of the new cluster",
+  );
+});

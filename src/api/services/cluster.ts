@@ -311,6 +311,7 @@ export const clusterService: ServiceMethods<"ClusterService", CallContext> = {
       // The API shows certificates of the former CA until that is over.
       caFingerprint: fingerprint(cluster.formerCa ?? cluster.caCertificate),
       addresses: apiAddresses(after, context.nodeId),
+      clusterId: cluster.id,
     });
     const row = after.tokens.get(id);
     return { token, info: row === undefined ? null : toToken(row), warnings: lostAddresses(after) };

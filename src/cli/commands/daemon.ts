@@ -72,10 +72,13 @@ export function addDaemonCommands(program: Command, io: Io, handlers: Handlers):
     .usage("[options]")
     .option("--token-file <file>", "read the token from this file; - is standard input")
     .option("--witness", "this node votes but runs no VMs, such as a third vote for two nodes")
+    .option("--abandon", "give up the cluster that `roost up` has made on this host by mistake; refused unless it is empty")
     .addHelpText("after", TOKEN_HELP)
     .action(async (argument: string | undefined, options: Record<string, unknown> & { tokenFile?: string }) => {
       const token = await readToken(io, { argument, file: options.tokenFile });
-      return end(handlers.join(token, { ...daemonOptions(options), witness: options["witness"] === true }));
+      return end(
+        handlers.join(token, { ...daemonOptions(options), witness: options["witness"] === true, abandon: options["abandon"] === true }),
+      );
     });
 
   withConfigOptions(program.command("daemon", { hidden: true })).action((options: Record<string, unknown>) =>

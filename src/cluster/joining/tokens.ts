@@ -11,13 +11,15 @@ export interface TokenText {
   caFingerprint: string;
   /** API addresses of nodes, host:port, to be tried in order. */
   addresses: string[];
+  /** Absent in the tokens of older versions. */
+  clusterId?: string;
 }
 
 const PREFIX = "roost1.";
 const MAX_LENGTH = 8_192;
 
 export function formatToken(token: TokenText): string {
-  const parts = { i: token.id, s: token.secret, f: token.caFingerprint, a: token.addresses };
+  const parts = { i: token.id, s: token.secret, f: token.caFingerprint, a: token.addresses, c: token.clusterId };
   return PREFIX + Buffer.from(JSON.stringify(parts)).toString("base64url");
 }
 
@@ -45,7 +47,7 @@ export function parseToken(text: string): TokenText {
   } catch {
     throw invalid("token", "the token is incomplete or damaged", hint);
   }
-  const { i: id, s: secret, f: caFingerprint, a: addresses } = parts ?? {};
+  const { i: id, s: secret, f: caFingerprint, a: addresses, c: clusterId } = parts ?? {};
   if (
     typeof id !== "string" ||
     typeof secret !== "string" ||
@@ -57,7 +59,7 @@ export function parseToken(text: string): TokenText {
   ) {
     throw invalid("token", "the token is incomplete or damaged", hint);
   }
-  return { id, secret, caFingerprint, addresses };
+  return { id, secret, caFingerprint, addresses, ...(typeof clusterId === "string" && { clusterId }) };
 }
 
 export function secretText(secret: Uint8Array): string {
