@@ -262,7 +262,9 @@ function usageError(io: Io, program: Command, argv: readonly string[], error: Co
     ours.length === 0 ? didYouMean(wrong, known) : ` (did you mean ${ours.map((words) => JSON.stringify(words)).join(" or ")}?)`;
   const message = error.message.replace(/^error: /, "").split("\n")[0] ?? "";
   const line = ["roost", ...pathOf(at)].join(" ");
-  return printError(io, new RoostError({ kind: "invalid", violations: [{ field: "", message: `${message}${meant}` }] }, `${line} --help`));
+  const isOfGuest = error.code === "commander.unknownOption" && at.registeredArguments.some((argument) => argument.name() === "command");
+  const hint = isOfGuest ? `put -- before the guest's command: ${line} VM -- ping -c1 web2` : `${line} --help`;
+  return printError(io, new RoostError({ kind: "invalid", violations: [{ field: "", message: `${message}${meant}` }] }, hint));
 }
 
 function pathOf(command: Command): string[] {

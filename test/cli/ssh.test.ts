@@ -89,10 +89,17 @@ t.test("ssh is called through the cluster, and checks these keys", { skip: isRoo
   t.match(files.get(known), KEY);
   printed = "";
   t.match(await ssh("web", "-l", "ann"), /StrictHostKeyChecking=yes .* -l ann web$/, "also when the guest has printed much since");
+  t.match(await ssh("ben@web"), / -l ben web$/, "as ssh takes it");
   const row = state.vms.get(vm!.id)!;
   state.write({ table: "vms", key: row.id, row: { ...row, definition: { ...row.definition, context: { reruns: 1 } } } });
   printed = begins + PRINTED + ends + begins + ends;
   t.match(await ssh("web"), new RegExp(`HostKeyAlias=${row.id}-1 .*=accept-new`), "keys from before a rerun do not count");
+
+  await new Promise((resolve) => void server.close(resolve));
+  const interrupt = new AbortController();
+  calls.length = 0;
+  const waited = await host.run(["vm", "ssh", "web"], { run, signal: interrupt.signal, err: () => interrupt.abort() });
+  t.same([waited.code, calls], [130, []], "a signal ends the wait for the guest, and no ssh is started");
 });
 
 /** Of a VNC server that says nothing more. */

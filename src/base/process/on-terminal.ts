@@ -5,10 +5,13 @@ import { RoostError } from "../errors.ts";
 /** Runs a program until the person leaves it. Returns its exit code, or as a shell does 128 and more if a signal ended it. */
 export async function onTerminal([program, ...args]: readonly [string, ...string[]]): Promise<number> {
   const child = spawn(program, args, { stdio: "inherit" });
+  // The terminal sends Ctrl-C to both processes. SIGTERM comes to this one only.
+  const passOn = (): void => void child.kill("SIGTERM");
+  process.on("SIGTERM", passOn);
   return await new Promise<number>((resolve, reject) => {
     child.once("error", reject);
     child.once("exit", (code) => resolve(code ?? ENDED_BY_SIGNAL));
-  });
+  }).finally(() => process.off("SIGTERM", passOn));
 }
 
 const ENDED_BY_SIGNAL = 128;

@@ -25,8 +25,10 @@ export function addSshCommands(vm: Command, io: Io): void {
     .option("-l, --login <user>", "account in the guest (default: the one that has your key)")
     .option("-i, --identity <file>", "private key (default: as ssh does)")
     .option("--now", "do not wait until cloud-init has finished")
-    .action((name: string, words: string[], options: SshOptions, command: Command) =>
+    .action((target: string, words: string[], given: SshOptions, command: Command) =>
       withSession(io, command, async (session) => {
+        const [, login = given.login, name = target] = /^(.+)@(.+)$/.exec(target) ?? [];
+        const options = login === undefined ? given : { ...given, login };
         const code = await ssh(session, command.optsWithGlobals<GlobalOptions>(), { name, words, options });
         if (code !== 0) throw new Exit(code);
       }),
@@ -74,6 +76,7 @@ async function ssh(
   if (![id, definition?.name ?? name].every((word) => /^\w[\w-]*$/.test(word)))
     throw new RoostError({ kind: "damaged", what: `what the node says of vm ${name}` });
   await booted(session, id, SSH_PORT);
+  if (io.signal.aborted) throw new Exit(EXIT.interrupted);
   const knownHosts = knownHostsOf(io);
   const { keys, user } = await learn(io, vm, await (options.now === true ? outputOf(session, id) : afterSetUp(session, id, name)));
   const login = options.login ?? (definition?.context?.user || user);
