@@ -19,7 +19,7 @@ export function newSource(
   if (isFile(path) && identity.kind === "user") requireProof(identity, "copying a file of a node", "recent");
   const tooEarly = isFile(path) ? null : whyBelow(store.view(), IMAGES_LEVEL, isAddress(path) ? "an import from an address" : "an upload");
   if (tooEarly !== null) throw tooEarly;
-  return { source: path, vdc: DEFAULT_VDC, ...(checksum === "" ? {} : { checksum: checksum.toLowerCase() }) };
+  return { source: path, vdc: DEFAULT_VDC, ...(checksum === "" ? {} : { checksum: checksum.toLowerCase().replace(/^.*:/, "") }) };
 }
 
 function isFile(source: string): boolean {
@@ -39,7 +39,7 @@ function checkSource(source: string, checksum: string): void {
 }
 
 export function checksumFaults(checksum: string): Violation[] {
-  if (checksum === "" || /^(?:[0-9a-f]{64}|[0-9a-f]{128})$/i.test(checksum)) return [];
+  if (checksum === "" || /^(?:(?:sha256:)?[0-9a-f]{64}|(?:sha512:)?[0-9a-f]{128})$/i.test(checksum)) return [];
   return [{ field: "checksum", message: "expected a sha256 (64 hexadecimal digits) or a sha512 (128)" }];
 }
 

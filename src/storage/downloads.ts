@@ -13,7 +13,7 @@ import { check } from "./checksum.ts";
 import { curl, curlSaid } from "./curl.ts";
 import { errorCode } from "./faults.ts";
 import { unlinkIfThere } from "./files.ts";
-import { lookAtImage } from "./image.ts";
+import { lookAtImage, unlessDamaged } from "./image.ts";
 import type { Downloads, FilePart, MakeOptions, VolumeLocation } from "./pool.ts";
 
 /** The pool, as far as downloads and uploads need it. */
@@ -40,6 +40,9 @@ const OTHER_DATA = "nothing was imported; compare with the list of checksums bes
 
 const DAMAGED_COPY = "the other node's disk may have changed it: delete the image and import it again";
 
+/** In place of the version, if the server names none. The download may go on all the same if it has a checksum, which would show a change. */
+const UNNAMED = "unnamed";
+
 /** Exit codes of curl, see its man page. */
 const CURL = { httpError: 22, cannotWrite: 23, cannotResume: 33 };
 /** Cannot resolve or connect, cut off, too slow, no TLS, nothing sent, cannot send or receive, HTTP/2 stream broken. */
@@ -57,9 +60,9 @@ export class FolderDownloads implements Downloads {
   async get(key: string, from: { url: string; checksum: string | null }, options?: MakeOptions): Promise<VolumeLocation> {
     const work = `downloading ${from.url}`;
     const path = this.#pathOf(key);
-    await this.#untilWhole(path, work, options, (soFar) => this.#try(path, { url: from.url, ...soFar }, work, options));
+    await this.#untilWhole(path, work, options, (soFar) => this.#try(path, { ...from, ...soFar }, work, options));
     if (from.checksum !== null) await check(path, { name: from.url, checksum: from.checksum, hint: OTHER_DATA }, options);
-    return await this.#folder.within(work, () => lookAtImage(path, from.url));
+    return await unlessDamaged(await this.#folder.within(work, () => lookAtImage(path, from.url)), from.url, options);
   }
 
   async receive(
@@ -136,7 +139,7 @@ export class FolderDownloads implements Downloads {
   /** One connection. Throws Broken if another one may bring the rest. */
   async #try(
     path: string,
-    { url, version, before }: { url: string; version: string | null; before: number },
+    { url, checksum, version, before }: { url: string; checksum: string | null; version: string | null; before: number },
     work: string,
     options: MakeOptions | undefined,
   ): Promise<void> {
@@ -152,7 +155,8 @@ export class FolderDownloads implements Downloads {
     const stopLooking = again(look, (thrown) => {
       if (thrown instanceof RoostError && thrown.fault.kind === "exhausted") full.abort(thrown);
     });
-    const resume = before === 0 ? [] : ["--continue-at", String(before), "--header", `If-Range: ${version}`];
+    const resume =
+      before === 0 ? [] : ["--continue-at", String(before), ...(version === UNNAMED ? [] : ["--header", `If-Range: ${version}`])];
     let kept = version;
     let keeping = Promise.resolve();
     const keep = (now: string): void => {
@@ -166,7 +170,8 @@ export class FolderDownloads implements Downloads {
         signal,
         onOutput: (part) => {
           answer.add(part);
-          if (answer.version !== null && answer.version !== kept) keep(answer.version);
+          const now = answer.version ?? (answer.status === 200 && checksum !== null ? UNNAMED : null);
+          if (now !== null && now !== kept) keep(now);
         },
       });
     } catch (thrown) {

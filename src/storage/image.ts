@@ -4,10 +4,11 @@
  */
 import { type FileHandle, open, realpath, stat } from "node:fs/promises";
 import { invalid, RoostError } from "../base/errors.ts";
+import { ProgramError, runProgram } from "../base/process/run.ts";
 import { MAX_DISK_BYTES } from "../model/definition.ts";
 import { errorCode } from "./faults.ts";
 import { type HostFolders, refuseOutOfReach } from "./folders.ts";
-import type { VolumeFormat, VolumeLocation } from "./pool.ts";
+import type { CallOptions, VolumeFormat, VolumeLocation } from "./pool.ts";
 
 export type ImageHeader =
   | { format: VolumeFormat; sizeBytes: number; trouble: string | null }
@@ -94,7 +95,31 @@ export async function imageAt(path: string, folders: HostFolders): Promise<Volum
   }
   // Opening a pipe would wait until somebody writes to it.
   if (!info.isFile()) throw invalid("file", `${path} is no regular file`);
-  return await lookAtImage(path, path);
+  return await unlessDamaged(await lookAtImage(path, path), path);
+}
+
+const CHECK_MS = 5 * 60_000;
+/** Exit code of `qemu-img check`. */
+const CORRUPT = 2;
+
+/**
+ * Refuses a qcow2 image whose tables are wrong, as they are in a file that is cut short. QEMU would read zeros there, and say nothing. An image that
+ * cannot be checked passes: what else is wrong with it is told when it is copied.
+ * @param name for people
+ */
+export async function unlessDamaged(image: VolumeLocation, name: string, options?: CallOptions): Promise<VolumeLocation> {
+  if (image.kind !== "file" || image.format !== "qcow2") return image;
+  // QEMU would open the other files that a header names.
+  const file = await open(image.path, "r");
+  const header = await readImageHeader(file, 0).finally(() => file.close());
+  if (header.format !== "qcow2" || header.trouble !== null) return image;
+  const checking = runProgram("qemu-img", ["check", "-q", "-f", "qcow2", image.path], { timeoutMs: CHECK_MS, signal: options?.signal });
+  const isCorrupt = await checking.then(
+    () => false,
+    (thrown: unknown) => thrown instanceof ProgramError && thrown.exit === CORRUPT,
+  );
+  if (isCorrupt) throw invalid("file", `${name} is cut short or damaged`, "get it again; qemu-img check FILE says what is wrong with it");
+  return image;
 }
 
 /** Checks that an image may be used as a disk of this format, null: of its own. Throws `invalid` with what to do. */
@@ -120,7 +145,7 @@ function whyNoDisk(beginning: string): { what: string; hint: string } | null {
   const packed = PACKED.find(([magic]) => beginning.startsWith(magic));
   if (packed !== undefined)
     return { what: `compressed by ${packed[1]}`, hint: `unpack it with ${packed[1]} -d, and import what comes out` };
-  if (beginning.startsWith("PK\x03\x04") || beginning.startsWith("ustar", 257))
+  if (beginning.startsWith("PK\x03\x04") || beginning.startsWith("!<arch>\n") || beginning.startsWith("ustar", 257))
     return { what: "an archive", hint: "unpack it, and import the image in it" };
   if (/^\s*<(!doctype\s+html|html)\b/i.test(beginning))
     return { what: "a web page", hint: "use the address of the image itself, not of the page that leads to it" };

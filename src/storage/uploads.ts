@@ -10,7 +10,7 @@ import { check } from "./checksum.ts";
 import type { Folder } from "./downloads.ts";
 import { errorCode } from "./faults.ts";
 import { unlinkIfThere } from "./files.ts";
-import { lookAtImage, readImageHeader, usableAs } from "./image.ts";
+import { lookAtImage, readImageHeader, unlessDamaged, usableAs } from "./image.ts";
 import type { CallOptions, Uploads, VolumeLocation } from "./pool.ts";
 
 const KEPT_MS = 86_400_000;
@@ -71,7 +71,7 @@ export class FolderUploads implements Uploads {
         "upload it again; what is here is not sent twice",
       );
     if (checksum !== null) await check(path, { name: NAME, checksum, hint: "it changed while it was sent: upload it again" }, options);
-    return await this.#folder.within(work, () => lookAtUpload(path));
+    return await unlessDamaged(await this.#folder.within(work, () => lookAtUpload(path)), NAME, options);
   }
 
   async drop(name: string): Promise<void> {

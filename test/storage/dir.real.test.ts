@@ -7,9 +7,11 @@ import { dirname, join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { createInterface } from "node:readline";
 import t from "tap";
+import { imageAt } from "../../src/storage/image.ts";
 import { openPool } from "../../src/storage/open.ts";
 import type { StoragePool } from "../../src/storage/pool.ts";
 import { poolContract } from "../contract/pool.ts";
+import { serveImage } from "../support/image-server.ts";
 import { errorOf, faultOf, poolRow } from "./support.ts";
 
 const MIB = 1024 * 1024;
@@ -129,6 +131,24 @@ await t.test("links lead nowhere outside", async (t) => {
   t.match(await faultOf(pool.create("dangling.raw", { format: "raw", sizeBytes: 512 })), { kind: "exists" }, "never written through");
   t.match(await faultOf(pool.file("images")), { kind: "invalid", violations: [{ message: /no regular file/ }] });
   t.same(await pool.list(), [], "links and folders are not listed");
+});
+
+await t.test("a qcow2 image that is cut short is not imported", async (t) => {
+  const root = t.testdir({ "full.raw": Buffer.alloc(2 ** 21, 1), pool: {} });
+  const path = join(root, "image.qcow2");
+  execFileSync("qemu-img", ["convert", "-O", "qcow2", join(root, "full.raw"), path]);
+  const folders = { allowed: [root], data: "/nowhere" };
+  t.match(await imageAt(path, folders), { format: "qcow2" });
+  const half = (await readFile(path)).subarray(0, 2 ** 20);
+  await writeFile(path, half);
+  const refusal = { message: /is cut short or damaged/ };
+  t.match(await errorOf(imageAt(path, folders)), refusal, "as a file of the node");
+  const { uploads, downloads } = await shared(join(root, "pool"));
+  await uploads!.add("u", { offset: 0, data: half });
+  t.match(await errorOf(uploads!.get("u", { bytes: half.length, checksum: null })), refusal, "as an upload");
+  const { site, url } = await serveImage(t);
+  site.body = half;
+  t.match(await errorOf(downloads!.get("d", { url, checksum: null })), refusal, "from an address");
 });
 
 await t.test("images that refer to other files, and foreign formats", async (t) => {

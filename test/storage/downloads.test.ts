@@ -59,6 +59,17 @@ t.test("if the file on the server has changed, nothing old is mixed in", async (
   t.ok((await contentOf(pool.get("one", { url, checksum: null }))).equals(NEW));
 });
 
+t.test("if the server names no version of its file, only a download with a checksum goes on", async (t) => {
+  const { site, url } = await serveImage(t);
+  const pool = await downloads(t.testdir());
+  site.tags = false;
+  for (const checksum of [null, sha("sha256", OLD)]) {
+    site.cuts = [100_000];
+    t.ok((await contentOf(pool.get(String(checksum), { url, checksum }))).equals(OLD));
+  }
+  t.same(site.asked.map(Boolean), [false, false, false, true]);
+});
+
 t.test("a server without ranges sends all of it again", async (t) => {
   const { site, url } = await serveImage(t);
   const pool = await downloads(t.testdir());

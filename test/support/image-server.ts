@@ -11,13 +11,22 @@ export const OLD = Buffer.alloc(SIZE, "old data, ");
 
 /** A server of one file. Each answer takes a number from `cuts`: after so many bytes the connection breaks, or with `stalls` says nothing more. */
 export async function serveImage(t: Test) {
-  const site = { body: OLD, cuts: [] as number[], ranges: true, stalls: false, asked: [] as (string | undefined)[], sent: () => {} };
+  const site = {
+    body: OLD,
+    cuts: [] as number[],
+    ranges: true,
+    tags: true,
+    stalls: false,
+    asked: [] as (string | undefined)[],
+    sent: () => {},
+  };
   const answer = (request: IncomingMessage): { status: number; body: Buffer; headers: Record<string, string> } => {
     const tag = `"${createHash("sha256").update(site.body).digest("hex")}"`;
     const from = Number(/^bytes=(\d+)-$/.exec(request.headers.range ?? "")?.[1] ?? 0);
-    const isRest = site.ranges && from > 0 && request.headers["if-range"] === tag;
-    const headers = { etag: tag, "content-range": `bytes ${from}-${site.body.length - 1}/${site.body.length}` };
-    if (!isRest) return { status: 200, body: site.body, headers: { etag: tag } };
+    const isRest = site.ranges && from > 0 && request.headers["if-range"] === (site.tags ? tag : undefined);
+    const named: Record<string, string> = site.tags ? { etag: tag } : {};
+    const headers = { ...named, "content-range": `bytes ${from}-${site.body.length - 1}/${site.body.length}` };
+    if (!isRest) return { status: 200, body: site.body, headers: named };
     return from < site.body.length
       ? { status: 206, body: site.body.subarray(from), headers }
       : { status: 416, body: Buffer.alloc(0), headers: { "content-range": `bytes */${site.body.length}` } };

@@ -1,7 +1,8 @@
 /** roost image …: what VMs are made from. */
-import { resolve } from "node:path";
+import { basename, resolve } from "node:path";
 import type { Command } from "commander";
 import { invalid } from "../../base/errors.ts";
+import { imageNameFrom } from "../../base/image-name.ts";
 import { KNOWN_IMAGES } from "../../base/known-images.ts";
 import { formatBytes } from "../../base/units.ts";
 import type { Image__Output } from "../../gen/roost/v1/image.ts";
@@ -150,8 +151,11 @@ export function addImageCommands(program: Command, io: Io, handlers: Handlers): 
     .option("--pool <pool>", "where to keep it (default: the pool default, or the only one)")
     .option("--node <node>", "node that downloads it; the file is then one of that node (default: a file of this machine)")
     .option(...WAIT)
-    .action((name: string, source: string | undefined, options: ImportOptions, command: Command) =>
+    .action((first: string, second: string | undefined, options: ImportOptions, command: Command) =>
       withSession(io, command, async (session) => {
+        // A file or an address alone gives the image its name, too.
+        const isSource = second === undefined && !KNOWN_IMAGES.has(first) && /\/|\.[a-z]/.test(first);
+        const [name, source] = isSource ? [imageNameFrom(basename(first)), first] : [first, second];
         const { wait = false } = options;
         if (options.fromVm !== undefined || options.fromVolume !== undefined) return await captureImage(session, name, source, options);
         if (source === undefined && !KNOWN_IMAGES.has(name))
