@@ -3,7 +3,7 @@
 /** Comments of proto/ by message, field and method: `Vm`, `Vm.state`, `VmService.CreateVm`. What has none is missing. */
 export const comments: Readonly<Record<string, string>> = {
   "About": "What a finding or an alert is about.",
-  "About.kind": "vm, node, pool, task.",
+  "About.kind": "vm, node, pool, network, task.",
   "About.name": "Of a task: its id.",
   "AcknowledgeEventsRequest.subscription": "Its name. An admin names that of another user as OWNER/NAME.",
   "AddForwardRequest.port": "Of the nodes.",

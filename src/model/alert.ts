@@ -21,7 +21,7 @@ export const problemSchema = like<Problem>({
   subject: text,
   what: text,
   do: text,
-  about: optional(object({ kind: oneOf("vm", "node", "pool", "task"), name: text })),
+  about: optional(object({ kind: oneOf("vm", "node", "pool", "network", "task"), name: text })),
 });
 
 export interface Alert extends Problem {

@@ -55,6 +55,7 @@ export type FindingCode =
   | "node-down"
   | "no-guardian"
   | "web"
+  | "network"
   | "vm-failed"
   | "not-protected"
   | "clock"
@@ -75,7 +76,7 @@ export interface Finding {
 }
 
 export interface About {
-  kind: "vm" | "node" | "pool" | "task";
+  kind: "vm" | "node" | "pool" | "network" | "task";
   /** Of a task: its id. */
   name: string;
 }
@@ -101,6 +102,7 @@ export function diagnose(view: View, inspections: readonly Inspection[]): Findin
     ...folderFindings(view),
     ...fencingFindings(view),
     ...webFindings(view),
+    ...networkFindings(view),
     ...macFindings(view),
     ...volumeFindings(view, inspections),
     ...taskFindings(view),
@@ -335,6 +337,27 @@ function webFindings(view: View): Finding[] {
     const then = "the agent takes the port as soon as it is free";
     return [{ code: "web", severity: "warning", where: node.name, ...concerning("node", node.name), what, do: [...todo, then].join("; ") }];
   });
+}
+
+/** Networks that a node could not make as they should be. */
+function networkFindings(view: View): Finding[] {
+  return [...view.nodes.values()].filter(isAnswering).flatMap(({ name: where, info }) =>
+    (info?.networks ?? []).flatMap(({ networkId, problem }): Finding[] => {
+      const name = view.networks?.get(networkId)?.name;
+      if (name === undefined || problem === "") return [];
+      const [what = "", ...todo] = problem.split("; ");
+      return [
+        {
+          code: "network",
+          severity: "warning",
+          where,
+          ...concerning("network", name),
+          what,
+          do: todo.join("; ") || `roost doctor --host, typed on ${where}, says what is missing there`,
+        },
+      ];
+    }),
+  );
 }
 
 /** Name of the disk's own volume; null if the disk uses its source directly. */

@@ -30,7 +30,8 @@ export function serverFiles(network: LocalNetwork, folder: string): ServerFiles 
     `dhcp-range=${subnet.split("/")[0]},static,${netmaskOf(network)},infinite`,
     `dhcp-hostsfile=${folder}/leases`,
     "dhcp-ignore=tag:!known",
-    // Else the host's log has four lines for each VM that boots.
+    // Else the host's log has lines for each VM of the cluster that is created. The agent tells its last words if it ends.
+    "log-facility=-",
     "quiet-dhcp",
     // What was given out before means nothing: the cluster's state is the truth.
     "leasefile-ro",

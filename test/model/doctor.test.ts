@@ -86,6 +86,20 @@ t.test("volumes of nobody, volumes that are gone; never what could not be listed
   ]);
 });
 
+t.test("a network that a node could not make", async (t) => {
+  const problems = ["", "dnsmasq is not installed", "this node has no bridge br0; make it"];
+  const three = problems.map((problem, i) => testNode(`n${i + 1}`, { networks: [{ networkId: "id", mode: "bridged", problem }] }));
+  const network = { id: "id", name: "lan", number: 1, base: "10.0.0.0", size: 9, prefix: 24, mtu: 1_450, createdAtMs: 0, revision: 1 };
+  const found = diagnose({ ...testView(three, [], []), networks: new Map([["id", network]]) }, []);
+  t.same(
+    found.map(({ where, subject, what, do: help }) => [where, subject, what, help]),
+    [
+      ["n2", "network lan", "dnsmasq is not installed", "roost doctor --host, typed on n2, says what is missing there"],
+      ["n3", "network lan", "this node has no bridge br0", "make it"],
+    ],
+  );
+});
+
 t.test("VMs with one MAC address", async (t) => {
   const vm = (id: string, bridge: string): Vm =>
     testVm(id, { name: id, nics: [{ bridge, mac: "52:54:00:00:00:01", model: "virtio" }] }, {});

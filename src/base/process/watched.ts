@@ -89,7 +89,9 @@ export class WatchedProgram {
         if (this.#wanted) this.#startAgain(how, lastWords(said), clock.monotonicMs() - startedMs);
         resolve();
       };
-      child.once("error", (error) => end(`cannot be run: ${error.message}`));
+      child.once("error", (error) =>
+        end("code" in error && error.code === "ENOENT" ? `cannot be run: ${program} is not installed` : `cannot be run: ${error.message}`),
+      );
       child.once("exit", (code, signal) => end(code === null ? `was ended by ${String(signal)}` : `ended with exit code ${code}`));
     });
     if (child.pid === undefined) return;

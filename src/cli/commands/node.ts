@@ -42,6 +42,14 @@ function isParked(io: Io, node: Node__Output): boolean {
   return node.parkedUntilMs > io.nowMs();
 }
 
+/** More would tear the table apart. */
+const PROBLEM_CHARACTERS = 60;
+
+function problemsInShort({ name, problems }: Node__Output): string {
+  const text = problems.join(", ");
+  return text.length <= PROBLEM_CHARACTERS ? text : `${text.split(/[:;]/)[0]} … (roost node show ${name})`;
+}
+
 function columns(io: Io): Column<Node__Output>[] {
   return [
     { header: "NAME", cell: (node) => node.name },
@@ -51,7 +59,7 @@ function columns(io: Io): Column<Node__Output>[] {
         [
           node.state === "not-ready" ? paint(io, "red", `not ready: ${node.stateWhy}`) : paintState(io, node.state),
           ...(isParked(io, node) ? [paint(io, "yellow", `parked until ${timeText(node.parkedUntilMs)}`)] : []),
-          ...node.problems.map((text) => paint(io, "red", text)),
+          ...(node.problems.length === 0 ? [] : [paint(io, "red", problemsInShort(node))]),
         ].join(", "),
     },
     { header: "ROLE", cell: (node) => (node.leader ? "leader" : node.role) },

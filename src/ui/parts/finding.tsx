@@ -6,8 +6,9 @@ import type { Finding__Output } from "../../gen/roost/v1/doctor.ts";
 import { State } from "./basics.tsx";
 import { RemedyButton } from "./remedy.tsx";
 
-/** Pools have no page of their own. */
+/** Pools and networks have no page of their own. */
 function pathOf({ kind, name }: About__Output): string {
+  if (kind === "network") return "/networks";
   return kind === "pool" ? "/storage" : `/${kind}s/${encodeURIComponent(name)}`;
 }
 

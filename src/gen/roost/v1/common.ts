@@ -47,7 +47,7 @@ export type ReadInfo = Sent<ReadInfo__Output>;
 
 /** What a finding or an alert is about. */
 export interface About__Output {
-  /** vm, node, pool, task. */
+  /** vm, node, pool, network, task. */
   kind: string;
   /** Of a task: its id. */
   name: string;
