@@ -2,6 +2,7 @@
  * Domain definitions for libvirt (libvirt.org/formatdomain.html), and the mark that is read back from them. fast-xml-parser builds and reads the XML,
  * so no text can break it.
  */
+import { serialOf } from "../../base/disk-serial.ts";
 import { XMLBuilder, XMLParser } from "fast-xml-parser";
 import { RoostError } from "../../base/errors.ts";
 import type { CpuDefinition } from "../../model/vm.ts";
@@ -322,6 +323,8 @@ function disk(attachment: DiskAttachment, isHandedOver: boolean): Record<string,
     // check.
     backingStore: {},
     target: { "@_dev": attachment.target, "@_bus": attachment.bus },
+    // On other buses QEMU makes up a serial number, by which guests may have mounted the disk.
+    ...(attachment.bus === "virtio" ? { serial: serialOf(attachment.target) } : {}),
     ...(readonly ? { readonly: {} } : {}),
     ...(attachment.shareable === true ? { shareable: {} } : {}),
   };

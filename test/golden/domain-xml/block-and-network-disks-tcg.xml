@@ -35,6 +35,7 @@
       <source dev="/dev/vg0/web"/>
       <backingStore/>
       <target dev="vda" bus="virtio"/>
+      <serial>roost-vda</serial>
     </disk>
     <disk type="network" device="disk">
       <driver name="qemu" type="raw" cache="none" error_policy="stop" discard="unmap" detect_zeroes="unmap"/>
@@ -47,6 +48,7 @@
       </source>
       <backingStore/>
       <target dev="vdb" bus="virtio"/>
+      <serial>roost-vdb</serial>
     </disk>
     <disk type="network" device="disk">
       <driver name="qemu" type="raw" cache="none" error_policy="stop" discard="unmap" detect_zeroes="unmap"/>
@@ -61,6 +63,7 @@
       </source>
       <backingStore/>
       <target dev="vdc" bus="virtio"/>
+      <serial>roost-vdc</serial>
     </disk>
     <serial type="pty">
       <log file="/var/log/roost/web-1.serial" append="on"/>

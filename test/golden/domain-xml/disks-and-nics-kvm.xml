@@ -28,6 +28,7 @@
       <source file="/pool/a&amp;b.raw"/>
       <backingStore/>
       <target dev="vda" bus="virtio"/>
+      <serial>roost-vda</serial>
       <boot order="1"/>
     </disk>
     <disk type="file" device="disk">
