@@ -5,6 +5,8 @@
 import { asRoostError } from "../base/errors.ts";
 import type { Violation } from "../base/errors.ts";
 import type { Node } from "../model/node.ts";
+import { imagesIn } from "../model/storage/image.ts";
+import { referenceTo, type Volume } from "../model/storage/volume.ts";
 import type { View } from "../model/view.ts";
 import type { Vm, VmDefinition } from "../model/vm.ts";
 import { whatIfCreated } from "../placing/what-if.ts";
@@ -44,7 +46,7 @@ export async function planCreate(context: CallContext, state: State, command: Co
           node,
           asked.map(({ vm }) => vm.definition),
         );
-        asked.forEach(({ i }, at) => faults[i]?.push(...(found[at] ?? [])));
+        asked.forEach(({ vm, i }, at) => faults[i]?.push(...withoutImagesToCome(state, nodeId, vm.definition, found[at])));
       } catch (thrown) {
         const names = asked.map(({ vm }) => vm.definition.name).join(", ");
         unknown.push(`${node.name} could not look at the disks of ${names}: ${asRoostError(thrown).message}`);
@@ -52,6 +54,13 @@ export async function planCreate(context: CallContext, state: State, command: Co
     }),
   );
   return { vms, faults, unknown: unknown.toSorted() };
+}
+
+/** A node lacks an image that still arrives, or that only other nodes have. That is no fault, because the VM's start waits for it. */
+function withoutImagesToCome(view: View, nodeId: string, { disks }: VmDefinition, faults: readonly Violation[] = []): Violation[] {
+  const isHere = (copy: Volume): boolean => copy.state === "ready" && (copy.nodeId ?? nodeId) === nodeId;
+  const toCome = [...imagesIn(view).values()].flatMap((copies) => (copies.some(isHere) ? [] : copies.map(referenceTo)));
+  return faults.filter(({ field }) => !disks.some(({ source }, i) => field === `disks[${i}].source` && toCome.includes(source ?? "")));
 }
 
 /** What that node sees of the disks of such VMs. */
@@ -95,7 +104,9 @@ export async function faultsAtOnce(
   if (asked.length === 0) return definitions.map(() => []);
   const signal = AbortSignal.any([context.signal, AbortSignal.timeout(LOOK_MS)]);
   const found = await context.hooks.checkDisks(asked, signal).catch(() => []);
-  const faults = new Map(asked.map(({ boot, disks }, i) => [JSON.stringify([boot, disks]), found[i] ?? []]));
+  const faults = new Map(
+    asked.map((one, i) => [JSON.stringify([one.boot, one.disks]), withoutImagesToCome(view, context.nodeId, one, found[i])]),
+  );
   return definitions.map(({ boot, disks }) => faults.get(JSON.stringify([boot, disks])) ?? []);
 }
 

@@ -2,6 +2,7 @@
 import { type DefinitionInput, readDefinition, writeDefinition } from "./definition.ts";
 import { invalid, RoostError } from "./errors.ts";
 import { pairOf } from "./pair.ts";
+import { formatBytesExact, parseBytes } from "./units.ts";
 import { wholeNumber } from "./whole-number.ts";
 
 export interface SetOptions {
@@ -40,7 +41,7 @@ export function withOptions(definition: DefinitionInput, options: SetOptions): D
     const disk = ((plain["disks"] ?? []) as Record<string, unknown>[]).find((one) => one["target"] === target);
     if (disk === undefined)
       throw invalid("--disk-size", `there is no disk ${target}`, "`roost vm show` lists the disks; `roost vm edit` adds one");
-    disk["size"] = size;
+    disk["size"] = size.startsWith("+") ? grown(disk["size"], size.slice(1)) : diskSizeIn("--disk-size", size);
   }
   if (options.rerun === true) {
     if (plain["context"] === undefined) throw invalid("--rerun", "the VM has no context, so cloud-init is told nothing");
@@ -62,14 +63,34 @@ export function withOptions(definition: DefinitionInput, options: SetOptions): D
   return input;
 }
 
+/** In a file a bare number is MiB. Somebody who types one for a disk means GiB, if he comes from Proxmox VE. */
+export function diskSizeIn(option: string, text: string): string {
+  if (/^[\d.]+$/.test(text)) throw invalid(option, `expected a size with its unit, such as ${text}GiB`);
+  return text;
+}
+
+function grown(size: unknown, more: string): string {
+  const [was, added] = [parseBytes(typeof size === "string" ? size : ""), parseBytes(diskSizeIn("--disk-size", more))];
+  if (!added.ok) throw invalid("--disk-size", `expected ${added.expected}`);
+  if (!was.ok)
+    throw invalid("--disk-size", "expected the whole size, because the disk is as large as its source", "roost volume list shows it");
+  return formatBytesExact(was.value + added.value);
+}
+
 type Plain = Record<string, unknown>;
 
 function changeDevices(plain: Plain, { addDisk = [], removeDisk = [], cdrom, addNic = [], removeNic = [] }: SetOptions): void {
   const listOf = (key: string): Plain[] => (plain[key] ?? []) as Plain[];
   const without = (option: string, all: Plain[], names: readonly string[], keys: readonly string[]): Plain[] => {
-    for (const name of names)
-      if (!all.some((one) => keys.some((key) => one[key] === name)))
-        throw invalid(option, `the VM has no ${name}`, "`roost vm show` lists its disks and network cards");
+    for (const name of names) {
+      const { length } = all.filter((one) => keys.some((key) => one[key] === name));
+      if (length !== 1)
+        throw invalid(
+          option,
+          length === 0 ? `the VM has no ${name}` : `the VM has ${length} on ${name}: name one by its address`,
+          "`roost vm show` lists its disks and network cards",
+        );
+    }
     return all.filter((one) => !keys.some((key) => names.includes(one[key] as string)));
   };
   let disks = without("--remove-disk", listOf("disks"), removeDisk, ["target"]);
@@ -84,9 +105,13 @@ function changeDevices(plain: Plain, { addDisk = [], removeDisk = [], cdrom, add
     const [size = "", pool = disks[0]?.["pool"]] = text.split("/").toReversed();
     if (pool === undefined) throw invalid("--add-disk", `expected POOL/${size}, because the VM has no disk yet`);
     // Without a target the new disk would get that of a removed one, and so be the old one with all its data.
-    disks.push({ pool, size, ...(removeDisk.length === 0 ? {} : { target: targetAfter([...listOf("disks"), ...disks]) }) });
+    disks.push({
+      pool,
+      size: diskSizeIn("--add-disk", size),
+      ...(removeDisk.length === 0 ? {} : { target: targetAfter([...listOf("disks"), ...disks]) }),
+    });
   }
-  const nics = without("--remove-nic", listOf("nics"), removeNic, ["ip", "mac"]);
+  const nics = without("--remove-nic", listOf("nics"), removeNic, ["ip", "mac", "network"]);
   plain["disks"] = disks;
   plain["nics"] = [...nics, ...addNic.map((network) => ({ network }))];
 }

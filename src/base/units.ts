@@ -1,6 +1,5 @@
 /**
- * Sizes and durations as people write them. Binary units are powers of 1024. A bare
- * `M` or `G` is refused, because some people mean 1000 by it and others 1024.
+ * Sizes and durations as people write them. Binary units are powers of 1024. So are `M` and `G`, as in QEMU, libvirt and LVM.
  */
 
 export type Parsed = { ok: true; value: number } | { ok: false; expected: string };
@@ -22,7 +21,7 @@ export function parseBytes(text: string, bare: "MiB" | "B" = "MiB"): Parsed {
   const expected = `a size such as 512MiB or 10GiB (a bare number is ${bare === "B" ? "bytes" : bare})`;
   const match = /^\s*(\d+(?:\.\d+)?)\s*([A-Za-z]*)\s*$/.exec(text);
   if (match === null) return { ok: false, expected };
-  const word = (match[2] || bare).toLowerCase();
+  const word = (match[2] || bare).toLowerCase().replace(/^[kmgt]$/, "$&ib");
   const unit = Object.entries(SIZE_UNITS).find(([name]) => name.toLowerCase() === word);
   if (unit === undefined) return { ok: false, expected: `${expected}; units: ${Object.keys(SIZE_UNITS).join(", ")}` };
   const value = Math.round(Number(match[1]) * unit[1]);
@@ -34,7 +33,7 @@ export function parseMib(text: string): Parsed {
   const bytes = parseBytes(text);
   if (!bytes.ok) return bytes;
   const mib = bytes.value / 2 ** 20;
-  return Number.isInteger(mib) ? { ok: true, value: mib } : { ok: false, expected: "a whole number of MiB" };
+  return Number.isInteger(mib) ? { ok: true, value: mib } : { ok: false, expected: "a whole number of MiB, such as 512MiB or 2GiB" };
 }
 
 /** Shows the size in the largest binary unit that is exact, else with two decimals in the largest unit that fits: `10GiB`, `1.50GiB`. */

@@ -1,4 +1,5 @@
 /** One VM as the options of `roost vm create` say it, without a file. */
+import { diskSizeIn } from "../base/definition-options.ts";
 import { invalid } from "../base/errors.ts";
 import { formatBytesExact } from "../base/units.ts";
 import { WINDOWS } from "../base/windows.ts";
@@ -63,7 +64,7 @@ export async function newVm(session: Session, name: string, options: NewVmOption
   const first = {
     ...(image === undefined ? {} : { image }),
     ...(pool === undefined ? {} : { pool }),
-    size: disk ?? formatBytesExact(Math.max(least.diskBytes, imageBytes)),
+    size: disk === undefined ? formatBytesExact(Math.max(least.diskBytes, imageBytes)) : diskSizeIn("--disk", disk),
     ...(isWindows ? WINDOWS.disk : {}),
   };
   const cds = cdrom.map((one) => ({ ...(one.includes("/") ? { source: one } : { image: one }), device: "cdrom" }));

@@ -22,6 +22,7 @@ const OURS: Readonly<Record<string, readonly string[]>> = {
   resume: ["unpause"],
   rm: ["remove"],
   run: ["create"],
+  show: ["list"],
   status: ["show"],
   suspend: ["pause"],
   upload: ["import"],

@@ -118,13 +118,13 @@ export function whatIfCreated(present: State, command: Command<"vm.create">): Vm
   return command.vms.flatMap(({ id }) => world.state.vms.get(id) ?? []);
 }
 
-/** The VM as it would be right after the change. @throws RoostError as the change would */
-export function whatIfChanged(present: State, command: Command<"vm.change">): Vm {
+/** The VM and its cluster as they would be right after the change. @throws RoostError as the change would */
+export function whatIfChanged(present: State, command: Command<"vm.change">): { vm: Vm; state: State } {
   const world = new World(present, []);
   world.change(command);
   const vm = world.state.vms.get(command.vmId);
   if (vm === undefined) throw new RoostError({ kind: "not-found", what: "vm", name: command.vmId });
-  return vm;
+  return { vm, state: world.state };
 }
 
 /** Who gives a command, and when by the wall clock. */

@@ -60,7 +60,7 @@ t.test("an adopted VM has its disks where they are, and is off on its node", asy
   t.match(await messageOf(adopt()), /has a backing file/);
   server.hooks.checkDisks = (asked) => Promise.resolve(asked.map(() => []));
 
-  t.match(await adopt({ plan: true }), { vm: { name: "old" }, notes: ["it will not have the empty drive sda any more"] });
+  t.match(await adopt({ plan: true }), { vm: { name: "old" }, notes: ["it will not have the empty drive sda any more", /stays on br0/] });
   t.equal(store.view().vms.size, 0);
   await adopt();
   t.match(store.view().vms.get(ID), {

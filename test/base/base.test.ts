@@ -90,7 +90,7 @@ t.test("sizes and durations", async (t) => {
     ["10gib", 10 * 2 ** 30],
     ["7B", 7],
     ["10", 10 * 2 ** 20],
-    ["10G", null],
+    ["10G", 10 * 2 ** 30],
     ["-1GiB", null],
     ["1e3KiB", null],
     ["99999999TiB", null],

@@ -132,7 +132,7 @@ t.test("a file takes no disk away by accident", async (t) => {
   t.match(await apply(older), { code: 2, err: /vm web loses its disk vdc[^]*--yes/ });
   t.same(targets(), ["vda", "vdb", "vdc"]);
   t.match(await apply(older, "--yes"), { code: 0, out: /disks\[vdc\]: removed/ });
-  await cli.run(["vm", "set", "web", "--remove-disk", "vdb", "--add-disk", "2GiB"]);
+  await cli.run(["vm", "set", "web", "--remove-disk", "vdb", "--add-disk", "2GiB", "--yes"]);
   t.same(targets(), ["vda", "vdc"], "the new disk is not the old one");
 });
 

@@ -32,7 +32,7 @@ const TWO = `vms:
 
 const BAD = `name: Web_1
 cpu: 2
-memory: 128M
+memory: 128X
 boot:
   kernel: ../etc/shadow
 disks:

@@ -172,7 +172,7 @@ const FAULTS: [string, Record<string, unknown>, RegExp[]][] = [
   ["cpus as text", { cpus: "two" }, [/^cpus: expected a whole number, not "two"/, /^cpus:/]],
   [
     "memory in a unit that means two things",
-    { memory: "4G" },
+    { memory: "4X" },
     [/^memory: expected a size such as 512MiB or 10GiB \(a bare number is MiB\); units: B, KiB/, /^memory:/],
   ],
   ["memory of half a MiB", { memory: "524288B" }, [/^memory: expected a whole number of MiB/, /^memory:/]],

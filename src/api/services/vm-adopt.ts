@@ -112,9 +112,13 @@ function referenceOf(view: View, node: Node, path: string): { pool: string; file
   return pool === undefined ? null : splitReference(`${pool.name}/${path.slice((pool.path?.length ?? 0) + 1)}`);
 }
 
-function notesOf({ bound, leftOut }: ForeignDefinition, node: Node): string[] {
+function notesOf({ bound, leftOut, nics }: ForeignDefinition, node: Node): string[] {
   return [
     ...(bound.length === 0 ? [] : [`it stays on ${node.name}, and HA does not recover it: only that host has ${bound.join(", ")}`]),
     ...leftOut.map((what) => `it will not have ${what} any more`),
+    ...nics.map(
+      ({ mac, bridge }) =>
+        `network card ${mac} stays on ${bridge}, a bridge of the host: roost gives it no address, and only nodes with that bridge take the VM`,
+    ),
   ];
 }

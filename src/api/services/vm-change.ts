@@ -44,7 +44,8 @@ export async function changeVm(request: ChangeVmRequest__Output, context: CallCo
   if (faults.length > 0) throw new RoostError({ kind: "invalid", violations: faults }, NOTHING);
   if (request.plan) {
     requireInVdcs(context.identity, view, { command, what: "ChangeVm" });
-    return { vm: toVm(view, whatIfChanged(stateOf(view), command), context.identity), warnings };
+    const planned = whatIfChanged(stateOf(view), command);
+    return { vm: toVm(planned.state, planned.vm, context.identity), warnings };
   }
   const { taskIds } = await propose(context, command, request.requestId);
   const after = context.store.view();

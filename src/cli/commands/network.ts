@@ -158,7 +158,10 @@ export function addNetworkCommands(program: Command, io: Io): void {
   network
     .command("create <name>")
     .description("make a network; --base 10.20.0.0 --size 250 gives VMs 10.20.0.1 to 10.20.0.250")
-    .option("--base <address>", "base address; VMs get the addresses after it; default: 64000 addresses that no other network has")
+    .option(
+      "--base <address>",
+      "base address, with or without /PREFIX; VMs get the addresses after it; default: 64000 addresses that no other network has",
+    )
     .option("--size <number>", "how many addresses VMs can have", "250")
     .option("--fixed <address...>", "in place of --base: the only addresses that VMs get, each as IP or IP=MAC")
     .option("--bridge <name>", "put the VMs on the LAN of this bridge, which you made on the nodes; needs --prefix")
@@ -169,11 +172,12 @@ export function addNetworkCommands(program: Command, io: Io): void {
     .option("--mtu <bytes>", "largest packet of the VMs; default: the same as in the network `default`, on a LAN 1500")
     .action((name: string, options: CreateOptions, command: Command) =>
       withSession(io, command, async (session) => {
+        const [base = "", prefix = options.prefix] = (options.base ?? "").split("/");
         const request = {
           name,
-          base: options.base ?? "",
+          base,
           size: wholeNumber("--size", options.size, 1, SIZE_MAX),
-          prefix: options.prefix === undefined ? 0 : wholeNumber("--prefix", options.prefix, 8, 30),
+          prefix: prefix === undefined ? 0 : wholeNumber("--prefix", prefix, 8, 30),
           mtu: options.mtu === undefined ? 0 : wholeNumber("--mtu", options.mtu, 576, MTU_MAX),
           fixed: fixedIn(options),
           hostBridge: options.bridge ?? "",

@@ -5,7 +5,8 @@ import { asRoostError, invalid, RoostError, type Violation } from "../../base/er
 import type { CreateVmResponse__Output, Vm__Output } from "../../gen/roost/v1/vm.ts";
 import { changesOf, wantedOf } from "../../base/definition-changes.ts";
 import { type SetOptions, withOptions } from "../../base/definition-options.ts";
-import { confirm } from "../confirm.ts";
+import { guestPathOf } from "../../base/disk-serial.ts";
+import { confirm, YES } from "../confirm.ts";
 import { type DefinitionFile, parseVmFile, splitField } from "../definition-file.ts";
 import { EXIT, Exit, printError } from "../exit.ts";
 import { type Draft, type Io, paint } from "../io.ts";
@@ -14,24 +15,33 @@ import { printValue, yamlText } from "../output.ts";
 import { vmRow } from "../rows.ts";
 import { eachOf, type Session, withSession } from "../session.ts";
 import { located, readInput, violationsOf } from "./vm-create.ts";
-import { getVm, listAll, namedVms } from "./vm-verbs.ts";
+import { diskText, getVm, isOwn, listAll, namedVms } from "./vm-verbs.ts";
 
 /** How often a change of single values is repeated when somebody else was faster. */
 const TRIES = 5;
 const NOTHING = "nothing was changed; roost help vm-file shows a whole definition";
+
+interface Sure {
+  yes?: boolean;
+}
+
+interface ApplyOptions extends Sure {
+  file: string;
+  plan?: boolean;
+}
 
 export function addVmChanges(vm: Command, io: Io): void {
   vm.command("set <vm...>")
     .description("change VMs; what a running VM cannot take at once waits for `roost vm restart`")
     .option("--memory <size>", "such as 2GiB")
     .option("--cpus <n>", "number of virtual CPUs")
-    .option("--disk-size <disk=size...>", "grow disks, such as vda=20GiB")
+    .option("--disk-size <disk=size...>", "grow disks, such as vda=20GiB or vda=+5GiB")
     .option("--add-disk <size...>", "add empty disks, such as 20GiB, or POOL/20GiB for another pool than that of the first disk")
     .option("--remove-disk <disk...>", "take disks away, such as vdb; their data stay in the trash for a while")
     .option("--cdrom <image>", "put an image (roost image list) or POOL/FILE into the CD drive; none: take out what is in it")
     .option("--boot-order <disks>", "what the firmware tries first, such as cdrom or vdb,vda; default: the disks, then the CDs")
     .option("--add-nic <network...>", "add network cards")
-    .option("--remove-nic <address...>", "take network cards away, by their IP or MAC address")
+    .option("--remove-nic <address...>", "take network cards away, by their IP address, MAC address or network")
     .option("--label <key=value...>", "add labels, or change them")
     .option("--remove-label <key...>", "take labels away")
     .option("--ha <on|off|auto>", "whether HA recovers it; auto: if all its pools are shared")
@@ -41,8 +51,15 @@ export function addVmChanges(vm: Command, io: Io): void {
     .option("--name <name>", "another name, for a single VM")
     .option("--rerun", "at the next start cloud-init does its work again, with new SSH host keys")
     .option("--plan", "say what would change, and change nothing")
-    .action((names: string[], options: SetOptions, command: Command) =>
+    .option(...YES)
+    .action((names: string[], options: SetOptions & Sure, command: Command) =>
       withSession(io, command, (session) => setVms(session, names, options)),
+    );
+
+  vm.command("rename <vm> <name>")
+    .description("give a VM another name; the same as roost vm set VM --name NAME")
+    .action((before: string, name: string, _options: object, command: Command) =>
+      withSession(io, command, (session) => setVms(session, [before], { name })),
     );
 
   vm.command("edit <vm>")
@@ -53,15 +70,21 @@ export function addVmChanges(vm: Command, io: Io): void {
     .description("make the VMs of a file as the file says: creates what is missing, and changes what differs")
     .requiredOption("-f, --file <file>", "YAML or JSON (roost help vm-file); - reads standard input")
     .option("--plan", "say what would be done, and do nothing")
-    .option("-y, --yes", "do not ask before VMs lose disks that the file does not have")
+    .option(...YES)
     .action((options: ApplyOptions, command: Command) => withSession(io, command, (session) => applyFile(session, options)));
 }
 
-async function setVms(session: Session, names: string[], options: SetOptions): Promise<void> {
-  const { plan = false, ...wishes } = options;
+async function setVms(session: Session, names: string[], options: SetOptions & Sure): Promise<void> {
+  const { plan = false, yes = false, ...wishes } = options;
   if (Object.keys(wishes).length === 0) throw invalid("options", "expected at least one thing to change", "roost vm set --help lists them");
   const vms = await namedVms(session, names);
   if (options.name !== undefined && vms.length > 1) throw invalid("--name", "is for a single VM");
+  if (!plan && wishes.removeDisk !== undefined)
+    await confirmLosses(
+      session.io,
+      vms.flatMap((vm) => lostDisks(vm, withOptions(wantedOf(vm), wishes))),
+      yes,
+    );
   const results = new Results(session, plan);
   try {
     await eachOf(session.io, vms, async ({ id }) => {
@@ -78,6 +101,21 @@ async function setVms(session: Session, names: string[], options: SetOptions): P
   } finally {
     await results.print(vms.map(({ name }) => name));
   }
+}
+
+/** A line for each disk of its own that the VM would not have any more. A file may be older than a disk, so its writer may not know of it. */
+function lostDisks(before: Vm__Output, { disks }: DefinitionInput): string[] {
+  const lost = ((before.nextDefinition ?? before.definition)?.disks ?? []).filter(
+    (disk) => isOwn(disk) && !disks?.some(({ target }) => target === disk.target),
+  );
+  return lost.map(
+    (disk) =>
+      `vm ${before.name} loses its ${diskText(disk)}${disk.bus === "virtio" ? `; in the guest it is ${guestPathOf(disk.target)}` : ""}`,
+  );
+}
+
+function confirmLosses(io: Io, losses: readonly string[], yes: boolean): Promise<void> {
+  return confirm(io, losses, "Go on? A removed disk is kept for a day by default: roost volume list shows it.", yes);
 }
 
 /** Refused if somebody has changed the definition since `before`. */
@@ -238,21 +276,6 @@ function withLines(file: DefinitionFile<DefinitionInput>, name: string, error: u
   return violations === null ? error : located(file, name, violations, NOTHING);
 }
 
-interface ApplyOptions {
-  file: string;
-  plan?: boolean;
-  yes?: boolean;
-}
-
-/** A file may be older than a disk. Whoever applies it has not asked for that disk to go. */
-function lossesOf({ before, after }: Changed): string[] {
-  const kept = new Set(wantedOf(after).disks?.map(({ target }) => target));
-  const lost = wantedOf(before).disks?.filter(({ target, clone }) => clone !== false && !kept.has(target)) ?? [];
-  return lost.map(
-    ({ target }) => `vm ${before.name} loses its disk ${target}, which is not in the file; the trash keeps its data for a while`,
-  );
-}
-
 async function applyFile(session: Session, { file: path, plan = false, yes = false }: ApplyOptions): Promise<void> {
   const { io, client, limits } = session;
   const { name, text } = await readInput(session, path);
@@ -289,13 +312,13 @@ async function applyFile(session: Session, { file: path, plan = false, yes = fal
     await tryEach([index], async () => {
       const changed = await change(session, before, definition, true);
       planned.changed(changed);
-      losses.push(...lossesOf(changed));
+      losses.push(...lostDisks(before, wantedOf(changed.after)));
     });
   if (faults.length > 0 || file.faults.length > 0) throw located(file, name, faults, NOTHING);
 
   const names = all.map(({ definition }) => definition.name ?? "");
   if (plan) return await planned.print(names);
-  await confirm(io, losses, "Apply the file?", yes);
+  await confirmLosses(io, losses, yes);
   const done = new Results(session, false);
   try {
     done.created(await create(false));

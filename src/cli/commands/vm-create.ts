@@ -108,7 +108,8 @@ interface Definitions {
 
 async function definitionsIn(session: Session, options: CreateOptions): Promise<Definitions> {
   const { file, node: _node, hold: _hold, stopped: _stopped, plan: _plan, wait: _wait, force: _force, sshKey: _key, ...ofOne } = options;
-  if (file === undefined) throw invalid("", "expected a file (-f), or the name of a VM and --image", "roost vm create --help");
+  if (file === undefined)
+    throw invalid("", "expected a file (-f), or the name of a VM and --image", "the name comes first: roost vm create NAME --image IMAGE");
   const [first] = Object.keys(ofOne);
   if (first !== undefined)
     throw invalid(
@@ -135,7 +136,7 @@ async function fromOptions(session: Session, name: string, options: CreateOption
 
 /** All public keys in these files. Any other file, such as a private key, does not leave this machine. */
 export async function readKeys(session: Session, paths: readonly string[]): Promise<string[]> {
-  const files = await Promise.all(paths.map((path) => readInput(session, path)));
+  const files = await Promise.all(paths.map((path) => readInput(session, path, "if you have no key yet: ssh-keygen -t ed25519")));
   return files.flatMap(({ name, text }) => {
     const keys = keyLines(text);
     if (keys.length === 0 || !keys.every((key) => /^(ssh|ecdsa|sk)-/.test(key)))
@@ -151,13 +152,17 @@ function withKeys(definition: DefinitionInput, keys: readonly string[]): Definit
 }
 
 /** A file's text, or standard input's for `-`, with the name for messages. */
-export async function readInput(session: Session, path: string): Promise<{ name: string; text: string }> {
+export async function readInput(
+  session: Session,
+  path: string,
+  ifMissing = "use - to read standard input",
+): Promise<{ name: string; text: string }> {
   if (path === "-") return { name: "stdin", text: await session.io.readStdin() };
   try {
     return { name: path, text: await session.io.readFile(path) };
   } catch (error) {
     const code = (error as NodeJS.ErrnoException).code;
-    if (code === "ENOENT") throw new RoostError({ kind: "not-found", what: "file", name: path }, "use - to read standard input");
+    if (code === "ENOENT") throw new RoostError({ kind: "not-found", what: "file", name: path }, ifMissing);
     throw new RoostError({ kind: "internal", reason: `cannot read ${path}: ${code ?? String(error)}` });
   }
 }

@@ -98,6 +98,10 @@ async function doToEach(
     const rows = vms.flatMap(({ name }) => done.get(name) ?? []);
     if (format === "json" || format === "yaml") await printValue(io, format, rows.map(vmRow));
     else for (const vm of rows) io.out(`${vm.name}: ${says(vm)}${vm.tasks.length === 0 ? "" : ` (${vm.tasks.join(", ")})`}\n`);
+    // A person could take the state from before the task for a refusal.
+    const [open] = rows.flatMap(({ tasks }) => tasks);
+    if (open !== undefined && options.wait !== true && io.ask !== null)
+      io.err(`it is under way: roost task watch ${open} follows it, and so does --wait\n`);
   }
 }
 
@@ -131,7 +135,14 @@ export function addVmVerbs(vm: Command, io: Io): void {
         const { node = "", force = false, live = false, cold = false, abort = false } = options;
         if (live && cold) throw invalid("--cold", "goes without --live");
         const mode = live ? "live" : cold ? "cold" : "";
-        await doToEach(session, await namedVms(session, names), abort ? {} : options, async (id) => {
+        // Proxmox VE and virsh take the node as the second word.
+        if (names.length === 2 && node === "" && (await findVm(session, names[1] ?? "")) === null)
+          throw new RoostError(
+            { kind: "not-found", what: "vm", name: names[1] ?? "" },
+            `if that is the node: roost vm migrate ${names.join(" --node ")}`,
+          );
+        const vms = await namedVms(session, names);
+        await doToEach(session, vms, abort ? {} : options, async (id) => {
           if (abort) return await session.client.call("VmService", "AbortMigration", { vm: id, requestId: io.newId() }, session.limits);
           const request = { vm: id, node, force, mode, requestId: io.newId() };
           return await session.client.call("VmService", "MigrateVm", request, session.limits);
@@ -258,10 +269,10 @@ function lossOf(vm: Vm__Output): string | null {
 }
 
 /** The volume was made for the VM, and is deleted with it. */
-function isOwn({ clone, source }: Disk__Output): boolean {
+export function isOwn({ clone, source }: Disk__Output): boolean {
   return clone !== false || source === "";
 }
 
-function diskText({ target, pool, sizeBytes, source }: Disk__Output): string {
+export function diskText({ target, pool, sizeBytes, source }: Disk__Output): string {
   return `disk ${target} (${sizeBytes === 0 ? `made from ${source}` : formatBytes(sizeBytes)} in pool ${pool})`;
 }

@@ -166,7 +166,10 @@ function removeOne(tx: Transaction, volume: Volume): CommandResult {
   // A file that VMs use in place belongs to whoever put it there. roost forgets it together with the last VM that uses it.
   const users = usersOf(tx.state, volume).map((vm) => vm.definition.name);
   if (users.length > 0)
-    throw new RoostError({ kind: "precondition", reason: `${what} is in use by ${someOf(users)}` }, "delete these VMs first");
+    throw new RoostError(
+      { kind: "precondition", reason: `${what} is in use by ${someOf(users)}` },
+      "delete these VMs first, or take it out of them: roost vm set VM --cdrom none",
+    );
   const targetNodeId = volume.nodeId ?? nodesWith(tx.rows("nodes"), poolOf(tx, volume))[0];
   if (targetNodeId === undefined)
     throw new RoostError({ kind: "precondition", reason: `no node reaches pool ${volume.pool} now` }, "roost pool list says why");

@@ -31,7 +31,7 @@ function changing(
       path: `/vms/${vm.id}`,
       body: { definition: withOptions(wantedOf(vm), options(values)), revision: vm.revision },
     }),
-    command: (values) => roost(["vm", "set", vm.name], { ...options(values) }),
+    command: (values) => roost(["vm", "set", vm.name], { ...options(values), yes: options(values).removeDisk !== undefined }),
     // A file finds its VM by the name. With another name it would make a second VM.
     yaml: (values) =>
       options(values).name === undefined
