@@ -111,8 +111,12 @@ export async function unlessDamaged(image: VolumeLocation, name: string, options
   if (image.kind !== "file" || image.format !== "qcow2") return image;
   // QEMU would open the other files that a header names.
   const file = await open(image.path, "r");
-  const header = await readImageHeader(file, 0).finally(() => file.close());
-  if (header.format !== "qcow2" || header.trouble !== null) return image;
+  try {
+    const header = await readImageHeader(file, 0);
+    if (header.format !== "qcow2" || header.trouble !== null) return image;
+  } finally {
+    await file.close();
+  }
   const checking = runProgram("qemu-img", ["check", "-q", "-f", "qcow2", image.path], { timeoutMs: CHECK_MS, signal: options?.signal });
   const isCorrupt = await checking.then(
     () => false,

@@ -32,6 +32,8 @@ async function printLast({ io, client }: Session, vm: string): Promise<void> {
     if (io.isTerminal) io.out(decoder.decode(data, { stream: true }).replaceAll("\r", ""));
     else await io.raw.write(data);
   }
+  // Colours pass, and the guest may have left one on, or have hidden what follows.
+  if (io.isTerminal) io.out("\u001b[0m");
 }
 
 async function* nothing(): AsyncGenerator<never> {}
