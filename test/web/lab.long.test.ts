@@ -15,12 +15,12 @@ import { ensurePackage } from "../../scripts/packages.ts";
 import { codesIn, fillForm, flawsOf, newTab, sendForm, settled, startBrowser } from "../support/browser.ts";
 import { clusterForTest, guestDefinition, readSerial, SOON_MS } from "../support/e2e.ts";
 
+t.setTimeout(2_400_000);
 const guest = await ensureGuest(() => {});
 await ensurePackage("python3-tuspy", () => {});
 // Nothing can be downloaded after this.
 await import("../support/own-network.ts");
 
-t.setTimeout(2_400_000);
 const cluster = await clusterForTest(t, "page");
 // It asks for all VMs again and again. Other tests show that none runs twice.
 await cluster.sampler.stop();
