@@ -248,11 +248,11 @@ await t.test("the command of each form is one that roost takes", async (t) => {
     await open(path);
     await press(button);
     await fillForm(page, values);
-    await page.click("summary");
+    await page.click("dialog summary");
     t.same(await flaws(`form ${button}`), [], button);
     const command = (await page.textContent("dialog .code"))!.replace(/Copy$/, "");
     await press("Not now");
-    await page.locator("summary").waitFor({ state: "detached" });
+    await page.locator("dialog summary").waitFor({ state: "detached" });
     await shell(command);
     await sees(then);
   }
