@@ -82,7 +82,7 @@ export function count(n: number, noun: string, plural = `${noun}s`): string {
 
 /** The cluster's own texts begin with a small letter, and have no full stop. One that begins with a name keeps it as it is. */
 export function sentence(text: string): string {
-  return `${text.replace(/^(if|its?|the|no) /, (word) => word.charAt(0).toUpperCase() + word.slice(1))}${/[.?]$|^$/.test(text) ? "" : "."}`;
+  return `${text.replace(/^(if|its?|the|no|node) /, (word) => word.charAt(0).toUpperCase() + word.slice(1))}${/[.?]$|^$/.test(text) ? "" : "."}`;
 }
 
 /** `a`, `a and b`, `a, b and 4 more`. */
