@@ -62,6 +62,9 @@ must('mount', '-t', 'tmpfs', '-o', 'mode=0755', 'tmpfs', '/run');
 mkdir $_ for '/run/libvirt', '/run/lock';
 must('mount', '--bind', "$dir/host/$_->[0]", $_->[1])
     for ['etc', '/etc/libvirt'], ['lib', '/var/lib/libvirt'], ['log', '/var/log/libvirt'], ['cache', '/var/cache/libvirt'];
+# As udev does on Debian. The node gets a device file of its own, so that this machine's stays as it is.
+must('sh', '-ec', 'cp -a /dev/kvm /run; chgrp kvm /run/kvm; chmod 660 /run/kvm; mount --bind /run/kvm /dev/kvm')
+    if -c '/dev/kvm';
 # What would reset this machine, and not the node, is out of the node's reach.
 must('mount', '--bind', '/dev/null', $_) for grep { -e } '/proc/sysrq-trigger', glob('/dev/watchdog*');
 if (open(my $fh, '>', '/proc/sys/kernel/hostname')) { print $fh $name; close $fh }

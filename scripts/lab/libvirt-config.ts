@@ -1,4 +1,5 @@
 /** Configuration of a lab node's own libvirtd. */
+import { run } from "./run.ts";
 
 /** Without its own host_uuid libvirt takes two nodes of one machine for the same host and refuses to migrate between them. */
 export function libvirtdConf(nodeIndex: number): string {
@@ -15,17 +16,23 @@ log_outputs = "3:file:/var/log/libvirt/libvirtd.log"
 `;
 }
 
-/** No cgroups and no mount namespaces of QEMU's own: the node's namespaces hide the first and are in the way of the second. */
+/**
+ * As on Debian, QEMU runs as `libvirt-qemu`, and libvirt changes the owners of its files. So a file that QEMU cannot open fails here, too.
+ * No cgroups and no mount namespaces of QEMU's own: the node's namespaces hide the first and are in the way of the second.
+ */
 export function qemuConf(): string {
-  return `user = "root"
-group = "root"
-dynamic_ownership = 0
-remember_owner = 0
-security_driver = "none"
+  return `security_driver = "none"
 namespaces = []
 cgroup_controllers = []
 stdio_handler = "file"
 keepalive_interval = 2
 keepalive_count = 3
 `;
+}
+
+/** Lets QEMU's user pass a folder that is closed to all others but root. */
+export async function openToQemu(folder: string): Promise<string> {
+  await run(["chgrp", "libvirt-qemu", folder]);
+  await run(["chmod", "g+x", folder]);
+  return folder;
 }

@@ -4,7 +4,7 @@ import { existsSync, openSync, closeSync, readFileSync } from "node:fs";
 import { cp, mkdir, readdir, rename, rm, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import type { CutDirection, Ground, LabPlace, NetworkState } from "./ground.ts";
-import { libvirtdConf, qemuConf } from "./libvirt-config.ts";
+import { libvirtdConf, openToQemu, qemuConf } from "./libvirt-config.ts";
 import * as network from "./network.ts";
 import { CHECKOUT } from "./places.ts";
 import { isAlive, processesOfNamespace, readProcess, type LabProcess } from "./processes.ts";
@@ -18,15 +18,18 @@ const INIT = join(import.meta.dirname, "init.pl");
 
 export class NamespaceGround implements Ground {
   readonly kind = "namespaces";
+  readonly #base: string;
   readonly #names: network.NetworkNames;
   readonly #subnet: string;
 
   constructor(base: string, subnet: string) {
+    this.#base = base;
     this.#names = network.networkNames(base);
     this.#subnet = subnet;
   }
 
   async lay(places: readonly LabPlace[]): Promise<void> {
+    await openToQemu(this.#base);
     await network.makeSwitch(this.#names, this.#subnet);
     for (const place of places) {
       await network.makePort(this.#names, place.name, place.ip);

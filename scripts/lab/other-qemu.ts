@@ -7,6 +7,7 @@ import { run } from "./run.ts";
 
 /**
  * The path of a program that starts this QEMU with its own libraries and firmware. It is kept for the next time.
+ * QEMU's user must be able to reach the checkout.
  * @param release such as `trixie`
  */
 export async function qemuOf(release: string, progress: Progress): Promise<string> {

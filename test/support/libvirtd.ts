@@ -1,14 +1,14 @@
 /**
  * A libvirtd of its own for a test: in its own mount, pid, net, ipc and uts namespaces, with its own configuration and
- * state folders and a bridge `br0`, its socket reachable from outside. Nothing of the machine is changed (the users that
- * libvirt wants exist only in a copy of /etc/passwd inside), and all of it, guests included, dies with the pid namespace:
- * on `stop()`, or when the test's process ends in whatever way.
+ * state folders and a bridge `br0`, its socket reachable from outside. Nothing of the machine is changed, and all of it,
+ * guests included, dies with the pid namespace: on `stop()`, or when the test's process ends in whatever way.
  */
 import { execFileSync, spawn } from "node:child_process";
 import type { ChildProcess } from "node:child_process";
 import { existsSync, mkdirSync, mkdtempSync, readFileSync, readdirSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { openToQemu, qemuConf } from "../../scripts/lab/libvirt-config.ts";
 import { Connection } from "../../src/hypervisor/libvirt/connection.ts";
 
 const TOOLS = ["/usr/sbin/libvirtd", "/usr/bin/virsh", "/usr/bin/qemu-system-x86_64", "/usr/bin/unshare", "/usr/bin/nsenter"];
@@ -98,23 +98,23 @@ export class PrivateLibvirtd {
   }
 }
 
+/** A new folder for files that guests use. The caller deletes it. */
+export function guestFolder(name: string): Promise<string> {
+  return openToQemu(mkdtempSync(join(tmpdir(), `roost-${name}-`)));
+}
+
 /** Starts one, ready to answer; or says why that cannot be done here. Two that shall migrate to each other must be different hosts. */
 export async function startLibvirtd(host = 1): Promise<PrivateLibvirtd | { skip: string }> {
   if (process.getuid?.() !== 0) return { skip: "not root: no namespaces, no libvirtd" };
   const missing = TOOLS.filter((path) => !existsSync(path));
   if (missing.length > 0) return { skip: `not installed: ${missing.join(", ")}` };
-  const folder = mkdtempSync(join(tmpdir(), "roost-libvirtd-"));
+  const folder = await guestFolder("libvirtd");
   // QEMU's capabilities take libvirtd seconds to find out: kept between runs.
   const cache = join(tmpdir(), "roost-libvirtd-cache");
   for (const name of ["etc", "lib", "log", "run"]) mkdirSync(join(folder, name));
   mkdirSync(cache, { recursive: true });
   writeFileSync(join(folder, "etc/libvirtd.conf"), libvirtdConf(host));
-  writeFileSync(join(folder, "etc/qemu.conf"), QEMU_CONF);
-  writeFileSync(
-    join(folder, "passwd"),
-    `${readFileSync("/etc/passwd", "utf8")}libvirt-qemu:x:64055:64056::/var/lib/libvirt:/usr/sbin/nologin\n`,
-  );
-  writeFileSync(join(folder, "group"), `${readFileSync("/etc/group", "utf8")}kvm:x:64056:\n`);
+  writeFileSync(join(folder, "etc/qemu.conf"), qemuConf());
   writeFileSync(join(folder, "init.sh"), initScript(folder, cache));
   const namespaces = ["--mount", "--uts", "--ipc", "--net", "--pid", "--fork", "--kill-child", "--propagation", "private"];
   const child = spawn("/usr/bin/unshare", [...namespaces, "/bin/sh", join(folder, "init.sh")], { stdio: ["pipe", "pipe", "pipe"] });
@@ -152,9 +152,11 @@ mount --bind ${folder}/etc /etc/libvirt
 mount --bind ${folder}/lib /var/lib/libvirt
 mount --bind ${folder}/log /var/log/libvirt
 mount --bind ${cache} /var/cache/libvirt
+# As udev does on Debian. If QEMU's user cannot open it, libvirtd does not trust its cache.
+if [ -c /dev/kvm ]; then
+  mount -t tmpfs tmpfs /run; cp -a /dev/kvm /run; chgrp kvm /run/kvm; chmod 660 /run/kvm; mount --bind /run/kvm /dev/kvm
+fi
 mount --bind ${folder}/run /run
-mount --bind ${folder}/passwd /etc/passwd
-mount --bind ${folder}/group /etc/group
 mkdir -p /run/libvirt /run/lock
 ip link set lo up 2>/dev/null || true
 ip link add br0 type bridge 2>/dev/null && ip link set br0 up || true
@@ -170,14 +172,4 @@ auth_unix_ro = "none"
 unix_sock_group = "root"
 host_uuid = "00000000-0000-4000-8000-${String(host).padStart(12, "0")}"
 log_outputs = "3:file:/var/log/libvirt/libvirtd.log"
-`;
-
-const QEMU_CONF = `user = "root"
-group = "root"
-dynamic_ownership = 0
-remember_owner = 0
-security_driver = "none"
-namespaces = []
-cgroup_controllers = []
-stdio_handler = "file"
 `;

@@ -1,12 +1,12 @@
 /** A domain that somebody made with libvirt alone becomes roost's as it is, or stays as it was (CLU-6). */
-import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import t from "tap";
 import { silentLogger } from "../../../src/base/log.ts";
 import type { DomainSpec } from "../../../src/hypervisor/driver.ts";
 import { LibvirtDriver } from "../../../src/hypervisor/libvirt/driver.ts";
 import { guestDisk } from "../../support/guest.ts";
-import { startLibvirtd } from "../../support/libvirtd.ts";
+import { guestFolder, startLibvirtd } from "../../support/libvirtd.ts";
 
 const ID = "6f1c1d8e-9b1a-4a35-8a53-2f8c5f1f7a01";
 const MAC = "52:54:00:aa:bb:01";
@@ -27,7 +27,7 @@ t.test("an adopted domain keeps its machine", async (t) => {
   const libvirtd = await startLibvirtd();
   if ("skip" in libvirtd) return t.plan(0, libvirtd.skip);
   t.teardown(() => libvirtd.stop());
-  const folder = mkdtempSync("/tmp/roost-adopted-");
+  const folder = await guestFolder("adopted");
   t.teardown(() => rmSync(folder, { recursive: true, force: true }));
   const path = join(folder, "old.raw");
   writeFileSync(path, guestDisk());

@@ -1,21 +1,24 @@
 /** A real QEMU on a full file system: libvirt says which disk stopped the guest, and with room again the guest goes on as if nothing had been. */
 import { execFileSync } from "node:child_process";
-import { mkdirSync, mkdtempSync, readFileSync, rmSync, truncateSync, writeFileSync } from "node:fs";
+import { copyFileSync, mkdirSync, readFileSync, rmSync, truncateSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import t from "tap";
 import { ensureGuest, guestCmdline } from "../../../scripts/guest.ts";
 import { silentLogger } from "../../../src/base/log.ts";
 import type { DomainSpec } from "../../../src/hypervisor/driver.ts";
 import { LibvirtDriver } from "../../../src/hypervisor/libvirt/driver.ts";
-import { startLibvirtd } from "../../support/libvirtd.ts";
+import { guestFolder, startLibvirtd } from "../../support/libvirtd.ts";
 
 const CLUSTER = "aaaaaaaa-0000-4000-8000-00000000d15c";
 const MIB = 1024 * 1024;
 
 t.test("a guest that writes to a full pool", { timeout: 120_000 }, async (t) => {
   if (process.getuid?.() !== 0) return t.plan(0, "mounting needs root");
-  const { kernelPath, initrdPath } = await ensureGuest(() => {});
-  const root = mkdtempSync("/tmp/roost-full-");
+  const guest = await ensureGuest(() => {});
+  const root = await guestFolder("full");
+  const [kernelPath, initrdPath] = [join(root, "kernel"), join(root, "initrd")];
+  copyFileSync(guest.kernelPath, kernelPath);
+  copyFileSync(guest.initrdPath, initrdPath);
   const small = join(root, "small");
   mkdirSync(small);
   execFileSync("mount", ["-t", "tmpfs", "-o", "size=256k", "none", small]);

@@ -1,5 +1,5 @@
 /** libvirt takes a domain with secure boot and a TPM as roost describes it, and nothing of the TPM runs on after the domain. */
-import { copyFileSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { copyFileSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import t from "tap";
 import { silentLogger } from "../../../src/base/log.ts";
@@ -7,7 +7,7 @@ import type { DomainSpec } from "../../../src/hypervisor/driver.ts";
 import { FIRMWARE_FILES, installedFirmwares } from "../../../src/hypervisor/firmware.ts";
 import { LibvirtDriver } from "../../../src/hypervisor/libvirt/driver.ts";
 import { hasTpms, withNewTpm } from "../../../src/hypervisor/tpm.ts";
-import { startLibvirtd } from "../../support/libvirtd.ts";
+import { guestFolder, startLibvirtd } from "../../support/libvirtd.ts";
 
 const skip = installedFirmwares().length === 2 && hasTpms() ? false : "needs Debian's packages ovmf and swtpm-tools";
 
@@ -15,7 +15,7 @@ t.test("secure boot and a TPM", { skip }, async (t) => {
   const libvirtd = await startLibvirtd();
   if ("skip" in libvirtd) return t.plan(0, libvirtd.skip);
   t.teardown(() => libvirtd.stop());
-  const folder = mkdtempSync("/tmp/roost-firmware-");
+  const folder = await guestFolder("firmware");
   t.teardown(() => rmSync(folder, { recursive: true, force: true }));
   const [nvramPath, statePath] = [join(folder, "nvram.raw"), join(folder, "tpm.raw")];
   copyFileSync(FIRMWARE_FILES["uefi-secure"].settings, nvramPath);

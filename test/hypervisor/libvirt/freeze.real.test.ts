@@ -100,7 +100,7 @@ t.test("a guest that is frozen and thawed", { timeout: 120_000 }, async (t) => {
   const scratch = join(libvirtd.folder, "backup.xml");
   writeFileSync(
     scratch,
-    `<domainbackup mode="pull"><server transport="unix" socket="${libvirtd.folder}/nbd"/><disks><disk name="vda" type="file"><scratch file="${libvirtd.folder}/scratch"/></disk></disks></domainbackup>`,
+    `<domainbackup mode="pull"><server transport="unix" socket="/var/lib/libvirt/qemu/nbd"/><disks><disk name="vda" type="file"><scratch file="${libvirtd.folder}/scratch"/></disk></disks></domainbackup>`,
   );
   libvirtd.virsh("backup-begin", spec.vmId, scratch);
   t.strictSame(await freeze(recipe, LIMITS), { outcome: "frozen", ran: true }, "a backup that somebody runs is ended first");

@@ -1,5 +1,4 @@
-import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import t from "tap";
 import { silentLogger } from "../../../src/base/log.ts";
@@ -7,7 +6,7 @@ import { LibvirtDriver } from "../../../src/hypervisor/libvirt/driver.ts";
 import { migrationContract } from "../../contract/migration.ts";
 import type { MigrationHarness } from "../../contract/migration.ts";
 import { GUEST_UP, guestDisk } from "../../support/guest.ts";
-import { startLibvirtd } from "../../support/libvirtd.ts";
+import { guestFolder, startLibvirtd } from "../../support/libvirtd.ts";
 import type { PrivateLibvirtd } from "../../support/libvirtd.ts";
 
 t.setTimeout(600_000);
@@ -23,7 +22,7 @@ async function harness(): Promise<MigrationHarness | { skip: string }> {
     return first !== undefined && "skip" in first ? first : { skip: "no second libvirtd" };
   }
   const libvirtds = { source: first, target: second };
-  const shared = mkdtempSync(join(tmpdir(), "roost-shared-"));
+  const shared = await guestFolder("shared");
   const make = (libvirtd: PrivateLibvirtd): LibvirtDriver => {
     mkdirSync(join(libvirtd.folder, "m"), { recursive: true });
     return new LibvirtDriver(
