@@ -13,12 +13,22 @@ import { RoostError } from "../../src/base/errors.ts";
 /** Tells threads that start later where the addons of this process are: of two files the linker would load two copies. */
 const FOLDER_KEY = "roost.addons";
 
+/**
+ * The functions of an addon, which is opened when the first of them is used. At the import the agent does not know its data folder yet, and the
+ * temporary folder may be mounted noexec.
+ */
+export function addonAtFirstUse(name: string): object {
+  const opener = new Proxy({}, { get: (_, key) => Reflect.get(Object.setPrototypeOf(addon, loadAddon(name)) as object, key) as unknown });
+  const addon = Object.create(opener) as object;
+  return addon;
+}
+
 /** Opens the addon embedded as asset `name`; works on the main thread and in workers. */
-export function loadAddon(name: string): unknown {
+function loadAddon(name: string): object {
   const folder = (getEnvironmentData(FOLDER_KEY) as string | undefined) ?? addonFolder(process.env);
   setEnvironmentData(FOLDER_KEY, folder);
   const path = extractAddon(name, new Uint8Array(getAsset(name)), folder);
-  const module: { exports: unknown } = { exports: {} };
+  const module: { exports: object } = { exports: {} };
   try {
     process.dlopen(module, path);
   } catch (error) {
