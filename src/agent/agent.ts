@@ -504,9 +504,10 @@ export class Agent {
         this.#fresh = true;
       } catch (error) {
         const reason = asRoostError(error).message;
-        // Log each reason once. A node that a recover left out waits for ever.
-        if (reason !== told) this.#log.info("waiting until the cluster can say which VMs this node may run", { reason });
-        told = reason;
+        // Log each reason once, although its number of seconds grows. A node that a recover left out waits for ever.
+        const kind = reason.replaceAll(/\d+/g, "");
+        if (kind !== told) this.#log.info("waiting until the cluster can say which VMs this node may run", { reason });
+        told = kind;
         this.look(); // what matches the claims as last known is registered meanwhile
         await new Promise<void>((resolve) => this.#deps.clock.after(RETRY_MS, resolve));
       }

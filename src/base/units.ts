@@ -110,9 +110,11 @@ export function formatSetting(key: string, value: string): string {
   return key.endsWith("Mibps") ? `${formatMib(count)}/s` : value;
 }
 
-/** One or two units, rounded down: `850ms`, `42s`, `5m10s`, `3h`, `12d4h`. */
+/** One or two units, rounded down: `850ms`, `42s`, `5m10s`, `3h`, `12d4h`, `19 years`. */
 export function formatDuration(ms: number): string {
   if (ms < 1000) return `${Math.max(0, Math.floor(ms))}ms`;
+  const { year = 1 } = DURATION_UNITS;
+  if (ms >= 2 * year) return `${Math.floor(ms / year)} years`;
   const seconds = Math.floor(ms / 1000);
   const parts: [number, string][] = [
     [Math.floor(seconds / 86_400), "d"],
