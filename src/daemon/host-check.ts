@@ -9,12 +9,13 @@ import { asRoostError } from "../base/errors.ts";
 import { formatBytes } from "../base/units.ts";
 import { placeOf, requireFree } from "../cluster/joining/found.ts";
 import { type Identity, loadIdentity } from "../cluster/joining/identity.ts";
+import { type ClosedFirewall, closedFirewalls } from "../network/host-firewalls.ts";
 import { isOurs } from "../network/names.ts";
 import { missingPackages } from "../network/programs.ts";
 import { whyNoVms } from "./drivers.ts";
 
 export interface HostFinding {
-  code: "hypervisor" | "kvm" | "clock" | "name" | "address" | "space" | "console" | "guardian" | "network";
+  code: "hypervisor" | "kvm" | "clock" | "name" | "address" | "space" | "console" | "guardian" | "network" | "firewall";
   /** `error`: it cannot be a node, or run VMs, like this. */
   severity: "error" | "warning";
   what: string;
@@ -41,13 +42,13 @@ export interface HostFacts {
   hasVirtlogd: boolean;
   /** Packages without which there are no virtual networks here. */
   missingForNetworks: string[];
-  /** firewalld runs, and the interfaces of virtual networks are in none of its zones. */
-  isBehindFirewalld: boolean;
+  closedFirewalls: ClosedFirewall[];
 }
 
 const SPACE_ERROR_BYTES = 2 ** 30;
 const SPACE_WARNING_BYTES = 5 * 2 ** 30;
 const ASK_MS = 3_000;
+const RULES_BYTES = 64 * 2 ** 20;
 
 export function hostFindings(facts: HostFacts): HostFinding[] {
   const found: HostFinding[] = [];
@@ -115,13 +116,7 @@ export function hostFindings(facts: HostFacts): HostFinding[] {
       `VMs get no network here: ${missing.replace(" ", " and ")} missing`,
       `apt install ${missing}   (Debian, Ubuntu)`,
     );
-  if (facts.isBehindFirewalld)
-    add(
-      "network",
-      "warning",
-      "firewalld runs and does not know roost's networks, so VMs get no addresses and reach no other node",
-      "firewall-cmd --permanent --zone=trusted --add-interface=roost+; firewall-cmd --permanent --add-port=7710-7712/tcp --add-port=4789/udp --add-port=7713/udp; firewall-cmd --reload",
-    );
+  for (const { what, do: todo } of facts.closedFirewalls) add("firewall", "warning", what, todo);
   return found;
 }
 
@@ -140,7 +135,7 @@ export async function lookAtHost(config: NodeConfig): Promise<HostFacts> {
     hasGuardian: guardianWord(config) !== "none",
     hasVirtlogd: config.driver === "simulated" || !existsSync("/run/libvirt") || existsSync("/run/libvirt/virtlogd-sock"),
     missingForNetworks: config.driver === "simulated" ? [] : missingPackages(),
-    isBehindFirewalld: config.driver !== "simulated" && (await isBehindFirewalld()),
+    closedFirewalls: await hostFirewalls(config),
   };
 }
 
@@ -209,10 +204,12 @@ async function clockState(): Promise<boolean | null> {
   return word === "yes" ? true : word === "no" ? false : null;
 }
 
-async function isBehindFirewalld(): Promise<boolean> {
-  // Its exit code for "no zone". It has another one if firewalld does not run.
-  const asked = runProgram("firewall-cmd", ["--get-zone-of-interface=roost+"], { timeoutMs: ASK_MS, answers: [2] });
-  return await asked.then(() => true).catch(() => false);
+/** None if nft is missing, or if this is not root. */
+export async function hostFirewalls({ driver }: Pick<NodeConfig, "driver">): Promise<ClosedFirewall[]> {
+  if (driver === "simulated") return [];
+  const nft = async (...words: string[]): Promise<string> =>
+    (await runProgram("nft", words, { timeoutMs: ASK_MS, maxBytes: RULES_BYTES })).stdout;
+  return await closedFirewalls(nft).catch(() => []);
 }
 
 async function freeBytes(path: string): Promise<number> {

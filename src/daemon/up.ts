@@ -28,7 +28,7 @@ import { ofOtherCluster, stopIfEmpty, unmarkOwnPool } from "./abandon.ts";
 import { confirmUntilTaken } from "./confirm.ts";
 import { type Daemon, startDaemon } from "./daemon.ts";
 import { logOf, serves, startAgent, untilReady } from "./detached.ts";
-import { type HostFinding, hostFindings, lookAtHost } from "./host-check.ts";
+import { type HostFinding, hostFindings, hostFirewalls, lookAtHost } from "./host-check.ts";
 import { whyNoVms } from "./drivers.ts";
 import { markHost, refuseMissing } from "./host-mark.ts";
 import { keepOptions, keptOptions } from "./kept-options.ts";
@@ -84,6 +84,7 @@ export async function up(options: StartOptions & { clusterName: string | null })
   } else if (await runsAlready(config, known, options)) return 0;
   if (known !== null) await refuseCopy(known, config.data);
   if (known?.witness !== true) await tellIfNoVms(config);
+  await tellOfFirewalls(config);
   if (options.foreground) return await runForeground(config, kept, known === null ? "founded" : "started");
   await startAgent(config, kept, options.configFile);
   await (known === null ? untilFounderIsReady(config) : refuseIfOut(config));
@@ -162,6 +163,7 @@ export async function joinWith(token: string, options: StartOptions & { witness?
     await refuseMissing(config.data, process.env, { anew: true });
   }
   await requireFree(config);
+  await tellOfFirewalls(config);
   const identity = await joinByToken(config, token, options.witness);
   // Not earlier: until the cluster has accepted the host again, the old node's data may still be needed.
   if (isNode) await unmarkOwnPool(config);
@@ -170,7 +172,11 @@ export async function joinWith(token: string, options: StartOptions & { witness?
   if (identity.witness !== true) await tellIfNoVms(config);
   if (options.foreground) return await runForeground(config, kept, "joined");
   await startAgent(config, kept, options.configFile);
-  const notReady = await untilReady(config, identity.nodeId);
+  const notReady = await untilReady(config, identity.nodeId).catch((thrown: unknown) => {
+    const { fault, hint } = asRoostError(thrown);
+    const reach = `the other nodes must reach this one at ${identity.apiAddress} and ${identity.peerAddress}: is a firewall in the way?`;
+    throw new RoostError(fault, `${reach} The agent keeps trying; ${hint}`);
+  });
   if (identity.witness !== true) await tellOfHost(config);
   print(`node ${identity.name} has joined and is ${notReady ?? "ready"}; \`roost node list\` shows the cluster\n`);
   return 0;
@@ -390,6 +396,11 @@ async function tellIfNoVms(config: NodeConfig): Promise<void> {
   if (why !== null) process.stderr.write(`warning: ${why}\n`);
   if (config.data === SERVICE_DATA && isBooted() && !isService(config))
     process.stderr.write("warning: this node does not start by itself when the host boots\n  `roost install` sees to that\n");
+}
+
+/** Before the agent starts: behind a firewall a node never gets ready. */
+async function tellOfFirewalls(config: NodeConfig): Promise<void> {
+  for (const closed of await hostFirewalls(config)) process.stderr.write(`warning: ${closed.what}\n  ${closed.do}\n`);
 }
 
 /** Warns about things that an operator would otherwise notice only when it is too late. */

@@ -81,6 +81,8 @@ export interface Fabric {
    * @returns by the network's id what is wrong with it, for people; networks that are as they shall be are not in it. Never throws.
    */
   apply(wanted: NodeNetworks, looksAnew: boolean): Promise<ReadonlyMap<string, string>>;
+  /** Calls back when another program may have changed what `apply` has made. Ends at the signal, or when it cannot watch. Never throws. */
+  watch?(changed: () => void, signal: AbortSignal): Promise<void>;
   /** By the network's id: what the last `apply` had to leave out, although VMs can use the network. */
   readonly warnings?: ReadonlyMap<string, string>;
   /** The node's public key, as of the last `apply`; undefined: it has no WireGuard. */

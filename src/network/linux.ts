@@ -6,11 +6,13 @@ import { join } from "node:path";
 import type { Clock } from "../base/clock.ts";
 import { asRoostError } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
+import { linesOf } from "../base/process/lines.ts";
 import { ProgramError, runProgram } from "../base/process/run.ts";
 import { someOf } from "../base/some-of.ts";
 import { overlap, parseBlock } from "../model/network/address.ts";
 import { portText } from "../model/network/forward.ts";
 import type { Fabric, LocalNetwork, NodeNetworks } from "./fabric.ts";
+import { closedFirewalls } from "./host-firewalls.ts";
 import { letThroughScript, takeBackScript } from "./host-settings.ts";
 import { type FdbEntry, lanSteps, type Link, type Steps, stepsTo, whyTooLarge } from "./links.ts";
 import { LIST_LISTENERS, listenedPorts } from "./listeners.ts";
@@ -18,6 +20,7 @@ import { rulesOf, TABLES } from "./nftables.ts";
 import { bridgeIpOf, interfacesOf } from "./names.ts";
 import { packageOf } from "./programs.ts";
 import { parseRoutes, type Route, ROUTES_PATH, routeText } from "./routes.ts";
+import { watchRules } from "./rule-watch.ts";
 import { Servers } from "./servers.ts";
 import { throughTunnel, Wireguard } from "./wireguard.ts";
 
@@ -49,10 +52,13 @@ export class LinuxFabric implements Fabric {
   readonly #wireguard: Wireguard;
   readonly #notePath: string;
   readonly #log: Logger;
+  readonly #clock: Clock;
   /** The rules that nftables has taken last. */
   #rules = "";
   /** The NICs that these rules are for, each as JSON. */
   #ruledNics = new Set<string>();
+  /** What the host's own firewall needs, for people; empty: nothing. */
+  #closed = "";
   /** What was made last, without fault; null: nothing, or it had one. */
   #made: (Made & { text: string }) | null = null;
 
@@ -60,6 +66,7 @@ export class LinuxFabric implements Fabric {
   constructor(folder: string, { clock, log, enter = [] }: LinuxEffects) {
     this.#enter = enter;
     this.#log = log;
+    this.#clock = clock;
     this.#notePath = join(folder, "forwarding-was-off");
     this.#servers = new Servers(join(folder, "servers"), { clock, log, enter });
     this.#wireguard = new Wireguard(join(folder, "wireguard"), (command, input) => this.#run(command, input));
@@ -77,10 +84,25 @@ export class LinuxFabric implements Fabric {
         this.#made = null;
         this.#made = { text, ...(await this.#make(throughTunnel(wanted))) };
       }
+      if (looksAnew && wanted.networks.length > 0) await this.#lookAtFirewalls();
+      if (this.#closed !== "") for (const { id } of wanted.networks) this.warnings.set(id, this.#closed);
       return await this.#serve(wanted, this.#made);
     } catch (thrown) {
       return new Map(wanted.networks.map(({ id }) => [id, problemOf(thrown)]));
     }
+  }
+
+  async watch(changed: () => void, signal: AbortSignal): Promise<void> {
+    const [program, ...args] = [...this.#enter, "nft", "monitor", "chains"];
+    await watchRules(linesOf(program, args, signal), this.#clock, changed).catch((thrown: unknown) =>
+      this.#log.warn("changes of the host's firewall are noticed only twice a minute", { reason: problemOf(thrown) }),
+    );
+  }
+
+  async #lookAtFirewalls(): Promise<void> {
+    // A table may go while it is read. The next look comes soon.
+    const closed = await closedFirewalls((...words) => this.#run(["nft", ...words])).catch(() => []);
+    this.#closed = closed.map((one) => `${one.what}; type: ${one.do}`).join("; ");
   }
 
   async #serve({ networks }: NodeNetworks, made: Made): Promise<ReadonlyMap<string, string>> {

@@ -14,7 +14,7 @@ const GOOD: HostFacts = {
   hasGuardian: true,
   hasVirtlogd: true,
   missingForNetworks: [],
-  isBehindFirewalld: false,
+  closedFirewalls: [],
 };
 
 t.test("each thing that a host lacks is said with what to do", (t) => {
@@ -35,7 +35,7 @@ t.test("each thing that a host lacks is said with what to do", (t) => {
     [{ freeBytes: 2 ** 29 }, { code: "space", severity: "error" }],
     [{ hasVirtlogd: false }, { code: "console", do: /virtlogd\.socket/ }],
     [{ hasGuardian: false }, { code: "guardian", do: /modprobe softdog/ }],
-    [{ isBehindFirewalld: true }, { code: "network", do: /--add-interface=roost\+/ }],
+    [{ closedFirewalls: [{ what: "ufw", do: "ufw allow" }] }, { code: "firewall", do: "ufw allow" }],
     [{ missingForNetworks: ["nftables"] }, { code: "network", do: /apt install nftables/ }],
   ];
   for (const [facts, expected] of cases) t.match(hostFindings({ ...GOOD, ...facts }), [expected]);

@@ -60,7 +60,9 @@ export class Networks {
   #ownKey: string | undefined;
   #againMs = AGAIN_MS;
   #again = false;
-  #stopped = false;
+  /** The next pass compares the host, too, even if the state says nothing new. */
+  #looksAnew = false;
+  readonly #ending = new AbortController();
   #changed = (): void => {};
   #stop = (): void => {};
   #cancelLook = (): void => {};
@@ -79,12 +81,13 @@ export class Networks {
     this.#stop = this.#deps.store.subscribe((change) => {
       if (this.#hasNewKeys(change) || change.events.some(({ kind }) => ABOUT.has(kind))) void this.#follow();
     });
+    void this.#deps.fabric.watch?.(() => this.#look(), this.#ending.signal);
     await this.#follow();
   }
 
   /** VMs keep their networks while no agent is there. */
   async stop(): Promise<void> {
-    this.#stopped = true;
+    this.#ending.abort();
     this.#stop();
     this.#cancelLook();
     await this.#running;
@@ -142,7 +145,7 @@ export class Networks {
   async #passes(): Promise<void> {
     // Whoever calls in this turn of the event loop finds it running.
     await Promise.resolve();
-    while (this.#again && !this.#stopped) {
+    while (this.#again && !this.#ending.signal.aborted) {
       this.#again = false;
       await this.#pass();
     }
@@ -153,8 +156,10 @@ export class Networks {
     const { store, nodeId, fabric, log } = this.#deps;
     const { wanted, unknown } = await this.#resolved(wantedNetworks(store.view(), nodeId));
     const text = JSON.stringify(wanted);
-    if (text === this.#applied) return;
-    const problems = await fabric.apply(wanted, this.#applied === null);
+    const looksAnew = this.#looksAnew || this.#applied === null;
+    if (text === this.#applied && !looksAnew) return;
+    this.#looksAnew = false;
+    const problems = await fabric.apply(wanted, looksAnew);
     this.#applied = problems.size === 0 && unknown === "" ? text : null;
     const statuses = wanted.networks.map(({ id, own, lan }): NetworkStatus => {
       const problem =
@@ -201,10 +206,12 @@ export class Networks {
 
   #lookAgain(afterMs: number): void {
     this.#cancelLook();
-    if (this.#stopped) return;
-    this.#cancelLook = this.#deps.clock.after(afterMs, () => {
-      this.#applied = null;
-      void this.#follow();
-    });
+    if (this.#ending.signal.aborted) return;
+    this.#cancelLook = this.#deps.clock.after(afterMs, () => this.#look());
+  }
+
+  #look(): void {
+    this.#looksAnew = true;
+    void this.#follow();
   }
 }

@@ -21,7 +21,7 @@ export function addDoctorCommand(program: Command, io: Io, handlers: Handlers): 
     )
     .option(
       "--host",
-      "check only this host: hypervisor, KVM, clock, name and address, disk space, watchdog, bridge; also works before the host has a node",
+      "check only this host: hypervisor, KVM, clock, name and address, disk space, watchdog, firewall; also works before the host has a node",
     )
     .option("--data <dir>", "with --host: data folder of the node, as for `roost up`")
     .action((options: { host?: boolean; data?: string }, command: Command) => {

@@ -58,8 +58,10 @@ t.test("networks follow the state, and a fault is told and tried again", async (
   await store.propose({ type: "cluster.init", ...founding, network: lan }, { actor: "test" });
   const applied: NodeNetworks[] = [];
   let problem = "nft is missing";
+  let hostChanged = (): void => {};
   const fabric: Fabric = {
     mode: "bridged",
+    watch: async (changed) => void (hostChanged = changed),
     apply: async (wanted) => {
       applied.push(wanted);
       return new Map(problem === "" ? [] : wanted.networks.map(({ id }) => [id, problem]));
@@ -94,7 +96,7 @@ t.test("networks follow the state, and a fault is told and tried again", async (
 
   problem = "the DHCP server ended";
   const ill = new Promise<void>((resolve) => (heard = resolve));
-  timers.at(-1)?.run();
+  hostChanged();
   await ill;
   t.match(networks.problems(), ["network lan: the DHCP server ended"]);
   t.same(networks.bridges(), ["roost1"], "VMs still come here");

@@ -1,0 +1,37 @@
+/** Other programs change the host's rules: roost notices it at once, and says what a closed firewall needs. */
+import t from "tap";
+import { waitFor } from "../../scripts/lab/wait.ts";
+import { labRefused } from "../support/lab.ts";
+import { INNER, Site } from "./site.ts";
+
+t.test("the firewall of a host", { skip: await labRefused() }, async (t) => {
+  const site = await Site.make(t);
+  site.log.ok({ type: "network.create", network: INNER });
+  await site.guest("web", 1, { network: "inner" });
+
+  for (const [name, close] of [
+    ["iptables", "iptables -w -P INPUT DROP"],
+    ["the table inet own", "nft 'add table inet own; add chain inet own in { type filter hook input priority 0; policy drop; }'"],
+  ] as const) {
+    await site.sh("h1", close);
+    t.equal(await site.dhcp("web", 1), "");
+    const [problem = ""] = await site.apply();
+    t.match(problem, `h1 inner: ${name}`);
+    await site.sh("h1", problem.split("type: ")[1] ?? "");
+    t.same(await site.apply(), []);
+    t.match(await site.dhcp("web"), "10.200.0.1", `what roost has said opens ${name}`);
+  }
+
+  const ending = new AbortController();
+  let changes = 0;
+  const watching = site.fabrics[0]?.watch(() => (changes += 1), ending.signal);
+  // Again and again, because nothing tells when the watch has begun.
+  const flush = async (): Promise<boolean> => {
+    await site.apply();
+    await site.sh("h1", "nft flush ruleset");
+    return changes > 0;
+  };
+  await t.resolves(waitFor("a sign of the change", flush, 30_000, { everyMs: 300 }), "a flush is noticed");
+  ending.abort();
+  await watching;
+});
