@@ -3,6 +3,7 @@
  *
  *   npm run build                       src/main.ts → dist/roost
  *   npm run build -- --level 1 --out FILE  a roost that knows commands up to that feature level only, to test upgrades (RAFT-7)
+ *   npm run build -- --version 9.0.0 --out FILE  a roost that says it has this version, also to test upgrades
  *   npm run build -- --main FILE --out FILE [--worker NAME=FILE]   another program, for tests of the wheel itself
  *
  * Everything comes from node_modules (base Node from the npm package node-linux-*), so it works offline; settings are in pkg.config.json.
@@ -14,6 +15,7 @@ import { dirname, join, relative, resolve } from "node:path";
 import { parseArgs } from "node:util";
 import { build as esbuild } from "esbuild";
 import { WORKERS, workerAsset } from "../src/base/process/worker.ts";
+import { VERSION } from "../src/base/version.ts";
 import { LICENSES, PAGE_ASSET } from "../src/web/page-files.ts";
 import { licensesOf } from "./bundle/licenses.ts";
 import { embeddedAddon, embeddedProtos } from "./bundle/plugins.ts";
@@ -43,6 +45,8 @@ interface BuildOptions {
   workers: Record<string, string>;
   /** Feature level that the program says it has; absent: its own (src/state/levels.ts). */
   level?: number;
+  /** Version that the program says it has; absent: the one of package.json. */
+  version?: string;
 }
 
 /** pkg's SEA step as a function; its command line drops seaConfig in this mode, and we need execArgvExtension and the code cache. */
@@ -55,14 +59,14 @@ export async function buildBinary(options: BuildOptions): Promise<void> {
   mkdirSync(work, { recursive: true });
 
   const main = join(work, "main.cjs");
-  const inputs = await bundle(options.main, main, options.level);
+  const inputs = await bundle(options.main, main, options);
   const assets: Record<string, string> = Object.fromEntries(
     Object.entries(config.pkg.seaConfig.assets).map(([name, path]) => [name, join(ROOT, path)]),
   );
   for (const [name, entry] of Object.entries(options.workers)) {
     const asset = workerAsset(name);
     assets[asset] = join(work, asset);
-    inputs.push(...(await bundle(entry, assets[asset], options.level)));
+    inputs.push(...(await bundle(entry, assets[asset], options)));
   }
   const page = await buildPage();
   page.files.set(LICENSES, Buffer.from(licensesOf(ROOT, [...inputs, ...page.inputs])));
@@ -85,8 +89,7 @@ export async function buildBinary(options: BuildOptions): Promise<void> {
 }
 
 /** One CommonJS file without outer modules; `await import()` stays lazy inside it. Returns the paths of its sources, from the root of the source tree. */
-async function bundle(entry: string, out: string, level?: number): Promise<string[]> {
-  const version = (JSON.parse(readFileSync(join(ROOT, "package.json"), "utf8")) as { version: string }).version;
+async function bundle(entry: string, out: string, { level, version = VERSION }: BuildOptions): Promise<string[]> {
   const { metafile } = await esbuild({
     entryPoints: [entry],
     outfile: out,
@@ -158,7 +161,13 @@ function commit(): string {
 async function main(args: string[]): Promise<void> {
   const { values } = parseArgs({
     args,
-    options: { main: { type: "string" }, out: { type: "string" }, level: { type: "string" }, worker: { type: "string", multiple: true } },
+    options: {
+      main: { type: "string" },
+      out: { type: "string" },
+      level: { type: "string" },
+      version: { type: "string" },
+      worker: { type: "string", multiple: true },
+    },
   });
   const workers =
     values.main === undefined
@@ -169,7 +178,13 @@ async function main(args: string[]): Promise<void> {
   const out = resolve(values.out ?? join(ROOT, "dist", "roost"));
   const startedMs = performance.now();
   const level = values.level === undefined ? {} : { level: Number(values.level) };
-  await buildBinary({ main: resolve(values.main ?? join(ROOT, "src", "main.ts")), out, workers, ...level });
+  await buildBinary({
+    main: resolve(values.main ?? join(ROOT, "src", "main.ts")),
+    out,
+    workers,
+    ...level,
+    version: values.version ?? VERSION,
+  });
   const seconds = ((performance.now() - startedMs) / 1000).toFixed(1);
   process.stdout.write(`${relative(process.cwd(), out)}: ${(statSync(out).size / 1e6).toFixed(1)} MB in ${seconds} s\n`);
 }

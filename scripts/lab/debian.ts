@@ -5,7 +5,7 @@
 import { spawn } from "node:child_process";
 import { createHash } from "node:crypto";
 import { closeSync, existsSync, openSync, readFileSync } from "node:fs";
-import { mkdir, readFile, rename, rm, writeFile } from "node:fs/promises";
+import { copyFile, mkdir, readFile, rename, rm, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { freeSubnet, makePort, makeSwitch, networkNames, type NetworkNames, removeNetwork } from "./network.ts";
 import { CHECKOUT, type Progress } from "./places.ts";
@@ -15,6 +15,7 @@ import { Hopeless, waitFor } from "./wait.ts";
 
 const INIT = join(import.meta.dirname, "debian-init.sh");
 const CACHE = join(CHECKOUT, ".lab", "debian");
+const LINE_MS = 300_000;
 /** What the package depends on, so that installing it needs no network; and what a usual installation has beside it. */
 const PACKAGES = [
   ..."systemd-sysv dbus udev libvirt-daemon-system libvirt-clients qemu-system-x86 qemu-utils".split(" "),
@@ -142,6 +143,33 @@ export class DebianHost {
     return tryRun(this.#enter(words), options);
   }
 
+  /** Types a line into root's shell; gives what it printed. @throws CommandError */
+  async type(line: string): Promise<string> {
+    return (await this.run(["sh", "-c", line], { timeoutMs: LINE_MS })).trim();
+  }
+
+  /** Types the line again until it succeeds. */
+  async until(line: string): Promise<void> {
+    const succeeds = async (saw: (what: string) => void): Promise<boolean> => {
+      const { code, stdout, stderr } = await this.try(["sh", "-c", line], { timeoutMs: LINE_MS });
+      saw(stdout + stderr);
+      return code === 0;
+    };
+    await waitFor(`${this.name}: ${line}`, succeeds, LINE_MS, { everyMs: 1_000 });
+  }
+
+  /** Installs packages of Debian. The host reaches no archive, so this machine fetches them. */
+  async install(...packages: string[]): Promise<void> {
+    const folder = join(this.#place.folder, "apt");
+    await mkdir(join(folder, "partial"), { recursive: true });
+    await copyFile(this.path("/var/lib/dpkg/status"), join(folder, "status"));
+    const options = [`Dir::State::status=${folder}/status`, `Dir::Cache::archives=${folder}`, "Dir::Cache::pkgcache="];
+    const install = ["apt-get", "install", "--yes", "--no-install-recommends"];
+    await run([...install, "--download-only", ...options.flatMap((one) => ["-o", one]), ...packages], { timeoutMs: LINE_MS });
+    await run(["mv", folder, this.path("/tmp/packages")]);
+    await this.type(`${install.join(" ")} /tmp/packages/*.deb && rm -r /tmp/packages`);
+  }
+
   /** Where a path of the host is on this machine; to be used while the host is on. */
   path(onHost: string): string {
     return `/proc/${this.#pid ?? 0}/root${onHost}`;
@@ -167,7 +195,12 @@ export class DebianHost {
 
   #enter(words: readonly string[]): string[] {
     if (this.#pid === null) throw new Error(`${this.name} is off`);
-    const environment = ["PATH=/usr/sbin:/usr/bin:/sbin:/bin", "HOME=/root", "LANG=C.UTF-8", "DEBIAN_FRONTEND=noninteractive"];
+    const environment = [
+      "PATH=/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
+      "HOME=/root",
+      "LANG=C.UTF-8",
+      "DEBIAN_FRONTEND=noninteractive",
+    ];
     const into = ["--mount", "--uts", "--ipc", "--pid", "--cgroup", "--net", "--root", "--wd"];
     return ["nsenter", "--target", String(this.#pid), ...into, "env", "-i", ...environment, ...words];
   }

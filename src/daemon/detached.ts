@@ -4,14 +4,14 @@
 import { mkdir, readFile, stat } from "node:fs/promises";
 import { join } from "node:path";
 import { flagsOf, type KeptOptions, type NodeConfig, socketPath } from "../base/config.ts";
-import { RoostError } from "../base/errors.ts";
+import { asRoostError, RoostError } from "../base/errors.ts";
 import { startDetached } from "../base/process/detached.ts";
 import { environmentForLong } from "../base/process/environment.ts";
 import { createClient } from "../base/rpc/rpc-client.ts";
 import { keepOptions, keptOptions } from "./kept-options.ts";
 import { ownProgram } from "../base/process/own-program.ts";
 import { agentLogPath } from "./service/own-logs.ts";
-import { isService, systemctl } from "./service/systemd.ts";
+import { isService, mainPid, systemctl, unitOutput } from "./service/systemd.ts";
 import { AGENT_UNIT } from "./service/units.ts";
 
 /** How long a detached agent may take to answer. If it takes longer, its log says why. */
@@ -47,12 +47,26 @@ export async function startAgain(program: string, config: NodeConfig): Promise<v
 }
 
 async function startService(config: NodeConfig): Promise<void> {
-  await systemctl("start", AGENT_UNIT);
+  const beganMs = Date.now();
+  const failure = async (ended: string): Promise<RoostError> => endedError(ended, await unitOutput(AGENT_UNIT, beganMs), logOf(config));
+  await systemctl("start", AGENT_UNIT).catch(async (thrown: unknown) => {
+    throw await failure(`was not started (${asRoostError(thrown).message})`);
+  });
+  // systemd starts an agent that fails again at once. So the process tells more than the unit's state.
+  const pid = await mainPid(AGENT_UNIT);
   await until("starting the agent", logOf(config), async () => {
     if (await serves(config)) return true;
-    if ((await systemctl("show", "--property=ActiveState,SubState", "--value", AGENT_UNIT)).startsWith("active\nrunning")) return false;
-    throw new RoostError({ kind: "unavailable", reason: `${AGENT_UNIT} has ended` }, `its log: ${logOf(config)}`);
+    if (pid !== 0 && (await mainPid(AGENT_UNIT)) === pid) return false;
+    throw await failure("has ended");
   });
+}
+
+/** The last message of a command is its error. After a crash there is none. @param said what the agent has printed */
+function endedError(ended: string, said: string, log: string): RoostError {
+  const [, why = ""] = /^error: (.*)$/m.exec(said) ?? [];
+  const [, hint = ""] = /^hint: (.*)$/m.exec(said) ?? [];
+  const reason = `the agent ${ended}${why === "" ? "" : `: ${why}`}`;
+  return new RoostError({ kind: "unavailable", reason }, `${hint === "" ? "" : `${hint}; `}its log: ${log}`);
 }
 
 async function detach(program: readonly [string, ...string[]], config: NodeConfig, configFile: string | null): Promise<void> {
@@ -67,12 +81,7 @@ async function detach(program: readonly [string, ...string[]], config: NodeConfi
   await until("starting the agent", logPath, async () => {
     const ended = agent.ended();
     if (ended === null) return await serves(config);
-    // The last message of a command is its error. After a crash there is none.
-    const said = (await readFile(logPath)).subarray(logged).toString("utf8");
-    const [, why = ""] = /^error: (.*)$/m.exec(said) ?? [];
-    const [, hint = ""] = /^hint: (.*)$/m.exec(said) ?? [];
-    const reason = `the agent ${ended}${why === "" ? "" : `: ${why}`}`;
-    throw new RoostError({ kind: "unavailable", reason }, `${hint === "" ? "" : `${hint}; `}its log is ${logPath}`);
+    throw endedError(ended, (await readFile(logPath)).subarray(logged).toString("utf8"), logPath);
   });
 }
 

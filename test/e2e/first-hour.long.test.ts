@@ -7,19 +7,11 @@ import { ensureGuest } from "../../scripts/guest.ts";
 import { writeBootSectorDisk } from "../../scripts/guest/boot-sector.ts";
 import { BINARY } from "../../scripts/lab/built.ts";
 import { type DebianHost, DebianHosts } from "../../scripts/lab/debian.ts";
-import { waitFor } from "../../scripts/lab/wait.ts";
 import { buildPackage } from "../../scripts/package.ts";
 
 const LIMIT_MS = 300_000;
 const CREATE = "roost vm create --image tiny --cpus 1 --memory 256MiB --ssh-key ~/.ssh/id_ed25519.pub --wait";
 const NETWORK = "ip -br link; nft list ruleset; pgrep dnsmasq; cat /proc/sys/net/ipv4/ip_forward";
-
-const type = async (host: DebianHost, line: string): Promise<string> =>
-  (await host.run(["sh", "-c", line], { timeoutMs: LIMIT_MS })).trim();
-
-/** Types the line again until it succeeds. */
-const until = (host: DebianHost, line: string): Promise<unknown> =>
-  waitFor(line, async () => (await host.try(["sh", "-c", line], { timeoutMs: LIMIT_MS })).code === 0, LIMIT_MS, { everyMs: 1_000 });
 
 t.setTimeout(1_800_000);
 t.test("the first hour", async (t) => {
@@ -34,59 +26,58 @@ t.test("the first hour", async (t) => {
     await copyFile(built, host.path("/tmp/roost.deb"));
   }
   await copyFile((await ensureGuest(say)).diskPath, h1.path("/tmp/tiny.raw"));
-  await type(h1, "ssh-keygen -q -t ed25519 -N '' -f ~/.ssh/id_ed25519");
-  const bare = await type(h3, NETWORK);
+  await h1.type("ssh-keygen -q -t ed25519 -N '' -f ~/.ssh/id_ed25519");
+  const bare = await h3.type(NETWORK);
 
   const beganMs = performance.now();
-  for (const host of all.hosts) await type(host, "apt-get -y --no-install-recommends install /tmp/roost.deb");
-  await type(h1, "roost up");
+  for (const host of all.hosts) await host.type("apt-get -y --no-install-recommends install /tmp/roost.deb");
+  await h1.type("roost up");
   for (const host of [h2, h3]) {
-    await writeFile(host.path("/root/token"), await type(h1, "roost token create"), { mode: 0o600 });
-    await type(host, "roost join </root/token");
+    await writeFile(host.path("/root/token"), await h1.type("roost token create"), { mode: 0o600 });
+    await host.type("roost join </root/token");
   }
-  await type(h1, `roost image import tiny /tmp/tiny.raw --wait && ${CREATE} web1 --node h1`);
-  t.equal(await type(h1, "roost vm ssh web1 -- hostname"), "web1");
+  await h1.type(`roost image import tiny /tmp/tiny.raw --wait && ${CREATE} web1 --node h1`);
+  t.equal(await h1.type("roost vm ssh web1 -- hostname"), "web1");
   say(`from bare hosts to a login: ${Math.round((performance.now() - beganMs) / 1_000)} s`);
 
-  await type(h1, `roost pool create shared --path /srv/shared --shared && ${CREATE} web2 --node h2`);
+  await h1.type(`roost pool create shared --path /srv/shared --shared && ${CREATE} web2 --node h2`);
   const bootOfWeb2 = (): Promise<string> =>
-    type(h1, "roost vm ssh web2 -- 'ping -c1 web1 >/dev/null && cat /proc/sys/kernel/random/boot_id'");
+    h1.type("roost vm ssh web2 -- 'ping -c1 web1 >/dev/null && cat /proc/sys/kernel/random/boot_id'");
   const boot = await bootOfWeb2();
-  await type(h1, "roost vm set web2 --add-disk 1GiB");
-  await type(h1, `${CREATE} uefi --secure-boot --tpm && roost vm migrate uefi --wait && roost vm force-shutdown uefi --wait`);
+  await h1.type("roost vm set web2 --add-disk 1GiB");
+  await h1.type(`${CREATE} uefi --secure-boot --tpm && roost vm migrate uefi --wait && roost vm force-shutdown uefi --wait`);
 
   await writeBootSectorDisk(h1.path("/tmp/rescue.raw"), "rescue");
   const disks = "[{image: tiny}, {image: rescue}]";
-  await type(
-    h1,
+  await h1.type(
     `roost image import rescue /tmp/rescue.raw --wait && echo '{name: sick, cpus: 1, memory: 256MiB, disks: ${disks}}' >sick.yaml`,
   );
-  await type(h1, "roost vm create -f sick.yaml --node h1 --stopped && roost vm set sick --boot-order vdb && roost vm start sick --wait");
-  await t.resolves(until(h1, "grep -a rescue /var/lib/roost/serial/sick-*"), "a VM boots from the disk that its boot order names");
-  await type(h1, "roost vm delete sick --yes --now --wait");
+  await h1.type("roost vm create -f sick.yaml --node h1 --stopped && roost vm set sick --boot-order vdb && roost vm start sick --wait");
+  await t.resolves(h1.until("grep -a rescue /var/lib/roost/serial/sick-*"), "a VM boots from the disk that its boot order names");
+  await h1.type("roost vm delete sick --yes --now --wait");
 
-  await type(h1, "roost node disable h1");
+  await h1.type("roost node disable h1");
   await h2.shutDown(LIMIT_MS);
   t.equal(await bootOfWeb2(), boot, "a VM leaves a host that shuts down, and does not boot again");
-  const owners = await type(h1, "stat -c %U /srv/shared/vm-*.qcow2 /srv/shared/vm-*nvram* | sort -u");
+  const owners = await h1.type("stat -c %U /srv/shared/vm-*.qcow2 /srv/shared/vm-*nvram* | sort -u");
   t.equal(owners, "libvirt-qemu", "the former host has left the disks to QEMU");
   await h2.boot();
-  await until(h1, "roost node list | grep 'h2 *ready'");
-  await type(h1, "roost node enable h1");
+  await h1.until("roost node list | grep 'h2 *ready'");
+  await h1.type("roost node enable h1");
 
   await h3.cutPower();
   // These hosts have no watchdog.
-  await until(h1, "roost node fence h3 --confirmed");
+  await h1.until("roost node fence h3 --confirmed");
   t.not(await bootOfWeb2(), boot, "the VM of a dead host starts elsewhere, and reaches its neighbour by name");
   await h3.boot();
-  await until(h1, "roost node list | grep 'h3 *ready'");
+  await h1.until("roost node list | grep 'h3 *ready'");
 
-  await type(h1, "roost cluster shutdown --yes");
+  await h1.type("roost cluster shutdown --yes");
   for (const host of all.hosts) await host.shutDown(LIMIT_MS);
   for (const host of all.hosts) await host.boot();
-  await t.resolves(until(h1, "roost vm ssh web2 -- ping -c1 web1"), "on the morning after, all is back");
+  await t.resolves(h1.until("roost vm ssh web2 -- ping -c1 web1"), "on the morning after, all is back");
 
-  await type(h1, "roost node drain h3 --wait");
-  await type(h3, "apt-get -y purge roost");
-  t.equal(await type(h3, NETWORK), bare, "the host's network is as it was");
+  await h1.type("roost node drain h3 --wait");
+  await h3.type("apt-get -y purge roost");
+  t.equal(await h3.type(NETWORK), bare, "the host's network is as it was");
 });

@@ -27,6 +27,29 @@ export async function systemctl(...words: string[]): Promise<string> {
   return (await runProgram("systemctl", words, { what: `systemctl ${words.join(" ")}`, timeoutMs: JOB_LIMIT_MS })).stdout;
 }
 
+/** 0: the unit has no process. */
+export async function mainPid(unit: string): Promise<number> {
+  return Number(await systemctl("show", "--property=MainPID", "--value", unit));
+}
+
+/** The last lines that the unit has printed since then; empty if the journal cannot be read. */
+export async function unitOutput(unit: string, sinceMs: number): Promise<string> {
+  const words = [`--unit=${unit}`, `--since=@${sinceMs / 1_000}`, "--lines=100", "--output=cat", "--no-pager"];
+  return await runProgram("journalctl", words, { timeoutMs: JOB_LIMIT_MS }).then(
+    ({ stdout }) => stdout,
+    () => "",
+  );
+}
+
+/** Stops a unit, and kills its process if that takes longer. The unit's own time limit may be many minutes. */
+export async function stopUnit(unit: string, limitMs: number): Promise<void> {
+  await runProgram("systemctl", ["stop", unit], { timeoutMs: limitMs }).catch(async () => {
+    // It may have ended just now.
+    await systemctl("kill", "--kill-who=main", "--signal=KILL", unit).catch(() => "");
+    await systemctl("stop", unit);
+  });
+}
+
 /** Whether the host is shutting down. Without systemd: false. */
 export async function isHostEnding(program = "systemctl", mark?: string): Promise<boolean> {
   if (!isBooted(mark)) return false;

@@ -14,7 +14,7 @@ import { whyUnfit } from "../../state/levels.ts";
 import { logOf, startAgain } from "../detached.ts";
 import { type RunningAgent, runningAgent } from "../running.ts";
 import { INSTALLED_AT, PACKAGED_AT } from "../service/install.ts";
-import { isService, systemctl } from "../service/systemd.ts";
+import { isService, stopUnit } from "../service/systemd.ts";
 import { AGENT_UNIT } from "../service/units.ts";
 import { isUnderWay, noteUpgrade, type UpgradeJob } from "./note.ts";
 import { openProgramFile, type ProgramFile, sha256Of, versionOf } from "./program-file.ts";
@@ -127,7 +127,12 @@ export async function orGoBack({ from, to }: Pick<Upgrade, "from" | "to">, job: 
           `${asRoostError(again).message}; its log: ${logOf(config)}`,
         );
       });
-    throw new RoostError({ kind: "unavailable", reason: `${failed}; the earlier program (${from}) runs again` }, hint);
+    const listed =
+      program === PACKAGED_AT ? [`dpkg on ${node} may list the new version until you install the earlier package or a later one`] : [];
+    throw new RoostError(
+      { kind: "unavailable", reason: `${failed}; the earlier program (${from}) runs again` },
+      [hint ?? [], listed].flat().join("; ") || undefined,
+    );
   }
 }
 
@@ -219,7 +224,7 @@ async function askToStop({ data }: NodeConfig): Promise<void> {
 
 /** Ends an agent that may not answer. */
 async function end(config: NodeConfig): Promise<void> {
-  if (isService(config)) await systemctl("stop", AGENT_UNIT);
+  if (isService(config)) await stopUnit(AGENT_UNIT, STOP_MS);
   const agent = await runningAgent(config.data);
   if (agent === null) return;
   process.kill(agent.pid, "SIGTERM");
