@@ -102,9 +102,10 @@ export async function up(options: StartOptions & { clusterName: string | null })
 async function untilFounderIsReady(config: NodeConfig): Promise<void> {
   const founder = await loadIdentity(config.data);
   if (founder === null) return;
-  await untilReady(config, founder.nodeId).catch(() =>
-    process.stderr.write(`warning: the node is not ready yet\n  its log: ${logOf(config)}\n`),
-  );
+  const notReady = await untilReady(config, founder.nodeId).catch(() => "not ready yet");
+  // A missing hypervisor was told of before.
+  if (notReady !== null && (await whyNoVms(config)) === null)
+    process.stderr.write(`warning: the node is ${notReady}\n  its log: ${logOf(config)}\n`);
 }
 
 /**

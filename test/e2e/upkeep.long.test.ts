@@ -40,7 +40,7 @@ t.test("from the one file", async (t) => {
 
   const emulator = await host.type("pgrep qemu");
   await host.type("systemctl kill --kill-whom=main --signal=KILL libvirtd");
-  await t.resolves(host.until("roost vm pause v1 --wait && roost vm resume v1 --wait"), "a libvirtd that died comes back");
+  await t.resolves(host.until("roost vm pause v1 --wait && roost vm unpause v1 --wait"), "a libvirtd that died comes back");
   await host.type("systemctl stop 'libvirtd*'");
   await host.until("roost node list | grep 'not ready: libvirtd does not answer'");
   t.match(await host.type("roost vm list"), /v1 +unknown/, "without libvirtd nobody knows what a VM does");
@@ -70,6 +70,19 @@ t.test("from the one file", async (t) => {
     [],
     "and nothing is missing",
   );
+});
+
+t.test("without the right to make bridges", async (t) => {
+  const [host] = (await hostsFor(t, 1)).hosts as [DebianHost];
+  await host.type("useradd --create-home ann");
+  const asAnn = "su ann -c 'export ROOST_DATA=~/data ROOST_ETC=~/etc; /srv/shared/program up && /srv/shared/program down --all' 2>&1";
+  t.match(await host.type(asAnn), /warning: the node is not ready yet: .* from users other than root/);
+
+  const folder = "/etc/systemd/system/roost.service.d";
+  await host.type(`mkdir ${folder} && printf '[Service]\\nCapabilityBoundingSet=~CAP_NET_ADMIN\\n' >${folder}/less.conf`);
+  await host.type(`/srv/shared/program install && roost up --listen ${host.ip}:7720 && ${IMPORT}`);
+  t.match(await host.type(`${CREATE} v1 --timeout 2m`), /v1: running/);
+  t.match(await host.type("roost network show default"), /outgoing/);
 });
 
 t.test("upgrades of three hosts", async (t) => {

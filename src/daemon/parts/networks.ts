@@ -1,5 +1,6 @@
 /** The node's virtual networks. */
 import { lookup } from "node:dns/promises";
+import { readFileSync } from "node:fs";
 import { createServer } from "node:net";
 import { join } from "node:path";
 import { Networks } from "../../agent/networks/networks.ts";
@@ -13,6 +14,8 @@ import { LinuxFabric } from "../../network/linux.ts";
 import { openFolder, type PartContext } from "./context.ts";
 
 const START_LIMIT_MS = 5_000;
+/** capabilities(7) */
+const CAP_NET_ADMIN = 1n << 12n;
 
 /**
  * Resolves when this node has made the networks that the local state names.
@@ -39,7 +42,7 @@ export async function startNetworks(context: PartContext, store: Store, removed:
 async function fabricOf(context: PartContext): Promise<Fabric> {
   const { config, identity, stopping, clock, log } = context;
   const isSimulated = config.driver === "simulated" || identity.witness === true;
-  if (isSimulated || process.getuid?.() !== 0 || (await isLoopback(identity.peerAddress))) return outgoingFabric;
+  if (isSimulated || !mayMakeBridges() || (await isLoopback(identity.peerAddress))) return outgoingFabric;
   const release = await takeHostNetwork();
   if (release === null) {
     log.warn("another agent makes the virtual networks of this host; VMs of this one only reach out");
@@ -47,6 +50,12 @@ async function fabricOf(context: PartContext): Promise<Fabric> {
   }
   stopping.atEnd(release);
   return new LinuxFabric(join(openFolder(context), "networks"), { clock, log: log.child("networks") });
+}
+
+/** In a container even root may lack the right. */
+function mayMakeBridges(): boolean {
+  const [, rights = "0"] = /^CapEff:\s*(\w+)/m.exec(readFileSync("/proc/self/status", "utf8")) ?? [];
+  return process.getuid?.() === 0 && (BigInt(`0x${rights}`) & CAP_NET_ADMIN) !== 0n;
 }
 
 /** Nodes on the same host, to try roost, share the networks. */

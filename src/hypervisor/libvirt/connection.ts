@@ -75,7 +75,7 @@ export class Connection {
       // For root the daemon offers "none", even if other users must use polkit.
       if (auth.types.length > 0 && !auth.types.includes(constants.REMOTE_AUTH_NONE)) {
         throw new RoostError(
-          { kind: "denied", reason: `libvirt at ${options.socketPath} wants authentication` },
+          { kind: "denied", reason: `libvirt at ${options.socketPath} wants authentication from users other than root` },
           'run roost as root, or set auth_unix_rw = "none" in libvirtd.conf',
         );
       }

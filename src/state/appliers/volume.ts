@@ -30,7 +30,7 @@ export function importFile(tx: Transaction, { volume, nodeId }: Command<"volume.
   if (!nodesWith(tx.rows("nodes"), pool).includes(nodeId))
     throw new RoostError(
       { kind: "precondition", reason: `node ${node.name} cannot reach pool ${pool.name} now` },
-      "roost pool list says why",
+      "roost pool list or roost node list says why",
     );
   if (volume.image !== undefined) refuseTaken(tx.state, volume.image);
   if (volume.image !== undefined && volume.vdc !== DEFAULT_VDC) refuseNamedByOthers(tx, reference, volume.vdc);
