@@ -169,14 +169,15 @@ export class OpenPools {
   }
 
   /**
-   * One node marks a shared pool: the first that answers and runs VMs. Nobody marks it once two nodes had it, or a VM was placed with it, because
-   * then a missing marker means a missing mount. Before that it may be marked twice, because the share may be mounted later over the folder that was
+   * One node marks a shared pool: the first that answers and runs VMs. Nobody marks it once two nodes had it, a VM was placed with it, or it has a volume.
+   * Then a missing marker means a missing mount. Before that it may be marked twice, because the share may be mounted later over the folder that was
    * marked.
    */
   #marks(pool: Pool): boolean {
     if (pool.proven === true) return false;
     if (!this.#isFirst()) return false;
-    const { vms } = this.#store.view();
+    const { vms, volumes } = this.#store.view();
+    if ([...(volumes?.values() ?? [])].some((one) => one.pool === pool.name && one.state === "ready" && one.inPlace !== true)) return false;
     return ![...vms.values()].some((vm) => vm.homeNodeId !== null && poolsOf(vm.definition).includes(pool.name));
   }
 }

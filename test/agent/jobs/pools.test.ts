@@ -59,6 +59,17 @@ t.test("a shared pool comes up when its folder does, and is marked until two nod
   t.same(await readdir(folder), [], "an empty mount point is never taken for the share");
 });
 
+t.test("a shared pool with an image is not marked again, also if only one node has had it", async (t) => {
+  const { store, nodeIds } = await testCluster(1);
+  const root = t.testdir({ share: {} });
+  const pool = { id: "p", name: "shared", kind: "dir" as const, path: join(root, "share"), shared: true };
+  await store.propose({ type: "pool.create", pool }, { actor: "test" });
+  const image = { id: "i", pool: "shared", file: "image-debian", nodeId: null, sizeBytes: 1, format: "raw", vdc: "default" } as const;
+  store.state.write({ table: "volumes", key: "i", row: { ...image, vmId: null, state: "ready", source: "", createdAtMs: 0, revision: 1 } });
+  const pools = new OpenPools(nodeIds[0] ?? "", store, await effects(join(root, "data")));
+  t.match(await pools.statuses(), [{ available: false, problem: /no marker/ }]);
+});
+
 t.test("a local pool's empty folder is marked once, and by an operator's word", async (t) => {
   const { store, nodeIds } = await testCluster(2);
   const root = t.testdir();
