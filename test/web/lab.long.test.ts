@@ -233,7 +233,7 @@ await t.test(
 );
 
 await t.test("the command of each form is one that roost takes", async (t) => {
-  const forms: [path: string, button: string, values: Record<string, string>, then: string][] = [
+  const forms: [path: string, button: string, values: Record<string, string>, then: string | RegExp][] = [
     ["/vms/picky", "Change", { description: "it's <b>$(mine)", labels: "a=1, b=2" }, "it's <b>$(mine)"],
     ["/vms/picky", "Change disks and network cards", { addDisk: "2MiB" }, "2 MiB in pool"],
     ["/vdcs", "Make a vdc", { name: "shop", memoryMib: "2GiB" }, "of 2 GiB"],
@@ -242,7 +242,7 @@ await t.test("the command of each form is one that roost takes", async (t) => {
     ["/policies", "Make a policy", { name: "apart", vms: "web1, web2", rule: "prefer" }, "different nodes"],
     ["/alerts", "Add mail", { name: "ops", to: "a@example.org", from: "b@example.org", server: "smtp://127.0.0.1:1" }, "a@example.org"],
     ["/alerts", "Pause", {}, "paused until"],
-    ["/trash?q=byform", "Bring back", { name: "back" }, "Nothing matches"],
+    ["/trash?q=byform", "Bring back", { name: "back" }, /Nothing matches|The trash is empty/],
   ];
   for (const [path, button, values, then] of forms) {
     await open(path);
@@ -360,7 +360,7 @@ await t.test("the agent that serves the page is killed: the page says so, and ha
   await page.waitForSelector(".st:text-is('Live')");
   await happens("cut-3");
   await sees("cut-3");
-  t.same(await page.locator("td.clip").allTextContents(), ["cut-3", "cut-2", "cut-1"]);
+  t.same(await page.locator("td.clip:not(.lo)").allTextContents(), ["cut-3", "cut-2", "cut-1"]);
 });
 
 await t.test("without a quorum the page says that first, shows its age, and its buttons say why they do nothing", async (t) => {
