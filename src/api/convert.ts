@@ -5,11 +5,12 @@ import { hasRole } from "../model/access/rights.ts";
 import type { JoinToken } from "../model/cluster.ts";
 import { differences } from "../model/definition.ts";
 import { withoutSecrets } from "../model/guest-context.ts";
-import { foreignUse, type Node } from "../model/node.ts";
+import { type DrainBlock, foreignUse, type Node } from "../model/node.ts";
 import { nodeUsage } from "../model/placement/capacity.ts";
 import type { Usage } from "../model/placement/capacity.ts";
 import { lockLeftBy, poolMountFindings } from "../model/storage/mount.ts";
 import { type Pool, poolSettings } from "../model/storage/pool.ts";
+import { localPool } from "../model/placement/placement.ts";
 import { policiesOf } from "../model/placement/policy.ts";
 import type { Proof } from "../model/proof.ts";
 import { ignoredLimits, limitKey } from "../model/task/limit-settings.ts";
@@ -142,7 +143,7 @@ export function toNode(view: View, node: Node, usage: Usage, leaderId: string | 
     witness: node.witness === true,
     ...(node.drain === undefined
       ? {}
-      : { drain: { ...node.drain, blocked: node.drain.blocked.map(({ name, reasons }) => ({ vm: name, reasons })) } }),
+      : { drain: { ...node.drain, blocked: node.drain.blocked.map((block) => toBlock(view, block)) } }),
     parkedUntilMs: node.parkedMs > 0 ? (node.parkedUntilMs ?? 0) : 0,
     removing: node.removing !== undefined && node.state !== "removed",
     leader: node.id === leaderId,
@@ -307,4 +308,11 @@ export function proofText(view: View, proof: Proof): string {
     case "operator":
       return `${proof.user} says that ${node} is off`;
   }
+}
+
+function toBlock(view: View, { vmId, name, reasons }: DrainBlock): { vm: string; reasons: string[]; stays: boolean } {
+  const vm = view.vms.get(vmId);
+  // The leader's report may be older than a shutdown of the VM.
+  const stays = vm !== undefined && vm.claim !== null && vm.desired.power === "on" && localPool(view, vm.definition) !== null;
+  return { vm: name, reasons, stays };
 }

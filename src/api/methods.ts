@@ -126,6 +126,7 @@ export const METHODS: { readonly [S in ServiceName]: { readonly [M in MethodName
     MigrateVm: planned(operate("vm", "POST /vms/{vm}/migrate")),
     AbortMigration: planned(operate("vm", "POST /vms/{vm}/abort-migration")),
     ProtectVm: planned(inVdc(operate("vm", "POST /vms/{vm}/protect"))),
+    MoveDisks: planned(inVdc(operate("vm", "POST /vms/{vm}/move-disks"))),
     ReplaceDisks: planned(inVdc(operate("vm", "POST /vms/{vm}/replace-disks"))),
     DeleteVm: planned(inVdc(operate("vm", "DELETE /vms/{vm}"))),
     UndeleteVm: planned(inVdc(operate("vm", "POST /trash/{vm}/undelete"))),

@@ -5,6 +5,7 @@ import { plain } from "../base/plain-text.ts";
 import { formatDuration } from "../base/units.ts";
 import { isAnswering, type Node } from "../model/node.ts";
 import { settingsOf } from "../model/placement/placement.ts";
+import { moveCommands } from "../model/storage/disk-move.ts";
 import { imageOf } from "../model/storage/image.ts";
 import { FINISHED } from "../model/task/task.ts";
 import type { Job, JobName, Task, TaskAction } from "../model/task/task.ts";
@@ -59,6 +60,7 @@ const UNDONE: Partial<Record<JobName, string>> = {
   configure: "the disks that it made are deleted",
   "power-on": "nothing of its domain is left",
   "copy-image": "the copy is deleted",
+  "copy-disks": "the VM has its old disks",
   pause: "it runs again",
   unpause: "it is paused again",
 };
@@ -248,6 +250,7 @@ function summaryOf(view: View, task: Task, waits: readonly Wait[], nowMs: number
 
 /** What is left of what has no undo. */
 function stayed(view: View, task: Task): string {
+  if (task.action === "move-disks") return "The VM has its old disks. Copies that were made are deleted by tasks of their own.";
   const job = migrationOf(task);
   if (job === undefined) return "There was nothing to undo.";
   const to = nodeName(view, task.targetNodeId);
@@ -264,8 +267,9 @@ function upper(text: string): string {
 }
 
 /** What somebody types, or waits for, to have the same done again. */
-function commandFor({ action, object: { kind, name } }: Task): string {
+function commandFor({ action, targetPool = "", object: { kind, name } }: Task): string {
   if (action === "copy-image") return "wait a minute; a node that still needs the image then gets it by itself";
+  if (action === "move-disks") return moveCommands(name, targetPool, false);
   const verb = VERB_OF[action] ?? action;
   const image = kind === "volume" ? imageOf(name) : null;
   const words = image === null ? `roost ${kind} ${verb} ${name}` : `roost image ${verb} ${image}`;
@@ -293,6 +297,7 @@ function adviceOf(view: View, task: Task, waits: readonly Wait[], followedBy: st
     const job = task.jobs.find(({ path }) => path === wait.path);
     const node = job === undefined ? "" : nodeName(view, job.nodeId ?? nodeOf(view, task, job));
     if (wait.kind === "node") add(`start ${node} again; or, if you have made sure that it is off: roost node fence ${node} --confirmed`);
+    if (wait.kind === "node" && task.action === "move-disks") add(`roost task cancel ${task.id} ends it now, and ${name} keeps its old disks`);
     if (wait.kind === "slot")
       add(`roost limits explain ${task.id} shows the jobs before it; the setting openSession says how many slots there are`);
     if (wait.kind === "scheduler") add(`roost explain ${name} --why-not all says what you would have to change`);

@@ -93,6 +93,7 @@ function vdcsOf(view: View, command: Command): readonly (string | null)[] {
     case "guest.quiesce":
     case "vm.change":
     case "vm.desire":
+    case "vm.move-disks":
     case "vm.protect":
     case "vm.replace-disks":
     case "vm.undelete":

@@ -399,9 +399,10 @@ function volumeFindings(view: View, inspections: readonly Inspection[]): Finding
     // A disk that was removed from its VM is a volume by itself.
     if (loose.has(`${view.pools.get(poolId)?.name ?? ""}/${name}`)) continue;
     const vm = view.vms.get(vmId) ?? view.trash?.get(vmId)?.vm;
-    const isIts =
-      vm !== undefined &&
-      definitionsOf(vm).some(({ disks }) => [...disks, ...formerNvramsOf(disks)].some((disk) => ownVolume(vm, disk) === name));
+    const pool = view.pools.get(poolId)?.name;
+    const isArriving = view.tasksByObject.get(vmId)?.some((id) => view.tasks.get(id)?.targetPool === pool) === true;
+    const isThis = (disk: DiskDefinition): boolean => vm !== undefined && ownVolume(vm, disk) === name && (disk.pool === pool || isArriving);
+    const isIts = vm !== undefined && definitionsOf(vm).some(({ disks }) => [...disks, ...formerNvramsOf(disks)].some(isThis));
     if (isIts && !leftBehind(view, vm, poolId, nodeId)) continue;
     const whose = vm === undefined ? "no VM" : `vm ${vm.definition.name}, which is ${vm.state} and has no disks there`;
     found.push({

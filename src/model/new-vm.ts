@@ -1,6 +1,7 @@
 /** Makes the row of a new VM. Used when the command is applied, and by code that asks what would become of such a VM. */
 import { GENERATIONS_PER_CLUSTER_GENERATION } from "./cluster.ts";
 import type { Cluster } from "./cluster.ts";
+import { isOwnDisk } from "./storage/written.ts";
 import type { Vm, VmDefinition } from "./vm.ts";
 
 export interface NewVm {
@@ -52,15 +53,20 @@ export function newVm(
  * @param localPools as for a new VM
  * @param level of the cluster, because all replicas must write the same row
  */
-export function protectionOf({ ha }: VmDefinition, localPools: readonly string[], level: number): Pick<Vm, "underHa" | "warnings"> {
+export function protectionOf(definition: VmDefinition, localPools: readonly string[], level: number): Pick<Vm, "underHa" | "warnings"> {
+  const { ha } = definition;
   return {
     underHa: ha.enabled ?? localPools.length === 0,
-    warnings: localPools.length > 0 && ha.enabled !== false ? [whyUnprotected(localPools.join(", "), level)] : [],
+    warnings: localPools.length > 0 && ha.enabled !== false ? [whyUnprotected(definition, localPools, level)] : [],
   };
 }
 
-function whyUnprotected(pools: string, level: number): string {
+function whyUnprotected({ name, disks }: VmDefinition, localPools: readonly string[], level: number): string {
+  const pools = localPools.join(", ");
+  const help = disks.some((disk) => isOwnDisk(disk) && localPools.includes(disk.pool))
+    ? `roost vm move-disks ${name} --pool POOL moves its disks to a shared pool`
+    : "it uses a file there in place, and a copy in a shared pool would help";
   return level < 4
     ? `pool ${pools} is local to a node: if that node dies the VM cannot be recovered elsewhere`
-    : `not protected: pool ${pools} is local to a node, so the VM is off for as long as that node is; a shared pool would help (docs/pools.md)`;
+    : `not protected: pool ${pools} is local to a node, so the VM is off for as long as that node is; ${help} (docs/pools.md)`;
 }

@@ -10,6 +10,7 @@ import type { Store } from "../cluster/store.ts";
 import type { Drain, DrainBlock, Node } from "../model/node.ts";
 import { isAnswering } from "../model/node.ts";
 import { localPool } from "../model/placement/placement.ts";
+import { wayOut } from "../model/storage/disk-move.ts";
 import type { View } from "../model/view.ts";
 import type { Vm } from "../model/vm.ts";
 import type { Command } from "../state/commands.ts";
@@ -59,7 +60,7 @@ export function planDrain(view: View, node: Node, wish: { allowRestart: boolean 
     if (reasons === undefined) return { vm, action: "wait", move: null, reasons: [`is ${vm.state}`] };
     const local = localPool(view, vm.definition);
     if (wish.allowRestart && local === null) return { vm, action: "restart", move: null, reasons };
-    return { vm, action: "blocked", move: null, reasons };
+    return { vm, action: "blocked", move: null, reasons: local === null ? reasons : [...reasons, wayOut(view, vm.definition, true)] };
   });
   return steps.toSorted((a, b) => (a.vm.definition.name < b.vm.definition.name ? -1 : 1));
 }

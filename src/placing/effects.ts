@@ -1,9 +1,12 @@
 /** Compares the state before a change with the state after it, and says what differs for each VM. It knows no commands, so it holds for all. Pure. */
 import { rulesFor } from "../model/network/firewall.ts";
+import { protectionOf } from "../model/new-vm.ts";
 import { checkPlacement, localPool } from "../model/placement/placement.ts";
 import { policiesOf } from "../model/placement/policy.ts";
+import { moveAmong, withDisksIn } from "../model/storage/disk-move.ts";
 import type { Effect } from "../model/trial.ts";
 import type { Vm } from "../model/vm.ts";
+import { clusterLevel } from "../state/levels.ts";
 import type { State } from "../state/state.ts";
 
 interface Side {
@@ -29,7 +32,9 @@ export function effectsOnVms(before: State, after: State, isSeen: (vm: Vm) => bo
     ];
     const nodeId = row.claim?.nodeId ?? row.homeNodeId ?? "";
     const isTouched = row !== vm || before.nodes.get(nodeId) !== after.nodes.get(nodeId);
+    const moved = isTouched ? withDisksMoved(was, is) : null;
     const all = [
+      ...(moved === null ? [] : [moved.would, protection(was, moved.after)]),
       ...(isTouched ? [running(was, is), protection(was, is), disks(was, is)] : []),
       ...(isTouched || hasOtherRules ? [nextStart(was, is), ...policies(was, is)] : []),
       ...(isTouched || hasOtherFirewalls ? [firewall(was, is)] : []),
@@ -59,6 +64,19 @@ function running({ vm: was }: Side, { state, vm }: Side): string | null {
 function protection({ vm: was }: Side, { vm }: Side): string | null {
   if (was.underHa === vm.underHa) return null;
   return vm.underHa ? "run again elsewhere after a failure" : "stay down after a failure";
+}
+
+/** A move of disks only begins with its command. What counts is how the VM is when the task is done. */
+function withDisksMoved(was: Side, is: Side): { would: string; after: Side } | null {
+  const [before, task] = [was, is].map(({ state, vm }) => moveAmong((state.tasksByObject.get(vm.id) ?? []).map((id) => state.tasks.get(id))));
+  if (before !== undefined || task?.targetPool === undefined) return null;
+  const { state, vm } = is;
+  const definition = withDisksIn(vm.definition, task.targetPool);
+  const local = localPool(state, definition);
+  const { underHa } = protectionOf(definition, local === null ? [] : [local], clusterLevel(state));
+  const node = state.nodes.get(task.targetNodeId ?? "")?.name ?? "";
+  const would = `stay off while ${node} copies the disks to pool ${task.targetPool}; the old files then go into the trash`;
+  return { would, after: { state, vm: { ...vm, underHa } } };
 }
 
 function disks(was: Side, { state, vm }: Side): string | null {

@@ -9,6 +9,7 @@ import { checkPlacement, localPool, poolsOf, settingsOf } from "../model/placeme
 import type { Refusal } from "../model/placement/placement.ts";
 import { agrees, describePolicy, isMust, membersOf, nodesOfOthers, policiesOf } from "../model/placement/policy.ts";
 import { type Remedy, remedy } from "../model/remedy.ts";
+import { wayOut } from "../model/storage/disk-move.ts";
 import type { Vm, VmDefinition } from "../model/vm.ts";
 import { refusalsOf } from "../scheduler/explain.ts";
 import { plan } from "../scheduler/plan.ts";
@@ -258,7 +259,7 @@ function candidates(state: State, vm: Vm, node: Node, refusal: Refusal, partial:
       return [nodeAs(text, "storage", (row) => withInfo(row, (info) => ({ ...info, pools: [...others(info), ...reached] })))];
     }
     case "home-node": {
-      const text = `move its volumes in the local pool ${localPool(state, vm.definition) ?? ""} to ${node.name}`;
+      const text = `free it from the local pool ${localPool(state, vm.definition) ?? ""}; ${wayOut(state, vm.definition, vm.claim !== null)}`;
       return [vmAs(text, "storage", (row) => ({ ...row, homeNodeId: node.id }))];
     }
     case "requirements":

@@ -11,6 +11,7 @@ import * as cluster from "./appliers/cluster.ts";
 import * as firewall from "./appliers/firewall.ts";
 import * as fencing from "./appliers/fencing.ts";
 import * as digest from "./appliers/digest.ts";
+import * as diskMove from "./appliers/disk-move.ts";
 import * as drain from "./appliers/drain.ts";
 import * as forward from "./appliers/forward.ts";
 import * as network from "./appliers/network.ts";
@@ -129,6 +130,7 @@ const APPLIERS: { [T in CommandType]: Applier<T> } = {
   "guest.quiesce": guests.quiesce,
   "guest.unquiesced": guests.unquiesced,
   "vm.protect": changes.protect,
+  "vm.move-disks": diskMove.moveDisks,
   "vm.rehome": vm.rehome,
   "vm.migrate": migration.migrate,
   "vm.migrate-abort": migration.abort,

@@ -12,6 +12,7 @@ import { formatBytes } from "../base/units.ts";
 import type { PoolStatus } from "../model/node.ts";
 import { addressText, type FileAddress } from "../model/storage/address.ts";
 import { type Room, roomOf, roomText } from "../model/storage/room.ts";
+import { requireEqual } from "./compare.ts";
 import { type Folder, FolderDownloads } from "./downloads.ts";
 import { FileGuard } from "./file-guard.ts";
 import { errorCode, explain } from "./faults.ts";
@@ -336,6 +337,8 @@ export class DirPool implements StoragePool {
       } finally {
         stopWatching();
       }
+      const limit = { what: work, timeoutMs: this.#limits.copyMs, signal: options?.signal };
+      if (options?.compare === true) await requireEqual(source.path, temp, limit);
       if (want.sizeBytes !== null && want.sizeBytes > usable.sizeBytes) await this.#grow(temp, want.format, want.sizeBytes, work, options);
       // Without such a name the content says the format, and a guest may have written the content.
       if (want.format !== "raw" || name.endsWith(".raw")) return;

@@ -205,6 +205,8 @@ export interface MakeOptions extends CallOptions {
    * made: it differs from that of any other volume with this name, and changes when somebody writes to it.
    */
   confirm?: ((stamp: string) => Promise<void>) | undefined;
+  /** For a copy in the format and size of its source: it is read back, and gets its name only if each byte is equal. */
+  compare?: boolean;
 }
 
 export interface DeleteOptions extends CallOptions {

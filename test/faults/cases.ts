@@ -7,7 +7,7 @@ import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
 import type { World } from "./world.ts";
 
 /** Of a VM, or (`present`) of a volume that belongs to none. */
-type Standing = "absent" | "running" | "paused" | "present" | "trashed";
+type Standing = "absent" | "running" | "paused" | "stopped" | "present" | "trashed";
 
 export interface Case {
   action: TaskAction;
@@ -16,7 +16,7 @@ export interface Case {
   /** `shared`: under HA, recovered elsewhere. `local`: it waits for its node. */
   disks: "shared" | "local";
   before: Standing;
-  after: Standing | "stopped";
+  after: Standing;
   ask: (world: World, vmId: string) => Promise<void>;
 }
 
@@ -44,6 +44,7 @@ const ASKED: Partial<Record<TaskAction, Omit<Case, "action" | "disks">>> = {
   pause: { before: "running", after: "paused", ask: desire("pause") },
   unpause: { before: "paused", after: "running", ask: desire("unpause") },
   reconfigure: { before: "running", after: "running", ask: changeDisks },
+  "move-disks": { before: "stopped", after: "stopped", ask: moveDisks },
   delete: { before: "running", after: "absent", ask: desire("delete") },
   "import-volume": { before: "absent", after: "present", ask: importVolume },
   "delete-volume": { before: "present", after: "absent", ask: deleteVolume },
@@ -65,7 +66,7 @@ export function cases(): Case[] {
       if (NOT_COVERED[action] === undefined) throw new Error(`no case for ${action}`);
       return [];
     }
-    const both: readonly TaskAction[] = ["deploy", "delete", "import-volume", "delete-volume"];
+    const both: readonly TaskAction[] = ["deploy", "move-disks", "delete", "import-volume", "delete-volume"];
     const kinds: Case["disks"][] = both.includes(action) ? ["shared", "local"] : ["shared"];
     return kinds.map((disks): Case => ({ action, disks, ...asked }));
   });
@@ -138,6 +139,11 @@ async function changeDisks(world: World, vmId: string): Promise<void> {
   await world.request({ type: "vm.change", vmId, definition: { ...definition, disks: [first!, second!, { ...second!, target }] } });
 }
 
+/** To the pool in which they are not. */
+async function moveDisks(world: World, vmId: string): Promise<void> {
+  await world.request({ type: "vm.move-disks", vmId, pool: world.vm(vmId)?.definition.disks[0]?.pool === "local" ? "images" : "local" });
+}
+
 async function putIntoTrash(world: World, vmId: string): Promise<void> {
   await world.request({ type: "level.raise", level: PROGRAM_LEVEL });
   await world.request({ type: "vm.desire", vmId, action: "delete", nodeId: null, keepDisks: true });
@@ -148,7 +154,7 @@ async function purge(world: World, vmId: string): Promise<void> {
 }
 
 /** How the VM or volume stands, judged by the state. */
-export function standing(world: World, vmId: string): Standing | "stopped" | "other" {
+export function standing(world: World, vmId: string): Standing | "other" {
   const vm = world.vm(vmId);
   const volume = world.state.volumes.get(vmId);
   if (volume !== undefined) return volume.state === "ready" ? "present" : "other";
@@ -162,11 +168,11 @@ const PATIENCE_MS = 300_000;
 /** Brings it there by hand, if it is not; throws with where it stays instead. */
 export async function bring(world: World, vmId: string, wanted: Standing): Promise<void> {
   const { clock } = world;
-  const reach = async (goal: Standing | "stopped"): Promise<void> => {
+  const reach = async (goal: Standing): Promise<void> => {
     const reached = await clock.until(() => standing(world, vmId) === goal && world.isQuiet(vmId), PATIENCE_MS);
     if (!reached) throw new Error(`asked for by hand, it is not ${goal}: ${world.describe(vmId)}`);
   };
-  const act = async (work: (world: World, vmId: string) => Promise<void>, goal: Standing | "stopped"): Promise<void> => {
+  const act = async (work: (world: World, vmId: string) => Promise<void>, goal: Standing): Promise<void> => {
     await during(world, work(world, vmId));
     await reach(goal);
   };
@@ -174,23 +180,32 @@ export async function bring(world: World, vmId: string, wanted: Standing): Promi
     if (standing(world, vmId) === "present") await act(deleteVolume, "absent");
     if (standing(world, vmId) === "trashed") await act(purge, "absent");
     if (standing(world, vmId) !== "absent") await act(desire("delete"), "absent");
-    // Disks that it lost before are kept for a while.
-    const removed = (): string[] => [...world.state.volumes].flatMap(([id, volume]) => (volume.removed === undefined ? [] : id));
-    for (const id of removed()) await during(world, deleteVolume(world, id));
-    if (!(await clock.until(() => removed().length === 0, PATIENCE_MS))) throw new Error("removed disks are not deleted");
-    return;
+    return await deleteRemoved(world);
   }
   if (wanted === "present") {
     if (standing(world, vmId) !== "present") await act(importVolume, "present");
     return;
   }
   if (wanted === "trashed" && standing(world, vmId) === "trashed") return;
+  if (wanted === "stopped") {
+    await during(world, world.request({ type: "level.raise", level: PROGRAM_LEVEL }));
+    await during(world, world.request({ type: "setting.update", key: "volume.importTimeoutMs", value: 120_000 }));
+    await deleteRemoved(world);
+  }
   if (standing(world, vmId) === "absent") await act(create, "running");
   if (standing(world, vmId) === "stopped" || world.vm(vmId)?.state === "failed") await act(desire("start"), "running");
   if (wanted === "running" && standing(world, vmId) === "paused") await act(desire("unpause"), "running");
+  if (wanted === "stopped") await act(desire("shutdown"), "stopped");
   if (wanted === "trashed") await act(putIntoTrash, "trashed");
   if (wanted === "paused" && standing(world, vmId) === "running") await act(desire("pause"), "paused");
   await reach(wanted);
+}
+
+/** Disks that a VM lost before are kept for a while. */
+async function deleteRemoved(world: World): Promise<void> {
+  const removed = (): string[] => [...world.state.volumes].flatMap(([id, volume]) => (volume.removed === undefined ? [] : id));
+  for (const id of removed()) await during(world, deleteVolume(world, id));
+  if (!(await world.clock.until(() => removed().length === 0, PATIENCE_MS))) throw new Error("removed disks are not deleted");
 }
 
 /** Lets time pass until the work has ended. */

@@ -24,7 +24,7 @@ import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
 import type { StoragePool } from "../../src/storage/pool.ts";
 import { tasksService } from "../../src/tasks/loop.ts";
 import type { Replica } from "./consensus.ts";
-import { MemoryPool } from "./memory-pool.ts";
+import { MemoryPool, type Shelf } from "./memory-pool.ts";
 import type { World } from "./world.ts";
 
 const KILL_LEAD_MS = 500;
@@ -223,11 +223,13 @@ class AgentProcess {
 
   pools(): ReadonlyMap<string, StoragePool> {
     const pools = new Map<string, StoragePool>();
+    const shelves = new Map<string, Shelf>();
     for (const pool of this.#host.replica.view().pools.values()) {
       const shelf = this.#world.shelfOf(pool, this.#host.nodeId);
       const gate = <T>(operation: string, subject: string, change: () => T): Promise<T> =>
         this.#gate(`pool.${operation}`, subject, () => Promise.resolve(change()));
-      pools.set(pool.name, new MemoryPool(pool, shelf, this.#host.nodeId, gate));
+      shelves.set(pool.name, shelf);
+      pools.set(pool.name, new MemoryPool(pool, shelf, this.#host.nodeId, gate, (name) => shelves.get(name)));
     }
     return pools;
   }

@@ -37,8 +37,11 @@ export class MemoryPool implements StoragePool {
   readonly #shelf: Shelf;
   readonly #nodeId: string;
   readonly #gate: Gate;
+  readonly #shelfOf: (pool: string) => Shelf | undefined;
 
-  constructor(pool: Pool, shelf: Shelf, nodeId: string, gate: Gate) {
+  /** @param shelfOf what this node sees of another pool, by its name */
+  constructor(pool: Pool, shelf: Shelf, nodeId: string, gate: Gate, shelfOf: (pool: string) => Shelf | undefined = () => undefined) {
+    this.#shelfOf = shelfOf;
     this.pool = pool;
     this.capabilities = { shared: pool.shared, snapshot: false, clone: true, thin: false, liveMigrate: false, fence: false };
     this.#shelf = shelf;
@@ -65,12 +68,13 @@ export class MemoryPool implements StoragePool {
   }
 
   async clone(...[source, name, want, options]: Parameters<StoragePool["clone"]>): Promise<VolumeInfo> {
-    const from = this.#found(nameAt(source));
+    const shelf = (source.kind === "network" ? this.#shelfOf(source.name.split("/")[0] ?? "") : undefined) ?? this.#shelf;
+    const from = this.#found(nameAt(source), shelf);
     if (want.sizeBytes !== null && want.sizeBytes < from.sizeBytes)
       throw invalid("sizeBytes", `${want.sizeBytes} is smaller than the source, which has ${from.sizeBytes}`);
     const sizeBytes = want.sizeBytes ?? from.sizeBytes;
     const made = await this.#make("clone", name, { format: want.format, sizeBytes, allocatedBytes: from.allocatedBytes }, options);
-    this.#shelf.written.set(name, [...(this.#shelf.written.get(from.name) ?? [])]);
+    this.#shelf.written.set(name, [...(shelf.written.get(from.name) ?? [])]);
     return made;
   }
 
@@ -116,9 +120,9 @@ export class MemoryPool implements StoragePool {
     return `/${name}`;
   }
 
-  #found(name: string): VolumeInfo {
+  #found(name: string, shelf = this.#shelf): VolumeInfo {
     checkFileName(name);
-    const found = this.#shelf.volumes.get(name);
+    const found = shelf.volumes.get(name);
     if (found === undefined) throw new RoostError({ kind: "not-found", what: "volume", name });
     return found;
   }

@@ -150,6 +150,15 @@ async function check(world: World, one: Case, task: Task, resets: number): Promi
   const ran = vm?.history.some(({ state }) => state === "running") ?? false;
   if (!ran && is !== "running" && is !== "present" && volumesOf(world).length > 0)
     throw wrong(`${volumesOf(world).join(", ")} is left of a start that was undone`);
+  if (one.action === "move-disks") {
+    // The old files are there in any case, and the copies only if the VM has them.
+    const isMoved = task.state === "done";
+    const old = one.disks === "shared" ? "images" : "local";
+    if (vm?.definition.disks.some(({ pool }) => (pool === old) === isMoved) !== false) throw wrong(`${task.state}, and in the wrong pool`);
+    const files = volumesOf(world).filter((name) => name.endsWith(".raw"));
+    if (files.filter((name) => name.startsWith(`p-${old}`)).length !== 2 || files.length !== (isMoved ? 4 : 2))
+      throw wrong(`${task.state}, and there are ${files.join(", ")}`);
+  }
   const domains = await domainsOf(world, VM);
   const expected = is === "running" || is === "paused" ? 1 : 0;
   if (domains.length !== expected) throw wrong(`${domains.length} domains, not ${expected}`);

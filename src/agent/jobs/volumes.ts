@@ -4,10 +4,12 @@
  */
 import { RoostError } from "../../base/errors.ts";
 import { formatBytes } from "../../base/units.ts";
+import { vmOfVolume } from "../../model/doctor.ts";
 import type { Volume, VolumeFacts } from "../../model/storage/volume.ts";
 import { capturedFrom, isAddress, referenceTo, sourceText, uploadOf } from "../../model/storage/volume.ts";
 import type { Job } from "../../model/task/task.ts";
 import { STEPS } from "../../model/task/task-steps.ts";
+import type { View } from "../../model/view.ts";
 import { checksumOf } from "../../storage/checksum.ts";
 import {
   type FilePart,
@@ -20,10 +22,13 @@ import {
 } from "../../storage/pool.ts";
 import { parseVolumeReference } from "../../storage/names.ts";
 import type { Pools, VolumeCall } from "../vms/disks.ts";
+import { deleteCopies, unmarkIfUnused } from "./disk-move.ts";
 
 interface Call extends VolumeCall {
   /** The node's pools, by name. */
   pools: Pools;
+  /** The cluster's state at this moment. */
+  view: () => View;
   /** An image file of this node, outside its pools. */
   imageAt: (path: string) => Promise<VolumeLocation>;
   /** The image of this volume as another node has it, from this byte on. */
@@ -138,9 +143,12 @@ async function undoCopyImage(volume: Volume, pool: StoragePool, call: VolumeCall
 }
 
 /** Throws `conflict` while another program has the file open. */
-async function removeVolume(volume: Volume, pool: StoragePool, call: VolumeCall): Promise<void> {
-  if (await pool.delete(volume.file, { signal: call.signal })) call.step?.(STEPS.diskDeleted, referenceTo(volume));
+async function removeVolume(volume: Volume, pool: StoragePool, call: Call): Promise<void> {
+  const vmId = vmOfVolume(volume.file);
+  if (vmId !== null && volume.moveGeneration !== undefined) await deleteCopies(vmId, volume.moveGeneration, pool, call);
+  else if (await pool.delete(volume.file, { signal: call.signal })) call.step?.(STEPS.diskDeleted, referenceTo(volume));
   await pool.unmark(ownerOf(volume), GENERATION);
+  if (vmId !== null) await unmarkIfUnused(call.view(), vmId, pool);
 }
 
 async function factsOf(volume: Volume, pool: StoragePool, { format, sizeBytes }: VolumeInfo, call: Call): Promise<VolumeFacts> {

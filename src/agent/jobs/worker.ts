@@ -1,7 +1,7 @@
 /**
  * The node's worker for all jobs that are not for a hypervisor. Each has a time limit. Its progress is reported while it runs, and its answer is
  * repeated until the cluster has it. Jobs for network devices and backup managers use a session with their driver. Jobs for volumes work on the
- * node's pools (volumes.ts). If the agent dies, the next one repeats the job under the same attempt, which is possible because these jobs set a
+ * node's pools (volumes.ts, disk-move.ts). If the agent dies, the next one repeats the job under the same attempt, which is possible because these jobs set a
  * state.
  */
 import type { Clock } from "../../base/clock.ts";
@@ -12,12 +12,14 @@ import type { Store } from "../../cluster/store.ts";
 import type { ConnectionDriver, ConnectionSession, ConnectionWork } from "../../hypervisor/connection.ts";
 import type { NodeConnection } from "../../model/node.ts";
 import { settingsOf } from "../../model/placement/placement.ts";
-import type { Volume, VolumeFacts } from "../../model/storage/volume.ts";
+import type { Volume } from "../../model/storage/volume.ts";
 import { isHypervisors, JOBS } from "../../model/task/task-definitions.ts";
-import { isSent, TASK_LIMITS, type Job, type JobProgress, type Step, type Task, type TaskError } from "../../model/task/task.ts";
+import { FINISHED, isSent, TASK_LIMITS, type Job, type JobProgress, type Step, type Task, type TaskError } from "../../model/task/task.ts";
+import type { View } from "../../model/view.ts";
 import type { Command } from "../../state/commands.ts";
 import type { FilePart, VolumeLocation } from "../../storage/pool.ts";
-import type { Pools } from "../vms/disks.ts";
+import { poolNamed, type Pools, type VolumeCall } from "../vms/disks.ts";
+import { copyDisks, deleteCopies, unmarkIfUnused } from "./disk-move.ts";
 import { workOnVolume } from "./volumes.ts";
 
 const SESSION_LIMIT_MS = 10_000;
@@ -38,8 +40,13 @@ interface Effects {
   log: Logger;
 }
 
+/** What only the node that has done a job knows. */
+type Found = Pick<Command<"task.answer">, "volume" | "copied">;
+
 /** What becomes of a job. */
-type Said = Pick<Command<"task.answer">, "outcome" | "volume">;
+type Said = Pick<Command<"task.answer">, "outcome"> & Found;
+
+type PoolsCall = VolumeCall & { pools: Pools };
 
 /** A job under way. */
 interface Work {
@@ -55,7 +62,7 @@ export class JobWorker {
   readonly #store: Store;
   readonly #effects: Effects;
   /** By task, path and attempt. */
-  readonly #working = new Map<string, AbortController>();
+  readonly #working = new Map<string, Work>();
   #stop: () => void = () => {};
   #running = false;
 
@@ -75,7 +82,7 @@ export class JobWorker {
   stop(): void {
     this.#running = false;
     this.#stop();
-    for (const controller of this.#working.values()) controller.abort();
+    for (const { abort } of this.#working.values()) abort.abort();
   }
 
   /** For the node's report, because the cluster counts the slots of each connection. */
@@ -85,12 +92,14 @@ export class JobWorker {
 
   #look(): void {
     const view = this.#store.view();
+    // The cluster has given the task up while this node was silent.
+    for (const { task, abort } of this.#working.values()) if (FINISHED.has(view.tasks.get(task.id)?.state ?? "done")) abort.abort();
     for (const taskId of view.tasksByNode.get(this.#nodeId) ?? []) {
       const task = view.tasks.get(taskId);
       for (const job of task?.jobs ?? []) {
         if (task === undefined || !isSent(job) || job.nodeId !== this.#nodeId || isHypervisors(job.name)) continue;
         const key = `${task.id} ${job.path} ${job.attempt}`;
-        const controller = this.#working.get(key);
+        const controller = this.#working.get(key)?.abort;
         if (controller === undefined) void this.#run(key, task, job);
         // The job was cancelled. Its undo follows, so end it soon.
         else if (task.cancel !== null && job.state === "sent") controller.abort();
@@ -100,12 +109,11 @@ export class JobWorker {
 
   async #run(key: string, task: Task, job: Job): Promise<void> {
     const work: Work = { task, job, abort: new AbortController(), steps: [], progress: null };
-    this.#working.set(key, work.abort);
+    this.#working.set(key, work);
     const stopTelling = this.#tellWhile(work);
     let said: Said;
     try {
-      const volume = await this.#do(work);
-      said = { outcome: { ok: true }, ...(volume === undefined ? {} : { volume }) };
+      said = { outcome: { ok: true }, ...(await this.#do(work)) };
     } catch (thrown) {
       const isCancelled = work.abort.signal.aborted && task.cancel === null && this.#isCancelled(task);
       said = { outcome: { ok: false, error: isCancelled ? CANCELLED : errorOf(thrown) } };
@@ -126,26 +134,19 @@ export class JobWorker {
     if (steps.length < TASK_LIMITS.stepsPerJob) steps.push({ atMs: this.#effects.clock.wallMs(), name, detail });
   }
 
-  #do(work: Work): Promise<VolumeFacts | undefined> {
+  #do(work: Work): Promise<Found> {
     return JOBS[work.job.name].pool === null ? this.#doHere(work) : this.#doAtConnection(work);
   }
 
   /** Does the node's own jobs. When this ends, the job's work has really ended, whatever the result. So the undo finds nothing that still changes. */
-  async #doHere(work: Work): Promise<VolumeFacts | undefined> {
-    const { task, job, abort } = work;
-    const volume = this.#store.view().volumes?.get(task.object.id);
-    if (volume === undefined) throw new RoostError({ kind: "not-found", what: "volume", name: task.object.name });
-    const pools = await this.#effects.pools();
-    const pool = pools.get(volume.pool);
-    if (pool === undefined) throw new RoostError({ kind: "not-found", what: "pool", name: volume.pool });
-    const done = workOnVolume(job, volume, pool, {
-      signal: abort.signal,
-      step: (name, detail) => this.#step(work, name, detail),
-      progress: (progress) => void (work.progress = progress),
-      pools,
-      imageAt: this.#effects.imageAt,
-      readImage: this.#effects.readImage,
-    });
+  async #doHere(work: Work): Promise<Found> {
+    const call = {
+      signal: work.abort.signal,
+      step: (name: string, detail: string) => this.#step(work, name, detail),
+      progress: (progress: JobProgress) => void (work.progress = progress),
+      pools: await this.#effects.pools(),
+    };
+    const done = work.job.name === "copy-disks" ? this.#moveDisks(work, call) : this.#workOnVolume(work, call);
     try {
       return await this.#inTime(work, done);
     } catch (thrown) {
@@ -154,7 +155,28 @@ export class JobWorker {
     }
   }
 
-  async #doAtConnection(work: Work): Promise<undefined> {
+  async #workOnVolume({ task, job }: Work, call: PoolsCall): Promise<Found> {
+    const view = (): View => this.#store.view();
+    const row = view().volumes?.get(task.object.id);
+    if (row === undefined) throw new RoostError({ kind: "not-found", what: "volume", name: task.object.name });
+    const pool = call.pools.get(row.pool);
+    if (pool === undefined) throw new RoostError({ kind: "not-found", what: "pool", name: row.pool });
+    const { imageAt, readImage } = this.#effects;
+    const volume = await workOnVolume(job, row, pool, { ...call, view, imageAt, readImage });
+    return volume === undefined ? {} : { volume };
+  }
+
+  async #moveDisks({ task, job }: Work, call: PoolsCall): Promise<Found> {
+    const vm = this.#store.view().vms.get(task.object.id);
+    if (vm === undefined) throw new RoostError({ kind: "not-found", what: "vm", name: task.object.name });
+    const pool = poolNamed(call.pools, task.targetPool ?? "", "for the copies");
+    if (job.state === "sent") return { copied: await copyDisks(vm, job.generation, pool, call) };
+    await deleteCopies(vm.id, job.generation, pool, call);
+    await unmarkIfUnused(this.#store.view(), vm.id, pool);
+    return {};
+  }
+
+  async #doAtConnection(work: Work): Promise<Found> {
     const { task, job, abort } = work;
     const { pool } = JOBS[job.name];
     const driver = this.#effects.drivers.find((one) => one.pool === pool && one.name === task.connection);
@@ -171,6 +193,7 @@ export class JobWorker {
     const session = await within(driver.login(), SESSION_LIMIT_MS, `logging in to ${pool} ${driver.name}`, this.#effects.clock);
     try {
       await this.#inTime(work, job.state === "undo-sent" ? session.undo(call) : session.apply(call));
+      return {};
     } finally {
       await this.#logout(driver, session);
     }

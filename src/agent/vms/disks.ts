@@ -301,7 +301,7 @@ function nvramAt({ firmware }: Vm["definition"], disk: DiskDefinition, at: Volum
   return firmware === undefined ? {} : { firmware: { kind: firmware, nvramPath: at.path } };
 }
 
-function lost(vm: Vm, { disk, pool, name }: Plan): DiskLost {
+export function lost(vm: Vm, { disk, pool, name }: Pick<Plan, "disk" | "pool" | "name">): DiskLost {
   const vmName = vm.definition.name;
   return new DiskLost(
     {
@@ -379,7 +379,7 @@ function poolNameOf(disk: DiskDefinition): string {
   return disk.source === null || disk.clone ? disk.pool : parseVolumeReference(disk.source).pool;
 }
 
-function ownerOf(vmId: string): string {
+export function ownerOf(vmId: string): string {
   return `vm-${vmId}`;
 }
 
@@ -387,7 +387,7 @@ function generationOf(vm: Vm): number {
   return vm.claim?.generation ?? vm.generation;
 }
 
-function poolNamed(pools: Pools, name: string, usedBy: string): StoragePool {
+export function poolNamed(pools: Pools, name: string, usedBy: string): StoragePool {
   const pool = pools.get(name);
   if (pool === undefined) {
     throw new RoostError(

@@ -199,6 +199,7 @@ export function unprotectedFindings(view: View): Finding[] {
   if (hosts.length < 2) return [];
   const names = [...view.vms.values()].filter(({ warnings }) => warnings.length > 0).map(({ definition }) => definition.name);
   if (names.length === 0) return [];
+  const first = [...view.pools.values()].some(({ shared }) => shared) ? "" : "make a shared pool (roost pool create --shared); then ";
   return [
     {
       code: "not-protected",
@@ -206,7 +207,7 @@ export function unprotectedFindings(view: View): Finding[] {
       where: "cluster",
       subject: someOf(names.toSorted()),
       what: `not protected: ${names.length === 1 ? "it has disks" : "they have disks"} on one node only, and cannot run elsewhere when that node fails`,
-      do: "keep their disks in a shared pool (roost pool create --shared); if you accept the risk: roost vm set VM --ha off",
+      do: `${first}shut each down, and move its disks to a shared pool: roost vm move-disks VM --pool POOL; if you accept the risk: roost vm set VM --ha off`,
     },
   ];
 }

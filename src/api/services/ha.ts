@@ -12,6 +12,7 @@ import { describeImpossible, describeLoss } from "../../model/placement/toleranc
 import { goalOf } from "../../model/placement/tolerance.ts";
 import type { Impossible, ToleranceGoal } from "../../model/placement/tolerance.ts";
 import { lockLeftBy } from "../../model/storage/mount.ts";
+import { wayOut } from "../../model/storage/disk-move.ts";
 import type { View } from "../../model/view.ts";
 import type { Vm } from "../../model/vm.ts";
 import { forecast } from "../../placing/forecast.ts";
@@ -151,7 +152,8 @@ function unrecoverable(view: View, vms: readonly Vm[]): HaVm[] {
   return vms.flatMap((vm) => {
     const pool = localPool(view, vm.definition);
     const node = nodeName(view, vm.claim?.nodeId ?? null);
-    return pool === null ? [] : [{ vm: vm.definition.name, node, why: `its disks in pool ${pool} are local to ${node}` }];
+    if (pool === null) return [];
+    return [{ vm: vm.definition.name, node, why: `its disks in pool ${pool} are local to ${node}; ${wayOut(view, vm.definition, true)}` }];
   });
 }
 

@@ -127,8 +127,10 @@ function unclearDisks(said: ReceivedDefinition, present: VmDefinition, wanted: V
 /** A disk that names no pool stays in its own. */
 function withPools(said: ReceivedDefinition, present: VmDefinition): ReceivedDefinition {
   const disks = said.disks.map((disk, i) => {
-    if (disk.pool !== "" || disk.source !== "" || (disk.image !== "" && !isCopyOfImage(disk))) return disk;
+    if (disk.pool !== "" || (disk.image !== "" && !isCopyOfImage(disk))) return disk;
     const has = disk.target === "" ? present.disks[i] : present.disks.find(({ target }) => target === disk.target);
+    // The copy of a file may have moved away from that file's pool.
+    if (disk.source !== "" && (has?.source !== disk.source || !has.clone || disk.clone === false)) return disk;
     return { ...disk, pool: has?.pool ?? "" };
   });
   return { ...said, disks };

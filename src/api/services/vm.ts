@@ -27,6 +27,8 @@ import { requireInVdcs } from "../vdc-scope.ts";
 import { changesOf } from "../watch.ts";
 import type { VmAction } from "../../model/lifecycle.ts";
 import { defaultNetwork, withBridges } from "../../model/network/network.ts";
+import { localPool } from "../../model/placement/placement.ts";
+import { wayOut } from "../../model/storage/disk-move.ts";
 import { imageSources } from "../../model/storage/image.ts";
 import { usualPool } from "../../model/storage/pool.ts";
 import { whyBelow } from "../../state/levels.ts";
@@ -171,10 +173,10 @@ async function migrateLive(
   const [move] = moves;
   const why = blocked[0]?.reasons.join("; ") ?? "";
   if (!isThere && move === undefined)
-    throw new RoostError({
-      kind: "precondition",
-      reason: `vm ${vm.definition.name} cannot migrate: ${why === "" ? "no node takes it" : why}`,
-    });
+    throw new RoostError(
+      { kind: "precondition", reason: `vm ${vm.definition.name} cannot migrate: ${why === "" ? "no node takes it" : why}` },
+      localPool(view, vm.definition) === null ? undefined : wayOut(view, vm.definition, vm.desired.power === "on"),
+    );
   const chosen = move ?? { nodeId: node?.id ?? "", generation: vm.claim?.generation ?? 0 };
   const { taskIds } = await propose(context, { type: "vm.migrate", vmId: vm.id, ...chosen, why: "" }, request.requestId);
   const after = context.store.view();
@@ -397,6 +399,15 @@ export const vmService: ServiceMethods<"VmService", CallContext> = {
     await propose(context, { type: "vm.replace-disks", vmId: vm.id, targets: request.disks }, request.requestId);
     const after = context.store.view();
     return { vm: toVm(after, after.vms.get(vm.id) ?? gone(vm), context.identity) };
+  },
+
+  async MoveDisks({ vm: name, pool, requestId }, context) {
+    if (pool === "") throw invalid("pool", "expected the pool to which the disks shall move", "roost pool list shows them");
+    const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
+    const vm = findVm(view, name);
+    const { taskIds } = await propose(context, { type: "vm.move-disks", vmId: vm.id, pool }, requestId);
+    const after = context.store.view();
+    return { vm: toVm(after, after.vms.get(vm.id) ?? gone(vm), context.identity), task: taskIds?.[0] ?? "" };
   },
 
   async *WatchVm(request, context) {

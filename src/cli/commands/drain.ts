@@ -1,6 +1,7 @@
 /** roost node drain, undrain: empties a node for maintenance, and ends this again. */
 import type { Command } from "commander";
 import { invalid, RoostError } from "../../base/errors.ts";
+import { someOf } from "../../base/some-of.ts";
 import { formatDuration, parseDuration } from "../../base/units.ts";
 import type { DrainStep__Output, Drain__Output, Node__Output } from "../../gen/roost/v1/node.ts";
 import { EXIT, Exit } from "../exit.ts";
@@ -108,6 +109,12 @@ async function untilEmpty(session: Session, name: string): Promise<void> {
     const line = `${name}: ${node.vms} ${node.vms === 1 ? "VM" : "VMs"} left${blocked}`;
     if (line !== told) io.err(`${line}\n`);
     told = line;
+    const stay = node.drain.blocked.filter(({ stays }) => stays).map(({ vm }) => vm);
+    if (stay.length === 0 || stay.length < node.vms) continue;
+    io.err(`${paint(io, "red", "error:", "err")} ${name} does not get empty by waiting: only ${name} has the disks of ${someOf(stay)}\n`);
+    const todo = `move the disks as said above, or shut down: roost vm shutdown ${stay.join(" ")}; the drain continues until roost node undrain ${name}`;
+    io.err(`${paint(io, "cyan", "hint:", "err")} ${todo}\n`);
+    throw new Exit(EXIT.goal);
   }
   io.err(`${paint(io, "red", "error:", "err")} ${name} is not empty yet; the drain continues\n`);
   throw new Exit(EXIT.goal);

@@ -28,6 +28,11 @@ export interface Volume {
   inPlace?: true;
   /** It was taken away from this VM, by its name, and is deleted when `trash.keepMs` is over. Absent: no. */
   removed?: { vm: string; atMs: number };
+  /**
+   * It is the copy of a disk that moves to this pool, and no VM has it yet. The VM's mark of this generation says which files the move has made, and
+   * only those are deleted. Absent: no.
+   */
+  moveGeneration?: number;
   /** `planned`: it is made when its VM starts. `making`: its data are being copied, and the row is deleted if this fails. */
   state: "planned" | "making" | "ready" | "deleting";
   /**

@@ -19,6 +19,7 @@ export const DEFINITIONS: Record<TaskAction, JobTree> = {
   delete: sequence(job("power-off"), job("unconfigure")),
   migrate: job("migrate"),
   reconfigure: job("reconfigure"),
+  "move-disks": job("copy-disks"),
   "update-devices": job("configure-device"),
   backup: job("perform-backup"),
   "import-volume": job("copy-image"),
@@ -176,6 +177,14 @@ export const JOBS: Record<JobName, JobRule> = {
   "copy-image": {
     limit: "volume.importTimeoutMs",
     undo: "delete the copy",
+    pool: null,
+    takes: "none",
+    onFailure: "rollback",
+    repeatable: true,
+  },
+  "copy-disks": {
+    limit: "volume.importTimeoutMs",
+    undo: "delete the copies",
     pool: null,
     takes: "none",
     onFailure: "rollback",

@@ -21,6 +21,7 @@ export interface Target {
 export function targetOf(vm: Vm | undefined, task: Task, job: Job): Target | null {
   if (task.object.kind !== "vm") return task.targetNodeId === null ? null : { nodeId: task.targetNodeId, generation: 0 };
   if (vm === undefined) return null;
+  if (job.name === "copy-disks") return task.targetNodeId === null ? null : { nodeId: task.targetNodeId, generation: vm.generation };
   // It is on its way into the trash.
   if (vm.desired.keepDisks === true && job.name === "unconfigure") return null;
   // Both nodes must have the same devices until it has arrived.

@@ -21,6 +21,8 @@ export type TaskAction =
   | "migrate"
   /** The VM gets and loses disks and network cards while it runs. */
   | "reconfigure"
+  /** A VM that is off gets its own disks in another pool. */
+  | "move-disks"
   /** What a network device or a backup manager does for a VM; they wait in pools of their own (LIM-1). */
   | "update-devices"
   | "backup"
@@ -64,6 +66,8 @@ export type WorkerJob =
   | "perform-backup"
   /** A file is copied into a pool; undone by deleting the copy. */
   | "copy-image"
+  /** A VM's files are copied into another pool, and compared; undone by deleting the copies. */
+  | "copy-disks"
   /** A volume's data are deleted; there is no undo. */
   | "remove-volume";
 
@@ -186,8 +190,10 @@ export interface Task {
   endedAtMs: number | null;
   /** Revision in which it ended; the oldest ended go first when there are more than `tasks.kept`. */
   endedRevision: number | null;
-  /** For `migrate`: where to. For tasks of volumes: the node that does their jobs. */
+  /** For `migrate`: where to. For tasks of volumes, and for `move-disks`: the node that does their jobs. */
   targetNodeId: string | null;
+  /** For `move-disks`: where to. */
+  targetPool?: string;
   /** The device or backup manager that its jobs of such a kind go to; null: none. */
   connection: string | null;
   jobs: Job[];

@@ -6,6 +6,7 @@ import { placeOf } from "../../model/storage/pool.ts";
 import { definitionsOf } from "../../model/vm.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
+import { makerOf } from "./volume.ts";
 import type { Command } from "../commands.ts";
 
 export function create(tx: Transaction, command: Command<"pool.create">): CommandResult {
@@ -71,7 +72,7 @@ export function remove(tx: Transaction, command: Command<"pool.delete">): Comman
         { kind: "precondition", reason: `the disks of vm ${trashed} are in the trash there` },
         `roost trash empty ${trashed} deletes them now`,
       );
-    const [task] = tx.tasksOf(volume.id);
+    const [task] = tx.tasksOf(makerOf(volume));
     if (task !== undefined)
       throw new RoostError(
         { kind: "precondition", reason: `${task.id} (${task.action} of ${task.object.name}) is not finished` },

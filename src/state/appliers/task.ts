@@ -12,11 +12,13 @@ import { change, needTask } from "../tasks/queue.ts";
 import { reduce } from "../tasks/reduce.ts";
 import { volumeMade } from "../tasks/volumes.ts";
 import type { Transaction } from "../transaction.ts";
+import { disksCopied } from "./disk-move.ts";
 import { ownNode } from "./node-moves.ts";
 import { withRun } from "./node.ts";
 import { startBegun } from "./vm-disks.ts";
 import { plugged, pluggingBegun } from "./vm-devices.ts";
 import { callOff } from "./vm-migration.ts";
+import { rehomeCleaning } from "./vm-moves.ts";
 import type { Command } from "../commands.ts";
 
 /** Longest text of a step or an error that is kept. */
@@ -110,6 +112,8 @@ export function answer(tx: Transaction, command: Command<"task.answer">): Comman
   if (outcome.ok && command.volume !== undefined) volumeMade(tx, task, command.volume);
   if (outcome.ok && task.action === "reconfigure") plugged(tx, task.object.id, command.left ?? []);
   const after = change(tx, task, { kind: "answered", path, attempt, outcome: said, steps: bounded(command.steps) });
+  if (after.action === "move-disks" && after.state === "done") disksCopied(tx, after, command.copied ?? []);
+  else if (after.action === "move-disks") rehomeCleaning(tx);
   jobAnswered(tx, after, path);
   return { taskIds: [task.id] };
 }
@@ -159,6 +163,8 @@ export function cancel(tx: Transaction, { taskId }: Command<"task.cancel">): Com
         : row,
     );
   } else if (isEnd(task) && vm.claim !== null) stillOn(tx, vm, `${task.id} cancelled by ${tx.envelope.actor}`);
+  // Its node may be silent, and the VM must not wait for it.
+  if (task.action === "move-disks") rehomeCleaning(tx);
   releaseIfDue(tx, after);
   return { taskIds: [task.id] };
 }

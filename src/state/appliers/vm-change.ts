@@ -4,6 +4,7 @@ import { someOf } from "../../base/some-of.ts";
 import { formatBytes } from "../../base/units.ts";
 import { differences, takenAtOnce } from "../../model/definition.ts";
 import { checkPlacement, poolsOf } from "../../model/placement/placement.ts";
+import { moveCommands } from "../../model/storage/disk-move.ts";
 import { nvramsOf } from "../../model/storage/nvram.ts";
 import { referenceTo, usersOf, type Volume } from "../../model/storage/volume.ts";
 import { isOwnDisk, lostDisks, withKnownWritten } from "../../model/storage/written.ts";
@@ -14,6 +15,7 @@ import { withOwnLeases } from "../leases.ts";
 import type { CommandResult } from "../outcome.ts";
 import { addVolumes, resizeVolumes } from "../tasks/vm-volumes.ts";
 import type { Transaction } from "../transaction.ts";
+import { refuseWhileMoving, requireNamesFree } from "./disk-move.ts";
 import { renamed } from "./firewall.ts";
 import { askForDevices } from "./vm-devices.ts";
 import { redefined } from "./vm-moves.ts";
@@ -37,6 +39,8 @@ export function change(tx: Transaction, { vmId, definition: asked, revision }: C
   const changed = differences(vm.nextDefinition ?? vm.definition, wanted);
   // The guest may let go of a device now that it did not let go of before.
   if (changed.length === 0) return { ids: [vm.id], taskIds: askForDevices(tx, vm) };
+  refuseWhileMoving(tx, vm);
+  requireNamesFree(tx, vm, wanted);
   if (vm.claim !== null) requirePlace(tx, vm, wanted);
 
   const now = vm.claim === null ? wanted : takenAtOnce(vm.definition, wanted);
@@ -102,7 +106,12 @@ function requireDisksKept(tx: Transaction, vm: Vm, wanted: VmDefinition): void {
     if (after.sizeBytes !== null && after.sizeBytes >= least) return [];
     return [{ field: `${field}.size`, message: `expected ${formatBytes(least)} or more: a disk can only grow` }];
   });
-  if (faults.length > 0) throw new RoostError({ kind: "invalid", violations: faults }, "nothing was changed");
+  if (faults.length === 0) return;
+  const moved = wanted.disks.find((after) =>
+    vm.definition.disks.some((disk) => disk.target === after.target && isOwnDisk(disk) && disk.pool !== after.pool),
+  );
+  const how = moved === undefined ? "" : `; to move its disks: ${moveCommands(vm.definition.name, moved.pool, vm.desired.power === "on")}`;
+  throw new RoostError({ kind: "invalid", violations: faults }, `nothing was changed${how}`);
 }
 
 function isFreedAtOnce(tx: Transaction, vm: Vm, wanted: VmDefinition, volume: Volume): boolean {

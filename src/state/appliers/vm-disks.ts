@@ -8,6 +8,7 @@ import { clusterLevel } from "../levels.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
 import type { Command } from "../commands.ts";
+import { refuseWhileMoving } from "./disk-move.ts";
 
 /** The level from which rows record this. Older replicas would have other rows. */
 const LEVEL = 3;
@@ -47,6 +48,7 @@ export function replaceDisks(tx: Transaction, { vmId, targets }: Command<"vm.rep
     const why = vm.desired.deleted ? "is being deleted" : `is ${vm.state}: its disks are in use`;
     throw new RoostError({ kind: "precondition", reason: `vm ${name} ${why}` }, `first: roost vm force-shutdown ${name}`);
   }
+  refuseWhileMoving(tx, vm);
   tx.putVm({ ...withGivenUp(vm, targets), retryAtMs: 0 });
   tx.emit("vm.disk", vm.id, name, `data of ${targets.join(", ")} given up: the next start makes what is missing anew`);
   return { ids: [vm.id] };

@@ -15,6 +15,7 @@ import { migrationGivenUp } from "../tasks/migration.ts";
 import { change } from "../tasks/queue.ts";
 import { forgetVolumes, volumesPrepared } from "../tasks/vm-volumes.ts";
 import type { Transaction } from "../transaction.ts";
+import { giveUpMoves } from "./disk-move.ts";
 import { rehomeDeletions } from "./volume.ts";
 
 /** It is not known whether the VM runs. In `prolog` nothing of its generation has run yet. */
@@ -184,6 +185,7 @@ function isAway(node: Node): boolean {
  * now.
  */
 export function rehomeCleaning(tx: Transaction): void {
+  giveUpMoves(tx);
   rehomeDeletions(tx);
   for (const vm of tx.rows("vms", (row) => row.state === "epilog" && row.claim === null)) {
     if (vm.homeNodeId === null) continue;

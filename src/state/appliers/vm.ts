@@ -9,6 +9,7 @@ import { newVm } from "../../model/new-vm.ts";
 import { leftOutNodes } from "../../model/node.ts";
 import { checkPlaced, checkPlacement, poolsOf } from "../../model/placement/placement.ts";
 import type { Reservation } from "../../model/placement/capacity.ts";
+import { wayOut } from "../../model/storage/disk-move.ts";
 import { isWorthKeeping, TRASH_MAX } from "../../model/storage/trash.ts";
 import { numaMemoryOf } from "../../model/placement/pinning.ts";
 import type { Task } from "../../model/task/task.ts";
@@ -22,6 +23,7 @@ import type { Transaction } from "../transaction.ts";
 import { cancelAll, remove, startOf } from "../tasks/effects.ts";
 import { change, enqueue } from "../tasks/queue.ts";
 import { addVolumes } from "../tasks/vm-volumes.ts";
+import { refuseWhileMoving } from "./disk-move.ts";
 import { withRun } from "./node.ts";
 import { refuseWhileOff } from "./shutdown.ts";
 import { decisionsWith } from "./vm-decisions.ts";
@@ -103,6 +105,7 @@ export function desire(tx: Transaction, command: Command<"vm.desire">): CommandR
       legal: [...legal],
     });
   }
+  refuseWhileMoving(tx, vm);
   if (vm.desired.deleted && command.action === "delete") return { ids: [vm.id], taskIds: underWay(tx, vm) };
   if (vm.desired.deleted) throw new RoostError({ kind: "precondition", reason: `vm ${vm.definition.name} is being deleted`, legal: [] });
   if (vm.desired.power === "off" && vm.claim !== null && !ENDS.has(command.action))
@@ -351,12 +354,17 @@ export function rehome(tx: Transaction, command: Command<"vm.rehome">): CommandR
     );
   }
   if (vm.homeNodeId === node.id) return { ids: [vm.id] };
+  refuseWhileMoving(tx, vm);
   refuseElsewhere(tx, vm, node.id);
   const refusal = checkPlacement(tx.state, { ...vm, desired: { ...vm.desired, nodeId: null } }, node, { usage: tx.state.usage });
-  if (refusal !== null) throw new RoostError({ kind: "precondition", reason: refusal.detail });
+  if (refusal !== null) throw new RoostError({ kind: "precondition", reason: refusal.detail }, hintFor(tx, vm, refusal));
   tx.putVm({ ...vm, homeNodeId: node.id });
   tx.emit("vm.rehomed", vm.id, name, `at home on ${node.name}`, node.id);
   return { ids: [vm.id] };
+}
+
+function hintFor(tx: Transaction, { definition }: Vm, { code }: { code: string }): string | undefined {
+  return code === "home-node" ? wayOut(tx.state, definition, false) : undefined;
 }
 
 /** If another node had the VM, the hypervisor that it is from could start it as well. */

@@ -1,6 +1,7 @@
 /** Volumes that belong to no VM: copied into a pool, and deleted. */
 import { RoostError } from "../../base/errors.ts";
 import { someOf } from "../../base/some-of.ts";
+import { vmOfVolume } from "../../model/doctor.ts";
 import { isAnswering } from "../../model/node.ts";
 import type { Pool } from "../../model/storage/pool.ts";
 import { imagesIn, refuseTaken } from "../../model/storage/image.ts";
@@ -157,7 +158,7 @@ function removeOne(tx: Transaction, volume: Volume): CommandResult {
   // The deletion is under way already. This is no error, because scripts repeat requests.
   if (volume.state === "deleting") return { ids: [volume.id], taskIds: tx.tasksOf(volume.id).map(({ id }) => id) };
   if (volume.state === "making") {
-    const [task] = tx.tasksOf(volume.id);
+    const [task] = tx.tasksOf(makerOf(volume));
     throw new RoostError(
       { kind: "precondition", reason: `${what} is still being made` },
       `roost task cancel ${task?.id ?? ""} ends that, and deletes what is there`,
@@ -205,7 +206,12 @@ function textOf(volume: Volume): string {
   return volume.image === undefined ? `volume ${referenceTo(volume)}` : `image ${volume.image}`;
 }
 
-function poolOf(tx: Transaction, { pool: name }: Pick<Volume, "pool">): Pool {
+/** The object of the tasks that make or delete the volume. The copy of a disk that moves is made by a task of its VM. */
+export function makerOf({ id, file, state, moveGeneration }: Volume): string {
+  return state === "making" && moveGeneration !== undefined ? (vmOfVolume(file) ?? id) : id;
+}
+
+export function poolOf(tx: Transaction, { pool: name }: Pick<Volume, "pool">): Pool {
   const pool = tx.get("pools", tx.state.poolIdByName.get(name) ?? "");
   if (pool === undefined) throw new RoostError({ kind: "not-found", what: "pool", name }, "roost pool list shows them");
   return pool;

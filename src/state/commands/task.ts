@@ -40,5 +40,7 @@ export const TASK_COMMANDS = {
     volume: optional(volumeFactsSchema),
     /** For `reconfigure`: targets of disks and MAC addresses of NICs that stayed as they were until the VM's next start. */
     left: optional(list(text)),
+    /** For `copy-disks`: targets of the disks, and of the files of firmware and TPM, that exist and were copied. */
+    copied: optional(list(text)),
   }),
 };

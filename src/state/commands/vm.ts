@@ -80,6 +80,8 @@ export const VM_COMMANDS = {
   "vm.change": command({ vmId: text, definition: vmDefinitionSchema, revision: optional(whole) }, { level: 4 }),
   /** A protected VM cannot be deleted (VM-20). */
   "vm.protect": command({ vmId: text, protected: flag }, { level: 3 }),
+  /** A VM that is off gets its own disks in this pool (STO-9). */
+  "vm.move-disks": command({ vmId: text, pool: text }, { level: 4 }),
   /** Cold migration: a stopped VM gets another home node. */
   "vm.rehome": command({ vmId: text, nodeId: text }),
   /** Live migration begins: the target may receive the VM, the source keeps its claim until it hands over (HA-8). */

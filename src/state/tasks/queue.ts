@@ -8,7 +8,7 @@ import { type Vm } from "../../model/vm.ts";
 import type { EventKind } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
 import { reduce, type TaskEvent } from "./reduce.ts";
-import { volumeTaskEnded } from "./volumes.ts";
+import { moveEnded, volumeTaskEnded } from "./volumes.ts";
 
 /** What a task can be about. A new kind of object is added here. */
 type About = { vm: Vm } | { volume: Volume };
@@ -23,6 +23,8 @@ export type NewTask = About & {
   connection?: string;
   /** For a migration: the target. For a task about a volume: the node that does it. */
   targetNodeId?: string;
+  /** As in the task. */
+  targetPool?: string;
   /** What it needs beside its object. A start of a VM needs its images in any case. */
   uses?: readonly Use[];
 };
@@ -48,7 +50,7 @@ function sourcesOf(tx: Transaction, { definition }: Vm): Use[] {
 }
 
 /** @throws RoostError `exhausted` if too many tasks wait for the object already */
-export function enqueue(tx: Transaction, { action, cause, restarts, connection, targetNodeId, uses = [], ...about }: NewTask): Task {
+export function enqueue(tx: Transaction, { action, cause, restarts, connection, targetNodeId, targetPool, uses = [], ...about }: NewTask): Task {
   const { object, vdc } = objectOf(about);
   const { kind, name } = object;
   const before = tx.tasksOf(object.id).filter((task) => task.cancel === null).length;
@@ -80,6 +82,7 @@ export function enqueue(tx: Transaction, { action, cause, restarts, connection, 
     endedAtMs: null,
     endedRevision: null,
     targetNodeId: targetNodeId ?? null,
+    ...(targetPool === undefined ? {} : { targetPool }),
     connection: connection ?? null,
     jobs: jobsOf(DEFINITIONS[action]),
     cancel: null,
@@ -99,6 +102,7 @@ export function change(tx: Transaction, task: Task, event: TaskEvent): Task {
   tx.put("tasks", task.id, after);
   tellChanges(tx, task, after);
   if (after.object.kind === "volume" && FINISHED.has(after.state)) volumeTaskEnded(tx, after);
+  if (after.action === "move-disks" && FINISHED.has(after.state)) moveEnded(tx, after);
   return after;
 }
 

@@ -1,5 +1,5 @@
 /** How the progress of a volume's task changes the volume's row. */
-import { referenceTo, sourceText, type VolumeFacts } from "../../model/storage/volume.ts";
+import { referenceTo, sourceText, type Volume, type VolumeFacts } from "../../model/storage/volume.ts";
 import type { Task } from "../../model/task/task.ts";
 import type { Transaction } from "../transaction.ts";
 
@@ -21,4 +21,14 @@ export function volumeTaskEnded(tx: Transaction, { action, state, object }: Task
   }
   tx.put("volumes", volume.id, null);
   if (action === "delete-volume") tx.emit("volume.deleted", volume.id, referenceTo(volume), "deleted");
+}
+
+/** The rows of the copies that a move of disks is making. */
+export function copiesOf(tx: Transaction, { uses = [] }: Task): Volume[] {
+  return uses.flatMap(({ id }) => tx.get("volumes", id) ?? []).filter(({ state }) => state === "making");
+}
+
+/** The copies are the VM's disks now, which have their rows; or they were deleted. */
+export function moveEnded(tx: Transaction, task: Task): void {
+  for (const { id } of copiesOf(tx, task)) tx.put("volumes", id, null);
 }

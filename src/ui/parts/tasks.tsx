@@ -19,6 +19,7 @@ const WORDS: Readonly<Record<string, readonly [doing: string, done: string]>> = 
   delete: ["is deleted", "was deleted"],
   migrate: ["moves", "moved"],
   reconfigure: ["is changed", "was changed"],
+  "move-disks": ["gets its disks in another pool", "got its disks in another pool"],
   "import-volume": ["is imported", "was imported"],
   "copy-image": ["is copied", "was copied"],
   "delete-volume": ["is deleted", "was deleted"],

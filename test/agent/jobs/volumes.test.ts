@@ -37,6 +37,7 @@ async function setUp(t: Test) {
       progress: () => kill?.abort(),
       step: (step) => void steps.push(step),
       pools: new Map([["p", pool]]),
+      view: () => new State(),
       imageAt: () => Promise.reject(new Error("it is no file of the node")),
       readImage: read,
     });

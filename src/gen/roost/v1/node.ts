@@ -146,6 +146,8 @@ export type Drain = Sent<Drain__Output>;
 export interface DrainBlock__Output {
   vm: string;
   reasons: string[];
+  /** Waiting does not help: it shall run, and has files in a pool that is local to the node. */
+  stays: boolean;
 }
 export type DrainBlock = Sent<DrainBlock__Output>;
 

@@ -38,6 +38,8 @@ export interface VmService {
   RestartVm: Rpc<RestartVmRequest__Output, RestartVmResponse__Output>;
   /** The data of lost disks are given up: the next start makes their volumes anew. One that is there then is used as it is. */
   ReplaceDisks: Rpc<ReplaceDisksRequest__Output, ReplaceDisksResponse__Output>;
+  /** A VM that is off gets its own disks, and the state of its firmware and TPM, in another pool. It keeps the old ones until all copies are whole and compared. Then the old files go into the trash. Meanwhile it cannot be started, changed or deleted. */
+  MoveDisks: Rpc<MoveDisksRequest__Output, MoveDisksResponse__Output>;
   /** The VM now and at each change of it, until the caller hangs up. */
   WatchVm: Rpc<WatchVmRequest__Output, WatchVmResponse__Output>;
 }
@@ -535,6 +537,21 @@ export interface ReplaceDisksResponse__Output {
   vm: Vm__Output | null;
 }
 export type ReplaceDisksResponse = Sent<ReplaceDisksResponse__Output>;
+
+export interface MoveDisksRequest__Output {
+  vm: string;
+  /** Where to. With a pool that is local to each node they go to the VM's home node. */
+  pool: string;
+  requestId: string;
+}
+export type MoveDisksRequest = Sent<MoveDisksRequest__Output>;
+
+export interface MoveDisksResponse__Output {
+  vm: Vm__Output | null;
+  /** The task that copies them; empty if there is nothing to copy. */
+  task: string;
+}
+export type MoveDisksResponse = Sent<MoveDisksResponse__Output>;
 
 export interface ProtectVmRequest__Output {
   vm: string;

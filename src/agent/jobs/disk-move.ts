@@ -1,0 +1,91 @@
+/**
+ * Copies the files of a VM that is off into another pool, and undoes that. The old files are only read. Both can be repeated after a crash at any
+ * point: the VM's mark of the move's generation has a stamp of each copy, so no other file is taken for a copy, or deleted.
+ */
+import { RoostError } from "../../base/errors.ts";
+import { formatBytes } from "../../base/units.ts";
+import { volumeNameOf } from "../../model/doctor.ts";
+import { poolOfReference } from "../../model/placement/placement.ts";
+import { toMove } from "../../model/storage/disk-move.ts";
+import { isNvram } from "../../model/storage/nvram.ts";
+import { placeOf } from "../../model/storage/pool.ts";
+import { isOwnDisk, isWritten } from "../../model/storage/written.ts";
+import { STEPS } from "../../model/task/task-steps.ts";
+import type { View } from "../../model/view.ts";
+import { definitionsOf, type DiskDefinition, type Vm } from "../../model/vm.ts";
+import type { StoragePool } from "../../storage/pool.ts";
+import { lost, ownerOf, poolNamed, type Pools, type VolumeCall } from "../vms/disks.ts";
+
+/**
+ * @returns the targets of the files that exist and were copied
+ * @throws RoostError `precondition` if the pool has another file with the name of a copy, or a disk is lost; `conflict` if a disk is open
+ */
+export async function copyDisks(vm: Vm, generation: number, to: StoragePool, call: VolumeCall & { pools: Pools }): Promise<string[]> {
+  const owner = ownerOf(vm.id);
+  const making = { ...(await to.mark(owner, generation)).making };
+  const copied: string[] = [];
+  for (const disk of toMove(vm.definition, to.pool.name)) {
+    const { target, format } = disk;
+    const name = volumeNameOf(vm.id, disk);
+    if ((await to.stat(name)) !== null) {
+      if (!Object.hasOwn(making, name)) throw inTheWay(to, name);
+      copied.push(target);
+      continue;
+    }
+    const from = poolNamed(call.pools, disk.pool, `disk ${target}`);
+    if ((await from.stat(name)) === null) {
+      if (mustExist(vm, disk)) throw lost(vm, { disk, pool: from, name });
+      continue;
+    }
+    const source = await from.attach(name, { format, exclusive: true }, call);
+    const what = `${target} to pool ${to.pool.name}`;
+    call.step?.(STEPS.copyStarted, what);
+    const { allocatedBytes } = await to.clone(
+      source,
+      name,
+      { format, sizeBytes: null },
+      {
+        signal: call.signal,
+        compare: true,
+        progress: (done, total) => call.progress?.({ what: `copy of ${what}`, done, total, unit: "bytes" }),
+        confirm: async (stamp) => {
+          making[name] = stamp;
+          const { volumes = [] } = (await to.readMark(owner, generation)) ?? {};
+          await to.recordVolumes(owner, generation, { volumes, making });
+        },
+      },
+    );
+    call.step?.(STEPS.copyFinished, `${what}, ${formatBytes(allocatedBytes)}, compared`);
+    copied.push(target);
+  }
+  return copied;
+}
+
+/** Other files are made at the VM's next start, in whatever pool it has then. */
+function mustExist(vm: Vm, disk: DiskDefinition): boolean {
+  return !isNvram(disk) && isWritten(vm, disk.target) && vm.givenUp?.includes(disk.target) !== true;
+}
+
+function inTheWay({ pool }: StoragePool, name: string): RoostError {
+  return new RoostError(
+    { kind: "precondition", reason: `${placeOf(pool)}/${name} exists already, and this move has not made it` },
+    "look whether somebody needs its data, then delete or rename that file",
+  );
+}
+
+/** Deletes the copies that the move of this generation has made. For a shared pool any node can do it. */
+export async function deleteCopies(vmId: string, generation: number, pool: StoragePool, call: VolumeCall): Promise<void> {
+  const { making = {} } = (await pool.readMark(ownerOf(vmId), generation)) ?? {};
+  for (const [name, stamp] of Object.entries(making))
+    if (await pool.delete(name, { signal: call.signal, stamp })) call.step?.(STEPS.diskDeleted, `${pool.pool.name}/${name}`);
+}
+
+/** Deletes the VM's marks in a pool in which it has no disk. Nobody else would: a VM that is deleted is cleaned up only in the pools that it has then. */
+export async function unmarkIfUnused(view: View, vmId: string, pool: StoragePool): Promise<void> {
+  const vm = view.vms.get(vmId) ?? view.trash?.get(vmId)?.vm;
+  if (vm === undefined) return await pool.unmark(ownerOf(vmId), Number.MAX_SAFE_INTEGER);
+  const pools = definitionsOf(vm).flatMap(({ disks }) => disks.map((disk) => (isOwnDisk(disk) ? disk.pool : poolOfReference(disk.source ?? ""))));
+  const arriving = (view.tasksByObject.get(vmId) ?? []).map((id) => view.tasks.get(id)).filter((task) => task?.state !== "rolling-back");
+  if (pools.includes(pool.pool.name) || arriving.some((task) => task?.targetPool === pool.pool.name)) return;
+  await pool.unmark(ownerOf(vmId), vm.generation);
+}
