@@ -10,7 +10,7 @@ import { definitionsOf } from "./vm.ts";
 
 /** The page has a form for each (src/ui/forms/remedy.ts). */
 export type RemedyCommand =
-  | `vm ${"start" | "shutdown" | "unpause" | "migrate" | "set" | "replace-disk"}`
+  | `vm ${"start" | "shutdown" | "unpause" | "migrate" | "move-disks" | "set" | "replace-disk"}`
   | `node ${"fence" | "remove" | "enable" | "undrain" | "set"}`
   | `pool ${"create" | "delete"}`
   | "task cancel"
@@ -94,8 +94,10 @@ function emptyingTrash(view: View, pool: string, node: Node | undefined): Remedy
 
 function forUnprotected(view: View): Remedy[] {
   const names = [...view.vms.values()].filter(({ warnings }) => warnings.length > 0).map(({ definition }) => definition.name);
+  const single = names.length > SINGLE_VMS ? [] : names.toSorted();
+  const [pool] = [...view.pools.values()].flatMap(({ name, shared }) => (shared ? [name] : [])).toSorted();
   return [
-    ...([...view.pools.values()].some(({ shared }) => shared) ? [] : [remedy("pool create", [])]),
-    ...(names.length > SINGLE_VMS ? [] : names.toSorted().map((name) => remedy("vm set", [name], { ha: "off" }))),
+    ...(pool === undefined ? [remedy("pool create", [])] : single.map((name) => remedy("vm move-disks", [name], { pool }))),
+    ...single.map((name) => remedy("vm set", [name], { ha: "off" })),
   ];
 }

@@ -230,8 +230,10 @@ export function playAgents(cluster: TestCluster, nodeId = cluster.nodeIds[0] ?? 
           if (outcome === null || job.nodeId === null) continue;
           const key = { taskId: task.id, path: job.path, attempt: job.attempt };
           if (!JOBS[job.name].repeatable) await as(job.nodeId, { type: "task.begin", ...key, nodeId: job.nodeId, run: "run-1" });
+          const disks = store.view().vms.get(task.object.id)?.definition.disks ?? [];
+          const copied = job.name === "copy-disks" ? { copied: disks.map(({ target }) => target) } : {};
           const steps = outcome.ok && job.state === "sent" ? stepsOf(job, store.nowMs) : [];
-          await as(job.nodeId, { type: "task.answer", ...key, nodeId: job.nodeId, generation: job.generation, outcome, steps });
+          await as(job.nodeId, { type: "task.answer", ...key, nodeId: job.nodeId, generation: job.generation, outcome, steps, ...copied });
         }
       }
     }

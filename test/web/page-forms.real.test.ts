@@ -150,6 +150,17 @@ const CASES: Record<string, Case> = {
     would: /golden/,
     shows: "golden",
   },
+  moveDisks: {
+    async before() {
+      await must("roost pool create far --path /srv/far --shared");
+      const disks = [{ ...vmNamed("shop1").definition.disks[0]!, pool: "default" }];
+      const definition = { ...vmNamed("shop1").definition, name: "boxed", disks };
+      await lead({ type: "vm.create", vms: [{ id: server.newId(), definition, hold: false, nodeId: null, power: "off" }] });
+    },
+    at: "/vms/boxed",
+    press: ["More", "Move the disks"],
+    would: /its disks are in pool/,
+  },
   replaceDisk: {
     before: () => alert({ code: "lost-volume", ...concerning("vm", "shop1") }),
     at: "/alerts",

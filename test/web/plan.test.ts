@@ -61,6 +61,22 @@ t.test("a plan says what follows for which VMs", async (t) => {
   t.match(await effects("DELETE", `/nodes/${node}?dead=true&confirmed=true`), /web1 would start on n\d/);
 });
 
+t.test("the plan of a move of disks says how the VM is afterwards", async (t) => {
+  const own = await livingCluster(2, 8 * 1024);
+  await own.store.propose({ type: "pool.create", pool: { id: "l", name: "local", kind: "dir", path: "/l", shared: false } }, { actor: "test" });
+  await furnish(own);
+  const { state } = own.store;
+  const { id: vmId, homeNodeId } = state.vms.get(state.vmIdByName.get("shop1")!)!;
+  const node = state.nodes.get(homeNodeId!)!;
+  const pools = [...node.info!.pools, { ...node.info!.pools[0]!, poolId: "l" }];
+  state.write({ table: "nodes", key: node.id, row: { ...node, info: { ...node.info!, pools } } });
+  await own.store.propose({ type: "vm.desire", vmId, action: "force-shutdown", nodeId: null }, { actor: "test" });
+  await own.live();
+  const door = await webDoor(t, own);
+  const { body } = await door.call("POST", "/api/v1/plan/vms/shop1/move-disks", { cookie: await door.login() }, { pool: "local" });
+  t.match(body, { effects: [{ would: /^stay off while n\d copies the disks to pool local/ }, { would: "stay down after a failure" }] });
+});
+
 t.test("a plan needs the rights of its call, and tells nothing of other vdcs", async (t) => {
   for (const [name, grants] of Object.entries({ ann: { role: "admin", vdcs: {} }, sam: { role: "", vdcs: { shop: "operator" } } }))
     await userService.CreateUser({ name, description: "", grants, requestId: "" }, cluster.as());

@@ -11,7 +11,7 @@ import { moveAmong, moveCommands, toMove, withDisksIn } from "../../model/storag
 import { nvramsOf } from "../../model/storage/nvram.ts";
 import type { Pool } from "../../model/storage/pool.ts";
 import { roomOf, roomText } from "../../model/storage/room.ts";
-import { referenceTo, usersOf, type Volume } from "../../model/storage/volume.ts";
+import { referenceTo, type Volume } from "../../model/storage/volume.ts";
 import { isOwnDisk } from "../../model/storage/written.ts";
 import type { Task } from "../../model/task/task.ts";
 import { vdcOf } from "../../model/vdc.ts";
@@ -22,7 +22,7 @@ import { change, enqueue } from "../tasks/queue.ts";
 import { copiesOf } from "../tasks/volumes.ts";
 import type { Transaction } from "../transaction.ts";
 import { redefined } from "./vm-moves.ts";
-import { makerOf, poolOf } from "./volume.ts";
+import { makerOf, poolOf, whyDisksStay } from "./volume.ts";
 
 export function moveDisks(tx: Transaction, command: Command<"vm.move-disks">): CommandResult {
   const vm = tx.needVm(command.vmId);
@@ -51,6 +51,9 @@ export function moveDisks(tx: Transaction, command: Command<"vm.move-disks">): C
     switchOver(tx, vm, { pool, nodeId: null, copied: [] });
     return { ids: [vm.id] };
   }
+  // Another VM would go on with the old file, and nobody would notice.
+  const lent = whyDisksStay(tx, vm);
+  if (lent !== null) throw lent;
   const node = nodeFor(tx, vm, pool, disks);
   requireNamesFree(tx, { ...vm, homeNodeId: node.id }, withDisksIn(definition, pool.name));
   // With a generation of its own the move has a mark of its own in the pool, and a node that is late with an earlier move is turned away.
@@ -59,7 +62,6 @@ export function moveDisks(tx: Transaction, command: Command<"vm.move-disks">): C
     .filter((disk) => disks.includes(disk))
     .map((disk): Volume => {
       const old = rowOf(tx, vm, disk);
-      refuseIfShared(tx, vm, old);
       const place = { pool: pool.name, nodeId: pool.shared ? null : node.id };
       const source = `volume:${referenceTo(old)} disk ${disk.target} of vm ${name}`;
       const id = `${old.id}-move-${generation}`;
@@ -103,16 +105,6 @@ export function requireNamesFree(tx: Transaction, { id, definition, homeNodeId }
   throw new RoostError(
     { kind: "precondition", reason: `earlier files of vm ${definition.name} still have the names that it needs: ${someOf(names)}` },
     `if nobody needs their data: roost volume delete ${names.join(" ")} --wait`,
-  );
-}
-
-/** Another VM would go on with the old file, and nobody would notice. */
-function refuseIfShared(tx: Transaction, vm: Vm, volume: Volume): void {
-  const others = usersOf(tx.state, { ...volume, vmId: null }).map(({ definition }) => definition.name);
-  if (others.length === 0) return;
-  throw new RoostError(
-    { kind: "precondition", reason: `volume ${referenceTo(volume)} of vm ${vm.definition.name} is also needed by ${someOf(others)}` },
-    "remove it from these VMs first",
   );
 }
 

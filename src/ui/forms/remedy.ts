@@ -12,7 +12,7 @@ import { addNode, changeNode, enableNode, fenceNode, removeNode, undrainNode } f
 import { disablePolicy } from "./policy.ts";
 import { createPool, deletePool } from "./storage.ts";
 import { emptyTrash, moveVm, startVm, stopVm, unpauseVm } from "./vm-life.ts";
-import { changeVm, replaceDisk } from "./vm.ts";
+import { changeVm, moveDisks, replaceDisk } from "./vm.ts";
 
 function there<Thing>(thing: Thing | null | undefined): Thing {
   if (thing === null || thing === undefined) throw new Refusal(404, "What it is about is not there any more.", {});
@@ -22,8 +22,8 @@ function there<Thing>(thing: Thing | null | undefined): Thing {
 type Opener = (name: string, remedy: Remedy__Output) => Form | Promise<Form>;
 
 /** The fields of these forms have the names of the command's options. */
-function ofVm(formOf: (vm: Vm) => Form): Opener {
-  return async (name, { options }) => ({ ...formOf(there((await read<GetVmResponse__Output>(`/vms/${name}`)).vm)), typed: options });
+function ofVm(formOf: (vm: Vm) => Form | Promise<Form>): Opener {
+  return async (name, { options }) => ({ ...(await formOf(there((await read<GetVmResponse__Output>(`/vms/${name}`)).vm))), typed: options });
 }
 
 function ofNode(formOf: (node: Node, remedy: Remedy__Output) => Form | Promise<Form>): Opener {
@@ -35,6 +35,7 @@ const OPENERS: Readonly<Record<RemedyCommand, Opener>> = {
   "vm shutdown": ofVm(stopVm),
   "vm unpause": ofVm(unpauseVm),
   "vm migrate": ofVm(moveVm),
+  "vm move-disks": ofVm(moveDisks),
   "vm set": ofVm(changeVm),
   "vm replace-disk": ofVm(replaceDisk),
   "node fence": ofNode(fenceNode),

@@ -4,6 +4,7 @@ import { type SetOptions, withOptions } from "../../base/definition-options.ts";
 import { formatBytesExact } from "../../base/units.ts";
 import type { ListImagesResponse__Output } from "../../gen/roost/v1/image.ts";
 import type { ListNetworksResponse__Output } from "../../gen/roost/v1/network.ts";
+import type { ListPoolsResponse__Output } from "../../gen/roost/v1/pool.ts";
 import type { ChangeVmResponse__Output } from "../../gen/roost/v1/vm.ts";
 import { read } from "../api.ts";
 import { definitionYaml } from "../definition.ts";
@@ -119,6 +120,21 @@ export function replaceDisk(vm: Vm): Form {
     fields: { disk: { label: "Disk", options: choices(disks.map(({ target }) => target)) } },
     call: ({ disk }) => ({ method: "POST", path: `/vms/${vm.id}/replace-disks`, body: { disks: [disk] } }),
     command: ({ disk }) => roost(["vm", "replace-disk", vm.name, disk]),
+  });
+}
+
+export async function moveDisks(vm: Vm): Promise<Form> {
+  const { pools } = await read<ListPoolsResponse__Output>("/pools");
+  const own = (vm.definition?.disks ?? []).filter(({ source, clone }) => source === "" || clone === true);
+  const others = pools.filter(({ name }) => own.some(({ pool }) => pool !== name)).toSorted((a, b) => Number(b.shared) - Number(a.shared));
+  const options = Object.fromEntries(others.map(({ name, shared }) => [name, `${name}, ${shared ? "shared" : "on one node only"}`]));
+  return form({
+    title: `Move the disks of ${vm.name}`,
+    about: "It must be off meanwhile. It keeps its old disks until all copies are whole and compared. Then the old files go into the trash.",
+    verb: "Move the disks",
+    fields: { pool: { label: "To pool", options, isNeeded: true, isWide: true } },
+    call: ({ pool }) => ({ method: "POST", path: `/vms/${vm.id}/move-disks`, body: { pool } }),
+    command: ({ pool }) => roost(["vm", "move-disks", vm.name], { pool }),
   });
 }
 

@@ -178,6 +178,9 @@ function More({ vm, button }: { vm: Vm; button: (verb: VmVerb) => JSX.Element })
       <Ask vdc={vdcOf(vm)} form={(forms) => forms.captureImage(vm)}>
         Make an image
       </Ask>
+      <Ask vdc={vdcOf(vm)} blocked={vm.desired === "on" ? "it must be off" : null} form={(forms) => forms.moveDisks(vm)}>
+        Move the disks
+      </Ask>
       {button(vm.definition?.protected === true ? VERBS.unprotect : VERBS.protect)}
       <Ask vdc={vdcOf(vm)} blocked={blockedBy(vm, { action: "delete" })} form={(forms) => forms.deleteVm(vm)}>
         Delete

@@ -10,6 +10,7 @@ const TEXTS: Readonly<Record<RemedyCommand, string>> = {
   "vm shutdown": "Stop %",
   "vm unpause": "Let % continue",
   "vm migrate": "Move %",
+  "vm move-disks": "Move the disks of %",
   "vm set": "Change %",
   "vm replace-disk": "Give up the disk of %",
   "node fence": "Fence %",

@@ -7,6 +7,7 @@ import { workOnVolume } from "../../../src/agent/jobs/volumes.ts";
 import type { Volume } from "../../../src/model/storage/volume.ts";
 import type { Job } from "../../../src/model/task/task.ts";
 import { RoostError } from "../../../src/base/errors.ts";
+import { State } from "../../../src/state/state.ts";
 import { openPool } from "../../../src/storage/open.ts";
 import { faultOf, poolRow } from "../../storage/support.ts";
 import { OLD, serveImage } from "../../support/image-server.ts";

@@ -23,7 +23,7 @@ export interface Task__Output {
   /** `t12`. */
   id: string;
   number: number;
-  /** deploy, recover, shutdown, force-shutdown, restart, force-restart, pause, unpause, delete, migrate, import-volume, delete-volume. */
+  /** deploy, recover, shutdown, force-shutdown, restart, force-restart, pause, unpause, delete, migrate, move-disks, import-volume, delete-volume. */
   action: string;
   /** vm, volume, image, network, node. */
   objectKind: string;

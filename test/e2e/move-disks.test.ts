@@ -1,0 +1,33 @@
+/** A real guest whose disk lies on one node gets it in a shared pool, and then outlives that node. */
+import { writeFile } from "node:fs/promises";
+import { join } from "node:path";
+import t from "tap";
+import { BOOT_SECTOR_DISK_BYTES, bootSector } from "../../scripts/guest/boot-sector.ts";
+import { clusterForTest, readSerial } from "../support/e2e.ts";
+import { labRefused } from "../support/lab.ts";
+
+t.setTimeout(600_000);
+t.test("what the guest wrote before the move, it finds on another node", { skip: await labRefused() }, async (t) => {
+  const cluster = await clusterForTest(t, "move-disks");
+  await writeFile(join(cluster.lab.sharedDir, "web.img"), Buffer.concat([bootSector("web")], BOOT_SECTOR_DISK_BYTES));
+  const input = "name: web\ncpus: 1\nmemory: 16MiB\ndisks: [{pool: default, source: shared/web.img, bus: ide}]\n";
+  await cluster.must(["vm", "create", "-f", "-", "--wait"], { input });
+  const home = cluster.node((await cluster.vm("web")).node ?? "");
+  await cluster.marksOn(home, "web");
+  const drained = await cluster.roost(["node", "drain", home.name, "--wait"]);
+  t.match(drained.stderr, /roost vm move-disks web --pool shared[^]*does not get empty by waiting/);
+  await cluster.must(["node", "undrain", home.name]);
+
+  await cluster.must(["vm", "force-shutdown", "web", "--wait"]);
+  const before = await readSerial(home, "web");
+  t.equal(await cluster.must(["vm", "move-disks", "web", "--pool", "shared", "--wait"]), "web: its disks are in pool shared\n");
+  t.match(await cluster.must(["volume", "list"]), /^default\/vm-\S+-vda.qcow2 .*trash/m);
+  t.notMatch((await cluster.roost(["doctor"])).stdout, /volume|not protected/);
+  await cluster.must(["vm", "start", "web", "--node", home.name, "--wait"]);
+  const after = await cluster.marksOn(home, "web", Date.now());
+  t.ok(before !== null && before.lastN > 0 && after.foundN >= before.lastN, "the new disk has all that the guest wrote");
+
+  await home.kill();
+  const rows = await cluster.until("running elsewhere", ["web"], (vm) => vm.state === "running" && vm.node !== home.name);
+  await cluster.takenOver(t, home, rows);
+});
