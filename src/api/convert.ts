@@ -141,9 +141,7 @@ export function toNode(view: View, node: Node, usage: Usage, leaderId: string | 
     silentSinceMs: node.state === "unreachable" ? (node.silence?.sinceMs ?? 0) : 0,
     role: node.witness === true && node.role === "voter" ? "witness" : node.role,
     witness: node.witness === true,
-    ...(node.drain === undefined
-      ? {}
-      : { drain: { ...node.drain, blocked: node.drain.blocked.map((block) => toBlock(view, block)) } }),
+    ...(node.drain === undefined ? {} : { drain: { ...node.drain, blocked: node.drain.blocked.map((block) => toBlock(view, block)) } }),
     parkedUntilMs: node.parkedMs > 0 ? (node.parkedUntilMs ?? 0) : 0,
     removing: node.removing !== undefined && node.state !== "removed",
     leader: node.id === leaderId,

@@ -297,7 +297,8 @@ function adviceOf(view: View, task: Task, waits: readonly Wait[], followedBy: st
     const job = task.jobs.find(({ path }) => path === wait.path);
     const node = job === undefined ? "" : nodeName(view, job.nodeId ?? nodeOf(view, task, job));
     if (wait.kind === "node") add(`start ${node} again; or, if you have made sure that it is off: roost node fence ${node} --confirmed`);
-    if (wait.kind === "node" && task.action === "move-disks") add(`roost task cancel ${task.id} ends it now, and ${name} keeps its old disks`);
+    if (wait.kind === "node" && task.action === "move-disks")
+      add(`roost task cancel ${task.id} ends it now, and ${name} keeps its old disks`);
     if (wait.kind === "slot")
       add(`roost limits explain ${task.id} shows the jobs before it; the setting openSession says how many slots there are`);
     if (wait.kind === "scheduler") add(`roost explain ${name} --why-not all says what you would have to change`);

@@ -401,7 +401,8 @@ function volumeFindings(view: View, inspections: readonly Inspection[]): Finding
     const vm = view.vms.get(vmId) ?? view.trash?.get(vmId)?.vm;
     const pool = view.pools.get(poolId)?.name;
     const isArriving = view.tasksByObject.get(vmId)?.some((id) => view.tasks.get(id)?.targetPool === pool) === true;
-    const isThis = (disk: DiskDefinition): boolean => vm !== undefined && ownVolume(vm, disk) === name && (disk.pool === pool || isArriving);
+    const isThis = (disk: DiskDefinition): boolean =>
+      vm !== undefined && ownVolume(vm, disk) === name && (disk.pool === pool || isArriving);
     const isIts = vm !== undefined && definitionsOf(vm).some(({ disks }) => [...disks, ...formerNvramsOf(disks)].some(isThis));
     if (isIts && !leftBehind(view, vm, poolId, nodeId)) continue;
     const whose = vm === undefined ? "no VM" : `vm ${vm.definition.name}, which is ${vm.state} and has no disks there`;

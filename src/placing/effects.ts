@@ -68,7 +68,9 @@ function protection({ vm: was }: Side, { vm }: Side): string | null {
 
 /** A move of disks only begins with its command. What counts is how the VM is when the task is done. */
 function withDisksMoved(was: Side, is: Side): { would: string; after: Side } | null {
-  const [before, task] = [was, is].map(({ state, vm }) => moveAmong((state.tasksByObject.get(vm.id) ?? []).map((id) => state.tasks.get(id))));
+  const [before, task] = [was, is].map(({ state, vm }) =>
+    moveAmong((state.tasksByObject.get(vm.id) ?? []).map((id) => state.tasks.get(id))),
+  );
   if (before !== undefined || task?.targetPool === undefined) return null;
   const { state, vm } = is;
   const definition = withDisksIn(vm.definition, task.targetPool);

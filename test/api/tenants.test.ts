@@ -101,7 +101,10 @@ tap.test("an operator of the vdc default does not delete an image for all by cal
 
 tap.test("he moves the disks of his own VMs only", async (t) => {
   const { olga, cluster } = await withTenant(t);
-  await cluster.store.propose({ type: "pool.create", pool: { id: "q", name: "q", kind: "dir", path: "/q", shared: true } }, { actor: "test" });
+  await cluster.store.propose(
+    { type: "pool.create", pool: { id: "q", name: "q", kind: "dir", path: "/q", shared: true } },
+    { actor: "test" },
+  );
   await stopped(olga, { ...vm("web1", "web"), disks: [{ pool: "p", sizeBytes: 512 }] });
   const move = (name: string): Promise<unknown> => faultOf(olga.call("VmService", "MoveDisks", { vm: name, pool: "q" }, LIMITS));
   t.match(await move("hidden1"), { kind: "not-found", what: "vm" });

@@ -15,7 +15,9 @@ t.test("each dead end names the way out", async (t) => {
   store.state.write({ table: "cluster", key: "self", row: { ...store.state.cluster!, level: PROGRAM_LEVEL } });
   const full = { ok: false, error: { code: "exhausted", message: "pool vms is full", hint: "free space there" } } as const;
   let copy: typeof full | { ok: true } | null = full;
-  const agents = playAgents(host.cluster, undefined, (_task, job) => (job.name === "copy-disks" && job.state === "sent" ? copy : { ok: true }));
+  const agents = playAgents(host.cluster, undefined, (_task, job) =>
+    job.name === "copy-disks" && job.state === "sent" ? copy : { ok: true },
+  );
   t.teardown(agents);
   host.files.set("web.yaml", web(""));
   host.files.set("shared.yaml", web("pool: vms, "));

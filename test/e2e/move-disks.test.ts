@@ -27,7 +27,7 @@ t.test("what the guest wrote before the move, it finds on another node", { skip:
   const after = await cluster.marksOn(home, "web", Date.now());
   t.ok(before !== null && before.lastN > 0 && after.foundN >= before.lastN, "the new disk has all that the guest wrote");
 
-  await home.kill();
+  await home.kill("all");
   const rows = await cluster.until("running elsewhere", ["web"], (vm) => vm.state === "running" && vm.node !== home.name);
   await cluster.takenOver(t, home, rows);
 });

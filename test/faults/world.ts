@@ -154,7 +154,9 @@ export class World {
   /** Nothing is under way for it, nothing waits. */
   isQuiet(vmId: string): boolean {
     // What a move of its disks has left is deleted by tasks of volumes.
-    const isDeleting = [...this.state.volumes.values()].some(({ state, moveGeneration }) => state === "deleting" && moveGeneration !== undefined);
+    const isDeleting = [...this.state.volumes.values()].some(
+      ({ state, moveGeneration }) => state === "deleting" && moveGeneration !== undefined,
+    );
     return this.openTasks(vmId).length === 0 && !isDeleting;
   }
 

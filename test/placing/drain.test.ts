@@ -117,7 +117,7 @@ t.test("blockers are named; what may be is restarted elsewhere, and noted before
   await leader().run(1);
   t.same(moving(), []);
   t.match(node().drain?.blocked, [
-    { name: "stuck", reasons: [/pool local, which is local to its node/, /roost vm move-disks stuck --pool shared/] },
+    { name: "stuck", reasons: [/pool local, which is local to its node/, /roost vm move-disks stuck --pool/] },
     { name: "v0", reasons: [/cannot migrate running VMs/] },
   ]);
   await drain({ allowRestart: true });

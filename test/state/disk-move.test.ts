@@ -10,7 +10,7 @@ const POOLS = ["shared", "other", "local"].map((name) => ({ ...INFO.pools[0]!, p
 
 /** The VM `v` has run on n2, and is off. */
 function cluster(from: string, changes: Partial<VmDefinition> = {}, diskBytes: number | null = null): CommandLog {
-  const log = CommandLog.withNodes(3, { level: PROGRAM_LEVEL, pools: POOLS });
+  const log = CommandLog.withNodes(3, { level: PROGRAM_LEVEL, firmwares: ["uefi"], pools: POOLS });
   log.ok({ type: "level.raise", level: PROGRAM_LEVEL });
   for (const name of ["shared", "other", "local"]) log.ok(pool(name, name !== "local"));
   log.ok({ type: "vdc.create", name: "shop", quota: { diskBytes } });

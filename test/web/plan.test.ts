@@ -63,7 +63,10 @@ t.test("a plan says what follows for which VMs", async (t) => {
 
 t.test("the plan of a move of disks says how the VM is afterwards", async (t) => {
   const own = await livingCluster(2, 8 * 1024);
-  await own.store.propose({ type: "pool.create", pool: { id: "l", name: "local", kind: "dir", path: "/l", shared: false } }, { actor: "test" });
+  await own.store.propose(
+    { type: "pool.create", pool: { id: "l", name: "local", kind: "dir", path: "/l", shared: false } },
+    { actor: "test" },
+  );
   await furnish(own);
   const { state } = own.store;
   const { id: vmId, homeNodeId } = state.vms.get(state.vmIdByName.get("shop1")!)!;

@@ -84,7 +84,9 @@ export async function deleteCopies(vmId: string, generation: number, pool: Stora
 export async function unmarkIfUnused(view: View, vmId: string, pool: StoragePool): Promise<void> {
   const vm = view.vms.get(vmId) ?? view.trash?.get(vmId)?.vm;
   if (vm === undefined) return await pool.unmark(ownerOf(vmId), Number.MAX_SAFE_INTEGER);
-  const pools = definitionsOf(vm).flatMap(({ disks }) => disks.map((disk) => (isOwnDisk(disk) ? disk.pool : poolOfReference(disk.source ?? ""))));
+  const pools = definitionsOf(vm).flatMap(({ disks }) =>
+    disks.map((disk) => (isOwnDisk(disk) ? disk.pool : poolOfReference(disk.source ?? ""))),
+  );
   const arriving = (view.tasksByObject.get(vmId) ?? []).map((id) => view.tasks.get(id)).filter((task) => task?.state !== "rolling-back");
   if (pools.includes(pool.pool.name) || arriving.some((task) => task?.targetPool === pool.pool.name)) return;
   await pool.unmark(ownerOf(vmId), vm.generation);

@@ -132,7 +132,10 @@ function nodeFor(tx: Transaction, vm: Vm, target: Pool, disks: readonly DiskDefi
   }
   const room = statusOf(node, target);
   if (room !== undefined && roomOf(room) === "full")
-    throw new RoostError({ kind: "exhausted", reason: `pool ${target.name} is ${roomText(room)}` }, "free space there, or use another pool");
+    throw new RoostError(
+      { kind: "exhausted", reason: `pool ${target.name} is ${roomText(room)}` },
+      "free space there, or use another pool",
+    );
   return node;
 }
 
@@ -154,7 +157,11 @@ export function disksCopied(tx: Transaction, { object, targetPool = "", targetNo
   switchOver(tx, tx.needVm(object.id), { pool: poolOf(tx, { pool: targetPool }), nodeId: targetNodeId, copied });
 }
 
-function switchOver(tx: Transaction, vm: Vm, { pool, nodeId, copied }: { pool: Pool; nodeId: string | null; copied: readonly string[] }): void {
+function switchOver(
+  tx: Transaction,
+  vm: Vm,
+  { pool, nodeId, copied }: { pool: Pool; nodeId: string | null; copied: readonly string[] },
+): void {
   const { name } = vm.definition;
   for (const disk of toMove(vm.definition, pool.name)) {
     const old = rowOf(tx, vm, disk);

@@ -99,6 +99,10 @@ function requireDisksKept(tx: Transaction, vm: Vm, wanted: VmDefinition): void {
       return [{ field: `${field}.target`, message: `${target} is kept for ${referenceTo(volume)}, ${whose}: choose another target` }];
     }
     if (vm.claim === null && volume?.state === "planned") return [];
+    if (after.pool !== before.pool && data({ ...after, pool: before.pool }) === data(before)) {
+      const move = moveCommands(vm.definition.name, after.pool, vm.desired.power === "on");
+      return [{ field, message: `${target} exists already in pool ${before.pool}: name that pool, or move the VM's disks first: ${move}` }];
+    }
     if (data(after) !== data(before))
       return [{ field, message: `${target} exists already: its pool, source, format and clone cannot be changed` }];
     if (after.sizeBytes === before.sizeBytes) return [];
@@ -106,12 +110,7 @@ function requireDisksKept(tx: Transaction, vm: Vm, wanted: VmDefinition): void {
     if (after.sizeBytes !== null && after.sizeBytes >= least) return [];
     return [{ field: `${field}.size`, message: `expected ${formatBytes(least)} or more: a disk can only grow` }];
   });
-  if (faults.length === 0) return;
-  const moved = wanted.disks.find((after) =>
-    vm.definition.disks.some((disk) => disk.target === after.target && isOwnDisk(disk) && disk.pool !== after.pool),
-  );
-  const how = moved === undefined ? "" : `; to move its disks: ${moveCommands(vm.definition.name, moved.pool, vm.desired.power === "on")}`;
-  throw new RoostError({ kind: "invalid", violations: faults }, `nothing was changed${how}`);
+  if (faults.length > 0) throw new RoostError({ kind: "invalid", violations: faults }, "nothing was changed");
 }
 
 function isFreedAtOnce(tx: Transaction, vm: Vm, wanted: VmDefinition, volume: Volume): boolean {

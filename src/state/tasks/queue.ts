@@ -50,7 +50,10 @@ function sourcesOf(tx: Transaction, { definition }: Vm): Use[] {
 }
 
 /** @throws RoostError `exhausted` if too many tasks wait for the object already */
-export function enqueue(tx: Transaction, { action, cause, restarts, connection, targetNodeId, targetPool, uses = [], ...about }: NewTask): Task {
+export function enqueue(
+  tx: Transaction,
+  { action, cause, restarts, connection, targetNodeId, targetPool, uses = [], ...about }: NewTask,
+): Task {
   const { object, vdc } = objectOf(about);
   const { kind, name } = object;
   const before = tx.tasksOf(object.id).filter((task) => task.cancel === null).length;

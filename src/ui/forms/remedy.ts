@@ -23,7 +23,10 @@ type Opener = (name: string, remedy: Remedy__Output) => Form | Promise<Form>;
 
 /** The fields of these forms have the names of the command's options. */
 function ofVm(formOf: (vm: Vm) => Form | Promise<Form>): Opener {
-  return async (name, { options }) => ({ ...(await formOf(there((await read<GetVmResponse__Output>(`/vms/${name}`)).vm))), typed: options });
+  return async (name, { options }) => ({
+    ...(await formOf(there((await read<GetVmResponse__Output>(`/vms/${name}`)).vm))),
+    typed: options,
+  });
 }
 
 function ofNode(formOf: (node: Node, remedy: Remedy__Output) => Form | Promise<Form>): Opener {

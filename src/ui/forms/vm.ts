@@ -130,7 +130,8 @@ export async function moveDisks(vm: Vm): Promise<Form> {
   const options = Object.fromEntries(others.map(({ name, shared }) => [name, `${name}, ${shared ? "shared" : "on one node only"}`]));
   return form({
     title: `Move the disks of ${vm.name}`,
-    about: "It must be off meanwhile. It keeps its old disks until all copies are whole and compared. Then the old files go into the trash.",
+    about:
+      "It must be off meanwhile. It keeps its old disks until all copies are whole and compared. Then the old files go into the trash.",
     verb: "Move the disks",
     fields: { pool: { label: "To pool", options, isNeeded: true, isWide: true } },
     call: ({ pool }) => ({ method: "POST", path: `/vms/${vm.id}/move-disks`, body: { pool } }),

@@ -25,15 +25,18 @@ async function setUp(t: Test) {
   return { folder, to, files, copy: (generation = 2) => copyDisks(vm, generation, to, { pools: new Map([["old", from]]) }) };
 }
 
-t.test("disks and the state of firmware and TPM are copied, also by an agent that starts again; the undo deletes only the copies", async (t) => {
-  const { to, files, copy } = await setUp(t);
-  t.same(await copy(), ["vda", "nvram", "tpm"]);
-  t.same(await copy(), ["vda", "nvram", "tpm"]);
-  t.same(await files("new"), FILES);
-  await deleteCopies("v", 2, to, {});
-  t.same(await files("new"), {});
-  t.same(await files("old"), FILES);
-});
+t.test(
+  "disks and the state of firmware and TPM are copied, also by an agent that starts again; the undo deletes only the copies",
+  async (t) => {
+    const { to, files, copy } = await setUp(t);
+    t.same(await copy(), ["vda", "nvram", "tpm"]);
+    t.same(await copy(), ["vda", "nvram", "tpm"]);
+    t.same(await files("new"), FILES);
+    await deleteCopies("v", 2, to, {});
+    t.same(await files("new"), {});
+    t.same(await files("old"), FILES);
+  },
+);
 
 t.test("a file that somebody else has put there is neither used nor deleted", async (t) => {
   const { folder, to, files, copy } = await setUp(t);
