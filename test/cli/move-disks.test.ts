@@ -33,7 +33,8 @@ t.test("each dead end names the way out", async (t) => {
   await host.run(["pool", "create", "vms", "--path", "/srv/vms", "--shared"]);
   await type("vm apply -f shared.yaml", "vm move-disks web --pool vms", "node drain n1");
   await drainService(store, { clock: systemClock, nodeId: "n1" }).run(store.term);
-  await type("node drain n1 --wait", "vm shutdown web --wait", "vm migrate web --node n2", "vm move-disks web --pool vms --wait");
+  await type("node drain n1 --wait", "vm shutdown web --wait", "vm migrate web --node n2", "vm start web --node n2");
+  await type("vm move-disks web --pool vms --wait");
   copy = null;
   await type("vm move-disks web --pool vms", "vm start web", "volume list");
   copy = { ok: true };

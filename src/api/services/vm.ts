@@ -107,10 +107,13 @@ function requireUnforced(view: View, vm: Vm, node: Node | null, force: boolean):
 function requireTaken(view: View, vm: Vm, node: Node | null, force: boolean): void {
   const { name } = vm.definition;
   const reasons = node === null ? [] : refusedBy(view, vm, node);
+  const isTied = vm.homeNodeId !== null && vm.homeNodeId !== node?.id && localPool(view, vm.definition) !== null;
   if (node !== null && reasons.length > 0)
     throw new RoostError(
       { kind: "precondition", reason: `${node.name} cannot take vm ${name} now: ${reasons.join("; ")}` },
-      "remove the reason, name another node, or leave out --node; --force does not help here",
+      isTied
+        ? wayOut(view, vm.definition, vm.desired.power === "on")
+        : "remove the reason, name another node, or leave out --node; --force does not help here",
     );
   requireUnforced(view, vm, node, force);
 }

@@ -150,23 +150,24 @@ export function addVmVerbs(vm: Command, io: Io): void {
       }),
     );
 
-  vm.command("move-disks <vm...>")
-    .alias("move-disk")
-    .description("move the disks of VMs that are off to another pool; the old files go into the trash")
-    .requiredOption("--pool <pool>", "where to; in a shared pool a VM can migrate, and HA protects it")
-    .option(...WAIT)
-    .action((names: string[], options: VerbOptions & { pool: string }, command: Command) =>
-      withSession(io, command, async (session) => {
-        const { pool } = options;
-        await doToEach(
-          session,
-          await namedVms(session, names),
-          options,
-          (id) => session.client.call("VmService", "MoveDisks", { vm: id, pool, requestId: io.newId() }, session.limits),
-          (moved) => movedText(moved, pool),
-        );
-      }),
-    );
+  // The second is the word of Proxmox VE. As an alias it would make the help's first column too wide.
+  for (const verb of ["move-disks", "move-disk"])
+    vm.command(`${verb} <vm...>`, { hidden: verb === "move-disk" })
+      .description("move the disks of VMs that are off to another pool; the old files go into the trash")
+      .requiredOption("--pool <pool>", "where to; in a shared pool a VM can migrate, and HA protects it")
+      .option(...WAIT)
+      .action((names: string[], options: VerbOptions & { pool: string }, command: Command) =>
+        withSession(io, command, async (session) => {
+          const { pool } = options;
+          await doToEach(
+            session,
+            await namedVms(session, names),
+            options,
+            (id) => session.client.call("VmService", "MoveDisks", { vm: id, pool, requestId: io.newId() }, session.limits),
+            (moved) => movedText(moved, pool),
+          );
+        }),
+      );
 
   for (const { verb, alias, method, force, about } of PLAIN) {
     const command = vm.command(`${verb} <vm...>`).description(about);

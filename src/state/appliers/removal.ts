@@ -69,7 +69,7 @@ function checkAlive(tx: Transaction, node: Node): void {
   ];
   throw new RoostError(
     { kind: "precondition", reason: `node ${node.name} ${parts.join(" and ")}` },
-    `\`roost node drain ${node.name} --wait\` moves away what can run elsewhere; shut down or delete what cannot`,
+    `\`roost node drain ${node.name} --wait\` moves away what can run elsewhere; shut down what cannot, and move its disks to a shared pool (roost vm move-disks) or delete it`,
   );
 }
 
