@@ -18,11 +18,10 @@ import { vdcOf } from "../../model/vdc.ts";
 import type { DiskDefinition, Vm, VmDefinition } from "../../model/vm.ts";
 import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
-import { change, enqueue } from "../tasks/queue.ts";
-import { copiesOf } from "../tasks/volumes.ts";
+import { enqueue } from "../tasks/queue.ts";
 import type { Transaction } from "../transaction.ts";
 import { redefined } from "./vm-moves.ts";
-import { makerOf, poolOf, whyDisksStay } from "./volume.ts";
+import { poolOf, whyDisksStay } from "./volume.ts";
 
 export function moveDisks(tx: Transaction, command: Command<"vm.move-disks">): CommandResult {
   const vm = tx.needVm(command.vmId);
@@ -176,27 +175,4 @@ function switchOver(
   tx.putVm(redefined(tx, { ...vm, definition, definitionRevision: tx.index }, { definition }));
   const trash = copied.length === 0 ? "" : "; the old files are in the trash";
   tx.emit("vm.disk", vm.id, name, `its disks are in pool ${pool.name} now${trash}`);
-}
-
-/** Ends the moves that are stuck, so that their VMs can start again. The copies are deleted by tasks of their own, for which no VM waits. */
-export function giveUpMoves(tx: Transaction): void {
-  for (const row of tx.rows("volumes", ({ state, moveGeneration }) => state === "making" && moveGeneration !== undefined)) {
-    const task = moveAmong(tx.tasksOf(makerOf(row)));
-    const node = tx.get("nodes", task?.targetNodeId ?? "");
-    if (task === undefined || node === undefined || !isStuck(task, node)) continue;
-    for (const copy of task.jobs.some(({ attempt }) => attempt > 0) ? copiesOf(tx, task) : []) {
-      const volume: Volume = { ...copy, state: "deleting", revision: tx.index };
-      tx.put("volumes", volume.id, volume);
-      enqueue(tx, { action: "delete-volume", volume, cause: `left by ${task.id}`, targetNodeId: node.id });
-    }
-    const error = { code: "lost", message: `node ${node.name} is ${node.state}`, hint: "the VM has its old disks" };
-    change(tx, task, { kind: "claim-ended", again: false, error });
-  }
-}
-
-/** A node that is only silent may go on in a moment, so a copy waits for it. An undo waits neither for a node nor for a pool that is broken. */
-function isStuck({ state, jobs }: Task, node: Node): boolean {
-  if (state !== "rolling-back") return !isAnswering(node) && node.state !== "unreachable";
-  const hasUndoFailed = jobs.some((job) => job.state === "undo-waiting" && job.retryAtMs > 0);
-  return hasUndoFailed || !isAnswering(node);
 }

@@ -15,7 +15,7 @@ import { migrationGivenUp } from "../tasks/migration.ts";
 import { change } from "../tasks/queue.ts";
 import { forgetVolumes, volumesPrepared } from "../tasks/vm-volumes.ts";
 import type { Transaction } from "../transaction.ts";
-import { giveUpMoves } from "./disk-move.ts";
+import { giveUpMoves } from "./disk-move-stuck.ts";
 import { rehomeDeletions } from "./volume.ts";
 
 /** It is not known whether the VM runs. In `prolog` nothing of its generation has run yet. */
