@@ -150,17 +150,6 @@ const CASES: Record<string, Case> = {
     would: /golden/,
     shows: "golden",
   },
-  moveDisks: {
-    async before() {
-      await must("roost pool create far --path /srv/far --shared");
-      const disks = [{ ...vmNamed("shop1").definition.disks[0]!, pool: "default" }];
-      const definition = { ...vmNamed("shop1").definition, name: "boxed", disks };
-      await lead({ type: "vm.create", vms: [{ id: server.newId(), definition, hold: false, nodeId: null, power: "off" }] });
-    },
-    at: "/vms/boxed",
-    press: ["More", "Move the disks"],
-    would: /its disks are in pool/,
-  },
   replaceDisk: {
     before: () => alert({ code: "lost-volume", ...concerning("vm", "shop1") }),
     at: "/alerts",
@@ -432,6 +421,12 @@ const CASES: Record<string, Case> = {
     would: /last.* would start on n\d/,
   },
   removeNode: { at: "/nodes/n3", press: ["Remove"], fill: { vms: "lost", confirmation: "n3" }, would: /being removed/ },
+  moveDisks: {
+    before: () => must("roost vm create boxed --disk 1GiB --memory 128MiB --stopped", "roost pool create far --path /srv/far --shared"),
+    at: "/vms/boxed",
+    press: ["More", "Move the disks"],
+    would: /its disks are in pool/,
+  },
 };
 
 t.test("no form is without a case", (t) => {
