@@ -64,7 +64,7 @@ function serve(link: URL): void {
   let page = buildPage();
   createServer((asked, answer) => {
     const path = asked.url?.split("?")[0] ?? "/";
-    if (/^\/(api|session|login|metrics)\b/.test(path)) return passOn(link, asked, answer);
+    if (/^\/(v1|session|login|metrics)\b/.test(path)) return passOn(link, asked, answer);
     const isPlace = !/\.(js|css|svg)$/.test(path);
     if (isPlace) page = buildPage();
     page.then(

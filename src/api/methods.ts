@@ -9,7 +9,7 @@ import type { Role } from "../model/access/rights.ts";
 export type Subject = "cluster" | "node" | "vm" | "pool" | "volume" | "image" | "network" | "vdc" | "policy" | "task" | "user" | "bench";
 
 /**
- * The HTTP method and the path under /api/v1. The braces contain names of the request's fields. The other fields are in the query, or in the body of
+ * The HTTP method and the path under /v1. The braces contain names of the request's fields. The other fields are in the query, or in the body of
  * POST, PUT and PATCH. null: the method is not in the REST API, because it is for nodes, or because it only concerns the node that answers.
  */
 export type RestAddress = `${"GET" | "POST" | "PUT" | "PATCH" | "DELETE"} /${string}` | null;

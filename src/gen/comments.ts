@@ -102,7 +102,7 @@ export const comments: Readonly<Record<string, string>> = {
   "ConnectVmResponse.status": "Where the VM is and who else looks at it, or what it waits for; for people. Comes first, and again whenever that changes.",
   "Consistency": "How fresh a read has to be.",
   "ConsoleService.ConnectVm": "A stream of bytes to and from a VM, wherever it runs. The first request says to what; the first answer comes when the VM is reached.",
-  "ConsoleService.CreateConsoleTicket": "For a browser, which shows the ticket at wss://NODE/api/v1/console?ticket=TICKET. It is for one use by this user, within 30 s and on this node.",
+  "ConsoleService.CreateConsoleTicket": "For a browser, which shows the ticket at wss://NODE/v1/console?ticket=TICKET. It is for one use by this user, within 30 s and on this node.",
   "Context": "What the guest is told at its first boot, by a disk that cloud-init reads (NoCloud). It also gets its addresses by that.\nAnswers have the password, user_data and the contents of files only for operators. For others a text in their place says that they are hidden.",
   "Context.files": "Contents by absolute path in the guest.",
   "Context.format": "Of the disk from which the guest reads this: nocloud or configdrive. Empty takes nocloud.",

@@ -1,6 +1,6 @@
 /** The REST API, which is all that the page uses (docs/rest.md). */
 
-const BASE = "/api/v1";
+const BASE = "/v1";
 
 /** Why the API did not do what was asked: in words, with the way out, and with the faults of single fields. */
 export class Refusal extends Error {

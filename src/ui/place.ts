@@ -35,7 +35,7 @@ export function followLinks(): void {
     if (
       link.origin !== location.origin ||
       link.target !== "" ||
-      link.pathname.startsWith("/api/") ||
+      link.pathname.startsWith("/v1/") ||
       link.getAttribute("href")?.startsWith("#")
     )
       return;

@@ -28,6 +28,6 @@ export function curl(method: string, path: string, body?: object): string {
   return [
     `curl --cacert ca.pem -H "Authorization: Bearer $TOKEN"${method === "POST" ? "" : ` -X ${method}`}`,
     ...(body === undefined ? [] : [`--json ${quoted(JSON.stringify(body))}`]),
-    quoted(`${location.origin}/api/v1${path}`),
+    quoted(`${location.origin}/v1${path}`),
   ].join(" \\\n  ");
 }

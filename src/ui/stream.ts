@@ -53,7 +53,7 @@ export async function follow(revision: number, { told, loggedOut, readAgain }: F
     const silence = new AbortController();
     let timer = setTimeout(() => silence.abort(), SILENCE_MS);
     try {
-      const answer = await fetch(`/api/v1/events?fromRevision=${seen + 1}&consistency=stale`, { signal: silence.signal });
+      const answer = await fetch(`/v1/events?fromRevision=${seen + 1}&consistency=stale`, { signal: silence.signal });
       if (answer.status === 401) return loggedOut();
       if (answer.status >= 400 && answer.status < 500) seen = await readAgain();
       else if (answer.ok && answer.body !== null)
@@ -73,7 +73,7 @@ export async function follow(revision: number, { told, loggedOut, readAgain }: F
 
 /** The events from a revision on that have happened so far. Throws if they are no longer kept. */
 export async function eventsSince(revision: number): Promise<Event[]> {
-  const answer = await fetch(`/api/v1/events?fromRevision=${revision}&noFollow=true&consistency=stale`);
+  const answer = await fetch(`/v1/events?fromRevision=${revision}&noFollow=true&consistency=stale`);
   if (!answer.ok || answer.body === null) throw new Error(answer.statusText);
   const all: Event[] = [];
   for await (const { events = [] } of messages(answer.body)) all.push(...events);

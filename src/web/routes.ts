@@ -3,7 +3,7 @@ import { type MethodRule, METHODS } from "../api/methods.ts";
 import { invalid, RoostError } from "../base/errors.ts";
 import { WrongVerb } from "./problem.ts";
 
-export const PREFIX = "/api/v1";
+export const PREFIX = "/v1";
 
 export interface Route {
   /** No other route has it. It is the name of the method, unless this is a second address. */

@@ -20,9 +20,9 @@ tap.test("a request of too many parts is not decoded, and the largest usual one 
   t.equal(await faultOf(root.call("VmService", "CreateVm", { definitions, stopped: true }, LIMITS)), null);
 
   const { call, login } = await webDoor(t, await testCluster(1));
-  t.match(await call("POST", "/api/v1/vms", { cookie: await login() }, many), { status: 400, body: refused });
+  t.match(await call("POST", "/v1/vms", { cookie: await login() }, many), { status: 400, body: refused });
   const deep = Buffer.from(`{"user":${"[".repeat(8_000)}${"]".repeat(8_000)}}`);
-  t.match(await call("POST", "/api/v1/login", {}, deep), { status: 400, body: refused });
+  t.match(await call("POST", "/v1/login", {}, deep), { status: 400, body: refused });
 });
 
 tap.test("a user who holds too many calls is refused until he ends them, and nobody else is", async (t) => {
@@ -47,7 +47,7 @@ tap.test("a user who holds too many calls is refused until he ends them, and nob
 
 tap.test("the same holds for streams of the web page", async (t) => {
   const { port, ca, login } = await webDoor(t, await testCluster(1));
-  const headers = { ":path": "/api/v1/events", cookie: await login() };
+  const headers = { ":path": "/v1/events", cookie: await login() };
   const statuses = new Set<unknown>();
   for (let i = 0; i < 8; i++) {
     const session = http2.connect(`https://127.0.0.1:${port}`, { ca }).on("error", () => {});

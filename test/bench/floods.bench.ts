@@ -88,10 +88,10 @@ async function prepared(): Promise<Record<string, Flood>> {
   const send = serviceDefinition("roost.internal.v1.Peer")["Send"]!.path;
   return {
     "stranger, half requests": { port: API, path: "/roost.v1.ClusterService/Join", connections: 300, calls: 4, ...half(16_000) },
-    "stranger, half requests by REST": { port: WEB, path: "/api/v1/login", connections: 100, calls: 100, ...half(16_000) },
+    "stranger, half requests by REST": { port: WEB, path: "/v1/login", connections: 100, calls: 100, ...half(16_000) },
     "stranger, passwords": {
       port: WEB,
-      path: "/api/v1/login",
+      path: "/v1/login",
       connections: 50,
       calls: 50,
       body: Buffer.from('{"user":"admin","password":"x"}'),
@@ -102,12 +102,12 @@ async function prepared(): Promise<Record<string, Flood>> {
     "worker, half migrations": { ...worker, port: API, path: IMMIGRATE_METHOD, calls: 60, ...half(MIB) },
     "user, half requests": { ...user, path: vms["ListVms"]!.path, connections: 30, calls: 10, ...half(3 * MIB) },
     "user, streams": { ...user, path: "/roost.v1.ClusterService/WatchEvents", connections: 60, calls: 250 },
-    "user, streams by REST": { ...get, path: "/api/v1/events", connections: 100, calls: 100 },
+    "user, streams by REST": { ...get, path: "/v1/events", connections: 100, calls: 100 },
     "user, unread answers": { ...user, ...call("ListVms", {}), connections: 8, calls: 250 },
-    "user, unread answers by REST": { ...get, path: "/api/v1/vms", connections: 10, calls: 100 },
+    "user, unread answers by REST": { ...get, path: "/v1/vms", connections: 10, calls: 100 },
     "user, a long name": { ...user, ...once, ...call("GetVm", { vm: "x".repeat(MIB) }) },
     "user, many parts": { ...user, ...once, ...call("CreateVm", many) },
-    "user, many parts by REST": { ...rest, ...once, path: "/api/v1/vms", body: Buffer.from(JSON.stringify(many)) },
+    "user, many parts by REST": { ...rest, ...once, path: "/v1/vms", body: Buffer.from(JSON.stringify(many)) },
   };
 }
 

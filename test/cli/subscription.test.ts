@@ -61,7 +61,7 @@ t.test("a viewer of one vdc has his own, sees only his events in them, and they 
   const { call, login } = await webDoor(t, cluster);
   for (const [name, grants] of Object.entries({ ann: { role: "admin", vdcs: {} }, carl: { role: "", vdcs: { web: "viewer" } } }))
     await userService.CreateUser({ name, description: "", grants, requestId: "" }, cluster.as());
-  const as = (cookie: string) => (verb: string, path: string, body?: object) => call(verb, `/api/v1${path}`, { cookie }, body);
+  const as = (cookie: string) => (verb: string, path: string, body?: object) => call(verb, `/v1${path}`, { cookie }, body);
   const root = as(await login());
   const carl = as(await login({ kind: "user", name: "carl", grants: { vdcs: { web: "viewer" } }, endsMs: Infinity }));
   for (const one of [root, carl]) t.match(await one("POST", "/subscriptions", { name: "feed" }), { status: 200 });

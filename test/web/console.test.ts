@@ -39,7 +39,7 @@ function browser(url: string, headers: Record<string, string>): Browser {
 t.test("a browser shows a ticket once, then both sides talk", async (t) => {
   const { cluster, call, login, port } = await webDoor(t, await testCluster());
   const cookie = await login();
-  await call("POST", "/api/v1/vms", { cookie }, { definitions: [{ name: "web", cpus: 1, memoryMib: 64, noNics: true }], hold: true });
+  await call("POST", "/v1/vms", { cookie }, { definitions: [{ name: "web", cpus: 1, memoryMib: 64, noNics: true }], hold: true });
   const { state } = cluster.store;
   const [vm] = state.vms.values();
   const claim = { nodeId: cluster.nodeIds[0]!, generation: 1, deadline: null } as never;
@@ -52,10 +52,10 @@ t.test("a browser shows a ticket once, then both sides talk", async (t) => {
     },
   };
   const ticketFor = async (proof: string): Promise<string> => {
-    const { body } = await call("POST", "/api/v1/vms/web/console-tickets", { cookie: proof }, { kind: "serial" });
+    const { body } = await call("POST", "/v1/vms/web/console-tickets", { cookie: proof }, { kind: "serial" });
     return (body as { ticket: string }).ticket;
   };
-  const address = (ticket: string): string => `wss://127.0.0.1:${port}/api/v1/console?ticket=${ticket}`;
+  const address = (ticket: string): string => `wss://127.0.0.1:${port}/v1/console?ticket=${ticket}`;
   const origin = `https://127.0.0.1:${port}`;
   const ticket = await ticketFor(cookie);
   const first = browser(address(ticket), { cookie, origin });
@@ -69,7 +69,7 @@ t.test("a browser shows a ticket once, then both sides talk", async (t) => {
   t.match(await first.closed, { code: 1000 });
   t.equal((await browser(address(await ticketFor(cookie)), { cookie, origin: "https://evil.example" }).closed).code, 1006);
   t.equal((await browser(address(await ticketFor(cookie)), { origin }).closed).code, 1006, "without a session");
-  await call("POST", "/api/v1/users", { cookie }, { name: "ann", grants: { role: "admin" } });
+  await call("POST", "/v1/users", { cookie }, { name: "ann", grants: { role: "admin" } });
   const other = await login({ kind: "user", name: "ann", grants: { role: "admin" }, endsMs: Infinity });
   t.match(await browser(address(await ticketFor(cookie)), { cookie: other, origin }).closed, { code: 4000, reason: /another user/ });
 });

@@ -22,7 +22,7 @@ t.test("a node that does not vote passes browsers on, and never sees what they s
   const there = await web.listenAt(["127.0.0.1:0"]);
   const status = await new Promise((resolve, reject) => {
     const headers = { cookie };
-    request({ host: "127.0.0.1", port: there, path: "/api/v1/vms", headers, ca, agent: false }, (answer) => resolve(answer.statusCode))
+    request({ host: "127.0.0.1", port: there, path: "/v1/vms", headers, ca, agent: false }, (answer) => resolve(answer.statusCode))
       .on("error", reject)
       .end();
   });
@@ -32,14 +32,12 @@ t.test("a node that does not vote passes browsers on, and never sees what they s
 t.test("strangers may log in, with small requests, few at the same time", async (t) => {
   const { call, login } = await webDoor(t, await testCluster());
   const large = { user: "ann", password: "x".repeat(STRANGERS.requestBytes) };
-  t.match(await call("POST", "/api/v1/session", {}, large), { status: 400, body: { detail: /larger than 16384 bytes/ } });
-  t.match(await call("POST", "/api/v1/session", { cookie: await login() }, large), {
+  t.match(await call("POST", "/v1/session", {}, large), { status: 400, body: { detail: /larger than 16384 bytes/ } });
+  t.match(await call("POST", "/v1/session", { cookie: await login() }, large), {
     status: 403,
     body: { detail: "wrong name or password" },
   });
-  const guesses = await Promise.all(
-    Array.from({ length: 12 }, () => call("POST", "/api/v1/session", {}, { user: "ann", password: "guess" })),
-  );
+  const guesses = await Promise.all(Array.from({ length: 12 }, () => call("POST", "/v1/session", {}, { user: "ann", password: "guess" })));
   t.same(new Set(guesses.map(({ status }) => status)), new Set([401, 429]));
 });
 
@@ -63,8 +61,8 @@ t.test("the connection of a stranger ends after some hundred requests", async (t
 t.test("long answers are compressed", async (t) => {
   const { call, open, login } = await webDoor(t, await testCluster());
   const cookie = await login();
-  const plain = await call("GET", "/api/v1/settings", { cookie });
-  const response = await open("GET", "/api/v1/settings", { cookie, "accept-encoding": "gzip, br" });
+  const plain = await call("GET", "/v1/settings", { cookie });
+  const response = await open("GET", "/v1/settings", { cookie, "accept-encoding": "gzip, br" });
   const parts: Buffer[] = [];
   for await (const part of response as AsyncIterable<Buffer>) parts.push(part);
   t.equal(response.headers["content-encoding"], "gzip");

@@ -41,7 +41,7 @@ function addressOf({ segments }: Route, fields: Record<string, unknown>): string
     const [, name] = /^\{(\w+)\}$/.exec(segment) ?? [];
     return name === undefined ? segment : encodeURIComponent(textOf(fields[name] ?? "x")) || "x";
   });
-  return `/api/v1/${parts.join("/")}`;
+  return `/v1/${parts.join("/")}`;
 }
 
 function queryOf(fields: Record<string, unknown>): string {

@@ -95,7 +95,7 @@ await t.test("a tus client of others begins an upload at one node, and ends it a
 import hashlib
 from tusclient.client import TusClient
 file = "${guest.diskPath}"
-client = TusClient("${origin}/api/v1/image-uploads", headers={"Authorization": "Bearer ${token}"})
+client = TusClient("${origin}/v1/image-uploads", headers={"Authorization": "Bearer ${token}"})
 about = {"image": "linux", "pool": "shared", "checksum": hashlib.sha256(open(file, "rb").read()).hexdigest()}
 first = client.uploader(file, chunk_size=3000000, metadata=about)
 first.upload_chunk()
@@ -207,11 +207,11 @@ await t.test(
     const { name, node } = vm!;
     const ticket = () =>
       page.evaluate<string>(
-        `fetch("/api/v1/vms/${name}/console-tickets", { method: "POST", body: '{"kind":"vnc"}' }).then((a) => a.json()).then((a) => a.ticket)`,
+        `fetch("/v1/vms/${name}/console-tickets", { method: "POST", body: '{"kind":"vnc"}' }).then((a) => a.json()).then((a) => a.ticket)`,
       );
     const opens = (one: string) =>
       page.evaluate<boolean>(`new Promise((done) => {
-      const socket = new WebSocket("wss://${n1.ip}:7712/api/v1/console?ticket=${one}");
+      const socket = new WebSocket("wss://${n1.ip}:7712/v1/console?ticket=${one}");
       socket.onmessage = ({ data }) => typeof data === "string" || (done(true), socket.close());
       socket.onclose = () => done(false);
     })`);
@@ -272,12 +272,12 @@ await t.test(
     await hers.keyboard.press("Enter");
     await sees("Details", hers);
     t.equal(await hers.locator("main button").count(), 0);
-    t.match(await hers.evaluate(`fetch("/api/v1/vms/web1", { method: "DELETE" }).then((a) => a.text())`), /"status":403.*operator/);
+    t.match(await hers.evaluate(`fetch("/v1/vms/web1", { method: "DELETE" }).then((a) => a.text())`), /"status":403.*operator/);
     await hers.close();
     await open("/audit?q=vera");
     await sees(/DeleteVm.*refused.*Login/);
     const cookie = (await page.context().cookies()).map(({ name, value }) => `${name}=${value}`).join("; ");
-    const foreign = ["-H", "origin: https://example.org", "-b", cookie, "-X", "DELETE", `${origin}/api/v1/vms/web1`];
+    const foreign = ["-H", "origin: https://example.org", "-b", cookie, "-X", "DELETE", `${origin}/v1/vms/web1`];
     t.match(await run(["curl", "-ks", "--noproxy", "*", ...foreign]), /"status":403.*pages of https:..example.org/);
     await running("web1");
   },

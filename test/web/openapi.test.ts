@@ -48,17 +48,12 @@ function faults(value: unknown, schema: Schema, place: string): string[] {
 t.test("every GET without a name in its address answers as its schema says", async (t) => {
   const { call, login } = await webDoor(t, await testCluster(2));
   const cookie = await login();
-  await call(
-    "POST",
-    "/api/v1/vms",
-    { cookie },
-    { definitions: [{ name: "web", cpus: 1, memoryMib: 128, labels: { a: "b" }, context: {} }] },
-  );
+  await call("POST", "/v1/vms", { cookie }, { definitions: [{ name: "web", cpus: 1, memoryMib: 128, labels: { a: "b" }, context: {} }] });
   let answered = 0;
   for (const [path, { get }] of Object.entries(document.paths)) {
     const schema = get?.responses[200].content["application/json"]?.schema;
     if (schema === undefined || path.includes("{")) continue;
-    const { status, body } = await call("GET", `/api/v1${path}`, { cookie });
+    const { status, body } = await call("GET", `/v1${path}`, { cookie });
     if (status !== 200) {
       t.match(body, { reason: /^(PRECONDITION|INVALID)$/ }, `GET ${path}`);
       continue;
@@ -67,6 +62,6 @@ t.test("every GET without a name in its address answers as its schema says", asy
     answered += 1;
   }
   t.ok(answered > 20, `${answered} answered`);
-  t.match(await call("GET", "/api/v1/openapi.json"), { status: 401 });
-  t.match(await call("GET", "/api/v1/openapi.json", { cookie }), { status: 200, body: { openapi: "3.1.0" } });
+  t.match(await call("GET", "/v1/openapi.json"), { status: 401 });
+  t.match(await call("GET", "/v1/openapi.json", { cookie }), { status: 200, body: { openapi: "3.1.0" } });
 });

@@ -213,7 +213,7 @@ t.test("a VM is created by the form, whose YAML is its export; the command and t
       await tab.page.waitForSelector("h1:text-is('web9')");
     },
     command: () => shell(command!),
-    call: () => tab.page.evaluate(`fetch("/api/v1/vms", { method: "POST", body: ${JSON.stringify(body)} }).then(({ ok }) => ok)`),
+    call: () => tab.page.evaluate(`fetch("/v1/vms", { method: "POST", body: ${JSON.stringify(body)} }).then(({ ok }) => ok)`),
     yaml: () => shell("roost vm create --file -", yaml),
   };
   for (const [way, create] of Object.entries(ways)) {
@@ -251,7 +251,7 @@ t.test("who only looks sees no button that changes something, and the API refuse
   await tab.page.waitForSelector("text=Log out vera");
   await goTo(tab, "/vms/web1");
   t.equal(await tab.page.locator("main button").count(), 0);
-  const answer = await tab.page.evaluate(`fetch("/api/v1/vms/web1", { method: "DELETE" }).then((answer) => answer.text())`);
+  const answer = await tab.page.evaluate(`fetch("/v1/vms/web1", { method: "DELETE" }).then((answer) => answer.text())`);
   t.match(answer, /"status":403.*operator/);
   t.ok([...store.state.vms.values()].some((vm) => vm.definition.name === "web1"));
 });

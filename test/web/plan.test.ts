@@ -20,7 +20,7 @@ const nodeOf = (name: string) => store.state.nodes.get(vmNamed(name).claim!.node
 /** Fails if the state has changed by it. */
 async function plan(verb: string, path: string, body?: object, as = cookie) {
   const before = JSON.stringify([...store.state.rows()]);
-  const answer = await call(verb, `/api/v1/plan${path}`, { cookie: as }, body);
+  const answer = await call(verb, `/v1/plan${path}`, { cookie: as }, body);
   if (JSON.stringify([...store.state.rows()]) !== before) throw new Error(`the plan of ${path} has changed the state`);
   return { status: answer.status, ...(answer.body as Trial & { detail: string }) };
 }
@@ -54,7 +54,7 @@ t.test("a plan says what follows for which VMs", async (t) => {
   t.match(await effects("POST", "/policies", { policy }), /^web1 would .* another node .*\nweb1 would be placed by policy away$/);
   const firewall = { name: "web", vms: ["web1", "shop1"], allow: ["tcp/80"] };
   t.equal(await effects("PUT", "/firewalls", { firewall }), "shop1,web1 would let in only tcp/80");
-  await call("PUT", "/api/v1/firewalls", { cookie }, { firewall });
+  await call("PUT", "/v1/firewalls", { cookie }, { firewall });
   t.equal(await effects("DELETE", "/firewalls/web"), "shop1,web1 would be open to all");
   await store.propose({ type: "node.suspect", nodeId: nodeOf("web1").id, silentMs: 2_000 }, { actor: "test", term: store.term });
   t.match(await effects("POST", `/nodes/${node}/fence`, { confirmed: true }), /web1 would start on n\d/);
@@ -76,7 +76,7 @@ t.test("the plan of a move of disks says how the VM is afterwards", async (t) =>
   await own.store.propose({ type: "vm.desire", vmId, action: "force-shutdown", nodeId: null }, { actor: "test" });
   await own.live();
   const door = await webDoor(t, own);
-  const { body } = await door.call("POST", "/api/v1/plan/vms/shop1/move-disks", { cookie: await door.login() }, { pool: "local" });
+  const { body } = await door.call("POST", "/v1/plan/vms/shop1/move-disks", { cookie: await door.login() }, { pool: "local" });
   t.match(body, { effects: [{ would: /^stay off while n\d copies the disks to pool local/ }, { would: "stay down after a failure" }] });
 });
 

@@ -18,7 +18,7 @@ t.test("no two methods have the same address", (t) => {
 t.test("a link logs a browser in once", async (t) => {
   const { cluster, call, login } = await webDoor(t, await testCluster());
   t.match(await call("GET", "/ca.pem"), { status: 200, body: cluster.ca.certificatePem });
-  t.match(await call("GET", "/api/v1/vms"), {
+  t.match(await call("GET", "/v1/vms"), {
     status: 401,
     headers: { "content-type": "application/problem+json" },
     body: { status: 401, reason: "DENIED", hint: /./ },
@@ -35,26 +35,26 @@ t.test("a link logs a browser in once", async (t) => {
     body: /^You may not do this\n\nthis link was used already/,
   });
   const cookie = entered.headers["set-cookie"]![0]!.split(";")[0]!;
-  t.match(await call("GET", "/api/v1/caller", { cookie }), { status: 200, body: { name: "root@n1", grants: { role: "admin" } } });
-  t.match((await call("DELETE", "/api/v1/session", { cookie })).headers["set-cookie"]?.[0], /^__Host-roost=; Max-Age=0/);
+  t.match(await call("GET", "/v1/caller", { cookie }), { status: 200, body: { name: "root@n1", grants: { role: "admin" } } });
+  t.match((await call("DELETE", "/v1/session", { cookie })).headers["set-cookie"]?.[0], /^__Host-roost=; Max-Age=0/);
 
   // As long as there is no user, everybody with a certificate is an admin, and so is his browser.
   const first = { kind: "user", name: "ann", grants: { role: "admin" }, endsMs: Infinity } as const;
   const early = await login(first);
-  t.match(await call("GET", "/api/v1/caller", { cookie: early }), { body: { name: "ann", hasUsers: false } });
+  t.match(await call("GET", "/v1/caller", { cookie: early }), { body: { name: "ann", hasUsers: false } });
   const other = await login({ ...first, name: "bob" });
-  t.match(await call("POST", "/api/v1/users", { cookie: early }, { name: "ann", grants: { role: "admin" } }), { status: 200 });
-  t.match(await call("GET", "/api/v1/caller", { cookie: early }), { body: { name: "ann", hasUsers: true } });
-  t.match(await call("GET", "/api/v1/caller", { cookie: other }), { status: 401 }, "and no longer");
+  t.match(await call("POST", "/v1/users", { cookie: early }, { name: "ann", grants: { role: "admin" } }), { status: 200 });
+  t.match(await call("GET", "/v1/caller", { cookie: early }), { body: { name: "ann", hasUsers: true } });
+  t.match(await call("GET", "/v1/caller", { cookie: other }), { status: 401 }, "and no longer");
 });
 
 t.test("the tasks of a VM are below its address", async (t) => {
   const { call, login } = await webDoor(t, await testCluster());
   const cookie = await login();
-  await call("POST", "/api/v1/vms", { cookie }, { definitions: ["web", "db"].map((name) => ({ name, cpus: 1, memoryMib: 128 })) });
-  const { body } = await call("GET", "/api/v1/vms/db/tasks", { cookie });
+  await call("POST", "/v1/vms", { cookie }, { definitions: ["web", "db"].map((name) => ({ name, cpus: 1, memoryMib: 128 })) });
+  const { body } = await call("GET", "/v1/vms/db/tasks", { cookie });
   t.match(body, { tasks: { length: 1, 0: { objectName: "db" } } });
-  t.match(await call("GET", "/api/v1/vms/none/tasks", { cookie }), { status: 404 });
+  t.match(await call("GET", "/v1/vms/none/tasks", { cookie }), { status: 404 });
 });
 
 t.test("a browser logs in at the identity provider", async (t) => {
@@ -62,13 +62,13 @@ t.test("a browser logs in at the identity provider", async (t) => {
   const done = `https://127.0.0.1:${port}/login/provider`;
   const { issuer, people, browse } = await identityProvider(t, "secret", done);
   const cookie = await login();
-  t.match(await call("GET", "/api/v1/login"), { status: 200, body: { provider: "" } });
+  t.match(await call("GET", "/v1/login"), { status: 200, body: { provider: "" } });
   t.match(await call("GET", "/login/provider", { accept: "text/html" }), { status: 409, body: /no identity provider/ });
   const rules = [{ claim: "groups", value: "ops", role: "operator" }];
   const provider = { issuer, clientId: "roost", scope: "openid profile groups", rules };
-  t.match(await call("POST", "/api/v1/users", { cookie }, { name: "ann", grants: { role: "admin" } }), { status: 200 });
-  t.match(await call("PUT", "/api/v1/identity-provider", { cookie }, { provider, clientSecret: "secret" }), { status: 200 });
-  t.match(await call("GET", "/api/v1/login"), { body: { provider: issuer } });
+  t.match(await call("POST", "/v1/users", { cookie }, { name: "ann", grants: { role: "admin" } }), { status: 200 });
+  t.match(await call("PUT", "/v1/identity-provider", { cookie }, { provider, clientSecret: "secret" }), { status: 200 });
+  t.match(await call("GET", "/v1/login"), { body: { provider: issuer } });
   people.set("olga", { preferred_username: "olga", groups: ["ops"] });
   const begun = await call("GET", "/login/provider");
   const back = new URL(await browse(begun.headers.location!, "olga"));
@@ -78,7 +78,7 @@ t.test("a browser logs in at the identity provider", async (t) => {
   const ended = await call("GET", there, { "sec-fetch-site": "cross-site", cookie: ticket });
   t.match(ended, { status: 303, headers: { location: "/" } });
   const session = ended.headers["set-cookie"]![0]!.split(";")[0]!;
-  t.match(await call("GET", "/api/v1/caller", { cookie: session }), { body: { name: "olga", grants: { role: "operator" } } });
+  t.match(await call("GET", "/v1/caller", { cookie: session }), { body: { name: "olga", grants: { role: "operator" } } });
 });
 
 t.test("requests and answers are JSON, and each wrong field is named", async (t) => {
@@ -86,20 +86,20 @@ t.test("requests and answers are JSON, and each wrong field is named", async (t)
   const cookie = await login();
   const headers = { cookie, "idempotency-key": newRequestId(Date.now()) };
   const body = { definitions: [{ name: "web", cpus: 1, memory_mib: 128, labels: { tier: "front" } }], hold: true };
-  const made = await call("POST", "/api/v1/vms", headers, body);
+  const made = await call("POST", "/v1/vms", headers, body);
   t.match(made, { status: 200, body: { vms: [{ name: "web", definition: { memoryMib: 128, context: null }, node: "" }] } });
-  t.same((await call("POST", "/api/v1/vms", headers, body)).body, made.body, "a repeat with the same key does nothing more");
+  t.same((await call("POST", "/v1/vms", headers, body)).body, made.body, "a repeat with the same key does nothing more");
   t.equal(cluster.store.state.vms.size, 1);
-  t.match(await call("GET", "/api/v1/vms?labels=tier%3Dfront&pageSize=5&consistency=stale", { cookie }), {
+  t.match(await call("GET", "/v1/vms?labels=tier%3Dfront&pageSize=5&consistency=stale", { cookie }), {
     status: 200,
     body: { vms: [{ name: "web" }], read: { linearizable: false } },
   });
-  t.match(await call("GET", "/api/v1/vms?labels=tier%3Dback", { cookie }), { body: { vms: [] } });
+  t.match(await call("GET", "/v1/vms?labels=tier%3Dback", { cookie }), { body: { vms: [] } });
   const [id] = [...cluster.store.state.vms.keys()];
-  t.match(await call("GET", `/api/v1/vms?ids=${id}&ids=gone`, { cookie }), { body: { vms: { length: 1, 0: { id } } } });
-  t.match(await call("GET", "/api/v1/vms?ids=gone", { cookie }), { body: { vms: { length: 0 } } });
-  t.match(await call("GET", "/api/v1/vms/db", { cookie }), { status: 404, body: { reason: "NOT_FOUND", what: "vm", name: "db" } });
-  t.match(await call("POST", "/api/v1/vms", { cookie }, { definitions: [{ name: 7, cpu: { model: [] } }], holt: true }), {
+  t.match(await call("GET", `/v1/vms?ids=${id}&ids=gone`, { cookie }), { body: { vms: { length: 1, 0: { id } } } });
+  t.match(await call("GET", "/v1/vms?ids=gone", { cookie }), { body: { vms: { length: 0 } } });
+  t.match(await call("GET", "/v1/vms/db", { cookie }), { status: 404, body: { reason: "NOT_FOUND", what: "vm", name: "db" } });
+  t.match(await call("POST", "/v1/vms", { cookie }, { definitions: [{ name: 7, cpu: { model: [] } }], holt: true }), {
     status: 400,
     body: {
       violations: [
@@ -109,17 +109,17 @@ t.test("requests and answers are JSON, and each wrong field is named", async (t)
       ],
     },
   });
-  t.match(await call("GET", "/api/v1/vms?pageSize=many", { cookie }), { status: 400, body: { violations: [{ field: "pageSize" }] } });
-  t.match(await call("PATCH", "/api/v1/vms", { cookie }), { status: 405, headers: { allow: "GET, POST" } });
-  t.match(await call("GET", "/api/v1/nothing", { cookie }), { status: 404 });
-  t.match(await call("DELETE", "/api/v1/vms/web", { cookie }), { status: 200, body: { vm: { desired: "deleted" } } });
+  t.match(await call("GET", "/v1/vms?pageSize=many", { cookie }), { status: 400, body: { violations: [{ field: "pageSize" }] } });
+  t.match(await call("PATCH", "/v1/vms", { cookie }), { status: 405, headers: { allow: "GET, POST" } });
+  t.match(await call("GET", "/v1/nothing", { cookie }), { status: 404 });
+  t.match(await call("DELETE", "/v1/vms/web", { cookie }), { status: 200, body: { vm: { desired: "deleted" } } });
 });
 
 t.test("an answer has only the fields that were asked for", async (t) => {
   const { call, login } = await webDoor(t, await testCluster());
   const cookie = await login();
-  await call("POST", "/api/v1/vms", { cookie }, { definitions: [{ name: "web", cpus: 2, memoryMib: 128 }] });
-  const only = async (fields: string): Promise<unknown> => (await call("GET", `/api/v1/vms?fields=${fields}`, { cookie })).body;
+  await call("POST", "/v1/vms", { cookie }, { definitions: [{ name: "web", cpus: 2, memoryMib: 128 }] });
+  const only = async (fields: string): Promise<unknown> => (await call("GET", `/v1/vms?fields=${fields}`, { cookie })).body;
   t.strictSame(await only("vms.name,vms.definition.memory_mib,nextPageToken"), {
     vms: [{ name: "web", definition: { memoryMib: 128 } }],
     nextPageToken: "",
@@ -133,9 +133,9 @@ t.test("pages of other sites are refused, whatever cookie the browser sends", as
   const { call, login, port } = await webDoor(t, await testCluster());
   const cookie = await login();
   const own = `https://127.0.0.1:${port}`;
-  t.match(await call("GET", "/api/v1/vms", { cookie, origin: own, "sec-fetch-site": "same-origin" }), { status: 200 });
+  t.match(await call("GET", "/v1/vms", { cookie, origin: own, "sec-fetch-site": "same-origin" }), { status: 200 });
   for (const headers of [{ origin: "https://evil.example" }, { origin: "https://127.0.0.1:8006" }, { "sec-fetch-site": "same-site" }])
-    t.match(await call("GET", "/api/v1/vms", { cookie, ...headers }), { status: 403, body: { detail: /may not call this cluster/ } });
+    t.match(await call("GET", "/v1/vms", { cookie, ...headers }), { status: 403, body: { detail: /may not call this cluster/ } });
 });
 
 t.test("a viewer is told which right is missing, and it is in the audit log", async (t) => {
@@ -145,9 +145,9 @@ t.test("a viewer is told which right is missing, and it is in the audit log", as
     ["ann", "admin"],
     ["vic", "viewer"],
   ])
-    t.match(await call("POST", "/api/v1/users", { cookie: admin }, { name, grants: { role } }), { status: 200 });
+    t.match(await call("POST", "/v1/users", { cookie: admin }, { name, grants: { role } }), { status: 200 });
   const cookie = await login({ kind: "user", name: "vic", grants: { role: "viewer" }, endsMs: Infinity });
-  t.match(await call("DELETE", "/api/v1/pools/a", { cookie }), {
+  t.match(await call("DELETE", "/v1/pools/a", { cookie }), {
     status: 403,
     body: { detail: /DeletePool needs admin in the cluster; vic has viewer/ },
   });
@@ -165,7 +165,7 @@ t.test("HTTP/2 gets the same", async (t) => {
     for await (const part of stream as AsyncIterable<Buffer>) parts.push(part);
     return Buffer.concat(parts).toString("utf8");
   };
-  t.match(JSON.parse(await get("/api/v1/nodes")), { nodes: [{ name: "n1" }] });
+  t.match(JSON.parse(await get("/v1/nodes")), { nodes: [{ name: "n1" }] });
   t.equal(await get("/ca.pem"), ca);
 });
 
@@ -198,21 +198,21 @@ t.test("events go on where the client was, each exactly once", async (t) => {
   const { cluster, call, open, login } = await webDoor(t, await testCluster());
   const cookie = await login();
   const create = (name: string): Promise<unknown> =>
-    call("POST", "/api/v1/vms", { cookie }, { definitions: [{ name, cpus: 1, memoryMib: 128 }] });
+    call("POST", "/v1/vms", { cookie }, { definitions: [{ name, cpus: 1, memoryMib: 128 }] });
   const from = cluster.store.state.index + 1;
   await create("a");
   await create("b");
   const events = (told: Told[]): string[] =>
     told.flatMap(({ data }) => (data.events ?? []).map((one) => `${one.revision}.${one.position} ${one.kind}`));
-  const whole = events(await read(await open("GET", `/api/v1/events?fromRevision=${from}&noFollow=true`, { cookie }), () => false));
+  const whole = events(await read(await open("GET", `/v1/events?fromRevision=${from}&noFollow=true`, { cookie }), () => false));
   t.ok(whole.length > 2);
   // Cut after the first revision.
-  const first = await read(await open("GET", `/api/v1/events?fromRevision=${from}`, { cookie }), ({ data }) => data.events !== undefined);
+  const first = await read(await open("GET", `/v1/events?fromRevision=${from}`, { cookie }), ({ data }) => data.events !== undefined);
   const last = String(first.at(-1)!.id);
-  const rest = await open("GET", `/api/v1/events?fromRevision=${from}`, { cookie, "last-event-id": last });
+  const rest = await open("GET", `/v1/events?fromRevision=${from}`, { cookie, "last-event-id": last });
   const then = await read(rest, ({ id }) => id >= cluster.store.state.index);
   t.same([...events(first), ...events(then)], whole);
-  const live = read(await open("GET", "/api/v1/events", { cookie }), ({ data }) => data.events !== undefined);
+  const live = read(await open("GET", "/v1/events", { cookie }), ({ data }) => data.events !== undefined);
   await create("c");
   t.match((await live).at(-1), { data: { events: [{ subjectName: "c" }] } });
 });

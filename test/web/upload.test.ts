@@ -10,7 +10,7 @@ import { type WebAnswer, webDoor } from "../support/web.ts";
 
 t.setTimeout(120_000);
 const IMAGE = Buffer.alloc(9 * 2 ** 20 + 7, "an image that is longer than any other request may be, ");
-const UPLOADS = "/api/v1/image-uploads";
+const UPLOADS = "/v1/image-uploads";
 
 const cluster = await testCluster();
 const node = await takeUploads(cluster, t.testdir());

@@ -49,7 +49,7 @@ export async function keepConnected({ vm, kind, signal, after = () => "" }: Door
     try {
       const path = `/vms/${encodeURIComponent(vm)}/console-tickets`;
       const { ticket } = await send<CreateConsoleTicketResponse__Output>("POST", path, { kind, after: after() });
-      const { code, reason } = await closed(new WebSocket(`wss://${location.host}/api/v1/console?ticket=${ticket}`));
+      const { code, reason } = await closed(new WebSocket(`wss://${location.host}/v1/console?ticket=${ticket}`));
       if (code === REFUSED) return { said: reason, isOver: true };
       // A serial console follows the VM by itself, so its end is that of the VM. A screen also ends when the VM moves.
       if (code === ENDED) return { said: "", isOver: kind === "serial" };

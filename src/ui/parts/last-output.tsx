@@ -10,7 +10,7 @@ const LINES = 14;
 async function readOutput({ id }: Vm, left: AbortSignal): Promise<string> {
   const wish = { kind: "serial", last: true };
   const { ticket } = await send<CreateConsoleTicketResponse__Output>("POST", `/vms/${id}/console-tickets`, wish, left);
-  const socket = new WebSocket(`wss://${location.host}/api/v1/console?ticket=${ticket}`);
+  const socket = new WebSocket(`wss://${location.host}/v1/console?ticket=${ticket}`);
   // A browser complains about one that is closed before it is open.
   socket.addEventListener("open", () => (left.aborted ? socket.close() : left.addEventListener("abort", () => socket.close())));
   const parts: Blob[] = [];

@@ -4,7 +4,7 @@ import type { Rpc, Sent } from "../../message.ts";
 export interface ConsoleService {
   /** A stream of bytes to and from a VM, wherever it runs. The first request says to what; the first answer comes when the VM is reached. */
   ConnectVm: Rpc<ConnectVmRequest__Output, ConnectVmResponse__Output>;
-  /** For a browser, which shows the ticket at wss://NODE/api/v1/console?ticket=TICKET. It is for one use by this user, within 30 s and on this node. */
+  /** For a browser, which shows the ticket at wss://NODE/v1/console?ticket=TICKET. It is for one use by this user, within 30 s and on this node. */
   CreateConsoleTicket: Rpc<CreateConsoleTicketRequest__Output, CreateConsoleTicketResponse__Output>;
 }
 
