@@ -58,7 +58,8 @@ const LOADER = "ld-linux-x86-64.so.2";
 
 /** The kernel command line with which the guest names itself in its marks. */
 export function guestCmdline(name: string, generation?: number): string {
-  return `console=ttyS0 quiet panic=-1 name=${name}${generation === undefined ? "" : ` generation=${generation}`}`;
+  // On a busy machine an emulated timer is late, and the kernel's check of it would end the boot.
+  return `console=ttyS0 quiet panic=-1 no_timer_check name=${name}${generation === undefined ? "" : ` generation=${generation}`}`;
 }
 
 /** Gives the guest's files, making them first if they are missing or of another recipe. */

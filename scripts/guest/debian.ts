@@ -36,7 +36,7 @@ const DISK = {
   partitionMib: 1023,
   fileSystem: ["-t", "ext4", "-L", "root"],
   // With random addresses an emulator translates the same libraries again for each process. So this image is for labs only.
-  cmdline: "root=LABEL=root ro console=ttyS0 norandmaps mitigations=off",
+  cmdline: "root=LABEL=root ro console=ttyS0 norandmaps mitigations=off no_timer_check",
 };
 
 export interface DebianGuest {
