@@ -6,7 +6,7 @@ import { someOf } from "../base/some-of.ts";
 import { formatBytes } from "../base/units.ts";
 import { optionFaults } from "./fence-options.ts";
 import { cardsByMac } from "./mac.ts";
-import { isAnswering, NO_WEB, type PoolStatus } from "./node.ts";
+import { isAnswering, type Node, NO_WEB, type PoolStatus } from "./node.ts";
 import { resumeAtMs } from "./storage/disk-trouble.ts";
 import { poolMountFindings } from "./storage/mount.ts";
 import { formerNvramsOf } from "./storage/nvram.ts";
@@ -15,6 +15,7 @@ import { roomOf, roomText } from "./storage/room.ts";
 import type { Volume } from "./storage/volume.ts";
 import { FINISHED } from "./task/task.ts";
 import type { Job, Task } from "./task/task.ts";
+import type { Network } from "./network/network.ts";
 import type { View } from "./view.ts";
 import { definitionsOf, type DiskDefinition, type Vm } from "./vm.ts";
 
@@ -341,17 +342,21 @@ function webFindings(view: View): Finding[] {
 
 /** Networks that a node could not make as they should be. */
 function networkFindings(view: View): Finding[] {
+  const hasBridge = (info: Node["info"], bridge: string): boolean => info?.bridges.includes(bridge) === true;
+  // A LAN need not reach all nodes.
+  const isElsewhere = ({ lan }: Network, info: Node["info"]): boolean =>
+    lan !== undefined && !hasBridge(info, lan.bridge) && [...view.nodes.values()].some((other) => hasBridge(other.info, lan.bridge));
   return [...view.nodes.values()].filter(isAnswering).flatMap(({ name: where, info }) =>
     (info?.networks ?? []).flatMap(({ networkId, problem }): Finding[] => {
-      const name = view.networks?.get(networkId)?.name;
-      if (name === undefined || problem === "") return [];
+      const network = view.networks?.get(networkId);
+      if (network === undefined || problem === "" || isElsewhere(network, info)) return [];
       const [what = "", ...todo] = problem.split("; ");
       return [
         {
           code: "network",
           severity: "warning",
           where,
-          ...concerning("network", name),
+          ...concerning("network", network.name),
           what,
           do: todo.join("; ") || `roost doctor --host, typed on ${where}, says what is missing there`,
         },

@@ -2,6 +2,7 @@ import t from "tap";
 import { diagnose, vmOfVolume, volumeNameOf } from "../../src/model/doctor.ts";
 import { clockFindings, commonAheadMs } from "../../src/model/clocks.ts";
 import type { Inspection } from "../../src/model/doctor.ts";
+import type { Node } from "../../src/model/node.ts";
 import type { Vm } from "../../src/model/vm.ts";
 import { diskIn } from "../state/log.ts";
 import { testNode, testPool, testView, testVm } from "../support/world.ts";
@@ -98,6 +99,9 @@ t.test("a network that a node could not make", async (t) => {
       ["n3", "network lan", "this node has no bridge br0", "make it"],
     ],
   );
+  const onLan = new Map([["id", { ...network, lan: { bridge: "br7" } }]]);
+  const told = (others: Node[]): number => diagnose({ ...testView([three[2]!, ...others], [], []), networks: onLan }, []).length;
+  t.same([told([]), told([testNode("n4", { bridges: ["br7"] })])], [1, 0], "a LAN that reaches only some nodes is no fault");
 });
 
 t.test("VMs with one MAC address", async (t) => {
