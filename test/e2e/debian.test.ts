@@ -14,6 +14,7 @@ t.test("a Debian guest", { skip: await labRefused(), timeout: ALL_MS }, async (t
   t.match(await readFile(join(cluster.lab.base, "roost", "known_hosts"), "utf8"), / debian\n/, "its host key is the one that it printed");
   t.equal(await ssh("sudo whoami", "all"), "root", "the cluster's key");
   t.equal(await ssh("df -BG --output=size / | tail -1"), "20G", "its root has grown");
+  t.equal(await ssh("readlink -f /dev/disk/by-id/virtio-roost-vdz"), "/dev/vdb", "the guest finds a disk by roost's name for it");
   t.match(await ssh("cat /run/cloud-init/result.json"), /"errors": \[\]/);
   t.match(await ssh(`ping -c1 -W20 ${cluster.lab.subnet}.254`), / 1 received/, "the world is reached");
   await until("its address, confirmed", async () => (await row()).addresses[0]?.source === "confirmed");

@@ -28,6 +28,17 @@ t.test("guests on the network default", { skip: await labRefused() }, async (t) 
   await cluster.must(["vm", "migrate", "web1", "--node", "n2", "--wait"]);
   t.equal((await asked("hostname")).trim(), "web1", "it has moved with its address and its seed");
   t.equal((await cluster.must(["vm", "ssh", "web1", "-i", key, "--", "hostname"])).trim(), "web1", "a login from outside of the network");
+  await cluster.must(["firewall", "set", "shut", "--vms", "web2"]);
+  await waitFor(
+    "the firewall",
+    async () => (await lab.node("n2").exec("nft list table bridge roost")).stdout.includes("chain to_rg"),
+    SOON_MS,
+  );
+  t.equal(
+    (await cluster.must(["vm", "ssh", "web2", "-i", key, "--", "hostname"])).trim(),
+    "web2",
+    "also behind a firewall that allows nothing",
+  );
   const printed = await cluster.must(["vm", "console", "web1", "--last"]);
   t.match(printed, /BEGIN SSH HOST KEY KEYS/, "what it had printed on the other node has come along");
 
