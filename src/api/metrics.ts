@@ -10,7 +10,6 @@ import type { Counters } from "../model/usage.ts";
 import { foreignUse, isAnswering, type Node } from "../model/node.ts";
 import { nodeUsage, usageOf } from "../model/placement/capacity.ts";
 import { settingsOf } from "../model/placement/placement.ts";
-import { FINISHED } from "../model/task/task.ts";
 import { vdcOf } from "../model/vdc.ts";
 import type { View } from "../model/view.ts";
 import type { UsageSource } from "../agent/usage/meter.ts";
@@ -151,11 +150,7 @@ function clusterMetrics(view: View): Metric[] {
   const voters = nodes.filter(({ role }) => role === "voter");
   const backup = newestBackup(view)?.last;
   const alerts = [...(view.alerts?.values() ?? [])].filter(({ endedAtMs }) => endedAtMs === undefined);
-  const tasks = [...view.tasks.values()].filter(({ state }) => !FINISHED.has(state));
-  const by = <T>(rows: readonly T[], state: (row: T) => string): Sample[] =>
-    [...Map.groupBy(rows, state)]
-      .map(([name, of]) => ({ labels: { state: name }, value: of.length }))
-      .toSorted((a, b) => (a.labels.state < b.labels.state ? -1 : 1));
+  const tasks = [...view.tasks.values()];
   return [
     gauge(
       "roost_cluster_node_up",
@@ -183,12 +178,18 @@ function clusterMetrics(view: View): Metric[] {
     gauge(
       "roost_cluster_vms",
       "VMs by their state.",
-      by([...view.vms.values()], ({ state }) => state),
+      [...Map.groupBy(view.vms.values(), ({ state }) => state)]
+        .map(([state, of]) => ({ labels: { state }, value: of.length }))
+        .toSorted((a, b) => (a.labels.state < b.labels.state ? -1 : 1)),
     ),
     gauge(
       "roost_cluster_tasks",
       "Tasks that have not ended, by their state.",
-      by(tasks, ({ state }) => state),
+      // Also the states that no task has, or a quiet cluster's chart would say "no data".
+      (["rolling-back", "running", "waiting"] as const).map((state) => ({
+        labels: { state },
+        value: tasks.filter((task) => task.state === state).length,
+      })),
     ),
   ];
 }

@@ -56,6 +56,7 @@ t.test("each fact is told once: VMs by their node, the cluster by its leader", a
     `roost_cluster_node_memory_promised_bytes{node="n1"} ${vms[0]!.definition.memoryMib * 2 ** 20}`,
     'roost_cluster_node_memory_promised_bytes{node="n2"} 0',
     "roost_raft_term 1",
+    'roost_cluster_tasks{state="rolling-back"} 0',
     "roost_cluster_voters_up 1",
   ])
     t.ok(leader.includes(line), line);
