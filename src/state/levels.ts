@@ -11,7 +11,7 @@ import { COMMANDS, type CommandType } from "./commands.ts";
 declare const __ROOST_LEVEL__: number | undefined;
 
 /** What this program can apply. */
-export const PROGRAM_LEVEL: number = typeof __ROOST_LEVEL__ === "undefined" ? 4 : __ROOST_LEVEL__;
+export const PROGRAM_LEVEL: number = typeof __ROOST_LEVEL__ === "undefined" ? 5 : __ROOST_LEVEL__;
 
 /** The level of programs that do not say theirs (`roost version -o json`). */
 export const UNTOLD_LEVEL = 3;
@@ -56,6 +56,9 @@ export const FREEZE_LEVEL = 4;
 
 /** The level from which on VMs that no roost has made are counted, and can be adopted. */
 export const FOREIGN_LEVEL = 4;
+
+/** The level that added stricter validation of commands, scoped join tokens and stable device addresses. Older logs replay without them. */
+export const HARDENED_LEVEL = 5;
 
 /** Nodes that cannot apply this level, with the level that they can apply; 0 if a node has not reported yet. */
 export function heldBackBy(view: View, level: number): { name: string; level: number }[] {
