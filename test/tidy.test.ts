@@ -139,7 +139,7 @@ t.test("words that may not be here", (t) => {
   t.equal(found("docs/a.md", "cd /wo" + "rk/main"), true);
   t.equal(found("docs/a.md", "cd /ho" + "me/jo/roost"), true);
   t.equal(found("package-lock.json", "https://regis" + "try.example.com/x"), true);
-  t.equal(found("package-lock.json", "https://registry.npmjs.org/x"), false);
+  t.equal(found("package-lock.json", "https://registry.example.org/x"), false);
   t.equal(found("test/a.test.ts", "t.on" + "ly(1)"), true);
   t.equal(found("test/a.test.ts", "t.test('x', { sk" + "ip: true })"), true);
   t.equal(found("test/a.test.ts", "t.test('x', { sk" + 'ip: "later" })'), true);

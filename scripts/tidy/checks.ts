@@ -192,7 +192,7 @@ const FORBIDDEN: readonly { pattern: RegExp; what: string; only?: RegExp }[] = [
   { pattern: new RegExp("/wo" + "rk/"), what: "a path of somebody's machine" },
   { pattern: /(?<![\w}.])\/(?:home|root|Users)\/[a-z]+\/[a-z]/i, what: "a path of somebody's machine" },
   {
-    pattern: /\b(?:artifac[t]ory|verdacc[i]o|npmmirr[o]r)\b|\bregistry\.(?!npmjs\.org\b)[a-z0-9-]+\.[a-z]+/i,
+    pattern: /\b(?:artifac[t]ory|verdacc[i]o|npmmirr[o]r)\b|\bregistry\.(?!example\.org\b)[a-z0-9-]+\.[a-z]+/i,
     what: "a package registry's host",
   },
   { pattern: new RegExp("\\.on" + "ly\\(|\\bonly: true"), what: "a test that keeps others from running", only: /^test\// },

@@ -1,4 +1,5 @@
 /** What services get in addition to the request. Everything with an effect is passed in here, so that tests can run services without a network. */
+import { createHash } from "node:crypto";
 import type { Duplex } from "node:stream";
 import type { Guests } from "../agent/guests/guests.ts";
 import type { Consoles } from "../agent/vms/consoles.ts";
@@ -22,6 +23,7 @@ import type { VmDefinition } from "../model/vm.ts";
 import type { Command } from "../state/commands.ts";
 import type { FilePart } from "../storage/pool.ts";
 import type { findPublished } from "../storage/published.ts";
+import { clusterLevel, HARDENED_LEVEL } from "../state/levels.ts";
 import { firstAnswer, requestTime } from "../state/requests.ts";
 import type { CommandResult } from "../state/outcome.ts";
 import type { Consistency, ReadInfo } from "../gen/roost/v1/common.ts";
@@ -200,7 +202,8 @@ export async function readState(context: CallContext, consistency: Consistency):
  * @throws RoostError the refusal, if the first answer was one
  */
 export function answeredBefore(context: CallContext, view: View, requestId: string): CommandResult | null {
-  const outcome = requestId === "" ? undefined : firstAnswer(stateOf(view), { requestId, asked: context.asked() });
+  if (requestId === "") return null;
+  const outcome = firstAnswer(stateOf(view), { requestId: scopeRequestId(context, view, requestId), asked: context.asked() });
   if (outcome === undefined) return null;
   if (!outcome.ok) throw new RoostError(outcome.fault, outcome.hint);
   return outcome.result;
@@ -211,15 +214,25 @@ const AHEAD_MS = 10_000;
 
 /** Proposes a command in the name of the caller. `requestId` comes from the request. If it is empty, a new one is made, which no other call has. */
 export function propose(context: CallContext, command: Command, requestId: string): Promise<CommandResult> {
-  // Without the hash another caller could get the answer, or use up the id of somebody's next request (SEC-7).
   const isNamed = requestId !== "" && context.identity.kind !== "anonymous";
   if (isNamed) checkRequestId(requestId, context.nowMs());
   return context.store.propose(command, {
     actor: actorOf(context.identity),
-    ...(isNamed ? { requestId, asked: context.asked() } : {}),
+    ...(isNamed ? { requestId: scopeRequestId(context, context.store.view(), requestId), asked: context.asked() } : {}),
     ...(context.from === "" ? {} : { via: context.from }),
     timeoutMs: timeLeftMs(context),
   });
+}
+
+/** The id under which the log records a caller's request. Each caller has their own ids, so nobody can use up the id of someone else's next request. */
+function scopeRequestId({ identity }: CallContext, view: View, requestId: string): string {
+  const time = requestTime(requestId);
+  const actor = actorOf(identity);
+  // Older nodes record the id as it is, and the retry of a request may arrive after the upgrade has finished.
+  if (time?.kind !== "caller" || clusterLevel(view) < HARDENED_LEVEL || stateOf(view).callers.get(requestId)?.by === actor)
+    return requestId;
+  const hash = createHash("sha256").update(`${actor}\n${requestId}`).digest("base64url").slice(0, 22);
+  return `${hash}@${String(time.madeMs).padStart(12, "0")}`;
 }
 
 function checkRequestId(requestId: string, nowMs: number): void {

@@ -7,7 +7,7 @@ import type { Vault } from "../cluster/secrets/vault.ts";
 import type { Grants } from "../model/access/rights.ts";
 import { isActive, rootOf, tokenGrants, type User, userNamed } from "../model/access/user.ts";
 import type { View } from "../model/view.ts";
-import { beganMs, isSession, readSession, sessionKey } from "./session.ts";
+import { beganMs, identifySession, isSession, readSession, sessionKey } from "./session.ts";
 
 export type Identity = UserIdentity | { kind: "node"; nodeId: string } | { kind: "anonymous" };
 
@@ -23,6 +23,8 @@ export interface UserIdentity {
   hasPassword?: true;
   /** He calls with a session. `recent`: he logged in a few minutes ago at most. */
   session?: "recent" | "old";
+  /** Identifies the session, so that it can be ended. */
+  sessionId?: string;
   /** The name of the token, if he has used one. */
   token?: string;
   /** Of the methods that change something, the token allows only these. */
@@ -161,7 +163,9 @@ function userOfSession(text: string, view: View, { nowMs, vault }: At): UserIden
   const over = (): RoostError => new RoostError({ kind: "denied", reason: "this session has ended" }, "roost login begins another");
   if (session === null || session.endsMs <= nowMs) throw over();
   const { of, endsMs } = session;
-  const shown = { endsMs, session: nowMs - beganMs(session) <= RECENT_MS ? "recent" : "old" } as const;
+  const sessionId = identifySession(session);
+  if (view.endedSessions?.has(sessionId) === true) throw over();
+  const shown = { endsMs, sessionId, session: nowMs - beganMs(session) <= RECENT_MS ? "recent" : "old" } as const;
   if ("rootOf" in of) return { ...rootElsewhere(view, of.rootOf, endsMs), ...shown };
   if ("name" in of && !hasUsers(view)) return { kind: "user", name: of.name, grants: { role: "admin" }, ...shown };
   const user = "name" in of ? userNamed(view, of.name) : view.users?.get(of.userId);

@@ -260,6 +260,7 @@ export const METHODS: { readonly [S in ServiceName]: { readonly [M in MethodName
     GetProvider: admin("user", "GET /identity-provider"),
     SetProvider: recently(admin("user", "PUT /identity-provider")),
     UnsetProvider: recently(admin("user", "DELETE /identity-provider")),
+    EndSession: self("POST /logout/current"),
     EndSessions: self("POST /logout"),
     SetPassword: self("PUT /users/{user}/password"),
     RevokeUser: planned(self("POST /users/{user}/revoke")),

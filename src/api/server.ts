@@ -8,9 +8,11 @@ import { serviceDefinition } from "../base/rpc/rpc.ts";
 import type { ServiceMethods, ServiceName, TlsIdentity } from "../base/rpc/rpc.ts";
 import { type CallInfo, CODE, type Status } from "../base/rpc/grpc-call.ts";
 import type { GrpcServer, Method } from "../base/rpc/grpc-server.ts";
+import { isEndpointAt } from "../base/rpc/connection-limits.ts";
 import { createServer, serve } from "../base/rpc/rpc-serve.ts";
 import type { Adapter } from "../base/rpc/rpc-serve.ts";
 import { askedHash } from "./asked.ts";
+import type { View } from "../model/view.ts";
 import { authorize, isOpen } from "./auth.ts";
 import type { CallContext, ServerContext } from "./context.ts";
 import { noteRefusal, withNotes } from "./audit-notes.ts";
@@ -141,6 +143,7 @@ export async function startApi(context: ServerContext, options: ApiOptions): Pro
           return status;
         },
         callerOf: (info) => callerOf(context, info, identify),
+        isMember: (address) => isMember(context.store.view(), address),
       }));
       port = await server.listenTls(options.tls.listen, identity, "asked");
       closers.push((drainMs) => server.close(drainMs));
@@ -266,6 +269,10 @@ function whyNotServed(info: CallInfo, identify: (info: CallInfo) => Identity): S
     code: CODE.unauthenticated,
     details: `${info.path} needs a certificate of this cluster that is good now, or a token: \`roost context issue\` prints one`,
   };
+}
+
+function isMember({ nodes }: View, address: string): boolean {
+  return [...nodes.values()].some(({ state, apiAddress }) => state !== "removed" && isEndpointAt(apiAddress, address));
 }
 
 /** Whose share a connection takes (shares.ts). Voters call for all users, so they have no limit. What was revoked or removed is a stranger's. */

@@ -21,7 +21,7 @@ export interface Session {
 
 const HOUR_MS = 3_600_000;
 
-/** How long a session lasts, ms. Nobody can end one before its time if the cluster has no user for it, such as one of root. So that is short. */
+/** How long a session lasts, ms. Without a user, as for root, there is no way to end all sessions at once, so those are short. */
 export function sessionMs(of: Session["of"]): number {
   return "userId" in of ? 12 * HOUR_MS : 2 * HOUR_MS;
 }
@@ -52,8 +52,13 @@ export function readSigned(text: string, nowMs: number, key: Buffer): unknown {
   return JSON.parse(Buffer.from(value, "base64url").toString("utf8"));
 }
 
-export function sessionText({ of, revision, endsMs }: Session, key: Buffer): string {
-  return withSignature(`${PREFIX}.${whoText(of)}.${revision}.${endsMs}`, key);
+export function sessionText(session: Session, key: Buffer): string {
+  return withSignature(`${PREFIX}.${identifySession(session)}`, key);
+}
+
+/** What the signature covers. An ended session is recorded under this id, which gives no access by itself. */
+export function identifySession({ of, revision, endsMs }: Session): string {
+  return `${whoText(of)}.${revision}.${endsMs}`;
 }
 
 function whoText(of: Session["of"]): string {

@@ -134,11 +134,12 @@ function vdcsOf(view: View, command: Command): readonly (string | null)[] {
  * things about himself.
  */
 export function requireInVdcs(identity: Identity, view: View, { command, what }: { command: Command; what: string }): void {
-  if (identity.kind !== "user" || hasRole(identity.grants, "operator", null) || command.type.startsWith("user.")) return;
+  if (identity.kind !== "user" || hasRole(identity.grants, "operator", null) || /^(?:user|session)\./.test(command.type)) return;
   for (const vdc of new Set(vdcsOf(view, command))) requireRight(identity, view, { right: "operator", scope: vdc, what });
   if (command.type === "vm.change") requireFirewallsKept(identity, view, command);
   const writers = writersIn(view);
   for (const definition of askedBy(view, command)) {
+    requirePriority(identity, view, definition);
     requireNetworks(identity, view, definition);
     requireSources(identity, view, definition, writers);
   }
@@ -160,7 +161,15 @@ function askedBy(view: View, command: Command): VmDefinition[] {
     const definition = view.vms.get(command.vmId)?.definition;
     return definition === undefined
       ? []
-      : [{ ...definition, boot: null, nics: [], disks: definition.disks.filter(({ target }) => command.targets.includes(target)) }];
+      : [
+          {
+            ...definition,
+            ha: { ...definition.ha, priority: 0 },
+            boot: null,
+            nics: [],
+            disks: definition.disks.filter(({ target }) => command.targets.includes(target)),
+          },
+        ];
   }
   return command.type === "vm.change" ? [added(view, command)] : [];
 }
@@ -171,10 +180,16 @@ function added(view: View, { vmId, definition }: Command<"vm.change">): VmDefini
   const present = vm === undefined ? [] : definitionsOf(vm);
   return {
     ...definition,
+    ha: present.some(({ ha }) => ha.priority >= definition.ha.priority) ? { ...definition.ha, priority: 0 } : definition.ha,
     boot: present.some(({ boot }) => isSame(boot, definition.boot)) ? null : definition.boot,
     disks: definition.disks.filter((disk) => !present.some(({ disks }) => disks.some((has) => isSame(has, disk)))),
     nics: definition.nics.filter((nic) => !present.some(({ nics }) => nics.some((has) => isSame(has, nic)))),
   };
+}
+
+/** When a failover cannot restart every VM, the priority decides between the VMs of all tenants. */
+function requirePriority(identity: UserIdentity, view: View, { ha }: VmDefinition): void {
+  if (ha.priority > 0) requireRight(identity, view, { right: "operator", scope: null, what: "raising ha.priority" });
 }
 
 /**

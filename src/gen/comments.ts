@@ -679,6 +679,7 @@ export const comments: Readonly<Record<string, string>> = {
   "UserService.CreateLoginLink": "A link that logs a browser in as the caller: good once, for a minute, also without a quorum. Only the node that answers knows it.",
   "UserService.CreateUser": "The first user has to be an admin. Before there is one, everybody with a certificate of the cluster may do everything.",
   "UserService.CreateUserToken": "Its text is in this answer and nowhere else. Callers send it as metadata: `authorization: Bearer TEXT`.",
+  "UserService.EndSession": "Ends the session that makes this call, on all nodes.",
   "UserService.EndSessions": "Ends all sessions of the caller.",
   "UserService.FinishProviderLogin": "Ends it, after the provider has sent the browser back.",
   "UserService.GetCaller": "Who calls, what he may do, and which nodes take his calls.",

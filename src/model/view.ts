@@ -1,7 +1,7 @@
 /** The read-only state at one index. Schedulers, detectors and services read it. Rows are never changed in place. */
 import type { Provider } from "./access/provider.ts";
 import type { AuditRow } from "./access/audit.ts";
-import type { User } from "./access/user.ts";
+import type { EndedSession, User } from "./access/user.ts";
 import type { Alert, Receiver } from "./alert.ts";
 import type { Backup } from "./backup.ts";
 import type { BenchRow } from "./bench.ts";
@@ -66,6 +66,8 @@ export interface View {
   /** Absent if the view is not of a running cluster. */
   readonly users?: ReadonlyMap<string, User>;
   readonly userIdByName?: ReadonlyMap<string, string>;
+  /** By session id. */
+  readonly endedSessions?: ReadonlyMap<string, EndedSession>;
   /** One row, `self`: the identity provider at which users may log in. */
   readonly provider?: ReadonlyMap<string, Provider & { revision: number }>;
   /** How the tables of the replicas compare (STA-1); absent if they were never compared. */

@@ -157,6 +157,7 @@ const APPLIERS: { [T in CommandType]: Applier<T> } = {
   "provider.enter": provider.enter,
   "user.create": user.create,
   "user.update": user.update,
+  "session.end": user.endSession,
   "user.end-sessions": user.endSessions,
   "user.set-password": user.setPassword,
   "user.revoke": user.revoke,

@@ -3,7 +3,7 @@
  * unless the table says otherwise. A transaction reads and writes all of them by name.
  */
 import type { Provider } from "../model/access/provider.ts";
-import type { User } from "../model/access/user.ts";
+import type { EndedSession, User } from "../model/access/user.ts";
 import type { Alert, Receiver } from "../model/alert.ts";
 import type { Backup } from "../model/backup.ts";
 import type { Cluster, JoinToken } from "../model/cluster.ts";
@@ -158,6 +158,8 @@ export const TABLES = {
   }),
   /** By their names. */
   vdcs: table({ prefix: "27", rows: () => new Table<Vdc>(), level: 4, scheduler: "nothing" }),
+  /** By session id. */
+  endedSessions: table({ prefix: "57", rows: () => new Table<EndedSession>(), level: 5, scheduler: "nothing" }),
   /** One row, `self`. Has a secret. */
   provider: table({ prefix: "24", rows: () => new Table<Provider & { revision: number }>(), level: 4, scheduler: "nothing" }),
   /** By revision. */

@@ -65,7 +65,9 @@ export function Frame(): JSX.Element {
 }
 
 async function logOut(): Promise<void> {
-  await send("DELETE", "/session").catch(() => {});
+  await send("DELETE", "/session").catch((thrown: unknown) =>
+    alert(`You are logged out of this browser, but the session stays valid until it expires: ${(thrown as Error).message}`),
+  );
   location.reload();
 }
 

@@ -5,7 +5,7 @@ import type { Calls } from "../api/server.ts";
 import { invalid, RoostError } from "../base/errors.ts";
 import { type CallInfo, MAX_REQUEST_BYTES } from "../base/rpc/grpc-call.ts";
 import type { RequestMemory } from "../base/rpc/request-memory.ts";
-import { STRANGERS } from "../base/rpc/strangers.ts";
+import { UNAUTHENTICATED } from "../base/rpc/connection-limits.ts";
 import { SHARE, type Share, shareUsed } from "../base/rpc/shares.ts";
 
 const BODY_LIMIT_MS = 30_000;
@@ -36,7 +36,7 @@ export interface Exchange {
  */
 export async function readBody(exchange: Exchange): Promise<Buffer> {
   const { request, isKnown } = exchange;
-  const most = isKnown ? MAX_REQUEST_BYTES : STRANGERS.requestBytes;
+  const most = isKnown ? MAX_REQUEST_BYTES : UNAUTHENTICATED.requestBytes;
   const said = Number(request.headers["content-length"] ?? most);
   if (said > most) throw tooLarge(most);
   if (said > SMALL_BYTES) await memoryFor(exchange, said);

@@ -13,7 +13,7 @@ import { cannotListen } from "../base/rpc/grpc-server.ts";
 import { RequestMemory } from "../base/rpc/request-memory.ts";
 import type { TlsIdentity } from "../base/rpc/rpc.ts";
 import { SHARE, type Share, Shares, shareUsed } from "../base/rpc/shares.ts";
-import { networkOf, STRANGERS, Strangers } from "../base/rpc/strangers.ts";
+import { networkOf, UNAUTHENTICATED, ConnectionLimits } from "../base/rpc/connection-limits.ts";
 import { CONSOLE, serveConsole } from "./console.ts";
 import { type Exchange, infoOf, sendJson } from "./exchange.ts";
 import { answerMetrics, METRICS } from "./metrics.ts";
@@ -63,7 +63,7 @@ export interface WebOptions {
 }
 
 export function makeWeb(calls: Calls, { identity, elsewhere }: WebOptions): WebServer {
-  const strangers = new Strangers(systemClock);
+  const limits = new ConnectionLimits(systemClock);
   const sockets = new Set<Socket>();
   const server = http2.createSecureServer({
     cert: identity.cert,
@@ -72,10 +72,10 @@ export function makeWeb(calls: Calls, { identity, elsewhere }: WebOptions): WebS
     minVersion: "TLSv1.2",
     settings: { maxConcurrentStreams: MAX_STREAMS },
     maxSessionMemory: MAX_SESSION_MIB,
-    handshakeTimeout: STRANGERS.handshakeMs,
+    handshakeTimeout: UNAUTHENTICATED.handshakeMs,
   });
   const shared: Shared = {
-    strangers,
+    limits,
     asked: new WeakMap(),
     running: new Map(),
     memory: new RequestMemory(),
@@ -93,6 +93,8 @@ export function makeWeb(calls: Calls, { identity, elsewhere }: WebOptions): WebS
     upgrade(calls, request as IncomingMessage, { socket, head }, shared).catch((thrown: unknown) => {
       const { status, detail } = problemOf(asRoostError(thrown), false);
       socket.end(`HTTP/1.1 ${status} Refused\r\ncontent-type: text/plain\r\nconnection: close\r\n\r\n${detail}\n`);
+      // Nothing reads this socket any more, so it would never see the client close its side.
+      socket.destroySoon();
     });
   });
   server.on("session", (session: ServerHttp2Session) => session.setTimeout(IDLE_MS, () => session.close()));
@@ -101,7 +103,7 @@ export function makeWeb(calls: Calls, { identity, elsewhere }: WebOptions): WebS
   const take = (socket: Socket): void => {
     sockets.add(socket);
     socket.once("close", () => sockets.delete(socket));
-    strangers.take(socket, () => {
+    limits.take(socket, () => {
       const voters = elsewhere();
       if (voters === null) {
         server.emit("connection", socket);
@@ -109,7 +111,7 @@ export function makeWeb(calls: Calls, { identity, elsewhere }: WebOptions): WebS
       } else {
         // The node that votes has the same limits. Until it answers, this may be a circle: after a change of the voters, two nodes can each believe that
         // the other one votes. Then the connections of the circle fill the limits of strangers here, and end with them.
-        passOn(socket, voters, () => strangers.known(socket));
+        passOn(socket, voters, () => limits.release(socket));
       }
     });
   };
@@ -131,7 +133,7 @@ export function makeWeb(calls: Calls, { identity, elsewhere }: WebOptions): WebS
     },
     close() {
       for (const address of doors.keys()) unlisten(address);
-      strangers.close();
+      limits.close();
       for (const socket of sockets) socket.destroy();
     },
   };
@@ -151,7 +153,7 @@ async function listen(address: string, take: (socket: Socket) => void): Promise<
 interface Shared {
   /** PEM, for clients that are to trust this port. */
   ca: string;
-  strangers: Strangers;
+  limits: ConnectionLimits;
   /** How often strangers have asked for something, by their connection. */
   asked: WeakMap<object, number>;
   /** Calls of strangers that are under way, by network. */
@@ -197,12 +199,12 @@ function connectionOf(request: IncomingMessage): http2.Http2Session | Socket {
 }
 
 /** The connection is a user's from now on, and no stranger's. False if his share is used up. */
-function admit(request: IncomingMessage, share: Share, { admitted, strangers }: Shared): boolean {
+function admit(request: IncomingMessage, share: Share, { admitted, limits }: Shared): boolean {
   const connection = connectionOf(request);
   if (admitted.has(connection)) return true;
   if (!share.hold(connection, SHARE.connection)) return false;
   admitted.add(connection);
-  strangers.known(request.socket);
+  limits.authenticated(request.socket);
   return true;
 }
 
@@ -211,8 +213,8 @@ function isTooMuch(request: IncomingMessage, asked: Shared["asked"]): boolean {
   const connection = connectionOf(request);
   const count = (asked.get(connection) ?? 0) + 1;
   asked.set(connection, count);
-  if (count > STRANGERS.calls) connection.destroy();
-  return count > STRANGERS.calls;
+  if (count > UNAUTHENTICATED.calls) connection.destroy();
+  return count > UNAUTHENTICATED.calls;
 }
 
 function sendText(response: ServerResponse, { status, title, detail, hint = "" }: Problem): void {
@@ -226,7 +228,7 @@ async function upgrade(
   calls: Calls,
   request: IncomingMessage,
   { socket, head }: { socket: Socket; head: Buffer },
-  { strangers, shares }: Shared,
+  { limits, shares }: Shared,
 ): Promise<void> {
   const url = new URL(request.url ?? "", `https://${request.headers.host}`);
   refuseOthers({ request, url });
@@ -236,7 +238,7 @@ async function upgrade(
   const user = calls.userOf(info);
   if (user === null) throw new RoostError({ kind: "denied", reason: "log in first" });
   if (!shares.of(user).hold(socket, SHARE.pipe)) throw shareUsed();
-  strangers.known(socket);
+  limits.authenticated(socket);
   await serveConsole(calls, request, { socket, head, token, ticket: url.searchParams.get("ticket") ?? "" });
 }
 
@@ -266,7 +268,7 @@ async function answer(calls: Calls, exchange: Exchange, { running, ca }: Shared)
   if (exchange.isKnown) return await answering(calls, exchange);
   const network = networkOf(exchange.from);
   const count = running.get(network) ?? 0;
-  if (count >= STRANGERS.callsAtOnce)
+  if (count >= UNAUTHENTICATED.callsAtOnce)
     throw new RoostError(
       { kind: "exhausted", reason: "too many calls without a login are under way from your network" },
       "try again in a moment",

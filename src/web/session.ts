@@ -29,11 +29,13 @@ function cookieIn(header: string | undefined, name: string): string | null {
 
 export const SESSION = `${PREFIX}/session`;
 
-/** `POST` logs in by name and password, `DELETE` forgets the session in this browser. */
+/** `POST` logs in by name and password, `DELETE` ends the session. */
 export async function answerSession(calls: Calls, exchange: Exchange): Promise<void> {
   const { request, response } = exchange;
   if (request.method === "DELETE") {
     response.setHeader("set-cookie", `${COOKIE}=; Max-Age=0; ${ATTRIBUTES}`);
+    // The cookie is cleared even if this fails, for example without a quorum. The error then tells the user that the session is still valid.
+    if (exchange.isKnown) await call(calls, exchange, "EndSession", {});
     return sendJson(exchange, 200, {});
   }
   if (request.method !== "POST") throw new WrongVerb(request.method, SESSION, "POST, DELETE");
@@ -57,7 +59,9 @@ export async function answerLogin(calls: Calls, exchange: Exchange): Promise<voi
 
 async function goToProvider(calls: Calls, exchange: Exchange): Promise<void> {
   const redirectUri = exchange.url.origin + PROVIDER;
-  const { url, ticket } = await call<BeginProviderLoginResponse__Output>(calls, exchange, "BeginProviderLogin", { redirectUri });
+  const { url, ticket } = await call<BeginProviderLoginResponse__Output>(calls, withoutSession(exchange), "BeginProviderLogin", {
+    redirectUri,
+  });
   // The provider's site sends the browser back, so a strict cookie would stay away.
   exchange.response.setHeader("set-cookie", `${TICKET}=${ticket}; Max-Age=600; Path=/; Secure; HttpOnly; SameSite=Lax`);
   goTo(exchange, url);
@@ -69,17 +73,21 @@ function goTo({ response }: Exchange, location: string): void {
 
 /** Calls a method that begins a session, and puts the session into the cookie. Returns when it ends, wall clock, ms. */
 async function begin(calls: Calls, exchange: Exchange, name: string, fields: Record<string, unknown>): Promise<number> {
-  const { session, endsAtMs } = await call<LoginResponse__Output>(calls, exchange, name, fields);
+  const { session, endsAtMs } = await call<LoginResponse__Output>(calls, withoutSession(exchange), name, fields);
   exchange.response.setHeader("set-cookie", `${COOKIE}=${session}; Expires=${new Date(endsAtMs).toUTCString()}; ${ATTRIBUTES}`);
   return endsAtMs;
+}
+
+/** A browser that logs in again may still send a session that has ended. */
+function withoutSession(exchange: Exchange): Exchange {
+  return { ...exchange, token: null };
 }
 
 async function call<T>(calls: Calls, exchange: Exchange, name: string, fields: Record<string, unknown>): Promise<T> {
   const path = `/roost.v1.UserService/${name}`;
   const method = calls.methods.get(path);
   if (method?.kind !== "unary") throw new Error(`there is no ${path}`);
-  // Whoever logs in anew may still have a session that has ended.
-  const info = infoOf({ ...exchange, token: null }, path);
+  const info = infoOf(exchange, path);
   try {
     return (await method.call(method.decode(Buffer.from(encodeRequest(typesOf(path).request, fields, "body"))), info)) as T;
   } catch (thrown) {

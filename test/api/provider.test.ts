@@ -31,6 +31,10 @@ t.test("roles follow from claims", async (t) => {
   t.same(grants({ "https://example.org/boss": true }), { role: "admin" });
   t.same(grants({ groups: ["others"], realm_access: null }), {});
   t.same(grants({}), {});
+  const byEmail = (claims: object) =>
+    grantsByClaims({ email: "ann@example.org", ...claims }, [{ claim: "email", value: "ann@example.org", role: "admin" }]);
+  t.same([{}, { email_verified: false }, { email_verified: "false" }].map(byEmail), [{}, {}, {}], "an unverified address gives no role");
+  t.same(byEmail({ email_verified: true }), { role: "admin" });
 });
 
 t.test("a login at the identity provider", async (t) => {

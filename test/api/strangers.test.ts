@@ -100,7 +100,11 @@ tap.test("a request id is good for one request of one caller", async (t) => {
   const again = await alice.call("VmService", "CreateVm", { definitions: [turned], hold: true, requestId }, LIMITS);
   t.equal(again.vms[0]?.id, vms[0]?.id, "a repeat, though a map's entries came in another order");
   const refused = { kind: "precondition", reason: /used for another request, or by somebody else/ };
-  t.match(await faultOf(mallory.call("VmService", "CreateVm", { definitions: [definition], hold: true, requestId }, LIMITS)), refused);
+  const copied = mallory.call("VmService", "CreateVm", { definitions: [definition], hold: true, requestId }, LIMITS);
+  t.match(await faultOf(copied), { kind: "exists" }, "another caller does not get the first answer");
+  const predictable = `nightly@${Date.now()}`;
+  await mallory.call("ClusterService", "CreateToken", { requestId: predictable }, LIMITS);
+  t.equal(await faultOf(alice.call("ClusterService", "CreateToken", { requestId: predictable }, LIMITS)), null, "nor use up an id");
   t.match(await faultOf(alice.call("VmService", "DeleteVm", { vm: "web", requestId }, LIMITS)), refused);
   t.match(await faultOf(alice.call("VmService", "CreateVm", { definitions: [{ ...definition, name: "db" }], requestId }, LIMITS)), refused);
   t.equal(doors.cluster.store.state.vms.size, 1);

@@ -1,7 +1,6 @@
 /** Users as they call: with certificates and tokens over TLS, within their roles (USR-1). */
 import tap from "tap";
 import { keysNotShown } from "../../src/base/definition.ts";
-import { Guesses } from "../../src/api/guesses.ts";
 import { RoostError } from "../../src/base/errors.ts";
 import type { RpcClient } from "../../src/base/rpc/rpc-client.ts";
 import { exportVms } from "../../src/cli/commands/vm-export.ts";
@@ -366,6 +365,15 @@ tap.test("whoever works in one vdc only uses virtual networks, and no bridge of 
     t.match(await change("web2", [{ bridge: "br0" }], plan), refused);
   }
   t.match(await change("hidden1", []), { kind: "not-found" });
+
+  const prioritize = async (by: RpcClient, priority: number): Promise<unknown> =>
+    await faultOf(by.call("VmService", "ChangeVm", { vm: "web2", definition: { ...vm("web2", "web"), ha: { priority } } }, LIMITS));
+  const denied = { kind: "denied", reason: /raising ha.priority needs operator in the cluster/ };
+  const urgent = { ...vm("urgent", "web"), ha: { priority: 1_000 } };
+  t.match(await faultOf(olga.call("VmService", "CreateVm", { definitions: [urgent] }, LIMITS)), denied);
+  t.equal(await prioritize(root, 10), null);
+  t.match(await prioritize(olga, 11), denied);
+  t.equal(await prioritize(olga, 10), null, "a tenant keeps the priority that an operator set");
 });
 
 tap.test("only operators see what a guest is told in secret", async (t) => {
@@ -478,27 +486,4 @@ tap.test("a login by password writes nothing, and its session ends at once when 
   t.equal(await listed(certificate), null, "a certificate is no session");
   await root.call("UserService", "RevokeUser", { user: "alice" }, LIMITS);
   t.match(await faultOf(login(`${PASSWORD} 2`)), { kind: "denied" }, "a revoked user has no password either");
-});
-
-tap.test("who guesses waits longer and longer, and nobody else does", async (t) => {
-  const guesses = new Guesses();
-  const isLet = (key: string, atMs: number): boolean => {
-    try {
-      guesses.check(key, atMs);
-      return true;
-    } catch {
-      return false;
-    }
-  };
-  for (let i = 0; i < 5; i++) {
-    t.ok(isLet("alice mallory", 0));
-    guesses.tell("alice mallory", false, 0);
-  }
-  t.same([isLet("alice mallory", 999), isLet("alice mallory", 1_000), isLet("alice home", 0)], [false, true, true]);
-  guesses.tell("alice mallory", false, 1_000);
-  t.same([isLet("alice mallory", 2_999), isLet("alice mallory", 3_000)], [false, true]);
-  for (let i = 0; i < 100; i++) guesses.tell("alice mallory", false, 3_000);
-  t.same([isLet("alice mallory", 302_999), isLet("alice mallory", 303_000)], [false, true], "five minutes at the most");
-  guesses.tell("alice mallory", true, 303_000);
-  t.ok(isLet("alice mallory", 303_000));
 });

@@ -2,9 +2,10 @@
 import http2 from "node:http2";
 import { request } from "node:https";
 import { connect } from "node:net";
+import { connect as connectTls } from "node:tls";
 import { gunzipSync } from "node:zlib";
 import t from "tap";
-import { STRANGERS } from "../../src/base/rpc/strangers.ts";
+import { UNAUTHENTICATED } from "../../src/base/rpc/connection-limits.ts";
 import { makeWeb } from "../../src/web/server.ts";
 import { testCluster } from "../support/api.ts";
 import { servedWithVdc } from "../support/served.ts";
@@ -31,7 +32,7 @@ t.test("a node that does not vote passes browsers on, and never sees what they s
 
 t.test("strangers may log in, with small requests, few at the same time", async (t) => {
   const { call, login } = await webDoor(t, await testCluster());
-  const large = { user: "ann", password: "x".repeat(STRANGERS.requestBytes) };
+  const large = { user: "ann", password: "x".repeat(UNAUTHENTICATED.requestBytes) };
   t.match(await call("POST", "/v1/session", {}, large), { status: 400, body: { detail: /larger than 16384 bytes/ } });
   t.match(await call("POST", "/v1/session", { cookie: await login() }, large), {
     status: 403,
@@ -52,10 +53,10 @@ t.test("the connection of a stranger ends after some hundred requests", async (t
     stream.on("response", () => (answered += 1));
     stream.resume();
     await new Promise((resolve) => stream.once("close", resolve));
-    return !client.destroyed && answered < 2 * STRANGERS.calls;
+    return !client.destroyed && answered < 2 * UNAUTHENTICATED.calls;
   };
   while (await ask());
-  t.equal(answered, STRANGERS.calls);
+  t.equal(answered, UNAUTHENTICATED.calls);
 });
 
 t.test("long answers are compressed", async (t) => {
@@ -82,5 +83,17 @@ t.test("two nodes that each believe that the other one votes do not pass a conne
   socket.on("error", () => {});
   socket.write("hello");
   await new Promise((resolve) => socket.once("close", resolve));
-  t.ok(passed <= 4 * STRANGERS.perAddress, `it was passed on ${passed} times`);
+  t.ok(passed <= 4 * UNAUTHENTICATED.perAddress, `it was passed on ${passed} times`);
+});
+
+t.test("a refused WebSocket upgrade frees its socket and the user's quota", async (t) => {
+  const { port, ca, call, login } = await webDoor(t, await testCluster());
+  const cookie = await login();
+  const head = `GET /v1/console HTTP/1.1\r\nhost: a\r\ncookie: ${cookie}\r\nconnection: upgrade\r\nupgrade: websocket\r\n\r\n`;
+  for (let i = 0; i < 100; i++) {
+    const socket = connectTls({ host: "127.0.0.1", port, ca }).on("error", () => {});
+    socket.resume().write(head, () => socket.end("x"));
+    await new Promise((resolve) => socket.once("close", resolve));
+  }
+  t.equal((await call("GET", "/v1/caller", { cookie })).status, 200);
 });

@@ -37,6 +37,8 @@ t.test("a link logs a browser in once", async (t) => {
   const cookie = entered.headers["set-cookie"]![0]!.split(";")[0]!;
   t.match(await call("GET", "/v1/caller", { cookie }), { status: 200, body: { name: "root@n1", grants: { role: "admin" } } });
   t.match((await call("DELETE", "/v1/session", { cookie })).headers["set-cookie"]?.[0], /^__Host-roost=; Max-Age=0/);
+  t.match(await call("GET", "/v1/caller", { cookie }), { status: 401, body: { detail: /session has ended/ } }, "a copy of the cookie");
+  t.match(await call("DELETE", "/v1/session", { cookie }), { status: 200 }, "logging out twice is no error");
 
   // As long as there is no user, everybody with a certificate is an admin, and so is his browser.
   const first = { kind: "user", name: "ann", grants: { role: "admin" }, endsMs: Infinity } as const;

@@ -1,7 +1,7 @@
 /** Login with a password (USR-2), for the command line and the web page. */
 import { invalid, RoostError } from "../../base/errors.ts";
 import type { ServiceMethods } from "../../base/rpc/rpc.ts";
-import { networkOf } from "../../base/rpc/strangers.ts";
+import { networkOf } from "../../base/rpc/connection-limits.ts";
 import { sealedSecret } from "../../cluster/secrets/vault.ts";
 import { hasRole } from "../../model/access/rights.ts";
 import { type User, userNamed } from "../../model/access/user.ts";
@@ -11,14 +11,14 @@ import { callerOf, findUser, requireAbout, requireLasting } from "../about-users
 import { requireProof } from "../auth.ts";
 import { noteLogin } from "../audit-notes.ts";
 import { type CallContext, propose, readState } from "../context.ts";
-import { Guesses } from "../guesses.ts";
+import { LoginThrottle } from "../login-throttle.ts";
 import { hashPassword, inTurn, isPassword } from "../password.ts";
 import { type Session, sessionKey, sessionMs, sessionText } from "../session.ts";
 
 const LEAST_PASSWORD = 10;
 const MOST_PASSWORD = 256;
 
-const guesses = new Guesses();
+const throttle = new LoginThrottle();
 
 export function requireVoter(context: CallContext, view: View): void {
   if (view.nodes.get(context.nodeId)?.role === "voter") return;
@@ -34,13 +34,13 @@ function hashOf(context: CallContext, view: View, user: User | undefined): strin
 async function knows(context: CallContext, view: View, { name, password }: { name: string; password: string }): Promise<boolean> {
   // Such guesses would cost no hash, and many of them would push the counts of real ones out.
   if (password.length > MOST_PASSWORD || name.length > MOST_PASSWORD) return false;
-  const key = `${name} ${networkOf(context.from)}`;
+  const attempt = { name, network: networkOf(context.from) };
   const known = hashOf(context, view, userNamed(view, name));
   // In its turn, so that guesses which come together are counted one after the other.
   return await inTurn(async () => {
-    guesses.check(key, context.nowMs());
+    throttle.check(attempt, context.nowMs());
     const isRight = await isPassword(password, known);
-    guesses.tell(key, isRight, context.nowMs());
+    throttle.record(attempt, isRight, context.nowMs());
     return isRight;
   });
 }
@@ -61,7 +61,7 @@ export function newSession(
   return { session: sessionText({ of, revision, endsMs }, sessionKey(context.vault, view)), endsAtMs: endsMs };
 }
 
-export const loginMethods: Pick<ServiceMethods<"UserService", CallContext>, "Login" | "EndSessions" | "SetPassword"> = {
+export const loginMethods: Pick<ServiceMethods<"UserService", CallContext>, "Login" | "EndSession" | "EndSessions" | "SetPassword"> = {
   async Login({ user: name, password }, context) {
     if (name === "" || password === "") throw invalid("password", "expected a name and a password");
     // Also without a quorum, when people want to look at what is left.
@@ -73,6 +73,17 @@ export const loginMethods: Pick<ServiceMethods<"UserService", CallContext>, "Log
       throw new RoostError({ kind: "denied", reason: "wrong name or password" });
     }
     return newSession(context, view, { name, of: { userId: user.id } });
+  },
+
+  async EndSession(_request, context) {
+    const { sessionId: id, endsMs } = callerOf(context);
+    if (id === undefined)
+      throw new RoostError(
+        { kind: "precondition", reason: "this call was made with a certificate or an API token, so there is no session to end" },
+        "to revoke a token, run `roost user token revoke NAME`",
+      );
+    await propose(context, { type: "session.end", id, endsMs }, "");
+    return {};
   },
 
   async EndSessions(_request, context) {

@@ -3,7 +3,7 @@ import { invalid, RoostError, type Violation } from "../../base/errors.ts";
 import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { sealedSecret } from "../../cluster/secrets/vault.ts";
 import type { Provider as ProviderMessage, Provider__Output } from "../../gen/roost/v1/user.ts";
-import { type Claims, grantsByClaims, type Provider, type RoleRule, valuesOf } from "../../model/access/provider.ts";
+import { type Claims, grantsByClaims, isEmailVerified, type Provider, type RoleRule, valuesOf } from "../../model/access/provider.ts";
 import { type Grants, grantsText, type Role, ROLES } from "../../model/access/rights.ts";
 import { isActive, isUserName, type User, userNamed } from "../../model/access/user.ts";
 import { isName, NAME_RULE } from "../../model/definition.ts";
@@ -81,8 +81,11 @@ function readClaims(
       "an admin can choose another claim: roost user provider set --name-claim",
     );
   }
-  if (nameClaim === "email" && claims["email_verified"] === false)
-    throw new RoostError({ kind: "denied", reason: `${issuer} has not checked that ${name} is yours` });
+  if (nameClaim === "email" && !isEmailVerified(claims))
+    throw new RoostError(
+      { kind: "denied", reason: `${issuer} has not verified the email address ${name}` },
+      "verify it at the identity provider, which must then send the claim email_verified",
+    );
   const grants = grantsByClaims(claims, rules);
   if (grantsText(grants) === grantsText({}))
     throw new RoostError(

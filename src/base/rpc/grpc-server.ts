@@ -33,7 +33,7 @@ import { type LargeRequest, RequestMemory } from "./request-memory.ts";
 import { listenUnix } from "./rpc-listen.ts";
 import type { TlsIdentity } from "./rpc.ts";
 import { SHARE, type Share, SHARE_USED, Shares } from "./shares.ts";
-import { STRANGERS, Strangers } from "./strangers.ts";
+import { UNAUTHENTICATED, ConnectionLimits } from "./connection-limits.ts";
 
 export type Method =
   | {
@@ -73,6 +73,8 @@ export interface GrpcServerOptions {
   statusOf: (error: RoostError, info: CallInfo) => Status;
   /** Whose share a connection with this call takes; null: nobody's, it has no limit; undefined: a stranger's. Absent: the certificate says it. */
   callerOf?: (info: CallInfo) => string | null | undefined;
+  /** Whether a node of the cluster has this IP address. Members have connection slots that nobody else can use up. */
+  isMember?: (address: string) => boolean;
   /** How much a caller may send ahead on one stream, bytes; default 1 MiB. */
   streamWindowBytes?: number;
 }
@@ -95,7 +97,7 @@ const GOODBYE_MS = 500;
 const STREAM_WINDOW_BYTES = 2 ** 20;
 const SESSION_WINDOW_BYTES = 8 * 2 ** 20;
 
-/** `door` accepts connections. `server` gets a connection when it is its turn (strangers.ts). */
+/** `door` accepts connections. `server` gets a connection when it is its turn (connection-limits.ts). */
 interface SecureListener {
   door: Server;
   server: Http2SecureServer;
@@ -105,7 +107,7 @@ export class GrpcServer {
   readonly #options: GrpcServerOptions;
   readonly #methods = new Map<string, Method>();
   readonly #servers: Server[] = [];
-  readonly #strangers = new Strangers(systemClock);
+  readonly #limits: ConnectionLimits;
   readonly #memory = new RequestMemory();
   readonly #shares = new Shares();
   readonly #sessions = new Set<ServerHttp2Session>();
@@ -119,6 +121,7 @@ export class GrpcServer {
 
   constructor(options: GrpcServerOptions) {
     this.#options = options;
+    this.#limits = new ConnectionLimits(systemClock, options.isMember);
   }
 
   add(path: string, method: Method): void {
@@ -164,12 +167,12 @@ export class GrpcServer {
       minVersion: "TLSv1.2",
       settings: this.#settings,
       maxSessionMemory: MAX_SESSION_MIB,
-      handshakeTimeout: STRANGERS.handshakeMs,
+      handshakeTimeout: UNAUTHENTICATED.handshakeMs,
     });
     this.#cas = identity.ca;
     this.#take(server, clients === "asked" ? certificateOf : (session) => nodeCertificateOf(session, this.#cas), clients);
     const door = createNetServer({ pauseOnConnect: true, noDelay: true }, (socket) =>
-      this.#strangers.take(socket, () => {
+      this.#limits.take(socket, () => {
         server.emit("connection", socket);
         socket.resume();
       }),
@@ -210,7 +213,7 @@ export class GrpcServer {
     if (this.#pings !== null) clearInterval(this.#pings);
     const gone = Promise.all(this.#unlistenUnix.map((unlisten) => unlisten()));
     const closed = this.#servers.map((server) => new Promise<void>((resolve) => void server.close(() => resolve())));
-    this.#strangers.close();
+    this.#limits.close();
     for (const session of this.#sessions) session.close();
     const force = setTimeout(() => {
       for (const session of this.#sessions) session.destroy();
@@ -254,7 +257,7 @@ export class GrpcServer {
       if (caller === undefined) return null;
       const share = this.#shares.of(caller);
       if (!share.hold(session, SHARE.connection)) return null;
-      this.#strangers.known(session.socket);
+      this.#limits.authenticated(session.socket);
       session.setLocalWindowSize(SESSION_WINDOW_BYTES);
       return share;
     };
@@ -266,10 +269,10 @@ export class GrpcServer {
       const call = new Call(headers, certificate, from);
       share ??= welcome(call);
       if (share !== null) return this.#onStream(stream, headers, call.within(share), MAX_REQUEST_BYTES);
-      if (++calls > STRANGERS.calls || ++open > STRANGERS.callsAtOnce) return session.destroy();
+      if (++calls > UNAUTHENTICATED.calls || ++open > UNAUTHENTICATED.callsAtOnce) return session.destroy();
       stream.once("close", () => (open -= 1));
       if (callerOf(call) !== undefined) return refuse(stream, NO_SHARE);
-      this.#onStream(stream, headers, call, STRANGERS.requestBytes);
+      this.#onStream(stream, headers, call, UNAUTHENTICATED.requestBytes);
     });
   }
 

@@ -19,7 +19,7 @@ export interface Adapter<C> {
 /** Makes a server that reports faults as the adapter says. */
 export function createServer(
   adapter: Pick<Adapter<unknown>, "statusOf">,
-  { admit = () => null, ...options }: Partial<Pick<GrpcServerOptions, "admit" | "callerOf">> = {},
+  { admit = () => null, ...options }: Partial<Pick<GrpcServerOptions, "admit" | "callerOf" | "isMember">> = {},
 ): GrpcServer {
   return new GrpcServer({
     ...options,

@@ -1,6 +1,6 @@
 /**
  * Limits the memory that one known caller can hold at a port, with all his connections together (SEC-4). Without it any viewer, or a stolen worker,
- * could fill a voter with open calls and with answers that he does not read. strangers.ts limits callers who are not known.
+ * could fill a voter with open calls and with answers that he does not read. connection-limits.ts limits callers who are not known.
  */
 import { RoostError } from "../errors.ts";
 

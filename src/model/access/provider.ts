@@ -48,10 +48,16 @@ export function valuesOf(claims: Claims, name: string): string[] {
   return all.flatMap((one) => (typeof one === "string" || typeof one === "number" || typeof one === "boolean" ? [String(one)] : []));
 }
 
-/** The highest role that a rule gives, for the cluster and for each vdc. */
+/** Many providers let users enter any email address, so a missing `email_verified` means no. Some send it as a string. */
+export function isEmailVerified(claims: Claims): boolean {
+  return valuesOf(claims, "email_verified").includes("true");
+}
+
+/** The highest role that a rule gives, for the cluster and for each vdc. An unverified email address gives none. */
 export function grantsByClaims(claims: Claims, rules: readonly RoleRule[]): Grants {
   let grants: Grants = {};
   for (const { claim, value, role, vdc } of rules) {
+    if (claim === "email" && !isEmailVerified(claims)) continue;
     if (!valuesOf(claims, claim).includes(value) || hasRole(grants, role, vdc ?? null)) continue;
     grants = changed(grants, vdc === undefined ? { role } : { vdcs: { [vdc]: role } });
   }

@@ -42,6 +42,14 @@ export interface ApiToken {
   createdBy: string;
 }
 
+/** A session whose user logged out. It is recorded until it would have expired. */
+export interface EndedSession {
+  /** The actor who ended it, such as `user:alice`. */
+  by: string;
+  /** Wall clock, ms. */
+  endsMs: number;
+}
+
 export const apiTokenSchema = like<ApiToken>({
   name: text,
   secretHash: text,
@@ -56,6 +64,7 @@ export const USER_LIMITS = {
   users: 10_000,
   tokensPerUser: 100,
   revokedSerials: 100,
+  endedSessionsPerUser: 200,
   vdcs: 200,
   descriptionLength: 200,
 } as const;

@@ -1,6 +1,7 @@
 /** Links between nodes over gRPC streams with mutual TLS: one stream per peer, lane and direction, opened by the sender (RAFT-4). */
 import type { IncomingHttpHeaders } from "node:http2";
 import type { Logger } from "../../base/log.ts";
+import { isEndpointAt } from "../../base/rpc/connection-limits.ts";
 import { RoostError } from "../../base/errors.ts";
 import { type CallInfo, CODE } from "../../base/rpc/grpc-call.ts";
 import { GrpcServer } from "../../base/rpc/grpc-server.ts";
@@ -92,6 +93,7 @@ export async function openGrpcLinks(options: GrpcLinksOptions): Promise<PeerLink
       return null;
     },
     statusOf: refusalOf,
+    isMember: (address) => [...byPeerId.values()].some((peer) => isEndpointAt(peer.address, address)),
     streamWindowBytes: MAX_FRAME_BYTES,
   });
   server.add(SEND_PATH, {

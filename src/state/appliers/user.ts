@@ -81,6 +81,25 @@ export function update(tx: Transaction, { userId, description, grants }: Command
   return { ids: [userId] };
 }
 
+/** How long the record outlives its session, because the clocks of the voters that check it can differ. */
+const CLOCK_SKEW_MS = 3_600_000;
+
+export function endSession(tx: Transaction, { id, endsMs }: Command<"session.end">): CommandResult {
+  const { actor } = tx.envelope;
+  let own = 0;
+  for (const [key, ended] of tx.state.endedSessions) {
+    if (ended.endsMs + CLOCK_SKEW_MS < tx.atMs) tx.put("endedSessions", key, null);
+    else if (ended.by === actor) own += 1;
+  }
+  if (own >= USER_LIMITS.endedSessionsPerUser)
+    throw new RoostError(
+      { kind: "exhausted", reason: `logout limit reached (${USER_LIMITS.endedSessionsPerUser} sessions that have not expired yet)` },
+      "end all your sessions with `roost logout`",
+    );
+  tx.put("endedSessions", id, { by: actor, endsMs });
+  return {};
+}
+
 export function endSessions(tx: Transaction, { userId }: Command<"user.end-sessions">): CommandResult {
   const user = needUser(tx, userId);
   tx.put("users", userId, { ...user, sessionsSince: tx.index, revision: tx.index });

@@ -1,5 +1,5 @@
 /** Users, their roles and their API tokens. The node that proposes a command has checked who may ask for it (src/api/services/user.ts). */
-import { nullable, optional, text } from "../../base/schema.ts";
+import { nullable, number, optional, text } from "../../base/schema.ts";
 import { grantChangesSchema, grantsSchema } from "../../model/access/rights.ts";
 import { apiTokenSchema } from "../../model/access/user.ts";
 import { command } from "./declaration.ts";
@@ -9,6 +9,8 @@ export const USER_COMMANDS = {
   /** What is absent stays as it is. */
   "user.update": command({ userId: text, description: optional(text), grants: optional(grantChangesSchema) }, { level: 4 }),
   "user.end-sessions": command({ userId: text }, { level: 4 }),
+  /** Ends one session, which would otherwise last until `endsMs`. */
+  "session.end": command({ id: text, endsMs: number }, { level: 5 }),
   /** `hash`: of argon2id, sealed; null: he has no password any more. Sessions end. */
   "user.set-password": command({ userId: text, hash: nullable(text) }, { level: 4 }),
   /** From now on his present password, certificates, tokens and sessions are refused. */

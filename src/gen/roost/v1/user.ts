@@ -25,6 +25,8 @@ export interface UserService {
   GetProvider: Rpc<GetProviderRequest__Output, GetProviderResponse__Output>;
   SetProvider: Rpc<SetProviderRequest__Output, SetProviderResponse__Output>;
   UnsetProvider: Rpc<UnsetProviderRequest__Output, UnsetProviderResponse__Output>;
+  /** Ends the session that makes this call, on all nodes. */
+  EndSession: Rpc<EndSessionRequest__Output, EndSessionResponse__Output>;
   /** Ends all sessions of the caller. */
   EndSessions: Rpc<EndSessionsRequest__Output, EndSessionsResponse__Output>;
   /** Ends his sessions, too. Has no request id: a repeat does the same. */
@@ -259,6 +261,12 @@ export type UnsetProviderRequest = Sent<UnsetProviderRequest__Output>;
 
 export type UnsetProviderResponse__Output = Record<never, never>;
 export type UnsetProviderResponse = Sent<UnsetProviderResponse__Output>;
+
+export type EndSessionRequest__Output = Record<never, never>;
+export type EndSessionRequest = Sent<EndSessionRequest__Output>;
+
+export type EndSessionResponse__Output = Record<never, never>;
+export type EndSessionResponse = Sent<EndSessionResponse__Output>;
 
 export type EndSessionsRequest__Output = Record<never, never>;
 export type EndSessionsRequest = Sent<EndSessionsRequest__Output>;

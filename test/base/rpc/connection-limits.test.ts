@@ -5,7 +5,7 @@ import type { Socket } from "node:net";
 import t from "tap";
 import { GrpcServer } from "../../../src/base/rpc/grpc-server.ts";
 import { MessageReader } from "../../../src/base/rpc/grpc-call.ts";
-import { STRANGERS, Strangers } from "../../../src/base/rpc/strangers.ts";
+import { UNAUTHENTICATED, ConnectionLimits } from "../../../src/base/rpc/connection-limits.ts";
 import { ManualClock } from "../../support/manual-clock.ts";
 import { testCluster } from "../../support/api.ts";
 
@@ -27,58 +27,73 @@ class FakeSocket extends EventEmitter {
   }
 }
 
+const MEMBER = "10.9.0.1";
+
 function setUp() {
   const served: FakeSocket[] = [];
   const clock = new ManualClock();
-  const strangers = new Strangers(clock);
+  const limits = new ConnectionLimits(clock, (address) => address === MEMBER);
   let port = 0;
   const come = (address: string, count = 1): FakeSocket[] => {
     const sockets = Array.from({ length: count }, () => new FakeSocket(address, ++port));
-    for (const socket of sockets) strangers.take(socket as unknown as Socket, () => void served.push(socket));
+    for (const socket of sockets) limits.take(socket as unknown as Socket, () => void served.push(socket));
     return sockets;
   };
-  return { served, clock, strangers, come };
+  return { served, clock, limits, come };
 }
 
 t.test("an address has so many places, and who comes later waits for one", (t) => {
-  const { served, strangers, come } = setUp();
-  const [first, second] = come("10.0.0.1", STRANGERS.perAddress + 2);
-  t.equal(served.length, STRANGERS.perAddress);
+  const { served, limits, come } = setUp();
+  const [first, second] = come("10.0.0.1", UNAUTHENTICATED.perAddress + 2);
+  t.equal(served.length, UNAUTHENTICATED.perAddress);
   come("10.0.0.2");
-  t.equal(served.length, STRANGERS.perAddress + 1, "another address does not wait for it");
-  strangers.known(first as unknown as Socket);
-  t.equal(served.length, STRANGERS.perAddress + 2, "who has shown a certificate has left its place");
+  t.equal(served.length, UNAUTHENTICATED.perAddress + 1, "another address does not wait for it");
+  limits.release(first as unknown as Socket);
+  t.equal(served.length, UNAUTHENTICATED.perAddress + 2, "who has shown a certificate has left its place");
   second!.destroy();
-  t.equal(served.length, STRANGERS.perAddress + 3, "and so has who is gone");
+  t.equal(served.length, UNAUTHENTICATED.perAddress + 3, "and so has who is gone");
   // One IPv6 network is one address.
   for (let i = 0; i < 20; i++) come(`2001:db8::${i}:1:2:3`);
-  t.equal(served.length, 2 * STRANGERS.perAddress + 3);
-  strangers.close();
+  t.equal(served.length, 2 * UNAUTHENTICATED.perAddress + 3);
+  limits.close();
   t.end();
 });
 
 t.test("many addresses have a limit, too, and the line has an end", (t) => {
-  const { served, strangers, come } = setUp();
+  const { served, limits, come } = setUp();
   for (let i = 0; i < 40; i++) come(`10.1.0.${i}`, 10);
-  t.equal(served.length, STRANGERS.most);
-  come("10.2.0.1", STRANGERS.waitingMost);
+  t.equal(served.length, UNAUTHENTICATED.most);
+  come("10.2.0.1", UNAUTHENTICATED.waitingMost);
   t.equal(come("10.3.0.1")[0]!.destroyed, false, "one address does not fill it");
-  for (let i = 0; i < 8; i++) come(`10.4.0.${i}`, STRANGERS.waitingPerAddress);
-  t.equal(come("10.3.0.1")[0]!.destroyed, true);
-  strangers.close();
+  const flood = Array.from({ length: 8 }, (_, i) => come(`10.4.0.${i}`, UNAUTHENTICATED.waitingPerAddress)).flat();
+  t.ok(flood.filter(({ destroyed }) => !destroyed).length < UNAUTHENTICATED.waitingMost);
+  limits.close();
+  t.end();
+});
+
+t.test("a flood from many addresses does not lock out members, recent users or a newcomer", (t) => {
+  const { served, clock, limits, come } = setUp();
+  limits.authenticated(come("10.8.0.1")[0]!);
+  for (let i = 0; i < 100; i++) come(`10.1.0.${i}`, 40);
+  t.ok(served.includes(come(`::ffff:${MEMBER}`)[0]!), "a member is served at once");
+  t.ok(served.includes(come("10.8.0.1")[0]!), "so is an address from which someone authenticated");
+  const [newcomer] = come("10.7.0.1");
+  clock.pass(UNAUTHENTICATED.yieldMs + 500);
+  t.ok(served.includes(newcomer!), "anyone else waits one turn, not behind the whole queue");
+  limits.close();
   t.end();
 });
 
 t.test("who has had his time makes room for who waits", (t) => {
   const { served, clock, come } = setUp();
-  const [first] = come("10.0.0.1", STRANGERS.perAddress);
+  const [first] = come("10.0.0.1", UNAUTHENTICATED.perAddress);
   const [alone] = come("10.0.0.2");
   const [late] = come("10.0.0.1");
-  clock.pass(STRANGERS.yieldMs + 500);
+  clock.pass(UNAUTHENTICATED.yieldMs + 500);
   t.ok(first!.destroyed);
   t.ok(served.includes(late!));
   t.notOk(alone!.destroyed, "nobody waits for that place");
-  clock.pass(STRANGERS.stayMs);
+  clock.pass(UNAUTHENTICATED.stayMs);
   t.ok(alone!.destroyed);
   t.end();
 });
@@ -108,7 +123,7 @@ t.test("a stranger has few calls at a time, a user many", async (t) => {
     t.teardown(() => session.destroy());
     session.on("error", () => {});
     await once(session, "remoteSettings");
-    for (let i = 0; i <= STRANGERS.callsAtOnce; i++) {
+    for (let i = 0; i <= UNAUTHENTICATED.callsAtOnce; i++) {
       const stream = session.request({ ":method": "POST", ":path": "/x/Take", "content-type": "application/grpc" });
       stream.on("error", () => {});
       stream.write(Buffer.alloc(3));
@@ -117,7 +132,7 @@ t.test("a stranger has few calls at a time, a user many", async (t) => {
   };
   await once(await begin({}), "close");
   let open = 0;
-  const all = new Promise<void>((resolve) => calls.on("call", () => ++open > STRANGERS.callsAtOnce && resolve()));
+  const all = new Promise<void>((resolve) => calls.on("call", () => ++open > UNAUTHENTICATED.callsAtOnce && resolve()));
   const session = await begin(await cluster.identity({ kind: "user", name: "alice" }));
   await all;
   t.notOk(session.destroyed);
