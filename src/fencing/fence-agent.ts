@@ -58,7 +58,7 @@ export function agentFence(program: AgentProgram, options: Readonly<Record<strin
     async status(signal): Promise<PowerState> {
       const answers = [STATUS_ON, STATUS_OFF];
       const { code } = await runAgent(program, { ...options, action: "status" }, { signal, secrets: hidden, answers });
-      return code === STATUS_ON ? "on" : "off";
+      return code === STATUS_OFF ? "off" : "on";
     },
   };
 }

@@ -7,7 +7,7 @@ import { formatBytes } from "../../base/units.ts";
 import { vmOfVolume } from "../../model/doctor.ts";
 import type { Volume, VolumeFacts } from "../../model/storage/volume.ts";
 import { capturedFrom, isAddress, referenceTo, sourceText, uploadOf } from "../../model/storage/volume.ts";
-import type { Job } from "../../model/task/task.ts";
+import type { Job, WorkerJob } from "../../model/task/task.ts";
 import { STEPS } from "../../model/task/task-steps.ts";
 import type { View } from "../../model/view.ts";
 import { checksumOf } from "../../storage/checksum.ts";
@@ -23,6 +23,7 @@ import {
 import { parseVolumeReference } from "../../storage/names.ts";
 import type { Pools, VolumeCall } from "../vms/disks.ts";
 import { deleteCopies, unmarkIfUnused } from "./disk-move.ts";
+import { type JobHandlers, selectHandler } from "./dispatch.ts";
 
 interface Call extends VolumeCall {
   /** The node's pools, by name. */
@@ -35,16 +36,25 @@ interface Call extends VolumeCall {
   readImage: (volume: Volume, from: number, signal: AbortSignal | undefined) => AsyncIterable<FilePart>;
 }
 
+type VolumeJob = Extract<WorkerJob, "copy-image" | "remove-volume">;
+
+type Handler = (volume: Volume, pool: StoragePool, call: Call) => Promise<VolumeFacts | void>;
+
+const HANDLERS: Record<VolumeJob, JobHandlers<Handler>> = {
+  "copy-image": {
+    async run(volume, pool, call) {
+      const facts = await copyImage(volume, pool, call);
+      await dropArrived(volume, pool);
+      return facts;
+    },
+    undo: undoCopyImage,
+  },
+  "remove-volume": { run: removeVolume, undo: null },
+};
+
 /** @returns the size and format of the volume, for a job that makes one */
 export async function workOnVolume(job: Job, volume: Volume, pool: StoragePool, call: Call): Promise<VolumeFacts | undefined> {
-  if (job.name === "copy-image" && job.state === "sent") {
-    const facts = await copyImage(volume, pool, call);
-    await dropArrived(volume, pool);
-    return facts;
-  }
-  if (job.name === "copy-image") await undoCopyImage(volume, pool, call);
-  else await removeVolume(volume, pool, call);
-  return undefined;
+  return (await selectHandler(HANDLERS, job)(volume, pool, call)) ?? undefined;
 }
 
 /** Only one task at a time works on such a volume, so its marks always have the same generation. */
@@ -145,8 +155,11 @@ async function undoCopyImage(volume: Volume, pool: StoragePool, call: VolumeCall
 /** Throws `conflict` while another program has the file open. */
 async function removeVolume(volume: Volume, pool: StoragePool, call: Call): Promise<void> {
   const vmId = vmOfVolume(volume.file);
-  if (vmId !== null && volume.moveGeneration !== undefined) await deleteCopies(vmId, volume.moveGeneration, pool, call);
-  else if (await pool.delete(volume.file, { signal: call.signal })) call.step?.(STEPS.diskDeleted, referenceTo(volume));
+  const { moveGeneration } = volume;
+  // A leftover of a move is deleted only by its stamp, never by its name.
+  if (moveGeneration !== undefined && vmId !== null) await deleteCopies(vmId, moveGeneration, pool, call);
+  if (moveGeneration === undefined && (await pool.delete(volume.file, { signal: call.signal })))
+    call.step?.(STEPS.diskDeleted, referenceTo(volume));
   await pool.unmark(ownerOf(volume), GENERATION);
   if (vmId !== null) await unmarkIfUnused(call.view(), vmId, pool);
 }

@@ -14,12 +14,24 @@ import type { NodeConnection } from "../../model/node.ts";
 import { settingsOf } from "../../model/placement/placement.ts";
 import type { Volume } from "../../model/storage/volume.ts";
 import { isHypervisors, JOBS } from "../../model/task/task-definitions.ts";
-import { FINISHED, isSent, TASK_LIMITS, type Job, type JobProgress, type Step, type Task, type TaskError } from "../../model/task/task.ts";
+import {
+  FINISHED,
+  isSent,
+  TASK_LIMITS,
+  type Job,
+  type JobProgress,
+  type Step,
+  type Task,
+  type TaskError,
+  type WorkerJob,
+} from "../../model/task/task.ts";
 import type { View } from "../../model/view.ts";
+import type { Vm } from "../../model/vm.ts";
 import type { Command } from "../../state/commands.ts";
-import type { FilePart, VolumeLocation } from "../../storage/pool.ts";
+import type { FilePart, StoragePool, VolumeLocation } from "../../storage/pool.ts";
 import { poolNamed, type Pools, type VolumeCall } from "../vms/disks.ts";
 import { copyDisks, deleteCopies, unmarkIfUnused } from "./disk-move.ts";
+import { type JobHandlers, selectHandler } from "./dispatch.ts";
 import { workOnVolume } from "./volumes.ts";
 
 const SESSION_LIMIT_MS = 10_000;
@@ -113,7 +125,7 @@ export class JobWorker {
     const stopTelling = this.#tellWhile(work);
     let said: Said;
     try {
-      said = { outcome: { ok: true }, ...(await this.#do(work)) };
+      said = { outcome: { ok: true }, ...(await selectHandler(this.#handlers, job)(work)) };
     } catch (thrown) {
       const isCancelled = work.abort.signal.aborted && task.cancel === null && this.#isCancelled(task);
       said = { outcome: { ok: false, error: isCancelled ? CANCELLED : errorOf(thrown) } };
@@ -134,19 +146,25 @@ export class JobWorker {
     if (steps.length < TASK_LIMITS.stepsPerJob) steps.push({ atMs: this.#effects.clock.wallMs(), name, detail });
   }
 
-  #do(work: Work): Promise<Found> {
-    return JOBS[work.job.name].pool === null ? this.#doHere(work) : this.#doAtConnection(work);
-  }
+  /** A new WorkerJob does not compile until it has an entry here. */
+  readonly #handlers: Record<WorkerJob, JobHandlers<(work: Work) => Promise<Found>>> = {
+    "configure-device": { run: (work) => this.#doAtConnection(work, "apply"), undo: (work) => this.#doAtConnection(work, "undo") },
+    "unconfigure-device": { run: (work) => this.#doAtConnection(work, "apply"), undo: null },
+    "perform-backup": { run: (work) => this.#doAtConnection(work, "apply"), undo: (work) => this.#doAtConnection(work, "undo") },
+    "copy-image": { run: (work) => this.#workOnVolume(work), undo: (work) => this.#workOnVolume(work) },
+    "copy-disks": { run: (work) => this.#copyDisks(work), undo: (work) => this.#undoCopyDisks(work) },
+    "remove-volume": { run: (work) => this.#workOnVolume(work), undo: null },
+  };
 
   /** Does the node's own jobs. When this ends, the job's work has really ended, whatever the result. So the undo finds nothing that still changes. */
-  async #doHere(work: Work): Promise<Found> {
+  async #doHere(work: Work, act: (call: PoolsCall) => Promise<Found>): Promise<Found> {
     const call = {
       signal: work.abort.signal,
       step: (name: string, detail: string) => this.#step(work, name, detail),
       progress: (progress: JobProgress) => void (work.progress = progress),
       pools: await this.#effects.pools(),
     };
-    const done = work.job.name === "copy-disks" ? this.#moveDisks(work, call) : this.#workOnVolume(work, call);
+    const done = act(call);
     try {
       return await this.#inTime(work, done);
     } catch (thrown) {
@@ -155,28 +173,43 @@ export class JobWorker {
     }
   }
 
-  async #workOnVolume({ task, job }: Work, call: PoolsCall): Promise<Found> {
-    const view = (): View => this.#store.view();
-    const row = view().volumes?.get(task.object.id);
-    if (row === undefined) throw new RoostError({ kind: "not-found", what: "volume", name: task.object.name });
-    const pool = call.pools.get(row.pool);
-    if (pool === undefined) throw new RoostError({ kind: "not-found", what: "pool", name: row.pool });
-    const { imageAt, readImage } = this.#effects;
-    const volume = await workOnVolume(job, row, pool, { ...call, view, imageAt, readImage });
-    return volume === undefined ? {} : { volume };
+  #workOnVolume(work: Work): Promise<Found> {
+    const { task, job } = work;
+    return this.#doHere(work, async (call) => {
+      const view = (): View => this.#store.view();
+      const row = view().volumes?.get(task.object.id);
+      if (row === undefined) throw new RoostError({ kind: "not-found", what: "volume", name: task.object.name });
+      const pool = call.pools.get(row.pool);
+      if (pool === undefined) throw new RoostError({ kind: "not-found", what: "pool", name: row.pool });
+      const { imageAt, readImage } = this.#effects;
+      const volume = await workOnVolume(job, row, pool, { ...call, view, imageAt, readImage });
+      return volume === undefined ? {} : { volume };
+    });
   }
 
-  async #moveDisks({ task, job }: Work, call: PoolsCall): Promise<Found> {
+  #copyDisks(work: Work): Promise<Found> {
+    return this.#doHere(work, async (call) => {
+      const { vm, pool } = this.#findMove(work.task, call);
+      return { copied: await copyDisks(vm, work.job.generation, pool, call) };
+    });
+  }
+
+  #undoCopyDisks(work: Work): Promise<Found> {
+    return this.#doHere(work, async (call) => {
+      const { vm, pool } = this.#findMove(work.task, call);
+      await deleteCopies(vm.id, work.job.generation, pool, call);
+      await unmarkIfUnused(this.#store.view(), vm.id, pool);
+      return {};
+    });
+  }
+
+  #findMove(task: Task, call: PoolsCall): { vm: Vm; pool: StoragePool } {
     const vm = this.#store.view().vms.get(task.object.id);
     if (vm === undefined) throw new RoostError({ kind: "not-found", what: "vm", name: task.object.name });
-    const pool = poolNamed(call.pools, task.targetPool ?? "", "for the copies");
-    if (job.state === "sent") return { copied: await copyDisks(vm, job.generation, pool, call) };
-    await deleteCopies(vm.id, job.generation, pool, call);
-    await unmarkIfUnused(this.#store.view(), vm.id, pool);
-    return {};
+    return { vm, pool: poolNamed(call.pools, task.targetPool ?? "", "for the copies") };
   }
 
-  async #doAtConnection(work: Work): Promise<Found> {
+  async #doAtConnection(work: Work, method: "apply" | "undo"): Promise<Found> {
     const { task, job, abort } = work;
     const { pool } = JOBS[job.name];
     const driver = this.#effects.drivers.find((one) => one.pool === pool && one.name === task.connection);
@@ -192,7 +225,7 @@ export class JobWorker {
     };
     const session = await within(driver.login(), SESSION_LIMIT_MS, `logging in to ${pool} ${driver.name}`, this.#effects.clock);
     try {
-      await this.#inTime(work, job.state === "undo-sent" ? session.undo(call) : session.apply(call));
+      await this.#inTime(work, session[method](call));
       return {};
     } finally {
       await this.#logout(driver, session);

@@ -194,5 +194,5 @@ export const JOBS: Record<JobName, JobRule> = {
 };
 
 export function isHypervisors(name: JobName): name is HypervisorJob {
-  return JOBS[name].pool === "compute";
+  return Object.hasOwn(JOBS, name) && JOBS[name].pool === "compute";
 }

@@ -152,7 +152,7 @@ function asked(tx: Transaction, vm: Vm, { action, nodeId, keepDisks = false }: C
       const isAsked = same?.action === action && same.cancel === null;
       if (isAsked && vm.renews !== true) return same;
       const { renews: _, ...kept } = vm;
-      const row: Vm = { ...kept, desired: { ...vm.desired, power: "off", how: action === "shutdown" ? "graceful" : "force" } };
+      const row: Vm = { ...kept, desired: { ...vm.desired, power: "off", how: action === "force-shutdown" ? "force" : "graceful" } };
       tx.putVm(row);
       // It was to start again after that, and now stays off.
       if (isAsked) return same;

@@ -29,11 +29,12 @@ async function setUp(t: Test) {
       kill,
       over = {},
       read = noCopy,
-    }: { kill?: AbortController; over?: { [Field in keyof Volume]?: Volume[Field] | undefined }; read?: ReadImage } = {},
+      name = "copy-image",
+    }: { name?: string; kill?: AbortController; over?: { [Field in keyof Volume]?: Volume[Field] | undefined }; read?: ReadImage } = {},
   ) => {
     const pool = await openPool(poolRow(folder), { nodeId: "a", mayInitialise: true });
     const steps: string[] = [];
-    const facts = await workOnVolume({ name: "copy-image", state } as Job, { ...volume, ...over } as Volume, pool, {
+    const facts = await workOnVolume({ name, state } as Job, { ...volume, ...over } as Volume, pool, {
       signal: kill?.signal,
       progress: () => kill?.abort(),
       step: (step) => void steps.push(step),
@@ -47,6 +48,14 @@ async function setUp(t: Test) {
   const files = async (): Promise<string[]> => (await readdir(folder)).filter((file) => file !== ".roost-pool");
   return { site, folder, work, files };
 }
+
+t.test("a job without a handler fails, and deletes nothing", async (t) => {
+  const { work, files } = await setUp(t);
+  await work("sent");
+  for (const name of ["resize-volume", "constructor"]) await t.rejects(work("sent", { name }), { message: /job .* on this node/ });
+  await t.rejects(work("undo-sent", { name: "remove-volume" }), { message: /job .* on this node/ });
+  t.ok((await files()).includes("debian.raw"));
+});
 
 t.test("an image from an address is in the pool when it is whole, and nothing else is left", async (t) => {
   const { site, folder, work, files } = await setUp(t);
