@@ -376,6 +376,11 @@ function checkDisk(disk: ReceivedDisk, field: string, taken: Map<string, number>
   if (source !== "" && !clone && size !== 0)
     faults.add(`${field}.size`, "cannot be given for a source that is used as it is (clone: false)");
   if (size < 0 || size > MAX_DISK_BYTES || !Number.isSafeInteger(size)) faults.add(`${field}.size`, "expected a size up to 1024TiB");
+  else if (size % 512 !== 0)
+    faults.add(
+      `${field}.size`,
+      `expected a multiple of 512 bytes, not ${size}B; use a binary unit, such as ${Math.ceil(size / 2 ** 20)}MiB`,
+    );
   const bus = faults.choice(`${field}.bus`, disk.bus, VM_CHOICES.diskBus, cdrom ? "sata" : "virtio");
   if (cdrom && bus === "virtio") faults.add(`${field}.bus`, "expected sata, scsi or ide for a cdrom");
   const format = faults.choice(`${field}.format`, disk.format, VM_CHOICES.diskFormat, cdrom ? "raw" : "qcow2");

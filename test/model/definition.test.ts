@@ -338,13 +338,21 @@ t.test("a disk keeps its target, and with that its data, when its bus changes", 
   ]);
 });
 
+t.test("a disk size must be a whole number of sectors, and within the limit", async (t) => {
+  const faults = (size: string): string => JSON.stringify(checked({ ...MINIMAL, disks: [{ pool: "p", size }] }).faults);
+  t.match(faults("10000001B"), /disks\[0\]\.size.*multiple of 512 bytes, not 10000001B.*10MiB/);
+  t.match(faults("100MB"), /multiple of 512/);
+  t.match(faults("1025TiB"), /up to 1024TiB/);
+  t.equal(faults("1GB"), "[]");
+});
+
 t.test("written and read back, nothing changes", async (t) => {
   const { definition } = checked({
     ...MINIMAL,
     boot: { kernel: "images/vmlinuz", cmdline: "console=ttyS0 quiet" },
     disks: [
       { pool: "p", size: "1536MiB" },
-      { pool: "p", size: "1000000001B", bus: "sata" },
+      { pool: "p", size: "1000000512B", bus: "sata" },
       { source: "iso/x.iso", device: "cdrom" },
     ],
     nics: [{ bridge: "br0" }, { bridge: "br1", model: "e1000" }, { network: "lan", ip: "10.0.0.7" }, { network: "lan" }],
