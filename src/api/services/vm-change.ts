@@ -14,6 +14,7 @@ import { definitionsOf, type DiskDefinition, type Vm, type VmDefinition } from "
 import { whatIfChanged } from "../../placing/what-if.ts";
 import type { Command } from "../../state/commands.ts";
 import { checkMacs, requireLevels, unknownBridges } from "../candidates.ts";
+import { validateCloudConfig } from "../cloud-config.ts";
 import { answeredBefore, type CallContext, propose, readState } from "../context.ts";
 import { toVm } from "../convert.ts";
 import { faultsAtOnce } from "../create-plan.ts";
@@ -98,6 +99,9 @@ function check(view: View, vm: Vm, said: ReceivedDefinition): VmDefinition {
   const asked = withPools(withAddresses(said, present, network), present);
   const checked = checkDefinition(asked, { vmId: vm.id, arch: present.arch, network, images, keptTargets, pool: usualPool(view) });
   const own = checked.ok ? unclearDisks(said, present, checked.definition) : checked.violations;
+  const userData = checked.ok ? checked.definition.context?.userData : undefined;
+  // User data that the VM already has must not block an unrelated change.
+  if (userData !== present.context?.userData) own.push(...validateCloudConfig(userData));
   if (vm.hardware !== undefined)
     for (const field of ["firmware", "tpm"] as const)
       if (said[field] !== "" && said[field] !== false)

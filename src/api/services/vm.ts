@@ -14,6 +14,7 @@ import type { CreateVmRequest__Output, CreateVmResponse, MigrateVmRequest__Outpu
 import type { CommandResult } from "../../state/outcome.ts";
 import { actorOf } from "../identity.ts";
 import { answeredBefore, propose, readState } from "../context.ts";
+import { validateCloudConfig } from "../cloud-config.ts";
 import type { CallContext } from "../context.ts";
 import { nodeName, toDefinition, toHistory, toVm } from "../convert.ts";
 import { faultsAtOnce, planCreate } from "../create-plan.ts";
@@ -78,6 +79,7 @@ function checkAll(request: CreateVmRequest__Output, view: View, only: Node | nul
       return;
     }
     faultsHere(checked.definition).forEach(add);
+    validateCloudConfig(checked.definition.context?.userData).forEach(add);
     candidates.push({ id, definition: withBridges(view, checked.definition) });
   });
   // If a name is taken, this is refused when the command is applied, because a repeated request has the same names. It is reported here only together
