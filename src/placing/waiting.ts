@@ -7,6 +7,7 @@ import { limitsOf, nodeUsage, usageOf } from "../model/placement/capacity.ts";
 import type { Node } from "../model/node.ts";
 import { settingsOf } from "../model/placement/placement.ts";
 import { isTaskId } from "../model/task/task.ts";
+import { roomOf } from "../model/storage/room.ts";
 import type { View } from "../model/view.ts";
 import type { PendingReason, Vm } from "../model/vm.ts";
 import type { BackOff } from "../tasks/back-off.ts";
@@ -196,9 +197,10 @@ function sharesFacts(a: Node, b: Node): boolean {
   return a.info === b.info && a.state === b.state && a.labels === b.labels && a.partition === b.partition && a.zone === b.zone;
 }
 
-/** The facts of a node that matter for placements. The free space of pools changes all the time and decides nothing, so it is left out. */
+/** The facts of a node that matter for placements. The free space of pools changes all the time, so only whether a pool is full counts. */
 function factsOf({ info, labels, partition, zone, state }: Node): string {
-  return JSON.stringify([state, zone, partition, labels, info], (key, value: unknown) =>
+  const full = info?.pools.map((pool) => roomOf(pool) === "full");
+  return JSON.stringify([state, zone, partition, labels, info, full], (key, value: unknown) =>
     key === "freeBytes" || key === "totalBytes" ? undefined : value,
   );
 }

@@ -258,6 +258,14 @@ function candidates(state: State, vm: Vm, node: Node, refusal: Refusal, partial:
       const text = `make its pools reachable from ${node.name}: ${why}`;
       return [nodeAs(text, "storage", (row) => withInfo(row, (info) => ({ ...info, pools: [...others(info), ...reached] })))];
     }
+    case "pool-full": {
+      const emptied = (info: NodeInfo): NodeInfo => ({
+        ...info,
+        pools: info.pools.map((pool) => ({ ...pool, freeBytes: pool.totalBytes })),
+      });
+      const text = `free up space on ${node.name}, where ${why} (roost trash list shows what deleted VMs still use)`;
+      return [nodeAs(text, "storage", (row) => withInfo(row, emptied))];
+    }
     case "home-node": {
       const text = `free it from the local pool ${localPool(state, vm.definition) ?? ""}; ${wayOut(state, vm.definition, vm.claim !== null)}`;
       return [vmAs(text, "storage", (row) => ({ ...row, homeNodeId: node.id }))];

@@ -7,7 +7,9 @@ import type { Node } from "../model/node.ts";
 import { awaitedHome } from "../model/outage.ts";
 import { PLACEMENT_CHECKS, localPool, poolsOf } from "../model/placement/placement.ts";
 import type { PlacementContext, Refusal } from "../model/placement/placement.ts";
-import type { Vm } from "../model/vm.ts";
+import { roomOf } from "../model/storage/room.ts";
+import { isOwnDisk, isWritten } from "../model/storage/written.ts";
+import type { DiskDefinition, Vm } from "../model/vm.ts";
 import { agrees, isBetweenVms, isMust, isSecondary, nodesOfOthers, policiesOf } from "../model/placement/policy.ts";
 import type { Policy } from "../model/placement/policy.ts";
 import type { PlanRequest } from "./types.ts";
@@ -65,6 +67,31 @@ const running: Filter = {
   },
 };
 
+/** Names of the pools in which starting the VM would create a disk. Failover and migration use disks that exist. */
+function poolsForNewDisks({ view, request }: FilterContext, vm: Vm): string[] {
+  if (request.kind !== "start" || vm.state === "recovering") return [];
+  const isNew = (disk: DiskDefinition): boolean =>
+    isOwnDisk(disk) && !isWritten(vm, disk.target) && view.volumes?.get(`${vm.id}-${disk.target}`)?.state !== "ready";
+  return vm.definition.disks.filter(isNew).map(({ pool }) => pool);
+}
+
+const poolFull: Filter = {
+  code: "pool-full",
+  about: "the pools for the VM's new disks are not full",
+  kind: "fixed",
+  key: (context, vm) => poolsForNewDisks(context, vm).join(","),
+  refuse(context, vm, node) {
+    for (const name of poolsForNewDisks(context, vm)) {
+      const id = context.view.poolIdByName.get(name);
+      const status = node.info?.pools.find(({ poolId }) => poolId === id);
+      // The detail has no numbers, because each change of a pending VM's reason is written to the log.
+      if (status?.available === true && roomOf(status) === "full")
+        return { code: "pool-full", detail: `${node.name}: pool ${name} is too full for new disks`, numbers: {} };
+    }
+    return null;
+  },
+};
+
 const haReserve: Filter = {
   code: "ha-reserve",
   about: "room that HA keeps for failures (ha.tolerate) stays free",
@@ -88,6 +115,7 @@ export const FILTERS: readonly Filter[] = [
   })),
   currentNode,
   running,
+  poolFull,
   haReserve,
 ];
 

@@ -45,6 +45,23 @@ t.test("by example", async (t) => {
   ]);
 });
 
+t.test("a full pool takes no new disks, and does not hold back VMs whose disks exist", async (t) => {
+  const { view, request } = readPlanFiles("node n1 cpus=4 memory=4096\n", "vm x cpus=1 memory=64 pools=fast\n");
+  const state = scratchOf(view as State);
+  const node = [...state.nodes.values()][0]!;
+  const pools = node.info!.pools.map((pool) => ({ ...pool, totalBytes: 100, freeBytes: 4 }));
+  state.write({ table: "nodes", key: node.id, row: { ...node, info: { ...node.info!, pools } } });
+  const vm = state.vms.get(request.vms[0]!)!;
+  const disks = vm.definition.disks.map((disk) => ({ ...disk, source: null }));
+  const fresh: Vm = { ...vm, definition: { ...vm.definition, disks }, written: {} };
+  state.write({ table: "vms", key: vm.id, row: fresh });
+  t.match(plan(state, request, "s").rejections, [{ reasons: [{ code: "pool-full", detail: "n1: pool fast is too full for new disks" }] }]);
+  t.match(whyNot(state, vm.id, null), [{ fits: false, possible: true, changes: [{ text: /^free up space on n1, where pool fast/ }] }]);
+  t.same(plan(state, { ...request, kind: "recover" }, "s").rejections, [], "failover");
+  state.write({ table: "vms", key: vm.id, row: { ...fresh, written: { [disks[0]!.target]: 1 } } });
+  t.same(plan(state, request, "s").rejections, [], "restart");
+});
+
 t.test("in a large cluster only the nearest nodes are searched, and each of the others when it is asked for", async (t) => {
   // 2500 / 100 nodes: n0 fits, and n1 to n25 are searched.
   const cluster = Array.from({ length: 100 }, (_, i) => `node n${i} cpus=8 memory=${1000 - i}\n`).join("");
