@@ -2,7 +2,7 @@
  * Pool driver `dir`: qcow2 and raw files in a folder, also on a shared mount such as NFS (STO-2). The volumes that it makes are complete copies and
  * never overlays, because an overlay breaks as soon as its template changes.
  */
-import { access, constants, lstat, mkdir, open, readdir, realpath, stat, statfs, truncate } from "node:fs/promises";
+import { access, constants, lstat, mkdir, readdir, realpath, stat, statfs, truncate } from "node:fs/promises";
 import { isAbsolute, join, sep } from "node:path";
 import { assert } from "../base/assert.ts";
 import { invalid, RoostError } from "../base/errors.ts";
@@ -11,6 +11,7 @@ import { runProgram } from "../base/process/run.ts";
 import { formatBytes } from "../base/units.ts";
 import type { PoolStatus } from "../model/node.ts";
 import { addressText, type FileAddress } from "../model/storage/address.ts";
+import type { RawFile } from "../model/storage/raw-files.ts";
 import { type Room, roomOf, roomText } from "../model/storage/room.ts";
 import { requireEqual } from "./compare.ts";
 import { type Folder, FolderDownloads } from "./downloads.ts";
@@ -18,13 +19,13 @@ import { FileGuard } from "./file-guard.ts";
 import { errorCode, explain } from "./faults.ts";
 import { dropTemp, makeTemp, publish, sweepTemps, syncPath, unlinkIfThere } from "./files.ts";
 import { type HostFolders, howToAllow, ownPoolOf, whyOutOfReach } from "./folders.ts";
-import { type ImageHeader, rawHeader, readImageHeader, usableAs } from "./image.ts";
+import { usableAs } from "./image.ts";
 import { refuseIfUsed, type Users } from "./locks.ts";
 import { checkMarker, type FolderPool, takeOver, type Viewer, writeMarker } from "./marker.ts";
 import { addMark, checkMark, isMarkName, lookAtMark, recordVolumes, removeMarks } from "./marks.ts";
 import { readMount, whyUnmounted } from "./mount.ts";
 import { checkFileName, checkVolumeName } from "./names.ts";
-import { newerOverlay } from "./overlays.ts";
+import { refuseIfOverlaid } from "./overlays.ts";
 import {
   type CallOptions,
   checkSize,
@@ -44,19 +45,13 @@ import {
   type VolumeRecord,
 } from "./pool.ts";
 import { FolderUploads } from "./uploads.ts";
+import { type Found, infoOf, inspect, resolveFiles } from "./volume-file.ts";
 
 const FULL_RULE = "nothing new is made where less than 5 % would be left, for guests need room to write";
 const FULL_HINT = "free space there: roost trash list shows what deleted VMs still take, roost trash empty frees it; or use another pool";
 
 /** How often the progress of a copy is checked. */
 const COPY_LOOK_MS = 500;
-
-/** A regular file inside the pool, links resolved. */
-interface Found {
-  path: string;
-  header: ImageHeader;
-  allocatedBytes: number;
-}
 
 export const DIR_DRIVER: PoolDriver = {
   about: "qcow2 and raw files in a folder, also on a shared mount such as NFS",
@@ -84,6 +79,7 @@ export class DirPool implements StoragePool {
   readonly #limits: PoolLimits;
   readonly #guard: FileGuard;
   readonly #folders: HostFolders | undefined;
+  readonly #rawFiles: () => readonly RawFile[];
   #swept = false;
   /** A status call that has not returned. The next caller waits for the same one, so that no second thread hangs. */
   #asking: Promise<PoolStatus> | null = null;
@@ -95,6 +91,7 @@ export class DirPool implements StoragePool {
     this.#viewer = options;
     this.#limits = options.limits;
     this.#folders = options.folders;
+    this.#rawFiles = options.rawFiles ?? (() => []);
     this.#guard = new FileGuard({
       limitMs: options.limits.fileMs,
       where: `pool ${JSON.stringify(pool.name)} (${pool.path})`,
@@ -253,9 +250,10 @@ export class DirPool implements StoragePool {
   async list(): Promise<VolumeInfo[]> {
     return await this.#in("listing volumes", async () => {
       const found: VolumeInfo[] = [];
+      const rawPaths = await this.#rawPaths();
       for (const entry of (await readdir(this.pool.path, { withFileTypes: true })).sort((a, b) => (a.name < b.name ? -1 : 1))) {
         if (!entry.isFile() || isMarkName(entry.name)) continue;
-        const info = await this.#statOrNull(entry.name);
+        const info = await this.#statOrNull(entry.name, rawPaths);
         if (info === null) continue;
         if (found.length === LIST_LIMIT)
           throw new RoostError({
@@ -268,9 +266,9 @@ export class DirPool implements StoragePool {
     });
   }
 
-  async #statOrNull(name: string): Promise<VolumeInfo | null> {
+  async #statOrNull(name: string, rawPaths: ReadonlySet<string>): Promise<VolumeInfo | null> {
     try {
-      return infoOf(name, await this.#find(name));
+      return infoOf(name, await this.#find(name, rawPaths));
     } catch (error) {
       // Leaves out names that are not volume names, other files, and files that have disappeared meanwhile.
       if (error instanceof RoostError && ["not-found", "invalid"].includes(error.fault.kind)) return null;
@@ -308,7 +306,7 @@ export class DirPool implements StoragePool {
     const work = `copying ${addressText(source)} to ${name}`;
     if (source.kind === "network") throw unsupported(this.pool, `a copy of ${addressText(source)}, which is no file or device here,`);
     if (want.sizeBytes !== null) checkSize(want.sizeBytes);
-    const from = await this.#in(work, () => inspect(source.path, source.path));
+    const from = await this.#in(work, () => inspect(source.path, source.path, source.format === "raw"));
     const usable = usableAs(source.path, from.header, source.format);
     if (want.sizeBytes !== null && want.sizeBytes < usable.sizeBytes) {
       throw invalid(
@@ -342,7 +340,7 @@ export class DirPool implements StoragePool {
       if (want.sizeBytes !== null && want.sizeBytes > usable.sizeBytes) await this.#grow(temp, want.format, want.sizeBytes, work, options);
       // Without such a name the content says the format, and a guest may have written the content.
       if (want.format !== "raw" || name.endsWith(".raw")) return;
-      const { header } = await this.#in(work, () => inspect(temp, name));
+      const { header } = await this.#in(work, () => inspect(temp, name, false));
       if (header.format !== "raw")
         throw invalid(
           "format",
@@ -459,16 +457,7 @@ export class DirPool implements StoragePool {
     const location = { kind: "file" as const, path: found.path, format };
     if (!want.exclusive) return location;
     await this.#refuseIfUsed(found.path, "anyone", work, options);
-    const overlay = await this.#in(work, () => newerOverlay(found.path));
-    if (overlay !== null) {
-      throw new RoostError(
-        {
-          kind: "precondition",
-          reason: `${work}: the newest data are not in ${found.path}, but in ${overlay}, a snapshot that something else than roost made`,
-        },
-        `merge it: qemu-img commit ${overlay} && rm ${overlay}. If you do not need what was written since the snapshot, move that file out of the pool`,
-      );
-    }
+    await this.#in(work, async () => refuseIfOverlaid(location, await resolveFiles(this.pool.path, this.#rawFiles()), work));
     return location;
   }
 
@@ -545,38 +534,20 @@ export class DirPool implements StoragePool {
     );
   }
 
-  async #find(name: string): Promise<Found> {
+  async #find(name: string, rawPaths?: ReadonlySet<string>): Promise<Found> {
     checkFileName(name);
-    return await inspect(await this.#resolve(name), name);
+    const path = await this.#resolve(name);
+    return await inspect(path, name, (rawPaths ?? (await this.#rawPaths())).has(path));
+  }
+
+  #rawPaths(): Promise<Set<string>> {
+    const confirmed = this.#rawFiles().filter(({ isConfirmed }) => isConfirmed);
+    return resolveFiles(this.pool.path, confirmed);
   }
 
   async #refuseIfUsed(path: string, users: Users, work: string, options: CallOptions | undefined): Promise<void> {
     await refuseIfUsed(path, users, { work, timeoutMs: this.#limits.toolMs, signal: options?.signal });
   }
-}
-
-async function inspect(path: string, name: string): Promise<Found> {
-  let handle;
-  try {
-    handle = await open(path, "r");
-  } catch (error) {
-    if (errorCode(error) === "ENOENT") throw new RoostError({ kind: "not-found", what: "file", name }, undefined, { cause: error });
-    throw error;
-  }
-  try {
-    const { blocks, size } = await handle.stat();
-    // The name says the format, not the content. The guest decides how a raw disk begins, and it could imitate a header.
-    const header = path.endsWith(".raw") ? rawHeader(size) : await readImageHeader(handle, size);
-    return { path, header, allocatedBytes: blocks * 512 };
-  } finally {
-    await handle.close();
-  }
-}
-
-function infoOf(name: string, found: Found): VolumeInfo {
-  const { header, allocatedBytes } = found;
-  if (header.format === "foreign") throw invalid("name", `${name} is ${header.name}, which is no volume format`);
-  return { name, format: header.format, sizeBytes: header.sizeBytes, allocatedBytes };
 }
 
 /** Identifies the file, and when it was last written. */

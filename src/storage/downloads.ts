@@ -36,6 +36,9 @@ const LONGEST_WAIT_MS = 30_000;
 /** Tries in a row that bring nothing. An address that never worked is probably wrong. After that the link may be down for some minutes. */
 const FRUITLESS = { atFirst: 3, later: 30 };
 
+/** How often a download may start over because the server cannot resume it. */
+const MAX_RESTARTS = 3;
+
 const OTHER_DATA = "nothing was imported; compare with the list of checksums beside the image: it changes with each release";
 
 const DAMAGED_COPY = "the other node's disk may have changed it: delete the image and import it again";
@@ -62,7 +65,10 @@ export class FolderDownloads implements Downloads {
     const path = this.#pathOf(key);
     await this.#untilWhole(path, work, options, (soFar) => this.#try(path, { ...from, ...soFar }, work, options));
     if (from.checksum !== null) await check(path, { name: from.url, checksum: from.checksum, hint: OTHER_DATA }, options);
-    return await unlessDamaged(await this.#folder.within(work, () => lookAtImage(path, from.url)), from.url, options);
+    return await unlessDamaged(await this.#folder.within(work, () => lookAtImage(path, from.url)), from.url, {
+      ...options,
+      isVerified: from.checksum !== null,
+    });
   }
 
   async receive(
@@ -121,6 +127,7 @@ export class FolderDownloads implements Downloads {
     attempt: (soFar: { before: number; version: string | null }) => Promise<void>,
   ): Promise<void> {
     let fruitless = 0;
+    let restarts = 0;
     for (;;) {
       const { bytes: before, version } = await this.#folder.within(work, () => soFar(path));
       try {
@@ -128,6 +135,12 @@ export class FolderDownloads implements Downloads {
       } catch (thrown) {
         if (options?.signal?.aborted === true || !(thrown instanceof Broken)) throw thrown;
         if (thrown.isOther) await this.#clear(path, work);
+        // Each restart brings bytes again, so it would count as progress forever.
+        if (thrown.isOther && ++restarts > MAX_RESTARTS)
+          throw new RoostError(
+            { kind: "precondition", reason: `${work}: the connection broke ${restarts} times, and the server cannot resume the download` },
+            "use another mirror, or download the image yourself and upload it: roost image import NAME FILE",
+          );
         const { bytes } = await this.#folder.within(work, () => soFar(path));
         fruitless = bytes > before ? 0 : fruitless + 1;
         if (fruitless >= (bytes > 0 ? FRUITLESS.later : FRUITLESS.atFirst)) throw thrown;
@@ -192,6 +205,19 @@ export class FolderDownloads implements Downloads {
       stopLooking();
       await keeping;
     }
+    // curl also succeeds if the server sends only a part of the range, or closes a response that has no length.
+    const { size } = await this.#folder.within(work, () => stat(path));
+    if (size < (answer.wholeBytes ?? 0)) throw new Broken(`${work}: it ended after ${size} of ${answer.wholeBytes} bytes`, false);
+    if (!answer.endsOnClose || checksum !== null || size % 512 === 0) return;
+    // qcow2 files may have any length, and qemu-img checks them.
+    if ((await this.#folder.within(work, () => lookAtImage(path, url))).format === "raw")
+      throw new RoostError(
+        {
+          kind: "precondition",
+          reason: `${work}: it is cut short or not a disk image: the server sent no length, and stopped mid-sector after ${size} bytes`,
+        },
+        "try again, or give the image's checksum with --checksum",
+      );
   }
 }
 
@@ -224,6 +250,8 @@ class Answer {
   wholeBytes: number | null = null;
   /** Names these very data. The server sends the rest of them only if it still has the same. */
   version: string | null = null;
+  /** The response has neither a length nor chunks, so a broken connection looks like its end. */
+  endsOnClose = false;
   #text = "";
 
   add(part: string): void {
@@ -240,12 +268,14 @@ class Answer {
       this.bytes = null;
       this.wholeBytes = null;
       this.version = null;
+      this.endsOnClose = line.startsWith("HTTP/1");
       return;
     }
     const [, name = "", value = ""] = /^([^:]+):\s*(.*?)\s*$/.exec(line) ?? [];
     if (name.toLowerCase() === "content-range") this.wholeBytes = Number(value.split("/")[1]);
     if (this.status !== 200 && this.status !== 206) return;
     if (name.toLowerCase() === "content-length") this.bytes = Number(value);
+    if (/^(content-length|content-range|transfer-encoding)$/i.test(name)) this.endsOnClose = false;
     // A weak tag also names data that only mean the same.
     if (name.toLowerCase() === "etag" && !value.startsWith("W/")) this.version = value;
     if (name.toLowerCase() === "last-modified") this.version ??= value;

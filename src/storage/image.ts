@@ -4,10 +4,11 @@
  */
 import { type FileHandle, open, realpath, stat } from "node:fs/promises";
 import { invalid, RoostError } from "../base/errors.ts";
-import { ProgramError, runProgram } from "../base/process/run.ts";
+import { lastWords, runProgram } from "../base/process/run.ts";
 import { MAX_DISK_BYTES } from "../model/definition.ts";
 import { errorCode } from "./faults.ts";
 import { type HostFolders, refuseOutOfReach } from "./folders.ts";
+import { refuseOtherFileType, refuseText, refuseTruncated, SAMPLE_BYTES } from "./image-content.ts";
 import type { CallOptions, VolumeFormat, VolumeLocation } from "./pool.ts";
 
 export type ImageHeader =
@@ -49,7 +50,7 @@ export async function readBackingName(path: string): Promise<string | null> {
     // The format allows no longer one.
     const name = Buffer.alloc(Math.min(header.readUInt32BE(16), 1023));
     const at = Number(header.readBigUInt64BE(8));
-    if (at === 0 || name.length === 0) return null;
+    if (at === 0 || !Number.isSafeInteger(at) || name.length === 0) return null;
     const read = await file.read(name, 0, name.length, at);
     return name.toString("utf8", 0, read.bytesRead);
   } finally {
@@ -99,64 +100,70 @@ export async function imageAt(path: string, folders: HostFolders): Promise<Volum
 }
 
 const CHECK_MS = 5 * 60_000;
-/** Exit code of `qemu-img check`. */
-const CORRUPT = 2;
+/** Exit codes of `qemu-img check`. Leaked clusters only waste space. */
+const CHECK = { failed: 1, corrupt: 2, leaks: 3 };
 
 /**
- * Refuses a qcow2 image whose tables are wrong, as they are in a file that is cut short. QEMU would read zeros there, and say nothing. An image that
- * cannot be checked passes: what else is wrong with it is told when it is copied.
+ * Refuses a complete file that is truncated or damaged, or only text. QEMU would silently read zeros where data is missing. A qcow2 image that cannot
+ * be checked is refused too.
  * @param name for people
+ * @param options `isVerified`: the file matches its publisher's checksum, so it is complete whatever its partition table says
  */
-export async function unlessDamaged(image: VolumeLocation, name: string, options?: CallOptions): Promise<VolumeLocation> {
-  if (image.kind !== "file" || image.format !== "qcow2") return image;
-  // QEMU would open the other files that a header names.
+export async function unlessDamaged(
+  image: VolumeLocation,
+  name: string,
+  options?: CallOptions & { isVerified?: boolean },
+): Promise<VolumeLocation> {
+  // The owner of a file named *.raw vouches for its content.
+  if (image.kind !== "file" || image.path.endsWith(".raw")) return image;
   const file = await open(image.path, "r");
   try {
-    const header = await readImageHeader(file, 0);
-    if (header.format !== "qcow2" || header.trouble !== null) return image;
+    const { size } = await file.stat();
+    if (image.format === "raw") {
+      const { buffer, bytesRead } = await file.read(Buffer.alloc(SAMPLE_BYTES), 0, SAMPLE_BYTES, 0);
+      const sample = buffer.subarray(0, bytesRead);
+      refuseText(name, sample, size);
+      if (options?.isVerified !== true) refuseTruncated(name, sample, size);
+      return image;
+    }
+    // qemu-img would open the other files that a header names.
+    usableAs(name, await readImageHeader(file, size), "qcow2");
   } finally {
     await file.close();
   }
-  const checking = runProgram("qemu-img", ["check", "-q", "-f", "qcow2", image.path], { timeoutMs: CHECK_MS, signal: options?.signal });
-  const isCorrupt = await checking.then(
-    () => false,
-    (thrown: unknown) => thrown instanceof ProgramError && thrown.exit === CORRUPT,
-  );
-  if (isCorrupt) throw invalid("file", `${name} is cut short or damaged`, "get it again; qemu-img check FILE says what is wrong with it");
+  const { code, stderr } = await runProgram("qemu-img", ["check", "-q", "-f", "qcow2", image.path], {
+    what: `checking ${name}`,
+    timeoutMs: CHECK_MS,
+    signal: options?.signal,
+    package: "qemu-utils",
+    answers: [0, ...Object.values(CHECK)],
+  });
+  const hint = "get it again; qemu-img check -f qcow2 FILE says what is wrong with it";
+  if (code === CHECK.corrupt) throw invalid("file", `${name} is cut short or damaged`, hint);
+  if (code === CHECK.failed)
+    throw invalid("file", `${name} could not be checked: ${lastWords(stderr)}`, `stop any VM that is using it, or ${hint}`);
   return image;
 }
 
 /** Checks that an image may be used as a disk of this format, null: of its own. Throws `invalid` with what to do. */
 export function usableAs(name: string, header: ImageHeader, format: VolumeFormat | null): { format: VolumeFormat; sizeBytes: number } {
-  const convert = "convert it: qemu-img convert -O qcow2 OLD NEW";
   const actual = header.format === "foreign" ? header.name : header.format;
+  // Without -f qemu-img would probe the format. It also copies in every file that the header names, hence the condition.
+  const convert = `if you trust its origin, convert it to a new file: qemu-img convert -f ${actual === "vhd" ? "vpc" : actual} -O qcow2 FILE NEW_FILE`;
   if (header.format === "foreign") throw invalid("format", `${name} is ${actual}, which cannot be used as a disk`, convert);
-  if (format !== null && format !== header.format) throw invalid("format", `${name} is ${actual}, not ${format}`, `say format: ${actual}`);
-  if (header.trouble !== null)
-    throw invalid("name", `${name} cannot be used: ${header.trouble}`, "make one whole image of it: qemu-img convert -O qcow2 OLD NEW");
+  if (format !== null && format !== header.format)
+    throw invalid(
+      "format",
+      `${name} is ${actual}, not ${format}`,
+      actual === "raw"
+        ? "say format: raw"
+        : "say format: qcow2. If it is a raw disk whose guest wrote that header, rename it to end in .raw",
+    );
+  if (header.trouble !== null) throw invalid("name", `${name} cannot be used: ${header.trouble}`, convert);
   return { format: header.format, sizeBytes: header.sizeBytes };
 }
 
-const PACKED: [magic: string, program: string][] = [
-  ["\xfd7zXZ\0", "xz"],
-  ["\x1f\x8b", "gzip"],
-  ["BZh", "bzip2"],
-  ["\x28\xb5\x2f\xfd", "zstd"],
-];
-
-/** What people import by mistake, or forget to unpack. It would be copied as a disk without complaint, and then not boot. */
-function whyNoDisk(beginning: string): { what: string; hint: string } | null {
-  const packed = PACKED.find(([magic]) => beginning.startsWith(magic));
-  if (packed !== undefined)
-    return { what: `compressed by ${packed[1]}`, hint: `unpack it with ${packed[1]} -d, and import what comes out` };
-  if (beginning.startsWith("PK\x03\x04") || beginning.startsWith("!<arch>\n") || beginning.startsWith("ustar", 257))
-    return { what: "an archive", hint: "unpack it, and import the image in it" };
-  if (/^\s*<(!doctype\s+html|html)\b/i.test(beginning))
-    return { what: "a web page", hint: "use the address of the image itself, not of the page that leads to it" };
-  return null;
-}
-
-/** Finds out what an image file is. Throws `invalid`, with `name` for people, if it is clearly no disk. */
+/** Finds out what an image file is. Throws `invalid`, with `name` for people, if it is clearly no disk, or one that roost cannot use. */
 export async function lookAtImage(path: string, name: string): Promise<VolumeLocation> {
   const file = await open(path, "r");
   try {
@@ -164,13 +171,10 @@ export async function lookAtImage(path: string, name: string): Promise<VolumeLoc
     // The owner of the file says so by its name.
     const isRaw = path.endsWith(".raw");
     const { buffer, bytesRead } = await file.read(Buffer.alloc(512), 0, 512, 0);
-    const beginning = buffer.toString("latin1", 0, bytesRead);
     if (size === 0) throw invalid("file", `${name} is empty`);
-    const wrong = isRaw ? null : whyNoDisk(beginning);
-    if (wrong !== null) throw invalid("file", `${name} is no disk image: it is ${wrong.what}`, wrong.hint);
-    const header = isRaw ? rawHeader(size) : await readImageHeader(file, size);
-    // Unusable formats are refused when the copy is made, with what to do.
-    return { kind: "file", path: await realpath(path), format: header.format === "foreign" ? "raw" : header.format };
+    if (!isRaw) refuseOtherFileType(name, buffer.subarray(0, bytesRead));
+    const { format } = usableAs(name, isRaw ? rawHeader(size) : await readImageHeader(file, size), null);
+    return { kind: "file", path: await realpath(path), format };
   } finally {
     await file.close();
   }

@@ -17,6 +17,7 @@ import { invalid, RoostError } from "../base/errors.ts";
 import type { PoolStatus } from "../model/node.ts";
 import type { DiskAddress } from "../model/storage/address.ts";
 import type { Pool } from "../model/storage/pool.ts";
+import type { RawFile } from "../model/storage/raw-files.ts";
 
 export interface StoragePool {
   readonly pool: Pool;
@@ -134,6 +135,8 @@ export interface OpenOptions {
   poolName?: (poolId: string) => string | null;
   /** What the host lets the API reach. Absent: all of it, for tests. */
   folders?: HostFolders;
+  /** The pool's files that the cluster has recorded as raw. Their content is not probed, because a guest may have written it. */
+  rawFiles?: () => readonly RawFile[];
   limits?: Partial<PoolLimits>;
 }
 

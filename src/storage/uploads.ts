@@ -2,7 +2,7 @@
  * Keeps in the folder of a pool what users upload, until an import has made an image of it. An upload that gets no more bytes is deleted after a day.
  */
 import { createHash } from "node:crypto";
-import { appendFile, open, readdir, stat } from "node:fs/promises";
+import { appendFile, readdir, stat } from "node:fs/promises";
 import { join } from "node:path";
 import { RoostError } from "../base/errors.ts";
 import { formatBytes } from "../base/units.ts";
@@ -10,7 +10,7 @@ import { check } from "./checksum.ts";
 import type { Folder } from "./downloads.ts";
 import { errorCode } from "./faults.ts";
 import { unlinkIfThere } from "./files.ts";
-import { lookAtImage, readImageHeader, unlessDamaged, usableAs } from "./image.ts";
+import { lookAtImage, unlessDamaged } from "./image.ts";
 import type { CallOptions, Uploads, VolumeLocation } from "./pool.ts";
 
 const KEPT_MS = 86_400_000;
@@ -51,7 +51,7 @@ export class FolderUploads implements Uploads {
       await appendFile(path, data, { mode: 0o600 });
       if (offset === 0) {
         // So nobody sends gigabytes for nothing.
-        await lookAtUpload(path).catch(async (thrown: unknown) => {
+        await lookAtImage(path, NAME).catch(async (thrown: unknown) => {
           await unlinkIfThere(path);
           throw thrown;
         });
@@ -71,7 +71,7 @@ export class FolderUploads implements Uploads {
         "upload it again; what is here is not sent twice",
       );
     if (checksum !== null) await check(path, { name: NAME, checksum, hint: "it changed while it was sent: upload it again" }, options);
-    return await unlessDamaged(await this.#folder.within(work, () => lookAtUpload(path)), NAME, options);
+    return await unlessDamaged(await this.#folder.within(work, () => lookAtImage(path, NAME)), NAME, options);
   }
 
   async drop(name: string): Promise<void> {
@@ -102,17 +102,6 @@ export class FolderUploads implements Uploads {
   #pathOf(name: string): string {
     return join(this.#folder.path, this.#prefix() + createHash("sha256").update(name).digest("hex").slice(0, 32));
   }
-}
-
-async function lookAtUpload(path: string): Promise<VolumeLocation> {
-  const found = await lookAtImage(path, NAME);
-  const file = await open(path, "r");
-  try {
-    usableAs(NAME, await readImageHeader(file, (await file.stat()).size), null);
-  } finally {
-    await file.close();
-  }
-  return found;
 }
 
 /** 0 if nothing has arrived. */

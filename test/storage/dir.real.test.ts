@@ -149,6 +149,14 @@ await t.test("a qcow2 image that is cut short is not imported", async (t) => {
   const { site, url } = await serveImage(t);
   site.body = half;
   t.match(await errorOf(downloads!.get("d", { url, checksum: null })), refusal, "from an address");
+
+  await writeFile(path, half.subarray(0, 80));
+  t.match(await errorOf(imageAt(path, folders)), { message: /could not be checked|cut short/ }, "qemu-img cannot open it");
+  await writeFile(join(root, "qemu-img"), "#!/bin/sh\nkill -9 $$\n", { mode: 0o755 });
+  const { PATH } = process.env;
+  process.env["PATH"] = `${root}:${PATH}`;
+  t.teardown(() => void (process.env["PATH"] = PATH));
+  t.match(await errorOf(imageAt(path, folders)), { fault: { kind: "unavailable" } }, "qemu-img does not run");
 });
 
 await t.test("images that refer to other files, and foreign formats", async (t) => {
@@ -197,6 +205,35 @@ await t.test("images that refer to other files, and foreign formats", async (t) 
   t.match(await pool.attach("vm-1-vda.raw", { format: null, exclusive: true }), { format: "raw" });
   qemuImg("create", "-q", "-f", "qcow2", "-b", "plain.img", "-F", "qcow2", "data.raw");
   t.match(await pool.attach("plain.img", { format: null, exclusive: true }), { format: "qcow2" }, "nor is it a snapshot of another disk");
+});
+
+await t.test("a header that a guest forged in a raw disk is only data", async (t) => {
+  const root = t.testdir({ pool: { "one.img": Buffer.alloc(MIB), "two.img": Buffer.alloc(MIB) }, secret: "HOST-SECRET".padEnd(MIB) });
+  const directory = join(root, "pool");
+  const rawFiles = () => ["one.img", "two.img"].map((name) => ({ name, isConfirmed: true }));
+  const pool = await openPool(poolRow(directory), { nodeId: "a", mayInitialise: true, rawFiles });
+  await symlink("one.img", join(directory, "alias.img"));
+  const forgeries = [
+    ["-f", "qcow2", "-u", "-F", "raw", "-b", "two.img"],
+    ["-f", "qcow2", "-u", "-F", "raw", "-b", join(root, "secret")],
+    ["-f", "qcow2", "-o", `data_file=${join(root, "data")},data_file_raw=on`],
+    ["-f", "vmdk"],
+  ];
+  for (const [i, options] of forgeries.entries()) {
+    execFileSync("qemu-img", ["create", "-q", ...options, join(root, "header"), "1M"]);
+    await writeFile(join(directory, "one.img"), await readFile(join(root, "header")), { flag: "r+" });
+    t.match(await pool.attach("two.img", { format: "raw", exclusive: true }), { format: "raw" }, "the neighbour starts");
+    t.match(await pool.stat("alias.img"), { format: "raw" });
+    t.match(
+      (await pool.list()).find(({ name }) => name === "one.img"),
+      { format: "raw" },
+    );
+    const sizeBytes = MIB + 512 * (i + 1);
+    t.match(await pool.resize("one.img", sizeBytes), { format: "raw", sizeBytes });
+    const source = await pool.attach("one.img", { format: null, exclusive: true });
+    await pool.clone(source, `${i}.qcow2`, { format: "qcow2", sizeBytes: null });
+    execFileSync("qemu-img", ["compare", "-q", "-f", "raw", "-F", "qcow2", "one.img", `${i}.qcow2`], { cwd: directory });
+  }
 });
 
 await t.test("an image in use is seen, raw or qcow2, and left alone", async (t) => {

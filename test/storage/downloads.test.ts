@@ -92,6 +92,64 @@ t.test("what is wrong is said: another checksum, no such file, a web page, no se
   t.match(await faultOf(pool.get("four", { url: "http://127.0.0.1:1/image", checksum: null })), { kind: "unavailable" });
 });
 
+t.test("a server without ranges that always closes early is given up", async (t) => {
+  const { site, url } = await serveImage(t);
+  const pool = await downloads(t.testdir());
+  site.ranges = false;
+  site.cuts = Array.from({ length: 12 }, () => 100_000);
+  t.match(await faultOf(pool.get("one", { url, checksum: null })), { kind: "precondition", reason: /cannot resume the download/ });
+});
+
+t.test("documents, archives and backups are not raw images", async (t) => {
+  const { site, url } = await serveImage(t);
+  const pool = await downloads(t.testdir());
+  const tar = (first: string): string => `${first.padEnd(257, "\0")}ustar`.padEnd(1_024, "\0");
+  for (const [body, what] of [
+    ['<?xml version="1.0"?><Error><Code>AccessDenied</Code></Error>', "an XML document"],
+    ["\xef\xbb\xbf<Error/>", "an XML document"],
+    ['{"error": "expired"}', "a JSON document"],
+    ["403 Forbidden\n", "14 bytes of plain text"],
+    ["VMA\0\0\0\0\x01".padEnd(1_024, "\0"), "a Proxmox VE backup"],
+    [tar("web.ovf"), "an OVA archive"],
+    [tar("disk.raw"), "an archive (tar)"],
+    ["PK\x03\x04", "an archive (zip)"],
+    ["7z\xbc\xaf\x27\x1c", "an archive (7z)"],
+  ] as const) {
+    site.body = Buffer.from(body, "latin1");
+    t.match((await errorOf(pool.get(body, { url, checksum: null }))).message, `is no disk image: it is ${what}`);
+  }
+});
+
+t.test("a truncated raw image is never imported, however the server ends its response", async (t) => {
+  const { site, url } = await serveImage(t);
+  const pool = await downloads(t.testdir());
+  const blank = (): Buffer => Buffer.alloc(SIZE);
+  const [mbr, gpt, iso] = [blank(), blank(), blank()];
+  for (const disk of [mbr, gpt]) disk.writeUInt16LE(0xaa55, 510);
+  // One Linux partition from sector 64 to the end.
+  mbr[450] = 0x83;
+  mbr.writeUInt32LE(64, 454);
+  mbr.writeUInt32LE(SIZE / 512 - 64, 458);
+  gpt.write("EFI PART", 512);
+  gpt.writeBigUInt64LE(BigInt(SIZE / 512 - 1), 544);
+  iso.write("\x01CD001", 32_768, "latin1");
+  iso.writeUInt32LE(Math.floor(SIZE / 2_048), 32_848);
+  iso.writeUInt16LE(2_048, 32_896);
+  const get = (key: string): ReturnType<Downloads["get"]> => pool.get(key, { url, checksum: null });
+  for (const [name, body] of Object.entries({ mbr, gpt, iso })) {
+    Object.assign(site, { body, framing: "close", cuts: [102_400] });
+    t.match((await errorOf(get(`${name} cut`))).message, /is cut short: it has 102400 bytes/, name);
+    t.ok((await contentOf(get(name))).equals(body), `${name}, complete`);
+  }
+  Object.assign(site, { body: blank(), cuts: [100_000] });
+  t.match((await errorOf(get("no table"))).message, /stopped mid-sector after 100000 bytes/);
+  Object.assign(site, { body: mbr, framing: "chunked", cuts: [102_400] });
+  t.ok((await contentOf(get("chunked"))).equals(mbr), "a missing last chunk is noticed, and the download resumes");
+  Object.assign(site, { body: mbr.subarray(0, 102_400), framing: "length" });
+  t.match((await errorOf(get("short on the server"))).message, /its partition table needs 300032/);
+  t.ok(await pool.get("as published", { url, checksum: sha("sha256", site.body) }), "the publisher's checksum overrides the table");
+});
+
 t.test("a cancelled download ends at once, and can go on", async (t) => {
   const { site, url } = await serveImage(t);
   const pool = await downloads(t.testdir());

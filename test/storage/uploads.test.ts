@@ -24,13 +24,13 @@ t.test("pieces are added where the earlier ones end, whoever repeats them", asyn
   t.same(await Promise.all([add(0, "abc"), add(0, "abc"), add(3, "def")]), [3, 3, 6]);
   t.equal(await add(9, "too far"), 6);
   const again = await uploads(folder);
-  t.equal(await again.add("one", { offset: 6, data: Buffer.from("ghi") }), 9, "another process goes on");
+  t.equal(await again.add("one", { offset: 6, data: Buffer.from("gh\0") }), 9, "another process goes on");
 
   t.match(await errorOf(pool.get("one", { bytes: 10, checksum: null })), { message: /9B of the uploaded file are here, not 10B/ });
   t.match(await faultOf(pool.get("one", { bytes: 9, checksum: "0".repeat(64) })), { kind: "invalid" });
-  const checksum = createHash("sha256").update("abcdefghi").digest("hex");
+  const checksum = createHash("sha256").update("abcdefgh\0").digest("hex");
   const whole = await pool.get("one", { bytes: 9, checksum });
-  t.equal(whole.kind === "file" && (await readFile(whole.path, "utf8")), "abcdefghi");
+  t.equal(whole.kind === "file" && (await readFile(whole.path, "utf8")), "abcdefgh\0");
   await pool.drop("one");
   t.same(await kept(folder), []);
 });

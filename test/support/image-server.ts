@@ -17,6 +17,8 @@ export async function serveImage(t: Test) {
     ranges: true,
     tags: true,
     stalls: false,
+    /** How the end of a response is marked. */
+    framing: "length" as "length" | "chunked" | "close",
     asked: [] as (string | undefined)[],
     sent: () => {},
   };
@@ -37,7 +39,9 @@ export async function serveImage(t: Test) {
     if (request.url !== "/image") return void response.writeHead(404).end();
     const { status, body, headers } = answer(request);
     const cut = site.cuts.shift();
-    response.writeHead(status, { ...headers, "content-length": String(body.length) });
+    if (site.framing === "close")
+      return void request.socket.end(Buffer.concat([Buffer.from("HTTP/1.0 200 OK\r\n\r\n"), site.body.subarray(0, cut)]));
+    response.writeHead(status, site.framing === "length" ? { ...headers, "content-length": String(body.length) } : headers);
     if (cut === undefined) return void response.end(body);
     response.write(body.subarray(0, cut), () => {
       site.sent();

@@ -7,6 +7,7 @@ import { vmOfVolume } from "../../model/doctor.ts";
 import { isAnswering, type PoolStatus } from "../../model/node.ts";
 import { poolsOf } from "../../model/placement/placement.ts";
 import { type Pool, placeOf } from "../../model/storage/pool.ts";
+import { listRawFiles } from "../../model/storage/raw-files.ts";
 import { isWritten } from "../../model/storage/written.ts";
 import type { Vm } from "../../model/vm.ts";
 import type { HostFolders } from "../../storage/folders.ts";
@@ -143,6 +144,7 @@ export class OpenPools {
       mayInitialise: marking !== "never",
       takeOver: marking === "take-over",
       folders: this.#folders,
+      rawFiles: () => listRawFiles(this.#store.view(), pool, this.#nodeId),
       nodeName: (id) => named(this.#store.view().nodes.get(id)),
       poolName: (id) => named(this.#store.view().pools.get(id)),
     });

@@ -7,8 +7,11 @@ import { KnownPools } from "../../../src/agent/jobs/known-pools.ts";
 import { OpenPools } from "../../../src/agent/jobs/pools.ts";
 import { diagnose } from "../../../src/model/doctor.ts";
 import type { PoolStatus } from "../../../src/model/node.ts";
+import { withWritten } from "../../../src/model/storage/written.ts";
 import { PROGRAM_LEVEL } from "../../../src/state/levels.ts";
+import { diskIn } from "../../state/log.ts";
 import { nodeInfo, testCluster } from "../../support/api.ts";
+import { testVm } from "../../support/world.ts";
 
 /** `allowed`: folders of the host in which pools may be. */
 const effects = async (folder: string, allowed = [dirname(folder)]) => ({
@@ -68,6 +71,28 @@ t.test("a shared pool with an image is not marked again, also if only one node h
   store.state.write({ table: "volumes", key: "i", row: { ...image, vmId: null, state: "ready", source: "", createdAtMs: 0, revision: 1 } });
   const pools = new OpenPools(nodeIds[0] ?? "", store, await effects(join(root, "data")));
   t.match(await pools.statuses(), [{ available: false, problem: /no marker/ }]);
+});
+
+t.test("the format of a disk that is used in place comes from the VM's record", async (t) => {
+  const { store, nodeIds } = await testCluster(1);
+  const root = t.testdir({ share: { "one.img": Buffer.alloc(1_024), "two.img": Buffer.alloc(1_024) } });
+  const path = join(root, "share");
+  await store.propose({ type: "pool.create", pool: { id: "p", name: "shared", kind: "dir", path, shared: true } }, { actor: "test" });
+  const pool = (await new OpenPools(nodeIds[0] ?? "", store, await effects(join(root, "data"))).current()).get("shared")!;
+  const vm = testVm("one", { disks: [{ ...diskIn("shared"), source: "shared/one.img", clone: false, format: "raw", sizeBytes: null }] });
+  store.state.write({ table: "vms", key: vm.id, row: vm });
+  // A qcow2 header whose backing file is two.img: the name is at offset 72 and has 7 bytes.
+  const header = Buffer.alloc(1_024);
+  header.write("QFI\xfb\0\0\0\x02", "latin1");
+  header.writeBigUInt64BE(72n, 8);
+  header.writeUInt32BE(7, 16);
+  header.write("two.img", 72);
+  await writeFile(join(path, "one.img"), header);
+  const attach = (name: string) => pool.attach(name, { format: "raw", exclusive: true });
+  await t.resolves(attach("two.img"), "the neighbour starts");
+  await t.rejects(attach("one.img"), { message: /is qcow2, not raw/ }, "before the first start, the definition is what is wrong");
+  store.state.write({ table: "vms", key: vm.id, row: withWritten(vm, 1) });
+  await t.resolves(attach("one.img"), "afterwards the guest may have written the header");
 });
 
 t.test("a local pool's empty folder is marked once, and by an operator's word", async (t) => {

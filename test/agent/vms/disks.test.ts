@@ -334,7 +334,8 @@ await t.test("a volume is not opened while its newest data are in a snapshot tha
     const error = await errorOf(prepare(vm(2, [disk()]), b));
     t.ok(error instanceof DiskLost, "no other node and no other try would do better");
     t.match(error.message, `the newest data are not in ${raw}, but in ${snapshot}`);
-    t.match(error.hint, `qemu-img commit ${snapshot} && rm ${snapshot}`);
+    t.match(error.hint, `qemu-img convert -f qcow2 -O raw ${snapshot} NEW_FILE`);
+    t.notMatch(error.hint, /commit|\brm\b/, "the header may be forged, so the advice destroys nothing");
   }
   await utimes(snapshot, 999, 999);
   await prepare(vm(3, [disk()]), b);
