@@ -1,4 +1,5 @@
 /** The information about this node, collected from host, driver, pools, keeper and probes (CLU-6, CLU-7). */
+import { networkInterfaces } from "node:os";
 import type { LoadMeter } from "../agent/node/load.ts";
 import type { KeeperStatus } from "../agent/keeper/protocol.ts";
 import { type NodeProbe, probeNode } from "../agent/node/probe.ts";
@@ -10,6 +11,7 @@ import type { Capabilities, Driver } from "../hypervisor/driver.ts";
 import { installedFirmwares } from "../hypervisor/firmware.ts";
 import { hasTpms } from "../hypervisor/tpm.ts";
 import { longestElectionMs } from "../model/elections.ts";
+import { MAX_NODE_ADDRESSES } from "../model/network/infrastructure.ts";
 import { LOST_ADDRESS } from "../model/node.ts";
 import type { ForeignVm, NodeConnection, NodeInfo, NotReady } from "../model/node.ts";
 import { isOurs } from "../network/names.ts";
@@ -95,6 +97,7 @@ export async function nodeInfo(informants: Informants): Promise<NodeInfo> {
     ...(foreign.length === 0 ? {} : { foreign }),
     networks: [...networks.statuses()],
     ...(networks.wireguardKey === undefined ? {} : { wireguardKey: networks.wireguardKey }),
+    addresses: listHostAddresses(),
     pools: await pools.statuses(),
     ...(firmwares.length === 0 ? {} : { firmwares }),
     ...(driver.kind === "libvirt" && hasTpms() ? { tpm: true as const } : {}),
@@ -116,6 +119,12 @@ export async function nodeInfo(informants: Informants): Promise<NodeInfo> {
     ...(wrong.length === 0 ? {} : { problems: wrong }),
     ...(resetFor.length === 0 ? {} : { resetFor: [...resetFor] }),
   };
+}
+
+function listHostAddresses(): string[] {
+  const all = Object.entries(networkInterfaces()).flatMap(([name, addresses = []]) => (isOurs(name) ? [] : addresses));
+  const ips = all.filter(({ family, address }) => family === "IPv4" && !address.startsWith("127.")).map(({ address }) => address);
+  return [...new Set(ips)].toSorted().slice(0, MAX_NODE_ADDRESSES);
 }
 
 /** More than these are not told: the whole list is sent with each report. */

@@ -249,6 +249,8 @@ export interface NodeInfo {
   networks?: NetworkStatus[];
   /** Its public key, new after each boot; absent: the node has no WireGuard. */
   wireguardKey?: string;
+  /** The host's IPv4 addresses outside virtual networks, sorted. Guests may not connect to them. Absent: not reported. */
+  addresses?: string[];
 }
 
 /** A VM of the node's hypervisor that belongs to no roost. */
@@ -376,5 +378,6 @@ export const nodeInfoSchema = like<NodeInfo>({
   bridges: list(text),
   foreign: optional(list(like<ForeignVm>({ id: text, name: text, isRunning: flag, memoryMib: whole, cpus: whole }))),
   wireguardKey: optional(text),
+  addresses: optional(list(text)),
   networks: optional(list(like<NetworkStatus>({ networkId: text, mode: oneOf("bridged", "outgoing"), problem: text }))),
 });

@@ -3,6 +3,7 @@ import { either, number, record, type Schema, text } from "../base/schema.ts";
 import { formatSetting, parseDuration, parseMib } from "../base/units.ts";
 import { checkRank, printFault } from "./expression/check.ts";
 import { keyFaults } from "./guest-context.ts";
+import { parseAllowed, splitRules } from "./network/firewall.ts";
 
 /** Cluster-wide settings, held in the replicated state and changed live by `roost settings set KEY VALUE`. */
 export interface Settings {
@@ -40,6 +41,10 @@ export interface Settings {
   "state.backupMs": number;
   "usage.everyMs": number;
   "network.encryption": "none" | "wireguard";
+  /** Firewall rules, separated by spaces. */
+  "network.allowToNodes": string;
+  "network.allowToPoolServers": string;
+  "network.allowToPowerDevices": string;
   "node.certificateMs": number;
   "vm.bootTimeoutMs": number;
   "vm.shutdownTimeoutMs": number;
@@ -92,7 +97,7 @@ interface ChoiceRule {
 }
 
 interface TextRule {
-  kind: "rank" | "keys";
+  kind: "rank" | "keys" | "rules";
   initial: string;
   about: string;
 }
@@ -300,6 +305,24 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
     choices: ["none", "wireguard"],
     level: 4,
     about: "wireguard: the packets of VMs are encrypted between the nodes, except on LANs. All nodes need wireguard-tools, and UDP 7713.",
+  },
+  "network.allowToNodes": {
+    kind: "rules",
+    initial: "",
+    level: 5,
+    about: "Connections that VMs may open to the nodes, besides DHCP and DNS, as firewall rules such as tcp/7712@app=monitoring. Empty: none.",
+  },
+  "network.allowToPoolServers": {
+    kind: "rules",
+    initial: "",
+    level: 5,
+    about: "Connections that VMs may open to the servers of storage pools, as firewall rules such as tcp/445. Empty: none.",
+  },
+  "network.allowToPowerDevices": {
+    kind: "rules",
+    initial: "",
+    level: 5,
+    about: "Connections that VMs may open to power devices (BMCs), as firewall rules such as tcp/443@10.200.0.5. Empty: none.",
   },
   "node.certificateMs": {
     kind: "number",
@@ -511,6 +534,7 @@ function initialOf(keys: readonly SettingKey[], level = Infinity): Partial<Setti
 }
 
 const KEYS_CHARACTERS = 16 * 1024;
+const MAX_RULES = 64;
 
 /** Parses a setting's value. If it is not allowed, returns what was expected. */
 export function parseSetting(
@@ -526,6 +550,11 @@ export function parseSetting(
   if (rule.kind === "rank") {
     const checked = checkRank(text);
     return checked.ok ? { ok: true, key: known, value: text } : { ok: false, expected: `a rank: ${printFault(text, checked.fault)}` };
+  }
+  if (rule.kind === "rules") {
+    const rules = splitRules(text);
+    const isValid = rules.length <= MAX_RULES && rules.every((one) => parseAllowed(one) !== null);
+    return isValid ? { ok: true, key: known, value: rules.join(" ") } : { ok: false, expected: expectedOf(known) };
   }
   if (rule.kind !== "number") {
     const keys = keyLines(text);
@@ -543,6 +572,7 @@ export function expectedOf(key: SettingKey): string {
   const rule = SETTING_RULES[key];
   if (rule.kind === "choice") return `one of ${rule.choices.join(", ")}`;
   if (rule.kind === "rank") return "an expression over a node's values";
+  if (rule.kind === "rules") return `up to ${MAX_RULES} firewall rules, such as "tcp/22 tcp/7712@app=monitoring", or "" for none`;
   if (rule.kind !== "number") return `public keys, one in each line and 16KiB at most, such as "$(cat ~/.ssh/id_ed25519.pub)"`;
   if (rule.among !== undefined) return `one of ${rule.among.join(", ")}`;
   const range = `from ${formatSetting(key, String(rule.min))} to ${formatSetting(key, String(rule.max))}`;

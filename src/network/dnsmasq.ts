@@ -37,12 +37,13 @@ export function serverFiles(network: LocalNetwork, folder: string): ServerFiles 
     "leasefile-ro",
     // An option without a value is not sent.
     `dhcp-option=option:router${gateway === null ? "" : `,${gateway}`}`,
+    "dhcp-option=tag:secondary,option:router",
     `dhcp-option=option:mtu,${mtu}`,
     ...(network.lan === undefined ? routedOptions(network, folder) : lanOptions(network)),
   ];
   return {
     options: lines(options),
-    leases: lines(hosts.map(({ mac, ip, name }) => `${mac},${ip},${name},infinite`)),
+    leases: lines(hosts.map(({ mac, ip, name, isSecondary }) => `${mac},${isSecondary === true ? "set:secondary," : ""}${ip},${name},infinite`)),
     names: lines(hosts.map(({ ip, name }) => `${ip} ${name}`)),
   };
 }

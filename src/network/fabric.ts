@@ -3,6 +3,7 @@
  * changes the difference. So a call may be repeated at any time, and one without networks leaves nothing behind.
  */
 import type { Forward } from "../model/network/forward.ts";
+import type { InfrastructureGroup } from "../model/network/infrastructure.ts";
 import type { Lan } from "../model/network/network.ts";
 
 /** One network as this node shall have it. Addresses are IPv4 texts. */
@@ -26,7 +27,24 @@ export interface LocalNetwork {
   /** This node's own address, by which it reaches VMs on other nodes; null: none was left, or it is a LAN. */
   own: string | null;
   /** All VMs of the network, wherever they run: what DHCP and DNS answer. Sorted by address. */
-  hosts: readonly { name: string; ip: string; mac: string }[];
+  hosts: readonly LocalHost[];
+}
+
+interface LocalHost {
+  name: string;
+  ip: string;
+  mac: string;
+  /** Another NIC of the VM has the default route, so DHCP offers no gateway on this one. */
+  isSecondary?: true;
+}
+
+/** Machines that guests may ping but not connect to. */
+export interface RestrictedHosts {
+  group: InfrastructureGroup;
+  /** IPv4 addresses. Host names are resolved before a fabric gets them. */
+  addresses: readonly string[];
+  /** The operator's exceptions. */
+  allow: readonly Passage[];
 }
 
 export interface LocalForward extends Forward {
@@ -62,6 +80,8 @@ export interface NodeNetworks {
   nics: readonly GuestNic[];
   /** By which the nodes reach each other: this node's address, and those of the others. */
   underlay: { own: string; others: readonly string[] };
+  /** An address in several groups counts as a node first, then as a pool server. This node's own addresses are restricted even if this is absent. */
+  restricted?: readonly RestrictedHosts[];
   /** Absent: VXLAN goes between the nodes as it is. */
   tunnel?: Tunnel;
 }

@@ -12,6 +12,7 @@ import { someOf } from "../base/some-of.ts";
 import { overlap, parseBlock } from "../model/network/address.ts";
 import { portText } from "../model/network/forward.ts";
 import type { Fabric, LocalNetwork, NodeNetworks } from "./fabric.ts";
+import { FlushGuard } from "./guard.ts";
 import { closedFirewalls } from "./host-firewalls.ts";
 import { letThroughScript, takeBackScript } from "./host-settings.ts";
 import { type FdbEntry, lanSteps, type Link, type Steps, stepsTo, whyTooLarge } from "./links.ts";
@@ -37,6 +38,10 @@ const LIMIT_MS = 10_000;
 /** A host with a thousand VMs has as many interfaces, and `ip` prints 2 KiB about each. */
 const OUTPUT_BYTES = 64 * 2 ** 20;
 
+const UNGUARDED =
+  "VMs would be unfiltered after `nft flush ruleset` while the agent is stopped, because the guard table could not be created; " +
+  "it needs Linux 5.12 and nftables 0.9.9 or later";
+
 interface Made {
   /** Ids of the networks whose bridges are there. */
   ids: ReadonlySet<string>;
@@ -49,6 +54,7 @@ export class LinuxFabric implements Fabric {
   readonly warnings = new Map<string, string>();
   readonly #enter: readonly string[];
   readonly #servers: Servers;
+  readonly #guard: FlushGuard;
   readonly #wireguard: Wireguard;
   readonly #notePath: string;
   readonly #log: Logger;
@@ -69,6 +75,8 @@ export class LinuxFabric implements Fabric {
     this.#clock = clock;
     this.#notePath = join(folder, "forwarding-was-off");
     this.#servers = new Servers(join(folder, "servers"), { clock, log, enter });
+    const listTables = (): Promise<string> => this.#run(["nft", "list", "tables"]);
+    this.#guard = new FlushGuard(join(folder, "servers"), { clock, log, enter, listTables });
     this.#wireguard = new Wireguard(join(folder, "wireguard"), (command, input) => this.#run(command, input));
   }
 
@@ -137,6 +145,8 @@ export class LinuxFabric implements Fabric {
       await this.#closeUnruled(possible, areThere);
       throw thrown;
     });
+    if (possible.networks.length === 0) await this.#guard.stop();
+    else if (!(await this.#guard.ensure())) for (const { id } of possible.networks) this.warnings.set(id, UNGUARDED);
     await this.#setLinks(possible, links);
     await this.#setHost(possible);
     await this.#setTunnel(possible, links, problems);

@@ -4,7 +4,7 @@
  */
 import { VXLAN_PORT } from "../model/network/forward.ts";
 import { macOf } from "../model/network/network.ts";
-import type { GuestNic, LocalForward, LocalNetwork, NodeNetworks, Passage } from "./fabric.ts";
+import type { GuestNic, LocalForward, LocalNetwork, NodeNetworks, Passage, RestrictedHosts } from "./fabric.ts";
 import { bridgeIpOf, interfacesOf, TUNNEL, vxlanIdOf } from "./names.ts";
 
 /** Linux asks from here on by default, others from 49152 (RFC 6335). */
@@ -19,6 +19,27 @@ const TCP_IP_BYTES = 40;
  * can send by the node's. The number is "roos" in ASCII.
  */
 const OWN_MARK = "0x726f6f73";
+
+/** Marks a guest's frame for the guard table, which runs next and clears the mark again. "root" in ASCII. */
+const FILTERED_MARK = "0x726f6f74";
+
+export const GUARD_TABLE = "bridge roost_guard";
+
+/** One line, for `nft --interactive`. See guard.ts. */
+export const GUARD_RULES = [
+  `add table ${GUARD_TABLE} { flags owner; }`,
+  ...[
+    ["prerouting", "iifname"],
+    ["postrouting", "oifname"],
+  ].flatMap(([hook, port]) => [
+    `add chain ${GUARD_TABLE} ${hook} { type filter hook ${hook} priority -298; }`,
+    `add rule ${GUARD_TABLE} ${hook} ${port} "rg*" meta mark != ${FILTERED_MARK} drop`,
+    `add rule ${GUARD_TABLE} ${hook} ${port} "rg*" meta mark set 0`,
+  ]),
+].join("; ");
+
+/** Each firewalled NIC has its own set of UDP flows, so that one guest cannot fill another's. */
+const UDP_FLOWS = "type inet_service . ipv4_addr . inet_service; size 4096; flags dynamic, timeout; timeout 3m;";
 
 /** Each family of nftables has tables of its own. */
 export const TABLES = ["bridge roost", "ip roost"] as const;
@@ -59,6 +80,14 @@ ${set(
     iifname "rg*" jump from_guest
     iifname @vxlans jump from_nodes
     iifname @uplinks jump lan_border
+  }
+  chain mark_from_guest {
+    type filter hook prerouting priority -299; policy accept;
+    iifname "rg*" meta mark set ${FILTERED_MARK}${closed.map(trackUdpRule).join("")}
+  }
+  chain mark_to_guest {
+    type filter hook postrouting priority -299; policy accept;
+    oifname "rg*" meta mark set ${FILTERED_MARK}
   }
   # A VM sends by its own addresses only.
   chain from_guest {
@@ -136,7 +165,18 @@ function tunnelChains(ids: string): string {
 /** What may come to a VM behind a firewall. */
 function guestChain({ port, allow }: GuestNic): string {
   const rules = (allow ?? []).filter(({ from }) => from === null || from.length > 0).map((passage) => `    ${matchOf(passage)}accept\n`);
-  return `  chain to_${port} {\n    jump answers\n${rules.join("")}    drop\n  }\n`;
+  return `  set udp_${port} { ${UDP_FLOWS} }
+  chain to_${port} {
+    jump answers
+    udp dport . ip saddr . udp sport @udp_${port} accept
+${rules.join("")}    drop
+  }
+`;
+}
+
+/** Remembers UDP sent from a low port, as NTP and IKE do, so that the reply passes the firewall. */
+function trackUdpRule({ port }: GuestNic): string {
+  return `\n    iifname ${quoted(port)} udp sport < ${FIRST_ASKING_PORT} update @udp_${port} { udp sport . ip daddr . udp dport }`;
 }
 
 function matchOf({ protocol, ports, from }: Passage): string {
@@ -147,7 +187,7 @@ function matchOf({ protocol, ports, from }: Passage): string {
 }
 
 /** What the node itself sends, gets and routes. */
-function ipTable({ networks, nics, underlay, tunnel }: NodeNetworks): string {
+function ipTable({ networks, nics, underlay, tunnel, restricted = [] }: NodeNetworks): string {
   const closed = nics.filter(({ allow }) => allow !== null).map(({ ip }) => ip);
   const ids = networks.map((network) => String(vxlanIdOf(network))).join(", ");
   const subnets = networks.filter(({ lan }) => lan === undefined).map(({ subnet }) => subnet);
@@ -164,7 +204,12 @@ ${set("bridge_macs", "ether_addr", bridgeMacs)}
 ${set("uplinks", "ifname", uplinks)}
 ${set("nodes", "ipv4_addr", underlay.others)}
 ${set("closed", "ipv4_addr", closed)}
-  chain output {
+${set(
+  "resolvers",
+  "ifname . ipv4_addr",
+  networks.map((network) => `${quoted(interfacesOf(network).bridge)} . ${bridgeIpOf(network)}`),
+)}
+${restrictionChains(restricted)}  chain output {
     type filter hook output priority 300; policy accept;
     ip daddr @closed meta mark set ${OWN_MARK}
   }
@@ -183,12 +228,48 @@ ${set("closed", "ipv4_addr", closed)}
     type filter hook input priority -10; policy accept;
     # The id of a VXLAN is 24 bits, 32 after the end of the UDP header.
     udp dport ${VXLAN_PORT} @th,96,24 { ${ids} } ip saddr != @nodes drop
+    iifname @bridges jump guest_to_host
+    iifname @owns jump guest_to_host
   }
 ${tunnel === undefined ? "" : tunnelChains(ids)}  chain postrouting {
     type nat hook postrouting priority 100; policy accept;
+    # NFS and others take a source port below 1024 as proof that the host's root is calling.
+    ip saddr @subnets ip daddr != @subnets meta l4proto { tcp, udp, sctp } masquerade to :1024-65535
     ip saddr @subnets ip daddr != @subnets masquerade
   }
 ${forwards.length === 0 ? "" : forwardChains(forwards)}}
+`;
+}
+
+/** Keeps guests from connecting to this host, at any of its addresses, and to the restricted hosts. */
+function restrictionChains(restricted: readonly RestrictedHosts[]): string {
+  const groups = (["nodes", "poolServers", "powerDevices"] as const).map((group) => ({
+    addresses: [],
+    allow: [],
+    ...restricted.find((hosts) => hosts.group === group),
+    group,
+  }));
+  const chains = groups.map(({ group, addresses, allow }) => {
+    const exceptions = allow.filter(({ from }) => from === null || from.length > 0).map((rule) => `    ${matchOf(rule)}accept\n`);
+    return `${set(`restricted_${group}`, "ipv4_addr", addresses)}
+  chain guest_to_${group} {
+    ct direction reply accept
+    ct state related accept
+    icmp type echo-request accept
+${exceptions.join("")}    meta l4proto tcp reject with tcp reset
+    reject with icmp type admin-prohibited
+  }
+`;
+  });
+  return `${chains.join("")}  chain guest_to_host {
+    ip daddr 255.255.255.255 udp dport 67 accept
+    iifname . ip daddr @resolvers udp dport { 53, 67 } accept
+    iifname . ip daddr @resolvers tcp dport 53 accept
+    goto guest_to_nodes
+  }
+  chain forward {
+    type filter hook forward priority -10; policy accept;
+${groups.map(({ group }) => `    ip saddr @subnets ip daddr != @subnets ip daddr @restricted_${group} goto guest_to_${group}\n`).join("")}  }
 `;
 }
 
@@ -201,6 +282,8 @@ function forwardChains(forwards: readonly LocalForward[]): string {
     (hook) => `  chain forwards_${hook} {
     type nat hook ${hook} priority -100; policy accept;
     ip daddr != 127.0.0.0/8 ip daddr != @subnets fib daddr type local jump forwards
+    # A guest may not connect to other nodes, so its own node handles their port forwards.
+    ip saddr @subnets ip daddr != @subnets ip daddr @restricted_nodes jump forwards
   }
 `,
   );

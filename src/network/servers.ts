@@ -6,6 +6,7 @@ import type { Logger } from "../base/log.ts";
 import { endLeftover, WatchedProgram } from "../base/process/watched.ts";
 import { type ServerFiles, serverFiles } from "./dnsmasq.ts";
 import type { LocalNetwork } from "./fabric.ts";
+import { GUARD_DIRECTORY } from "./guard.ts";
 import { interfacesOf } from "./names.ts";
 
 export interface ServerEffects {
@@ -37,7 +38,7 @@ export class Servers {
   /** Each of these networks has its server, and no other has one. */
   async serve(networks: readonly LocalNetwork[]): Promise<void> {
     const wanted = new Set(networks.map((network) => interfacesOf(network).bridge));
-    for (const bridge of await this.#known()) if (!wanted.has(bridge)) await this.#end(bridge);
+    for (const bridge of await this.#known()) if (!wanted.has(bridge) && bridge !== GUARD_DIRECTORY) await this.#end(bridge);
     for (const network of networks) await this.#serveOne(network);
   }
 

@@ -78,6 +78,7 @@ t.test("networks, and the addresses of VMs in them", async (t) => {
       "network forward add back 2222:db:22",
       "network forward add back 2223:web:22",
       "network forward add back 22:db:70000",
+      "network forward add back 7712:db:22",
       "network forward add back db:22",
       "network forward list",
       "network forward list back -o json",

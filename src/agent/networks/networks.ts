@@ -2,20 +2,23 @@
 import type { Clock } from "../../base/clock.ts";
 import { asRoostError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
+import { someOf } from "../../base/some-of.ts";
+import { within } from "../../base/time-limit.ts";
 import type { Change, Store } from "../../cluster/store.ts";
+import { parseIp } from "../../model/network/address.ts";
 import { bridgeOf } from "../../model/network/bridge.ts";
 
 import type { NetworkStatus } from "../../model/node.ts";
 import type { Fabric, NodeNetworks } from "../../network/fabric.ts";
 import type { Event } from "../../state/outcome.ts";
-import { wantedNetworks } from "./reconcile.ts";
+import { describeIgnoredForwards, wantedNetworks } from "./reconcile.ts";
 
 export interface NetworksDeps {
   nodeId: string;
   store: Store;
   fabric: Fabric;
-  /** The IPv4 address of a host that is called by its name. */
-  resolve: (host: string) => Promise<string>;
+  /** Returns all IPv4 addresses of a host name, the preferred one first. */
+  resolve: (host: string) => Promise<string[]>;
   clock: Clock;
   log: Logger;
 }
@@ -24,6 +27,7 @@ export interface NetworksDeps {
 const LOOK_MS = 30_000;
 /** So long after something went wrong; twice as long each time that it is still wrong. */
 const AGAIN_MS = 2_000;
+const FIRST_LOOKUP_MS = 1_000;
 
 /** Events after which the node's networks may have to be others. */
 const ABOUT: ReadonlySet<Event["kind"]> = new Set<Event["kind"]>([
@@ -32,6 +36,9 @@ const ABOUT: ReadonlySet<Event["kind"]> = new Set<Event["kind"]>([
   "network.deleted",
   "network.forward",
   "firewall.changed",
+  "fencing.changed",
+  "pool.created",
+  "pool.deleted",
   "vm.created",
   "vm.changed",
   "vm.deleted",
@@ -51,12 +58,15 @@ export class Networks {
    */
   readonly #usable = new Set<string>();
   /** Addresses of hosts by name, as they were known last. */
-  readonly #addresses = new Map<string, string>();
+  readonly #addresses = new Map<string, string[]>();
+  /** When each restricted host name was last looked up, in monotonic ms. */
+  readonly #lookedUpMs = new Map<string, number>();
+  readonly #unresolved = new Set<string>();
   /** What was applied last, without fault; null: nothing, or it had one. */
   #applied: string | null = null;
   #running: Promise<void> | null = null;
-  /** WireGuard keys by node id, as the state had them last. */
-  readonly #keys = new Map<string, string>();
+  /** What each node last reported that affects this node's networks, by node id. */
+  readonly #reports = new Map<string, string>();
   #ownKey: string | undefined;
   #againMs = AGAIN_MS;
   #again = false;
@@ -79,7 +89,7 @@ export class Networks {
   /** Resolves when the networks that the local state knows are there. From then on they follow the state. */
   async start(): Promise<void> {
     this.#stop = this.#deps.store.subscribe((change) => {
-      if (this.#hasNewKeys(change) || change.events.some(({ kind }) => ABOUT.has(kind))) void this.#follow();
+      if (this.#hasNewReports(change) || change.events.some(({ kind }) => ABOUT.has(kind))) void this.#follow();
     });
     void this.#deps.fabric.watch?.(() => this.#look(), this.#ending.signal);
     await this.#follow();
@@ -124,13 +134,15 @@ export class Networks {
     );
   }
 
-  /** A node has another key after each boot, and no event tells of it. */
-  #hasNewKeys({ changedIds, view }: Change): boolean {
+  /** No event announces a node's new WireGuard key, addresses or mounts. */
+  #hasNewReports({ changedIds, view }: Change): boolean {
     let isNew = false;
     for (const id of changedIds) {
-      const key = view.nodes.get(id)?.info?.wireguardKey;
-      if (key === undefined || key === this.#keys.get(id)) continue;
-      this.#keys.set(id, key);
+      const info = view.nodes.get(id)?.info;
+      if (info === undefined || info === null) continue;
+      const report = JSON.stringify([info.wireguardKey, info.addresses, info.pools.map(({ mount }) => mount)]);
+      if (report === this.#reports.get(id)) continue;
+      this.#reports.set(id, report);
       isNew = true;
     }
     return isNew;
@@ -154,8 +166,15 @@ export class Networks {
 
   async #pass(): Promise<void> {
     const { store, nodeId, fabric, log } = this.#deps;
-    const { wanted, unknown } = await this.#resolved(wantedNetworks(store.view(), nodeId));
-    const text = JSON.stringify(wanted);
+    const named = wantedNetworks(store.view(), nodeId);
+    const { wanted, unknown } = await this.#resolved(named);
+    const names = (named.restricted ?? []).flatMap(({ addresses }) => addresses.filter((host) => this.#unresolved.has(host)));
+    const unresolved =
+      names.length === 0 || fabric.mode !== "bridged"
+        ? ""
+        : `VMs are not blocked from ${someOf(names)}: the name has no IPv4 address on this node; add it to DNS or /etc/hosts`;
+    const ignored = describeIgnoredForwards(store.view());
+    const text = JSON.stringify([wanted, [...ignored], unresolved]);
     const looksAnew = this.#looksAnew || this.#applied === null;
     if (text === this.#applied && !looksAnew) return;
     this.#looksAnew = false;
@@ -166,7 +185,7 @@ export class Networks {
         problems.get(id) ??
         (own === null && lan === undefined && fabric.mode === "bridged" ? "the subnet has no address left for this node" : "");
       if (problem === "") this.#usable.add(id);
-      return { networkId: id, mode: fabric.mode, problem: problem === "" ? (fabric.warnings?.get(id) ?? unknown) : problem };
+      return { networkId: id, mode: fabric.mode, problem: problem === "" ? (fabric.warnings?.get(id) ?? ignored.get(id) ?? (unknown || unresolved)) : problem };
     });
     if (statuses.length > 0) this.#lookAgain(this.#applied === null ? this.#againMs : LOOK_MS);
     this.#againMs = this.#applied === null ? Math.min(2 * this.#againMs, LOOK_MS) : AGAIN_MS;
@@ -184,24 +203,50 @@ export class Networks {
     const unknown: string[] = [];
     const ipOf = async (host: string): Promise<string[]> => {
       try {
-        const ip = await this.#deps.resolve(host);
-        this.#addresses.set(host, ip);
+        this.#addresses.set(host, await this.#deps.resolve(host));
       } catch (thrown) {
         if (!this.#addresses.has(host)) unknown.push(`${host}: ${asRoostError(thrown).message}`);
       }
-      const known = this.#addresses.get(host);
-      return known === undefined ? [] : [known];
+      return this.#addresses.get(host)?.slice(0, 1) ?? [];
     };
     const [own = ""] = await ipOf(wanted.underlay.own);
     const others = (await Promise.all(wanted.underlay.others.map(ipOf))).flat();
     const why =
       unknown.length === 0 ? "" : `VMs on other nodes may not be reached, for their addresses are not known (${unknown.join("; ")})`;
     const peers = (wanted.tunnel?.peers ?? []).flatMap((peer) => {
-      const host = this.#addresses.get(peer.host);
+      const host = this.#addresses.get(peer.host)?.[0];
       return host === undefined ? [] : [{ ...peer, host }];
     });
     const tunnel = wanted.tunnel === undefined ? {} : { tunnel: { ...wanted.tunnel, peers } };
-    return { wanted: { ...wanted, ...tunnel, underlay: { own, others } }, unknown: why };
+    const restricted = await Promise.all(
+      (wanted.restricted ?? []).map(async (group) => {
+        const addresses = await Promise.all(group.addresses.map((host) => this.#resolveCached(host)));
+        return { ...group, addresses: [...new Set(addresses.flat())].toSorted() };
+      }),
+    );
+    return { wanted: { ...wanted, ...tunnel, restricted, underlay: { own, others } }, unknown: why };
+  }
+
+  /** Returns the last known addresses and refreshes them in the background, because a slow DNS server must not delay a VM's rules. */
+  async #resolveCached(host: string): Promise<string[]> {
+    if (parseIp(host) !== null) return [host];
+    const { clock, resolve } = this.#deps;
+    const known = this.#addresses.get(host) ?? [];
+    if (clock.monotonicMs() - (this.#lookedUpMs.get(host) ?? -Infinity) < LOOK_MS) return known;
+    const isFirstLookup = !this.#lookedUpMs.has(host);
+    this.#lookedUpMs.set(host, Infinity);
+    const refresh = async (): Promise<void> => {
+      const found = await resolve(host).catch(() => known);
+      this.#lookedUpMs.set(host, clock.monotonicMs());
+      if (found.length > 0) this.#addresses.set(host, found);
+      if (found.length === 0) this.#unresolved.add(host);
+      else this.#unresolved.delete(host);
+      void this.#follow();
+    };
+    const refreshed = refresh();
+    // Otherwise a restarted agent would briefly replace its predecessor's rules with ones that lack this host.
+    if (isFirstLookup) await within(refreshed, FIRST_LOOKUP_MS, `resolving ${host}`, clock).catch(() => {});
+    return this.#addresses.get(host) ?? [];
   }
 
   #lookAgain(afterMs: number): void {

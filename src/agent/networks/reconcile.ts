@@ -1,15 +1,16 @@
 /** What networks this node shall have, as the cluster's state says (NET-10). Pure. */
 import { parseIp } from "../../model/network/address.ts";
-import { type Allowed, allowedTo } from "../../model/network/firewall.ts";
-import type { Forward } from "../../model/network/forward.ts";
+import { type Allowed, allowedTo, parseAllowed, splitRules } from "../../model/network/firewall.ts";
+import { findPortConflict, type Forward, portText } from "../../model/network/forward.ts";
+import { ALLOW_SETTINGS, type InfrastructureGroup, listInfrastructureHosts } from "../../model/network/infrastructure.ts";
 import type { Lease } from "../../model/network/lease.ts";
-import { gatewayOf, nameServersOf, type Network, nodeAddresses, portOf, subnetText } from "../../model/network/network.ts";
+import { findDefaultRouteNic, gatewayOf, nameServersOf, type Network, nodeAddresses, portOf, subnetText } from "../../model/network/network.ts";
 import type { Node } from "../../model/node.ts";
 import { allSettings } from "../../model/settings.ts";
 import type { View } from "../../model/view.ts";
 import { vdcOf } from "../../model/vdc.ts";
 import { DEFAULT_VDC, definitionsOf, type Vm } from "../../model/vm.ts";
-import type { GuestNic, LocalForward, LocalNetwork, NodeNetworks, Passage, Tunnel } from "../../network/fabric.ts";
+import type { GuestNic, LocalForward, LocalNetwork, NodeNetworks, Passage, RestrictedHosts, Tunnel } from "../../network/fabric.ts";
 
 /** `underlay` are the addresses of the nodes, still as their operators wrote them: names too. */
 export function wantedNetworks(view: View, nodeId: string): NodeNetworks {
@@ -26,12 +27,37 @@ export function wantedNetworks(view: View, nodeId: string): NodeNetworks {
       localNetwork(view, network, nodeAddresses(network, hosts).get(nodeId) ?? null, leases.get(network.id) ?? []),
     ),
     nics: networks.length === 0 ? [] : nicsOn(view, nodeId, networks, hosts),
+    ...(networks.length === 0 ? {} : { restricted: listRestrictedHosts(view) }),
     ...(isEncrypted ? { tunnel: tunnelOf(me, hosts) } : {}),
     underlay: {
       own: hostOf(me?.peerAddress ?? ""),
       others: hosts.flatMap(({ id, peerAddress }) => (id === nodeId ? [] : [hostOf(peerAddress)])).toSorted(),
     },
   };
+}
+
+/** The addresses may still be host names. */
+function listRestrictedHosts(view: View): RestrictedHosts[] {
+  const settings = allSettings(view.cluster);
+  return (Object.entries(listInfrastructureHosts(view)) as [InfrastructureGroup, string[]][]).map(([group, addresses]) => {
+    const rules = splitRules(settings[ALLOW_SETTINGS[group]]).flatMap((rule) => parseAllowed(rule) ?? []);
+    // Tenants choose their own labels, so only labels in the default vdc count.
+    return { group, addresses, allow: rules.map((rule) => passageOf(view, rule, DEFAULT_VDC)) };
+  });
+}
+
+/** Returns a warning for each network with a port forward that is ignored because the nodes need its port, by network id. */
+export function describeIgnoredForwards(view: View): Map<string, string> {
+  const warnings = new Map<string, string>();
+  for (const { networkId, forwards = [] } of view.leases?.values() ?? []) {
+    for (const forward of forwards) {
+      const conflict = findPortConflict(forward, view.nodes.values());
+      if (conflict === null) continue;
+      const remove = `roost network forward remove ${view.networks?.get(networkId)?.name ?? networkId} ${portText(forward)}`;
+      warnings.set(networkId, `a port forward is ignored because ${conflict}; remove it with \`${remove}\``);
+    }
+  }
+  return warnings;
 }
 
 /** 32 bytes in base64. A key goes into a file of settings, so nothing else is believed. */
@@ -59,18 +85,28 @@ function localNetwork(view: View, network: Network, own: string | null, leases: 
     subnet: subnetText(network),
     gateway: gatewayOf(network),
     own,
-    hosts: sorted.map(({ ip, mac, vmId }) => ({ name: view.vms.get(vmId)?.definition.name ?? vmId, ip, mac })),
+    hosts: sorted.map(({ ip, mac, vmId }) => {
+      const vm = view.vms.get(vmId);
+      return { name: vm?.definition.name ?? vmId, ip, mac, ...(vm !== undefined && isSecondaryNic(view, vm, ip) ? { isSecondary: true } : {}) };
+    }),
     ...(lan === undefined ? {} : { lan }),
     ...(dns === undefined ? {} : { dns }),
     ...(forwards.length === 0 ? {} : { forwards }),
   };
 }
 
+function isSecondaryNic(view: View, vm: Vm, ip: string): boolean {
+  // A NIC that is being added is not in the current definition yet.
+  const nics = definitionsOf(vm).find((definition) => definition.nics.some((nic) => nic.ip === ip))?.nics ?? [];
+  return nics.length > 1 && findDefaultRouteNic(view, nics)?.ip !== ip;
+}
+
 function forwardsOf(view: View, { ip, vmId, forwards }: Lease): LocalForward[] {
   const vm = view.vms.get(vmId);
   if (forwards === undefined || vm === undefined) return [];
   const allow = passagesTo(view, vm);
-  return forwards.map((forward) => {
+  const usable = forwards.filter((forward) => findPortConflict(forward, view.nodes.values()) === null);
+  return usable.map((forward) => {
     const sources = allow?.filter((passage) => opens(passage, forward)).map(({ from }) => from) ?? [null];
     return { ...forward, ip, from: sources.includes(null) ? null : [...new Set(sources.flatMap((from) => from ?? []))] };
   });

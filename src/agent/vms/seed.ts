@@ -2,12 +2,12 @@
  * The seed: a small disk from which cloud-init learns the guest's name, accounts and addresses at its first boot (NET-4). Every node makes the same
  * bytes for the same VM. So a VM that migrates finds its seed on the new node.
  */
-import { mkdir, readdir, rm, writeFile } from "node:fs/promises";
+import { mkdir, readdir, rm, stat, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { isoImage } from "../../base/iso9660.ts";
 import { keyLines } from "../../base/key-lines.ts";
 import type { DiskAttachment } from "../../hypervisor/driver.ts";
-import { DOMAIN, gatewayOf, nameServersOf, networkNamed } from "../../model/network/network.ts";
+import { DOMAIN, findDefaultRouteNic, gatewayOf, nameServersOf, networkNamed } from "../../model/network/network.ts";
 import { allSettings } from "../../model/settings.ts";
 import type { View } from "../../model/view.ts";
 import type { ContextDefinition, NicDefinition, Vm } from "../../model/vm.ts";
@@ -26,7 +26,7 @@ export function seedFiles(view: View, nodeId: string, { id, definition }: Pick<V
     instanceId: context.reruns === undefined ? id : `${id}-${context.reruns}`,
     hostname: context.hostname ?? name,
     sshKeys: context.user === undefined ? sshKeys : [],
-    nics: nics.map((nic, i) => interfaceOf(view, nodeId, nic, i)),
+    nics: nics.map((nic, i) => interfaceOf(view, nodeId, nic, i, nic === findDefaultRouteNic(view, nics))),
     // The owner's own text stays as it is, and counts more than what roost adds.
     userData: context.userData ?? "#cloud-config\n{}\n",
     vendorData: `#cloud-config\n${JSON.stringify(cloudConfig({ ...context, sshKeys }))}\n`,
@@ -52,13 +52,15 @@ function cloudConfig({ user, sshKeys = [], password, files = {} }: ContextDefini
   const written = Object.entries(files).map(([path, content]) => ({ path, content }));
   return {
     manage_etc_hosts: true,
+    // By default cloud-init configures the network once per instance id. A new id would also replace the SSH host keys and rerun user-data.
+    updates: { network: { when: ["boot-new-instance", "boot"] } },
     ...(user === undefined ? ofDefault : { users: [account] }),
     ...(written.length === 0 ? {} : { write_files: written }),
   };
 }
 
 /** Version 1 of network-config, because cloud-init makes working files of it for every distribution, which it does not of version 2. */
-function interfaceOf(view: View, nodeId: string, { network: name, ip, mac }: NicDefinition, index: number): SeedNic {
+function interfaceOf(view: View, nodeId: string, { network: name, ip, mac }: NicDefinition, index: number, hasDefaultRoute: boolean): SeedNic {
   const network = name === undefined ? null : networkNamed(view, name);
   const status = view.nodes.get(nodeId)?.info?.networks?.find(({ networkId }) => networkId === network?.id);
   const isFixed = network !== null && ip !== undefined && status?.mode !== "outgoing";
@@ -70,15 +72,23 @@ function interfaceOf(view: View, nodeId: string, { network: name, ip, mac }: Nic
         dns_nameservers: nameServersOf(network),
         dns_search: network.lan === undefined ? [DOMAIN] : [],
         // One way out is enough.
-        ...(index === 0 && gateway !== null ? { gateway } : {}),
+        ...(hasDefaultRoute && gateway !== null ? { gateway } : {}),
       }
     : { type: "dhcp" };
   return { type: "physical", name: `eth${index}`, mac_address: mac, subnets: [subnet] };
 }
 
+function buildImage(view: View, nodeId: string, vm: Vm): Uint8Array {
+  const files = new Map([...seedFiles(view, nodeId, vm)].map(([name, text]) => [name, Buffer.from(text)]));
+  const { label, folder } = SEED_FORMATS[vm.definition.context?.format ?? "nocloud"];
+  return isoImage(label, files, vm.createdAtMs, folder);
+}
+
 /** The seeds of the VMs on this node, one file for each. */
 export class Seeds {
   readonly #folder: string;
+  /** The NICs that each seed was last refreshed for, as JSON, by VM id. */
+  readonly #nics = new Map<string, string>();
 
   /** @param folder the hypervisor opens the files as another user. Whoever can read a file there sees what its VM is told. */
   constructor(folder: string) {
@@ -88,11 +98,9 @@ export class Seeds {
   /** Makes the disk for the VM again; null if the VM gets no seed. */
   async make(view: View, nodeId: string, vm: Vm): Promise<DiskAttachment | null> {
     if (vm.definition.context === undefined) return null;
-    const files = new Map([...seedFiles(view, nodeId, vm)].map(([name, text]) => [name, Buffer.from(text)]));
     await mkdir(this.#folder, { recursive: true, mode: 0o711 });
     const path = join(this.#folder, `${vm.id}.iso`);
-    const { label, folder } = SEED_FORMATS[vm.definition.context.format ?? "nocloud"];
-    await writeFile(path, isoImage(label, files, vm.createdAtMs, folder), { mode: 0o600 });
+    await writeFile(path, buildImage(view, nodeId, vm), { mode: 0o600 });
     return {
       source: { kind: "file", path, format: "raw" },
       target: TARGET,
@@ -103,10 +111,23 @@ export class Seeds {
     };
   }
 
+  /** Updates a running VM's seed in place after its NICs changed, because a reboot inside the guest reads the file that QEMU already has open. */
+  async refresh(view: View, nodeId: string, vm: Vm): Promise<void> {
+    const nics = JSON.stringify(vm.definition.nics);
+    if (vm.definition.context === undefined || this.#nics.get(vm.id) === nics) return;
+    this.#nics.set(vm.id, nics);
+    const path = join(this.#folder, `${vm.id}.iso`);
+    const image = buildImage(view, nodeId, vm);
+    const file = await stat(path).catch(() => null);
+    // The guest's disk cannot grow. A larger seed has to wait for the VM's next start.
+    if (file !== null && image.length <= file.size) await writeFile(path, image, { flag: "r+" });
+  }
+
   /** Deletes the seeds of VMs that do not exist any more. `view` must have all VMs that run here. */
   async forget(view: () => Pick<View, "vms">): Promise<void> {
     const names = await readdir(this.#folder).catch(() => []);
     const { vms } = view();
+    for (const id of this.#nics.keys()) if (!vms.has(id)) this.#nics.delete(id);
     for (const name of names) if (!vms.has(name.replace(/\.iso$/, ""))) await rm(join(this.#folder, name), { force: true });
   }
 }

@@ -10,7 +10,7 @@ import type {
 import { formatIp, parseIp } from "../../model/network/address.ts";
 import { networkFaults } from "../../model/network/faults.ts";
 import { firewallFaults, isBehind } from "../../model/network/firewall.ts";
-import type { Forward } from "../../model/network/forward.ts";
+import { findPortConflict, type Forward, forwardFaults } from "../../model/network/forward.ts";
 import type { Lease } from "../../model/network/lease.ts";
 import { bridgeOf } from "../../model/network/bridge.ts";
 import {
@@ -207,6 +207,9 @@ export const networkService: ServiceMethods<"NetworkService", CallContext> = {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const target = { networkId: findNetwork(view, network).id, vmId: findVm(view, vm).id };
     const forward = { protocol: protocolOf(protocol), port, vmPort };
+    const conflict = findPortConflict(forward, view.nodes.values());
+    // The applier reports the other validation errors, all at once.
+    if (conflict !== null && forwardFaults(forward, []).length === 0) throw invalid("port", `${conflict}: choose another port`);
     const { ids } = await propose(context, { type: "forward.add", ...target, forward }, requestId);
     return { forward: toForward(view, { ...target, ip: ids?.[0] ?? "" }, forward) };
   },

@@ -154,8 +154,22 @@ export async function openAgent(context: PartContext, needs: AgentNeeds): Promis
       stopping.atEnd(() => probes.stop());
       probes.start();
       stopping.atEnd(forgetSeeds(replica, seeds, agent.ready));
+      stopping.atEnd(refreshSeeds(context, replica, seeds));
     },
   };
+}
+
+/** Keeps the seeds of running VMs in step with their NICs. Returns a function that stops this. */
+function refreshSeeds({ identity: { nodeId }, log }: PartContext, replica: Replica, seeds: Seeds): () => void {
+  return replica.subscribe(({ changedIds, view }) => {
+    for (const id of changedIds) {
+      const vm = view.vms.get(id);
+      if (vm?.claim?.nodeId !== nodeId || vm.state !== "running") continue;
+      seeds
+        .refresh(view, nodeId, vm)
+        .catch((thrown: unknown) => log.warn("could not update a VM's cloud-init seed", { vmId: id, reason: asRoostError(thrown).message }));
+    }
+  });
 }
 
 interface DiskSources {

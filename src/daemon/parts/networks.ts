@@ -25,7 +25,7 @@ export async function startNetworks(context: PartContext, store: Store, removed:
   const { identity, stopping, clock, log } = context;
   const { nodeId } = identity;
   const fabric = await fabricOf(context);
-  const networks = new Networks({ nodeId, store, fabric, resolve: ipOf, clock, log: log.child("networks") });
+  const networks = new Networks({ nodeId, store, fabric, resolve: resolveHost, clock, log: log.child("networks") });
   let isRemoved = false;
   void removed.then(() => (isRemoved = true));
   stopping.atEnd(async () => {
@@ -60,7 +60,7 @@ function mayMakeBridges(): boolean {
 
 /** Nodes on the same host, to try roost, share the networks. */
 async function isLoopback(address: string): Promise<boolean> {
-  const ip = await ipOf(splitListen(address).host).catch(() => "");
+  const [ip = ""] = await resolveHost(splitListen(address).host).catch(() => []);
   return ip.startsWith("127.");
 }
 
@@ -76,6 +76,6 @@ async function takeHostNetwork(): Promise<(() => void) | null> {
   });
 }
 
-async function ipOf(host: string): Promise<string> {
-  return parseIp(host) === null ? (await lookup(host, { family: 4 })).address : host;
+async function resolveHost(host: string): Promise<string[]> {
+  return parseIp(host) === null ? (await lookup(host, { family: 4, all: true })).map(({ address }) => address) : [host];
 }

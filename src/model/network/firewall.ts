@@ -43,6 +43,11 @@ export function parseAllowed(rule: string): Allowed | null {
   return from === undefined ? null : { protocol: protocol as Allowed["protocol"], ports, from };
 }
 
+/** Splits a list of rules at spaces and commas. */
+export function splitRules(rules: string): string[] {
+  return rules.split(/[\s,]+/).filter((rule) => rule !== "");
+}
+
 function parseSource(source: string): Allowed["from"] | undefined {
   const at = source.indexOf("=");
   if (at > 0) return { label: [source.slice(0, at), source.slice(at + 1)] };

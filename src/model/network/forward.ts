@@ -1,6 +1,8 @@
 /** Forwards: a port of every node leads to a port of a VM (NET-9). Pure. */
+import { webPort } from "../../base/config.ts";
 import type { Violation } from "../../base/errors.ts";
 import { like, oneOf, whole } from "../../base/schema.ts";
+import type { Node } from "../node.ts";
 
 export interface Forward {
   protocol: "tcp" | "udp";
@@ -27,6 +29,21 @@ const KEPT: Readonly<Record<string, string>> = {
 /** `2222/tcp`. No two forwards of a cluster have the same. */
 export function portText({ port, protocol }: { port: number; protocol: string }): string {
   return `${port}/${protocol}`;
+}
+
+/**
+ * Returns why the nodes cannot give up this port, or null if they can. Unlike `forwardFaults`, which old logs replay with, it knows the web port.
+ * @param nodes all nodes of the cluster
+ */
+export function findPortConflict(forward: Forward, nodes: Iterable<Pick<Node, "apiAddress" | "peerAddress" | "state">>): string | null {
+  const isRoostPort = ({ apiAddress, peerAddress, state }: Pick<Node, "apiAddress" | "peerAddress" | "state">): boolean =>
+    state !== "removed" && [parsePort(apiAddress), parsePort(peerAddress), webPort(parsePort(apiAddress))].includes(forward.port);
+  const use = forward.protocol === "tcp" && [...nodes].some(isRoostPort) ? "roost" : KEPT[portText(forward)];
+  return use === undefined ? null : `the nodes need ${portText(forward)} for ${use}`;
+}
+
+function parsePort(address: string): number {
+  return Number(address.slice(address.lastIndexOf(":") + 1));
 }
 
 /** @param nodeAddresses `host:port` at which the nodes listen */

@@ -223,3 +223,11 @@ export function defaultRange(taken: readonly IpRange[]): Pick<Network, "base" | 
 function ipOf(text: string): number {
   return parseIp(text) ?? 0;
 }
+
+/** Returns the NIC that has a VM's default route: the first one that can have a gateway. On a host bridge, someone else's DHCP server provides it. */
+export function findDefaultRouteNic<Nic extends { network?: string }>(view: View, nics: readonly Nic[]): Nic | undefined {
+  return nics.find(({ network: name }) => {
+    const network = name === undefined ? null : networkNamed(view, name);
+    return network === null || gatewayOf(network) !== null;
+  });
+}

@@ -1,8 +1,9 @@
 /** A node's networks follow the cluster's state, and what is wrong with them is told. */
 import t from "tap";
 import { Networks } from "../../../src/agent/networks/networks.ts";
-import { wantedNetworks } from "../../../src/agent/networks/reconcile.ts";
+import { describeIgnoredForwards, wantedNetworks } from "../../../src/agent/networks/reconcile.ts";
 import { silentLogger } from "../../../src/base/log.ts";
+import { listInfrastructureHosts } from "../../../src/model/network/infrastructure.ts";
 import { type Fabric, type NodeNetworks, outgoingFabric } from "../../../src/network/fabric.ts";
 import { PROGRAM_LEVEL } from "../../../src/state/levels.ts";
 import { CommandLog, joining } from "../../state/log.ts";
@@ -52,6 +53,30 @@ t.test("what a node shall have", async (t) => {
   t.match([...problems], [["office", /may make no bridges/]], "a node without rights does not pretend to be on a LAN");
 });
 
+t.test("an existing port forward on the web port is ignored and reported", async (t) => {
+  const log = CommandLog.withNodes(1, { level: PROGRAM_LEVEL, bridges: ["roost1"] });
+  log.ok({ type: "level.raise", level: PROGRAM_LEVEL });
+  log.ok({ type: "network.create", network: lan });
+  log.running("web", "n1", { nics: [onLan] });
+  log.ok({ type: "forward.add", networkId: lan.id, vmId: "web", forward: { protocol: "tcp", port: 7_712, vmPort: 443 } });
+  t.equal(wantedNetworks(log.state, "n1").networks[0]?.forwards, undefined);
+  t.match(describeIgnoredForwards(log.state).get(lan.id), "roost network forward remove lan 7712/tcp");
+});
+
+t.test("pool servers are found in mounts, and text that is not a host never reaches the rules", async (t) => {
+  const log = CommandLog.withNodes(1, { level: PROGRAM_LEVEL });
+  const pools = [
+    ["nas.example.org:/vms", "rw,clientaddr=192.0.2.9,addr=192.0.2.1"],
+    ["//smb.example.org/vms", "rw"],
+    ["192.0.2.2:6789,192.0.2.3:6789:/", "rw"],
+    ["admin@fsid.cephfs=/", "mon_addr=192.0.2.4:6789/192.0.2.5:6789"],
+    ["/dev/sda1", "addr=};flush"],
+  ].map(([source, options]) => ({ mount: { source, options } }));
+  Object.assign(log.state.nodes.get("n1")!.info!, { pools });
+  const addresses = [1, 2, 3, 4, 5].map((last) => `192.0.2.${last}`);
+  t.same(listInfrastructureHosts(log.state).poolServers, [...addresses, "nas.example.org", "smb.example.org"]);
+});
+
 t.test("networks follow the state, and a fault is told and tried again", async (t) => {
   const store = new MemoryStore("n1");
   const founding = { clusterId: "c", name: "c", caCertificate: "", caKey: "", node: joining("n1"), level: PROGRAM_LEVEL };
@@ -76,7 +101,8 @@ t.test("networks follow the state, and a fault is told and tried again", async (
       return () => {};
     },
   };
-  const networks = new Networks({ nodeId: "n1", store, fabric, resolve: (host) => Promise.resolve(host), clock, log: silentLogger });
+  const lookUp = (): Promise<string[]> => Promise.resolve(["192.0.2.1", "192.0.2.2"]);
+  const networks = new Networks({ nodeId: "n1", store, fabric, resolve: lookUp, clock, log: silentLogger });
   let changes = 0;
   let heard = (): void => {};
   networks.onChange(() => {
@@ -106,6 +132,7 @@ t.test("networks follow the state, and a fault is told and tried again", async (
   await store.propose({ type: "network.create", network: { ...lan, id: "x", name: "x", base: "10.1.0.0" } }, { actor: "test" });
   await more;
   t.same(networks.bridges(), ["roost1", "roost2"]);
+  t.match(applied.at(-1)?.restricted, [{ group: "nodes", addresses: ["192.0.2.1", "192.0.2.2"] }], "a name stands for all its addresses");
   await networks.stop();
   await networks.remove();
   t.same(applied.at(-1)?.networks, []);

@@ -1,6 +1,7 @@
 /** What cloud-init is told of a VM (NET-4). */
+import { readFile } from "node:fs/promises";
 import t from "tap";
-import { seedFiles } from "../../../src/agent/vms/seed.ts";
+import { seedFiles, Seeds } from "../../../src/agent/vms/seed.ts";
 import type { VmDefinition } from "../../../src/model/vm.ts";
 import { PROGRAM_LEVEL } from "../../../src/state/levels.ts";
 import { CommandLog } from "../../state/log.ts";
@@ -57,6 +58,22 @@ t.test("keys and password are for the image's own account, or for the one that i
     "meta-data": /local-hostname: shop/,
     "vendor-data": { users: [{ name: "ann", ssh_authorized_keys: [KEY] }], write_files: [{ path: "/etc/motd", content: "Welcome" }] },
   });
+});
+
+t.test("the guest applies its network configuration at every boot, so a replaced NIC needs no new instance id", async (t) => {
+  t.match(told({}), { "vendor-data": { updates: { network: { when: ["boot-new-instance", "boot"] } } } });
+});
+
+t.test("a running VM's seed follows its NICs", async (t) => {
+  const log = CommandLog.withNodes(1, { level: PROGRAM_LEVEL, bridges: ["br0"] });
+  log.ok({ type: "level.raise", level: PROGRAM_LEVEL });
+  const nic = { bridge: "br0", mac: "52:54:00:00:00:01", model: "virtio" } as const;
+  log.running("web1", "n1", { nics: [nic], context: {} });
+  const [vm, directory] = [log.vm("web1"), t.testdir()];
+  const seeds = new Seeds(directory);
+  await seeds.make(log.state, "n1", vm);
+  await seeds.refresh(log.state, "n1", { ...vm, definition: { ...vm.definition, nics: [{ ...nic, mac: "52:54:00:00:00:02" }] } });
+  t.match(await readFile(`${directory}/web1.iso`, "latin1"), "52:54:00:00:00:02");
 });
 
 t.test("what the owner says to cloud-init stays as it is", async (t) => {
