@@ -310,7 +310,8 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
     kind: "rules",
     initial: "",
     level: 5,
-    about: "Connections that VMs may open to the nodes, besides DHCP and DNS, as firewall rules such as tcp/7712@app=monitoring. Empty: none.",
+    about:
+      "Connections that VMs may open to the nodes, besides DHCP and DNS, as firewall rules such as tcp/7712@app=monitoring. Empty: none.",
   },
   "network.allowToPoolServers": {
     kind: "rules",

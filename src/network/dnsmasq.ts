@@ -43,7 +43,9 @@ export function serverFiles(network: LocalNetwork, folder: string): ServerFiles 
   ];
   return {
     options: lines(options),
-    leases: lines(hosts.map(({ mac, ip, name, isSecondary }) => `${mac},${isSecondary === true ? "set:secondary," : ""}${ip},${name},infinite`)),
+    leases: lines(
+      hosts.map(({ mac, ip, name, isSecondary }) => `${mac},${isSecondary === true ? "set:secondary," : ""}${ip},${name},infinite`),
+    ),
     names: lines(hosts.map(({ ip, name }) => `${ip} ${name}`)),
   };
 }

@@ -23,6 +23,9 @@ const OWN_MARK = "0x726f6f73";
 /** Marks a guest's frame for the guard table, which runs next and clears the mark again. "root" in ASCII. */
 const FILTERED_MARK = "0x726f6f74";
 
+/** Frames to 01:80:c2:00:00:0x skip a bridge's prerouting hook, and the host receives them on the guest's port with any source address. */
+const DROP_LINK_LOCAL = 'iifname "rg*" ether daddr & ff:ff:ff:ff:ff:f0 == 01:80:c2:00:00:00 drop';
+
 export const GUARD_TABLE = "bridge roost_guard";
 
 /** One line, for `nft --interactive`. See guard.ts. */
@@ -36,6 +39,8 @@ export const GUARD_RULES = [
     `add rule ${GUARD_TABLE} ${hook} ${port} "rg*" meta mark != ${FILTERED_MARK} drop`,
     `add rule ${GUARD_TABLE} ${hook} ${port} "rg*" meta mark set 0`,
   ]),
+  `add chain ${GUARD_TABLE} input { type filter hook input priority -298; }`,
+  `add rule ${GUARD_TABLE} input ${DROP_LINK_LOCAL}`,
 ].join("; ");
 
 /** Each firewalled NIC has its own set of UDP flows, so that one guest cannot fill another's. */
@@ -118,6 +123,7 @@ ${set(
   # On the bridge of a LAN the node is only the VMs' DHCP server. Else it would be a way around the LAN's router.
   chain input {
     type filter hook input priority 0; policy accept;
+    ${DROP_LINK_LOCAL}
     iifname @lan_guests ip daddr 255.255.255.255 udp dport 67 accept
     iifname @lan_guests drop
     iifname @uplinks drop

@@ -32,7 +32,9 @@ t.test("guest isolation", async (t) => {
   };
 
   t.test("nodes, pool servers and power devices refuse guests", async (t) => {
-    const ownAddresses = await Promise.all(["h1", "h2"].map((host) => site.sh(host, "ip -4 -o address show roost1-ip | grep -Eo '10[.0-9]+'")));
+    const ownAddresses = await Promise.all(
+      ["h1", "h2"].map((host) => site.sh(host, "ip -4 -o address show roost1-ip | grep -Eo '10[.0-9]+'")),
+    );
     for (const to of [GATEWAY, "10.99.0.1", "10.99.0.2", SECOND_ADDRESS, ...ownAddresses, NAS, BMC])
       t.match(await site.ask("a", to, 7_711), "refused", to);
     t.equal(await site.ask("a", OUTSIDE, 7_711), "lan");
@@ -76,14 +78,21 @@ t.test("guest isolation", async (t) => {
   t.test("a firewall passes replies to UDP sent from a low port, and nothing else to that port", async (t) => {
     log.ok({ type: "firewall.set", firewall: { name: "shut", vms: ["a"], labels: {}, allow: [] } });
     await site.apply();
-    const udp = (script: string): string[] => ["perl", "-MIO::Socket::INET", "-e", `sub udp { IO::Socket::INET->new(Proto => "udp", @_) } ${script}`];
+    const udp = (script: string): string[] => [
+      "perl",
+      "-MIO::Socket::INET",
+      "-e",
+      `sub udp { IO::Socket::INET->new(Proto => "udp", @_) } ${script}`,
+    ];
     const server = hosts.start(
       "b",
       udp(`$s = udp(LocalPort => 123); while ($to = $s->recv($x, 9)) { udp()->send("other", 0, $to); $s->send("reply", 0, $to) }`),
     );
     t.teardown(() => void server.kill("SIGKILL"));
     await waitFor("the UDP server", async () => (await site.sh("b", "ss -Huln")).includes(":123"), 10_000);
-    const client = udp(`alarm 5; $s = udp(LocalPort => 123); $s->send("hi", 0, pack_sockaddr_in(123, inet_aton("${b}"))); $s->recv($x, 9); print $x`);
+    const client = udp(
+      `alarm 5; $s = udp(LocalPort => 123); $s->send("hi", 0, pack_sockaddr_in(123, inet_aton("${b}"))); $s->recv($x, 9); print $x`,
+    );
     t.equal(await hosts.said("a", client), "reply");
   });
 
@@ -99,7 +108,7 @@ t.test("guest isolation", async (t) => {
 
   t.test("NICs fail closed after a flush, until the rules are back", async (t) => {
     await site.sh("h1", "nft flush ruleset");
-    const countReceived = (): Promise<string> => site.sh("a", "grep ^Icmp: /proc/net/snmp");
+    const countReceived = (): Promise<string> => site.sh("a", "nstat -asz IcmpInEchos | grep Echos");
     const before = await countReceived();
     const reached = await Promise.all([hosts.reaches("a", GATEWAY), hosts.reaches("b", a), hosts.reaches("h2", a)]);
     t.same(reached, [false, false, false]);

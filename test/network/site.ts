@@ -60,7 +60,10 @@ export class Site {
       wanted.underlay = { own: `10.99.0.${i + 1}`, others: [other] };
       // The state has made-up addresses for the nodes, and nobody resolves names here.
       for (const group of wanted.restricted ?? [])
-        group.addresses = [...group.addresses.filter((host) => host.startsWith("10.99.")), ...(group.group === "nodes" ? ["10.99.0.1", "10.99.0.2"] : [])];
+        group.addresses = [
+          ...group.addresses.filter((host) => host.startsWith("10.99.")),
+          ...(group.group === "nodes" ? ["10.99.0.1", "10.99.0.2"] : []),
+        ];
       for (const peer of wanted.tunnel?.peers ?? []) peer.host = other;
       const found = await fabric.apply(wanted, true);
       problems.push(...[...found, ...fabric.warnings].map(([id, problem]) => `h${i + 1} ${id}: ${problem}`));

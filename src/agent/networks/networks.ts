@@ -185,7 +185,11 @@ export class Networks {
         problems.get(id) ??
         (own === null && lan === undefined && fabric.mode === "bridged" ? "the subnet has no address left for this node" : "");
       if (problem === "") this.#usable.add(id);
-      return { networkId: id, mode: fabric.mode, problem: problem === "" ? (fabric.warnings?.get(id) ?? ignored.get(id) ?? (unknown || unresolved)) : problem };
+      return {
+        networkId: id,
+        mode: fabric.mode,
+        problem: problem === "" ? (fabric.warnings?.get(id) ?? ignored.get(id) ?? (unknown || unresolved)) : problem,
+      };
     });
     if (statuses.length > 0) this.#lookAgain(this.#applied === null ? this.#againMs : LOOK_MS);
     this.#againMs = this.#applied === null ? Math.min(2 * this.#againMs, LOOK_MS) : AGAIN_MS;

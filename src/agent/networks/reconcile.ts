@@ -4,7 +4,15 @@ import { type Allowed, allowedTo, parseAllowed, splitRules } from "../../model/n
 import { findPortConflict, type Forward, portText } from "../../model/network/forward.ts";
 import { ALLOW_SETTINGS, type InfrastructureGroup, listInfrastructureHosts } from "../../model/network/infrastructure.ts";
 import type { Lease } from "../../model/network/lease.ts";
-import { findDefaultRouteNic, gatewayOf, nameServersOf, type Network, nodeAddresses, portOf, subnetText } from "../../model/network/network.ts";
+import {
+  findDefaultRouteNic,
+  gatewayOf,
+  nameServersOf,
+  type Network,
+  nodeAddresses,
+  portOf,
+  subnetText,
+} from "../../model/network/network.ts";
 import type { Node } from "../../model/node.ts";
 import { allSettings } from "../../model/settings.ts";
 import type { View } from "../../model/view.ts";
@@ -87,7 +95,12 @@ function localNetwork(view: View, network: Network, own: string | null, leases: 
     own,
     hosts: sorted.map(({ ip, mac, vmId }) => {
       const vm = view.vms.get(vmId);
-      return { name: vm?.definition.name ?? vmId, ip, mac, ...(vm !== undefined && isSecondaryNic(view, vm, ip) ? { isSecondary: true } : {}) };
+      return {
+        name: vm?.definition.name ?? vmId,
+        ip,
+        mac,
+        ...(vm !== undefined && isSecondaryNic(view, vm, ip) ? { isSecondary: true } : {}),
+      };
     }),
     ...(lan === undefined ? {} : { lan }),
     ...(dns === undefined ? {} : { dns }),

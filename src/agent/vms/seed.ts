@@ -60,7 +60,13 @@ function cloudConfig({ user, sshKeys = [], password, files = {} }: ContextDefini
 }
 
 /** Version 1 of network-config, because cloud-init makes working files of it for every distribution, which it does not of version 2. */
-function interfaceOf(view: View, nodeId: string, { network: name, ip, mac }: NicDefinition, index: number, hasDefaultRoute: boolean): SeedNic {
+function interfaceOf(
+  view: View,
+  nodeId: string,
+  { network: name, ip, mac }: NicDefinition,
+  index: number,
+  hasDefaultRoute: boolean,
+): SeedNic {
   const network = name === undefined ? null : networkNamed(view, name);
   const status = view.nodes.get(nodeId)?.info?.networks?.find(({ networkId }) => networkId === network?.id);
   const isFixed = network !== null && ip !== undefined && status?.mode !== "outgoing";

@@ -167,7 +167,9 @@ function refreshSeeds({ identity: { nodeId }, log }: PartContext, replica: Repli
       if (vm?.claim?.nodeId !== nodeId || vm.state !== "running") continue;
       seeds
         .refresh(view, nodeId, vm)
-        .catch((thrown: unknown) => log.warn("could not update a VM's cloud-init seed", { vmId: id, reason: asRoostError(thrown).message }));
+        .catch((thrown: unknown) =>
+          log.warn("could not update a VM's cloud-init seed", { vmId: id, reason: asRoostError(thrown).message }),
+        );
     }
   });
 }

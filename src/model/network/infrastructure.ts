@@ -25,7 +25,11 @@ export function listInfrastructureHosts(view: View): Record<InfrastructureGroup,
   const devices = [...(view.fencing?.values() ?? [])].flatMap((fencing) => fencing.devices);
   return {
     nodes: extractHosts(
-      nodes.flatMap(({ apiAddress, peerAddress, info }) => [apiAddress, peerAddress, ...(info?.addresses ?? []).slice(0, MAX_NODE_ADDRESSES)]),
+      nodes.flatMap(({ apiAddress, peerAddress, info }) => [
+        apiAddress,
+        peerAddress,
+        ...(info?.addresses ?? []).slice(0, MAX_NODE_ADDRESSES),
+      ]),
     ),
     poolServers: extractHosts([
       ...mounts.flatMap(listMountServers),

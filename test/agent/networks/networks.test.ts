@@ -58,6 +58,7 @@ t.test("an existing port forward on the web port is ignored and reported", async
   log.ok({ type: "level.raise", level: PROGRAM_LEVEL });
   log.ok({ type: "network.create", network: lan });
   log.running("web", "n1", { nics: [onLan] });
+  Object.assign(log.state.nodes.get("n1")!, { apiAddress: "n1:7710" });
   log.ok({ type: "forward.add", networkId: lan.id, vmId: "web", forward: { protocol: "tcp", port: 7_712, vmPort: 443 } });
   t.equal(wantedNetworks(log.state, "n1").networks[0]?.forwards, undefined);
   t.match(describeIgnoredForwards(log.state).get(lan.id), "roost network forward remove lan 7712/tcp");
