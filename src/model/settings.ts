@@ -108,6 +108,11 @@ export type SettingRule = (NumberRule | ChoiceRule | TextRule) & {
   earlier?: { belowLevel: number; initial: string | number };
 };
 
+function defineAllowSetting(destination: string, example: string): SettingRule {
+  const about = `Connections that VMs may open to ${destination}, as firewall rules such as ${example}. Empty: none.`;
+  return { kind: "rules", initial: "", level: 5, about };
+}
+
 /** One rule for each key: its default, its bounds, and the text of `roost settings explain`. */
 export const SETTING_RULES: Record<SettingKey, SettingRule> = {
   "ha.heartbeatMs": { kind: "number", initial: 500, min: 100, max: 10_000, about: "Time between two heartbeats of a node." },
@@ -306,25 +311,9 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
     level: 4,
     about: "wireguard: the packets of VMs are encrypted between the nodes, except on LANs. All nodes need wireguard-tools, and UDP 7713.",
   },
-  "network.allowToNodes": {
-    kind: "rules",
-    initial: "",
-    level: 5,
-    about:
-      "Connections that VMs may open to the nodes, besides DHCP and DNS, as firewall rules such as tcp/7712@app=monitoring. Empty: none.",
-  },
-  "network.allowToPoolServers": {
-    kind: "rules",
-    initial: "",
-    level: 5,
-    about: "Connections that VMs may open to the servers of storage pools, as firewall rules such as tcp/445. Empty: none.",
-  },
-  "network.allowToPowerDevices": {
-    kind: "rules",
-    initial: "",
-    level: 5,
-    about: "Connections that VMs may open to power devices (BMCs), as firewall rules such as tcp/443@10.200.0.5. Empty: none.",
-  },
+  "network.allowToNodes": defineAllowSetting("the nodes, besides DHCP and DNS", "tcp/7712@app=monitoring"),
+  "network.allowToPoolServers": defineAllowSetting("the servers of storage pools", "tcp/445"),
+  "network.allowToPowerDevices": defineAllowSetting("power devices (BMCs)", "tcp/443@10.200.0.5"),
   "node.certificateMs": {
     kind: "number",
     initial: 31_536_000_000,
