@@ -23,8 +23,11 @@ const OWN_MARK = "0x726f6f73";
 /** Marks a guest's frame for the guard table, which runs next and clears the mark again. "root" in ASCII. */
 const FILTERED_MARK = "0x726f6f74";
 
-/** Frames to 01:80:c2:00:00:0x skip a bridge's prerouting hook, and the host receives them on the guest's port with any source address. */
-const DROP_LINK_LOCAL = 'iifname "rg*" ether daddr & ff:ff:ff:ff:ff:f0 == 01:80:c2:00:00:00 drop';
+/**
+ * The host receives packets directly on a guest's port, past all bridge rules and with any source address, if they go to the MAC addresses
+ * 01:80:c2:00:00:0x or if the port is off its bridge. The kind keeps a physical NIC with a similar name from matching.
+ */
+const DROP_UNBRIDGED = 'iifname "rg*" meta iifkind { "tun", "veth" } drop';
 
 export const GUARD_TABLE = "bridge roost_guard";
 
@@ -39,8 +42,9 @@ export const GUARD_RULES = [
     `add rule ${GUARD_TABLE} ${hook} ${port} "rg*" meta mark != ${FILTERED_MARK} drop`,
     `add rule ${GUARD_TABLE} ${hook} ${port} "rg*" meta mark set 0`,
   ]),
-  `add chain ${GUARD_TABLE} input { type filter hook input priority -298; }`,
-  `add rule ${GUARD_TABLE} input ${DROP_LINK_LOCAL}`,
+  "add table inet roost_guard { flags owner; }",
+  "add chain inet roost_guard prerouting { type filter hook prerouting priority -298; }",
+  `add rule inet roost_guard prerouting ${DROP_UNBRIDGED}`,
 ].join("; ");
 
 /** Each firewalled NIC has its own set of UDP flows, so that one guest cannot fill another's. */
@@ -123,7 +127,6 @@ ${set(
   # On the bridge of a LAN the node is only the VMs' DHCP server. Else it would be a way around the LAN's router.
   chain input {
     type filter hook input priority 0; policy accept;
-    ${DROP_LINK_LOCAL}
     iifname @lan_guests ip daddr 255.255.255.255 udp dport 67 accept
     iifname @lan_guests drop
     iifname @uplinks drop
@@ -221,6 +224,7 @@ ${restrictionChains(restricted)}  chain output {
   }
   chain prerouting {
     type filter hook prerouting priority -300; policy accept;
+    ${DROP_UNBRIDGED}
     # NAT would give a VM's own VXLAN packets the address of this node, which the other nodes believe.
     iifname @bridges udp dport ${VXLAN_PORT} @th,96,24 { ${ids} } ether daddr @bridge_macs drop
     iifname @owns udp dport ${VXLAN_PORT} @th,96,24 { ${ids} } drop

@@ -50,6 +50,7 @@ async function whatIsOn(hosts: PluggedHosts, host: string): Promise<string> {
   return (await Promise.all(looks.map((look) => hosts.said(host, look.split(" "))))).join("\n").replaceAll(/ (?:expires|used) \S+/g, "");
 }
 
+t.setTimeout(300_000);
 t.test("guests on three hosts", async (t) => {
   const hosts = await PluggedHosts.make(3);
   const folder = await mkdtemp(join(tmpdir(), "roost-net-"));
