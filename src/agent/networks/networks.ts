@@ -170,7 +170,7 @@ export class Networks {
     const { wanted, unknown } = await this.#resolved(named);
     const names = (named.restricted ?? []).flatMap(({ addresses }) => addresses.filter((host) => this.#unresolved.has(host)));
     const unresolved =
-      names.length === 0 || fabric.mode !== "bridged"
+      names.length === 0
         ? ""
         : `VMs are not blocked from ${someOf(names)}: the name has no IPv4 address on this node; add it to DNS or /etc/hosts`;
     const ignored = describeIgnoredForwards(store.view());
@@ -223,7 +223,8 @@ export class Networks {
     });
     const tunnel = wanted.tunnel === undefined ? {} : { tunnel: { ...wanted.tunnel, peers } };
     const restricted = await Promise.all(
-      (wanted.restricted ?? []).map(async (group) => {
+      // Only bridged networks have rules that need the addresses.
+      (this.#deps.fabric.mode === "bridged" ? (wanted.restricted ?? []) : []).map(async (group) => {
         const addresses = await Promise.all(group.addresses.map((host) => this.#resolveCached(host)));
         return { ...group, addresses: [...new Set(addresses.flat())].toSorted() };
       }),
