@@ -69,10 +69,12 @@ t.test("guest isolation", async (t) => {
   });
 
   t.test("NAT never uses a privileged source port", async (t) => {
-    t.equal(await site.sh("a", `busybox nc -w 8 -p 700 ${OUTSIDE} 7711`), "lan");
-    const ports = await site.sh("lan", `ss -Htan 'dst 10.99.0.1' | awk '{ print $5 }'`);
-    t.match(ports, /:\d{4,5}$/m);
-    t.notMatch(ports, /:\d{1,3}$/m);
+    const perl = (script: string): string[] => ["perl", "-MIO::Socket::INET", "-e", script];
+    const server = hosts.start("lan", perl("$c = IO::Socket::INET->new(LocalPort => 2049, Listen => 1)->accept; print $c $c->peerport"));
+    t.teardown(() => void server.kill("SIGKILL"));
+    await hosts.listens("lan", [2_049]);
+    const seen = await hosts.said("a", perl(`print readline IO::Socket::INET->new(PeerAddr => "${OUTSIDE}:2049", LocalPort => 700)`));
+    t.ok(Number(seen) >= 1_024, `the server sees port ${seen}`);
   });
 
   t.test("a firewall passes replies to UDP sent from a low port, and nothing else to that port", async (t) => {
