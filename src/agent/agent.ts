@@ -18,6 +18,7 @@ import { clusterLevel, ENDS_LEVEL, LEAVING_LEVEL } from "../state/levels.ts";
 import { isTaskId } from "../model/task/task.ts";
 import type { NicsUp } from "./networks/nic-scripts.ts";
 import { Confiner } from "./vms/confiner.ts";
+import { DeviceWatcher } from "./vms/device-watcher.ts";
 import { Executor } from "./vms/executor.ts";
 import { Hypervisor } from "./hypervisor.ts";
 import { Hello } from "./node/hello.ts";
@@ -103,6 +104,7 @@ export class Agent {
   readonly #hello: Hello;
   readonly #upkeep: KeeperUpkeep;
   readonly #confiner: Confiner;
+  readonly #devices: DeviceWatcher;
   #resolveReady: () => void = () => {};
   /** Resolves when the node has said hello for the first time since `start`. */
   readonly ready: Promise<void>;
@@ -132,6 +134,8 @@ export class Agent {
       log: this.#log,
     });
     this.#confiner = new Confiner({ nodeId, hypervisor: this.#hypervisor, log: this.#log });
+    const watching = { view: () => store.view(), propose: this.#propose, checkIn: (delayMs: number) => void this.#lookIn(delayMs) };
+    this.#devices = new DeviceWatcher({ nodeId, hypervisor: this.#hypervisor, clock, log: this.#log, ...watching });
     this.ready = new Promise((resolve) => {
       this.#resolveReady = resolve;
     });
@@ -323,6 +327,8 @@ export class Agent {
     const isUntold = isBlind || domains.some(({ stoppedBy }) => stoppedBy === "signal");
     this.#lookWhenDue(jobs, nowMs, nowMs + Math.min(isUntold ? BLIND_LOOK_MS : Infinity, againMs));
     if (!isBlind) this.#confiner.follow(view);
+    // A simulated guest has no PCI bus, and never releases a device by itself.
+    if (!isBlind && this.#fresh && this.#deps.driver.kind !== "simulated") this.#devices.check();
     const present = new Set([...domains.map((domain) => domain.vmId), ...registered.keys()]);
     memory.forget((vmId, generation) => {
       const vm = view.vms.get(vmId);
@@ -482,6 +488,7 @@ export class Agent {
   }
 
   #onEvent(event: DomainEvent): void {
+    this.#devices.notice(event);
     if (event.kind === "gone") {
       const { vmId, generation, detail } = event;
       // Nodes with an older program do not know the cause `host`. For them somebody has ended the VM.

@@ -83,6 +83,16 @@ function waitsForRestart(view: View, { id, definition, nextDefinition }: Vm): st
   return differences(definition, nextDefinition).filter((field) => !isPlugging || (field !== "disks" && field !== "nics"));
 }
 
+function deviceWarnings({ definition: { name }, detachedDevices = [], pendingUnplugs = [] }: Vm): string[] {
+  return [
+    ...detachedDevices.map((device) => `${device} is detached: the guest released it. If this persists, run roost vm restart ${name}`),
+    ...pendingUnplugs.map(
+      (device) =>
+        `unplug of ${device} is pending: the guest can still release it at any time, and the request cannot be withdrawn. To clear it, run roost vm shutdown ${name}, then roost vm start ${name}`,
+    ),
+  ];
+}
+
 /** @param reader sees passwords and files of the guest only if he is an operator where the VM is (SEC-4) */
 export function toVm(view: View, vm: Vm, reader: Identity): VmMessage {
   const { vdc = DEFAULT_VDC } = vm.definition;
@@ -101,7 +111,8 @@ export function toVm(view: View, vm: Vm, reader: Identity): VmMessage {
     node: nodeName(view, vm.claim?.nodeId ?? null),
     generation: vm.generation,
     underHa: vm.underHa,
-    warnings: vm.warnings,
+    machineType: vm.layout?.machineType ?? "",
+    warnings: [...deviceWarnings(vm), ...vm.warnings],
     pendingReasons: vm.pendingReasons.map((reason) => ({ ...reason })),
     desired: vm.desired.deleted ? "deleted" : vm.desired.power,
     createdAtMs: vm.createdAtMs,

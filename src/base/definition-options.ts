@@ -8,6 +8,8 @@ import { wholeNumber } from "./whole-number.ts";
 export interface SetOptions {
   name?: string;
   cpus?: string;
+  sockets?: string;
+  machineType?: string;
   memory?: string;
   description?: string;
   diskSize?: string[];
@@ -32,6 +34,8 @@ export function withOptions(definition: DefinitionInput, options: SetOptions): D
   const plain = writeDefinition(definition);
   if (name !== undefined) plain["name"] = name;
   if (cpus !== undefined) plain["cpus"] = wholeNumber("--cpus", cpus, 1, 512);
+  if (options.sockets !== undefined) plain["sockets"] = wholeNumber("--sockets", options.sockets, 1, 512);
+  if (options.machineType !== undefined) plain["machine-type"] = options.machineType === "keep" ? "" : options.machineType;
   if (memory !== undefined) plain["memory"] = memory;
   if (description !== undefined) plain["description"] = description;
   if (restart !== undefined) plain["restart"] = restart;

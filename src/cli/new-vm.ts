@@ -17,6 +17,7 @@ export const NEW_VM_OPTIONS: readonly (readonly [flags: string, about: string])[
     "windows: firmware, TPM, clock, disk and network card as Windows 11 wants them for its installation (docs/firmware.md)",
   ],
   ["--cpus <number>", "default: 2"],
+  ["--sockets <number>", "CPU sockets; must divide --cpus (default: 1)"],
   ["--memory <size>", "default: 2GiB"],
   ["--disk <size>", "size of its disk (default: 20GiB, or the image's if that is larger)"],
   ["--pool <pool>", "where its disk is made (default: the shared pool if there is one, else where the image is)"],
@@ -34,6 +35,7 @@ export interface NewVmOptions {
   cdrom?: string[];
   os?: string;
   cpus?: string;
+  sockets?: string;
   memory?: string;
   disk?: string;
   pool?: string;
@@ -72,6 +74,7 @@ export async function newVm(session: Session, name: string, options: NewVmOption
   return {
     name,
     cpus: cpus === undefined ? least.cpus : wholeNumber("cpus", cpus, 1, 10_000),
+    ...(options.sockets === undefined ? {} : { sockets: wholeNumber("sockets", options.sockets, 1, 10_000) }),
     memory: memory ?? least.memoryMib,
     disks: [first, ...cds],
     ...(cards.length > 0 || network.length > 0 ? { nics: cards.map((card) => ({ ...card, ...(isWindows ? WINDOWS.nic : {}) })) } : {}),

@@ -60,6 +60,7 @@ const ITS_WORDS = [
   "cpuTopology",
   "cpuModels",
   "cpuFeatures",
+  "machineTypes",
   "actions",
 ] as const satisfies (keyof NodeInfo)[];
 
@@ -147,6 +148,7 @@ function told(capabilities: Capabilities, { kind }: Driver, host: NodeProbe, fre
     ...(cpuTopology === null ? {} : { cpuTopology }),
     ...(cpuModels === null ? {} : { cpuModels }),
     ...(cpuFeatures === null ? {} : { cpuFeatures }),
+    ...(capabilities.machineTypes === undefined ? {} : { machineTypes: capabilities.machineTypes }),
     actions: ACTIONS_TOLD.filter((action) => capabilities.actions.includes(action) && (action !== "freeze" || freezes)),
   };
 }

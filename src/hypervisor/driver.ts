@@ -9,6 +9,7 @@
  * - `capabilities().actions` does not list unsupported operations. If such an operation is called, it throws `unsupported`.
  */
 import type { Duplex } from "node:stream";
+import type { MachineLayout } from "../model/machine.ts";
 import type { CpuTopology, NotReady } from "../model/node.ts";
 import type { DiskAddress } from "../model/storage/address.ts";
 import type { DiskTrouble } from "../model/storage/disk-trouble.ts";
@@ -79,6 +80,8 @@ export interface Session {
   openScreen(ref: DomainRef): Promise<Duplex>;
   /** The devices of a running domain that can come and go. A drive without a medium is not among them. */
   devices(ref: DomainRef): Promise<DomainDevices>;
+  /** The machine type and PCI addresses of a running domain. Absent: this hypervisor has none. */
+  layout?(ref: DomainRef): Promise<MachineLayout>;
   /**
    * Gives a running domain a disk or a network card. A cdrom is put into the domain's drive with this target, in place of what is in it. Throws
    * `precondition` or `unsupported` if the domain can have the device only from its next start on.
@@ -205,6 +208,12 @@ export interface DomainSpec extends DomainRef {
   /** The VM's name, for people. The domain's own name is made from it, and is unique. */
   name: string;
   cpus: number;
+  /** Divides `cpus`. Absent: the hypervisor's default, or the topology in `hardware`. */
+  sockets?: number;
+  /** Absent: the hypervisor's newest, or the one in `hardware`. */
+  machineType?: string;
+  /** From an earlier run. The devices that it names keep their addresses. */
+  layout?: MachineLayout;
   /** The CPU that the guest sees. Absent or null: the best one here. */
   cpu?: CpuDefinition | null;
   /** Where its vCPUs may run; absent or null: anywhere. */
@@ -320,6 +329,8 @@ export interface DomainEnd {
 export type DomainEvent =
   | ({ kind: "started" | "resumed" | "paused" } & DomainRef)
   | ({ kind: "gone" } & DomainEnd & DomainRef)
+  /** The guest has released a device, or has refused to. */
+  | ({ kind: "devices-changed" } & DomainRef)
   | { kind: "resync" }
   | { kind: "disconnected"; reason: string };
 
@@ -355,6 +366,8 @@ export interface Capabilities {
   /** The CPU models and features that guests can have, sorted; null: not known. */
   cpuModels: string[] | null;
   cpuFeatures: string[] | null;
+  /** Versioned PC machine types, sorted. Absent: not known. */
+  machineTypes?: string[];
   actions: DriverAction[];
   diskBuses: DiskAttachment["bus"][];
   /** Sessions that may be open at once. */

@@ -12,6 +12,7 @@ import { hash32 } from "./hash.ts";
 import { DEFAULT_POOL } from "./storage/pool.ts";
 import { checkRank, checkRequirements, printFault } from "./expression/check.ts";
 import { isUnicastMac } from "./mac.ts";
+import { isPcMachineType, isQ35, LATEST_MACHINE_TYPE } from "./machine.ts";
 import { checkGuestContext, contextOf } from "./guest-context.ts";
 import { parseIp } from "./network/address.ts";
 import { isBridgeName, isNetworkBridge } from "./network/bridge.ts";
@@ -68,6 +69,11 @@ const FIELDS: { readonly [Field in Exclude<keyof ReceivedDefinition, "noNics">]:
   name: { live: true, check: (said, key, faults) => faults.name(key, said) },
   description: { live: true, check: checkDescription },
   cpus: { live: false, check: (said, key, faults) => faults.integer(key, said, 1, VM_LIMITS.cpus, "a number of CPUs") },
+  sockets: {
+    live: false,
+    level: 5,
+    check: (said, key, faults) => (said === 0 ? undefined : faults.integer(key, said, 1, VM_LIMITS.cpus, "a number of sockets")),
+  },
   memoryMib: {
     live: false,
     check: (said, key, faults) => faults.integer(key, said, MIN_MEMORY_MIB, VM_LIMITS.memoryMib, "an amount of memory in MiB"),
@@ -101,6 +107,7 @@ const FIELDS: { readonly [Field in Exclude<keyof ReceivedDefinition, "noNics">]:
       return firmware === "bios" ? undefined : firmware;
     },
   },
+  machineType: { live: false, level: 5, check: (said) => (said === "" ? undefined : said) },
   tpm: { live: false, level: 4, check: (said) => said || undefined },
   os: {
     live: false,
@@ -298,7 +305,16 @@ function checkBoot(boot: ReceivedDefinition["boot"], key: string, faults: Faults
 
 /** Whether the VM can have its boot order, firmware and TPM, with everything else that it has. */
 function checkMachine(definition: VmDefinition, faults: Faults): void {
-  const { arch, boot, bootOrder, disks, firmware } = definition;
+  const { arch, boot, bootOrder, disks, firmware, cpus, sockets = 1, machineType = LATEST_MACHINE_TYPE } = definition;
+  if (cpus % sockets !== 0) faults.add("sockets", `expected a number that divides cpus (${cpus}), not ${sockets}`);
+  if (machineType !== LATEST_MACHINE_TYPE) {
+    if (!isPcMachineType(machineType) || arch !== "x86_64")
+      faults.add("machine-type", `expected latest or, for x86_64, a versioned type such as pc-i440fx-7.2, not ${quote(machineType)}`);
+    else if (firmware !== undefined && !isQ35(machineType))
+      faults.add("machine-type", `expected a q35 type such as pc-q35-7.2, because the firmware is ${firmware}`);
+    else if (isQ35(machineType) && disks.some(({ bus }) => bus === "ide"))
+      faults.add("machine-type", "expected an i440fx type such as pc-i440fx-7.2, because q35 has no IDE bus");
+  }
   const bootable = [...disks.map(({ target }) => target), "cdrom"];
   const unknown = bootOrder?.find((name) => !bootable.includes(name));
   if (unknown !== undefined) faults.add("boot-order", `expected some of ${bootable.join(", ")}, not ${quote(unknown)}`);

@@ -4,6 +4,9 @@ import type { Cluster } from "./cluster.ts";
 import { isOwnDisk } from "./storage/written.ts";
 import type { Vm, VmDefinition } from "./vm.ts";
 
+/** VMs that were created at an earlier feature level keep one socket per vCPU. */
+const SINGLE_SOCKET_LEVEL = 5;
+
 export interface NewVm {
   id: string;
   number: number;
@@ -29,6 +32,7 @@ export function newVm(
     number,
     definition,
     ...(hardware === undefined || nodeId === null ? {} : { hardware, definedOn: nodeId }),
+    ...(hardware === undefined && (by.cluster.level ?? 1) >= SINGLE_SOCKET_LEVEL ? { singleSocket: true as const } : {}),
     createdAtMs: by.atMs,
     revision: by.index,
     desired: { power, how: "graceful", deleted: false, hold, nodeId },

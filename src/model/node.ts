@@ -212,6 +212,8 @@ export interface NodeInfo {
   cpuModels?: string[];
   /** CPU features that a guest can have here, sorted, by libvirt's names; absent: not found out. */
   cpuFeatures?: string[];
+  /** The versioned PC machine types of its QEMU, sorted. Absent: not known. */
+  machineTypes?: string[];
   /** What VMs can have here besides a BIOS, sorted; absent: nothing. */
   firmwares?: Firmware[];
   /** VMs can have a TPM here. Absent: no. */
@@ -345,6 +347,7 @@ export const nodeInfoSchema = like<NodeInfo>({
     }),
   ),
   cpuModels: optional(list(text)),
+  machineTypes: optional(list(text)),
   cpuFeatures: optional(list(text)),
   firmwares: optional(list(oneOf("uefi", "uefi-secure"))),
   tpm: optional(oneOf(true)),

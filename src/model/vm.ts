@@ -2,6 +2,7 @@
 import { flag, like, list, nullable, number, object, oneOf, optional, record, text, whole } from "../base/schema.ts";
 import type { TypeOf } from "../base/schema.ts";
 import type { Guest } from "./guest.ts";
+import type { MachineLayout } from "./machine.ts";
 import type { VmDecision } from "./placement/certificate.ts";
 import type { Proof } from "./proof.ts";
 import type { DiskTrouble } from "./storage/disk-trouble.ts";
@@ -115,6 +116,8 @@ export const vmDefinitionSchema = object({
   /** The tenant, which can have settings of its own; absent means `default`. */
   vdc: optional(text),
   cpus: whole,
+  /** CPU sockets, among which the vCPUs are divided as cores. Absent: see `Vm.singleSocket`. */
+  sockets: optional(whole),
   memoryMib: whole,
   /** CPU architecture as in `uname -m`. */
   arch: text,
@@ -144,6 +147,8 @@ export const vmDefinitionSchema = object({
   clock: optional(oneOf("local")),
   /** What starts the guest. `uefi-secure`: with secure boot. Absent: a BIOS. */
   firmware: optional(oneOf("uefi", "uefi-secure")),
+  /** A versioned machine type, or `latest`. Absent: the VM keeps the one that it last ran with. */
+  machineType: optional(text),
   /** The guest has a TPM 2.0. Absent: no. */
   tpm: optional(oneOf(true)),
   /** The guest is told that it runs on Hyper-V, whose interface Windows knows. Absent: it is not. */
@@ -263,6 +268,17 @@ export interface Vm {
   nextDefinition?: VmDefinition;
   /** Its node was asked to give the running VM these disks and network cards, and may have done so. Absent: no. */
   plugging?: Devices;
+  /**
+   * Disk targets and MAC addresses that the guest was asked to release and still has. QEMU cannot withdraw such a request, and the guest acts on it at
+   * the next PCI hot plug or reset. The list follows a live migration and ends with the claim.
+   */
+  pendingUnplugs?: string[];
+  /** Disks and NICs of the definition that the running guest has released. Ends with the claim. */
+  detachedDevices?: string[];
+  /** Reported by the node that ran this generation. Absent until the VM has run at feature level 5. */
+  layout?: MachineLayout & { generation: number };
+  /** The VM has one CPU socket unless its definition says otherwise. Absent: one socket per vCPU, or an adopted VM's own topology. */
+  singleSocket?: true;
   /** Raft index of the last change of what users want the VM to be. Absent: it is as it was created. */
   definitionRevision?: number;
   /** Somebody restarts the VM so that it takes its next definition: when its claim ends, it starts again. Absent: no. */

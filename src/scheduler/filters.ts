@@ -2,6 +2,7 @@
  * The filter chain: SCH-1, then what the scheduler adds. Filters that read only rows are answered once for each class of equal requests, and
  * remembered as one code for each node. Capacity is compared at every decision.
  */
+import { requiredMachineType } from "../model/machine.ts";
 import { guestBlocker } from "../model/placement/migration.ts";
 import type { Node } from "../model/node.ts";
 import { awaitedHome } from "../model/outage.ts";
@@ -33,7 +34,7 @@ const CHECK_KEYS: Partial<Record<string, (context: FilterContext, vm: Vm) => str
   "requested-node": (_context, vm) => vm.desired.nodeId ?? "",
   outage: (context, vm) => awaitedHome(context.view, vm) ?? "",
   architecture: (_context, vm) => vm.definition.arch,
-  cpu: (_context, vm) => JSON.stringify(vm.definition.cpu ?? null),
+  cpu: (_context, vm) => JSON.stringify([vm.definition.cpu ?? null, requiredMachineType(vm)]),
   firmware: (_context, vm) => `${vm.definition.firmware ?? ""} ${vm.definition.tpm ?? ""}`,
   bridge: (_context, vm) => vm.definition.nics.map((nic) => nic.bridge).join(","),
   pool: (_context, vm) => poolsOf(vm.definition).join(","),

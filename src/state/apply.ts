@@ -31,6 +31,7 @@ import * as user from "./appliers/user.ts";
 import * as vdc from "./appliers/vdc.ts";
 import * as disks from "./appliers/vm-disks.ts";
 import * as migration from "./appliers/vm-migration.ts";
+import * as deviceReports from "./appliers/vm-device-reports.ts";
 import * as guests from "./appliers/guest.ts";
 import * as changes from "./appliers/vm-change.ts";
 import * as vm from "./appliers/vm.ts";
@@ -126,6 +127,8 @@ const APPLIERS: { [T in CommandType]: Applier<T> } = {
   "vm.undelete": trash.undelete,
   "trash.purge": trash.purge,
   "vm.change": changes.change,
+  "vm.devices": deviceReports.recordDevices,
+  "vm.unplugs": deviceReports.recordUnplugs,
   "guest.addresses": guests.addresses,
   "guest.quiesce": guests.quiesce,
   "guest.unquiesced": guests.unquiesced,

@@ -88,6 +88,7 @@ export type EventKind =
   | "vm.frozen"
   | "vm.guest"
   | "vm.disk"
+  | "vm.device-released"
   | "vm.deleted"
   | "task.created"
   | "task.started"

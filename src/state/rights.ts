@@ -21,6 +21,8 @@ const OWN_REPORTS: ReadonlySet<CommandType> = new Set<CommandType>([
   // With a join token's secret.
   "node.readmit",
   "vm.report",
+  "vm.devices",
+  "vm.unplugs",
   "guest.addresses",
   "guest.unquiesced",
   "task.begin",

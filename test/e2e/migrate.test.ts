@@ -24,6 +24,12 @@ t.test("live migration", { skip: await labRefused() }, async (t) => {
     await waitFor("the guest", async () => (await lines(before.node ?? "", "wander")).includes("guest up"), SOON_MS);
     // It moves with what it got while it ran, and with what waits for its restart.
     await cluster.must(["vm", "set", "wander", "--cpus", "2", "--add-disk", "1MiB", "--add-nic", "default"]);
+    // This guest never answers an unplug request, so the removal stays pending after it is cancelled.
+    const exported = await cluster.must(["vm", "export", "wander"]);
+    t.notMatch(exported, /machine-type|sockets/);
+    await cluster.must(["vm", "set", "wander", "--remove-disk", "vda", "--yes"]);
+    await cluster.must(["vm", "apply", "-f", "-"], { input: exported });
+    t.match(await cluster.must(["vm", "show", "wander"]), /Machine type:? +pc-i440fx-\d[\s\S]*unplug of vda is pending/);
     for (const to of [other(before), ""]) {
       before = await cluster.vm("wander");
       const fromMs = Date.now();
@@ -52,6 +58,15 @@ t.test("live migration", { skip: await labRefused() }, async (t) => {
       waitsForRestart: ["cpus"],
       definition: { disks: [{}, { size: "1MiB" }] },
     });
+    t.match(await cluster.must(["vm", "set", "wander", "--add-disk", "2MiB"]), /after a restart/, "a hot plug would pull vda out");
+    // A reset completes the unplug. The disk comes back, and the postponed one with it.
+    await cluster.must(["vm", "reset", "wander", "--wait"]);
+    const isSettled = async (): Promise<boolean> => {
+      const shown = await cluster.json<{ waitsForRestart: string[]; definition: { disks: unknown[] } }>(["vm", "show", "wander"]);
+      return shown.definition.disks.length === 3 && !/is pending|is detached/.test(JSON.stringify(shown));
+    };
+    await waitFor("vda to be reattached", isSettled, SOON_MS);
+    await cluster.must(["vm", "migrate", "wander", "--wait"]);
     const stays = await cluster.roost(["vm", "migrate", "wander", "--cold", "--node", other(await cluster.vm("wander"))]);
     t.not(stays.code, 0);
     t.match(stays.stderr, /only a stopped VM can be moved with --cold/);

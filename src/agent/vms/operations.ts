@@ -2,12 +2,15 @@
 import { asRoostError, type Fault, isRetryable, RoostError } from "../../base/errors.ts";
 import type { Clock } from "../../base/clock.ts";
 import type { Attachments, DiskAttachment, DomainRef, DomainSpec, Driver, NicAttachment, Session } from "../../hypervisor/driver.ts";
+import { isSame } from "../../model/definition.ts";
+import { chooseMachineType, countSockets } from "../../model/machine.ts";
 import { networkNamed, portOf } from "../../model/network/network.ts";
 import { STEPS } from "../../model/task/task-steps.ts";
 import type { JobProgress } from "../../model/task/task.ts";
 import type { View } from "../../model/view.ts";
 import { claimOn } from "../../model/claims.ts";
 import type { Claim, NicDefinition, Vm } from "../../model/vm.ts";
+import { whyNotYet } from "../../state/levels.ts";
 import type { Hypervisor } from "../hypervisor.ts";
 import type { Keeper, KeeperReply } from "../keeper/client.ts";
 import type { NicsUp } from "../networks/nic-scripts.ts";
@@ -15,7 +18,7 @@ import { cpuPlacementOf } from "./cpu-placement.ts";
 import { sharedDisks } from "./last-writes.ts";
 import { untold } from "./memory.ts";
 import type { Memory } from "./memory.ts";
-import { type DeviceChanges, deviceChanges } from "./plugging.ts";
+import { type DeviceChanges, deviceChanges, filterAttached, planUnplugs } from "./plugging.ts";
 import type { Action, Plan } from "./reconcile.ts";
 import type { Telling } from "./telling.ts";
 
@@ -248,20 +251,32 @@ export class Operations {
 
   async #plug(session: Session): Promise<void> {
     const { ref } = this;
-    const { removedDisks, removedNics, grownDisks, addedNics, left } = await this.#deviceChanges(session);
+    const changes = await this.#deviceChanges(session);
+    const { removedDisks, removedNics, grownDisks, addedNics, left } = changes;
+    const { endangered, blocked, pending } = planUnplugs(this.#row(), await session.devices(ref), changes);
+    const reason = `a hot plug now would make the guest release ${endangered.join(", ")}, whose cancelled removal is still pending`;
     const change = (name: string, step: string, work: () => Promise<void>): Promise<void> =>
       this.#orLeave(name, async () => {
+        if (blocked.includes(name)) throw new RoostError({ kind: "precondition", reason });
         await work();
         this.#step(step, name);
       });
     for (const target of left) await this.#orLeave(target, () => Promise.reject(new RoostError(NOT_WHILE_RUNNING)));
+    await this.#recordUnplugs(pending);
     for (const disk of removedDisks) await change(disk, STEPS.unplugged, () => session.unplug(ref, { disk }));
     for (const nic of removedNics) await change(nic, STEPS.unplugged, () => session.unplug(ref, { nic }));
+    if (pending.length > 0) await this.#recordUnplugs(filterAttached(pending, await session.devices(ref)));
     for (const disk of grownDisks) await change(disk.target, STEPS.diskGrown, () => session.grow(ref, disk));
     for (const disk of this.#newDisks) await change(disk.target, STEPS.plugged, () => session.plug(ref, { disk }));
     // One with the same address may still be there.
     for (const nic of addedNics.filter(({ mac }) => !this.#left.has(mac)))
       await change(nic.mac, STEPS.plugged, () => this.#plugNic(session, nic));
+  }
+
+  async #recordUnplugs(devices: readonly string[]): Promise<void> {
+    const { view, tell } = this.#deps;
+    if (whyNotYet(view(), "vm.unplugs") !== null || isSame(devices, this.#row().pendingUnplugs ?? [])) return;
+    await tell.pendingUnplugs(this.ref.vmId, this.ref.generation, devices);
   }
 
   /** A NIC whose script fails is taken out again. */
@@ -413,6 +428,7 @@ export function specOf(
   { clusterId, nodeId, view, serialLogPath }: Pick<OperationDeps, "clusterId" | "nodeId" | "view" | "serialLogPath">,
 ): DomainSpec {
   const { name, cpus, memoryMib, nics } = vm.definition;
+  const [sockets, machineType] = [countSockets(vm), chooseMachineType(view(), vm)];
   return {
     vmId,
     generation,
@@ -420,6 +436,9 @@ export function specOf(
     nodeId,
     name,
     cpus,
+    ...(sockets === null ? {} : { sockets }),
+    ...(machineType === null ? {} : { machineType }),
+    ...(vm.layout === undefined ? {} : { layout: vm.layout }),
     cpu: vm.definition.cpu ?? null,
     cpuPlacement: cpuPlacementOf(view(), vm, nodeId),
     ...(vm.definition.bootOrder === undefined ? {} : { bootOrder: vm.definition.bootOrder }),

@@ -49,3 +49,29 @@ export function deviceChanges(
   changes.addedNics.push(...wanted.filter((nic) => !isThere(nic)));
   return changes;
 }
+
+/** What a change of devices means for unplug requests, which QEMU cannot withdraw. */
+export interface UnplugPlan {
+  /** Devices that the guest has been asked to release although the VM is to keep them. Any PCI hot plug or unplug would make it release them. */
+  endangered: string[];
+  /** Devices that must not be plugged or unplugged now, because of `endangered`. */
+  blocked: string[];
+  /** All requests that are outstanding once the guest has been asked for the other removals. */
+  pending: string[];
+}
+
+export function planUnplugs(vm: Pick<Vm, "definition" | "pendingUnplugs">, has: DomainDevices, changes: DeviceChanges): UnplugPlan {
+  const isPci = ({ bus }: DiskDefinition): boolean => bus === "virtio";
+  const removedDisks = vm.definition.disks.filter((disk) => isPci(disk) && changes.removedDisks.includes(disk.target));
+  const removed = [...removedDisks.map(({ target }) => target), ...changes.removedNics];
+  const earlier = filterAttached(vm.pendingUnplugs ?? [], has);
+  const endangered = earlier.filter((name) => !removed.includes(name));
+  if (endangered.length === 0) return { endangered, blocked: [], pending: removed };
+  const added = [...changes.addedDisks.filter(isPci).map(({ target }) => target), ...changes.addedNics.map(({ mac }) => mac)];
+  return { endangered, blocked: [...new Set([...removed, ...added])], pending: earlier };
+}
+
+/** @param names disk targets and MAC addresses */
+export function filterAttached(names: readonly string[], has: DomainDevices): string[] {
+  return names.filter((name) => has.disks.includes(name) || has.nics.some(({ mac }) => mac === name));
+}

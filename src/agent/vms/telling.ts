@@ -16,6 +16,8 @@ export interface Telling {
   begin(job: SentJob): Promise<void>;
   /** An answer that comes too late is not an error. `left`: devices that the VM gets or loses only when it starts again. */
   answer(job: SentJob, error: TaskError | null, steps: Step[], left?: readonly string[]): Promise<void>;
+  /** Throws unless the list is committed, because the guest must not be asked before that. */
+  pendingUnplugs(vmId: string, generation: number, devices: readonly string[]): Promise<void>;
   progress(job: SentJob, steps: Step[], progress: JobProgress | null): Promise<void>;
 }
 
@@ -50,6 +52,7 @@ export function tellingBy(
         steps: [...steps],
         ...(left.length === 0 ? {} : { left: [...left] }),
       }),
+    pendingUnplugs: async (vmId, generation, devices) => void (await propose({ type: "vm.unplugs", vmId, generation, devices })),
     progress: ({ key }, steps, progress) => unlessLate("a job's progress", { type: "task.progress", ...key, nodeId, steps, progress }),
   };
 }

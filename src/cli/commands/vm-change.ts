@@ -35,6 +35,8 @@ export function addVmChanges(vm: Command, io: Io): void {
     .description("change VMs; what a running VM cannot take at once waits for `roost vm restart`")
     .option("--memory <size>", "such as 2GiB")
     .option("--cpus <n>", "number of virtual CPUs")
+    .option("--sockets <n>", "number of CPU sockets; must divide the number of CPUs")
+    .option("--machine-type <type>", "such as pc-i440fx-7.2; latest: the newest at each start; keep: the one it last ran with")
     .option("--disk-size <disk=size...>", "grow disks, such as vda=20GiB or vda=+5GiB")
     .option("--add-disk <size...>", "add empty disks, such as 20GiB, or POOL/20GiB for another pool than that of the first disk")
     .option("--remove-disk <disk...>", "take disks away, such as vdb; their data stay in the trash for a while")

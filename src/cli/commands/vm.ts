@@ -114,7 +114,8 @@ function firstWords(warning: string): string {
 
 function cpuText(vm: Vm__Output): string {
   const definition = vm.definition;
-  const cpus = String(definition?.cpus ?? 0);
+  const sockets = definition?.sockets ?? 0;
+  const cpus = `${definition?.cpus ?? 0}${sockets > 1 ? ` in ${sockets} sockets` : ""}`;
   if (definition?.cpuPinning === null || definition?.cpuPinning === undefined) return cpus;
   const asked = definition.cpuPinning.numa === "one" ? "of one NUMA node" : "anywhere on the node";
   if (vm.pinnedCpus.length > 0) return `${cpus}, pinned to CPUs ${vm.pinnedCpus.join(",")}`;
@@ -152,6 +153,7 @@ function vmText(io: Io, vm: UsedVm): string {
       ["Rank", definition?.rank ?? ""],
       ["Policies", vm.policies.join(", ")],
       ["Memory", formatMib(definition?.memoryMib ?? 0)],
+      ["Machine type", vm.machineType],
       ["Firmware", definition?.firmware ?? ""],
       ["TPM", definition?.tpm === true ? "yes" : ""],
       ["System", definition?.os ?? ""],

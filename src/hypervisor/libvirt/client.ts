@@ -6,7 +6,7 @@ import { RoostError, asRoostError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import { Connection } from "./connection.ts";
 import { constants } from "./protocol.gen.ts";
-import type { Calls, DomainEventLifecycleMsg, QemuDomainMonitorEventMsg } from "./protocol.gen.ts";
+import type { Calls, DomainEventLifecycleMsg, NonnullDomain, QemuDomainMonitorEventMsg } from "./protocol.gen.ts";
 
 export interface LibvirtClientOptions {
   /** Tried in order: libvirtd's own socket, then the modular daemon's. */
@@ -30,6 +30,11 @@ export const DEFAULT_CLIENT_OPTIONS: LibvirtClientOptions = {
   reconnect: { minMs: 100, maxMs: 5_000 },
 };
 
+const DOMAIN_EVENTS = [
+  constants.VIR_DOMAIN_EVENT_ID_LIFECYCLE,
+  constants.VIR_DOMAIN_EVENT_ID_DEVICE_REMOVED,
+  constants.VIR_DOMAIN_EVENT_ID_DEVICE_REMOVAL_FAILED,
+];
 /** Events that QEMU reports and libvirt leaves out, as a regular expression: the power button was pressed, or the guest's watchdog ran out. */
 const MONITOR_EVENTS = "^(POWERDOWN|WATCHDOG)$";
 /** VIR_CONNECT_DOMAIN_QEMU_MONITOR_EVENT_REGISTER_REGEX (libvirt-qemu.h). */
@@ -37,6 +42,8 @@ const BY_REGEX = 1;
 
 export interface LibvirtClientListener {
   lifecycle(event: DomainEventLifecycleMsg): void;
+  /** A device was removed from the domain, or its guest refused the removal. */
+  device?(dom: NonnullDomain): void;
   /** QEMU has reported one of MONITOR_EVENTS. */
   monitor(event: QemuDomainMonitorEventMsg): void;
   /** Events arrive (again). What happened before is not known. */
@@ -132,6 +139,8 @@ export class LibvirtClient {
         keepalive,
         onEvent: (event) => {
           if (event.name === "DOMAIN_EVENT_CALLBACK_LIFECYCLE") this.listener.lifecycle(event.message.msg);
+          if (event.name === "DOMAIN_EVENT_CALLBACK_DEVICE_REMOVED") this.listener.device?.(event.message.msg.dom);
+          if (event.name === "DOMAIN_EVENT_CALLBACK_DEVICE_REMOVAL_FAILED") this.listener.device?.(event.message.dom);
           if (event.name === "QEMU_DOMAIN_MONITOR_EVENT") this.listener.monitor(event.message);
         },
         onClose: (reason) => this.lost(connection, reason),
@@ -139,8 +148,8 @@ export class LibvirtClient {
       connectTimeoutMs,
     );
     try {
-      const registration = { eventID: constants.VIR_DOMAIN_EVENT_ID_LIFECYCLE, dom: null };
-      await connection.call("CONNECT_DOMAIN_EVENT_CALLBACK_REGISTER_ANY", registration, { timeoutMs: connectTimeoutMs });
+      for (const eventID of DOMAIN_EVENTS)
+        await connection.call("CONNECT_DOMAIN_EVENT_CALLBACK_REGISTER_ANY", { eventID, dom: null }, { timeoutMs: connectTimeoutMs });
       await this.registerMonitor(connection);
     } catch (error) {
       await connection.close();

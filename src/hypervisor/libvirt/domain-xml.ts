@@ -65,7 +65,7 @@ export function buildDomainXml(spec: DomainSpec, options: DomainXmlOptions): str
       ...placementOf(spec),
       os: os(spec, options),
       features,
-      cpu: cpuOf(spec.cpu ?? null, options.kvm),
+      cpu: { ...cpuOf(spec.cpu ?? null, options.kvm), ...topology(spec) },
       clock: {
         "@_offset": spec.clock === "local" ? "localtime" : "utc",
         ...(isForWindows ? { timer: options.kvm ? [...TIMERS, HYPER_V_CLOCK] : TIMERS } : {}),
@@ -214,6 +214,11 @@ function cpuOf(cpu: CpuDefinition | null, kvm: boolean): Record<string, unknown>
     model: { "@_fallback": fallback, "#text": model ?? "qemu64" },
     ...wanted,
   };
+}
+
+/** Without this element every vCPU is a socket, and desktop editions of Windows use only two sockets. */
+function topology({ cpus, sockets }: DomainSpec): Record<string, unknown> {
+  return sockets === undefined ? {} : { topology: { "@_sockets": String(sockets), "@_cores": String(cpus / sockets), "@_threads": "1" } };
 }
 
 /** By this line libvirt talks to the QEMU guest agent, if the guest runs one. libvirt chooses the socket at its own end. */

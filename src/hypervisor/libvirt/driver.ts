@@ -13,7 +13,7 @@ import { SessionCounter } from "../session-counter.ts";
 import { DEFAULT_CLIENT_OPTIONS, LibvirtClient } from "./client.ts";
 import type { LibvirtClientOptions } from "./client.ts";
 import type { Mark } from "./domain-xml.ts";
-import { readFeatures, readGuestCpus, readHostCpu, readTopology } from "./host-xml.ts";
+import { readFeatures, readGuestCpus, readHostCpu, readMachineTypes, readTopology } from "./host-xml.ts";
 import { EndSigns } from "./end-signs.ts";
 import { EventFeed } from "./event-feed.ts";
 import { LibvirtGuestAgents } from "./guest-agents.ts";
@@ -81,6 +81,7 @@ export class LibvirtDriver implements Driver {
         log,
         listener: {
           lifecycle: (event) => this.feed.lifecycle(event),
+          device: (dom) => this.feed.devicesChanged(dom),
           monitor: ({ dom, event }) => signs.monitor(uuidText(dom.uuid), event),
           connected: () => {
             // When the connection ends, the daemon ends its migrations.
@@ -239,6 +240,7 @@ export class LibvirtDriver implements Driver {
       this.context.acceleration(),
     ]);
     const cpu = readHostCpu(host.capabilities);
+    const machineTypes = readMachineTypes(host.capabilities);
     const guest = await this.guestCpus(acceleration.kvm);
     return {
       hypervisor: type.type,
@@ -251,6 +253,7 @@ export class LibvirtDriver implements Driver {
       cpuTopology: readTopology(host.capabilities),
       cpuModels: guest.models,
       cpuFeatures: guest.features,
+      ...(machineTypes.length === 0 ? {} : { machineTypes }),
       actions: ["start", "shutdown", "destroy", "reboot", "reset", "pause", "resume", "freeze", "stats", "migrate", "console"],
       diskBuses: ["virtio", "sata", "scsi", "ide"],
       maxSessions: this.counter.limit,

@@ -10,7 +10,7 @@ import type { Inventory } from "./inventory.ts";
 import type { Mark } from "./domain-xml.ts";
 import { uuidText } from "./mark.ts";
 import { constants } from "./protocol.gen.ts";
-import type { DomainEventLifecycleMsg } from "./protocol.gen.ts";
+import type { DomainEventLifecycleMsg, NonnullDomain } from "./protocol.gen.ts";
 
 /** How many events may wait for a lookup. Beyond that they are dropped, and the receiver is told to list again. */
 const MAX_WAITING = 1000;
@@ -64,6 +64,12 @@ export class EventFeed {
       if (told.kind === "gone") this.inventory.forget(mark);
       this.emit(told);
     });
+  }
+
+  /** A domain that is not in the inventory yet needs no event, because the receiver has not read its devices either. */
+  devicesChanged(dom: NonnullDomain): void {
+    const mark = this.inventory.markInMemory(dom);
+    if (mark !== null) this.emit({ kind: "devices-changed", vmId: mark.vmId, generation: mark.generation });
   }
 
   private append(step: () => void | Promise<void>): void {

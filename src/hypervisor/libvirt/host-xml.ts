@@ -1,5 +1,6 @@
 /** What libvirt reports about the host: capabilities (formatcaps.html) and domain capabilities (formatdomaincaps.html). */
 import { XMLBuilder, XMLParser } from "fast-xml-parser";
+import { isPcMachineType } from "../../model/machine.ts";
 import type { CpuTopology } from "../../model/node.ts";
 
 /** These are lists even if they have a single element. */
@@ -106,6 +107,12 @@ export function readGuestCpus(xml: string): { models: string[] | null; hostCpu: 
 export function readFeatures(xml: string): string[] {
   const features = list(child(parser.parse(xml), "cpu"), "feature").filter((feature) => attribute(feature, "policy") === "require");
   return features.map((feature) => attribute(feature, "name")).toSorted();
+}
+
+/** The versioned PC machine types of the host's emulators, sorted. */
+export function readMachineTypes(xml: string): string[] {
+  const names = [...xml.matchAll(/<machine\b[^>]*>([^<]+)<\/machine>/g)].map((match) => match[1] ?? "");
+  return [...new Set(names.filter(isPcMachineType))].toSorted();
 }
 
 /** The user as which QEMU runs, from libvirt's DAC security model. Null if libvirt does not report one: then the same user as the daemon. */

@@ -518,6 +518,8 @@ export interface DomainMigratePerform3ParamsRet { cookie_out: Uint8Array }
 export interface DomainMigrateFinish3ParamsArgs { params: TypedParam[]; cookie_in: Uint8Array; flags: number; cancelled: number }
 export interface DomainMigrateFinish3ParamsRet { dom: NonnullDomain; cookie_out: Uint8Array }
 export interface DomainMigrateConfirm3ParamsArgs { dom: NonnullDomain; params: TypedParam[]; cookie_in: Uint8Array; flags: number; cancelled: number }
+export interface DomainEventDeviceRemovedMsg { dom: NonnullDomain; devAlias: string }
+export interface DomainEventCallbackDeviceRemovedMsg { callbackID: number; msg: DomainEventDeviceRemovedMsg }
 export interface DomainFsfreezeArgs { dom: NonnullDomain; mountpoints: string[]; flags: number }
 export interface DomainFsfreezeRet { filesystems: number }
 export interface DomainFsthawArgs { dom: NonnullDomain; mountpoints: string[]; flags: number }
@@ -530,6 +532,7 @@ export interface DomainInterface { name: string; hwaddr: string | null; addrs: D
 export interface DomainInterfaceAddressesArgs { dom: NonnullDomain; source: number; flags: number }
 export interface DomainInterfaceAddressesRet { ifaces: DomainInterface[] }
 export interface DomainSetUserPasswordArgs { dom: NonnullDomain; user: string | null; password: string | null; flags: number }
+export interface DomainEventCallbackDeviceRemovalFailedMsg { callbackID: number; dom: NonnullDomain; devAlias: string }
 export interface ConnectBaselineHypervisorCpuArgs { emulator: string | null; arch: string | null; machine: string | null; virttype: string | null; xmlCPUs: string[]; flags: number }
 export interface ConnectBaselineHypervisorCpuRet { cpu: string }
 export interface DomainAgentSetResponseTimeoutArgs { dom: NonnullDomain; timeout: number; flags: number }
@@ -633,6 +636,8 @@ export const schema: Schema = {
     DomainMigrateFinish3ParamsArgs: [["params",["array",64,["struct","TypedParam"]]],["cookie_in",["opaque",4194304]],["flags","uint"],["cancelled","int"]],
     DomainMigrateFinish3ParamsRet: [["dom",["struct","NonnullDomain"]],["cookie_out",["opaque",4194304]]],
     DomainMigrateConfirm3ParamsArgs: [["dom",["struct","NonnullDomain"]],["params",["array",64,["struct","TypedParam"]]],["cookie_in",["opaque",4194304]],["flags","uint"],["cancelled","int"]],
+    DomainEventDeviceRemovedMsg: [["dom",["struct","NonnullDomain"]],["devAlias",["string",4194304]]],
+    DomainEventCallbackDeviceRemovedMsg: [["callbackID","int"],["msg",["struct","DomainEventDeviceRemovedMsg"]]],
     DomainFsfreezeArgs: [["dom",["struct","NonnullDomain"]],["mountpoints",["array",256,["string",4194304]]],["flags","uint"]],
     DomainFsfreezeRet: [["filesystems","int"]],
     DomainFsthawArgs: [["dom",["struct","NonnullDomain"]],["mountpoints",["array",256,["string",4194304]]],["flags","uint"]],
@@ -645,6 +650,7 @@ export const schema: Schema = {
     DomainInterfaceAddressesArgs: [["dom",["struct","NonnullDomain"]],["source","uint"],["flags","uint"]],
     DomainInterfaceAddressesRet: [["ifaces",["array",2048,["struct","DomainInterface"]]]],
     DomainSetUserPasswordArgs: [["dom",["struct","NonnullDomain"]],["user",["optional",["string",4194304]]],["password",["optional",["string",4194304]]],["flags","uint"]],
+    DomainEventCallbackDeviceRemovalFailedMsg: [["callbackID","int"],["dom",["struct","NonnullDomain"]],["devAlias",["string",4194304]]],
     ConnectBaselineHypervisorCpuArgs: [["emulator",["optional",["string",4194304]]],["arch",["optional",["string",4194304]]],["machine",["optional",["string",4194304]]],["virttype",["optional",["string",4194304]]],["xmlCPUs",["array",256,["string",4194304]]],["flags","uint"]],
     ConnectBaselineHypervisorCpuRet: [["cpu",["string",4194304]]],
     DomainAgentSetResponseTimeoutArgs: [["dom",["struct","NonnullDomain"]],["timeout","int"],["flags","uint"]],
@@ -796,6 +802,8 @@ export const calls: {
 /** What the daemon sends unasked. */
 export interface Events {
   DOMAIN_EVENT_CALLBACK_LIFECYCLE: DomainEventCallbackLifecycleMsg;
+  DOMAIN_EVENT_CALLBACK_DEVICE_REMOVED: DomainEventCallbackDeviceRemovedMsg;
+  DOMAIN_EVENT_CALLBACK_DEVICE_REMOVAL_FAILED: DomainEventCallbackDeviceRemovalFailedMsg;
   QEMU_DOMAIN_MONITOR_EVENT: QemuDomainMonitorEventMsg;
 }
 
@@ -805,6 +813,8 @@ export const events: {
 } = {
   [constants.REMOTE_PROGRAM]: {
     318: { name: "DOMAIN_EVENT_CALLBACK_LIFECYCLE", message: "DomainEventCallbackLifecycleMsg" },
+    333: { name: "DOMAIN_EVENT_CALLBACK_DEVICE_REMOVED", message: "DomainEventCallbackDeviceRemovedMsg" },
+    367: { name: "DOMAIN_EVENT_CALLBACK_DEVICE_REMOVAL_FAILED", message: "DomainEventCallbackDeviceRemovalFailedMsg" },
   },
   [constants.QEMU_PROGRAM]: {
     6: { name: "QEMU_DOMAIN_MONITOR_EVENT", message: "QemuDomainMonitorEventMsg" },

@@ -4,6 +4,7 @@ import { dirname } from "node:path";
 import type { Duplex } from "node:stream";
 import { RoostError } from "../../base/errors.ts";
 import type { Violation } from "../../base/errors.ts";
+import type { MachineLayout } from "../../model/machine.ts";
 import type { Counters } from "../../model/usage.ts";
 import type {
   Device,
@@ -29,6 +30,7 @@ import { describeForeign, listForeign, retire } from "./foreign.ts";
 import type { LibvirtDriverContext } from "./context.ts";
 import { devicesOf, grow, plug, unplug } from "./devices.ts";
 import { hasLibvirtCode, LibvirtFailure } from "./errors.ts";
+import { applyLayout, readLayout } from "./layout-xml.ts";
 import { processMark } from "./mark.ts";
 import { constants } from "./protocol.gen.ts";
 import type { NonnullDomain, TypedParam } from "./protocol.gen.ts";
@@ -82,7 +84,7 @@ export class LibvirtSession implements Session {
     const other = await inventory.lookup(ref.vmId);
     if (other !== null) throw new RoostError({ kind: "precondition", reason: `domain ${other.name} of this VM runs already` });
     const host = await prepareHost(this.context, spec);
-    const xml = spec.hardware === undefined ? buildDomainXml(spec, host) : adoptedXml(spec.hardware, spec, host);
+    const xml = applyLayout(spec.hardware === undefined ? buildDomainXml(spec, host) : adoptedXml(spec.hardware, spec, host), spec);
     const giveBack = spec.hardware === undefined ? null : await retire(client, ref);
     const expected = { vmId: spec.vmId, generation: spec.generation, clusterId: spec.clusterId, name: spec.name };
     inventory.expect(expected);
@@ -214,6 +216,10 @@ export class LibvirtSession implements Session {
 
   async devices(ref: DomainRef): Promise<DomainDevices> {
     return await devicesOf(this.context, await this.require(ref));
+  }
+
+  async layout(ref: DomainRef): Promise<MachineLayout> {
+    return readLayout(await this.definition(ref));
   }
 
   async plug(ref: DomainRef, device: Device): Promise<void> {

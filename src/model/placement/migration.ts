@@ -24,6 +24,10 @@ export function emigrationBlocker(view: View, vm: Vm): Blocker | null {
   }
   if (vm.claim === null || vm.state !== "running" || vm.desired.power !== "on" || vm.desired.deleted)
     return { code: "not-running", detail: `vm ${name} is ${vm.state}: only a running VM migrates live` };
+  if (vm.detachedDevices !== undefined) {
+    const detail = `the guest of vm ${name} released ${vm.detachedDevices.join(", ")}: wait for its reconfigure task, or restart the VM`;
+    return { code: "under-way", detail };
+  }
   const local = localPool(view, vm.definition);
   if (local !== null) return { code: "local-disks", detail: `vm ${name} has disks in pool ${local}, which is local to its node` };
   const source = view.nodes.get(vm.claim.nodeId);

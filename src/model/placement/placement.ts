@@ -5,6 +5,7 @@
 import { checkRequirements, printFault } from "../expression/check.ts";
 import { holds, nodeValue } from "../expression/evaluate.ts";
 import { claimOn } from "../claims.ts";
+import { isPcMachineType, requiredMachineType } from "../machine.ts";
 import { claimedOn, fits, limitsOf, nodeUsage } from "./capacity.ts";
 import type { Reservation, Usage } from "./capacity.ts";
 import { stateText, type Node, type NodeInfo } from "../node.ts";
@@ -290,7 +291,10 @@ function checkCpus(context: PlacementContext, vm: Vm, node: Node): Refusal<Refus
 
 function checkCpuModel(_context: PlacementContext, vm: Vm, node: Node): Refusal<RefusalCode> | null {
   const { model, features } = vm.definition.cpu ?? { model: null, features: [] };
-  const { cpuModels, cpuFeatures } = known(node);
+  const { cpuModels, cpuFeatures, machineTypes } = known(node);
+  const machineType = requiredMachineType(vm);
+  if (machineType !== null && isPcMachineType(machineType) && machineTypes?.includes(machineType) === false)
+    return refusal("cpu", node, `does not support machine type ${machineType}: upgrade its QEMU, or change the VM's machine-type`);
   if (model !== null && model !== "host" && cpuModels !== undefined && !cpuModels.includes(model))
     return refusal("cpu", node, `cannot give a guest the CPU model ${model}`);
   const missing = cpuFeatures === undefined ? [] : features.filter((feature) => !cpuFeatures.includes(feature));

@@ -40,7 +40,7 @@ export function unquiesced(tx: Transaction, command: Command<"guest.unquiesced">
 }
 
 /** A node speaks only of the guests that it runs. */
-function ofReporter(tx: Transaction, { vmId, generation }: { vmId: string; generation: number }): Vm {
+export function ofReporter(tx: Transaction, { vmId, generation }: { vmId: string; generation: number }): Vm {
   const vm = tx.needVm(vmId);
   if (vm.claim?.nodeId === tx.envelope.origin && vm.claim.generation === generation) return vm;
   throw new RoostError({ kind: "precondition", reason: `node ${tx.envelope.origin} does not have the claim of vm ${vm.definition.name}` });

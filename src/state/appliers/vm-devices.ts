@@ -15,7 +15,7 @@ export function askForDevices(tx: Transaction, vm: Vm): string[] {
   const { definition, nextDefinition = definition, plugging } = vm;
   if (vm.claim === null || vm.desired.power === "off") return [];
   const differs = differences({ ...definition, ...plugging }, nextDefinition).some((field) => field === "disks" || field === "nics");
-  if (!differs) return [];
+  if (!differs && vm.detachedDevices === undefined) return [];
   const waiting = tx.tasksOf(vm.id).find(({ action, state }) => action === "reconfigure" && state === "waiting");
   return [(waiting ?? enqueue(tx, { action: "reconfigure", vm, cause: "asked" })).id];
 }
@@ -50,7 +50,20 @@ export function plugged(tx: Transaction, vmId: string, left: readonly string[]):
   const wanted = vm.nextDefinition ?? vm.definition;
   const definition = { ...vm.definition, ...settled(vm.definition, vm.plugging, new Set(left)) };
   const isWhole = differences(definition, wanted).length === 0;
-  tx.putVm(redefined(tx, vm, isWhole ? { definition } : { definition, nextDefinition: wanted }));
+  // The job has reattached or removed every detached device that it did not leave.
+  const row = withDeviceList(vm, "detachedDevices", vm.detachedDevices?.filter((name) => left.includes(name)) ?? []);
+  tx.putVm(redefined(tx, row, isWhole ? { definition } : { definition, nextDefinition: wanted }));
+}
+
+/** Disk targets and MAC addresses. */
+export function listDevices({ disks, nics }: Devices): string[] {
+  return [...disks.map(targetOf), ...nics.map(macOf)];
+}
+
+/** An empty list is stored as an absent field. */
+export function withDeviceList(vm: Vm, field: "pendingUnplugs" | "detachedDevices", devices: string[]): Vm {
+  const { [field]: _, ...rest } = vm;
+  return devices.length === 0 ? rest : { ...vm, [field]: devices };
 }
 
 const targetOf = ({ target }: DiskDefinition): string => target;

@@ -10,6 +10,7 @@ import type { Proof } from "../../model/proof.ts";
 import { isOwnDisk, withoutDisks } from "../../model/storage/written.ts";
 import { definitionsOf, type Shape, type Vm } from "../../model/vm.ts";
 import { releaseLeases } from "../leases.ts";
+import { HARDENED_LEVEL } from "../levels.ts";
 import { claimEnded } from "../tasks/claim-ended.ts";
 import { migrationGivenUp } from "../tasks/migration.ts";
 import { change } from "../tasks/queue.ts";
@@ -75,7 +76,7 @@ export function afterRelease(tx: Transaction, vm: Vm, afterwards: Afterwards): V
 
 function released(tx: Transaction, vm: Vm, afterwards: Afterwards): Vm {
   assert(vm.claim !== null, `vm ${vm.id}: no claim ends`);
-  const { mayStillObey: _, renews, ...ended } = vm;
+  const { mayStillObey: _, pendingUnplugs: _pending, detachedDevices: _detached, renews, ...ended } = vm;
   // A node that is gone may have made disks without telling.
   if (afterwards.to === "recover" && tx.hasLevel(4)) volumesPrepared(tx, vm, true);
   const unclaimed = endClaim(
@@ -83,7 +84,7 @@ function released(tx: Transaction, vm: Vm, afterwards: Afterwards): Vm {
     afterwards.to === "recover" ? afterwards.proof : releaseOf(vm.claim),
   );
   const released =
-    vm.definitionRevision === undefined ? unclaimed : redefined(tx, unclaimed, { definition: vm.nextDefinition ?? vm.definition });
+    vm.definitionRevision === undefined && (vm.plugging === undefined || !tx.hasLevel(HARDENED_LEVEL)) ? unclaimed : redefined(tx, unclaimed, { definition: vm.nextDefinition ?? vm.definition });
   if (vm.desired.deleted) return tx.moved(released, "epilog", "to be deleted");
   if (vm.desired.power === "off")
     return tx.moved({ ...released, failures: 0, retryAtMs: 0 }, "stopped", afterwards.to === "recover" ? "its node is gone" : "shut down");

@@ -1,6 +1,7 @@
 /** VMs: what users want, where the scheduler places them, and what agents report about them. */
 import { flag, list, nullable, number, object, oneOf, optional, readonlyList, tagged, text, whole } from "../../base/schema.ts";
 import { vmActionSchema } from "../../model/lifecycle.ts";
+import { machineLayoutSchema } from "../../model/machine.ts";
 import { certificateSchema } from "../../model/placement/certificate.ts";
 import { type DiskTrouble, diskTroubleSchema } from "../../model/storage/disk-trouble.ts";
 import { pendingReasonSchema, vmDefinitionSchema } from "../../model/vm.ts";
@@ -130,6 +131,13 @@ export const VM_COMMANDS = {
     afterRun: optional(afterRun),
     observed: vmObservation,
   }),
+  /** From the VM's node: the domain's layout, and the disks and NICs of the definition that it lacks. Ignored if the row has changed since `revision`. */
+  "vm.devices": command(
+    { vmId: text, generation: whole, revision: whole, missing: readonlyList(text), layout: optional(machineLayoutSchema) },
+    { level: 5 },
+  ),
+  /** From the VM's node: all devices that the guest has been asked to release, or is about to be, and still has. */
+  "vm.unplugs": command({ vmId: text, generation: whole, devices: readonlyList(text) }, { level: 5 }),
   /** From the VM's node: what the guest agent says. */
   "guest.addresses": command({ vmId: text, generation: whole, addresses: list(object({ mac: text, ip: text })) }, { level: 4 }),
   /** The guest's file systems may stand still from now on. Whichever node has the VM after `forMs` lets them go on. */

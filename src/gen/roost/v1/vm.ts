@@ -48,6 +48,8 @@ export interface VmService {
 export interface VmDefinition__Output {
   name: string;
   cpus: number;
+  /** CPU sockets; must divide cpus. 0: one socket, except that adopted VMs and VMs created before feature level 5 keep their topology. */
+  sockets: number;
   memoryMib: number;
   /** As in `uname -m`; empty takes the answering node's. */
   arch: string;
@@ -80,6 +82,8 @@ export interface VmDefinition__Output {
   clock: string;
   /** What starts the guest: bios, uefi, or uefi-secure, which starts only systems that Microsoft has signed (secure boot); empty takes bios. */
   firmware: string;
+  /** A versioned machine type such as pc-q35-7.2, or latest for the newest that all nodes have at each start. Empty: the VM keeps the one it last ran with. */
+  machineType: string;
   /** A TPM 2.0 of its own, as Windows 11 asks for. */
   tpm: boolean;
   /** windows: the guest gets what Windows expects of a hypervisor (Hyper-V's interface, timers that keep its time); empty or other: what all others do. */
@@ -230,6 +234,8 @@ export interface Vm__Output {
   nextDefinition: VmDefinition__Output | null;
   /** The fields in which `next_definition` differs, by the names that people write. */
   waitsForRestart: string[];
+  /** The machine type that it last ran with, such as pc-i440fx-7.2; empty if none has been recorded. */
+  machineType: string;
   /** In the order of its network cards. */
   addresses: VmAddress__Output[];
   /** Its guest agent has told its addresses since the VM started. */

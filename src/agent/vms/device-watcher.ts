@@ -1,0 +1,104 @@
+/**
+ * Reports what the running domains really have: their machine type, their PCI addresses, and which disks and NICs are missing. A guest can release a
+ * device at any time, either because of an old unplug request or on its own. Nothing here has to survive a restart: a new agent checks every VM.
+ */
+import type { Clock } from "../../base/clock.ts";
+import { asRoostError } from "../../base/errors.ts";
+import type { Logger } from "../../base/log.ts";
+import type { DomainEvent } from "../../hypervisor/driver.ts";
+import { isSame } from "../../model/definition.ts";
+import type { View } from "../../model/view.ts";
+import type { Vm } from "../../model/vm.ts";
+import { whyNotYet } from "../../state/levels.ts";
+import type { Hypervisor } from "../hypervisor.ts";
+import type { Propose } from "./telling.ts";
+
+interface DeviceWatcherDeps {
+  nodeId: string;
+  hypervisor: Pick<Hypervisor, "inSession">;
+  view: () => View;
+  propose: Propose;
+  /** Asks the agent to call `check` again after this delay. */
+  checkIn: (delayMs: number) => void;
+  clock: Clock;
+  log: Logger;
+}
+
+/** After a failed check, and after a lost device, so that a guest that keeps ejecting one cannot flood the log with tasks. */
+const PAUSE_MS = 5_000;
+
+export class DeviceWatcher {
+  readonly #deps: DeviceWatcherDeps;
+  /** By VM: the revision of its row when it was last checked. */
+  readonly #checked = new Map<string, number>();
+  /** By VM, monotonic ms. */
+  readonly #notBeforeMs = new Map<string, number>();
+  #busy = false;
+
+  constructor(deps: DeviceWatcherDeps) {
+    this.#deps = deps;
+  }
+
+  notice(event: DomainEvent): void {
+    if (event.kind === "resync") this.#checked.clear();
+    if (event.kind === "devices-changed") this.#checked.delete(event.vmId);
+  }
+
+  /** Checks in the background the VMs whose row or devices have changed. */
+  check(): void {
+    if (this.#busy) return;
+    this.#busy = true;
+    void this.#checkAll();
+  }
+
+  async #checkAll(): Promise<void> {
+    const { clock, checkIn, log } = this.#deps;
+    for (let vm = this.#next(); vm !== undefined; vm = this.#next()) {
+      this.#checked.set(vm.id, vm.revision);
+      try {
+        if (!(await this.#report(vm))) continue;
+      } catch (error) {
+        this.#checked.delete(vm.id);
+        log.info("could not report the devices of a VM", { vmId: vm.id, reason: asRoostError(error).message });
+      }
+      this.#notBeforeMs.set(vm.id, clock.monotonicMs() + PAUSE_MS);
+      checkIn(PAUSE_MS + 5);
+    }
+    this.#busy = false;
+  }
+
+  #next(): Vm | undefined {
+    const { nodeId, clock } = this.#deps;
+    const view = this.#deps.view();
+    if (whyNotYet(view, "vm.devices") !== null) return undefined;
+    for (const [vmId, atMs] of this.#notBeforeMs) if (atMs <= clock.monotonicMs()) this.#notBeforeMs.delete(vmId);
+    for (const vmId of this.#checked.keys()) if (view.vms.get(vmId)?.claim?.nodeId !== nodeId) this.#checked.delete(vmId);
+    for (const vmId of view.claimsByNode.get(nodeId) ?? []) {
+      const vm = view.vms.get(vmId);
+      if (vm?.claim?.nodeId !== nodeId || (vm.state !== "running" && vm.state !== "paused")) continue;
+      if (this.#checked.get(vmId) === vm.revision || this.#notBeforeMs.has(vmId)) continue;
+      if (!(view.tasksByObject.get(vmId) ?? []).some((id) => view.tasks.get(id)?.action === "reconfigure")) return vm;
+    }
+    return undefined;
+  }
+
+  /** Returns true if the guest has lost a device since the last report. */
+  async #report(vm: Vm): Promise<boolean> {
+    const ref = { vmId: vm.id, generation: vm.claim?.generation ?? 0 };
+    const { disks, nics, layout } = await this.#deps.hypervisor.inSession((call) =>
+      call("reading the devices of a domain", async (session) => ({
+        ...(await session.devices(ref)),
+        layout: await session.layout?.(ref),
+      })),
+    );
+    const missing = [
+      ...vm.definition.disks.flatMap(({ target, device }) => (device === "cdrom" || disks.includes(target) ? [] : target)),
+      ...vm.definition.nics.flatMap(({ mac }) => (nics.some((nic) => nic.mac === mac) ? [] : mac)),
+    ];
+    const known = vm.detachedDevices ?? [];
+    const isLayoutKnown = layout === undefined || (missing.length > 0 && vm.layout !== undefined) || isSame(vm.layout, { ...layout, generation: ref.generation });
+    if (isLayoutKnown && isSame(missing, known)) return false;
+    await this.#deps.propose({ type: "vm.devices", ...ref, revision: vm.revision, missing, ...(layout === undefined ? {} : { layout }) });
+    return missing.some((name) => !known.includes(name));
+  }
+}

@@ -1,0 +1,62 @@
+/** A real libvirtd starts a domain with the machine type and PCI addresses of its last run. */
+import { copyFileSync, rmSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import t from "tap";
+import { silentLogger } from "../../../src/base/log.ts";
+import type { DiskAttachment, DomainSpec, NicAttachment } from "../../../src/hypervisor/driver.ts";
+import { FIRMWARE_FILES } from "../../../src/hypervisor/firmware.ts";
+import { LibvirtDriver } from "../../../src/hypervisor/libvirt/driver.ts";
+import { isValidLayout, type MachineLayout } from "../../../src/model/machine.ts";
+import { guestFolder, startLibvirtd } from "../../support/libvirtd.ts";
+
+const CLUSTER = "aaaaaaaa-0000-4000-8000-00000000c9a6";
+const nic = (n: number): NicAttachment => ({ mac: `02:00:00:00:00:0${n}`, bridge: null, model: "virtio" });
+
+t.test("devices keep their PCI addresses", async (t) => {
+  const libvirtd = await startLibvirtd();
+  if ("skip" in libvirtd) return t.plan(0, libvirtd.skip);
+  t.teardown(() => libvirtd.stop());
+  const folder = await guestFolder("layout");
+  t.teardown(() => rmSync(folder, { recursive: true, force: true }));
+  const options = { clusterId: CLUSTER, acceleration: "tcg" } as const;
+  const driver = new LibvirtDriver({ ...options, client: { socketPaths: [libvirtd.socketPath] } }, { log: silentLogger });
+  t.teardown(() => driver.close());
+  const session = await driver.login();
+  t.teardown(() => session.logout());
+  const disk = (target: string, bus: DiskAttachment["bus"] = "virtio"): DiskAttachment => {
+    const path = join(folder, `${target}.raw`);
+    writeFileSync(path, new Uint8Array(4_096));
+    return { source: { kind: "file", path, format: "raw" }, target, bus, device: "disk", readonly: false, cache: "default" };
+  };
+  const nvramPath = join(folder, "nvram");
+  copyFileSync(FIRMWARE_FILES.uefi.vars, nvramPath);
+  const chipsets: Partial<DomainSpec>[] = [
+    { machineType: "pc-i440fx-6.2" },
+    { machineType: "pc-q35-6.2", firmware: { kind: "uefi", nvramPath } },
+  ];
+  for (const chipset of chipsets) {
+    const run = async (changes: Partial<DomainSpec>, hotPlugged?: NicAttachment): Promise<MachineLayout> => {
+      const ids = { vmId: "11111111-2222-4333-8444-000000000001", generation: 1, clusterId: CLUSTER, name: "layout" };
+      const machine = { cpus: 1, memoryMib: 64, boot: null, screen: true, watchdog: true, serialLogPath: null } as const;
+      const spec: DomainSpec = { ...ids, ...machine, disks: [], nics: [], ...chipset, ...changes };
+      await session.define(spec);
+      await session.start(spec, { paused: true });
+      if (hotPlugged !== undefined) await session.plug(spec, { nic: hotPlugged });
+      const layout = await session.layout!(spec);
+      await session.destroy(spec);
+      return layout;
+    };
+    t.ok((await driver.capabilities()).machineTypes?.includes(chipset.machineType ?? ""));
+    const first = await run({ disks: [disk("vda"), disk("vdb"), disk("sda", "sata")], nics: [nic(1)] }, nic(2));
+    t.equal(first.machineType, chipset.machineType);
+    t.ok(isValidLayout(first));
+    const disks = [disk("vdb"), disk("sda", "sata"), disk("vdc"), disk("vdd"), disk("vde")];
+    const second = await run({ disks, nics: [nic(2)], layout: first });
+    const after = new Map(second.addresses.map(({ device, address }) => [device, address]));
+    t.same(
+      first.addresses.filter(({ device, address }) => after.get(device) !== address).map(({ device }) => device),
+      ["disk vda virtio", `nic ${nic(1).mac}`],
+      `${first.machineType}: only the removed devices differ`,
+    );
+  }
+});
