@@ -131,7 +131,8 @@ export function adoptedXml(hardware: string, spec: DomainSpec, options: DomainXm
     cpu["cpu"] = childrenOf(cpu).filter((child) => nameOf(child) !== "topology" && nameOf(child) !== "numa");
   const topology = childrenOf(own.find((child) => nameOf(child) === "cpu")).find((child) => nameOf(child) === "topology");
   if (topology !== undefined && cpu === undefined) theirs.push({ cpu: [topology] });
-  if (topology !== undefined && cpu !== undefined) cpu["cpu"] = [...childrenOf(cpu).filter((child) => nameOf(child) !== "topology"), topology];
+  if (topology !== undefined && cpu !== undefined)
+    cpu["cpu"] = [...childrenOf(cpu).filter((child) => nameOf(child) !== "topology"), topology];
   const ownDevices = childrenOf(own.find((child) => nameOf(child) === "devices"));
   const devices = theirs.find((child) => nameOf(child) === "devices");
   const kept = childrenOf(devices).flatMap((device) => keptDevice(device, ownDevices, spec));

@@ -84,7 +84,9 @@ function released(tx: Transaction, vm: Vm, afterwards: Afterwards): Vm {
     afterwards.to === "recover" ? afterwards.proof : releaseOf(vm.claim),
   );
   const released =
-    vm.definitionRevision === undefined && (vm.plugging === undefined || !tx.hasLevel(HARDENED_LEVEL)) ? unclaimed : redefined(tx, unclaimed, { definition: vm.nextDefinition ?? vm.definition });
+    vm.definitionRevision === undefined && (vm.plugging === undefined || !tx.hasLevel(HARDENED_LEVEL))
+      ? unclaimed
+      : redefined(tx, unclaimed, { definition: vm.nextDefinition ?? vm.definition });
   if (vm.desired.deleted) return tx.moved(released, "epilog", "to be deleted");
   if (vm.desired.power === "off")
     return tx.moved({ ...released, failures: 0, retryAtMs: 0 }, "stopped", afterwards.to === "recover" ? "its node is gone" : "shut down");

@@ -29,7 +29,7 @@ t.test("devices keep their PCI addresses", async (t) => {
     return { source: { kind: "file", path, format: "raw" }, target, bus, device: "disk", readonly: false, cache: "default" };
   };
   const nvramPath = join(folder, "nvram");
-  copyFileSync(FIRMWARE_FILES.uefi.vars, nvramPath);
+  copyFileSync(FIRMWARE_FILES.uefi.settings, nvramPath);
   const chipsets: Partial<DomainSpec>[] = [
     { machineType: "pc-i440fx-6.2" },
     { machineType: "pc-q35-6.2", firmware: { kind: "uefi", nvramPath } },
