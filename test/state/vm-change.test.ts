@@ -1,6 +1,9 @@
 /** Changing a VM (VM-19): what it takes at once, what waits for its next start, and what is refused. */
 import t from "tap";
+import { chooseMachineType, countSockets } from "../../src/model/machine.ts";
 import { allowedTo } from "../../src/model/network/firewall.ts";
+import type { Node } from "../../src/model/node.ts";
+import { checkPlacement } from "../../src/model/placement/placement.ts";
 import { claimedOn, nodeUsage, usageOf } from "../../src/model/placement/capacity.ts";
 import type { VmDefinition } from "../../src/model/vm.ts";
 import type { Command } from "../../src/state/commands.ts";
@@ -299,4 +302,58 @@ t.test("while a change waits for a restart, the larger size counts in all sums o
   t.match(nodeUsage(log.state.usage, "n1"), { memoryMib, cpus }, "a smaller one counts when it holds");
   t.same(log.state.usage, usageOf(log.state));
   t.end();
+});
+
+/** The node's report about the devices of `v`. */
+function devicesReport(log: CommandLog, changes: Partial<Command<"vm.devices">>): Command<"vm.devices"> {
+  const { generation, revision } = log.vm("v");
+  return { type: "vm.devices", vmId: "v", generation, revision, missing: [], ...changes };
+}
+
+t.test("a disk that the guest releases after its removal was cancelled is reattached", async (t) => {
+  const log = cluster();
+  const disks = [disk, { ...disk, target: "vdb" }];
+  log.running("v", "n1", { disks });
+  const { generation } = log.vm("v");
+  log.ok(to(log, "v", { disks: [disk] }));
+  log.ok({ type: "vm.unplugs", vmId: "v", generation, devices: ["vdb", "unknown"] }, { origin: "n1" });
+  plug(log, "v", ["vdb"]);
+  t.equal(log.state.volumes.get("v-vdb")?.removed, undefined, "QEMU still has it open");
+  log.ok(to(log, "v", { disks }));
+  t.same(log.vm("v").pendingUnplugs, ["vdb"]);
+  log.refused(devicesReport(log, { missing: ["vdb"] }), { origin: "n2" });
+  log.ok(devicesReport(log, { missing: ["vdb"], revision: 1 }), { origin: "n1" });
+  t.equal(log.vm("v").detachedDevices, undefined, "a stale report is ignored");
+  log.ok(devicesReport(log, { missing: ["vdb"] }), { origin: "n1" });
+  t.same([log.vm("v").pendingUnplugs, log.vm("v").detachedDevices], [undefined, ["vdb"]]);
+  t.ok(log.events.some(({ kind }) => kind === "vm.device-released"));
+  t.match(log.refused({ type: "vm.migrate", vmId: "v", nodeId: "n2", generation, why: "" }), { reason: /released vdb/ });
+  plug(log, "v");
+  t.equal(log.vm("v").detachedDevices, undefined);
+  t.equal(log.state.volumes.get("v-vdb")?.removed, undefined);
+  t.same(log.replayed(3), log.state);
+});
+
+t.test("a VM keeps its machine type and its sockets", async (t) => {
+  const log = cluster();
+  log.running("v", "n1");
+  const layout = { machineType: "pc-i440fx-7.2", addresses: [{ device: "memballoon", address: "00:04.0" }] };
+  log.refused(devicesReport(log, { layout: { ...layout, machineType: "pc,kernel=/etc/shadow" } }), { origin: "n1" });
+  log.ok(devicesReport(log, { layout }), { origin: "n1" });
+  const vm = log.vm("v");
+  const node = (id: string, ...versions: string[]): Node => {
+    const row = log.state.nodes.get(id)!;
+    return { ...row, info: { ...row.info!, machineTypes: versions.map((version) => `pc-i440fx-${version}`) } };
+  };
+  t.match(checkPlacement(log.state, vm, node("n2", "7.1"), { usage: log.state.usage }), { detail: /machine type pc-i440fx-7\.2/ });
+  const nodes = new Map([node("n1", "10.0", "10.1", "7.2"), node("n2", "10.0", "7.2")].map((one) => [one.id, one]));
+  const next = (changes: Partial<VmDefinition>) =>
+    chooseMachineType({ nodes }, { ...vm, claim: null, definition: { ...vm.definition, ...changes } });
+  t.same([next({}), next({ machineType: "latest" }), next({ firmware: "uefi" })], ["pc-i440fx-7.2", "pc-i440fx-10.0", null]);
+  t.equal(countSockets(vm), 1);
+  const older = CommandLog.withNodes(1, { level: 4 });
+  older.ok({ type: "level.raise", level: 4 });
+  older.ok(pool("shared", true));
+  older.create("v", {}, "off");
+  t.equal(countSockets(older.vm("v")), null);
 });

@@ -1,6 +1,6 @@
 /** What a running VM must get and lose: from its row, and from what its domain has. */
 import t from "tap";
-import { deviceChanges } from "../../../src/agent/vms/plugging.ts";
+import { deviceChanges, planUnplugs } from "../../../src/agent/vms/plugging.ts";
 import type { DomainDevices } from "../../../src/hypervisor/driver.ts";
 import type { Devices, NicDefinition } from "../../../src/model/vm.ts";
 import { definition, diskIn } from "../../state/log.ts";
@@ -62,4 +62,14 @@ t.test("network cards", async (t) => {
     "one with the same address on another bridge is another one",
   );
   t.same(changes({ nics: [a] }, { nics: [moved] }, { nics: [`${a.mac} br1`] }), NOTHING, "an earlier run has done it");
+});
+
+t.test("no PCI hot plug happens while a cancelled removal is pending", async (t) => {
+  const vm = { definition: definition("v", { disks: [vda, vdb] }), pendingUnplugs: ["vdb"] };
+  const plan = (disks: Devices["disks"], has: string[]) =>
+    planUnplugs(vm, { disks: has, nics: [] }, changes({ disks: [vda, vdb] }, { disks, nics: [nic("m1")] }, { disks: has }));
+  const vdc = { ...vda, target: "vdc" };
+  t.same(plan([vdb, vdc, cd], ["vda", "vdb"]), { endangered: ["vdb"], blocked: ["vda", "vdc", "m1"], pending: ["vdb"] });
+  t.same(plan([vda, vdc], ["vda", "vdb"]), { endangered: [], blocked: [], pending: ["vdb"] }, "the removal is still wanted");
+  t.same(plan([vda, vdb, vdc], ["vda"]), { endangered: [], blocked: [], pending: [] }, "the guest has released it");
 });

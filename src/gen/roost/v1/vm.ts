@@ -48,8 +48,6 @@ export interface VmService {
 export interface VmDefinition__Output {
   name: string;
   cpus: number;
-  /** CPU sockets; must divide cpus. 0: one socket, except that adopted VMs and VMs created before feature level 5 keep their topology. */
-  sockets: number;
   memoryMib: number;
   /** As in `uname -m`; empty takes the answering node's. */
   arch: string;
@@ -76,6 +74,8 @@ export interface VmDefinition__Output {
   /** Unset: its CPUs are shared. */
   cpuPinning: CpuPinning__Output | null;
   cpu: Cpu__Output | null;
+  /** CPU sockets; must divide cpus. 0: one socket, except that adopted VMs and VMs created before feature level 5 keep their topology. */
+  sockets: number;
   /** What the firmware tries first: targets of disks, or cdrom for all CDs. The other disks follow, and then the other CDs. */
   bootOrder: string[];
   /** What the guest's hardware clock shows: utc or local; empty takes utc. Windows expects local time. */
