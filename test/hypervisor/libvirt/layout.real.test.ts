@@ -2,16 +2,21 @@
 import { copyFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import t from "tap";
+import { DeviceWatcher } from "../../../src/agent/vms/device-watcher.ts";
+import { systemClock } from "../../../src/base/clock.ts";
 import { silentLogger } from "../../../src/base/log.ts";
 import type { DiskAttachment, DomainSpec, NicAttachment } from "../../../src/hypervisor/driver.ts";
 import { FIRMWARE_FILES } from "../../../src/hypervisor/firmware.ts";
 import { LibvirtDriver } from "../../../src/hypervisor/libvirt/driver.ts";
 import { isValidLayout, type MachineLayout } from "../../../src/model/machine.ts";
+import { PROGRAM_LEVEL } from "../../../src/state/levels.ts";
+import { CommandLog, diskIn, pool } from "../../state/log.ts";
 import { guestFolder, startLibvirtd } from "../../support/libvirtd.ts";
 
 const CLUSTER = "aaaaaaaa-0000-4000-8000-00000000c9a6";
 const nic = (n: number): NicAttachment => ({ mac: `02:00:00:00:00:0${n}`, bridge: null, model: "virtio" });
 
+t.setTimeout(180_000);
 t.test("devices keep their PCI addresses", async (t) => {
   const libvirtd = await startLibvirtd();
   if ("skip" in libvirtd) return t.plan(0, libvirtd.skip);
@@ -28,6 +33,49 @@ t.test("devices keep their PCI addresses", async (t) => {
     writeFileSync(path, new Uint8Array(4_096));
     return { source: { kind: "file", path, format: "raw" }, target, bus, device: "disk", readonly: false, cache: "default" };
   };
+  const ids = { vmId: "11111111-2222-4333-8444-000000000001", generation: 1, clusterId: CLUSTER, name: "layout" };
+
+  await t.test("an unanswered unplug request is completed later, and the agent reports it", async (t) => {
+    const log = CommandLog.withNodes(1, { level: PROGRAM_LEVEL });
+    log.ok({ type: "level.raise", level: PROGRAM_LEVEL });
+    log.ok(pool("shared", true));
+    log.running(ids.vmId, "n1", { name: "layout", disks: [diskIn("shared")] });
+    const { generation } = log.vm(ids.vmId);
+    const spec = { ...ids, generation, cpus: 1, memoryMib: 16, boot: null, disks: [disk("vda")], nics: [], serialLogPath: null };
+    let reported = Promise.withResolvers<void>();
+    const watcher = new DeviceWatcher({
+      nodeId: "n1",
+      hypervisor: { inSession: (run) => run((_what, call) => call(session)) },
+      view: () => log.state,
+      propose: async (command) => {
+        log.ok(command, { origin: "n1" });
+        reported.resolve();
+      },
+      checkIn: () => {},
+      clock: systemClock,
+      log: silentLogger,
+    });
+    await session.define(spec);
+    await session.start(spec, { paused: false });
+    const stop = driver.watch((event) => {
+      watcher.notice(event);
+      watcher.check();
+    });
+    watcher.check();
+    await reported.promise;
+    t.match(log.vm(ids.vmId).layout?.machineType, /^pc-i440fx-\d/);
+    reported = Promise.withResolvers<void>();
+    libvirtd.virsh("detach-device-alias", ids.vmId, "virtio-disk0", "--live");
+    t.same((await session.devices(spec)).disks, ["vda"], "the firmware does not answer");
+    await session.reset(spec);
+    await reported.promise;
+    stop();
+    t.same(log.vm(ids.vmId).detachedDevices, ["vda"]);
+    await session.plug(spec, { disk: spec.disks[0]! });
+    t.same((await session.devices(spec)).disks, ["vda"]);
+    await session.destroy(spec);
+  });
+
   const nvramPath = join(folder, "nvram");
   copyFileSync(FIRMWARE_FILES.uefi.settings, nvramPath);
   const chipsets: Partial<DomainSpec>[] = [
@@ -36,7 +84,6 @@ t.test("devices keep their PCI addresses", async (t) => {
   ];
   for (const chipset of chipsets) {
     const run = async (changes: Partial<DomainSpec>, hotPlugged?: NicAttachment): Promise<MachineLayout> => {
-      const ids = { vmId: "11111111-2222-4333-8444-000000000001", generation: 1, clusterId: CLUSTER, name: "layout" };
       const machine = { cpus: 1, memoryMib: 64, boot: null, screen: true, watchdog: true, serialLogPath: null } as const;
       const spec: DomainSpec = { ...ids, ...machine, disks: [], nics: [], ...chipset, ...changes };
       await session.define(spec);
