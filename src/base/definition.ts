@@ -91,8 +91,8 @@ function formOf(name: string, { type, rule, keyType }: MessageField): Form {
   if (keyType !== undefined) return textByName;
   if (name.endsWith("Mib")) return mib;
   if (name.endsWith("Bytes")) return bytes;
-  // roost counts them, and few VMs have any.
-  if (name === "reruns") return { ...integer, write: (count) => (count === 0 ? undefined : count) };
+  // Few VMs have either, and 0 means unset.
+  if (name === "reruns" || name === "sockets") return { ...integer, write: (count) => (count === 0 ? undefined : count) };
   if (rule === "repeated" && type === "string") return texts;
   const form = SCALARS[type] ?? object(fieldsOf(type));
   return rule === "repeated" ? list(form) : form;
