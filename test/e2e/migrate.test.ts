@@ -60,7 +60,7 @@ t.test("live migration", { skip: await labRefused() }, async (t) => {
     });
     t.match(await cluster.must(["vm", "set", "wander", "--add-disk", "2MiB"]), /after a restart/, "a hot plug would pull vda out");
     // A reset completes the unplug. The disk comes back, and the postponed one with it.
-    await cluster.must(["vm", "force-restart", "wander", "--wait"]);
+    await cluster.lab.node((await cluster.vm("wander")).node ?? "").exec(`virsh reset ${before.id}`);
     const isSettled = async (): Promise<boolean> => {
       const shown = await cluster.json<{ waitsForRestart: string[]; definition: { disks: unknown[] } }>(["vm", "show", "wander"]);
       return shown.definition.disks.length === 3 && !/is pending|is detached/.test(JSON.stringify(shown));
