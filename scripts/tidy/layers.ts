@@ -44,6 +44,7 @@ export const PURE: readonly string[] = [
   "placing/explain.ts",
   "placing/export.ts",
   "placing/why-not.ts",
+  "placing/verdict.ts",
   "placing/what-if.ts",
   "placing/what-if-script.ts",
   "agent/vms/reconcile.ts",

@@ -20,6 +20,7 @@ const LOOK_MS = 15_000;
 const LOOKS = 2;
 /** How often all nodes are asked what is there, as `roost doctor` does. */
 const INSPECT_MS = 300_000;
+const REINSPECT_MS = 30_000;
 /** After a failure the pause doubles from one look up to this. */
 const RETRY_MAX_MS = 600_000;
 
@@ -114,7 +115,9 @@ export function alertsService(deps: AlertDeps): LeaderService {
         // By then a node that died with the last leader is known to be silent.
         inspectAtMs = clock.monotonicMs() + LOOK_MS;
       }
-      if (clock.monotonicMs() >= inspectAtMs) startInspection(term);
+      // While an alert is open that only the nodes can confirm, ask them sooner, so that it is resolved soon after the fix.
+      const isOpen = inspected !== null && inspected.length > 0 && openAlerts(view).length > 0;
+      if (clock.monotonicMs() >= inspectAtMs - (isOpen ? INSPECT_MS - REINSPECT_MS : 0)) startInspection(term);
       await change(view, term);
       await Promise.all([...(store.view().receivers?.values() ?? [])].map((receiver) => tell(receiver, term)));
     },

@@ -21,6 +21,8 @@ const NODE_LIMIT_MS = 5_000;
 export interface CreatePlan {
   /** As they would be right after the scheduler's first plan: with a claim, or with the reasons why they wait. */
   vms: Vm[];
+  /** A copy of the state that contains them. */
+  state: State;
   /** For each VM, in the order of the request. */
   faults: Violation[][];
   /** What could not be checked, for people. */
@@ -28,7 +30,7 @@ export interface CreatePlan {
 }
 
 export async function planCreate(context: CallContext, state: State, command: Command<"vm.create">): Promise<CreatePlan> {
-  const vms = whatIfCreated(state, command);
+  const { vms, state: after } = whatIfCreated(state, command);
   const faults: Violation[][] = vms.map(() => []);
   const unknown: string[] = [];
   // A VM that would wait has no node yet. The answering node at least knows the pools that it sees.
@@ -53,7 +55,7 @@ export async function planCreate(context: CallContext, state: State, command: Co
       }
     }),
   );
-  return { vms, faults, unknown: unknown.toSorted() };
+  return { vms, state: after, faults, unknown: unknown.toSorted() };
 }
 
 /** A node lacks an image that still arrives, or that only other nodes have. That is no fault, because the VM's start waits for it. */

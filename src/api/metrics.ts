@@ -12,6 +12,7 @@ import { nodeUsage, usageOf } from "../model/placement/capacity.ts";
 import { settingsOf } from "../model/placement/placement.ts";
 import { vdcOf } from "../model/vdc.ts";
 import type { View } from "../model/view.ts";
+import { judgeCluster, VERDICT_CODES } from "../placing/verdict.ts";
 import type { UsageSource } from "../agent/usage/meter.ts";
 
 export interface Measured {
@@ -46,7 +47,7 @@ export function metricsOf(measured: Measured): Metric[] {
     ...poolMetrics(view, nodeId),
     ...nodeMetrics(measured.usage),
     ...vmMetrics(view, measured.usage),
-    ...(leadership.leading ? [...clusterMetrics(view), ...schedulerMetrics(view)] : []),
+    ...(leadership.leading ? [...clusterMetrics(view), ...haMetrics(view), ...schedulerMetrics(view)] : []),
     counter("process_cpu_seconds_total", "CPU time of the agent.", one(process.cpuSeconds)),
     gauge("process_resident_memory_bytes", "Memory of the agent.", one(process.memoryBytes)),
     gauge("process_start_time_seconds", "When the agent started.", one(process.startedSeconds)),
@@ -190,6 +191,19 @@ function clusterMetrics(view: View): Metric[] {
         labels: { state },
         value: tasks.filter((task) => task.state === state).length,
       })),
+    ),
+  ];
+}
+
+function haMetrics(view: View): Metric[] {
+  const { running, unprotected } = judgeCluster(view);
+  const count = (code: string): number =>
+    code === "protected" ? running - unprotected.length : unprotected.filter((one) => one.code === code).length;
+  return [
+    gauge(
+      "roost_cluster_vms_ha",
+      "Running VMs by their HA verdict: protected, or the reason why not.",
+      VERDICT_CODES.filter((code) => code !== "not-running").map((verdict) => ({ labels: { verdict }, value: count(verdict) })),
     ),
   ];
 }

@@ -3,7 +3,7 @@
  * HA-4).
  */
 import { formatDuration } from "../base/units.ts";
-import { whyNoExpiry } from "../ha/detector.ts";
+import { whyNoExpiry } from "../model/proof.ts";
 import type { Node } from "../model/node.ts";
 import { settingsOf } from "../model/placement/placement.ts";
 import type { View } from "../model/view.ts";

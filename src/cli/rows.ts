@@ -32,6 +32,7 @@ export function vmRow(vm: Vm__Output): object {
     memoryMib: vm.definition?.memoryMib ?? 0,
     arch: vm.definition?.arch ?? "",
     underHa: vm.underHa,
+    ...(vm.ha === null ? {} : { ha: { code: vm.ha.code, reason: orNull(vm.ha.reason) } }),
     desired: vm.desired,
     hold: vm.hold,
     protected: vm.definition?.protected === true,

@@ -7,6 +7,7 @@
  */
 import type { Node } from "../model/node.ts";
 import type { Proof } from "../model/proof.ts";
+import { whyNoExpiry } from "../model/proof.ts";
 
 /**
  * What the consensus thread knows of one node's heartbeats in this term. A node without
@@ -83,14 +84,6 @@ export function expiryOf(node: Node, input: DetectorInput): { atMs: number; sinc
   }
   const wait = waitMs(durationMs, input);
   return { atMs: sinceMs + wait.grantedMs + wait.marginMs, sinceMs, ...wait };
-}
-
-/** Why the node's claims cannot run out by time alone, as text for people; null if they can. */
-export function whyNoExpiry(node: Node): string | null {
-  if (node.leftOut !== undefined) return "it was left out by a recover or restore: only its hello, a fence or an operator accounts for it";
-  if (node.info === null) return "it never reported ready, so nothing is known of its guardian";
-  if (node.info.guardian === null) return "it has no guardian: only a release, a fence or an operator frees its VMs";
-  return null;
 }
 
 export function detect(input: DetectorInput): Decision[] {

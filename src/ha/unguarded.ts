@@ -2,7 +2,7 @@
 import { settingsOf } from "../model/placement/placement.ts";
 import type { Node } from "../model/node.ts";
 import type { View } from "../model/view.ts";
-import { whyNoExpiry } from "./detector.ts";
+import { whyNoExpiry } from "../model/proof.ts";
 
 export interface Unguarded {
   why: string;

@@ -13,6 +13,11 @@ export function claimOn(vm: Pick<Vm, "claim" | "migration">, nodeId: string): Cl
   return vm.migration?.claim.nodeId === nodeId ? vm.migration.claim : null;
 }
 
+/** True if the VM's claims must expire unless heartbeats renew them, so that HA can restart it without fencing its node. */
+export function needsDeadline({ underHa, definition }: Pick<Vm, "underHa" | "definition">): boolean {
+  return underHa && definition.ha.onQuorumLoss !== "keep";
+}
+
 /** Another node holds the VM under exactly this generation: what runs of it on a host that they share is the other's. */
 export function isOfNeighbour(vm: Pick<Vm, "claim" | "migration">, generation: number, nodeId: string): boolean {
   return claimsOf(vm).some((claim) => claim.nodeId !== nodeId && claim.generation === generation);

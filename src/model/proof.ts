@@ -3,6 +3,7 @@
  * is recorded with each recovery. Times are durations on the leader's monotonic clock, ms.
  */
 import { like, number, oneOf, text, whole } from "../base/schema.ts";
+import type { Node } from "./node.ts";
 
 export type Proof =
   /** The node that held the claim confirmed that the VM is gone. */
@@ -27,3 +28,11 @@ export const expiryProofSchema = like<Proof & { kind: "expiry" }>({
   marginMs: number,
 });
 export const operatorProofSchema = like<Proof & { kind: "operator" }>({ kind: oneOf("operator"), nodeId: text, user: text });
+
+/** Why the node's claims cannot run out by time alone, as text for people; null if they can. */
+export function whyNoExpiry(node: Node): string | null {
+  if (node.leftOut !== undefined) return "it was left out by a recover or restore: only its hello, a fence or an operator accounts for it";
+  if (node.info === null) return "it never reported ready, so nothing is known of its guardian";
+  if (node.info.guardian === null) return "it has no guardian: only a release, a fence or an operator frees its VMs";
+  return null;
+}

@@ -8,6 +8,8 @@ import type { Effect } from "../model/trial.ts";
 import type { Vm } from "../model/vm.ts";
 import { clusterLevel } from "../state/levels.ts";
 import type { State } from "../state/state.ts";
+import { definitionObstacle } from "./forecast.ts";
+import { findHaLosses } from "./verdict.ts";
 
 interface Side {
   state: State;
@@ -21,6 +23,7 @@ interface Side {
 export function effectsOnVms(before: State, after: State, isSeen: (vm: Vm) => boolean): Effect[] {
   const hasOtherRules = before.cluster?.settings !== after.cluster?.settings || differ(before.policies, after.policies);
   const hasOtherFirewalls = differ(before.firewalls, after.firewalls);
+  const haLosses = new Map(findHaLosses(before, after).map(({ vm, reason }) => [vm.id, reason]));
   const found = [...before.vms.values()].filter(isSeen).flatMap((vm) => {
     const { name } = vm.definition;
     const row = after.vms.get(vm.id);
@@ -33,9 +36,11 @@ export function effectsOnVms(before: State, after: State, isSeen: (vm: Vm) => bo
     const nodeId = row.claim?.nodeId ?? row.homeNodeId ?? "";
     const isTouched = row !== vm || before.nodes.get(nodeId) !== after.nodes.get(nodeId);
     const moved = isTouched ? withDisksMoved(was, is) : null;
+    const haLoss = haLosses.get(vm.id);
     const all = [
       ...(moved === null ? [] : [moved.would, protection(was, moved.after)]),
-      ...(isTouched ? [running(was, is), protection(was, is), disks(was, is)] : []),
+      ...(isTouched ? [running(was, is), haLoss === undefined ? protection(was, is) : null, disks(was, is)] : []),
+      haLoss === undefined ? null : `no longer be HA-protected: ${haLoss}`,
       ...(isTouched || hasOtherRules ? [nextStart(was, is), ...policies(was, is)] : []),
       ...(isTouched || hasOtherFirewalls ? [firewall(was, is)] : []),
     ];
@@ -61,9 +66,10 @@ function running({ vm: was }: Side, { state, vm }: Side): string | null {
   return `${waited ? "still " : ""}wait: ${why}`;
 }
 
-function protection({ vm: was }: Side, { vm }: Side): string | null {
-  if (was.underHa === vm.underHa) return null;
-  return vm.underHa ? "run again elsewhere after a failure" : "stay down after a failure";
+function protection(was: Side, is: Side): string | null {
+  const [before, after] = [definitionObstacle(was.state, was.vm), definitionObstacle(is.state, is.vm)];
+  if ((before === null) === (after === null)) return null;
+  return after === null ? "become eligible for HA" : `no longer be HA-protected: ${after.why}`;
 }
 
 /** A move of disks only begins with its command. What counts is how the VM is when the task is done. */
@@ -78,7 +84,7 @@ function withDisksMoved(was: Side, is: Side): { would: string; after: Side } | n
   const { underHa } = protectionOf(definition, local === null ? [] : [local], clusterLevel(state));
   const node = state.nodes.get(task.targetNodeId ?? "")?.name ?? "";
   const would = `stay off while ${node} copies the disks to pool ${task.targetPool}; the old files then go into the trash`;
-  return { would, after: { state, vm: { ...vm, underHa } } };
+  return { would, after: { state, vm: { ...vm, definition, underHa } } };
 }
 
 function disks(was: Side, { state, vm }: Side): string | null {

@@ -3,12 +3,15 @@
  * why the others do not. It uses the code that plans real recoveries. Pure.
  */
 import { formatDuration } from "../base/units.ts";
-import type { Node } from "../model/node.ts";
-import { localPool, settingsOf } from "../model/placement/placement.ts";
+import { needsDeadline } from "../model/claims.ts";
+import { isAnswering, type Node } from "../model/node.ts";
+import { localPool, poolOfReference, settingsOf } from "../model/placement/placement.ts";
 import { homelessVms, isAtRisk } from "../model/placement/tolerance.ts";
+import { imageOf, imagesIn } from "../model/storage/image.ts";
 import { lockLeftBy } from "../model/storage/mount.ts";
+import { needsSource, referenceTo, type Volume } from "../model/storage/volume.ts";
 import type { View } from "../model/view.ts";
-import type { PendingReason, Vm } from "../model/vm.ts";
+import { definitionsOf, type PendingReason, type Vm } from "../model/vm.ts";
 import { haOrder } from "../scheduler/items.ts";
 import { viewAfter } from "../scheduler/loss.ts";
 import { plan } from "../scheduler/plan.ts";
@@ -52,22 +55,28 @@ export function forecast(
   about: { zone: string | null; leaderId: string | null; whyNoExpiry: (node: Node) => string | null },
 ): Forecast {
   const gone = new Set(lost);
-  const held = lost.flatMap((id) => [...(view.claimsByNode.get(id) ?? [])]).flatMap((id) => view.vms.get(id) ?? []);
-  const quorum = keepsQuorum(view, gone);
+  // A VM that is only migrating to a failed node keeps running on its source.
+  const held = lost.flatMap((nodeId) =>
+    [...(view.claimsByNode.get(nodeId) ?? [])].flatMap((id) => view.vms.get(id) ?? []).filter((vm) => vm.claim?.nodeId === nodeId),
+  );
+  const quorum = keepsQuorum(listVoters(view), gone);
+  const findObstacle = failoverObstacles(view, about.whyNoExpiry)(lost);
   const stays = new Map(
     held.flatMap((vm) => {
-      const why = whyItStays(view, vm, quorum, about.whyNoExpiry);
+      const why = findObstacle(vm);
       return why === null ? [] : [[vm.id, why] as const];
     }),
   );
   // VMs that wait already compete for the room with those of this loss.
-  const waiting = [...homelessVms(view).filter((vm) => vm.claim === null), ...held.filter((vm) => !stays.has(vm.id))].toSorted(haOrder);
+  const waiting = [...homelessVms(view).filter((vm) => !gone.has(vm.claim?.nodeId ?? "")), ...held.filter((vm) => !stays.has(vm.id))]
+    .map((vm) => ({ ...vm, definition: vm.nextDefinition ?? vm.definition }))
+    .toSorted(haOrder);
   const planned = quorum ? recovery(view, lost, waiting) : new Map<string, Planned>();
   const fates = held.toSorted(haOrder).map((vm): Fate => {
     const from = vm.claim!.nodeId;
     const reason = stays.get(vm.id);
     const fate = { vmId: vm.id, from, to: null, reasons: [], lockedMs: 0 };
-    if (reason !== undefined) return { ...fate, ...reason };
+    if (reason !== undefined) return { ...fate, fate: reason.fate, why: reason.why };
     const place = planned.get(vm.id);
     if (place?.nodeId === undefined) return { ...fate, fate: "waits", why: "no room", reasons: place?.reasons ?? [] };
     const lock = lockLeftBy(view, vm.definition, from);
@@ -89,30 +98,79 @@ export function forecast(
   };
 }
 
-function keepsQuorum(view: View, gone: ReadonlySet<string>): boolean {
-  const voters = [...view.nodes.values()].filter(({ role, state }) => role === "voter" && state !== "removed");
+function listVoters(view: View): Node[] {
+  return [...view.nodes.values()].filter(({ role, state }) => role === "voter" && state !== "removed");
+}
+
+function keepsQuorum(voters: readonly Node[], gone: ReadonlySet<string>): boolean {
   const left = voters.filter(({ id, state }) => !gone.has(id) && state !== "unreachable" && state !== "fenced");
   return left.length > voters.length / 2;
 }
 
-function whyItStays(view: View, vm: Vm, quorum: boolean, whyNoExpiry: (node: Node) => string | null): Pick<Fate, "fate" | "why"> | null {
-  if (!vm.underHa) return { fate: "stays-down", why: "not under HA" };
-  const local = localPool(view, vm.definition);
-  if (local !== null) return { fate: "stays-down", why: `its disks in pool ${local} are local to the node` };
-  if (!isAtRisk(view, vm)) return { fate: "stays-down", why: "it is to be off" };
-  if (!quorum) return { fate: "waits", why: "no quorum is left: nothing is recovered before there is one" };
-  const node = view.nodes.get(vm.claim!.nodeId);
-  const noTime =
-    vm.definition.ha.onQuorumLoss === "keep"
-      ? "on-quorum-loss is keep: only a release, a fence or an operator frees it"
-      : node === undefined
-        ? null
-        : whyNoExpiry(node);
-  const devices = view.fencing?.get(vm.claim!.nodeId)?.devices.length ?? 0;
-  if (noTime !== null && (devices === 0 || settingsOf(view)["ha.fence"] === "never")) return { fate: "waits", why: noTime };
-  const lock = lockLeftBy(view, vm.definition, vm.claim!.nodeId);
-  if (lock?.ms !== Infinity) return null;
-  return { fate: "waits", why: `its disk in pool ${lock.pool} stays locked until ${node?.name ?? "its node"} is back: NFS version 3` };
+/** Why a VM would not restart by itself, whatever capacity is free. */
+export interface Obstacle extends Pick<Fate, "fate" | "why"> {
+  code: "ha-off" | "local-disk" | "not-running" | "image" | "quorum" | "no-proof" | "locked";
+}
+
+/** Finds an obstacle that holds on every node. Pending changes count, because a VM restarts with its next definition. */
+export function definitionObstacle(view: View, vm: Vm): Obstacle | null {
+  const definitions = definitionsOf(vm);
+  if (definitions.some(({ ha }) => ha.enabled === false)) return { code: "ha-off", fate: "stays-down", why: "HA is turned off for it" };
+  for (const definition of definitions) {
+    const pool = localPool(view, definition);
+    if (pool !== null) return { code: "local-disk", fate: "stays-down", why: `it uses pool ${pool}, which is local to its node` };
+  }
+  return vm.underHa ? null : { code: "ha-off", fate: "stays-down", why: "HA is off until the VM is shut down and started again" };
+}
+
+/** Returns a function of the failed nodes, which returns a function of the VM. Each stage does the work that the next one shares. */
+export function failoverObstacles(
+  view: View,
+  whyNoExpiry: (node: Node) => string | null,
+): (lost: readonly string[]) => (vm: Vm) => Obstacle | null {
+  const voters = listVoters(view);
+  const images = new Map([...imagesIn(view).values()].map((copies) => [referenceTo(copies[0]!), copies]));
+  return (lost) => {
+    const gone = new Set(lost);
+    const quorum = keepsQuorum(voters, gone);
+    const survives = ({ state, nodeId }: Volume): boolean => {
+      const node = view.nodes.get(nodeId ?? "");
+      return state === "ready" && (nodeId === null || (node !== undefined && !gone.has(nodeId) && isAnswering(node)));
+    };
+    const findLostImage = (vm: Vm): string | undefined =>
+      definitionsOf(vm)
+        .flatMap(({ disks }) => disks)
+        .find((disk) => {
+          if (disk.source === null || imageOf(disk.source) === null || !needsSource(view, vm, disk)) return false;
+          const copies = images.get(disk.source);
+          // A file can be named like an image without being one. Nothing copies it then.
+          if (copies === undefined) return view.pools.get(view.poolIdByName.get(poolOfReference(disk.source)) ?? "")?.shared !== true;
+          return !copies.some(survives);
+        })?.source ?? undefined;
+    return (vm) => {
+      const obstacle = definitionObstacle(view, vm);
+      if (obstacle !== null) return obstacle;
+      if (!isAtRisk(view, vm)) return { code: "not-running", fate: "stays-down", why: "it is to be off" };
+      if (!quorum) return { code: "quorum", fate: "waits", why: "the cluster would lose quorum, and could not restart any VM" };
+      const { nodeId } = vm.claim!;
+      const node = view.nodes.get(nodeId);
+      const noProof = whyNoProof(vm, node === undefined ? null : whyNoExpiry(node));
+      const canFence = (view.fencing?.get(nodeId)?.devices.length ?? 0) > 0 && settingsOf(view)["ha.fence"] !== "never";
+      if (noProof !== null && (!canFence || node?.leftOut !== undefined)) return { code: "no-proof", fate: "waits", why: noProof };
+      const image = findLostImage(vm);
+      if (image !== undefined) return { code: "image", fate: "waits", why: `no other node has a copy of image ${imageOf(image)} yet` };
+      const lock = lockLeftBy(view, vm.definition, nodeId);
+      if (lock?.ms !== Infinity) return null;
+      const why = `its disk in pool ${lock.pool} stays locked until ${node?.name ?? "its node"} is back: NFS version 3`;
+      return { code: "locked", fate: "waits", why };
+    };
+  };
+}
+
+function whyNoProof(vm: Vm, whyNoExpiry: string | null): string | null {
+  if (!needsDeadline(vm)) return "on-quorum-loss is keep: only a release, a fence or an operator frees it";
+  if (whyNoExpiry !== null) return whyNoExpiry.replace(/^it /, "its node ");
+  return vm.claim?.deadline === true ? null : "its node has not armed the HA deadline yet";
 }
 
 interface Planned {

@@ -3,6 +3,7 @@
  * `apply`, plans through the scheduler, checked where they are applied. Nothing leaves the copy. Pure.
  */
 import { invalid, RoostError } from "../base/errors.ts";
+import { finishSteps, type Steps } from "../base/steps.ts";
 import { suggest } from "../base/suggest.ts";
 import { limitsOf, nodeUsage } from "../model/placement/capacity.ts";
 import { withoutAddresses } from "../model/network/network.ts";
@@ -90,16 +91,25 @@ export interface WhatIf {
 
 /** As large as the loop's. */
 const BATCH_MAX = 500;
+const CREATED_PER_STEP = 100;
 
 /**
  * @param definitions models for `add` beside the cluster's own VMs, by name.
  * @throws RoostError `invalid` with the statement's column for names that are not there; a refused command's own fault.
  */
 export function whatIf(present: State, statements: readonly Statement[], definitions: readonly VmDefinition[]): WhatIf {
+  return finishSteps(whatIfInSteps(present, statements, definitions));
+}
+
+/** The same as `whatIf`. Only the first step reads `present`, so it may change during the pauses. */
+export function* whatIfInSteps(present: State, statements: readonly Statement[], definitions: readonly VmDefinition[]): Steps<WhatIf> {
   const world = new World(present, definitions);
+  yield;
+  const balance = balanceOf(world.state);
   const before = loadsOf(world.state);
   const places = placesOf(world.state);
-  const steps = statements.map((statement) => world.play(statement));
+  const steps: Step[] = [];
+  for (const statement of statements) steps.push(yield* world.play(statement));
   const after = new Map(loadsOf(world.state).map((load) => [load.nodeId, load]));
   const ha = [...world.failedHa];
   return {
@@ -107,15 +117,15 @@ export function whatIf(present: State, statements: readonly Statement[], definit
     stranded: strandedIn(world.state, places),
     ha: { failed: ha.length, recovered: ha.filter((id) => recovered(world.state.vms.get(id))).length },
     nodes: before.map((load) => ({ before: load, after: after.get(load.nodeId) ?? load })),
-    balance: { before: balanceOf(present), after: balanceOf(world.state) },
+    balance: { before: balance, after: balanceOf(world.state) },
   };
 }
 
 /** VMs as they would be right after they were created and the scheduler had looked at them. @throws RoostError as creating them would */
-export function whatIfCreated(present: State, command: Command<"vm.create">): Vm[] {
+export function whatIfCreated(present: State, command: Command<"vm.create">): { vms: Vm[]; state: State } {
   const world = new World(present, []);
   world.create(command);
-  return command.vms.flatMap(({ id }) => world.state.vms.get(id) ?? []);
+  return { vms: command.vms.flatMap(({ id }) => world.state.vms.get(id) ?? []), state: world.state };
 }
 
 /** The VM and its cluster as they would be right after the change. @throws RoostError as the change would */
@@ -176,18 +186,20 @@ class World {
     this.#definitions = new Map(definitions.map((one) => [one.name, one]));
   }
 
-  play(statement: Statement): Step {
+  *play(statement: Statement): Steps<Step> {
     const places = placesOf(this.state);
     this.#notes = [];
-    this.#do(statement);
-    this.#settle();
+    yield* this.#do(statement);
+    yield;
+    yield* this.#settle();
     return { text: statement.text, moves: movesBetween(places, this.state), notes: this.#notes };
   }
 
   create(command: Command<"vm.create">): void {
     this.#say(command);
     // A node asked for by name needs no scheduler.
-    if (settingsOf(this.state)["scheduler.enabled"] === "on" || command.vms.every(({ nodeId }) => nodeId !== null)) this.#settle();
+    if (settingsOf(this.state)["scheduler.enabled"] === "on" || command.vms.every(({ nodeId }) => nodeId !== null))
+      finishSteps(this.#settle());
   }
 
   change(command: Command<"vm.change">): void {
@@ -199,15 +211,18 @@ class World {
     // Its power device is supposed to work.
     if (command.type === "fence.begin")
       this.#refusal({ type: "node.fence", nodeId: command.nodeId, proof: { kind: "operator", nodeId: command.nodeId, user: "" } });
-    if (settingsOf(this.state)["scheduler.enabled"] === "on") this.#settle();
+    if (settingsOf(this.state)["scheduler.enabled"] === "on") finishSteps(this.#settle());
     return { state: this.state, result, events };
   }
 
-  #do(statement: Statement): void {
+  *#do(statement: Statement): Steps<void> {
     switch (statement.verb) {
       case "fail": {
         const nodes = statement.zone ? this.#zone(statement) : [this.#node(statement, statement.name)];
-        for (const node of nodes) this.#fail(node);
+        for (const node of nodes) {
+          this.#fail(node);
+          yield;
+        }
         return;
       }
       case "disable":
@@ -217,9 +232,9 @@ class World {
         return void this.#say({ type: "node.enable", nodeId, enabled: statement.verb === "enable" });
       }
       case "drain":
-        return this.#drain(this.#node(statement, statement.node));
+        return yield* this.#drain(this.#node(statement, statement.node));
       case "add":
-        return this.#add(statement);
+        return yield* this.#add(statement);
       case "remove":
       case "stop":
         return this.#end(this.#vm(statement, statement.vm), statement.verb === "remove");
@@ -263,7 +278,7 @@ class World {
   }
 
   /** As the leader empties a node: its planner decides, and looks again after each round of moves. */
-  #drain(node: Node): void {
+  *#drain(node: Node): Steps<void> {
     const wish = { allowRestart: false, limitMs: 0, parallel: 1 };
     const refused = this.#refusal({ type: "node.drain", nodeId: node.id, ...wish });
     if (refused !== null) {
@@ -274,7 +289,10 @@ class World {
     for (const vmId of [...(this.state.claimsByNode.get(node.id) ?? [])].toSorted()) this.#arrive(vmId);
     const planned = (): DrainStep[] => planDrain(this.state, this.state.nodes.get(node.id)!, wish);
     let steps = planned();
-    while (steps.some(({ move }) => move !== null && this.#migrate(move))) steps = planned();
+    while (steps.some(({ move }) => move !== null && this.#migrate(move))) {
+      yield;
+      steps = planned();
+    }
     const blocked = steps.map(({ vm, reasons }) => ({ vmId: vm.id, name: vm.definition.name, reasons }));
     this.#say({ type: "node.drain-report", nodeId: node.id, done: blocked.length === 0, blocked, restarting: [] });
     for (const { name, reasons } of blocked) this.#notes.push(`${name} stays: ${reasons.join("; ")}`);
@@ -312,7 +330,7 @@ class World {
     for (const { reasons } of blocked) this.#notes.push(`${vm.definition.name} stays: ${reasons.join("; ")}`);
   }
 
-  #add(statement: Statement & { verb: "add" }): void {
+  *#add(statement: Statement & { verb: "add" }): Steps<void> {
     const known = this.state.vms.get(this.state.vmIdByName.get(statement.vm) ?? "");
     const model = this.#definitions.get(statement.vm) ?? known?.definition;
     if (model === undefined)
@@ -327,7 +345,10 @@ class World {
       nodeId: null,
       power: "on" as const,
     }));
-    this.#say({ type: "vm.create", vms });
+    for (let i = 0; i < vms.length; i += CREATED_PER_STEP) {
+      this.#say({ type: "vm.create", vms: vms.slice(i, i + CREATED_PER_STEP) });
+      yield;
+    }
   }
 
   /** Off or gone, with the agent's part of it. */
@@ -341,7 +362,7 @@ class World {
   }
 
   /** As the loop does: recovery first, each batch planned on what those before it left. */
-  #settle(): void {
+  *#settle(): Steps<void> {
     for (const [kind, waits] of [
       ["recover", "recovering"],
       ["start", "pending"],
@@ -349,20 +370,22 @@ class World {
       const waiting = new Waiting();
       waiting.reset(this.state);
       const due = waiting.due(this.state, waits, Infinity).map((vm) => vm.id);
-      for (let i = 0; i < due.length; i += BATCH_MAX) this.#place(kind, due.slice(i, i + BATCH_MAX));
+      for (let i = 0; i < due.length; i += BATCH_MAX) yield* this.#place(kind, due.slice(i, i + BATCH_MAX));
     }
   }
 
-  #place(kind: PlanKind, vms: readonly string[]): void {
+  *#place(kind: PlanKind, vms: readonly string[]): Steps<void> {
     const { state } = this;
     const request = { vms, mode: "batch", kind, scoring: null, avoid: nodesToAvoid(state, vms) } as const;
     const { plan: made } = planWithReserve(state, request, "what-if");
+    yield;
     const generationOf = (vmId: string): number => state.vms.get(vmId)?.generation ?? 0;
     this.#say({
       type: "vm.place",
       placements: made.placements.map((one) => ({ ...one, generation: generationOf(one.vmId) })),
       rejections: made.rejections.map((one) => ({ ...one, generation: generationOf(one.vmId) })),
     });
+    yield;
   }
 
   /** @param reporter the node whose agent says it; left out, it is asked through a node that votes. */

@@ -3,6 +3,7 @@
  * state, and the production planner is asked again, so every answer was tried. Smallest means: the fewest
  * changes of the kinds below, then the gentlest, then the least memory moved. Pure.
  */
+import { finishSteps, type Steps } from "../base/steps.ts";
 import { limitsOf, nodeUsage } from "../model/placement/capacity.ts";
 import { stateText, type Node, type NodeInfo } from "../model/node.ts";
 import { checkPlacement, localPool, poolsOf, settingsOf } from "../model/placement/placement.ts";
@@ -62,13 +63,23 @@ const SEARCHED_MAX = 2_500;
  * that are nearest to taking the VM are searched; the others are neither `possible` nor `exact`.
  */
 export function whyNot(present: State, vmId: string, nodeId: string | null): WhyNot[] {
+  return finishSteps(whyNotInSteps(present, vmId, nodeId));
+}
+
+/** The same as `whyNot`. Only the first step reads `present`, so it may change during the pauses. */
+export function* whyNotInSteps(present: State, vmId: string, nodeId: string | null): Steps<WhyNot[]> {
   const scratch = scratchOf(present);
+  yield;
   if (!scratch.vms.has(vmId)) return [];
   const nodes = [...scratch.nodes.values()].filter((node) => node.state !== "removed" && (nodeId === null || node.id === nodeId));
   const { searched, others } = nearest(scratch, scratch.vms.get(vmId)!, nodes);
   const open = { fits: false, possible: false, changes: [], alternatives: [], exact: false };
-  return searched
-    .map((node) => new Search(scratch, vmId, node.id).answer())
+  const answers: WhyNot[] = [];
+  for (const node of searched) {
+    yield;
+    answers.push(new Search(scratch, vmId, node.id).answer());
+  }
+  return answers
     .sort(
       (a, b) =>
         Number(b.possible) - Number(a.possible) ||

@@ -30,7 +30,7 @@ export function lossesOf(failovers: readonly Failover[]): Loss[] {
         atMs: first.lastHeartbeatMs,
         proofMs: first.proofMs - first.lastHeartbeatMs,
         budgetMs: Math.max(...vms.map((vm) => vm.budgetMs)),
-        vms: vms.toSorted((a, b) => (a.startedMs || Infinity) - (b.startedMs || Infinity) || inOrder(a.vmName, b.vmName)),
+        vms: vms.toSorted((a, b) => (a.runningMs || Infinity) - (b.runningMs || Infinity) || inOrder(a.vmName, b.vmName)),
       };
     })
     .toSorted((a, b) => b.atMs - a.atMs);
@@ -41,21 +41,21 @@ function keyOf({ fromNode, lastHeartbeatMs, proofKind, vmName }: Failover): stri
   return `${fromNode}-${lastHeartbeatMs}${proofKind === "release" ? `-${vmName}` : ""}`;
 }
 
-/** When it was started elsewhere, ms after the last sign of life; null: not yet. */
-export function startedAfter(failover: Failover): number | null {
-  return failover.startedMs === 0 ? null : failover.startedMs - failover.lastHeartbeatMs;
+/** When the VM was running again, in ms after the last heartbeat; null if it is not yet. */
+export function runningAfter(failover: Failover): number | null {
+  return failover.runningMs === 0 ? null : failover.runningMs - failover.lastHeartbeatMs;
 }
 
-/** When the last VM was started; null while one is on its way. */
+/** When the last VM was running again; null while one is on its way. */
 export function doneAfter({ vms }: Loss): number | null {
-  const all = vms.map(startedAfter);
+  const all = vms.map(runningAfter);
   return all.includes(null) ? null : Math.max(...all.map((ms) => ms ?? 0));
 }
 
 /** How far it has come, in a sentence or two. */
 export function lossText({ node, vms }: Loss): string {
   const [first] = vms;
-  const open = vms.filter((vm) => vm.startedMs === 0).map((vm) => vm.vmName);
+  const open = vms.filter((vm) => vm.runningMs === 0).map((vm) => vm.vmName);
   if (first?.proofKind === "release")
     return `${first.vmName} ended on ${node}${open.length === 0 ? ` and runs again on ${first.toNode}` : ", and starts again"}.`;
   if (open.length === 0)
@@ -78,9 +78,10 @@ export function stepsOf({ node, vms }: Loss): Step[] {
   if (first === undefined) return [];
   const after = (ms: number): number => ms - first.lastHeartbeatMs;
   const planned = vms.filter((vm) => vm.plannedMs > 0);
+  const ordered = vms.map(({ startedMs }) => startedMs).filter((ms) => ms > 0);
   const starts = vms
-    .filter((vm) => vm.startedMs > 0)
-    .map((vm) => ({ afterMs: after(vm.startedMs), text: `${vm.vmName} is started on ${vm.toNode}` }));
+    .filter((vm) => vm.runningMs > 0)
+    .map((vm) => ({ afterMs: after(vm.runningMs), text: `${vm.vmName} is running on ${vm.toNode}` }));
   const last = starts.slice(MOST_STARTS).at(-1);
   const ended = first.proofKind === "release";
   return [
@@ -96,6 +97,14 @@ export function stepsOf({ node, vms }: Loss): Step[] {
           {
             afterMs: after(Math.max(...planned.map((vm) => vm.plannedMs))),
             text: planned.length === 1 ? "a place is found" : `a place for each of ${planned.length} VMs`,
+          },
+        ]
+      : []),
+    ...(ordered.length > 0
+      ? [
+          {
+            afterMs: after(Math.max(...ordered)),
+            text: ordered.length === 1 ? "start requested" : `start requested for ${ordered.length} VMs`,
           },
         ]
       : []),

@@ -1,7 +1,7 @@
 /** What the loss of a node or a zone would do (HA-16, HA-17): how the page reads it, and how it says it. */
 import type { ForecastHaResponse__Output, GetHaResponse__Output, HaForecast__Output } from "../gen/roost/v1/ha.ts";
-import { nodes, type Reading, useReading } from "./store.ts";
-import { count, inGib, names, seconds, sentence } from "./text.ts";
+import { type Reading, useReading } from "./store.ts";
+import { count, inGib, names, seconds } from "./text.ts";
 
 export type Forecast = HaForecast__Output;
 export type Proof = GetHaResponse__Output;
@@ -9,12 +9,13 @@ export type Proof = GetHaResponse__Output;
 /** Each forecast is a plan for the whole cluster. The page asks for those of at most so many nodes; the proof covers any number. */
 export const MOST_FORECASTS = 48;
 
-const KINDS = ["node", "zone", "vm", "cluster.setting", "policy"];
+/** Kinds of events that can change the HA verdict. */
+export const HA_EVENTS = ["node", "zone", "vm", "cluster.setting", "policy", "cluster.level", "image", "volume", "pool", "fenc"];
 
 /** @param losses `nodes=n1&nodes=n2`, `zone=a`, or empty for each node and each zone; null reads nothing */
 export function useForecasts(losses: string | null): Reading<Forecast[]> {
   const path = losses === null ? "" : `/ha/forecast${losses === "" ? "" : "?"}${losses}`;
-  const { value, refusal } = useReading<ForecastHaResponse__Output>(path, KINDS).value;
+  const { value, refusal } = useReading<ForecastHaResponse__Output>(path, HA_EVENTS).value;
   return { value: value?.forecasts ?? null, refusal };
 }
 
@@ -23,8 +24,8 @@ export function eachOf(...lost: readonly string[]): string | null {
   return lost.length === 0 ? null : lost.map((name) => `nodes=${encodeURIComponent(name)}`).join("&");
 }
 
-export function useProof(isWanted = true): Reading<Proof> {
-  return useReading<Proof>(isWanted ? "/ha" : "", KINDS).value;
+export function useProof(): Reading<Proof> {
+  return useReading<Proof>("/ha", HA_EVENTS).value;
 }
 
 /** `n4`, `zone a`: as `roost what-if` names it. */
@@ -44,61 +45,18 @@ export function isSurvived(forecast: Forecast): boolean {
 /** A heading, and its reason. */
 export type Verdict = readonly [title: string, why: string];
 
-export function verdictOfForecasts(all: readonly Forecast[]): Verdict {
-  const single = all.filter(({ zone }) => zone === "");
-  const zones = all.filter(({ zone }) => zone !== "");
-  const needed = single.filter(({ quorum }) => !quorum).map(lossName);
-  if (needed.length > 0)
-    return [
-      "The cluster needs every voter",
-      `Without ${needed.length > 1 ? "any one of " : ""}${names(needed)} there is no majority, and nothing would be recovered.`,
-    ];
-  const [worst] = single.filter((one) => !isSurvived(one)).toSorted((a, b) => down(b).length - down(a).length);
-  if (worst !== undefined) {
-    const left = down(worst);
-    const whys = [...new Set(left.map(({ why }) => why))];
-    const text = `If ${lossName(worst)} died, ${names(left.map(({ vm }) => vm))} would not run again by ${left.length === 1 ? "itself" : "themselves"}`;
-    return ["Not every node can die", `${text}${whys.length === 1 ? `: ${whys.join()}` : ""}.`];
-  }
-  const hasZones = zones.length > 0 && zones.every(isSurvived);
-  const budgetMs = Math.max(0, ...(hasZones ? all : single).filter(({ recovers }) => recovers > 0).map((one) => one.budgetMs));
-  const each = `${
-    hasZones
-      ? `zones ${names(
-          zones.map(({ zone }) => zone),
-          5,
-        )}, and for `
-      : ""
-  }each of the ${single.length} nodes`;
-  return [
-    `Any one ${hasZones ? "zone" : "node"} can die`,
-    budgetMs === 0 ? "No VM runs." : `Every VM would run again within ${seconds(budgetMs)}: planned for ${each}.`,
-  ];
+/** Words for the server's HA verdict. The web UI computes none of its own. */
+export function describeProtection({ protection }: Proof): Verdict {
+  if (protection === null) return ["HA status is unknown", "Upgrade the node that serves the web UI."];
+  const { summary, status, unprotected } = protection;
+  const [first, ...others] = describeUnprotected(unprotected);
+  if (first !== undefined) return [summary, `${first}${others.length === 0 ? "" : ` ${count(others.length, "more reason")}.`}`];
+  return [summary, status === "idle" ? "" : "If any one node fails, its VMs restart on other nodes."];
 }
 
-export function verdictOfProof(proof: Proof): Verdict {
-  const { verdict, impossible, unrecoverable, withoutExpiry, vmsUnderHa } = proof;
-  if (proof.votersMayFail === 0)
-    return ["The cluster needs every voter", "If one more voter fails, there is no majority, and nothing would be recovered."];
-  const goal = proof.zones ? "Any one zone" : proof.nodes > 1 ? `Any ${proof.nodes} nodes` : "Any one node";
-  const [why] = [
-    ...impossible.map(({ text }) => inGib(text)),
-    ...withoutExpiry.filter(({ todo }) => todo !== "").map(({ node, why }) => `${node}: ${why}`),
-    ...unrecoverable.map(({ vm, why }) => `${vm}: ${why}`),
-  ];
-  if (why !== undefined) return [`Not ${proof.zones || proof.nodes > 1 ? goal.toLowerCase() : "every node"} can die`, sentence(why)];
-  if (verdict !== "protected")
-    return [
-      "Not every loss is proven to be safe",
-      `Nobody could show it for ${count(proof.openCount, "loss", "losses")}: ${names(proof.open)}.`,
-    ];
-  const living = nodes.value.filter(({ state }) => state === "ready").length;
-  return [
-    `${goal} can die`,
-    vmsUnderHa === 0
-      ? "No VM runs under HA."
-      : `Every VM under HA would find a place: proven for ${count(vmsUnderHa, "VM")} on ${count(living, "node")}.`,
-  ];
+/** One sentence for each reason. */
+export function describeUnprotected(vms: Proof["unrecoverable"]): string[] {
+  return [...Map.groupBy(vms, ({ why }) => why)].map(([why, group]) => `${names(group.map(({ vm }) => vm))}: ${inGib(why)}.`);
 }
 
 /** What would become of each VM, in words. */

@@ -1,7 +1,7 @@
 /** `roost ha forecast` says what what-if, which plays the death with the production's commands, then brings about (HA-17). */
 import t from "tap";
 import { seededRandom } from "../../src/base/random.ts";
-import { whyNoExpiry } from "../../src/ha/detector.ts";
+import { whyNoExpiry } from "../../src/model/proof.ts";
 import type { PoolMount } from "../../src/model/storage/mount.ts";
 import { forecast } from "../../src/placing/forecast.ts";
 import { parseWhatIf } from "../../src/placing/what-if-script.ts";
@@ -51,7 +51,7 @@ t.test("why not: no room with numbers, no guardian, keep, not under HA, no quoru
   const about = { zone: null, leaderId: "n1", whyNoExpiry };
   const why = () => forecast(state, ["n1"], about).fates.map(({ vmId, fate, why }) => `${vmId} ${fate}: ${why}`);
   state.write({ table: "nodes", key: "n1", row: { ...state.nodes.get("n1")!, role: "voter" } });
-  t.match(why()[0], /^a waits: no quorum is left/);
+  t.match(why()[0], /^a waits: the cluster would lose quorum/);
   // Its vote does not count: the quorum is elsewhere.
   state.write({ table: "nodes", key: "n1", row: { ...state.nodes.get("n1")!, role: "follower" } });
   await as("n1", { type: "token.create", id: "t", secretHash: "h", ttlMs: 60_000, uses: 1 });
@@ -65,7 +65,7 @@ t.test("why not: no room with numbers, no guardian, keep, not under HA, no quoru
   state.write({ table: "nodes", key: "n2", row: { ...state.nodes.get("n2")!, role: "voter" } });
   t.same(why(), [
     "a waits: no room",
-    "b stays-down: not under HA",
+    "b stays-down: HA is turned off for it",
     "c waits: on-quorum-loss is keep: only a release, a fence or an operator frees it",
   ]);
   t.match(forecast(state, ["n1"], about), {
@@ -74,7 +74,7 @@ t.test("why not: no room with numbers, no guardian, keep, not under HA, no quoru
     fates: [{ reasons: [{ detail: /n2: needs 1024 MiB, 512 MiB free of 512/ }] }],
   });
   await hello("n1", { guardian: null });
-  t.match(why()[0], /^a waits: it has no guardian/);
+  t.match(why()[0], /^a waits: its node has no guardian/);
 });
 
 t.test("a dead node's locks on an NFS server are waited for, or are there until it is back", async (t) => {

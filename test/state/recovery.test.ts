@@ -5,7 +5,7 @@ import { sentJobs } from "../../src/agent/vms/sent-jobs.ts";
 import { startKeeper, step } from "../../src/agent/keeper/machine.ts";
 import type { KeeperAnswer, KeeperRequest } from "../../src/agent/keeper/protocol.ts";
 import { rebuild } from "../../src/cluster/persistence/rebuild.ts";
-import { whyNoExpiry } from "../../src/ha/detector.ts";
+import { whyNoExpiry } from "../../src/model/proof.ts";
 import type { KillRecipe } from "../../src/hypervisor/driver.ts";
 import { leftOutNodes } from "../../src/model/node.ts";
 import { decodeMessage, encodeMessage } from "../../src/raft/codec.ts";

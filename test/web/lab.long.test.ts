@@ -297,7 +297,7 @@ await t.test("kill -9 of a node: the open page draws the steps in order, with th
   if ((await cluster.vm("web1")).node !== "n3") await shell("roost vm migrate web1 --node n3 --force --wait");
   await open("/failovers");
   await n3.kill("all");
-  await sees("web1 is started on");
+  await sees("web1 is running on");
   await running("web1", "web2", "web3", "picky");
   const one = (await cluster.failovers()).find(({ vmName }) => vmName === "web1")!;
   const at = (ms: number | null): string => `${((ms! - one.lastHeartbeatMs) / 1000).toFixed(2)} s`;
@@ -305,7 +305,7 @@ await t.test("kill -9 of a node: the open page draws the steps in order, with th
     "last sign of life of n3",
     `${at(one.suspectMs)}n3 counts as silent`,
     `${at(one.proofMs)}proof`,
-    `${at(one.startedMs)}web1 is started on ${one.toNode}`,
+    `${at(one.runningMs)}web1 is running on ${one.toNode}`,
   ];
   t.match(await page.textContent(".steps"), new RegExp(steps.join(".*")));
   await page.waitForSelector("header a.bad");

@@ -282,8 +282,8 @@ t.test("a node that dies draws its failover, with the times of `roost ha show`",
   await cluster.die(db1.claim!.nodeId);
   await tab.page.waitForSelector("h1:text-matches('^n\\\\d died')");
   const { failover } = cluster.store.state.vms.get(db1.id)!;
-  const seconds = ((failover!.startedMs! - failover!.lastHeartbeatMs) / 1000).toFixed(2);
-  t.match(await tab.page.textContent(".steps:has-text('db1 is started')"), `${seconds} sdb1 is started on`);
+  const seconds = ((failover!.runningMs! - failover!.lastHeartbeatMs) / 1000).toFixed(2);
+  t.match(await tab.page.textContent(".steps:has-text('db1 is running')"), `${seconds} sdb1 is running on`);
 
   const { name } = cluster.store.state.nodes.get(db1.claim!.nodeId)!;
   await goTo(tab, "/");
@@ -326,7 +326,7 @@ t.test("with many nodes, zones and the longest names no page scrolls sideways, a
       await settled(page);
       t.ok(await page.evaluate("document.documentElement.scrollWidth <= innerWidth"), `${path} ${look.width}`);
     }
-    t.equal(await page.textContent("#room"), "Any one zone can die");
+    t.equal(await page.textContent("#room"), "All running VMs are HA-protected");
     t.equal(await page.locator(".map .gone").count(), 16);
     t.same([...complaints, ...(await flawsOf(page))], []);
   }

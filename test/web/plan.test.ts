@@ -77,7 +77,9 @@ t.test("the plan of a move of disks says how the VM is afterwards", async (t) =>
   await own.live();
   const door = await webDoor(t, own);
   const { body } = await door.call("POST", "/v1/plan/vms/shop1/move-disks", { cookie: await door.login() }, { pool: "local" });
-  t.match(body, { effects: [{ would: /^stay off while n\d copies the disks to pool local/ }, { would: "stay down after a failure" }] });
+  t.match(body, {
+    effects: [{ would: /^stay off while n\d copies the disks to pool local/ }, { would: /^no longer be HA-protected: it uses pool local/ }],
+  });
 });
 
 t.test("a plan needs the rights of its call, and tells nothing of other vdcs", async (t) => {

@@ -6,7 +6,7 @@ import { networkNamed, portOf } from "../../model/network/network.ts";
 import { STEPS } from "../../model/task/task-steps.ts";
 import type { JobProgress } from "../../model/task/task.ts";
 import type { View } from "../../model/view.ts";
-import { claimOn } from "../../model/claims.ts";
+import { claimOn, needsDeadline } from "../../model/claims.ts";
 import type { Claim, NicDefinition, Vm } from "../../model/vm.ts";
 import type { Hypervisor } from "../hypervisor.ts";
 import type { Keeper, KeeperReply } from "../keeper/client.ts";
@@ -149,7 +149,8 @@ export class Operations {
         return this.#step(STEPS.disksDeleted, "");
       }
       case "register": {
-        const { deadline } = this.#held();
+        const vm = this.#deps.view().vms.get(ref.vmId);
+        const deadline = this.#held().deadline || (vm !== undefined && needsDeadline(vm));
         const node = this.#deps.view().nodes.get(this.#deps.nodeId);
         // At least 1. A keeper that does not know a claim set yet (revision 0) believes the agent until it gets the first one.
         const revision = Math.max(1, node?.claimRevision ?? 0);

@@ -5,6 +5,7 @@
  * are not repeated. An event only means "look at this VM".
  */
 import type { DomainStatus } from "../../hypervisor/driver.ts";
+import { needsDeadline } from "../../model/claims.ts";
 import { JOBS } from "../../model/task/task-definitions.ts";
 import type { HypervisorJob, JobKey, TaskError } from "../../model/task/task.ts";
 import type { DiskTrouble } from "../../model/storage/disk-trouble.ts";
@@ -460,7 +461,10 @@ function withDomain({ vm, claim, kept, memory, job, input }: At, domain: Seen, s
     // Only VMs that were paused because of a disk. A VM that somebody has paused since then stays paused.
     if (domain === "paused" && trouble !== undefined && vm.diskTrouble !== undefined && input.helped?.has(vm.id) === true) return goesOn;
     const seen = stoppedBy === "signal" ? stoppedBySignal(vm) : (observed(vm, domain, trouble) ?? wasFrozen(vm, claim, domain, kept));
-    return seen === null ? null : plan("settle", [{ op: "report", observed: seen }]);
+    if (seen !== null) return plan("settle", [{ op: "report", observed: seen }]);
+    // The VM gained HA while running. The keeper must enforce the deadline before the cluster may rely on it.
+    const isArmed = !needsDeadline(vm) || (claim.deadline && kept.deadline);
+    return isArmed ? null : plan("settle", [{ op: "register" }, { op: "report", observed: { kind: "deadline-armed" } }]);
   }
   if (domain === "unseen") return withProcess({ vm, claim, kept, memory, job, input }, job);
   const failed = failureOf(job, memory, input.nowMs);

@@ -5,6 +5,7 @@ import { someOf } from "../../base/some-of.ts";
 import { certificateFindings } from "../../cluster/joining/renewal.ts";
 import { secretsFindings } from "../../cluster/secrets/findings.ts";
 import { unguarded } from "../../ha/unguarded.ts";
+import { problemKey } from "../../model/alert.ts";
 import { clockFindings, commonAheadMs, type NodeClock } from "../../model/clocks.ts";
 import { concerning, diagnose, findingKey } from "../../model/doctor.ts";
 import type { Finding, Inspection } from "../../model/doctor.ts";
@@ -65,14 +66,28 @@ export const doctorService: ServiceMethods<"DoctorService", CallContext> = {
         ? { node, why: "nodes with different clocks do not accept each other's certificates" }
         : { node, why },
     );
+    const asked = look.inspections.map(({ nodeId }) => name(nodeId));
     return {
       findings: findings.map((finding) => ({ ...finding, remedies: remediesOf(look.view, finding) })),
-      asked: look.inspections.map(({ nodeId }) => name(nodeId)),
+      asked,
       unasked,
+      // A node that was not asked may still have the problem.
+      resolvedAlerts: unasked.length > 0 ? [] : findResolvedAlerts(look.view, findings, asked),
       revision: look.view.index,
     };
   },
 };
+
+/** Alerts with these codes come from src/api/problems.ts, so the doctor cannot tell whether they last. */
+const NOT_DIAGNOSED = new Set(["quorum", "alarm", "node", "recovery", "room", "backup"]);
+
+function findResolvedAlerts(view: View, findings: readonly Finding[], asked: readonly string[]): string[] {
+  const present = new Set(findings.map(findingKey));
+  return [...(view.alerts?.values() ?? [])]
+    .filter((alert) => alert.endedAtMs === undefined && !NOT_DIAGNOSED.has(alert.code) && !present.has(problemKey(alert)))
+    .filter(({ where }) => !view.nodeIdByName.has(where) || asked.includes(where))
+    .map(({ id }) => id);
+}
 
 /** One finding for each node and type of command, as long as the event is kept. */
 function commandFindings(events: readonly Event[]): Finding[] {

@@ -2,27 +2,28 @@
 import { invalid, RoostError } from "../../base/errors.ts";
 import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { failoverBudgetMs, proofMs } from "../../ha/budget.ts";
-import { whyNoExpiry } from "../../ha/detector.ts";
+import { whyNoExpiry } from "../../model/proof.ts";
 import { unguarded } from "../../ha/unguarded.ts";
 import { whyEnded } from "../../model/freeze.ts";
 import type { Node } from "../../model/node.ts";
-import { localPool, settingsOf } from "../../model/placement/placement.ts";
+import { settingsOf } from "../../model/placement/placement.ts";
 import { faultsOfProof } from "../../model/placement/tolerance-check.ts";
 import { describeImpossible, describeLoss } from "../../model/placement/tolerance-text.ts";
 import { goalOf } from "../../model/placement/tolerance.ts";
 import type { Impossible, ToleranceGoal } from "../../model/placement/tolerance.ts";
 import { lockLeftBy } from "../../model/storage/mount.ts";
-import { wayOut } from "../../model/storage/disk-move.ts";
 import type { View } from "../../model/view.ts";
 import type { Vm } from "../../model/vm.ts";
 import { forecast } from "../../placing/forecast.ts";
 import type { Forecast } from "../../placing/forecast.ts";
+import { judgeCluster } from "../../placing/verdict.ts";
 import { toleranceOf } from "../../scheduler/tolerance.ts";
 import type { HaForecast, HaImpossible, HaPool, HaVm, HaWait } from "../../gen/roost/v1/ha.ts";
 import { readState } from "../context.ts";
 import type { CallContext } from "../context.ts";
 import { nodeName, toFailover } from "../convert.ts";
 import { findNode } from "../lookup.ts";
+import { runPacedOnce } from "../pacer.ts";
 import { waitOfNode, waitOfVm } from "../waits.ts";
 
 const NODES_MAX = 3;
@@ -31,57 +32,68 @@ const LISTED_MAX = 1_000;
 export const haService: ServiceMethods<"HaService", CallContext> = {
   async GetHa(request, context) {
     const { view: now, info } = await readState(context, request.consistency);
-    const settings = settingsOf(now);
-    const set = goalOf(settings);
-    const goal: ToleranceGoal = {
-      nodes: request.nodes ?? (set.nodes === 0 && !set.zones ? 1 : set.nodes),
-      zones: request.zones ?? set.zones,
-    };
-    if (!Number.isInteger(goal.nodes) || goal.nodes < 0 || goal.nodes > NODES_MAX)
-      throw invalid("nodes", `expected 0 to ${NODES_MAX}, not ${goal.nodes}`);
-    const view = withDisabled(
-      now,
-      request.disabled.map((name) => findNode(now, name)),
-    );
-    const tolerance = toleranceOf(view, goal);
-    const proof = { viewIndex: view.index, goal, evidence: tolerance.evidence };
-    const faults = tolerance.verdict === "protected" ? faultsOfProof(view, proof) : [];
-    // The planner alone never decides that the cluster is safe.
-    if (faults.length > 0) throw new RoostError({ kind: "internal", reason: `the proof of N+k is wrong: ${faults[0]}` });
-    const nodes = [...view.nodes.values()].filter((node) => node.state !== "removed").toSorted((a, b) => a.peerId - b.peerId);
-    const quorum = quorumOf(view);
-    const underHa = [...view.vms.values()].filter((vm) => vm.underHa && vm.claim !== null);
-    const failovers = [...view.vms.values()].flatMap((vm) => toFailover(view, vm, settings) ?? []);
-    return {
-      verdict: tolerance.verdict,
-      nodes: goal.nodes,
-      zones: goal.zones,
-      tolerate: set.nodes,
-      tolerateZones: set.zones,
-      impossible: tolerance.impossible.map((one) => toImpossible(view, one)),
-      open: tolerance.open.map((lost) => describeLoss(view, { lost, zone: null })),
-      openCount: tolerance.openCount,
-      byArithmetic: tolerance.evidence.filter(({ kind }) => kind === "room").length,
-      byPlaces: tolerance.evidence.filter(({ kind }) => kind === "places").length,
-      checked: tolerance.verdict === "protected",
-      vmsUnderHa: underHa.length,
-      unrecoverable: unrecoverable(view, underHa).slice(0, LISTED_MAX),
-      withoutExpiry: nodes
-        .filter((node) => node.witness !== true && node.state !== "joining")
-        .flatMap((node) => {
-          const found = unguarded(view, node);
-          return found === null ? [] : [{ node: node.name, ...found }];
-        }),
-      voters: quorum.voters,
-      votersSilent: quorum.silent,
-      votersMayFail: quorum.mayFail,
-      witnesses: nodes.filter((node) => node.witness === true).map(({ name }) => name),
-      waits: waitsOf(now, nodes, context.nowMs()).slice(0, LISTED_MAX),
-      failovers: failovers.toSorted((a, b) => (a.proofMs ?? 0) - (b.proofMs ?? 0)),
-      locked: lockedPools(view, underHa),
-      ended: notFrozen(view, underHa).slice(0, LISTED_MAX),
-      read: info,
-    };
+    return await runPacedOnce(context, () => {
+      const settings = settingsOf(now);
+      const set = goalOf(settings);
+      const goal: ToleranceGoal = {
+        nodes: request.nodes ?? (set.nodes === 0 && !set.zones ? 1 : set.nodes),
+        zones: request.zones ?? set.zones,
+      };
+      if (!Number.isInteger(goal.nodes) || goal.nodes < 0 || goal.nodes > NODES_MAX)
+        throw invalid("nodes", `expected 0 to ${NODES_MAX}, not ${goal.nodes}`);
+      const view = withDisabled(
+        now,
+        request.disabled.map((name) => findNode(now, name)),
+      );
+      const tolerance = toleranceOf(view, goal);
+      const proof = { viewIndex: view.index, goal, evidence: tolerance.evidence };
+      const faults = tolerance.verdict === "protected" ? faultsOfProof(view, proof) : [];
+      // The planner alone never decides that the cluster is safe.
+      if (faults.length > 0) throw new RoostError({ kind: "internal", reason: `the proof of N+k is wrong: ${faults[0]}` });
+      const nodes = [...view.nodes.values()].filter((node) => node.state !== "removed").toSorted((a, b) => a.peerId - b.peerId);
+      const quorum = quorumOf(view);
+      const underHa = [...view.vms.values()].filter((vm) => vm.underHa && vm.claim !== null);
+      const failovers = [...view.vms.values()].flatMap((vm) => toFailover(view, vm, settings) ?? []);
+      const { status, summary, running, unprotected } = judgeCluster(view);
+      const listed = (vms: typeof unprotected): HaVm[] =>
+        vms.slice(0, LISTED_MAX).map(({ vm, code, reason }) => ({
+          vm: vm.definition.name,
+          node: nodeName(view, vm.claim?.nodeId ?? null),
+          code,
+          why: reason,
+        }));
+      return {
+        verdict: tolerance.verdict,
+        nodes: goal.nodes,
+        zones: goal.zones,
+        tolerate: set.nodes,
+        tolerateZones: set.zones,
+        impossible: tolerance.impossible.map((one) => toImpossible(view, one)),
+        open: tolerance.open.map((lost) => describeLoss(view, { lost, zone: null })),
+        openCount: tolerance.openCount,
+        byArithmetic: tolerance.evidence.filter(({ kind }) => kind === "room").length,
+        byPlaces: tolerance.evidence.filter(({ kind }) => kind === "places").length,
+        checked: tolerance.verdict === "protected",
+        vmsUnderHa: underHa.length,
+        protection: { status, summary, running, protected: running - unprotected.length, unprotected: listed(unprotected) },
+        unrecoverable: listed(unprotected.filter(({ code }) => code === "local-disk" || code === "image")),
+        withoutExpiry: nodes
+          .filter((node) => node.witness !== true && node.state !== "joining")
+          .flatMap((node) => {
+            const found = unguarded(view, node);
+            return found === null ? [] : [{ node: node.name, ...found }];
+          }),
+        voters: quorum.voters,
+        votersSilent: quorum.silent,
+        votersMayFail: quorum.mayFail,
+        witnesses: nodes.filter((node) => node.witness === true).map(({ name }) => name),
+        waits: waitsOf(now, nodes, context.nowMs()).slice(0, LISTED_MAX),
+        failovers: failovers.toSorted((a, b) => (a.proofMs ?? 0) - (b.proofMs ?? 0)),
+        locked: lockedPools(view, underHa),
+        ended: notFrozen(view, underHa).slice(0, LISTED_MAX),
+        read: info,
+      };
+    });
   },
 
   async ForecastHa(request, context) {
@@ -101,10 +113,7 @@ export const haService: ServiceMethods<"HaService", CallContext> = {
       );
     const forecasts: HaForecast[] = [];
     for (const { lost, zone } of lossesOf(view, request.zone, named, request.together)) {
-      forecasts.push(answer(lost, zone));
-      // In a large cluster all of them take seconds, in which the agent has other work.
-      await new Promise((resolve) => setImmediate(resolve));
-      if (context.signal.aborted) break;
+      forecasts.push(await runPacedOnce(context, () => answer(lost, zone)));
     }
     return { forecasts, read: info };
   },
@@ -146,15 +155,6 @@ function withDisabled(view: View, nodes: readonly Node[]): View {
   const rows = new Map(view.nodes);
   for (const node of nodes) if (node.state === "ready") rows.set(node.id, { ...node, state: "disabled", stateWhy: "supposed" });
   return { ...view, nodes: rows };
-}
-
-function unrecoverable(view: View, vms: readonly Vm[]): HaVm[] {
-  return vms.flatMap((vm) => {
-    const pool = localPool(view, vm.definition);
-    const node = nodeName(view, vm.claim?.nodeId ?? null);
-    if (pool === null) return [];
-    return [{ vm: vm.definition.name, node, why: `its disks in pool ${pool} are local to ${node}; ${wayOut(view, vm.definition, true)}` }];
-  });
 }
 
 function notFrozen(view: View, vms: readonly Vm[]): HaVm[] {

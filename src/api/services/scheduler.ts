@@ -12,8 +12,8 @@ import { explainVm } from "../../placing/explain.ts";
 import { exportPlanFile } from "../../placing/export.ts";
 import { replay } from "../../placing/replay.ts";
 import { parseWhatIf } from "../../placing/what-if-script.ts";
-import { whatIf } from "../../placing/what-if.ts";
-import { whyNot } from "../../placing/why-not.ts";
+import { whatIfInSteps } from "../../placing/what-if.ts";
+import { whyNotInSteps } from "../../placing/why-not.ts";
 import { rebalance } from "../../scheduler/rebalance.ts";
 import { historyBegins } from "../../state/history.ts";
 import { readState } from "../context.ts";
@@ -21,6 +21,7 @@ import type { CallContext } from "../context.ts";
 import { toDecision, toRebalance, toReplayed, toVerdict, toWhatIf, toWhyNot } from "../convert-scheduler.ts";
 import { nodeName } from "../convert.ts";
 import { findNode, findVm, stateOf } from "../lookup.ts";
+import { runPaced, runPacedOnce } from "../pacer.ts";
 
 export const schedulerService: ServiceMethods<"SchedulerService", CallContext> = {
   async ExplainVm(request, context) {
@@ -28,7 +29,7 @@ export const schedulerService: ServiceMethods<"SchedulerService", CallContext> =
     const state = stateOf(view);
     const vm = findVm(view, request.vm);
     if (request.revision < 0) throw invalid("revision", "expected 0 or a revision");
-    const answer = explainVm(state, vm, request.revision === 0 ? null : request.revision);
+    const answer = await runPacedOnce(context, () => explainVm(state, vm, request.revision === 0 ? null : request.revision));
     const node = request.whyNot === "" || request.whyNot === "all" ? null : findNode(view, request.whyNot).id;
     return {
       vmId: vm.id,
@@ -40,7 +41,7 @@ export const schedulerService: ServiceMethods<"SchedulerService", CallContext> =
       same: answer.same,
       problem: answer.problem ?? "",
       verdictsNow: (answer.now?.verdicts ?? []).map(toVerdict),
-      whyNot: request.whyNot === "" ? [] : whyNot(state, vm.id, node).map(toWhyNot),
+      whyNot: request.whyNot === "" ? [] : (await runPaced(context, whyNotInSteps(state, vm.id, node))).map(toWhyNot),
       read: info,
     };
   },
@@ -50,7 +51,8 @@ export const schedulerService: ServiceMethods<"SchedulerService", CallContext> =
     const state = stateOf(view);
     const { fromRevision: from, toRevision: to } = request;
     if (from < 0 || to < 0) throw invalid("from_revision", "expected revisions");
-    const plans = replay(state, { from, to: to === 0 ? Infinity : to, settings: settingsFrom(request.settings) });
+    const settings = settingsFrom(request.settings);
+    const plans = await runPacedOnce(context, () => replay(state, { from, to: to === 0 ? Infinity : to, settings }));
     return { plans: plans.map((one) => toReplayed(view, one)), historyBegins: historyBegins(state), read: info };
   },
 
@@ -71,7 +73,7 @@ export const schedulerService: ServiceMethods<"SchedulerService", CallContext> =
       return [];
     });
     if (faults.length > 0) throw new RoostError({ kind: "invalid", violations: faults });
-    return { ...toWhatIf(view, whatIf(stateOf(view), statements, models)), read: info };
+    return { ...toWhatIf(view, await runPaced(context, whatIfInSteps(stateOf(view), statements, models))), read: info };
   },
 
   async PlanRebalance({ maxMib = null, maxSteps = null, minGain, consistency }, context) {
@@ -83,12 +85,12 @@ export const schedulerService: ServiceMethods<"SchedulerService", CallContext> =
     if (faults.length > 0) throw new RoostError({ kind: "invalid", violations: faults });
     const { view, info } = await readState(context, consistency);
     const options = { maxMib, maxSteps, ...(minGain === undefined ? {} : { minGain }) };
-    return { ...toRebalance(view, rebalance(view, options, view.usage)), read: info };
+    return { ...toRebalance(view, await runPacedOnce(context, () => rebalance(view, options, view.usage))), read: info };
   },
 
   async ExportPlanFile(request, context) {
     const { view, info } = await readState(context, request.consistency);
-    return { text: exportPlanFile(stateOf(view), { history: request.history }), read: info };
+    return { text: await runPacedOnce(context, () => exportPlanFile(stateOf(view), { history: request.history })), read: info };
   },
 };
 

@@ -11,12 +11,14 @@ import { usualPool } from "../../model/storage/pool.ts";
 import { isOwnDisk, lostDisks } from "../../model/storage/written.ts";
 import type { View } from "../../model/view.ts";
 import { definitionsOf, type DiskDefinition, type Vm, type VmDefinition } from "../../model/vm.ts";
+import { definitionObstacle } from "../../placing/forecast.ts";
 import { whatIfChanged } from "../../placing/what-if.ts";
 import type { Command } from "../../state/commands.ts";
 import { checkMacs, requireLevels, unknownBridges } from "../candidates.ts";
 import { answeredBefore, type CallContext, propose, readState } from "../context.ts";
 import { toVm } from "../convert.ts";
 import { faultsAtOnce } from "../create-plan.ts";
+import { describeHaLosses } from "../ha-verdicts.ts";
 import { findVm, stateOf } from "../lookup.ts";
 import { requireInVdcs } from "../vdc-scope.ts";
 
@@ -45,10 +47,14 @@ export async function changeVm(request: ChangeVmRequest__Output, context: CallCo
   if (request.plan) {
     requireInVdcs(context.identity, view, { command, what: "ChangeVm" });
     const planned = whatIfChanged(stateOf(view), command);
+    warnings.push(...describeHaLosses(context, view, planned.state));
     return { vm: toVm(planned.state, planned.vm, context.identity), warnings };
   }
+  const obstacleBefore = definitionObstacle(view, vm);
   const { taskIds } = await propose(context, command, request.requestId);
   const after = context.store.view();
+  const obstacle = obstacleBefore === null ? definitionObstacle(after, after.vms.get(vm.id) ?? vm) : null;
+  if (obstacle !== null) warnings.push(`${candidate.definition.name}: no longer HA-protected after this change: ${obstacle.why}`);
   return { vm: toVm(after, after.vms.get(vm.id) ?? vm, context.identity), warnings, task: taskIds?.[0] ?? "" };
 }
 

@@ -32,7 +32,9 @@ import { wayOut } from "../../model/storage/disk-move.ts";
 import { imageSources } from "../../model/storage/image.ts";
 import { usualPool } from "../../model/storage/pool.ts";
 import { whyBelow } from "../../state/levels.ts";
+import { createHaJudge } from "../../placing/verdict.ts";
 import type { Command } from "../../state/commands.ts";
+import { addHaVerdicts, describeHaLosses } from "../ha-verdicts.ts";
 
 /** How many VMs one request can create. The command must stay far below the largest size of a Raft entry. */
 export const MAX_BATCH = 500;
@@ -274,8 +276,9 @@ async function answerPlan(
   command: Command<"vm.create">,
   request: CreateVmRequest__Output,
 ): Promise<CreateVmResponse> {
-  const { vms, faults, unknown } = await planCreate(context, stateOf(view), command);
+  const { vms, state, faults, unknown } = await planCreate(context, stateOf(view), command);
   refuseFaulty(faults);
+  const judge = createHaJudge(state);
   const planned = vms.map((vm) => ({
     name: vm.definition.name,
     state: request.stopped ? "stopped" : "pending",
@@ -286,8 +289,9 @@ async function answerPlan(
     node: nodeName(view, vm.claim?.nodeId ?? null),
     pendingReasons: vm.pendingReasons.map((reason) => ({ ...reason })),
     warnings: vm.warnings,
+    ha: judge(vm),
   }));
-  return { vms: planned, revision: view.index, unknown };
+  return { vms: planned, revision: view.index, unknown, warnings: describeHaLosses(context, view, state) };
 }
 
 function parseLabels(texts: string[]): [string, string][] {
@@ -316,7 +320,8 @@ export const vmService: ServiceMethods<"VmService", CallContext> = {
     };
     if (request.plan) {
       requireInVdcs(context.identity, view, { command, what: "CreateVm" });
-      return { ...(await answerPlan(context, view, command, request)), warnings };
+      const planned = await answerPlan(context, view, command, request);
+      return { ...planned, warnings: [...warnings, ...(planned.warnings ?? [])] };
     }
     // Who creates VMs that are not to start may still bring their disks.
     if (power === "on" && !request.hold) {
@@ -350,13 +355,15 @@ export const vmService: ServiceMethods<"VmService", CallContext> = {
     if (nodeId !== null) rows = rows.filter((vm) => vm.claim?.nodeId === nodeId);
     if (wanted.length > 0) rows = rows.filter((vm) => wanted.every(([key, value]) => vm.definition.labels[key] === value));
     const part = page(rows, (vm) => vm.number, request);
-    return { vms: part.rows.map((vm) => toVm(view, vm, context.identity)), nextPageToken: part.nextPageToken, read: info };
+    const vms = part.rows.map((vm) => toVm(view, vm, context.identity));
+    return { vms: request.withHa === true ? await addHaVerdicts(context, view, vms) : vms, nextPageToken: part.nextPageToken, read: info };
   },
 
   async GetVm(request, context) {
     const { view, info } = await readState(context, request.consistency);
     const vm = findVm(view, request.vm);
-    return { vm: { ...toVm(view, vm, context.identity), waits: waitOfVm(view, vm, context.nowMs()) }, read: info };
+    const message = { ...toVm(view, vm, context.identity), waits: waitOfVm(view, vm, context.nowMs()) };
+    return { vm: request.withHa === true ? (await addHaVerdicts(context, view, [message]))[0]! : message, read: info };
   },
 
   async GetVmHistory(request, context) {

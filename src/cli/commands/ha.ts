@@ -13,7 +13,7 @@ import { withSession } from "../session.ts";
 import { facts, table } from "../table.ts";
 import { timeline } from "../timeline.ts";
 
-const COLOURS: Record<string, Colour> = { protected: "green", unproven: "yellow", overcommitted: "red" };
+const COLOURS: Record<string, Colour> = { protected: "green", idle: "green", partial: "yellow", unproven: "yellow" };
 const SHOWN = 10;
 
 export function addHaCommands(program: Command, io: Io): void {
@@ -86,14 +86,11 @@ function wholeNumber(option: string, text: string): number {
 }
 
 function statusText(io: Io, answer: GetHaResponse__Output): string {
-  const { verdict, nodes, zones, tolerate, tolerateZones, impossible, open, openCount, vmsUnderHa } = answer;
+  const { verdict, nodes, zones, tolerate, tolerateZones, impossible, open, openCount, vmsUnderHa, protection } = answer;
   const goal = [...(nodes > 0 ? [`any ${nodes === 1 ? "node" : `${nodes} nodes`}`] : []), ...(zones ? ["any zone"] : [])].join(" or ");
-  const kept = tolerate > 0 || tolerateZones || vmsUnderHa === 0 ? "" : "; no room is kept for that (ha.tolerate is 0)";
+  const kept = tolerate > 0 || tolerateZones || vmsUnderHa === 0 ? "" : "; none is reserved for failover (ha.tolerate is 0)";
   const says: Record<string, string> = {
-    protected:
-      vmsUnderHa === 0
-        ? "protected: no VM runs under HA"
-        : `protected: after the loss of ${goal} all ${vmsUnderHa} VMs under HA find a place; this is proven, and the proof was checked`,
+    protected: vmsUnderHa === 0 ? "no VM needs capacity for failover" : `enough for the failure of ${goal}`,
     overcommitted: `overcommitted: the cluster would not survive the loss of ${goal}`,
     unproven: `unproven: for ${openCount} losses it could not be shown, such as that of ${open.join("; ")}`,
   };
@@ -103,7 +100,8 @@ function statusText(io: Io, answer: GetHaResponse__Output): string {
   const stuck = answer.withoutExpiry.filter(({ todo }) => todo !== "");
   const voters = vmsUnderHa > 0 && answer.votersMayFail === 0 ? votersWarning(io, answer.votersSilent) : "";
   const lines = facts([
-    [stuck.length === 0 && voters === "" ? "HA" : "Room", `${paint(io, COLOURS[verdict] ?? "red", says[verdict] ?? verdict)}${kept}`],
+    ["HA", paint(io, COLOURS[protection?.status ?? ""] ?? "red", protection?.summary ?? "unknown: upgrade the node that answered")],
+    ["Capacity", `${paint(io, COLOURS[verdict] ?? "red", says[verdict] ?? verdict)}${kept}`],
     ...impossible.slice(0, SHOWN).map((one): [string, string] => ["Not survived", one.text]),
     ["Voters", `${answer.voters}${silent}; ${rest}`],
     ["Witness", answer.witnesses.join(", ")],
@@ -127,7 +125,11 @@ function statusText(io: Io, answer: GetHaResponse__Output): string {
       answer.withoutExpiry.filter(({ todo }) => todo === ""),
       ({ node, why }) => `${node}: ${why}`,
     ) +
-    list("Under HA, but lost if their node dies:", answer.unrecoverable, ({ vm, why }) => `${vm}: ${why}`) +
+    list(
+      "Not HA-protected:",
+      [...Map.groupBy(protection?.unprotected ?? [], ({ why }) => why)],
+      ([why, vms]) => `${someOf(vms.map(({ vm }) => vm))}: ${why}`,
+    ) +
     list(
       "Under HA, but slow to recover (roost doctor says what to do):",
       answer.locked,

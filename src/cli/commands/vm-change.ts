@@ -16,6 +16,7 @@ import { vmRow } from "../rows.ts";
 import { eachOf, type Session, withSession } from "../session.ts";
 import { located, readInput, violationsOf } from "./vm-create.ts";
 import { diskText, getVm, isOwn, listAll, namedVms } from "./vm-verbs.ts";
+import { listPlannedWarnings } from "../ha-warning.ts";
 
 /** How often a change of single values is repeated when somebody else was faster. */
 const TRIES = 5;
@@ -177,7 +178,7 @@ class Results {
   }
 
   created({ vms, warnings }: Created): void {
-    this.#warnings.push(...warnings);
+    this.#warnings.push(...warnings, ...vms.flatMap(listPlannedWarnings));
     for (const vm of vms) this.#rows.set(vm.name, { vm, text: this.#plan ? "would be created" : "created" });
   }
 

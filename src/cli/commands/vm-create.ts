@@ -5,6 +5,7 @@ import { keyLines } from "../../base/key-lines.ts";
 import type { Violation } from "../../base/errors.ts";
 import { formatMib } from "../../base/units.ts";
 import type { Vm__Output } from "../../gen/roost/v1/vm.ts";
+import { listPlannedWarnings } from "../ha-warning.ts";
 import { paint } from "../io.ts";
 import { followTask } from "../follow-task.ts";
 import { newVm, type NewVmOptions } from "../new-vm.ts";
@@ -66,7 +67,7 @@ export async function createVms(session: Session, vmName: string | undefined, op
     for (const vm of answer.vms) {
       if (vm.pendingReasons.length > 0)
         io.err(`${warning} ${vm.name} would wait: ${vm.pendingReasons.map(({ detail }) => detail).join("; ")}\n`);
-      for (const text of vm.warnings) io.err(`${warning} ${vm.name}: ${text}\n`);
+      for (const text of listPlannedWarnings(vm)) io.err(`${warning} ${text}\n`);
     }
     for (const text of [...answer.warnings, ...answer.unknown]) io.err(`${warning} ${text}\n`);
     io.err(`${answer.vms.length === 1 ? "1 VM" : `${answer.vms.length} VMs`} would be created; nothing was\n`);

@@ -48,13 +48,14 @@ interface Answer {
   task?: string;
 }
 
-export async function getVm(session: Session, name: string): Promise<SeenVm> {
-  const { vm, read } = await session.client.call("VmService", "GetVm", { vm: name, consistency: session.consistency }, session.limits);
+export async function getVm(session: Session, name: string, withHa = false): Promise<SeenVm> {
+  const request = { vm: name, withHa, consistency: session.consistency };
+  const { vm, read } = await session.client.call("VmService", "GetVm", request, session.limits);
   if (vm === null) throw invalid("vm", "the answer has no VM");
   return seen(vm, read);
 }
 
-export async function listAll(session: Session, filter: { labels?: string[]; node?: string }): Promise<SeenVm[]> {
+export async function listAll(session: Session, filter: { labels?: string[]; node?: string; withHa?: boolean }): Promise<SeenVm[]> {
   const { client, consistency, limits } = session;
   return await allPages(
     (pageToken) => client.call("VmService", "ListVms", { ...filter, consistency, pageToken }, limits),

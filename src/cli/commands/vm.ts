@@ -58,7 +58,7 @@ function columns(io: Io): Column<UsedVm>[] {
     { header: "MEMORY", cell: (vm) => formatMib(vm.definition?.memoryMib ?? 0), right: true },
     { header: "CPU USED", cell: ({ usage }) => percentText(usage), right: true, wide: true },
     { header: "MEMORY USED", cell: ({ usage }) => (usage ? sizeText(usage.memoryBytes) : "-"), right: true, wide: true },
-    { header: "HA", cell: (vm) => (vm.underHa ? "yes" : "no") },
+    { header: "HA", cell: (vm) => (isProtected(vm) ? "yes" : vm.ha?.code === "not-running" ? "" : "no") },
     { header: "GENERATION", cell: (vm) => formatGeneration(vm.generation), right: true, wide: true },
     { header: "ID", cell: (vm) => vm.id, wide: true },
     { header: "LABELS", cell: (vm) => labelText(vm.definition?.labels ?? {}), wide: true },
@@ -112,6 +112,11 @@ function firstWords(warning: string): string {
   return warning.split(": ")[0] ?? "";
 }
 
+/** A node of an older version sends no verdict. */
+function isProtected({ ha, underHa }: Vm__Output): boolean {
+  return ha === null ? underHa : ha.code === "protected";
+}
+
 function cpuText(vm: Vm__Output): string {
   const definition = vm.definition;
   const cpus = String(definition?.cpus ?? 0);
@@ -143,7 +148,7 @@ function vmText(io: Io, vm: UsedVm): string {
       ["Home", vm.homeNode],
       ["Guest", guestText(vm)],
       ["Quiesced", quiescedText(vm)],
-      ["HA", vm.underHa ? `yes, priority ${definition?.ha?.priority ?? 0}` : "no"],
+      ["HA", isProtected(vm) ? `yes, priority ${definition?.ha?.priority ?? 0}` : `no${vm.ha === null ? "" : `: ${vm.ha.reason}`}`],
       ["CPUs", cpuText(vm)],
       ["About", (definition?.description ?? "").replaceAll(/\s+/g, " ").trim()],
       ["VDC", definition?.vdc ?? ""],
@@ -201,7 +206,7 @@ export function addVmCommands(program: Command, io: Io): void {
     .action((options: { node?: string; label?: string[]; foreign?: boolean }, command: Command) =>
       withSession(io, command, async (session) => {
         if (options.foreign === true) return await listForeign(session, options.node ?? "");
-        const vms = await listAll(session, { labels: options.label ?? [], node: options.node ?? "" });
+        const vms = await listAll(session, { labels: options.label ?? [], node: options.node ?? "", withHa: true });
         const shown = session.format === "wide" ? await withUsage(session, vms, []) : vms;
         await printList(io, session.format, shown, columns(io), vmRow);
       }),
@@ -214,7 +219,7 @@ export function addVmCommands(program: Command, io: Io): void {
       withSession(io, command, (session) =>
         showEach(session, names, {
           find: async (name) => {
-            const vm = await getVm(session, name);
+            const vm = await getVm(session, name, true);
             return vm.node === "" ? vm : (await withUsage(session, [vm], [vm.nodeId]))[0]!;
           },
           json: vmDetailRow,

@@ -176,7 +176,10 @@ function volumesIn(pools: OpenPools, { imagesArrived, seedOf }: DiskSources): Vo
       await imagesArrived(vm, call.signal);
       return await withSeed(vm, call);
     },
-    arriving: (vm, signal) => withSeed(vm, { signal, arriving: true }),
+    async arriving(vm, signal) {
+      await imagesArrived(vm, signal);
+      return await withSeed(vm, { signal, arriving: true });
+    },
     takeBack: async (vm, call) => await takeBack(vm, await pools.current(), call),
     clean: async (vm, call) => await clean(vm, await pools.current(), call),
     areWell: (vm) => areWell(vm, pools.byName),

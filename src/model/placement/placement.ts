@@ -15,9 +15,10 @@ import { chooseCpus, freeCpus, isPinned, pinnedOn, problemWithCpus } from "./pin
 import type { Pinned } from "./pinning.ts";
 import { allSettings, defaultSettings } from "../settings.ts";
 import type { Settings } from "../settings.ts";
+import { imageOf } from "../storage/image.ts";
 import { isOwnDisk } from "../storage/written.ts";
 import type { View } from "../view.ts";
-import { sizeOf, type NicDefinition, type Vm, type VmDefinition } from "../vm.ts";
+import { sizeOf, type DiskDefinition, type NicDefinition, type Vm, type VmDefinition } from "../vm.ts";
 
 export type RefusalCode =
   | "node-not-ready"
@@ -241,7 +242,13 @@ export function poolsOf(definition: VmDefinition): string[] {
 export function keptPoolsOf(definition: VmDefinition, level: number): string[] {
   // Replicas of an older level also counted the sources of copies.
   if (level < 4) return poolsOf(definition);
-  return poolsOf({ ...definition, disks: definition.disks.map((disk) => (isOwnDisk(disk) ? { ...disk, source: null } : disk)) });
+  const disks = level < 5 ? definition.disks : definition.disks.filter((disk) => !isReadOnlyImage(disk));
+  return poolsOf({ ...definition, disks: disks.map((disk) => (isOwnDisk(disk) ? { ...disk, source: null } : disk)) });
+}
+
+/** Such a disk does not tie the VM to a node, because roost copies the image to any node that needs it. */
+function isReadOnlyImage(disk: DiskDefinition): boolean {
+  return !isOwnDisk(disk) && (disk.readonly || disk.device === "cdrom") && imageOf(disk.source ?? "") !== null;
 }
 
 /** Name of a pool that the VM needs and that is not shared, which ties the VM to its home node. Null if all its pools are shared. */

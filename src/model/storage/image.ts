@@ -5,6 +5,8 @@
 import { RoostError } from "../../base/errors.ts";
 import { IMAGE_PREFIX } from "../../base/image-name.ts";
 import type { View } from "../view.ts";
+import { claimsOf } from "../claims.ts";
+import { isAnswering } from "../node.ts";
 import type { Vm } from "../vm.ts";
 import { roomOf } from "./room.ts";
 import { needsSource, nodesWith, referenceTo, type Volume } from "./volume.ts";
@@ -53,15 +55,22 @@ export function wantedCopies(view: View): { name: string; nodeId: string }[] {
   if (local.size === 0) return [];
   const wanted = new Map<string, { name: string; nodeId: string }>();
   const want = (name: string, nodeId: string): void => void wanted.set(`${name} ${nodeId}`, { name, nodeId });
-  for (const vm of view.vms.values()) {
-    const nodeId = vm.claim?.nodeId;
-    if (nodeId === undefined) continue;
-    for (const { name, here } of imagesFor(view, local, vm, nodeId)) if (here === undefined) want(name, nodeId);
-  }
+  const inUse = new Set<string>();
+  for (const vm of view.vms.values())
+    for (const { nodeId } of claimsOf(vm))
+      for (const { name, here } of imagesFor(view, local, vm, nodeId)) {
+        inUse.add(name);
+        if (here === undefined) want(name, nodeId);
+      }
+  const isReachable = ({ nodeId }: Volume): boolean => {
+    const node = view.nodes.get(nodeId ?? "");
+    return node !== undefined && isAnswering(node);
+  };
   for (const [name, copies] of local) {
     const [first] = copies;
     const pool = view.pools.get(view.poolIdByName.get(first?.pool ?? "") ?? "");
-    if (pool === undefined || copies.length >= KEPT_ON) continue;
+    // The next failover needs a copy on a node that is up, so an image in use replaces the copies on failed nodes.
+    if (pool === undefined || (inUse.has(name) ? copies.filter(isReachable) : copies).length >= KEPT_ON) continue;
     const other = nodesWith(view.nodes.values(), pool).find((id) => {
       const status = view.nodes.get(id)?.info?.pools.find(({ poolId }) => poolId === pool.id);
       return status !== undefined && roomOf(status) === "enough" && copies.every(({ nodeId }) => nodeId !== id);

@@ -14,7 +14,7 @@ import {
   type Settings,
   type VdcSettings,
 } from "../../model/settings.ts";
-import { heldBackBy } from "../levels.ts";
+import { HARDENED_LEVEL, heldBackBy } from "../levels.ts";
 import { VDC_LEVEL } from "../quotas.ts";
 import { addVolumes } from "../tasks/vm-volumes.ts";
 import type { CommandResult } from "../outcome.ts";
@@ -25,6 +25,7 @@ import { loseSightWithoutDaemon, moved, notReadyOf, servingState } from "./node-
 import { add as addPool } from "./pool.ts";
 import { addVdcsInUse } from "./vdc.ts";
 import type { Command } from "../commands.ts";
+import { reassessHa } from "./vm-moves.ts";
 
 /** How many limits for single kinds of drivers are kept. This is far more than there are kinds. */
 const LIMITS_MAX = 256;
@@ -153,6 +154,12 @@ export function raiseLevel(tx: Transaction, command: Command<"level.raise">): Co
   // Older programs have no rows for volumes.
   if (level < 3 && command.level >= 3) for (const vm of tx.rows("vms")) addVolumes(tx, vm);
   if (level < VDC_LEVEL && command.level >= VDC_LEVEL) addVdcsInUse(tx);
+  // Older levels never gave HA back to a running VM, and counted a read-only image as a local disk.
+  if (level < HARDENED_LEVEL && command.level >= HARDENED_LEVEL)
+    for (const vm of tx.rows("vms")) {
+      const row = reassessHa(tx, vm);
+      if (row.underHa !== vm.underHa || row.warnings.join() !== vm.warnings.join()) tx.putVm(row);
+    }
   if (command.pool !== undefined && !tx.state.poolIdByName.has(command.pool.name)) addPool(tx, command.pool);
   tx.emit("cluster.level", cluster.id, cluster.name, `level ${level} → ${command.level}: all nodes can apply it`);
   for (const node of tx.rows("nodes", (row) => row.state === "ready" && notReadyOf(tx, row) !== null)) {

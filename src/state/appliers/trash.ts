@@ -11,12 +11,13 @@ import { VM_LIMITS, type Vm } from "../../model/vm.ts";
 import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
 import { releaseLeases, withLeasesAgain } from "../leases.ts";
+import { HARDENED_LEVEL } from "../levels.ts";
 import { remove } from "../tasks/effects.ts";
 import { change, changeIfPossible, enqueue } from "../tasks/queue.ts";
 import { addVolumes } from "../tasks/vm-volumes.ts";
 import type { Transaction } from "../transaction.ts";
 import { forgetVm } from "./policy.ts";
-import { beginCleaning } from "./vm-moves.ts";
+import { beginCleaning, reassessHa } from "./vm-moves.ts";
 import { whyDisksStay } from "./volume.ts";
 
 /**
@@ -76,7 +77,8 @@ export function undelete(tx: Transaction, { vmId, name }: Command<"vm.undelete">
       { kind: "precondition", reason: `${someOf(rivals)} has its MAC address by now` },
       "delete that VM first, or leave this one in the trash",
     );
-  const row: Vm = { ...vm, definition };
+  // It may have been deleted at a level with other rules for HA.
+  const row: Vm = tx.hasLevel(HARDENED_LEVEL) ? reassessHa(tx, { ...vm, definition }) : { ...vm, definition };
   tx.putVm(row);
   addVolumes(tx, row);
   for (const id of policyIds) {

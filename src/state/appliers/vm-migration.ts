@@ -6,6 +6,7 @@
 import { formatGeneration } from "../../base/units.ts";
 import { RoostError } from "../../base/errors.ts";
 import { someOf } from "../../base/some-of.ts";
+import { needsDeadline } from "../../model/claims.ts";
 import { GENERATIONS_PER_CLUSTER_GENERATION } from "../../model/cluster.ts";
 import { leftOutNodes } from "../../model/node.ts";
 import { emigrationBlocker, guestBlocker } from "../../model/placement/migration.ts";
@@ -49,7 +50,7 @@ export function migrate(tx: Transaction, command: Command<"vm.migrate">): Comman
   const claim: Claim = {
     nodeId: target.id,
     generation,
-    deadline: vm.underHa && vm.definition.ha.onQuorumLoss !== "keep",
+    deadline: needsDeadline(vm),
     sinceMs: tx.atMs,
     ...(cpus === undefined ? {} : { cpus }),
   };

@@ -14,6 +14,7 @@ import { claimEnded } from "../tasks/claim-ended.ts";
 import { migrationGivenUp } from "../tasks/migration.ts";
 import { change } from "../tasks/queue.ts";
 import { forgetVolumes, volumesPrepared } from "../tasks/vm-volumes.ts";
+import { HARDENED_LEVEL } from "../levels.ts";
 import type { Transaction } from "../transaction.ts";
 import { giveUpMoves } from "./disk-move-stuck.ts";
 import { rehomeDeletions } from "./volume.ts";
@@ -147,9 +148,17 @@ export function redefined(tx: Transaction, vm: Vm, shape: Shape): Vm {
     row,
     own(vm).filter((target) => !own(row).includes(target)),
   );
-  const { underHa, warnings } = protectionOf(shape.definition, localPools(tx, kept), tx.cluster()?.level ?? 1);
-  // While a node has a claim, HA treats the VM as was decided when the node got it.
-  return { ...kept, warnings, underHa: vm.claim === null ? underHa : vm.underHa };
+  return reassessHa(tx, kept);
+}
+
+/**
+ * Recomputes `underHa` and the warnings from the VM's definition. A VM with a claim can gain HA, and its node then arms the claim's deadline. It
+ * loses HA only when the claim ends, because a deadline is never disarmed.
+ */
+export function reassessHa(tx: Transaction, vm: Vm): Vm {
+  const { underHa, warnings } = protectionOf(vm.definition, localPools(tx, vm), tx.cluster()?.level ?? 1);
+  if (vm.claim === null) return { ...vm, warnings, underHa };
+  return { ...vm, warnings, underHa: vm.underHa || (underHa && tx.hasLevel(HARDENED_LEVEL)) };
 }
 
 /** True if every file and disk of the VM lies in a shared pool. */

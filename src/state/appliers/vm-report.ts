@@ -1,10 +1,11 @@
 /** What a report of an agent changes in a VM's row. */
 import { formatDuration } from "../../base/units.ts";
 import { releaseOf } from "../../model/claim.ts";
+import { needsDeadline } from "../../model/claims.ts";
 import { isSent } from "../../model/task/task.ts";
 import { type Claim, type Vm, VM_LIMITS } from "../../model/vm.ts";
 import type { VmObservation } from "../commands/vm.ts";
-import { clusterLevel, ENDS_LEVEL, FREEZE_LEVEL } from "../levels.ts";
+import { clusterLevel, ENDS_LEVEL, FREEZE_LEVEL, HARDENED_LEVEL } from "../levels.ts";
 import type { Transaction } from "../transaction.ts";
 import { migrationArrived } from "../tasks/migration.ts";
 import { notReadyOf } from "./node-moves.ts";
@@ -34,6 +35,10 @@ export function observe(tx: Transaction, vm: Vm, claim: Claim, observed: Exclude
       if (vm.state !== "running" && vm.state !== "unknown") return vm;
       if (observed.signal === true && tx.hasLevel(FREEZE_LEVEL)) return tx.moved(vm, "paused", STOPPED_BY_SIGNAL, STOPPED_BY_SIGNAL);
       return stoppedByDisk(tx, vm, claim, observed.trouble) ?? tx.moved(vm, "paused", "its CPUs are stopped");
+    case "deadline-armed":
+      if (claim.deadline || !needsDeadline(vm) || !tx.hasLevel(HARDENED_LEVEL)) return vm;
+      tx.emit("vm.changed", vm.id, vm.definition.name, "HA is active again", claim.nodeId);
+      return { ...vm, claim: { ...claim, deadline: true } };
     case "gone":
       return gone(tx, vm, claim, observed);
     case "handed-over":

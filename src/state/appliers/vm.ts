@@ -1,4 +1,5 @@
 /** VMs: what users want, what the scheduler decides, and what agents report. */
+import { needsDeadline } from "../../model/claims.ts";
 import { formatGeneration } from "../../base/units.ts";
 import { invalid, RoostError } from "../../base/errors.ts";
 import { someOf } from "../../base/some-of.ts";
@@ -264,7 +265,7 @@ export function place(tx: Transaction, command: Command<"vm.place">): CommandRes
     const claim: Claim = {
       nodeId,
       generation: next,
-      deadline: vm.underHa && vm.definition.ha.onQuorumLoss !== "keep",
+      deadline: needsDeadline(vm),
       sinceMs: tx.atMs,
       ...(cpus === undefined ? {} : { cpus }),
       ...(unpinned === undefined ? {} : { unpinned }),

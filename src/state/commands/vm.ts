@@ -23,6 +23,8 @@ export type VmObservation =
    * target's generation.
    */
   | { kind: "handed-over"; generation: number }
+  /** The VM gained HA while it was running, and the keeper now enforces a deadline for it. Since level 5. */
+  | { kind: "deadline-armed" }
   /** From either side of a live migration: it is given up. */
   | { kind: "not-migrated"; detail: string }
   /** From the target: nothing of what had arrived is left, or will run. */
@@ -40,6 +42,7 @@ const vmObservation = tagged<VmObservation, "kind">("kind", {
   paused: { trouble: optional(diskTroubleSchema), signal: optional(oneOf(true)) },
   gone: { cause: oneOf("shutdown", "host", "destroyed", "crashed", "failed", "fenced", "never-started"), detail: text },
   "handed-over": { generation: whole },
+  "deadline-armed": {},
   "not-migrated": { detail: text },
   "incoming-gone": { detail: text },
 });

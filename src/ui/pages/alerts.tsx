@@ -2,10 +2,9 @@
 import { useSignal } from "@preact/signals";
 import type { JSX } from "preact";
 import type { ListAlertsResponse__Output, ListReceiversResponse__Output, Receiver__Output } from "../../gen/roost/v1/alert.ts";
-import type { DiagnoseResponse__Output } from "../../gen/roost/v1/doctor.ts";
 import { Ask, Deleting } from "../parts/ask.tsx";
 import { Action, State } from "../parts/basics.tsx";
-import { findingKey, FindingLine, problemsOf } from "../parts/finding.tsx";
+import { findingKey, FindingLine, problemsOf, useDoctor } from "../parts/finding.tsx";
 import { useSending } from "../parts/forms.tsx";
 import { Table, When } from "../parts/table.tsx";
 import { useReading } from "../store.ts";
@@ -13,9 +12,9 @@ import { count, duration, moment, names } from "../text.ts";
 
 export function Alerts(): JSX.Element {
   const { value, refusal } = useReading<ListAlertsResponse__Output>("/alerts?all=true", ["alert"]).value;
-  const findings = useReading<DiagnoseResponse__Output>("/doctor", ["alert", "node.state"]).value.value?.findings ?? [];
+  const diagnosis = useDoctor(true).value.value;
   const over = value?.alerts.filter(({ endedAtMs }) => endedAtMs !== 0);
-  const problems = problemsOf(value?.alerts, findings);
+  const problems = problemsOf(value?.alerts, diagnosis);
   const all = problems.length;
   return (
     <>

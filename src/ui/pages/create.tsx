@@ -14,6 +14,7 @@ import { curl, withInput } from "../shell.ts";
 import { caller, may, useReading, vms } from "../store.ts";
 
 /** The plan follows the form after this pause. */
+const PLACEHOLDER_NAME = "unnamed-dry-run";
 const PAUSE_MS = 250;
 /** The last key that was used stands in the form again. It is public. */
 const KEY = "ssh-key";
@@ -55,9 +56,15 @@ export function CreateVm(): JSX.Element {
     if (isKnown) say({ image: (asked ?? images[0])?.name ?? "" });
   }, [isKnown]);
   useEffect(() => {
-    if (draft.value.name === "" || !isKnown) return;
+    if (!isKnown) return;
     let isOld = false;
-    const timer = setTimeout(() => void create(draft.value, true).then((next) => isOld || (answer.value = next)), PAUSE_MS);
+    const isNamed = draft.value.name !== "";
+    // The HA checkbox needs a verdict before the VM has a name.
+    const plan = async (): Promise<void> => {
+      const next = await create(isNamed ? draft.value : { ...draft.value, name: PLACEHOLDER_NAME }, true);
+      if (!isOld) answer.value = isNamed ? next : { plan: next.plan, refusal: null };
+    };
+    const timer = setTimeout(() => void plan(), PAUSE_MS);
     return () => {
       isOld = true;
       clearTimeout(timer);
@@ -102,6 +109,7 @@ export function CreateVm(): JSX.Element {
             say={say}
             images={images?.map((image) => ({ name: image.name, size: image.sizeBytes })) ?? []}
             plannedPool={planned?.disks[0]?.pool ?? ""}
+            haVerdict={answer.value.plan?.vms[0]?.ha ?? null}
             faults={faults.value}
           />
           <Refused what={`${name} was not created.`} refusal={failed.value} />
@@ -137,8 +145,9 @@ async function create(draft: Draft, plan: boolean): Promise<Answer> {
 }
 
 function Outcome({ name, answer }: { name: string; answer: Answer }): JSX.Element {
-  const vm = answer.plan?.vms[0];
-  const notes = [...(vm?.warnings ?? []), ...(answer.plan?.warnings ?? []), ...(answer.plan?.unknown ?? [])];
+  const plan = name === "" ? null : answer.plan;
+  const vm = plan?.vms[0];
+  const notes = [...(vm?.warnings ?? []), ...(plan?.warnings ?? []), ...(plan?.unknown ?? [])];
   return (
     <div class="stack" aria-live="polite">
       <h2>What would happen</h2>

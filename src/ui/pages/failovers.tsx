@@ -1,7 +1,7 @@
 /** What happened after a node died: each VM's way back, against the time that the settings promise. It draws itself while it happens. */
 import type { JSX } from "preact";
 import type { ListFailoversResponse__Output } from "../../gen/roost/v1/cluster.ts";
-import { doneAfter, type Failover, type Loss, lossesOf, lossText, startedAfter, stepsOf } from "../failovers.ts";
+import { doneAfter, type Failover, type Loss, lossesOf, lossText, runningAfter, stepsOf } from "../failovers.ts";
 import { eachOf, useForecasts } from "../losses.ts";
 import { Ghost, NodeName, Refused, Since, State } from "../parts/basics.tsx";
 import { type Lane, Lanes } from "../parts/lanes.tsx";
@@ -73,7 +73,7 @@ function Silence({ node }: { node: Node }): JSX.Element {
   const fates = new Map(forecast?.vms.map((fate) => [fate.vm, fate]));
   const lanes = (vmsByNode.value.get(node.name) ?? []).toSorted(byName).map(({ name }) => {
     const { to = "", why = "" } = fates.get(name) ?? {};
-    return { name, startedMs: null, state: <State shape="wait">{to === "" ? why || "waits" : `would start on ${to}`}</State> };
+    return { name, runningMs: null, state: <State shape="wait">{to === "" ? why || "waits" : `would start on ${to}`}</State> };
   });
   const atMs = node.silentSinceMs || node.stateSinceMs;
   return (
@@ -110,8 +110,8 @@ function OneLoss({ loss }: { loss: Loss }): JSX.Element {
         <h1 aria-live="polite">{lossText(loss)}</h1>
         <p class="soft">
           {moment(loss.atMs)}
-          {done === null ? "" : `, all were started ${seconds(done)} after the last sign of life`}
-          {loss.budgetMs > 0 ? `; the budget is ${seconds(loss.budgetMs)}.` : "."}{" "}
+          {done === null ? "" : `, all were running ${seconds(done)} after the last sign of life`}
+          {loss.budgetMs > 0 ? `; the budget for requesting the starts is ${seconds(loss.budgetMs)}.` : "."}{" "}
           <a href={`/failovers/${encodeURIComponent(loss.key)}`}>Link to this one</a>
         </p>
       </div>
@@ -170,11 +170,11 @@ function safety({ node, vms }: Loss): string {
 }
 
 function laneOf(vm: Failover): Lane {
-  const startedMs = startedAfter(vm);
+  const runningMs = runningAfter(vm);
   const state =
-    startedMs !== null ? (
+    runningMs !== null ? (
       <State shape="run">
-        runs on {vm.toNode} <span class="soft lo">after {seconds(startedMs)}</span>
+        runs on {vm.toNode} <span class="soft lo">after {seconds(runningMs)}</span>
       </State>
     ) : vm.toNode === "" ? (
       <a class="st wait" href={`/vms/${encodeURIComponent(vm.vmName)}?tab=where`}>
@@ -183,7 +183,7 @@ function laneOf(vm: Failover): Lane {
     ) : (
       <State shape="go">starts on {vm.toNode}</State>
     );
-  return { name: vm.vmName, startedMs, state };
+  return { name: vm.vmName, runningMs, state };
 }
 
 function Earlier({ losses }: { losses: readonly Loss[] }): JSX.Element | null {
@@ -198,7 +198,7 @@ function Earlier({ losses }: { losses: readonly Loss[] }): JSX.Element | null {
             <th>What</th>
             <th class="lo">Proof</th>
             <th class="n">VMs</th>
-            <th class="n">All started after</th>
+            <th class="n">All running after</th>
           </tr>
         </thead>
         <tbody>

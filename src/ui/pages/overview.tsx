@@ -2,7 +2,6 @@
 import { computed } from "@preact/signals";
 import type { JSX } from "preact";
 import type { ListAlertsResponse__Output } from "../../gen/roost/v1/alert.ts";
-import type { DiagnoseResponse__Output } from "../../gen/roost/v1/doctor.ts";
 import type { ListFailoversResponse__Output } from "../../gen/roost/v1/cluster.ts";
 import type { ListTasksResponse__Output } from "../../gen/roost/v1/task.ts";
 import { isGone, lookOfNode } from "../node-state.ts";
@@ -10,7 +9,7 @@ import { lossesOf, lossText } from "../failovers.ts";
 import { Room } from "../parts/room.tsx";
 import { Ask } from "../parts/ask.tsx";
 import { Ghost, NodeName, State } from "../parts/basics.tsx";
-import { findingKey, FindingLine, problemsOf } from "../parts/finding.tsx";
+import { findingKey, FindingLine, problemsOf, useDoctor } from "../parts/finding.tsx";
 import { ENDED, TaskLine } from "../parts/tasks.tsx";
 import {
   cluster,
@@ -60,7 +59,7 @@ export function Overview(): JSX.Element {
 /** One sentence made from the state. */
 function Answer(): JSX.Element {
   const all = [...vms.value.values()];
-  const running = all.filter((vm) => lookOf(vm).shape === "run").length;
+  const running = all.filter((vm) => vm.state === "running" || vm.state === "migrating").length;
   const off = all.filter((vm) => vm.desired !== "on" && lookOf(vm).shape === "off").length;
   const [first] = troubled.value;
   const sum = hasQuorum.value
@@ -133,10 +132,10 @@ function Trouble({ vm, more }: { vm: VmRow; more: number }): JSX.Element {
 
 /** What waits for a person, with the way out. */
 function Hand(): JSX.Element {
-  const doctor = useReading<DiagnoseResponse__Output>(seesCluster() ? "/doctor" : "", ["node.state", "alert"]);
+  const doctor = useDoctor(seesCluster());
   const alerts = useReading<ListAlertsResponse__Output>(seesCluster() ? "/alerts" : "", ["alert"]).value.value?.alerts;
   const alarms = cluster.value?.alarms ?? [];
-  const problems = problemsOf(alerts, doctor.value.value?.findings).filter(({ code }) => code !== "alarm");
+  const problems = problemsOf(alerts, doctor.value.value).filter(({ code }) => code !== "alarm");
   // What has a button comes first. Of findings with the same button one is enough, and it stands for the VMs that it is about.
   const errors = problems.filter(({ severity, remedies }) => severity === "error" && remedies.length > 0);
   const causes = [...new Map(errors.map((one) => [JSON.stringify(one.remedies), one])).values()];

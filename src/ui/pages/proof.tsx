@@ -1,6 +1,6 @@
 /** Why the cluster survives the loss of a node, or why not (HA-16): what has to hold, and whether it does. */
 import type { ComponentChildren, JSX } from "preact";
-import { type Proof, useProof, verdictOfProof } from "../losses.ts";
+import { describeProtection, describeUnprotected, type Proof, useProof } from "../losses.ts";
 import { Code, Ghost, Refused, State } from "../parts/basics.tsx";
 import { count, duration, inGib, names, sentence } from "../text.ts";
 
@@ -12,8 +12,8 @@ export function ProofPage(): JSX.Element {
   return (
     <>
       <div>
-        <h1 aria-live="polite">{verdictOfProof(value)[0]}.</h1>
-        <p class="soft">Four things have to hold for the VMs under HA. They are checked again after every change.</p>
+        <h1 aria-live="polite">{describeProtection(value)[0]}.</h1>
+        <p class="soft">HA protection depends on these conditions. roost checks them again after every change.</p>
       </div>
       <Conditions proof={value} />
       <Code text="roost ha show" />
@@ -27,7 +27,7 @@ export function ProofSection(): JSX.Element {
   if (value === null) return refusal === null ? <Ghost /> : <Refused what="The proof could not be made." refusal={refusal} />;
   return (
     <section>
-      <h2>{verdictOfProof(value)[0]}</h2>
+      <h2>{describeProtection(value)[0]}</h2>
       <Conditions proof={value} />
     </section>
   );
@@ -39,6 +39,13 @@ function Conditions({ proof }: { proof: Proof }): JSX.Element {
   const fenced = withoutExpiry.filter(({ todo }) => todo === "").map(({ node }) => node);
   return (
     <ul class="list">
+      <Condition
+        holds="Every running VM would restart after a node failure"
+        fails="Some VMs would not restart after a node failure"
+        faults={describeUnprotected(proof.protection?.unprotected ?? [])}
+      >
+        {count(proof.protection?.running ?? 0, "running VM")} checked.
+      </Condition>
       <Condition
         holds="A majority is left to decide"
         fails="No majority would be left"
@@ -61,9 +68,9 @@ function Conditions({ proof }: { proof: Proof }): JSX.Element {
       <Condition
         holds="Other nodes reach the disks"
         fails="Some disks would go with their node"
-        faults={proof.unrecoverable.map(({ vm, why }) => `${vm}: ${why}.`)}
+        faults={describeUnprotected(proof.unrecoverable)}
       >
-        No VM under HA has a disk that lies on its own node only.
+        No running VM depends on a disk or image that only its own node has.
         {proof.locked.map(
           ({ pool, lockedMs }) =>
             ` In pool ${pool} the disks of a dead node stay locked ${lockedMs === 0 ? "until it is back" : `for up to ${duration(lockedMs)}`}.`,
@@ -81,7 +88,7 @@ function Conditions({ proof }: { proof: Proof }): JSX.Element {
           ? "No VM runs under HA."
           : `After each loss ${vmsUnderHa === 1 ? "the VM under HA has" : `all ${vmsUnderHa} VMs under HA have`} a place. A second program has checked this proof.`}{" "}
         {proof.tolerate > 0 || proof.tolerateZones ? (
-          "The room is kept: a new VM that would take it waits."
+          "This capacity is reserved for failover: a new VM that would use it stays pending."
         ) : (
           <>
             New VMs may take this room, unless you set <a href="/settings?q=ha.tolerate">ha.tolerate</a>.

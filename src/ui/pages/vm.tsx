@@ -3,7 +3,8 @@ import { useSignal } from "@preact/signals";
 import type { JSX } from "preact";
 import { useEffect, useRef } from "preact/hooks";
 import type { ListTasksResponse__Output } from "../../gen/roost/v1/task.ts";
-import { eachOf, useForecasts } from "../losses.ts";
+import type { GetVmResponse__Output } from "../../gen/roost/v1/vm.ts";
+import { eachOf, HA_EVENTS, useForecasts } from "../losses.ts";
 import { Ask } from "../parts/ask.tsx";
 import { Action, Ghost, NodeName, openTab, Pair, Refused, Since, State, Tabs } from "../parts/basics.tsx";
 import { DefinitionTab } from "../parts/definition-tab.tsx";
@@ -213,10 +214,7 @@ function Summary({ vm }: { vm: Vm }): JSX.Element {
             {definition?.nics.map((nic, i) => (
               <Pair key={i} name="Network" value={[nic.network || nic.bridge || "default", nic.ip, nic.mac].filter(Boolean).join(", ")} />
             ))}
-            <Pair
-              name="After a failure"
-              value={vm.underHa ? `runs again elsewhere, priority ${definition?.ha?.priority ?? 0}` : "stays down until its node is back"}
-            />
+            {vm.underHa && <Pair name="Restart priority" value={String(definition?.ha?.priority ?? 0)} />}
             {vm.policies.length > 0 && <Pair name="Policies" value={names(vm.policies, 9)} />}
             {Object.keys(definition?.labels ?? {}).length > 0 && (
               <Pair
@@ -257,19 +255,21 @@ function Going({ vm }: { vm: Vm }): JSX.Element | null {
 }
 
 function IfItsNodeDied({ vm }: { vm: Vm }): JSX.Element | null {
-  const forecast = useForecasts(vm.node === "" || !seesCluster() ? null : eachOf(vm.node)).value?.[0];
-  const fate = forecast?.vms.find((one) => one.vm === vm.name);
-  if (forecast === undefined || !hasQuorum.value) return null;
-  if (!forecast.quorum) return <p>If {vm.node} died, there would be no majority, and nothing would be recovered.</p>;
-  if (fate?.fate === "recovers")
+  const path = `/vms/${vm.id}?withHa=true`;
+  const verdict = useReading<GetVmResponse__Output>(path, HA_EVENTS).value.value?.vm?.ha ?? null;
+  const forecast = useForecasts(verdict?.code === "protected" && vm.node !== "" && seesCluster() ? eachOf(vm.node) : null).value?.[0];
+  if (verdict === null || verdict.code === "not-running" || !hasQuorum.value) return null;
+  if (verdict.code !== "protected")
     return (
       <p>
-        If {vm.node} died, {vm.name} would run again on {fate.to} within {seconds(forecast.budgetMs)}.
+        {vm.name} is not HA-protected: {verdict.reason}.
       </p>
     );
+  const target = forecast?.vms.find((one) => one.vm === vm.name)?.to ?? "";
   return (
     <p>
-      If {vm.node} died, {vm.name} would not run again by itself{fate === undefined || fate.why === "" ? "" : `: ${fate.why}`}.
+      {vm.name} is HA-protected. If {vm.node} fails, it restarts on{" "}
+      {forecast === undefined || target === "" ? "another node" : `${target} within ${seconds(forecast.budgetMs)}`}.
     </p>
   );
 }

@@ -129,7 +129,7 @@ function Tiles({ vms, smallest, hasNames }: { vms: readonly VmRow[]; smallest: n
 }
 
 function Kept({ mib }: { mib: number }): JSX.Element | null {
-  return mib > 0 ? <span class="kept" title={`${room(mib)} kept for a failure`} style={sizes({ "--m": mib })} /> : null;
+  return mib > 0 ? <span class="kept" title={`${room(mib)} reserved for failover`} style={sizes({ "--m": mib })} /> : null;
 }
 
 /** A VM that waits, in its true size. */

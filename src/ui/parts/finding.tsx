@@ -1,8 +1,12 @@
 /** Something that is wrong, what to do, buttons that do it, and a link to what it is about. */
+import type { ReadonlySignal } from "@preact/signals";
 import type { ComponentChildren, JSX } from "preact";
+import { useRef } from "preact/hooks";
 import type { Alert__Output } from "../../gen/roost/v1/alert.ts";
 import type { About__Output } from "../../gen/roost/v1/common.ts";
-import type { Finding__Output } from "../../gen/roost/v1/doctor.ts";
+import type { DiagnoseResponse__Output, Finding__Output } from "../../gen/roost/v1/doctor.ts";
+import { read } from "../api.ts";
+import { type Reading, TIME, useLoading } from "../store.ts";
 import { State } from "./basics.tsx";
 import { RemedyButton } from "./remedy.tsx";
 
@@ -39,12 +43,29 @@ export function FindingLine({ finding, children }: { finding: Finding__Output; c
   );
 }
 
+/** Runs the doctor after relevant events. While it finds problems it also runs every few seconds, because a fix on a host causes no event. */
+export function useDoctor(isWanted: boolean): ReadonlySignal<Reading<DiagnoseResponse__Output>> {
+  const last = useRef<DiagnoseResponse__Output | null>(null);
+  const invalidate = ({ kind }: { kind: string }): boolean => {
+    const isRelevant = kind.startsWith("node.state") || kind.startsWith("alert");
+    if (isRelevant) last.current = null;
+    return isRelevant;
+  };
+  return useLoading(isWanted ? "/doctor" : "", [TIME, invalidate], async (left) => {
+    if (last.current?.findings.length === 0) return last.current;
+    return (last.current = await read<DiagnoseResponse__Output>("/doctor", {}, left));
+  });
+}
+
 /** The alerts that last, and what the doctor finds beside them, which becomes an alert if it lasts. Errors come first. */
 export function problemsOf(
-  alerts: readonly Alert__Output[] = [],
-  findings: readonly Finding__Output[] = [],
+  alerts: readonly Alert__Output[] | undefined,
+  diagnosis: DiagnoseResponse__Output | null,
 ): (Alert__Output | Finding__Output)[] {
-  const lasting = alerts.filter(({ endedAtMs }) => endedAtMs === 0);
+  const findings = diagnosis?.findings ?? [];
+  // The leader takes longer to resolve an alert than the doctor needs to see the fix.
+  const resolved = new Set(diagnosis?.resolvedAlerts);
+  const lasting = (alerts ?? []).filter(({ id, endedAtMs }) => endedAtMs === 0 && !resolved.has(id));
   const known = new Set(lasting.map(findingKey));
   const all = [...lasting, ...findings.filter((finding) => !known.has(findingKey(finding)))];
   return all.toSorted((a, b) => Number(b.severity === "error") - Number(a.severity === "error"));

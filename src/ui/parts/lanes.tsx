@@ -11,8 +11,8 @@ const TICK_MS = 50;
 
 export interface Lane {
   name: string;
-  /** When it was started elsewhere; null: not yet. */
-  startedMs: number | null;
+  /** When it was running again; null: not yet. */
+  runningMs: number | null;
   state: JSX.Element;
 }
 
@@ -31,8 +31,8 @@ interface LanesProps {
 }
 
 export function Lanes({ atMs, silentMs, proofMs, isProven, budgetMs, lanes }: LanesProps): JSX.Element {
-  const endMs = Math.max(budgetMs, proofMs, ...lanes.map(({ startedMs }) => startedMs ?? 0), 1) * SPARE;
-  const isOpen = lanes.some(({ startedMs }) => startedMs === null);
+  const endMs = Math.max(budgetMs, proofMs, ...lanes.map(({ runningMs }) => runningMs ?? 0), 1) * SPARE;
+  const isOpen = lanes.some(({ runningMs }) => runningMs === null);
   const nowMs = useTimeSince(atMs, isOpen ? endMs : 0);
   // The browser's clock may differ from the cluster's. No lane shows more or less than is known.
   const waitedMs = isProven ? proofMs : Math.min(proofMs, Math.max(silentMs, nowMs));
@@ -60,7 +60,7 @@ export function Lanes({ atMs, silentMs, proofMs, isProven, budgetMs, lanes }: La
           </div>
           <span />
         </li>
-        {lanes.slice(-MOST_LANES).map(({ name, startedMs, state }) => (
+        {lanes.slice(-MOST_LANES).map(({ name, runningMs, state }) => (
           <li key={name}>
             <a class="clip" href={`/vms/${encodeURIComponent(name)}`} title={name}>
               {name}
@@ -68,7 +68,7 @@ export function Lanes({ atMs, silentMs, proofMs, isProven, budgetMs, lanes }: La
             <div class="lane">
               {part("", 0, silentMs)}
               {part("go", silentMs, waitedMs)}
-              {isProven && part(startedMs === null ? "open" : "on", proofMs, startedMs ?? nowMs)}
+              {isProven && part(runningMs === null ? "open" : "on", proofMs, runningMs ?? nowMs)}
               {budget}
             </div>
             <span class="verdict">{state}</span>

@@ -5,6 +5,7 @@ import { useEffect, useRef } from "preact/hooks";
 import type { ListNetworksResponse__Output } from "../../gen/roost/v1/network.ts";
 import type { ListPoolsResponse__Output } from "../../gen/roost/v1/pool.ts";
 import type { ListVdcsResponse__Output } from "../../gen/roost/v1/vdc.ts";
+import type { HaVerdict__Output } from "../../gen/roost/v1/vm.ts";
 import { type Draft, forSystem, type Place, SIZES } from "../new-vm.ts";
 import { may, useReading } from "../store.ts";
 import { memory } from "../text.ts";
@@ -18,10 +19,13 @@ interface FieldsProps {
   images: readonly { name: string; size: number }[];
   /** Where the API would make the disk. Empty: that is not known. */
   plannedPool: string;
+  /** From the dry run; null until it has answered. */
+  haVerdict: HaVerdict__Output | null;
   faults: ReadonlyMap<Place, string>;
 }
 
-export function NewVmFields({ draft, say, images, plannedPool, faults }: FieldsProps): JSX.Element {
+export function NewVmFields({ draft, say, images, plannedPool, haVerdict, faults }: FieldsProps): JSX.Element {
+  const isUnprotected = haVerdict !== null && !["protected", "not-running", "ha-off"].includes(haVerdict.code);
   const pools = useReading<ListPoolsResponse__Output>("/pools", ["pool"]).value.value?.pools ?? [];
   const networks = useReading<ListNetworksResponse__Output>("/networks", ["network"]).value.value?.networks ?? [];
   const vdcs = useReading<ListVdcsResponse__Output>("/vdcs", ["vdc"]).value.value?.vdcs.filter(({ name }) => may("operator", name)) ?? [];
@@ -117,9 +121,15 @@ export function NewVmFields({ draft, say, images, plannedPool, faults }: FieldsP
         </Field>
       )}
       <label class="acts">
-        <input type="checkbox" checked={draft.recovers} onChange={(event) => say({ recovers: event.currentTarget.checked })} /> Run it again
-        elsewhere if its node dies
+        <input
+          type="checkbox"
+          checked={draft.recovers && !isUnprotected}
+          disabled={isUnprotected}
+          onChange={(event) => say({ recovers: event.currentTarget.checked })}
+        />{" "}
+        Restart on another node if its node fails (HA)
       </label>
+      {isUnprotected && <p class="soft">This VM would not be HA-protected: {haVerdict.reason}. HA takes effect once that is resolved.</p>}
       {faults.has("other") && <Fault text={faults.get("other")} />}
     </>
   );

@@ -2,6 +2,7 @@
 import { computed } from "@preact/signals";
 import type { JSX } from "preact";
 import {
+  describeProtection,
   eachOf,
   fatesText,
   type Forecast,
@@ -11,8 +12,6 @@ import {
   useForecasts,
   useProof,
   type Verdict,
-  verdictOfForecasts,
-  verdictOfProof,
 } from "../losses.ts";
 import { isGone } from "../node-state.ts";
 import { query, refine } from "../place.ts";
@@ -43,12 +42,13 @@ export function Room(): JSX.Element {
   const lost = (hasQuorum.value && losses.value.find((name) => name === query.value.get("loss"))) || "";
   const chosen = lost === "" ? null : lost.startsWith("zone ") ? `zone=${encodeURIComponent(lost.slice("zone ".length))}` : eachOf(lost);
   const forecasts = useForecasts(isLarge ? chosen : "");
-  const proof = useProof(isLarge);
-  const verdict = isLarge ? proof.value && verdictOfProof(proof.value) : forecasts.value && verdictOfForecasts(forecasts.value);
+  const proof = useProof();
+  const verdict = proof.value && describeProtection(proof.value);
+  const isReserved = proof.value !== null && (proof.value.tolerate > 0 || proof.value.tolerateZones);
   const refusal = proof.refusal ?? forecasts.refusal;
   const [title, why] = hasQuorum.value ? (verdict ?? ["What if a node dies now?", refusal?.message ?? "It is being computed."]) : NO_QUORUM;
   const shown = forecasts.value?.find((forecast) => lossName(forecast) === lost);
-  const kept = keptRoom(isLarge ? [] : (forecasts.value ?? []));
+  const kept = keptRoom(isLarge || !isReserved ? [] : (forecasts.value ?? []), proof.value?.tolerateZones === true);
   const largest = Math.max(0, ...nodes.value.map(capacityOf));
   return (
     <section class="stack" aria-labelledby="room" aria-busy={verdict === null && refusal === null ? true : undefined}>
@@ -88,9 +88,9 @@ function coming({ vms: fates }: Forecast): Map<string, VmRow[]> {
 }
 
 /** Memory that is kept on each node, MiB by its name: the most that would come to it by the loss of a node, or of a zone that can die. */
-function keptRoom(forecasts: readonly Forecast[]): Map<string, number> {
+function keptRoom(forecasts: readonly Forecast[], withZones: boolean): Map<string, number> {
   const kept = new Map<string, number>();
-  for (const forecast of forecasts.filter((one) => one.zone === "" || isSurvived(one)))
+  for (const forecast of forecasts.filter((one) => one.zone === "" || (withZones && isSurvived(one))))
     for (const [node, group] of coming(forecast)) kept.set(node, Math.max(kept.get(node) ?? 0, memoryOfAll(group)));
   return kept;
 }
@@ -108,7 +108,7 @@ function Key({ kept }: { kept: ReadonlyMap<string, number> }): JSX.Element {
       {keptMib > 0 && (
         <li>
           <i class="kept" />
-          {room(keptMib)} kept for a failure
+          {room(keptMib)} reserved for failover
         </li>
       )}
       <li>

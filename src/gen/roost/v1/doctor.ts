@@ -16,6 +16,8 @@ export interface DiagnoseResponse__Output {
   asked: string[];
   unasked: UnaskedNode__Output[];
   revision: number;
+  /** Ids of open alerts whose problem is gone. The leader resolves them at its next checks. */
+  resolvedAlerts: string[];
 }
 export type DiagnoseResponse = Sent<DiagnoseResponse__Output>;
 

@@ -24,7 +24,7 @@ export interface GetHaRequest__Output {
 export type GetHaRequest = Sent<GetHaRequest__Output>;
 
 export interface GetHaResponse__Output {
-  /** protected: every loss is shown to be survived. overcommitted: one is proven not to be. unproven: neither. */
+  /** Capacity only; `protection` has the HA verdict. protected: every loss is shown to be survived. overcommitted: one is proven not to be. unproven: neither. */
   verdict: string;
   /** What was asked. */
   nodes: number;
@@ -42,7 +42,7 @@ export interface GetHaResponse__Output {
   byPlaces: number;
   /** The proof passed the independent checker; false where there is none to check. */
   checked: boolean;
-  /** VMs under HA that run, and those of them whose disks die with their node. */
+  /** VMs under HA that run, and the running VMs whose disks or images no other node has. */
   vmsUnderHa: number;
   unrecoverable: HaVm__Output[];
   /** Nodes where expiry is no proof, and why. */
@@ -60,8 +60,21 @@ export interface GetHaResponse__Output {
   locked: HaPool__Output[];
   /** VMs under HA that are ended, and not frozen, when their node has no quorum until their claims run out. */
   ended: HaVm__Output[];
+  protection: HaProtection__Output | null;
 }
 export type GetHaResponse = Sent<GetHaResponse__Output>;
+
+/** The HA verdict over all running VMs, for the failure of any one node. */
+export interface HaProtection__Output {
+  /** protected, partial, unprotected, or idle if no VM is running. */
+  status: string;
+  summary: string;
+  running: number;
+  protected: number;
+  /** The first 1,000 running VMs that are not HA-protected. */
+  unprotected: HaVm__Output[];
+}
+export type HaProtection = Sent<HaProtection__Output>;
 
 export interface HaPool__Output {
   pool: string;
@@ -93,6 +106,8 @@ export interface HaVm__Output {
   vm: string;
   node: string;
   why: string;
+  /** As in HaVerdict; set in `unprotected` and `unrecoverable`. */
+  code: string;
 }
 export type HaVm = Sent<HaVm__Output>;
 

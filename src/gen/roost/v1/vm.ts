@@ -237,8 +237,19 @@ export interface Vm__Output {
   /** Who has quiesced its file systems, and until when; empty and 0 if nobody has. */
   quiescedBy: string;
   quiescedUntilMs: number;
+  /** Set if the request has `with_ha`, and in the dry run of a create. `under_ha` only says that HA is enabled. */
+  ha: HaVerdict__Output | null;
 }
 export type Vm = Sent<Vm__Output>;
+
+/** Whether a VM would restart on another node, without an operator, if its node failed now. */
+export interface HaVerdict__Output {
+  /** protected, or why not: ha-off, local-disk, image, quorum, no-proof, locked, unreachable, placement, unproven, not-running. */
+  code: string;
+  /** Empty if the VM is HA-protected. */
+  reason: string;
+}
+export type HaVerdict = Sent<HaVerdict__Output>;
 
 export interface VmAddress__Output {
   ip: string;
@@ -359,6 +370,9 @@ export interface ListVmsRequest__Output {
   node: string;
   /** Only these, by id. One that does not exist any more is left out. */
   ids: string[];
+  /** Adds the HA verdict of each VM. */
+  withHa?: boolean | undefined;
+  _withHa?: "withHa" | undefined;
 }
 export type ListVmsRequest = Sent<ListVmsRequest__Output>;
 
@@ -373,6 +387,9 @@ export interface GetVmRequest__Output {
   /** Name, id or unique prefix of an id. */
   vm: string;
   consistency: Consistency;
+  /** Adds the VM's HA verdict. */
+  withHa?: boolean | undefined;
+  _withHa?: "withHa" | undefined;
 }
 export type GetVmRequest = Sent<GetVmRequest__Output>;
 

@@ -1,0 +1,169 @@
+/** The HA verdict is true: real agents, keepers and placing on virtual time bring back every VM that it calls HA-protected. */
+import t from "tap";
+import { RoostError } from "../../src/base/errors.ts";
+import { seededRandom } from "../../src/base/random.ts";
+import type { DiskDefinition, Vm, VmDefinition } from "../../src/model/vm.ts";
+import { createHaJudge, findHaLosses, judgeCluster } from "../../src/placing/verdict.ts";
+import { whatIfChanged } from "../../src/placing/what-if.ts";
+import type { Command } from "../../src/state/commands.ts";
+import { HARDENED_LEVEL, PROGRAM_LEVEL } from "../../src/state/levels.ts";
+import { during } from "./cases.ts";
+import { World } from "./world.ts";
+
+const seed = Number(process.env["ROOST_SEED"] ?? 1);
+t.comment(`seed ${seed}`);
+
+const ROUNDS = 30;
+/** Shorter than the time for which a failed host stays off, so a VM that is back runs on another node. */
+const FAILOVER_MS = 14_000;
+
+function disk(pool: string, target: string): DiskDefinition {
+  const size = { source: null, sizeBytes: 2 ** 20, clone: true };
+  return { pool, target, ...size, format: "raw", bus: "virtio", device: "disk", readonly: false, cache: "none" };
+}
+
+const ISO: DiskDefinition = {
+  ...disk("local", "sda"),
+  source: "local/image-iso",
+  sizeBytes: null,
+  clone: false,
+  bus: "sata",
+  device: "cdrom",
+  readonly: true,
+};
+
+function definition(name: string, changes: Partial<VmDefinition> = {}): VmDefinition {
+  const ha = { enabled: null, priority: 0, onQuorumLoss: "stop" } as const;
+  const machine = { cpus: 1, memoryMib: 64, arch: "x86_64", boot: null, disks: [disk("images", "vda")], nics: [] };
+  return { name, ...machine, labels: {}, restart: "on-failure", ha, ...changes };
+}
+
+async function startCluster(worldSeed: number, level: number) {
+  const world = new World({ disks: "shared", seed: worldSeed });
+  await world.found();
+  const wait = (ms: number): Promise<void> => during(world, world.clock.sleep(ms));
+  const run = async (command: Command): Promise<void> => {
+    await during(world, world.request(command));
+    await wait(2_000);
+  };
+  await run({ type: "level.raise", level });
+  const create = (wanted: VmDefinition): Promise<void> =>
+    run({ type: "vm.create", vms: [{ id: wanted.name, definition: wanted, hold: false, nodeId: null, power: "on" }] });
+  const change = (vmId: string, changes: Partial<VmDefinition>): Promise<void> => {
+    const vm = world.vm(vmId)!;
+    return run({ type: "vm.change", vmId, definition: { ...(vm.nextDefinition ?? vm.definition), ...changes } });
+  };
+  const judge = (vmId: string): string => createHaJudge(world.state)(world.vm(vmId)!).code;
+  /** Returns the ids of the node's VMs that are running elsewhere afterwards. */
+  const failNode = async (nodeId: string): Promise<string[]> => {
+    const ids = [...(world.state.claimsByNode.get(nodeId) ?? [])];
+    world.loseHost(world.host(nodeId));
+    await wait(FAILOVER_MS);
+    return ids.filter((id) => world.vm(id)?.state === "running" && world.vm(id)?.claim?.nodeId !== nodeId);
+  };
+  return { world, wait, run, create, change, judge, failNode };
+}
+
+for (const level of [HARDENED_LEVEL, HARDENED_LEVEL - 1])
+  t.test(`a running VM regains HA without a restart when its local disk is removed at level ${level}`, async (t) => {
+    const { world, run, create, change, judge, failNode } = await startCluster(seed, level);
+    await create(definition("v", { disks: [disk("images", "vda"), disk("local", "vdb")] }));
+    const { nodeId, generation } = world.vm("v")!.claim!;
+    t.equal(judge("v"), "local-disk");
+    await change("v", { disks: [disk("images", "vda")] });
+    if (level < HARDENED_LEVEL) {
+      t.equal(judge("v"), "ha-off", "until the upgrade");
+      await run({ type: "level.raise", level: HARDENED_LEVEL });
+    }
+    t.equal(judge("v"), "protected");
+    t.equal(world.vm("v")?.claim?.generation, generation);
+    t.equal(world.host(nodeId).keeper.vms.get("v")?.deadline, true, "the keeper enforces the deadline");
+    t.same(await failNode(nodeId), ["v"]);
+  });
+
+t.test("a read-only image in a local pool costs no HA once another node has a copy", async (t) => {
+  const { world, run, judge, failNode } = await startCluster(seed, PROGRAM_LEVEL);
+  const volume = { id: "iso", pool: "local", file: "image-iso", vdc: "default", source: "/base.raw", image: "iso" };
+  await run({ type: "volume.import", volume, nodeId: "n1" });
+  const vms = [{ id: "v", definition: definition("v", { disks: [disk("images", "vda"), ISO] }), hold: false, nodeId: "n1" }];
+  await run({ type: "vm.create", vms: vms.map((vm) => ({ ...vm, power: "on" })) });
+  t.match(world.vm("v"), { state: "running", underHa: true, claim: { deadline: true } });
+  t.equal(judge("v"), "image");
+  // Simulated hosts cannot send files to each other, so each imports its own copy.
+  for (const nodeId of ["n2", "n3"]) {
+    const pool = world.state.pools.get("p-local")!;
+    world.shelfOf(pool, nodeId).volumes.set("image-iso", world.shelfOf(pool, "n1").volumes.get("image-iso")!);
+    const row = { ...world.state.volumes.get("iso")!, id: `iso-${nodeId}`, nodeId };
+    for (const { state } of world.consensus.replicas) state.write({ table: "volumes", key: row.id, row });
+  }
+  t.equal(judge("v"), "protected");
+  t.same(await failNode("n1"), ["v"]);
+});
+
+t.test("a dry run names the VMs that would lose HA", async (t) => {
+  const { world, create } = await startCluster(seed, PROGRAM_LEVEL);
+  for (const name of ["a", "b", "c"]) await create(definition(name, { memoryMib: 30_000 }));
+  const losses = (changes: Partial<VmDefinition>): string[] => {
+    const command = { type: "vm.change", vmId: "a", definition: { ...world.vm("a")!.definition, ...changes } } as const;
+    return findHaLosses(world.state, whatIfChanged(world.state, command).state).map(({ vm, reason }) => `${vm.id}: ${reason}`);
+  };
+  t.same(losses({ cpus: 2 }), []);
+  t.same(losses({ disks: [disk("images", "vda"), disk("local", "vdb")] }), ["a: it uses pool local, which is local to its node"]);
+  t.match(losses({ memoryMib: 40_000 }), [/^a: no other node can take it/]);
+});
+
+t.test("after random changes, every HA-protected VM survives the failure of its node", async (t) => {
+  const seen = new Map<string, number>();
+  for (let round = 0; round < ROUNDS; round++) {
+    const random = seededRandom(seed * 1_000 + round);
+    const pick = <T>(list: readonly T[]): T => list[random.below(list.length)]!;
+    const { world, wait, run, create, change, failNode } = await startCluster(seed + round, pick([4, PROGRAM_LEVEL, PROGRAM_LEVEL]));
+    const nodeIds = ["n1", "n2", "n3"];
+    const randomHa = (): VmDefinition["ha"] => ({
+      enabled: pick([null, null, null, true, false]),
+      priority: random.below(3),
+      onQuorumLoss: pick(["stop", "stop", "stop", "stop", "kill", "keep"] as const),
+    });
+    const randomMemory = (): number => pick([1_024, 8_192, 16_384, 30_000]);
+    const ids = Array.from({ length: 5 + random.below(5) }, (_, i) => `v${i}`);
+    for (const id of ids) {
+      const disks = [disk("images", "vda"), ...(random.below(4) === 0 ? [disk("local", "vdb")] : [])];
+      await create(definition(id, { disks, memoryMib: randomMemory(), ha: randomHa() }));
+    }
+    const changes: ((vm: Vm) => Promise<void>)[] = [
+      ({ id }) => change(id, { disks: [disk("images", "vda")] }),
+      ({ id }) => change(id, { disks: [disk("images", "vda"), disk("local", "vdc")] }),
+      ({ id }) => change(id, { memoryMib: randomMemory() }),
+      ({ id }) => change(id, { ha: randomHa() }),
+      ({ id }) => change(id, { nics: [{ bridge: pick(["br0", "br1"]), mac: `02:00:00:00:00:0${id[1]}`, model: "virtio" }] }),
+      ({ id, claim }) => change(id, { requirements: `name == "${claim?.nodeId ?? "n1"}"` }),
+      ({ id }) => run({ type: "vm.desire", vmId: id, action: pick(["force-shutdown", "start", "force-restart", "pause"]), nodeId: null }),
+      () => run({ type: "node.enable", nodeId: pick(nodeIds), enabled: random.below(2) === 0 }),
+      () => run({ type: "level.raise", level: PROGRAM_LEVEL }),
+    ];
+    for (let i = 0; i < 8; i++)
+      await pick(changes)(world.vm(pick(ids))!).catch((thrown: unknown) => {
+        if (!(thrown instanceof RoostError)) throw thrown;
+      });
+    const [victim, other] = [nodeIds[round % 3]!, nodeIds[(round + 1) % 3]!];
+    if (random.below(8) === 0) {
+      // It stays off, so the second failure costs the quorum.
+      world.host(other).powerOff();
+      if (world.consensus.leader === world.host(other).replica) void world.consensus.depose();
+      await wait(FAILOVER_MS);
+    }
+    const judge = createHaJudge(world.state);
+    const verdicts = [...world.state.vms.values()].filter(({ claim }) => claim?.nodeId === victim).map((vm) => ({ vm, ...judge(vm) }));
+    const listed = judgeCluster(world.state).unprotected.map(({ vm }) => vm.id);
+    const back = await failNode(victim);
+    for (const { vm, code } of verdicts) {
+      seen.set(code, (seen.get(code) ?? 0) + 1);
+      if (code !== "not-running" && listed.includes(vm.id) === (code === "protected")) t.fail(`round ${round}: two verdicts for ${vm.id}`);
+      if (code === "protected" && !back.includes(vm.id)) t.fail(`round ${round}: ${vm.id} is not back: ${world.describe(vm.id)}`);
+    }
+    t.equal(world.violation, null, `round ${round}`);
+  }
+  t.comment(JSON.stringify([...seen]));
+  t.ok((seen.get("protected") ?? 0) >= ROUNDS / 3, "enough VMs were protected for the property to mean something");
+  t.ok(seen.size >= 4, "and several reasons came up");
+});
