@@ -306,7 +306,8 @@ export class Agent {
       const vm = vms.get(domain.vmId);
       const held = vm === undefined ? null : claimOn(vm, nodeId);
       const kept = registered.get(domain.vmId);
-      return held?.generation === domain.generation && kept?.generation === domain.generation;
+      // A registration from a stale view can lack a deadline that the claim has gained since.
+      return held?.generation === domain.generation && kept?.generation === domain.generation && (kept.deadline || !held.deadline);
     };
     // A start that is under way may make a domain that this look has not seen.
     const starting = [...busyBefore.values()].some(

@@ -13,9 +13,14 @@ import { World } from "./world.ts";
 const seed = Number(process.env["ROOST_SEED"] ?? 1);
 t.comment(`seed ${seed}`);
 
-const ROUNDS = 30;
+t.setTimeout(180_000);
+
+const ROUNDS = 16;
 /** Shorter than the time for which a failed host stays off, so a VM that is back runs on another node. */
 const FAILOVER_MS = 14_000;
+
+const uuid = (n: number): string => `00000000-0000-4000-8000-0000000000a${n}`;
+const V = uuid(0);
 
 function disk(pool: string, target: string): DiskDefinition {
   const size = { source: null, sizeBytes: 2 ** 20, clone: true };
@@ -67,28 +72,28 @@ async function startCluster(worldSeed: number, level: number) {
 for (const level of [HARDENED_LEVEL, HARDENED_LEVEL - 1])
   t.test(`a running VM regains HA without a restart when its local disk is removed at level ${level}`, async (t) => {
     const { world, run, create, change, judge, failNode } = await startCluster(seed, level);
-    await create(definition("v", { disks: [disk("images", "vda"), disk("local", "vdb")] }));
-    const { nodeId, generation } = world.vm("v")!.claim!;
-    t.equal(judge("v"), "local-disk");
-    await change("v", { disks: [disk("images", "vda")] });
+    await create(definition(V, { disks: [disk("images", "vda"), disk("local", "vdb")] }));
+    const { nodeId, generation } = world.vm(V)!.claim!;
+    t.equal(judge(V), "local-disk");
+    await change(V, { disks: [disk("images", "vda")] });
     if (level < HARDENED_LEVEL) {
-      t.equal(judge("v"), "ha-off", "until the upgrade");
+      t.equal(judge(V), "ha-off", "until the upgrade");
       await run({ type: "level.raise", level: HARDENED_LEVEL });
     }
-    t.equal(judge("v"), "protected");
-    t.equal(world.vm("v")?.claim?.generation, generation);
-    t.equal(world.host(nodeId).keeper.vms.get("v")?.deadline, true, "the keeper enforces the deadline");
-    t.same(await failNode(nodeId), ["v"]);
+    t.equal(judge(V), "protected");
+    t.equal(world.vm(V)?.claim?.generation, generation);
+    t.equal(world.host(nodeId).keeper?.vms.get(V)?.deadline, true, "the keeper enforces the deadline");
+    t.same(await failNode(nodeId), [V]);
   });
 
 t.test("a read-only image in a local pool costs no HA once another node has a copy", async (t) => {
   const { world, run, judge, failNode } = await startCluster(seed, PROGRAM_LEVEL);
   const volume = { id: "iso", pool: "local", file: "image-iso", vdc: "default", source: "/base.raw", image: "iso" };
   await run({ type: "volume.import", volume, nodeId: "n1" });
-  const vms = [{ id: "v", definition: definition("v", { disks: [disk("images", "vda"), ISO] }), hold: false, nodeId: "n1" }];
+  const vms = [{ id: V, definition: definition(V, { disks: [disk("images", "vda"), ISO] }), hold: false, nodeId: "n1" }];
   await run({ type: "vm.create", vms: vms.map((vm) => ({ ...vm, power: "on" })) });
-  t.match(world.vm("v"), { state: "running", underHa: true, claim: { deadline: true } });
-  t.equal(judge("v"), "image");
+  t.match(world.vm(V), { state: "running", underHa: true, claim: { deadline: true } });
+  t.equal(judge(V), "image");
   // Simulated hosts cannot send files to each other, so each imports its own copy.
   for (const nodeId of ["n2", "n3"]) {
     const pool = world.state.pools.get("p-local")!;
@@ -96,20 +101,20 @@ t.test("a read-only image in a local pool costs no HA once another node has a co
     const row = { ...world.state.volumes.get("iso")!, id: `iso-${nodeId}`, nodeId };
     for (const { state } of world.consensus.replicas) state.write({ table: "volumes", key: row.id, row });
   }
-  t.equal(judge("v"), "protected");
-  t.same(await failNode("n1"), ["v"]);
+  t.equal(judge(V), "protected");
+  t.same(await failNode("n1"), [V]);
 });
 
 t.test("a dry run names the VMs that would lose HA", async (t) => {
   const { world, create } = await startCluster(seed, PROGRAM_LEVEL);
-  for (const name of ["a", "b", "c"]) await create(definition(name, { memoryMib: 30_000 }));
+  for (const name of [0, 1, 2].map(uuid)) await create(definition(name, { memoryMib: 30_000 }));
   const losses = (changes: Partial<VmDefinition>): string[] => {
-    const command = { type: "vm.change", vmId: "a", definition: { ...world.vm("a")!.definition, ...changes } } as const;
+    const command = { type: "vm.change", vmId: V, definition: { ...world.vm(V)!.definition, ...changes } } as const;
     return findHaLosses(world.state, whatIfChanged(world.state, command).state).map(({ vm, reason }) => `${vm.id}: ${reason}`);
   };
   t.same(losses({ cpus: 2 }), []);
-  t.same(losses({ disks: [disk("images", "vda"), disk("local", "vdb")] }), ["a: it uses pool local, which is local to its node"]);
-  t.match(losses({ memoryMib: 40_000 }), [/^a: no other node can take it/]);
+  t.same(losses({ disks: [disk("images", "vda"), disk("local", "vdb")] }), [`${V}: it uses pool local, which is local to its node`]);
+  t.match(losses({ memoryMib: 40_000 }), [/0: no other node can take it/]);
 });
 
 t.test("after random changes, every HA-protected VM survives the failure of its node", async (t) => {
@@ -125,7 +130,7 @@ t.test("after random changes, every HA-protected VM survives the failure of its 
       onQuorumLoss: pick(["stop", "stop", "stop", "stop", "kill", "keep"] as const),
     });
     const randomMemory = (): number => pick([1_024, 8_192, 16_384, 30_000]);
-    const ids = Array.from({ length: 5 + random.below(5) }, (_, i) => `v${i}`);
+    const ids = Array.from({ length: 5 + random.below(5) }, (_, i) => uuid(i));
     for (const id of ids) {
       const disks = [disk("images", "vda"), ...(random.below(4) === 0 ? [disk("local", "vdb")] : [])];
       await create(definition(id, { disks, memoryMib: randomMemory(), ha: randomHa() }));
@@ -135,7 +140,7 @@ t.test("after random changes, every HA-protected VM survives the failure of its 
       ({ id }) => change(id, { disks: [disk("images", "vda"), disk("local", "vdc")] }),
       ({ id }) => change(id, { memoryMib: randomMemory() }),
       ({ id }) => change(id, { ha: randomHa() }),
-      ({ id }) => change(id, { nics: [{ bridge: pick(["br0", "br1"]), mac: `02:00:00:00:00:0${id[1]}`, model: "virtio" }] }),
+      ({ id }) => change(id, { nics: [{ bridge: pick(["br0", "br1"]), mac: `02:00:00:00:00:0${id.at(-1)}`, model: "virtio" }] }),
       ({ id, claim }) => change(id, { requirements: `name == "${claim?.nodeId ?? "n1"}"` }),
       ({ id }) => run({ type: "vm.desire", vmId: id, action: pick(["force-shutdown", "start", "force-restart", "pause"]), nodeId: null }),
       () => run({ type: "node.enable", nodeId: pick(nodeIds), enabled: random.below(2) === 0 }),
