@@ -117,6 +117,13 @@ function isProtected({ ha, underHa }: Vm__Output): boolean {
   return ha === null ? underHa : ha.code === "protected";
 }
 
+function haText(vm: Vm__Output): string {
+  const priority = `priority ${vm.definition?.ha?.priority ?? 0}`;
+  if (isProtected(vm)) return `yes, ${priority}`;
+  if (vm.ha?.code === "not-running") return `enabled, ${priority}`;
+  return vm.ha === null ? "no" : `no: ${vm.ha.reason}`;
+}
+
 function cpuText(vm: Vm__Output): string {
   const definition = vm.definition;
   const cpus = String(definition?.cpus ?? 0);
@@ -148,7 +155,7 @@ function vmText(io: Io, vm: UsedVm): string {
       ["Home", vm.homeNode],
       ["Guest", guestText(vm)],
       ["Quiesced", quiescedText(vm)],
-      ["HA", isProtected(vm) ? `yes, priority ${definition?.ha?.priority ?? 0}` : `no${vm.ha === null ? "" : `: ${vm.ha.reason}`}`],
+      ["HA", haText(vm)],
       ["CPUs", cpuText(vm)],
       ["About", (definition?.description ?? "").replaceAll(/\s+/g, " ").trim()],
       ["VDC", definition?.vdc ?? ""],
