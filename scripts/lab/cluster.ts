@@ -22,10 +22,12 @@ export async function formCluster(lab: Lab, progress: Progress = () => {}, witne
   await answering(first);
   await first.agentHasJoined();
   progress(`cluster: founded on ${first.name}`);
+  // Plain tokens give a vote to the first three nodes only.
+  const voter = lab.nodes.length > 3 ? ["--voter"] : [];
   // All at once: each takes some seconds of its own, mostly to find out about its hypervisor.
   await Promise.all(
     others.map(async (node) => {
-      const token = (await roostOn(first, ["token", "create"])).trim().split("\n").at(-1) ?? "";
+      const token = (await roostOn(first, ["token", "create", ...voter])).trim().split("\n").at(-1) ?? "";
       await node.startAgent({ kind: "join", token, witness: witnesses.includes(node.name) });
       await answering(node);
       await node.agentHasJoined();

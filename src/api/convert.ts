@@ -141,6 +141,7 @@ export function toNode(view: View, node: Node, usage: Usage, leaderId: string | 
     silentSinceMs: node.state === "unreachable" ? (node.silence?.sinceMs ?? 0) : 0,
     role: node.witness === true && node.role === "voter" ? "witness" : node.role,
     witness: node.witness === true,
+    nonVoter: node.nonVoter === true,
     ...(node.drain === undefined ? {} : { drain: { ...node.drain, blocked: node.drain.blocked.map((block) => toBlock(view, block)) } }),
     parkedUntilMs: node.parkedMs > 0 ? (node.parkedUntilMs ?? 0) : 0,
     removing: node.removing !== undefined && node.state !== "removed",
@@ -227,8 +228,8 @@ export function toPool(view: View, pool: Pool): PoolMessage {
 }
 
 export function toToken(token: JoinToken): TokenMessage {
-  const { id, createdAtMs, expiresAtMs, usesLeft, createdBy } = token;
-  return { id, createdAtMs, expiresAtMs, usesLeft, createdBy };
+  const { id, createdAtMs, expiresAtMs, usesLeft, createdBy, scope } = token;
+  return { id, createdAtMs, expiresAtMs, usesLeft, createdBy, zone: scope?.zone ?? "", voter: scope?.voter ?? "yes" };
 }
 
 export function toSetting(key: SettingKey, settings: Settings, byVdc: Readonly<Record<string, VdcSettings>> = {}): SettingMessage {

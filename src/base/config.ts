@@ -93,7 +93,7 @@ export const CONFIG_RULES: Record<ConfigKey, ConfigRule> = {
     env: "ROOST_ZONE",
     initial: "",
     expected: "lower-case letters, digits and dashes",
-    about: "Availability zone of the node. Used when it joins.",
+    about: "Availability zone of the first node. A joining node gets its zone from the join token.",
     valid: (text) => text === "" || label(text),
   },
   labels: {

@@ -7,7 +7,7 @@ import type { Node } from "../model/node.ts";
 import type { MembershipChange } from "./consensus/protocol.ts";
 
 export interface MembershipInput {
-  nodes: readonly Pick<Node, "peerId" | "state" | "role" | "zone" | "witness" | "removing">[];
+  nodes: readonly Pick<Node, "peerId" | "state" | "role" | "zone" | "witness" | "nonVoter" | "removing">[];
   membership: Membership;
   /** Peer id of this node, the leader. */
   self: number;
@@ -74,7 +74,9 @@ type Candidate = MembershipInput["nodes"][number];
 function desiredVoters(input: MembershipInput): number[] {
   const { nodes, membership, votersMax, replaceAfterMs, silentMs } = input;
   const votes = (node: Candidate): boolean => membership.voters.includes(node.peerId);
-  const stays = nodes.filter((node) => node.role !== "none" && node.state !== "removed" && node.removing === undefined);
+  const stays = nodes.filter(
+    (node) => node.role !== "none" && node.state !== "removed" && node.removing === undefined && node.nonVoter !== true,
+  );
   const healthy = (node: Candidate): boolean =>
     (node.state === "ready" || node.state === "not-ready" || node.state === "disabled") && (silentMs.get(node.peerId) ?? 0) <= ALIVE_MS;
   const dead = (node: Candidate): boolean => votes(node) && (silentMs.get(node.peerId) ?? 0) > replaceAfterMs;

@@ -499,7 +499,14 @@ export class Replica implements Store {
 
   #notify(events: readonly Event[], changedIds: ReadonlySet<string>): void {
     const change: Change = { view: this.#state, events, changedIds };
-    for (const listener of this.#listeners) listener(change);
+    for (const listener of this.#listeners) {
+      try {
+        listener(change);
+      } catch (thrown) {
+        // Other nodes write to the state. A row that made a listener throw would otherwise end every agent, again after each restart.
+        this.#effects.log.error("a state listener failed", { stack: thrown instanceof Error ? thrown.stack : String(thrown) });
+      }
+    }
   }
 
   /** Sends the consensus thread the claim sets, settings and peers that changed since the last time. */

@@ -56,6 +56,16 @@ export interface JoinToken {
   expiresAtMs: number;
   usesLeft: number;
   createdBy: string;
+  /** Absent in tokens created below feature level 5. */
+  scope?: TokenScope;
+}
+
+/** What a join token grants. The joining node cannot choose any of it. */
+export interface TokenScope {
+  /** Empty for no zone. */
+  zone: string;
+  /** Whether the node may become a voter. `auto`: only if the cluster still lacks voters when the node joins. */
+  voter: "yes" | "no" | "auto";
 }
 
 /**

@@ -44,6 +44,8 @@ export interface Node {
   role: PeerRole;
   /** The node votes and runs no VMs, so it needs no hypervisor. */
   witness?: boolean;
+  /** The node is never promoted to voter. Set by its join token or by an admin. */
+  nonVoter?: true;
   /** An operator removes the node for good. First Raft removes it, then the row becomes `removed`. */
   removing?: { atMs: number; actor: string };
   /**

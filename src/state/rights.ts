@@ -7,7 +7,7 @@ import { someOf } from "../base/some-of.ts";
 import { isAnswering, type Node, removedRefusal } from "../model/node.ts";
 import type { View } from "../model/view.ts";
 import type { CommandType, Envelope } from "./commands.ts";
-import { clusterLevel } from "./levels.ts";
+import { clusterLevel, HARDENED_LEVEL } from "./levels.ts";
 
 /** Below this level a node of the version before may still propose its users' calls. */
 const RIGHTS_LEVEL = 3;
@@ -36,6 +36,8 @@ export function isReport(type: CommandType): boolean {
 }
 
 const ID_MOST = 256;
+/** The start of the year 9999. */
+const TIME_MAX_MS = 253_370_764_800_000;
 
 /** Every replica keeps tens of thousands of answers by their request's id, and refusals quote the ids in a command. */
 function hasLongId(value: unknown, field = ""): boolean {
@@ -49,17 +51,21 @@ function hasLongId(value: unknown, field = ""): boolean {
 }
 
 /** Why the node may not propose this command; null if it may. */
-export function whyNotTheirs(view: View, { origin, actor, requestId, command }: Envelope): RoostError | null {
+export function whyNotTheirs(view: View, { origin, actor, requestId, atMs, command }: Envelope): RoostError | null {
   const node = view.nodes.get(origin);
   // Its peers may notice a moment later than its row that the node was removed (CLU-9).
   if (node?.state === "removed") return removedRefusal(node.name, node.stateWhy);
   if (node?.role === "voter" || clusterLevel(view) < RIGHTS_LEVEL) return null;
   // Made offline, after a disaster. No peer accepts it from another (src/cluster/consensus/sender-check.ts).
   if (command.type === "cluster.recover") return null;
-  if (OWN_REPORTS.has(command.type) && actor === `node:${origin}` && requestId.startsWith("#"))
-    return clusterLevel(view) >= 4 && hasLongId({ requestId, command })
-      ? invalid("command", `expected ids of at most ${ID_MOST} characters`)
-      : null;
+  if (OWN_REPORTS.has(command.type) && actor === `node:${origin}` && requestId.startsWith("#")) {
+    if (clusterLevel(view) >= 4 && hasLongId({ requestId, command }))
+      return invalid("command", `expected ids of at most ${ID_MOST} characters`);
+    // The time goes into rows and events, and every client formats it as a date.
+    if (clusterLevel(view) >= HARDENED_LEVEL && !(atMs >= 0 && atMs <= TIME_MAX_MS))
+      return invalid("command", "expected a time between the years 1970 and 9999");
+    return null;
+  }
   return needsVoter(view, origin, "it reports for itself and changes nothing else");
 }
 

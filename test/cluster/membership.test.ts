@@ -15,6 +15,7 @@ interface Case {
   /** One letter a node: its zone. */
   zones?: string;
   witnesses?: number[];
+  nonVoters?: number[];
   removing?: number[];
   unconfirmed?: number[];
   silentMs?: Record<number, number>;
@@ -27,6 +28,10 @@ interface Case {
 const REPLACE_AFTER_MS = 60_000;
 
 const CASES: Case[] = [
+  { what: "a non-voter in another zone displaces nobody", nodes: 4, voters: [1, 2, 3], zones: "aaab", nonVoters: [4], next: "" },
+  { what: "non-voters do not fill free seats", nodes: 5, voters: [1, 2, 3], nonVoters: [4, 5], next: "" },
+  { what: "a non-voter does not replace a failed voter", nodes: 4, voters: [1, 2, 3], silentMs: { 3: 99_000 }, nonVoters: [4], next: "" },
+  { what: "a voter that may no longer vote is replaced", nodes: 4, voters: [1, 2, 3], nonVoters: [3], next: "learner 4" },
   { what: "alone", nodes: 1, voters: [1], next: "" },
   { what: "two nodes: one votes, else either's death would stop both", nodes: 2, voters: [1], next: "" },
   { what: "three: both others on the way", nodes: 3, voters: [1], next: "learner 2, learner 3" },
@@ -216,6 +221,7 @@ for (const one of CASES) {
       state: one.states?.[peerId] ?? ("ready" as const),
       zone: zones[i] ?? "",
       ...(has(one.witnesses, peerId) ? { witness: true } : {}),
+      ...(has(one.nonVoters, peerId) ? { nonVoter: true as const } : {}),
       ...(has(one.removing, peerId) ? { removing: { atMs: 0, actor: "somebody" } } : {}),
     };
   });

@@ -121,9 +121,8 @@ t.test("placement, live", async (t) => {
   await writeFile(join(folder, "n2", "probes", "gpu"), "#!/bin/sh\necho GPUS=2\necho nonsense\n");
   await chmod(join(folder, "n2", "probes", "gpu"), 0o755);
   await startNode("n1", "east", null);
-  const token = (await must(["token", "create", "--uses", "2"])).trim();
-  await startNode("n2", "east", token);
-  await startNode("n3", "west", token);
+  await startNode("n2", "east", (await must(["token", "create", "--zone", "east"])).trim());
+  await startNode("n3", "west", (await must(["token", "create", "--zone", "west"])).trim());
 
   await t.test("topology, and what probes print, are known; requirements and rank go by them", async (t) => {
     const node = await waitFor(

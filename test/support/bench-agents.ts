@@ -53,7 +53,7 @@ export class BenchAgents {
       await waitFor("n1", async () => (await agents.cli("n1", "node", "list").catch(() => "")).includes("ready"), 90_000);
       await agents.cli("n1", "settings", "set", "bench.enabled", "true");
       for (const name of ["n2", "n3"]) {
-        const { token } = JSON.parse(await agents.cli("n1", "token", "create", "-o", "json")) as { token: string };
+        const { token } = JSON.parse(await agents.cli("n1", "token", "create", "--voter", "-o", "json")) as { token: string };
         await writeFile(join(agents.root, "token"), token, { mode: 0o600 });
         agents.start(name, "join", "--token-file", join(agents.root, "token"), "--name", name, "--listen", `127.0.0.1:${await freePort()}`);
       }

@@ -38,6 +38,8 @@ export class Hosts {
     const first = await this.add("n1");
     await first.up();
     for (let i = 2; i <= count; i++) await (await this.add(`n${i}`)).join(first);
+    // Plain join tokens give a vote to the first three nodes only.
+    for (let i = 4; i <= count; i++) await first.must("node", "set", `n${i}`, "--voter");
     return this.all;
   }
 

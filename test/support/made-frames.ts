@@ -71,19 +71,24 @@ export function madeRaftMessage(random: Random): Message {
 
 /** @param peers ids of who sends it and who gets it, which Raft's messages name */
 export function madeFrame(random: Random, peers: { from: number; to: number }): Uint8Array {
+  const extremes = [-1, 2 ** 32, Number.MAX_SAFE_INTEGER, Number.MIN_SAFE_INTEGER];
   const small = (): number => random.below(50);
-  const id = { term: small(), index: small() };
-  const own = { bootId: "boot", nonce: "n", seq: small(), claimRevision: small() };
-  const [leader, committed, changedAt] = [null, id, null];
+  const any = (): number => (random.below(2) === 0 ? small() : extremes[random.below(extremes.length)]!);
+  const addresses = ["127.0.0.1:99999", "127.0.0.1:0", "127.0.0.1:1/x", "x@127.0.0.1:1", "127.0.0.1:1\n", ""];
+  const named = { peerId: any(), nodeId: "__proto__", address: addresses[random.below(addresses.length)]! };
+  const id = { term: any(), index: any() };
+  const own = { bootId: "boot", nonce: "n", seq: any(), claimRevision: any() };
+  const [leader, committed, changedAt] = [random.below(2) === 0 ? null : named, id, null];
   const membership = { voters: [peers.from], outgoing: [], learners: [], learnersNext: [], autoLeave: false };
   const frames: readonly (() => PeerFrame)[] = [
     () => ({
       kind: "raft",
       message: { ...madeRaftMessage(random), ...peers, ...(random.below(2) === 0 ? { term: small(), index: small() } : {}) },
     }),
-    () => ({ kind: "beat", beat: { ...own, heard: small() } }),
+    () => ({ kind: "beat", beat: { ...own, heard: any() } }),
     () => ({ kind: "ack", ack: { ...own, grantedMs: 60_000, claims: null } }),
-    () => ({ kind: "follow", follow: { session: small(), cursor: id } }),
+    () => ({ kind: "follow", follow: { session: any(), cursor: id } }),
+    () => ({ kind: "feed", feed: { leader, term: any(), heardAgoMs: any(), session: any(), append: madeRaftMessage(random) } }),
     () => ({ kind: "ask" }),
     () => ({ kind: "hint", hint: { leader, term: small(), heardAgoMs: 1, refusal: null, committed, changedAt, membership, voters: [] } }),
   ];

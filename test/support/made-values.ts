@@ -6,17 +6,23 @@ const NUMBERS = [0, 1, 1, 2, 2, 3, -1, 512, 60_000, 2 ** 31, Number.MAX_SAFE_INT
 const ODD = [null, "", 0, -1, 0.5, 1e300, true, [], {}, [null], "\ud800", { kind: "operator" }, "__proto__", new Uint8Array(3)];
 
 /** @param texts for a field of that name: mostly ids and names that mean something there. */
-export function madeValue(form: Form, random: Random, texts: (field: string) => readonly string[], field = ""): unknown {
+export function madeValue(
+  form: Form,
+  random: Random,
+  texts: (field: string) => readonly string[],
+  field = "",
+  numbers: readonly number[] = NUMBERS,
+): unknown {
   const pick = <T>(some: readonly T[]): T => some[random.below(some.length)] as T;
-  const made = (of: Form, name = field): unknown => madeValue(of, random, texts, name);
+  const made = (of: Form, name = field): unknown => madeValue(of, random, texts, name, numbers);
   const some = <T>(make: () => T): T[] => Array.from({ length: random.below(4) }, make);
   switch (form.kind) {
     case "text":
       return pick(texts(field));
     case "number":
-      return random.below(8) === 0 ? random.below(1_000) / 7 : pick(NUMBERS);
+      return random.below(8) === 0 ? random.below(1_000) / 7 : pick(numbers);
     case "whole":
-      return pick(NUMBERS);
+      return pick(numbers.filter(Number.isSafeInteger));
     case "flag":
       return random.below(2) === 0;
     case "bytes":

@@ -8,7 +8,7 @@ import { certificateFindings } from "../../cluster/joining/renewal.ts";
 import { secretsFindings } from "../../cluster/secrets/findings.ts";
 import { namesOf, nodeLifeMs, signFor, signForOther } from "../../cluster/joining/signing.ts";
 import { formatToken, hashSecret, joiningId, secretText } from "../../cluster/joining/tokens.ts";
-import { type Cluster, trustedCas } from "../../model/cluster.ts";
+import { type Cluster, type JoinToken, type TokenScope, trustedCas } from "../../model/cluster.ts";
 import { didYouMean } from "../../base/suggest.ts";
 import { MIN_DESTROYED_PREFIX } from "../../base/ids.ts";
 import { formatDuration } from "../../base/units.ts";
@@ -32,7 +32,7 @@ import { describeImpossible } from "../../model/placement/tolerance-text.ts";
 import { goalOf } from "../../model/placement/tolerance.ts";
 import { toleranceOf } from "../../scheduler/tolerance.ts";
 import { requireUsable } from "../../state/appliers/token.ts";
-import { clusterLevel, whyBelow } from "../../state/levels.ts";
+import { clusterLevel, HARDENED_LEVEL, whyBelow } from "../../state/levels.ts";
 import { LOST_ADDRESS } from "../../model/node.ts";
 import type { View } from "../../model/view.ts";
 import type {
@@ -79,6 +79,15 @@ function checkJoin(request: JoinRequest__Output): void {
   if (request.zone !== "" && !isName(request.zone)) violations.push({ field: "zone", message: `expected ${NAME_RULE}` });
   violations.push(...labelFaults(request.labels, "labels"));
   if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
+}
+
+/** A token from before the upgrade to level 5 would let its holder choose a zone and become a voter. */
+function requireScoped(view: View, { scope }: JoinToken): void {
+  if (scope === undefined && clusterLevel(view) >= HARDENED_LEVEL)
+    throw new RoostError(
+      { kind: "denied", reason: "this join token was created before the cluster was upgraded" },
+      "create a new one with `roost token create`",
+    );
 }
 
 /** A join token gives the place of a node only if its own certificate opens nothing any more. Otherwise its thief could be a voter at once. */
@@ -195,7 +204,7 @@ export const clusterService: ServiceMethods<"ClusterService", CallContext> = {
     const cluster = clusterOf(view);
     const nodeId = joiningId(request.certificateRequest, request.tokenSecret);
     // A token that is not valid must cost neither a signature nor an entry in the log (SEC-8).
-    if (!view.nodes.has(nodeId)) requireUsable(view.tokens.get(request.tokenId), shown, context.nowMs());
+    if (!view.nodes.has(nodeId)) requireScoped(view, requireUsable(view.tokens.get(request.tokenId), shown, context.nowMs()));
     // Sign before the token is used up, so that a bad request changes nothing. Hand the certificate out only afterwards.
     const certificate = await issue(context.vault.ca(view, cluster), request.certificateRequest, {
       subject: { kind: "node", nodeId },
@@ -265,7 +274,7 @@ export const clusterService: ServiceMethods<"ClusterService", CallContext> = {
     if (request.tokenId === "") return await signForOther(request, state, stamp);
     const { nodeId, tokenId, tokenSecret } = request;
     const shown = { tokenId, secretHash: hashSecret(tokenSecret) };
-    requireUsable(view.tokens.get(tokenId), shown, context.nowMs());
+    requireScoped(view, requireUsable(view.tokens.get(tokenId), shown, context.nowMs()));
     const node = view.nodes.get(nodeId);
     if (node === undefined) throw new RoostError({ kind: "denied", reason: `this cluster has no node ${nodeId}` });
     requireShutOut(node, state.cluster);
@@ -285,16 +294,21 @@ export const clusterService: ServiceMethods<"ClusterService", CallContext> = {
         message: `expected ${formatDuration(MIN_TOKEN_MS)} to ${formatDuration(MAX_TOKEN_MS)}, not ${formatDuration(ttlMs)}`,
       });
     if (uses < 1 || uses > MAX_USES) violations.push({ field: "uses", message: `expected 1 to ${MAX_USES}, not ${uses}` });
+    const { zone, voter } = request;
+    if (zone !== "" && !isName(zone)) violations.push({ field: "zone", message: `expected ${NAME_RULE}` });
     if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const cluster = clusterOf(view);
+    const tooEarly = whyBelow(view, HARDENED_LEVEL, "a join token with a zone or without a vote");
+    if (tooEarly !== null && (zone !== "" || voter === false)) throw tooEarly;
+    const scope: TokenScope = { zone, voter: voter === true ? "yes" : voter === false ? "no" : "auto" };
     const nowMs = context.nowMs();
     const lastsMs = Math.min(ttlMs, endOf(context, request.ttlMs, DEFAULT_TOKEN_MS) - nowMs);
     const id = context.newId();
     const secret = secretText(context.newSecret(32));
     const result = await propose(
       context,
-      { type: "token.create", id, secretHash: hashSecret(secret), ttlMs: lastsMs, uses },
+      { type: "token.create", id, secretHash: hashSecret(secret), ttlMs: lastsMs, uses, ...(tooEarly === null ? { scope } : {}) },
       request.requestId,
     );
     const made = result.ids?.[0] ?? id;

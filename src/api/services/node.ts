@@ -1,4 +1,5 @@
 /** Nodes: show, disable, enable and fence them, and stop the agent of this node. */
+import { HARDENED_LEVEL, whyBelow } from "../../state/levels.ts";
 import { PARK_MAX_MS, PARK_MS, whyNeeded } from "../../model/node.ts";
 import { invalid, RoostError } from "../../base/errors.ts";
 import { someOf } from "../../base/some-of.ts";
@@ -118,15 +119,19 @@ export const nodeService: ServiceMethods<"NodeService", CallContext> = {
   EnableNode: (request, context) =>
     change(context, request.node, request.requestId, (nodeId) => ({ type: "node.enable", nodeId, enabled: true })),
 
-  EditNode(request, context) {
+  async EditNode(request, context) {
     const twice = request.removeLabels.find((key) => Object.hasOwn(request.setLabels, key));
     if (twice !== undefined) throw invalid("remove_labels", `${JSON.stringify(twice)} cannot be set and removed at the same time`);
     const labels = { ...request.setLabels, ...Object.fromEntries(request.removeLabels.map((key) => [key, null])) };
     const zone = request.zone ?? null;
     const partition = request.partition ?? null;
-    if (Object.keys(labels).length === 0 && zone === null && partition === null)
+    const voter = request.voter ?? null;
+    if (Object.keys(labels).length === 0 && zone === null && partition === null && voter === null)
       throw invalid("set_labels", "expected a label, a zone or a partition to change");
-    return change(context, request.node, request.requestId, (nodeId) => ({ type: "node.edit", nodeId, labels, zone, partition }));
+    const tooEarly = voter === null ? null : whyBelow(context.store.view(), HARDENED_LEVEL, "changing whether a node may vote");
+    if (tooEarly !== null) throw tooEarly;
+    const edit = { labels, zone, partition, ...(voter === null ? {} : { voter }) };
+    return await change(context, request.node, request.requestId, (nodeId) => ({ type: "node.edit", nodeId, ...edit }));
   },
 
   async DrainNode(request, context) {

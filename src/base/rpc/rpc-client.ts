@@ -144,7 +144,9 @@ export function createClient(options: ClientOptions): RpcClient {
         if (over || endpoint === undefined) return;
         timer = setTimeout(begin, SILENT_MS);
         const untilMs = Math.min(deadlineMs, Date.now() + (options.connectMs ?? CONNECT_MS));
-        ready(clientOf(endpoint), endpoint, untilMs, () => refusals.get(endpoint)).then(
+        // grpc-js throws for an endpoint that it cannot parse, and this may run in a timer.
+        const dial = async (): Promise<void> => await ready(clientOf(endpoint), endpoint, untilMs, () => refusals.get(endpoint));
+        dial().then(
           () => finish(endpoint),
           (error: unknown) => {
             failures.set(endpoint, asRoostError(error));

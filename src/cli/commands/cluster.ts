@@ -94,7 +94,10 @@ export function addTokenCommands(program: Command, io: Io): void {
     .description("make a token for `roost join`; it is shown only once")
     .option("--ttl <duration>", "how long it can be used (default 1h, at most 7d)")
     .option("--uses <n>", "how many nodes can join with it (default 1)")
-    .action((options: { ttl?: string; uses?: string }, command: Command) =>
+    .option("--zone <zone>", "put the nodes that join with it into this zone")
+    .option("--voter", "allow them to become voters (default: only until three nodes may vote)")
+    .option("--no-voter", "never allow them to become voters")
+    .action((options: { ttl?: string; uses?: string; zone?: string; voter?: boolean }, command: Command) =>
       withSession(io, command, async (session) => {
         const ttl = options.ttl === undefined ? null : parseDuration(options.ttl);
         if (ttl !== null && !ttl.ok) throw invalid("--ttl", `expected ${ttl.expected}`);
@@ -105,7 +108,13 @@ export function addTokenCommands(program: Command, io: Io): void {
         const answer = await session.client.call(
           "ClusterService",
           "CreateToken",
-          { ttlMs: ttl?.value ?? 0, uses, requestId: io.newId() },
+          {
+            ttlMs: ttl?.value ?? 0,
+            uses,
+            zone: options.zone ?? "",
+            ...(options.voter === undefined ? {} : { voter: options.voter }),
+            requestId: io.newId(),
+          },
           session.limits,
         );
         const form = structured(session);
@@ -117,6 +126,8 @@ export function addTokenCommands(program: Command, io: Io): void {
           io.err(
             `Valid for ${info.usesLeft} ${info.usesLeft === 1 ? "node" : "nodes"} within ${left}. On the new node: roost join, which asks for it\n`,
           );
+          if (info.voter === "no" && options.voter === undefined)
+            io.err("The cluster has enough voters, so a node that joins with this token will not vote. Use --voter to allow it.\n");
         }
         for (const warning of answer.warnings) io.err(`warning: ${warning}\n`);
         if (io.isOpenToOthers(null)) io.err("warning: other users of this machine can read the file with this token, and join with it\n");
@@ -141,6 +152,8 @@ export function addTokenCommands(program: Command, io: Io): void {
               header: "EXPIRES",
               cell: (row) => (row.expiresAtMs <= io.nowMs() ? "expired" : `in ${formatDuration(row.expiresAtMs - io.nowMs())}`),
             },
+            { header: "ZONE", cell: (row) => row.zone },
+            { header: "VOTER", cell: (row) => row.voter },
             { header: "BY", cell: (row) => row.createdBy },
           ],
           tokenRow,

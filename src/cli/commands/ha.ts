@@ -148,7 +148,7 @@ function votersWarning(io: Io, silent: number): string {
   const what = `NOT SAFE: if ${silent === 0 ? "a voter" : "one more voter"} dies, no VM is recovered`;
   const todo =
     silent === 0
-      ? "let another host join (roost token create); a witness is enough: roost join --witness"
+      ? "let another host join (roost token create); a witness is enough: roost join --witness. To promote a follower: roost node set NODE --voter"
       : "start the silent voters again; if one is gone for good: roost node remove NODE --dead";
   return `${paint(io, "red", what)}\n  ${todo}\n`;
 }

@@ -128,6 +128,7 @@ function nodeText(io: Io, node: UsedNode): string {
       ],
       ["Waiting", node.waits],
       ["Role", node.leader ? "leader" : node.role],
+      ["May vote", node.nonVoter ? `no; to allow it: roost node set ${node.name} --voter` : ""],
       ["Zone", node.zone],
       ["Partition", node.partition],
       [
@@ -266,6 +267,7 @@ export function addNodeCommands(program: Command, io: Io, handlers: Handlers): v
     removeLabels?: string[];
     zone?: string;
     partition?: string;
+    voter?: boolean;
   }
   const edit = (session: Session, names: string[], wish: Edit): Promise<void> =>
     change(session, names, (id) =>
@@ -274,25 +276,33 @@ export function addNodeCommands(program: Command, io: Io, handlers: Handlers): v
 
   node
     .command("set <node...>")
-    .description("change labels, zone, partition or address; VMs that run there stay")
+    .description("change labels, zone, partition, voting or address; VMs that run there stay")
     .option("-l, --label <key=value...>", "set labels; key- removes a label")
     .option("--zone <zone>", 'availability zone; "" for none')
     .option("--partition <name>", 'only VMs of the same partition run there; "" for none')
+    .option("--voter", "allow the node to become a voter")
+    .option("--no-voter", "never promote the node; if it is a voter, another node replaces it")
     .option("--address <ip[:port]>", "new address for other nodes and clients; the host must have it already")
-    .action((names: string[], options: { label?: string[]; zone?: string; partition?: string; address?: string }, command: Command) =>
-      withSession(io, command, async (session) => {
-        const { zone, partition, address } = options;
-        if (address !== undefined && names.length > 1) throw invalid("--address", "can be given for one node only");
-        const wish = {
-          ...labelEdit(options.label ?? []),
-          ...(zone === undefined ? {} : { zone }),
-          ...(partition === undefined ? {} : { partition }),
-        };
-        const isEdit = options.label !== undefined || zone !== undefined || partition !== undefined;
-        if (address === undefined || isEdit) await edit(session, names, wish);
-        if (address === undefined) return;
-        await moveNode(session, command.optsWithGlobals<GlobalOptions>(), names[0] ?? "", address);
-      }),
+    .action(
+      (
+        names: string[],
+        options: { label?: string[]; zone?: string; partition?: string; voter?: boolean; address?: string },
+        command: Command,
+      ) =>
+        withSession(io, command, async (session) => {
+          const { zone, partition, voter, address } = options;
+          if (address !== undefined && names.length > 1) throw invalid("--address", "can be given for one node only");
+          const wish = {
+            ...labelEdit(options.label ?? []),
+            ...(zone === undefined ? {} : { zone }),
+            ...(partition === undefined ? {} : { partition }),
+            ...(voter === undefined ? {} : { voter }),
+          };
+          const isEdit = options.label !== undefined || zone !== undefined || partition !== undefined || voter !== undefined;
+          if (address === undefined || isEdit) await edit(session, names, wish);
+          if (address === undefined) return;
+          await moveNode(session, command.optsWithGlobals<GlobalOptions>(), names[0] ?? "", address);
+        }),
     );
   addReaddress(node, io, handlers);
   node

@@ -1,9 +1,10 @@
 /** One HTTP/2 connection to a peer. It reports its end exactly once, whatever caused it. */
 import http2 from "node:http2";
 import type { ClientHttp2Session } from "node:http2";
-import { connect, type Socket } from "node:net";
+import { Socket } from "node:net";
 import { connect as connectTls } from "node:tls";
 import { every, systemClock } from "../../base/clock.ts";
+import { asRoostError } from "../../base/errors.ts";
 import { nodeOfCertificate } from "../../base/rpc/node-certificate.ts";
 import { splitListen } from "../../base/config.ts";
 import type { TlsIdentity } from "../../base/rpc/rpc.ts";
@@ -48,7 +49,7 @@ export interface ConnectionEvents {
  * election then (docs/design/016-leader-gone.md).
  */
 export function connectTo(peer: Peer, identity: TlsIdentity, told: ConnectionEvents): Connection {
-  const tcp = connect(splitListen(peer.address));
+  const tcp = new Socket();
   let session: ClientHttp2Session | null = null;
   let stopPinging = (): void => {};
   let late: NodeJS.Timeout | undefined = setTimeout(() => over("no connection in time", "silent"), ANSWER_MS);
@@ -65,7 +66,15 @@ export function connectTo(peer: Peer, identity: TlsIdentity, told: ConnectionEve
   const end = (why: string): void => over(why, "closed");
   const fail = (error: Error): void => over(error.message, isRefusal(error) ? "nobody-there" : "closed");
   tcp.on("error", fail);
-  tcp.once("connect", () => {
+  // The address and the node id come from other nodes, and Node throws synchronously for some values. That must only break this link.
+  const failOnThrow = (step: () => void): void => {
+    try {
+      step();
+    } catch (thrown) {
+      tcp.destroy(asRoostError(thrown));
+    }
+  };
+  const startSession = (): void => {
     if (isOver) return;
     const opened = speak(tcp, peer, identity, over);
     session = opened;
@@ -101,7 +110,9 @@ export function connectTo(peer: Peer, identity: TlsIdentity, told: ConnectionEve
     opened.once("close", () => end("closed"));
     opened.once("goaway", () => end("the peer goes away"));
     told.open(opened);
-  });
+  };
+  tcp.once("connect", () => failOnThrow(startSession));
+  failOnThrow(() => tcp.connect(splitListen(peer.address)));
   return { end, fail };
 }
 

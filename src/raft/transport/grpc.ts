@@ -29,7 +29,7 @@ function wrongGeneration(theirs: number, ours: number): string {
 
 /** Both nodes log this. Neither can know which of them was away. */
 const OTHER_CA =
-  "this node and another do not trust each other's certificates: the cluster's CA was replaced while one of them was away. On the one that was away, type `roost join` with a new token (`roost token create` on a node that has a leader)";
+  "this node and another do not trust each other's certificates: the cluster's CA was replaced while one of them was away. On the one that was away, type `roost join` with a new token (`roost token create --voter` for a voter, on a node that has a leader)";
 
 /** Whoever reads this decides, because the node cannot: a stolen node may say so, and so may one that was recovered without the recovery key. */
 const UNPROVEN =

@@ -5,7 +5,7 @@ import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
 import { requireSealedText } from "./secrets.ts";
-import { spend } from "./token.ts";
+import { grantsVote, spend } from "./token.ts";
 
 export function rotate(tx: Transaction, { certificate, key }: Command<"ca.rotate">): CommandResult {
   const cluster = tx.needCluster();
@@ -41,7 +41,13 @@ export function end(tx: Transaction, { certificate, without }: Command<"ca.end">
 export function recertify(tx: Transaction, command: Command<"node.recertify">): CommandResult {
   const { lapsed: _, ...node } = tx.needNode(command.nodeId);
   if (node.state === "removed") throw new RoostError({ kind: "precondition", reason: `node ${node.name} was removed` });
-  spend(tx, command);
+  const token = spend(tx, command);
+  // The token alone yields this node's identity, and with it the node's vote.
+  if (!grantsVote(tx, token) && (node.nonVoter !== true || node.role === "voter"))
+    throw new RoostError(
+      { kind: "denied", reason: `node ${node.name} may vote, but this join token does not allow voting` },
+      "create a token with `roost token create --voter`",
+    );
   tx.putNode(node);
   tx.emit("node.certificate", node.id, node.name, "has a certificate of the present CA, for a join token", node.id);
   return { ids: [node.id] };

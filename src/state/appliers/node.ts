@@ -1,25 +1,30 @@
 /** Nodes: how they join, what they report, and how their rights end. */
 import { invalid, RoostError } from "../../base/errors.ts";
+import { isDialable } from "../../base/host-port.ts";
 import { someOf } from "../../base/some-of.ts";
 import { isName, labelFaults, NAME_RULE } from "../../model/definition.ts";
+import type { JoinToken } from "../../model/cluster.ts";
 import type { Membership } from "../../model/membership.ts";
 import { isAnswering, type Node, type NodeInfo, PARK_MAX_MS } from "../../model/node.ts";
+import { eligibleVoters, minimumVoters } from "../../model/voters.ts";
 import type { AfterRun, JoiningNode } from "../commands/node.ts";
 import type { CommandResult } from "../outcome.ts";
-import { clusterLevel } from "../levels.ts";
+import { clusterLevel, HARDENED_LEVEL } from "../levels.ts";
 import type { Transaction } from "../transaction.ts";
 import { noteLife } from "./fencing.ts";
 import { forgetNode } from "./policy.ts";
 import { prove } from "./pool.ts";
 import { backIn, noteRenewal, withLapse } from "./certificates.ts";
 import { endClaims, loseSightWithoutDaemon, moved, notReadyOf, ownNode, servingState } from "./node-moves.ts";
-import { requireToken, spend } from "./token.ts";
+import { grantsVote, requireToken, spend } from "./token.ts";
 import { loseSight, rehomeCleaning } from "./vm-moves.ts";
 import { type Command, COMMANDS } from "../commands.ts";
 
 /** The level from which this event is made. Older replicas would not have it. */
 const RESET_TOLD_LEVEL = 3;
 const NAMED_MOST = 5;
+/** Twice the longest `ha.claimMs`. Every failover waits for the time that a node claims to hold, so a node must not name any time it likes. */
+const HELD_MAX_MS = 1_200_000;
 
 /** Reported once, in the first hello after the reset. */
 function whyReset(tx: Transaction, before: Node, { bootId, resetFor = [] }: NodeInfo): string {
@@ -73,15 +78,38 @@ export function join(tx: Transaction, command: Command<"node.join">): CommandRes
   requireAddresses(tx, command.node);
   refuseTaken(tx, command.node, "choose another with --listen or --advertise");
   tx.put("cluster", "self", { ...cluster, nextPeerId: cluster.nextPeerId + 1 });
-  tx.putNode(newNode(tx, command.node, cluster.nextPeerId, token.id));
+  tx.putNode(applyTokenScope(tx, token, newNode(tx, command.node, cluster.nextPeerId, token.id)));
   tx.emit("node.state", command.node.id, command.node.name, "joining");
   return { ids: [command.node.id], peerId: cluster.nextPeerId };
+}
+
+/** Gives a joining node the zone and the voter eligibility that its token states. */
+function applyTokenScope(tx: Transaction, token: JoinToken, node: Node): Node {
+  if (token.scope === undefined) return node;
+  const { zone } = token.scope;
+  if (node.zone !== "" && node.zone !== zone)
+    throw new RoostError(
+      {
+        kind: "denied",
+        reason: `this join token is for ${zone === "" ? "a node without a zone" : `zone ${zone}`}, not for zone ${node.zone}`,
+      },
+      `join without --zone, or create a token with \`roost token create --zone ${node.zone}\``,
+    );
+  if (grantsVote(tx, token)) return { ...node, zone };
+  if (node.witness === true)
+    throw new RoostError(
+      { kind: "denied", reason: "a witness must vote, but this join token does not allow voting" },
+      "create a token with `roost token create --voter`",
+    );
+  return { ...node, zone, nonVoter: true };
 }
 
 /** Others call what a node names here. With a path they would call a socket of their own host, as root and without TLS. */
 function requireAddresses(tx: Transaction, { apiAddress, peerAddress }: Pick<Node, "apiAddress" | "peerAddress">): void {
   if (tx.hasLevel(4) && ![apiAddress, peerAddress].every((address) => /^(?!\.)[\w.:%[\]-]{0,300}$/.test(address)))
     throw invalid("address", "expected host:port");
+  if (tx.hasLevel(HARDENED_LEVEL) && ![apiAddress, peerAddress].every(isDialable))
+    throw invalid("address", "expected host:port, with a port from 1 to 65535");
 }
 
 /** Two nodes at the same address would receive each other's messages. */
@@ -133,7 +161,7 @@ export function hello(tx: Transaction, command: Command<"node.hello">): CommandR
   // The node has destroyed everything without a claim (HA-7), so it is known again what runs there.
   const { leftOut, ...known } = withoutOrder(tx, node, command.info);
   // For this long the node may still use what earlier leaders have granted. Expiry waits for it (never-twice.md, rule 7).
-  const heldMs = leftOut === undefined ? 0 : (command.heldMs ?? 0);
+  const heldMs = leftOut === undefined ? 0 : Math.min(command.heldMs ?? 0, tx.hasLevel(HARDENED_LEVEL) ? HELD_MAX_MS : Infinity);
   if (heldMs > cluster.longestClaimMs) tx.put("cluster", "self", { ...cluster, longestClaimMs: heldMs });
   const row = withLapse(tx, {
     ...withRun(known, command),
@@ -338,14 +366,33 @@ export function edit(tx: Transaction, command: Command<"node.edit">): CommandRes
       "a VM of one partition never runs in another: move or stop them first",
     );
   }
-  tx.putNode({ ...node, labels, zone: command.zone ?? node.zone, partition });
+  const voter = tx.hasLevel(HARDENED_LEVEL) ? command.voter : undefined;
+  tx.putNode({
+    ...(voter === undefined ? node : setVoterEligibility(tx, node, voter)),
+    labels,
+    zone: command.zone ?? node.zone,
+    partition,
+  });
   const parts = [
     ...Object.entries(command.labels).map(([key, value]) => (value === null ? `${key} removed` : `${key}=${value}`)),
     ...(command.zone === null ? [] : [`zone ${command.zone === "" ? "none" : command.zone}`]),
     ...(command.partition === null ? [] : [`partition ${command.partition === "" ? "none" : command.partition}`]),
+    ...(voter === undefined ? [] : [voter ? "may vote" : "may not vote"]),
   ];
   tx.emit("node.edited", node.id, node.name, parts.join(", "), node.id);
   return { ids: [node.id] };
+}
+
+function setVoterEligibility(tx: Transaction, node: Node, mayVote: boolean): Node {
+  const { nonVoter: _, ...eligible } = node;
+  if (mayVote) return eligible;
+  const others = eligibleVoters(tx.state).filter(({ id }) => id !== node.id);
+  if (node.role === "voter" && others.length < minimumVoters(tx.state))
+    throw new RoostError(
+      { kind: "precondition", reason: `node ${node.name} is a voter, and too few other nodes may vote to replace it` },
+      "first allow another node to vote with `roost node set NODE --voter`",
+    );
+  return { ...node, nonVoter: true };
 }
 
 export function readdress(tx: Transaction, { nodeId, apiAddress, peerAddress, by }: Command<"node.readdress">): CommandResult {

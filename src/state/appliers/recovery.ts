@@ -35,8 +35,10 @@ export function recover(tx: Transaction, command: Command<"cluster.recover">): C
   for (const node of tx.rows("nodes")) {
     if (node.state === "removed") continue;
     if (node.id === keepNodeId) {
+      // The surviving node becomes the only voter, even if its join token did not allow that.
+      const { nonVoter: _, ...survivor } = node;
       tx.putNode({
-        ...node,
+        ...survivor,
         ...(joining === null ? {} : { apiAddress: joining.apiAddress, peerAddress: joining.peerAddress }),
         role: "voter",
         parkedMs: 0,

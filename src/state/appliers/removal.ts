@@ -35,6 +35,12 @@ export function remove(tx: Transaction, command: Command<"node.remove">): Comman
       "a cluster ends when its data folders are deleted",
     );
   }
+  if (!rest.some((other) => other.state !== "removed" && other.nonVoter !== true)) {
+    throw new RoostError(
+      { kind: "precondition", reason: `node ${node.name} is the last node that may vote` },
+      "first allow another node to vote with `roost node set NODE --voter`",
+    );
+  }
   if (command.dead) checkDead(tx, node, command);
   else checkAlive(tx, node);
   if (command.proof !== null) {

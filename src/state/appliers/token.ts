@@ -1,6 +1,8 @@
 /** Join tokens (CLU-3): only hashes are stored. */
 import { RoostError } from "../../base/errors.ts";
 import type { JoinToken } from "../../model/cluster.ts";
+import { lacksVoters } from "../../model/voters.ts";
+import { HARDENED_LEVEL } from "../levels.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
 import type { Command } from "../commands.ts";
@@ -18,6 +20,9 @@ export function create(tx: Transaction, command: Command<"token.create">): Comma
   if (alive >= TOKENS_MAX) {
     throw new RoostError({ kind: "exhausted", reason: `${TOKENS_MAX} join tokens exist` }, "revoke some with `roost token revoke ID`");
   }
+  const scope = tx.hasLevel(HARDENED_LEVEL) ? command.scope : undefined;
+  // A token that was created for a complete cluster must not gain a vote when a voter is removed later.
+  const voter = scope === undefined || (scope.voter === "auto" && !lacksVoters(tx.state)) ? "no" : scope.voter;
   tx.put("tokens", command.id, {
     id: command.id,
     secretHash: command.secretHash,
@@ -25,6 +30,7 @@ export function create(tx: Transaction, command: Command<"token.create">): Comma
     expiresAtMs: tx.atMs + command.ttlMs,
     usesLeft: command.uses,
     createdBy: tx.envelope.actor,
+    ...(scope === undefined ? {} : { scope: { zone: scope.zone, voter } }),
   });
   tx.emit("token.created", command.id, command.id, `join token for ${command.uses} node(s), ${Math.round(command.ttlMs / 1000)} s`);
   return { ids: [command.id] };
@@ -48,6 +54,11 @@ export function spend(tx: Transaction, shown: ShownToken): JoinToken {
   const token = requireUsable(tx.token(shown.tokenId), shown, tx.atMs);
   tx.put("tokens", token.id, { ...token, usesLeft: token.usesLeft - 1 });
   return token;
+}
+
+/** Returns whether a node that presents this token now may become a voter. */
+export function grantsVote(tx: Transaction, { scope }: JoinToken): boolean {
+  return scope === undefined || scope.voter === "yes" || (scope.voter === "auto" && lacksVoters(tx.state));
 }
 
 /** @throws RoostError `denied` if the token is not valid */

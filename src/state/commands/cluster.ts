@@ -1,5 +1,6 @@
 /** The cluster itself: how it is made, its level, settings and join tokens, and the comparison of its replicas. */
-import { either, list, nullable, number, optional, record, text, whole } from "../../base/schema.ts";
+import { either, like, list, nullable, number, oneOf, optional, record, text, whole } from "../../base/schema.ts";
+import type { TokenScope } from "../../model/cluster.ts";
 import { tableDigestSchema } from "../../model/digest.ts";
 import { keyringSchema } from "../../model/keyring.ts";
 import { newNetworkSchema } from "../../model/network/network.ts";
@@ -58,7 +59,14 @@ export const CLUSTER_COMMANDS = {
   ),
   /** What the replica of a node had at the index that was asked about. */
   "digest.report": command({ nodeId: text, index: whole, tables: list(tableDigestSchema) }, { level: 2 }),
-  "token.create": command({ id: text, secretHash: text, ttlMs: number, uses: whole }),
+  "token.create": command({
+    id: text,
+    secretHash: text,
+    ttlMs: number,
+    uses: whole,
+    /** Since level 5. */
+    scope: optional(like<TokenScope>({ zone: text, voter: oneOf("yes", "no", "auto") })),
+  }),
   "token.revoke": command({ id: text }),
   "setting.update": command({
     /** One of the settings, or a concurrency limit of one kind of driver (src/model/task/limit-settings.ts). */

@@ -107,6 +107,8 @@ export const NODE_COMMANDS = {
     /** null leaves it as it is. */
     zone: nullable(text),
     partition: nullable(text),
+    /** Whether the node may become a voter; absent leaves it unchanged. Since level 5. */
+    voter: optional(flag),
   }),
   /** The node has a new address from now on (HOST-7). It says so itself, because it must listen there. */
   "node.readdress": command(

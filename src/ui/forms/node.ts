@@ -14,9 +14,17 @@ export function addNode(): Form {
     title: "Add a node",
     about: "You get a token, with which one host can join within an hour.",
     verb: "Make the token",
-    fields: {},
-    call: () => ({ method: "POST", path: "/join-tokens", body: {} }),
-    command: () => roost(["token", "create"]),
+    fields: {
+      zone: { label: "Zone" },
+      voter: { label: "May vote", options: { auto: "Only if the cluster lacks voters", yes: "Yes", no: "No" } },
+    },
+    call: ({ zone, voter }) => ({
+      method: "POST",
+      path: "/join-tokens",
+      body: { zone, ...(voter === "auto" ? {} : { voter: voter === "yes" }) },
+    }),
+    command: ({ zone, voter }) =>
+      roost(["token", "create"], { zone: zone !== "" && zone, voter: voter === "yes", "no-voter": voter === "no" }),
     plan: null,
     shows: ({ token, warnings }: CreateTokenResponse__Output) => ({
       about: ["Install roost on the new host, and type “roost join” there. It asks for this token.", ...warnings].join(" "),
@@ -26,6 +34,7 @@ export function addNode(): Form {
 }
 
 export function changeNode(node: Node): Form {
+  const mayVote = node.nonVoter ? "no" : "yes";
   return form({
     title: `Zone and labels of ${node.name}`,
     about: "Policies and the requirements of VMs choose nodes by them.",
@@ -34,14 +43,23 @@ export function changeNode(node: Node): Form {
     fields: {
       zone: { label: "Zone", value: node.zone },
       labels: { label: "Labels", value: pairTexts(node.labels).join(", "), placeholder: "rack=r1, disk=ssd", faults: /label/i },
+      voter: { label: "May vote", value: mayVote, options: { yes: "Yes", no: "No" } },
     },
-    call({ zone, labels }) {
+    call({ zone, labels, voter }) {
       const { set, removed } = editedPairs("labels", node.labels, labels);
-      return { method: "PATCH", path: `/nodes/${node.id}`, body: { zone, setLabels: set, removeLabels: removed } };
+      return {
+        method: "PATCH",
+        path: `/nodes/${node.id}`,
+        body: { zone, setLabels: set, removeLabels: removed, ...(voter === mayVote ? {} : { voter: voter === "yes" }) },
+      };
     },
-    command({ zone, labels }) {
+    command({ zone, labels, voter }) {
       const { set, removed } = editedPairs("labels", node.labels, labels);
-      return roost(["node", "set", node.name], { zone, label: [...pairTexts(set), ...removed.map((key) => `${key}-`)] });
+      return roost(["node", "set", node.name], {
+        zone,
+        label: [...pairTexts(set), ...removed.map((key) => `${key}-`)],
+        ...(voter === mayVote ? {} : { voter: voter === "yes", "no-voter": voter === "no" }),
+      });
     },
   });
 }

@@ -269,7 +269,7 @@ export async function startRoost(
     await ready(name);
     return member;
   };
-  const join_ = async (): Promise<Member> => await add((await roostOn("n1", ["token", "create"])).trim());
+  const join_ = async (): Promise<Member> => await add((await roostOn("n1", ["token", "create", "--voter"])).trim());
   const cluster = async (): Promise<{ leader: string | null; term: number; voters: number }> =>
     JSON.parse(await roostOn(alive(), ["cluster", "show", "-o", "json"])) as { leader: string | null; term: number; voters: number };
 

@@ -50,7 +50,7 @@ t.test("nodes and users change over while all runs; who was away needs a token",
   await n1.roost("cluster", "rotate-ca", "--timeout", "1s");
   await n1.must("cluster", "rotate-ca", "--finish", "--yes");
   const token = `${hosts.root}/token`;
-  await writeFile(token, await n1.must("token", "create"), { mode: 0o600 });
+  await writeFile(token, await n1.must("token", "create", "--voter"), { mode: 0o600 });
   await n3.joinAgain("--token-file", token);
   await n3.until("back", async () => (await n3.roost("node", "list")).code === 0);
   t.equal(await caOf(n3), await caOf(n1));

@@ -164,6 +164,22 @@ t.test("what opens a link arrives, and what follows it comes after", async (t) =
   t.same(b.frames, ["one", "two"]);
 });
 
+t.test("an address or node id that cannot be dialed is a broken link, not a crash", async (t) => {
+  const { a, b } = await two(t);
+  const addresses = ["127.0.0.1:99999", "127.0.0.1:0", `127.0.0.1:${"9".repeat(400)}`];
+  for (const peer of [...addresses.map((address) => ({ ...b.peer, address })), { ...b.peer, nodeId: "x".repeat(300) }]) {
+    const before = a.broken;
+    a.links.setPeers([peer], new Set());
+    a.links.send(peer.peerId, "beat", bytes("lost"));
+    await until(() => a.broken > before + 1, "the link breaks, and again after a retry");
+    const chunks = a.links.fetchCheckpoint(peer.peerId, { id: "c", fromChunk: 0 }, new AbortController().signal);
+    await t.rejects(Array.fromAsync(chunks));
+  }
+  a.links.setPeers([], new Set());
+  a.links.setPeers([b.peer], new Set());
+  await getsThrough(a, b, "repaired");
+});
+
 t.test("a link that is reset is opened again", async (t) => {
   const { a, b, proxy } = await two(t);
   await getsThrough(a, b, "one");

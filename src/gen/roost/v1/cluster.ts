@@ -303,6 +303,11 @@ export interface CreateTokenRequest__Output {
   /** Nodes that can join with it; 0 takes one. */
   uses: number;
   requestId: string;
+  /** The zone of the nodes that join with it; empty for none. A node cannot choose another zone. */
+  zone: string;
+  /** Whether those nodes may become voters. Unset: only while the cluster has fewer than three nodes that may vote. */
+  voter?: boolean | undefined;
+  _voter?: "voter" | undefined;
 }
 export type CreateTokenRequest = Sent<CreateTokenRequest__Output>;
 
@@ -321,6 +326,9 @@ export interface Token__Output {
   expiresAtMs: number;
   usesLeft: number;
   createdBy: string;
+  zone: string;
+  /** Whether its nodes may become voters: yes, no, or auto (only while the cluster has fewer than three nodes that may vote). */
+  voter: string;
 }
 export type Token = Sent<Token__Output>;
 

@@ -103,6 +103,8 @@ export interface Node__Output {
   pinnedCpus: number;
   /** Joined as a witness: no VM ever lands there. */
   witness: boolean;
+  /** The node is never promoted to voter. */
+  nonVoter: boolean;
   /** Somebody has said that it goes for good, and it is not gone yet. */
   removing: boolean;
   /** What is waited for with it, and until when; empty if for nothing. */
@@ -236,6 +238,9 @@ export interface EditNodeRequest__Output {
   partition?: string | undefined;
   _partition?: "partition" | undefined;
   requestId: string;
+  /** Whether the node may become a voter. Unset leaves it unchanged. */
+  voter?: boolean | undefined;
+  _voter?: "voter" | undefined;
 }
 export type EditNodeRequest = Sent<EditNodeRequest__Output>;
 
