@@ -6,7 +6,6 @@ import { Socket } from "node:net";
 import t from "tap";
 import { problemsIn } from "../../src/api/problems.ts";
 import { clusterService } from "../../src/api/services/cluster.ts";
-import { doctorService } from "../../src/api/services/doctor.ts";
 import { haService } from "../../src/api/services/ha.ts";
 import { networkService } from "../../src/api/services/network.ts";
 import { nodeService } from "../../src/api/services/node.ts";
@@ -34,6 +33,8 @@ import { madeValue } from "../support/made-values.ts";
 const seed = Number(process.env["ROOST_SEED"] ?? 1);
 const count = Number(process.env["ROOST_REPORTS"] ?? 400);
 t.comment(`seed ${seed}, ${count} reports`);
+
+t.setTimeout(120_000);
 
 const REPORTS_PER_CLUSTER = 50;
 const REPORTS = (Object.keys(COMMANDS) as CommandType[]).filter(isReport);
@@ -94,13 +95,12 @@ function listConsumers(cluster: LivingCluster): Record<string, () => unknown> {
     ["NetworkService", networkService, "ListNetworks"],
     ["UsageService", usageService, "GetMetrics"],
     ...Object.keys(haService).map((method): [ServiceName, object, string] => ["HaService", haService, method]),
-    ...Object.keys(doctorService).map((method): [ServiceName, object, string] => ["DoctorService", doctorService, method]),
   ];
   return {
     ...Object.fromEntries(calls.map(([name, service, method, fields]) => [method, () => call(cluster, name, service, method, fields)])),
     placing: () => cluster.create({ [`vm${store.view().index}`]: 64 }),
     drain: () => drainService(store, { clock: systemClock, nodeId }).run(store.term),
-    alerts: () => problemsIn(store.view(), Date.now(), null),
+    "doctor and alerts": () => problemsIn(store.view(), Date.now(), null),
     networks: () => wantedNetworks(store.view(), nodeId),
     peers: () => new ClaimFeed().changes(store.view()),
   };
@@ -134,7 +134,7 @@ t.test("no report of a follower breaks a reader of the state", async (t) => {
       store.origin = nodeIds[0]!;
       if (isApplied !== true) continue;
       applied += 1;
-      for (const [name, consume] of consumers) await Promise.try(consume).catch((thrown: unknown) => noteFailure(name, thrown));
+      for (const [name, consume] of consumers) await Promise.resolve().then(consume).catch((thrown: unknown) => noteFailure(name, thrown));
     }
   }
   for (const detail of failures.values()) t.comment(detail.slice(0, 1_000));

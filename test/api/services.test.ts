@@ -129,7 +129,7 @@ t.test("a repeat gets the first answer also where that is what speaks against it
   t.match(await create(cluster, ["a", "b"], { requestId: "made@000001000000" }), { vms: [{ name: "b" }] }, "what is left of it");
   t.match(await faultOf(vmService.DeleteVm({ vm: "gone", requestId: "", revision: 0, now: false }, cluster.as())), { kind: "not-found" });
 
-  const { token } = await clusterService.CreateToken({ ttlMs: 0, uses: 0, requestId: "" }, cluster.as());
+  const { token } = await clusterService.CreateToken({ ttlMs: 0, uses: 0, zone: "", requestId: "" }, cluster.as());
   const revoke = { id: parseToken(token ?? "").id, requestId: "revoke@000001000000" };
   t.same(await clusterService.RevokeToken(revoke, cluster.as()), {});
   t.same(await clusterService.RevokeToken(revoke, cluster.as()), {});
@@ -343,17 +343,17 @@ t.test("events: all kept, then on, with no gap and none twice", async (t) => {
 
 t.test("tokens: the text is shown once, and says whom to call", async (t) => {
   const cluster = await testCluster(2);
-  const made = await clusterService.CreateToken({ ttlMs: 0, uses: 0, requestId: "r@000001000000" }, cluster.as());
+  const made = await clusterService.CreateToken({ ttlMs: 0, uses: 0, zone: "", requestId: "r@000001000000" }, cluster.as());
   const text = parseToken(made.token ?? "");
   t.same(text.addresses, ["10.0.0.1:7710", "10.0.0.2:7710"], "the node that answers comes first");
   t.equal((made.info?.expiresAtMs ?? 0) - (made.info?.createdAtMs ?? 0), 3_600_000);
   const kept = JSON.stringify([...cluster.store.view().tokens.values()]);
   t.notOk(kept.includes(text.secret), "only a hash is kept");
   t.notOk(JSON.stringify(cluster.store.eventsSince(0)).includes(text.secret));
-  t.match(await faultOf(clusterService.CreateToken({ ttlMs: 0, uses: 0, requestId: "r@000001000000" }, cluster.as())), {
+  t.match(await faultOf(clusterService.CreateToken({ ttlMs: 0, uses: 0, zone: "", requestId: "r@000001000000" }, cluster.as())), {
     kind: "conflict",
   });
-  t.match(await faultOf(clusterService.CreateToken({ ttlMs: 8 * 86_400_000, uses: 1_001, requestId: "" }, cluster.as())), {
+  t.match(await faultOf(clusterService.CreateToken({ ttlMs: 8 * 86_400_000, uses: 1_001, zone: "", requestId: "" }, cluster.as())), {
     kind: "invalid",
     violations: [{ field: "ttl_ms" }, { field: "uses" }],
   });
@@ -364,7 +364,7 @@ t.test("tokens: the text is shown once, and says whom to call", async (t) => {
 t.test("join: a bad certificate request takes no use of the token", async (t) => {
   const cluster = await testCluster();
   cluster.store.nowMs = Date.now();
-  const made = await clusterService.CreateToken({ ttlMs: 0, uses: 0, requestId: "" }, cluster.as());
+  const made = await clusterService.CreateToken({ ttlMs: 0, uses: 0, zone: "", requestId: "" }, cluster.as());
   const text = parseToken(made.token ?? "");
   const request = {
     tokenId: text.id,

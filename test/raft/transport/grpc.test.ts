@@ -173,7 +173,7 @@ t.test("an address or node id that cannot be dialed is a broken link, not a cras
     a.links.send(peer.peerId, "beat", bytes("lost"));
     await until(() => a.broken > before + 1, "the link breaks, and again after a retry");
     const chunks = a.links.fetchCheckpoint(peer.peerId, { id: "c", fromChunk: 0 }, new AbortController().signal);
-    await t.rejects(Array.fromAsync(chunks));
+    await t.rejects(chunks[Symbol.asyncIterator]().next());
   }
   a.links.setPeers([], new Set());
   a.links.setPeers([b.peer], new Set());
