@@ -57,5 +57,7 @@ function hex(value: number): string {
 }
 
 function short(score: number): number {
+  // A node that reports an absurd size gets a score that JSON cannot store. That would invalidate the plan for every VM.
+  if (!Number.isFinite(score)) return Number.MAX_VALUE;
   return Number(score.toPrecision(6));
 }

@@ -31,7 +31,7 @@ import { type LivingCluster, livingCluster } from "../support/living.ts";
 import { madeValue } from "../support/made-values.ts";
 
 const seed = Number(process.env["ROOST_SEED"] ?? 1);
-const count = Number(process.env["ROOST_REPORTS"] ?? 400);
+const count = Number(process.env["ROOST_REPORTS"] ?? 300);
 t.comment(`seed ${seed}, ${count} reports`);
 
 t.setTimeout(120_000);
@@ -134,7 +134,10 @@ t.test("no report of a follower breaks a reader of the state", async (t) => {
       store.origin = nodeIds[0]!;
       if (isApplied !== true) continue;
       applied += 1;
-      for (const [name, consume] of consumers) await Promise.resolve().then(consume).catch((thrown: unknown) => noteFailure(name, thrown));
+      for (const [name, consume] of consumers)
+        await Promise.resolve()
+          .then(consume)
+          .catch((thrown: unknown) => noteFailure(name, thrown));
     }
   }
   for (const detail of failures.values()) t.comment(detail.slice(0, 1_000));

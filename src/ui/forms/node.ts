@@ -16,7 +16,7 @@ export function addNode(): Form {
     verb: "Make the token",
     fields: {
       zone: { label: "Zone" },
-      voter: { label: "May vote", options: { auto: "Only if the cluster lacks voters", yes: "Yes", no: "No" } },
+      voter: { label: "May vote", value: "auto", options: { auto: "Only if the cluster lacks voters", yes: "Yes", no: "No" } },
     },
     call: ({ zone, voter }) => ({
       method: "POST",
