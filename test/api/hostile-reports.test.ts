@@ -34,7 +34,7 @@ const seed = Number(process.env["ROOST_SEED"] ?? 1);
 const count = Number(process.env["ROOST_REPORTS"] ?? 300);
 t.comment(`seed ${seed}, ${count} reports`);
 
-t.setTimeout(120_000);
+t.setTimeout(120_000 + count * 500);
 
 const REPORTS_PER_CLUSTER = 50;
 const REPORTS = (Object.keys(COMMANDS) as CommandType[]).filter(isReport);

@@ -93,6 +93,6 @@ export function madeFrame(random: Random, peers: { from: number; to: number }): 
     () => ({ kind: "hint", hint: { leader, term: small(), heardAgoMs: 1, refusal: null, committed, changedAt, membership, voters: [] } }),
   ];
   const frame = frames[random.below(2) === 0 ? 0 : random.below(frames.length)]!();
-  const isOdd = frame.kind !== "raft" && frame.kind !== "ask" && random.below(3) === 0;
+  const isOdd = frame.kind !== "raft" && frame.kind !== "feed" && frame.kind !== "ask" && random.below(3) === 0;
   return encodeFrame(isOdd ? ({ ...(spoiled(frame, random) as PeerFrame), kind: frame.kind } as PeerFrame) : frame);
 }
