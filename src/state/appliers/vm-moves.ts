@@ -15,7 +15,6 @@ import { claimEnded } from "../tasks/claim-ended.ts";
 import { migrationGivenUp } from "../tasks/migration.ts";
 import { change } from "../tasks/queue.ts";
 import { forgetVolumes, volumesPrepared } from "../tasks/vm-volumes.ts";
-import { HARDENED_LEVEL } from "../levels.ts";
 import type { Transaction } from "../transaction.ts";
 import { giveUpMoves } from "./disk-move-stuck.ts";
 import { rehomeDeletions } from "./volume.ts";
