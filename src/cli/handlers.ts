@@ -14,7 +14,11 @@ export interface DaemonOptions {
 export interface Handlers {
   /** Makes a cluster with one node in an empty data folder, or starts the node that is in the folder. */
   up: (options: DaemonOptions & { clusterName: string | null }) => Promise<number>;
-  join: (token: string, options: DaemonOptions & { witness?: boolean; abandon?: boolean }) => Promise<number>;
+  /** `abandon` asks the user whether the listed contents of this host's present cluster may be deleted. */
+  join: (
+    token: string,
+    options: DaemonOptions & { witness?: boolean; abandon?: ((losses: readonly string[]) => Promise<void>) | false },
+  ) => Promise<number>;
   /** The daemon itself. `up` and `join` start it without --foreground. */
   daemon: (options: DaemonOptions) => Promise<number>;
   /** The process that owns the deadlines. Its arguments are only for the agent that starts it. */

@@ -24,7 +24,7 @@ import { exitNow } from "../base/process/exit-now.ts";
 import { helpersLast } from "../base/process/priority.ts";
 import { createClient } from "../base/rpc/rpc-client.ts";
 import { readConfigFile } from "../base/yaml.ts";
-import { ofOtherCluster, stopIfEmpty, unmarkOwnPool } from "./abandon.ts";
+import { type ConfirmAbandon, ofOtherCluster, stopIfEmpty, unmarkOwnPool } from "./abandon.ts";
 import { confirmUntilTaken } from "./confirm.ts";
 import { type Daemon, startDaemon } from "./daemon.ts";
 import { logOf, serves, startAgent, untilReady } from "./detached.ts";
@@ -145,7 +145,10 @@ async function settledAgent(config: NodeConfig): Promise<{ running: RunningAgent
   }
 }
 
-export async function joinWith(token: string, options: StartOptions & { witness?: boolean; abandon?: boolean }): Promise<number> {
+export async function joinWith(
+  token: string,
+  options: StartOptions & { witness?: boolean; abandon?: ConfirmAbandon | false },
+): Promise<number> {
   const { values: config, kept } = await configOf(options);
   refuseUnknownToService(config, options);
   const known = await loadIdentity(config.data);
@@ -153,10 +156,10 @@ export async function joinWith(token: string, options: StartOptions & { witness?
   if (isNode) {
     const { clusterId = known.clusterId } = isToken(token) ? parseToken(token) : {};
     if (clusterId === known.clusterId) return await comeBack(config, kept, options, known, token);
-    if (options.abandon !== true) throw ofOtherCluster(known);
+    if (options.abandon === undefined || options.abandon === false) throw ofOtherCluster(known);
     // Only the agent knows what its cluster has.
     if (!(await settledAgent(config)).answers) await startAgent(config, kept, options.configFile);
-    await stopIfEmpty(config, known);
+    await stopIfEmpty(config, known, options.abandon);
     await settledAgent(config);
   }
   if (known === null) {

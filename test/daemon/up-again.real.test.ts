@@ -66,8 +66,15 @@ t.test("roost up on a host that was to join", async (t) => {
   await second.must("vm", "delete", "web", "--yes", "--wait");
   t.match(await second.roost(...join, "--abandon"), { code: 4, err: /has disks or images/ }, "the trash may have somebody's only copy");
   await second.must("trash", "empty", "--yes", "--wait");
+  await second.must("user", "create", "ann", "--role", "admin");
+  await second.must("vdc", "create", "shop");
+  await second.must("settings", "set", "ha.maxFailures", "7");
   await second.must("down");
-  t.match(await second.must(...join, "--abandon"), "node n2 has joined and is ready");
+  const { err } = await second.roost(...join, "--abandon");
+  for (const line of [/users.*: ann\n/, /vdcs: .*shop/, /pools: default\n/, /settings: ha.maxFailures\n/, /--yes/]) t.match(err, line);
+  t.match(await second.must("user", "list"), /ann/, "nothing is deleted without a confirmation");
+  await second.must("down");
+  t.match(await second.must(...join, "--abandon", "--yes"), "node n2 has joined and is ready");
   t.match(
     await first.must("vm", "create", "db", "--disk", "1MiB", "--cpus", "1", "--memory", "128MiB", "--node", "n2", "--wait"),
     /running/,

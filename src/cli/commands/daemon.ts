@@ -19,6 +19,7 @@ import { didYouMean } from "../../base/suggest.ts";
 import { formatDuration, parseDuration } from "../../base/units.ts";
 import { EXIT, Exit } from "../exit.ts";
 import type { DaemonOptions, Handlers } from "../handlers.ts";
+import { confirm, YES } from "../confirm.ts";
 import type { Io } from "../io.ts";
 import { readToken, TOKEN_HELP } from "../join-token.ts";
 import { parseFormat, printList, printValue } from "../output.ts";
@@ -72,12 +73,18 @@ export function addDaemonCommands(program: Command, io: Io, handlers: Handlers):
     .usage("[options]")
     .option("--token-file <file>", "read the token from this file; - is standard input")
     .option("--witness", "this node votes but runs no VMs, such as a third vote for two nodes")
-    .option("--abandon", "give up the cluster that `roost up` has made on this host by mistake; refused unless it is empty")
+    .option("--abandon", "delete the cluster that `roost up` created on this host by mistake; refused if it has VMs, disks or other nodes")
+    .option(...YES)
     .addHelpText("after", TOKEN_HELP)
     .action(async (argument: string | undefined, options: Record<string, unknown> & { tokenFile?: string }) => {
       const token = await readToken(io, { argument, file: options.tokenFile });
+      const confirmAbandon = (losses: readonly string[]): Promise<void> => confirm(io, losses, "Delete it?", options["yes"] === true);
       return end(
-        handlers.join(token, { ...daemonOptions(options), witness: options["witness"] === true, abandon: options["abandon"] === true }),
+        handlers.join(token, {
+          ...daemonOptions(options),
+          witness: options["witness"] === true,
+          abandon: options["abandon"] === true && confirmAbandon,
+        }),
       );
     });
 
