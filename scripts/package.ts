@@ -1,17 +1,20 @@
 /**
  * Builds dist/roost_VERSION_ARCH.deb around dist/roost (HOST-1): binary, units, completion, man page, config file.
+ * Also writes the SBOM, SHA256SUMS and SHA256SUMS.sig.
  *
  *   npm run package                 builds the binary first
  *   npm run package -- --binary F   takes this binary, and its version
+ *   npm run package -- --key F      signs with this Ed25519 private key (PEM); default: the file that ROOST_RELEASE_KEY names
  *   npm run package -- --quick      compresses little: for tests
  */
 import { execFileSync } from "node:child_process";
 import { chmodSync, copyFileSync, cpSync, mkdirSync, readFileSync, renameSync, rmSync, statSync, writeFileSync } from "node:fs";
-import { dirname, join, relative, resolve } from "node:path";
+import { basename, dirname, join, relative, resolve } from "node:path";
 import { parseArgs } from "node:util";
 import { configTemplate } from "../src/base/config.ts";
 import { AGENT_UNIT, agentUnit, WATCHDOG_UNIT, WATCHDOG_UNIT_TEXT } from "../src/daemon/service/units.ts";
 import { manPage } from "./package/man.ts";
+import { buildSbom, signRelease } from "./package/release.ts";
 
 const ROOT = join(import.meta.dirname, "..");
 const PROGRAM = "/usr/bin/roost";
@@ -94,9 +97,18 @@ export function buildPackage({ binary, folder, quick }: { binary: string; folder
 }
 
 if (import.meta.main) {
-  const { values } = parseArgs({ options: { binary: { type: "string" }, quick: { type: "boolean" } } });
+  const { values } = parseArgs({ options: { binary: { type: "string" }, key: { type: "string" }, quick: { type: "boolean" } } });
+  const keyFile = values.key ?? process.env["ROOST_RELEASE_KEY"];
+  const key = keyFile === undefined ? null : readFileSync(keyFile, "utf8");
   if (values.binary === undefined) execFileSync("node", [join(ROOT, "scripts", "bundle.ts")], { stdio: "inherit" });
   const binary = resolve(values.binary ?? join(ROOT, "dist", "roost"));
-  const path = buildPackage({ binary, folder: join(ROOT, "dist"), quick: values.quick === true });
+  const dist = join(ROOT, "dist");
+  const path = buildPackage({ binary, folder: dist, quick: values.quick === true });
+  const [, version = ""] = basename(path).split("_");
+  const sbom = `roost_${version}.cdx.json`;
+  writeFileSync(join(dist, sbom), buildSbom(version, execFileSync(binary, ["licenses"], { encoding: "utf8" })));
+  signRelease(dist, [basename(path), sbom, ...(binary === join(dist, "roost") ? ["roost"] : [])], key);
+  if (key === null)
+    process.stderr.write("The release is not signed, so `roost upgrade --all` will refuse it. Pass --key FILE (see SECURITY.md).\n");
   process.stdout.write(`${relative(process.cwd(), path)}: ${(statSync(path).size / 1e6).toFixed(1)} MB\n`);
 }

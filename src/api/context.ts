@@ -5,6 +5,7 @@ import type { Guests } from "../agent/guests/guests.ts";
 import type { Consoles } from "../agent/vms/consoles.ts";
 import { invalid, RoostError, type Violation } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
+import type { ReleaseSignature } from "../base/release.ts";
 import type { LogLine } from "../base/log-line.ts";
 import type { RpcClient } from "../base/rpc/rpc-client.ts";
 import type { FrozenTable } from "../cluster/persistence/digest.ts";
@@ -111,10 +112,10 @@ export interface Hooks {
 export interface UpgradesHook {
   /** Adds a part to a file, if it begins where the file ends. Returns how many bytes are there. */
   receive: (part: { sha256: string; size: number; offset: number; data: Uint8Array }) => Promise<number>;
-  /** What an upgrade would do. Throws if it is not possible now. */
-  plan: (sha256: string) => Promise<UpgradeState>;
+  /** What an upgrade would do. Throws if it is not possible now, or if the host does not trust the release. */
+  plan: (sha256: string, release: ReleaseSignature) => Promise<UpgradeState>;
   /** Resolves when the upgrade is under way. It ends this agent. */
-  begin: (sha256: string) => Promise<UpgradeState>;
+  begin: (sha256: string, release: ReleaseSignature) => Promise<UpgradeState>;
   /** The last one; null: there was none. */
   last: () => Promise<UpgradeState | null>;
 }

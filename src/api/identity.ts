@@ -5,7 +5,7 @@ import type { CallInfo, ClientCertificate } from "../base/rpc/grpc-call.ts";
 import { parseCommonName } from "../cluster/joining/certificates.ts";
 import type { Vault } from "../cluster/secrets/vault.ts";
 import type { Grants } from "../model/access/rights.ts";
-import { isActive, rootOf, tokenGrants, type User, userNamed } from "../model/access/user.ts";
+import { isActive, isRoot, rootOf, tokenGrants, type User, userNamed } from "../model/access/user.ts";
 import type { View } from "../model/view.ts";
 import { beganMs, identifySession, isSession, readSession, sessionKey } from "./session.ts";
 
@@ -47,6 +47,11 @@ export function actorOf(identity: Identity): string {
 export function rootOn(view: View, nodeId: string): UserIdentity {
   const name = rootOf(view.nodes.get(nodeId)?.name ?? nodeId);
   return { kind: "user", name, grants: { role: "admin" }, endsMs: Infinity };
+}
+
+/** True for root on a node, calling through the socket or with a certificate issued there. A browser session of root does not count. */
+export function isHostRoot(identity: Identity): boolean {
+  return identity.kind === "user" && isRoot(identity.name) && identity.token === undefined && identity.session === undefined;
 }
 
 /** As long as there are no users, everybody with a certificate is an admin. The last admin cannot be deleted, so this is never true again later. */

@@ -38,8 +38,16 @@ export interface Session {
 const CALL_MS = 15_000;
 const WAIT_MS = 300_000;
 
-/** Runs a client command, and closes the connection in any case. */
-export async function withSession(io: Io, command: Command, run: (session: Session) => Promise<void>): Promise<void> {
+/**
+ * Runs a client command, and closes the connection in any case.
+ * @param votersOnly for requests that contain a secret, which the owner of another node could keep
+ */
+export async function withSession(
+  io: Io,
+  command: Command,
+  run: (session: Session) => Promise<void>,
+  { votersOnly = false } = {},
+): Promise<void> {
   const options = command.optsWithGlobals<GlobalOptions>();
   const format = parseFormat(options.output);
   let timeoutMs: number | null = null;
@@ -50,7 +58,8 @@ export async function withSession(io: Io, command: Command, run: (session: Sessi
     timeoutMs = parsed.value;
   }
   const target = await resolveTarget(io, options);
-  const client = await connect(target);
+  const voters = votersOnly ? target.file?.context.voters : undefined;
+  const client = await connect(voters === undefined ? target : { ...target, nodes: voters });
   try {
     await run({
       io,

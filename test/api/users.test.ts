@@ -6,6 +6,7 @@ import type { RpcClient } from "../../src/base/rpc/rpc-client.ts";
 import { exportVms } from "../../src/cli/commands/vm-export.ts";
 import type { Session } from "../../src/cli/session.ts";
 import { METHODS } from "../../src/api/methods.ts";
+import { sealAnew } from "../../src/cluster/secrets/vault.ts";
 import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
 import { nodeInfo } from "../support/api.ts";
 import { create, createVm, faultOf, HOUR_MS, LIMITS, opened, tokenOf, vm } from "../support/users.ts";
@@ -486,4 +487,28 @@ tap.test("a login by password writes nothing, and its session ends at once when 
   t.equal(await listed(certificate), null, "a certificate is no session");
   await root.call("UserService", "RevokeUser", { user: "alice" }, LIMITS);
   t.match(await faultOf(login(`${PASSWORD} 2`)), { kind: "denied" }, "a revoked user has no password either");
+});
+
+tap.test("the admin role alone gives no recovery key, which would reveal the CA key in a backup", async (t) => {
+  const { cluster, root, certified, withToken, client } = await opened(t);
+  const holders = new Map([[cluster.nodeIds[0]!, cluster.server.vault.own.publicKey]]);
+  await cluster.store.propose(
+    sealAnew(cluster.store.view(), ({ text }) => text, holders, "test"),
+    { actor: "test" },
+  );
+  await create(root, "alice", "admin");
+  const replace = (by: RpcClient, currentKey = ""): Promise<{ recoveryKey: string }> =>
+    by.call("ClusterService", "NewRecoveryKey", { currentKey }, LIMITS);
+  const { url } = await root.call("UserService", "CreateLoginLink", {}, LIMITS);
+  const { session } = await client({}).call("UserService", "UseLoginLink", { code: url.split("/").at(-1) ?? "" }, LIMITS);
+  const byToken = await withToken({ user: "alice" });
+  const admins = [byToken, await certified("alice"), client({ token: session })];
+  for (const admin of admins) t.match(await faultOf(replace(admin, "0".repeat(64))), { kind: "denied", reason: /first recovery key/ });
+  const first = await replace(root);
+  for (const admin of admins) {
+    t.match(await faultOf(replace(admin)), { kind: "denied", reason: /needs the current recovery key/ });
+    t.match(await faultOf(replace(admin, "0".repeat(64))), { kind: "invalid" });
+  }
+  t.not((await replace(byToken, first.recoveryKey)).recoveryKey, first.recoveryKey);
+  t.match(await faultOf(replace(byToken, first.recoveryKey)), { kind: "invalid" }, "a replaced key proves nothing");
 });

@@ -1,11 +1,13 @@
 /** `roost upgrade` with real binaries: the node gets the new one without losing anything, or its earlier one back (HOST-9). */
-import { appendFile, chmod, copyFile, readFile, readlink, writeFile } from "node:fs/promises";
+import { appendFile, chmod, copyFile, mkdir, readFile, readlink, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import t from "tap";
 import { BINARY } from "../../scripts/lab/built.ts";
+import { signRelease } from "../../scripts/package/release.ts";
 import { runningAgent } from "../../src/daemon/running.ts";
 import { lastUpgrade } from "../../src/daemon/upgrade/note.ts";
 import { Hosts } from "../support/hosts.ts";
+import { createReleaseKey } from "../support/release-key.ts";
 
 t.setTimeout(600_000);
 
@@ -13,7 +15,9 @@ t.test("a node runs another program, and goes back to the earlier one if that do
   const hosts = await Hosts.create();
   t.teardown(() => hosts.close());
   const installed = join(hosts.root, "roost");
-  const next = join(hosts.root, "next");
+  const release = join(hosts.root, "release");
+  const next = join(release, "roost");
+  await mkdir(release);
   for (const path of [installed, next]) await copyFile(BINARY, path);
   // It does the same, and is another file.
   await appendFile(next, "\n");
@@ -25,6 +29,13 @@ t.test("a node runs another program, and goes back to the earlier one if that do
   const first = await agent();
 
   // Over the network, as for each node of a cluster.
+  const key = await createReleaseKey(join(`${n1.data}-etc`, "release-keys"));
+  const older = JSON.stringify({ ...(JSON.parse(await n1.must("version", "-o", "json")) as object), version: "0.0.1" });
+  await writeFile(join(hosts.root, "roost_0.0.1_all.deb"), `#!/bin/sh\necho '${older}'\n`);
+  signRelease(hosts.root, ["roost_0.0.1_all.deb"], key);
+  t.match((await n1.roost("upgrade", "--all", join(hosts.root, "roost_0.0.1_all.deb"))).err, /n1: .*roost 0.0.1 .* is older than/);
+  t.match((await n1.roost("upgrade", "--all", next)).err, /n1: .*the release is not signed/);
+  signRelease(release, ["roost"], key);
   t.match(await n1.must("upgrade", "--all", next), /n1 .* upgraded/);
   const second = await agent();
   t.not(second.pid, first.pid);

@@ -9,6 +9,8 @@ import { type DebianHost, DebianHosts } from "../../scripts/lab/debian.ts";
 import { CHECKOUT, NODE } from "../../scripts/lab/places.ts";
 import { run } from "../../scripts/lab/run.ts";
 import { buildPackage } from "../../scripts/package.ts";
+import { signRelease } from "../../scripts/package/release.ts";
+import { createReleaseKey } from "../support/release-key.ts";
 
 const IMPORT = "roost image import tiny /srv/shared/tiny.raw --wait";
 const CREATE = "roost vm create --image tiny --cpus 1 --memory 16MiB --disk 16MiB --wait";
@@ -88,7 +90,14 @@ t.test("without the right to make bridges", async (t) => {
 t.test("upgrades of three hosts", async (t) => {
   const { hosts, shared } = await hostsFor(t, 3);
   const [h1, h2, h3] = hosts as [DebianHost, DebianHost, DebianHost];
-  const packaged = (binary: string): string => buildPackage({ binary, folder: shared, quick: true }).replace(shared, "/srv/shared");
+  const key = await createReleaseKey(join(shared, "release-keys"));
+  const packages: string[] = [];
+  const packaged = (binary: string): string => {
+    const name = buildPackage({ binary, folder: shared, quick: true }).slice(shared.length + 1);
+    packages.push(name);
+    signRelease(shared, packages, key);
+    return `/srv/shared/${name}`;
+  };
   const broken = async (version: string, daemon: string): Promise<string> => {
     const said = JSON.stringify({ ...(JSON.parse(await run([BINARY, "version", "-o", "json"])) as object), version });
     const script = `#!/bin/sh\ncase $1 in --version) echo ${version};; version) echo '${said}';; daemon) ${daemon};; esac\n`;
@@ -99,6 +108,7 @@ t.test("upgrades of three hosts", async (t) => {
   const [first, next] = [packaged(BINARY), packaged(join(shared, "next"))];
   for (const host of [h1, h2]) await host.type(`apt-get -y --no-install-recommends install ${first}`);
   await h3.type("/srv/shared/program install");
+  for (const host of hosts) await host.type("install -D -m 644 -t /etc/roost/release-keys /srv/shared/release-keys/test.pem");
   await h1.type("roost up");
   for (const host of [h2, h3]) await host.type(`echo ${await h1.type("roost token create")} | roost join`);
   await h1.type(`roost pool create shared --path /srv/shared --shared && ${IMPORT}`);

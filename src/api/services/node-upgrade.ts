@@ -1,8 +1,8 @@
 /** Gives nodes another version of roost from afar (HOST-9). */
 import { invalid, RoostError } from "../../base/errors.ts";
 import type { ServiceMethods } from "../../base/rpc/rpc.ts";
-import { isRoot } from "../../model/access/user.ts";
 import type { CallContext } from "../context.ts";
+import { isHostRoot } from "../identity.ts";
 
 const SHA256 = /^[0-9a-f]{64}$/;
 const SIZE_MAX = 2 ** 30;
@@ -15,11 +15,12 @@ export const upgradeMethods: Pick<ServiceMethods<"NodeService", CallContext>, "S
     if (offset < 0 || offset + data.length > size) throw invalid("offset", "the part does not lie within the file");
     return { received: await context.hooks.upgrades.receive({ sha256, size, offset, data }) };
   },
-  async UpgradeNode({ sha256, preview }, context) {
+  async UpgradeNode({ sha256, preview, checksums, signature }, context) {
     requireRoot(context);
     requireHash(sha256);
     const { upgrades } = context.hooks;
-    return { upgrade: await (preview ? upgrades.plan(sha256) : upgrades.begin(sha256)) };
+    const release = { checksums, signature };
+    return { upgrade: await (preview ? upgrades.plan(sha256, release) : upgrades.begin(sha256, release)) };
   },
   GetUpgrade: async (_request, context) => ({ upgrade: await context.hooks.upgrades.last() }),
 };
@@ -33,7 +34,7 @@ function requireHash(sha256: string): void {
  * even an admin's, does not open the hosts.
  */
 function requireRoot({ identity }: CallContext): void {
-  if (identity.kind === "user" && isRoot(identity.name) && identity.token === undefined) return;
+  if (isHostRoot(identity)) return;
   throw new RoostError(
     { kind: "denied", reason: "a program for the hosts is accepted only from root on a node that votes" },
     "run `roost upgrade` there, without a context",

@@ -12,6 +12,7 @@ import { whyNotYet } from "../../state/levels.ts";
 import type { Sent } from "../../gen/message.ts";
 import type { CaChange } from "../../gen/roost/v1/cluster.ts";
 import { answeredBefore, type CallContext, propose, readState } from "../context.ts";
+import { isHostRoot } from "../identity.ts";
 
 export const secretsMethods: Pick<ServiceMethods<"ClusterService", CallContext>, "RotateCa" | "NewRecoveryKey" | "UseRecoveryKey"> = {
   async RotateCa({ finish, requestId }, context) {
@@ -39,7 +40,7 @@ export const secretsMethods: Pick<ServiceMethods<"ClusterService", CallContext>,
     return { change: toCaChange(context.store.view()) };
   },
 
-  async NewRecoveryKey({ requestId }, context) {
+  async NewRecoveryKey({ requestId, currentKey }, context) {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     if (answeredBefore(context, view, requestId) !== null)
       throw new RoostError(
@@ -48,6 +49,7 @@ export const secretsMethods: Pick<ServiceMethods<"ClusterService", CallContext>,
       );
     const { cluster, keyring } = keyringOf(view);
     const key = context.vault.needKey(view);
+    authorizeReplacement(context, cluster, currentKey);
     const recovery = newRecoveryKey();
     const copy = copyFor(recovery.publicKey, key, cluster.id);
     await propose(context, { type: "secrets.recovery", publicKey: keyring.publicKey, copy }, requestId);
@@ -64,6 +66,20 @@ export const secretsMethods: Pick<ServiceMethods<"ClusterService", CallContext>,
     return { nodes: holders.map(({ name }) => name).toSorted() };
   },
 };
+
+/** A recovery key and a backup together reveal the CA key, so the admin role alone is not enough to get a recovery key. */
+function authorizeReplacement({ identity }: CallContext, cluster: Cluster, currentKey: string): void {
+  if (isHostRoot(identity)) return;
+  const asRoot = "run `roost cluster recovery-key new` as root on a voter";
+  if (cluster.keyring?.recovery === undefined)
+    throw new RoostError({ kind: "denied", reason: "only root on a voter can create the first recovery key" }, asRoot);
+  if (currentKey === "")
+    throw new RoostError(
+      { kind: "denied", reason: "replacing the recovery key needs the current recovery key, or root on a voter" },
+      `pass the current key with --current-key-file FILE, or ${asRoot}`,
+    );
+  openRecovery(cluster, currentKey);
+}
 
 async function beginRotation(context: CallContext, cluster: Cluster, requestId: string): Promise<void> {
   const ca = await createCa({ clusterId: cluster.id, nowMs: context.nowMs(), serial: context.newSecret(16) });

@@ -3,6 +3,7 @@ import type { Command } from "commander";
 import { CONFIG_RULES } from "../../base/config.ts";
 import { asRoostError, RoostError } from "../../base/errors.ts";
 import { allPages } from "../../base/pages.ts";
+import { CHECKSUMS_FILE, type ReleaseSignature, SIGNATURE_FILE } from "../../base/release.ts";
 import type { RpcClient } from "../../base/rpc/rpc-client.ts";
 import { someOf } from "../../base/some-of.ts";
 import { formatBytes } from "../../base/units.ts";
@@ -34,6 +35,8 @@ export function addUpgradeCommand(program: Command, io: Io, handlers: Handlers):
       "after",
       `
 FILE is the Debian package, or the program alone where roost was installed without the package.
+With --all, ${CHECKSUMS_FILE} and ${SIGNATURE_FILE} must be in the same directory as FILE. Each node verifies them with a key
+in its /etc/roost/release-keys, and refuses older versions.
 If a node does not get ready with the new version, it gets its earlier one back, and --all stops there.
 New features are there when all nodes have the new version. Until then every node can go back: roost upgrade OLD-FILE
 `,
@@ -81,6 +84,7 @@ function print(io: Io, format: Session["format"], results: readonly Result[]): P
 interface Target {
   node: Node__Output;
   client: RpcClient;
+  release: ReleaseSignature;
   planned: Upgrade__Output;
 }
 
@@ -92,6 +96,7 @@ async function upgradeAll(session: Session, command: Command, handlers: Handlers
   await session.client.call("NodeService", "GetUpgrade", {}, session.limits).catch((thrown: unknown) => {
     throw asRoostError(thrown).fault.kind === "unsupported" ? tooOld("the node that answers") : thrown;
   });
+  const release = await readSignature(handlers, path);
   const file = await handlers.openToSend(path);
   const clients: RpcClient[] = [];
   try {
@@ -103,7 +108,7 @@ async function upgradeAll(session: Session, command: Command, handlers: Handlers
     for (const node of inOrder(nodes.filter((one) => !isAway(one)))) {
       const client = await connectTo(io, flags, session, node);
       clients.push(client);
-      targets.push({ node, client, planned: await send(session, { node, client }, file) });
+      targets.push({ node, client, release, planned: await send(session, { node, client, release }, file) });
     }
     const results: Result[] = away.map(({ name }) => ({ node: name, from: "", to: "", result: "away" }));
     for (const target of targets) {
@@ -126,6 +131,19 @@ async function upgradeAll(session: Session, command: Command, handlers: Handlers
   }
 }
 
+/** Missing files are sent as empty: each node then says what it needs, and versions from before signed releases need nothing. */
+async function readSignature(handlers: Handlers, path: string): Promise<ReleaseSignature> {
+  const read = async (name: string): Promise<Uint8Array> => {
+    const file = await handlers.openToSend(path.replace(/[^/]*$/, name)).catch(() => null);
+    try {
+      return (await file?.read(0, Math.min(file.size, PART_BYTES))) ?? new Uint8Array();
+    } finally {
+      await file?.close();
+    }
+  };
+  return { checksums: await read(CHECKSUMS_FILE), signature: await read(SIGNATURE_FILE) };
+}
+
 async function nodesOf(client: RpcClient, { limits }: Session): Promise<Node__Output[]> {
   return await allPages(
     (pageToken) => client.call("NodeService", "ListNodes", { pageToken }, limits),
@@ -146,7 +164,7 @@ function inOrder(nodes: readonly Node__Output[]): Node__Output[] {
 /** Gives the node what it does not have of the file yet. Returns what an upgrade would do there. */
 async function send(
   { io }: Session,
-  { node, client }: Omit<Target, "planned">,
+  { node, client, release }: Omit<Target, "planned">,
   { sha256, size, read }: FileAnswer,
 ): Promise<Upgrade__Output> {
   const limits = { timeoutMs: PART_MS, signal: io.signal };
@@ -157,7 +175,12 @@ async function send(
       const data = await read(received, PART_BYTES);
       ({ received } = await client.call("NodeService", "SendProgram", { sha256, size, offset: received, data }, limits));
     }
-    const { upgrade } = await client.call("NodeService", "UpgradeNode", { sha256, preview: true }, { ...limits, timeoutMs: PLAN_MS });
+    const { upgrade } = await client.call(
+      "NodeService",
+      "UpgradeNode",
+      { sha256, preview: true, ...release },
+      { ...limits, timeoutMs: PLAN_MS },
+    );
     return upgrade!;
   } catch (thrown) {
     const { fault, message, hint } = asRoostError(thrown);
@@ -195,8 +218,8 @@ async function untilWhole(session: Session, client: RpcClient, away: readonly No
   }
 }
 
-async function upgradeOne({ io }: Session, { client, planned: { sha256 } }: Target): Promise<void> {
-  await client.call("NodeService", "UpgradeNode", { sha256 }, { timeoutMs: PLAN_MS, signal: io.signal });
+async function upgradeOne({ io }: Session, { client, release, planned: { sha256 } }: Target): Promise<void> {
+  await client.call("NodeService", "UpgradeNode", { sha256, ...release }, { timeoutMs: PLAN_MS, signal: io.signal });
   for (const endMs = io.nowMs() + UPGRADE_MS; ;) {
     // Meanwhile no agent answers there.
     const { upgrade } = await client.call("NodeService", "GetUpgrade", {}, { timeoutMs: PART_MS }).catch(() => ({ upgrade: null }));
@@ -213,6 +236,6 @@ function stopped(thrown: unknown, name: string, left: readonly string[]): RoostE
   const { message, hint = "" } = asRoostError(thrown);
   return new RoostError(
     { kind: "unavailable", reason: `the upgrade has stopped at ${name}: ${message}` },
-    `${hint === "" ? "" : `${hint}; `}not upgraded: ${someOf(left)}. To go on, type the same again; to go back, roost upgrade --all with the earlier file`,
+    `${hint === "" ? "" : `${hint}; `}not upgraded: ${someOf(left)}. To go on, type the same again; to go back, run \`roost upgrade FILE\` with the earlier file on each upgraded host`,
   );
 }

@@ -26,6 +26,7 @@ import type { AgentPart } from "./agent.ts";
 import type { Consensus } from "./consensus.ts";
 import { readLogs } from "../service/own-logs.ts";
 import { receivedUpgrades } from "../upgrade/received.ts";
+import { releaseKeyDirectory } from "../upgrade/verify-release.ts";
 import type { PartContext } from "./context.ts";
 import { fencingHook } from "./fencing.ts";
 import type { HypervisorPart } from "./hypervisor.ts";
@@ -158,6 +159,6 @@ function hooksOf(
       if (parkMs > 0) await agent.park(parkMs);
       await stopping.stopIn(LINGER_MS);
     },
-    upgrades: receivedUpgrades(context.config.data),
+    upgrades: receivedUpgrades(context.config.data, releaseKeyDirectory(process.env)),
   };
 }

@@ -8,15 +8,39 @@ import { ownProgram } from "../../base/process/own-program.ts";
 import { lastUpgrade, noteUpgrade } from "./note.ts";
 import { sha256Of } from "./program-file.ts";
 import { planUpgrade, upgradeFolder } from "./upgrade.ts";
+import { refuseDowngrade, verifyRelease } from "./verify-release.ts";
 
 const RECEIVED = /^[0-9a-f]{64}(\.part)?$/;
 
-export function receivedUpgrades(data: string): UpgradesHook {
+/** @param keyDirectory holds the release keys that the host's owner trusts */
+export function receivedUpgrades(data: string, keyDirectory: string): UpgradesHook {
+  const upgrades = unserializedUpgrades(data, keyDirectory);
+  // Concurrent uploads could swap or extend a file between its checksum and its rename. With one call at a time a file's name is always its
+  // checksum, so the bytes that were verified are the bytes that run, also in the process that performs the upgrade.
+  let previous: Promise<unknown> = Promise.resolve();
+  const serialize = <T>(work: () => Promise<T>): Promise<T> => {
+    const result = previous.then(work);
+    previous = result.catch(() => {});
+    return result;
+  };
+  return {
+    receive: (part) => serialize(() => upgrades.receive(part)),
+    plan: (sha256, release) => serialize(() => upgrades.plan(sha256, release)),
+    begin: (sha256, release) => serialize(() => upgrades.begin(sha256, release)),
+    last: upgrades.last,
+  };
+}
+
+function unserializedUpgrades(data: string, keyDirectory: string): UpgradesHook {
   const folder = upgradeFolder(data);
   const pathOf = (sha256: string): string => join(folder, sha256);
-  const plan: UpgradesHook["plan"] = async (sha256) => {
+  const plan: UpgradesHook["plan"] = async (sha256, release) => {
     if ((await sizeOf(pathOf(sha256))) === 0) throw new RoostError({ kind: "not-found", what: "program", name: sha256 }, "send it first");
+    // Planning already runs the file, to ask for its version.
+    await verifyRelease(sha256, release, keyDirectory);
+    await requireChecksum(pathOf(sha256), sha256);
     const { from, to, isSame } = await planUpgrade(pathOf(sha256), data);
+    refuseDowngrade({ from, to });
     return { phase: isSame ? "same" : "planned", from, to, reason: "", hint: "", sha256, beganMs: 0, endedMs: 0 };
   };
   return {
@@ -37,16 +61,13 @@ export function receivedUpgrades(data: string): UpgradesHook {
         await file.close();
       }
       if (received + bytes.length < size) return received + bytes.length;
-      if ((await sha256Of(partial)) !== sha256) {
-        await rm(partial);
-        throw new RoostError({ kind: "damaged", what: "the program that was sent" }, "send it again");
-      }
+      await requireChecksum(partial, sha256);
       await rename(partial, pathOf(sha256));
       return size;
     },
     plan,
-    async begin(sha256) {
-      const planned = await plan(sha256);
+    async begin(sha256, release) {
+      const planned = await plan(sha256, release);
       if (planned.phase === "same") return planned;
       const helper = startDetached([...ownProgram(), "upgrade", pathOf(sha256), "--data", data], {
         logPath: join(folder, "log"),
@@ -56,6 +77,13 @@ export function receivedUpgrades(data: string): UpgradesHook {
     },
     last: () => lastUpgrade(data),
   };
+}
+
+/** Deletes the file if it has another checksum, so that it can be sent again. */
+async function requireChecksum(path: string, sha256: string): Promise<void> {
+  if ((await sha256Of(path)) === sha256) return;
+  await rm(path);
+  throw new RoostError({ kind: "damaged", what: "the program that was sent" }, "send it again");
 }
 
 /** 0: there is none. */

@@ -29,7 +29,7 @@ export interface ClusterService {
   UpdateSetting: Rpc<UpdateSettingRequest__Output, UpdateSettingResponse__Output>;
   /** Replaces the cluster's CA and its key while everything runs: begins, or ends what was begun. */
   RotateCa: Rpc<RotateCaRequest__Output, RotateCaResponse__Output>;
-  /** Makes another recovery key, which opens the secrets of backups from now on. */
+  /** Makes another recovery key, which opens the secrets of backups from now on. Needs root on a voter, or the current recovery key. */
   NewRecoveryKey: Rpc<NewRecoveryKeyRequest__Output, NewRecoveryKeyResponse__Output>;
   /** Gives the voters the key of the cluster's secrets again, after all of them have lost it. */
   UseRecoveryKey: Rpc<UseRecoveryKeyRequest__Output, UseRecoveryKeyResponse__Output>;
@@ -276,6 +276,8 @@ export type CaChange = Sent<CaChange__Output>;
 
 export interface NewRecoveryKeyRequest__Output {
   requestId: string;
+  /** The recovery key that is being replaced. Required unless the caller is root on a voter. */
+  currentKey: string;
 }
 export type NewRecoveryKeyRequest = Sent<NewRecoveryKeyRequest__Output>;
 

@@ -35,7 +35,7 @@ export interface NodeService {
   StopAgent: Rpc<StopAgentRequest__Output, StopAgentResponse__Output>;
   /** Gives the answering node a part of a program or package that it is to run (HOST-9). Only root on a node that votes may do this. */
   SendProgram: Rpc<SendProgramRequest__Output, SendProgramResponse__Output>;
-  /** Begins an upgrade of the answering node to a program that was sent, or with preview only says what it would do. Refused if the program does not fit the cluster. Only root on a node that votes may do this. */
+  /** Begins an upgrade of the answering node to a program that was sent, or with preview only says what it would do. Refused if the program is not signed, is older than the running one, or does not fit the cluster. Only root on a node that votes may do this. */
   UpgradeNode: Rpc<UpgradeNodeRequest__Output, UpgradeNodeResponse__Output>;
   /** How far the last upgrade of the answering node is, or how it ended. */
   GetUpgrade: Rpc<GetUpgradeRequest__Output, GetUpgradeResponse__Output>;
@@ -569,6 +569,10 @@ export type SendProgramResponse = Sent<SendProgramResponse__Output>;
 export interface UpgradeNodeRequest__Output {
   sha256: string;
   preview: boolean;
+  /** The contents of the release's SHA256SUMS, which must list sha256. */
+  checksums: Buffer;
+  /** The contents of SHA256SUMS.sig: an Ed25519 signature of checksums by a key in the host's /etc/roost/release-keys. */
+  signature: Buffer;
 }
 export type UpgradeNodeRequest = Sent<UpgradeNodeRequest__Output>;
 

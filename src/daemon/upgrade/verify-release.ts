@@ -1,0 +1,86 @@
+/** Decides whether a file that arrived through the API may run as root. Only the host's owner chooses the keys: no API call writes them. */
+import { createPublicKey, type KeyObject, verify } from "node:crypto";
+import { readdir, readFile, stat } from "node:fs/promises";
+import { join } from "node:path";
+import { asRoostError, RoostError } from "../../base/errors.ts";
+import { whyNotTrusted } from "../../base/process/trusted.ts";
+import { CHECKSUMS_FILE, type ReleaseSignature, SIGNATURE_FILE } from "../../base/release.ts";
+
+const LOCAL_UPGRADE = "run `roost upgrade FILE` as root on that host";
+/** A release also lists files that are not programs, such as its SBOM. */
+const PROGRAM_LINE = /^([0-9a-f]{64}) [ *]roost(?:_\S+\.deb)?$/gm;
+
+export function releaseKeyDirectory(env: NodeJS.ProcessEnv): string {
+  return join(env["ROOST_ETC"] ?? "/etc/roost", "release-keys");
+}
+
+/**
+ * @param keyDirectory holds the trusted public keys, one in each `*.pem` file
+ * @throws RoostError unless one of these keys has signed a program with this checksum
+ */
+export async function verifyRelease(sha256: string, { checksums, signature }: ReleaseSignature, keyDirectory: string): Promise<void> {
+  const keys = await readKeys(keyDirectory);
+  if (keys.length === 0)
+    throw new RoostError(
+      { kind: "precondition", reason: "this host has no release key, so it accepts no upgrade through the API" },
+      `as root on each host, copy the public key that signs your releases to ${join(keyDirectory, "NAME.pem")}; or ${LOCAL_UPGRADE}`,
+    );
+  const refuse = (reason: string): RoostError =>
+    new RoostError(
+      { kind: "denied", reason },
+      `put the release's ${CHECKSUMS_FILE} and ${SIGNATURE_FILE} in the same directory as the file; or ${LOCAL_UPGRADE}`,
+    );
+  if (signature.length === 0) throw refuse("the release is not signed");
+  if (!keys.some((key) => verify(null, checksums, key, signature)))
+    throw refuse(`the release's signature matches no key in ${keyDirectory}`);
+  const programs = [...Buffer.from(checksums).toString().matchAll(PROGRAM_LINE)];
+  if (!programs.some(([, listed]) => listed === sha256))
+    throw refuse(`the signed ${CHECKSUMS_FILE} does not list this file as roost or its package`);
+}
+
+/**
+ * A signature never expires, so an attacker could otherwise bring back a release with a known vulnerability.
+ * @param upgrade versions as `0.1.0 (abcdef0)`
+ */
+export function refuseDowngrade({ from, to }: { from: string; to: string }): void {
+  const [running, offered] = [parseVersion(from), parseVersion(to)];
+  const compare = new Intl.Collator("en", { numeric: true }).compare;
+  const order =
+    compare(offered.release, running.release) ||
+    // 1.0.0-rc.1 precedes 1.0.0.
+    Number(offered.prerelease === "") - Number(running.prerelease === "") ||
+    compare(offered.prerelease, running.prerelease);
+  if (order >= 0) return;
+  throw new RoostError(
+    { kind: "denied", reason: `roost ${to} is older than the running ${from}, and downgrades are not accepted through the API` },
+    `to downgrade, ${LOCAL_UPGRADE}`,
+  );
+}
+
+function parseVersion(text: string): { release: string; prerelease: string } {
+  const [, release = "", prerelease = ""] = /^([\d.]*)(?:-([^\s+]+))?/.exec(text) ?? [];
+  return { release, prerelease };
+}
+
+async function readKeys(directory: string): Promise<KeyObject[]> {
+  const names = await readdir(directory).catch((thrown: NodeJS.ErrnoException) => {
+    if (thrown.code === "ENOENT") return [];
+    throw thrown;
+  });
+  return await Promise.all(names.filter((name) => name.endsWith(".pem")).map((name) => readKey(directory, join(directory, name))));
+}
+
+async function readKey(directory: string, path: string): Promise<KeyObject> {
+  try {
+    for (const one of [directory, path])
+      if (whyNotTrusted(await stat(one)) !== null) throw new Error(`users other than root can change ${one}`);
+    const key = createPublicKey(await readFile(path));
+    if (key.asymmetricKeyType !== "ed25519") throw new Error(`its type is ${key.asymmetricKeyType}`);
+    return key;
+  } catch (thrown) {
+    throw new RoostError(
+      { kind: "precondition", reason: `cannot use the release key ${path}: ${asRoostError(thrown).message}` },
+      "it must be an Ed25519 public key in PEM format, and only root may write to it and its directory",
+    );
+  }
+}
