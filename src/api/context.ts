@@ -61,9 +61,13 @@ export interface Hooks {
   /** All tables at one index. If it is called right after `view`, both show the same index. */
   freeze: () => FrozenTable[];
   /** What is on the answering node. */
-  inspect: () => Promise<Inspection>;
+  inspect: (onlyVmId?: string) => Promise<Inspection>;
   /** Asks another node for the same information, as this node. */
-  inspectOther: (apiAddress: string, limits: { timeoutMs: number; signal: AbortSignal }) => Promise<InspectNodeResponse__Output>;
+  inspectOther: (
+    apiAddress: string,
+    limits: { timeoutMs: number; signal: AbortSignal },
+    onlyVmId?: string,
+  ) => Promise<InspectNodeResponse__Output>;
   /** The wall clock of another node, ms, accurate to half a second. */
   clockOf: (apiAddress: string, limits: { timeoutMs: number; signal: AbortSignal }) => Promise<number>;
   /** Why the answering node refuses a pool in that folder; null if it accepts it. */

@@ -267,9 +267,11 @@ function upper(text: string): string {
 }
 
 /** What somebody types, or waits for, to have the same done again. */
-function commandFor({ action, targetPool = "", object: { kind, name } }: Task): string {
+export function commandFor({ action, targetPool = "", object: { kind, name } }: Task): string {
   if (action === "copy-image") return "wait a minute; a node that still needs the image then gets it by itself";
   if (action === "move-disks") return moveCommands(name, targetPool, false);
+  if (action === "reconfigure") return `roost vm restart ${name}`;
+  if (action === "update-devices" || action === "backup") return "repeat the request";
   const verb = VERB_OF[action] ?? action;
   const image = kind === "volume" ? imageOf(name) : null;
   const words = image === null ? `roost ${kind} ${verb} ${name}` : `roost image ${verb} ${image}`;

@@ -15,6 +15,7 @@ import type { DiskAddress } from "../model/storage/address.ts";
 import type { DiskTrouble } from "../model/storage/disk-trouble.ts";
 import type { Counters } from "../model/usage.ts";
 import type { CpuDefinition, Firmware } from "../model/vm.ts";
+import type { DetachedDisk } from "../model/storage/detached.ts";
 import type { GuestAgents } from "./guest-agents.ts";
 
 export interface Driver {
@@ -94,6 +95,8 @@ export interface Session {
   unplug(ref: DomainRef, device: DeviceName): Promise<void>;
   /** Makes a disk larger, which the guest sees at once; no effect if it is that large. */
   grow(ref: DomainRef, disk: { target: string; sizeBytes: number }): Promise<void>;
+  /** Writable disks whose open file is no longer the one at their path. Absent: the driver keeps no files open. */
+  detachedDisks?(ref: DomainRef): Promise<DetachedDisk[]>;
   /** Begins to move a running domain away. The guest notices nothing yet. A domain has at most one migration at a time. */
   emigrate(ref: DomainRef): Promise<Emigration>;
   /**

@@ -40,7 +40,7 @@ export async function freeze(recipe: KillRecipe, { limitMs, log }: Options): Pro
       reached = { outcome: "halted", ran: status === "running" };
       // The answer comes when no read or write is under way any more, and all is flushed.
       await domain.qemu("stop");
-      await domain.releaseDisks(reached.ran);
+      await domain.releaseDisks();
       // The release of a domain that runs is accepted, and releases nothing.
       if ((await domain.status()) !== "paused") throw cannot("somebody let it go on");
       signalProcess(process, "SIGSTOP");
@@ -95,7 +95,7 @@ class Domain {
     this.#dom = dom;
   }
 
-  async call(name: "DOMAIN_RESUME" | "DOMAIN_ABORT_JOB"): Promise<void> {
+  async call(name: "DOMAIN_RESUME" | "DOMAIN_SUSPEND" | "DOMAIN_ABORT_JOB"): Promise<void> {
     await this.#connection.call(name, { dom: this.#dom });
   }
 
@@ -142,18 +142,19 @@ class Domain {
     }
   }
 
-  /** QEMU closes all images, and gives up the locks on them. `willRun`: its CPUs are to run again when it takes them back. */
-  async releaseDisks(willRun: boolean): Promise<void> {
+  /** QEMU closes all images, and gives up the locks on them. */
+  async releaseDisks(): Promise<void> {
     if (await this.#setDisksActive(false)) return;
-    // This QEMU takes its disks back only by letting the guest run, and ends itself if it is to release them twice.
-    if (!willRun) throw cannot("somebody has paused it, and QEMU before 10.0 can only freeze a VM that runs");
     // The command saves the devices' state without the memory, and then releases all disks.
     await this.qemu("xen-save-devices-state", { filename: "/dev/null", live: true });
   }
 
   /** For a domain that stays paused. One that is let run takes them by itself. */
   async takeDisks(): Promise<void> {
-    await this.#setDisksActive(true);
+    if (await this.#setDisksActive(true)) return;
+    // QEMU before 10.0 reopens its disks only on resume, so the guest runs for a few milliseconds. The claim is valid again by now.
+    await this.resume();
+    await this.call("DOMAIN_SUSPEND");
   }
 
   /** False: QEMU is older than 10.0, and has done nothing. */

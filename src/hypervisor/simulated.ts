@@ -334,7 +334,8 @@ export class SimulatedDriver implements Driver {
 
   private async emigrate(ref: DomainRef): Promise<Emigration> {
     const { vmId, generation, memoryMib, state } = await this.require(ref);
-    if (state !== "running") throw new RoostError({ kind: "precondition", reason: `domain ${refKey(ref)} is ${state}, not running` });
+    if (state !== "running" && state !== "paused")
+      throw new RoostError({ kind: "precondition", reason: `domain ${refKey(ref)} is ${state}, not running` });
     const words = { vmId, generation, totalBytes: memoryMib * PUSHED_PER_MIB };
     let over = false;
     return {

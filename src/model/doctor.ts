@@ -17,6 +17,8 @@ import { FINISHED } from "./task/task.ts";
 import type { Job, Task } from "./task/task.ts";
 import type { Network } from "./network/network.ts";
 import type { View } from "./view.ts";
+import { isStoppedBySignal } from "./paused.ts";
+import { describeDetached, describeRescue, type DetachedDisk } from "./storage/detached.ts";
 import { definitionsOf, type DiskDefinition, type Vm } from "./vm.ts";
 
 /** What was found on one node. */
@@ -31,6 +33,7 @@ export interface Inspection {
   /** Volumes of VMs, in the pools that could be listed. */
   volumes: { poolId: string; name: string; vmId: string; allocatedBytes: number }[];
   missingPools: PoolStatus[];
+  detachedDisks?: (DetachedDisk & { vmId: string })[];
   /** Open sessions with the hypervisor, without the one of this inspection. */
   sessions: number;
 }
@@ -41,6 +44,8 @@ export type FindingCode =
   | "orphan-registration"
   | "orphan-volume"
   | "lost-volume"
+  | "detached-disk"
+  | "vm-sigstop"
   | "undo-fails"
   | "job-waits"
   | "retry-fails"
@@ -97,6 +102,7 @@ const WITH_DOMAIN: ReadonlySet<Vm["state"]> = new Set<Vm["state"]>(["running", "
 export function diagnose(view: View, inspections: readonly Inspection[]): Finding[] {
   const nodes = inspections.flatMap((inspection) => nodeFindings(view, inspection));
   return [
+    ...qemuFindings(view, inspections),
     ...nodes,
     ...roomFindings(view),
     ...mountFindings(view),
@@ -108,6 +114,30 @@ export function diagnose(view: View, inspections: readonly Inspection[]): Findin
     ...volumeFindings(view, inspections),
     ...taskFindings(view),
   ];
+}
+
+/** QEMU processes that hold the only copy of a disk, or that a signal has stopped. */
+function qemuFindings(view: View, inspections: readonly Inspection[]): Finding[] {
+  const detached = inspections.flatMap(({ detachedDisks = [] }) => detachedDisks);
+  const found: Finding[] = [];
+  for (const vm of view.vms.values()) {
+    const { name } = vm.definition;
+    const add = (code: FindingCode, what: string, todo: string): void => {
+      const where = view.nodes.get(vm.claim?.nodeId ?? "")?.name ?? "cluster";
+      found.push({ code, severity: "error", where, ...concerning("vm", name), what, do: todo });
+    };
+    const disks = detached.filter(({ vmId }) => vmId === vm.id);
+    if (disks.length > 0) add("detached-disk", describeDetached(disks), describeRescue(name, disks));
+    if (isStoppedBySignal(vm)) {
+      const powerOff = disks.length > 0 ? "" : `; or power it off: roost vm force-shutdown ${name}`;
+      add(
+        "vm-sigstop",
+        "is not running: its QEMU process was stopped by SIGSTOP",
+        `on its node: pkill -CONT -f 'uuid ${vm.id}'${powerOff}`,
+      );
+    }
+  }
+  return found;
 }
 
 /** Says how much space of the pool the trash holds at most, and with which command to empty it. An empty text if it holds nothing. */
@@ -400,7 +430,10 @@ function volumeFindings(view: View, inspections: readonly Inspection[]): Finding
     return `pool ${pool?.name ?? poolId}${nodeId === null || pool?.shared === true ? "" : ` on ${view.nodes.get(nodeId)?.name ?? nodeId}`}`;
   };
   const loose = new Set([...(view.volumes?.values() ?? [])].flatMap(({ vmId, pool, file }) => (vmId === null ? `${pool}/${file}` : [])));
+  // Advice to delete or restore a file of these VMs could lose their data.
+  const detached = new Set(inspections.flatMap(({ detachedDisks = [] }) => detachedDisks.map(({ vmId }) => vmId)));
   for (const { poolId, nodeId, name, vmId } of there.values()) {
+    if (detached.has(vmId)) continue;
     // A disk that was removed from its VM is a volume by itself.
     if (loose.has(`${view.pools.get(poolId)?.name ?? ""}/${name}`)) continue;
     const vm = view.vms.get(vmId) ?? view.trash?.get(vmId)?.vm;
@@ -422,6 +455,7 @@ function volumeFindings(view: View, inspections: readonly Inspection[]): Finding
     });
   }
   for (const vm of view.vms.values()) {
+    if (detached.has(vm.id)) continue;
     if (!WITH_DISKS.has(vm.state) || (vm.state === "stopped" && !vm.history.some(({ state }) => state === "running"))) continue;
     for (const disk of vm.definition.disks) {
       const name = ownVolume(vm, disk);
@@ -437,7 +471,10 @@ function volumeFindings(view: View, inspections: readonly Inspection[]): Finding
         where: poolText(poolId, nodeId),
         ...concerning("vm", vm.definition.name),
         what: `its volume ${name} does not exist any more`,
-        do: "restore the file from a backup; a start does not make a new one, because the VM's data would be lost",
+        do:
+          vm.claim === null
+            ? "restore the file from a backup; a start does not make a new one, because the VM's data would be lost"
+            : "do not stop or migrate the VM: QEMU may hold the only current copy. When its node answers, run roost doctor again",
       });
     }
   }

@@ -21,7 +21,8 @@ export function deadlineRules(view: View, nodeId: string): DeadlineRules | null 
   const settings = settingsOf(view);
   const freezable = [...(view.claimsByNode.get(nodeId) ?? [])].filter((vmId) => {
     const vm = view.vms.get(vmId);
-    return vm !== undefined && whyEnded(view, vm, nodeId) === null;
+    // Thawing may run a paused guest for a moment, which an incoming claim does not allow.
+    return vm?.claim?.nodeId === nodeId && whyEnded(view, vm, nodeId) === null;
   });
   return { killLeadMs: settings["ha.killLeadMs"], freezable: freezable.toSorted(), freezeMs: settings["ha.freezeMs"] };
 }

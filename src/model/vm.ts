@@ -214,6 +214,8 @@ export interface Migration {
   claim: Claim;
   /** Why the migration is given up; null while it goes on. */
   why: string | null;
+  /** Migrate even if QEMU holds the only current copy of a disk. Since level 5. */
+  force?: true;
   /** The command that began the migration, and its purpose. After the hand-over this is the VM's last decision. */
   decided?: { index: number; atMs: number; for: string };
 }

@@ -11,6 +11,7 @@ import type { Drain, DrainBlock, Node } from "../model/node.ts";
 import { isAnswering } from "../model/node.ts";
 import { localPool } from "../model/placement/placement.ts";
 import { wayOut } from "../model/storage/disk-move.ts";
+import { isLiveMigratable } from "../model/placement/migration.ts";
 import type { View } from "../model/view.ts";
 import type { Vm } from "../model/vm.ts";
 import type { Command } from "../state/commands.ts";
@@ -38,7 +39,7 @@ export function planDrain(view: View, node: Node, wish: { allowRestart: boolean 
     .flatMap((id) => view.vms.get(id) ?? [])
     .filter((vm) => vm.claim?.nodeId === node.id);
   const settled = vms.filter(
-    (vm) => vm.state === "running" && vm.migration === undefined && vm.desired.power === "on" && !vm.desired.deleted,
+    (vm) => isLiveMigratable(view, vm) && vm.migration === undefined && vm.desired.power === "on" && !vm.desired.deleted,
   );
   // No VM is planned onto the drained node, because a migration never ends on the node that it leaves.
   const { moves, blocked } = planMoves(
@@ -59,7 +60,7 @@ export function planDrain(view: View, node: Node, wish: { allowRestart: boolean 
     const reasons = why.get(vm.id);
     if (reasons === undefined) return { vm, action: "wait", move: null, reasons: [`is ${vm.state}`] };
     const local = localPool(view, vm.definition);
-    if (wish.allowRestart && local === null) return { vm, action: "restart", move: null, reasons };
+    if (wish.allowRestart && local === null && vm.state === "running") return { vm, action: "restart", move: null, reasons };
     return { vm, action: "blocked", move: null, reasons: local === null ? reasons : [...reasons, wayOut(view, vm.definition, true)] };
   });
   return steps.toSorted((a, b) => (a.vm.definition.name < b.vm.definition.name ? -1 : 1));

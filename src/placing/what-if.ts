@@ -30,6 +30,7 @@ import { planMoves } from "./moves.ts";
 import type { Move as PlannedMove } from "./moves.ts";
 import { nodesToAvoid } from "./request.ts";
 import { Waiting } from "./waiting.ts";
+import { staysPaused } from "../model/paused.ts";
 import type { Statement } from "./what-if-script.ts";
 
 export interface Move {
@@ -313,7 +314,7 @@ class World {
     if (claim === null) return;
     if (migration?.phase === "incoming") this.#report(vmId, claim, { kind: "handed-over", generation: migration.claim.generation });
     const vm = state.vms.get(vmId)!;
-    if (vm.state === "migrating") this.#report(vmId, vm.claim!, { kind: "running" });
+    if (vm.state === "migrating") this.#report(vmId, vm.claim!, { kind: staysPaused(vm) ? "paused" : "running" });
     if (vm.state === "prolog" || vm.state === "boot")
       this.#worked((tx) => tx.putVm(running(tx, vm.state === "boot" ? vm : tx.moved(vm, "boot", "disks are ready"), claim)));
   }

@@ -466,9 +466,9 @@ export class DirPool implements StoragePool {
     return await this.#in(`opening ${name}`, () => this.#resolve(name));
   }
 
-  async mark(owner: string, generation: number): Promise<Mark> {
+  async mark(owner: string, generation: number, abandonedUpTo?: number): Promise<Mark> {
     checkVolumeName(owner);
-    return await this.#in(`marking generation ${generation} of ${owner}`, () => addMark(this.#marks(), owner, generation));
+    return await this.#in(`marking generation ${generation} of ${owner}`, () => addMark(this.#marks(), owner, generation, abandonedUpTo));
   }
 
   async checkMark(owner: string, generation: number, need: "own" | "none above"): Promise<void> {

@@ -22,14 +22,22 @@ interface MarkFile {
   making: Record<string, string>;
 }
 
-/** Adds this node's mark. Throws `conflict` if its generation is too old. The mark of one earlier generation is kept for messages. */
-export async function addMark(at: MarkFolder, owner: string, generation: number): Promise<Mark> {
+/**
+ * Adds this node's mark. Throws `conflict` if its generation is too old. The mark of one earlier generation is kept for messages.
+ * @param abandonedUpTo marks above `generation` and up to this one are removed (see `StoragePool.mark`)
+ */
+export async function addMark(at: MarkFolder, owner: string, generation: number, abandonedUpTo = generation): Promise<Mark> {
   const before = (await generations(at, owner)).filter((n) => n !== generation);
-  refuseIfStale(at, owner, generation, before);
-  const below = before.at(-1);
+  refuseIfStale(at, owner, Math.max(generation, abandonedUpTo), before);
+  const abandoned = before.filter((n) => n > generation);
+  const below = before.findLast((n) => n < generation);
   const last = below === undefined ? null : await readMark(at, owner, below);
-  const fresh: MarkFile = { nodeId: at.nodeId, volumes: last?.volumes ?? [], making: {} };
+  // A second abandoned migration has pruned this node's own mark, so only the abandoned marks still list the volumes.
+  const newest = abandoned.at(-1);
+  const inherited = newest === undefined ? last : await readMark(at, owner, newest);
+  const fresh: MarkFile = { nodeId: at.nodeId, volumes: inherited?.volumes ?? [], making: {} };
   await writeNew(at.folder, markName(owner, generation), markText(fresh), at.nodeId);
+  for (const n of abandoned) await unlinkIfThere(join(at.folder, markName(owner, n)));
 
   const all = await generations(at, owner);
   refuseIfStale(at, owner, generation, all);

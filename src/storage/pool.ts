@@ -62,8 +62,9 @@ export interface StoragePool {
   /**
    * Marks that this node works on the owner's volumes under a generation (HA-6). Can be repeated. Throws `conflict` if there is a mark of a higher
    * generation, or of the same one by another node: then this node's generation is too old.
+   * @param abandonedUpTo the generations above `generation` and up to this one can never hold a claim. Their marks are removed first.
    */
-  mark(owner: string, generation: number): Promise<Mark>;
+  mark(owner: string, generation: number, abandonedUpTo?: number): Promise<Mark>;
   /** Throws `conflict` if there is a mark of a higher generation; with `own` also if there is none of this one. */
   checkMark(owner: string, generation: number, need: "own" | "none above"): Promise<void>;
   /** The mark of this generation as it is; null if there is none. */

@@ -119,7 +119,7 @@ t.test("a repeat gets the first answer also where that is what speaks against it
   const once = "once@000001000000";
   const created = await create(cluster, ["a", "b"], { requestId: "made@000001000000", stopped: true });
   const id = created.vms?.[0]?.id;
-  const remove = { vm: "a", requestId: once, revision: 0, now: false };
+  const remove = { vm: "a", requestId: once, revision: 0, now: false, force: false };
   const deleted = await vmService.DeleteVm(remove, cluster.as());
   t.match(deleted, { vm: { id, state: "deleted" } });
   t.match(await vmService.DeleteVm(remove, cluster.as()), { vm: { id, name: "a", state: "deleted" }, task: deleted.task });
@@ -127,7 +127,9 @@ t.test("a repeat gets the first answer also where that is what speaks against it
   t.match(await vmService.DeleteVm(remove, cluster.as()), { vm: { id } }, "not the next one of that name");
   t.equal(cluster.store.view().vms.size, 2);
   t.match(await create(cluster, ["a", "b"], { requestId: "made@000001000000" }), { vms: [{ name: "b" }] }, "what is left of it");
-  t.match(await faultOf(vmService.DeleteVm({ vm: "gone", requestId: "", revision: 0, now: false }, cluster.as())), { kind: "not-found" });
+  t.match(await faultOf(vmService.DeleteVm({ vm: "gone", requestId: "", revision: 0, now: false, force: false }, cluster.as())), {
+    kind: "not-found",
+  });
 
   const { token } = await clusterService.CreateToken({ ttlMs: 0, uses: 0, zone: "", requestId: "" }, cluster.as());
   const revoke = { id: parseToken(token ?? "").id, requestId: "revoke@000001000000" };
@@ -262,7 +264,8 @@ t.test("names, ids and beginnings of ids", async (t) => {
   t.match(await faultOf(get("aaa")), { kind: "not-found" }, "too short");
 
   // Of what is to end, four characters may as well be a misspelt name (VM-20).
-  const end = (vm: string): Promise<unknown> => vmService.DeleteVm({ vm, requestId: "", revision: 0, now: false }, cluster.as());
+  const end = (vm: string): Promise<unknown> =>
+    vmService.DeleteVm({ vm, requestId: "", revision: 0, now: false, force: false }, cluster.as());
   t.match(await faultOf(end("aaaa1")), { kind: "not-found", name: "aaaa1" });
   t.match(await faultOf(vmService.ShutdownVm({ vm: "aaaa1", force: true, requestId: "" }, cluster.as())), { kind: "not-found" });
   await end("aaaa1111");

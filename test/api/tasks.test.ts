@@ -78,7 +78,10 @@ t.test("lists: the newest first, in pages, by VM, node and state, also of a VM t
   t.same(await list({ node: "n2", states: ["done"] }), ["t3", "t2", "t1"]);
   t.same(await list({ node: "n1" }), []);
   const id = cluster.store.view().vmIdByName.get("b") ?? "";
-  await watched(cluster, (await vmService.DeleteVm({ vm: "b", requestId: "", revision: 0, now: false }, cluster.as())).task ?? "");
+  await watched(
+    cluster,
+    (await vmService.DeleteVm({ vm: "b", requestId: "", revision: 0, now: false, force: false }, cluster.as())).task ?? "",
+  );
   t.same(await list({ vm: id }), ["t4", "t2"]);
   t.same(await list({ vm: "b" }), ["t4", "t2"], "by its name, too, as long as nobody else has it");
   t.match(await faultOf(list({ vm: "nobody" })), { kind: "not-found" });
@@ -143,7 +146,7 @@ t.test("the doctor says only what stays, and whom it could not ask", async (t) =
   const empty = { hypervisorProblem: "", registrations: [], keeperProblem: "", volumes: [], missingPools: [], sessions: 0 };
   const stray = { nodeId: n1, domains: [{ vmId: "v", generation: 1, name: "stray", state: "running" }], ...empty };
   cluster.inspections.set(n1, stray);
-  t.match(await nodeService.InspectNode({}, cluster.as()), { nodeId: n1, domains: [{ name: "stray" }] });
+  t.match(await nodeService.InspectNode({ onlyVmId: "" }, cluster.as()), { nodeId: n1, domains: [{ name: "stray" }] });
   const hooks = {
     ...cluster.server.hooks,
     inspectOther: () => Promise.reject(new RoostError({ kind: "unavailable", reason: "no route" })),

@@ -35,7 +35,7 @@ function change(
   definition: DefinitionInput,
   more: Partial<ChangeVmRequest__Output> = {},
 ): ReturnType<typeof vmService.ChangeVm> {
-  const request = { vm: "v", revision: 0, plan: false, requestId: "", ...more };
+  const request = { vm: "v", revision: 0, plan: false, force: false, requestId: "", ...more };
   return vmService.ChangeVm({ ...request, definition: received({ ...MINIMAL, ...definition }) }, cluster.as());
 }
 

@@ -216,6 +216,12 @@ export async function poolContract(t: Test, under: PoolUnderTest): Promise<void>
     t.match(await faultOf(a.unmark("vm-1", 5)), stale);
     await b.checkMark("vm-1", 6, "own");
 
+    await a.mark("vm-1", 7);
+    await a.mark("vm-1", 8);
+    t.match(await faultOf(b.mark("vm-1", 6, 7)), { kind: "conflict" }, "a generation that was not abandoned still wins");
+    t.match(await b.mark("vm-1", 6, 8), { volumes: ["vm-1-vda.raw"] }, "the marks of two abandoned migrations are removed");
+    await b.checkMark("vm-1", 6, "own");
+
     t.match(await b.mark("vm-1", 9), { volumes: ["vm-1-vda.raw"], previous: { generation: 6 } });
     t.match(await b.mark("vm-1", 2 ** 52 + 1), { previous: { generation: 9 } }, "generations of a recovered cluster are large");
     t.match(await a.mark("vm-10", 1), { previous: null }, "owners are told apart by their whole name");

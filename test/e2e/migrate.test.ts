@@ -1,4 +1,6 @@
 /** VMs that move while they run, with real guests: one at a time, and all of a node. */
+import { execFileSync } from "node:child_process";
+import { copyFileSync, readdirSync, readlinkSync, renameSync } from "node:fs";
 import t from "tap";
 import { clusterForTest, guestDefinition, readSerial, SOON_MS, type VmRow } from "../support/e2e.ts";
 import { answering } from "../../scripts/lab/cluster.ts";
@@ -70,6 +72,33 @@ t.test("live migration", { skip: await labRefused() }, async (t) => {
     const stays = await cluster.roost(["vm", "migrate", "wander", "--cold", "--node", other(await cluster.vm("wander"))]);
     t.not(stays.code, 0);
     t.match(stays.stderr, /only a stopped VM can be moved with --cold/);
+
+    await cluster.must(["vm", "pause", "wander", "--wait"]);
+    for (const time of ["once", "twice"]) {
+      const { node } = await cluster.vm("wander");
+      await cluster.must(["vm", "migrate", "wander", "--wait"]);
+      const after = await cluster.vm("wander");
+      t.ok(after.state === "paused" && after.node !== node, `a paused VM migrates and stays paused, ${time}`);
+    }
+    await cluster.must(["vm", "unpause", "wander", "--wait"]);
+
+    const row = await cluster.vm("wander");
+    const fds = `/proc/${String(cluster.pids([row])["wander"])}/fd`;
+    const fd = readdirSync(fds).find((one) => readlinkSync(`${fds}/${one}`).includes(`${row.id}-vda`)) ?? "";
+    const path = `${fds}/../root${readlinkSync(`${fds}/${fd}`)}`;
+    copyFileSync(path, `${path}.old`);
+    renameSync(`${path}.old`, path);
+    for (const words of [["migrate"], ["stop"], ["delete", "--yes"], ["set", "--remove-disk", "vda", "--yes"]])
+      t.match(
+        (await cluster.roost(["vm", ...words.toSpliced(1, 0, "wander")])).stderr,
+        /only current copy of vda/,
+        `${words[0]} is refused`,
+      );
+    t.match((await cluster.roost(["doctor"])).stdout.split("\n")[0], /only current copy of vda/);
+    await cluster.must(["vm", "pause", "wander", "--wait"]);
+    execFileSync("cp", ["--sparse=always", `${fds}/${fd}`, path]);
+    await cluster.must(["vm", "force-shutdown", "wander", "--wait"]);
+    await cluster.must(["vm", "start", "wander", "--wait"]);
     await cluster.must(["vm", "delete", "wander", "--wait", "--yes"]);
   });
 

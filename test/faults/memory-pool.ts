@@ -127,10 +127,10 @@ export class MemoryPool implements StoragePool {
     return found;
   }
 
-  async mark(owner: string, generation: number): Promise<Mark> {
+  async mark(owner: string, generation: number, abandonedUpTo = generation): Promise<Mark> {
     checkVolumeName(owner);
     return await this.#gate("mark", owner, () => {
-      this.#refuseIfStale(owner, generation);
+      this.#refuseIfStale(owner, Math.max(generation, abandonedUpTo));
       const all = this.#shelf.marks.get(owner) ?? [];
       const last = all.findLast((mark) => mark.generation < generation) ?? null;
       const previous = last === null ? null : { generation: last.generation, nodeId: last.nodeId };

@@ -141,7 +141,12 @@ export async function testCluster(nodes = 1, id: () => string = newId, nowMs = D
       inspectOther: async (apiAddress) => {
         const id = nodeIds[Number(apiAddress.split(":")[0]?.split(".")[3]) - 1] ?? "";
         const found = inspections.get(id) ?? nothing(id);
-        return { ...found, missingPools: found.missingPools.map(({ poolId, ...pool }) => ({ name: poolId, ...pool })), revision: 0 };
+        return {
+          ...found,
+          missingPools: found.missingPools.map(({ poolId, ...pool }) => ({ name: poolId, ...pool })),
+          detachedDisks: [],
+          revision: 0,
+        };
       },
       async *readFile() {
         yield { data: Buffer.from("image"), totalBytes: 5 };

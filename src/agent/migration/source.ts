@@ -12,6 +12,7 @@ import type { View } from "../../model/view.ts";
 import type { Vm } from "../../model/vm.ts";
 import { lastOutput } from "../vms/serial-output.ts";
 import { IMMIGRATE_METHOD, Wire } from "./wire.ts";
+import { refuseIfDetached } from "../../model/storage/detached.ts";
 import type { Command } from "../../state/commands.ts";
 
 export interface SourceDeps {
@@ -45,6 +46,10 @@ export async function push(deps: SourceDeps, session: Session, vm: Vm, ref: Doma
   const log = deps.log.child("migration", { vmId: vm.id, to: target.name });
   const timeoutMs = settings["vm.migrateTimeoutMs"];
   const late = AbortSignal.timeout(timeoutMs);
+  const checkDisks = async (): Promise<void> => {
+    if (migration.force !== true) refuseIfDetached(vm.definition.name, (await session.detachedDisks?.(ref)) ?? []);
+  };
+  await checkDisks();
   const connection = await connect({ address: target.apiAddress, nodeId: target.id }, deps.identity());
   const { wire } = connection;
   const over = (): void => {
@@ -72,6 +77,8 @@ export async function push(deps: SourceDeps, session: Session, vm: Vm, ref: Doma
           },
         ),
       });
+      // A file may have been replaced during the transfer.
+      await checkDisks();
       const path = deps.serialLogPath(vm);
       // The guest is paused now, so this is all that it has printed here. A log that cannot be read is no reason to keep the guest.
       const printed = path === null ? Buffer.alloc(0) : await lastOutput(path).catch(() => Buffer.alloc(0));

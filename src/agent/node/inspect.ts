@@ -19,12 +19,15 @@ export interface InspectDeps {
 
 const LIMIT_MS = 5_000;
 
-export async function inspectNode({ nodeId, driver, silence = null, keeper, pools }: InspectDeps): Promise<Inspection> {
+/** @param onlyVmId check only this VM's disk files, and list no volumes */
+export async function inspectNode({ nodeId, driver, silence = null, keeper, pools }: InspectDeps, onlyVmId = ""): Promise<Inspection> {
+  const isFull = onlyVmId === "";
   const sessions = driver?.sessions() ?? 0;
-  const [domains, kept, stored] = await Promise.all([
+  const [domains, kept, stored, detached] = await Promise.all([
     silence === null ? attempt([], "listing domains", () => listDomains(driver)) : { value: [], problem: silence },
     attempt([], "asking the keeper", async () => (await keeper.list()).vms),
-    attempt({ volumes: [], missingPools: [] }, "listing volumes", async () => listVolumes(await pools())),
+    attempt({ volumes: [], missingPools: [] }, "listing volumes", async () => listVolumes(isFull ? await pools() : [])),
+    attempt([], "checking disk files", () => listDetachedDisks(silence === null ? driver : null, onlyVmId)),
   ]);
   return {
     nodeId,
@@ -33,6 +36,7 @@ export async function inspectNode({ nodeId, driver, silence = null, keeper, pool
     registrations: kept.value.map(({ vmId, generation, phase }) => ({ vmId, generation, phase })),
     keeperProblem: kept.problem,
     ...stored.value,
+    detachedDisks: detached.value,
     sessions,
   };
 }
@@ -50,6 +54,20 @@ async function listDomains(driver: Driver | null) {
   const session = await driver.login();
   try {
     return await session.list();
+  } finally {
+    await session.logout();
+  }
+}
+
+async function listDetachedDisks(driver: Driver | null, onlyVmId: string) {
+  if (driver?.kind !== "libvirt") return [];
+  const session = await driver.login();
+  try {
+    const domains = (await session.list()).filter(({ vmId }) => onlyVmId === "" || vmId === onlyVmId);
+    const results = await Promise.allSettled(
+      domains.map(async (domain) => ((await session.detachedDisks?.(domain)) ?? []).map((disk) => ({ ...disk, vmId: domain.vmId }))),
+    );
+    return results.flatMap((result) => (result.status === "fulfilled" ? result.value : []));
   } finally {
     await session.logout();
   }

@@ -84,7 +84,7 @@ export async function prepare(vm: Vm, pools: Pools, options?: PrepareOptions): P
   const { boot, plans } = await planVolumes({ ...vm, definition: asked }, pools, options);
 
   const marks = new Map<StoragePool, Mark>();
-  for (const pool of markedPools(plans)) marks.set(pool, await pool.mark(ownerOf(vm.id), generation));
+  for (const pool of markedPools(plans)) marks.set(pool, await pool.mark(ownerOf(vm.id), generation, lastAbandonedGeneration(vm)));
   const arriving = options?.arriving === true;
   const missing = new Set<Plan>();
   /** The user wants them larger than they are. */
@@ -381,6 +381,14 @@ function poolNameOf(disk: DiskDefinition): string {
 
 export function ownerOf(vmId: string): string {
   return `vm-${vmId}`;
+}
+
+/**
+ * Only a migration takes a generation above that of the claim. Once the row says that it was cancelled or failed, that generation can never hold a
+ * claim, so this is safe with an old copy of the row too. The claim's holder removes the target's mark, because the target may have failed.
+ */
+function lastAbandonedGeneration({ migration, generation }: Vm): number {
+  return migration?.phase === "incoming" ? migration.claim.generation - 1 : generation;
 }
 
 function generationOf(vm: Vm): number {

@@ -20,6 +20,7 @@ import { untold } from "./memory.ts";
 import type { Memory } from "./memory.ts";
 import { type DeviceChanges, deviceChanges, filterAttached, planUnplugs } from "./plugging.ts";
 import type { Action, Plan } from "./reconcile.ts";
+import { refuseIfDetached } from "../../model/storage/detached.ts";
 import type { Telling } from "./telling.ts";
 
 /** Prepares and deletes a VM's disks, with the help of the pools. All methods can be repeated. */
@@ -195,7 +196,12 @@ export class Operations {
         return this.#step(STEPS.paused, "");
       case "shutdown":
         memory.of(ref).shutdownAskedMs = this.#deps.clock.monotonicMs();
-        await hypervisor("asking the guest to shut down", (session) => session.shutdown(ref));
+        await hypervisor("asking the guest to shut down", async (session) => {
+          // Drains and cluster shutdowns do not pass the API's check.
+          if (job?.name === "shutdown")
+            refuseIfDetached(this.#row().definition.name, (await session.detachedDisks?.(ref).catch(() => [])) ?? []);
+          await session.shutdown(ref);
+        });
         return this.#step(STEPS.askedToPowerOff, "");
       case "reboot":
         await hypervisor("asking the guest to reboot", (session) => {

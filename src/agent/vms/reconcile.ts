@@ -6,6 +6,7 @@
  */
 import type { DomainStatus } from "../../hypervisor/driver.ts";
 import { needsDeadline } from "../../model/claims.ts";
+import { staysPaused } from "../../model/paused.ts";
 import { JOBS } from "../../model/task/task-definitions.ts";
 import type { HypervisorJob, JobKey, TaskError } from "../../model/task/task.ts";
 import type { DiskTrouble } from "../../model/storage/disk-trouble.ts";
@@ -446,7 +447,9 @@ function withDomain({ vm, claim, kept, memory, job, input }: At, domain: Seen, s
     if (migration?.phase === "incoming") {
       const giveUp = (detail: string): Plan => plan("settle", [{ op: "report", observed: { kind: "not-migrated", detail } }]);
       // The complete guest had arrived, but the source does not answer any more. Only the cluster's state can say whether the VM was handed over.
-      if (domain !== "running") return giveUp(input.notReady ?? "the source's agent was restarted");
+      const isReady = domain === "running" || (domain === "paused" && stoppedBy === undefined && staysPaused(vm));
+      if (stoppedBy === "signal") return giveUp("its QEMU process was stopped by a signal (SIGSTOP)");
+      if (!isReady) return giveUp(input.notReady ?? "the source's agent was restarted");
       const done: VmObservation = { kind: "handed-over", generation: migration.claim.generation };
       return plan("emigrate", [{ op: "push" }, { op: "report", observed: done }, ...UNDO]);
     }
@@ -455,6 +458,9 @@ function withDomain({ vm, claim, kept, memory, job, input }: At, domain: Seen, s
     if (domain === "unseen" && input.givenUp?.has(vm.id) === true)
       return plan("end", [...UNDO, { op: "report", observed: { kind: "gone", cause: "fenced", detail: "its node was told to end it" } }]);
     const before = stateBefore(vm);
+    // QEMU reopens and locks its disks only on resume. Without that, the next migration or disk resize would crash it.
+    if (before === "migrating" && staysPaused(vm) && (domain === "paused" || domain === "running"))
+      return plan("settle", [{ op: "confirm" }, { op: "resume" }, { op: "pause" }, { op: "report", observed: { kind: "paused" } }]);
     const goesOn = plan("settle", [{ op: "confirm" }, { op: "resume" }, { op: "report", observed: { kind: "running" } }]);
     if (domain === "paused" && (before === "migrating" || (before === "running" && stoppedBy === "migration"))) return goesOn;
     const trouble = typeof stoppedBy === "string" ? undefined : stoppedBy;

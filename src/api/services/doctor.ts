@@ -59,6 +59,8 @@ export const doctorService: ServiceMethods<"DoctorService", CallContext> = {
     }
     // The state alone says it, so one look is enough.
     findings.push(...unprotectedFindings(look.view));
+    // Advice for other findings, such as a restart, could lose these disks.
+    findings.sort((a, b) => Number(b.code === "detached-disk") - Number(a.code === "detached-disk"));
     const name = (nodeId: string): string => look.view.nodes.get(nodeId)?.name ?? nodeId;
     const wrong = new Set(findings.filter(({ code }) => code === "clock").map(({ where }) => where));
     const unasked = look.unasked.map(({ node, why }) =>
@@ -248,6 +250,7 @@ function fromMessage(answer: InspectNodeResponse__Output): Inspection {
       totalBytes,
       freeBytes,
     })),
+    detachedDisks: answer.detachedDisks,
     sessions: answer.sessions,
   };
 }

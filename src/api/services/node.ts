@@ -212,8 +212,8 @@ export const nodeService: ServiceMethods<"NodeService", CallContext> = {
     return row === undefined ? answer : { node: toNode(after, row, usageOf(after), context.store.leadership().leaderNodeId) };
   },
 
-  async InspectNode(_request, context) {
-    const found = await context.hooks.inspect();
+  async InspectNode({ onlyVmId }, context) {
+    const found = await context.hooks.inspect(onlyVmId);
     // By id. The node that asked looks up the names.
     const missingPools = found.missingPools.map(({ poolId, ...pool }) => ({ name: poolId, ...pool }));
     return { ...found, missingPools, revision: context.store.view().index };

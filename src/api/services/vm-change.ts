@@ -21,6 +21,7 @@ import { toVm } from "../convert.ts";
 import { faultsAtOnce } from "../create-plan.ts";
 import { describeHaLosses } from "../ha-verdicts.ts";
 import { findVm, stateOf } from "../lookup.ts";
+import { requireDisksInPlace } from "../detached-disks.ts";
 import { requireInVdcs } from "../vdc-scope.ts";
 
 const NOTHING = "nothing was changed";
@@ -45,6 +46,10 @@ export async function changeVm(request: ChangeVmRequest__Output, context: CallCo
   // Who may not use a file must not learn whether it exists.
   if (faults.length > 0) requireInVdcs(context.identity, view, { command, what: "ChangeVm" });
   if (faults.length > 0) throw new RoostError({ kind: "invalid", violations: faults }, NOTHING);
+  const removed = vm.definition.disks
+    .map(({ target }) => target)
+    .filter((target) => !candidate.definition.disks.some((disk) => disk.target === target));
+  if (!request.force) await requireDisksInPlace(context, view, vm, removed);
   if (request.plan) {
     requireInVdcs(context.identity, view, { command, what: "ChangeVm" });
     const planned = whatIfChanged(stateOf(view), command);

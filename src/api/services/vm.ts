@@ -32,8 +32,10 @@ import { localPool } from "../../model/placement/placement.ts";
 import { wayOut } from "../../model/storage/disk-move.ts";
 import { imageSources } from "../../model/storage/image.ts";
 import { usualPool } from "../../model/storage/pool.ts";
-import { whyBelow } from "../../state/levels.ts";
 import { createHaJudge } from "../../placing/verdict.ts";
+import { clusterLevel, HARDENED_LEVEL, whyBelow } from "../../state/levels.ts";
+import { requireDisksInPlace } from "../detached-disks.ts";
+import { isStoppedBySignal } from "../../model/paused.ts";
 import type { Command } from "../../state/commands.ts";
 import { addHaVerdicts, describeHaLosses } from "../ha-verdicts.ts";
 
@@ -184,8 +186,10 @@ async function migrateLive(
       { kind: "precondition", reason: `vm ${vm.definition.name} cannot migrate: ${why === "" ? "no node takes it" : why}` },
       localPool(view, vm.definition) === null ? undefined : wayOut(view, vm.definition, vm.desired.power === "on"),
     );
+  if (!isThere && !request.force) await requireDisksInPlace(context, view, vm);
+  const force = request.force && clusterLevel(view) >= HARDENED_LEVEL ? { force: true as const } : {};
   const chosen = move ?? { nodeId: node?.id ?? "", generation: vm.claim?.generation ?? 0 };
-  const { taskIds } = await propose(context, { type: "vm.migrate", vmId: vm.id, ...chosen, why: "" }, request.requestId);
+  const { taskIds } = await propose(context, { type: "vm.migrate", vmId: vm.id, ...chosen, ...force, why: "" }, request.requestId);
   const after = context.store.view();
   return { vm: toVm(after, after.vms.get(vm.id) ?? gone(vm), context.identity), task: taskIds?.[0] ?? "" };
 }
@@ -213,6 +217,12 @@ async function desire(
   const nodeId = node?.id ?? null;
   if (vm.claim === null) requireTaken(view, vm, node, force);
   else if (node !== null) requireThere(view, vm, vm.claim.nodeId, node);
+  if (!force && (action === "shutdown" || action === "restart" || action === "delete")) await requireDisksInPlace(context, view, vm);
+  if (action === "unpause" && isStoppedBySignal(vm))
+    throw new RoostError(
+      { kind: "precondition", reason: `vm ${vm.definition.name}: ${vm.reason ?? ""}` },
+      "roost doctor shows the command",
+    );
   // A held VM is `pending` already. The start releases it to the scheduler (SCH-16). A VM that waits for a node can be started again, to name another
   // node or to remove the wish for one.
   const asksAnew = vm.desired.hold || (vm.state === "pending" && nodeId !== vm.desired.nodeId);
@@ -389,7 +399,8 @@ export const vmService: ServiceMethods<"VmService", CallContext> = {
     return { vm: toVm(after, after.vms.get(vm.id) ?? gone(vm), context.identity) };
   },
   ShutdownVm: (request, context) => desire(context, request.vm, request.force ? "force-shutdown" : "shutdown", request.requestId),
-  DeleteVm: ({ vm, requestId, revision, now }, context) => desire(context, vm, "delete", requestId, { revision, keepDisks: !now }),
+  DeleteVm: ({ vm, requestId, revision, now, force }, context) =>
+    desire(context, vm, "delete", requestId, { revision, force, keepDisks: !now }),
 
   ...trashMethods,
   ...adoptMethods,

@@ -24,6 +24,7 @@ const NOTHING = "nothing was changed; roost help vm-file shows a whole definitio
 
 interface Sure {
   yes?: boolean;
+  force?: boolean;
 }
 
 interface ApplyOptions extends Sure {
@@ -53,6 +54,7 @@ export function addVmChanges(vm: Command, io: Io): void {
     .option("--description <text>", "for people")
     .option("--name <name>", "another name, for a single VM")
     .option("--rerun", "at the next start cloud-init does its work again, with new SSH host keys")
+    .option("--force", "remove a disk even if QEMU holds its only copy")
     .option("--plan", "say what would change, and change nothing")
     .option(...YES)
     .action((names: string[], options: SetOptions & Sure, command: Command) =>
@@ -78,7 +80,7 @@ export function addVmChanges(vm: Command, io: Io): void {
 }
 
 async function setVms(session: Session, names: string[], options: SetOptions & Sure): Promise<void> {
-  const { plan = false, yes = false, ...wishes } = options;
+  const { plan = false, yes = false, force = false, ...wishes } = options;
   if (Object.keys(wishes).length === 0) throw invalid("options", "expected at least one thing to change", "roost vm set --help lists them");
   const vms = await namedVms(session, names);
   if (options.name !== undefined && vms.length > 1) throw invalid("--name", "is for a single VM");
@@ -94,7 +96,7 @@ async function setVms(session: Session, names: string[], options: SetOptions & S
       for (let tries = 1; ; tries++) {
         const before = await getVm(session, id);
         try {
-          return await results.change(before, withOptions(wantedOf(before), wishes));
+          return await results.change(before, withOptions(wantedOf(before), wishes), force);
         } catch (error) {
           // Only the values that were asked for change. So the change of somebody else stays, too.
           if (asRoostError(error).fault.kind !== "conflict" || tries === TRIES) throw error;
@@ -122,8 +124,14 @@ function confirmLosses(io: Io, losses: readonly string[], yes: boolean): Promise
 }
 
 /** Refused if somebody has changed the definition since `before`. */
-async function change({ io, client, limits }: Session, before: Vm__Output, definition: DefinitionInput, plan: boolean): Promise<Changed> {
-  const request = { vm: before.id, definition, revision: before.revision, plan, requestId: plan ? "" : io.newId() };
+async function change(
+  { io, client, limits }: Session,
+  before: Vm__Output,
+  definition: DefinitionInput,
+  plan: boolean,
+  force = false,
+): Promise<Changed> {
+  const request = { vm: before.id, definition, revision: before.revision, plan, force, requestId: plan ? "" : io.newId() };
   const { vm, warnings, task } = await client.call("VmService", "ChangeVm", request, limits);
   return { before, after: vm ?? before, warnings, task };
 }
@@ -155,8 +163,8 @@ class Results {
   }
 
   /** Changes the VM, and waits until it has its new disks and network cards, or it is known that they wait for a restart. */
-  async change(before: Vm__Output, definition: DefinitionInput): Promise<void> {
-    const changed = await change(this.#session, before, definition, this.#plan);
+  async change(before: Vm__Output, definition: DefinitionInput, force = false): Promise<void> {
+    const changed = await change(this.#session, before, definition, this.#plan, force);
     this.changed(changed);
     const { after, task } = changed;
     if (task === "" || this.#plan) return;

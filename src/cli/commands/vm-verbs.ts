@@ -128,7 +128,7 @@ export function addVmVerbs(vm: Command, io: Io): void {
     .option("--node <node>", "target node; for running VMs the scheduler can choose it")
     .option("--live", "only if the VM runs")
     .option("--cold", "only if the VM is stopped")
-    .option("--force", "use the node although a policy prefers others; a must policy still applies")
+    .option("--force", "override preferred policies; also migrate if QEMU holds the only copy of a disk, which loses it")
     .option("--abort", "cancel the migration; the VM stays where it is")
     .option(...WAIT)
     .action((names: string[], options: MigrateOptions, command: Command) =>
@@ -231,6 +231,7 @@ function addDelete(vm: Command, io: Io): void {
     .alias("rm")
     .description("delete VMs; asks before if a VM runs or has data. The disks are kept for a while (roost trash list)")
     .option("--now", "also delete the disks at once")
+    .option("--force", "delete even if QEMU holds the only copy of a disk")
     .option(...YES)
     .option(...WAIT)
     .action((names: string[], options: VerbOptions & { yes?: boolean; now?: boolean }, command: Command) =>
@@ -249,7 +250,12 @@ function addDelete(vm: Command, io: Io): void {
         const question = losses.length === 1 ? "Delete it?" : `Delete these ${losses.length} VMs?`;
         await confirm(io, losses, `${question} ${afterwards(losses.length, kept.length)}`, options.yes === true);
         await doToEach(session, vms, options, (id) =>
-          session.client.call("VmService", "DeleteVm", { vm: id, now, requestId: io.newId() }, session.limits),
+          session.client.call(
+            "VmService",
+            "DeleteVm",
+            { vm: id, now, force: options.force === true, requestId: io.newId() },
+            session.limits,
+          ),
         );
       }),
     );

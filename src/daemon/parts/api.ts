@@ -95,18 +95,21 @@ function hooksOf(
     lastEntry: () => replica.lastEntry(),
     leftOut: () => replica.leftOut(),
     freeze: () => replica.freeze(),
-    inspect: () =>
-      inspectNode({
-        nodeId: identity.nodeId,
-        driver: identity.witness === true ? null : hypervisor.driver,
-        silence: agent.silence,
-        keeper: keeper.client,
-        pools: () => pools.opened(),
-      }),
-    async inspectOther(apiAddress, limits) {
+    inspect: (onlyVmId) =>
+      inspectNode(
+        {
+          nodeId: identity.nodeId,
+          driver: identity.witness === true ? null : hypervisor.driver,
+          silence: agent.silence,
+          keeper: keeper.client,
+          pools: () => pools.opened(),
+        },
+        onlyVmId,
+      ),
+    async inspectOther(apiAddress, limits, onlyVmId = "") {
       const client = createClient({ endpoints: [apiAddress], tls: certificate.tls });
       try {
-        return await client.call("NodeService", "InspectNode", {}, limits);
+        return await client.call("NodeService", "InspectNode", { onlyVmId }, limits);
       } finally {
         client.close();
       }

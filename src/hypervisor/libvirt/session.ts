@@ -21,7 +21,7 @@ import type {
   Session,
 } from "../driver.ts";
 import { FIRMWARE_FILES } from "../firmware.ts";
-import { killStopped } from "../kill.ts";
+import { killStopped, processesOf } from "../kill.ts";
 import { requireGoodSpec } from "../spec-check.ts";
 import { openScreen, openSerial } from "./consoles.ts";
 import { adoptedXml } from "./adopted-xml.ts";
@@ -37,6 +37,8 @@ import type { NonnullDomain, TypedParam } from "./protocol.gen.ts";
 import { definedStatus, noSuchDomain, refKey } from "../refs.ts";
 import { endTpm, startTpm } from "../tpm.ts";
 import { emigrate, immigrate, takeBack } from "./migration.ts";
+import type { DetachedDisk } from "../../model/storage/detached.ts";
+import { findDetachedDisks } from "./detached-disks.ts";
 import { prepareHost } from "./prepare.ts";
 
 /** Pause before a domain is destroyed again, if libvirt could not end it at once because its process waits for a disk. */
@@ -232,6 +234,11 @@ export class LibvirtSession implements Session {
 
   async grow(ref: DomainRef, disk: { target: string; sizeBytes: number }): Promise<void> {
     await grow(this.context, await this.require(ref), disk);
+  }
+
+  async detachedDisks(ref: DomainRef): Promise<DetachedDisk[]> {
+    const [qemu] = await processesOf({ uuid: ref.vmId, processMark: processMark(ref) });
+    return qemu === undefined ? [] : await findDetachedDisks(await this.definition(ref), qemu.pid);
   }
 
   foreign(): Promise<ForeignDomain[]> {

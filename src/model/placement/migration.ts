@@ -3,6 +3,7 @@
  * whether the node has a place for the VM. This file checks what only a running guest needs.
  */
 import type { Node } from "../node.ts";
+import { isStoppedBySignal } from "../paused.ts";
 import { localPool } from "./placement.ts";
 import type { View } from "../view.ts";
 import type { Vm } from "../vm.ts";
@@ -14,6 +15,15 @@ export interface Blocker {
   detail: string;
 }
 
+/** The feature level from which paused VMs migrate. */
+const PAUSED_MIGRATION_LEVEL = 5;
+
+/** True if the VM's state allows a live migration. A QEMU that a disk error or a signal has stopped cannot send its memory. */
+export function isLiveMigratable(view: Pick<View, "cluster">, vm: Vm): boolean {
+  if (vm.state !== "paused") return vm.state === "running";
+  return (view.cluster?.level ?? 1) >= PAUSED_MIGRATION_LEVEL && vm.diskTrouble === undefined && !isStoppedBySignal(vm);
+}
+
 /** Why the VM cannot leave its node while it runs, whatever the target is; null if it can. */
 export function emigrationBlocker(view: View, vm: Vm): Blocker | null {
   const { name } = vm.definition;
@@ -22,7 +32,7 @@ export function emigrationBlocker(view: View, vm: Vm): Blocker | null {
     const detail = vm.migration.phase === "incoming" ? `migrates to ${to} already` : `what had arrived on ${to} is not gone yet`;
     return { code: "under-way", detail: `vm ${name} ${detail}` };
   }
-  if (vm.claim === null || vm.state !== "running" || vm.desired.power !== "on" || vm.desired.deleted)
+  if (vm.claim === null || !isLiveMigratable(view, vm) || vm.desired.power !== "on" || vm.desired.deleted)
     return { code: "not-running", detail: `vm ${name} is ${vm.state}: only a running VM migrates live` };
   if (vm.detachedDevices !== undefined) {
     const detail = `the guest of vm ${name} released ${vm.detachedDevices.join(", ")}: wait for its reconfigure task, or restart the VM`;

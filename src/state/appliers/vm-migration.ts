@@ -14,6 +14,7 @@ import { checkPlaced } from "../../model/placement/placement.ts";
 import type { Proof } from "../../model/proof.ts";
 import type { Claim, Migration, Vm } from "../../model/vm.ts";
 import type { VmObservation } from "../commands/vm.ts";
+import { HARDENED_LEVEL } from "../levels.ts";
 import type { CommandResult } from "../outcome.ts";
 import { movedBy } from "./vm-decisions.ts";
 import { JOBS } from "../../model/task/task-definitions.ts";
@@ -41,7 +42,11 @@ export function migrate(tx: Transaction, command: Command<"vm.migrate">): Comman
   if (blocker !== null || vm.claim === null) throw new RoostError({ kind: "precondition", reason: blocker?.detail ?? "" });
   if (vm.claim.generation !== command.generation)
     throw new RoostError({ kind: "conflict", reason: `vm ${vm.definition.name} was placed anew since this was decided` });
+  // The state in which the migration begins decides whether the guest runs afterwards.
+  if (vm.state === "paused" && tx.tasksOf(vm.id).some(({ action }) => action === "pause" || action === "unpause"))
+    throw new RoostError({ kind: "precondition", reason: `vm ${vm.definition.name} is being paused or unpaused` }, "try again in a moment");
   const { cpus } = command;
+  const force = command.force === true && tx.hasLevel(HARDENED_LEVEL) ? { force: true as const } : {};
   const free: Vm = { ...vm, desired: { ...vm.desired, nodeId: null } };
   const refusal = checkPlaced(tx.state, free, target, { cpus }, { usage: tx.state.usage }) ?? guestBlocker(tx.state, vm, target);
   if (refusal !== null) throw new RoostError({ kind: "precondition", reason: refusal.detail });
@@ -65,7 +70,11 @@ export function migrate(tx: Transaction, command: Command<"vm.migrate">): Comman
   );
   tx.putVm(
     tx.moved(
-      { ...vm, generation, migration: { phase: "incoming", claim, why: null, decided: { index: tx.index, atMs: tx.atMs, for: why } } },
+      {
+        ...vm,
+        generation,
+        migration: { phase: "incoming", claim, why: null, ...force, decided: { index: tx.index, atMs: tx.atMs, for: why } },
+      },
       "migrating",
       `live to ${target.name}, ${why}`,
     ),

@@ -2,6 +2,7 @@
 import { formatDuration } from "../../base/units.ts";
 import { releaseOf } from "../../model/claim.ts";
 import { needsDeadline } from "../../model/claims.ts";
+import { staysPaused, STOPPED_BY_SIGNAL } from "../../model/paused.ts";
 import { isSent } from "../../model/task/task.ts";
 import { type Claim, type Vm, VM_LIMITS } from "../../model/vm.ts";
 import type { VmObservation } from "../commands/vm.ts";
@@ -32,6 +33,8 @@ export function observe(tx: Transaction, vm: Vm, claim: Claim, observed: Exclude
       return wasFrozen(tx, seenRunning(tx, vm), claim, observed);
     case "paused":
       migrationArrived(tx, vm);
+      if (vm.state === "migrating" && vm.migration?.phase !== "incoming" && staysPaused(vm) && tx.hasLevel(HARDENED_LEVEL))
+        return tx.moved(vm, "paused", vm.reason ?? "still paused after its migration", vm.reason);
       if (vm.state !== "running" && vm.state !== "unknown") return vm;
       if (observed.signal === true && tx.hasLevel(FREEZE_LEVEL)) return tx.moved(vm, "paused", STOPPED_BY_SIGNAL, STOPPED_BY_SIGNAL);
       return stoppedByDisk(tx, vm, claim, observed.trouble) ?? tx.moved(vm, "paused", "its CPUs are stopped");
@@ -47,8 +50,6 @@ export function observe(tx: Transaction, vm: Vm, claim: Claim, observed: Exclude
       return giveUpMigration(tx, vm, observed.detail);
   }
 }
-
-const STOPPED_BY_SIGNAL = "its process was stopped by a signal (SIGSTOP); on its node, kill -CONT PID lets it continue";
 
 /** The guest stood still, and its clock did, too. */
 function wasFrozen(tx: Transaction, vm: Vm, { nodeId, generation }: Claim, { pause }: VmObservation & { kind: "running" }): Vm {

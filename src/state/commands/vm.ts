@@ -99,6 +99,8 @@ export const VM_COMMANDS = {
       cpus: optional(list(whole)),
       /** For people: `drain of n1`; empty if a user asked for it. */
       why: text,
+      /** As in `Migration`. Since level 5. */
+      force: optional(oneOf(true)),
     },
     { level: 2 },
   ),

@@ -51,7 +51,11 @@ export function moveVm(vm: Vm): Form {
     verb: `Move ${vm.name}`,
     fields: {
       node: { label: "To", options, ...(isOff ? {} : { value: "" }), isWide: true },
-      wish: { label: "If a policy prefers other nodes", options: { keep: "it does not move", force: "it moves anyway" }, isWide: true },
+      wish: {
+        label: "If a policy prefers other nodes",
+        options: { keep: "it does not move", force: "it moves anyway, even if a deleted disk file is then lost" },
+        isWide: true,
+      },
     },
     call: ({ node, wish }) => post(vm, "migrate", { node, force: wish === "force" }),
     command: ({ node, wish }) => roost(["vm", "migrate", vm.name], { node: node || false, force: wish === "force" }),

@@ -119,7 +119,7 @@ function Head({ vm }: { vm: Vm }): JSX.Element {
           {vm.state === "migrating" ? (
             <Ask form={(forms) => forms.abortMove(vm)}>Give up the move</Ask>
           ) : (
-            <Ask blocked={vm.state === "running" || vm.state === "stopped" ? null : `it ${word}`} form={(forms) => forms.moveVm(vm)}>
+            <Ask blocked={["running", "paused", "stopped"].includes(vm.state) ? null : `it ${word}`} form={(forms) => forms.moveVm(vm)}>
               Move
             </Ask>
           )}

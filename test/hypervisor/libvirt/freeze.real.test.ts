@@ -88,8 +88,7 @@ t.test("a guest that is frozen and thawed", { timeout: 120_000 }, async (t) => {
 
   await session.pause(spec);
   for (const time of ["once", "twice"]) {
-    // QEMU before 10.0 could not take its disks back without running the guest, so it keeps them.
-    t.match(await freeze(recipe, LIMITS), { outcome: /^(frozen|halted)$/, ran: false });
+    t.strictSame(await freeze(recipe, LIMITS), { outcome: "frozen", ran: false });
     await thaw(recipe, false, LIMITS);
     t.match(await session.state(spec), { state: "paused" }, `what somebody had paused stays paused, ${time}`);
     t.ok(isLocked(), "and has its disk");

@@ -503,8 +503,21 @@ export interface StopAgentResponse__Output {
 }
 export type StopAgentResponse = Sent<StopAgentResponse__Output>;
 
-export type InspectNodeRequest__Output = Record<never, never>;
+export interface InspectNodeRequest__Output {
+  /** Check only this VM's disk files, and list no volumes. */
+  onlyVmId: string;
+}
 export type InspectNodeRequest = Sent<InspectNodeRequest__Output>;
+
+/** A disk whose file was deleted, renamed or replaced while QEMU has it open. */
+export interface DetachedDisk__Output {
+  vmId: string;
+  target: string;
+  path: string;
+  /** Where the open file can be read on the node. */
+  openAs: string;
+}
+export type DetachedDisk = Sent<DetachedDisk__Output>;
 
 export interface InspectNodeResponse__Output {
   nodeId: string;
@@ -522,6 +535,7 @@ export interface InspectNodeResponse__Output {
   missingPools: PoolStatus__Output[];
   /** Open with the hypervisor, that of this look not counted. */
   sessions: number;
+  detachedDisks: DetachedDisk__Output[];
 }
 export type InspectNodeResponse = Sent<InspectNodeResponse__Output>;
 

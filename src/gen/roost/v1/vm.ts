@@ -318,6 +318,8 @@ export interface ChangeVmRequest__Output {
   /** Change nothing: answer how the VM would be. */
   plan: boolean;
   requestId: string;
+  /** Proceed even if QEMU holds the only current copy of a disk. */
+  force: boolean;
 }
 export type ChangeVmRequest = Sent<ChangeVmRequest__Output>;
 
@@ -439,7 +441,7 @@ export interface MigrateVmRequest__Output {
   vm: string;
   /** Empty: where the scheduler says; live only. */
   node: string;
-  /** Take the node although a preference of a policy, or of zones, is for others. */
+  /** Take the node although a preference of a policy, or of zones, is for others. Also migrate if QEMU holds the only current copy of a disk. */
   force: boolean;
   requestId: string;
   /** live, cold; empty: live if it runs, cold if it is stopped. */
@@ -487,6 +489,8 @@ export interface DeleteVmRequest__Output {
   revision: number;
   /** Its disks are deleted at once; else they are kept in the trash for a while. */
   now: boolean;
+  /** Proceed even if QEMU holds the only current copy of a disk. */
+  force: boolean;
 }
 export type DeleteVmRequest = Sent<DeleteVmRequest__Output>;
 
