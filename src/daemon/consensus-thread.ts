@@ -20,6 +20,7 @@ import { mainPort } from "../cluster/consensus/port.ts";
 import type { ConsensusConfig, FromConsensus } from "../cluster/consensus/protocol.ts";
 import { LevelLog } from "../raft/storage/level.ts";
 import { checkpointInbox } from "../raft/transport/checkpoint-file.ts";
+import { isSignedByCa } from "../raft/transport/generation.ts";
 import { openGrpcLinks } from "../raft/transport/grpc.ts";
 
 /**
@@ -60,6 +61,7 @@ async function run(config: ConsensusConfig, port: MessagePort): Promise<void> {
     openLinks: (events) => openGrpcLinks({ ...config, log, events }),
     inbox: checkpointInbox(config.inboxPath),
     keeper: config.keeperDataDir === null ? null : keeperLink(config.keeperDataDir),
+    isSignedByCa,
     random: (limit) => random.below(limit),
     post: (message) => main.post(message),
     // HTTP/2 first sends what it was given in this turn of the event loop.

@@ -4,8 +4,10 @@
  * `scripts/sim.ts --mutation NAME` found it; any change of the product may move it.
  */
 import { Follower } from "../../src/cluster/consensus/follower.ts";
+import { LeaderDiscovery } from "../../src/cluster/consensus/leader-discovery.ts";
 import { Rounds } from "../../src/cluster/consensus/rounds.ts";
 import type { FromConsensus, ToConsensus } from "../../src/cluster/consensus/protocol.ts";
+import { VoterTrust } from "../../src/cluster/consensus/voter-trust.ts";
 import { decodeConfChange } from "../../src/raft/core/confdata.ts";
 import { TRANSFER_CONTEXT } from "../../src/raft/core/election.ts";
 import { RaftLog } from "../../src/raft/core/log.ts";
@@ -18,7 +20,8 @@ import { Unstable } from "../../src/raft/core/unstable.ts";
 import { LevelLog } from "../../src/raft/storage/level.ts";
 import { firstMembership } from "../../src/model/membership.ts";
 import { State } from "../../src/state/state.ts";
-import { type SimFaults, simulateRaft } from "./raft.ts";
+import type { SimFaults } from "./raft-options.ts";
+import { simulateRaft } from "./raft.ts";
 import { type Mutation, replace } from "./replace.ts";
 
 export const MUTATIONS: readonly Mutation<SimFaults>[] = [
@@ -70,6 +73,15 @@ export const MUTATIONS: readonly Mutation<SimFaults>[] = [
     break: replace(RaftNode.prototype, "step", (original) => hearEverybody(original)),
   },
   { name: "never campaign", seed: 1, break: replace(Raft.prototype, "promotable", () => () => false) },
+
+  // ---- Trust ----
+  { name: "accept any node after ten election timeouts without a leader", seed: 1, faults: { hostile: true }, break: trustAfterSilence },
+  {
+    name: "accept a voter proof without checking it",
+    seed: 1,
+    faults: { hostile: true },
+    break: replace(VoterTrust.prototype, "onHint", () => trustAnyProof),
+  },
 
   // ---- Reads ----
   { name: "answer reads without a quorum", seed: 520, break: replace(Tracker.prototype, "isSingleton", () => () => true) },
@@ -228,6 +240,35 @@ function joinLate(original: Rounds["join"]): Rounds["join"] {
       end(index);
     });
   };
+}
+
+function trustAfterSilence(): () => void {
+  const leaderlessTicks = new WeakMap<LeaderDiscovery, number>();
+  const repairs = [
+    replace(
+      LeaderDiscovery.prototype,
+      "look",
+      (original) =>
+        function (this: LeaderDiscovery, lead, heardMs) {
+          leaderlessTicks.set(this, lead === 0 ? (leaderlessTicks.get(this) ?? 0) + 1 : 0);
+          original.call(this, lead, heardMs);
+        },
+    )(),
+    replace(
+      LeaderDiscovery.prototype,
+      "accepts",
+      (original) =>
+        function (this: LeaderDiscovery, from, message) {
+          // An election timeout is ten ticks.
+          return (leaderlessTicks.get(this) ?? 0) > 100 || original.call(this, from, message);
+        },
+    )(),
+  ];
+  return () => repairs.forEach((repair) => repair());
+}
+
+function trustAnyProof(this: VoterTrust, ...[, { proof }]: Parameters<VoterTrust["onHint"]>): void {
+  if (proof !== undefined) this.addProof(proof);
 }
 
 function readsAtOnce(message: FromConsensus): FromConsensus {

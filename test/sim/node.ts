@@ -13,6 +13,7 @@ import { joiningService } from "../../src/cluster/joining/service.ts";
 import { runWhileLeading } from "../../src/cluster/leadership.ts";
 import { Replica } from "../../src/cluster/replica.ts";
 import { StateDb } from "../../src/cluster/persistence/state-db.ts";
+import { publishVoterProofs } from "../../src/cluster/secrets/voter-proof.ts";
 import { Supervisor } from "../../src/ha/supervisor.ts";
 import type { Raft } from "../../src/raft/core/raft.ts";
 import { LevelLog } from "../../src/raft/storage/level.ts";
@@ -31,6 +32,8 @@ const ELECTION_TICKS = 10;
 export interface NodeWorld {
   readonly queue: EventQueue;
   readonly network: SimNetwork;
+  /** Whether voters sign proofs. Without them the cluster behaves like one whose voters run an older version. */
+  readonly signsProofs: boolean;
   /** Whose code runs now. */
   enter(node: SimNode): void;
   /** On its way from the consensus thread to the main thread; what is returned arrives. */
@@ -208,6 +211,12 @@ export class SimNode {
     });
     await replica.start();
     this.serving = true;
+    if (world.signsProofs)
+      publishVoterProofs(
+        replica,
+        (view, text) => (view.nodes.get(nodeId)?.role === "voter" ? `signed ${text}` : undefined),
+        (proof) => toConsensus({ kind: "voter-proof", proof }),
+      );
     const supervisor = new Supervisor({ store: replica, source: replica, clock, log: silentLogger });
     supervisor.start();
     runWhileLeading(replica, [joiningService(replica, clock)], { clock, log: silentLogger });
@@ -238,6 +247,7 @@ export class SimNode {
           return Promise.resolve();
         },
       },
+      isSignedByCa: (text, signature) => signature === `signed ${text}`,
       random: (limit) => this.#random.below(limit),
       post,
       // The network takes what it is given at once.

@@ -1,6 +1,7 @@
 /** What operators do to the cluster meanwhile: nodes join, are removed for good, and who shall vote is set. */
 import { mayElsewhere } from "../../src/base/errors.ts";
 import type { Random } from "../../src/base/random.ts";
+import type { Peer } from "../../src/raft/transport/links.ts";
 import type { Command } from "../../src/state/commands.ts";
 import type { State } from "../../src/state/state.ts";
 import { Violation } from "./checks.ts";
@@ -9,6 +10,8 @@ import { helloOf, joiningNode, peerOf, TOKEN } from "./founding.ts";
 import type { SimNode } from "./node.ts";
 import type { EventQueue } from "./queue.ts";
 import type { Trace } from "./trace.ts";
+
+const HOSTILE = peerOf(99);
 
 export interface OperatorWorld {
   readonly queue: EventQueue;
@@ -77,6 +80,15 @@ export class Operator {
     await this.#command(`set ${key}`, { type: "setting.update", key, value: `${value}` });
   }
 
+  /** Admits a node that runs no agent. It sends no heartbeats, so it is never made a voter. */
+  async admitHostile(): Promise<Peer> {
+    const node = joiningNode(HOSTILE);
+    const view = await this.#command("join hostile", { type: "node.join", tokenId: TOKEN.id, secretHash: TOKEN.secretHash, node });
+    const { peerId } = view.nodes.get(node.id)!;
+    await this.#command("confirm hostile", { type: "node.join-confirm", nodeId: node.id });
+    return { ...HOSTILE, peerId };
+  }
+
   /** A new node comes as `roost join` does it, each step until it is done. */
   async #join(number: number): Promise<void> {
     const { trace } = this.#world;
@@ -91,7 +103,9 @@ export class Operator {
     const node = this.#world.add(minted);
     node.peer.nodeId = peer.nodeId;
     node.peer.address = peer.address;
-    node.peers = [...view.nodes.values()].map((one) => ({ peerId: one.peerId, nodeId: one.id, address: one.peerAddress }));
+    // A real join names only voters, so a node without a state never hears the hostile follower.
+    const named = [...view.nodes.values()].filter(({ id }) => id !== HOSTILE.nodeId);
+    node.peers = named.map((one) => ({ peerId: one.peerId, nodeId: one.id, address: one.peerAddress }));
     trace.add(`${minted} joins`);
     node.start();
     await this.#command(`confirm ${number}`, { type: "node.join-confirm", nodeId: peer.nodeId });

@@ -1,6 +1,7 @@
 /** Short runs of the whole replica under faults, with every check: none may fail, and each must be repeatable from its seed. */
 import t from "tap";
-import { type RaftResult, simulateRaft } from "./raft.ts";
+import type { RaftResult } from "./raft-options.ts";
+import { simulateRaft } from "./raft.ts";
 
 const first = Number(process.env["ROOST_SEED"] ?? 1);
 const seeds = Number(process.env["ROOST_SEEDS"] ?? 500);

@@ -13,14 +13,16 @@ import type { Raft } from "../../src/raft/core/raft.ts";
 import type { State } from "../../src/state/state.ts";
 import { checkLinearizable, REGISTER } from "../support/linearizable.ts";
 import { Violation } from "./checks.ts";
-import { type ClientWorld, Clients, type Reader } from "./clients.ts";
-import { type DiskFaults, SimDisk } from "./disk.ts";
+import { type ClientWorld, Clients } from "./clients.ts";
+import { SimDisk } from "./disk.ts";
 import { founded, peerOf } from "./founding.ts";
+import { FORGED_TERM, HostileFollower } from "./hostile.ts";
 import { Invariants } from "./invariants.ts";
 import { PERFECT, SimNetwork } from "./network.ts";
 import { type NodeWorld, SimNode } from "./node.ts";
 import { Operator, type OperatorWorld } from "./operator.ts";
 import { EventQueue } from "./queue.ts";
+import type { RaftResult, SimFaults, SimOptions } from "./raft-options.ts";
 import { replace } from "./replace.ts";
 import { Trace } from "./trace.ts";
 
@@ -29,48 +31,11 @@ const FAULTY_MS = 16_000;
 const LONG_FAULTY_MS = 60_000;
 /** Within this after the faults each node must serve: a few elections, and the 3 s that a lost checkpoint waits. */
 const RECOVER_MS = 30_000;
+/** Fifteen election timeouts. */
+const OUTAGE_MS = 15_000;
 
 /** No vote is longer, and looking at all frames would take long. */
 const VOTE_MAX_BYTES = 32;
-
-/** Rules that mutations break; see mutations.ts. */
-export interface SimFaults extends DiskFaults {
-  hears?(node: SimNode, message: FromConsensus): FromConsensus[];
-  says?(node: SimNode, message: ToConsensus): ToConsensus[];
-  read?: Reader;
-  /** Once a life, when its core is there. */
-  core?(raft: Raft, node: SimNode): void;
-  /** The fastest clock runs this many times as fast as the slowest. */
-  clockSpread?: number;
-}
-
-export interface SimOptions {
-  long?: boolean;
-  faults?: SimFaults;
-  /** Without: nobody is removed, and the settings stay (operator.ts). */
-  quiet?: boolean;
-  /** Sees every line of the trace. */
-  print?: (line: string) => void;
-}
-
-export interface RaftResult {
-  /** What was done, to see that a run was not empty. */
-  readonly terms: number;
-  readonly applied: number;
-  readonly operations: number;
-  readonly unknown: number;
-  readonly crashes: number;
-  readonly checkpoints: number;
-  readonly refusals: number;
-  readonly joined: number;
-  readonly removed: number;
-  /** Nodes that were no Raft peers in the end. */
-  readonly followers: number;
-  readonly virtualMs: number;
-  readonly traceLines: number;
-  /** Of everything that happened, in order: equal for equal seeds. */
-  readonly traceHash: number;
-}
 
 /** @throws SimFailure with the end of the trace. */
 export async function simulateRaft(seed: number, options: SimOptions = {}): Promise<RaftResult> {
@@ -92,6 +57,8 @@ class RaftSimulation implements NodeWorld, ClientWorld, OperatorWorld {
   readonly trace: Trace;
   readonly invariants = new Invariants();
   readonly network: SimNetwork;
+  readonly signsProofs: boolean;
+  readonly #hostile: boolean;
   readonly #seed: number;
   readonly #faults: SimFaults;
   readonly #faultyMs: number;
@@ -121,6 +88,8 @@ class RaftSimulation implements NodeWorld, ClientWorld, OperatorWorld {
       this.trace.detail(from * 1_000_003 + to * 101 + payload.length, () => `${from} → ${to} ${what} ${frameText(payload)}`);
       if (payload.length <= VOTE_MAX_BYTES) this.#lookForVote(from, to, payload);
     });
+    this.signsProofs = options.quiet !== true && seed % 5 !== 0;
+    this.#hostile = this.#faults.hostile ?? (options.quiet !== true && seed % 8 === 0);
     this.#churn = random.below(4) === 0;
     this.#moments = seededRandom(seed * 43);
     this.#slowMs = [0.2, 2, 30][random.below(3)]!;
@@ -150,7 +119,7 @@ class RaftSimulation implements NodeWorld, ClientWorld, OperatorWorld {
       this.#every(this.#churn ? 500 : 1_500, () => this.#fault());
       this.#every(500, () => this.invariants.compare(this.nodes));
       this.#operator.start(voters, this.#faultyMs);
-      await this.#until(this.#faultyMs);
+      await (this.#hostile ? this.#runAttack() : this.#until(this.#faultyMs));
       await this.#recover();
       this.#check();
       return {
@@ -177,6 +146,17 @@ class RaftSimulation implements NodeWorld, ClientWorld, OperatorWorld {
     this.#failure ??= violation;
   }
 
+  /** Follows a shorter period of faults with an outage in which only the hostile follower is heard, as after a power cut. */
+  async #runAttack(): Promise<void> {
+    const attack = this.#operator.admitHostile().then((peer) => new HostileFollower(peer, this, seededRandom(this.#seed * 47)).start());
+    attack.catch((thrown: unknown) => this.fail(thrown));
+    await this.#until(this.#faultyMs / 2);
+    this.#calm = true;
+    this.#clients.stop();
+    for (const a of this.nodes) for (const b of this.nodes) this.network.cut(a.peer.peerId, b.peer.peerId);
+    await this.#until(this.queue.now + OUTAGE_MS);
+  }
+
   async #until(end: number, done: () => boolean = () => false): Promise<void> {
     await this.queue.drainUntil(end, () => this.#failure !== null || done());
     if (this.#failure !== null) throw this.#failure;
@@ -201,6 +181,7 @@ class RaftSimulation implements NodeWorld, ClientWorld, OperatorWorld {
         break;
       case "status": {
         const { term, leading, leaderPeerId, membership } = message.status;
+        if (term >= FORGED_TERM) this.fail(new Violation(`node ${who} accepted a message of the hostile follower`));
         const key = JSON.stringify(membership);
         if ((this.#members.get(node) ?? key) !== key) this.#cutSoon(node);
         this.#members.set(node, key);

@@ -23,6 +23,7 @@ import { alignLog, beginAnew } from "./open-log.ts";
 import { RaftPeer } from "./peer.ts";
 import type { ConsensusConfig, ToConsensus } from "./protocol.ts";
 import { Status } from "./status.ts";
+import { VoterTrust } from "./voter-trust.ts";
 
 /** While this node leads, it reports the nodes' heartbeats to the main thread this often. */
 const BEATS_EVERY_MS = 100;
@@ -37,6 +38,10 @@ export class ConsensusDriver {
   readonly #lifetime: Lifetime;
   readonly #applying: Applying;
   readonly #status: Status;
+  readonly #trust: VoterTrust;
+  /** The CAs that this node trusts, as PEM. */
+  #cas: string;
+  #proofRequestedMs = -Infinity;
   readonly #heartbeats: Heartbeats;
   readonly #acks: Acks;
   readonly #source: CheckpointSource;
@@ -74,6 +79,15 @@ export class ConsensusDriver {
     this.#lifetime = new Lifetime(clock);
     this.#applying = new Applying(config.position, post);
     this.#status = new Status({ clock, post, leadsAloneMs: 2 * this.#electionMs });
+    this.#cas = config.identity.ca;
+    this.#trust = new VoterTrust({
+      log,
+      clock,
+      generation: config.generation,
+      applying: this.#applying,
+      isSignedByCa: (text, signature) => effects.isSignedByCa(text, signature, this.#cas),
+      meet: (peers) => this.#meet(peers),
+    });
     this.#heartbeats = new Heartbeats(keeper, { log, lifetime: this.#lifetime, toLeader: (beat) => this.#toLeader(beat) });
     this.#source = new CheckpointSource({ clock, lifetime: this.#lifetime, post });
     this.#checkpointReceiver = new CheckpointReceiver({
@@ -159,7 +173,7 @@ export class ConsensusDriver {
       send: (to, lane, frame) => this.#send(to, lane, frame),
       leaderIs: (lead) => this.#heartbeats.leaderIs(lead),
       peers: () => this.#known(),
-      meet: (peers) => this.#meet(peers),
+      trust: this.#trust,
       news: () => this.#news(),
       out: (index) => void this.#leaveSeat(index),
       fatal: (error) => this.#effects.fatal(error),
@@ -178,6 +192,7 @@ export class ConsensusDriver {
       random: (limit) => this.#effects.random(limit),
       send: (to, lane, frame) => this.#send(to, lane, frame),
       peers: () => this.#known(),
+      trust: this.#trust,
       zone: () => this.#zone,
       meet: (peers) => this.#meet(peers),
       leaderIs: (lead) => this.#heartbeats.leaderIs(lead),
@@ -249,10 +264,16 @@ export class ConsensusDriver {
         void this.#move(message.id, message.place);
         return;
       case "identity":
+        this.#cas = message.identity.ca;
         this.#linked().updateIdentity(message.identity);
         return;
       case "generation-proof":
         this.#linked().prove(message.proof);
+        return;
+      case "voter-proof":
+        this.#trust.addProof(message.proof);
+        // A new voter cannot sign until it has received the cluster's secrets, and the old voters may fail before that.
+        for (const { peerId } of message.proof.voters) this.#send(peerId, "beat", { kind: "hint", hint: this.#hint(null) });
         return;
       case "transfer-leadership":
         this.#peer?.transferLeadership(message.among);
@@ -362,20 +383,21 @@ export class ConsensusDriver {
           this.#acks.beat(from.nodeId, frame.beat);
           break;
         case "ack":
-          void this.#heartbeats.acknowledged(frame.ack);
+          if (from.peerId === this.#seat.lead || this.#trust.isVoter(from.peerId)) void this.#heartbeats.acknowledged(frame.ack);
           break;
         case "follow": {
           const refusal = this.#peer === null ? "not-a-voter" : this.#peer.follow(from, frame.follow);
-          if (refusal !== null) this.#send(from.peerId, "beat", { kind: "hint", hint: this.#hint(refusal) });
+          if (refusal !== null) this.#sendHint(from, refusal);
           break;
         }
         case "feed":
           if (this.#seat instanceof Follower) this.#seat.onFeed(from, frame.feed);
           break;
         case "ask":
-          this.#send(from.peerId, "beat", { kind: "hint", hint: this.#hint(null) });
+          this.#sendHint(from, null);
           break;
         case "hint":
+          this.#trust.onHint(from, frame.hint);
           this.#seat.onHint(from, frame.hint);
           break;
       }
@@ -424,8 +446,7 @@ export class ConsensusDriver {
    * (SEC-3). A node without a state knows no voters yet, and has nothing to lose.
    */
   #onRemoved({ nodeId, peerId }: Peer): void {
-    const { voters } = this.#applying.membership;
-    if (voters.length === 0 || voters.includes(peerId)) return this.#effects.post({ kind: "removed", by: nodeId });
+    if (this.#trust.isVoter(peerId)) return this.#effects.post({ kind: "removed", by: nodeId });
     this.#effects.log.warn("a node that does not vote says that this node was removed: not believed", { node: nodeId });
   }
 
@@ -448,10 +469,21 @@ export class ConsensusDriver {
     return { leader, term, heardAgoMs: heardMs === null ? null : this.#effects.clock.monotonicMs() - heardMs };
   }
 
+  #sendHint(to: Peer, refusal: Hint["refusal"]): void {
+    this.#send(to.peerId, "beat", { kind: "hint", hint: this.#hint(refusal) });
+    // The asking node may know none of the current voters. Followers cannot sign, so fetch a proof to relay when it asks again.
+    const { lead } = this.#seat;
+    const nowMs = this.#effects.clock.monotonicMs();
+    if (this.#peer !== null || lead === NONE || this.#trust.hasCurrentProof || nowMs - this.#proofRequestedMs < this.#electionMs) return;
+    this.#proofRequestedMs = nowMs;
+    this.#send(lead, "beat", { kind: "ask" });
+  }
+
   #hint(refusal: Hint["refusal"]): Hint {
     const { handed, changedAt, membership } = this.#applying;
     const voters = this.#known().filter((peer) => membership.voters.includes(peer.peerId));
-    return { ...this.#news(), refusal, committed: handed, changedAt, membership, voters };
+    const { proof } = this.#trust;
+    return { ...this.#news(), refusal, committed: handed, changedAt, membership, voters, ...(proof === undefined ? {} : { proof }) };
   }
 
   #known(): Peer[] {

@@ -37,6 +37,7 @@ export interface DriverEffects {
   openLinks(events: LinkEvents): Promise<PeerLinks>;
   inbox: CheckpointInbox;
   keeper: KeeperLink | null;
+  isSignedByCa(text: string, signature: string, casPem: string): boolean;
   /** Uniform integer in [0, limit). */
   random(limit: number): number;
   post(message: FromConsensus): void;

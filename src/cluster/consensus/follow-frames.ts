@@ -38,6 +38,16 @@ export interface Hint extends LeaderNews {
   changedAt: EntryId | null;
   membership: Membership;
   voters: Peer[];
+  /** Absent if the sender has none, or runs an older version. */
+  proof?: VoterProof;
+}
+
+/** The voters as of a log index, signed with the key of the cluster's CA. */
+export interface VoterProof {
+  index: number;
+  voters: Peer[];
+  /** Of `voterStatement`, in base64. */
+  signature: string;
 }
 
 /** Limit for a list of voters. A cluster has 7 at most, so a longer list is damaged. */
@@ -86,6 +96,7 @@ export function decodeHint(bytes: Uint8Array): Hint {
     (changedAt === null || isEntryId(changedAt)) &&
     isMembership(membership) &&
     areVoters(voters) &&
+    (value.proof === undefined || isVoterProof(value.proof)) &&
     areLeaderNews(value);
   if (!isHint) throw new RoostError({ kind: "damaged", what: "a hint's frame" });
   return value as Hint;
@@ -97,6 +108,11 @@ function areLeaderNews({ leader, term, heardAgoMs }: Partial<LeaderNews>): boole
 
 function areVoters(value: unknown): boolean {
   return Array.isArray(value) && value.length <= VOTERS_MAX && value.every(isNode);
+}
+
+function isVoterProof(value: unknown): boolean {
+  const { index, voters, signature } = (value ?? {}) as Partial<VoterProof>;
+  return Number.isSafeInteger(index) && areVoters(voters) && typeof signature === "string";
 }
 
 function isMembership(value: unknown): boolean {

@@ -11,7 +11,6 @@ import { message } from "../../raft/core/message.ts";
 import { type Checkpoint, type Entry, type EntryId, type Message, NONE } from "../../raft/core/types.ts";
 import type { Lane, Peer } from "../../raft/transport/links.ts";
 import type { Applying } from "./applying.ts";
-import { BELIEVES_ALL_AFTER } from "./leader-discovery.ts";
 import { Lifetime } from "./effects.ts";
 import type { CheckpointReceiver } from "./checkpoint-receiver.ts";
 import type { Feed, Hint } from "./follow-frames.ts";
@@ -20,6 +19,7 @@ import type { CommittedEntry, ConsensusConfig } from "./protocol.ts";
 import { type RoundEnd, Rounds } from "./rounds.ts";
 import { refusalOf } from "./sender-check.ts";
 import type { Status } from "./status.ts";
+import type { VoterTrust } from "./voter-trust.ts";
 
 /** If fetching a checkpoint takes longer than this, the fetch is no reason any more to stay with its voter. */
 const FETCH_LIMIT_MS = 60_000;
@@ -33,6 +33,7 @@ export interface FollowerEffects {
   applying: Applying;
   checkpointReceiver: CheckpointReceiver;
   status: Status;
+  trust: VoterTrust;
   /** The thread's common rhythm, see `Lifetime.rhythmMs`. */
   rhythmMs: number;
   random: (limit: number) => number;
@@ -59,10 +60,6 @@ export class Follower {
   readonly #outAt: number;
   /** Voters that did not serve this node, and until when others are preferred to them, monotonic ms. */
   readonly #avoided = new Map<number, number>();
-  /** Voters of a later membership, as named by nodes whose word counts (`#counts`). */
-  readonly #named = new Set<number>();
-  /** When a feed last came from a node whose word counts, monotonic ms. */
-  #toldMs: number;
   #source: Peer | null = null;
   #session: number;
   #sourceHeardMs = 0;
@@ -85,7 +82,6 @@ export class Follower {
     this.#effects = effects;
     this.#lifetime = new Lifetime(effects.clock, effects.rhythmMs);
     this.#electionMs = config.electionTicks * config.tickMs;
-    this.#toldMs = effects.clock.monotonicMs();
     this.#session = effects.random(2 ** 20) * 2 ** 20;
     this.#rounds = new Rounds((context) => this.#askLeader(context), effects.random(2 ** 20));
   }
@@ -134,7 +130,7 @@ export class Follower {
     if (m.type === "read-index-reply" && request !== undefined && this.#mayServe(from)) {
       this.#confirmedIndex = Math.max(this.#confirmedIndex, m.index);
       this.#rounds.confirmed(clock.monotonicMs(), request.data, m.index);
-    } else if (m.type === "checkpoint" && m.checkpoint !== null && from.peerId === this.#source?.peerId && this.#counts(from)) {
+    } else if (m.type === "checkpoint" && m.checkpoint !== null && from.peerId === this.#source?.peerId && this.#mayServe(from)) {
       this.#sourceHeardMs = clock.monotonicMs();
       if (m.checkpoint.index <= applying.handed.index || this.#installing) return;
       // Take no checkpoint from the leader if another voter can give one: the leader has the most work. A new node may learn only now that
@@ -154,8 +150,13 @@ export class Follower {
     if (this.#over || from.peerId !== this.#source?.peerId || feed.session !== this.#session) return;
     // Accept news about the leader from trusted nodes only. The leader gets this node's heartbeats, and a false one could keep VMs alive
     // here that were started elsewhere long ago.
-    if (!this.#counts(from)) return this.#leave("it does not vote, as far as is known");
-    this.#sourceHeardMs = this.#toldMs = clock.monotonicMs();
+    if (!this.#mayServe(from)) {
+      // It may have become a voter while this node was away. Its answer then has the proof.
+      this.#effects.send(from.peerId, "beat", { kind: "ask" });
+      this.#effects.trust.warnUnproven(from);
+      return this.#leave("it does not vote, as far as is known");
+    }
+    this.#sourceHeardMs = clock.monotonicMs();
     this.#hear(feed);
     const { index, logTerm, entries } = feed.append;
     const { handed } = applying;
@@ -170,14 +171,11 @@ export class Follower {
   }
 
   onHint(from: Peer, hint: Hint): void {
-    if (this.#over) return;
-    this.#effects.meet(hint.voters);
-    if (this.#counts(from)) for (const { peerId } of hint.voters) this.#named.add(peerId);
-    if (from.peerId !== this.#source?.peerId || hint.refusal === null) return;
+    if (this.#over || from.peerId !== this.#source?.peerId || hint.refusal === null) return;
     if (hint.refusal === "other-history" && this.#mayServe(from))
       return this.#effects.fatal(otherHistory(this.#effects.applying.handed, from));
     if (hint.refusal === "not-a-voter") this.#avoided.set(from.peerId, this.#effects.clock.monotonicMs() + 10 * this.#electionMs);
-    this.#leave(hint.refusal, hint.voters);
+    this.#leave(hint.refusal, this.#mayServe(from) ? hint.voters : []);
   }
 
   // ---- What this follower knows -----------------------------------------------------------------------------------
@@ -225,15 +223,14 @@ export class Follower {
    * @param preferred voters that the last source named.
    */
   #choose(orAvoided: boolean, preferred: readonly Peer[] = []): void {
-    const { applying, clock, peers, zone, log } = this.#effects;
+    const { clock, peers, trust, zone, log } = this.#effects;
     const nowMs = clock.monotonicMs();
-    const { voters } = applying.membership;
     const told = new Set(preferred.map((peer) => peer.peerId));
     // Sorted by these in turn, 0 first: did not fail lately, is a voter, does not lead, is in the same zone. The last number gives each
     // follower its own order, which spreads them over the voters.
     const cost = (peer: Peer): number[] => [
       this.#isAvoided(peer.peerId) ? 1 : 0,
-      voters.includes(peer.peerId) || told.has(peer.peerId) ? 0 : 1,
+      trust.isVoter(peer.peerId) || told.has(peer.peerId) ? 0 : 1,
       peer.peerId === this.#lead ? 1 : 0,
       (peer.zone ?? "") === zone() ? 0 : 1,
       Math.imul(peer.peerId ^ Math.imul(this.#config.peerId, 0x9e3779b1), 0x85ebca6b) >>> 0,
@@ -387,22 +384,9 @@ export class Follower {
     return this.#lead !== NONE && this.#effects.send(this.#lead, lane, { kind: "raft", message: m });
   }
 
-  /**
-   * Whether this node believes what `from` says about leader and voters. It believes nodes that may serve it, and voters that those have
-   * named. After a long silence it believes any node, as a peer does: all voters may have been replaced.
-   */
-  #counts(from: Peer): boolean {
-    const aloneMs = this.#effects.clock.monotonicMs() - this.#toldMs;
-    return this.#mayServe(from) || this.#named.has(from.peerId) || aloneMs > BELIEVES_ALL_AFTER * this.#electionMs;
-  }
-
-  /**
-   * Whether `from` may serve this node: a voter of the membership known here (any node while none is known), or the leader that a voter
-   * named.
-   */
+  /** Whether `from` may serve this node: a trusted voter, or the leader that one named. */
   #mayServe(from: Peer): boolean {
-    const { voters, outgoing } = this.#effects.applying.membership;
-    return voters.length === 0 || voters.includes(from.peerId) || outgoing.includes(from.peerId) || from.peerId === this.#lead;
+    return this.#effects.trust.isVoter(from.peerId) || from.peerId === this.#lead;
   }
 }
 

@@ -5,16 +5,14 @@
  */
 import type { Clock } from "../../base/clock.ts";
 import { isPeer } from "../../model/membership.ts";
-import { type EntryId, NONE } from "../../raft/core/types.ts";
+import { type EntryId, type Message, NONE } from "../../raft/core/types.ts";
 import type { Peer } from "../../raft/transport/links.ts";
 import type { Applying } from "./applying.ts";
 import type { Hint } from "./follow-frames.ts";
+import type { VoterTrust } from "./voter-trust.ts";
 
-/**
- * In election times without a leader: when a peer begins to ask, and when it begins to believe nodes that its own membership does not have.
- */
+/** In election times without a leader: when a peer begins to ask. */
 const ASKS_AFTER = 2;
-export const BELIEVES_ALL_AFTER = 10;
 /** How many nodes outside the own membership are asked at once. */
 const OTHERS_MAX = 8;
 
@@ -23,11 +21,10 @@ export interface LeaderDiscoveryEffects {
   electionMs: number;
   clock: Clock;
   applying: Pick<Applying, "membership" | "appliedIndex">;
+  trust: VoterTrust;
   peers: () => Iterable<Peer>;
   ask: (peerId: number) => void;
   learnCommitted: (id: EntryId) => void;
-  /** Makes nodes known that others named: frames may be sent to them and taken from them. */
-  meet: (peers: readonly Peer[]) => void;
   /** Another node has a later membership, of `index` or before, that does not have this peer. */
   out: (index: number) => void;
 }
@@ -37,8 +34,6 @@ export class LeaderDiscovery {
   #aloneSinceMs: number | null = null;
   #askedMs = -Infinity;
   #turn = 0;
-  /** Peers of a later membership, as named by peers of this node's own membership. */
-  #vouchedFor: ReadonlySet<number> = new Set();
 
   constructor(effects: LeaderDiscoveryEffects) {
     this.#effects = effects;
@@ -62,20 +57,20 @@ export class LeaderDiscovery {
   }
 
   /**
-   * Whether to accept Raft messages from a node. Every node has a certificate, and one that is no peer could raise everybody's term with a
-   * single message. If the cluster's present peers are all of a later membership, this peer learns of them by asking.
+   * Whether to accept a Raft message. Only voters may append, offer checkpoints and take part in elections; a learner may only answer its
+   * leader. A refused sender may have become a voter while this peer was away, so this peer asks around.
    */
-  believes(nodeId: number): boolean {
-    const { applying, clock, electionMs } = this.#effects;
-    if (isPeer(applying.membership, nodeId) || this.#vouchedFor.has(nodeId)) return true;
+  accepts(from: Peer, { type }: Message): boolean {
+    const { applying, clock, electionMs, trust } = this.#effects;
+    if (trust.isVoter(from.peerId)) return true;
+    if ((type === "append-reply" || type === "heartbeat-reply") && isPeer(applying.membership, from.peerId)) return true;
     const nowMs = clock.monotonicMs();
-    if (this.#believesAll(nowMs)) return true;
     if (nowMs - this.#askedMs >= electionMs) this.#ask(nowMs);
+    if (this.#aloneSinceMs === null || nowMs - this.#aloneSinceMs < ASKS_AFTER * electionMs) return false;
+    // In a large cluster the rotation in `#ask` would take long to reach the sender, which is the node most likely to have a proof.
+    this.#effects.ask(from.peerId);
+    trust.warnUnproven(from);
     return false;
-  }
-
-  #believesAll(nowMs: number): boolean {
-    return this.#aloneSinceMs !== null && nowMs - this.#aloneSinceMs > BELIEVES_ALL_AFTER * this.#effects.electionMs;
   }
 
   #ask(nowMs: number): void {
@@ -89,20 +84,10 @@ export class LeaderDiscovery {
   }
 
   onHint(from: Peer, hint: Hint): void {
-    const { clock, applying, peerId, learnCommitted, meet, out } = this.#effects;
-    const isOne = isPeer(applying.membership, from.peerId);
-    if (isOne && hint.committed.index > applying.appliedIndex) {
-      const { voters, outgoing, learners } = hint.membership;
-      const leader = hint.leader === null ? [] : [hint.leader];
-      this.#vouchedFor = new Set([...voters, ...outgoing, ...learners, ...leader.map((peer) => peer.peerId)]);
-      // The present leader may have joined while this peer was away.
-      meet([...hint.voters, ...leader]);
-    }
-    if (this.#aloneSinceMs === null) return;
-    // Take commit positions from known peers only: Raft's safety rests on them, and another node might lie (SEC-3).
-    if (isOne) for (const id of [hint.changedAt, hint.committed]) if (id !== null) learnCommitted(id);
-    const believed = isOne || this.#believesAll(clock.monotonicMs());
-    if (believed && hint.committed.index > applying.appliedIndex && hint.membership.voters.length > 0 && !isPeer(hint.membership, peerId))
+    const { applying, peerId, learnCommitted, out, trust } = this.#effects;
+    if (this.#aloneSinceMs === null || !trust.isVoter(from.peerId)) return;
+    for (const id of [hint.changedAt, hint.committed]) if (id !== null) learnCommitted(id);
+    if (hint.committed.index > applying.appliedIndex && hint.membership.voters.length > 0 && !isPeer(hint.membership, peerId))
       out(hint.committed.index);
   }
 }

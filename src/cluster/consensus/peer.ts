@@ -29,6 +29,7 @@ import { type RoundEnd, Rounds } from "./rounds.ts";
 import { isQuestion, refusalOf } from "./sender-check.ts";
 import type { Status } from "./status.ts";
 import { FastElection } from "./fast-election.ts";
+import type { VoterTrust } from "./voter-trust.ts";
 import { Writing } from "./writing.ts";
 
 /** A peer starts as if this part of the election time had passed already. */
@@ -71,7 +72,7 @@ export interface PeerEffects {
   leaderIs: (lead: number) => void;
   /** All nodes that are known. */
   peers: () => Iterable<Peer>;
-  meet: (peers: readonly Peer[]) => void;
+  trust: VoterTrust;
   news: () => LeaderNews;
   /** The membership at `index` does not have this node: it must become a follower. */
   out: (index: number) => void;
@@ -209,7 +210,7 @@ export class RaftPeer {
       peers: effects.peers,
       ask: (peerId) => effects.send(peerId, "beat", { kind: "ask" }),
       learnCommitted: (id) => this.#node.learnCommitted(id),
-      meet: effects.meet,
+      trust: effects.trust,
       out: effects.out,
     });
     this.#fastElection = new FastElection({
@@ -383,7 +384,7 @@ export class RaftPeer {
     // Only a leader takes questions. The core would forward this one under the asking node's name, and a leader refuses messages under
     // another's name. The asking node will soon hear who leads.
     if (isAsking && this.leadingTerm === 0) return;
-    if (!isAsking && !this.#leaderDiscovery.believes(from.peerId)) return;
+    if (!isAsking && !this.#leaderDiscovery.accepts(from, message)) return;
     if (message.type === "append" || message.type === "heartbeat" || message.type === "checkpoint")
       this.#effects.status.leaderHeard(this.#effects.applying.appliedIndex, message.type === "append" ? message.commit : null);
     if (this.leadingTerm !== 0) this.#heardMs.set(from.peerId, this.#effects.clock.monotonicMs());

@@ -10,6 +10,7 @@ import type { TlsIdentity } from "../../base/rpc/rpc.ts";
 import type { LogLevel } from "../../base/log.ts";
 import type { CheckpointChunk, LinkPlace, Peer } from "../../raft/transport/links.ts";
 import type { Moved } from "./address-book.ts";
+import type { VoterProof } from "./follow-frames.ts";
 
 /** `workerData` of the thread. */
 export interface ConsensusConfig {
@@ -134,6 +135,8 @@ export type ToConsensus =
   | { kind: "identity"; identity: TlsIdentity }
   /** This node can prove its cluster generation now. */
   | { kind: "generation-proof"; proof: string }
+  /** This node has signed the current list of voters. */
+  | { kind: "voter-proof"; proof: VoterProof }
   /** The process is idle and a core is free: collect garbage now. */
   | { kind: "tidy" }
   | { kind: "stop" };

@@ -7,6 +7,7 @@ import { startWorker } from "../../base/process/worker.ts";
 import { consensusPort } from "../../cluster/consensus/port.ts";
 import type { ConsensusConfig } from "../../cluster/consensus/protocol.ts";
 import { generationProof, onceProven } from "../../cluster/secrets/generation-proof.ts";
+import { caSigner, publishVoterProofs } from "../../cluster/secrets/voter-proof.ts";
 import { changeIdentity, type Identity } from "../../cluster/joining/identity.ts";
 import { Questions } from "../../cluster/questions.ts";
 import { Replica } from "../../cluster/replica.ts";
@@ -83,6 +84,7 @@ export async function openConsensus(context: PartContext, loaded: LoadedState, b
       await replica.start();
       if (threadConfig.generation > 1 && threadConfig.generationProof === undefined)
         stopping.atEnd(onceProven(replica, context.vault, (proof) => port.postMessage({ kind: "generation-proof", proof })));
+      stopping.atEnd(publishVoterProofs(replica, caSigner(context.vault), (proof) => port.postMessage({ kind: "voter-proof", proof })));
       if (identity.founding !== null) await found(context, identity.founding, replica);
     },
     async placeLinks(place) {

@@ -16,13 +16,23 @@ function signedText(generation: number): string {
 
 /** Signs that the cluster was recovered or restored into this generation. @param caKeyPem PKCS#8 */
 export function proveGeneration(generation: number, caKeyPem: string): string {
-  return createSign("sha256").update(signedText(generation)).sign(caKeyPem, "base64");
+  return signWithCa(signedText(generation), caKeyPem);
+}
+
+/** @param text must begin with words that name its purpose, so that the signature is valid for nothing else */
+export function signWithCa(text: string, caKeyPem: string): string {
+  return createSign("sha256").update(text).sign(caKeyPem, "base64");
 }
 
 /** @param casPem the trusted CAs, one certificate or several */
 export function isProofOf(generation: number, proof: string, casPem: string): boolean {
+  return isSignedByCa(signedText(generation), proof, casPem);
+}
+
+/** @param casPem the trusted CAs, one certificate or several */
+export function isSignedByCa(text: string, signature: string, casPem: string): boolean {
   const isSignedBy = (pem: string): boolean =>
-    createVerify("sha256").update(signedText(generation)).verify(new X509Certificate(pem).publicKey, proof, "base64");
+    createVerify("sha256").update(text).verify(new X509Certificate(pem).publicKey, signature, "base64");
   return certificatesIn(casPem).some(isSignedBy);
 }
 

@@ -5,6 +5,7 @@ import type { Applying } from "../../../src/cluster/consensus/applying.ts";
 import type { CheckpointReceiver } from "../../../src/cluster/consensus/checkpoint-receiver.ts";
 import { Follower } from "../../../src/cluster/consensus/follower.ts";
 import { Status } from "../../../src/cluster/consensus/status.ts";
+import { VoterTrust } from "../../../src/cluster/consensus/voter-trust.ts";
 import { NO_MEMBERSHIP } from "../../../src/model/membership.ts";
 import { message } from "../../../src/raft/core/message.ts";
 import type { Peer } from "../../../src/raft/transport/links.ts";
@@ -57,6 +58,7 @@ function seat(install: () => Promise<void> = async () => {}): {
       },
     } as unknown as CheckpointReceiver,
     status: new Status({ clock, leadsAloneMs: 2_000, post: () => {} }),
+    trust: new VoterTrust({ log, clock, generation: 1, applying, isSignedByCa: () => false, meet: () => {} }),
     rhythmMs: 0,
     random: () => 0,
     send(to, _lane, frame) {

@@ -2,6 +2,7 @@
 import t from "tap";
 import { decodeFrame } from "../../../src/cluster/consensus/frames.ts";
 import type { ToConsensus } from "../../../src/cluster/consensus/protocol.ts";
+import { voterStatement } from "../../../src/cluster/consensus/voter-trust.ts";
 import { message } from "../../../src/raft/core/message.ts";
 import { envelope, Group, type GroupPeer, until } from "./group.ts";
 
@@ -323,6 +324,10 @@ t.test("a node that does not vote cannot pose as the leader to one that has lost
   };
   for (const { peer } of group.peers.slice(0, VOTERS)) for (const pair of [`${peer.peerId}>5`, `5>${peer.peerId}`]) group.cut.add(pair);
   await until(() => fed > 0, "it asks the one that it still reaches");
+  // A long time without a leader must not make the follower less careful.
+  victim.aheadMs += 60_000;
+  const before = fed;
+  await until(() => fed > before, "it asks again");
   t.same([victim.status!.term, beats, victim.applied.includes("invented")], [term, 0, false]);
   group.cut.clear();
   group.drop = null;
@@ -356,6 +361,41 @@ t.test("a voter that missed how all others were replaced finds out who leads it"
   group.isolate(late, false);
   leaderOf(group).propose("by a stranger");
   await until(has([late], "by a stranger"), "it follows the leader that it did not know");
+  whole(t, group);
+});
+
+t.test("nodes that missed the replacement of every voter they knew return with a proof that a follower relays", async (t) => {
+  const group = await groupOf(t, 3);
+  const [successor, relay, follower] = group.peers.slice(VOTERS) as [GroupPeer, GroupPeer, GroupPeer];
+  const absent = [followerOf(group), follower];
+  const retired = group.peers.slice(0, VOTERS).filter((peer) => !absent.includes(peer));
+  for (const peer of absent) group.isolate(peer, true);
+  await group.change([{ kind: "learner", peerId: 4 }]);
+  await group.change([{ kind: "voter", peerId: 4 }]);
+  await until(() => {
+    if (group.leader() !== successor) group.leader()?.send({ kind: "transfer-leadership", among: [4] });
+    return group.leader() === successor;
+  }, "the successor leads");
+  await group.change([1, 2, 3].map((peerId) => ({ kind: "remove" as const, peerId })));
+  successor.propose("meanwhile");
+  await until(has([successor, relay], "meanwhile"), "the relay follows the successor");
+
+  const content = { index: successor.index, voters: [successor.peer] };
+  successor.send({ kind: "voter-proof", proof: { ...content, signature: `signed ${voterStatement(1, content)}` } });
+  for (const peer of absent) group.isolate(peer, false);
+  for (const peer of retired) group.isolate(peer, true);
+  // The absent nodes first reach only the relay.
+  const links = absent.map(({ peer }) => `4>${peer.peerId}`);
+  for (const link of links) group.cut.add(link);
+  const informed = new Set<GroupPeer>();
+  group.drop = (from, to, payload) => {
+    const frame = decodeFrame(payload);
+    if (frame.kind === "hint" && frame.hint.proof !== undefined && from === relay && absent.includes(to)) informed.add(to);
+    return false;
+  };
+  await until(() => informed.size === absent.length, "the relay has passed the proof on");
+  for (const link of links) group.cut.delete(link);
+  await until(has(absent, "meanwhile"), "they follow the successor");
   whole(t, group);
 });
 

@@ -132,6 +132,7 @@ export class GroupPeer {
       },
       inbox: this.inbox,
       keeper,
+      isSignedByCa: (text, signature) => signature === `signed ${text}`,
       random: (limit) => random.below(limit),
       post: (message) => queueMicrotask(() => this.#onPost(message)),
       soon: (run) => void setImmediate(run),

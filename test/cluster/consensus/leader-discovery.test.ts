@@ -1,60 +1,146 @@
-/** What a peer that lost its leader learns from others' hints. */
+/** Which nodes a peer that has lost its leader accepts as voters, and what it learns from their hints. */
 import t from "tap";
+import { silentLogger } from "../../../src/base/log.ts";
+import type { Hint, VoterProof } from "../../../src/cluster/consensus/follow-frames.ts";
 import { LeaderDiscovery } from "../../../src/cluster/consensus/leader-discovery.ts";
-import type { Hint } from "../../../src/cluster/consensus/follow-frames.ts";
+import { VoterTrust, voterStatement } from "../../../src/cluster/consensus/voter-trust.ts";
+import { NO_MEMBERSHIP } from "../../../src/model/membership.ts";
+import { message } from "../../../src/raft/core/message.ts";
+import { type Message, NONE } from "../../../src/raft/core/types.ts";
 import type { Peer } from "../../../src/raft/transport/links.ts";
 
 const peerOf = (peerId: number): Peer => ({ peerId, nodeId: `n${peerId}`, address: `n${peerId}:1` });
-const membershipOf = (...voters: number[]): Hint["membership"] => ({
-  voters,
-  outgoing: [],
-  learners: [],
-  learnersNext: [],
-  autoLeave: false,
-});
+const LEARNER = 4;
+const FOLLOWER = 7;
 
-/** Peer 3 of voters 1 to 3, which has applied up to 325 and does not know node 5. */
-function peerThatWasAway(): { discovery: LeaderDiscovery; met: number[] } {
-  const met: number[] = [];
-  const discovery = new LeaderDiscovery({
+/** Peer 3 of voters 1 to 3. It has applied up to 325 and has been without a leader for an hour. */
+class AbsentPeer {
+  readonly met: number[] = [];
+  readonly outAt: number[] = [];
+  readonly warnings: string[] = [];
+  readonly applying = {
+    membership: { ...NO_MEMBERSHIP, voters: [1, 2, 3], learners: [LEARNER] },
+    appliedIndex: 325,
+    handed: { index: 325, term: 5 },
+  };
+  nowMs = 0;
+  readonly #clock = { monotonicMs: () => this.nowMs, wallMs: () => 0, after: () => () => {} };
+  readonly #trust = new VoterTrust({
+    log: { ...silentLogger, warn: (text) => void this.warnings.push(text) },
+    clock: this.#clock,
+    generation: 2,
+    applying: this.applying,
+    isSignedByCa: (text, signature) => signature === `signed ${text}`,
+    meet: (peers) => void this.met.push(...peers.map(({ peerId }) => peerId)),
+  });
+  readonly #discovery = new LeaderDiscovery({
     peerId: 3,
     electionMs: 1_000,
-    clock: { monotonicMs: () => 0, wallMs: () => 0, after: () => () => {} },
-    applying: { membership: membershipOf(1, 2, 3), appliedIndex: 325 },
+    clock: this.#clock,
+    applying: this.applying,
+    trust: this.#trust,
     peers: () => [1, 2, 3].map(peerOf),
     ask: () => {},
     learnCommitted: () => {},
-    meet: (peers) => void met.push(...peers.map(({ peerId }) => peerId)),
-    out: () => {},
+    out: (index) => void this.outAt.push(index),
   });
-  return { discovery, met };
+
+  constructor() {
+    this.#discovery.look(NONE, null);
+    this.nowMs += 3_600_000;
+  }
+
+  accepts(from: number, type: Message["type"] = "append"): boolean {
+    return this.#discovery.accepts(peerOf(from), message(type, 3, from));
+  }
+
+  /** Delivers a hint that says that 5 and 6 vote, 5 leads and 8 is a learner. */
+  hint(from: number, index: number, proof?: VoterProof): void {
+    const hint: Hint = {
+      leader: peerOf(5),
+      term: 6,
+      heardAgoMs: 0,
+      refusal: null,
+      committed: { index, term: 6 },
+      changedAt: null,
+      membership: { ...NO_MEMBERSHIP, voters: [5, 6], learners: [8] },
+      voters: [peerOf(6)],
+      ...(proof === undefined ? {} : { proof }),
+    };
+    this.#trust.onHint(peerOf(from), hint);
+    this.#discovery.onHint(peerOf(from), hint);
+  }
 }
 
-const hintAt = (index: number): Hint => ({
-  leader: peerOf(5),
-  term: 6,
-  heardAgoMs: 0,
-  refusal: null,
-  committed: { index, term: 6 },
-  changedAt: null,
-  membership: membershipOf(1, 2, 3, 4, 5),
-  voters: [1, 2, 3, 4].map(peerOf),
-});
+function sign(index: number, peerIds: number[], generation = 2): VoterProof {
+  const voters = peerIds.map(peerOf);
+  return { index, voters, signature: `signed ${voterStatement(generation, { index, voters })}` };
+}
 
-t.test("it meets who votes and leads now, who joined while it was away, by the word of a peer that it knows", (t) => {
-  const { discovery, met } = peerThatWasAway();
-  t.notOk(discovery.believes(5));
-  discovery.onHint(peerOf(1), hintAt(376));
-  t.same(met, [1, 2, 3, 4, 5]);
-  t.ok(discovery.believes(5));
+t.test("a known voter vouches for later voters, but not for learners", (t) => {
+  const peer = new AbsentPeer();
+  t.notOk(peer.accepts(5));
+  peer.hint(1, 376);
+  t.same(peer.met, [6, 5]);
+  t.same([peer.accepts(5), peer.accepts(6), peer.accepts(8)], [true, true, false]);
+  t.same(peer.outAt, [376]);
   t.end();
 });
 
-t.test("a stranger's word, or one that knows nothing newer, makes it meet nobody", (t) => {
-  const { discovery, met } = peerThatWasAway();
-  discovery.onHint(peerOf(7), hintAt(376));
-  discovery.onHint(peerOf(1), hintAt(325));
-  t.same(met, []);
-  t.notOk(discovery.believes(5));
+t.test("followers and learners cannot lead, vote, vouch or unseat a voter, however long there is no leader", (t) => {
+  const peer = new AbsentPeer();
+  for (const from of [FOLLOWER, LEARNER]) {
+    peer.hint(from, 376);
+    for (const type of ["append", "heartbeat", "checkpoint", "vote", "pre-vote", "vote-reply", "timeout-now", "read-index-reply"] as const)
+      t.notOk(peer.accepts(from, type), `${type} from ${from}`);
+  }
+  peer.hint(1, 325);
+  t.same([peer.met, peer.outAt, peer.accepts(5)], [[], [], false]);
+  t.same([peer.accepts(LEARNER, "append-reply"), peer.accepts(FOLLOWER, "append-reply")], [true, false]);
+  t.equal(peer.warnings.length, 1, "the operator is warned once");
+  t.end();
+});
+
+t.test("any node can relay a proof, which does not make the relay trusted", (t) => {
+  const peer = new AbsentPeer();
+  peer.hint(FOLLOWER, 376, sign(370, [5, 6]));
+  t.same([peer.met, peer.outAt, peer.accepts(5), peer.accepts(FOLLOWER)], [[5, 6], [], true, false]);
+  peer.hint(5, 376);
+  t.same(peer.outAt, [376]);
+  t.end();
+});
+
+t.test("altered proofs and proofs of another generation are ignored", (t) => {
+  const genuine = sign(370, [5]);
+  const forgeries = [
+    { ...genuine, voters: [peerOf(5), peerOf(FOLLOWER)] },
+    { ...genuine, voters: [{ ...peerOf(FOLLOWER), peerId: 5 }] },
+    { ...genuine, voters: [{ ...peerOf(5), address: "elsewhere:1" }] },
+    { ...genuine, index: 999 },
+    sign(370, [5], 1),
+  ];
+  for (const proof of forgeries) {
+    const peer = new AbsentPeer();
+    peer.hint(FOLLOWER, 376, proof);
+    t.same([peer.met, peer.accepts(5), peer.accepts(FOLLOWER)], [[], false, false]);
+  }
+  t.end();
+});
+
+t.test("a demoted voter gains nothing by replaying its old proof", (t) => {
+  const behindState = new AbsentPeer();
+  behindState.hint(FOLLOWER, 376, sign(300, [FOLLOWER]));
+  t.notOk(behindState.accepts(FOLLOWER), "the node's own state is newer");
+
+  const superseded = new AbsentPeer();
+  superseded.hint(1, 376);
+  superseded.hint(FOLLOWER, 400, sign(350, [FOLLOWER]));
+  t.notOk(superseded.accepts(FOLLOWER), "the node knows a newer list");
+
+  const caughtUp = new AbsentPeer();
+  caughtUp.hint(LEARNER, 376, sign(350, [FOLLOWER]));
+  t.ok(caughtUp.accepts(FOLLOWER));
+  caughtUp.applying.handed = { index: 376, term: 6 };
+  t.notOk(caughtUp.accepts(FOLLOWER), "the node has caught up");
   t.end();
 });

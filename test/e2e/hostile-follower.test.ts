@@ -1,0 +1,79 @@
+/** Real agents trust only voters after a long outage, and a node that missed the replacement of every voter still returns. */
+import http2 from "node:http2";
+import { setTimeout as sleep } from "node:timers/promises";
+import t from "tap";
+import { createClient } from "../../src/base/rpc/rpc-client.ts";
+import { serviceDefinition } from "../../src/base/rpc/rpc.ts";
+import { encodeFrame } from "../../src/cluster/consensus/frames.ts";
+import { loadIdentity } from "../../src/cluster/joining/identity.ts";
+import { ELECTION_TICKS } from "../../src/model/elections.ts";
+import { message } from "../../src/raft/core/message.ts";
+import { GENERATION_KEY } from "../../src/raft/transport/generation.ts";
+import { frameOf } from "../../src/raft/transport/wire.ts";
+import { encodeEnvelope } from "../../src/state/codec.ts";
+import { type Host, Hosts } from "../support/hosts.ts";
+import { LIMITS } from "../support/users.ts";
+
+const TICK_MS = 40;
+process.env["ROOST_RAFT_TICK_MS"] = String(TICK_MS);
+t.setTimeout(300_000);
+
+const hosts = await Hosts.create();
+t.teardown(() => hosts.close());
+const [n1, n2, n3, n4] = (await hosts.form(4)) as [Host, Host, Host, Host];
+
+async function listVoters(at: Host): Promise<string[]> {
+  const nodes = JSON.parse(await at.must("node", "list", "-o", "json")) as { name: string; role: string }[];
+  return nodes.filter(({ role }) => role === "voter" || role === "leader").map(({ name }) => name);
+}
+
+await t.test("a follower's certificate cannot append to a voter that has long been without a leader", { timeout: 120_000 }, async (t) => {
+  await n1.until("three voters", async () => (await listVoters(n1)).toSorted().join() === "n1,n2,n3");
+  const [voter, thief] = [(await loadIdentity(n1.data))!, (await loadIdentity(n4.data))!];
+  for (const host of [n2, n3, n4]) await host.kill();
+  // The length of the outage is the subject of this test.
+  await sleep(15 * ELECTION_TICKS * TICK_MS);
+
+  const client = createClient({ endpoints: [n1.api], tls: thief.tls });
+  t.teardown(() => client.close());
+  const { lastIndex = 0, lastTerm = 0 } = await client.call("ClusterService", "InspectReplica", {}, LIMITS);
+  const term = lastTerm + 5;
+  const command = { type: "user.create", id: "e", name: "thief", description: "", grants: { role: "admin" } } as const;
+  const data = encodeEnvelope({ requestId: "#1.forged", origin: voter.nodeId, atMs: Date.now(), actor: "user:admin", term: 0, command });
+  const entries = [{ term, index: lastIndex + 1, kind: "normal" as const, data }];
+  const append = {
+    ...message("append", voter.peerId, thief.peerId),
+    term,
+    logTerm: lastTerm,
+    index: lastIndex,
+    entries,
+    commit: lastIndex + 1,
+  };
+  const session = http2.connect(`https://${voter.peerAddress}`, thief.tls).on("error", () => {});
+  t.teardown(() => session.destroy());
+  const { path } = serviceDefinition("roost.internal.v1.Peer")["Send"]!;
+  session
+    .request({ ":method": "POST", ":path": path, "content-type": "application/grpc", [GENERATION_KEY]: "1" })
+    .on("error", () => {})
+    .write(frameOf(encodeFrame({ kind: "raft", message: append })));
+  await n1.until("warned of the forgery", async () => n1.log.includes("has not proved that it is one"));
+  t.match(await client.call("ClusterService", "InspectReplica", {}, LIMITS), { lastIndex, lastTerm }, "the log is unchanged");
+
+  session.destroy();
+  await Promise.all([n2, n3, n4].map((host) => host.up()));
+  t.notMatch(await n2.must("user", "list"), /thief/);
+});
+
+await t.test("a follower returns after the only voter it knew was removed", { timeout: 120_000 }, async (t) => {
+  await n4.must("settings", "set", "raft.voters", "1");
+  await n4.until("one voter", async () => (await listVoters(n4)).length === 1);
+  const [retired] = (await listVoters(n4)) as [string];
+  await n4.kill();
+  const survivor = [n1, n2, n3].find(({ name }) => name !== retired)!;
+  await survivor.must("node", "remove", retired);
+  await survivor.until("a new voter", async () => !(await listVoters(survivor)).includes(retired));
+  await hosts.all.find(({ name }) => name === retired)!.kill();
+  await n4.up();
+  await n4.until("serving again", async () => (await listVoters(n4)).length === 1);
+  t.not((await listVoters(n4))[0], retired);
+});
