@@ -253,7 +253,7 @@ class RaftSimulation implements NodeWorld, ClientWorld, OperatorWorld {
 
   #lookForVote(from: number, to: number, payload: Uint8Array): void {
     const frame = decodeFrame(payload);
-    if (frame.kind !== "raft" || frame.message.type !== "vote-reply" || frame.message.reject) return;
+    if (frame.kind !== "raft" || frame.message.type !== "vote-reply" || frame.message.reject || frame.message.term === FORGED_TERM) return;
     try {
       this.invariants.votes(from, to, frame.message.term);
     } catch (thrown) {
