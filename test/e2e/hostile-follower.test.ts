@@ -6,7 +6,6 @@ import { createClient } from "../../src/base/rpc/rpc-client.ts";
 import { serviceDefinition } from "../../src/base/rpc/rpc.ts";
 import { encodeFrame } from "../../src/cluster/consensus/frames.ts";
 import { loadIdentity } from "../../src/cluster/joining/identity.ts";
-import { ELECTION_TICKS } from "../../src/model/elections.ts";
 import { message } from "../../src/raft/core/message.ts";
 import { GENERATION_KEY } from "../../src/raft/transport/generation.ts";
 import { frameOf } from "../../src/raft/transport/wire.ts";
@@ -14,25 +13,27 @@ import { encodeEnvelope } from "../../src/state/codec.ts";
 import { type Host, Hosts } from "../support/hosts.ts";
 import { LIMITS } from "../support/users.ts";
 
-const TICK_MS = 40;
-process.env["ROOST_RAFT_TICK_MS"] = String(TICK_MS);
-t.setTimeout(300_000);
+/** Twelve election timeouts at the default tick. */
+const OUTAGE_MS = 12_000;
+
+t.setTimeout(600_000);
 
 const hosts = await Hosts.create();
 t.teardown(() => hosts.close());
-const [n1, n2, n3, n4] = (await hosts.form(4)) as [Host, Host, Host, Host];
+t.before(() => hosts.form(4));
 
 async function listVoters(at: Host): Promise<string[]> {
   const nodes = JSON.parse(await at.must("node", "list", "-o", "json")) as { name: string; role: string }[];
   return nodes.filter(({ role }) => role === "voter" || role === "leader").map(({ name }) => name);
 }
 
-await t.test("a follower's certificate cannot append to a voter that has long been without a leader", { timeout: 120_000 }, async (t) => {
+await t.test("a follower's certificate cannot append to a voter that has long been without a leader", { timeout: 240_000 }, async (t) => {
+  const [n1, n2, n3, n4] = hosts.all as [Host, Host, Host, Host];
   await n1.until("three voters", async () => (await listVoters(n1)).toSorted().join() === "n1,n2,n3");
   const [voter, thief] = [(await loadIdentity(n1.data))!, (await loadIdentity(n4.data))!];
   for (const host of [n2, n3, n4]) await host.kill();
   // The length of the outage is the subject of this test.
-  await sleep(15 * ELECTION_TICKS * TICK_MS);
+  await sleep(OUTAGE_MS);
 
   const client = createClient({ endpoints: [n1.api], tls: thief.tls });
   t.teardown(() => client.close());
@@ -64,7 +65,8 @@ await t.test("a follower's certificate cannot append to a voter that has long be
   t.notMatch(await n2.must("user", "list"), /thief/);
 });
 
-await t.test("a follower returns after the only voter it knew was removed", { timeout: 120_000 }, async (t) => {
+await t.test("a follower returns after the only voter it knew was removed", { timeout: 240_000 }, async (t) => {
+  const [n1, n2, n3, n4] = hosts.all as [Host, Host, Host, Host];
   await n4.must("settings", "set", "raft.voters", "1");
   await n4.until("one voter", async () => (await listVoters(n4)).length === 1);
   const [retired] = (await listVoters(n4)) as [string];

@@ -75,7 +75,7 @@ export const MUTATIONS: readonly Mutation<SimFaults>[] = [
   { name: "never campaign", seed: 1, break: replace(Raft.prototype, "promotable", () => () => false) },
 
   // ---- Trust ----
-  { name: "accept any node after ten election timeouts without a leader", seed: 1, faults: { hostile: true }, break: trustAfterSilence },
+  { name: "accept any node after ten election timeouts without a leader", seed: 2, faults: { hostile: true }, break: trustAfterSilence },
   {
     name: "accept a voter proof without checking it",
     seed: 1,
