@@ -37,7 +37,7 @@ await t.test("a follower's certificate cannot append to a voter that has long be
 
   const client = createClient({ endpoints: [n1.api], tls: thief.tls });
   t.teardown(() => client.close());
-  const { lastIndex = 0, lastTerm = 0 } = await client.call("ClusterService", "InspectReplica", {}, LIMITS);
+  const { lastIndex, lastTerm } = await client.call("ClusterService", "InspectReplica", {}, LIMITS);
   const term = lastTerm + 5;
   const command = { type: "user.create", id: "e", name: "thief", description: "", grants: { role: "admin" } } as const;
   const data = encodeEnvelope({ requestId: "#1.forged", origin: voter.nodeId, atMs: Date.now(), actor: "user:admin", term: 0, command });
