@@ -387,14 +387,18 @@ export class ConsensusDriver {
           break;
         case "follow": {
           const refusal = this.#peer === null ? "not-a-voter" : this.#peer.follow(from, frame.follow);
-          if (refusal !== null) this.#sendHint(from, refusal);
+          if (refusal === null) break;
+          this.#send(from.peerId, "beat", { kind: "hint", hint: this.#hint(refusal) });
+          // A node without a state needs no proof: it was given the voters when it joined.
+          if (frame.follow.cursor.index > 0) this.#requestProof();
           break;
         }
         case "feed":
           if (this.#seat instanceof Follower) this.#seat.onFeed(from, frame.feed);
           break;
         case "ask":
-          this.#sendHint(from, null);
+          this.#send(from.peerId, "beat", { kind: "hint", hint: this.#hint(null) });
+          this.#requestProof();
           break;
         case "hint":
           this.#trust.onHint(from, frame.hint);
@@ -469,9 +473,8 @@ export class ConsensusDriver {
     return { leader, term, heardAgoMs: heardMs === null ? null : this.#effects.clock.monotonicMs() - heardMs };
   }
 
-  #sendHint(to: Peer, refusal: Hint["refusal"]): void {
-    this.#send(to.peerId, "beat", { kind: "hint", hint: this.#hint(refusal) });
-    // The asking node may know none of the current voters. Followers cannot sign, so fetch a proof to relay when it asks again.
+  /** A node that asks may know none of the current voters. Followers cannot sign, so fetch a proof to relay when it asks again. */
+  #requestProof(): void {
     const { lead } = this.#seat;
     const nowMs = this.#effects.clock.monotonicMs();
     if (this.#peer !== null || lead === NONE || this.#trust.hasCurrentProof || nowMs - this.#proofRequestedMs < this.#electionMs) return;
