@@ -96,7 +96,10 @@ export class DeviceWatcher {
       ...vm.definition.nics.flatMap(({ mac }) => (nics.some((nic) => nic.mac === mac) ? [] : mac)),
     ];
     const known = vm.detachedDevices ?? [];
-    const isLayoutKnown = layout === undefined || (missing.length > 0 && vm.layout !== undefined) || isSame(vm.layout, { ...layout, generation: ref.generation });
+    const isLayoutKnown =
+      layout === undefined ||
+      (missing.length > 0 && vm.layout !== undefined) ||
+      isSame(vm.layout, { ...layout, generation: ref.generation });
     if (isLayoutKnown && isSame(missing, known)) return false;
     await this.#deps.propose({ type: "vm.devices", ...ref, revision: vm.revision, missing, ...(layout === undefined ? {} : { layout }) });
     return missing.some((name) => !known.includes(name));
