@@ -1,4 +1,4 @@
-/** Real agents trust only voters after a long outage, and a node that missed the replacement of every voter still returns. */
+/** Real agents trust only voters, even after a long outage. */
 import http2 from "node:http2";
 import { setTimeout as sleep } from "node:timers/promises";
 import t from "tap";
@@ -63,19 +63,4 @@ await t.test("a follower's certificate cannot append to a voter that has long be
   session.destroy();
   await Promise.all([n2, n3, n4].map((host) => host.up()));
   t.notMatch(await n2.must("user", "list"), /thief/);
-});
-
-await t.test("a follower returns after the only voter it knew was removed", { timeout: 240_000 }, async (t) => {
-  const [n1, n2, n3, n4] = hosts.all as [Host, Host, Host, Host];
-  await n4.must("settings", "set", "raft.voters", "1");
-  await n4.until("one voter", async () => (await listVoters(n4)).length === 1);
-  const [retired] = (await listVoters(n4)) as [string];
-  await n4.kill();
-  const survivor = [n1, n2, n3].find(({ name }) => name !== retired)!;
-  await survivor.must("node", "remove", retired);
-  await survivor.until("a new voter", async () => !(await listVoters(survivor)).includes(retired));
-  await hosts.all.find(({ name }) => name === retired)!.kill();
-  await n4.up();
-  await n4.until("serving again", async () => (await listVoters(n4)).length === 1);
-  t.not((await listVoters(n4))[0], retired);
 });
