@@ -143,7 +143,7 @@ t.test("faults of all definitions at once, nothing created", async (t) => {
   const disk = {
     pool: "nope",
     source: "",
-    sizeBytes: 1,
+    sizeBytes: 512,
     format: "",
     target: "",
     bus: "",

@@ -74,7 +74,7 @@ t.test("a file that names no addresses changes none", async (t) => {
 t.test("all faults at once, those of the whole cluster too, and nothing is changed", async (t) => {
   const cluster = await withVm();
   const { index } = cluster.store.view();
-  const disks = [{ pool: "none", sizeBytes: 1 }];
+  const disks = [{ pool: "none", sizeBytes: 512 }];
   t.match(await faultOf(change(cluster, { cpus: 0, memoryMib: 1_000_000, disks })), {
     kind: "invalid",
     violations: [{ field: "cpus" }, { field: "disks[0].pool" }, { field: "memory", message: /can never fit/ }],
