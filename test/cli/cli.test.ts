@@ -42,6 +42,7 @@ t.test("-o json of lists is an array of the documented fields", async (t) => {
     "memoryMib",
     "arch",
     "underHa",
+    "ha",
     "desired",
     "hold",
     "protected",

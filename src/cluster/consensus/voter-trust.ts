@@ -15,7 +15,7 @@ const FORGERY_PENALTY_MS = 1_000;
 /** The text that the CA signs. It includes node ids and addresses, so that a relay cannot redirect a peer id. */
 export function voterStatement(generation: number, { index, voters }: Omit<VoterProof, "signature">): string {
   const nodes = voters.map(({ peerId, nodeId, address }) => [peerId, nodeId, address]);
-  return `roost cluster voters ${JSON.stringify([generation, index, nodes])}`;
+  return `roost-voters ${JSON.stringify([generation, index, nodes])}`;
 }
 
 export interface VoterTrustEffects {
