@@ -207,9 +207,11 @@ function floodSteps(
   const { vxlan } = interfacesOf(network);
   const stays = there.get(vxlan)?.linkinfo?.info_data?.local === own;
   const known = stays ? fdb.flatMap(({ ifname, mac, dst }) => (ifname === vxlan && mac === ANYBODY && dst !== undefined ? [dst] : [])) : [];
+  // Nodes report their own addresses. Deleting the entry for 0.0.0.0 later would delete all entries, and this node's address would loop frames back.
+  const peers = others.filter((node) => node !== "0.0.0.0" && node !== own);
   return [
-    ...others.filter((node) => !known.includes(node)).map((node) => `fdb append ${ANYBODY} dev ${vxlan} dst ${node}`),
-    ...known.filter((node) => !others.includes(node)).map((node) => `fdb delete ${ANYBODY} dev ${vxlan} dst ${node}`),
+    ...peers.filter((node) => !known.includes(node)).map((node) => `fdb append ${ANYBODY} dev ${vxlan} dst ${node}`),
+    ...known.filter((node) => !peers.includes(node)).map((node) => `fdb delete ${ANYBODY} dev ${vxlan} dst ${node}`),
   ];
 }
 

@@ -90,6 +90,11 @@ t.test("frames to everybody go to the nodes that are there now", async (t) => {
   ]);
 });
 
+t.test("a node that reports 0.0.0.0 or this node's address gets no flood entry", async (t) => {
+  const others = [...underlay.others, "0.0.0.0", underlay.own];
+  t.same(stepsTo({ ...wanted, underlay: { ...underlay, others } }, LINKS, FDB).bridge, []);
+});
+
 t.test("VMs whose bridge was taken away are put on the new one", async (t) => {
   const nics = [{ port: "rg0a000007", number: 2, mac: "02:00:0a:00:00:07", ip: "10.0.0.7", allow: null }];
   const links = [...without("roost2"), { ifname: "rg0a000007", mtu: 1_450, flags: UP }];
