@@ -90,6 +90,18 @@ export function requireProof({ session, name }: UserIdentity, what: string, proo
 }
 
 /**
+ * For changes that lead to the cluster's secrets. API tokens are stored in scripts and CI systems, where they leak most easily.
+ * @throws RoostError `denied` if the caller uses an API token
+ */
+export function refuseApiToken(identity: Identity, what: string, alternative = ""): void {
+  if (identity.kind !== "user" || identity.token === undefined) return;
+  throw new RoostError(
+    { kind: "denied", reason: `an API token cannot ${what}` },
+    `log in with \`roost login\`, use a context with a certificate, or run the command as root on a voter${alternative}`,
+  );
+}
+
+/**
  * @param needed `what` is what the caller wants to do, for the message
  * @throws RoostError `denied` unless the caller has the right there
  */

@@ -97,6 +97,7 @@ tap.test("a session that somebody finds open or steals gives no access that outl
     by.call("UserService", "SetPassword", { user: "bob", password: "correct horse battery" }, LIMITS),
     by.call("UserService", "UpdateUser", { user: "bob", grants: { role: "admin" } }, LIMITS),
     by.call("ClusterService", "CreateToken", {}, LIMITS),
+    by.call("NodeService", "EditNode", { node: "n1", voter: true }, LIMITS),
     certified("alice", by),
     by.call("VolumeService", "ImportVolume", { name: "default/keys", path: "/etc/roost/keys/node" }, LIMITS),
   ];
@@ -104,10 +105,27 @@ tap.test("a session that somebody finds open or steals gives no access that outl
     (await Promise.all(weighty(by).map(faultOf))).filter((fault) => fault?.kind === "denied" && /needs a login/.test(fault.reason)).length;
   t.equal(await refusals(await loggedIn(0)), 0, "a new one is enough");
   const session = await loggedIn(HOUR_MS);
-  t.equal(await refusals(session), 5);
-  t.equal(await refusals(await followed(session)), 5, "it cannot make itself a new one");
+  t.equal(await refusals(session), 6);
+  t.equal(await refusals(await followed(session)), 6, "it cannot make itself a new one");
   t.equal(await refusals(await certified("alice")), 0, "a certificate is always enough");
   t.equal(await faultOf(createVm(session, "web")), null, "daily work goes on");
+});
+
+tap.test("an admin's API token cannot grant a vote, directly or through an identity provider", async (t) => {
+  const { root, withToken, certified } = await opened(t);
+  await create(root, "alice", "admin");
+  const grantVote = (by: RpcClient): Promise<unknown>[] => [
+    by.call("ClusterService", "CreateToken", { voter: true }, LIMITS),
+    by.call("ClusterService", "CreateToken", {}, LIMITS),
+    by.call("NodeService", "EditNode", { node: "n1", voter: true }, LIMITS),
+  ];
+  const job = await withToken({ user: "alice" });
+  const attempts = [...grantVote(job), job.call("UserService", "SetProvider", {}, LIMITS)];
+  for (const fault of await Promise.all(attempts.map(faultOf))) t.match(fault, { kind: "denied", reason: /an API token cannot/ });
+  t.match(await job.call("ClusterService", "CreateToken", { voter: false }, LIMITS), { info: { voter: "no" } });
+  await root.call("ClusterService", "UpdateSetting", { key: "raft.voters", value: "1" }, LIMITS);
+  t.match(await job.call("ClusterService", "CreateToken", {}, LIMITS), { info: { voter: "no" } }, "the cluster has enough voters");
+  t.same(await Promise.all(grantVote(await certified("alice")).map(faultOf)), [null, null, null]);
 });
 
 tap.test("whoever works in one vdc only does not see what nodes use", async (t) => {

@@ -34,6 +34,7 @@ import { toleranceOf } from "../../scheduler/tolerance.ts";
 import { requireUsable } from "../../state/appliers/token.ts";
 import { clusterLevel, HARDENED_LEVEL, whyBelow } from "../../state/levels.ts";
 import { LOST_ADDRESS } from "../../model/node.ts";
+import { lacksVoters } from "../../model/voters.ts";
 import type { View } from "../../model/view.ts";
 import type {
   JoinRequest__Output,
@@ -47,7 +48,7 @@ import { endpointsOf } from "../endpoints.ts";
 import { actorOf } from "../identity.ts";
 import { certifiedUser, endOf } from "../about-users.ts";
 import { answeredBefore, propose, readState, timeLeftMs } from "../context.ts";
-import { requireProof } from "../auth.ts";
+import { refuseApiToken, requireProof } from "../auth.ts";
 import type { CallContext } from "../context.ts";
 import { nodeName, toEvent, toFailover, toLimit, toSetting, toToken } from "../convert.ts";
 import { isSeen } from "../vdc-scope.ts";
@@ -301,7 +302,11 @@ export const clusterService: ServiceMethods<"ClusterService", CallContext> = {
     const cluster = clusterOf(view);
     const tooEarly = whyBelow(view, HARDENED_LEVEL, "a join token with a zone or without a vote");
     if (tooEarly !== null && (zone !== "" || voter === false)) throw tooEarly;
-    const scope: TokenScope = { zone, voter: voter === true ? "yes" : voter === false ? "no" : "auto" };
+    // Below level 5, every join token allows voting.
+    const mayVote = tooEarly !== null || (voter ?? lacksVoters(view));
+    if (mayVote)
+      refuseApiToken(context.identity, "create a join token that allows voting", tooEarly === null ? "; or pass --no-voter" : "");
+    const scope: TokenScope = { zone, voter: voter === true ? "yes" : mayVote ? "auto" : "no" };
     const nowMs = context.nowMs();
     const lastsMs = Math.min(ttlMs, endOf(context, request.ttlMs, DEFAULT_TOKEN_MS) - nowMs);
     const id = context.newId();

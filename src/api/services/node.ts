@@ -11,6 +11,8 @@ import type { View } from "../../model/view.ts";
 import { usageOf } from "../../model/placement/capacity.ts";
 import type { Node as NodeMessage } from "../../gen/roost/v1/node.ts";
 import type { Command } from "../../state/commands.ts";
+import { refuseApiToken, requireProof } from "../auth.ts";
+import { callerOf } from "../about-users.ts";
 import { actorOf } from "../identity.ts";
 import { propose, readState } from "../context.ts";
 import type { CallContext } from "../context.ts";
@@ -130,6 +132,10 @@ export const nodeService: ServiceMethods<"NodeService", CallContext> = {
       throw invalid("set_labels", "expected a label, a zone or a partition to change");
     const tooEarly = voter === null ? null : whyBelow(context.store.view(), HARDENED_LEVEL, "changing whether a node may vote");
     if (tooEarly !== null) throw tooEarly;
+    if (voter === true) {
+      refuseApiToken(context.identity, "allow a node to vote");
+      requireProof(callerOf(context), "allowing a node to vote", "recent");
+    }
     const edit = { labels, zone, partition, ...(voter === null ? {} : { voter }) };
     return await change(context, request.node, request.requestId, (nodeId) => ({ type: "node.edit", nodeId, ...edit }));
   },

@@ -10,6 +10,7 @@ import { isName, NAME_RULE } from "../../model/definition.ts";
 import { PROVIDER_SECRET } from "../../model/keyring.ts";
 import type { View } from "../../model/view.ts";
 import { requireLasting } from "../about-users.ts";
+import { refuseApiToken } from "../auth.ts";
 import { type CallContext, propose, readState } from "../context.ts";
 import { hasUsers } from "../identity.ts";
 import { beginAt, type Checks, claimsFrom, isThisHost } from "../openid.ts";
@@ -149,6 +150,8 @@ export const providerMethods: Pick<
   },
 
   async SetProvider({ provider: given, clientSecret, requestId }, context) {
+    // Otherwise a token's holder could log in as an admin through a provider of their own.
+    refuseApiToken(context.identity, "set the identity provider");
     requireLasting(context, "an identity provider");
     if (given === null) throw invalid("provider", "expected the provider");
     const asked = readProvider(given);
