@@ -173,7 +173,7 @@ export class Networks {
       names.length === 0
         ? ""
         : `VMs are not blocked from ${someOf(names)}: the name has no IPv4 address on this node; add it to DNS or /etc/hosts`;
-    const ignored = describeIgnoredForwards(store.view());
+    const ignored = describeIgnoredForwards(store.view(), nodeId);
     const text = JSON.stringify([wanted, [...ignored], unresolved]);
     const looksAnew = this.#looksAnew || this.#applied === null;
     if (text === this.#applied && !looksAnew) return;

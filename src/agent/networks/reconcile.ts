@@ -32,7 +32,7 @@ export function wantedNetworks(view: View, nodeId: string): NodeNetworks {
   const leases = Map.groupBy(view.leases?.values() ?? [], ({ networkId }) => networkId);
   return {
     networks: networks.map((network) =>
-      localNetwork(view, network, nodeAddresses(network, hosts).get(nodeId) ?? null, leases.get(network.id) ?? []),
+      localNetwork(view, network, { nodeId, own: nodeAddresses(network, hosts).get(nodeId) ?? null }, leases.get(network.id) ?? []),
     ),
     nics: networks.length === 0 ? [] : nicsOn(view, nodeId, networks, hosts),
     ...(networks.length === 0 ? {} : { restricted: listRestrictedHosts(view) }),
@@ -55,17 +55,23 @@ function listRestrictedHosts(view: View): RestrictedHosts[] {
 }
 
 /** Returns a warning for each network with a port forward that is ignored because the nodes need its port, by network id. */
-export function describeIgnoredForwards(view: View): Map<string, string> {
+export function describeIgnoredForwards(view: View, nodeId: string): Map<string, string> {
   const warnings = new Map<string, string>();
   for (const { networkId, forwards = [] } of view.leases?.values() ?? []) {
     for (const forward of forwards) {
-      const conflict = findPortConflict(forward, view.nodes.values());
+      const conflict = findLocalPortConflict(view, nodeId, forward);
       if (conflict === null) continue;
       const remove = `roost network forward remove ${view.networks?.get(networkId)?.name ?? networkId} ${portText(forward)}`;
       warnings.set(networkId, `a port forward is ignored because ${conflict}; remove it with \`${remove}\``);
     }
   }
   return warnings;
+}
+
+/** Only this node's ports count. Nodes report their own ports, so otherwise any of them could disable a port forward on all the others. */
+function findLocalPortConflict(view: View, nodeId: string, forward: Forward): string | null {
+  const node = view.nodes.get(nodeId);
+  return findPortConflict(forward, node === undefined ? [] : [node]);
 }
 
 /** 32 bytes in base64. A key goes into a file of settings, so nothing else is believed. */
@@ -76,14 +82,19 @@ function tunnelOf(me: Node, hosts: readonly Node[]): Tunnel {
   return { peerId: me.peerId, peers: all.filter(({ peerId, key }) => peerId !== me.peerId && WIREGUARD_KEY.test(key)) };
 }
 
-function localNetwork(view: View, network: Network, own: string | null, leases: readonly Lease[]): LocalNetwork {
+function localNetwork(
+  view: View,
+  network: Network,
+  { nodeId, own }: { nodeId: string; own: string | null },
+  leases: readonly Lease[],
+): LocalNetwork {
   const { id, name, number, prefix, mtu, lan } = network;
   const sorted = leases
     .map((lease) => ({ lease, order: parseIp(lease.ip) ?? 0 }))
     .toSorted((a, b) => a.order - b.order)
     .map(({ lease }) => lease);
   const dns = lan === undefined ? network.dns : nameServersOf(network);
-  const forwards = sorted.flatMap((lease) => forwardsOf(view, lease));
+  const forwards = sorted.flatMap((lease) => forwardsOf(view, nodeId, lease));
   return {
     id,
     name,
@@ -114,11 +125,11 @@ function isSecondaryNic(view: View, vm: Vm, ip: string): boolean {
   return nics.length > 1 && findDefaultRouteNic(view, nics)?.ip !== ip;
 }
 
-function forwardsOf(view: View, { ip, vmId, forwards }: Lease): LocalForward[] {
+function forwardsOf(view: View, nodeId: string, { ip, vmId, forwards }: Lease): LocalForward[] {
   const vm = view.vms.get(vmId);
   if (forwards === undefined || vm === undefined) return [];
   const allow = passagesTo(view, vm);
-  const usable = forwards.filter((forward) => findPortConflict(forward, view.nodes.values()) === null);
+  const usable = forwards.filter((forward) => findLocalPortConflict(view, nodeId, forward) === null);
   return usable.map((forward) => {
     const sources = allow?.filter((passage) => opens(passage, forward)).map(({ from }) => from) ?? [null];
     return { ...forward, ip, from: sources.includes(null) ? null : [...new Set(sources.flatMap((from) => from ?? []))] };

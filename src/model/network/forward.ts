@@ -33,7 +33,6 @@ export function portText({ port, protocol }: { port: number; protocol: string })
 
 /**
  * Returns why the nodes cannot give up this port, or null if they can. Unlike `forwardFaults`, which old logs replay with, it knows the web port.
- * @param nodes all nodes of the cluster
  */
 export function findPortConflict(forward: Forward, nodes: Iterable<Pick<Node, "apiAddress" | "peerAddress" | "state">>): string | null {
   const isRoostPort = ({ apiAddress, peerAddress, state }: Pick<Node, "apiAddress" | "peerAddress" | "state">): boolean =>

@@ -1,7 +1,9 @@
 /** The machines that guests must not reach by default. NAT gives a guest its node's address, which these machines trust. Pure. */
+import type { Node } from "../node.ts";
 import type { SettingKey } from "../settings.ts";
 import type { PoolMount } from "../storage/mount.ts";
 import type { View } from "../view.ts";
+import { parseIp } from "./address.ts";
 
 /** The setting that holds the exceptions for each group. */
 export const ALLOW_SETTINGS = {
@@ -15,27 +17,36 @@ export type InfrastructureGroup = keyof typeof ALLOW_SETTINGS;
 /** A node reports at most this many of its host's addresses. */
 export const MAX_NODE_ADDRESSES = 64;
 
+/** How many of its own addresses, and how many pool servers, a node that does not vote can have the other nodes block. */
+export const MAX_FOLLOWER_HOSTS = 16;
+
 /** Options of pool drivers, mounts and fence agents that name a server. */
 const SERVER_OPTION = /^(?:ip|ipaddr|addr|mountaddr|mon_addr|address|url|hosts?|hostname|servers?|portals?|monitors?)$/;
 
 /** Returns each group's IPv4 addresses and host names, sorted. Nodes report some of them, so anything that is not a host is left out. */
 export function listInfrastructureHosts(view: View): Record<InfrastructureGroup, string[]> {
   const nodes = [...view.nodes.values()].filter(({ state }) => state !== "removed");
-  const mounts = nodes.flatMap(({ info }) => info?.pools.flatMap(({ mount }) => mount ?? []) ?? []);
   const devices = [...(view.fencing?.values() ?? [])].flatMap((fencing) => fencing.devices);
+  const powerDevices = extractHosts(devices.flatMap(({ options }) => listServerOptions(Object.entries(options))));
+  const listReported = ({ role }: Node, endpoints: readonly string[]): string[] => {
+    const hosts = extractHosts(endpoints);
+    if (role === "voter") return hosts;
+    // Every node would look up a name. A power device that is listed in another group would get that group's exceptions.
+    return hosts.filter((host) => parseIp(host) !== null && !powerDevices.includes(host)).slice(0, MAX_FOLLOWER_HOSTS);
+  };
   return {
     nodes: extractHosts(
-      nodes.flatMap(({ apiAddress, peerAddress, info }) => [
-        apiAddress,
-        peerAddress,
-        ...(info?.addresses ?? []).slice(0, MAX_NODE_ADDRESSES),
+      nodes.flatMap((node) => [
+        node.apiAddress,
+        node.peerAddress,
+        ...listReported(node, (node.info?.addresses ?? []).slice(0, MAX_NODE_ADDRESSES)),
       ]),
     ),
     poolServers: extractHosts([
-      ...mounts.flatMap(listMountServers),
+      ...nodes.flatMap((node) => listReported(node, node.info?.pools.flatMap(({ mount }) => mount ?? []).flatMap(listMountServers) ?? [])),
       ...[...view.pools.values()].flatMap(({ settings = {} }) => listServerOptions(Object.entries(settings))),
     ]),
-    powerDevices: extractHosts(devices.flatMap(({ options }) => listServerOptions(Object.entries(options)))),
+    powerDevices,
   };
 }
 

@@ -3,7 +3,7 @@ import t from "tap";
 import { Networks } from "../../../src/agent/networks/networks.ts";
 import { describeIgnoredForwards, wantedNetworks } from "../../../src/agent/networks/reconcile.ts";
 import { silentLogger } from "../../../src/base/log.ts";
-import { listInfrastructureHosts } from "../../../src/model/network/infrastructure.ts";
+import { listInfrastructureHosts, MAX_FOLLOWER_HOSTS } from "../../../src/model/network/infrastructure.ts";
 import { type Fabric, type NodeNetworks, outgoingFabric } from "../../../src/network/fabric.ts";
 import { PROGRAM_LEVEL } from "../../../src/state/levels.ts";
 import { CommandLog, joining } from "../../state/log.ts";
@@ -54,14 +54,15 @@ t.test("what a node shall have", async (t) => {
 });
 
 t.test("an existing port forward on the web port is ignored and reported", async (t) => {
-  const log = CommandLog.withNodes(1, { level: PROGRAM_LEVEL, bridges: ["roost1"] });
+  const log = CommandLog.withNodes(2, { level: PROGRAM_LEVEL, bridges: ["roost1"] });
   log.ok({ type: "level.raise", level: PROGRAM_LEVEL });
   log.ok({ type: "network.create", network: lan });
   log.running("web", "n1", { nics: [onLan] });
   Object.assign(log.state.nodes.get("n1")!, { apiAddress: "n1:7710" });
   log.ok({ type: "forward.add", networkId: lan.id, vmId: "web", forward: { protocol: "tcp", port: 7_712, vmPort: 443 } });
   t.equal(wantedNetworks(log.state, "n1").networks[0]?.forwards, undefined);
-  t.match(describeIgnoredForwards(log.state).get(lan.id), "roost network forward remove lan 7712/tcp");
+  t.match(describeIgnoredForwards(log.state, "n1").get(lan.id), "roost network forward remove lan 7712/tcp");
+  t.match(wantedNetworks(log.state, "n2").networks[0]?.forwards, [{ port: 7_712 }], "one node's ports do not disable it on the others");
 });
 
 t.test("pool servers are found in mounts, and text that is not a host never reaches the rules", async (t) => {
@@ -76,6 +77,22 @@ t.test("pool servers are found in mounts, and text that is not a host never reac
   Object.assign(log.state.nodes.get("n1")!.info!, { pools });
   const addresses = [1, 2, 3, 4, 5].map((last) => `192.0.2.${last}`);
   t.same(listInfrastructureHosts(log.state).poolServers, [...addresses, "nas.example.org", "smb.example.org"]);
+});
+
+t.test("a follower can have only a few addresses blocked, and no names", async (t) => {
+  const log = CommandLog.withNodes(2, { level: PROGRAM_LEVEL });
+  const before = listInfrastructureHosts(log.state);
+  const addresses = Array.from({ length: 200 }, (_, i) => [`192.0.2.${i}`, `0-${i}.example.org`]).flat();
+  const pools = addresses.map((host) => ({ mount: { source: `${host}:/vms`, options: "rw" } }));
+  const follower = Object.assign(log.state.nodes.get("n2")!, { role: "follower" });
+  Object.assign(follower.info!, { addresses, pools });
+  const fencing = new Map([["n1", { devices: [{ options: { ip: "192.0.2.1" } }] }]]);
+  const { nodes, poolServers } = listInfrastructureHosts(Object.assign(log.state, { fencing }));
+  for (const added of [nodes.filter((host) => !before.nodes.includes(host)), poolServers]) {
+    t.equal(added.length, MAX_FOLLOWER_HOSTS);
+    t.notMatch(added.join(" "), /example/);
+    t.notOk(added.includes("192.0.2.1"), "a power device stays a power device");
+  }
 });
 
 t.test("networks follow the state, and a fault is told and tried again", async (t) => {
