@@ -263,7 +263,7 @@ t.test("an older keeper ends as soon as no VM is here, so that this version's ca
   await reaches(ID, "running");
   const { list, shutdown } = keeper;
   keeper.list = async () => {
-    const { freezes: _, ...status } = await list();
+    const { version: _, ...status } = await list();
     return status;
   };
   const ended = new Promise<number>((resolve) => {

@@ -8,7 +8,7 @@
 import type { KillRecipe } from "../../hypervisor/driver.ts";
 import { PARK_MAX_MS } from "../../model/node.ts";
 import { WATCHDOG_PET_MS } from "../../model/watchdog.ts";
-import { MAX_GRANTED_MS, MAX_REGISTERED } from "./protocol.ts";
+import { KEEPER_VERSION, MAX_GRANTED_MS, MAX_REGISTERED } from "./protocol.ts";
 import { isRecoveredSince } from "../../model/heartbeat.ts";
 import type { Acknowledgement, VmGeneration } from "../../model/heartbeat.ts";
 import type { Freeze } from "../../hypervisor/freeze.ts";
@@ -190,6 +190,7 @@ export function statusOf(state: KeeperState, nowMs: number, extra: { pid: number
     guardian: extra.guardian,
     ...(state.watchdogMs === 0 ? {} : { watchdogMs: state.watchdogMs }),
     freezes: true,
+    version: KEEPER_VERSION,
     nowMs,
     deadlineMs: deadlineMs(state),
     claimRevision: state.claimRevision,

@@ -96,6 +96,9 @@ export interface RegisteredVm extends VmGeneration {
   pause?: Pause;
 }
 
+/** A keeper outlives upgrades of its agent. Raise this when its behaviour changes, so that agents replace older keepers as soon as they are idle. */
+export const KEEPER_VERSION = 1;
+
 export interface KeeperStatus {
   bootId: string;
   nonce: string;
@@ -112,6 +115,8 @@ export interface KeeperStatus {
   watchdogMs?: number;
   /** It can freeze VMs. Absent in older versions: it ends them. */
   freezes?: true;
+  /** Its `KEEPER_VERSION`. Absent before version 1. */
+  version?: number;
   vms: RegisteredVm[];
 }
 

@@ -9,7 +9,7 @@ import { deadlineRules } from "../../model/freeze.ts";
 import type { View } from "../../model/view.ts";
 import type { Hypervisor } from "../hypervisor.ts";
 import type { Keeper } from "./client.ts";
-import type { KeeperStatus } from "./protocol.ts";
+import { KEEPER_VERSION, type KeeperStatus } from "./protocol.ts";
 
 export interface UpkeepDeps {
   nodeId: string;
@@ -61,8 +61,8 @@ export class KeeperUpkeep {
         // One that was frozen and goes on is in the state before or in this one.
         const changes = [...(before?.vms ?? []), ...status.vms].some((vm) => vm.phase !== "live");
         if (status.nonce !== before?.nonce || changes) this.#deps.look();
-        // One of an older version cannot freeze VMs. It ends now that no VM needs it, and the next check starts this version's.
-        if (status.freezes !== true && !status.armed && status.vms.length === 0) await this.#deps.keeper.shutdown();
+        // An older keeper exits once no VM needs it, and the next check starts the current one.
+        if ((status.version ?? 0) < KEEPER_VERSION && !status.armed && status.vms.length === 0) await this.#deps.keeper.shutdown();
         return status;
       } catch {
         this.#restoring = this.#restore().finally(() => {
