@@ -1,6 +1,7 @@
 /** VMs that stand still without a quorum (HA-19): which do, and what the cluster keeps of it. */
 import t from "tap";
 import { deadlineRules, whyEnded } from "../../src/model/freeze.ts";
+import { emigrationBlocker } from "../../src/model/placement/migration.ts";
 import { allSettings, SETTING_RULES } from "../../src/model/settings.ts";
 import type { DiskDefinition, HaDefinition } from "../../src/model/vm.ts";
 import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
@@ -61,6 +62,7 @@ t.test("a pause stands in the VM's history, once", async (t) => {
 
   log.report("v", { kind: "paused", signal: true });
   t.match(log.vm("v"), { state: "paused", reason: /SIGSTOP/ });
+  t.match(emigrationBlocker(log.state, log.vm("v")), { detail: /SIGSTOP/ }, "a refused migration names the cause");
 });
 
 t.test("a cluster freezes its VMs as soon as all its nodes can", async (t) => {

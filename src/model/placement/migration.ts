@@ -3,7 +3,7 @@
  * whether the node has a place for the VM. This file checks what only a running guest needs.
  */
 import type { Node } from "../node.ts";
-import { isStoppedBySignal } from "../paused.ts";
+import { isStoppedBySignal, STOPPED_BY_SIGNAL } from "../paused.ts";
 import { localPool } from "./placement.ts";
 import type { View } from "../view.ts";
 import type { Vm } from "../vm.ts";
@@ -32,6 +32,8 @@ export function emigrationBlocker(view: View, vm: Vm): Blocker | null {
     const detail = vm.migration.phase === "incoming" ? `migrates to ${to} already` : `what had arrived on ${to} is not gone yet`;
     return { code: "under-way", detail: `vm ${name} ${detail}` };
   }
+  if (isStoppedBySignal(vm) && (view.cluster?.level ?? 1) >= PAUSED_MIGRATION_LEVEL)
+    return { code: "not-running", detail: `vm ${name} is paused: ${STOPPED_BY_SIGNAL}` };
   if (vm.claim === null || !isLiveMigratable(view, vm) || vm.desired.power !== "on" || vm.desired.deleted)
     return { code: "not-running", detail: `vm ${name} is ${vm.state}: only a running VM migrates live` };
   if (vm.detachedDevices !== undefined) {
