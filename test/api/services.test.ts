@@ -127,9 +127,7 @@ t.test("a repeat gets the first answer also where that is what speaks against it
   t.match(await vmService.DeleteVm(remove, cluster.as()), { vm: { id } }, "not the next one of that name");
   t.equal(cluster.store.view().vms.size, 2);
   t.match(await create(cluster, ["a", "b"], { requestId: "made@000001000000" }), { vms: [{ name: "b" }] }, "what is left of it");
-  t.match(await faultOf(vmService.DeleteVm({ vm: "gone", requestId: "", revision: 0, now: false, force: false }, cluster.as())), {
-    kind: "not-found",
-  });
+  t.match(await faultOf(vmService.DeleteVm({ ...remove, vm: "gone", requestId: "" }, cluster.as())), { kind: "not-found" });
 
   const { token } = await clusterService.CreateToken({ ttlMs: 0, uses: 0, zone: "", requestId: "" }, cluster.as());
   const revoke = { id: parseToken(token ?? "").id, requestId: "revoke@000001000000" };

@@ -49,9 +49,10 @@ export function Room(): JSX.Element {
   const [title, why] = hasQuorum.value ? (verdict ?? ["What if a node dies now?", refusal?.message ?? "It is being computed."]) : NO_QUORUM;
   const shown = forecasts.value?.find((forecast) => lossName(forecast) === lost);
   const kept = keptRoom(isLarge || !isReserved ? [] : (forecasts.value ?? []), proof.value?.tolerateZones === true);
+  const isLoading = verdict === null || (lost !== "" && forecasts.value === null);
   const largest = Math.max(0, ...nodes.value.map(capacityOf));
   return (
-    <section class="stack" aria-labelledby="room" aria-busy={verdict === null && refusal === null ? true : undefined}>
+    <section class="stack" aria-labelledby="room" aria-busy={isLoading && refusal === null ? true : undefined}>
       <div class="head choice">
         <div>
           <h2 id="room">{title}</h2>
