@@ -17,6 +17,8 @@ import { type Outcome, runCommand } from "./tests/command.ts";
 import { closingLine, failedAssertions, judgeTest, type Tally, tierOf, worthReading } from "./tests/tally.ts";
 
 const ROOT = join(import.meta.dirname, "..");
+/** Otherwise every test file strips the types from the same sources and compiles them again. */
+const COMPILE_CACHE = join(ROOT, "node_modules", ".cache", "compiled");
 const MINUTE_MS = 60_000;
 const CHECK_TIMEOUT_MS = 5 * MINUTE_MS;
 /** A minute at most on an idle machine; but two slow cores may be busy. */
@@ -75,7 +77,7 @@ async function runCheck(check: Check): Promise<boolean> {
 
 async function runTest(file: string, timeoutMs: number): Promise<void> {
   // One limit for a file, and no other of tap's own beside it: 30 s are not much on a busy machine.
-  const env = { ...process.env, TAP: "1", TAP_TIMEOUT: String(timeoutMs / 1000) };
+  const env = { ...process.env, TAP: "1", TAP_TIMEOUT: String(timeoutMs / 1000), NODE_COMPILE_CACHE: COMPILE_CACHE };
   const outcome = await runCommand(["node", file], { cwd: ROOT, env, timeoutMs });
   const judged = judgeTest(outcome);
   report(file, outcome, judged.tally, judged.reason);

@@ -54,7 +54,7 @@ t.test("node by node: the gate opens with the last one, and the old program is r
     await host.until("able to change things", async () => (await host.roost("token", "create", "--timeout", "3s")).code === 0);
   }
   await n1.until("held back by n3 only", async () => (await levelOf(n1)).levelHeldBackBy.join() === "n3");
-  const refused = await n1.roost("user", "create", "ann", "--role", "admin");
+  const refused = await n1.roost("token", "create", "--no-voter");
   t.equal(refused.code, 4);
   t.ok(refused.err.includes(`needs level ${PROGRAM_LEVEL}, the cluster is at level ${PROGRAM_LEVEL - 1}: n3 cannot do more`), refused.err);
   t.match(refused.err, /upgrade roost on n3/);
