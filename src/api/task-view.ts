@@ -1,12 +1,12 @@
 /**
  * Describes a task's row for people: what happened, what it waits for, what to do (docs/tasks.md). Pure: a view and the time go in, texts come out.
  */
+import { imageOf } from "../base/image-name.ts";
 import { plain } from "../base/plain-text.ts";
 import { formatDuration } from "../base/units.ts";
 import { isAnswering, type Node } from "../model/node.ts";
 import { settingsOf } from "../model/placement/placement.ts";
 import { moveCommands } from "../model/storage/disk-move.ts";
-import { imageOf } from "../model/storage/image.ts";
 import { FINISHED } from "../model/task/task.ts";
 import type { Job, JobName, Task, TaskAction } from "../model/task/task.ts";
 import { JOBS } from "../model/task/task-definitions.ts";

@@ -11,3 +11,9 @@ export function imageNameFrom(file: string): string {
     .slice(0, 63)
     .replaceAll(/^-|-$/g, "");
 }
+
+/** The name of the image whose file a `POOL/FILE` is; null if it is no image's. */
+export function imageOf(reference: string): string | null {
+  const [, file = ""] = reference.split("/");
+  return file.startsWith(IMAGE_PREFIX) ? file.slice(IMAGE_PREFIX.length) : null;
+}

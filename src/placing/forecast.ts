@@ -2,12 +2,13 @@
  * Forecasts what happens if these nodes die now (HA-17, BEY-4): which VMs recover, where and when, and
  * why the others do not. It uses the code that plans real recoveries. Pure.
  */
+import { imageOf } from "../base/image-name.ts";
 import { formatDuration } from "../base/units.ts";
 import { needsDeadline } from "../model/claims.ts";
 import { isAnswering, type Node } from "../model/node.ts";
 import { localPool, poolOfReference, settingsOf } from "../model/placement/placement.ts";
 import { homelessVms, isAtRisk } from "../model/placement/tolerance.ts";
-import { imageOf, imagesIn } from "../model/storage/image.ts";
+import { imagesIn } from "../model/storage/image.ts";
 import { lockLeftBy } from "../model/storage/mount.ts";
 import { needsSource, referenceTo, type Volume } from "../model/storage/volume.ts";
 import type { View } from "../model/view.ts";

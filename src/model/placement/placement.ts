@@ -2,6 +2,7 @@
  * May this VM be on this node? These are the hard checks of SCH-1 in their order, each with a code and its numbers. The scheduler filters with
  * them, and the state runs the same checks again when a plan is applied (SCH-20).
  */
+import { imageOf } from "../../base/image-name.ts";
 import { checkRequirements, printFault } from "../expression/check.ts";
 import { holds, nodeValue } from "../expression/evaluate.ts";
 import { claimOn } from "../claims.ts";
@@ -16,7 +17,6 @@ import { chooseCpus, freeCpus, isPinned, pinnedOn, problemWithCpus } from "./pin
 import type { Pinned } from "./pinning.ts";
 import { allSettings, defaultSettings } from "../settings.ts";
 import type { Settings } from "../settings.ts";
-import { imageOf } from "../storage/image.ts";
 import { isOwnDisk } from "../storage/written.ts";
 import type { View } from "../view.ts";
 import { sizeOf, type DiskDefinition, type NicDefinition, type Vm, type VmDefinition } from "../vm.ts";

@@ -3,7 +3,7 @@
  * `image`, or several if nodes have copies in pools of their own. Pure.
  */
 import { RoostError } from "../../base/errors.ts";
-import { IMAGE_PREFIX } from "../../base/image-name.ts";
+import { IMAGE_PREFIX, imageOf } from "../../base/image-name.ts";
 import type { View } from "../view.ts";
 import { claimsOf } from "../claims.ts";
 import { isAnswering } from "../node.ts";
@@ -97,12 +97,6 @@ export function imagesFor(
   return [...images]
     .filter(([, copies]) => isLocal(copies) && copies.some((volume) => sources.has(referenceTo(volume))))
     .map(([name, copies]) => ({ name, here: copies.find((volume) => volume.nodeId === nodeId) }));
-}
-
-/** The name of the image whose file a `POOL/FILE` is; null if it is no image's. */
-export function imageOf(reference: string): string | null {
-  const [, file = ""] = reference.split("/");
-  return file.startsWith(IMAGE_PREFIX) ? file.slice(IMAGE_PREFIX.length) : null;
 }
 
 /** The file of an image in its pool. */
