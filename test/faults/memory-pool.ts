@@ -136,7 +136,8 @@ export class MemoryPool implements StoragePool {
       const previous = last === null ? null : { generation: last.generation, nodeId: last.nodeId };
       const known = all.find((mark) => mark.generation === generation);
       if (known !== undefined && known.nodeId !== this.#nodeId) throw stale(owner, generation);
-      const own = known ?? { owner, generation, nodeId: this.#nodeId, volumes: last?.volumes ?? [], making: {}, previous };
+      const inherited = all.findLast((mark) => mark.generation > generation) ?? last;
+      const own = known ?? { owner, generation, nodeId: this.#nodeId, volumes: inherited?.volumes ?? [], making: {}, previous };
       const volumes = [...new Set([...own.volumes, ...(last?.volumes ?? [])])];
       this.#shelf.marks.set(owner, [...(last === null ? [] : [last]), own]);
       return { ...own, volumes, previous };
