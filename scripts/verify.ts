@@ -26,6 +26,9 @@ const FAST_TEST_TIMEOUT_MS = 10 * MINUTE_MS;
 const REAL_TEST_TIMEOUT_MS = 10 * MINUTE_MS;
 const LONG_TEST_TIMEOUT_MS = 60 * MINUTE_MS;
 
+/** Real tests that boot no guests and mostly wait, so that two can run at once. */
+const PARALLEL_REAL_TESTS = /^test\/(?:cluster\/(?!pause)|daemon\/|offline\/|web\/page).*\.real\.test\.ts$/;
+
 interface Check {
   name: string;
   command: string[];
@@ -146,8 +149,11 @@ async function realTier(tests: readonly string[], timeoutMs: number): Promise<vo
     failures.push({ name: `${tests.length} test files did not run`, text: `they need: ${check.name}`, assertions: [] });
     return;
   }
+  const parallel = tests.filter((file) => PARALLEL_REAL_TESTS.test(file));
+  await runTests(parallel, Math.min(2, availableParallelism()), timeoutMs);
   // One at a time: they share the machine's CPUs, and failover times are part of what they look at.
-  await runTests(tests, 1, timeoutMs);
+  const serial = tests.filter((file) => !parallel.includes(file));
+  await runTests(serial, 1, timeoutMs);
 }
 
 await main(process.argv.slice(2));
