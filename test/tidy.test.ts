@@ -17,7 +17,6 @@ import {
 } from "../scripts/tidy/checks.ts";
 import { LAYERS, isPure, visibleFrom } from "../scripts/tidy/layers.ts";
 import { completeLock, type Lock, lockGaps } from "../scripts/tidy/lock.ts";
-import { lintConfigText } from "../scripts/tidy/lintrc.ts";
 
 const ROOT = join(import.meta.dirname, "..");
 const ENTRIES = [
@@ -76,6 +75,10 @@ t.test("layers: down is seen; sideways, up and outside are not", (t) => {
   t.same(visibleFrom("model"), ["base"]);
   t.same(visibleFrom("raft"), ["gen", "base", "model"]);
   t.equal(check("src/scheduler/plan.ts", "../gen/descriptor.ts").length, 1, "generated types stop at the converters");
+  t.equal(check("src/daemon/a.ts", "node:child_process").length, 1, "only base starts subprocesses");
+  t.same(check("src/base/process/a.ts", "node:child_process"), []);
+  t.equal(layerFindings(made({ "src/ui/a.tsx": 'import type { A } from "../api/a.ts";' })).length, 1, "type imports and .tsx files count");
+  t.equal(new Set(LAYERS.flat()).size, LAYERS.flat().length, "no directory is in two layers");
   t.same(layerFindings(FILES), []);
   t.end();
 });
@@ -88,6 +91,8 @@ t.test("purity: no time, chance, effects, async or node: modules, not even throu
   t.equal(check("const a = Date.now();"), 1);
   t.equal(check("const a: Date | undefined = undefined;"), 1);
   t.equal(check("const a = `${Date.now()}`;"), 1, "code inside a template is code");
+  t.equal(check("const a = { ...process.env };"), 1);
+  t.equal(check("const a = b ? Date : c;"), 1);
   t.equal(check("const a = Math.random();"), 1);
   t.equal(check("setTimeout(f, 1);"), 1);
   t.equal(check("async function f() {}"), 1);
@@ -195,11 +200,5 @@ t.test("the lock has the native parts of every platform", (t) => {
   });
   t.same(lockGaps(completeLock(gap)), []);
   t.same(lockGaps(JSON.parse(FILES.get("package-lock.json") ?? "") as Lock), [], "run `node scripts/tidy/lock.ts`");
-  t.end();
-});
-
-t.test("the linter knows the same layers", (t) => {
-  t.equal(FILES.get(".oxlintrc.json"), lintConfigText(), "run `node scripts/tidy/lintrc.ts`");
-  t.equal(new Set(LAYERS.flat()).size, LAYERS.flat().length, "no folder is in two layers");
   t.end();
 });

@@ -35,7 +35,7 @@ export function resolveImport(from: string, specifier: string): string | undefin
   return specifier.startsWith(".") ? posix.normalize(posix.join(posix.dirname(from), specifier)) : undefined;
 }
 
-/** Imports that go sideways or up, and folders of src that are in no layer. */
+/** Imports that go sideways or up, subprocesses started outside src/base, and directories of src that are in no layer. */
 export function layerFindings(files: Files): string[] {
   const findings: string[] = [];
   for (const [path, source] of files) {
@@ -47,6 +47,7 @@ export function layerFindings(files: Files): string[] {
       continue;
     }
     for (const { specifier } of importsOf(source)) {
+      if (/^(node:)?child_process$/.test(specifier) && folder !== "base") findings.push(`${path}: only src/base may import ${specifier}`);
       const target = resolveImport(path, specifier);
       if (target === undefined) continue;
       const module = folderOf(target);
@@ -66,7 +67,8 @@ function folderOf(path: string): string | undefined {
 
 /** Not fields that are called so: `{ async: true }`, `ready.async`. */
 const ASYNC = /(?<![.\w$])(?:async(?=\s*[(*]|\s+[\w$#])|await(?=\s*[([`]|\s+[\w$]))/;
-const IMPURE_WORDS = new RegExp(`(?<![.\\w$])(${IMPURE_GLOBALS.join("|")})(?![\\w$]*\\s*:)\\b`);
+/** Matches `...process.env` and `a ? Date : b`, but not the fields `a.process` and `{ process: 1 }`. */
+const IMPURE_WORDS = new RegExp(`(?<![\\w$]|(?<!\\.)\\.)(${IMPURE_GLOBALS.join("|")})(?![\\w$:])`);
 
 /** Time, chance, effects, async and node: modules in pure modules, the last also through other modules. */
 export function purityFindings(files: Files): string[] {

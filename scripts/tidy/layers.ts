@@ -1,4 +1,4 @@
-/** The two rules of the source tree as data: which folder of src sees which, and which modules are pure. The linter and the tidy test read it. */
+/** The two rules of the source tree as data: which folder of src sees which, and which modules are pure. The tidy test reads it. */
 
 /** Folders by layer, the lowest first. A folder imports from itself and from lower layers, never sideways, never up. */
 export const LAYERS: readonly (readonly string[])[] = [

@@ -23,79 +23,8 @@ interface Case {
   other?: Record<string, string>;
 }
 
-const B = {
-  "src/cluster/b.ts": "export const b = 1;\n",
-  "src/base/b.ts": "export const b = 1;\n",
-  "src/raft/storage/b.ts": "export const b = 1;\n",
-};
-
 const CASES: Case[] = [
-  {
-    name: "down a layer",
-    file: "src/tasks/a.ts",
-    source: 'import { b } from "../cluster/b.ts";\nexport const a = b;\n',
-    rule: undefined,
-    other: B,
-  },
-  {
-    name: "up a layer",
-    file: "src/raft/a.ts",
-    source: 'import { b } from "../cluster/b.ts";\nexport const a = b;\n',
-    rule: "no-restricted-imports",
-    other: B,
-  },
-  {
-    name: "up a layer for a type only",
-    file: "src/raft/a.ts",
-    source: 'import type { b } from "../cluster/b.ts";\nexport type A = typeof b;\n',
-    rule: "no-restricted-imports",
-    other: B,
-  },
-  {
-    name: "up a layer from two folders down",
-    file: "src/raft/core/roles/a.ts",
-    source: 'import { b } from "../../../cluster/b.ts";\nexport const a = b;\n',
-    rule: "no-restricted-imports",
-    other: B,
-  },
-  {
-    name: "a room's own storage",
-    file: "src/raft/log/a.ts",
-    source: 'import { b } from "../storage/b.ts";\nexport const a = b;\n',
-    rule: undefined,
-    other: B,
-  },
-  {
-    name: "node: in a pure module",
-    file: "src/raft/core/a.ts",
-    source: 'import { join } from "node:path";\nexport const a = join;\n',
-    rule: "no-restricted-imports",
-  },
-  {
-    name: "node: in a pure file",
-    file: "src/ha/detector.ts",
-    source: 'import { join } from "node:path";\nexport const a = join;\n',
-    rule: "no-restricted-imports",
-  },
-  {
-    name: "node: in another file",
-    file: "src/ha/fencer.ts",
-    source: 'import { join } from "node:path";\nexport const a = join;\n',
-    rule: undefined,
-  },
-  { name: "the time in a pure module", file: "src/state/a.ts", source: "export const a = Date.now();\n", rule: "no-restricted-globals" },
-  {
-    name: "a timer in a pure module",
-    file: "src/scheduler/filters/a.ts",
-    source: "setTimeout(() => {}, 1);\nexport {};\n",
-    rule: "no-restricted-globals",
-  },
-  {
-    name: "chance in a pure module",
-    file: "src/model/a.ts",
-    source: "export const a = Math.random();\n",
-    rule: "no-restricted-properties",
-  },
+  { name: "clean code", file: "src/daemon/a.ts", source: "export const a = 1;\n", rule: undefined },
   {
     name: "a floating promise",
     file: "src/daemon/a.ts",
