@@ -141,6 +141,10 @@ export class Agent {
     });
   }
 
+  get hypervisor(): Pick<Hypervisor, "inSession"> {
+    return this.#hypervisor;
+  }
+
   /** Why the hypervisor cannot be asked now; null: it answers. */
   get silence(): string | null {
     const { notReady } = this.#hypervisor;

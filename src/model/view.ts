@@ -80,7 +80,10 @@ export interface View {
   readonly claimsByNode: ReadonlyMap<string, ReadonlySet<string>>;
   /** Tasks by id: the unfinished ones, and the newest of the finished ones. */
   readonly tasks: ReadonlyMap<string, Task>;
-  /** Index: ids of the unfinished tasks of an object (VM, volume), in order of their numbers. Only the first may send jobs. */
+  /**
+   * Index: ids of the unfinished tasks of an object (VM, volume), in order of their numbers. Only the first may send jobs. A VM's background tasks
+   * are listed under `backgroundQueue` (src/model/task/task-turn.ts).
+   */
   readonly tasksByObject: ReadonlyMap<string, readonly string[]>;
   /** Index: ids of the unfinished tasks that use a thing besides their own object, by `useKey` (src/model/task/task-turn.ts). */
   readonly tasksByUse: ReadonlyMap<string, ReadonlySet<string>>;

@@ -46,6 +46,7 @@ import { audited } from "./audit.ts";
 import { firstAnswer, remembered, whyExpired } from "./requests.ts";
 import { whyNotTheirs } from "./rights.ts";
 import type { RowChange, State } from "./state.ts";
+import { moveBackgroundJobs } from "./tasks/background.ts";
 import { Transaction } from "./transaction.ts";
 
 type Applier<T extends CommandType> = (tx: Transaction, command: Command<T>) => CommandResult;
@@ -218,6 +219,7 @@ function attempt(state: State, tx: Transaction, type: CommandType): Applied {
     fencing.noteLife(tx, tx.envelope.origin);
     const result = (APPLIERS[type] as Applier<CommandType>)(tx, command);
     trash.collect(tx);
+    moveBackgroundJobs(tx);
     requireQuotas(tx);
     const changes = tx.changes();
     changes.push(...retired(state, changes));

@@ -10,6 +10,7 @@ import { defaultSettings, type Settings } from "../model/settings.ts";
 import { vdcOf } from "../model/vdc.ts";
 import { VM_LIMITS, type Vm, type VmState } from "../model/vm.ts";
 import type { Node } from "../model/node.ts";
+import { queueKey } from "../model/task/task-turn.ts";
 import { FINISHED, type Task } from "../model/task/task.ts";
 import type { Cluster, JoinToken } from "../model/cluster.ts";
 import type { Envelope } from "./commands.ts";
@@ -74,14 +75,14 @@ export class Transaction {
 
   put<T extends TableName>(table: T, key: string, row: Rows[T] | null): void {
     if (table === "tasks" && row !== null && this.get("tasks", key) === undefined) {
-      const { object } = row as Task;
+      const queue = queueKey(row as Task);
       this.#made ??= new Map();
-      this.#made.set(object.id, [...(this.#made.get(object.id) ?? []), key]);
+      this.#made.set(queue, [...(this.#made.get(queue) ?? []), key]);
     }
     this.#writes.set(`${table}/${key}`, { table, key, row } as RowChange);
   }
 
-  /** Unfinished tasks of an object, in order of their numbers. The first one has its turn. */
+  /** Unfinished tasks of an object, or of another queue (`queueKey`), in order of their numbers. The first one has its turn. */
   tasksOf(objectId: string): Task[] {
     const ids = [...(this.state.tasksByObject.get(objectId) ?? []), ...(this.#made?.get(objectId) ?? [])];
     return ids.map((id) => this.get("tasks", id)).filter((task): task is Task => task !== undefined && !FINISHED.has(task.state));

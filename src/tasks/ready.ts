@@ -6,6 +6,7 @@ import type { Cluster } from "../model/cluster.ts";
 import { isAnswering, type Node } from "../model/node.ts";
 import { isTaskId } from "../model/task/task.ts";
 import { sendable } from "../model/task/task-flow.ts";
+import { backgroundQueue, queueKey } from "../model/task/task-turn.ts";
 import type { View } from "../model/view.ts";
 import type { BackOff } from "./back-off.ts";
 import { type Candidate, candidatesOf, keyOf, type Known, knownOf, retryAt } from "./candidates.ts";
@@ -55,8 +56,8 @@ export class Ready {
     for (const node of view.nodes.values()) this.#nodes.set(node.id, factsOf(node));
     this.#known = knownOf(view, this.#backOff);
     for (const id of view.tasksDue) {
-      const objectId = view.tasks.get(id)?.object.id;
-      if (objectId !== undefined) this.#look(view, objectId, atMs);
+      const task = view.tasks.get(id);
+      if (task !== undefined) this.#look(view, queueKey(task), atMs);
     }
     for (const [objectId, [head]] of view.tasksByObject) this.#note(view, objectId, head);
   }
@@ -67,7 +68,9 @@ export class Ready {
     for (const id of changedIds) {
       if (this.#changesAll(view, id)) return this.reset(view, atMs);
       // When a task ends, the next task of the same object gets its turn.
-      const objectId = isTaskId(id) ? (view.tasks.get(id)?.object.id ?? this.#objects.get(id)) : id;
+      const task = view.tasks.get(id);
+      const objectId = task !== undefined ? queueKey(task) : isTaskId(id) ? this.#objects.get(id) : id;
+      if (view.vms.has(id) && this.#heads.has(backgroundQueue(id))) objects.add(backgroundQueue(id));
       if (objectId !== undefined && (isTaskId(id) || view.vms.has(objectId) || this.#heads.has(objectId))) objects.add(objectId);
     }
     for (const objectId of this.#held) objects.add(objectId);

@@ -165,6 +165,7 @@ class AgentProcess {
     this.keeper = this.#keeper();
     const call = (): ReadonlyMap<string, StoragePool> => this.pools();
     this.#worker = new JobWorker(host.nodeId, host.replica, {
+      hypervisor: { inSession: (work) => this.#agent.hypervisor.inSession(work) },
       drivers: [],
       pools: () => Promise.resolve(this.pools()),
       // Pools in memory copy from their like only.

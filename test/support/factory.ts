@@ -3,7 +3,8 @@
  * orchestrator's loop are the product's own; nothing is random and nothing waits.
  */
 import type { NodeInfo } from "../../src/model/node.ts";
-import { JOBS, type PoolKind } from "../../src/model/task/task-definitions.ts";
+import type { PoolKind } from "../../src/model/task/job-rule.ts";
+import { JOBS } from "../../src/model/task/task-definitions.ts";
 import { isSent, type JobName, type Task, type TaskAction, type TaskError } from "../../src/model/task/task.ts";
 import type { Command } from "../../src/state/commands.ts";
 import { enqueue } from "../../src/state/tasks/queue.ts";

@@ -15,6 +15,20 @@ import type { View } from "../../model/view.ts";
 import { definitionsOf, type DiskDefinition, type Vm } from "../../model/vm.ts";
 import type { StoragePool } from "../../storage/pool.ts";
 import { lost, ownerOf, poolNamed, type Pools, type VolumeCall } from "../vms/disks.ts";
+import { type JobHandler, requireVm } from "./handler.ts";
+
+export const copyDisksJob: JobHandler<"copy-disks"> = {
+  async run(context, { pool }) {
+    const target = poolNamed(context.pools, pool, "for the copies");
+    return { copied: await copyDisks(requireVm(context), context.job.generation, target, context) };
+  },
+  async undo(context, { pool }) {
+    const target = poolNamed(context.pools, pool, "for the copies");
+    const { id } = requireVm(context);
+    await deleteCopies(id, context.job.generation, target, context);
+    await unmarkIfUnused(context.view(), id, target);
+  },
+};
 
 /**
  * @returns the targets of the files that exist and were copied

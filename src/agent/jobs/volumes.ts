@@ -7,12 +7,9 @@ import { formatBytes } from "../../base/units.ts";
 import { vmOfVolume } from "../../model/doctor.ts";
 import type { Volume, VolumeFacts } from "../../model/storage/volume.ts";
 import { capturedFrom, isAddress, referenceTo, sourceText, uploadOf } from "../../model/storage/volume.ts";
-import type { Job, WorkerJob } from "../../model/task/task.ts";
 import { STEPS } from "../../model/task/task-steps.ts";
-import type { View } from "../../model/view.ts";
 import { checksumOf } from "../../storage/checksum.ts";
 import {
-  type FilePart,
   type MakeOptions,
   type StoragePool,
   unsupported,
@@ -21,40 +18,36 @@ import {
   type VolumeLocation,
 } from "../../storage/pool.ts";
 import { parseVolumeReference } from "../../storage/names.ts";
-import type { Pools, VolumeCall } from "../vms/disks.ts";
+import type { VolumeCall } from "../vms/disks.ts";
 import { deleteCopies, unmarkIfUnused } from "./disk-move.ts";
-import { type JobHandlers, selectHandler } from "./dispatch.ts";
+import type { JobContext, JobHandler } from "./handler.ts";
 
-interface Call extends VolumeCall {
-  /** The node's pools, by name. */
-  pools: Pools;
-  /** The cluster's state at this moment. */
-  view: () => View;
-  /** An image file of this node, outside its pools. */
-  imageAt: (path: string) => Promise<VolumeLocation>;
-  /** The image of this volume as another node has it, from this byte on. */
-  readImage: (volume: Volume, from: number, signal: AbortSignal | undefined) => AsyncIterable<FilePart>;
-}
+type Call = JobContext;
 
-type VolumeJob = Extract<WorkerJob, "copy-image" | "remove-volume">;
-
-type Handler = (volume: Volume, pool: StoragePool, call: Call) => Promise<VolumeFacts | void>;
-
-const HANDLERS: Record<VolumeJob, JobHandlers<Handler>> = {
-  "copy-image": {
-    async run(volume, pool, call) {
-      const facts = await copyImage(volume, pool, call);
-      await dropArrived(volume, pool);
-      return facts;
-    },
-    undo: undoCopyImage,
+export const copyImageJob: JobHandler<"copy-image"> = {
+  async run(call) {
+    const [volume, pool] = findVolume(call);
+    const facts = await copyImage(volume, pool, call);
+    await dropArrived(volume, pool);
+    return { volume: facts };
   },
-  "remove-volume": { run: removeVolume, undo: null },
+  undo: (call) => undoCopyImage(...findVolume(call), call),
 };
 
-/** @returns the size and format of the volume, for a job that makes one */
-export async function workOnVolume(job: Job, volume: Volume, pool: StoragePool, call: Call): Promise<VolumeFacts | undefined> {
-  return (await selectHandler(HANDLERS, job)(volume, pool, call)) ?? undefined;
+export const removeVolumeJob: JobHandler<"remove-volume"> = {
+  async run(call) {
+    await removeVolume(...findVolume(call), call);
+    return {};
+  },
+  undo: null,
+};
+
+function findVolume({ task, view, pools }: Call): [Volume, StoragePool] {
+  const volume = view().volumes?.get(task.object.id);
+  if (volume === undefined) throw new RoostError({ kind: "not-found", what: "volume", name: task.object.name });
+  const pool = pools.get(volume.pool);
+  if (pool === undefined) throw new RoostError({ kind: "not-found", what: "pool", name: volume.pool });
+  return [volume, pool];
 }
 
 /** Only one task at a time works on such a volume, so its marks always have the same generation. */

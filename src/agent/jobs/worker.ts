@@ -1,64 +1,33 @@
 /**
- * The node's worker for all jobs that are not for a hypervisor. Each has a time limit. Its progress is reported while it runs, and its answer is
- * repeated until the cluster has it. Jobs for network devices and backup managers use a session with their driver. Jobs for volumes work on the
- * node's pools (volumes.ts, disk-move.ts). If the agent dies, the next one repeats the job under the same attempt, which is possible because these jobs set a
- * state.
+ * Runs the jobs that are sent to this node, except those that start, stop or change a domain (agent/vms/reconcile.ts plans these). It enforces each
+ * job's timeout, reports its progress, and repeats its answer until the cluster has it. If the agent dies, the next one runs the same attempt again.
  */
-import type { Clock } from "../../base/clock.ts";
 import { asRoostError, isRetryable, RoostError } from "../../base/errors.ts";
-import type { Logger } from "../../base/log.ts";
 import { within } from "../../base/time-limit.ts";
 import type { Store } from "../../cluster/store.ts";
-import type { ConnectionDriver, ConnectionSession, ConnectionWork } from "../../hypervisor/connection.ts";
 import type { NodeConnection } from "../../model/node.ts";
 import { settingsOf } from "../../model/placement/placement.ts";
-import type { Volume } from "../../model/storage/volume.ts";
 import { isHypervisors, JOBS } from "../../model/task/task-definitions.ts";
-import {
-  FINISHED,
-  isSent,
-  TASK_LIMITS,
-  type Job,
-  type JobProgress,
-  type Step,
-  type Task,
-  type TaskError,
-  type WorkerJob,
-} from "../../model/task/task.ts";
+import { jobAt } from "../../model/task/task-flow.ts";
+import { isSent, TASK_LIMITS, type Job, type JobProgress, type Step, type Task, type TaskError } from "../../model/task/task.ts";
 import type { View } from "../../model/view.ts";
-import type { Vm } from "../../model/vm.ts";
 import type { Command } from "../../state/commands.ts";
-import type { FilePart, StoragePool, VolumeLocation } from "../../storage/pool.ts";
-import { poolNamed, type Pools, type VolumeCall } from "../vms/disks.ts";
-import { copyDisks, deleteCopies, unmarkIfUnused } from "./disk-move.ts";
-import { type JobHandlers, selectHandler } from "./dispatch.ts";
-import { workOnVolume } from "./volumes.ts";
+import { clusterLevel, HARDENED_LEVEL } from "../../state/levels.ts";
+import type { Pools } from "../vms/disks.ts";
+import type { NodeServices } from "./handler.ts";
+import { runHandler } from "./handlers.ts";
 
-const SESSION_LIMIT_MS = 10_000;
 const TELL_AGAIN_MS = 500;
 /** The progress of a long job is reported at this interval. */
 const TELL_MS = 1_000;
 
-interface Effects {
-  /** The drivers of network devices and backup managers. */
-  drivers: readonly ConnectionDriver[];
+interface Effects extends NodeServices {
   /** The node's pools at this moment, by name. */
   pools: () => Promise<Pools>;
-  /** An image file of this node, outside its pools. */
-  imageAt: (path: string) => Promise<VolumeLocation>;
-  /** The image of this volume as another node has it, from this byte on. */
-  readImage: (volume: Volume, from: number, signal: AbortSignal | undefined) => AsyncIterable<FilePart>;
-  clock: Clock;
-  log: Logger;
 }
 
-/** What only the node that has done a job knows. */
-type Found = Pick<Command<"task.answer">, "volume" | "copied">;
-
 /** What becomes of a job. */
-type Said = Pick<Command<"task.answer">, "outcome"> & Found;
-
-type PoolsCall = VolumeCall & { pools: Pools };
+type Said = Pick<Command<"task.answer">, "outcome" | "result">;
 
 /** A job under way. */
 interface Work {
@@ -73,7 +42,7 @@ export class JobWorker {
   readonly #nodeId: string;
   readonly #store: Store;
   readonly #effects: Effects;
-  /** By task, path and attempt. */
+  /** By task and path, so that an attempt starts only after the previous one has stopped here. */
   readonly #working = new Map<string, Work>();
   #stop: () => void = () => {};
   #running = false;
@@ -104,17 +73,13 @@ export class JobWorker {
 
   #look(): void {
     const view = this.#store.view();
-    // The cluster has given the task up while this node was silent.
-    for (const { task, abort } of this.#working.values()) if (FINISHED.has(view.tasks.get(task.id)?.state ?? "done")) abort.abort();
+    for (const work of this.#working.values()) if (!isWanted(view, work)) work.abort.abort();
     for (const taskId of view.tasksByNode.get(this.#nodeId) ?? []) {
       const task = view.tasks.get(taskId);
       for (const job of task?.jobs ?? []) {
         if (task === undefined || !isSent(job) || job.nodeId !== this.#nodeId || isHypervisors(job.name)) continue;
-        const key = `${task.id} ${job.path} ${job.attempt}`;
-        const controller = this.#working.get(key)?.abort;
-        if (controller === undefined) void this.#run(key, task, job);
-        // The job was cancelled. Its undo follows, so end it soon.
-        else if (task.cancel !== null && job.state === "sent") controller.abort();
+        const key = `${task.id} ${job.path}`;
+        if (!this.#working.has(key)) void this.#run(key, task, job);
       }
     }
   }
@@ -125,7 +90,9 @@ export class JobWorker {
     const stopTelling = this.#tellWhile(work);
     let said: Said;
     try {
-      said = { outcome: { ok: true }, ...(await selectHandler(this.#handlers, job)(work)) };
+      const result = await this.#callHandler(work);
+      const hasResults = clusterLevel(this.#store.view()) >= HARDENED_LEVEL;
+      said = { outcome: { ok: true }, ...(hasResults && result !== undefined ? { result } : result) };
     } catch (thrown) {
       const isCancelled = work.abort.signal.aborted && task.cancel === null && this.#isCancelled(task);
       said = { outcome: { ok: false, error: isCancelled ? CANCELLED : errorOf(thrown) } };
@@ -136,99 +103,33 @@ export class JobWorker {
     } finally {
       this.#working.delete(key);
     }
+    // A later attempt may have been waiting for this one.
+    if (this.#running && findCurrent(this.#store.view(), work)?.attempt !== job.attempt) this.#look();
   }
 
   #isCancelled({ id }: Task): boolean {
     return this.#store.view().tasks.get(id)?.cancel !== null;
   }
 
-  #step({ steps }: Work, name: string, detail: string): void {
-    if (steps.length < TASK_LIMITS.stepsPerJob) steps.push({ atMs: this.#effects.clock.wallMs(), name, detail });
-  }
-
-  /** A new WorkerJob does not compile until it has an entry here. */
-  readonly #handlers: Record<WorkerJob, JobHandlers<(work: Work) => Promise<Found>>> = {
-    "configure-device": { run: (work) => this.#doAtConnection(work, "apply"), undo: (work) => this.#doAtConnection(work, "undo") },
-    "unconfigure-device": { run: (work) => this.#doAtConnection(work, "apply"), undo: null },
-    "perform-backup": { run: (work) => this.#doAtConnection(work, "apply"), undo: (work) => this.#doAtConnection(work, "undo") },
-    "copy-image": { run: (work) => this.#workOnVolume(work), undo: (work) => this.#workOnVolume(work) },
-    "copy-disks": { run: (work) => this.#copyDisks(work), undo: (work) => this.#undoCopyDisks(work) },
-    "remove-volume": { run: (work) => this.#workOnVolume(work), undo: null },
-  };
-
-  /** Does the node's own jobs. When this ends, the job's work has really ended, whatever the result. So the undo finds nothing that still changes. */
-  async #doHere(work: Work, act: (call: PoolsCall) => Promise<Found>): Promise<Found> {
-    const call = {
-      signal: work.abort.signal,
-      step: (name: string, detail: string) => this.#step(work, name, detail),
-      progress: (progress: JobProgress) => void (work.progress = progress),
+  /** Settles only after the handler has, even on a timeout, so that the undo finds nothing that is still changing. */
+  async #callHandler(work: Work): Promise<object | undefined> {
+    const { task, job, steps, abort } = work;
+    const done = runHandler({
+      ...this.#effects,
+      task,
+      job,
       pools: await this.#effects.pools(),
-    };
-    const done = act(call);
+      view: () => this.#store.view(),
+      signal: abort.signal,
+      step: (name, detail) => {
+        if (steps.length < TASK_LIMITS.stepsPerJob) steps.push({ atMs: this.#effects.clock.wallMs(), name, detail });
+      },
+      progress: (progress) => void (work.progress = progress),
+    });
     try {
       return await this.#inTime(work, done);
-    } catch (thrown) {
-      await done.catch(() => {});
-      throw thrown;
-    }
-  }
-
-  #workOnVolume(work: Work): Promise<Found> {
-    const { task, job } = work;
-    return this.#doHere(work, async (call) => {
-      const view = (): View => this.#store.view();
-      const row = view().volumes?.get(task.object.id);
-      if (row === undefined) throw new RoostError({ kind: "not-found", what: "volume", name: task.object.name });
-      const pool = call.pools.get(row.pool);
-      if (pool === undefined) throw new RoostError({ kind: "not-found", what: "pool", name: row.pool });
-      const { imageAt, readImage } = this.#effects;
-      const volume = await workOnVolume(job, row, pool, { ...call, view, imageAt, readImage });
-      return volume === undefined ? {} : { volume };
-    });
-  }
-
-  #copyDisks(work: Work): Promise<Found> {
-    return this.#doHere(work, async (call) => {
-      const { vm, pool } = this.#findMove(work.task, call);
-      return { copied: await copyDisks(vm, work.job.generation, pool, call) };
-    });
-  }
-
-  #undoCopyDisks(work: Work): Promise<Found> {
-    return this.#doHere(work, async (call) => {
-      const { vm, pool } = this.#findMove(work.task, call);
-      await deleteCopies(vm.id, work.job.generation, pool, call);
-      await unmarkIfUnused(this.#store.view(), vm.id, pool);
-      return {};
-    });
-  }
-
-  #findMove(task: Task, call: PoolsCall): { vm: Vm; pool: StoragePool } {
-    const vm = this.#store.view().vms.get(task.object.id);
-    if (vm === undefined) throw new RoostError({ kind: "not-found", what: "vm", name: task.object.name });
-    return { vm, pool: poolNamed(call.pools, task.targetPool ?? "", "for the copies") };
-  }
-
-  async #doAtConnection(work: Work, method: "apply" | "undo"): Promise<Found> {
-    const { task, job, abort } = work;
-    const { pool } = JOBS[job.name];
-    const driver = this.#effects.drivers.find((one) => one.pool === pool && one.name === task.connection);
-    if (driver === undefined) throw new RoostError({ kind: "precondition", reason: `this node has no ${pool} ${task.connection ?? ""}` });
-    const call: ConnectionWork = {
-      job: job.name,
-      taskId: task.id,
-      vmId: task.object.id,
-      vmName: task.object.name,
-      vdc: task.vdc,
-      signal: abort.signal,
-      step: (name, detail) => this.#step(work, name, detail),
-    };
-    const session = await within(driver.login(), SESSION_LIMIT_MS, `logging in to ${pool} ${driver.name}`, this.#effects.clock);
-    try {
-      await this.#inTime(work, session[method](call));
-      return {};
     } finally {
-      await this.#logout(driver, session);
+      await done.catch(() => {}); // `#inTime` has thrown this error, or the timeout
     }
   }
 
@@ -243,15 +144,6 @@ export class JobWorker {
       const { fault } = asRoostError(thrown);
       abort.abort();
       throw fault.kind === "timeout" ? new RoostError({ kind: "timeout", what, afterMs: limitMs, setting }) : thrown;
-    }
-  }
-
-  /** If a session does not end, the driver counts it. The job's answer does not depend on this. */
-  async #logout(driver: ConnectionDriver, session: ConnectionSession): Promise<void> {
-    try {
-      await within(session.logout(), SESSION_LIMIT_MS, `logging out of ${driver.pool} ${driver.name}`, this.#effects.clock);
-    } catch (thrown) {
-      this.#effects.log.warn("a session could not be ended", { name: driver.name, reason: asRoostError(thrown).message });
     }
   }
 
@@ -296,6 +188,18 @@ export class JobWorker {
       }
     }
   }
+}
+
+function findCurrent(view: View, { task, job }: Work): Job | undefined {
+  const current = view.tasks.get(task.id);
+  return current === undefined ? undefined : jobAt(current, job.path);
+}
+
+/** False once the attempt was cancelled, given up, or recalled because its VM has moved. */
+function isWanted(view: View, work: Work): boolean {
+  const job = findCurrent(view, work);
+  if (job?.attempt !== work.job.attempt || !isSent(job)) return false;
+  return job.state === "undo-sent" || view.tasks.get(work.task.id)?.cancel === null;
 }
 
 const CANCELLED: TaskError = { code: "cancelled", message: "cancelled", hint: "" };

@@ -71,7 +71,8 @@ export async function openAgent(context: PartContext, needs: AgentNeeds): Promis
   const load = new LoadMeter();
   const probes = new Probes(join(config.data, "probes"), { clock, log, changed: () => void report("what the probes say") });
   // roost has no drivers for network devices and backup managers yet.
-  const jobs = new JobWorker(nodeId, replica, {
+  const jobs: JobWorker = new JobWorker(nodeId, replica, {
+    hypervisor: { inSession: (work) => agent.hypervisor.inSession(work) },
     drivers: [],
     pools: () => pools.current(),
     imageAt: (path) => imageAt(path, folders),

@@ -5,7 +5,7 @@
 import type { Cluster } from "../cluster.ts";
 import type { Node } from "../node.ts";
 import { defaultSettings, parseSetting, SETTING_RULES, type SettingKey } from "../settings.ts";
-import type { PoolKind } from "./task-definitions.ts";
+import type { PoolKind } from "./job-rule.ts";
 
 type Part = "size" | "byvdc" | "faststatechanges";
 

@@ -4,7 +4,8 @@
  */
 import { placeOf } from "./task-flow.ts";
 import type { Job, Task } from "./task.ts";
-import { JOBS, type PoolKind } from "./task-definitions.ts";
+import { JOBS } from "./task-definitions.ts";
+import type { PoolKind } from "./job-rule.ts";
 import { limitSetting } from "./limit-settings.ts";
 import type { Node } from "../node.ts";
 import { defaultSettings } from "../settings.ts";

@@ -1,6 +1,7 @@
 /** The jobs of each action, and the properties of each job. Everything about tasks is read from these two tables. */
-import type { SettingKey } from "../settings.ts";
+import type { JobRule } from "./job-rule.ts";
 import type { HypervisorJob, Job, JobName, JobTree, TaskAction } from "./task.ts";
+import { WORKER_JOBS } from "./worker-jobs.ts";
 
 const job = (name: JobName): JobTree => ({ kind: "job", name });
 const sequence = (...of: JobTree[]): JobTree => ({ kind: "sequence", of });
@@ -65,23 +66,6 @@ function newJob(path: string, name: JobName, after: readonly string[]): Job {
     steps: [],
     progress: null,
   };
-}
-
-export type PoolKind = "compute" | "device" | "backup";
-
-export interface JobRule {
-  /** The setting with its time limit (TSK-7); null: it waits for the scheduler. */
-  limit: SettingKey | null;
-  /** What its undo does. Null: it has none, because it changes nothing or cannot be undone. */
-  undo: string | null;
-  /** Whose slots it needs (LIM-1): those of the hypervisor, a network device or a backup manager. Null: the node does it by itself (LIM-5). */
-  pool: PoolKind | null;
-  /** `configure` always needs a slot, `state-change` unless `faststatechanges` is set, `none` never (LIM-4, LIM-5). */
-  takes: "configure" | "state-change" | "none";
-  /** `rollback` the task, or repeat the job until it succeeds, because it cannot be undone. */
-  onFailure: "rollback" | "retry";
-  /** False: doing it twice would do harm. So it is never repeated, and may end as `unknown`. */
-  repeatable: boolean;
 }
 
 export const JOBS: Record<JobName, JobRule> = {
@@ -150,47 +134,7 @@ export const JOBS: Record<JobName, JobRule> = {
     onFailure: "rollback",
     repeatable: true,
   },
-  "configure-device": {
-    limit: "vm.operationTimeoutMs",
-    undo: "take its entries off the device",
-    pool: "device",
-    takes: "configure",
-    onFailure: "rollback",
-    repeatable: true,
-  },
-  "unconfigure-device": {
-    limit: "vm.operationTimeoutMs",
-    undo: null,
-    pool: "device",
-    takes: "configure",
-    onFailure: "retry",
-    repeatable: true,
-  },
-  "perform-backup": {
-    limit: "vm.configureTimeoutMs",
-    undo: "delete the unfinished backup",
-    pool: "backup",
-    takes: "configure",
-    onFailure: "rollback",
-    repeatable: true,
-  },
-  "copy-image": {
-    limit: "volume.importTimeoutMs",
-    undo: "delete the copy",
-    pool: null,
-    takes: "none",
-    onFailure: "rollback",
-    repeatable: true,
-  },
-  "copy-disks": {
-    limit: "volume.importTimeoutMs",
-    undo: "delete the copies",
-    pool: null,
-    takes: "none",
-    onFailure: "rollback",
-    repeatable: true,
-  },
-  "remove-volume": { limit: "vm.configureTimeoutMs", undo: null, pool: null, takes: "none", onFailure: "retry", repeatable: true },
+  ...WORKER_JOBS,
 };
 
 export function isHypervisors(name: JobName): name is HypervisorJob {

@@ -5,7 +5,10 @@ import { JOBS } from "./task-definitions.ts";
 import type { Job, Task } from "./task.ts";
 import type { Cluster } from "../cluster.ts";
 import { isAnswering, type Node } from "../node.ts";
-import type { Vm } from "../vm.ts";
+import type { Vm, VmState } from "../vm.ts";
+
+/** In these states a VM has no node yet, or its disks may not be ready there. */
+const STARTING: ReadonlySet<VmState> = new Set<VmState>(["pending", "recovering", "prolog", "boot"]);
 
 export interface Target {
   nodeId: string;
@@ -21,6 +24,7 @@ export interface Target {
 export function targetOf(vm: Vm | undefined, task: Task, job: Job): Target | null {
   if (task.object.kind !== "vm") return task.targetNodeId === null ? null : { nodeId: task.targetNodeId, generation: 0 };
   if (vm === undefined) return null;
+  if (JOBS[job.name].background === true && STARTING.has(vm.state)) return null;
   if (job.name === "copy-disks") return task.targetNodeId === null ? null : { nodeId: task.targetNodeId, generation: vm.generation };
   // It is on its way into the trash.
   if (vm.desired.keepDisks === true && job.name === "unconfigure") return null;

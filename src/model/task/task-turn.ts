@@ -1,10 +1,21 @@
 /** Whose turn it is. If tasks touch the same thing, and one of them changes it, the older one goes first. All others run at the same time. Pure. */
 import type { View } from "../view.ts";
+import { JOBS } from "./task-definitions.ts";
 import type { Task, Use } from "./task.ts";
 
-/** Everything that a task touches: its object, which it has for itself, and what it uses. */
-export function touchedBy({ object, uses = [] }: Pick<Task, "object" | "uses">): readonly Use[] {
-  return [{ kind: object.kind, id: object.id, access: "exclusive" }, ...uses];
+/** The key of a VM's background lane in `View.tasksByObject`. Code that looks at the VM's own queue never sees these tasks. */
+export function backgroundQueue(vmId: string): string {
+  return `${vmId}/background`;
+}
+
+/** The task's key in `View.tasksByObject`. The tasks of one queue run one at a time. */
+export function queueKey({ object, jobs }: Pick<Task, "object" | "jobs">): string {
+  return jobs.some(({ name }) => JOBS[name].background) ? backgroundQueue(object.id) : object.id;
+}
+
+/** Everything that a task touches: its queue, which it has for itself, and what it uses. */
+export function touchedBy(task: Task): readonly Use[] {
+  return [{ kind: task.object.kind, id: queueKey(task), access: "exclusive" }, ...(task.uses ?? [])];
 }
 
 /** The key in `View.tasksByUse` for tasks that use a thing in one way. */

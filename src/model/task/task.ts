@@ -5,6 +5,7 @@
  */
 import { like, nullable, number, oneOf, text } from "../../base/schema.ts";
 import type { HistoryEntry } from "../vm.ts";
+import type { WorkerJob } from "./worker-jobs.ts";
 
 /** What somebody asked for, or the cluster by itself. Each has one definition. */
 export type TaskAction =
@@ -56,20 +57,6 @@ export type HypervisorJob =
   | "reset"
   /** To another node while it runs. Never sent to an agent: the VM's row is what both nodes work by, and what becomes of it is noted here. */
   | "migrate";
-
-/** Everything else, done by the node's worker (src/agent/jobs/worker.ts). */
-export type WorkerJob =
-  /** A VM's entries on a network device: firewall policies, load balancers, NAT. */
-  | "configure-device"
-  | "unconfigure-device"
-  /** By a backup manager. */
-  | "perform-backup"
-  /** A file is copied into a pool; undone by deleting the copy. */
-  | "copy-image"
-  /** A VM's files are copied into another pool, and compared; undone by deleting the copies. */
-  | "copy-disks"
-  /** A volume's data are deleted; there is no undo. */
-  | "remove-volume";
 
 /** A definition's shape: one job, or several one after the other, or all at once; nested as deep as needed. */
 export type JobTree =
@@ -141,6 +128,9 @@ export interface Job {
   retryAtMs: number;
   steps: Step[];
   progress: JobProgress | null;
+  /** Both have the types that worker-jobs.ts declares for the job. Absent if it has none, and the result until the job is done. */
+  params?: object;
+  result?: object;
 }
 
 export interface TaskError {

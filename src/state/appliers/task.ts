@@ -4,12 +4,14 @@ import { someOf } from "../../base/some-of.ts";
 import { leftOutNodes } from "../../model/node.ts";
 import { isEnd, isStart, jobAt, mayRun, TOLD } from "../../model/task/task-flow.ts";
 import { admit, targetOf } from "../../model/task/task-target.ts";
-import { taskBefore } from "../../model/task/task-turn.ts";
-import { FINISHED, TASK_LIMITS, type JobKey, type Step, type Task } from "../../model/task/task.ts";
+import { queueKey, taskBefore } from "../../model/task/task-turn.ts";
+import { FINISHED, TASK_LIMITS, type Job, type JobKey, type Step, type Task } from "../../model/task/task.ts";
+import { isWorkerJob, type JobResult, validateJobData, type WorkerJob } from "../../model/task/worker-jobs.ts";
+import { clusterLevel, HARDENED_LEVEL } from "../levels.ts";
 import type { CommandResult } from "../outcome.ts";
 import { jobAnswered, jobSent, releaseIfDue, stillOn } from "../tasks/effects.ts";
 import { change, needTask } from "../tasks/queue.ts";
-import { reduce } from "../tasks/reduce.ts";
+import { type JobOutcome, reduce } from "../tasks/reduce.ts";
 import { volumeMade } from "../tasks/volumes.ts";
 import type { Transaction } from "../transaction.ts";
 import { disksCopied } from "./disk-move.ts";
@@ -54,7 +56,7 @@ function whyNot(tx: Transaction, send: Command<"task.dispatch">["sends"][number]
   const node = tx.get("nodes", send.nodeId);
   if (job === undefined || (vm === undefined && task.object.kind === "vm") || node === undefined)
     return "the job, its VM or the node is gone";
-  const [head] = tx.tasksOf(task.object.id);
+  const [head] = tx.tasksOf(queueKey(task));
   const before = head?.id === task.id ? taskBefore(tx.state, task) : head;
   if (before !== undefined || head === undefined) return `task ${before?.id ?? ""} comes first`;
   const target = targetOf(vm, task, job);
@@ -98,24 +100,38 @@ export function progress(tx: Transaction, command: Command<"task.progress">): Co
   return {};
 }
 
+/** How the result of a job changes other rows. Most results are only stored with their job. */
+const RESULT_APPLIERS: { [Name in WorkerJob]?: (tx: Transaction, task: Task, result: JobResult<Name>) => void } = {
+  "copy-image": (tx, task, { volume }) => volumeMade(tx, task, volume),
+  "copy-disks": (tx, task, { copied = [] }) => void (task.state === "done" && disksCopied(tx, task, copied)),
+};
+
 export function answer(tx: Transaction, command: Command<"task.answer">): CommandResult {
-  const { path, attempt, outcome } = command;
+  const { path, attempt, volume, copied } = command;
   const task = workersTask(tx, command);
-  if (jobAt(task, path)?.generation !== command.generation)
+  const job = jobAt(task, path);
+  if (job?.generation !== command.generation)
     throw new RoostError({ kind: "precondition", reason: `job ${path} of task ${task.id} was sent for another generation` });
-  const said = outcome.ok
-    ? outcome
-    : {
-        ok: false as const,
-        error: { ...outcome.error, message: outcome.error.message.slice(0, TEXT_MAX), hint: outcome.error.hint.slice(0, TEXT_MAX) },
-      };
-  if (outcome.ok && command.volume !== undefined) volumeMade(tx, task, command.volume);
+  const outcome = checkOutcome(tx, job, command);
   if (outcome.ok && task.action === "reconfigure") plugged(tx, task.object.id, command.left ?? []);
-  const after = change(tx, task, { kind: "answered", path, attempt, outcome: said, steps: bounded(command.steps) });
-  if (after.action === "move-disks" && after.state === "done") disksCopied(tx, after, command.copied ?? []);
-  else if (after.action === "move-disks") rehomeCleaning(tx);
+  const after = change(tx, task, { kind: "answered", path, attempt, outcome, steps: bounded(command.steps) });
+  if (outcome.ok && job.state === "sent" && isWorkerJob(job.name))
+    RESULT_APPLIERS[job.name]?.(tx, after, (outcome.result ?? { volume, copied }) as never);
+  if (after.action === "move-disks" && after.state !== "done") rehomeCleaning(tx);
   jobAnswered(tx, after, path);
   return { taskIds: [task.id] };
+}
+
+/** Bounds what a node has sent. An invalid result fails the job, because a refused answer would leave it running for ever. */
+function checkOutcome(tx: Transaction, { name }: Job, { outcome, result }: Command<"task.answer">): JobOutcome {
+  if (!outcome.ok) {
+    const { error } = outcome;
+    return { ok: false, error: { ...error, message: error.message.slice(0, TEXT_MAX), hint: error.hint.slice(0, TEXT_MAX) } };
+  }
+  if (result === undefined || !isWorkerJob(name) || clusterLevel(tx.state) < HARDENED_LEVEL) return { ok: true };
+  const problem = validateJobData(name, "result", result);
+  if (problem === null) return { ok: true, result };
+  return { ok: false, error: { code: "invalid", message: `the node sent an invalid ${problem}`.slice(0, TEXT_MAX), hint: "" } };
 }
 
 /** The same as sentTo(). In addition, this node must be the one that begins and answers the job. */

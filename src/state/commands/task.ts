@@ -36,11 +36,12 @@ export const TASK_COMMANDS = {
     generation: whole,
     outcome: either(object({ ok: oneOf(true) }), object({ ok: oneOf(false), error: taskErrorSchema })),
     steps: list(stepSchema),
-    /** Size and format of the volume, for a task about a volume. */
-    volume: optional(volumeFactsSchema),
+    /** Validated against the job's declaration when it is applied. */
+    result: optional(object({})),
     /** For `reconfigure`: targets of disks and MAC addresses of NICs that stayed as they were until the VM's next start. */
     left: optional(list(text)),
-    /** For `copy-disks`: targets of the disks, and of the files of firmware and TPM, that exist and were copied. */
+    /** At feature level 4, the fields of a result are sent here. */
+    volume: optional(volumeFactsSchema),
     copied: optional(list(text)),
   }),
 };

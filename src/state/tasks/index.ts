@@ -1,7 +1,7 @@
 /** Indexes of the tasks, so that no search needs all rows. They are updated with each write of a row. */
 import { FINISHED, isSent, type Task } from "../../model/task/task.ts";
 import { sendable } from "../../model/task/task-flow.ts";
-import { rivalsFor, taskBefore, touchedBy, useKey } from "../../model/task/task-turn.ts";
+import { queueKey, rivalsFor, taskBefore, touchedBy, useKey } from "../../model/task/task-turn.ts";
 import { Table } from "../table.ts";
 
 export class TaskRows extends Table<Task> {
@@ -62,8 +62,8 @@ export class TaskIndex {
   }
 
   #queue(tasks: ReadonlyMap<string, Task>, task: Task, open: Task | null): void {
-    const objectId = task.object.id;
-    const queue = this.byObject.get(objectId) ?? [];
+    const key = queueKey(task);
+    const queue = this.byObject.get(key) ?? [];
     const before = queue[0];
     const at = queue.indexOf(task.id);
     if (open === null && at >= 0) queue.splice(at, 1);
@@ -72,8 +72,8 @@ export class TaskIndex {
       while (place > 0 && (tasks.get(queue[place - 1] as string)?.number ?? 0) > task.number) place -= 1;
       queue.splice(place, 0, task.id);
     }
-    if (queue.length === 0) this.byObject.delete(objectId);
-    else this.byObject.set(objectId, queue);
+    if (queue.length === 0) this.byObject.delete(key);
+    else this.byObject.set(key, queue);
     for (const use of task.uses ?? []) this.#use(useKey(use), task.id, open !== null);
     const rowOf = { get: (id: string): Task | undefined => (id === task.id ? (open ?? undefined) : tasks.get(id)) };
     for (const id of [before, task.id, queue[0]]) if (id !== undefined) this.#judge(id, rowOf);
@@ -94,7 +94,7 @@ export class TaskIndex {
   /** Whether it is the task's turn, and it has a job to send. */
   #judge(id: string, tasks: Pick<ReadonlyMap<string, Task>, "get">): void {
     const task = tasks.get(id);
-    const isHead = task !== undefined && this.byObject.get(task.object.id)?.[0] === id;
+    const isHead = task !== undefined && this.byObject.get(queueKey(task))?.[0] === id;
     const isDue =
       isHead && sendable(task).length > 0 && (this.byUse.size === 0 || taskBefore({ tasks, ...this.#queues }, task) === undefined);
     if (isDue) this.due.add(id);

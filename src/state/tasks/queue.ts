@@ -2,6 +2,7 @@
 import { RoostError } from "../../base/errors.ts";
 import { referenceTo, type Volume } from "../../model/storage/volume.ts";
 import { DEFINITIONS, JOBS, jobsOf } from "../../model/task/task-definitions.ts";
+import { queueKey } from "../../model/task/task-turn.ts";
 import { FINISHED, TASK_LIMITS, taskId, type Job, type JobState, type Task, type TaskAction, type Use } from "../../model/task/task.ts";
 import { vdcOf } from "../../model/vdc.ts";
 import { type Vm } from "../../model/vm.ts";
@@ -25,6 +26,8 @@ export type NewTask = About & {
   targetNodeId?: string;
   /** As in the task. */
   targetPool?: string;
+  /** The parameters of its jobs, already validated. */
+  params?: object;
   /** What it needs beside its object. A start of a VM needs its images in any case. */
   uses?: readonly Use[];
 };
@@ -52,11 +55,12 @@ function sourcesOf(tx: Transaction, { definition }: Vm): Use[] {
 /** @throws RoostError `exhausted` if too many tasks wait for the object already */
 export function enqueue(
   tx: Transaction,
-  { action, cause, restarts, connection, targetNodeId, targetPool, uses = [], ...about }: NewTask,
+  { action, cause, restarts, connection, targetNodeId, targetPool, params, uses = [], ...about }: NewTask,
 ): Task {
   const { object, vdc } = objectOf(about);
   const { kind, name } = object;
-  const before = tx.tasksOf(object.id).filter((task) => task.cancel === null).length;
+  const jobs = jobsOf(DEFINITIONS[action]).map((job): Job => (params === undefined ? job : { ...job, params }));
+  const before = tx.tasksOf(queueKey({ object, jobs })).filter((task) => task.cancel === null).length;
   if (before >= TASK_LIMITS.queuedPerObject) {
     throw new RoostError(
       { kind: "exhausted", reason: `${before} tasks of ${kind} ${name} are unfinished: no more are taken` },
@@ -87,7 +91,7 @@ export function enqueue(
     targetNodeId: targetNodeId ?? null,
     ...(targetPool === undefined ? {} : { targetPool }),
     connection: connection ?? null,
-    jobs: jobsOf(DEFINITIONS[action]),
+    jobs,
     cancel: null,
     error: null,
   };

@@ -7,6 +7,8 @@ import type { TaskError } from "../../model/task/task.ts";
 import { JOBS } from "../../model/task/task-definitions.ts";
 import { isEnd, isStart, jobAt, mayStart, mayUndo, migrationOf, placeOf } from "../../model/task/task-flow.ts";
 
+export type JobOutcome = { ok: true; result?: object } | { ok: false; error: TaskError };
+
 export type TaskEvent =
   /** The scheduler has placed the VM. `prepared`: its disks exist, so configure has nothing to do. */
   | { kind: "placed"; nodeId: string; generation: number; prepared: boolean }
@@ -15,7 +17,7 @@ export type TaskEvent =
   | { kind: "sent"; path: string; attempt: number; undo: boolean; nodeId: string; generation: number; slot: string | null }
   | { kind: "begun"; path: string; attempt: number; run: string }
   | { kind: "progress"; path: string; attempt: number; steps: readonly Step[]; progress: JobProgress | null }
-  | { kind: "answered"; path: string; attempt: number; outcome: { ok: true } | { ok: false; error: TaskError }; steps: readonly Step[] }
+  | { kind: "answered"; path: string; attempt: number; outcome: JobOutcome; steps: readonly Step[] }
   | { kind: "cancel"; by: string }
   /** Another node shall do the job, because the first one may never answer. */
   | { kind: "recalled"; path: string }
@@ -23,6 +25,8 @@ export type TaskEvent =
   | { kind: "handed-over"; nodeId: string; generation: number; step: Step }
   /** The claim of the object ended, but not because of this task. `again`: the VM shall run, so a start continues on another node. */
   | { kind: "claim-ended"; again: boolean; error: TaskError }
+  /** Its object was deleted, so nothing can be run or undone any more. */
+  | { kind: "abandoned"; error: TaskError }
   /** There is nothing left to turn off. */
   | { kind: "already-off"; cleaned: boolean };
 
@@ -62,6 +66,8 @@ export function reduce(task: Task, event: TaskEvent, at: At): Reduced {
       return handedOver(task, event);
     case "claim-ended":
       return claimEnded(task, event, at);
+    case "abandoned":
+      return abandoned(task, event.error, at);
     case "already-off":
       return alreadyOff(task, event.cleaned, at);
   }
@@ -150,7 +156,10 @@ function answered(task: Task, { path, attempt, outcome, steps }: TaskEvent & { k
     const ranUntold = isStart(task) && job.name === "power-on" && outcome.ok && tookMs > RAN_UNTOLD_MS;
     return settled(ranUntold ? withDisksKept(after) : after, at);
   }
-  if (outcome.ok) return settled(put(task, { ...ended, state: "done", error: null }), at);
+  if (outcome.ok) {
+    const { result } = outcome;
+    return settled(put(task, { ...ended, state: "done", error: null, ...(result === undefined ? {} : { result }) }), at);
+  }
   const { error } = outcome;
   const failed: Task = { ...task, error: task.error ?? error };
   if (error.code === "unknown" && !rule.repeatable) return settled(backwards(put(failed, { ...ended, state: "unknown", error }), at), at);
@@ -231,6 +240,14 @@ function claimEnded(task: Task, { again, error }: TaskEvent & { kind: "claim-end
   return settled({ ...task, jobs, state: "rolling-back", error: task.error ?? error }, at);
 }
 
+function abandoned(task: Task, error: TaskError, at: At): Reduced {
+  const jobs = task.jobs.map((job): Job => {
+    if (job.state !== "waiting" && job.state !== "undo-waiting" && !isSent(job)) return job;
+    return { ...job, state: job.attempt === 0 ? "skipped" : "failed", slot: null, progress: null, endedAtMs: at.atMs, error };
+  });
+  return settled({ ...task, jobs, state: "rolling-back", error: task.error ?? error }, at);
+}
+
 function alreadyOff(task: Task, cleaned: boolean, at: At): Reduced {
   if (!isEnd(task)) return refused(`task ${task.id} does not turn anything off`);
   const jobs = task.jobs.map((job): Job => {
@@ -255,8 +272,11 @@ function alreadyOff(task: Task, cleaned: boolean, at: At): Reduced {
 /** No new job begins, and each job with an undo must be undone. */
 function backwards(task: Task, at: At): Task {
   const jobs = task.jobs.map((job): Job => {
-    if (job.state === "waiting") return { ...job, state: "skipped", endedAtMs: at.atMs };
-    return job.state === "done" && JOBS[job.name].undo !== null ? { ...job, state: "undo-waiting" } : job;
+    const { undo, background } = JOBS[job.name];
+    // A background job that is waiting for its VM's next node may be half done.
+    const isInterrupted = background === true && job.state === "waiting" && job.attempt > 0;
+    if (undo !== null && (job.state === "done" || isInterrupted)) return { ...job, state: "undo-waiting" };
+    return job.state === "waiting" ? { ...job, state: "skipped", endedAtMs: at.atMs } : job;
   });
   return { ...task, jobs, state: "rolling-back" };
 }

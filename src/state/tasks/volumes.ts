@@ -4,9 +4,9 @@ import type { Task } from "../../model/task/task.ts";
 import type { Transaction } from "../transaction.ts";
 
 /** The node that has made the volume reports what it is. */
-export function volumeMade(tx: Transaction, { object }: Task, facts: VolumeFacts): void {
+export function volumeMade(tx: Transaction, { object }: Task, facts: VolumeFacts | undefined): void {
   const volume = tx.get("volumes", object.id);
-  if (volume !== undefined) tx.put("volumes", volume.id, { ...volume, ...facts, revision: tx.index });
+  if (volume !== undefined && facts !== undefined) tx.put("volumes", volume.id, { ...volume, ...facts, revision: tx.index });
 }
 
 /** A volume without data has no row: neither if the data did not arrive, nor if they were deleted. */

@@ -3,16 +3,17 @@ import { createHash } from "node:crypto";
 import { readdir, readFile, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import t, { type Test } from "tap";
-import { workOnVolume } from "../../../src/agent/jobs/volumes.ts";
+import type { JobContext } from "../../../src/agent/jobs/handler.ts";
+import { runHandler } from "../../../src/agent/jobs/handlers.ts";
 import type { Volume } from "../../../src/model/storage/volume.ts";
-import type { Job } from "../../../src/model/task/task.ts";
+import type { JobResult } from "../../../src/model/task/worker-jobs.ts";
 import { RoostError } from "../../../src/base/errors.ts";
 import { State } from "../../../src/state/state.ts";
 import { openPool } from "../../../src/storage/open.ts";
 import { faultOf, poolRow } from "../../storage/support.ts";
 import { OLD, serveImage } from "../../support/image-server.ts";
 
-type ReadImage = Parameters<typeof workOnVolume>[3]["readImage"];
+type ReadImage = JobContext["readImage"];
 const noCopy: ReadImage = () => {
   throw new Error("no other node has it");
 };
@@ -34,16 +35,20 @@ async function setUp(t: Test) {
   ) => {
     const pool = await openPool(poolRow(folder), { nodeId: "a", mayInitialise: true });
     const steps: string[] = [];
-    const facts = await workOnVolume({ name, state } as Job, { ...volume, ...over } as Volume, pool, {
-      signal: kill?.signal,
+    const row = { ...volume, ...over } as Volume;
+    const view = new State();
+    view.write({ table: "volumes", key: row.id, row });
+    const result = await runHandler({
+      ...({ task: { object: { id: row.id } }, job: { name, state } } as JobContext),
+      signal: (kill ?? new AbortController()).signal,
       progress: () => kill?.abort(),
       step: (step) => void steps.push(step),
       pools: new Map([["p", pool]]),
-      view: () => new State(),
+      view: () => view,
       imageAt: () => Promise.reject(new Error("it is no file of the node")),
       readImage: read,
     });
-    return { facts, steps };
+    return { facts: (result as JobResult<"copy-image"> | undefined)?.volume, steps };
   };
   const files = async (): Promise<string[]> => (await readdir(folder)).filter((file) => file !== ".roost-pool");
   return { site, folder, work, files };

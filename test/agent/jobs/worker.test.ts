@@ -3,7 +3,9 @@ import t from "tap";
 import { systemClock, type Clock } from "../../../src/base/clock.ts";
 import { silentLogger } from "../../../src/base/log.ts";
 import { JobWorker } from "../../../src/agent/jobs/worker.ts";
+import type { Store } from "../../../src/cluster/store.ts";
 import type { Task } from "../../../src/model/task/task.ts";
+import { PROGRAM_LEVEL } from "../../../src/state/levels.ts";
 import { testConnection } from "../../contract/connection.ts";
 import { Factory } from "../../support/factory.ts";
 import { SimulatedConnection } from "../../support/simulated-connection.ts";
@@ -26,15 +28,27 @@ async function served(settings: Record<string, string | number> = {}) {
     after: (delayMs, run) => (timers.push({ atMs: nowMs + delayMs, run }), () => {}),
   };
   const none = {
+    hypervisor: { inSession: () => Promise.reject(new Error("no hypervisor here")) },
     pools: () => Promise.resolve(new Map()),
     imageAt: () => Promise.reject(new Error("no images here")),
     readImage: () => {
       throw new Error("none");
     },
   };
-  const made = (store: Factory["store"]) => new JobWorker("n1", store, { drivers, ...none, clock, log: silentLogger });
+  const made = (store: Factory["store"], nodeId = "n1", own: readonly SimulatedConnection[] = drivers): JobWorker => {
+    const propose: Store["propose"] = (...args) => {
+      store.origin = nodeId;
+      const proposed = store.propose(...args);
+      store.origin = "n1";
+      return proposed;
+    };
+    const asNode = { view: () => store.view(), subscribe: store.subscribe.bind(store), propose } as Store;
+    return new JobWorker(nodeId, asNode, { drivers: own, ...none, clock, log: silentLogger });
+  };
   const connections = drivers.map(({ pool, name, kind, maxSessions, vdcs }) => ({ pool, name, driver: kind, maxSessions, vdcs }));
-  const factory = new Factory({ nodes: { n1: { connections } }, settings, idle: (pool) => pool !== "compute" });
+  const node = { connections, actions: ["migrate"], level: PROGRAM_LEVEL };
+  const factory = new Factory({ nodes: { n1: node, n2: node }, settings, idle: (pool) => pool !== "compute" });
+  factory.do({ type: "level.raise", level: PROGRAM_LEVEL });
   const vms = factory.deploy("n1", "red", 6);
   await factory.run();
   const worker = made(factory.store);
@@ -52,7 +66,7 @@ async function served(settings: Record<string, string | number> = {}) {
     }
   };
   const task = (n: number): Task => [...factory.store.state.tasks.values()].toSorted((a, b) => a.number - b.number)[6 + n]!;
-  return { device: drivers[0], backup: drivers[1], factory, vms, worker, settle, task, another: () => made(factory.store) };
+  return { device: drivers[0], backup: drivers[1], factory, vms, worker, settle, task, another: made.bind(null, factory.store) };
 }
 
 t.test("device and backup: each its own slots, done at the driver once", async (t) => {
@@ -70,10 +84,8 @@ t.test("device and backup: each its own slots, done at the driver once", async (
   for (const vmId of vms) factory.enqueue("backup", vmId, "vault");
   await settle();
   t.equal(device.sessions(), 3);
-  t.equal(backup.sessions(), 0, "a VM's tasks are serial: its backup comes after its device");
+  t.equal(backup.sessions(), 2, "a backup does not wait for the other tasks of its VM");
   device.release();
-  await settle();
-  t.equal(backup.sessions(), 2);
   backup.release();
   await settle();
   t.match(task(0), { state: "done", jobs: [{ steps: [{ name: "device asked", detail: "edge" }] }] });
@@ -141,4 +153,29 @@ t.test("an agent that dies in the middle: the next does it again, and the effect
   t.match(task(0), { state: "done", jobs: [{ attempt: 1 }] });
   t.equal(device.effects, 1);
   next.stop();
+});
+
+t.test("a background job stops on the node that its VM leaves, and completes on the next", async (t) => {
+  const { backup, factory, vms, worker, settle, task, another } = await served();
+  const vmId = vms[0]!;
+  const atTarget = new SimulatedConnection("backup", "vault", "veeam");
+  const target = another("n2", [atTarget]);
+  target.start();
+  backup.hold();
+  factory.enqueue("backup", vmId, "vault");
+  await settle();
+  factory.do({ type: "vm.desire", vmId, action: "pause", nodeId: null });
+  await settle();
+  factory.do({ type: "vm.desire", vmId, action: "unpause", nodeId: null });
+  await settle();
+  t.same([task(1).state, task(2).state, backup.sessions()], ["done", "done", 1], "the VM's other tasks do not wait");
+
+  const { generation } = factory.store.state.vms.get(vmId)!;
+  factory.do({ type: "vm.migrate", vmId, nodeId: "n2", generation, why: "" });
+  factory.do({ type: "vm.report", vmId, nodeId: "n1", generation, observed: { kind: "handed-over", generation: generation + 1 } });
+  await settle();
+  t.same([backup.sessions(), backup.effects, atTarget.effects], [0, 0, 1]);
+  t.match(task(0), { state: "done", jobs: [{ nodeId: "n2", attempt: 2 }] });
+  worker.stop();
+  target.stop();
 });

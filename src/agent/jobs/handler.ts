@@ -1,0 +1,51 @@
+/** The contract between the worker and the handler of a job. */
+import { RoostError } from "../../base/errors.ts";
+import type { Clock } from "../../base/clock.ts";
+import type { Logger } from "../../base/log.ts";
+import type { ConnectionDriver } from "../../hypervisor/connection.ts";
+import type { Volume } from "../../model/storage/volume.ts";
+import type { Job, JobProgress, Task } from "../../model/task/task.ts";
+import type { JobParams, JobResult, WORKER_JOBS, WorkerJob } from "../../model/task/worker-jobs.ts";
+import type { View } from "../../model/view.ts";
+import type { Vm } from "../../model/vm.ts";
+import type { FilePart, VolumeLocation } from "../../storage/pool.ts";
+import type { Hypervisor } from "../hypervisor.ts";
+import type { Pools } from "../vms/disks.ts";
+
+/** What the node offers to every job. */
+export interface NodeServices {
+  hypervisor: Pick<Hypervisor, "inSession">;
+  /** The drivers of network devices and backup managers. */
+  drivers: readonly ConnectionDriver[];
+  /** Locates an image file that is stored on this node, outside its pools. */
+  imageAt: (path: string) => Promise<VolumeLocation>;
+  /** Streams the volume's image from another node, starting at this byte. */
+  readImage: (volume: Volume, from: number, signal: AbortSignal | undefined) => AsyncIterable<FilePart>;
+  clock: Clock;
+  log: Logger;
+}
+
+export interface JobContext extends NodeServices {
+  task: Task;
+  job: Job;
+  pools: Pools;
+  /** Returns the current cluster state. */
+  view: () => View;
+  /** Aborted when the job times out, is cancelled, or moves to another node. The handler must then settle soon. */
+  signal: AbortSignal;
+  step: (name: string, detail: string) => void;
+  progress: (progress: JobProgress) => void;
+}
+
+/** Both functions must be idempotent. `undo` must also cope with a `run` that stopped at any point, possibly on another node. */
+export interface JobHandler<Name extends WorkerJob> {
+  run: (context: JobContext, params: JobParams<Name>) => Promise<JobResult<Name>>;
+  undo: (typeof WORKER_JOBS)[Name]["undo"] extends null ? null : (context: JobContext, params: JobParams<Name>) => Promise<unknown>;
+}
+
+/** Returns the VM that the job's task is about. */
+export function requireVm({ task, view }: JobContext): Vm {
+  const vm = view().vms.get(task.object.id);
+  if (vm === undefined) throw new RoostError({ kind: "not-found", what: "vm", name: task.object.name });
+  return vm;
+}

@@ -1,0 +1,36 @@
+/** The table of job handlers. A job that is declared in src/model/task/worker-jobs.ts does not compile until it has a line here. */
+import { RoostError } from "../../base/errors.ts";
+import { isWorkerJob, validateJobData, type WorkerJob } from "../../model/task/worker-jobs.ts";
+import { applyAtConnection, undoAtConnection } from "./connection.ts";
+import { copyDisksJob } from "./disk-move.ts";
+import type { JobContext, JobHandler } from "./handler.ts";
+import { copyImageJob, removeVolumeJob } from "./volumes.ts";
+
+const HANDLERS: { [Name in WorkerJob]: JobHandler<Name> } = {
+  "configure-device": { run: applyAtConnection, undo: undoAtConnection },
+  "unconfigure-device": { run: applyAtConnection, undo: null },
+  "perform-backup": { run: applyAtConnection, undo: undoAtConnection },
+  "copy-image": copyImageJob,
+  "copy-disks": copyDisksJob,
+  "remove-volume": removeVolumeJob,
+};
+
+/**
+ * Runs the job or its undo, and returns the job's result. There is no fallback, because the wrong handler can delete a disk.
+ * @throws RoostError `unsupported` if this version has no such handler, or does not understand the parameters
+ */
+export async function runHandler(context: JobContext): Promise<object | undefined> {
+  const { task, job } = context;
+  const { name, state } = job;
+  // A disk move stores its parameter on the task, where feature level 4 reads it.
+  const params = job.params ?? (task.targetPool === undefined ? {} : { pool: task.targetPool });
+  if (isWorkerJob(name) && validateJobData(name, "params", params) === null) {
+    const { run, undo } = HANDLERS[name];
+    if (state === "sent") return await run(context, params as never);
+    if (state === "undo-sent" && undo !== null) return void (await undo(context, params as never));
+  }
+  throw new RoostError(
+    { kind: "unsupported", what: `job ${name} (${state}) on this node` },
+    "nothing was changed; check that all nodes run the same version: roost node list",
+  );
+}

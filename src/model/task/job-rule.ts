@@ -1,0 +1,21 @@
+/** What the task engine needs to know about a kind of job. */
+import type { SettingKey } from "../settings.ts";
+
+export type PoolKind = "compute" | "device" | "backup";
+
+export interface JobRule {
+  /** The setting that holds its timeout. Null if it waits for the scheduler. */
+  limit: SettingKey | null;
+  /** What its undo does. Null if it changes nothing or cannot be undone. */
+  undo: string | null;
+  /** Whose slots it needs: those of the hypervisor, a network device or a backup manager. Null if it needs none. */
+  pool: PoolKind | null;
+  /** `configure` always takes a slot, `state-change` unless `faststatechanges` is set, `none` never. */
+  takes: "configure" | "state-change" | "none";
+  /** Roll the task back, or retry the job until it succeeds because it cannot be undone. */
+  onFailure: "rollback" | "retry";
+  /** False if running it twice would do harm. Such a job is never repeated, and may end as `unknown`. */
+  repeatable: boolean;
+  /** It runs in its VM's background lane: it blocks no other task of the VM, and follows the VM to another node. */
+  background?: true;
+}

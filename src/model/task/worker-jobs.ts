@@ -1,0 +1,73 @@
+/**
+ * Declares the jobs that a node's worker runs, with the schemas of their parameters and results. Each needs a handler in
+ * src/agent/jobs/handlers.ts. See docs/checklists/new-job.md.
+ */
+import { faultOf, type Form, list, object, optional, text, type TypeOf } from "../../base/schema.ts";
+import { volumeFactsSchema } from "../storage/volume.ts";
+import type { JobRule } from "./job-rule.ts";
+
+interface JobDeclaration extends JobRule {
+  params: Form;
+  result: Form;
+  /** A worker repeats its jobs after a crash. */
+  repeatable: true;
+}
+
+const DEFAULTS = {
+  undo: null,
+  pool: null,
+  takes: "none",
+  onFailure: "rollback",
+  repeatable: true,
+  params: object({}),
+  result: object({}),
+} as const;
+
+const BACKGROUND = { ...DEFAULTS, background: true } as const;
+const ON_DEVICE = { ...DEFAULTS, limit: "vm.operationTimeoutMs", pool: "device", takes: "configure" } as const;
+
+export const WORKER_JOBS = {
+  /** A VM's entries on a network device: firewall policies, load balancers, NAT. */
+  "configure-device": { ...ON_DEVICE, undo: "take its entries off the device" },
+  "unconfigure-device": { ...ON_DEVICE, onFailure: "retry" },
+  "perform-backup": {
+    ...BACKGROUND,
+    limit: "vm.configureTimeoutMs",
+    undo: "delete the unfinished backup",
+    pool: "backup",
+    takes: "configure",
+  },
+  "copy-image": {
+    ...DEFAULTS,
+    limit: "volume.importTimeoutMs",
+    undo: "delete the copy",
+    result: object({ volume: volumeFactsSchema }),
+  },
+  "copy-disks": {
+    ...DEFAULTS,
+    limit: "volume.importTimeoutMs",
+    undo: "delete the copies",
+    params: object({ pool: text }),
+    /** The targets of the disks, NVRAM and TPM state that existed and were copied. */
+    result: object({ copied: optional(list(text)) }),
+  },
+  "remove-volume": { ...DEFAULTS, limit: "vm.configureTimeoutMs", onFailure: "retry" },
+} as const satisfies Record<string, JobDeclaration>;
+
+export type WorkerJob = keyof typeof WORKER_JOBS;
+export type JobParams<Name extends WorkerJob> = TypeOf<(typeof WORKER_JOBS)[Name]["params"]>;
+export type JobResult<Name extends WorkerJob> = TypeOf<(typeof WORKER_JOBS)[Name]["result"]>;
+
+export function isWorkerJob(name: string): name is WorkerJob {
+  return Object.hasOwn(WORKER_JOBS, name);
+}
+
+/** Every replica stores parameters and results for as long as it keeps the task. */
+const MAX_JSON_LENGTH = 16_384;
+
+/** Returns why the value is not valid as the job's parameters or result, or null if it is. */
+export function validateJobData(name: WorkerJob, part: "params" | "result", value: object): string | null {
+  const problem = faultOf(WORKER_JOBS[name][part], value);
+  if (problem !== null) return `${part}${problem}`;
+  return JSON.stringify(value).length > MAX_JSON_LENGTH ? `${part}: expected at most ${MAX_JSON_LENGTH} characters of JSON` : null;
+}
