@@ -105,6 +105,9 @@ async function bundle(entry: string, out: string, { level, version = VERSION }: 
     define: {
       __ROOST_VERSION__: JSON.stringify(version),
       __ROOST_COMMIT__: JSON.stringify(commit()),
+      // `ws` would look for optional native addons, which the binary does not have.
+      "process.env.WS_NO_BUFFER_UTIL": "true",
+      "process.env.WS_NO_UTF_8_VALIDATE": "true",
       ...(level === undefined ? {} : { __ROOST_LEVEL__: String(level) }),
     },
     plugins: [embeddedAddon(ROOT), embeddedProtos(ROOT)],

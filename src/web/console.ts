@@ -2,15 +2,16 @@
  * Consoles for browsers: the stream of ConnectVm over a WebSocket. Binary messages are the console's bytes. Text messages are JSON, `{"status": "web on
  * n1"}`. A browser cannot say in a WebSocket's request what it wants, so it shows a ticket, which it has got with all rights checked.
  */
+import { on } from "node:events";
 import type { IncomingMessage } from "node:http";
 import type { Duplex } from "node:stream";
+import { type WebSocket, WebSocketServer } from "ws";
 import type { Calls } from "../api/server.ts";
 import { describe, isRetryable } from "../base/errors.ts";
 import type { ConnectVmRequest__Output, ConnectVmResponse } from "../gen/roost/v1/console.ts";
 import { infoOf } from "./exchange.ts";
 import { encodeRequest, typesOf } from "./json.ts";
 import { PREFIX } from "./routes.ts";
-import { WebSocketConnection } from "./websocket.ts";
 
 export const CONSOLE = `${PREFIX}/console`;
 
@@ -18,23 +19,48 @@ const METHOD = "/roost.v1.ConsoleService/ConnectVm";
 /** Codes of the closing message. Later: the same may succeed when it is tried again. */
 const CLOSED = { well: 1000, later: 1013, refused: 4000 } as const;
 const CHECK_EVERY_MS = 1_000;
+/** RFC 6455, section 5.5. */
+const MAX_REASON_BYTES = 123;
+
+const OPTIONS = { noServer: true, clientTracking: false, maxPayload: 256 * 1024, maxBufferedChunks: 1_024, closeTimeout: 2_000 };
+const upgrader = new WebSocketServer(OPTIONS);
 
 /** @param token of the session or user that the browser has shown */
-export async function serveConsole(
+export function serveConsole(
   calls: Calls,
   request: IncomingMessage,
   { socket, head, token, ticket }: { socket: Duplex; head: Buffer; token: string | null; ticket: string },
 ): Promise<void> {
+  const from = request.socket.remoteAddress ?? "";
+  return new Promise((resolve) => {
+    // `ws` answers an invalid handshake itself and closes the socket.
+    socket.once("close", resolve);
+    upgrader.handleUpgrade(request, socket, head, (browser) => resolve(relay(calls, browser, { token, from, ticket })));
+  });
+}
+
+async function relay(
+  calls: Calls,
+  browser: WebSocket,
+  { token, from, ticket }: { token: string | null; from: string; ticket: string },
+): Promise<void> {
   const method = calls.methods.get(METHOD);
   if (method?.kind !== "duplex") throw new Error(`there is no ${METHOD}`);
   const gone = new AbortController();
-  socket.once("close", () => gone.abort());
-  const info = infoOf({ token, from: request.socket.remoteAddress ?? "", signal: gone.signal }, METHOD);
-  const connection = new WebSocketConnection(request, socket);
+  // After an illegal frame, `ws` closes the connection and delivers nothing more.
+  browser.on("error", () => gone.abort()).once("close", () => gone.abort());
+  const info = infoOf({ token, from, signal: gone.signal }, METHOD);
+  // Pauses the socket while the guest does not take its input.
+  const messages = on(browser, "message", { close: ["close"], highWaterMark: 1 }) as AsyncIterableIterator<[Buffer]>;
+  // A closed connection is noticed through `gone`, so a failed write needs no handling.
+  const send = (message: Uint8Array | string): Promise<unknown> => new Promise((resolve) => browser.send(message, resolve));
   const requests = async function* (): AsyncGenerator<ConnectVmRequest__Output> {
     yield method.decode(Buffer.from(encodeRequest(typesOf(METHOD).request, { door: { ticket } }, "body"))) as ConnectVmRequest__Output;
-    for await (const data of connection.received(head)) yield { door: null, data };
-    gone.abort();
+    try {
+      for await (const [data] of messages) if (data.length > 0) yield { door: null, data };
+    } catch (thrown) {
+      if (!gone.signal.aborted) throw thrown;
+    }
   };
   let refused: unknown = null;
   let checks: NodeJS.Timeout | undefined;
@@ -49,15 +75,20 @@ export async function serveConsole(
       }
     }, CHECK_EVERY_MS);
     for await (const { status = "", data } of answers as AsyncIterable<ConnectVmResponse>) {
-      if (status !== "" && status !== null) await connection.send(JSON.stringify({ status }));
-      if (data !== undefined && data !== null && data.length > 0) await connection.send(data);
+      if (status !== "" && status !== null) await send(JSON.stringify({ status }));
+      if (data !== undefined && data !== null && data.length > 0) await send(data);
     }
   } catch (thrown) {
     refused ??= thrown;
   } finally {
     clearInterval(checks);
+    // Discard further input, so that the browser's closing frame is read.
+    await messages.return?.();
+    browser.resume();
   }
-  if (refused === null) return connection.close(CLOSED.well, "");
+  if (refused === null) return browser.close(CLOSED.well);
   const { fault } = calls.faultOf(refused, info);
-  connection.close(isRetryable(fault) ? CLOSED.later : CLOSED.refused, describe(fault));
+  const reason = Buffer.alloc(MAX_REASON_BYTES);
+  // `write` never splits a character.
+  browser.close(isRetryable(fault) ? CLOSED.later : CLOSED.refused, reason.subarray(0, reason.write(describe(fault))));
 }

@@ -1,8 +1,11 @@
 /** Consoles in a browser (CON-2): a ticket, and a WebSocket that carries the bytes. */
+import { once } from "node:events";
 import type { IncomingMessage } from "node:http";
-import { PassThrough } from "node:stream";
+import { Duplex } from "node:stream";
+import { setImmediate as nextTurn } from "node:timers/promises";
 import t from "tap";
-import { WebSocketConnection } from "../../src/web/websocket.ts";
+import type { Calls } from "../../src/api/server.ts";
+import { serveConsole } from "../../src/web/console.ts";
 import { testCluster } from "../support/api.ts";
 import { webDoor } from "../support/web.ts";
 
@@ -65,7 +68,7 @@ t.test("a browser shows a ticket once, then both sides talk", async (t) => {
   first.socket.send("é".repeat(100_000));
   await first.until("é".repeat(100_000));
   t.match(await browser(address(ticket), { cookie, origin }).closed, { code: 4000, reason: /used already/ });
-  first.socket.close();
+  first.socket.close(1000);
   t.match(await first.closed, { code: 1000 });
   t.equal((await browser(address(await ticketFor(cookie)), { cookie, origin: "https://evil.example" }).closed).code, 1006);
   t.equal((await browser(address(await ticketFor(cookie)), { origin }).closed).code, 1006, "without a session");
@@ -74,13 +77,73 @@ t.test("a browser shows a ticket once, then both sides talk", async (t) => {
   t.match(await browser(address(await ticketFor(cookie)), { cookie: other, origin }).closed, { code: 4000, reason: /another user/ });
 });
 
-t.test("a browser that vanishes ends its console like one that leaves", async (t) => {
-  const socket = new PassThrough();
-  socket.on("error", () => {});
-  const headers = { upgrade: "websocket", "sec-websocket-key": "k", "sec-websocket-version": "13" };
-  const connection = new WebSocketConnection({ headers } as unknown as IncomingMessage, socket);
-  socket.read();
-  const received = connection.received(Buffer.alloc(0)).next();
+/** Serves a console on a socket whose writes complete one event loop turn later. The guest prints `output`, then reads its input. */
+function openConsole(output: readonly Buffer[] = []) {
+  const written: Buffer[] = [];
+  const typed: string[] = [];
+  const faults: unknown[] = [];
+  const printed = Promise.withResolvers<void>();
+  const socket = new Duplex({
+    read() {},
+    write(chunk: Buffer, _encoding, done) {
+      written.push(chunk);
+      setImmediate(done);
+    },
+  });
+  socket.on("error", () => {}).once("finish", () => socket.push(null));
+  async function* guest(requests: AsyncIterable<{ data?: Buffer }>): AsyncGenerator<object> {
+    for (const data of output) yield { data };
+    printed.resolve();
+    for await (const { data } of requests) if (data !== undefined) typed.push(String(data));
+  }
+  const method = { kind: "duplex", decode: () => ({}), call: (requests: never) => ({ answers: guest(requests), check() {} }) };
+  const calls = {
+    methods: { get: () => method },
+    faultOf: (thrown: unknown) => (faults.push(thrown), { fault: { kind: "internal", reason: "" } }),
+  };
+  const headers = { upgrade: "websocket", "sec-websocket-key": Buffer.alloc(16).toString("base64"), "sec-websocket-version": "13" };
+  const request = { method: "GET", headers, socket } as unknown as IncomingMessage;
+  const ended = serveConsole(calls as unknown as Calls, request, { socket, head: Buffer.alloc(0), token: null, ticket: "" });
+  return { socket, written, typed, faults, printed: printed.promise, ended };
+}
+
+/** A short frame with a mask of zeros. `first` holds the FIN bit, the reserved bits and the opcode. */
+function maskedFrame(first: number, payload: string): Buffer {
+  return Buffer.concat([Buffer.from([first, 0x80 | payload.length, 0, 0, 0, 0]), Buffer.from(payload, "latin1")]);
+}
+
+t.test("a broken connection ends the console without an error", async (t) => {
+  const { socket, faults, printed, ended } = openConsole();
+  await printed;
   socket.destroy(new Error("read ECONNRESET"));
-  t.same(await received, { done: true, value: undefined });
+  await ended;
+  t.same(faults, []);
+});
+
+t.test("blocked writes leak no listeners", async (t) => {
+  const { socket, printed, ended } = openConsole(Array.from({ length: 50 }, () => Buffer.alloc(100_000)));
+  await printed;
+  t.ok(socket.listenerCount("close") + socket.listenerCount("drain") < 10);
+  socket.destroy();
+  await ended;
+});
+
+t.test("illegal frames close the connection and never reach the guest", async (t) => {
+  const illegal = {
+    "a reserved opcode": maskedFrame(0x83, "evil"),
+    "a reserved control opcode": maskedFrame(0x8b, "evil"),
+    "a reserved bit": maskedFrame(0xc2, "evil"),
+    "a continuation without a start": maskedFrame(0x80, "evil"),
+    "text that is not UTF-8": maskedFrame(0x81, "\xff"),
+    "no mask": Buffer.from("\x82\x04evil", "latin1"),
+  };
+  for (const [name, frame] of Object.entries(illegal)) {
+    const { socket, written, typed, faults, ended } = openConsole();
+    socket.push(maskedFrame(0x82, "ls"));
+    while (typed.length === 0) await nextTurn();
+    socket.push(Buffer.concat([frame, maskedFrame(0x82, "after"), maskedFrame(0x88, "")]));
+    await Promise.all([ended, once(socket, "finish")]);
+    t.same({ typed, faults }, { typed: ["ls"], faults: [] }, name);
+    t.ok([1002, 1007].includes(written.at(-1)!.readUInt16BE()), "the closing code reports the violation");
+  }
 });
