@@ -180,6 +180,7 @@ t.test("the program starts without packages, and so does the keeper; the consens
     t.ok(FILES.has(entry), entry);
     t.same(eagerPackages(FILES, entry), [], entry);
   }
+  t.notMatch(eagerPackages(FILES, "src/cli/main.ts").join("\n"), /^(ws|prom-client) /m, "the CLI loads no server libraries");
   const level = ["level (by src/raft/storage/level.ts)"];
   t.same(eagerPackages(FILES, "src/daemon/consensus-thread.ts"), level, "its heap is to stay small");
   t.end();

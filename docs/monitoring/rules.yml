@@ -41,6 +41,13 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: Pool {{ $labels.pool }} has {{ $value | humanizePercentage }} of its space left on {{ $labels.instance }}
+      - alert: RoostFsyncSlow
+        expr: histogram_quantile(0.99, rate(roost_raft_fsync_duration_seconds_bucket[5m])) > 0.25
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: Syncing the Raft log on {{ $labels.instance }} takes {{ $value | humanizeDuration }} (99th percentile)
+          description: Move the data directory to a faster disk, or to one that VMs do not use.
       - alert: RoostNodeMemoryFull
         expr: roost_node_memory_used_bytes / roost_node_memory_size_bytes > 0.95
         for: 10m

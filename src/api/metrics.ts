@@ -2,7 +2,7 @@
  * What a node tells Prometheus (OBS-1). Each node tells of itself and of the VMs that run there, and only the leader tells of the cluster as a whole. So
  * each fact is told once, and the number of series grows with nodes and VMs, not with their product.
  */
-import type { Metric, Sample } from "../base/exposition.ts";
+import { Counter, Gauge, Registry } from "prom-client";
 import { VERSION } from "../base/version.ts";
 import type { Leadership } from "../cluster/store.ts";
 import { newestBackup } from "../model/backup.ts";
@@ -14,6 +14,15 @@ import { vdcOf } from "../model/vdc.ts";
 import type { View } from "../model/view.ts";
 import { judgeCluster, VERDICT_CODES } from "../placing/verdict.ts";
 import type { UsageSource } from "../agent/usage/meter.ts";
+import { latencyRegistry } from "./latency.ts";
+
+interface Sample {
+  labels?: Record<string, string>;
+  value: number;
+}
+
+/** Null for a metric without samples, which prom-client would report as 0. */
+type Metric = Gauge | Counter | null;
 
 export interface Measured {
   view: View;
@@ -25,7 +34,14 @@ export interface Measured {
   process: { cpuSeconds: number; memoryBytes: number; startedSeconds: number };
 }
 
-export function metricsOf(measured: Measured): Metric[] {
+/** Returns all metrics in Prometheus's text format. Gauges and counters are created for each scrape, so deleted objects leave no series. */
+export function renderMetrics(measured: Measured): Promise<string> {
+  const registry = Registry.merge([latencyRegistry]);
+  for (const metric of metricsOf(measured)) if (metric !== null) registry.registerMetric(metric);
+  return registry.metrics();
+}
+
+function metricsOf(measured: Measured): Metric[] {
   const { view, nodeId, leadership, process } = measured;
   const node = view.nodes.get(nodeId);
   const one = (value: number, labels?: Record<string, string>): Sample[] => [labels === undefined ? { value } : { labels, value }];
@@ -54,8 +70,20 @@ export function metricsOf(measured: Measured): Metric[] {
   ];
 }
 
-const gauge = (name: string, help: string, samples: Sample[]): Metric => ({ name, type: "gauge", help, samples });
-const counter = (name: string, help: string, samples: Sample[]): Metric => ({ name, type: "counter", help, samples });
+function gauge(name: string, help: string, samples: Sample[]): Metric {
+  if (samples.length === 0) return null;
+  const metric = new Gauge({ name, help, labelNames: Object.keys(samples[0]?.labels ?? {}), registers: [] });
+  for (const { labels = {}, value } of samples) metric.set(labels, value);
+  return metric;
+}
+
+function counter(name: string, help: string, samples: Sample[]): Metric {
+  if (samples.length === 0) return null;
+  const metric = new Counter({ name, help, labelNames: Object.keys(samples[0]?.labels ?? {}), registers: [] });
+  // prom-client throws for a negative value, which would fail the whole scrape.
+  for (const { labels = {}, value } of samples) metric.inc(labels, Math.max(0, value));
+  return metric;
+}
 
 function poolMetrics(view: View, nodeId: string): Metric[] {
   const pools = (view.nodes.get(nodeId)?.info?.pools ?? []).flatMap((status) => {

@@ -17,6 +17,7 @@ import { authorize, isOpen } from "./auth.ts";
 import type { CallContext, ServerContext } from "./context.ts";
 import { noteRefusal, withNotes } from "./audit-notes.ts";
 import { actorOf, type Identity, identityOf, rootOn } from "./identity.ts";
+import { measureCall } from "./latency.ts";
 import { ruleOf } from "./methods.ts";
 import { alertService } from "./services/alert.ts";
 import { auditService } from "./services/audit.ts";
@@ -213,6 +214,7 @@ function serverOf(adapter: Adapter<CallContext>, health: Health, callers: Parame
 function adapterOf(context: ServerContext, identify: (info: CallInfo) => Identity): Adapter<CallContext> {
   const turns = new Turns();
   return {
+    measure: measureCall,
     inTurn({ identity }, info, begin) {
       // An admin could stop the node anyway, and benchmarks measure many calls at once.
       const waits = identity.kind === "user" && !hasRole(identity.grants, "admin", null) && ruleOf(info.path)?.about !== "bench";

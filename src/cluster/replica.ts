@@ -65,6 +65,8 @@ export interface ReplicaEffects {
   };
   /** Runs something at the end of this turn of the event loop; absent: at once. */
   soon?: (run: () => void) => void;
+  /** Receives the commit latency of each proposal of this node, in seconds. */
+  onCommit?: (seconds: number) => void;
   fatal(error: unknown): void;
 }
 
@@ -121,6 +123,7 @@ export class Replica implements Store {
       // Random, to tell apart this node's processes that propose at one revision. Short, because the key of each kept answer contains it.
       session: `${markOf(nodeId)}${effects.newId().slice(-6)}`,
       revision: () => this.#state.index,
+      onCommit: effects.onCommit,
       send: (data) => {
         this.#outbox.add(data);
         this.#flushSoon();
@@ -371,7 +374,9 @@ export class Replica implements Store {
         return this.#startFailed(new RoostError({ kind: "precondition", reason: message.message }, message.hint || undefined));
       case "stopped":
         return this.#stopped();
-      case "placed": // asked for by the daemon, which listens for it
+      // The daemon listens for these.
+      case "fsyncs":
+      case "placed":
     }
   }
 

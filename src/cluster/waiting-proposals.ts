@@ -18,6 +18,7 @@ const AGAIN_LEADERLESS_MS = 200;
 interface Waiting {
   envelope: Envelope;
   data: Uint8Array;
+  startedMs: number;
   deadlineMs: number;
   proposedMs: number;
   /** Number in the order of sending. Proposals keep their order on the way, so this one is lost if a later one was answered. */
@@ -35,6 +36,8 @@ export interface ProposalEffects {
   revision: () => number;
   /** Sends a proposal towards the leader; it may be lost. */
   send: (data: Uint8Array) => void;
+  /** Receives the time from proposing until the entry was applied, in seconds. */
+  onCommit?: ((seconds: number) => void) | undefined;
 }
 
 export class WaitingProposals {
@@ -75,6 +78,7 @@ export class WaitingProposals {
       const waiting = {
         envelope,
         data,
+        startedMs: nowMs,
         deadlineMs: nowMs + timeoutMs,
         proposedMs: nowMs,
         order: ++this.#order,
@@ -105,6 +109,7 @@ export class WaitingProposals {
     if (!outcome.ok && outcome.fault.kind === "expired" && requestId.includes(this.#effects.session)) return this.#mintAgain(same);
     this.#size -= same.length;
     for (const waiting of same) {
+      this.#effects.onCommit?.((this.#effects.clock.monotonicMs() - waiting.startedMs) / 1_000);
       if (outcome.ok) waiting.resolve(outcome.result);
       else waiting.reject(new RoostError(outcome.fault, outcome.hint));
     }

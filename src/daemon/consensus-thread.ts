@@ -36,6 +36,9 @@ const MAY_PAUSE_HEAP_BYTES = 64 * 2 ** 20;
  */
 const HURRY_MS = 500;
 
+/** The histogram is in the main thread. Durations are sent in batches, because each message wakes that thread. */
+const FSYNC_REPORT_MS = 1_000;
+
 async function run(config: ConsensusConfig, port: MessagePort): Promise<void> {
   const main = mainPort(port);
   const log = ownLog(config.logLevel, "consensus", { node: config.nodeId });
@@ -52,7 +55,11 @@ async function run(config: ConsensusConfig, port: MessagePort): Promise<void> {
     });
   };
 
-  const raftLog = await openLogFor(config, (options) => LevelLog.open(config.logPath, { ...options, owner: config.nodeId }));
+  const fsyncs: number[] = [];
+  const onSync = (seconds: number): void => {
+    if (fsyncs.push(seconds) === 1) setTimeout(() => main.post({ kind: "fsyncs", seconds: fsyncs.splice(0) }), FSYNC_REPORT_MS).unref();
+  };
+  const raftLog = await openLogFor(config, (options) => LevelLog.open(config.logPath, { ...options, owner: config.nodeId, onSync }));
   const random = seededRandom(config.seed);
   const driver = new ConsensusDriver(config, {
     log,

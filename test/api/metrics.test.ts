@@ -1,22 +1,10 @@
 /** What a node tells Prometheus. */
 import t from "tap";
 import { usageService } from "../../src/api/services/usage.ts";
-import { exposition } from "../../src/base/exposition.ts";
 import { testCluster } from "../support/api.ts";
 import { definition } from "../state/log.ts";
 
 const totals = { cpus: 2, cpuTimeNs: 3e9, memoryBytes: 5, diskReadBytes: 1, diskWriteBytes: 2, netRxBytes: 3, netTxBytes: 4, atMs: 0 };
-
-t.test("the text format", async (t) => {
-  const samples = [{ labels: { name: 'a "b"\\\n' }, value: 1.5 }, { value: Infinity }];
-  t.equal(
-    exposition([
-      { name: "x_bytes", type: "gauge", help: "One\nline.", samples },
-      { name: "none", type: "gauge", help: "", samples: [] },
-    ]),
-    '# HELP x_bytes One\\nline.\n# TYPE x_bytes gauge\nx_bytes{name="a \\"b\\"\\\\\\n"} 1.5\nx_bytes +Inf\n',
-  );
-});
 
 t.test("each fact is told once: VMs by their node, the cluster by its leader", async (t) => {
   const cluster = await testCluster(2);
@@ -64,8 +52,14 @@ t.test("each fact is told once: VMs by their node, the cluster by its leader", a
     leader.some((line) => line.includes('vm="db"')),
     "it runs elsewhere",
   );
+  t.notOk(
+    leader.some((line) => line.includes("backup")),
+    "a metric without a value is omitted",
+  );
   store.leads = { leading: false, leaderNodeId: nodeIds[1]!, term: 1, silentMs: 250, ageMs: 0 };
   const other = await read();
   t.ok(other.includes("roost_leader_silence_seconds 0.25"));
   t.notOk(other.some((line) => line.startsWith("roost_cluster_")));
+  store.leads = { ...store.leads, silentMs: Infinity };
+  t.ok((await read()).includes("roost_leader_silence_seconds +Inf"));
 });

@@ -1,6 +1,5 @@
 /** What nodes and VMs use now, and did during the last day. Each node knows its own, so the others are asked. */
 import { asRoostError, invalid } from "../../base/errors.ts";
-import { exposition } from "../../base/exposition.ts";
 import type { RpcClient } from "../../base/rpc/rpc-client.ts";
 import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import type { GetUsageHistoryResponse, ListUsageResponse, Usage, UsagePoint__Output } from "../../gen/roost/v1/usage.ts";
@@ -10,7 +9,7 @@ import type { View } from "../../model/view.ts";
 import type { Vm } from "../../model/vm.ts";
 import { requireRight } from "../auth.ts";
 import { type CallContext, timeLeftMs } from "../context.ts";
-import { metricsOf } from "../metrics.ts";
+import { renderMetrics } from "../metrics.ts";
 import { findNode, findVm } from "../lookup.ts";
 import { seenVdcs } from "../vdc-scope.ts";
 
@@ -81,7 +80,7 @@ export const usageService: ServiceMethods<"UsageService", CallContext> = {
       startedSeconds: Math.round((performance.timeOrigin / 1_000) * 100) / 100,
     };
     return {
-      text: exposition(metricsOf({ view: store.view(), nodeId, leadership: store.leadership(), usage: hooks.usage, process: own })),
+      text: await renderMetrics({ view: store.view(), nodeId, leadership: store.leadership(), usage: hooks.usage, process: own }),
     };
   },
 };

@@ -10,6 +10,8 @@ export interface Adapter<C> {
   contextOf: (info: CallInfo, request: unknown) => C;
   /** Lets a call with one request wait before it begins. Absent: all begin at once. */
   inTurn?<T>(context: C, info: CallInfo, begin: () => Promise<T>): Promise<T>;
+  /** Wraps each unary call, to measure it. */
+  measure?<T>(info: CallInfo, run: () => Promise<T>): Promise<T>;
   /** Called before each further answer of a stream, and each second while both sides send; throws to end it. */
   recheck?(context: C, info: CallInfo): void;
   /** The gRPC status and trailers for a fault. */
@@ -70,7 +72,8 @@ export function serve<C>(server: Pick<GrpcServer, "add">, definition: grpc.Servi
         ...codec,
         call(request, info) {
           const context = adapter.contextOf(info, request);
-          return inTurn(context, info, () => run(request, context));
+          const answer = (): Promise<unknown> => inTurn(context, info, () => run(request, context));
+          return adapter.measure?.(info, answer) ?? answer();
         },
       });
     }

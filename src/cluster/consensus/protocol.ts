@@ -168,6 +168,8 @@ export type FromConsensus =
   | { kind: "placed"; id: number; problem: string | null }
   /** A node of a later cluster generation was met: the cluster went on without this node. */
   | { kind: "left-out"; generation: number }
+  /** The durations of the Raft log's synced writes since the last such message. */
+  | { kind: "fsyncs"; seconds: number[] }
   | { kind: "need-checkpoint" }
   | { kind: "read-checkpoint"; readId: number; id: string; chunk: number }
   | { kind: "release-checkpoint"; id: string }

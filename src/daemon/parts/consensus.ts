@@ -1,6 +1,7 @@
 /** Consensus in a thread of its own, and the replica. The replica is the main thread's part. All other parts read and change the state through it. */
 import { rm } from "node:fs/promises";
 import { join } from "node:path";
+import { commitDuration, fsyncDuration } from "../../api/latency.ts";
 import { RoostError } from "../../base/errors.ts";
 import { newId, newSecret } from "../../base/ids.ts";
 import { startWorker } from "../../base/process/worker.ts";
@@ -63,6 +64,7 @@ export async function openConsensus(context: PartContext, loaded: LoadedState, b
     log: log.child("replica"),
     newId,
     boot: { id: bootId, staysOut: (leftOut) => void changeIdentity(config.data, { leftOut }).catch(fatal) },
+    onCommit: (seconds) => commitDuration.observe(seconds),
     fatal,
   });
   certificate.onChange((tls) => port.postMessage({ kind: "identity", identity: tls }));
@@ -70,6 +72,7 @@ export async function openConsensus(context: PartContext, loaded: LoadedState, b
   const removed = new Promise<void>((resolve) => {
     port.on("message", (message) => {
       if (message.kind === "placed") placings.answer(message.id, message.problem);
+      if (message.kind === "fsyncs") for (const seconds of message.seconds) fsyncDuration.observe(seconds);
       if (message.kind === "removed") resolve();
     });
   });

@@ -49,6 +49,8 @@ export interface LevelLogOptions {
   readonly owner?: string;
   /** What to send to a peer that needs compacted entries; default: the recorded checkpoint without data. */
   readonly checkpointSource?: () => Checkpoint | null;
+  /** Receives the duration of each synced write, in seconds. Only `open` uses it. */
+  readonly onSync?: (seconds: number) => void;
 }
 
 /** A change that waits for its turn. It adds operations to the batch, and changes the memory once the batch is durable. */
@@ -110,7 +112,11 @@ export class LevelLog implements LogReader {
       throw openFault(path, error);
     }
     const opened: LogDatabase = {
-      batch: (operations, writeOptions) => db.batch(operations, writeOptions),
+      async batch(operations, writeOptions) {
+        const startedMs = performance.now();
+        await db.batch(operations, writeOptions);
+        if (writeOptions.sync) options.onSync?.((performance.now() - startedMs) / 1_000);
+      },
       iterator: () => db.iterator(),
       rewrite: () => compactFiles(db, FIRST_KEY, LAST_KEY),
       close: () => db.close(),
