@@ -28,7 +28,7 @@ export function toDecision(view: View, { decision, certificate }: VmExplanation)
     ...(decision.score === null ? {} : { score: decision.score }),
     refused: decision.refused,
     top: decision.top.map(({ nodeId, score }) => ({ node: nodeName(view, nodeId), score })),
-    method: decision.method,
+    method: decision.method as PlacementDecision["method"],
     proven: decision.proven,
     vms: certificate?.vms.length ?? 0,
     placedBalanced: certificate?.placed.balanced ?? -1,

@@ -267,7 +267,7 @@ export const METHODS: { readonly [S in ServiceName]: { readonly [M in MethodName
     CreateUserToken: planned(recently(self("POST /users/{user}/tokens"))),
     RevokeUserToken: planned(self("DELETE /users/{user}/tokens/{name}")),
   },
-  Bench: { Put: admin("bench", null), Get: view("bench", null) },
+  BenchService: { Put: admin("bench", null), Get: view("bench", null) },
 };
 
 /** The rule of a gRPC path, `/roost.v1.VmService/CreateVm`; undefined for paths outside of the API, such as health checks. */

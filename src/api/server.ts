@@ -91,7 +91,7 @@ export interface Calls {
 const SERVICES: { readonly [Service in ServiceName]: ServiceMethods<Service, CallContext> } = {
   AlertService: alertService,
   AuditService: auditService,
-  Bench: benchService,
+  BenchService: benchService,
   ClusterService: clusterService,
   ConsoleService: consoleService,
   GuestService: guestService,

@@ -10,6 +10,7 @@ import { packageDefinition } from "../base/rpc/rpc.ts";
 import { serve } from "../base/rpc/rpc-serve.ts";
 import type { Adapter } from "../base/rpc/rpc-serve.ts";
 import type { GrpcServer } from "../base/rpc/grpc-server.ts";
+import { buildReflectionPackage } from "./reflection-descriptors.ts";
 
 const text = (id: number): object => ({ type: "string", id });
 
@@ -143,10 +144,7 @@ let reflection: ReflectionV1Implementation | null = null;
 
 /** Made when somebody first asks for it. Reading all declarations takes a third of a second and tens of megabytes, and few callers need it. */
 function reflect(request: ReflectionRequest): unknown {
-  const all = Object.entries({ ...packageDefinition, ...healthPackage });
-  reflection ??= new ReflectionV1Implementation(Object.fromEntries(all.filter(([name]) => !name.startsWith("roost.internal."))), {
-    services: all.filter(([name]) => /^(?:roost\.v1\.(?:\w+Service|Bench)|grpc\.health\.v1\.Health)$/.test(name)).map(([name]) => name),
-  });
+  reflection ??= new ReflectionV1Implementation(buildReflectionPackage(packageDefinition, healthPackage));
   return reflection.handleServerReflectionRequest(request);
 }
 

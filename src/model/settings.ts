@@ -463,7 +463,7 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
     kind: "choice",
     initial: "false",
     choices: ["true", "false"],
-    about: "Switches on the key-value store that `roost cluster bench` uses (roost.v1.Bench). Its rows stay in the state.",
+    about: "Switches on the key-value store that `roost cluster bench` uses. Its rows stay in the state.",
   },
 };
 

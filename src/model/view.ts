@@ -72,7 +72,7 @@ export interface View {
   readonly provider?: ReadonlyMap<string, Provider & { revision: number }>;
   /** How the tables of the replicas compare (STA-1); absent if they were never compared. */
   readonly digests?: ReadonlyMap<string, DigestRow>;
-  /** Only roost.v1.Bench reads these; absent if there are none. */
+  /** Only roost.v1.BenchService reads these; absent if there are none. */
   readonly bench?: { get(key: string): BenchRow | undefined };
   /** Sums of what VMs take from the nodes, updated with each write. If absent, `usageOf` adds them up. */
   readonly usage?: Usage;

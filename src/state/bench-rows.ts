@@ -1,5 +1,5 @@
 /**
- * Rows of roost.v1.Bench. A value of a hundred bytes in an array of its own takes four hundred bytes more, and work of the garbage collector. So
+ * Rows of roost.v1.BenchService. A value of a hundred bytes in an array of its own takes four hundred bytes more, and work of the garbage collector. So
  * short values are stored as text with one letter for each byte, which V8 stores as bytes (docs/design/008-speed.md).
  */
 import { bytesOf, lettersOf } from "../base/letters.ts";

@@ -1,6 +1,7 @@
 /** Describes the REST API for other programs (OpenAPI 3.1). All of it follows from src/api/methods.ts and from proto/ with its comments. */
 import protobuf from "protobufjs";
 import { METHODS, type MethodRule } from "../api/methods.ts";
+import { isRequiredField, parseAllowedValues } from "../base/rpc/field-rules.ts";
 import { VERSION } from "../base/version.ts";
 import { comments } from "../gen/comments.ts";
 import { EVENTS_PATH } from "./events.ts";
@@ -13,6 +14,9 @@ type Schema = Record<string, unknown>;
 
 /** Schemas of messages by name. One is added when another refers to it. */
 type Schemas = Map<string, Schema | null>;
+
+/** A response has every field, while a request may omit most. So a message has two schemas: `Disk` in responses, `DiskInput` in requests. */
+type Direction = "request" | "response";
 
 export function openApi(): object {
   const schemas: Schemas = new Map();
@@ -54,14 +58,25 @@ const SESSION_PATH = {
     tags: ["User"],
     description: "Logs a browser in. The session is in a cookie that no script can read.",
     requestBody: {
+      required: true,
       content: {
-        "application/json": { schema: { type: "object", properties: { user: { type: "string" }, password: { type: "string" } } } },
+        "application/json": {
+          schema: {
+            type: "object",
+            required: ["user", "password"],
+            properties: { user: { type: "string" }, password: { type: "string" } },
+          },
+        },
       },
     },
     responses: {
       "200": {
         description: "Done.",
-        content: { "application/json": { schema: { type: "object", properties: { endsAtMs: { type: "integer", format: "int64" } } } } },
+        content: {
+          "application/json": {
+            schema: { type: "object", required: ["endsAtMs"], properties: { endsAtMs: { type: "integer", format: "int64" } } },
+          },
+        },
       },
       default: { $ref: "#/components/responses/Problem" },
     },
@@ -109,7 +124,7 @@ const PROBLEM: Schema = {
     title: { type: "string" },
     status: { type: "integer" },
     detail: { type: "string" },
-    reason: { type: "string", description: comments["ErrorDetail.reason"] },
+    reason: { type: "string", enum: parseAllowedValues(comments["ErrorDetail.reason"]), description: comments["ErrorDetail.reason"] },
     hint: { type: "string", description: comments["ErrorDetail.hint"] },
     violations: {
       type: "array",
@@ -124,7 +139,7 @@ const FIELDS_PARAMETER = {
   name: FIELDS,
   in: "query",
   schema: { type: "string" },
-  description: "The answer has only these fields: `vms.name,vms.definition.cpus,nextPageToken`.",
+  description: "Limits the response to these fields, omitting even required ones: `vms.name,vms.definition.cpus,nextPageToken`.",
 };
 
 function operation({ name: operationId, verb, segments, path }: Route, schemas: Schemas): object {
@@ -134,12 +149,17 @@ function operation({ name: operationId, verb, segments, path }: Route, schemas: 
   const others = request.fieldsArray.filter(({ name }) => !inPath.includes(name));
   const isChange = request.fields["requestId"] !== undefined;
   const parameters = [
-    ...inPath.map((field) => ({ name: field, in: "path", required: true, schema: fieldSchema(request.fields[field]!, schemas) })),
-    ...(hasBody(verb) ? [] : others.map((field) => ({ name: field.name, in: "query", schema: fieldSchema(field, schemas) }))),
+    ...inPath.map((field) => ({
+      name: field,
+      in: "path",
+      required: true,
+      schema: fieldSchema(request.fields[field]!, "request", schemas),
+    })),
+    ...(hasBody(verb) ? [] : others.map((field) => queryParameter(field, schemas))),
     ...(verb === "GET" && !isFile(response) && !path.includes("/Watch") ? [FIELDS_PARAMETER] : []),
     ...(isChange ? [{ name: "Idempotency-Key", in: "header", schema: { type: "string" }, description: "The same as requestId." }] : []),
   ];
-  const body = { type: "object", properties: propertiesOf(others, schemas), additionalProperties: false };
+  const body = objectSchema(hasBody(verb) ? others : [], "request", schemas);
   const comment = comments[`${service}.${name}`];
   const rule = (METHODS as Record<string, Record<string, MethodRule>>)[service]![name]!;
   return {
@@ -149,7 +169,7 @@ function operation({ name: operationId, verb, segments, path }: Route, schemas: 
       .filter(Boolean)
       .join("\n\n"),
     ...(parameters.length === 0 ? {} : { parameters }),
-    ...(hasBody(verb) ? { requestBody: { content: { "application/json": { schema: body } } } } : {}),
+    ...(hasBody(verb) ? { requestBody: { required: "required" in body, content: { "application/json": { schema: body } } } } : {}),
     responses: {
       "200": done(path, response, schemas),
       default: { $ref: "#/components/responses/Problem" },
@@ -159,10 +179,13 @@ function operation({ name: operationId, verb, segments, path }: Route, schemas: 
 
 function done(path: string, response: protobuf.Type, schemas: Schemas): object {
   if (isFile(response)) return { description: "A file.", content: { [RAW]: {} } };
-  if (!path.includes("/Watch")) return { description: "Done.", content: { "application/json": { schema: reference(response, schemas) } } };
-  const events = { type: "array", items: reference(typesOf(EVENTS_PATH).response.fields["event"]!.resolvedType!, schemas) };
+  if (!path.includes("/Watch"))
+    return { description: "Done.", content: { "application/json": { schema: reference(response, "response", schemas) } } };
+  const events = { type: "array", items: reference(typesOf(EVENTS_PATH).response.fields["event"]!.resolvedType!, "response", schemas) };
   const schema =
-    path === EVENTS_PATH ? { type: "object", properties: { revision: { type: "integer" }, events } } : reference(response, schemas);
+    path === EVENTS_PATH
+      ? { type: "object", required: ["revision", "events"], properties: { revision: { type: "integer" }, events } }
+      : reference(response, "response", schemas);
   return { description: "Server-sent events with such data.", content: { "text/event-stream": { schema } } };
 }
 
@@ -173,41 +196,54 @@ function rightText({ right, inVdc, open }: MethodRule): string {
   return `Needs the role ${right ?? "admin"}${inVdc === true ? ", in the cluster or in a vdc" : ""}.`;
 }
 
-function reference(type: protobuf.Type | protobuf.Enum, schemas: Schemas): Schema {
-  if (!schemas.has(type.name)) {
+function queryParameter(field: protobuf.Field, schemas: Schemas): object {
+  return { name: field.name, in: "query", required: isRequiredField(fieldComment(field)), schema: fieldSchema(field, "request", schemas) };
+}
+
+function reference(type: protobuf.Type | protobuf.Enum, direction: Direction, schemas: Schemas): Schema {
+  const isEnum = type instanceof protobuf.Enum;
+  const name = direction === "request" && !isEnum ? `${type.name}Input` : type.name;
+  if (!schemas.has(name)) {
     // A message may contain itself.
-    schemas.set(type.name, null);
-    schemas.set(type.name, type instanceof protobuf.Enum ? { type: "string", enum: shortNames(type) } : messageSchema(type, schemas));
+    schemas.set(name, null);
+    const schema = isEnum ? { type: "string", enum: shortNames(type) } : objectSchema(type.fieldsArray, direction, schemas);
+    schemas.set(name, { ...schema, ...described(comments[type.name]) });
   }
-  return { $ref: `#/components/schemas/${type.name}` };
+  return { $ref: `#/components/schemas/${name}` };
 }
 
-function messageSchema(type: protobuf.Type, schemas: Schemas): Schema {
-  return { type: "object", ...described(type.name), properties: propertiesOf(type.fieldsArray, schemas) };
+function objectSchema(fields: readonly protobuf.Field[], direction: Direction, schemas: Schemas): Schema {
+  const required = fields.filter((field) => direction === "response" || isRequiredField(fieldComment(field))).map(({ name }) => name);
+  return {
+    type: "object",
+    ...(required.length > 0 && { required }),
+    properties: Object.fromEntries(fields.map((field) => [field.name, fieldSchema(field, direction, schemas)])),
+    ...(direction === "request" && { additionalProperties: false }),
+  };
 }
 
-function propertiesOf(fields: readonly protobuf.Field[], schemas: Schemas): Record<string, Schema> {
-  return Object.fromEntries(fields.map((field) => [field.name, fieldSchema(field, schemas)]));
-}
-
-function fieldSchema(field: protobuf.Field, schemas: Schemas): Schema {
-  const about = described(`${field.parent?.name ?? ""}.${field.name}`);
-  const one = oneSchema(field, schemas);
+function fieldSchema(field: protobuf.Field, direction: Direction, schemas: Schemas): Schema {
+  const about = described(fieldComment(field));
+  const one = field.resolvedType === null ? scalarSchema(field) : reference(field.resolvedType, direction, schemas);
   if (field.map) return { type: "object", additionalProperties: one, ...about };
   if (field.repeated) return { type: "array", items: one, ...about };
   const mayBeNull = field.resolvedType instanceof protobuf.Type || field.partOf !== null;
   return mayBeNull ? { anyOf: [one, { type: "null" }], ...about } : { ...one, ...about };
 }
 
-function oneSchema({ type, resolvedType }: protobuf.Field, schemas: Schemas): Schema {
-  if (resolvedType !== null) return reference(resolvedType, schemas);
-  if (type === "string") return { type: "string" };
+function scalarSchema(field: protobuf.Field): Schema {
+  const { type } = field;
+  const values = parseAllowedValues(fieldComment(field));
+  if (type === "string") return { type: "string", ...(values !== null && { enum: values }) };
   if (type === "bytes") return { type: "string", contentEncoding: "base64" };
   if (type === "bool") return { type: "boolean" };
   return type === "double" || type === "float" ? { type: "number" } : { type: "integer", format: type.endsWith("64") ? "int64" : "int32" };
 }
 
-function described(name: string): { description?: string } {
-  const description = comments[name];
+function fieldComment({ parent, name }: protobuf.Field): string | undefined {
+  return comments[`${parent?.name ?? ""}.${name}`];
+}
+
+function described(description: string | undefined): { description?: string } {
   return description === undefined ? {} : { description };
 }

@@ -1,4 +1,4 @@
-/** roost.v1.Bench: what it keeps, what it refuses, and that its rows live through checkpoint and restart. */
+/** roost.v1.BenchService: what it keeps, what it refuses, and that its rows live through checkpoint and restart. */
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -85,7 +85,7 @@ t.test("not for nodes", async (t) => {
   const { store } = cluster;
   for (const method of ["Put", "Get"]) {
     try {
-      authorize(node, `/roost.v1.Bench/${method}`, store.view());
+      authorize(node, `/roost.v1.BenchService/${method}`, store.view());
       t.fail("a node may not call it");
     } catch (thrown) {
       t.match(thrown, { fault: { kind: "denied" } });

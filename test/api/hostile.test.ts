@@ -37,7 +37,7 @@ const CALLERS = ["stranger", "worker", "viewer", "vdc", "vdc", "operator", "oper
 type Caller = (typeof CALLERS)[number];
 
 const METHODS = Object.entries(packageDefinition)
-  .filter(([name]) => /^roost\.v1\.(\w+Service|Bench)$/.test(name))
+  .filter(([name]) => /^roost\.v1\.\w+Service$/.test(name))
   .flatMap(([, service]) => Object.values(service as grpc.ServiceDefinition));
 
 const KNOWN: Record<string, readonly string[]> = {

@@ -9,7 +9,7 @@ import { type Grants, ROLES, type Role } from "../../src/model/access/rights.ts"
 import { testCluster } from "../support/api.ts";
 
 const paths = Object.entries(packageDefinition)
-  .filter(([name]) => /^roost\.v1\.(\w+Service|Bench)$/.test(name))
+  .filter(([name]) => /^roost\.v1\.\w+Service$/.test(name))
   .flatMap(([service, methods]) => Object.keys(methods).map((method) => `/${service}/${method}`));
 
 /** In the order of what they may do. */

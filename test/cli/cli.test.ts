@@ -379,7 +379,15 @@ t.test("colours only on a terminal that wants them", async (t) => {
 
 t.test("the time line of a failover, against its budget", async (t) => {
   const cli = await host(t);
-  const base = { vmId: "v", vmName: "web", fromNode: "n1", toNode: "n2", proofKind: "expiry", proof: "4300 ms > 4250", budgetMs: 4_750 };
+  const base = {
+    vmId: "v",
+    vmName: "web",
+    fromNode: "n1",
+    toNode: "n2",
+    proofKind: "expiry",
+    proof: "4300 ms > 4250",
+    budgetMs: 4_750,
+  } as const;
   const text = timeline(cli.io, {
     ...base,
     lastHeartbeatMs: 10_000,
@@ -417,7 +425,7 @@ t.test("the time line of a failover, against its budget", async (t) => {
     /\+0\.25s over/,
   );
   // Somebody came after ten minutes: that is none of roost's time.
-  const word = { ...base, proofKind: "operator", budgetMs: 0, lastHeartbeatMs: 10_000, suspectMs: 11_500, proofMs: 610_000 };
+  const word = { ...base, proofKind: "operator" as const, budgetMs: 0, lastHeartbeatMs: 10_000, suspectMs: 11_500, proofMs: 610_000 };
   t.match(
     timeline(cli.io, { ...word, plannedMs: 610_050, startedMs: 610_300, runningMs: 610_400 }),
     /^web {2}1970-01-01 00:00:10Z {2}n1 → n2 {2}started 0\.30s after a person confirmed it; there is no time limit\n/,

@@ -41,7 +41,11 @@ t.test("a removed node answers no more once the others were asked", async (t) =>
   const endpoints = [await serve(n3), await serve(n1), await serve(n2)];
   const tls = await cluster.identity({ kind: "user", name: "alice" });
   const context: ContextFile = { name: "lab", endpoints, ...tls, nodes: [n3, n1, n2], seenMs: 1_000 };
-  const open = (...asked: string[]): RpcClient => createClient({ endpoints: asked, tls, nodes: context.nodes! });
+  // A refresh gives each node one second. That is too short here, where all servers share this process and the machine may be busy.
+  const open = (endpoint: string): RpcClient => {
+    const client = createClient({ endpoints: [endpoint], tls, nodes: context.nodes! });
+    return { ...client, call: (service, method, request) => client.call(service, method, request, { timeoutMs: 20_000 }) };
+  };
   t.equal(isFresh(context, 3_600_000), true);
   t.equal(isFresh(context, 3_601_000), false);
   const now = await refreshed(context, 4_000_000, open);

@@ -1,4 +1,4 @@
-/** Real agents on loopback with simulated VMs, put under load through roost.v1.Bench. */
+/** Real agents on loopback with simulated VMs, put under load through roost.v1.BenchService. */
 import { type ChildProcess, execFile, spawn } from "node:child_process";
 import { openSync } from "node:fs";
 import { mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
@@ -96,7 +96,7 @@ export class BenchAgents {
   }
 
   bench(name: string): BenchClient {
-    const Client = grpc.makeGenericClientConstructor(serviceDefinition("roost.v1.Bench"), "Bench");
+    const Client = grpc.makeGenericClientConstructor(serviceDefinition("roost.v1.BenchService"), "BenchService");
     const client = new Client(`unix:${join(this.dataOf(name), "roost.sock")}`, grpc.credentials.createInsecure()) as unknown as Stub;
     const deadline = (): { deadline: Date } => ({ deadline: new Date(Date.now() + 20_000) });
     return {

@@ -42,7 +42,7 @@ const ATTEMPTS = 4;
 /** Of the file system that holds a node's data folder, so that it can be filled. */
 const DATA_MIB = 192;
 
-/** A cluster whose nodes' data folders are small file systems of their own, with roost.v1.Bench switched on. */
+/** A cluster whose nodes' data folders are small file systems of their own, with roost.v1.BenchService switched on. */
 export async function consistencyLab(base: string, nodes: number): Promise<Lab> {
   const lab = await Lab.up({ base, nodes });
   await Promise.all(
@@ -120,7 +120,7 @@ class Client {
     const { key } = operation;
     for (let tries = 0; tries < ATTEMPTS; tries++) {
       const put = (): Promise<unknown> =>
-        this.#any().call("Bench", "Put", { key, value: Buffer.from(value), requestId }, { timeoutMs: CALL_MS });
+        this.#any().call("BenchService", "Put", { key, value: Buffer.from(value), requestId }, { timeoutMs: CALL_MS });
       if (await answered(put())) return this.#end(operation, true);
     }
   }
@@ -130,7 +130,7 @@ class Client {
     let seen: string | null = null;
     const get = async (): Promise<void> => {
       const { found, value } = await this.#any().call(
-        "Bench",
+        "BenchService",
         "Get",
         { key: operation.key, stale: this.#with.stale },
         { timeoutMs: CALL_MS },

@@ -1,5 +1,6 @@
 /** What Prometheus is told, and where to ask. scripts/monitoring.ts asks a real Prometheus. */
 import t from "tap";
+import type { Node__Output } from "../../src/gen/roost/v1/node.ts";
 import { targetsOf } from "../../src/web/metrics.ts";
 import { testCluster } from "../support/api.ts";
 import { webDoor } from "../support/web.ts";
@@ -23,7 +24,7 @@ t.test("metrics and the list of nodes need a login", async (t) => {
 });
 
 t.test("a node that does not vote is asked through a voter that answers", (t) => {
-  const node = (number: number, role: string, state = "ready") => ({
+  const node = (number: number, role: Node__Output["role"], state: Node__Output["state"] = "ready") => ({
     name: `n${number}`,
     role,
     state,

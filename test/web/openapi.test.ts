@@ -7,6 +7,8 @@ import { webDoor } from "../support/web.ts";
 interface Schema {
   $ref?: string;
   type?: string;
+  enum?: unknown[];
+  required?: string[];
   anyOf?: Schema[];
   items?: Schema;
   properties?: Record<string, Schema>;
@@ -31,13 +33,15 @@ function faults(value: unknown, schema: Schema, place: string): string[] {
   if (schema.anyOf !== undefined) return value === null ? [] : faults(value, schema.anyOf[0]!, place);
   const type = value === null ? "null" : Array.isArray(value) ? "array" : Number.isInteger(value) ? "integer" : typeof value;
   if (type !== schema.type && !(type === "integer" && schema.type === "number")) return [`${place} is ${type}, not ${schema.type}`];
+  if (schema.enum?.includes(value) === false) return [`${place} is ${JSON.stringify(value)}, which its enum lacks`];
   if (Array.isArray(value)) return value.flatMap((one, i) => faults(one, schema.items!, `${place}[${i}]`));
   if (type !== "object") return [];
-  const { properties = {}, additionalProperties } = schema;
+  const { properties = {}, required = [], additionalProperties } = schema;
   const given = Object.entries(value as object) as [string, unknown][];
-  const missing = Object.keys(properties).filter((name) => !Object.hasOwn(value as object, name));
+  const missing = required.filter((name) => !Object.hasOwn(value as object, name));
   return [
     ...missing.map((name) => `${place}.${name} is missing`),
+    ...Object.keys(properties).flatMap((name) => (required.includes(name) ? [] : [`${place}.${name} is not marked required`])),
     ...given.flatMap(([name, one]) => {
       const inner = properties[name] ?? (additionalProperties || undefined);
       return inner === undefined ? [`${place}.${name} is not in the schema`] : faults(one, inner, `${place}.${name}`);

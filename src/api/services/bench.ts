@@ -12,7 +12,7 @@ function isEnabled(view: View): boolean {
 }
 
 function refuse(): never {
-  throw new RoostError({ kind: "precondition", reason: "roost.v1.Bench is switched off" }, "roost settings set bench.enabled true");
+  throw new RoostError({ kind: "precondition", reason: "roost.v1.BenchService is switched off" }, "roost settings set bench.enabled true");
 }
 
 function check(key: string, value: Uint8Array): void {
@@ -29,7 +29,7 @@ function check(key: string, value: Uint8Array): void {
 
 const NOTHING = new Uint8Array(0);
 
-export const benchService: ServiceMethods<"Bench", CallContext> = {
+export const benchService: ServiceMethods<"BenchService", CallContext> = {
   async Put(request, context) {
     check(request.key, request.value);
     // This node may not know yet that it was switched on. If it is off, nothing may reach the log.

@@ -65,7 +65,7 @@ async function test(
   context: CallContext,
   node: Node,
   device: FenceDevice,
-): Promise<{ name: string; level: number; agent: string; power: string; problem: string }> {
+): Promise<{ name: string; level: number; agent: string; power: "on" | "off" | ""; problem: string }> {
   const { name, level, agent } = device;
   try {
     const power = await askPower(context, device);

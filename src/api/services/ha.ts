@@ -175,13 +175,13 @@ function lockedPools(view: View, vms: readonly Vm[]): HaPool[] {
 }
 
 function waitsOf(view: View, nodes: readonly Node[], nowMs: number): HaWait[] {
-  const ofNodes = nodes.map((node) => ({ kind: "node", name: node.name, text: waitOfNode(view, node, nowMs) }));
+  const ofNodes = nodes.map((node) => ({ kind: "node" as const, name: node.name, text: waitOfNode(view, node, nowMs) }));
   const vms = [...view.vms.values()].filter(
     (vm) => vm.underHa && (vm.state === "unknown" || vm.state === "recovering" || isRecovering(vm)),
   );
   const ofVms = vms
     .toSorted((a, b) => a.number - b.number)
-    .map((vm) => ({ kind: "vm", name: vm.definition.name, text: waitOfVm(view, vm, nowMs) }));
+    .map((vm) => ({ kind: "vm" as const, name: vm.definition.name, text: waitOfVm(view, vm, nowMs) }));
   return [...ofNodes, ...ofVms].filter(({ text }) => text !== "");
 }
 

@@ -79,13 +79,13 @@ export const stateMethods: Pick<ServiceMethods<"ClusterService", CallContext>, "
 function toVerified(view: View, { asked, tables, agreeing, differing, missing }: Verdict) {
   const name = (id: string): string => view.nodes.get(id)?.name ?? id;
   const nodes = [
-    ...agreeing.map((id) => ({ node: name(id), result: "same", differences: [] })),
+    ...agreeing.map((id) => ({ node: name(id), result: "same" as const, differences: [] })),
     ...[...new Set(differing.map(({ nodeId }) => nodeId))].map((id) => ({
       node: name(id),
-      result: "differs",
+      result: "differs" as const,
       differences: differing.filter(({ nodeId }) => nodeId === id).map(({ table, first }) => ({ table, first })),
     })),
-    ...missing.map((id) => ({ node: name(id), result: "missing", differences: [] })),
+    ...missing.map((id) => ({ node: name(id), result: "missing" as const, differences: [] })),
   ];
   return {
     revision: asked.revision,

@@ -291,7 +291,7 @@ async function answerPlan(
   const { vms, state, faults, unknown } = await planCreate(context, stateOf(view), command);
   refuseFaulty(faults);
   const judge = createHaJudge(state);
-  const planned = vms.map((vm) => ({
+  const planned = vms.map((vm): VmMessage => ({
     name: vm.definition.name,
     state: request.stopped ? "stopped" : "pending",
     definition: toDefinition(vm.definition, true),

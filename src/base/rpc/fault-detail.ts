@@ -10,7 +10,7 @@ export const ERROR_TRAILER = "roost-error-bin";
 /** Read by generic gRPC tools: https://cloud.google.com/apis/design/errors */
 export const STATUS_TRAILER = "grpc-status-details-bin";
 
-const REASONS: Record<Fault["kind"], string> = {
+const REASONS: Record<Fault["kind"], ErrorDetail__Output["reason"]> = {
   invalid: "INVALID",
   "not-found": "NOT_FOUND",
   exists: "EXISTS",

@@ -72,8 +72,8 @@ async function measure(session: Session, plan: Plan): Promise<Result> {
   const value = randomBytes(plan.sizeBytes);
   const latenciesMs: number[] = [];
   let next = 0;
-  const put = (): Promise<unknown> => client.call("Bench", "Put", { key: `bench/${next++ % KEYS}`, value }, limits);
-  const get = (): Promise<unknown> => client.call("Bench", "Get", { key: `bench/${next++ % KEYS}` }, limits);
+  const put = (): Promise<unknown> => client.call("BenchService", "Put", { key: `bench/${next++ % KEYS}`, value }, limits);
+  const get = (): Promise<unknown> => client.call("BenchService", "Get", { key: `bench/${next++ % KEYS}` }, limits);
   // Writes something to read, and opens the connection before the measurement.
   for (let i = 0; i < (plan.reads ? 10 : 1); i++) await put();
   next = 0;

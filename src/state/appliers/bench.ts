@@ -1,4 +1,4 @@
-/** roost.v1.Bench's one write. */
+/** roost.v1.BenchService's one write. */
 import { RoostError } from "../../base/errors.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
@@ -6,7 +6,10 @@ import type { Command } from "../commands.ts";
 
 export function put(tx: Transaction, command: Command<"bench.put">): CommandResult {
   if (tx.settings["bench.enabled"] !== "true") {
-    throw new RoostError({ kind: "precondition", reason: "roost.v1.Bench is switched off" }, "roost settings set bench.enabled true");
+    throw new RoostError(
+      { kind: "precondition", reason: "roost.v1.BenchService is switched off" },
+      "roost settings set bench.enabled true",
+    );
   }
   tx.put("bench", command.key, { value: command.value, index: tx.index });
   return { index: tx.index };

@@ -69,7 +69,7 @@ func methods() (string, string) {
 	if *kind == "etcd" {
 		return "/etcdserverpb.KV/Put", "/etcdserverpb.KV/Range"
 	}
-	return "/roost.v1.Bench/Put", "/roost.v1.Bench/Get"
+	return "/roost.v1.BenchService/Put", "/roost.v1.BenchService/Get"
 }
 
 func dial(target string) *grpc.ClientConn {

@@ -130,8 +130,8 @@ export interface AuditedRun__Output {
 export type AuditedRun = Sent<AuditedRun__Output>;
 
 export interface RunMeeting__Output {
-  /** overlap; unsure: the records do not tell; by-claim: one's host went down with it, and only its claim says that it was over. */
-  kind: string;
+  /** One of: overlap, unsure, by-claim. `unsure`: the records are inconclusive. `by-claim`: a host went down with the run, and only its claim shows that the run had ended. */
+  kind: "overlap" | "unsure" | "by-claim";
   earlier: AuditedRun__Output | null;
   later: AuditedRun__Output | null;
   atLeastMs: number;

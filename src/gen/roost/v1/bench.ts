@@ -2,13 +2,13 @@
 import type { Rpc, Sent } from "../../message.ts";
 
 /** Refused unless the setting bench.enabled is true. For users only, never for nodes. */
-export interface Bench {
+export interface BenchService {
   /** Replicated and applied when it answers. */
-  Put: Rpc<BenchPutRequest__Output, BenchPutResponse__Output>;
-  Get: Rpc<BenchGetRequest__Output, BenchGetResponse__Output>;
+  Put: Rpc<BenchServicePutRequest__Output, BenchServicePutResponse__Output>;
+  Get: Rpc<BenchServiceGetRequest__Output, BenchServiceGetResponse__Output>;
 }
 
-export interface BenchPutRequest__Output {
+export interface BenchServicePutRequest__Output {
   /** 1 to 256 bytes of UTF-8. */
   key: string;
   /** At most 1 MiB. */
@@ -16,22 +16,22 @@ export interface BenchPutRequest__Output {
   /** Repeating it returns the first answer, and writes nothing again. */
   requestId: string;
 }
-export type BenchPutRequest = Sent<BenchPutRequest__Output>;
+export type BenchServicePutRequest = Sent<BenchServicePutRequest__Output>;
 
-export interface BenchPutResponse__Output {
+export interface BenchServicePutResponse__Output {
   /** Revision of the write. */
   index: number;
 }
-export type BenchPutResponse = Sent<BenchPutResponse__Output>;
+export type BenchServicePutResponse = Sent<BenchServicePutResponse__Output>;
 
-export interface BenchGetRequest__Output {
+export interface BenchServiceGetRequest__Output {
   key: string;
   /** Whatever this node has, without asking a quorum. Otherwise the answer has every write that was acknowledged before the call. */
   stale: boolean;
 }
-export type BenchGetRequest = Sent<BenchGetRequest__Output>;
+export type BenchServiceGetRequest = Sent<BenchServiceGetRequest__Output>;
 
-export interface BenchGetResponse__Output {
+export interface BenchServiceGetResponse__Output {
   value: Buffer;
   /** Revision of the Put that wrote the value; 0 if the key was never written. */
   index: number;
@@ -39,4 +39,4 @@ export interface BenchGetResponse__Output {
   /** Revision of the state that answered. */
   revision: number;
 }
-export type BenchGetResponse = Sent<BenchGetResponse__Output>;
+export type BenchServiceGetResponse = Sent<BenchServiceGetResponse__Output>;

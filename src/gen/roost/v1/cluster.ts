@@ -82,8 +82,8 @@ export interface GetClusterResponse__Output {
 export type GetClusterResponse = Sent<GetClusterResponse__Output>;
 
 export interface ClusterShutdown__Output {
-  /** stopping, off, starting. outage: nobody shut the cluster down, but all hosts were off, and VMs wait for the nodes on which they ran. */
-  phase: string;
+  /** One of: stopping, off, starting, outage. `outage`: all hosts were off without a cluster shutdown, and VMs wait for the nodes on which they ran. */
+  phase: "stopping" | "off" | "starting" | "outage";
   actor: string;
   beganMs: number;
   /** VMs that ran and are to run again; after an outage those that wait. */
@@ -140,8 +140,8 @@ export type VerifiedTable = Sent<VerifiedTable__Output>;
 
 export interface VerifiedNode__Output {
   node: string;
-  /** same, differs, missing (no answer in time). */
-  result: string;
+  /** One of: same, differs, missing. `missing`: the node did not answer in time. */
+  result: "same" | "differs" | "missing";
   differences: TableDifference__Output[];
 }
 export type VerifiedNode = Sent<VerifiedNode__Output>;
@@ -267,8 +267,8 @@ export interface RotateCaResponse__Output {
 export type RotateCaResponse = Sent<RotateCaResponse__Output>;
 
 export interface CaChange__Output {
-  /** trust: all nodes learn to trust the next CA. issue: they get certificates of it, and the one of before is still trusted. */
-  phase: string;
+  /** One of: trust, issue. `trust`: all nodes learn to trust the next CA. `issue`: they get certificates from it, and still trust the previous CA. */
+  phase: "trust" | "issue";
   /** Names of the nodes that are not so far yet. */
   missing: string[];
 }
@@ -329,8 +329,8 @@ export interface Token__Output {
   usesLeft: number;
   createdBy: string;
   zone: string;
-  /** Whether its nodes may become voters: yes, no, or auto (only while the cluster has fewer than three nodes that may vote). */
-  voter: string;
+  /** Whether its nodes may become voters. One of: yes, no, auto. `auto`: only while the cluster has fewer than three nodes that may vote. */
+  voter: "yes" | "no" | "auto";
 }
 export type Token = Sent<Token__Output>;
 
@@ -497,8 +497,8 @@ export interface Failover__Output {
   plannedMs: number;
   startedMs: number;
   runningMs: number;
-  /** `expiry`, `release`, `fence`, `operator`, with its numbers in words. */
-  proofKind: string;
+  /** One of: expiry, release, fence, operator. */
+  proofKind: "expiry" | "release" | "fence" | "operator";
   proof: string;
   /** Time that the settings allow from the last heartbeat to started, ms; 0 where an operator's word was the proof: nobody promised when it comes. */
   budgetMs: number;

@@ -3,8 +3,8 @@ import type { Sent } from "../../message.ts";
 
 /** Details of a failed call, sent in the trailer `roost-error-bin`. Generic tools find the same as ErrorInfo and BadRequest of google.rpc.Status in `grpc-status-details-bin`. */
 export interface ErrorDetail__Output {
-  /** Stable and machine-readable: INVALID, NOT_FOUND, EXISTS, PRECONDITION, EXHAUSTED, UNAVAILABLE, TIMEOUT, CONFLICT, DENIED, UNSUPPORTED, DAMAGED, INTERNAL. */
-  reason: string;
+  /** Stable and machine-readable. One of: INVALID, NOT_FOUND, EXISTS, PRECONDITION, EXHAUSTED, UNAVAILABLE, TIMEOUT, CONFLICT, DENIED, UNSUPPORTED, EXPIRED, DAMAGED, INTERNAL. */
+  reason: "INVALID" | "NOT_FOUND" | "EXISTS" | "PRECONDITION" | "EXHAUSTED" | "UNAVAILABLE" | "TIMEOUT" | "CONFLICT" | "DENIED" | "UNSUPPORTED" | "EXPIRED" | "DAMAGED" | "INTERNAL";
   message: string;
   /** What the reader can do about it; may be empty. */
   hint: string;

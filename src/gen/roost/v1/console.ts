@@ -11,7 +11,7 @@ export interface ConsoleService {
 export interface CreateConsoleTicketRequest__Output {
   /** Name, id or unique prefix of an id. */
   vm: string;
-  /** serial or vnc. */
+  /** Required. One of: serial, vnc. */
   kind: string;
   /** Serial: the last bytes that the caller has got, if he has lost his connection. */
   after: Buffer;

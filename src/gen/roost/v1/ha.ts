@@ -24,8 +24,8 @@ export interface GetHaRequest__Output {
 export type GetHaRequest = Sent<GetHaRequest__Output>;
 
 export interface GetHaResponse__Output {
-  /** Capacity only; `protection` has the HA verdict. protected: every loss is shown to be survived. overcommitted: one is proven not to be. unproven: neither. */
-  verdict: string;
+  /** Capacity only; `protection` has the HA verdict. One of: protected, overcommitted, unproven. `protected`: the cluster is proven to survive every failure. `overcommitted`: it is proven not to survive one. `unproven`: neither was proven. */
+  verdict: "protected" | "overcommitted" | "unproven";
   /** What was asked. */
   nodes: number;
   zones: boolean;
@@ -66,8 +66,8 @@ export type GetHaResponse = Sent<GetHaResponse__Output>;
 
 /** The HA verdict over all running VMs, for the failure of any one node. */
 export interface HaProtection__Output {
-  /** protected, partial, unprotected, or idle if no VM is running. */
-  status: string;
+  /** One of: protected, partial, unprotected, idle. `idle`: no VM is running. */
+  status: "protected" | "partial" | "unprotected" | "idle";
   summary: string;
   running: number;
   protected: number;
@@ -89,11 +89,11 @@ export interface HaImpossible__Output {
   /** Names of nodes that die together, and of the zone where they are a whole one. */
   lost: string[];
   zone: string;
-  /** node, vm, sum, slots, search. */
-  kind: string;
+  /** One of: node, vm, sum, slots, search. */
+  kind: "node" | "vm" | "sum" | "slots" | "search";
   vms: string[];
-  /** memory (MiB), cpus, or empty. */
-  resource: string;
+  /** Memory is in MiB. One of: memory, cpus, or empty. */
+  resource: "memory" | "cpus" | "";
   needed: number;
   available: number;
   /** Of slots: MiB or vCPUs of the smallest. */
@@ -120,8 +120,8 @@ export interface HaNode__Output {
 export type HaNode = Sent<HaNode__Output>;
 
 export interface HaWait__Output {
-  /** node or vm. */
-  kind: string;
+  /** One of: node, vm. */
+  kind: "node" | "vm";
   name: string;
   text: string;
 }
@@ -171,8 +171,8 @@ export type HaForecast = Sent<HaForecast__Output>;
 export interface HaFate__Output {
   vm: string;
   from: string;
-  /** recovers: elsewhere by itself. waits: for a fence, an operator or room. stays-down: until its node is back. */
-  fate: string;
+  /** One of: recovers, waits, stays-down. `recovers`: restarts elsewhere. `waits`: for a fence, an operator or capacity. `stays-down`: until its node is back. */
+  fate: "recovers" | "waits" | "stays-down";
   /** Where; empty if it does not recover. */
   to: string;
   why: string;

@@ -19,12 +19,12 @@ export interface ImageService {
 
 export interface Image__Output {
   name: string;
-  /** making, ready, deleting. */
-  state: string;
+  /** One of: planned, making, ready, deleting, or empty. */
+  state: "planned" | "making" | "ready" | "deleting" | "";
   /** What a guest sees; 0: not known yet. */
   sizeBytes: number;
-  /** raw, qcow2; empty: not known yet. */
-  format: string;
+  /** One of: raw, qcow2, or empty. Empty until it is known. */
+  format: "raw" | "qcow2" | "";
   pool: string;
   /** Names of the nodes that have a copy, if each node has the pool for itself. */
   nodes: string[];
@@ -68,7 +68,7 @@ export type GetImageResponse = Sent<GetImageResponse__Output>;
 export interface ImportImageRequest__Output {
   /** Definitions use it: `image: debian`. */
   name: string;
-  /** Address (https://, http://), name of a well-known cloud image (`debian-13`), absolute path on the node, or `upload:NAME/BYTES`: what UploadImage took under this name, and its size. */
+  /** Required. Address (https://, http://), name of a well-known cloud image (`debian-13`), absolute path on the node, or `upload:NAME/BYTES`: what UploadImage took under this name, and its size. */
   source: string;
   /** As in ImportVolumeRequest. */
   checksum: string;
@@ -89,6 +89,7 @@ export interface ImportImageResponse__Output {
 export type ImportImageResponse = Sent<ImportImageResponse__Output>;
 
 export interface CaptureImageRequest__Output {
+  /** Required. */
   name: string;
   /** Name or id of a VM, whose first disk becomes the image. */
   vm: string;

@@ -50,12 +50,12 @@ export interface NodeService {
 export interface Node__Output {
   id: string;
   name: string;
-  /** joining, ready, disabled, draining, maintenance, unreachable, fenced, removed. */
-  state: string;
+  /** One of: joining, ready, not-ready, disabled, draining, maintenance, unreachable, fenced, removed. */
+  state: "joining" | "ready" | "not-ready" | "disabled" | "draining" | "maintenance" | "unreachable" | "fenced" | "removed";
   stateSinceMs: number;
   stateWhy: string;
-  /** voter, witness (a voter that runs no VMs), learner, follower, none. */
-  role: string;
+  /** One of: voter, witness, learner, follower, none. A witness is a voter that runs no VMs. */
+  role: "voter" | "witness" | "learner" | "follower" | "none";
   leader: boolean;
   zone: string;
   labels: { [key: string]: string };
@@ -156,8 +156,8 @@ export type DrainBlock = Sent<DrainBlock__Output>;
 /** What a drain does with one VM. */
 export interface DrainStep__Output {
   vm: string;
-  /** migrate, restart, wait, blocked. */
-  action: string;
+  /** One of: migrate, restart, wait, blocked. */
+  action: "migrate" | "restart" | "wait" | "blocked";
   /** For migrate. */
   to: string;
   reasons: string[];
@@ -222,8 +222,8 @@ export type WatchLogRequest = Sent<WatchLogRequest__Output>;
 export interface WatchLogResponse__Output {
   /** Wall clock of the node; 0 if the line has no time. */
   timeMs: number;
-  /** debug, info, warn, error. */
-  level: string;
+  /** One of: debug, info, warn, error. */
+  level: "debug" | "info" | "warn" | "error";
   text: string;
 }
 export type WatchLogResponse = Sent<WatchLogResponse__Output>;
@@ -362,8 +362,8 @@ export type FenceStep = Sent<FenceStep__Output>;
 
 export interface FenceAttempt__Output {
   id: number;
-  /** open, done (seen off), failed, cancelled. */
-  state: string;
+  /** One of: open, done, failed, cancelled. `done`: the node was confirmed to be powered off. */
+  state: "open" | "done" | "failed" | "cancelled";
   /** By the leader itself, not by an order. */
   auto: boolean;
   actor: string;
@@ -432,8 +432,8 @@ export interface TestedFenceDevice__Output {
   name: string;
   level: number;
   agent: string;
-  /** on, off, or empty with a problem. */
-  power: string;
+  /** One of: on, off, or empty. Empty if there is a problem. */
+  power: "on" | "off" | "";
   problem: string;
 }
 export type TestedFenceDevice = Sent<TestedFenceDevice__Output>;
@@ -605,8 +605,8 @@ export interface GetUpgradeResponse__Output {
 export type GetUpgradeResponse = Sent<GetUpgradeResponse__Output>;
 
 export interface Upgrade__Output {
-  /** planned, running, done, failed, same: the node runs this program already. */
-  phase: string;
+  /** One of: planned, running, done, failed, same. `same`: the node already runs this program. */
+  phase: "planned" | "running" | "done" | "failed" | "same";
   /** Versions with their commits: 0.1.0 (abcdef0). */
   from: string;
   to: string;

@@ -62,8 +62,8 @@ export interface PlacementDecision__Output {
   refused: { [key: string]: number };
   /** The best at that moment, at most 5. */
   top: NodeScore__Output[];
-  /** balanced, compact or search; proven if no plan places more of the VMs planned together. */
-  method: string;
+  /** One of: balanced, compact, search, or empty. `proven` is set if no plan places more of the VMs that were planned together. */
+  method: "balanced" | "compact" | "search" | "";
   proven: boolean;
   /** VMs planned together, and how many of them each way placed; empty where the certificate is out of retention, -1 where a way was not tried. */
   vms: number;
@@ -129,8 +129,8 @@ export interface PlacementChanges__Output {
 export type PlacementChanges = Sent<PlacementChanges__Output>;
 
 export interface PlacementChange__Output {
-  /** state, label, request, move, policy, network, storage, stop, shrink, definition, setting. */
-  kind: string;
+  /** One of: state, label, request, move, policy, network, storage, stop, shrink, definition, setting. */
+  kind: "state" | "label" | "request" | "move" | "policy" | "network" | "storage" | "stop" | "shrink" | "definition" | "setting";
   text: string;
   /** Absent: no single command makes this change. */
   remedy: Remedy__Output | null;
@@ -159,8 +159,8 @@ export interface ReplayedPlan__Output {
   revision: number;
   viewRevision: number;
   atMs: number;
-  /** start, recover or migrate. */
-  kind: string;
+  /** One of: start, recover, migrate. */
+  kind: "start" | "recover" | "migrate";
   vms: number;
   placed: number;
   /** VMs placed by the plan made again; -1 where its view is out of retention. */
@@ -180,7 +180,7 @@ export interface PlanDifference__Output {
 export type PlanDifference = Sent<PlanDifference__Output>;
 
 export interface WhatIfRequest__Output {
-  /** `fail n1; add 20 web; drain n2`. */
+  /** Required. `fail n1; add 20 web; drain n2`. */
   script: string;
   /** Models for `add` beside the cluster's own VMs. */
   definitions: VmDefinition__Output[];
@@ -269,8 +269,8 @@ export interface PlanRebalanceResponse__Output {
   scoreBefore: number;
   scoreAfter: number;
   movedMib: number;
-  /** Why there are no more steps: min-gain, max-mib, max-steps. */
-  stopped: string;
+  /** Why there are no more steps. One of: min-gain, max-mib, max-steps. */
+  stopped: "min-gain" | "max-mib" | "max-steps";
   /** In this order: each is proven with those before it done. */
   steps: RebalanceStep__Output[];
   read: ReadInfo__Output | null;

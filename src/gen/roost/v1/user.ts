@@ -16,11 +16,11 @@ export interface UserService {
   /** Begins a login at the identity provider: the user has to open the URL in a browser. Needs no certificate. */
   BeginProviderLogin: Rpc<BeginProviderLoginRequest__Output, BeginProviderLoginResponse__Output>;
   /** Ends it, after the provider has sent the browser back. */
-  FinishProviderLogin: Rpc<FinishProviderLoginRequest__Output, LoginResponse__Output>;
+  FinishProviderLogin: Rpc<FinishProviderLoginRequest__Output, FinishProviderLoginResponse__Output>;
   /** A link that logs a browser in as the caller: good once, for a minute, also without a quorum. Only the node that answers knows it. */
   CreateLoginLink: Rpc<CreateLoginLinkRequest__Output, CreateLoginLinkResponse__Output>;
   /** The session of such a link. Needs no certificate. */
-  UseLoginLink: Rpc<UseLoginLinkRequest__Output, LoginResponse__Output>;
+  UseLoginLink: Rpc<UseLoginLinkRequest__Output, UseLoginLinkResponse__Output>;
   /** The identity provider (OpenID Connect) at which users may log in. Its roles follow from claims. */
   GetProvider: Rpc<GetProviderRequest__Output, GetProviderResponse__Output>;
   SetProvider: Rpc<SetProviderRequest__Output, SetProviderResponse__Output>;
@@ -41,7 +41,7 @@ export interface UserService {
 
 /** Roles: viewer, operator, admin. Each may do what those before it may. */
 export interface Grants__Output {
-  /** In the whole cluster; empty: none. */
+  /** The role in the whole cluster. One of: viewer, operator, admin, none, or empty. In a request, `none` removes it. */
   role: string;
   /** In single vdcs, by their names. */
   vdcs: { [key: string]: string };
@@ -125,6 +125,7 @@ export interface GetUserResponse__Output {
 export type GetUserResponse = Sent<GetUserResponse__Output>;
 
 export interface CreateUserRequest__Output {
+  /** Required. */
   name: string;
   description: string;
   grants: Grants__Output | null;
@@ -163,7 +164,9 @@ export interface GetLoginWaysResponse__Output {
 export type GetLoginWaysResponse = Sent<GetLoginWaysResponse__Output>;
 
 export interface LoginRequest__Output {
+  /** Required. */
   user: string;
+  /** Required. */
   password: string;
 }
 export type LoginRequest = Sent<LoginRequest__Output>;
@@ -184,12 +187,19 @@ export interface CreateLoginLinkResponse__Output {
 export type CreateLoginLinkResponse = Sent<CreateLoginLinkResponse__Output>;
 
 export interface UseLoginLinkRequest__Output {
+  /** Required. */
   code: string;
 }
 export type UseLoginLinkRequest = Sent<UseLoginLinkRequest__Output>;
 
+export interface UseLoginLinkResponse__Output {
+  session: string;
+  endsAtMs: number;
+}
+export type UseLoginLinkResponse = Sent<UseLoginLinkResponse__Output>;
+
 export interface BeginProviderLoginRequest__Output {
-  /** Where the provider sends the browser back to: http://127.0.0.1:PORT/…, or an https address. */
+  /** Required. Where the provider sends the browser back to: http://127.0.0.1:PORT/…, or an https address. */
   redirectUri: string;
 }
 export type BeginProviderLoginRequest = Sent<BeginProviderLoginRequest__Output>;
@@ -202,11 +212,18 @@ export interface BeginProviderLoginResponse__Output {
 export type BeginProviderLoginResponse = Sent<BeginProviderLoginResponse__Output>;
 
 export interface FinishProviderLoginRequest__Output {
+  /** Required. */
   ticket: string;
-  /** The whole URL that the browser was sent back to. */
+  /** Required. The whole URL that the browser was sent back to. */
   answer: string;
 }
 export type FinishProviderLoginRequest = Sent<FinishProviderLoginRequest__Output>;
+
+export interface FinishProviderLoginResponse__Output {
+  session: string;
+  endsAtMs: number;
+}
+export type FinishProviderLoginResponse = Sent<FinishProviderLoginResponse__Output>;
 
 export interface Provider__Output {
   /** URL, below which /.well-known/openid-configuration is. */
@@ -226,6 +243,7 @@ export interface RoleRule__Output {
   /** Claims within claims: realm_access.roles */
   claim: string;
   value: string;
+  /** One of: viewer, operator, admin. */
   role: string;
   /** Empty: in the whole cluster. */
   vdc: string;
@@ -242,6 +260,7 @@ export interface GetProviderResponse__Output {
 export type GetProviderResponse = Sent<GetProviderResponse__Output>;
 
 export interface SetProviderRequest__Output {
+  /** Required. */
   provider: Provider__Output | null;
   /** Of the client; empty: the one of before if issuer and client are the same, else none. */
   clientSecret: string;

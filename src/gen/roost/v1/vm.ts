@@ -46,10 +46,13 @@ export interface VmService {
 
 /** Driver-neutral definition (VM-1). People write it in YAML with the same fields (src/base/definition.ts), in this order. */
 export interface VmDefinition__Output {
+  /** Required. */
   name: string;
+  /** Required. */
   cpus: number;
+  /** Required. */
   memoryMib: number;
-  /** As in `uname -m`; empty takes the answering node's. */
+  /** As in `uname -m`. One of: x86_64, aarch64, riscv64, ppc64le, s390x, or empty. The default is that of the answering node. */
   arch: string;
   boot: Boot__Output | null;
   disks: Disk__Output[];
@@ -61,7 +64,7 @@ export interface VmDefinition__Output {
   labels: { [key: string]: string };
   /** For people: what it is for, whom to ask. May have lines. */
   description: string;
-  /** never, on-failure, always; empty takes on-failure. */
+  /** One of: never, on-failure, always, or empty. The default is on-failure. */
   restart: string;
   ha: Ha__Output | null;
   /** Tenant and scope of settings; empty takes default. */
@@ -78,15 +81,15 @@ export interface VmDefinition__Output {
   sockets: number;
   /** What the firmware tries first: targets of disks, or cdrom for all CDs. The other disks follow, and then the other CDs. */
   bootOrder: string[];
-  /** What the guest's hardware clock shows: utc or local; empty takes utc. Windows expects local time. */
+  /** What the guest's hardware clock shows. One of: utc, local, or empty. The default is utc; Windows expects local. */
   clock: string;
-  /** What starts the guest: bios, uefi, or uefi-secure, which starts only systems that Microsoft has signed (secure boot); empty takes bios. */
+  /** One of: bios, uefi, uefi-secure, or empty. The default is bios. `uefi-secure` boots only systems that Microsoft has signed (secure boot). */
   firmware: string;
   /** A versioned machine type such as pc-q35-7.2, or latest for the newest that all nodes have at each start. Empty: the VM keeps the one it last ran with. */
   machineType: string;
   /** A TPM 2.0 of its own, as Windows 11 asks for. */
   tpm: boolean;
-  /** windows: the guest gets what Windows expects of a hypervisor (Hyper-V's interface, timers that keep its time); empty or other: what all others do. */
+  /** One of: windows, other, or empty. `windows` gives the guest Hyper-V's interface and the timers that Windows expects. */
   os: string;
   /** It cannot be deleted before that is taken away. */
   protected: boolean;
@@ -97,7 +100,7 @@ export type VmDefinition = Sent<VmDefinition__Output>;
 
 /** Logical CPUs of the node that are the VM's alone. */
 export interface CpuPinning__Output {
-  /** one: all, and the memory, of one NUMA node; any (or empty): wherever they are free. */
+  /** One of: one, any, or empty. `one`: all CPUs and the memory come from one NUMA node. The default is any. */
   numa: string;
 }
 export type CpuPinning = Sent<CpuPinning__Output>;
@@ -130,17 +133,17 @@ export interface Disk__Output {
   /** Unset is true: the VM gets a copy of its own, deleted with it. */
   clone?: boolean | undefined;
   _clone?: "clone" | undefined;
-  /** raw, qcow2; empty takes qcow2. */
+  /** One of: raw, qcow2, or empty. The default is qcow2. */
   format: string;
   target: string;
-  /** virtio, sata, scsi, ide. */
+  /** One of: virtio, sata, scsi, ide, or empty. */
   bus: string;
-  /** disk, cdrom. */
+  /** One of: disk, cdrom, or empty. */
   device: string;
   readonly: boolean;
   /** Several VMs may write to the source at once; raw, clone: false, and without image lock. */
   shareable: boolean;
-  /** none, writeback, writethrough, default. */
+  /** One of: none, writeback, writethrough, default, or empty. */
   cache: string;
 }
 export type Disk = Sent<Disk__Output>;
@@ -159,7 +162,7 @@ export interface Context__Output {
   userData: string;
   /** Contents by absolute path in the guest. */
   files: { [key: string]: string };
-  /** Of the disk from which the guest reads this: nocloud or configdrive. Empty takes nocloud. */
+  /** Format of the disk from which the guest reads this. One of: nocloud, configdrive, or empty. The default is nocloud. */
   format: string;
   /** When this number rises, cloud-init does its work again at the next start. A change never lowers it. */
   reruns: number;
@@ -175,7 +178,7 @@ export interface Nic__Output {
   bridge: string;
   /** Empty takes the one that belongs to the address in the network, or on a bridge one of its own. */
   mac: string;
-  /** virtio, e1000, e1000e. */
+  /** One of: virtio, e1000, e1000e, or empty. */
   model: string;
   /** A program in the folder nic-scripts of each node's data folder. The node runs it when the card comes up there. */
   script: string;
@@ -188,7 +191,7 @@ export interface Ha__Output {
   _enabled?: "enabled" | undefined;
   /** Higher is recovered first. */
   priority: number;
-  /** When its node has no quorum for a claim's time: freeze (it stands still), kill, keep (it runs on, and moves only by release, fence or an operator's word). Empty: as the setting ha.onQuorumLoss says. */
+  /** What happens when its node has no quorum for the duration of a claim. One of: freeze, kill, keep, or empty. `keep`: the VM keeps running, and moves only after a release, a fence or an operator's confirmation. The default is the setting ha.onQuorumLoss. */
   onQuorumLoss: string;
 }
 export type Ha = Sent<Ha__Output>;
@@ -197,8 +200,8 @@ export interface Vm__Output {
   id: string;
   number: number;
   name: string;
-  /** pending, prolog, boot, running, paused, suspended, shutdown, epilog, stopped, migrating, recovering, failed, unknown, deleted. */
-  state: string;
+  /** One of: pending, prolog, boot, running, paused, suspended, shutdown, epilog, stopped, migrating, recovering, failed, unknown, deleted. */
+  state: "pending" | "prolog" | "boot" | "running" | "paused" | "suspended" | "shutdown" | "epilog" | "stopped" | "migrating" | "recovering" | "failed" | "unknown" | "deleted";
   stateSinceMs: number;
   reason: string;
   definition: VmDefinition__Output | null;
@@ -209,8 +212,8 @@ export interface Vm__Output {
   underHa: boolean;
   warnings: string[];
   pendingReasons: PendingReason__Output[];
-  /** What the user wants: on, off, deleted. */
-  desired: string;
+  /** What the user wants. One of: on, off, deleted. */
+  desired: "on" | "off" | "deleted";
   createdAtMs: number;
   revision: number;
   history: HistoryEntry__Output[];
@@ -250,8 +253,8 @@ export type Vm = Sent<Vm__Output>;
 
 /** Whether a VM would restart on another node, without an operator, if its node failed now. */
 export interface HaVerdict__Output {
-  /** protected, or why not: ha-off, local-disk, image, quorum, no-proof, locked, unreachable, placement, unproven, not-running. */
-  code: string;
+  /** Whether the VM is HA-protected, or why not. One of: protected, ha-off, local-disk, image, quorum, no-proof, locked, unreachable, placement, unproven, not-running. */
+  code: "protected" | "ha-off" | "local-disk" | "image" | "quorum" | "no-proof" | "locked" | "unreachable" | "placement" | "unproven" | "not-running";
   /** Empty if the VM is HA-protected. */
   reason: string;
 }
@@ -260,8 +263,8 @@ export type HaVerdict = Sent<HaVerdict__Output>;
 export interface VmAddress__Output {
   ip: string;
   mac: string;
-  /** lease: roost has given it. confirmed: and the guest says that it has it. guest: only the guest says so, and it may lie. */
-  source: string;
+  /** One of: lease, confirmed, guest. `lease`: roost assigned it. `confirmed`: the guest also reports it. `guest`: only the guest reports it, and it may lie. */
+  source: "lease" | "confirmed" | "guest";
 }
 export type VmAddress = Sent<VmAddress__Output>;
 
@@ -282,6 +285,7 @@ export interface HistoryEntry__Output {
 export type HistoryEntry = Sent<HistoryEntry__Output>;
 
 export interface CreateVmRequest__Output {
+  /** Required. */
   definitions: VmDefinition__Output[];
   /** Only this node will do. */
   node: string;
@@ -311,7 +315,7 @@ export type CreateVmResponse = Sent<CreateVmResponse__Output>;
 
 export interface ChangeVmRequest__Output {
   vm: string;
-  /** The VM's `next_definition` if it has one, else its `definition`, with the changes. A NIC without ip and mac keeps those that it has. */
+  /** Required. The VM's `next_definition` if it has one, else its `definition`, with the changes. A NIC without ip and mac keeps those that it has. */
   definition: VmDefinition__Output | null;
   /** The VM's revision when it was looked at: refused if somebody has changed its definition since. 0: not checked. */
   revision: number;
@@ -444,7 +448,7 @@ export interface MigrateVmRequest__Output {
   /** Take the node although a preference of a policy, or of zones, is for others. Also migrate if QEMU holds the only current copy of a disk. */
   force: boolean;
   requestId: string;
-  /** live, cold; empty: live if it runs, cold if it is stopped. */
+  /** One of: live, cold, or empty. The default is live for a running VM and cold for a stopped one. */
   mode: string;
 }
 export type MigrateVmRequest = Sent<MigrateVmRequest__Output>;
@@ -554,7 +558,7 @@ export type EmptyTrashResponse = Sent<EmptyTrashResponse__Output>;
 
 export interface ReplaceDisksRequest__Output {
   vm: string;
-  /** By target: vda. */
+  /** Required. By target: vda. */
   disks: string[];
   requestId: string;
 }
@@ -567,7 +571,7 @@ export type ReplaceDisksResponse = Sent<ReplaceDisksResponse__Output>;
 
 export interface MoveDisksRequest__Output {
   vm: string;
-  /** Where to. With a pool that is local to each node they go to the VM's home node. */
+  /** Required. Where to. With a pool that is local to each node they go to the VM's home node. */
   pool: string;
   requestId: string;
 }
