@@ -1,6 +1,7 @@
 /** What callers may do (USR-1, SEC-3). methods.ts says what each method needs. */
 import { IMMIGRATE_METHOD } from "../agent/migration/wire.ts";
-import { RoostError } from "../base/errors.ts";
+import { invalid, RoostError } from "../base/errors.ts";
+import { hiddenIn } from "../base/plain-text.ts";
 import { someOf } from "../base/some-of.ts";
 import { formatDuration } from "../base/units.ts";
 import { grantsText, hasRole, type Role, type Scope, scopeText, vdcsWith } from "../model/access/rights.ts";
@@ -128,4 +129,10 @@ function missing(identity: Identity, view: View, { right, scope, what }: { right
     { kind: "denied", reason: `${what} needs ${right} in ${place}; ${name} has ${grantsText(grants)}` },
     `${who === "" ? "root on a node that votes" : who} can give it: roost user set ${name} ${flags}`,
   );
+}
+
+/** Control characters would stay in the state forever, and could spoof the output on other users' terminals. */
+export function requirePlainText(request: unknown): void {
+  const field = hiddenIn(request);
+  if (field !== null) throw invalid(field, "expected text without control characters and without marks that change the direction of text");
 }

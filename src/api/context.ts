@@ -50,8 +50,6 @@ export interface ServerContext {
   /** For the audit log. */
   notes: AuditNotes;
   hooks: Hooks;
-  /** The store is a copy (trial.ts). No node follows it, so a method must not wait for one. */
-  isTrial?: true;
 }
 
 export interface Hooks {
@@ -155,6 +153,8 @@ export interface CallContext extends ServerContext {
   /** Wall clock at which the caller gives up, ms; Infinity if it does not say. */
   deadlineMs: number;
   signal: AbortSignal;
+  /** The store is a copy that no node follows (dry-run.ts). Only needed to leave out a wait, or to return a richer preview. */
+  isDryRun?: true;
 }
 
 /** No call waits for the cluster longer than this, even if the caller would. */

@@ -1,7 +1,4 @@
-/**
- * `roost vm create --plan`: creates the VMs on a copy of the state, and lets the scheduler place them there. The nodes that would get them check the
- * disks. Nothing is really made.
- */
+/** The dry run of a create: the nodes that would get the VMs check their disks. */
 import { asRoostError } from "../base/errors.ts";
 import type { Violation } from "../base/errors.ts";
 import type { Node } from "../model/node.ts";
@@ -9,7 +6,6 @@ import { imagesIn } from "../model/storage/image.ts";
 import { referenceTo, type Volume } from "../model/storage/volume.ts";
 import type { View } from "../model/view.ts";
 import type { Vm, VmDefinition } from "../model/vm.ts";
-import { whatIfCreated } from "../placing/what-if.ts";
 import type { State } from "../state/state.ts";
 import { timeLeftMs } from "./context.ts";
 import type { CallContext } from "./context.ts";
@@ -29,8 +25,9 @@ export interface CreatePlan {
   unknown: string[];
 }
 
+/** @param state the dry run's copy, after the command */
 export async function planCreate(context: CallContext, state: State, command: Command<"vm.create">): Promise<CreatePlan> {
-  const { vms, state: after } = whatIfCreated(state, command);
+  const vms = command.vms.flatMap(({ id }) => state.vms.get(id) ?? []);
   const faults: Violation[][] = vms.map(() => []);
   const unknown: string[] = [];
   // A VM that would wait has no node yet. The answering node at least knows the pools that it sees.
@@ -55,7 +52,7 @@ export async function planCreate(context: CallContext, state: State, command: Co
       }
     }),
   );
-  return { vms, state: after, faults, unknown: unknown.toSorted() };
+  return { vms, state, faults, unknown: unknown.toSorted() };
 }
 
 /** A node lacks an image that still arrives, or that only other nodes have. That is no fault, because the VM's start waits for it. */

@@ -2,6 +2,7 @@
  * Every method of the API, with the right that it needs, the kind of object that it concerns, and its address in the REST API. gRPC and REST
  * (src/web/rest.ts) check this table before they call a service. Every other way to call the services must check it, too.
  */
+import { isReadMethod } from "../base/rpc/read-methods.ts";
 import type { MethodName, ServiceName } from "../base/rpc/rpc.ts";
 import type { Role } from "../model/access/rights.ts";
 
@@ -37,8 +38,8 @@ export interface MethodRule {
   proof?: "recent" | "certificate";
   /** A caller without a certificate may call it. A host that joins has none yet, and uses a token instead. */
   open?: true;
-  /** It changes the cluster's state and nothing else, so it can be tried on a copy (trial.ts). */
-  plans?: true;
+  /** Its response grants access without any change to the state. It has no dry run, because that would leave no audit entry. */
+  issuesLogin?: true;
   /** Absent: the same as null. */
   rest?: RestAddress;
   /** More addresses of the same method, each by its name in OpenAPI. */
@@ -53,7 +54,6 @@ const admin = (about: Subject, rest: RestAddress): MethodRule => ({ right: "admi
 const recently = (rule: MethodRule): MethodRule => ({ ...rule, proof: "recent" });
 const certified = (rule: MethodRule): MethodRule => ({ ...rule, proof: "certificate" });
 const inVdc = (rule: MethodRule): MethodRule => ({ ...rule, inVdc: true });
-const planned = (rule: MethodRule): MethodRule => ({ ...rule, plans: true });
 const andNodes = (rule: MethodRule): MethodRule => ({ ...rule, nodes: "all" });
 const andVoters = (rule: MethodRule): MethodRule => ({ ...rule, nodes: "voters" });
 
@@ -71,11 +71,11 @@ export const METHODS: { readonly [S in ServiceName]: { readonly [M in MethodName
     WatchEvents: inVdc(view("cluster", "GET /events")),
     ListFailovers: view("cluster", "GET /failovers"),
     ListSettings: andNodes(view("cluster", "GET /settings")),
-    UpdateSetting: planned(admin("cluster", "PATCH /settings/{key}")),
-    ApplyProfile: planned(admin("cluster", "POST /settings/profile")),
+    UpdateSetting: admin("cluster", "PATCH /settings/{key}"),
+    ApplyProfile: admin("cluster", "POST /settings/profile"),
     CreateToken: recently(admin("cluster", "POST /join-tokens")),
     ListTokens: admin("cluster", "GET /join-tokens"),
-    RevokeToken: planned(admin("cluster", "DELETE /join-tokens/{id}")),
+    RevokeToken: admin("cluster", "DELETE /join-tokens/{id}"),
     IssueCertificate: recently(self("POST /certificates")),
     RotateCa: recently(admin("cluster", "POST /cluster/rotate-ca")),
     NewRecoveryKey: recently(admin("cluster", "POST /cluster/recovery-key")),
@@ -91,18 +91,18 @@ export const METHODS: { readonly [S in ServiceName]: { readonly [M in MethodName
     InspectNode: andNodes(view("node", null)),
     WatchLog: andVoters(admin("node", "GET /nodes/{node}/log")),
     ReachNode: { right: null, about: "node", nodes: "all" },
-    EditNode: planned(admin("node", "PATCH /nodes/{node}")),
+    EditNode: admin("node", "PATCH /nodes/{node}"),
     MoveNode: admin("node", null),
-    DisableNode: planned(admin("node", "POST /nodes/{node}/disable")),
-    EnableNode: planned(admin("node", "POST /nodes/{node}/enable")),
-    DrainNode: planned(admin("node", "POST /nodes/{node}/drain")),
-    UndrainNode: planned(admin("node", "POST /nodes/{node}/undrain")),
-    RemoveNode: planned(admin("node", "DELETE /nodes/{node}")),
-    FenceNode: planned(admin("node", "POST /nodes/{node}/fence")),
+    DisableNode: admin("node", "POST /nodes/{node}/disable"),
+    EnableNode: admin("node", "POST /nodes/{node}/enable"),
+    DrainNode: admin("node", "POST /nodes/{node}/drain"),
+    UndrainNode: admin("node", "POST /nodes/{node}/undrain"),
+    RemoveNode: admin("node", "DELETE /nodes/{node}"),
+    FenceNode: admin("node", "POST /nodes/{node}/fence"),
     ListFencing: admin("node", "GET /fencing"),
     SetFencing: recently(admin("node", "PUT /nodes/{node}/fencing")),
     TestFencing: admin("node", "POST /nodes/{node}/fencing/test"),
-    UnsetFencing: planned(recently(admin("node", "DELETE /nodes/{node}/fencing"))),
+    UnsetFencing: recently(admin("node", "DELETE /nodes/{node}/fencing")),
     StopAgent: admin("node", null),
     DescribeForeign: andVoters(admin("node", null)),
     SendProgram: certified(admin("node", null)),
@@ -114,29 +114,29 @@ export const METHODS: { readonly [S in ServiceName]: { readonly [M in MethodName
     GetVm: inVdc(andNodes(view("vm", "GET /vms/{vm}"))),
     GetVmHistory: inVdc(view("vm", "GET /vms/{vm}/history")),
     WatchVm: inVdc(view("vm", "GET /vms/{vm}/watch")),
-    AdoptVm: planned(admin("vm", "POST /nodes/{node}/adopt")),
+    AdoptVm: admin("vm", "POST /nodes/{node}/adopt"),
     CheckDisks: { right: null, about: "vm", nodes: "all" },
-    CreateVm: planned(inVdc(operate("vm", "POST /vms"))),
-    ChangeVm: planned(inVdc(operate("vm", "PUT /vms/{vm}"))),
-    StartVm: planned(inVdc(operate("vm", "POST /vms/{vm}/start"))),
-    ShutdownVm: planned(inVdc(operate("vm", "POST /vms/{vm}/shutdown"))),
-    RestartVm: planned(inVdc(operate("vm", "POST /vms/{vm}/restart"))),
-    PauseVm: planned(inVdc(operate("vm", "POST /vms/{vm}/pause"))),
-    UnpauseVm: planned(inVdc(operate("vm", "POST /vms/{vm}/unpause"))),
-    MigrateVm: planned(operate("vm", "POST /vms/{vm}/migrate")),
-    AbortMigration: planned(operate("vm", "POST /vms/{vm}/abort-migration")),
-    ProtectVm: planned(inVdc(operate("vm", "POST /vms/{vm}/protect"))),
-    MoveDisks: planned(inVdc(operate("vm", "POST /vms/{vm}/move-disks"))),
-    ReplaceDisks: planned(inVdc(operate("vm", "POST /vms/{vm}/replace-disks"))),
-    DeleteVm: planned(inVdc(operate("vm", "DELETE /vms/{vm}"))),
-    UndeleteVm: planned(inVdc(operate("vm", "POST /trash/{vm}/undelete"))),
+    CreateVm: inVdc(operate("vm", "POST /vms")),
+    ChangeVm: inVdc(operate("vm", "PUT /vms/{vm}")),
+    StartVm: inVdc(operate("vm", "POST /vms/{vm}/start")),
+    ShutdownVm: inVdc(operate("vm", "POST /vms/{vm}/shutdown")),
+    RestartVm: inVdc(operate("vm", "POST /vms/{vm}/restart")),
+    PauseVm: inVdc(operate("vm", "POST /vms/{vm}/pause")),
+    UnpauseVm: inVdc(operate("vm", "POST /vms/{vm}/unpause")),
+    MigrateVm: operate("vm", "POST /vms/{vm}/migrate"),
+    AbortMigration: operate("vm", "POST /vms/{vm}/abort-migration"),
+    ProtectVm: inVdc(operate("vm", "POST /vms/{vm}/protect")),
+    MoveDisks: inVdc(operate("vm", "POST /vms/{vm}/move-disks")),
+    ReplaceDisks: inVdc(operate("vm", "POST /vms/{vm}/replace-disks")),
+    DeleteVm: inVdc(operate("vm", "DELETE /vms/{vm}")),
+    UndeleteVm: inVdc(operate("vm", "POST /trash/{vm}/undelete")),
     ListTrash: inVdc(view("vm", "GET /trash")),
-    EmptyTrash: planned(inVdc(operate("vm", "POST /trash/empty"))),
+    EmptyTrash: inVdc(operate("vm", "POST /trash/empty")),
   },
   // A login to the guest. Voters ask the node that has the VM.
   ConsoleService: {
     ConnectVm: inVdc(andVoters(operate("vm", null))),
-    CreateConsoleTicket: inVdc(operate("vm", "POST /vms/{vm}/console-tickets")),
+    CreateConsoleTicket: { ...inVdc(operate("vm", "POST /vms/{vm}/console-tickets")), issuesLogin: true },
   },
   GuestService: {
     SetGuestPassword: inVdc(andVoters(recently(operate("vm", "POST /vms/{vm}/password")))),
@@ -147,60 +147,60 @@ export const METHODS: { readonly [S in ServiceName]: { readonly [M in MethodName
   PoolService: {
     ListPools: inVdc(andNodes(view("pool", "GET /pools"))),
     ListPoolKinds: inVdc(view("pool", "GET /pool-kinds")),
-    CreatePool: planned(recently(admin("pool", "POST /pools"))),
-    TakeOverPool: planned(recently(admin("pool", "POST /pools/{name}/take-over"))),
-    DeletePool: planned(admin("pool", "DELETE /pools/{name}")),
+    CreatePool: recently(admin("pool", "POST /pools")),
+    TakeOverPool: recently(admin("pool", "POST /pools/{name}/take-over")),
+    DeletePool: admin("pool", "DELETE /pools/{name}"),
   },
   VolumeService: {
     ListVolumes: inVdc(view("volume", "GET /volumes")),
     GetVolume: inVdc(view("volume", "GET /volumes/{volume}")),
     // It reads any file of the node.
-    ImportVolume: planned(admin("volume", "POST /volumes/import")),
-    DeleteVolume: planned(inVdc(operate("volume", "DELETE /volumes/{volume}"))),
+    ImportVolume: admin("volume", "POST /volumes/import"),
+    DeleteVolume: inVdc(operate("volume", "DELETE /volumes/{volume}")),
   },
   ImageService: {
     ListImages: inVdc(view("image", "GET /images")),
     GetImage: inVdc(view("image", "GET /images/{image}")),
     // It reads any file of the node.
-    ImportImage: planned(admin("image", "POST /images")),
-    CaptureImage: planned(inVdc(operate("image", "POST /images/capture"))),
+    ImportImage: admin("image", "POST /images"),
+    CaptureImage: inVdc(operate("image", "POST /images/capture")),
     // Over HTTP it is called by the tus protocol (src/web/tus.ts).
     UploadImage: andVoters(admin("image", null)),
     DownloadImage: inVdc(andNodes(operate("image", null))),
-    DeleteImage: planned(inVdc(operate("image", "DELETE /images/{image}"))),
+    DeleteImage: inVdc(operate("image", "DELETE /images/{image}")),
   },
   NetworkService: {
     ListNetworks: inVdc(view("network", "GET /networks")),
     GetNetwork: inVdc(view("network", "GET /networks/{network}")),
     ListLeases: view("network", "GET /leases"),
-    CreateNetwork: planned(admin("network", "POST /networks")),
-    UpdateNetwork: planned(admin("network", "PATCH /networks/{network}")),
-    DeleteNetwork: planned(admin("network", "DELETE /networks/{network}")),
+    CreateNetwork: admin("network", "POST /networks"),
+    UpdateNetwork: admin("network", "PATCH /networks/{network}"),
+    DeleteNetwork: admin("network", "DELETE /networks/{network}"),
     ListForwards: view("network", "GET /forwards"),
-    AddForward: planned(admin("network", "POST /networks/{network}/forwards")),
-    RemoveForward: planned(admin("network", "DELETE /networks/{network}/forwards/{protocol}/{port}")),
+    AddForward: admin("network", "POST /networks/{network}/forwards"),
+    RemoveForward: admin("network", "DELETE /networks/{network}/forwards/{protocol}/{port}"),
     ListFirewalls: view("network", "GET /firewalls"),
-    SetFirewall: planned(operate("network", "PUT /firewalls")),
-    DeleteFirewall: planned(operate("network", "DELETE /firewalls/{name}")),
+    SetFirewall: operate("network", "PUT /firewalls"),
+    DeleteFirewall: operate("network", "DELETE /firewalls/{name}"),
   },
   VdcService: {
     ListVdcs: inVdc(view("vdc", "GET /vdcs")),
     GetVdc: inVdc(view("vdc", "GET /vdcs/{name}")),
-    CreateVdc: planned(admin("vdc", "POST /vdcs")),
-    ChangeVdc: planned(admin("vdc", "PATCH /vdcs/{name}")),
-    DeleteVdc: planned(admin("vdc", "DELETE /vdcs/{name}")),
+    CreateVdc: admin("vdc", "POST /vdcs"),
+    ChangeVdc: admin("vdc", "PATCH /vdcs/{name}"),
+    DeleteVdc: admin("vdc", "DELETE /vdcs/{name}"),
   },
   PolicyService: {
     ListPolicies: view("policy", "GET /policies"),
     GetPolicy: view("policy", "GET /policies/{policy}"),
     LintPolicies: view("policy", "POST /policies/lint"),
     ListZones: view("policy", "GET /zones"),
-    CreatePolicy: planned(operate("policy", "POST /policies")),
-    UpdatePolicy: planned(operate("policy", "PUT /policies/{policy}")),
-    EnablePolicy: planned(operate("policy", "POST /policies/{policy}/enable")),
-    DisablePolicy: planned(operate("policy", "POST /policies/{policy}/disable")),
-    DeletePolicy: planned(operate("policy", "DELETE /policies/{policy}")),
-    SetZone: planned(admin("node", "PUT /zones/{zone}")),
+    CreatePolicy: operate("policy", "POST /policies"),
+    UpdatePolicy: operate("policy", "PUT /policies/{policy}"),
+    EnablePolicy: operate("policy", "POST /policies/{policy}/enable"),
+    DisablePolicy: operate("policy", "POST /policies/{policy}/disable"),
+    DeletePolicy: operate("policy", "DELETE /policies/{policy}"),
+    SetZone: admin("node", "PUT /zones/{zone}"),
   },
   SchedulerService: {
     ExplainVm: view("vm", "GET /vms/{vm}/explain"),
@@ -213,7 +213,7 @@ export const METHODS: { readonly [S in ServiceName]: { readonly [M in MethodName
     ListTasks: { ...inVdc(view("task", "GET /tasks")), alsoAt: { ListTasksOfVm: "GET /vms/{vm}/tasks" } },
     GetTask: inVdc(view("task", "GET /tasks/{task}")),
     WatchTask: inVdc(view("task", "GET /tasks/{task}/watch")),
-    CancelTask: planned(inVdc(operate("task", "POST /tasks/{task}/cancel"))),
+    CancelTask: inVdc(operate("task", "POST /tasks/{task}/cancel")),
   },
   LimitService: { ListLimits: view("task", "GET /limits"), ExplainLimits: view("task", "GET /tasks/{task}/limits") },
   DoctorService: { Diagnose: view("cluster", "GET /doctor") },
@@ -227,10 +227,10 @@ export const METHODS: { readonly [S in ServiceName]: { readonly [M in MethodName
   AlertService: {
     ListAlerts: view("cluster", "GET /alerts"),
     ListReceivers: view("cluster", "GET /alerts/receivers"),
-    SetReceiver: planned(admin("cluster", "PUT /alerts/receivers")),
+    SetReceiver: admin("cluster", "PUT /alerts/receivers"),
     TestReceiver: admin("cluster", "POST /alerts/receivers/{name}/test"),
-    PauseReceiver: planned(admin("cluster", "POST /alerts/receivers/{name}/pause")),
-    DeleteReceiver: planned(admin("cluster", "DELETE /alerts/receivers/{name}")),
+    PauseReceiver: admin("cluster", "POST /alerts/receivers/{name}/pause"),
+    DeleteReceiver: admin("cluster", "DELETE /alerts/receivers/{name}"),
   },
   SubscriptionService: {
     ListSubscriptions: inVdc(view("user", "GET /subscriptions")),
@@ -247,14 +247,14 @@ export const METHODS: { readonly [S in ServiceName]: { readonly [M in MethodName
   UserService: {
     GetCaller: user("GET /caller"),
     ListUsers: inVdc(admin("user", "GET /users")),
-    CreateUser: planned(inVdc(admin("user", "POST /users"))),
-    UpdateUser: planned(recently(inVdc(admin("user", "PATCH /users/{user}")))),
-    DeleteUser: planned(inVdc(admin("user", "DELETE /users/{user}"))),
+    CreateUser: inVdc(admin("user", "POST /users")),
+    UpdateUser: recently(inVdc(admin("user", "PATCH /users/{user}"))),
+    DeleteUser: inVdc(admin("user", "DELETE /users/{user}")),
     GetUser: user("GET /users/{user}"),
     GetLoginWays: { right: null, about: "user", open: true, rest: "GET /login" },
     Login: { right: null, about: "user", open: true, rest: "POST /login" },
     BeginProviderLogin: { right: null, about: "user", open: true, rest: "POST /login/provider" },
-    CreateLoginLink: self("POST /login-links"),
+    CreateLoginLink: { ...self("POST /login-links"), issuesLogin: true },
     UseLoginLink: { right: null, about: "user", open: true, rest: "POST /login/link" },
     FinishProviderLogin: { right: null, about: "user", open: true, rest: "POST /login/provider/finish" },
     GetProvider: admin("user", "GET /identity-provider"),
@@ -263,16 +263,24 @@ export const METHODS: { readonly [S in ServiceName]: { readonly [M in MethodName
     EndSession: self("POST /logout/current"),
     EndSessions: self("POST /logout"),
     SetPassword: self("PUT /users/{user}/password"),
-    RevokeUser: planned(self("POST /users/{user}/revoke")),
-    CreateUserToken: planned(recently(self("POST /users/{user}/tokens"))),
-    RevokeUserToken: planned(self("DELETE /users/{user}/tokens/{name}")),
+    RevokeUser: self("POST /users/{user}/revoke"),
+    CreateUserToken: recently(self("POST /users/{user}/tokens")),
+    RevokeUserToken: self("DELETE /users/{user}/tokens/{name}"),
   },
+  // The rule of the method that it runs applies as well. REST has it under /v1/dry-run.
+  DryRunService: { DryRun: user(null) },
   BenchService: { Put: admin("bench", null), Get: view("bench", null) },
 };
 
 /** The rule of a gRPC path, `/roost.v1.VmService/CreateVm`; undefined for paths outside of the API, such as health checks. */
 export function ruleOf(path: string): MethodRule | undefined {
   return BY_PATH.get(path);
+}
+
+/** True for every method with which a user changes something. */
+export function supportsDryRun(path: string): boolean {
+  const rule = ruleOf(path);
+  return rule !== undefined && rule.right !== null && rule.issuesLogin !== true && !isReadMethod(path.split("/")[2] ?? "");
 }
 
 const BY_PATH: ReadonlyMap<string, MethodRule> = new Map(

@@ -7,11 +7,11 @@ const SEEN_LIMIT_MS = 3_000;
 
 /** Resolves when `isSeen` is true for all nodes that answer and run VMs, or only for `nodeId` if it is given. Resolves after 3 s in any case. */
 export async function seenByNodes(
-  { store, signal, isTrial }: CallContext,
+  { store, signal, isDryRun }: CallContext,
   isSeen: (node: Node) => boolean,
   nodeId: string | null = null,
 ): Promise<void> {
-  if (isTrial) return;
+  if (isDryRun) return;
   const isDone = (): boolean =>
     [...store.view().nodes.values()]
       .filter((node) => isAnswering(node) && node.witness !== true && (nodeId === null || node.id === nodeId))

@@ -1,9 +1,7 @@
 /** The API on the network: one set of services behind the local socket, behind the TLS port, and behind other doors such as REST. */
 import { IMMIGRATE_METHOD } from "../agent/migration/wire.ts";
-import { asRoostError, invalid, RoostError } from "../base/errors.ts";
+import { asRoostError, RoostError } from "../base/errors.ts";
 import { grantsText, hasRole } from "../model/access/rights.ts";
-import type { Trial } from "../model/trial.ts";
-import { hiddenIn } from "../base/plain-text.ts";
 import { serviceDefinition } from "../base/rpc/rpc.ts";
 import type { ServiceMethods, ServiceName, TlsIdentity } from "../base/rpc/rpc.ts";
 import { type CallInfo, CODE, type Status } from "../base/rpc/grpc-call.ts";
@@ -13,9 +11,10 @@ import { createServer, serve } from "../base/rpc/rpc-serve.ts";
 import type { Adapter } from "../base/rpc/rpc-serve.ts";
 import { askedHash } from "./asked.ts";
 import type { View } from "../model/view.ts";
-import { authorize, isOpen } from "./auth.ts";
+import { authorize, isOpen, requirePlainText } from "./auth.ts";
 import type { CallContext, ServerContext } from "./context.ts";
 import { noteRefusal, withNotes } from "./audit-notes.ts";
+import { createDryRunService, withDryRunField } from "./dry-run.ts";
 import { actorOf, type Identity, identityOf, rootOn } from "./identity.ts";
 import { measureCall } from "./latency.ts";
 import { ruleOf } from "./methods.ts";
@@ -43,7 +42,6 @@ import { networkService } from "./services/network.ts";
 import { volumeService } from "./services/volume.ts";
 import { Health, serveHealth, serveReflection } from "./standard.ts";
 import { statusOf } from "./status.ts";
-import { tryOut } from "./trial.ts";
 import { Turns } from "./turns.ts";
 import { storeFor } from "./vdc-scope.ts";
 
@@ -77,8 +75,6 @@ export interface ApiServer {
 export interface Calls {
   /** By gRPC path, `/roost.v1.VmService/ListVms`. */
   methods: ReadonlyMap<string, Method>;
-  /** Says what the method of `info.path` would do, and changes nothing. Throws `invalid` if it has no plan. */
-  plan(request: unknown, info: CallInfo): Promise<Trial>;
   /** Whose token or session the caller has shown; null: none that is valid now. */
   userOf(info: CallInfo): string | null;
   /** What to tell the caller when a method has thrown something. To be called once for each failed call. */
@@ -96,6 +92,7 @@ const SERVICES: { readonly [Service in ServiceName]: ServiceMethods<Service, Cal
   ConsoleService: consoleService,
   GuestService: guestService,
   DoctorService: doctorService,
+  DryRunService: createDryRunService((name) => SERVICES[name]),
   HaService: haService,
   ImageService: imageService,
   LimitService: limitService,
@@ -171,14 +168,6 @@ function callsOf(context: ServerContext, identify: (info: CallInfo) => Identity)
   serveAll({ add: (path, method) => void methods.set(path, method) }, adapterOf(context, identify));
   return {
     methods,
-    plan(request, info) {
-      const [, service = "", name = ""] = /(\w+)\/(\w+)$/.exec(info.path) ?? [];
-      const method = (SERVICES[service as ServiceName] as Record<string, (request: unknown, context: CallContext) => unknown>)[name];
-      if (method === undefined || ruleOf(info.path)?.plans !== true)
-        throw invalid("", `${name} has no plan`, "only calls have one that change the cluster's state and nothing else");
-      const contextOf = (server: ServerContext): CallContext => adapterOf(server, identify).contextOf(info, request);
-      return tryOut(context, contextOf, (own) => method(request, own));
-    },
     userOf: (info) => callerOf(context, info, identify) ?? null,
     faultOf(thrown, info) {
       const error = asRoostError(thrown);
@@ -191,7 +180,7 @@ function callsOf(context: ServerContext, identify: (info: CallInfo) => Identity)
 
 function serveAll(server: Pick<GrpcServer, "add">, adapter: Adapter<CallContext>): void {
   for (const [service, methods] of Object.entries(SERVICES)) {
-    serve(server, serviceDefinition(`roost.v1.${service as ServiceName}`), withNotes(methods), adapter);
+    serve(server, serviceDefinition(`roost.v1.${service as ServiceName}`), withDryRunField(withNotes(methods)), adapter);
   }
 }
 
@@ -223,10 +212,7 @@ function adapterOf(context: ServerContext, identify: (info: CallInfo) => Identit
     contextOf(info, request) {
       const identity = identify(info);
       authorize(identity, info.path, context.store.view());
-      // Such text would stay in the state for ever, and be shown to everybody (SEC-11).
-      const hidden = hiddenIn(request);
-      if (hidden !== null)
-        throw invalid(hidden, "expected text without control characters and without marks that change the direction of text");
+      requirePlainText(request);
       return {
         ...context,
         store: storeFor(context.store, identity, info.path.split("/")[2] ?? ""),

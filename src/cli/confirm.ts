@@ -1,7 +1,7 @@
 /** Asks before something is destroyed (VM-20). */
 import { invalid } from "../base/errors.ts";
 import { EXIT, Exit } from "./exit.ts";
-import type { Io } from "./io.ts";
+import { type Io, isDryRun } from "./io.ts";
 
 export const YES = ["-y, --yes", "do not ask for a confirmation; needed in scripts"] as const;
 
@@ -10,7 +10,7 @@ export const YES = ["-y, --yes", "do not ask for a confirmation; needed in scrip
  * @param losses a line for each thing that would be lost; if there is none, nothing is asked
  */
 export async function confirm(io: Io, losses: readonly string[], question: string, yes: boolean): Promise<void> {
-  if (yes || losses.length === 0) return;
+  if (yes || isDryRun(io) || losses.length === 0) return;
   for (const line of losses) io.err(`${line}\n`);
   if (io.ask === null)
     throw invalid(

@@ -4,7 +4,7 @@ import type { CallLimits, RpcClient } from "../base/rpc/rpc-client.ts";
 import { CONFIG_RULES, socketPath } from "../base/config.ts";
 import { formatDuration } from "../base/units.ts";
 import { isFresh, ofPresentCa, refreshed } from "./context-refresh.ts";
-import type { Io } from "./io.ts";
+import { guardDryRun, type Io } from "./io.ts";
 import { tellingDistrust } from "./distrust.ts";
 import { yamlText } from "./output.ts";
 
@@ -228,7 +228,7 @@ export async function connectLasting(
     if (thrown instanceof RoostError && thrown.fault.kind === "precondition") return await resolveTarget(io, flags);
     throw thrown;
   });
-  return createClient(target);
+  return guardDryRun(io, createClient(target));
 }
 
 /** A client of exactly one node, even if a context names several. The caller must close it. */
@@ -239,7 +239,7 @@ export async function connectTo(
   node: { id: string; apiAddress: string },
 ): Promise<RpcClient> {
   const { createClient } = await import("../base/rpc/rpc-client.ts");
-  return createClient({ ...(await lastingTarget(io, flags, session)), endpoints: [node.apiAddress], serverName: node.id });
+  return guardDryRun(io, createClient({ ...(await lastingTarget(io, flags, session)), endpoints: [node.apiAddress], serverName: node.id }));
 }
 
 async function lastingTarget(

@@ -4,7 +4,7 @@ import { Speed } from "../base/speed.ts";
 import { formatDuration } from "../base/units.ts";
 import type { Task__Output } from "../gen/roost/v1/task.ts";
 import { EXIT, Exit } from "./exit.ts";
-import { paint } from "./io.ts";
+import { isDryRun, paint } from "./io.ts";
 import type { Session } from "./session.ts";
 import { speedText, taskLine } from "./task-text.ts";
 import { watching } from "./watching.ts";
@@ -19,6 +19,7 @@ export interface FollowOptions {
 /** Resolves when the task is done. Throws Exit with code `goal` if it ended otherwise, and `timeout` if it took too long. */
 export async function followTask(session: Session, task: { id: string; name: string }, options: FollowOptions): Promise<void> {
   const { io } = session;
+  if (isDryRun(io)) return;
   const startMs = io.nowMs();
   const deadlineMs = startMs + session.waitMs;
   const goal = options.goal ?? "done";

@@ -99,7 +99,7 @@ For several VMs write documents with --- between them, or
       cpus: 1
       memory: 128MiB
 
-roost vm create -f FILE --plan says where the VM would run and what is wrong with the file. It creates nothing.
+roost vm create -f FILE --dry-run says where the VM would run and what is wrong with the file. It creates nothing.
 roost vm export NAME prints the definition of an existing VM, without its data.
 `;
 

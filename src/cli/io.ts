@@ -1,3 +1,5 @@
+import type { RpcClient } from "../base/rpc/rpc-client.ts";
+
 export interface NewFile {
   write: (bytes: Uint8Array) => Promise<void>;
   /** The file has its name on the disk when this resolves. */
@@ -21,6 +23,13 @@ export interface RawIo {
   write: (bytes: Uint8Array) => Promise<void>;
   /** From now on each key comes as it is pressed, Ctrl-C too. Returns how to end that; null if standard input is no terminal. */
   takeKeys: () => (() => void) | null;
+}
+
+export interface ActiveDryRun {
+  /** Returns a client that turns changing calls into dry runs. */
+  wrap(client: RpcClient): RpcClient;
+  /** Ends the command, and reports that it would take this step next. */
+  skip(step: string): never;
 }
 
 /** Everything outside of the command line, passed in, so that commands run in tests as in a shell. */
@@ -57,8 +66,19 @@ export interface Io {
   /** Makes a draft with this file name; null if there is no terminal for an editor. */
   openDraft: ((name: string, text: string) => Promise<Draft>) | null;
   homeDir: string;
+  /** The dry run that is in progress; null if the command runs for real. */
+  dryRun?: () => ActiveDryRun | null;
   /** Given when the user interrupts. */
   signal: AbortSignal;
+}
+
+export function isDryRun(io: Io): boolean {
+  return (io.dryRun?.() ?? null) !== null;
+}
+
+/** Every client of a command that has --dry-run must pass through here. */
+export function guardDryRun(io: Io, client: RpcClient): RpcClient {
+  return io.dryRun?.()?.wrap(client) ?? client;
 }
 
 const CODES = { bold: 1, dim: 2, red: 31, green: 32, yellow: 33, cyan: 36 } as const;

@@ -34,6 +34,7 @@ import { addImageCommands, listImages } from "./commands/image.ts";
 import { addVolumeCommands, listVolumes } from "./commands/volume.ts";
 import { SHELLS } from "./completion.ts";
 import { contextsDir } from "./context.ts";
+import { DryRun } from "./dry-run.ts";
 import { EXIT, Exit, printError } from "./exit.ts";
 import type { Handlers } from "./handlers.ts";
 import { EXAMPLES, TOPICS } from "./help.ts";
@@ -49,7 +50,9 @@ export interface ProgramOptions {
   listDir: (path: string) => Promise<string[]>;
 }
 
-export function buildProgram({ io, handlers, listDir }: ProgramOptions): Command {
+export function buildProgram(options: ProgramOptions, dryRun = new DryRun(options.io, options.handlers)): Command {
+  const { io, handlers } = dryRun;
+  const { listDir } = options;
   const program = new Command("roost");
   program
     .description("Turns a handful of Linux hosts into one place to run virtual machines.")
@@ -100,6 +103,7 @@ export function buildProgram({ io, handlers, listDir }: ProgramOptions): Command
   addOwnCommands(program, io, { handlers, listDir });
   for (const command of allCommands(program)) {
     command.exitOverride().configureOutput({ writeOut: io.out, writeErr: io.err, outputError: () => {} });
+    dryRun.addTo(command, pathOf(command).join(" "));
     // Whatever is asked of an agent of this host can name it by its data folder, as `roost up` does.
     const hasOwn = (flag: string): boolean => command.options.some(({ long }) => long === flag);
     if (command.commands.length === 0 && !hasOwn("--data"))
@@ -227,8 +231,13 @@ async function completionNames(io: Io, kind: string, command: Command, listDir: 
 
 /** Runs one command line and answers the exit code; never throws, never ends the process. */
 export async function runProgram(argv: readonly string[], options: ProgramOptions): Promise<number> {
-  const { io } = options;
-  const program = buildProgram(options);
+  const dryRun = new DryRun(options.io, options.handlers);
+  const code = await parseAndRun(options.io, buildProgram(options, dryRun), argv);
+  await dryRun.report(code);
+  return code;
+}
+
+async function parseAndRun(io: Io, program: Command, argv: readonly string[]): Promise<number> {
   if (argv.length === 0) {
     program.outputHelp();
     return EXIT.usage;

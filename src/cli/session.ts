@@ -7,7 +7,7 @@ import { parseDuration } from "../base/units.ts";
 import type { Consistency } from "../gen/roost/v1/common.ts";
 import { connect, keepFresh, resolveTarget } from "./context.ts";
 import { EXIT, Exit, printError } from "./exit.ts";
-import type { Io } from "./io.ts";
+import { guardDryRun, type Io, isDryRun } from "./io.ts";
 import { parseFormat, printValue } from "./output.ts";
 import type { Format } from "./output.ts";
 import { clientFor } from "./plain-client.ts";
@@ -63,13 +63,13 @@ export async function withSession(
   try {
     await run({
       io,
-      client: clientFor(format, client),
+      client: clientFor(format, guardDryRun(io, client)),
       format,
       consistency: options.stale === true ? "CONSISTENCY_STALE" : "CONSISTENCY_LINEARIZABLE",
       limits: { timeoutMs: Math.min(timeoutMs ?? CALL_MS, CALL_MS), signal: io.signal },
       waitMs: timeoutMs ?? WAIT_MS,
     });
-    await keepFresh(io, target);
+    if (!isDryRun(io)) await keepFresh(io, target);
   } finally {
     client.close();
   }

@@ -5,6 +5,7 @@ import type { BenchService } from "./roost/v1/bench.ts";
 import type { ClusterService } from "./roost/v1/cluster.ts";
 import type { ConsoleService } from "./roost/v1/console.ts";
 import type { DoctorService } from "./roost/v1/doctor.ts";
+import type { DryRunService } from "./roost/v1/dry_run.ts";
 import type { GuestService } from "./roost/v1/guest.ts";
 import type { HaService } from "./roost/v1/ha.ts";
 import type { ImageService } from "./roost/v1/image.ts";
@@ -30,6 +31,7 @@ export interface Services {
   ClusterService: ClusterService;
   ConsoleService: ConsoleService;
   DoctorService: DoctorService;
+  DryRunService: DryRunService;
   GuestService: GuestService;
   HaService: HaService;
   ImageService: ImageService;

@@ -4,7 +4,7 @@ import { protectionOf } from "../model/new-vm.ts";
 import { checkPlacement, localPool } from "../model/placement/placement.ts";
 import { policiesOf } from "../model/placement/policy.ts";
 import { moveAmong, withDisksIn } from "../model/storage/disk-move.ts";
-import type { Effect } from "../model/trial.ts";
+import type { Effect } from "../base/dry-run-result.ts";
 import type { Vm } from "../model/vm.ts";
 import { clusterLevel } from "../state/levels.ts";
 import type { State } from "../state/state.ts";
@@ -46,7 +46,7 @@ export function effectsOnVms(before: State, after: State, isSeen: (vm: Vm) => bo
     ];
     return all.flatMap((would) => (would === null ? [] : [{ name, would }]));
   });
-  return [...Map.groupBy(found, ({ would }) => would)].map(([would, vms]) => ({ vms: vms.map(({ name }) => name).toSorted(), would }));
+  return [...Map.groupBy(found, ({ would }) => would)].map(([action, vms]) => ({ vms: vms.map(({ name }) => name).toSorted(), action }));
 }
 
 function differ<Row>(before: ReadonlyMap<string, Row>, after: ReadonlyMap<string, Row>): boolean {

@@ -122,22 +122,6 @@ export function* whatIfInSteps(present: State, statements: readonly Statement[],
   };
 }
 
-/** VMs as they would be right after they were created and the scheduler had looked at them. @throws RoostError as creating them would */
-export function whatIfCreated(present: State, command: Command<"vm.create">): { vms: Vm[]; state: State } {
-  const world = new World(present, []);
-  world.create(command);
-  return { vms: command.vms.flatMap(({ id }) => world.state.vms.get(id) ?? []), state: world.state };
-}
-
-/** The VM and its cluster as they would be right after the change. @throws RoostError as the change would */
-export function whatIfChanged(present: State, command: Command<"vm.change">): { vm: Vm; state: State } {
-  const world = new World(present, []);
-  world.change(command);
-  const vm = world.state.vms.get(command.vmId);
-  if (vm === undefined) throw new RoostError({ kind: "not-found", what: "vm", name: command.vmId });
-  return { vm, state: world.state };
-}
-
 /** Who gives a command, and when by the wall clock. */
 export interface Asker {
   actor: string;
@@ -196,23 +180,14 @@ class World {
     return { text: statement.text, moves: movesBetween(places, this.state), notes: this.#notes };
   }
 
-  create(command: Command<"vm.create">): void {
-    this.#say(command);
-    // A node asked for by name needs no scheduler.
-    if (settingsOf(this.state)["scheduler.enabled"] === "on" || command.vms.every(({ nodeId }) => nodeId !== null))
-      finishSteps(this.#settle());
-  }
-
-  change(command: Command<"vm.change">): void {
-    this.#say(command);
-  }
-
   carryOut(command: Command): Done {
     const { result, events } = this.#say(command);
     // Its power device is supposed to work.
     if (command.type === "fence.begin")
       this.#refusal({ type: "node.fence", nodeId: command.nodeId, proof: { kind: "operator", nodeId: command.nodeId, user: "" } });
-    if (settingsOf(this.state)["scheduler.enabled"] === "on") finishSteps(this.#settle());
+    // VMs that name their node are placed even while the scheduler is off.
+    const isPinned = command.type === "vm.create" && command.vms.every(({ nodeId }) => nodeId !== null);
+    if (settingsOf(this.state)["scheduler.enabled"] === "on" || isPinned) finishSteps(this.#settle());
     return { state: this.state, result, events };
   }
 

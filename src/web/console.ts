@@ -10,7 +10,7 @@ import type { Calls } from "../api/server.ts";
 import { describe, isRetryable } from "../base/errors.ts";
 import type { ConnectVmRequest__Output, ConnectVmResponse } from "../gen/roost/v1/console.ts";
 import { infoOf } from "./exchange.ts";
-import { encodeRequest, typesOf } from "./json.ts";
+import { encodeRequest, typesOf } from "../base/rpc/json.ts";
 import { PREFIX } from "./routes.ts";
 
 export const CONSOLE = `${PREFIX}/console`;

@@ -8,7 +8,7 @@ import type { Calls } from "../api/server.ts";
 import { RoostError } from "../base/errors.ts";
 import type { Event__Output, WatchEventsResponse } from "../gen/roost/v1/cluster.ts";
 import { type Exchange, infoOf } from "./exchange.ts";
-import { toJson } from "./json.ts";
+import { toJson } from "../base/rpc/json.ts";
 import { problemOf } from "./problem.ts";
 
 export const EVENTS_PATH = "/roost.v1.ClusterService/WatchEvents";

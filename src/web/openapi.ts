@@ -1,12 +1,12 @@
 /** Describes the REST API for other programs (OpenAPI 3.1). All of it follows from src/api/methods.ts and from proto/ with its comments. */
 import protobuf from "protobufjs";
-import { METHODS, type MethodRule } from "../api/methods.ts";
+import { METHODS, type MethodRule, supportsDryRun } from "../api/methods.ts";
 import { isRequiredField, parseAllowedValues } from "../base/rpc/field-rules.ts";
 import { VERSION } from "../base/version.ts";
 import { comments } from "../gen/comments.ts";
 import { EVENTS_PATH } from "./events.ts";
 import { isFile, RAW } from "./file.ts";
-import { FIELDS, shortNames, typesOf } from "./json.ts";
+import { FIELDS, shortNames, typesOf } from "../base/rpc/json.ts";
 import { hasBody, PREFIX, type Route, ROUTES } from "./routes.ts";
 import { TUS_BYTES, TUS_VERSION } from "./tus.ts";
 
@@ -165,7 +165,11 @@ function operation({ name: operationId, verb, segments, path }: Route, schemas: 
   return {
     operationId,
     tags: [service.replace(/Service$/, "")],
-    description: [comment, rightText(rule), rule.plans && "With /plan before its address it only says what would happen."]
+    description: [
+      comment,
+      rightText(rule),
+      supportsDryRun(`/roost.v1.${service}/${name}`) && "Put /dry-run before the path to see what would change.",
+    ]
       .filter(Boolean)
       .join("\n\n"),
     ...(parameters.length === 0 ? {} : { parameters }),

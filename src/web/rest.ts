@@ -5,9 +5,11 @@
 import type { Calls } from "../api/server.ts";
 import { invalid, RoostError } from "../base/errors.ts";
 import type { Method } from "../base/rpc/grpc-server.ts";
+import type { DryRunRequest__Output, DryRunResponse__Output } from "../gen/roost/v1/dry_run.ts";
+import type { DryRunResult } from "../base/dry-run-result.ts";
 import { EVENTS_PATH, resumedFrom, sendEvents } from "./events.ts";
 import { type Exchange, infoOf, readBody, sendJson } from "./exchange.ts";
-import { encodeRequest, FIELDS, type Mask, maskOf, type MethodTypes, parseBody, toJson, typesOf } from "./json.ts";
+import { encodeRequest, FIELDS, type Mask, maskOf, type MethodTypes, parseBody, toJson, typesOf } from "../base/rpc/json.ts";
 import { isFile, sendFile } from "./file.ts";
 import { findRoute, type FoundRoute, hasBody, PREFIX } from "./routes.ts";
 
@@ -40,7 +42,8 @@ function takeMask(query: URLSearchParams, { response }: MethodTypes): Mask | nul
 }
 
 /** It is in the address and not in a header, because a node that does not know it must refuse the call, and not carry it out. */
-const PLANS = `${PREFIX}/plan`;
+const DRY_RUN = `${PREFIX}/dry-run`;
+const DRY_RUN_METHOD = "/roost.v1.DryRunService/DryRun";
 const OPENAPI = `${PREFIX}/openapi.json`;
 
 /** Answers a request under `PREFIX`. Throws what the caller has to be told, as long as nothing was sent. */
@@ -51,19 +54,17 @@ export async function answerRest(calls: Calls, exchange: Exchange): Promise<void
     return sendJson(exchange, 200, (await import("./openapi.ts")).openApi());
   }
   const { pathname } = exchange.url;
-  const isPlan = pathname.startsWith(`${PLANS}/`);
-  const found = findRoute(exchange.request.method ?? "", isPlan ? PREFIX + pathname.slice(PLANS.length) : pathname);
+  const isDryRun = pathname.startsWith(`${DRY_RUN}/`);
+  const found = findRoute(exchange.request.method ?? "", isDryRun ? PREFIX + pathname.slice(DRY_RUN.length) : pathname);
   const { path } = found.route;
   const types = typesOf(path);
   const method = calls.methods.get(path);
   const info = infoOf(exchange, path);
   try {
     const mask = method?.kind === "unary" && found.route.verb === "GET" ? takeMask(exchange.url.searchParams, types) : null;
-    const request = decodedBy(method, await requestOf(exchange, found, types));
-    if (isPlan) {
-      const { answer, ...rest } = await calls.plan(request, info);
-      return sendJson(exchange, 200, { answer: toJson(types.response, answer as object), ...rest });
-    }
+    const bytes = await requestOf(exchange, found, types);
+    if (isDryRun) return sendJson(exchange, 200, await callDryRun(calls, exchange, { method: path, request: Buffer.from(bytes) }));
+    const request = decodedBy(method, bytes);
     if (method?.kind === "stream") {
       const answers = method.call(request, info);
       return isFile(types.response)
@@ -75,6 +76,14 @@ export async function answerRest(calls: Calls, exchange: Exchange): Promise<void
   } catch (thrown) {
     throw calls.faultOf(thrown, info);
   }
+}
+
+async function callDryRun(calls: Calls, exchange: Exchange, request: DryRunRequest__Output): Promise<DryRunResult> {
+  const method = calls.methods.get(DRY_RUN_METHOD);
+  if (method?.kind !== "unary") throw new Error(`${DRY_RUN_METHOD} is not served`);
+  const { response, ...result } = (await method.call(request, infoOf(exchange, DRY_RUN_METHOD))) as DryRunResponse__Output;
+  const type = typesOf(request.method).response;
+  return { response: response === undefined ? null : toJson(type, type.toObject(type.decode(response), { longs: Number })), ...result };
 }
 
 function decodedBy(method: Method | undefined, bytes: Uint8Array): unknown {

@@ -5,7 +5,7 @@
 import type { Calls } from "../api/server.ts";
 import type { BeginProviderLoginResponse__Output, LoginResponse__Output } from "../gen/roost/v1/user.ts";
 import { type Exchange, infoOf, readBody, sendJson } from "./exchange.ts";
-import { encodeRequest, parseBody, typesOf } from "./json.ts";
+import { encodeRequest, parseBody, typesOf } from "../base/rpc/json.ts";
 import { WrongVerb } from "./problem.ts";
 import { PREFIX } from "./routes.ts";
 

@@ -1,5 +1,6 @@
 /** VMs that libvirt has and roost did not make: they take room on their node, and become VMs of the cluster (CLU-6). */
 import t from "tap";
+import { withDryRunField } from "../../src/api/dry-run.ts";
 import { vmService } from "../../src/api/services/vm.ts";
 import { RoostError } from "../../src/base/errors.ts";
 import type { ForeignDefinition } from "../../src/hypervisor/driver.ts";
@@ -46,7 +47,12 @@ t.test("an adopted VM has its disks where they are, and is off on its node", asy
   const [nodeId = ""] = nodeIds;
   server.hooks.describeForeign = () => Promise.resolve(FOUND);
   const adopt = (changes: object = {}): ReturnType<typeof vmService.AdoptVm> =>
-    Promise.resolve(vmService.AdoptVm({ node: "n1", domain: "Old", name: "old", plan: false, requestId: "", ...changes }, cluster.as()));
+    Promise.resolve(
+      withDryRunField(vmService).AdoptVm(
+        { node: "n1", domain: "Old", name: "old", dryRun: false, requestId: "", ...changes },
+        cluster.as(),
+      ),
+    );
   t.match(await messageOf(adopt()), /vda: \/p\/sub\/old.qcow2 is in no pool of n1; .* roost pool create NAME --path \/p\/sub/);
 
   await store.propose({ type: "pool.create", pool: { id: "p", name: "p", kind: "dir", path: "/p", shared: false } }, { actor: "test" });
@@ -60,7 +66,7 @@ t.test("an adopted VM has its disks where they are, and is off on its node", asy
   t.match(await messageOf(adopt()), /has a backing file/);
   server.hooks.checkDisks = (asked) => Promise.resolve(asked.map(() => []));
 
-  t.match(await adopt({ plan: true }), { vm: { name: "old" }, notes: ["it will not have the empty drive sda any more", /stays on br0/] });
+  t.match(await adopt({ dryRun: true }), { vm: { name: "old" }, notes: ["it will not have the empty drive sda any more", /stays on br0/] });
   t.equal(store.view().vms.size, 0);
   await adopt();
   t.match(store.view().vms.get(ID), {
@@ -71,14 +77,14 @@ t.test("an adopted VM has its disks where they are, and is off on its node", asy
   });
   t.match(await messageOf(adopt()), /a vm named "old" exists already/);
   const definition = received({ ...store.view().vms.get(ID)!.definition, firmware: "uefi" });
-  const change = vmService.ChangeVm({ vm: "old", definition, revision: 0, plan: false, force: false, requestId: "" }, cluster.as());
+  const change = vmService.ChangeVm({ vm: "old", definition, revision: 0, dryRun: false, force: false, requestId: "" }, cluster.as());
   t.match(await messageOf(Promise.resolve(change)), /firmware: cannot be given to an adopted VM/);
 });
 
 t.test("what only its host has keeps a VM there", async (t) => {
   const cluster = await wholeCluster();
   cluster.server.hooks.describeForeign = () => Promise.resolve({ ...FOUND, disks: [], bound: ["its TPM"] });
-  const request = { node: "n1", domain: ID, name: "old", plan: false, requestId: "" };
+  const request = { node: "n1", domain: ID, name: "old", dryRun: false, requestId: "" };
   t.match(await vmService.AdoptVm(request, cluster.as()), {
     notes: [/stays on n1, and HA does not recover it: only that host has its TPM/, /./],
   });

@@ -39,8 +39,8 @@ t.test("create and change refuse it, also in a dry run", async (t) => {
   await root.call("VmService", "CreateVm", { definitions: [good], stopped: true }, LIMITS);
   const definition = { ...good, context: { userData: "#cloud-config\na: b: c\n" } };
   const refused = { kind: "invalid", violations: [{ field: "context.user-data", message: /line 2, column 4/ }] };
-  for (const plan of [true, false]) {
-    t.match(await faultOf(root.call("VmService", "CreateVm", { definitions: [{ ...definition, name: "web2" }], plan }, LIMITS)), refused);
-    t.match(await faultOf(root.call("VmService", "ChangeVm", { vm: "web1", definition, plan }, LIMITS)), refused);
+  for (const dryRun of [true, false]) {
+    t.match(await faultOf(root.call("VmService", "CreateVm", { definitions: [{ ...definition, name: "web2" }], dryRun }, LIMITS)), refused);
+    t.match(await faultOf(root.call("VmService", "ChangeVm", { vm: "web1", definition, dryRun }, LIMITS)), refused);
   }
 });

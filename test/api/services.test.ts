@@ -1,5 +1,6 @@
 /** Services as plain functions over a cluster in memory: no network here. */
 import t from "tap";
+import { withDryRunField } from "../../src/api/dry-run.ts";
 import { vmService } from "../../src/api/services/vm.ts";
 import { clusterService } from "../../src/api/services/cluster.ts";
 import { nodeService } from "../../src/api/services/node.ts";
@@ -41,12 +42,12 @@ function create(cluster: TestCluster, names: string[], changes: Partial<Create> 
     node: "",
     hold: false,
     stopped: false,
-    plan: false,
+    dryRun: false,
     force: false,
     requestId: "",
     ...changes,
   };
-  return vmService.CreateVm(request, cluster.as());
+  return withDryRunField(vmService).CreateVm(request, cluster.as());
 }
 
 const LIST = { consistency: "CONSISTENCY_UNSPECIFIED", pageSize: 0, pageToken: "", labels: [], node: "" } as const;
@@ -69,7 +70,7 @@ t.test("a plan says where VMs would go, why they would wait, and what their node
   const index = store.view().index;
   const nic = (bridge: string) => ({ bridge, mac: "", model: "" });
   const definitions = [definition("a", { nics: [nic("br0")] }), definition("b", { nics: [nic("br9")] })];
-  t.match(await create(cluster, [], { definitions, plan: true }), {
+  t.match(await create(cluster, [], { definitions, dryRun: true }), {
     vms: [
       { name: "a", node: "n1", pendingReasons: [] },
       { name: "b", node: "", pendingReasons: [{ detail: /no bridge br9/ }] },
@@ -88,11 +89,11 @@ t.test("a plan says where VMs would go, why they would wait, and what their node
     shareable: false,
     cache: "",
   };
-  const withDisk = { definitions: [definition("a"), definition("c", { disks: [disk] })], plan: true };
+  const withDisk = { definitions: [definition("a"), definition("c", { disks: [disk] })], dryRun: true };
   const fault = { field: "disks[0].source", message: "no file" };
   server.hooks.checkDisks = (asked) => Promise.resolve(asked.map(({ name }) => (name === "c" ? [fault] : [])));
   t.match(await faultOf(create(cluster, [], withDisk)), { violations: [{ field: "definitions[1].disks[0].source", message: "no file" }] });
-  const now = { ...withDisk, plan: false };
+  const now = { ...withDisk, dryRun: false };
   t.match(
     await faultOf(create(cluster, [], now)),
     { violations: [{ field: "definitions[1].disks[0].source" }] },
@@ -199,7 +200,7 @@ t.test("memory: what no node could ever hold is refused, what is only taken now 
 
 t.test("plan checks and creates nothing", async (t) => {
   const cluster = await testCluster();
-  const { vms } = await create(cluster, ["a"], { plan: true });
+  const { vms } = await create(cluster, ["a"], { dryRun: true });
   t.match(vms, [{ name: "a", state: "pending" }]);
   t.equal(cluster.store.view().vms.size, 0);
 });
@@ -538,7 +539,7 @@ t.test("a node named that cannot take the VM is refused at once with every reaso
   await nodeService.DisableNode({ node: "n2", requestId: "" }, cluster.as());
   const disabled = /^n2 cannot take vm a now: is disabled/;
   t.match(await faultOf(create(cluster, ["a"], { node: "n2" })), refusal(disabled));
-  t.match(await faultOf(create(cluster, ["a"], { node: "n2", plan: true })), refusal(disabled), "a plan says the same");
+  t.match(await faultOf(create(cluster, ["a"], { node: "n2", dryRun: true })), refusal(disabled), "a plan says the same");
   t.equal(store.view().vms.size, 0, "nothing was created");
 
   const once = { node: "n1", requestId: "r1@000001000000" };

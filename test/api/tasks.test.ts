@@ -14,7 +14,7 @@ import type { Answers } from "../support/cli.ts";
 import { received } from "../support/received.ts";
 import { faultOf } from "../storage/support.ts";
 
-const CREATE = { node: "", hold: false, stopped: false, plan: false, force: false, requestId: "" };
+const CREATE = { node: "", hold: false, stopped: false, dryRun: false, force: false, requestId: "" };
 const LIST = { consistency: "CONSISTENCY_STALE", pageSize: 0, pageToken: "", vm: "", node: "", states: [] } as const;
 
 const definition = (name: string, vdc = "") => received({ name, vdc, cpus: 1, memoryMib: 64 });

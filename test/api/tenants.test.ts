@@ -56,10 +56,12 @@ tap.test("no refusal tells him the name of another vdc's VM", async (t) => {
   const { mac } = cluster.store.state.leases.get("10.0.0.1")!;
   await stopped(olga, vm("web1", "web"));
   for (const nic of [{ ip: "10.0.0.1" }, { mac }])
-    for (const plan of [true, false]) {
+    for (const dryRun of [true, false]) {
       const faults = [
-        await faultOf(olga.call("VmService", "CreateVm", { definitions: [{ ...vm("web2", "web"), nics: [nic] }], plan }, LIMITS)),
-        await faultOf(olga.call("VmService", "ChangeVm", { vm: "web1", definition: { ...vm("web1", "web"), nics: [nic] }, plan }, LIMITS)),
+        await faultOf(olga.call("VmService", "CreateVm", { definitions: [{ ...vm("web2", "web"), nics: [nic] }], dryRun }, LIMITS)),
+        await faultOf(
+          olga.call("VmService", "ChangeVm", { vm: "web1", definition: { ...vm("web1", "web"), nics: [nic] }, dryRun }, LIMITS),
+        ),
       ];
       for (const fault of faults) t.match(fault, { violations: [{ message: /is the address of another vdc's VM already/ }] });
     }

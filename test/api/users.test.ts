@@ -346,7 +346,7 @@ tap.test("whoever works in one vdc only uses virtual networks, and no bridge of 
     by: RpcClient,
     name: string,
     vdc: string,
-    { mac = "", ...more }: { mac?: string; plan?: true; stopped?: true } = {},
+    { mac = "", ...more }: { mac?: string; dryRun?: true; stopped?: true } = {},
   ): Promise<unknown> =>
     await faultOf(
       by.call("VmService", "CreateVm", { definitions: [{ ...vm(name, vdc), nics: [{ bridge: "br0", mac }] }], ...more }, LIMITS),
@@ -361,7 +361,7 @@ tap.test("whoever works in one vdc only uses virtual networks, and no bridge of 
   for (const name of ["olga", "vera"]) {
     const by = await certified(name);
     t.match(await on(by, "web1", "web"), refused, name);
-    t.match(await on(by, "web1", "web", { plan: true }), refused, "a plan says the same");
+    t.match(await on(by, "web1", "web", { dryRun: true }), refused, "a plan says the same");
   }
   const olga = await certified("olga");
   t.match(await on(olga, "web1", "web", { mac }), refused, "she could take the address of a VM that she does not see");
@@ -376,12 +376,12 @@ tap.test("whoever works in one vdc only uses virtual networks, and no bridge of 
   await createVm(olga, "web2", "web");
   t.equal(await on(root, "web3", "web", { stopped: true }), null);
   await olga.call("VmService", "StartVm", { vm: "web3" }, LIMITS);
-  const change = async (name: string, nics: { bridge: string; mac?: string }[], plan = false): Promise<unknown> =>
-    await faultOf(olga.call("VmService", "ChangeVm", { vm: name, definition: { ...vm(name, "web"), cpus: 2, nics }, plan }, LIMITS));
+  const change = async (name: string, nics: { bridge: string; mac?: string }[], dryRun = false): Promise<unknown> =>
+    await faultOf(olga.call("VmService", "ChangeVm", { vm: name, definition: { ...vm(name, "web"), cpus: 2, nics }, dryRun }, LIMITS));
   t.equal(await change("web3", [{ bridge: "br0" }]), null, "the VM keeps what somebody else gave it");
-  for (const plan of [true, false]) {
-    t.match(await change("web3", [{ bridge: "br0", mac }], plan), refused, "with another address");
-    t.match(await change("web2", [{ bridge: "br0" }], plan), refused);
+  for (const dryRun of [true, false]) {
+    t.match(await change("web3", [{ bridge: "br0", mac }], dryRun), refused, "with another address");
+    t.match(await change("web2", [{ bridge: "br0" }], dryRun), refused);
   }
   t.match(await change("hidden1", []), { kind: "not-found" });
 

@@ -1,5 +1,6 @@
 /** ChangeVm over a cluster in memory (VM-19). */
 import t from "tap";
+import { withDryRunField } from "../../src/api/dry-run.ts";
 import { vmService } from "../../src/api/services/vm.ts";
 import type { DefinitionInput } from "../../src/base/definition.ts";
 import { asRoostError, type Fault } from "../../src/base/errors.ts";
@@ -19,7 +20,7 @@ async function withVm(definition: DefinitionInput = {}): Promise<TestCluster> {
     await cluster.store.propose({ type: "level.raise", level: PROGRAM_LEVEL }, by);
   const lan = { id: "lan-id", name: "lan", base: "10.0.0.0", size: 250, prefix: 23, mtu: 1_450 };
   await cluster.store.propose({ type: "network.create", network: lan }, by);
-  const request = { node: "", hold: false, stopped: false, plan: false, force: false, requestId: "" };
+  const request = { node: "", hold: false, stopped: false, dryRun: false, force: false, requestId: "" };
   await vmService.CreateVm({ ...request, definitions: [received({ ...MINIMAL, ...definition })] }, cluster.as());
   return cluster;
 }
@@ -35,8 +36,8 @@ function change(
   definition: DefinitionInput,
   more: Partial<ChangeVmRequest__Output> = {},
 ): ReturnType<typeof vmService.ChangeVm> {
-  const request = { vm: "v", revision: 0, plan: false, force: false, requestId: "", ...more };
-  return vmService.ChangeVm({ ...request, definition: received({ ...MINIMAL, ...definition }) }, cluster.as());
+  const request = { vm: "v", revision: 0, dryRun: false, force: false, requestId: "", ...more };
+  return withDryRunField(vmService).ChangeVm({ ...request, definition: received({ ...MINIMAL, ...definition }) }, cluster.as());
 }
 
 const faultOf = (call: Promise<unknown>): Promise<Fault | null> =>
@@ -55,7 +56,7 @@ t.test("the answer says what waits for a restart, and a plan says it without doi
     nextDefinition: { memoryMib: 256 },
     waitsForRestart: ["memory"],
   };
-  t.match(await change(cluster, wish, { plan: true }), { vm: waits });
+  t.match(await change(cluster, wish, { dryRun: true }), { vm: waits });
   t.equal(cluster.store.view().index, index, "a plan changes nothing");
   t.match(await change(cluster, wish), { vm: waits });
   t.match(await change(cluster, MINIMAL), { vm: { nextDefinition: null, waitsForRestart: [] } });

@@ -52,7 +52,7 @@ async function main(): Promise<void> {
     await client.call(
       "VmService",
       "CreateVm",
-      { definitions, hold: false, stopped: false, plan: false, node: "", requestId: "" },
+      { definitions, hold: false, stopped: false, dryRun: false, node: "", requestId: "" },
       { timeoutMs: 60_000 },
     );
   };

@@ -51,7 +51,7 @@ t.test("set changes what is named, says what waits for a restart, and refuses no
   t.match(await cli.run(["vm", "show", "web"]), { out: /^Changed: memory: 128MiB → 256MiB, after a restart$/m });
   t.match(await cli.run(["vm", "export", "web"]), { out: /^memory: 256MiB$/m });
   t.match(await cli.run(["vm", "set", "web", "--memory", "256MiB"]), { code: 0, out: "web: is so already\n", err: "" });
-  t.match(await cli.run(["vm", "set", "web", "--remove-label", "env", "--plan"]), {
+  t.match(await cli.run(["vm", "set", "web", "--remove-label", "env", "--dry-run"]), {
     out: "web: would be changed\n  labels.env: prod → none\n",
   });
   t.match(await cli.run(["vm", "set", "web", "--memory", "much"]), { code: 2, err: /memory: expected/ });
@@ -104,7 +104,7 @@ t.test("apply creates what is missing, changes what differs, and checks all of i
   };
   const db = "name: db\ncpus: 1\nmemory: 64MiB\n";
   const wish = `${WEB.replace("cpus: 1", "cpus: 2")}---\n${db}`;
-  t.match(await apply(wish, "--plan"), { code: 0, out: "web: would be changed\n  cpus: 1 → 2\ndb: would be created\n" });
+  t.match(await apply(wish, "--dry-run"), { code: 0, out: "web: would be changed\n  cpus: 1 → 2\ndb: would be created\n" });
   t.equal(cli.cluster.store.view().vms.size, 1);
   t.match(await apply(`${wish}---\nname: bad\ncpus: 0\nmemory: 64MiB\n`), { code: 2, err: /stdin:10:\d+: cpus: expected/ });
   t.match(await apply(wish.replace("cpus: 2", "cpus: 900")), { code: 2, err: /stdin:2:\d+: cpus: expected/ });

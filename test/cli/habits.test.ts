@@ -18,7 +18,7 @@ t.test("it works, or the answer says what to type", async (t) => {
     Promise.resolve(asked.map(({ disks }) => (disks[0]?.source ? [{ field: "disks[0].source", message: "no such file" }] : [])));
   const whileItArrives = await transcript(host, [
     `image import https://example.org/Tiny_1.qcow2 --checksum sha256:${"ab".repeat(32)}`,
-    "vm create early --image tiny-1 --memory 256M --plan",
+    "vm create early --image tiny-1 --memory 256M --dry-run",
   ]);
 
   t.teardown(playAgents(host.cluster));
@@ -33,7 +33,7 @@ t.test("it works, or the answer says what to type", async (t) => {
     "vm set www --add-disk 20",
     "vm set www --add-disk 1G --disk-size vda=+5G",
     "vm set www --remove-disk vdb",
-    "vm apply -f web.yaml --plan",
+    "vm apply -f web.yaml --dry-run",
     "vm apply -f web.yaml",
     "vm apply -f web.yaml --yes",
     "vm migrate www n1",

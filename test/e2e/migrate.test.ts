@@ -110,7 +110,7 @@ t.test("live migration", { skip: await labRefused() }, async (t) => {
     const victim = before[0]?.node ?? "";
     const hit = before.filter((row) => row.node === victim).map(({ name }) => name);
     const stay = cluster.pids(before.filter((row) => row.node !== victim));
-    const preview = await cluster.must(["node", "drain", victim, "--preview"]);
+    const preview = await cluster.must(["node", "drain", victim, "--dry-run"]);
     for (const name of hit) t.match(preview, new RegExp(`${name} +migrate +n`));
     t.same(await cluster.vms(), before, "a preview does nothing");
     const fromMs = Date.now();

@@ -4,7 +4,7 @@ import { RoostError } from "../../src/base/errors.ts";
 import { seededRandom } from "../../src/base/random.ts";
 import type { DiskDefinition, Vm, VmDefinition } from "../../src/model/vm.ts";
 import { createHaJudge, findHaLosses, judgeCluster } from "../../src/placing/verdict.ts";
-import { whatIfChanged } from "../../src/placing/what-if.ts";
+import { whatIfDone } from "../../src/placing/what-if.ts";
 import type { Command } from "../../src/state/commands.ts";
 import { HARDENED_LEVEL, PROGRAM_LEVEL } from "../../src/state/levels.ts";
 import { during } from "./cases.ts";
@@ -110,7 +110,9 @@ t.test("a dry run names the VMs that would lose HA", async (t) => {
   for (const name of [0, 1, 2].map(uuid)) await create(definition(name, { memoryMib: 30_000 }));
   const losses = (changes: Partial<VmDefinition>): string[] => {
     const command = { type: "vm.change", vmId: V, definition: { ...world.vm(V)!.definition, ...changes } } as const;
-    return findHaLosses(world.state, whatIfChanged(world.state, command).state).map(({ vm, reason }) => `${vm.id}: ${reason}`);
+    return findHaLosses(world.state, whatIfDone(world.state, command, { actor: "test", atMs: 0 }).state).map(
+      ({ vm, reason }) => `${vm.id}: ${reason}`,
+    );
   };
   t.same(losses({ cpus: 2 }), []);
   t.same(losses({ disks: [disk("images", "vda"), disk("local", "vdb")] }), [`${V}: it uses pool local, which is local to its node`]);

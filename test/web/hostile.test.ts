@@ -4,7 +4,7 @@
  */
 import t from "tap";
 import { type Random, seededRandom } from "../../src/base/random.ts";
-import { typesOf } from "../../src/web/json.ts";
+import { typesOf } from "../../src/base/rpc/json.ts";
 import { hasBody, type Route, ROUTES } from "../../src/web/routes.ts";
 import { testCluster } from "../support/api.ts";
 import { madeMessage } from "../support/made-messages.ts";

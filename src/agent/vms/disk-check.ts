@@ -1,4 +1,4 @@
-/** Finds out which problems the preparation of a VM's disks on this node would have, without making anything. For `roost vm create --plan`. */
+/** Finds out which problems the preparation of a VM's disks on this node would have, without making anything. For `roost vm create --dry-run`. */
 import { RoostError, type Violation } from "../../base/errors.ts";
 import { formatBytes, formatBytesExact } from "../../base/units.ts";
 import type { Vm } from "../../model/vm.ts";

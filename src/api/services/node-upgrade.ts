@@ -15,12 +15,12 @@ export const upgradeMethods: Pick<ServiceMethods<"NodeService", CallContext>, "S
     if (offset < 0 || offset + data.length > size) throw invalid("offset", "the part does not lie within the file");
     return { received: await context.hooks.upgrades.receive({ sha256, size, offset, data }) };
   },
-  async UpgradeNode({ sha256, preview, checksums, signature }, context) {
+  async UpgradeNode({ sha256, checksums, signature }, context) {
     requireRoot(context);
     requireHash(sha256);
     const { upgrades } = context.hooks;
     const release = { checksums, signature };
-    return { upgrade: await (preview ? upgrades.plan(sha256, release) : upgrades.begin(sha256, release)) };
+    return { upgrade: await (context.isDryRun ? upgrades.plan(sha256, release) : upgrades.begin(sha256, release)) };
   },
   GetUpgrade: async (_request, context) => ({ upgrade: await context.hooks.upgrades.last() }),
 };

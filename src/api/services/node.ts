@@ -47,8 +47,8 @@ async function change(
 
 /** Waits until Raft has removed the node, or until this time is over. Then the answer shows that the removal is still under way. */
 async function untilRemoved(context: CallContext, nodeId: string): Promise<void> {
-  const { store, isTrial } = context;
-  if (isTrial) return;
+  const { store, isDryRun } = context;
+  if (isDryRun) return;
   const isOver = (): boolean => store.view().nodes.get(nodeId)?.state === "removed";
   let unsubscribe = (): void => {};
   const over = new Promise<void>((resolve) => {
@@ -150,7 +150,6 @@ export const nodeService: ServiceMethods<"NodeService", CallContext> = {
       to: move === null ? "" : (view.nodes.get(move.nodeId)?.name ?? move.nodeId),
       reasons,
     }));
-    if (request.preview) return { node: toNode(view, node, usageOf(view), context.store.leadership().leaderNodeId), steps };
     const parallel = request.parallel === 0 ? DEFAULT_DRAIN_PARALLEL : request.parallel;
     const answer = await change(context, request.node, request.requestId, (nodeId) => ({
       type: "node.drain",

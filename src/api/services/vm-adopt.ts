@@ -19,7 +19,7 @@ import { findNode } from "../lookup.ts";
 const HARDWARE_BYTES = 256 * 1024;
 
 export const adoptMethods: Pick<ServiceMethods<"VmService", CallContext>, "AdoptVm"> = {
-  async AdoptVm({ node: nodeName, domain, name, plan, requestId }, context) {
+  async AdoptVm({ node: nodeName, domain, name, requestId }, context) {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const before = answeredBefore(context, view, requestId);
     if (before !== null) return { vm: adopted(context, before.ids?.[0] ?? "") };
@@ -36,7 +36,6 @@ export const adoptMethods: Pick<ServiceMethods<"VmService", CallContext>, "Adopt
     const faults = [...faultsInView(view, node)(definition), ...((await askNode(context, node, [definition]))[0] ?? [])];
     if (faults.length > 0) throw new RoostError({ kind: "invalid", violations: faults }, UNCHANGED);
     const notes = [...checkMacs(view, [{ id: found.id, definition }], UNCHANGED), ...notesOf(found, node)];
-    if (plan) return { vm: { name: definition.name, definition }, notes };
     const vm = { id: found.id, definition, hold: false, nodeId: node.id, power: "off" as const, hardware: found.hardware };
     await propose(context, { type: "vm.create", vms: [vm] }, requestId);
     return { vm: adopted(context, found.id), notes };

@@ -12,7 +12,6 @@ import { isOwnDisk, lostDisks } from "../../model/storage/written.ts";
 import type { View } from "../../model/view.ts";
 import { definitionsOf, type DiskDefinition, type Vm, type VmDefinition } from "../../model/vm.ts";
 import { definitionObstacle } from "../../placing/forecast.ts";
-import { whatIfChanged } from "../../placing/what-if.ts";
 import type { Command } from "../../state/commands.ts";
 import { checkMacs, requireLevels, unknownBridges } from "../candidates.ts";
 import { validateCloudConfig } from "../cloud-config.ts";
@@ -50,16 +49,12 @@ export async function changeVm(request: ChangeVmRequest__Output, context: CallCo
     .map(({ target }) => target)
     .filter((target) => !candidate.definition.disks.some((disk) => disk.target === target));
   if (!request.force) await requireDisksInPlace(context, view, vm, removed);
-  if (request.plan) {
-    requireInVdcs(context.identity, view, { command, what: "ChangeVm" });
-    const planned = whatIfChanged(stateOf(view), command);
-    warnings.push(...describeHaLosses(context, view, planned.state));
-    return { vm: toVm(planned.state, planned.vm, context.identity), warnings };
-  }
   const obstacleBefore = definitionObstacle(view, vm);
   const { taskIds } = await propose(context, command, request.requestId);
   const after = context.store.view();
-  const obstacle = obstacleBefore === null ? definitionObstacle(after, after.vms.get(vm.id) ?? vm) : null;
+  // Only a dry run has both states, and so can also name the other VMs that would lose HA protection.
+  if (context.isDryRun) warnings.push(...describeHaLosses(context, view, stateOf(after)));
+  const obstacle = obstacleBefore === null && !context.isDryRun ? definitionObstacle(after, after.vms.get(vm.id) ?? vm) : null;
   if (obstacle !== null) warnings.push(`${candidate.definition.name}: no longer HA-protected after this change: ${obstacle.why}`);
   return { vm: toVm(after, after.vms.get(vm.id) ?? vm, context.identity), warnings, task: taskIds?.[0] ?? "" };
 }

@@ -87,8 +87,8 @@ function checkAll(request: CreateVmRequest__Output, view: View, only: Node | nul
     candidates.push({ id, definition: withBridges(view, checked.definition) });
   });
   // If a name is taken, this is refused when the command is applied, because a repeated request has the same names. It is reported here only together
-  // with other faults, and in a plan.
-  if (faults.length > 0 || request.plan) {
+  // with other faults, and in a dry run.
+  if (faults.length > 0 || context.isDryRun) {
     definitions.forEach((input, i) => {
       if (!view.vmIdByName.has(input.name)) return;
       const field = definitions.length === 1 ? "name" : `definitions[${i}].name`;
@@ -288,7 +288,7 @@ async function answerPlan(
   command: Command<"vm.create">,
   request: CreateVmRequest__Output,
 ): Promise<CreateVmResponse> {
-  const { vms, state, faults, unknown } = await planCreate(context, stateOf(view), command);
+  const { vms, state, faults, unknown } = await planCreate(context, stateOf(context.store.view()), command);
   refuseFaulty(faults);
   const judge = createHaJudge(state);
   const planned = vms.map((vm): VmMessage => ({
@@ -330,8 +330,8 @@ export const vmService: ServiceMethods<"VmService", CallContext> = {
       type: "vm.create",
       vms: candidates.map(({ id, definition }) => ({ id, definition, hold: request.hold, nodeId: only?.id ?? null, power })),
     };
-    if (request.plan) {
-      requireInVdcs(context.identity, view, { command, what: "CreateVm" });
+    if (context.isDryRun) {
+      await propose(context, command, "");
       const planned = await answerPlan(context, view, command, request);
       return { ...planned, warnings: [...warnings, ...(planned.warnings ?? [])] };
     }

@@ -14,7 +14,7 @@ import type { Session } from "../session.ts";
 import { watching } from "../watching.ts";
 
 interface DrainOptions {
-  preview?: boolean;
+  dryRun?: boolean;
   deadline?: string;
   allowRestart?: boolean;
   parallel?: string;
@@ -31,7 +31,7 @@ export function addDrainCommands(node: Command, io: Io, change: Change): void {
   node
     .command("drain <node>")
     .description("empty a node for maintenance: its VMs move away while they run; undrain ends this")
-    .option("--preview", "only say what would happen to each VM")
+    .option("--dry-run", "show what would happen to each VM, and change nothing")
     .option("--deadline <duration>", "give up after this time, and leave the node as it was before")
     .option("--allow-restart", "shut down VMs that cannot move while they run, and start them elsewhere")
     .option("--parallel <n>", "how many VMs move at the same time", "2")
@@ -45,10 +45,10 @@ export function addDrainCommands(node: Command, io: Io, change: Change): void {
         if (limit?.ok === false) throw invalid("--deadline", `expected a duration such as 10m, not ${JSON.stringify(options.deadline)}`);
         const parallel = Number(options.parallel);
         if (!Number.isInteger(parallel) || parallel < 1) throw invalid("--parallel", "expected a number from 1");
-        const { preview = false, allowRestart = false } = options;
-        const wish = { node: name, preview, limitMs: limit?.ok === true ? limit.value : 0, allowRestart, parallel, requestId: io.newId() };
+        const { allowRestart = false } = options;
+        const wish = { node: name, limitMs: limit?.ok === true ? limit.value : 0, allowRestart, parallel, requestId: io.newId() };
         const answer = await session.client.call("NodeService", "DrainNode", wish, session.limits);
-        if (preview) return await printSteps(session, answer.steps);
+        if (options.dryRun === true) return await printSteps(session, answer.steps);
         const waits = options.wait === true || options.watch === true;
         if (waits) await untilEmpty(session, name);
         const now = waits ? await getNode(session, name) : answer.node;

@@ -19,6 +19,7 @@ export async function moveNode(session: Session, flags: GlobalOptions, name: str
   // The state of this node is enough, because it may be the node that nobody reaches any more.
   const { node, read } = await client.call("NodeService", "GetNode", { node: name, consistency: "CONSISTENCY_STALE" }, limits);
   if (node === null) throw new RoostError({ kind: "not-found", what: "node", name });
+  io.dryRun?.()?.skip(`change the address of ${node.name} to ${address}`);
   const isHere = read?.nodeId === node.id;
   const target = isHere ? client : await connectTo(io, flags, { client, limits }, node);
   try {

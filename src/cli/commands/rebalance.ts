@@ -50,18 +50,18 @@ export function addRebalance(cluster: Command, io: Io): void {
     cluster
       .command("rebalance")
       .description("find live migrations that spread the load more evenly, or make them")
-      .option("--plan", "only show the migrations")
+      .option("--dry-run", "only show the migrations")
       .option("--execute", "move the VMs, one after the other; stops if one does not move"),
   )
     .option("--explain", "show the complete proof of each step")
     .addHelpText(
       "after",
-      "\nExamples:\n  roost cluster rebalance --plan\n  roost cluster rebalance --execute --max-steps 10\n  roost cluster rebalance --plan --max-mib 64GiB --max-steps 10\n  roost cluster rebalance --plan --explain -o json\n",
+      "\nExamples:\n  roost cluster rebalance --dry-run\n  roost cluster rebalance --execute --max-steps 10\n  roost cluster rebalance --dry-run --max-mib 64GiB --max-steps 10\n  roost cluster rebalance --dry-run --explain -o json\n",
     )
-    .action(async (flags: RebalanceFlags & { plan?: boolean; execute?: boolean; explain?: boolean }, command: Command) => {
+    .action(async (flags: RebalanceFlags & { dryRun?: boolean; execute?: boolean; explain?: boolean }, command: Command) => {
       const limits = rebalanceLimits(flags);
-      if ((flags.plan === true) === (flags.execute === true))
-        throw invalid("--plan", "expected --plan or --execute", "to see first what would move: roost cluster rebalance --plan");
+      if ((flags.dryRun === true) === (flags.execute === true))
+        throw invalid("--dry-run", "expected --dry-run or --execute", "to see first what would move: roost cluster rebalance --dry-run");
       await withSession(io, command, async (session) => {
         const request = { ...limits, consistency: session.consistency };
         const answer = await session.client.call("SchedulerService", "PlanRebalance", request, session.limits);

@@ -79,6 +79,7 @@ async function follow(
   first: CaChange__Output | null,
   holds: (change: CaChange__Output) => boolean,
 ): Promise<CaChange__Output | null> {
+  io.dryRun?.()?.skip("wait for the nodes to get new certificates");
   const endMs = io.nowMs() + waitMs;
   let told = "";
   for (let change = first; ;) {

@@ -96,6 +96,11 @@ async function upgradeAll(session: Session, command: Command, handlers: Handlers
   await session.client.call("NodeService", "GetUpgrade", {}, session.limits).catch((thrown: unknown) => {
     throw asRoostError(thrown).fault.kind === "unsupported" ? tooOld("the node that answers") : thrown;
   });
+  io.dryRun?.()?.skip(
+    `upgrade ${inOrder(nodes.filter((one) => !isAway(one)))
+      .map(({ name }) => name)
+      .join(", ")}, in this order`,
+  );
   const release = await readSignature(handlers, path);
   const file = await handlers.openToSend(path);
   const clients: RpcClient[] = [];
@@ -178,7 +183,7 @@ async function send(
     const { upgrade } = await client.call(
       "NodeService",
       "UpgradeNode",
-      { sha256, preview: true, ...release },
+      { sha256, dryRun: true, ...release },
       { ...limits, timeoutMs: PLAN_MS },
     );
     return upgrade!;

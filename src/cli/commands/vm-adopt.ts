@@ -55,7 +55,7 @@ export function addAdopt(vm: Command, io: Io): void {
     .description("make a VM of the cluster of one that libvirt has already on a node (roost vm list --foreign); it must be off")
     .option("--node <node>", "where it is, if several nodes have one of that name")
     .option("--name <name>", "its name in the cluster, if it is to have another one")
-    .option("--plan", "only say what would be")
+    .option("--dry-run", "show what would change, and change nothing")
     .option(...YES)
     .addHelpText(
       "after",
@@ -64,14 +64,14 @@ Its disks stay where they are, and it keeps its machine: firmware, network addre
 libvirt's own definition goes away when roost starts the VM for the first time. Until then nothing of it has changed.
 `,
     )
-    .action((domain: string, options: { node?: string; name?: string; plan?: boolean; yes?: boolean }, command: Command) =>
+    .action((domain: string, options: { node?: string; name?: string; dryRun?: boolean; yes?: boolean }, command: Command) =>
       withSession(io, command, async (session) => {
         const { client, limits, format } = session;
         const node = options.node ?? (await nodeOf(session, domain));
         const request = { node, domain, name: options.name ?? "" };
-        const planned = await client.call("VmService", "AdoptVm", { ...request, plan: true }, limits);
+        const planned = await client.call("VmService", "AdoptVm", { ...request, dryRun: true }, limits);
         const name = planned.vm?.name ?? domain;
-        if (options.plan === true) {
+        if (options.dryRun === true) {
           for (const note of planned.notes) io.err(`${name}: ${note}\n`);
           return io.out(`${name}: can be adopted from ${node}\n`);
         }

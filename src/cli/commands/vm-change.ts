@@ -25,11 +25,11 @@ const NOTHING = "nothing was changed; roost help vm-file shows a whole definitio
 interface Sure {
   yes?: boolean;
   force?: boolean;
+  dryRun?: boolean;
 }
 
 interface ApplyOptions extends Sure {
   file: string;
-  plan?: boolean;
 }
 
 export function addVmChanges(vm: Command, io: Io): void {
@@ -55,7 +55,7 @@ export function addVmChanges(vm: Command, io: Io): void {
     .option("--name <name>", "another name, for a single VM")
     .option("--rerun", "at the next start cloud-init does its work again, with new SSH host keys")
     .option("--force", "remove a disk even if QEMU holds its only copy")
-    .option("--plan", "say what would change, and change nothing")
+    .option("--dry-run", "show what would change, and change nothing")
     .option(...YES)
     .action((names: string[], options: SetOptions & Sure, command: Command) =>
       withSession(io, command, (session) => setVms(session, names, options)),
@@ -74,23 +74,23 @@ export function addVmChanges(vm: Command, io: Io): void {
   vm.command("apply")
     .description("make the VMs of a file as the file says: creates what is missing, and changes what differs")
     .requiredOption("-f, --file <file>", "YAML or JSON (roost help vm-file); - reads standard input")
-    .option("--plan", "say what would be done, and do nothing")
+    .option("--dry-run", "show what would change, and change nothing")
     .option(...YES)
     .action((options: ApplyOptions, command: Command) => withSession(io, command, (session) => applyFile(session, options)));
 }
 
 async function setVms(session: Session, names: string[], options: SetOptions & Sure): Promise<void> {
-  const { plan = false, yes = false, force = false, ...wishes } = options;
+  const { dryRun = false, plan: _alias, yes = false, force = false, ...wishes } = options;
   if (Object.keys(wishes).length === 0) throw invalid("options", "expected at least one thing to change", "roost vm set --help lists them");
   const vms = await namedVms(session, names);
   if (options.name !== undefined && vms.length > 1) throw invalid("--name", "is for a single VM");
-  if (!plan && wishes.removeDisk !== undefined)
+  if (wishes.removeDisk !== undefined)
     await confirmLosses(
       session.io,
       vms.flatMap((vm) => lostDisks(vm, withOptions(wantedOf(vm), wishes))),
       yes,
     );
-  const results = new Results(session, plan);
+  const results = new Results(session, dryRun);
   try {
     await eachOf(session.io, vms, async ({ id }) => {
       for (let tries = 1; ; tries++) {
@@ -128,10 +128,10 @@ async function change(
   { io, client, limits }: Session,
   before: Vm__Output,
   definition: DefinitionInput,
-  plan: boolean,
+  dryRun: boolean,
   force = false,
 ): Promise<Changed> {
-  const request = { vm: before.id, definition, revision: before.revision, plan, force, requestId: plan ? "" : io.newId() };
+  const request = { vm: before.id, definition, revision: before.revision, dryRun, force, requestId: dryRun ? "" : io.newId() };
   const { vm, warnings, task } = await client.call("VmService", "ChangeVm", request, limits);
   return { before, after: vm ?? before, warnings, task };
 }
@@ -153,21 +153,21 @@ function warn(io: Io, warnings: readonly string[]): void {
 /** What became of each VM, printed in the order in which they were named. */
 class Results {
   readonly #session: Session;
-  readonly #plan: boolean;
+  readonly #dryRun: boolean;
   readonly #rows = new Map<string, { vm: Vm__Output; text: string }>();
   readonly #warnings: string[] = [];
 
-  constructor(session: Session, plan: boolean) {
+  constructor(session: Session, dryRun: boolean) {
     this.#session = session;
-    this.#plan = plan;
+    this.#dryRun = dryRun;
   }
 
   /** Changes the VM, and waits until it has its new disks and network cards, or it is known that they wait for a restart. */
   async change(before: Vm__Output, definition: DefinitionInput, force = false): Promise<void> {
-    const changed = await change(this.#session, before, definition, this.#plan, force);
+    const changed = await change(this.#session, before, definition, this.#dryRun, force);
     this.changed(changed);
     const { after, task } = changed;
-    if (task === "" || this.#plan) return;
+    if (task === "" || this.#dryRun) return;
     try {
       await followTask(this.#session, { id: task, name: after.name }, { onward: false });
     } finally {
@@ -183,13 +183,13 @@ class Results {
   changed({ before, after, warnings }: Omit<Changed, "task">): void {
     this.#warnings.push(...warnings);
     const changes = changesOf(before, after);
-    const done = this.#plan ? "would be changed" : "changed";
+    const done = this.#dryRun ? "would be changed" : "changed";
     this.#rows.set(before.name, { vm: after, text: changes.length === 0 ? "is so already" : [done, ...changes].join("\n  ") });
   }
 
   created({ vms, warnings }: Created): void {
     this.#warnings.push(...warnings, ...vms.flatMap(listPlannedWarnings));
-    for (const vm of vms) this.#rows.set(vm.name, { vm, text: this.#plan ? "would be created" : "created" });
+    for (const vm of vms) this.#rows.set(vm.name, { vm, text: this.#dryRun ? "would be created" : "created" });
   }
 
   async print(names: readonly string[]): Promise<void> {
@@ -209,7 +209,7 @@ class Results {
     const waiting = rows
       .filter(({ vm, text }) => vm.waitsForRestart.length > 0 && text.includes("after a restart"))
       .map(({ vm }) => vm.name);
-    if (waiting.length > 0 && !this.#plan) io.err(`what waits for a restart takes effect after: roost vm restart ${waiting.join(" ")}\n`);
+    if (waiting.length > 0 && !this.#dryRun) io.err(`what waits for a restart takes effect after: roost vm restart ${waiting.join(" ")}\n`);
   }
 }
 
@@ -287,7 +287,7 @@ function withLines(file: DefinitionFile<DefinitionInput>, name: string, error: u
   return violations === null ? error : located(file, name, violations, NOTHING);
 }
 
-async function applyFile(session: Session, { file: path, plan = false, yes = false }: ApplyOptions): Promise<void> {
+async function applyFile(session: Session, { file: path, dryRun = false, yes = false }: ApplyOptions): Promise<void> {
   const { io, client, limits } = session;
   const { name, text } = await readInput(session, path);
   const file = await parseVmFile(name, text);
@@ -295,9 +295,9 @@ async function applyFile(session: Session, { file: path, plan = false, yes = fal
   const all = file.definitions.map((definition, index) => ({ definition, index, before: present.get(definition.name ?? "") }));
   const missing = all.filter(({ before }) => before === undefined);
   const there = all.flatMap(({ before, ...one }) => (before === undefined ? [] : [{ ...one, before }]));
-  const create = async (isPlan: boolean): Promise<Created> => {
+  const create = async (dryRun: boolean): Promise<Created> => {
     if (missing.length === 0) return { vms: [], warnings: [] };
-    const request = { definitions: missing.map(({ definition }) => definition), plan: isPlan, requestId: isPlan ? "" : io.newId() };
+    const request = { definitions: missing.map(({ definition }) => definition), dryRun, requestId: dryRun ? "" : io.newId() };
     return await client.call("VmService", "CreateVm", request, limits);
   };
 
@@ -328,7 +328,7 @@ async function applyFile(session: Session, { file: path, plan = false, yes = fal
   if (faults.length > 0 || file.faults.length > 0) throw located(file, name, faults, NOTHING);
 
   const names = all.map(({ definition }) => definition.name ?? "");
-  if (plan) return await planned.print(names);
+  if (dryRun) return await planned.print(names);
   await confirmLosses(io, losses, yes);
   const done = new Results(session, false);
   try {

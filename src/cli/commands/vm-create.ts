@@ -23,6 +23,7 @@ export interface CreateOptions extends NewVmOptions {
   node?: string;
   hold?: boolean;
   stopped?: boolean;
+  dryRun?: boolean;
   plan?: boolean;
   wait?: boolean;
   force?: boolean;
@@ -44,8 +45,8 @@ export async function createVms(session: Session, vmName: string | undefined, op
     force: options.force ?? false,
     requestId: io.newId(),
   };
-  const create = (plan: boolean): ReturnType<typeof client.call<"VmService", "CreateVm">> =>
-    client.call("VmService", "CreateVm", { ...request, plan }, limits);
+  const create = (dryRun: boolean): ReturnType<typeof client.call<"VmService", "CreateVm">> =>
+    client.call("VmService", "CreateVm", { ...request, dryRun }, limits);
 
   if (file.faults.length > 0) {
     // What could be read is checked by the cluster too, so that one look at the file is enough.
@@ -55,12 +56,12 @@ export async function createVms(session: Session, vmName: string | undefined, op
     );
     throw located(file, name, more, HINT);
   }
-  const answer = await create(options.plan ?? false).catch((error: unknown) => {
+  const answer = await create(false).catch((error: unknown) => {
     const violations = violationsOf(error);
     throw violations === null ? error : located(file, name, violations, HINT);
   });
   const structured = session.format === "json" || session.format === "yaml" ? session.format : null;
-  if (options.plan === true) {
+  if (options.dryRun === true) {
     if (structured !== null) return printValue(io, structured, answer.vms.map(vmRow));
     io.out(planTable(answer.vms));
     const warning = paint(io, "yellow", "warning:", "err");
@@ -108,7 +109,18 @@ interface Definitions {
 }
 
 async function definitionsIn(session: Session, options: CreateOptions): Promise<Definitions> {
-  const { file, node: _node, hold: _hold, stopped: _stopped, plan: _plan, wait: _wait, force: _force, sshKey: _key, ...ofOne } = options;
+  const {
+    file,
+    node: _node,
+    hold: _hold,
+    stopped: _stopped,
+    plan: _plan,
+    dryRun: _dryRun,
+    wait: _wait,
+    force: _force,
+    sshKey: _key,
+    ...ofOne
+  } = options;
   if (file === undefined)
     throw invalid("", "expected a file (-f), or the name of a VM and --image", "the name comes first: roost vm create NAME --image IMAGE");
   const [first] = Object.keys(ofOne);

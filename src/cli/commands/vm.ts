@@ -199,7 +199,7 @@ export function addVmCommands(program: Command, io: Io): void {
     .option("--hold", "do not place it until you start it by hand")
     .option("--ssh-key <file...>", "public keys that may log in to them, beside those of the file")
     .option("--stopped", "create it, but do not start it")
-    .option("--plan", "say where it would run, or why it would wait, and what is wrong with it and its disks; create nothing")
+    .option("--dry-run", "say where it would run, or why it would wait, and what is wrong with it and its disks; create nothing")
     .option(...WAIT)
     .action((name: string | undefined, options: CreateOptions, command: Command) =>
       withSession(io, command, (session) => createVms(session, name, options)),

@@ -137,7 +137,10 @@ function vdcsToUse(): string[] {
 
 async function create(draft: Draft, plan: boolean): Promise<Answer> {
   try {
-    return { plan: await send<CreateVmResponse__Output>("POST", "/vms", { definitions: [definitionOf(draft)], plan }), refusal: null };
+    return {
+      plan: await send<CreateVmResponse__Output>("POST", "/vms", { definitions: [definitionOf(draft)], dryRun: plan }),
+      refusal: null,
+    };
   } catch (error) {
     if (!(error instanceof Refusal)) throw error;
     return { plan: null, refusal: error };

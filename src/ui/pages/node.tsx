@@ -217,7 +217,7 @@ function DrainPlan({ node }: { node: Node }): JSX.Element {
   const { run, refused } = useVerbs(node);
   const isDrained = ENDS.includes(node.state);
   const wish = { allowRestart: allowRestart.value };
-  const question = { preview: true, ...wish };
+  const question = { dryRun: true, ...wish };
   const { value, refusal } = useReading<DrainNodeResponse__Output>(
     isDrained ? "" : `/nodes/${node.id}/drain`,
     ["node", "vm"],

@@ -50,7 +50,7 @@ function Editor({ vm, before, close }: { vm: Vm; before: string; close: () => vo
     const { input, violations } = readText(text.value);
     if (violations.length > 0) return { ...NOTHING, refusal: new Refusal(400, "The text is wrong.", { violations }) };
     try {
-      const body = { definition: input, revision: revision.value, plan };
+      const body = { definition: input, revision: revision.value, dryRun: plan };
       const answer = await send<ChangeVmResponse__Output>("PUT", `/vms/${vm.id}`, body);
       return { plan: answer, changes: answer.vm === null ? [] : changesOf(vm, answer.vm), refusal: null };
     } catch (error) {

@@ -3,7 +3,7 @@ import { useSignal } from "@preact/signals";
 import type { JSX } from "preact";
 import { useEffect, useLayoutEffect, useRef } from "preact/hooks";
 import { RoostError } from "../../base/errors.ts";
-import type { Trial } from "../../model/trial.ts";
+import type { DryRunResult } from "../../base/dry-run-result.ts";
 import { Refusal, send } from "../api.ts";
 import type { Form, FormField } from "../forms/form.ts";
 import { go } from "../place.ts";
@@ -28,7 +28,7 @@ function valuesBy({ fields }: Form, valueOf: (field: FormField, key: string) => 
 async function attempt(form: Form, values: Values, plan: boolean): Promise<unknown> {
   try {
     const { method, path, body } = form.call(values);
-    return await send(method, plan ? `/plan${path}` : path, body);
+    return await send(method, plan ? `/dry-run${path}` : path, body);
   } catch (error) {
     if (error instanceof RoostError && error.fault.kind === "invalid") return new Refusal(400, error.message, error.fault);
     if (error instanceof Refusal) return error;
@@ -78,12 +78,12 @@ export function FormDialog({ form, closed }: { form: Form; closed: () => void })
 }
 
 /** What would happen, in sentences. The events are told where nothing else says it. */
-function linesOf(form: Form, { answer, effects, events }: Trial): string[] {
+function linesOf(form: Form, { response, effects, events }: DryRunResult): string[] {
   const some = (lines: string[]): string[] =>
     lines.length > MOST_LINES ? [...lines.slice(0, MOST_LINES - 1), `And ${lines.length - MOST_LINES + 1} more.`] : lines;
   const said = [
-    ...(form.plan?.(answer as never) ?? []),
-    ...some(effects.map(({ vms, would }) => `${names(vms, 6)} would ${would}${would.endsWith(".") ? "" : "."}`)),
+    ...(form.plan?.(response as never) ?? []),
+    ...some(effects.map(({ vms, action }) => `${names(vms, 6)} would ${action}${action.endsWith(".") ? "" : "."}`)),
   ];
   if (said.length > 0) return said;
   if (events.length === 0) return ["Nothing: it is like this already."];
@@ -110,7 +110,7 @@ function Filling({ form, done, close }: { form: Form; done: (answer: unknown, va
     const [own, of] = [turn.current, typed.value];
     const plan = async (): Promise<void> => {
       const answer = await attempt(form, values, true);
-      if (turn.current === own) outcome.value = { of, is: answer instanceof Refusal ? answer : linesOf(form, answer as Trial) };
+      if (turn.current === own) outcome.value = { of, is: answer instanceof Refusal ? answer : linesOf(form, answer as DryRunResult) };
     };
     const timer = setTimeout(() => void plan(), own === 0 ? 0 : PAUSE_MS);
     return () => clearTimeout(timer);

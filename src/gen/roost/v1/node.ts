@@ -7,7 +7,7 @@ export interface NodeService {
   GetNode: Rpc<GetNodeRequest__Output, GetNodeResponse__Output>;
   /** The node and its fencing as they are, and again after each change of what is told here. Ends with the node's removal. */
   WatchNode: Rpc<WatchNodeRequest__Output, WatchNodeResponse__Output>;
-  /** Everything leaves the node, live or, if allowed, by a restart elsewhere; nothing new lands on it until UndrainNode. With preview only what would happen is answered. */
+  /** Everything leaves the node, live or, if allowed, by a restart elsewhere; nothing new lands on it until UndrainNode. With dry_run only what would happen is answered. */
   DrainNode: Rpc<DrainNodeRequest__Output, DrainNodeResponse__Output>;
   /** Ends a drain, done or not: the node is as it was found. */
   UndrainNode: Rpc<UndrainNodeRequest__Output, UndrainNodeResponse__Output>;
@@ -35,7 +35,7 @@ export interface NodeService {
   StopAgent: Rpc<StopAgentRequest__Output, StopAgentResponse__Output>;
   /** Gives the answering node a part of a program or package that it is to run (HOST-9). Only root on a node that votes may do this. */
   SendProgram: Rpc<SendProgramRequest__Output, SendProgramResponse__Output>;
-  /** Begins an upgrade of the answering node to a program that was sent, or with preview only says what it would do. Refused if the program is not signed, is older than the running one, or does not fit the cluster. Only root on a node that votes may do this. */
+  /** Begins an upgrade of the answering node to a program that was sent, or with dry_run only says what it would do. Refused if the program is not signed, is older than the running one, or does not fit the cluster. Only root on a node that votes may do this. */
   UpgradeNode: Rpc<UpgradeNodeRequest__Output, UpgradeNodeResponse__Output>;
   /** How far the last upgrade of the answering node is, or how it ended. */
   GetUpgrade: Rpc<GetUpgradeRequest__Output, GetUpgradeResponse__Output>;
@@ -166,7 +166,7 @@ export type DrainStep = Sent<DrainStep__Output>;
 
 export interface DrainNodeRequest__Output {
   node: string;
-  preview: boolean;
+  dryRun: boolean;
   /** After it the drain is given up and the node is as it was; 0 for never. */
   limitMs: number;
   /** VMs that cannot move while they run are shut down and started elsewhere. */
@@ -582,7 +582,7 @@ export type SendProgramResponse = Sent<SendProgramResponse__Output>;
 
 export interface UpgradeNodeRequest__Output {
   sha256: string;
-  preview: boolean;
+  dryRun: boolean;
   /** The contents of the release's SHA256SUMS, which must list sha256. */
   checksums: Buffer;
   /** The contents of SHA256SUMS.sig: an Ed25519 signature of checksums by a key in the host's /etc/roost/release-keys. */

@@ -294,7 +294,7 @@ export interface CreateVmRequest__Output {
   /** Leave it stopped. */
   stopped: boolean;
   /** Create nothing: answer where the VMs would be placed now or why they would wait, and refuse what preparing their disks would run into. */
-  plan: boolean;
+  dryRun: boolean;
   requestId: string;
   /** With `node`: take it although a preference of a policy, or of zones, is for others. */
   force: boolean;
@@ -306,7 +306,7 @@ export interface CreateVmResponse__Output {
   revision: number;
   /** For each VM the task that starts it; empty for one that is held or stays off. */
   tasks: string[];
-  /** Of a plan: what could not be found out. */
+  /** In a dry run: what could not be found out. */
   unknown: string[];
   /** What is allowed and seldom meant, such as a MAC address that another VM has, too. */
   warnings: string[];
@@ -320,7 +320,7 @@ export interface ChangeVmRequest__Output {
   /** The VM's revision when it was looked at: refused if somebody has changed its definition since. 0: not checked. */
   revision: number;
   /** Change nothing: answer how the VM would be. */
-  plan: boolean;
+  dryRun: boolean;
   requestId: string;
   /** Proceed even if QEMU holds the only current copy of a disk. */
   force: boolean;
@@ -342,14 +342,13 @@ export interface AdoptVmRequest__Output {
   domain: string;
   /** Its name in the cluster; empty takes the one that it has. */
   name: string;
-  /** Only say what would be. */
-  plan: boolean;
+  /** Change nothing: return the VM as it would be. */
+  dryRun: boolean;
   requestId: string;
 }
 export type AdoptVmRequest = Sent<AdoptVmRequest__Output>;
 
 export interface AdoptVmResponse__Output {
-  /** With a plan only its name and definition. */
   vm: Vm__Output | null;
   /** What would be different, for people. */
   notes: string[];

@@ -1,7 +1,7 @@
-/** Every change can be tried first, under /plan (WEB-9). */
+/** Every change has a dry run, under /v1/dry-run. */
 import t from "tap";
 import { userService } from "../../src/api/services/user.ts";
-import type { Trial } from "../../src/model/trial.ts";
+import type { DryRunResult } from "../../src/base/dry-run-result.ts";
 import { furnish } from "../support/furnished.ts";
 import { livingCluster } from "../support/living.ts";
 import { webDoor } from "../support/web.ts";
@@ -18,30 +18,30 @@ const vmNamed = (name: string) => store.state.vms.get(store.state.vmIdByName.get
 const nodeOf = (name: string) => store.state.nodes.get(vmNamed(name).claim!.nodeId)!;
 
 /** Fails if the state has changed by it. */
-async function plan(verb: string, path: string, body?: object, as = cookie) {
+async function dryRun(verb: string, path: string, body?: object, as = cookie) {
   const before = JSON.stringify([...store.state.rows()]);
-  const answer = await call(verb, `/v1/plan${path}`, { cookie: as }, body);
-  if (JSON.stringify([...store.state.rows()]) !== before) throw new Error(`the plan of ${path} has changed the state`);
-  return { status: answer.status, ...(answer.body as Trial & { detail: string }) };
+  const answer = await call(verb, `/v1/dry-run${path}`, { cookie: as }, body);
+  if (JSON.stringify([...store.state.rows()]) !== before) throw new Error(`the dry run of ${path} has changed the state`);
+  return { status: answer.status, ...(answer.body as DryRunResult & { detail: string }) };
 }
 
 /** As sentences, or the refusal. */
-async function effects(...asked: Parameters<typeof plan>): Promise<string> {
-  const { status, detail, effects } = await plan(...asked);
-  return status === 200 ? effects.map(({ vms, would }) => `${vms.join()} would ${would}`).join("\n") : detail;
+async function effects(...asked: Parameters<typeof dryRun>): Promise<string> {
+  const { status, detail, effects } = await dryRun(...asked);
+  return status === 200 ? effects.map(({ vms, action }) => `${vms.join()} would ${action}`).join("\n") : detail;
 }
 
-t.test("a plan has the call's answer and events, or its refusal", async (t) => {
-  t.match(await plan("POST", "/pools", { name: "fast", path: "/srv/fast", shared: true }), {
-    answer: { pool: { name: "fast" } },
+t.test("a dry run has the call's answer and events, or its refusal", async (t) => {
+  t.match(await dryRun("POST", "/pools", { name: "fast", path: "/srv/fast", shared: true }), {
+    response: { pool: { name: "fast" } },
     events: [{ kind: "pool.created", subjectName: "fast" }],
   });
-  t.match(await plan("DELETE", "/pools/default"), { status: 409, detail: /used by shop1/ });
-  t.match(await plan("POST", "/vdcs", { name: "No Name" }), { status: 400, violations: [{ field: "name" }] });
-  t.match(await plan("POST", "/alerts/receivers/admins/test", {}), { status: 400, detail: /TestReceiver has no plan/ });
+  t.match(await dryRun("DELETE", "/pools/default"), { status: 409, detail: /used by shop1/ });
+  t.match(await dryRun("POST", "/vdcs", { name: "No Name" }), { status: 400, violations: [{ field: "name" }] });
+  t.match(await dryRun("POST", "/alerts/receivers/admins/test", {}), { response: null, skipped: ["send a notification"] });
 });
 
-t.test("a plan says what follows for which VMs", async (t) => {
+t.test("a dry run says what follows for which VMs", async (t) => {
   const { name: node } = nodeOf("web1");
   t.equal(await effects("POST", "/vdcs", { name: "lab" }), "", "a VM that waits anyway is not named");
   t.equal(await effects("DELETE", "/vms/web1"), "web1 would be turned off at once, and be deleted");
@@ -61,7 +61,7 @@ t.test("a plan says what follows for which VMs", async (t) => {
   t.match(await effects("DELETE", `/nodes/${node}?dead=true&confirmed=true`), /web1 would start on n\d/);
 });
 
-t.test("the plan of a move of disks says how the VM is afterwards", async (t) => {
+t.test("the dry run of a move of disks says how the VM is afterwards", async (t) => {
   const own = await livingCluster(2, 8 * 1024);
   await own.store.propose(
     { type: "pool.create", pool: { id: "l", name: "local", kind: "dir", path: "/l", shared: false } },
@@ -76,18 +76,21 @@ t.test("the plan of a move of disks says how the VM is afterwards", async (t) =>
   await own.store.propose({ type: "vm.desire", vmId, action: "force-shutdown", nodeId: null }, { actor: "test" });
   await own.live();
   const door = await webDoor(t, own);
-  const { body } = await door.call("POST", "/v1/plan/vms/shop1/move-disks", { cookie: await door.login() }, { pool: "local" });
+  const { body } = await door.call("POST", "/v1/dry-run/vms/shop1/move-disks", { cookie: await door.login() }, { pool: "local" });
   t.match(body, {
-    effects: [{ would: /^stay off while n\d copies the disks to pool local/ }, { would: /^no longer be HA-protected: it uses pool local/ }],
+    effects: [
+      { action: /^stay off while n\d copies the disks to pool local/ },
+      { action: /^no longer be HA-protected: it uses pool local/ },
+    ],
   });
 });
 
-t.test("a plan needs the rights of its call, and tells nothing of other vdcs", async (t) => {
+t.test("a dry run needs the rights of its call, and tells nothing of other vdcs", async (t) => {
   for (const [name, grants] of Object.entries({ ann: { role: "admin", vdcs: {} }, sam: { role: "", vdcs: { shop: "operator" } } }))
     await userService.CreateUser({ name, description: "", grants, requestId: "" }, cluster.as());
   const sam = await login({ kind: "user", name: "sam", grants: { vdcs: { shop: "operator" } }, endsMs: Infinity });
-  t.match(await plan("DELETE", "/firewalls/web", undefined, sam), { status: 403 });
-  t.match(await plan("DELETE", "/vms/web1", undefined, sam), { status: 404 });
+  t.match(await dryRun("DELETE", "/firewalls/web", undefined, sam), { status: 403 });
+  t.match(await dryRun("DELETE", "/vms/web1", undefined, sam), { status: 404 });
   // Nobody has placed it yet, so the scheduler does that on the copy.
   const vms = [
     { id: "other", definition: { ...vmNamed("web1").definition, name: "other" }, hold: false, nodeId: null, power: "on" as const },

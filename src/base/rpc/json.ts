@@ -3,10 +3,10 @@
  * fields that are not there are null. Requests are checked strictly, because a field that is ignored does something else than its author meant.
  */
 import protobuf from "protobufjs";
-import { invalid, RoostError, type Violation } from "../base/errors.ts";
-import { requireFewParts } from "../base/rpc/request-parts.ts";
-import { didYouMean } from "../base/suggest.ts";
-import { descriptor } from "../gen/descriptor.ts";
+import { invalid, RoostError, type Violation } from "../errors.ts";
+import { requireFewParts } from "./request-parts.ts";
+import { didYouMean } from "../suggest.ts";
+import { descriptor } from "../../gen/descriptor.ts";
 
 /** Made for the first request, so that other agents need no memory for it. */
 let root: protobuf.Namespace | null = null;

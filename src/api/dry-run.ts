@@ -1,0 +1,165 @@
+/**
+ * Dry runs (docs/design/029-dry-runs.md). A method runs with all its checks, but its proposals are applied to a copy of the state, and it stops at
+ * its first other side effect. So methods need no dry-run code of their own.
+ */
+import { invalid, RoostError } from "../base/errors.ts";
+import { isReadMethod } from "../base/rpc/read-methods.ts";
+import { countingParts } from "../base/rpc/request-parts.ts";
+import { serviceDefinition, type ServiceMethods, type ServiceName } from "../base/rpc/rpc.ts";
+import type { RpcClient } from "../base/rpc/rpc-client.ts";
+import type { Store } from "../cluster/store.ts";
+import type { DryRunResult } from "../base/dry-run-result.ts";
+import { vdcOf } from "../model/vdc.ts";
+import { effectsOnVms } from "../placing/effects.ts";
+import { whatIfDone } from "../placing/what-if.ts";
+import type { State } from "../state/state.ts";
+import { authorize, requirePlainText } from "./auth.ts";
+import type { CallContext } from "./context.ts";
+import { stateOf } from "./lookup.ts";
+import { supportsDryRun } from "./methods.ts";
+import { isSeen, seenVdcs, storeFor } from "./vdc-scope.ts";
+
+type Method = (request: unknown, context: CallContext) => unknown;
+type Skip = (step: string) => never;
+
+/** The only functions of `hooks` and `vault` that a dry run may call. They change nothing, and create no credentials. */
+const ALLOWED: ReadonlySet<string> = new Set([
+  "checkDisks",
+  "describeForeign",
+  // Reads the metadata of a fence agent, without contacting the device.
+  "fencing.faults",
+  "findPublished",
+  "inspect",
+  "inspectOther",
+  "nodeClient",
+  "upgrades.plan",
+  "whyNoPool",
+  "canRead",
+  "needKey",
+  "open",
+  "openDevice",
+]);
+
+/** How skipped calls are reported. */
+const STEPS: Readonly<Record<string, string>> = {
+  ca: "sign a certificate",
+  "fencing.power": "query the fence devices",
+  "guests.of": "send the request to the guest agent",
+  move: "change the node's address",
+  sendAlert: "send a notification",
+  stopAgent: "stop the agent",
+  upload: "upload the file",
+  "upgrades.receive": "upload the program",
+};
+
+/**
+ * @param name the method's name, for permission errors
+ * @throws RoostError what the method would throw
+ */
+export async function dryRun<T>(context: CallContext, name: string, run: (context: CallContext) => T): Promise<DryRunResult<Awaited<T>>> {
+  const result: DryRunResult<Awaited<T>> = { response: null, effects: [], events: [], skipped: [] };
+  const skip: Skip = (step) => {
+    if (!result.skipped.includes(step)) result.skipped.push(step);
+    throw new RoostError({ kind: "precondition", reason: `a dry run does not ${step}` });
+  };
+  const hooks = { ...context.hooks, nodeClient: (id: string, at: string) => readOnlyClient(context.hooks.nodeClient(id, at), skip) };
+  try {
+    const response = await run({
+      ...context,
+      isDryRun: true,
+      store: storeFor(scratchStore(context, result, skip), context.identity, name),
+      hooks: guard(hooks, skip),
+      vault: guard(context.vault, skip),
+      notes: { add: () => {}, read: () => context.notes.read() },
+    });
+    // A method may catch the error and report it in its response.
+    if (result.skipped.length === 0) result.response = response;
+  } catch (error) {
+    if (result.skipped.length === 0) throw error;
+  }
+  return result;
+}
+
+/** A store that applies proposals to a copy of the state, and records in `result` what the caller may see of them. */
+function scratchStore({ store, identity, nowMs }: CallContext, result: DryRunResult, skip: Skip): Store {
+  let copy: State | null = null;
+  const vdcs = seenVdcs(identity);
+  const read = async (limits: { timeoutMs: number }): Promise<State> => copy ?? stateOf(await store.read(limits));
+  return {
+    view: () => copy ?? stateOf(store.view()),
+    read,
+    async propose(command, { actor, timeoutMs = 0 }) {
+      // A linearizable read, because the real change would also fail without a quorum.
+      const before = await read({ timeoutMs });
+      const done = whatIfDone(before, command, { actor, atMs: nowMs() });
+      result.effects.push(...effectsOnVms(before, done.state, ({ definition }) => vdcs?.has(vdcOf(definition)) ?? true));
+      const events = done.events.filter((event) => isSeen(identity, event));
+      result.events.push(...events.map(({ kind, subjectName, message }) => ({ kind, subjectName, message })));
+      copy = done.state;
+      return done.result;
+    },
+    // No node follows the copy, so the wait would never end.
+    subscribe: () => skip("wait for the nodes"),
+    eventsSince: (revision, limit) => store.eventsSince(revision, limit),
+    leadership: () => store.leadership(),
+  };
+}
+
+/** Replaces every function in `target`, at any depth, that is not in ALLOWED. */
+function guard<T extends object>(target: T, skip: Skip, prefix = ""): T {
+  return new Proxy({} as T, {
+    get(_empty, key) {
+      const value: unknown = Reflect.get(target, key);
+      const path = prefix + String(key);
+      if (typeof value === "function") return ALLOWED.has(path) ? value.bind(target) : () => skip(STEPS[path] ?? `call ${path}`);
+      return typeof value === "object" && value !== null ? guard(value, skip, `${path}.`) : value;
+    },
+  });
+}
+
+function readOnlyClient(client: RpcClient, skip: Skip): RpcClient {
+  const refuse = (_service: string, method: string): never => skip(`call ${method} on another node`);
+  return {
+    call: async (service, method, request, limits) =>
+      isReadMethod(method) ? await client.call(service, method, request, limits) : refuse(service, method),
+    watch: refuse,
+    connect: refuse,
+    close: () => client.close(),
+  };
+}
+
+/** Wraps a service so that a request with `dry_run` set runs as a dry run, and returns the method's usual response. */
+export function withDryRunField<T extends object>(methods: T): T {
+  const wrap =
+    (name: string, method: Method): Method =>
+    (request, context) =>
+      (request as { dryRun?: boolean }).dryRun === true
+        ? dryRun(context, name, (scratch) => method(request, scratch)).then(({ response }) => response ?? {})
+        : method(request, context);
+  return Object.fromEntries(Object.entries(methods as Record<string, Method>).map(([name, method]) => [name, wrap(name, method)])) as T;
+}
+
+export function createDryRunService(findService: (name: ServiceName) => object): ServiceMethods<"DryRunService", CallContext> {
+  return {
+    async DryRun({ method: path, request: bytes }, context) {
+      const [, service, name = ""] = /(\w+)\/(\w+)$/.exec(path) ?? [];
+      const codec = supportsDryRun(path) ? serviceDefinition(`roost.v1.${service as ServiceName}`)[name] : undefined;
+      if (codec === undefined || codec.requestStream || codec.responseStream)
+        throw invalid("method", `${name} has no dry run`, "methods that only read, stream data or issue a login have none");
+      authorize(context.identity, path, stateOf(context.store.view()));
+      const request = decodeRequest(countingParts<unknown>(codec.requestDeserialize), bytes);
+      requirePlainText(request);
+      const method = (findService(service as ServiceName) as Record<string, Method>)[name]!;
+      const { response, ...result } = await dryRun(context, name, (scratch) => method(request, scratch));
+      return response === null ? result : { ...result, response: codec.responseSerialize(response) };
+    },
+  };
+}
+
+function decodeRequest(decode: (bytes: Buffer) => unknown, bytes: Uint8Array): unknown {
+  try {
+    return decode(Buffer.from(bytes));
+  } catch (error) {
+    throw error instanceof RoostError ? error : invalid("request", "expected the serialized request of the method");
+  }
+}

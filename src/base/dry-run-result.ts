@@ -1,0 +1,19 @@
+/** What a change would do (docs/rest.md#dry-runs). */
+
+export interface DryRunResult<Response = unknown> {
+  /** What the call would return; null if it stopped at a step in `skipped`. */
+  response: Response | null;
+  effects: Effect[];
+  /** The events that the change itself would emit. */
+  events: { kind: string; subjectName: string; message: string }[];
+  /** Steps outside the cluster state that the call would take next, worded to follow "would": `send a notification`. */
+  skipped: string[];
+}
+
+/** A consequence for some VMs. */
+export interface Effect {
+  /** VM names. */
+  vms: string[];
+  /** Worded to follow "would": `start on n2`. */
+  action: string;
+}

@@ -1,0 +1,165 @@
+/**
+ * `--dry-run` for every command that changes something (docs/design/029-dry-runs.md). The command runs as usual, but its changing calls become dry
+ * runs, and it cannot write files or start programs. A report replaces its output, unless it declares `--dry-run` itself to print its own preview.
+ */
+import { type Command, Option } from "commander";
+import { asRoostError, RoostError } from "../base/errors.ts";
+import { plain } from "../base/plain-text.ts";
+import { isReadMethod } from "../base/rpc/read-methods.ts";
+import type { RpcClient } from "../base/rpc/rpc-client.ts";
+import type { DryRunResult } from "../base/dry-run-result.ts";
+import { EXIT, Exit } from "./exit.ts";
+import type { Handlers } from "./handlers.ts";
+import type { ActiveDryRun, Io } from "./io.ts";
+import { isForPeople, parseFormat, printValue } from "./output.ts";
+import type { GlobalOptions } from "./session.ts";
+
+/** Commands that change nothing, by their last word or their full name. */
+const READ_ONLY: ReadonlySet<string> = new Set([
+  ...["list", "show", "explain", "export", "watch", "history", "tasks", "kinds", "lint", "forecast", "receivers", "boot-script"],
+  ...["what-if", "log", "runs", "limits", "top", "events", "doctor", "help", "version", "licenses", "completion", "__complete"],
+  ...["scheduler plan", "scheduler replay", "scheduler rebalance"],
+]);
+
+/** Commands without a dry run: they run a process, open an interactive session, log in, or measure. */
+export const NO_DRY_RUN: ReadonlySet<string> = new Set([
+  ...["daemon", "keeper", "upgrade-successor", "login", "ui", "cluster bench"],
+  ...["vm console", "vm ssh", "vm tunnel", "vm vnc"],
+]);
+
+/** How calls of handlers are reported. A handler that is not listed here or in `guardHandlers` is reported by its name. */
+const HOST_STEPS: Readonly<Record<string, string>> = {
+  up: "start this host's node, and create a cluster if its data directory is empty",
+  join: "join this host to the cluster and start its agent",
+  install: "install roost as a service on this host",
+  uninstall: "remove the roost service and its networks from this host",
+  upgrade: "replace roost on this host and restart its agent",
+  readdress: "write the new addresses to this host's data directory",
+};
+
+const STREAM_STEPS: Readonly<Record<string, string>> = { ConnectVm: "connect to the VM", DownloadImage: "download the image" };
+
+/** The dry run of one command line. It is inactive until the flag is parsed, so `io` and `handlers` can be handed out before parsing. */
+export class DryRun implements ActiveDryRun {
+  readonly io: Io;
+  readonly handlers: Handlers;
+  readonly #realIo: Io;
+  readonly #results: DryRunResult[] = [];
+  #active: { format: ReturnType<typeof parseFormat>; hasOwnPreview: boolean } | null = null;
+
+  constructor(io: Io, handlers: Handlers) {
+    this.#realIo = io;
+    this.io = {
+      ...io,
+      dryRun: () => (this.#active === null ? null : this),
+      out: (text) => (this.#active?.hasOwnPreview === false ? undefined : io.out(text)),
+      err: (text) => (this.#isNarration(text) ? undefined : io.err(text)),
+      writeFile: async (path, text) => (this.#active === null ? await io.writeFile(path, text) : this.skip(`write ${path}`)),
+      createFile: async (path) => (this.#active === null ? await io.createFile(path) : this.skip(`write ${path}`)),
+      run: async (command) => (this.#active === null ? await io.run(command) : this.skip(`run ${command[0]}`)),
+    };
+    this.handlers = this.#guardHandlers(handlers);
+  }
+
+  /** Adds `--dry-run` and its alias `--plan` to a command, if it changes something. */
+  addTo(command: Command, name: string): void {
+    if (command.commands.length > 0 || READ_ONLY.has(command.name()) || READ_ONLY.has(name) || NO_DRY_RUN.has(name)) return;
+    const has = (flag: string): boolean => command.options.some(({ long }) => long === flag);
+    const hasOwnPreview = has("--dry-run") || has("--plan");
+    if (!has("--dry-run")) command.option("--dry-run", "show what would change, and change nothing");
+    if (!has("--plan")) command.addOption(new Option("--plan").hideHelp());
+    command.hook("preAction", () => {
+      const { dryRun, plan, output } = command.optsWithGlobals<GlobalOptions & { dryRun?: boolean; plan?: boolean }>();
+      if (dryRun !== true && plan !== true) return;
+      this.#active = { format: parseFormat(output), hasOwnPreview };
+      command.setOptionValue("dryRun", true).setOptionValue("plan", true);
+      if (has("--wait") || has("--no-wait")) command.setOptionValue("wait", false);
+    });
+  }
+
+  wrap(client: RpcClient): RpcClient {
+    // After a change, a stream would follow something that did not happen.
+    const refuseStream = (_service: string, method: string): never =>
+      this.#results.length > 0 ? this.#stop() : this.skip(STREAM_STEPS[method] ?? `call ${method}`);
+    return {
+      call: async (service, method, request, limits) => {
+        const path = `/roost.v1.${service}/${method}`;
+        if (isReadMethod(method)) return await client.call(service, method, request, limits);
+        const { serviceDefinition } = await import("../base/rpc/rpc.ts");
+        const { toJson, typesOf } = await import("../base/rpc/json.ts");
+        const codec = serviceDefinition(`roost.v1.${service}`)[method]!;
+        const { response, effects, events, skipped } = await client
+          .call("DryRunService", "DryRun", { method: path, request: codec.requestSerialize(request) }, limits)
+          .catch(explainOldNode);
+        const decoded = response === undefined ? null : (codec.responseDeserialize(Buffer.from(response)) as object);
+        this.#results.push({ response: decoded && toJson(typesOf(path).response, decoded), effects, events, skipped });
+        if (decoded === null) throw new Exit(EXIT.ok);
+        return decoded as never;
+      },
+      watch: refuseStream,
+      connect: refuseStream,
+      close: () => client.close(),
+    };
+  }
+
+  /** Prints what the command would have done. Does nothing outside a dry run, or after a failure that left nothing to report. */
+  async report(exitCode: number): Promise<void> {
+    if (this.#active === null || this.#active.hasOwnPreview || (exitCode !== EXIT.ok && this.#results.length === 0)) return;
+    const { format } = this.#active;
+    if (!isForPeople(format)) return await printValue(this.#realIo, format, this.#results);
+    const lines = this.#results.flatMap(({ events, effects, skipped }) => [
+      ...events
+        .filter(({ kind }) => !kind.startsWith("job."))
+        .map(({ kind, subjectName, message }) => `${kind} ${subjectName}: ${message}`),
+      ...effects.map(({ vms, action }) => `${vms.join(", ")} would ${action}`),
+      ...skipped.map((step) => `Would ${step}`),
+    ]);
+    this.#realIo.out((lines.length === 0 ? ["No changes"] : lines).map((line) => `${plain(line)}\n`).join(""));
+    this.#realIo.err("Dry run: nothing was changed.\n");
+  }
+
+  /** After its first change, a command's progress notes describe what did not happen. */
+  #isNarration(text: string): boolean {
+    return this.#active?.hasOwnPreview === false && this.#results.length > 0 && !/^ |(error|hint|warning):/.test(text);
+  }
+
+  #guardHandlers(handlers: Handlers): Handlers {
+    // Without `yes`, these only report what they would do.
+    const allowed: Partial<Handlers> = {
+      openToSend: (path) => handlers.openToSend(path),
+      recover: (options) => this.#preview(handlers.recover({ ...options, yes: false })),
+      rejoin: (options) => this.#preview(handlers.rejoin({ ...options, yes: false })),
+      restore: (options) => this.#preview(handlers.restore({ ...options, yes: false })),
+    };
+    return new Proxy({} as Handlers, {
+      get:
+        (_empty, name: keyof Handlers) =>
+        (...args: unknown[]): unknown => {
+          const handler = this.#active === null ? handlers[name] : allowed[name];
+          return handler === undefined ? this.skip(HOST_STEPS[name] ?? `run ${name} on this host`) : Reflect.apply(handler, handlers, args);
+        },
+    });
+  }
+
+  #preview<T>(answer: T): T {
+    if (this.#active !== null) this.#active.hasOwnPreview = true;
+    return answer;
+  }
+
+  skip(step: string): never {
+    this.#results.push({ response: null, effects: [], events: [], skipped: [step] });
+    return this.#stop();
+  }
+
+  #stop(): never {
+    throw new Exit(EXIT.ok);
+  }
+}
+
+function explainOldNode(error: unknown): never {
+  if (asRoostError(error).fault.kind !== "unsupported") throw error;
+  throw new RoostError(
+    { kind: "precondition", reason: "this node's version of roost has no dry runs" },
+    "nothing was changed; upgrade the node",
+  );
+}
