@@ -144,7 +144,7 @@ export class Factory {
         const key = `${id} ${job.path} ${job.attempt}`;
         if (task === undefined || !isSent(job) || job.nodeId === null || this.#working.has(key)) continue;
         const { pool } = JOBS[job.name];
-        if (pool === null || this.#options.idle?.(pool) === true) continue;
+        if (pool === null || job.name === "migrate" || this.#options.idle?.(pool) === true) continue;
         this.#working.add(key);
         begun = true;
         this.#work(task, job.path, job.nodeId);

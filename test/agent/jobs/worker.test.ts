@@ -48,9 +48,9 @@ async function served(settings: Record<string, string | number> = {}) {
   const connections = drivers.map(({ pool, name, kind, maxSessions, vdcs }) => ({ pool, name, driver: kind, maxSessions, vdcs }));
   const node = { connections, actions: ["migrate"], level: PROGRAM_LEVEL };
   const factory = new Factory({ nodes: { n1: node, n2: node }, settings, idle: (pool) => pool !== "compute" });
-  factory.do({ type: "level.raise", level: PROGRAM_LEVEL });
   const vms = factory.deploy("n1", "red", 6);
   await factory.run();
+  factory.do({ type: "level.raise", level: PROGRAM_LEVEL });
   const worker = made(factory.store);
   worker.start();
   /** Until nobody has anything to do but to wait. */
