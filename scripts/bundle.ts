@@ -2,7 +2,6 @@
  * Builds dist/roost: one executable with Node, the program, its worker threads and native addons inside.
  *
  *   npm run build                       src/main.ts → dist/roost
- *   npm run build -- --level 1 --out FILE  a roost that knows commands up to that feature level only, to test upgrades (RAFT-7)
  *   npm run build -- --version 9.0.0 --out FILE  a roost that says it has this version, also to test upgrades
  *   npm run build -- --main FILE --out FILE [--worker NAME=FILE]   another program, for tests of the wheel itself
  *
@@ -43,8 +42,6 @@ interface BuildOptions {
   main: string;
   out: string;
   workers: Record<string, string>;
-  /** Feature level that the program says it has; absent: its own (src/state/levels.ts). */
-  level?: number;
   /** Version that the program says it has; absent: the one of package.json. */
   version?: string;
 }
@@ -89,7 +86,7 @@ export async function buildBinary(options: BuildOptions): Promise<void> {
 }
 
 /** One CommonJS file without outer modules; `await import()` stays lazy inside it. Returns the paths of its sources, from the root of the source tree. */
-async function bundle(entry: string, out: string, { level, version = VERSION }: BuildOptions): Promise<string[]> {
+async function bundle(entry: string, out: string, { version = VERSION }: BuildOptions): Promise<string[]> {
   const { metafile } = await esbuild({
     entryPoints: [entry],
     outfile: out,
@@ -108,7 +105,6 @@ async function bundle(entry: string, out: string, { level, version = VERSION }: 
       // `ws` would look for optional native addons, which the binary does not have.
       "process.env.WS_NO_BUFFER_UTIL": "true",
       "process.env.WS_NO_UTF_8_VALIDATE": "true",
-      ...(level === undefined ? {} : { __ROOST_LEVEL__: String(level) }),
     },
     plugins: [embeddedAddon(ROOT), embeddedProtos(ROOT)],
     // Uses of import.meta outside the binary are cut off by the defines above, but esbuild warns before it cuts.
@@ -167,7 +163,6 @@ async function main(args: string[]): Promise<void> {
     options: {
       main: { type: "string" },
       out: { type: "string" },
-      level: { type: "string" },
       version: { type: "string" },
       worker: { type: "string", multiple: true },
     },
@@ -180,12 +175,10 @@ async function main(args: string[]): Promise<void> {
         );
   const out = resolve(values.out ?? join(ROOT, "dist", "roost"));
   const startedMs = performance.now();
-  const level = values.level === undefined ? {} : { level: Number(values.level) };
   await buildBinary({
     main: resolve(values.main ?? join(ROOT, "src", "main.ts")),
     out,
     workers,
-    ...level,
     version: values.version ?? VERSION,
   });
   const seconds = ((performance.now() - startedMs) / 1000).toFixed(1);

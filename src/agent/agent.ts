@@ -14,7 +14,6 @@ import { localPool, settingsOf } from "../model/placement/placement.ts";
 import type { Node, NodeInfo, NotReady } from "../model/node.ts";
 import type { View } from "../model/view.ts";
 import type { Vm } from "../model/vm.ts";
-import { clusterLevel, ENDS_LEVEL, LEAVING_LEVEL } from "../state/levels.ts";
 import { isTaskId } from "../model/task/task.ts";
 import type { NicsUp } from "./networks/nic-scripts.ts";
 import { Confiner } from "./vms/confiner.ts";
@@ -210,7 +209,7 @@ export class Agent {
   async hostEnds(): Promise<boolean> {
     const ends = await this.#deps.isHostEnding();
     const view = this.#deps.store.view();
-    if (ends) this.#hypervisor.hostEnds(clusterLevel(view) >= LEAVING_LEVEL && settingsOf(view)["host.onShutdown"] === "migrate");
+    if (ends) this.#hypervisor.hostEnds(settingsOf(view)["host.onShutdown"] === "migrate");
     return ends;
   }
 
@@ -496,10 +495,8 @@ export class Agent {
     this.#devices.notice(event);
     if (event.kind === "gone") {
       const { vmId, generation, detail } = event;
-      // Nodes with an older program do not know the cause `host`. For them somebody has ended the VM.
-      const host = clusterLevel(this.#deps.store.view()) < ENDS_LEVEL ? "destroyed" : "host";
       const isForHost = event.cause === "host" || this.#endedForHost.has(vmId);
-      const cause = isForHost ? host : event.cause === "unknown" ? "crashed" : event.cause;
+      const cause = isForHost ? "host" : event.cause === "unknown" ? "crashed" : event.cause;
       this.#memory.gone({ vmId, generation }, { kind: "gone", cause, detail });
       if (event.cause === "host") this.#background("asking whether the host shuts down", async () => void (await this.hostEnds()));
     }

@@ -42,13 +42,13 @@ export function watchForLeader(deps: NoLeaderDeps): () => void {
     if (silentForMs >= SILENT_MS && view.nodes.get(nodeId)?.role === "voter" && !isOff) {
       alert ??= alertOf(view, { nodeId, term, beganAtMs: Math.round(clock.wallMs() - silentForMs) });
       const began = { began: [alert], lasting: [], ended: [] };
-      for (const receiver of view.receivers?.values() ?? [])
+      for (const receiver of view.receivers.values())
         if (!told.has(receiver.name) && (await tell(deps, view, receiver, began))) told.add(receiver.name);
     } else if (alert !== null && silentMs < LOOK_MS) {
       const ended = { began: [], lasting: [], ended: [{ ...alert, endedAtMs: clock.wallMs() }] };
       const knowing = told;
       [alert, told] = [null, new Set()];
-      for (const receiver of view.receivers?.values() ?? []) if (knowing.has(receiver.name)) await tell(deps, view, receiver, ended);
+      for (const receiver of view.receivers.values()) if (knowing.has(receiver.name)) await tell(deps, view, receiver, ended);
     }
   };
   let isLooking = false;

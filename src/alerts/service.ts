@@ -11,7 +11,6 @@ import type { Store } from "../cluster/store.ts";
 import { type Alert, ALERT_LIMITS, isNews, newsFor, type Problem, problemKey, type Receiver } from "../model/alert.ts";
 import { receiverPlace } from "../model/keyring.ts";
 import type { View } from "../model/view.ts";
-import { whyNotYet } from "../state/levels.ts";
 import { messageOf } from "./message.ts";
 import type { Send } from "./send.ts";
 
@@ -81,7 +80,7 @@ export function alertsService(deps: AlertDeps): LeaderService {
 
   const tell = async (receiver: Receiver, term: number): Promise<void> => {
     const view = store.view();
-    const news = newsFor(receiver, view.alerts?.values() ?? [], clock.wallMs());
+    const news = newsFor(receiver, view.alerts.values(), clock.wallMs());
     const retry = retries.get(receiver.name);
     if (!isNews(news) || view.cluster === null || (retry !== undefined && clock.monotonicMs() < retry.atMs)) return;
     const alertIds = [...news.began, ...news.lasting, ...news.ended].map(({ id }) => id);
@@ -107,7 +106,7 @@ export function alertsService(deps: AlertDeps): LeaderService {
     onChange: false,
     async run(term) {
       const view = store.view();
-      if (view.cluster === null || whyNotYet(view, "alert.change") !== null) return;
+      if (view.cluster === null) return;
       if (term !== ownTerm) {
         ownTerm = term;
         looks = new Map();
@@ -119,11 +118,11 @@ export function alertsService(deps: AlertDeps): LeaderService {
       const isOpen = inspected !== null && inspected.length > 0 && openAlerts(view).length > 0;
       if (clock.monotonicMs() >= inspectAtMs - (isOpen ? INSPECT_MS - REINSPECT_MS : 0)) startInspection(term);
       await change(view, term);
-      await Promise.all([...(store.view().receivers?.values() ?? [])].map((receiver) => tell(receiver, term)));
+      await Promise.all([...store.view().receivers.values()].map((receiver) => tell(receiver, term)));
     },
   };
 }
 
 function openAlerts(view: View): Alert[] {
-  return [...(view.alerts?.values() ?? [])].filter(({ endedAtMs }) => endedAtMs === undefined);
+  return [...view.alerts.values()].filter(({ endedAtMs }) => endedAtMs === undefined);
 }

@@ -17,9 +17,9 @@ export function callerOf({ identity }: CallContext): UserIdentity {
 /** Finds a user by name or id. With an empty `text` it is the caller himself. */
 export function findUser(view: View, text: string, caller: UserIdentity): User {
   const wanted = text === "" ? caller.name : text;
-  const user = view.users?.get(view.userIdByName?.get(wanted) ?? wanted);
+  const user = view.users.get(view.userIdByName.get(wanted) ?? wanted);
   if (user !== undefined && isActive(user)) return user;
-  const names = [...(view.users?.values() ?? [])].filter((one) => isActive(one) && administers(caller, one)).map(({ name }) => name);
+  const names = [...view.users.values()].filter((one) => isActive(one) && administers(caller, one)).map(({ name }) => name);
   const hint = text === "" ? "say which user is meant" : "roost user list shows them";
   throw new RoostError({ kind: "not-found", what: "user", name: wanted }, `${hint}${didYouMean(wanted, names)}`);
 }

@@ -123,7 +123,7 @@ function missing(identity: Identity, view: View, { right, scope, what }: { right
       `${name} has that right: a token made with it, or without --role and --vdc, has it too`,
     );
   }
-  const who = someOf(adminsIn(view.users?.values() ?? [], scope));
+  const who = someOf(adminsIn(view.users.values(), scope));
   const flags = scope === null ? `--role ${right}` : `--vdc ${scope}=${right}`;
   return new RoostError(
     { kind: "denied", reason: `${what} needs ${right} in ${place}; ${name} has ${grantsText(grants)}` },

@@ -146,7 +146,7 @@ function userOfToken(text: string, view: View, at: At): UserIdentity {
   if (isSession(text)) return userOfSession(text, view, at);
   const [, id = "", secret = ""] = TOKEN.exec(text) ?? [];
   const userId = id.replace(/^(.{8})(.{4})(.{4})(.{4})/, "$1-$2-$3-$4-");
-  const user: User | undefined = view.users?.get(userId);
+  const user: User | undefined = view.users.get(userId);
   const hash = secretHash(secret);
   const token = user !== undefined && isActive(user) ? user.tokens.find((one) => one.secretHash === hash) : undefined;
   // The same answer for tokens that never existed, were revoked, or have ended.
@@ -169,11 +169,11 @@ function userOfSession(text: string, view: View, { nowMs, vault }: At): UserIden
   if (session === null || session.endsMs <= nowMs) throw over();
   const { of, endsMs } = session;
   const sessionId = identifySession(session);
-  if (view.endedSessions?.has(sessionId) === true) throw over();
+  if (view.endedSessions.has(sessionId)) throw over();
   const shown = { endsMs, sessionId, session: nowMs - beganMs(session) <= RECENT_MS ? "recent" : "old" } as const;
   if ("rootOf" in of) return { ...rootElsewhere(view, of.rootOf, endsMs), ...shown };
   if ("name" in of && !hasUsers(view)) return { kind: "user", name: of.name, grants: { role: "admin" }, ...shown };
-  const user = "name" in of ? userNamed(view, of.name) : view.users?.get(of.userId);
+  const user = "name" in of ? userNamed(view, of.name) : view.users.get(of.userId);
   if (user === undefined || session.revision < Math.max(user.credentialsSince, user.sessionsSince ?? 0)) throw over();
   // With a link it would be enough to have his certificate for a moment.
   const hasPassword = "userId" in of && of.byLink !== true && user.passwordHash !== undefined;

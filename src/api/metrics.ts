@@ -178,7 +178,7 @@ function clusterMetrics(view: View): Metric[] {
   const nodes = [...view.nodes.values()].filter(({ state }) => state !== "removed" && state !== "joining");
   const voters = nodes.filter(({ role }) => role === "voter");
   const backup = newestBackup(view)?.last;
-  const alerts = [...(view.alerts?.values() ?? [])].filter(({ endedAtMs }) => endedAtMs === undefined);
+  const alerts = [...view.alerts.values()].filter(({ endedAtMs }) => endedAtMs === undefined);
   const tasks = [...view.tasks.values()];
   return [
     gauge(

@@ -84,7 +84,7 @@ export function isSeen(identity: Identity, event: Event): boolean {
 /** The vdcs that a command changes; null: it concerns the whole cluster. */
 function vdcsOf(view: View, command: Command): readonly (string | null)[] {
   const ofVm = (id: string): string | null => {
-    const definition = (view.vms.get(id) ?? view.trash?.get(id)?.vm)?.definition;
+    const definition = (view.vms.get(id) ?? view.trash.get(id)?.vm)?.definition;
     return definition === undefined ? null : vdcOf(definition);
   };
   switch (command.type) {
@@ -114,7 +114,7 @@ function vdcsOf(view: View, command: Command): readonly (string | null)[] {
     case "image.delete":
       return (imagesIn(view).get(command.name) ?? []).map((volume) => (isForAll(volume) ? null : volume.vdc));
     case "volume.delete": {
-      const volume = view.volumes?.get(command.volumeId);
+      const volume = view.volumes.get(command.volumeId);
       return [volume === undefined || (volume.image !== undefined && isForAll(volume)) ? null : volume.vdc];
     }
     case "task.cancel":
@@ -149,7 +149,7 @@ export function requireInVdcs(identity: Identity, view: View, { command, what }:
 function requireFirewallsKept(identity: UserIdentity, view: View, { vmId, definition }: Command<"vm.change">): void {
   const before = view.vms.get(vmId)?.definition.name ?? definition.name;
   if (before === definition.name) return;
-  if ([...(view.firewalls?.values() ?? [])].some(({ vms }) => vms.includes(before) || vms.includes(definition.name)))
+  if ([...view.firewalls.values()].some(({ vms }) => vms.includes(before) || vms.includes(definition.name)))
     requireRight(identity, view, { right: "operator", scope: null, what: "a rename from or to a name that a firewall has" });
 }
 
@@ -250,7 +250,7 @@ function writersIn(view: View): Writers {
 }
 
 function volumesAt(view: View, reference: string): Volume[] {
-  return [...(view.volumes?.values() ?? [])].filter((volume) => referenceTo(volume) === reference);
+  return [...view.volumes.values()].filter((volume) => referenceTo(volume) === reference);
 }
 
 /** True for an image that was made neither with a VM nor for a tenant's vdc. */

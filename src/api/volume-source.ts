@@ -3,22 +3,19 @@ import { RoostError, type Violation } from "../base/errors.ts";
 import { isPlain } from "../base/plain-text.ts";
 import { isAddress, uploadOf, type Volume } from "../model/storage/volume.ts";
 import { DEFAULT_VDC } from "../model/vm.ts";
-import { IMAGES_LEVEL, whyBelow } from "../state/levels.ts";
 import { requireProof } from "./auth.ts";
 import type { CallContext } from "./context.ts";
 
 const MAX_SOURCE = 4_096;
 
-/** Throws `invalid` with all faults, `precondition` if not all nodes can download yet, or `denied` if an old session wants a file of a node. */
+/** Throws `invalid` with all faults, or `denied` if an old session wants a file of a node. */
 export function newSource(
-  { store, identity }: CallContext,
+  { identity }: CallContext,
   { path, checksum }: { path: string; checksum: string },
 ): Pick<Volume, "source" | "checksum" | "vdc"> {
   checkSource(path, checksum);
   // A copy of the node's keys could be downloaded as an image.
   if (isFile(path) && identity.kind === "user") requireProof(identity, "copying a file of a node", "recent");
-  const tooEarly = isFile(path) ? null : whyBelow(store.view(), IMAGES_LEVEL, isAddress(path) ? "an import from an address" : "an upload");
-  if (tooEarly !== null) throw tooEarly;
   return { source: path, vdc: DEFAULT_VDC, ...(checksum === "" ? {} : { checksum: checksum.toLowerCase().replace(/^.*:/, "") }) };
 }
 

@@ -30,7 +30,7 @@ function silenceOf(view: View, node: Node, nowMs: number): string {
   const silent = `silent for ${seconds(nowMs - (node.silence?.sinceMs ?? node.stateSinceMs))}`;
   const holds = [...(view.claimsByNode.get(node.id) ?? [])].some((id) => view.vms.get(id)?.claim?.deadline === true);
   if (!holds) return `${silent}; none of its VMs has a claim that ends with time`;
-  const attempt = view.fencing?.get(node.id)?.attempt;
+  const attempt = view.fencing.get(node.id)?.attempt;
   const fence =
     attempt?.state === "open"
       ? `; it is being switched off${attempt.current === null ? "" : ` by ${nodeName(view, attempt.current.executorId)}`}`

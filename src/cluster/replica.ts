@@ -10,9 +10,8 @@ import type { View } from "../model/view.ts";
 import { decodeCheckpointHead } from "../state/codec.ts";
 import type { Command, Envelope } from "../state/commands.ts";
 import type { CommandResult, Event } from "../state/outcome.ts";
-import { clusterLevel, whyNotYet } from "../state/levels.ts";
-import { AUDIT_LEVEL } from "../state/audit.ts";
-import { ASKED_LEVEL, firstAnswer, markOf, whyExpired } from "../state/requests.ts";
+import { whyNotYet } from "../state/levels.ts";
+import { firstAnswer, markOf, whyExpired } from "../state/requests.ts";
 import { whyNotTheirs } from "../state/rights.ts";
 import { changedObjects, State, type Position } from "../state/state.ts";
 import {
@@ -185,8 +184,8 @@ export class Replica implements Store {
     const { requestId, asked, via } = options;
     const envelope: Envelope = {
       requestId: requestId ?? this.#proposals.ownRequestId(),
-      ...(asked !== undefined && clusterLevel(this.#state) >= ASKED_LEVEL ? { asked } : {}),
-      ...(via !== undefined && clusterLevel(this.#state) >= AUDIT_LEVEL ? { via } : {}),
+      ...(asked === undefined ? {} : { asked }),
+      ...(via === undefined ? {} : { via }),
       origin: this.nodeId,
       atMs: this.#effects.clock.wallMs(),
       actor: options.actor,

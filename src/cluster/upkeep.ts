@@ -1,9 +1,7 @@
 /** The leader's service for the state as a whole: raises the cluster's level (RAFT-7), and has the replicas compared (STA-1). */
 import type { Clock } from "../base/clock.ts";
-import { newId } from "../base/ids.ts";
-import { defaultPool } from "../model/storage/pool.ts";
 import { defaultSettings } from "../model/settings.ts";
-import { clusterLevel, heldBackBy, POOL_LEVEL, PROGRAM_LEVEL, whyNotYet } from "../state/levels.ts";
+import { clusterLevel, heldBackBy, PROGRAM_LEVEL } from "../state/levels.ts";
 import type { LeaderService } from "./leadership.ts";
 import type { Store } from "./store.ts";
 
@@ -19,14 +17,11 @@ export function upkeepService(store: Store, clock: Clock): LeaderService {
       if (view.cluster === null) return;
       const level = clusterLevel(view) + 1;
       if (level <= PROGRAM_LEVEL && heldBackBy(view, level).length === 0)
-        await store.propose(
-          { type: "level.raise", level, ...(level === POOL_LEVEL ? { pool: defaultPool(newId()) } : {}) },
-          { actor: "leader", term },
-        );
+        await store.propose({ type: "level.raise", level }, { actor: "leader", term });
 
       const everyMs = (view.cluster?.settings ?? defaultSettings())["state.verifyMs"];
       const nowMs = clock.monotonicMs();
-      if (everyMs === 0 || nowMs - comparedMs < everyMs || whyNotYet(view, "digest.ask") !== null) return;
+      if (everyMs === 0 || nowMs - comparedMs < everyMs) return;
       comparedMs = nowMs;
       await store.propose({ type: "digest.ask", why: "periodic" }, { actor: "leader", term });
     },

@@ -44,8 +44,6 @@ export interface Informants {
   /** The last report about this node; null: none yet. */
   before: NodeInfo | null;
   resetFor: readonly string[];
-  /** False: some nodes would not count what foreign VMs take, and could accept other placements than the rest. */
-  countsForeign: boolean;
   /** Whether a VM of this id is in the cluster. One that was adopted and never started since is still a domain of libvirt's own. */
   isAdopted: (id: string) => boolean;
 }
@@ -131,8 +129,7 @@ function listHostAddresses(): string[] {
 /** More than these are not told: the whole list is sent with each report. */
 const FOREIGN_MOST = 500;
 
-async function foreignVms({ driver, countsForeign, isAdopted }: Informants): Promise<ForeignVm[]> {
-  if (!countsForeign) return [];
+async function foreignVms({ driver, isAdopted }: Informants): Promise<ForeignVm[]> {
   const session = await driver.login();
   try {
     const found = await session.foreign();

@@ -64,7 +64,7 @@ export class FenceExecutor {
       if (!isCurrent(view, nodeId, run, this.#deps.nodeId))
         run.abort.abort(new RoostError({ kind: "conflict", reason: "the attempt was ended" }));
     }
-    for (const fencing of view.fencing?.values() ?? []) {
+    for (const fencing of view.fencing.values()) {
       const { attempt, nodeId } = fencing;
       if (attempt?.state !== "open" || attempt.current?.executorId !== this.#deps.nodeId) continue;
       if (this.#runs.has(nodeId) || this.#runs.size >= AT_ONCE) continue;
@@ -119,7 +119,7 @@ export class FenceExecutor {
     const { store } = this.#deps;
     run.abort.signal.throwIfAborted();
     const view = await store.read({ timeoutMs: READ_LIMIT_MS });
-    const fencing = view.fencing?.get(nodeId);
+    const fencing = view.fencing.get(nodeId);
     if (fencing === undefined || !isCurrent(view, nodeId, run, this.#deps.nodeId))
       throw new RoostError({ kind: "conflict", reason: "the attempt was ended" });
     return fencing;
@@ -146,7 +146,7 @@ export class FenceExecutor {
 }
 
 function isCurrent(view: View, nodeId: string, run: { attempt: number; number: number }, executorId: string): boolean {
-  const attempt = view.fencing?.get(nodeId)?.attempt;
+  const attempt = view.fencing.get(nodeId)?.attempt;
   return (
     attempt?.state === "open" &&
     attempt.id === run.attempt &&

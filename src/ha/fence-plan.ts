@@ -37,7 +37,7 @@ const TRY_SLACK_MS = 15_000;
 
 export function planFencing(input: FencePlanInput): FenceDecision[] {
   const decisions: FenceDecision[] = [];
-  const fencings = [...(input.view.fencing?.values() ?? [])].toSorted((a, b) => (a.nodeId < b.nodeId ? -1 : 1));
+  const fencings = [...input.view.fencing.values()].toSorted((a, b) => (a.nodeId < b.nodeId ? -1 : 1));
   for (const fencing of fencings) {
     const node = input.view.nodes.get(fencing.nodeId);
     if (node === undefined) continue;

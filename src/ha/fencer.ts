@@ -32,7 +32,7 @@ export function fencerService({ nodeId, store, source, clock, log }: FencerDeps)
     onChange: true,
     async run(term) {
       const view = store.view();
-      if (view.cluster === null || view.fencing === undefined || view.fencing.size === 0) return;
+      if (view.cluster === null || view.fencing.size === 0) return;
       if (term !== seenTerm) {
         seenTerm = term;
         seen = new Map();

@@ -6,7 +6,6 @@ import type { Leadership, Store } from "../cluster/store.ts";
 import type { Cluster } from "../model/cluster.ts";
 import { claimOn } from "../model/claims.ts";
 import type { View } from "../model/view.ts";
-import { clusterLevel, PARK_NAMED_LEVEL } from "../state/levels.ts";
 import { markOf, ownRequestId } from "../state/requests.ts";
 import { Accounted } from "./accounted.ts";
 import { detect, nextLookMs, waitMs } from "./detector.ts";
@@ -248,7 +247,7 @@ export class Supervisor {
         this.#once(decision, term, async () => {
           const proof = { ...decision.proof, sinceAckMs: Math.round(decision.proof.sinceAckMs) };
           const times = { ...this.#lastHeartbeat(nodeId, wallMs, decision.silentMs), suspectMs };
-          const park = node === undefined || clusterLevel(view) < PARK_NAMED_LEVEL ? {} : { parkRevision: node.parkRevision };
+          const park = node === undefined ? {} : { parkRevision: node.parkRevision };
           await this.#proposeUntilKnown({ type: "node.expire", nodeId, proof, ...times, ...park }, term, requestId);
           if (this.#term === term) this.#expiring.delete(nodeId);
         });

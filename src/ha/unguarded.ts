@@ -14,7 +14,7 @@ export interface Unguarded {
 export function unguarded(view: View, node: Node): Unguarded | null {
   const why = whyNoExpiry(node);
   if (why === null) return null;
-  const devices = view.fencing?.get(node.id)?.devices.length ?? 0;
+  const devices = view.fencing.get(node.id)?.devices.length ?? 0;
   if (devices > 0 && settingsOf(view)["ha.fence"] !== "never") return { why, todo: "" };
   const { name, info, leftOut } = node;
   const todo =

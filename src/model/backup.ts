@@ -21,7 +21,7 @@ const TURN_MS = 120_000;
 const MISSED = 2;
 
 export function newestBackup(view: Pick<View, "backups">): Backup | undefined {
-  const made = [...(view.backups?.values() ?? [])].filter(({ last }) => last !== undefined);
+  const made = [...view.backups.values()].filter(({ last }) => last !== undefined);
   return made.toSorted((a, b) => b.last!.atMs - a.last!.atMs)[0];
 }
 
@@ -41,7 +41,7 @@ export function isBackupDue(view: View, { nodeId, leading }: { nodeId: string; l
 
 /** Empty as long as no node has a place for backups. */
 export function backupProblems(view: View, nowMs: number): Problem[] {
-  const rows = [...(view.backups?.values() ?? [])];
+  const rows = [...view.backups.values()];
   const everyMs = allSettings(view.cluster)["state.backupMs"];
   if (rows.length === 0 || everyMs === 0) return [];
   const lastMs = newestBackup(view)?.last?.atMs;

@@ -11,8 +11,8 @@ export interface Cluster {
   name: string;
   /** Raised by `cluster recover` and restores. It is the upper part of every VM's generation. */
   generation: number;
-  /** The level that every node's program can apply (RAFT-7, src/state/levels.ts); absent: 1. */
-  level?: number;
+  /** The level that every node's program can apply (RAFT-7, src/state/levels.ts). */
+  level: number;
   createdAtMs: number;
   /** PEM. */
   caCertificate: string;
@@ -24,7 +24,7 @@ export interface Cluster {
   formerCa?: string;
   /** Absent: an older program wrote the state, and its secrets are in clear text. */
   keyring?: Keyring;
-  /** Those that came with level 4 or later are here only if somebody set them. Read them through `allSettings`. */
+  /** Some settings are here only if somebody set them. Read them through `allSettings`. */
   settings: Settings;
   /** Settings of single vdcs, by vdc name. `settings` applies to what is missing here. */
   vdcSettings?: Record<string, VdcSettings>;

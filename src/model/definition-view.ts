@@ -82,7 +82,7 @@ function unknownNetworks({ nics }: VmDefinition, view: View): Violation[] {
     if (name === undefined) return [];
     const network = networkNamed(view, name);
     if (network === null) {
-      const names = [...(view.networkIdByName?.keys() ?? [])].toSorted();
+      const names = [...view.networkIdByName.keys()].toSorted();
       const known = names.length === 0 ? "there is none yet: roost network create" : `known: ${names.slice(0, 20).join(", ")}`;
       return [{ field: `nics[${i}].network`, message: `no network is named ${JSON.stringify(name)}${didYouMean(name, names)}; ${known}` }];
     }
@@ -98,8 +98,7 @@ function unknownNetworks({ nics }: VmDefinition, view: View): Violation[] {
 }
 
 function unknownVdc({ vdc }: VmDefinition, view: View): Violation[] {
-  // Below level 4 a vdc is only a name.
-  if (vdc === undefined || view.vdcs === undefined || (view.cluster?.level ?? 1) < 4 || view.vdcs.has(vdc)) return [];
+  if (vdc === undefined || view.vdcs.has(vdc)) return [];
   const names = [...view.vdcs.keys()].toSorted();
   return [
     {

@@ -2,6 +2,7 @@
  * Checks a VM definition (VM-1, VM-5). From what a user wrote it makes the complete VmDefinition with its defaults, or it returns every fault,
  * field by field. Pure. definition-view.ts checks whether pools and nodes exist.
  */
+import { HARDENED_LEVEL } from "./feature-level.ts";
 import type { ReceivedDefinition } from "../base/definition.ts";
 import type { Violation } from "../base/errors.ts";
 import { isPlain } from "../base/plain-text.ts";
@@ -60,7 +61,7 @@ interface FieldRule<Field extends keyof VmDefinition> {
    * once: returns what the VM has until then.
    */
   live: boolean | ((running: VmDefinition[Field], wanted: VmDefinition[Field]) => VmDefinition[Field]);
-  /** The field came with this level; absent: 1. Below it some nodes would not do what it says, so no VM may have it. */
+  /** The field came with this level; absent: the oldest. Below it some nodes would not do what it says, so no VM may have it. */
   level?: number;
 }
 
@@ -71,7 +72,7 @@ const FIELDS: { readonly [Field in Exclude<keyof ReceivedDefinition, "noNics">]:
   cpus: { live: false, check: (said, key, faults) => faults.integer(key, said, 1, VM_LIMITS.cpus, "a number of CPUs") },
   sockets: {
     live: false,
-    level: 5,
+    level: HARDENED_LEVEL,
     check: (said, key, faults) => (said === 0 ? undefined : faults.integer(key, said, 1, VM_LIMITS.cpus, "a number of sockets")),
   },
   memoryMib: {
@@ -82,7 +83,7 @@ const FIELDS: { readonly [Field in Exclude<keyof ReceivedDefinition, "noNics">]:
   boot: { live: false, check: checkBoot },
   disks: { live: false, check: checkDisks },
   nics: { live: false, check: checkNics },
-  context: { live: false, level: 4, check: checkContext },
+  context: { live: false, check: checkContext },
   labels: { live: true, check: checkLabels },
   vdc: { live: true, check: (said, key, faults) => (said === "" || said === DEFAULT_VDC ? undefined : faults.name(key, said)) },
   partition: { live: true, check: (said, key, faults) => (said === "" ? undefined : faults.name(key, said)) },
@@ -93,32 +94,29 @@ const FIELDS: { readonly [Field in Exclude<keyof ReceivedDefinition, "noNics">]:
     check: (said, key, faults) => (said === null ? undefined : { numa: faults.choice(`${key}.numa`, said.numa, VM_CHOICES.numa, "any") }),
   },
   cpu: { live: false, check: checkCpu },
-  bootOrder: { live: false, level: 4, check: (said) => (said.length === 0 ? undefined : [...new Set(said)]) },
+  bootOrder: { live: false, check: (said) => (said.length === 0 ? undefined : [...new Set(said)]) },
   clock: {
     live: false,
-    level: 4,
     check: (said, key, faults) => (faults.choice(key, said, VM_CHOICES.clock, "utc") === "local" ? "local" : undefined),
   },
   firmware: {
     live: false,
-    level: 4,
     check: (said, key, faults) => {
       const firmware = faults.choice(key, said, VM_CHOICES.firmware, "bios");
       return firmware === "bios" ? undefined : firmware;
     },
   },
-  machineType: { live: false, level: 5, check: (said) => (said === "" ? undefined : said) },
-  tpm: { live: false, level: 4, check: (said) => said || undefined },
+  machineType: { live: false, level: HARDENED_LEVEL, check: (said) => (said === "" ? undefined : said) },
+  tpm: { live: false, check: (said) => said || undefined },
   os: {
     live: false,
-    level: 4,
     check: (said, key, faults) => (faults.choice(key, said, VM_CHOICES.os, "other") === "windows" ? "windows" : undefined),
   },
   watchdog: { live: false, check: (said) => said || undefined },
   restart: { live: true, check: (said, key, faults) => faults.choice(key, said, VM_CHOICES.restart, "on-failure") },
   // Whether the VM has a deadline is promised to its node's keeper, and holds until the VM ends there (HA-1).
   ha: { live: (running, { priority }) => ({ ...running, priority }), check: checkHa },
-  protected: { live: true, level: 3, check: (said) => said || undefined },
+  protected: { live: true, check: (said) => said || undefined },
 };
 
 interface AnyRule {
@@ -150,16 +148,11 @@ export function checkDefinition(input: ReceivedDefinition, context: DefinitionCo
   return faults.all.length === 0 ? { ok: true, definition } : { ok: false, violations: faults.all, partial: definition };
 }
 
-/** The fields that a definition has and that came later than the first level, as people write their names. */
+/** The fields that a definition has and that came after the oldest level, as people write their names. */
 export function laterFields(definition: VmDefinition): { key: string; level: number }[] {
-  const { onQuorumLoss } = definition.ha;
-  const isNewWish = onQuorumLoss === "freeze" || onQuorumLoss === "kill";
-  return [
-    ...RULES.flatMap(([field, { level = 1 }]) => (level > 1 && Object.hasOwn(definition, field) ? [{ key: keyOf(field), level }] : [])),
-    ...(definition.nics.some(({ model }) => model === "e1000e") ? [{ key: "nics.model: e1000e", level: 4 }] : []),
-    ...(definition.nics.some(({ script }) => script !== undefined) ? [{ key: "nics.script", level: 4 }] : []),
-    ...(isNewWish ? [{ key: `ha.on-quorum-loss: ${onQuorumLoss}`, level: 4 }] : []),
-  ];
+  return RULES.flatMap(([field, { level }]) =>
+    level !== undefined && Object.hasOwn(definition, field) ? [{ key: keyOf(field), level }] : [],
+  );
 }
 
 /** What a VM that runs has after a change: the new value where it can take that at once, and elsewhere the old one until its next start. */

@@ -78,9 +78,9 @@ export interface Verdict {
  * What most replicas have counts as right, and the others differ from it.
  */
 export function verdict(view: View): Verdict | null {
-  const asked = view.digests?.get("asked");
+  const asked = view.digests.get("asked");
   if (asked?.kind !== "asked") return null;
-  const reports = [...(view.digests?.values() ?? [])].filter(
+  const reports = [...view.digests.values()].filter(
     (row): row is DigestReported => row.kind === "reported" && row.revision === asked.revision,
   );
   const groups = new Map<string, DigestReported[]>();

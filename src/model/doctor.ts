@@ -143,10 +143,10 @@ function qemuFindings(view: View, inspections: readonly Inspection[]): Finding[]
 /** Says how much space of the pool the trash holds at most, and with which command to empty it. An empty text if it holds nothing. */
 function trashIn(view: View, { name, shared }: Pool, nodeId: string): string {
   const isHere = (volume: Volume): boolean => {
-    const trashed = volume.pool === name ? view.trash?.get(volume.vmId ?? "") : undefined;
+    const trashed = volume.pool === name ? view.trash.get(volume.vmId ?? "") : undefined;
     return trashed !== undefined && (shared || trashed.vm.homeNodeId === nodeId);
   };
-  const sizeBytes = [...(view.volumes?.values() ?? [])].filter(isHere).reduce((sum, volume) => sum + (volume.sizeBytes ?? 0), 0);
+  const sizeBytes = [...view.volumes.values()].filter(isHere).reduce((sum, volume) => sum + (volume.sizeBytes ?? 0), 0);
   return sizeBytes === 0 ? "" : `roost trash empty frees up to ${formatBytes(sizeBytes)} there; or `;
 }
 
@@ -336,7 +336,7 @@ function folderFindings(view: View): Finding[] {
 
 /** Power devices with options that their agents do not get, because they could run programs: from before this was checked (SEC-10). */
 function fencingFindings(view: View): Finding[] {
-  return [...(view.fencing?.values() ?? [])].flatMap(({ nodeId, devices }) =>
+  return [...view.fencing.values()].flatMap(({ nodeId, devices }) =>
     devices.flatMap((device): Finding[] => {
       const names = Object.fromEntries(Object.keys(device.secrets).map((name) => [name, ""]));
       const refused = optionFaults({ ...device, secrets: names }).map(({ field }) => field.replace("options.", ""));
@@ -378,7 +378,7 @@ function networkFindings(view: View): Finding[] {
     lan !== undefined && !hasBridge(info, lan.bridge) && [...view.nodes.values()].some((other) => hasBridge(other.info, lan.bridge));
   return [...view.nodes.values()].filter(isAnswering).flatMap(({ name: where, info }) =>
     (info?.networks ?? []).flatMap(({ networkId, problem }): Finding[] => {
-      const network = view.networks?.get(networkId);
+      const network = view.networks.get(networkId);
       if (network === undefined || problem === "" || isElsewhere(network, info)) return [];
       const [what = "", ...todo] = problem.split("; ");
       return [
@@ -429,14 +429,14 @@ function volumeFindings(view: View, inspections: readonly Inspection[]): Finding
     const pool = view.pools.get(poolId);
     return `pool ${pool?.name ?? poolId}${nodeId === null || pool?.shared === true ? "" : ` on ${view.nodes.get(nodeId)?.name ?? nodeId}`}`;
   };
-  const loose = new Set([...(view.volumes?.values() ?? [])].flatMap(({ vmId, pool, file }) => (vmId === null ? `${pool}/${file}` : [])));
+  const loose = new Set([...view.volumes.values()].flatMap(({ vmId, pool, file }) => (vmId === null ? `${pool}/${file}` : [])));
   // Advice to delete or restore a file of these VMs could lose their data.
   const detached = new Set(inspections.flatMap(({ detachedDisks = [] }) => detachedDisks.map(({ vmId }) => vmId)));
   for (const { poolId, nodeId, name, vmId } of there.values()) {
     if (detached.has(vmId)) continue;
     // A disk that was removed from its VM is a volume by itself.
     if (loose.has(`${view.pools.get(poolId)?.name ?? ""}/${name}`)) continue;
-    const vm = view.vms.get(vmId) ?? view.trash?.get(vmId)?.vm;
+    const vm = view.vms.get(vmId) ?? view.trash.get(vmId)?.vm;
     const pool = view.pools.get(poolId)?.name;
     const isArriving = view.tasksByObject.get(vmId)?.some((id) => view.tasks.get(id)?.targetPool === pool) === true;
     const isThis = (disk: DiskDefinition): boolean =>

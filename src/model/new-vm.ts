@@ -1,11 +1,9 @@
 /** Makes the row of a new VM. Used when the command is applied, and by code that asks what would become of such a VM. */
+import { HARDENED_LEVEL } from "./feature-level.ts";
 import { GENERATIONS_PER_CLUSTER_GENERATION } from "./cluster.ts";
 import type { Cluster } from "./cluster.ts";
 import { isOwnDisk } from "./storage/written.ts";
 import type { Vm, VmDefinition } from "./vm.ts";
-
-/** VMs that were created at an earlier feature level keep one socket per vCPU. */
-const SINGLE_SOCKET_LEVEL = 5;
 
 export interface NewVm {
   id: string;
@@ -32,7 +30,8 @@ export function newVm(
     number,
     definition,
     ...(hardware === undefined || nodeId === null ? {} : { hardware, definedOn: nodeId }),
-    ...(hardware === undefined && (by.cluster.level ?? 1) >= SINGLE_SOCKET_LEVEL ? { singleSocket: true as const } : {}),
+    // VMs that were created at an earlier feature level keep one socket per vCPU.
+    ...(hardware === undefined && by.cluster.level >= HARDENED_LEVEL ? { singleSocket: true as const } : {}),
     createdAtMs: by.atMs,
     revision: by.index,
     desired: { power, how: "graceful", deleted: false, hold, nodeId },
@@ -44,7 +43,7 @@ export function newVm(
     generation: by.cluster.generation * GENERATIONS_PER_CLUSTER_GENERATION,
     // An adopted one has its disks already.
     homeNodeId: hardware === undefined ? null : nodeId,
-    ...protectionOf(definition, localPools, by.cluster.level ?? 1),
+    ...protectionOf(definition, localPools, by.cluster.level),
     failures: 0,
     retryAtMs: 0,
     history: [{ state, atMs: by.atMs, nodeId: null, generation: 0, why: `created by ${by.actor}` }],

@@ -86,7 +86,7 @@ function isUsed(view: View, pool: string): boolean {
 
 /** Only the VMs whose disks take room there. @param node undefined: the pool is shared */
 function emptyingTrash(view: View, pool: string, node: Node | undefined): Remedy[] {
-  const ids = [...(view.trash?.values() ?? [])]
+  const ids = [...view.trash.values()]
     .filter(({ vm }) => vm.definition.disks.some((disk) => disk.pool === pool) && (node === undefined || vm.homeNodeId === node.id))
     .map(({ vm }) => vm.id);
   return ids.length === 0 ? [] : [remedy("trash empty", ids.toSorted())];

@@ -1,3 +1,4 @@
+import { HARDENED_LEVEL } from "./feature-level.ts";
 import { keyLines } from "../base/key-lines.ts";
 import { either, number, record, type Schema, text } from "../base/schema.ts";
 import { formatSetting, parseDuration, parseMib } from "../base/units.ts";
@@ -104,13 +105,13 @@ interface TextRule {
 export type SettingRule = (NumberRule | ChoiceRule | TextRule) & {
   /** Below this level of the cluster nobody can change it, because some node does not know it. Absent: all nodes do. */
   level?: number;
-  /** The default of clusters below a level, if a newer program changed it. So all nodes change to the new default together. */
-  earlier?: { belowLevel: number; initial: string | number };
+  /** True if the cluster's row holds it only after somebody has set it. A setting with a `level` always works this way. */
+  storedOnlyIfSet?: true;
 };
 
 function defineAllowSetting(destination: string, example: string): SettingRule {
   const about = `Connections that VMs may open to ${destination}, as firewall rules such as ${example}. Empty: none.`;
-  return { kind: "rules", initial: "", level: 5, about };
+  return { kind: "rules", initial: "", level: HARDENED_LEVEL, about };
 }
 
 /** One rule for each key: its default, its bounds, and the text of `roost settings explain`. */
@@ -142,9 +143,8 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
   "ha.onQuorumLoss": {
     kind: "choice",
     initial: "freeze",
-    earlier: { belowLevel: 4, initial: "kill" },
     choices: ["freeze", "kill"],
-    level: 4,
+    storedOnlyIfSet: true,
     about:
       "What happens to a VM under HA when its node has no quorum until its claim runs out. freeze: the VM stands still, and continues if the quorum " +
       "comes back soon. kill: the VM is ended. A VM can have its own on-quorum-loss.",
@@ -154,7 +154,7 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
     initial: 60_000,
     min: 1_000,
     max: 3_600_000,
-    level: 4,
+    storedOnlyIfSet: true,
     about: "How long a VM may be frozen. After that it is ended, and starts again when there is a quorum.",
   },
   "ha.suspectMs": {
@@ -292,7 +292,7 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
     initial: 86_400_000,
     min: 0,
     max: 2_592_000_000,
-    level: 4,
+    storedOnlyIfSet: true,
     about:
       "How often nodes with --backup-to back the cluster's state up; 0 for never. If the newest backup is twice as old, there is an alert.",
   },
@@ -301,14 +301,14 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
     initial: 5_000,
     min: 1_000,
     max: 60_000,
-    level: 4,
+    storedOnlyIfSet: true,
     about: "How often nodes measure what they and their VMs use. With thousands of VMs, less often saves work of the hypervisors.",
   },
   "network.encryption": {
     kind: "choice",
     initial: "none",
     choices: ["none", "wireguard"],
-    level: 4,
+    storedOnlyIfSet: true,
     about: "wireguard: the packets of VMs are encrypted between the nodes, except on LANs. All nodes need wireguard-tools, and UDP 7713.",
   },
   "network.allowToNodes": defineAllowSetting("the nodes, besides DHCP and DNS", "tcp/7712@app=monitoring"),
@@ -373,7 +373,7 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
   "vm.sshKeys": {
     kind: "keys",
     initial: "",
-    level: 4,
+    storedOnlyIfSet: true,
     about: "Public SSH keys that cloud-init gives to every guest at its first boot, in all vdcs, beside the VM's own.",
   },
   "volume.importTimeoutMs": {
@@ -381,7 +381,7 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
     initial: 21_600_000,
     min: 1_000,
     max: 604_800_000,
-    level: 4,
+    storedOnlyIfSet: true,
     about: "Time limit of copying an image into a pool, with its download.",
   },
   "tasks.kept": {
@@ -396,7 +396,6 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
     initial: 86_400_000,
     min: 0,
     max: 31_536_000_000,
-    level: 3,
     about:
       "How long the disks of deleted VMs are kept. Until then `roost vm undelete` can bring a VM back. 0: the disks are deleted at once.",
   },
@@ -404,7 +403,7 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
     kind: "choice",
     initial: "migrate",
     choices: ["migrate", "shutdown", "leave"],
-    level: 4,
+    storedOnlyIfSet: true,
     about:
       "What a node does with its VMs when its host shuts down. migrate: those that can move while they run do so, the others are shut down. " +
       "shutdown: all are shut down. leave: the host's own service manager ends them. Under HA they start elsewhere in each case.",
@@ -414,7 +413,7 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
     initial: 180_000,
     min: 1_000,
     max: 480_000,
-    level: 4,
+    storedOnlyIfSet: true,
     about:
       "How long the VMs of a host that shuts down may take to move away, and then how long the guests that are left may take to shut down.",
   },
@@ -469,31 +468,24 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
 
 export const SETTING_KEYS = Object.keys(SETTING_RULES) as SettingKey[];
 
-/** Up to this level a cluster's row has all settings. Of later ones it has only those that somebody set; the defaults hold for the others. */
-const LAST_STORED_LEVEL = 3;
-
-/** The defaults in a cluster of this level. */
-export function defaultSettings(level = Infinity): Settings {
-  return initialOf(SETTING_KEYS, level) as Settings;
+export function defaultSettings(): Settings {
+  return initialOf(SETTING_KEYS) as Settings;
 }
 
 /** All settings of a cluster, with the defaults of those that nobody set. */
-export function allSettings(cluster: { settings: Settings; level?: number } | null | undefined): Settings {
-  return { ...defaultSettings(cluster?.level), ...cluster?.settings };
+export function allSettings(cluster: { settings: Settings } | null | undefined): Settings {
+  return { ...defaultSettings(), ...cluster?.settings };
 }
 
-/** What the row of a cluster gets when its level is raised: the defaults of the settings that came with these levels. */
-export function storedDefaults(afterLevel: number, upToLevel: number): Partial<Settings> {
-  const keys = SETTING_KEYS.filter((key) => {
-    const { level = 1 } = SETTING_RULES[key];
-    return level > afterLevel && level <= Math.min(upToLevel, LAST_STORED_LEVEL);
-  });
-  return initialOf(keys, upToLevel);
+/** The settings in a new cluster's row. `trash.keepMs` comes first, because existing logs must replay to the same bytes. */
+export function storedDefaults(): Settings {
+  return initialOf(["trash.keepMs", ...SETTING_KEYS.filter((key) => !isUnsettable(key))]) as Settings;
 }
 
 /** True if the cluster's row can do without it. */
 export function isUnsettable(key: SettingKey): boolean {
-  return (SETTING_RULES[key].level ?? 1) > LAST_STORED_LEVEL;
+  const { level, storedOnlyIfSet = false } = SETTING_RULES[key];
+  return storedOnlyIfSet || level !== undefined;
 }
 
 /**
@@ -514,13 +506,8 @@ export const SETTING_PROFILES: Readonly<Record<string, { about: string; values: 
   },
 };
 
-function initialOf(keys: readonly SettingKey[], level = Infinity): Partial<Settings> {
-  return Object.fromEntries(
-    keys.map((key) => {
-      const { initial, earlier } = SETTING_RULES[key];
-      return [key, earlier !== undefined && level < earlier.belowLevel ? earlier.initial : initial];
-    }),
-  );
+function initialOf(keys: readonly SettingKey[]): Partial<Settings> {
+  return Object.fromEntries(keys.map((key) => [key, SETTING_RULES[key].initial]));
 }
 
 const KEYS_CHARACTERS = 16 * 1024;

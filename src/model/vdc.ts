@@ -56,7 +56,7 @@ export const USAGE_TEXTS: { readonly [K in keyof VdcUsage]: { name: string; text
 };
 export const USAGE_KEYS = Object.keys(USAGE_TEXTS) as readonly (keyof VdcUsage)[];
 
-const NO_USAGE: VdcUsage = { vms: 0, cpus: 0, memoryMib: 0, diskBytes: 0, ips: 0, definitionBytes: 0 };
+export const NO_USAGE: VdcUsage = { vms: 0, cpus: 0, memoryMib: 0, diskBytes: 0, ips: 0, definitionBytes: 0 };
 
 export function vdcOf({ vdc }: Pick<VmDefinition, "vdc">): string {
   return vdc ?? DEFAULT_VDC;

@@ -19,7 +19,7 @@ import type { TrashedVm } from "./storage/trash.ts";
 import type { Volume } from "./storage/volume.ts";
 import type { Subscription } from "./subscription.ts";
 import type { Task } from "./task/task.ts";
-import type { Vdc, VdcUsage } from "./vdc.ts";
+import { NO_USAGE, type Vdc, type VdcUsage } from "./vdc.ts";
 import type { Vm } from "./vm.ts";
 
 export interface View {
@@ -31,49 +31,47 @@ export interface View {
   readonly nodes: ReadonlyMap<string, Node>;
   readonly vms: ReadonlyMap<string, Vm>;
   readonly pools: ReadonlyMap<string, Pool>;
-  /** Absent if the view is not of a running cluster. */
-  readonly volumes?: ReadonlyMap<string, Volume>;
-  /** Deleted VMs whose disks are kept, by their ids; absent: none. */
-  readonly trash?: ReadonlyMap<string, TrashedVm>;
-  /** Virtual networks by id, and the addresses that VMs have in them, by address; absent: none. */
-  readonly networks?: ReadonlyMap<string, Network>;
-  readonly networkIdByName?: ReadonlyMap<string, string>;
-  readonly leases?: ReadonlyMap<string, Lease>;
-  /** Who may reach which VMs, by name; absent: there are none. */
-  readonly firewalls?: ReadonlyMap<string, Firewall>;
-  /** Virtual datacenters by name, but for one named `default` that nobody has given limits; and what each takes. Absent if the view is not of a running cluster. */
-  readonly vdcs?: ReadonlyMap<string, Vdc>;
-  readonly vdcUsage?: (vdc: string) => VdcUsage;
-  /** Problems that last or have ended lately, and who is told of them, by name; absent if the view is not of a running cluster. */
-  readonly alerts?: ReadonlyMap<string, Alert>;
-  readonly receivers?: ReadonlyMap<string, Receiver>;
+  readonly volumes: ReadonlyMap<string, Volume>;
+  /** Deleted VMs whose disks are kept, by their ids. */
+  readonly trash: ReadonlyMap<string, TrashedVm>;
+  /** Virtual networks by id, and the addresses that VMs have in them, by address. */
+  readonly networks: ReadonlyMap<string, Network>;
+  readonly networkIdByName: ReadonlyMap<string, string>;
+  readonly leases: ReadonlyMap<string, Lease>;
+  /** Who may reach which VMs, by name. */
+  readonly firewalls: ReadonlyMap<string, Firewall>;
+  /** Virtual datacenters by name, but for one named `default` that nobody has given limits; and what each takes. */
+  readonly vdcs: ReadonlyMap<string, Vdc>;
+  readonly vdcUsage: (vdc: string) => VdcUsage;
+  /** Problems that last or have ended lately, and who is told of them, by name. */
+  readonly alerts: ReadonlyMap<string, Alert>;
+  readonly receivers: ReadonlyMap<string, Receiver>;
   /** By OWNER/NAME. */
-  readonly subscriptions?: ReadonlyMap<string, Subscription>;
+  readonly subscriptions: ReadonlyMap<string, Subscription>;
   /** The revisions of which events are kept. */
-  readonly events?: { readonly from: number; readonly newest: number };
-  /** What nodes say of the backups of the state that they make, by node id; absent: nothing. */
-  readonly backups?: ReadonlyMap<string, Backup>;
-  /** What users changed, or were refused to change, by revision; absent: not kept. */
-  readonly audit?: ReadonlyMap<string, AuditRow>;
+  readonly events: { readonly from: number; readonly newest: number };
+  /** What nodes say of the backups of the state that they make, by node id. */
+  readonly backups: ReadonlyMap<string, Backup>;
+  /** What users changed, or were refused to change, by revision. */
+  readonly audit: ReadonlyMap<string, AuditRow>;
   /** Placement policies by id (SCH-2). */
   readonly policies: ReadonlyMap<string, Policy>;
   readonly policyIdByName: ReadonlyMap<string, string>;
   /** Roles of zones by name. Empty if the cluster is not active-active (SCH-3). */
   readonly zoneRoles: ReadonlyMap<string, ZoneRole>;
-  /** Power devices, by the id of the node that they switch off; absent if there are none. */
-  readonly fencing?: ReadonlyMap<string, Fencing>;
+  /** Power devices, by the id of the node that they switch off. */
+  readonly fencing: ReadonlyMap<string, Fencing>;
   readonly tokens: ReadonlyMap<string, JoinToken>;
-  /** Absent if the view is not of a running cluster. */
-  readonly users?: ReadonlyMap<string, User>;
-  readonly userIdByName?: ReadonlyMap<string, string>;
+  readonly users: ReadonlyMap<string, User>;
+  readonly userIdByName: ReadonlyMap<string, string>;
   /** By session id. */
-  readonly endedSessions?: ReadonlyMap<string, EndedSession>;
+  readonly endedSessions: ReadonlyMap<string, EndedSession>;
   /** One row, `self`: the identity provider at which users may log in. */
-  readonly provider?: ReadonlyMap<string, Provider & { revision: number }>;
-  /** How the tables of the replicas compare (STA-1); absent if they were never compared. */
-  readonly digests?: ReadonlyMap<string, DigestRow>;
-  /** Only roost.v1.BenchService reads these; absent if there are none. */
-  readonly bench?: { get(key: string): BenchRow | undefined };
+  readonly provider: ReadonlyMap<string, Provider & { revision: number }>;
+  /** How the tables of the replicas compare (STA-1). */
+  readonly digests: ReadonlyMap<string, DigestRow>;
+  /** Only roost.v1.BenchService reads these. */
+  readonly bench: { get(key: string): BenchRow | undefined };
   /** Sums of what VMs take from the nodes, updated with each write. If absent, `usageOf` adds them up. */
   readonly usage?: Usage;
   /** Index: VM ids by the node of their claim. */
@@ -99,11 +97,32 @@ export interface View {
 }
 
 /** For views that are not of a running cluster, such as those of plan files and of what-if questions. */
-export const NO_TASKS: Pick<View, "tasks" | "tasksByObject" | "tasksByUse" | "tasksByNode" | "tasksDue" | "slots"> = {
-  tasks: new Map(),
-  tasksByObject: new Map(),
-  tasksByUse: new Map(),
-  tasksByNode: new Map(),
-  tasksDue: new Set(),
-  slots: new Map(),
-};
+export const EMPTY_TABLES = {
+  volumes: new Map<string, never>(),
+  trash: new Map<string, never>(),
+  networks: new Map<string, never>(),
+  networkIdByName: new Map<string, never>(),
+  leases: new Map<string, never>(),
+  firewalls: new Map<string, never>(),
+  vdcs: new Map<string, never>(),
+  alerts: new Map<string, never>(),
+  receivers: new Map<string, never>(),
+  subscriptions: new Map<string, never>(),
+  backups: new Map<string, never>(),
+  audit: new Map<string, never>(),
+  fencing: new Map<string, never>(),
+  users: new Map<string, never>(),
+  userIdByName: new Map<string, never>(),
+  endedSessions: new Map<string, never>(),
+  provider: new Map<string, never>(),
+  digests: new Map<string, never>(),
+  bench: new Map<string, never>(),
+  tasks: new Map<string, never>(),
+  tasksByObject: new Map<string, never>(),
+  tasksByUse: new Map<string, never>(),
+  tasksByNode: new Map<string, never>(),
+  slots: new Map<string, never>(),
+  tasksDue: new Set<string>(),
+  vdcUsage: () => NO_USAGE,
+  events: { from: 1, newest: 0 },
+} satisfies Partial<View>;

@@ -156,7 +156,7 @@ export function failoverObstacles(
       const { nodeId } = vm.claim!;
       const node = view.nodes.get(nodeId);
       const noProof = whyNoProof(vm, node === undefined ? null : whyNoExpiry(node));
-      const canFence = (view.fencing?.get(nodeId)?.devices.length ?? 0) > 0 && settingsOf(view)["ha.fence"] !== "never";
+      const canFence = (view.fencing.get(nodeId)?.devices.length ?? 0) > 0 && settingsOf(view)["ha.fence"] !== "never";
       if (noProof !== null && (!canFence || node?.leftOut !== undefined)) return { code: "no-proof", fate: "waits", why: noProof };
       const image = findLostImage(vm);
       if (image !== undefined) return { code: "image", fate: "waits", why: `no other node has a copy of image ${imageOf(image)} yet` };

@@ -72,7 +72,7 @@ const running: Filter = {
 function poolsForNewDisks({ view, request }: FilterContext, vm: Vm): string[] {
   if (request.kind !== "start" || vm.state === "recovering") return [];
   const isNew = (disk: DiskDefinition): boolean =>
-    isOwnDisk(disk) && !isWritten(vm, disk.target) && view.volumes?.get(`${vm.id}-${disk.target}`)?.state !== "ready";
+    isOwnDisk(disk) && !isWritten(vm, disk.target) && view.volumes.get(`${vm.id}-${disk.target}`)?.state !== "ready";
   return vm.definition.disks.filter(isNew).map(({ pool }) => pool);
 }
 

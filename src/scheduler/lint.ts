@@ -6,7 +6,7 @@ import { conflictWith, minimal } from "../model/placement/policy-conflict.ts";
 import { agrees, isMust, isTargetNode, membersOf, nodesOfOthers } from "../model/placement/policy.ts";
 import type { Policy } from "../model/placement/policy.ts";
 import type { Node } from "../model/node.ts";
-import { NO_TASKS, type View } from "../model/view.ts";
+import { EMPTY_TABLES, type View } from "../model/view.ts";
 import type { Vm } from "../model/vm.ts";
 import { plan } from "./plan.ts";
 
@@ -300,7 +300,7 @@ class Losses {
         policyIdByName: view.policyIdByName,
         zoneRoles: view.zoneRoles,
         tokens: view.tokens,
-        ...NO_TASKS,
+        ...EMPTY_TABLES,
         claimsByNode,
         vmIdByName: view.vmIdByName,
         nodeIdByName: view.nodeIdByName,

@@ -40,7 +40,7 @@ import { type Command, commandFault, type CommandType, type Envelope } from "./c
 import { historyOf } from "./history.ts";
 import type { CommandResult, Event, Outcome } from "./outcome.ts";
 import { eventKey } from "./events.ts";
-import { CHECKED_LEVEL, clusterLevel, isKnown, unknownCommand, whyNotYet } from "./levels.ts";
+import { isKnown, requireSupportedLevel, unknownCommand, whyNotYet } from "./levels.ts";
 import { requireQuotas } from "./quotas.ts";
 import { audited } from "./audit.ts";
 import { firstAnswer, remembered, whyExpired } from "./requests.ts";
@@ -186,7 +186,7 @@ export interface Applied {
 
 /**
  * @param position Raft index and term of the entry
- * @throws RoostError `unsupported` for a command that this version does not know. Errors that only this process has, such as missing memory, are
+ * @throws RoostError `unsupported` for an unknown command or a log that begins below the oldest level. Errors that only this process has, such as missing memory, are
  * thrown as well. The replica must then stop, because otherwise its state would differ from the others.
  */
 export function apply(state: State, envelope: Envelope, position: { index: number; term: number }): Applied {
@@ -200,6 +200,7 @@ export function apply(state: State, envelope: Envelope, position: { index: numbe
 
   const { type } = envelope.command;
   if (!isKnown(type)) throw unknownCommand(type, position.index);
+  if (envelope.command.type === "cluster.init" && state.cluster === null) requireSupportedLevel(envelope.command, "the log");
   const applied = attempt(state, new Transaction(state, envelope, position), type);
   applied.changes.push(...remembered(state, envelope, position.index, applied.outcome), ...kept(state, position.index, applied.events));
   applied.changes.push(...audited(state, envelope, position.index, applied));
@@ -210,11 +211,10 @@ export function apply(state: State, envelope: Envelope, position: { index: numbe
 /** Works out what the command does, without doing it. A refused command changes nothing. */
 function attempt(state: State, tx: Transaction, type: CommandType): Applied {
   const { command } = tx.envelope;
-  const isChecked = clusterLevel(state) >= CHECKED_LEVEL;
   try {
     const notYet = whyNotYet(state, type);
     if (notYet !== null) throw notYet;
-    const fault = isChecked ? commandFault(command) : null;
+    const fault = commandFault(command);
     if (fault !== null) throw new TypeError(fault);
     fencing.noteLife(tx, tx.envelope.origin);
     const result = (APPLIERS[type] as Applier<CommandType>)(tx, command);
@@ -232,7 +232,7 @@ function attempt(state: State, tx: Transaction, type: CommandType): Applied {
     const outcome = refusal(new RoostError({ kind: "internal", reason: `no ${type} looks like this command` }));
     return {
       outcome,
-      events: isChecked ? [failed(tx, type)] : [],
+      events: [failed(tx, type)],
       changes: [],
       repeated: false,
       failure: thrown instanceof Error ? thrown : new Error(String(thrown)),

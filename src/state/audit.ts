@@ -4,13 +4,9 @@ import { someOf } from "../base/some-of.ts";
 import { AUDIT_LIMITS, type AuditRow, LOCAL_SOCKET, shortened } from "../model/access/audit.ts";
 import type { Command, Envelope } from "./commands.ts";
 import { eventKey } from "./events.ts";
-import { clusterLevel } from "./levels.ts";
 import type { Event, Outcome } from "./outcome.ts";
 import type { RowChange, State } from "./state.ts";
 import { Table } from "./table.ts";
-
-/** The level from which on proposals say where the caller is, and changes are kept. */
-export const AUDIT_LEVEL = 4;
 
 /** Keys of rows, oldest first. Rows may go from the middle. */
 class Order {
@@ -81,8 +77,7 @@ export function audited(
   const { actor, atMs, command, via = LOCAL_SOCKET } = envelope;
   const isAsked = actor.startsWith("user:") || actor === "anonymous";
   // What benchmarks write, and how far a reader has come, is no change of the cluster.
-  if (!isAsked || command.type === "bench.put" || command.type === "subscription.acknowledge" || clusterLevel(state) < AUDIT_LEVEL)
-    return [];
+  if (!isAsked || state.cluster === null || command.type === "bench.put" || command.type === "subscription.acknowledge") return [];
   const { outcome, events } = said;
   const names = [...new Set(events.map(({ subjectName }) => subjectName))];
   const row: AuditRow = {

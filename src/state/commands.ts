@@ -56,7 +56,7 @@ export interface Envelope {
   /** A repeat with the same id returns the first answer (STA-2). */
   requestId: string;
   /**
-   * For a caller's request, from level 3 on: a hash of the caller and of his request. Only a repeat with the same hash gets the first answer (SEC-7).
+   * For a caller's request: a hash of the caller and of his request. Only a repeat with the same hash gets the first answer (SEC-7).
    */
   asked?: string;
   /** The node that proposed it. It is checked against the peer's certificate. */
@@ -67,7 +67,7 @@ export interface Envelope {
   actor: string;
   /** The term in which the leader decided. If a decision depends on it, it is refused in another term. 0 for other commands. */
   term: number;
-  /** Where the caller is: an IP address; absent: at the local socket of the node, or it is no user. Since level 4. */
+  /** Where the caller is: an IP address; absent: at the local socket of the node, or it is no user. */
   via?: string;
   command: Command;
 }

@@ -4,61 +4,21 @@
  */
 import { RoostError } from "../base/errors.ts";
 import { someOf } from "../base/some-of.ts";
+import { clusterLevel, HARDENED_LEVEL, MIN_LEVEL } from "../model/feature-level.ts";
 import type { View } from "../model/view.ts";
 import { COMMANDS, type CommandType } from "./commands.ts";
 
-// Defined only in a binary that is built one level lower, for the test of upgrades (scripts/bundle.ts).
-declare const __ROOST_LEVEL__: number | undefined;
+export { clusterLevel, HARDENED_LEVEL };
 
 /** What this program can apply. */
-export const PROGRAM_LEVEL: number = typeof __ROOST_LEVEL__ === "undefined" ? 5 : __ROOST_LEVEL__;
-
-/** The level of programs that do not say theirs (`roost version -o json`). */
-export const UNTOLD_LEVEL = 3;
+export const PROGRAM_LEVEL: number = 5;
 
 /**
  * True if this program can apply it. A command that no program knows must not get into the log, because it would stop every replica at each start.
  */
 export function isKnown(type: string): type is CommandType {
-  return Object.hasOwn(COMMANDS, type) && COMMANDS[type as CommandType].level <= PROGRAM_LEVEL;
+  return Object.hasOwn(COMMANDS, type);
 }
-
-export function clusterLevel(view: Pick<View, "cluster">): number {
-  return view.cluster?.level ?? 1;
-}
-
-/**
- * From this level on a command is checked against its schema, and a proof against its node, and an exception while applying makes an event. With an
- * older log the results must stay as they were.
- */
-export const CHECKED_LEVEL = 3;
-
-/** The level from which on a VM can end because of its `host`, and from which on a VM waits longer if it ends soon after each start. */
-export const ENDS_LEVEL = 3;
-
-/** The level that virtual networks came with. */
-export const NETWORKS_LEVEL = 4;
-
-/** The level from which on each cluster has a pool `default`. */
-export const POOL_LEVEL = 4;
-
-/** The level from which on there are images, and nodes download them. */
-export const IMAGES_LEVEL = 4;
-
-/** From this level on the expiry of a node names the node's last park that the leader knew. */
-export const PARK_NAMED_LEVEL = 4;
-
-/** The level from which on a node says that its VMs are to leave it, because its host shuts down. */
-export const LEAVING_LEVEL = 4;
-
-/** The level from which on VMs can be frozen when their node has no quorum. */
-export const FREEZE_LEVEL = 4;
-
-/** The level from which on VMs that no roost has made are counted, and can be adopted. */
-export const FOREIGN_LEVEL = 4;
-
-/** The level that added stricter validation of commands, scoped join tokens and stable device addresses. Older logs replay without them. */
-export const HARDENED_LEVEL = 5;
 
 /** Nodes that cannot apply this level, with the level that they can apply; 0 if a node has not reported yet. */
 export function heldBackBy(view: View, level: number): { name: string; level: number }[] {
@@ -105,10 +65,19 @@ export function whyUnfit(programLevel: number, level: number): { reason: string;
   return null;
 }
 
-/** Refuses data that a newer program has written, because their rows may mean something that this program does not know. */
-export function refuseNewer(view: Pick<View, "cluster">, what: string): void {
-  const level = clusterLevel(view);
+/**
+ * Refuses data whose rows may mean something else to this program. The oldest programs wrote no level.
+ * @throws RoostError `unsupported` if the level is below `MIN_LEVEL` or above `PROGRAM_LEVEL`
+ */
+export function requireSupportedLevel(cluster: { level?: number } | null, what: string): void {
+  if (cluster === null) return;
+  const { level = 1 } = cluster;
   if (level > PROGRAM_LEVEL) throw ofNewerProgram(`${what}, of level ${level}`);
+  if (level < MIN_LEVEL)
+    throw new RoostError(
+      { kind: "unsupported", what: `${what} is at feature level ${level}, and this roost needs level ${MIN_LEVEL} or later; reading it` },
+      `nothing is damaged: upgrade the cluster with a roost of level ${MIN_LEVEL} first, then back it up and restore it with this one`,
+    );
 }
 
 /** The data are not damaged and must not be called so, because the advice for damaged data is to delete them. */

@@ -32,7 +32,7 @@ export interface Event {
   actor: string;
   /** For a task's event: the object of the task. */
   objectId?: string;
-  /** For a VM, volume or task: its vdc. Absent: it concerns the whole cluster, or is from before level 4. */
+  /** For a VM, volume or task: its vdc. Absent: it concerns the whole cluster. */
   vdc?: string;
 }
 

@@ -10,14 +10,11 @@ import { COMMANDS } from "./commands.ts";
 import { isReport } from "./rights.ts";
 import type { Transaction } from "./transaction.ts";
 
-/** The level from which on a vdc has a row. */
-export const VDC_LEVEL = 4;
-
 /** @throws RoostError `exhausted` with what is used, asked and allowed; `invalid` for a vdc that is not there, or a disk of unknown size */
 export function requireQuotas(tx: Transaction): void {
   const { type } = tx.envelope.command;
   // Agents say what is, and the leader does what was asked before: refusing that would help nobody.
-  if (!tx.hasLevel(VDC_LEVEL) || isReport(type) || COMMANDS[type].byLeader) return;
+  if (isReport(type) || COMMANDS[type].byLeader) return;
   const { state } = tx;
   const more = new UsageSums();
   for (const change of tx.changes()) {

@@ -56,9 +56,6 @@ export function isOthers(requestId: string, nodeId: string): boolean {
   return mark !== undefined && mark !== markOf(nodeId);
 }
 
-/** From this level of the cluster on, proposals for callers say who asked for what. */
-export const ASKED_LEVEL = 3;
-
 /**
  * The part of a request that is needed to find its answer. `asked` is a hash of the caller and his request; absent below level 3, and for nodes' own
  * proposals.
@@ -223,7 +220,7 @@ function shortened(refusal: Outcome): Outcome {
 
 /** The rows that keep an answer. */
 export function remembered(state: State, envelope: Envelope, revision: number, whole: Outcome): RowChange[] {
-  const outcome = whole.ok || (state.cluster?.level ?? 1) < 4 ? whole : shortened(whole);
+  const outcome = whole.ok ? whole : shortened(whole);
   const { requestId } = envelope;
   const time = requestTime(requestId);
   if (time === null) return [];

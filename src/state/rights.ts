@@ -9,9 +9,6 @@ import type { View } from "../model/view.ts";
 import type { CommandType, Envelope } from "./commands.ts";
 import { clusterLevel, HARDENED_LEVEL } from "./levels.ts";
 
-/** Below this level a node of the version before may still propose its users' calls. */
-const RIGHTS_LEVEL = 3;
-
 /** Each of these names its node, and its applier refuses it from another one. */
 const OWN_REPORTS: ReadonlySet<CommandType> = new Set<CommandType>([
   "node.hello",
@@ -57,12 +54,11 @@ export function whyNotTheirs(view: View, { origin, actor, requestId, atMs, comma
   const node = view.nodes.get(origin);
   // Its peers may notice a moment later than its row that the node was removed (CLU-9).
   if (node?.state === "removed") return removedRefusal(node.name, node.stateWhy);
-  if (node?.role === "voter" || clusterLevel(view) < RIGHTS_LEVEL) return null;
+  if (node?.role === "voter" || view.cluster === null) return null;
   // Made offline, after a disaster. No peer accepts it from another (src/cluster/consensus/sender-check.ts).
   if (command.type === "cluster.recover") return null;
   if (OWN_REPORTS.has(command.type) && actor === `node:${origin}` && requestId.startsWith("#")) {
-    if (clusterLevel(view) >= 4 && hasLongId({ requestId, command }))
-      return invalid("command", `expected ids of at most ${ID_MOST} characters`);
+    if (hasLongId({ requestId, command })) return invalid("command", `expected ids of at most ${ID_MOST} characters`);
     // The time goes into rows and events, and every client formats it as a date.
     if (clusterLevel(view) >= HARDENED_LEVEL && !(atMs >= 0 && atMs <= TIME_MAX_MS))
       return invalid("command", "expected a time between the years 1970 and 9999");

@@ -34,7 +34,7 @@ interface Declaration<Rows extends TableRows<unknown>> {
   prefix: string;
   /** What holds its rows in memory. */
   rows: () => Rows;
-  /** The level that it came with; absent: 1. Below that level some nodes do not know the table, so it is empty and not part of digests. */
+  /** The level that it came with; absent: the oldest. Below that level some nodes do not know the table, so it is empty and not part of digests. */
   level?: number;
   /** True: its rows change with every command, so watchers of objects are not told about them. */
   bookkeeping?: boolean;
@@ -135,17 +135,17 @@ export const TABLES = {
   events: table({ prefix: "82", rows: () => new EventRing(), bookkeeping: true, scheduler: "nothing" }),
   /** The inputs of the scheduler before each command. */
   history: table({ prefix: "20", rows: () => new HistoryRows(), scheduler: "nothing" }),
-  /** The scheduler reads nothing from it. But programs of level 2 store its history, and all replicas must store the same. */
+  /** The scheduler reads nothing from it. But existing logs store its history, and must replay to the same rows. */
   digests: table({ prefix: "83", rows: () => new Table<DigestRow>(), bookkeeping: true, scheduler: "all" }),
   bench: table({ prefix: "90", rows: () => new BenchRows(), bookkeeping: true, scheduler: "nothing" }),
-  volumes: table({ prefix: "21", rows: () => new VolumeRows(), level: 3, scheduler: "nothing" }),
+  volumes: table({ prefix: "21", rows: () => new VolumeRows(), scheduler: "nothing" }),
   /** By the VM's id. */
-  trash: table({ prefix: "22", rows: () => new TrashRows(), level: 3, scheduler: "nothing" }),
-  networks: table({ prefix: "34", rows: () => new Table<Network>((network) => network.name), level: 4, scheduler: "all" }),
+  trash: table({ prefix: "22", rows: () => new TrashRows(), scheduler: "nothing" }),
+  networks: table({ prefix: "34", rows: () => new Table<Network>((network) => network.name), scheduler: "all" }),
   /** By the leased address. */
-  leases: table({ prefix: "35", rows: () => new LeaseRows(), level: 4, scheduler: "nothing" }),
+  leases: table({ prefix: "35", rows: () => new LeaseRows(), scheduler: "nothing" }),
   /** By their names. */
-  firewalls: table({ prefix: "36", rows: () => new Table<Firewall>(), level: 4, scheduler: "nothing" }),
+  firewalls: table({ prefix: "36", rows: () => new Table<Firewall>(), scheduler: "nothing" }),
   users: table({
     prefix: "23",
     rows: () =>
@@ -153,24 +153,23 @@ export const TABLES = {
         (user) => user.name,
         (user) => user.deletedAtMs !== undefined,
       ),
-    level: 4,
     scheduler: "nothing",
   }),
   /** By their names. */
-  vdcs: table({ prefix: "27", rows: () => new Table<Vdc>(), level: 4, scheduler: "nothing" }),
+  vdcs: table({ prefix: "27", rows: () => new Table<Vdc>(), scheduler: "nothing" }),
   /** By session id. */
   endedSessions: table({ prefix: "57", rows: () => new Table<EndedSession>(), level: 5, scheduler: "nothing" }),
   /** One row, `self`. Has a secret. */
-  provider: table({ prefix: "24", rows: () => new Table<Provider & { revision: number }>(), level: 4, scheduler: "nothing" }),
+  provider: table({ prefix: "24", rows: () => new Table<Provider & { revision: number }>(), scheduler: "nothing" }),
   /** By revision. */
-  audit: table({ prefix: "28", rows: () => new AuditRows(), level: 4, bookkeeping: true, scheduler: "nothing" }),
-  alerts: table({ prefix: "44", rows: () => new Table<Alert>(), level: 4, scheduler: "nothing" }),
+  audit: table({ prefix: "28", rows: () => new AuditRows(), bookkeeping: true, scheduler: "nothing" }),
+  alerts: table({ prefix: "44", rows: () => new Table<Alert>(), scheduler: "nothing" }),
   /** By their names. Has secrets. */
-  receivers: table({ prefix: "45", rows: () => new Table<Receiver>(), level: 4, scheduler: "nothing" }),
+  receivers: table({ prefix: "45", rows: () => new Table<Receiver>(), scheduler: "nothing" }),
   /** By the id of the node that makes them. */
-  backups: table({ prefix: "46", rows: () => new Table<Backup>(), level: 4, scheduler: "nothing" }),
+  backups: table({ prefix: "46", rows: () => new Table<Backup>(), scheduler: "nothing" }),
   /** By OWNER/NAME. */
-  subscriptions: table({ prefix: "47", rows: () => new Table<Subscription>(), level: 4, scheduler: "nothing" }),
+  subscriptions: table({ prefix: "47", rows: () => new Table<Subscription>(), scheduler: "nothing" }),
 };
 
 export type TableName = keyof typeof TABLES;
@@ -181,7 +180,7 @@ export const TABLE_NAMES = Object.keys(TABLES) as readonly TableName[];
 
 /** The tables that every node of a cluster at this level knows. */
 export function tablesAt(level: number): readonly TableName[] {
-  return TABLE_NAMES.filter((name) => (TABLES[name].level ?? 1) <= level);
+  return TABLE_NAMES.filter((name) => (TABLES[name].level ?? level) <= level);
 }
 
 export function emptyTables(): Tables {

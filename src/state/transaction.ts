@@ -103,7 +103,7 @@ export class Transaction {
 
   /** True if all nodes can apply what the level brought. Before that, an applier must do what older programs do. */
   hasLevel(level: number): boolean {
-    return (this.cluster()?.level ?? 1) >= level;
+    return this.needCluster().level >= level;
   }
 
   /** The cluster's row. Commands that need it are refused before `cluster.init`. */
@@ -157,7 +157,7 @@ export class Transaction {
   }
 
   emit(kind: EventKind, subjectId: string, subjectName: string, message: string, nodeId = "", objectId?: string): void {
-    const vdc = this.hasLevel(4) ? this.#vdcOf(subjectId) : undefined;
+    const vdc = this.#vdcOf(subjectId);
     this.events.push({
       revision: this.index,
       position: this.events.length,
@@ -166,7 +166,7 @@ export class Transaction {
       subjectId,
       subjectName,
       nodeId,
-      message: message.length > MESSAGE_MOST && this.hasLevel(4) ? `${message.slice(0, MESSAGE_MOST).toWellFormed()}…` : message,
+      message: message.length > MESSAGE_MOST ? `${message.slice(0, MESSAGE_MOST).toWellFormed()}…` : message,
       actor: this.envelope.actor,
       ...(objectId === undefined ? {} : { objectId }),
       ...(vdc === undefined ? {} : { vdc }),

@@ -18,10 +18,10 @@ export function trashService(store: Store, { clock }: { clock: Clock }): LeaderS
       const keepMs = settingsOf(view)["trash.keepMs"];
       const nowMs = clock.wallMs();
       const vmIds: string[] = [];
-      for (const { vm, atMs } of view.trash?.values() ?? [])
+      for (const { vm, atMs } of view.trash.values())
         if (vmIds.length < BATCH_MAX && nowMs - atMs >= keepMs && lentDisksOf(view, vm).length === 0) vmIds.push(vm.id);
       if (vmIds.length > 0) await store.propose({ type: "trash.purge", vmIds, expired: true }, { actor: "trash", term });
-      const disks = [...(view.volumes?.values() ?? [])].filter(
+      const disks = [...view.volumes.values()].filter(
         (volume) => volume.removed !== undefined && nowMs - volume.removed.atMs >= keepMs && volume.state === "ready",
       );
       const unused = disks.slice(0, BATCH_MAX).filter((volume) => usersOf(view, volume).length === 0);

@@ -13,7 +13,6 @@ async function readyNode(t: Parameters<typeof oneNode>[0]) {
   const { agent, store } = made;
   agent.start();
   await agent.ready;
-  for (const level of [2, 3]) await store.propose({ type: "level.raise", level }, { actor: "test" });
   const node = (state: Node["state"]): Promise<Node> =>
     new Promise((resolve) => {
       const look = (): boolean => {

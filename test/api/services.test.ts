@@ -435,6 +435,7 @@ t.test("claims stay long enough for the elections and the watchdogs of the nodes
     const nodeId = cluster.nodeIds[i] ?? "";
     store.origin = nodeId;
     await store.propose({ type: "node.info", nodeId, info: nodeInfo({ electionMs, watchdogMs }) }, { actor: `node:${nodeId}` });
+    store.origin = cluster.nodeIds[0] ?? "";
   };
   const profile = (name: string): Promise<unknown> => clusterService.ApplyProfile({ profile: name, requestId: "" }, cluster.as());
   const alarms = async (): Promise<unknown> => (await clusterService.GetCluster({ consistency: "CONSISTENCY_STALE" }, cluster.as())).alarms;
@@ -575,11 +576,6 @@ t.test("replicas are compared as soon as all have answered that can", async (t) 
   const cluster = await testCluster(3);
   const { store, nodeIds } = cluster;
   const [n1 = "", n2 = "", n3 = ""] = nodeIds;
-  for (const id of nodeIds) {
-    const node = store.state.nodes.get(id)!;
-    store.state.write({ table: "nodes", key: id, row: { ...node, info: nodeInfo({ level: 2 }) } });
-  }
-  await store.propose({ type: "level.raise", level: 2 }, { actor: "test" });
   await store.propose({ type: "node.suspect", nodeId: n3, silentMs: 2_000 }, { actor: "leader" });
   const verified = clusterService.VerifyCluster({ requestId: "" }, cluster.as());
   const report = async (nodeId: string): Promise<void> => {

@@ -20,10 +20,6 @@ async function withPool() {
 
 t.test("an image comes from a path of the node or from an address, and whoever asks for something else is told all of it", async (t) => {
   const { store, importFrom } = await withPool();
-  if ((store.view().cluster?.level ?? 1) < PROGRAM_LEVEL) {
-    t.match((await errorOf(importFrom("https://example.org/debian.qcow2"))).message, /^an import from an address needs level 4/);
-    await store.propose({ type: "level.raise", level: PROGRAM_LEVEL }, { actor: "test" });
-  }
   const sum = "ab".repeat(32);
   const wrong: [path: string, checksum: string, message: RegExp][] = [
     ["debian.qcow2", "", /^path: expected the absolute path of an image on the node, .* or its address/],
@@ -35,7 +31,7 @@ t.test("an image comes from a path of the node or from an address, and whoever a
   ];
   for (const [path, checksum, message] of wrong) t.match((await errorOf(importFrom(path, checksum))).message, message, path);
   const { volume } = await importFrom("http://example.org/debian.qcow2", sum.toUpperCase());
-  t.match(store.view().volumes?.get(volume?.id ?? ""), { source: "http://example.org/debian.qcow2", checksum: sum, state: "making" });
+  t.match(store.view().volumes.get(volume?.id ?? ""), { source: "http://example.org/debian.qcow2", checksum: sum, state: "making" });
 });
 
 t.test("a node reads only images of another, and none of the disks of VMs", async (t) => {

@@ -62,7 +62,7 @@ t.test("an attempt to fence, step by step", async (t) => {
   const set = await host.run("node fencing set n2 --agent redfish --option ip=10.0.0.5 username=roost --secret-file bmc.txt".split(" "));
   t.equal(set.code, 0, set.err);
   await store.propose({ type: "node.suspect", nodeId, silentMs: 1_500 }, { actor: "leader", term: 1 });
-  const about = (): { nodeId: string; attempt: number } => ({ nodeId, attempt: store.view().fencing?.get(nodeId)?.attempt?.id ?? 0 });
+  const about = (): { nodeId: string; attempt: number } => ({ nodeId, attempt: store.view().fencing.get(nodeId)?.attempt?.id ?? 0 });
   const asLeader = (command: Command): Promise<unknown> => store.propose(command, { actor: "leader", term: 1 });
   const tryIt = (): Promise<unknown> => asLeader({ type: "fence.try", ...about(), executorId, newRound: false, gaveUp: null });
   const report = (count: number, off: boolean): Promise<unknown> =>
@@ -79,7 +79,7 @@ t.test("an attempt to fence, step by step", async (t) => {
   // The attempt is there when it is followed: the first try comes of a change beside it.
   let began = false;
   const stop = store.subscribe(() => {
-    if (began || store.view().fencing?.get(nodeId)?.attempt?.state !== "open") return;
+    if (began || store.view().fencing.get(nodeId)?.attempt?.state !== "open") return;
     began = true;
     void Promise.resolve().then(tryIt);
   });

@@ -175,7 +175,7 @@ t.test("fencing: devices without their secrets, and an attempt to its end", asyn
   text += await transcript(host, [redfish, "node fencing test n2"]);
   await cluster.store.propose({ type: "node.suspect", nodeId: n2, silentMs: 1_500 }, { actor: "leader", term: 1 });
   text += await transcript(host, ["node fence n2 --no-wait"]);
-  const attempt = cluster.store.view().fencing?.get(n2)?.attempt?.id ?? 0;
+  const attempt = cluster.store.view().fencing.get(n2)?.attempt?.id ?? 0;
   const about = { nodeId: n2, attempt };
   const executorId = cluster.nodeIds[0] ?? "";
   const leader = { actor: "leader", term: 1 };

@@ -1,4 +1,5 @@
 import t from "tap";
+import { MIN_LEVEL } from "../../src/model/feature-level.ts";
 import { ClaimFeed } from "../../src/cluster/claim-feed.ts";
 import { rebuild } from "../../src/cluster/persistence/rebuild.ts";
 import { CommandLog } from "../state/log.ts";
@@ -54,7 +55,7 @@ t.test("settings and peers", (t) => {
   t.same(feed.changes(log.state), { ...NOTHING, settings: { heartbeatMs: 500, claimMs: 6_000, checkpointMbps: 400 } });
 
   log.ok({ type: "token.create", id: "t", secretHash: "h", ttlMs: 1_000, uses: 1 });
-  const node = { id: "n2", name: "n2", zone: "", labels: {}, apiAddress: "n2:1", peerAddress: "n2:2" };
+  const node = { id: "n2", name: "n2", zone: "", labels: {}, apiAddress: "n2:1", peerAddress: "n2:2", level: MIN_LEVEL };
   log.ok({ type: "node.join", tokenId: "t", secretHash: "h", node });
   t.equal(feed.changes(log.state).peers, null, "not confirmed: no peer yet");
   log.ok({ type: "node.join-confirm", nodeId: "n2" });

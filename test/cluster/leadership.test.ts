@@ -1,5 +1,6 @@
 /** The leader's services run while it leads, one run at a time, and end with it; a join nobody confirms is undone. */
 import t from "tap";
+import { MIN_LEVEL } from "../../src/model/feature-level.ts";
 import type { Clock } from "../../src/base/clock.ts";
 import { silentLogger } from "../../src/base/log.ts";
 import { firstMembership } from "../../src/model/membership.ts";
@@ -41,7 +42,10 @@ function manualClock() {
 
 async function founded(): Promise<MemoryStore> {
   const store = new MemoryStore("n1");
-  await store.propose({ type: "cluster.init", clusterId: "c", name: "c", caCertificate: "", caKey: "", node: joining("n1") }, actor);
+  await store.propose(
+    { type: "cluster.init", level: MIN_LEVEL, clusterId: "c", name: "c", caCertificate: "", caKey: "", node: joining("n1") },
+    actor,
+  );
   return store;
 }
 

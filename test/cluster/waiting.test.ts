@@ -4,6 +4,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import t from "tap";
 import { ManualClock } from "../support/manual-clock.ts";
+import { MIN_LEVEL } from "../../src/model/feature-level.ts";
 import { silentLogger } from "../../src/base/log.ts";
 import { type CommittedEntry, type FromConsensus, type ToConsensus, NOBODY_LEADS } from "../../src/cluster/consensus/protocol.ts";
 import { Replica } from "../../src/cluster/replica.ts";
@@ -172,7 +173,10 @@ t.test("a read waits until the state has what its round says", async (t) => {
 t.test("claims go to the thread before the batch that changed them is called applied (HA-2)", async (t) => {
   const { replica, commit, proposed, posted, later } = await setUp(t);
   const node = { id: "n1", name: "n1", zone: "", labels: {}, apiAddress: "a:1", peerAddress: "a:2" };
-  const founding = replica.propose({ type: "cluster.init", clusterId: "c", name: "c", caCertificate: "", caKey: "", node }, { actor });
+  const founding = replica.propose(
+    { type: "cluster.init", level: MIN_LEVEL, clusterId: "c", name: "c", caCertificate: "", caKey: "", node },
+    { actor },
+  );
   const data = proposed().at(-1)!;
   posted.length = 0;
   commit(data);

@@ -22,7 +22,6 @@ t.test("addresses", async (t) => {
   await t.test("a founder that is alone moves, and its tokens carry where it is", async (t) => {
     const elsewhere = (): Promise<Ran> => first.roost("node", "set", "n1", "--address", "203.0.113.9");
     // A new cluster can do what came last within its first seconds.
-    await first.until("its level", async () => !(await elsewhere()).err.includes("needs level"));
     t.match(await elsewhere(), { code: 4, err: /cannot listen on 203\.0\.113\.9/ });
     t.match(await nodes(first), [{ apiAddress: first.api }], "nothing has changed");
     await first.must("node", "set", "n1", "--address", "127.0.0.2");

@@ -1,4 +1,5 @@
 /** A whole cluster on virtual time: three machines, consensus, heartbeats, and one fault to come. */
+import { MIN_LEVEL } from "../../src/model/feature-level.ts";
 import { silentLogger, createLogger } from "../../src/base/log.ts";
 import type { Logger } from "../../src/base/log.ts";
 import type { RoostError } from "../../src/base/errors.ts";
@@ -238,7 +239,15 @@ export class World {
   }
 
   async found(): Promise<void> {
-    const joining = (id: string) => ({ id, name: id, zone: "", labels: {}, apiAddress: `${id}:1`, peerAddress: `${id}:2` });
+    const joining = (id: string) => ({
+      id,
+      name: id,
+      zone: "",
+      labels: {},
+      apiAddress: `${id}:1`,
+      peerAddress: `${id}:2`,
+      level: MIN_LEVEL,
+    });
     const log = (command: Command): void => {
       const envelope = {
         requestId: this.consensus.nextRequest(0),
@@ -250,7 +259,7 @@ export class World {
       };
       this.consensus.log.push({ term: 1, envelope });
     };
-    log({ type: "cluster.init", clusterId: "c", name: "c", caCertificate: "", caKey: "", node: joining("n1") });
+    log({ type: "cluster.init", level: MIN_LEVEL, clusterId: "c", name: "c", caCertificate: "", caKey: "", node: joining("n1") });
     log({ type: "token.create", id: "t", secretHash: "h", ttlMs: 3_600_000, uses: 9 });
     for (const id of ["n2", "n3"]) {
       log({ type: "node.join", tokenId: "t", secretHash: "h", node: joining(id) });

@@ -1,4 +1,5 @@
 import t from "tap";
+import { MIN_LEVEL } from "../../src/model/feature-level.ts";
 import type { Clock } from "../../src/base/clock.ts";
 import { RoostError } from "../../src/base/errors.ts";
 import { silentLogger } from "../../src/base/log.ts";
@@ -13,9 +14,12 @@ import { testVm } from "../support/world.ts";
 /** A store with n1 (leader) and n2, which holds `vm`; time stands still until told. */
 async function setUp() {
   const store = new MemoryStore("n1");
-  const joining = (id: string) => ({ id, name: id, zone: "", labels: {}, apiAddress: `${id}:1`, peerAddress: `${id}:2` });
+  const joining = (id: string) => ({ id, name: id, zone: "", labels: {}, apiAddress: `${id}:1`, peerAddress: `${id}:2`, level: MIN_LEVEL });
   const actor = { actor: "test" };
-  await store.propose({ type: "cluster.init", clusterId: "c", name: "c", caCertificate: "", caKey: "", node: joining("n1") }, actor);
+  await store.propose(
+    { type: "cluster.init", level: MIN_LEVEL, clusterId: "c", name: "c", caCertificate: "", caKey: "", node: joining("n1") },
+    actor,
+  );
   await store.propose({ type: "token.create", id: "t", secretHash: "h", ttlMs: 60_000, uses: 9 }, actor);
   await store.propose({ type: "node.join", tokenId: "t", secretHash: "h", node: joining("n2") }, actor);
   store.origin = "n2";

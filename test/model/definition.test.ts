@@ -400,7 +400,7 @@ t.test("the keys follow from the fields of the API, whose own names are taken to
 
 t.test("fields that came later name their level: a cluster below it refuses them", async (t) => {
   t.same(laterFields(checked(MINIMAL).definition!), []);
-  t.same(laterFields(checked({ ...MINIMAL, protected: true }).definition!), [{ key: "protected", level: 3 }]);
+  t.same(laterFields(checked({ ...MINIMAL, sockets: 1 }).definition!), [{ key: "sockets", level: 5 }]);
 });
 
 t.test("what a running VM takes at once, and what waits for its next start", async (t) => {

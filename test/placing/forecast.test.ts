@@ -1,5 +1,6 @@
 /** `roost ha forecast` says what what-if, which plays the death with the production's commands, then brings about (HA-17). */
 import t from "tap";
+import { MIN_LEVEL } from "../../src/model/feature-level.ts";
 import { seededRandom } from "../../src/base/random.ts";
 import { whyNoExpiry } from "../../src/model/proof.ts";
 import type { PoolMount } from "../../src/model/storage/mount.ts";
@@ -59,7 +60,7 @@ t.test("why not: no room with numbers, no guardian, keep, not under HA, no quoru
     type: "node.join",
     tokenId: "t",
     secretHash: "h",
-    node: { id: "n2", name: "n2", zone: "", labels: {}, apiAddress: "n2:1", peerAddress: "n2:2" },
+    node: { id: "n2", name: "n2", zone: "", labels: {}, apiAddress: "n2:1", peerAddress: "n2:2", level: MIN_LEVEL },
   });
   await hello("n2", { memoryMib: 512 });
   state.write({ table: "nodes", key: "n2", row: { ...state.nodes.get("n2")!, role: "voter" } });

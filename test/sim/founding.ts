@@ -1,4 +1,6 @@
 /** The disks of a cluster that was founded before the run begins: every voter has the same state, and a log that begins after it. */
+import type { JoiningNode } from "../../src/state/commands/node.ts";
+import { MIN_LEVEL } from "../../src/model/feature-level.ts";
 import { StateDb } from "../../src/cluster/persistence/state-db.ts";
 import type { NodeInfo } from "../../src/model/node.ts";
 import { LevelLog } from "../../src/raft/storage/level.ts";
@@ -17,15 +19,9 @@ export function peerOf(number: number): Peer {
   return { peerId: number, nodeId: `node-${number}`, address: `10.0.0.${number}:7000` };
 }
 
-export function joiningNode(peer: Peer): {
-  id: string;
-  name: string;
-  zone: string;
-  labels: Record<string, string>;
-  apiAddress: string;
-  peerAddress: string;
-} {
+export function joiningNode(peer: Peer): JoiningNode {
   return {
+    level: MIN_LEVEL,
     id: peer.nodeId,
     name: `n${peer.peerId}`,
     zone: "",
@@ -37,6 +33,7 @@ export function joiningNode(peer: Peer): {
 
 const NODE_INFO: NodeInfo = {
   bootId: "boot",
+  level: MIN_LEVEL,
   version: "sim",
   driver: "simulated",
   hypervisor: "",
@@ -82,15 +79,23 @@ async function found(voters: number): Promise<SimDisk> {
     if (!outcome.ok) throw new Error(`founding failed: ${JSON.stringify(outcome.fault)}`);
   };
   const first = peers[0]!;
-  run({ type: "cluster.init", clusterId: "cluster", name: "sim", caCertificate: "", caKey: "", node: joiningNode(first) });
+  run({
+    type: "cluster.init",
+    level: MIN_LEVEL,
+    clusterId: "cluster",
+    name: "sim",
+    caCertificate: "",
+    caKey: "",
+    node: joiningNode(first),
+  });
   run({ type: "token.create", ...TOKEN, ttlMs: 1e9, uses: 100 });
   run({ type: "setting.update", key: "bench.enabled", value: "true" });
   for (const peer of peers.slice(1)) {
     run({ type: "node.join", tokenId: TOKEN.id, secretHash: TOKEN.secretHash, node: joiningNode(peer) });
     run({ type: "node.join-confirm", nodeId: peer.nodeId });
   }
-  for (const peer of peers) run(helloOf(peer), peer.nodeId);
   for (const [key, row] of state.nodes) state.write({ table: "nodes", key, row: { ...row, role: "voter" } });
+  for (const peer of peers) run(helloOf(peer), peer.nodeId);
 
   const queue = new EventQueue();
   const disk = new SimDisk(queue, seededRandom(1), {});

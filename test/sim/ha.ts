@@ -2,6 +2,7 @@
  * Never twice, simulated: keepers, guardians, agents and leaders with real clocks' faults, until a seed finds two copies
  * of a VM (or proves that a mutation would make two). `runHaSeed(seed)` is one history; the same seed is the same history.
  */
+import { MIN_LEVEL } from "../../src/model/feature-level.ts";
 import type { Command } from "../../src/state/commands.ts";
 import { NO_MEMBERSHIP } from "../../src/model/membership.ts";
 import { ownRequestId } from "../../src/state/requests.ts";
@@ -176,6 +177,7 @@ export function runHaSeed(seed: number, mutation: Mutation = null): HaResult {
 /** The cluster, its nodes (the last perhaps a witness) and its VMs, as every replica has them to begin with. */
 function found(consensus: Consensus, witness: boolean, { keep, commands: more }: Wish): void {
   const joining = (peer: Peer) => ({
+    level: MIN_LEVEL,
     ...(witness && peer.id === consensus.peers.length ? { witness: true } : {}),
     id: peer.nodeId,
     name: peer.nodeId,
@@ -186,7 +188,16 @@ function found(consensus: Consensus, witness: boolean, { keep, commands: more }:
   });
   const commands: Command[] = [];
   consensus.peers.forEach((peer, i) => {
-    if (i === 0) commands.push({ type: "cluster.init", clusterId: "c", name: "sim", caCertificate: "", caKey: "", node: joining(peer) });
+    if (i === 0)
+      commands.push({
+        type: "cluster.init",
+        level: MIN_LEVEL,
+        clusterId: "c",
+        name: "sim",
+        caCertificate: "",
+        caKey: "",
+        node: joining(peer),
+      });
     else {
       commands.push(
         { type: "node.join", tokenId: "t", secretHash: "h", node: joining(peer) },

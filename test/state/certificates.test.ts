@@ -13,7 +13,7 @@ function cluster(): {
   hello: (endsMs: number) => void;
   away: () => void;
 } {
-  const log = CommandLog.withNodes(3, { level: 2 });
+  const log = CommandLog.withNodes(3);
   const info = log.state.nodes.get("n2")!.info!;
   const endsMs = log.nowMs + HOUR_MS;
   const shows = (certificateEndsMs: number): void =>
@@ -24,7 +24,6 @@ function cluster(): {
       { origin: "n2" },
     );
   const away = (): void => void log.ok({ type: "node.suspect", nodeId: "n2", silentMs: 1_500 });
-  log.ok({ type: "level.raise", level: 2 });
   shows(endsMs);
   return { log, endsMs, shows, hello, away };
 }
@@ -50,14 +49,14 @@ t.test("away past its end: as disabled, with its VMs, until it shows a token", (
   away();
   log.nowMs += 2 * HOUR_MS;
   log.ok({ type: "node.alive", nodeId: "n2" });
-  const lapsed = { state: "disabled", lapsed: endsMs, stateWhy: /certificate ended while it was away: `roost join TOKEN`/ };
+  const lapsed = { state: "disabled", lapsed: endsMs, stateWhy: /certificate ended while it was away: `roost join` there/ };
   t.match(row(log), lapsed);
   t.match(log.state.vms.get("v")?.claim, { nodeId: "n2" });
   hello(endsMs);
   away();
   log.ok({ type: "node.alive", nodeId: "n2" });
   t.match(row(log), lapsed, "it stays so");
-  t.match(log.refused({ type: "node.enable", nodeId: "n2", enabled: true }), { kind: "precondition", reason: /roost join TOKEN/ });
+  t.match(log.refused({ type: "node.enable", nodeId: "n2", enabled: true }), { kind: "precondition", reason: /`roost join` there/ });
 
   t.match(log.refused(back, { origin: "n2" }), { kind: "denied" }, "there is no such token");
   token(log);

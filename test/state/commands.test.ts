@@ -1,5 +1,6 @@
 /** Every command that does not move VMs about: what it does, and each way it is refused. */
 import t from "tap";
+import { MIN_LEVEL } from "../../src/model/feature-level.ts";
 import { applyMembership } from "../../src/state/apply.ts";
 import { defaultSettings, SETTING_PROFILES, type Settings, settingsConflict } from "../../src/model/settings.ts";
 import type { Command } from "../../src/state/commands.ts";
@@ -33,7 +34,15 @@ t.test("nothing but cluster.init works before it", (t) => {
 
 t.test("cluster.init", (t) => {
   const log = new CommandLog();
-  const init: Command = { type: "cluster.init", clusterId: "c", name: "lab", caCertificate: "cert", caKey: "key", node: joining("n1") };
+  const init: Command = {
+    type: "cluster.init",
+    level: MIN_LEVEL,
+    clusterId: "c",
+    name: "lab",
+    caCertificate: "cert",
+    caKey: "key",
+    node: joining("n1"),
+  };
   t.same(log.ok(init), { ids: ["c"], peerId: 1 });
   t.match(log.state.cluster, { id: "c", generation: 1, nextPeerId: 2, nextVmNumber: 1, createdAtMs: log.nowMs });
   t.match(log.state.nodes.get("n1"), { peerId: 1, role: "voter", state: "joining", tokenId: null });
@@ -113,7 +122,7 @@ t.test("node.join, its confirmation, its undoing", (t) => {
   t.match(log.state.nodes.get("n2"), { state: "joining", role: "none", peerId: 2, tokenId: "t", info: null });
   t.equal(log.state.tokens.get("t")?.usesLeft, 1);
 
-  t.match(log.refused(join("t", joining("n2"))), { kind: "exists", what: "node", name: "n2" });
+  t.match(log.refused(join("t", { ...joining("n2"), id: "other" })), { kind: "exists", what: "node", name: "n2" });
   t.match(log.refused(join("t", { ...joining("n3"), peerAddress: "n2:2" })), {
     kind: "precondition",
     reason: "n2:2 is the address of node n2 already",
@@ -350,10 +359,9 @@ t.test("claims.shorten: bound to its term and to the setting it was decided for"
 });
 
 t.test("node.hello: says once for whom the guardian had reset the host", (t) => {
-  const log = CommandLog.withNodes(1, { level: 3 });
-  log.ok({ type: "level.raise", level: 3 });
+  const log = CommandLog.withNodes(1);
   const why = (): string | undefined => log.state.nodes.get("n1")?.stateWhy;
-  const back = { level: 3, bootId: "boot-2", resetFor: ["gone"] };
+  const back = { bootId: "boot-2", resetFor: ["gone"] };
   log.hello("n1", back);
   t.match(why(), /its guardian had reset the host, because VMs or their last writes could not be ended in time: gone$/);
   log.hello("n1", back);
@@ -386,8 +394,7 @@ t.test("node.expire: refused if the node was parked, and the leader did not know
 });
 
 t.test("node.readdress: by the node itself, to where no other is", (t) => {
-  const log = CommandLog.withNodes(2, { level: 3 });
-  log.ok({ type: "level.raise", level: 3 }, { term: 1 });
+  const log = CommandLog.withNodes(2);
   const to = (nodeId: string, host: string): Command => ({
     type: "node.readdress",
     nodeId,

@@ -45,14 +45,6 @@ t.test("restart: always: a guest that powers off soon after each start waits lon
   t.end();
 });
 
-t.test("below level 3 a guest that powers off starts again as older programs have it", (t) => {
-  const log = CommandLog.withNodes(1);
-  log.running("v", "n1", { restart: "always" });
-  t.same([endAfter(log, 5_000, "shutdown"), endAfter(log, 5_000, "shutdown"), endAfter(log, 5_000, "shutdown")], [0, 0, 0]);
-  t.equal(log.vm("v").endedSoon, undefined);
-  t.end();
-});
-
 t.test("what the host ended was not to be off", (t) => {
   const log = cluster();
   log.running("v", "n1", { restart: "never" });

@@ -85,7 +85,7 @@ t.test("a sign of life between intent and proof: what was seen before proves not
     ["heartbeats", (log) => void log.ok({ type: "node.alive", nodeId: "n3" }, { term: 1 })],
     ["hello", (log) => log.hello("n3")],
     ["a report of a VM", (log) => log.report("plain", { kind: "running" })],
-    ["anything it proposes", (log) => void log.ok({ type: "vm.retry", vmId: "ha" }, { origin: "n3" })],
+    ["anything it proposes", (log) => void log.ok({ type: "digest.report", nodeId: "n3", index: 0, tables: [] }, { origin: "n3" })],
   ];
   for (const [name, sign] of signs) {
     const log = silent();

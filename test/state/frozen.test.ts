@@ -2,7 +2,6 @@
 import t from "tap";
 import { deadlineRules, whyEnded } from "../../src/model/freeze.ts";
 import { emigrationBlocker } from "../../src/model/placement/migration.ts";
-import { allSettings, SETTING_RULES } from "../../src/model/settings.ts";
 import type { DiskDefinition, HaDefinition } from "../../src/model/vm.ts";
 import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
 import { CommandLog, diskIn, pool } from "./log.ts";
@@ -65,33 +64,8 @@ t.test("a pause stands in the VM's history, once", async (t) => {
   t.match(emigrationBlocker(log.state, log.vm("v")), { detail: /SIGSTOP/ }, "a refused migration names the cause");
 });
 
-t.test("a cluster freezes its VMs as soon as all its nodes can", async (t) => {
+t.test("a cluster freezes its VMs by default", async (t) => {
   const log = CommandLog.withNodes(1, { level: PROGRAM_LEVEL, actions: ["freeze"] });
-  log.ok({ type: "level.raise", level: 3 }, { term: 1 });
   log.running("v", "n1", ha("stop"));
-  t.match(deadlineRules(log.state, "n1"), { freezable: [] });
-  log.ok({ type: "level.raise", level: 4 }, { term: 1 });
   t.match(deadlineRules(log.state, "n1"), { freezable: ["v"] }, "although nobody has set it");
-});
-
-t.test("a new default reaches the clusters where nobody set another value, when all their nodes know it", async (t) => {
-  const [unset, set, reset] = [cluster(), cluster(), cluster()];
-  for (const log of [set, reset]) log.ok({ type: "setting.update", key: "ha.onQuorumLoss", value: "kill" });
-  reset.ok({ type: "setting.reset", key: "ha.onQuorumLoss", vdc: "" });
-  const next = PROGRAM_LEVEL + 1;
-  const rule = SETTING_RULES["ha.onQuorumLoss"];
-  t.teardown(() => Object.assign(SETTING_RULES, { "ha.onQuorumLoss": rule }));
-  Object.assign(SETTING_RULES, { "ha.onQuorumLoss": { ...rule, initial: "freeze", earlier: { belowLevel: next, initial: "kill" } } });
-  for (const [log, later] of [
-    [unset, "freeze"],
-    [set, "kill"],
-    [reset, "freeze"],
-  ] as const) {
-    t.equal(allSettings(log.state.cluster)["ha.onQuorumLoss"], "kill");
-    for (const name of ["n1", "n2"]) log.hello(name, { level: next, actions: ["freeze"] });
-    log.ok({ type: "level.raise", level: next }, { term: 1 });
-    t.equal(allSettings(log.state.cluster)["ha.onQuorumLoss"], later);
-    log.running("v", "n1", ha("stop"));
-    t.same(deadlineRules(log.state, "n1")?.freezable, later === "freeze" ? ["v"] : []);
-  }
 });

@@ -114,31 +114,20 @@ function applyRaw(log: CommandLog, command: unknown): Applied {
   return apply(log.state, decodeEnvelope(data), { index: log.state.index + 1, term: log.term });
 }
 
-t.test(
-  "a command without the fields that it needs: not proposed; in the log refused by all alike, which is an event from level 3 on",
-  (t) => {
-    for (const type of ["vm.create", "policy.create", "pool.create"] as const) {
-      const old = CommandLog.withNodes(2);
-      t.throws(() => old.ok({ type } as never), new RegExp(`is no ${type}: .*: expected`));
-      const outcome = { ok: false, fault: { kind: "internal", reason: `no ${type} looks like this command` } };
-      t.match(applyRaw(old, { type }), { outcome, events: [] });
-      const log = cluster();
-      const before = tables(log.state);
-      t.match(applyRaw(log, { type }), { outcome, events: [{ kind: "command.failed", subjectName: "n1" }] });
-      t.equal(tables(log.state), before);
-    }
-    t.end();
-  },
-);
+t.test("a command without the fields that it needs: not proposed; in the log refused by all alike, which is an event", (t) => {
+  for (const type of ["vm.create", "policy.create", "pool.create"] as const) {
+    const log = cluster();
+    t.throws(() => log.ok({ type } as never), new RegExp(`is no ${type}: .*: expected`));
+    const outcome = { ok: false, fault: { kind: "internal", reason: `no ${type} looks like this command` } };
+    const before = tables(log.state);
+    t.match(applyRaw(log, { type }), { outcome, events: [{ kind: "command.failed", subjectName: "n1" }] });
+    t.equal(tables(log.state), before);
+  }
+  t.end();
+});
 
 t.test("a proof of another node stopped every replica, again at each start", (t) => {
   const command = { type: "node.fence", nodeId: "n2", proof: { kind: "operator", nodeId: "n3", user: "root" } } as const;
-  const old = CommandLog.withNodes(3);
-  old.running("v", "n2");
-  old.suspect("n2");
-  const { failure, outcome } = applyRaw(old, command);
-  t.match([failure?.message, outcome], [/ends no claim of another/, { ok: false, fault: { kind: "internal" } }]);
-  t.equal(old.vm("v").claim?.nodeId, "n2");
   const log = cluster();
   log.suspect("n2");
   t.same(log.refused(command), { kind: "conflict", reason: "the proof is of node n3" });

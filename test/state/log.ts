@@ -1,4 +1,5 @@
 /** A replicated log without Raft: commands applied one by one, kept so that a test can apply them again elsewhere. */
+import { MIN_LEVEL } from "../../src/model/feature-level.ts";
 import { apply, type Applied } from "../../src/state/apply.ts";
 import { applySound } from "../support/apply.ts";
 import {
@@ -95,7 +96,18 @@ export class CommandLog {
   /** Founds a cluster whose nodes have said hello. n1 is peer 1. */
   static withNodes(count: number, info: Partial<NodeInfo> = {}): CommandLog {
     const log = new CommandLog();
-    log.ok({ type: "cluster.init", clusterId: "c", name: "lab", caCertificate: "cert", caKey: "key", node: joining("n1") });
+    log.ok(
+      {
+        type: "cluster.init",
+        level: MIN_LEVEL,
+        clusterId: "c",
+        name: "lab",
+        caCertificate: "cert",
+        caKey: "key",
+        node: joining("n1"),
+      },
+      { actor: "node:n1" },
+    );
     log.hello("n1", info);
     for (let i = 2; i <= count; i++) {
       log.join(`n${i}`);
@@ -202,6 +214,7 @@ export class CommandLog {
 
 export const INFO: NodeInfo = {
   bootId: "boot",
+  level: MIN_LEVEL,
   version: "1",
   driver: "simulated",
   hypervisor: "",
@@ -217,7 +230,7 @@ export const INFO: NodeInfo = {
 };
 
 export function joining(id: string) {
-  return { id, name: id, zone: "", labels: {}, apiAddress: `${id}:1`, peerAddress: `${id}:2` };
+  return { id, name: id, zone: "", labels: {}, apiAddress: `${id}:1`, peerAddress: `${id}:2`, level: MIN_LEVEL };
 }
 
 export function definition(name: string, changes: Partial<VmDefinition> = {}): VmDefinition {

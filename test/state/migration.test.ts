@@ -238,9 +238,6 @@ t.test("what stands in the way is named before anything begins", (t) => {
   other.running("v", "n1");
   other.hello("n2", { actions: ["migrate"], level: PROGRAM_LEVEL, hardwareAccelerated: false });
   t.match(other.refused(migrate("n2")), { reason: /n2 emulates them, n1 runs guests on the processor/ });
-  const old = CommandLog.withNodes(2, { actions: ["migrate"] });
-  old.running("v", "n1");
-  t.match(old.refused(migrate("n2")), { reason: /vm.migrate needs level/ });
   t.end();
 });
 

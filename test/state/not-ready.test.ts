@@ -6,8 +6,7 @@ import { CommandLog, definition } from "./log.ts";
 const BLIND: NotReady = { why: "libvirtd does not answer", blind: true };
 
 function cluster() {
-  const log = CommandLog.withNodes(3, { level: 3 });
-  for (const level of [2, 3]) log.ok({ type: "level.raise", level });
+  const log = CommandLog.withNodes(3);
   const info = (nodeId: string): NodeInfo => log.state.nodes.get(nodeId)!.info!;
   const says = (nodeId: string, notReady: NotReady | null): void => {
     const { notReady: _, ...rest } = info(nodeId);
@@ -95,19 +94,9 @@ t.test("only this node will do: also after a failed start, until it runs there",
 });
 
 t.test("a VM that is created for a node and started later starts there", (t) => {
-  const log = CommandLog.withNodes(2, { level: 4 });
-  for (const level of [2, 3, 4]) log.ok({ type: "level.raise", level });
+  const log = CommandLog.withNodes(2);
   log.ok({ type: "vm.create", vms: [{ id: "v", definition: definition("v"), hold: false, nodeId: "n2", power: "off" }] });
   log.ok({ type: "vm.desire", vmId: "v", action: "start", nodeId: null });
   t.match(log.place("v", "n1").refused, [{ code: "requested-node" }]);
-  t.end();
-});
-
-t.test("what nodes said before all programs knew of it counts from then on", (t) => {
-  const log = CommandLog.withNodes(1, { level: 3, notReady: BLIND });
-  t.equal(log.state.nodes.get("n1")?.state, "ready", "as programs of before have it");
-  log.ok({ type: "level.raise", level: 2 });
-  log.ok({ type: "level.raise", level: 3 });
-  t.match(log.state.nodes.get("n1"), { state: "not-ready", stateWhy: BLIND.why });
   t.end();
 });

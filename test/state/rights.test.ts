@@ -49,12 +49,6 @@ t.test("it reports for itself, as itself, and under ids of its own", (t) => {
   t.end();
 });
 
-t.test("below level 3 nodes of the version before still propose their users' calls", (t) => {
-  const log = CommandLog.withNodes(2);
-  log.ok(USERS[0]!, { origin: "n2", actor: "user:alice" });
-  t.end();
-});
-
 t.test("a VM's life on a node that does not vote", (t) => {
   const log = cluster();
   log.ok(pool("shared", true));

@@ -95,16 +95,6 @@ t.test("a vdc is there before its VMs, and as long as they are", (t) => {
   t.end();
 });
 
-t.test("vdcs that older programs knew as names only are there after the upgrade, without limits", (t) => {
-  const log = CommandLog.withNodes(1, { level: PROGRAM_LEVEL });
-  log.ok({ type: "level.raise", level: 3 });
-  log.create("a", { vdc: "old" });
-  log.ok({ type: "level.raise", level: PROGRAM_LEVEL });
-  t.match(log.state.vdcs.get("old"), { name: "old", quota: {} });
-  log.create("b", { vdc: "old" });
-  t.end();
-});
-
 t.test("addresses in virtual networks have a limit", (t) => {
   const log = withVdc({ ips: 1 });
   log.ok({ type: "network.create", network: { id: "net", name: "lan", base: "10.9.0.0", size: 250, prefix: 23, mtu: 1_450 } });

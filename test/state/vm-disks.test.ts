@@ -5,9 +5,9 @@ import { isWritten } from "../../src/model/storage/written.ts";
 import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
 import { CommandLog, diskIn, expiry, pool } from "./log.ts";
 
-function cluster(level = PROGRAM_LEVEL): CommandLog {
-  const log = CommandLog.withNodes(2, { level });
-  if (level > 1) log.ok({ type: "level.raise", level });
+function cluster(): CommandLog {
+  const log = CommandLog.withNodes(2, { level: PROGRAM_LEVEL });
+  log.ok({ type: "level.raise", level: PROGRAM_LEVEL });
   log.ok(pool("shared", true));
   log.create("v", { disks: [diskIn("shared"), { ...diskIn("shared"), target: "vdb", source: "shared/x.raw", clone: false }] });
   return log;
@@ -47,17 +47,6 @@ t.test("a disk is written from the beginning of a start that was not undone", (t
   while (log.vm("v").claim !== null) log.done("v", log.sent("v"));
   t.same(log.vm("v").written, { vda: second }, "an undone start takes nothing from the ones before");
   t.same(log.replayed(7).vms.get("v"), log.vm("v"));
-  t.end();
-});
-
-t.test("rows stay as older replicas make them until all nodes know better", (t) => {
-  const log = cluster(2);
-  log.place("v", "n1");
-  begin(log);
-  t.equal(log.vm("v").written, undefined);
-  t.match(log.refused({ type: "vm.replace-disks", vmId: "v", targets: ["vda"] }), { kind: "precondition", reason: /needs level 3/ });
-  log.answer("v");
-  t.ok(isWritten(log.vm("v"), "vda"), "by its history");
   t.end();
 });
 

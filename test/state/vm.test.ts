@@ -128,14 +128,6 @@ t.test("vm.place", (t) => {
     t.end();
   });
 
-  t.test("a node asked for by name is asked for once, below level 3", (t) => {
-    log.ok(create([{ id: "c", definition: definition("c"), nodeId: "n2" }]));
-    log.ok({ type: "node.enable", nodeId: "n1", enabled: true });
-    t.same(refusal(place("c", "n1", log.vm("c").generation)), ["requested-node"]);
-    log.place("c", "n2");
-    t.equal(log.vm("c").desired.nodeId, null);
-    t.end();
-  });
   t.end();
 });
 
@@ -393,7 +385,6 @@ t.test("a protected VM cannot be deleted, nor one that has changed since it was 
   const remove = { type: "vm.desire", vmId: "v", action: "delete", nodeId: null } as const;
   const protect = (on: boolean): Command => ({ type: "vm.protect", vmId: "v", protected: on });
   log.running("v", "n1");
-  t.match(log.refused(protect(true)), { reason: /needs level 3/ });
   log.ok({ type: "level.raise", level: PROGRAM_LEVEL }, { term: 1 });
   const { revision } = log.vm("v");
   log.ok(protect(true));

@@ -136,17 +136,6 @@ t.test("each disk of a VM has a row, from its creation to its deletion", async (
   t.same(rows(), []);
 });
 
-t.test("rows are made of the VMs that an older program has left", async (t) => {
-  const log = CommandLog.withNodes(2, { level: PROGRAM_LEVEL });
-  log.ok(pool("shared", true));
-  log.create("new", { disks: [diskIn("shared")] });
-  log.running("old", "n1", { disks: [diskIn("shared")] });
-  t.equal(log.state.volumes.size, 0);
-  log.ok({ type: "level.raise", level: PROGRAM_LEVEL }, { term: log.term });
-  t.match(log.state.volumes.get("old-vda"), { state: "ready", vmId: "old", sizeBytes: 1 });
-  t.match(log.state.volumes.get("new-vda"), { state: "planned" });
-});
-
 t.test("a removed node takes the volumes of its own pools with it, and nobody waits for it", async (t) => {
   const log = withPools(3);
   applyMembership(log.state, { ...NO_MEMBERSHIP, voters: [1, 2] }, { index: log.state.index + 1, term: 1 });

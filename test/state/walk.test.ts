@@ -448,7 +448,7 @@ function readyText({ atOnce, pools }: Ready): string {
 
 function walk(seed: number): { faults: string[]; log: CommandLog; seen: Set<string> } {
   const random = seededRandom(seed);
-  // Every other walk is through a cluster of the first level, as old logs are.
+  // Every other walk is through a cluster at the oldest level, as old logs are.
   const log = CommandLog.withNodes(4, { level: PROGRAM_LEVEL });
   if (seed % 2 === 0) log.ok({ type: "level.raise", level: PROGRAM_LEVEL }, { term: 1 });
   log.ok(pool("shared", true));

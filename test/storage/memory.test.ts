@@ -43,7 +43,6 @@ await t.test("a new kind needs one line in the table: API, state and agents know
   const create = (settings: Record<string, string>, path = ""): ReturnType<typeof poolService.CreatePool> =>
     poolService.CreatePool({ name: "fast", kind: "memory", path, settings, shared: false, requestId: "" }, cluster.as());
 
-  t.match(await faultOf(create({ monitors: "m1" })), { kind: "precondition", reason: /a pool of kind memory needs level 3/ });
   const node = store.state.nodes.get(nodeId)!;
   store.state.write({ table: "nodes", key: nodeId, row: { ...node, info: nodeInfo({ level: PROGRAM_LEVEL }) } });
   await store.propose({ type: "level.raise", level: PROGRAM_LEVEL }, { actor: "test" });

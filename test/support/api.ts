@@ -1,4 +1,5 @@
 /** A cluster in memory with one or more ready nodes, and the API's context over it. */
+import { MIN_LEVEL } from "../../src/model/feature-level.ts";
 import { splitListen } from "../../src/base/config.ts";
 import { newId, newSecret } from "../../src/base/ids.ts";
 import { RoostError } from "../../src/base/errors.ts";
@@ -23,6 +24,7 @@ import { IDLE_HOOKS } from "./idle-hooks.ts";
 export function nodeInfo(changes: Partial<NodeInfo> = {}): NodeInfo {
   return {
     bootId: "boot-1",
+    level: MIN_LEVEL,
     version: "0.1.0",
     driver: "simulated",
     hypervisor: "simulated 1.0",
@@ -77,18 +79,25 @@ export async function testCluster(nodes = 1, id: () => string = newId, nowMs = D
   const first = nodeIds[0] ?? "";
   const store = new MemoryStore(first);
   const ca = await createCa({ clusterId, nowMs, serial: newSecret(16) });
-  const joining = (
-    i: number,
-  ): { id: string; name: string; zone: string; labels: Record<string, string>; apiAddress: string; peerAddress: string } => ({
+  const joining = (i: number) => ({
     id: nodeIds[i] ?? "",
     name: `n${i + 1}`,
     zone: "",
     labels: {},
     apiAddress: `10.0.0.${i + 1}:7710`,
     peerAddress: `10.0.0.${i + 1}:7711`,
+    level: MIN_LEVEL,
   });
   await store.propose(
-    { type: "cluster.init", clusterId, name: "lab", caCertificate: ca.certificatePem, caKey: ca.keyPem, node: joining(0) },
+    {
+      type: "cluster.init",
+      level: MIN_LEVEL,
+      clusterId,
+      name: "lab",
+      caCertificate: ca.certificatePem,
+      caKey: ca.keyPem,
+      node: joining(0),
+    },
     { actor: "user:root@n1" },
   );
   for (let i = 0; i < nodes; i++) {

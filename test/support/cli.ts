@@ -196,6 +196,7 @@ export type Players = (() => void) & { quiet: () => Promise<void> };
 /** Plays scheduler, orchestrator and agents: what waits is placed and sent, what is sent is done, or as `answers` says. */
 export function playAgents(cluster: TestCluster, nodeId = cluster.nodeIds[0] ?? "", answers: Answers = () => ({ ok: true })): Players {
   const { store } = cluster;
+  const [leaderId = ""] = cluster.nodeIds;
   const turns = new Turns();
   const as = async (origin: string, command: Command): Promise<void> => {
     // Applied at once: what the command line asks meanwhile comes from its own node.
@@ -219,10 +220,10 @@ export function playAgents(cluster: TestCluster, nodeId = cluster.nodeIds[0] ?? 
     }
     for (const vm of store.view().vms.values()) {
       if ((vm.state !== "pending" && vm.state !== "recovering") || vm.desired.hold || vm.retryAtMs > store.nowMs) continue;
-      await as(nodeId, { type: "vm.place", placements: [{ vmId: vm.id, nodeId, generation: vm.generation }], rejections: [] });
+      await as(leaderId, { type: "vm.place", placements: [{ vmId: vm.id, nodeId, generation: vm.generation }], rejections: [] });
     }
     const sends = orchestrate(store.view(), { inFlight: [], turns, atMs: store.nowMs, max: 100 });
-    if (sends.length > 0) await as(nodeId, { type: "task.dispatch", sends });
+    if (sends.length > 0) await as(leaderId, { type: "task.dispatch", sends });
     for (const ids of store.view().tasksByNode.values()) {
       for (const task of [...ids].flatMap((id) => store.view().tasks.get(id) ?? [])) {
         for (const job of task.jobs) {

@@ -2,6 +2,7 @@
  * The task engine over a store in memory, with workers that take as long as they are told, in virtual time: state, appliers and the
  * orchestrator's loop are the product's own; nothing is random and nothing waits.
  */
+import { MIN_LEVEL } from "../../src/model/feature-level.ts";
 import type { NodeInfo } from "../../src/model/node.ts";
 import type { PoolKind } from "../../src/model/task/job-rule.ts";
 import { JOBS } from "../../src/model/task/task-definitions.ts";
@@ -56,7 +57,7 @@ export class Factory {
     const names = Object.keys(options.nodes);
     const [first] = names;
     if (first === undefined) throw new Error("a factory needs a node");
-    this.do({ type: "cluster.init", clusterId: "c", name: "c", caCertificate: "", caKey: "", node: joining(first) });
+    this.do({ type: "cluster.init", level: MIN_LEVEL, clusterId: "c", name: "c", caCertificate: "", caKey: "", node: joining(first) });
     for (const name of names.slice(1)) {
       this.do({ type: "token.create", id: name, secretHash: "h", ttlMs: 60_000, uses: 1 });
       this.do({ type: "node.join", tokenId: name, secretHash: "h", node: joining(name) });
@@ -70,7 +71,7 @@ export class Factory {
 
   do(command: Command, origin = "n1"): void {
     this.store.origin = origin;
-    void this.store.propose(command, { actor: "user:test", term: this.store.term });
+    void this.store.propose(command, { actor: origin === "n1" ? "user:test" : `node:${origin}`, term: this.store.term });
     this.store.origin = "n1";
   }
 
@@ -84,6 +85,7 @@ export class Factory {
       nodeId: null,
       power: "on" as const,
     }));
+    if (vdc !== "default" && !this.store.state.vdcs.has(vdc)) this.do({ type: "vdc.create", name: vdc, quota: {} });
     this.do({ type: "vm.create", vms });
     const generation = (vmId: string): number => this.store.state.vms.get(vmId)?.generation ?? 0;
     this.do({ type: "vm.place", placements: ids.map((vmId) => ({ vmId, nodeId: node, generation: generation(vmId) })), rejections: [] });

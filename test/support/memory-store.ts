@@ -2,11 +2,11 @@
 import { RoostError } from "../../src/base/errors.ts";
 import type { View } from "../../src/model/view.ts";
 import { applySound } from "./apply.ts";
+import { isReport } from "../../src/state/rights.ts";
 import type { Command } from "../../src/state/commands.ts";
 import { decodeEnvelope, encodeEnvelope } from "../../src/state/codec.ts";
 import type { CommandResult, Event } from "../../src/state/outcome.ts";
-import { clusterLevel } from "../../src/state/levels.ts";
-import { ASKED_LEVEL, ownRequestId } from "../../src/state/requests.ts";
+import { ownRequestId } from "../../src/state/requests.ts";
 import { changedObjects, type RowChange, State } from "../../src/state/state.ts";
 import type { Change, Leadership, ProposeOptions, Store } from "../../src/cluster/store.ts";
 
@@ -42,9 +42,10 @@ export class MemoryStore implements Store {
       requestId,
       origin: this.origin,
       atMs: this.nowMs,
-      actor: options.actor,
+      // A node that does not vote may only report as itself.
+      actor: options.actor === "test" && isReport(command.type) ? `node:${this.origin}` : options.actor,
       term: options.term ?? 0,
-      ...(options.asked === undefined || clusterLevel(this.state) < ASKED_LEVEL ? {} : { asked: options.asked }),
+      ...(options.asked === undefined ? {} : { asked: options.asked }),
       ...(options.via === undefined ? {} : { via: options.via }),
       command,
     });

@@ -1,4 +1,5 @@
 /** One node of one process: the real agent, keeper machine, state and orchestrator on a simulated hypervisor. */
+import { MIN_LEVEL } from "../../src/model/feature-level.ts";
 import { Agent } from "../../src/agent/agent.ts";
 import type { Keeper, KeeperReply } from "../../src/agent/keeper/client.ts";
 import { startKeeper, statusOf, step } from "../../src/agent/keeper/machine.ts";
@@ -68,7 +69,10 @@ export class TestKeeper implements Keeper {
 export async function oneNode(t: { teardown: (end: () => Promise<void>) => void }) {
   const store = new MemoryStore("n1");
   const joining = { id: "n1", name: "n1", zone: "", labels: {}, apiAddress: "n1:1", peerAddress: "n1:2" };
-  await store.propose({ type: "cluster.init", clusterId: "c", name: "c", caCertificate: "", caKey: "", node: joining }, { actor: "test" });
+  await store.propose(
+    { type: "cluster.init", level: MIN_LEVEL, clusterId: "c", name: "c", caCertificate: "", caKey: "", node: joining },
+    { actor: "test" },
+  );
   /** What runs on the host, whoever started it. */
   const host = new MemoryDomainStore();
   const owns = (nodeId: string): boolean => nodeId === "n1";

@@ -1,4 +1,5 @@
 /** The scheduler's loop over a store in memory, and the life of a small cluster around it. */
+import { MIN_LEVEL } from "../../src/model/feature-level.ts";
 import type { Clock } from "../../src/base/clock.ts";
 import type { Random } from "../../src/base/random.ts";
 import { RoostError } from "../../src/base/errors.ts";
@@ -33,7 +34,7 @@ export async function placingCluster(nodes = 1) {
   };
   const hello = (id: string, info: Partial<NodeInfo> = {}): Promise<void> =>
     as(id, { type: "node.hello", nodeId: id, info: { ...INFO, ...info }, parkRevision: 0, apiAddress: `${id}:1`, peerAddress: `${id}:2` });
-  await as("n1", { type: "cluster.init", clusterId: "c", name: "c", caCertificate: "", caKey: "", node: joining("n1") });
+  await as("n1", { type: "cluster.init", level: MIN_LEVEL, clusterId: "c", name: "c", caCertificate: "", caKey: "", node: joining("n1") });
   await hello("n1");
   const addNode = async (id: string, info: Partial<NodeInfo> = {}): Promise<void> => {
     await as("n1", { type: "token.create", id, secretHash: "h", ttlMs: 60_000, uses: 1 });

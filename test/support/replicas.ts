@@ -4,6 +4,7 @@ import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import type { Worker } from "node:worker_threads";
+import { MIN_LEVEL } from "../../src/model/feature-level.ts";
 import { systemClock } from "../../src/base/clock.ts";
 import { newId, newSecret } from "../../src/base/ids.ts";
 import { silentLogger } from "../../src/base/log.ts";
@@ -71,6 +72,7 @@ export class TestCluster {
     await node.replica.propose(
       {
         type: "cluster.init",
+        level: MIN_LEVEL,
         clusterId: this.#clusterId,
         name: "test",
         caCertificate: this.#ca.certificatePem,
@@ -95,7 +97,7 @@ export class TestCluster {
         type: "node.join",
         tokenId: token,
         secretHash: "hash",
-        node: { id, name, zone: "", labels: {}, apiAddress: `127.0.0.1:${peerlessPort(name)}`, peerAddress: address },
+        node: { level: MIN_LEVEL, id, name, zone: "", labels: {}, apiAddress: `127.0.0.1:${peerlessPort(name)}`, peerAddress: address },
       },
       { actor: "test" },
     );
@@ -222,7 +224,7 @@ async function sayHello(node: TestNode): Promise<void> {
   const info = nodeInfo();
   await node.replica.propose(
     { type: "node.hello", nodeId: node.id, info, parkRevision: 0, apiAddress: "127.0.0.1:1", peerAddress: node.address },
-    { actor: "test" },
+    { actor: `node:${node.id}` },
   );
 }
 
@@ -259,6 +261,7 @@ async function freePort(): Promise<number> {
 function nodeInfo(): NodeInfo {
   return {
     bootId: "boot",
+    level: MIN_LEVEL,
     version: "test",
     driver: "simulated",
     hypervisor: "",

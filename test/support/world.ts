@@ -1,9 +1,10 @@
 /** Small nodes, VMs and views for tests of pure code; a test names only what it is about. */
+import { MIN_LEVEL } from "../../src/model/feature-level.ts";
 import type { Node, NodeInfo, NodeState } from "../../src/model/node.ts";
 import type { Pool } from "../../src/model/storage/pool.ts";
 import { defaultSettings } from "../../src/model/settings.ts";
 import type { Settings } from "../../src/model/settings.ts";
-import { NO_TASKS, type View } from "../../src/model/view.ts";
+import { EMPTY_TABLES, type View } from "../../src/model/view.ts";
 import type { Vm, VmDefinition, VmState } from "../../src/model/vm.ts";
 
 export interface NodeWish extends Partial<NodeInfo> {
@@ -116,6 +117,7 @@ export function testView(nodes: readonly Node[], vms: readonly Vm[], pools: read
       id: "c",
       name: "c",
       generation: 1,
+      level: MIN_LEVEL,
       createdAtMs: 0,
       caCertificate: "",
       caKey: "",
@@ -132,7 +134,7 @@ export function testView(nodes: readonly Node[], vms: readonly Vm[], pools: read
     policyIdByName: new Map(),
     zoneRoles: new Map(),
     tokens: new Map(),
-    ...NO_TASKS,
+    ...EMPTY_TABLES,
     claimsByNode: claims,
     vmIdByName: new Map(vms.map((vm) => [vm.definition.name, vm.id])),
     nodeIdByName: new Map(nodes.map((node) => [node.name, node.id])),

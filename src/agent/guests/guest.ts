@@ -8,7 +8,6 @@ import { keptAddresses, type Quiesced } from "../../model/guest.ts";
 import type { View } from "../../model/view.ts";
 import type { Vm } from "../../model/vm.ts";
 import type { Command } from "../../state/commands.ts";
-import { whyNotYet } from "../../state/levels.ts";
 import type { Propose } from "../vms/telling.ts";
 
 /** A guest is asked again after a tenth of the time in which nothing has happened, within these limits. */
@@ -158,10 +157,10 @@ export class Guest {
   }
 
   async #tellAddresses({ definition: { nics }, guest }: Vm): Promise<void> {
-    const { agents, view, propose } = this.#deps;
+    const { agents, propose } = this.#deps;
     const restedMs = Math.max(this.#restedMs, this.#nowMs) + REPORTS.everyMs;
     const isTooSoon = restedMs - this.#nowMs > REPORTS.atOnce * REPORTS.everyMs;
-    if (nics.length === 0 || isTooSoon || whyNotYet(view(), "guest.addresses") !== null) return;
+    if (nics.length === 0 || isTooSoon) return;
     const addresses = keptAddresses(nics, await agents.addresses(this.ref));
     if (guest?.addresses !== undefined && JSON.stringify(addresses) === JSON.stringify(keptAddresses(nics, guest.addresses))) return;
     await propose({ type: "guest.addresses", ...this.ref, addresses });

@@ -96,7 +96,7 @@ export async function deleteCopies(vmId: string, generation: number, pool: Stora
 
 /** Deletes the VM's marks in a pool in which it has no disk. Nobody else would: a VM that is deleted is cleaned up only in the pools that it has then. */
 export async function unmarkIfUnused(view: View, vmId: string, pool: StoragePool): Promise<void> {
-  const vm = view.vms.get(vmId) ?? view.trash?.get(vmId)?.vm;
+  const vm = view.vms.get(vmId) ?? view.trash.get(vmId)?.vm;
   if (vm === undefined) return await pool.unmark(ownerOf(vmId), Number.MAX_SAFE_INTEGER);
   const pools = definitionsOf(vm).flatMap(({ disks }) =>
     disks.map((disk) => (isOwnDisk(disk) ? disk.pool : poolOfReference(disk.source ?? ""))),

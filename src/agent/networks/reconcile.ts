@@ -26,10 +26,9 @@ export function wantedNetworks(view: View, nodeId: string): NodeNetworks {
   const me = nodes.find(({ id }) => id === nodeId);
   const hosts = nodes.filter((node) => node.witness !== true);
   // A witness runs no VMs, and a node that was removed is no part of the cluster any more.
-  const networks =
-    me === undefined || me.witness === true ? [] : [...(view.networks?.values() ?? [])].toSorted((a, b) => a.number - b.number);
+  const networks = me === undefined || me.witness === true ? [] : [...view.networks.values()].toSorted((a, b) => a.number - b.number);
   const isEncrypted = me !== undefined && networks.length > 0 && allSettings(view.cluster)["network.encryption"] === "wireguard";
-  const leases = Map.groupBy(view.leases?.values() ?? [], ({ networkId }) => networkId);
+  const leases = Map.groupBy(view.leases.values(), ({ networkId }) => networkId);
   return {
     networks: networks.map((network) =>
       localNetwork(view, network, { nodeId, own: nodeAddresses(network, hosts).get(nodeId) ?? null }, leases.get(network.id) ?? []),
@@ -57,11 +56,11 @@ function listRestrictedHosts(view: View): RestrictedHosts[] {
 /** Returns a warning for each network with a port forward that is ignored because the nodes need its port, by network id. */
 export function describeIgnoredForwards(view: View, nodeId: string): Map<string, string> {
   const warnings = new Map<string, string>();
-  for (const { networkId, forwards = [] } of view.leases?.values() ?? []) {
+  for (const { networkId, forwards = [] } of view.leases.values()) {
     for (const forward of forwards) {
       const conflict = findLocalPortConflict(view, nodeId, forward);
       if (conflict === null) continue;
-      const remove = `roost network forward remove ${view.networks?.get(networkId)?.name ?? networkId} ${portText(forward)}`;
+      const remove = `roost network forward remove ${view.networks.get(networkId)?.name ?? networkId} ${portText(forward)}`;
       warnings.set(networkId, `a port forward is ignored because ${conflict}; remove it with \`${remove}\``);
     }
   }
@@ -154,7 +153,7 @@ function nicsOn(view: View, nodeId: string, networks: readonly Network[], hosts:
       const network = byName.get(name);
       if (network === undefined || ip === undefined) return [];
       // What is forwarded comes from a node, which has judged the real sender already.
-      const forwarded = (view.leases?.get(ip)?.forwards ?? [])
+      const forwarded = (view.leases.get(ip)?.forwards ?? [])
         .filter((forward) => allow?.some((passage) => opens(passage, forward)) === true)
         .map(({ protocol, vmPort }): Passage => ({ protocol, ports: [vmPort, vmPort], from: [...nodeAddresses(network, hosts).values()] }));
       return [{ port: portOf(ip), number: network.number, mac, ip, allow: allow === null ? null : [...allow, ...forwarded] }];

@@ -15,7 +15,7 @@ const PAUSE_MAX_MS = 365 * 86_400_000;
 export const alertService: ServiceMethods<"AlertService", CallContext> = {
   async ListAlerts(request, context) {
     const { view, info } = await readState(context, request.consistency);
-    const alerts = [...(view.alerts?.values() ?? [])].filter(({ endedAtMs }) => request.all || endedAtMs === undefined);
+    const alerts = [...view.alerts.values()].filter(({ endedAtMs }) => request.all || endedAtMs === undefined);
     return {
       alerts: alerts.toSorted((a, b) => b.beganAtMs - a.beganAtMs || (a.id < b.id ? -1 : 1)).map((alert) => toAlert(view, alert)),
       read: info,
@@ -24,13 +24,13 @@ export const alertService: ServiceMethods<"AlertService", CallContext> = {
 
   async ListReceivers(request, context) {
     const { view, info } = await readState(context, request.consistency);
-    return { receivers: [...(view.receivers?.values() ?? [])].toSorted((a, b) => (a.name < b.name ? -1 : 1)).map(toReceiver), read: info };
+    return { receivers: [...view.receivers.values()].toSorted((a, b) => (a.name < b.name ? -1 : 1)).map(toReceiver), read: info };
   },
 
   async SetReceiver({ receiver: given, secret: newSecret, requestId }, context) {
     if (given === null) throw invalid("receiver", "expected the receiver");
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
-    const before = view.receivers?.get(given.name);
+    const before = view.receivers.get(given.name);
     const by = deliveryOf(given, newSecret, before);
     const receiver: Omit<Receiver, "revision"> = {
       name: given.name,
@@ -81,7 +81,7 @@ export const alertService: ServiceMethods<"AlertService", CallContext> = {
 };
 
 function needReceiver(view: View, name: string): Receiver {
-  const receiver = view.receivers?.get(name);
+  const receiver = view.receivers.get(name);
   if (receiver === undefined) throw new RoostError({ kind: "not-found", what: "receiver", name }, "roost alert receivers shows them");
   return receiver;
 }

@@ -60,7 +60,7 @@ export const auditLogMethods: Pick<ServiceMethods<"AuditService", CallContext>, 
     const view = context.store.view();
     if (view.nodes.get(context.nodeId)?.role !== "voter")
       throw needsVoter(view, context.nodeId, "the other nodes do not tell it what they have noted");
-    const changes = [...(view.audit?.values() ?? [])].filter((entry) => isWanted(entry, wanted));
+    const changes = [...view.audit.values()].filter((entry) => isWanted(entry, wanted));
     const entries: EntryMessage[] = changes.map((entry) => ({
       ...entry,
       actor: withNames(view, entry.actor),

@@ -46,7 +46,7 @@ export const benchService: ServiceMethods<"BenchService", CallContext> = {
     check(request.key, NOTHING);
     const { view } = await readState(context, request.stale ? "CONSISTENCY_STALE" : "CONSISTENCY_LINEARIZABLE");
     if (!isEnabled(view)) refuse();
-    const row = view.bench?.get(request.key);
+    const row = view.bench.get(request.key);
     if (row === undefined) return { value: Buffer.alloc(0), index: 0, found: false, revision: view.index };
     const { buffer, byteOffset, length } = row.value;
     return { value: Buffer.from(buffer, byteOffset, length), index: row.index, found: true, revision: view.index };

@@ -387,7 +387,7 @@ export const clusterService: ServiceMethods<"ClusterService", CallContext> = {
     const fault = vdc === "" ? null : vdcSettingFault(parsed.key, vdc);
     if (fault !== null) throw invalid(fault.field, fault.message);
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
-    const tooEarly = whyBelow(view, SETTING_RULES[parsed.key].level ?? 1, `the setting ${parsed.key}`);
+    const tooEarly = whyBelow(view, SETTING_RULES[parsed.key].level ?? 0, `the setting ${parsed.key}`);
     if (tooEarly !== null) throw tooEarly;
     const conflict = vdc === "" ? settingsConflict({ ...clusterOf(view).settings, [parsed.key]: parsed.value }) : null;
     if (conflict !== null) throw new RoostError({ kind: "precondition", reason: conflict }, "change the other setting first");

@@ -85,7 +85,7 @@ const NOT_DIAGNOSED = new Set(["quorum", "alarm", "node", "recovery", "room", "b
 
 function findResolvedAlerts(view: View, findings: readonly Finding[], asked: readonly string[]): string[] {
   const present = new Set(findings.map(findingKey));
-  return [...(view.alerts?.values() ?? [])]
+  return [...view.alerts.values()]
     .filter((alert) => alert.endedAtMs === undefined && !NOT_DIAGNOSED.has(alert.code) && !present.has(problemKey(alert)))
     .filter(({ where }) => !view.nodeIdByName.has(where) || asked.includes(where))
     .map(({ id }) => id);

@@ -41,7 +41,7 @@ export const fencingMethods: Pick<ServiceMethods<"NodeService", CallContext>, Me
   async ListFencing(request, context) {
     const { view, info } = await readState(context, request.consistency);
     const only = request.node === "" ? null : findNode(view, request.node).id;
-    const rows = [...(view.fencing?.values() ?? [])].filter(({ nodeId }) => only === null || nodeId === only);
+    const rows = [...view.fencing.values()].filter(({ nodeId }) => only === null || nodeId === only);
     const peerIdOf = (row: Fencing): number => view.nodes.get(row.nodeId)?.peerId ?? 0;
     return { nodes: rows.toSorted((a, b) => peerIdOf(a) - peerIdOf(b)).map((row) => toFencing(view, row)), read: info };
   },
@@ -49,7 +49,7 @@ export const fencingMethods: Pick<ServiceMethods<"NodeService", CallContext>, Me
   async TestFencing(request, context) {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const node = findNode(view, request.node);
-    const devices = (view.fencing?.get(node.id)?.devices ?? []).map((device) => context.vault.openDevice(view, node.id, device));
+    const devices = (view.fencing.get(node.id)?.devices ?? []).map((device) => context.vault.openDevice(view, node.id, device));
     if (devices.length === 0) {
       throw new RoostError(
         { kind: "precondition", reason: `node ${node.name} has no fence device` },

@@ -9,7 +9,6 @@ import { keyFaults } from "../../model/guest-context.ts";
 import type { Node } from "../../model/node.ts";
 import { vdcOf } from "../../model/vdc.ts";
 import type { Vm } from "../../model/vm.ts";
-import { whyBelow } from "../../state/levels.ts";
 import { needsVoter } from "../../state/rights.ts";
 import { noted } from "../audit-notes.ts";
 import { requireRight } from "../auth.ts";
@@ -93,8 +92,6 @@ async function placeOf(context: CallContext, asked: string): Promise<Place> {
   const { name } = vm.definition;
   const what = `the guest agent of ${name}`;
   if (context.identity.kind !== "node") requireRight(context.identity, view, { right: "operator", scope: vdcOf(vm.definition), what });
-  const tooEarly = whyBelow(view, 4, what);
-  if (tooEarly !== null) throw tooEarly;
   const node = view.nodes.get(vm.claim?.nodeId ?? "");
   if (node === undefined || !["running", "migrating", "shutdown"].includes(vm.state))
     throw new RoostError({ kind: "precondition", reason: `${name} is ${vm.state}` }, "its guest agent answers only while it runs");

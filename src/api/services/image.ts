@@ -11,7 +11,6 @@ import { usualPool } from "../../model/storage/pool.ts";
 import { nodeOf, nodesWith, referenceTo, sourceText, uploadOf, usersOf, type Volume } from "../../model/storage/volume.ts";
 import type { View } from "../../model/view.ts";
 import { DEFAULT_VDC } from "../../model/vm.ts";
-import { IMAGES_LEVEL, whyBelow } from "../../state/levels.ts";
 import { needsVoter } from "../../state/rights.ts";
 import type { Published } from "../../storage/published.ts";
 import { requireRight } from "../auth.ts";
@@ -98,7 +97,7 @@ function nodesReaching(view: View, pool: string): string[] {
 function firstDiskOf(view: View, name: string): Volume {
   const { id, definition } = findVm(view, name);
   const disk = definition.disks.find((one) => one.device === "disk");
-  const volume = view.volumes?.get(`${id}-${disk?.target ?? ""}`);
+  const volume = view.volumes.get(`${id}-${disk?.target ?? ""}`);
   if (volume !== undefined) return volume;
   throw new RoostError({ kind: "precondition", reason: `vm ${definition.name} has no disk` });
 }
@@ -158,8 +157,6 @@ export const imageService: ServiceMethods<"ImageService", CallContext> = {
   async ImportImage({ name, source, checksum, pool, node, requestId }, context) {
     checkName("name", name);
     const view = context.store.view();
-    const tooEarly = whyBelow(view, IMAGES_LEVEL, "an image");
-    if (tooEarly !== null) throw tooEarly;
     const { trust, ...found } = await lookUp(context, { source, checksum });
     const from = newSource(context, { path: found.source, checksum: found.checksum });
     const { nodeId, ...place } = placeFor(view, { pool, node }, context.nodeId);
@@ -174,8 +171,6 @@ export const imageService: ServiceMethods<"ImageService", CallContext> = {
     checkName("name", name);
     if ((vm === "") === (volume === "")) throw invalid("volume", "expected either a vm or a volume");
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
-    const tooEarly = whyBelow(view, IMAGES_LEVEL, "an image");
-    if (tooEarly !== null) throw tooEarly;
     const from = vm === "" ? findVolume(view, volume) : firstDiskOf(view, vm);
     const place = placeForCopy(view, from, pool, context.nodeId);
     const made = {
@@ -197,8 +192,6 @@ export const imageService: ServiceMethods<"ImageService", CallContext> = {
       throw invalid("upload", "expected a name of 1 to 64 letters, digits, dashes and underscores");
     checkName("image", image);
     const view = context.store.view();
-    const tooEarly = whyBelow(view, IMAGES_LEVEL, "an upload");
-    if (tooEarly !== null) throw tooEarly;
     refuseTaken(view, image);
     const { pool, nodeId } = placeFor(view, asked, context.nodeId);
     const node = findNode(view, nodeId);
@@ -217,7 +210,7 @@ export const imageService: ServiceMethods<"ImageService", CallContext> = {
   async *DownloadImage({ volume: id, image, from }, context) {
     // A node may ask sooner than this one has heard that it is to keep a copy.
     const { view } = await readState(context, isWorker(context) ? "CONSISTENCY_LINEARIZABLE" : "CONSISTENCY_STALE");
-    const copies = image === "" ? [view.volumes?.get(id)] : findImage(view, image);
+    const copies = image === "" ? [view.volumes.get(id)] : findImage(view, image);
     const found = copies.flatMap((volume) => (volume?.image === undefined || volume.state !== "ready" ? [] : placesOf(view, volume)));
     for (const { volume } of found) requireReader(context, view, volume);
     const here = found.find(({ node }) => node.id === context.nodeId);

@@ -31,7 +31,6 @@ import {
   subnetText,
 } from "../../model/network/network.ts";
 import type { View } from "../../model/view.ts";
-import { NETWORKS_LEVEL, whyBelow } from "../../state/levels.ts";
 import { answeredBefore, propose, readState } from "../context.ts";
 import type { CallContext } from "../context.ts";
 import { findNetwork, findVm, pageByText } from "../lookup.ts";
@@ -56,7 +55,7 @@ function toNetwork(view: View, network: Network): NetworkMessage {
     fixed: (network.fixed ?? []).map(({ ip, mac = "" }) => ({ ip, mac })),
     mtu,
     size,
-    leased: [...(view.leases?.values() ?? [])].filter((lease) => lease.networkId === id).length,
+    leased: [...view.leases.values()].filter((lease) => lease.networkId === id).length,
     bridge: bridgeOf(network),
     createdAtMs,
     nodes: nodes
@@ -73,14 +72,14 @@ function toLease(view: View, { ip, mac, networkId, vmId }: Lease): LeaseMessage 
   return {
     ip,
     mac,
-    network: view.networks?.get(networkId)?.name ?? networkId,
+    network: view.networks.get(networkId)?.name ?? networkId,
     vm: view.vms.get(vmId)?.definition.name ?? vmId,
     vmId,
   };
 }
 
 function toForward(view: View, { ip, networkId, vmId }: Omit<Lease, "mac">, forward: Forward): Forward__Output {
-  return { ...forward, ip, network: view.networks?.get(networkId)?.name ?? networkId, vm: view.vms.get(vmId)?.definition.name ?? vmId };
+  return { ...forward, ip, network: view.networks.get(networkId)?.name ?? networkId, vm: view.vms.get(vmId)?.definition.name ?? vmId };
 }
 
 function protocolOf(said: string): Forward["protocol"] {
@@ -93,7 +92,7 @@ function protocolOf(said: string): Forward["protocol"] {
  * reaches something else at these addresses.
  */
 function freeRange(view: View): Pick<Network, "base" | "size" | "prefix"> {
-  const range = defaultRange([...(view.networks?.values() ?? [])].map(subnetOf));
+  const range = defaultRange([...view.networks.values()].map(subnetOf));
   if (range === null) throw invalid("base", "all usual ranges are taken by other networks", "name one: 10.20.0.0, for example");
   return range;
 }
@@ -141,7 +140,7 @@ function askedNetwork(view: View, request: CreateNetworkRequest__Output): Omit<N
 export const networkService: ServiceMethods<"NetworkService", CallContext> = {
   async ListNetworks({ consistency }, context) {
     const { view, info } = await readState(context, consistency);
-    const networks = [...(view.networks?.values() ?? [])].toSorted((a, b) => (a.name < b.name ? -1 : 1));
+    const networks = [...view.networks.values()].toSorted((a, b) => (a.name < b.name ? -1 : 1));
     return { networks: networks.map((network) => toNetwork(view, network)), read: info };
   },
 
@@ -152,8 +151,6 @@ export const networkService: ServiceMethods<"NetworkService", CallContext> = {
 
   async CreateNetwork(request, context) {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
-    const tooEarly = whyBelow(view, NETWORKS_LEVEL, "a virtual network");
-    if (tooEarly !== null) throw tooEarly;
     const network = { id: context.newId(), ...askedNetwork(view, request) };
     const violations = networkFaults(network);
     if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
@@ -190,7 +187,7 @@ export const networkService: ServiceMethods<"NetworkService", CallContext> = {
   async ListLeases({ network, consistency, pageSize, pageToken }, context) {
     const { view, info } = await readState(context, consistency);
     const only = network === "" ? null : findNetwork(view, network).id;
-    const leases = [...(view.leases?.values() ?? [])].filter(({ networkId }) => only === null || networkId === only);
+    const leases = [...view.leases.values()].filter(({ networkId }) => only === null || networkId === only);
     const page = pageByText(leases, ({ ip }) => String(parseIp(ip) ?? 0).padStart(10, "0"), { pageSize, pageToken });
     return { leases: page.rows.map((lease) => toLease(view, lease)), nextPageToken: page.nextPageToken, read: info };
   },
@@ -198,7 +195,7 @@ export const networkService: ServiceMethods<"NetworkService", CallContext> = {
   async ListForwards({ network, consistency }, context) {
     const { view, info } = await readState(context, consistency);
     const only = network === "" ? null : findNetwork(view, network).id;
-    const leases = [...(view.leases?.values() ?? [])].filter(({ networkId }) => only === null || networkId === only);
+    const leases = [...view.leases.values()].filter(({ networkId }) => only === null || networkId === only);
     const forwards = leases.flatMap((lease) => (lease.forwards ?? []).map((forward) => toForward(view, lease, forward)));
     return { forwards: forwards.toSorted((a, b) => a.port - b.port || (a.protocol < b.protocol ? -1 : 1)), read: info };
   },
@@ -223,13 +220,10 @@ export const networkService: ServiceMethods<"NetworkService", CallContext> = {
 
   async ListFirewalls({ consistency }, context) {
     const { view, info } = await readState(context, consistency);
-    return { firewalls: [...(view.firewalls?.values() ?? [])].toSorted((a, b) => (a.name < b.name ? -1 : 1)), read: info };
+    return { firewalls: [...view.firewalls.values()].toSorted((a, b) => (a.name < b.name ? -1 : 1)), read: info };
   },
 
   async SetFirewall({ firewall, requestId }, context) {
-    const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
-    const tooEarly = whyBelow(view, NETWORKS_LEVEL, "a firewall");
-    if (tooEarly !== null) throw tooEarly;
     if (firewall === null) throw invalid("firewall", "expected one");
     const violations = firewallFaults(firewall);
     if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });

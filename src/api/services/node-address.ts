@@ -7,7 +7,6 @@ import type { Addresses } from "../../cluster/joining/addresses.ts";
 import { nodeAt } from "../../base/rpc/shown-certificates.ts";
 import { isAnswering } from "../../model/node.ts";
 import { usageOf } from "../../model/placement/capacity.ts";
-import { whyNotYet } from "../../state/levels.ts";
 import { actorOf } from "../identity.ts";
 import { type CallContext, timeLeftMs } from "../context.ts";
 import { toNode } from "../convert.ts";
@@ -22,8 +21,6 @@ export const addressMethods: Pick<ServiceMethods<"NodeService", CallContext>, "M
   async MoveNode(request, context) {
     const { nodeId, store } = context;
     const by = actorOf(context.identity);
-    const notYet = whyNotYet(store.view(), "node.readdress");
-    if (notYet !== null) throw notYet;
     await context.hooks.move(request.address, {
       check: (to) => refuseUnreachable(context, to),
       commit: ({ apiAddress, peerAddress }) =>

@@ -186,7 +186,7 @@ export const nodeService: ServiceMethods<"NodeService", CallContext> = {
       (nodeId) => ({ type: "fence.begin", nodeId, why: `ordered by ${user}`, auto: false }),
       "destroy",
     );
-    return { node, attempt: context.store.view().fencing?.get(node.id ?? "")?.attempt?.id ?? 0 };
+    return { node, attempt: context.store.view().fencing.get(node.id ?? "")?.attempt?.id ?? 0 };
   },
 
   async RemoveNode(request, context) {

@@ -4,7 +4,6 @@ import type { Violation } from "../../base/errors.ts";
 import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { isName, NAME_RULE } from "../../model/definition.ts";
 import { isAnswering, type Node } from "../../model/node.ts";
-import { whyBelow } from "../../state/levels.ts";
 import { POOL_DRIVERS, poolFaults } from "../../storage/open.ts";
 import { propose, readState } from "../context.ts";
 import type { CallContext } from "../context.ts";
@@ -30,8 +29,6 @@ export const poolService: ServiceMethods<"PoolService", CallContext> = {
     const refused = path === undefined ? null : await context.hooks.whyNoPool(path);
     if (refused !== null) throw refused;
     const isPlainFolder = kind === "dir" && Object.keys(settings).length === 0;
-    const tooEarly = isPlainFolder ? null : whyBelow(context.store.view(), 3, `a pool of kind ${kind}`);
-    if (tooEarly !== null) throw tooEarly;
     const more = { ...(path === undefined ? {} : { path }), ...(isPlainFolder ? {} : { settings }) };
     const result = await propose(
       context,

@@ -21,7 +21,7 @@ const TICKET_MS = 10 * 60_000;
 const MOST_RULES = 500;
 
 function providerOf(context: CallContext, view: View): { provider: Provider; secret: string | undefined } {
-  const provider = view.provider?.get("self");
+  const provider = view.provider.get("self");
   if (provider === undefined)
     throw new RoostError({ kind: "precondition", reason: "the cluster has no identity provider" }, "roost user provider set");
   const { secret: text } = provider;
@@ -98,7 +98,7 @@ function readClaims(
 
 /** The row of the user who logs in. Changes the state only at the first login, and when the claims give other roles than before. */
 async function entered(context: CallContext, view: View, { name, subject, grants }: ReturnType<typeof readClaims>): Promise<User> {
-  const known = [...(view.users?.values() ?? [])].find((user) => isActive(user) && user.subject === subject);
+  const known = [...view.users.values()].find((user) => isActive(user) && user.subject === subject);
   if (known !== undefined && grantsText(known.grants) === grantsText(grants)) return known;
   if (!hasUsers(view))
     throw new RoostError({ kind: "precondition", reason: "the cluster has no admin yet" }, "roost user create NAME --role admin");
@@ -107,7 +107,7 @@ async function entered(context: CallContext, view: View, { name, subject, grants
   // The caller has proven who he is, though not by a certificate.
   const proven: CallContext = { ...context, identity: { kind: "user", name, grants, endsMs: context.nowMs() } };
   const { ids } = await propose(proven, { type: "provider.enter", id: context.newId(), name, subject, grants }, "");
-  const user = context.store.view().users?.get(ids?.[0] ?? "");
+  const user = context.store.view().users.get(ids?.[0] ?? "");
   if (user === undefined) throw new RoostError({ kind: "conflict", reason: `user ${name} was deleted meanwhile` });
   return user;
 }
@@ -118,7 +118,7 @@ export const providerMethods: Pick<
 > = {
   async GetLoginWays(_request, context) {
     const { view } = await readState(context, "CONSISTENCY_STALE");
-    return { provider: view.provider?.get("self")?.issuer ?? "" };
+    return { provider: view.provider.get("self")?.issuer ?? "" };
   },
 
   async BeginProviderLogin({ redirectUri }, context) {
@@ -145,7 +145,7 @@ export const providerMethods: Pick<
 
   async GetProvider(_request, context) {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
-    const provider = view.provider?.get("self");
+    const provider = view.provider.get("self");
     return { provider: provider === undefined ? null : toProvider(provider) };
   },
 
@@ -156,7 +156,7 @@ export const providerMethods: Pick<
     if (given === null) throw invalid("provider", "expected the provider");
     const asked = readProvider(given);
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
-    const before = view.provider?.get("self");
+    const before = view.provider.get("self");
     const isSame = before?.issuer === asked.issuer && before.clientId === asked.clientId;
     const kept = isSame ? before.secret : undefined;
     const secret = clientSecret === "" ? kept : sealedSecret(view.cluster, { place: PROVIDER_SECRET, text: clientSecret });

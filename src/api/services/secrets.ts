@@ -8,7 +8,6 @@ import { copyFor, sealedSecret } from "../../cluster/secrets/vault.ts";
 import type { Cluster } from "../../model/cluster.ts";
 import { type Keyring, NEXT_CA_KEY } from "../../model/keyring.ts";
 import type { View } from "../../model/view.ts";
-import { whyNotYet } from "../../state/levels.ts";
 import type { Sent } from "../../gen/message.ts";
 import type { CaChange } from "../../gen/roost/v1/cluster.ts";
 import { answeredBefore, type CallContext, propose, readState } from "../context.ts";
@@ -95,8 +94,8 @@ export function toCaChange(view: View): Sent<CaChange> | null {
 function keyringOf(view: View): { cluster: Cluster; keyring: Keyring } {
   const { cluster } = view;
   if (cluster?.keyring !== undefined) return { cluster, keyring: cluster.keyring };
-  throw (
-    whyNotYet(view, "secrets.seal") ??
-    new RoostError({ kind: "unavailable", reason: "the cluster's secrets are not encrypted yet" }, "they are within seconds; try again")
+  throw new RoostError(
+    { kind: "unavailable", reason: "the cluster's secrets are not encrypted yet" },
+    "they are within seconds; try again",
   );
 }

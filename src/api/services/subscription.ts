@@ -45,7 +45,7 @@ export const subscriptionService: ServiceMethods<"SubscriptionService", CallCont
 export function nextRevisionOf(context: CallContext, view: View, name: string): number {
   const subscription = find(context, view, name);
   if (stateOf(view, subscription) !== "overrun") return subscription.acknowledged + 1;
-  const lost = (view.events?.from ?? 1) - 1;
+  const lost = view.events.from - 1;
   throw new RoostError(
     {
       kind: "precondition",
@@ -71,7 +71,7 @@ function keyOf(context: CallContext, name: string): string {
 }
 
 function find(context: CallContext, view: View, name: string): Subscription {
-  const subscription = view.subscriptions?.get(keyOf(context, name));
+  const subscription = view.subscriptions.get(keyOf(context, name));
   if (subscription === undefined) throw noSubscription(name);
   return subscription;
 }

@@ -15,7 +15,7 @@ import { toVm, withNames } from "../convert.ts";
 
 /** Finds the deleted VM. If several had the same name, the user must say which. */
 function findTrashed(view: View, text: string): TrashedVm {
-  const all = [...(view.trash?.values() ?? [])];
+  const all = [...view.trash.values()];
   const named = all.filter(({ vm }) => vm.definition.name === text || vm.id === text);
   const found = named.length > 0 || text.length < MIN_DESTROYED_PREFIX ? named : all.filter(({ vm }) => vm.id.startsWith(text));
   const [first] = found;
@@ -27,7 +27,7 @@ function findTrashed(view: View, text: string): TrashedVm {
 }
 
 function toTrashed(view: View, { vm, atMs, by }: TrashedVm): TrashedVmMessage {
-  const volumes = [...(view.volumes?.values() ?? [])].filter(({ vmId }) => vmId === vm.id);
+  const volumes = [...view.volumes.values()].filter(({ vmId }) => vmId === vm.id);
   return {
     id: vm.id,
     name: vm.definition.name,
@@ -54,7 +54,7 @@ export const trashMethods: Pick<ServiceMethods<"VmService", CallContext>, "Undel
 
   async ListTrash(request, context) {
     const { view, info } = await readState(context, request.consistency);
-    const rows = [...(view.trash?.values() ?? [])].toSorted((a, b) => a.atMs - b.atMs);
+    const rows = [...view.trash.values()].toSorted((a, b) => a.atMs - b.atMs);
     return { vms: rows.map((row) => toTrashed(view, row)), read: info };
   },
 
@@ -62,7 +62,7 @@ export const trashMethods: Pick<ServiceMethods<"VmService", CallContext>, "Undel
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const first = answeredBefore(context, view, requestId);
     if (first !== null) return { tasks: first.taskIds ?? [] };
-    const vmIds = vms.length === 0 ? [...(view.trash?.keys() ?? [])] : vms.map((text) => findTrashed(view, text).vm.id);
+    const vmIds = vms.length === 0 ? [...view.trash.keys()] : vms.map((text) => findTrashed(view, text).vm.id);
     if (vmIds.length === 0) return { tasks: [] };
     const { taskIds } = await propose(context, { type: "trash.purge", vmIds: [...new Set(vmIds)], expired: false }, requestId);
     return { tasks: taskIds ?? [] };

@@ -105,7 +105,7 @@ function toUser(user: User): UserMessage {
 }
 
 function latest(context: CallContext, id: string): UserMessage | null {
-  const user = context.store.view().users?.get(id);
+  const user = context.store.view().users.get(id);
   return user === undefined ? null : toUser(user);
 }
 
@@ -136,7 +136,7 @@ export const userService: ServiceMethods<"UserService", CallContext> = {
     const caller = callerOf(context);
     const own = vdcsWith(caller.grants, "admin");
     const isShown = (user: User): boolean => administers(caller, user) || own.some((vdc) => user.grants.vdcs?.[vdc] !== undefined);
-    const users = [...(view.users?.values() ?? [])].filter((user) => isActive(user) && isShown(user));
+    const users = [...view.users.values()].filter((user) => isActive(user) && isShown(user));
     return { users: users.toSorted((a, b) => (a.name < b.name ? -1 : 1)).map(toUser) };
   },
 

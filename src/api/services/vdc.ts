@@ -14,7 +14,7 @@ import { seenVdcs } from "../vdc-scope.ts";
 const NO_LIMIT = -1;
 
 function toVdc(view: View, { name, description = "", quota, createdAtMs, revision }: Vdc): VdcMessage {
-  return { name, description, quota, used: view.vdcUsage?.(name) ?? {}, createdAtMs, revision };
+  return { name, description, quota, used: view.vdcUsage(name), createdAtMs, revision };
 }
 
 /** The one called default is there before anybody has given it limits. */

@@ -8,7 +8,6 @@ import { faultsInView } from "../../model/definition-view.ts";
 import type { Node } from "../../model/node.ts";
 import type { View } from "../../model/view.ts";
 import { type DiskDefinition, VM_LIMITS, type VmDefinition } from "../../model/vm.ts";
-import { FOREIGN_LEVEL, whyBelow } from "../../state/levels.ts";
 import { checkMacs } from "../candidates.ts";
 import { answeredBefore, type CallContext, propose, readState, timeLeftMs } from "../context.ts";
 import { toVm } from "../convert.ts";
@@ -23,8 +22,6 @@ export const adoptMethods: Pick<ServiceMethods<"VmService", CallContext>, "Adopt
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const before = answeredBefore(context, view, requestId);
     if (before !== null) return { vm: adopted(context, before.ids?.[0] ?? "") };
-    const notYet = whyBelow(view, FOREIGN_LEVEL, "vm adopt");
-    if (notYet !== null) throw notYet;
     const node = findNode(view, nodeName);
     const described = await describe(context, node, domain);
     // The node may be stolen: other nodes start only what this one knows to be harmless.

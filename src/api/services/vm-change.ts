@@ -99,7 +99,7 @@ function check(view: View, vm: Vm, said: ReceivedDefinition): VmDefinition {
     view,
     present.disks.map(({ source }) => source),
   );
-  const keptTargets = [...(view.volumes?.values() ?? [])]
+  const keptTargets = [...view.volumes.values()]
     .flatMap(({ id, vmId }) => (vmId === null && id.startsWith(`${vm.id}-`) ? id.slice(vm.id.length + 1) : []))
     .filter((kept) => !present.disks.some(({ target }) => target === kept));
   const asked = withPools(withAddresses(said, present, network), present);

@@ -33,7 +33,7 @@ import { wayOut } from "../../model/storage/disk-move.ts";
 import { imageSources } from "../../model/storage/image.ts";
 import { usualPool } from "../../model/storage/pool.ts";
 import { createHaJudge } from "../../placing/verdict.ts";
-import { clusterLevel, HARDENED_LEVEL, whyBelow } from "../../state/levels.ts";
+import { clusterLevel, HARDENED_LEVEL } from "../../state/levels.ts";
 import { requireDisksInPlace } from "../detached-disks.ts";
 import { isStoppedBySignal } from "../../model/paused.ts";
 import type { Command } from "../../state/commands.ts";
@@ -227,11 +227,7 @@ async function desire(
   // node or to remove the wish for one.
   const asksAnew = vm.desired.hold || (vm.state === "pending" && nodeId !== vm.desired.nodeId);
   const resolved = action === "auto-start" ? (asksAnew ? "deploy" : "start") : action;
-  const notYet = revision === 0 ? null : whyBelow(view, 3, "revision");
-  if (notYet !== null) throw notYet;
-  // Nodes of before delete at once.
-  const keeps = keepDisks && whyBelow(view, 3, "the trash") === null;
-  const wish = { ...(revision === 0 ? {} : { revision }), ...(keeps ? { keepDisks } : {}) };
+  const wish = { ...(revision === 0 ? {} : { revision }), ...(keepDisks ? { keepDisks } : {}) };
   const command = { type: "vm.desire", vmId: vm.id, action: resolved, nodeId, ...wish } as const;
   const { taskIds } = await propose(context, command, requestId);
   const after = context.store.view();

@@ -25,11 +25,11 @@ function toVolume(view: View, volume: Volume): VolumeMessage {
     sizeBytes: sizeBytes ?? 0,
     format: format ?? "",
     vdc,
-    state: state === "ready" && (removed !== undefined || view.trash?.has(vmId ?? "") === true) ? "trash" : state,
+    state: state === "ready" && (removed !== undefined || view.trash.has(vmId ?? "")) ? "trash" : state,
     usedBy,
     source: sourceText(source),
     createdAtMs,
-    vm: vmId === null ? (removed?.vm ?? "") : ((view.vms.get(vmId) ?? view.trash?.get(vmId)?.vm)?.definition.name ?? vmId),
+    vm: vmId === null ? (removed?.vm ?? "") : ((view.vms.get(vmId) ?? view.trash.get(vmId)?.vm)?.definition.name ?? vmId),
     inPlace,
   };
 }
@@ -45,7 +45,7 @@ function newVolume(reference: string): { pool: string; file: string } {
 export const volumeService: ServiceMethods<"VolumeService", CallContext> = {
   async ListVolumes(request, context) {
     const { view, info } = await readState(context, request.consistency);
-    const all = [...(view.volumes?.values() ?? [])];
+    const all = [...view.volumes.values()];
     const { rows, nextPageToken } = pageByText(all, (volume) => `${referenceTo(volume)} ${volume.id}`, request);
     return { volumes: rows.map((volume) => toVolume(view, volume)), nextPageToken, read: info };
   },
@@ -62,7 +62,7 @@ export const volumeService: ServiceMethods<"VolumeService", CallContext> = {
     const volume = { id: context.newId(), pool, file, ...from };
     const { ids, taskIds } = await propose(context, { type: "volume.import", volume, nodeId }, requestId);
     const view = context.store.view();
-    const row = view.volumes?.get(ids?.[0] ?? "");
+    const row = view.volumes.get(ids?.[0] ?? "");
     return { volume: row === undefined ? null : toVolume(view, row), taskId: taskIds?.[0] ?? "" };
   },
 

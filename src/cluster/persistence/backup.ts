@@ -4,7 +4,7 @@ import { RoostError } from "../../base/errors.ts";
 import { BACKUP_MAGIC, FrameReader, FrameWriter } from "../../base/framed.ts";
 import { decodeValue, encodeValue } from "../../base/values.ts";
 import { readWrittenRows, RowsWriter, UnknownTable } from "../../state/codec.ts";
-import { ofNewerProgram, refuseNewer } from "../../state/levels.ts";
+import { ofNewerProgram, requireSupportedLevel } from "../../state/levels.ts";
 import { type AppliedRequest, packed } from "../../state/requests.ts";
 import { type RowChange, State } from "../../state/state.ts";
 import type { FrozenTable } from "./digest.ts";
@@ -66,7 +66,7 @@ export async function readBackup(path: string): Promise<{ head: BackupHead; stat
   const head = headOf(path, first ?? new Uint8Array());
   const state = new State();
   for (const payload of rest) for (const row of rowsOf(path, payload)) state.write(row);
-  refuseNewer(state, `backup ${path}`);
+  requireSupportedLevel(state.cluster, `backup ${path}`);
   state.moveTo(head);
   return { head, state };
 }

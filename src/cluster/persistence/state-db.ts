@@ -12,7 +12,7 @@ import { levelCode, levelReason } from "../../base/level.ts";
 import { decodeValue } from "../../base/values.ts";
 import { NO_MEMBERSHIP } from "../../model/membership.ts";
 import { readRows, UnknownTable } from "../../state/codec.ts";
-import { ofNewerProgram, refuseNewer } from "../../state/levels.ts";
+import { ofNewerProgram, requireSupportedLevel } from "../../state/levels.ts";
 import { packed, type PackedAnswer } from "../../state/requests.ts";
 import { State, type Position, type RowChange } from "../../state/state.ts";
 import { FrozenState } from "./frozen-state.ts";
@@ -109,7 +109,7 @@ export class StateDb {
       if (digest.rows !== rows || digest.sum !== sum) {
         throw new Error(`${rows} rows are there, should be ${digest.rows} at index ${position.index}, or one is not of that index`);
       }
-      refuseNewer(state, `the state in ${this.#path}`);
+      requireSupportedLevel(state.cluster, `the state in ${this.#path}`);
       this.#clear(otherHalf(half));
     } catch (thrown) {
       if (thrown instanceof UnknownTable) throw ofNewerProgram(`the state in ${this.#path}, with a table ${thrown.message}`);

@@ -3,7 +3,7 @@ import type { Clock } from "../../base/clock.ts";
 import { Pace } from "../../base/pace.ts";
 import { settingsOf } from "../../model/placement/placement.ts";
 import { decodeCheckpointRows } from "../../state/codec.ts";
-import { refuseNewer } from "../../state/levels.ts";
+import { requireSupportedLevel } from "../../state/levels.ts";
 import type { RowChange, State } from "../../state/state.ts";
 
 /**
@@ -25,5 +25,5 @@ export async function* rowsTakenOver(chunks: AsyncIterator<Uint8Array>, state: S
     beganMs = clock.monotonicMs();
     yield rows;
   }
-  refuseNewer(state, "a checkpoint");
+  requireSupportedLevel(state.cluster, "a checkpoint");
 }

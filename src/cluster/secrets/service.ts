@@ -5,7 +5,6 @@
 import type { Logger } from "../../base/log.ts";
 import { someOf } from "../../base/some-of.ts";
 import type { Node } from "../../model/node.ts";
-import { whyNotYet } from "../../state/levels.ts";
 import type { LeaderService } from "../leadership.ts";
 import type { Replica } from "../replica.ts";
 import { readers } from "./findings.ts";
@@ -23,7 +22,7 @@ export function secretsService(
     async run(term) {
       const view = replica.view();
       const { cluster } = view;
-      if (cluster === null || whyNotYet(view, "secrets.seal") !== null) return;
+      if (cluster === null) return;
       const by = { actor: "leader", term };
       const voters = [...view.nodes.values()].filter(({ role }) => role === "voter");
       const holders = new Map(voters.flatMap(({ id, info }) => (info?.publicKey === undefined ? [] : [[id, info.publicKey] as const])));

@@ -158,9 +158,9 @@ export function sealAnew(
     return text;
   };
   clusterWith(cluster, seal);
-  for (const fencing of view.fencing?.values() ?? []) fencingWith(fencing, seal);
-  for (const user of view.users?.values() ?? []) userWith(user, seal);
-  for (const provider of view.provider?.values() ?? []) providerWith(provider, seal);
-  for (const receiver of view.receivers?.values() ?? []) receiverWith(receiver, seal);
+  for (const fencing of view.fencing.values()) fencingWith(fencing, seal);
+  for (const user of view.users.values()) userWith(user, seal);
+  for (const provider of view.provider.values()) providerWith(provider, seal);
+  for (const receiver of view.receivers.values()) receiverWith(receiver, seal);
   return { type: "secrets.seal", before: cluster.keyring?.publicKey ?? null, keyring, secrets, revision: view.index, why };
 }

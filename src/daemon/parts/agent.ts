@@ -21,7 +21,6 @@ import type { Replica } from "../../cluster/replica.ts";
 import type { Attachments, DiskAttachment } from "../../hypervisor/driver.ts";
 import type { NodeInfo, NotReady } from "../../model/node.ts";
 import type { Vm } from "../../model/vm.ts";
-import { clusterLevel, FOREIGN_LEVEL } from "../../state/levels.ts";
 import type { HostFolders } from "../../storage/folders.ts";
 import { imageAt } from "../../storage/image.ts";
 import { imagesArrived } from "../../agent/vms/images.ts";
@@ -104,7 +103,6 @@ export async function openAgent(context: PartContext, needs: AgentNeeds): Promis
       troubles: troubles.values(),
       lostAddress: addressWatch.lost(me?.apiAddress ?? apiAddress),
       resetFor,
-      countsForeign: clusterLevel(replica.view()) >= FOREIGN_LEVEL,
       isAdopted: (id) => replica.view().vms.has(id),
     });
     return identity.witness === true ? { ...info, driver: "none", hypervisor: "" } : info;

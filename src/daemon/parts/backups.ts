@@ -4,7 +4,7 @@ import { VERSION } from "../../base/version.ts";
 import { backupPlace, forgetUnsent } from "../../cluster/persistence/backup-place.ts";
 import type { Replica } from "../../cluster/replica.ts";
 import { isBackupDue } from "../../model/backup.ts";
-import { clusterLevel, whyNotYet } from "../../state/levels.ts";
+import { clusterLevel } from "../../state/levels.ts";
 import type { PartContext } from "./context.ts";
 
 const LOOK_MS = 60_000;
@@ -37,7 +37,7 @@ export function keepBackups({ config, identity, stopping, clock, log }: PartCont
     const view = replica.view();
     const { leading, ageMs } = replica.leadership();
     // An old state is no backup of the present one.
-    const isFresh = ageMs < LOOK_MS && whyNotYet(view, "backup.report") === null;
+    const isFresh = ageMs < LOOK_MS;
     if (isFresh && isBackupDue(view, { nodeId, leading }, clock.wallMs())) {
       try {
         await backUp();

@@ -16,7 +16,7 @@ import { ELECTION_TICKS } from "../../model/elections.ts";
 import { defaultPool } from "../../model/storage/pool.ts";
 import { makeRoom, readCheckpointFile } from "../../raft/transport/checkpoint-file.ts";
 import type { LinkPlace } from "../../raft/transport/links.ts";
-import { NETWORKS_LEVEL, POOL_LEVEL, PROGRAM_LEVEL } from "../../state/levels.ts";
+import { PROGRAM_LEVEL } from "../../state/levels.ts";
 import { firstNetwork } from "../first-network.ts";
 import type { PartContext } from "./context.ts";
 import type { LoadedState } from "./state.ts";
@@ -134,11 +134,10 @@ async function found({ config, identity, log }: PartContext, secrets: NonNullabl
   const { clusterId, clusterName, nodeId, name, zone, labels, apiAddress, peerAddress, tls } = identity;
   const node = { id: nodeId, name, zone, labels, apiAddress, peerAddress };
   if (replica.view().cluster === null) {
-    const network = PROGRAM_LEVEL < NETWORKS_LEVEL ? null : await firstNetwork(peerAddress, log);
-    const first = PROGRAM_LEVEL < POOL_LEVEL ? {} : { pool: defaultPool(newId()) };
+    const network = await firstNetwork(peerAddress, log);
     const founding = { clusterId, name: clusterName, caCertificate: tls.ca, ...secrets, node, level: PROGRAM_LEVEL };
     await replica.propose(
-      { type: "cluster.init", ...founding, ...(network === null ? {} : { network }), ...first },
+      { type: "cluster.init", ...founding, ...(network === null ? {} : { network }), pool: defaultPool(newId()) },
       { actor: `node:${nodeId}` },
     );
   }

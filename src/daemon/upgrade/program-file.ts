@@ -5,7 +5,6 @@ import { mkdtemp, open, rm, symlink } from "node:fs/promises";
 import { join, resolve } from "node:path";
 import { invalid, RoostError } from "../../base/errors.ts";
 import { runProgram } from "../../base/process/run.ts";
-import { UNTOLD_LEVEL } from "../../state/levels.ts";
 
 export interface ProgramVersion {
   /** For people: `0.1.0 (abcdef0)`. */
@@ -61,15 +60,13 @@ export async function versionOf(program: string): Promise<ProgramVersion> {
   const { stdout } = await runProgram(program, ["version", "-o", "json"], { timeoutMs: ASK_MS }).catch((thrown: unknown) => {
     throw invalid(program, `is no roost that runs on this machine: ${(thrown as Error).message}`);
   });
-  const [, version, commit] = /^roost (\S+) \(commit (\S+)\)/.exec(stdout) ?? [];
-  if (version !== undefined) return { text: `${version} (${commit})`, level: UNTOLD_LEVEL };
   try {
     const said = JSON.parse(stdout) as { version: string; commit: string; level: number };
     if (Number.isInteger(said.level)) return { text: `${said.version} (${said.commit})`, level: said.level };
   } catch {
     // below
   }
-  throw invalid(program, "is another program, not roost");
+  throw invalid(program, "is not roost, or is a version that is too old to report its feature level");
 }
 
 export async function sha256Of(path: string): Promise<string> {

@@ -80,7 +80,7 @@ export function isBehind({ vms, labels }: Firewall, definition: Pick<VmDefinitio
 
 /** The rules of all firewalls that the VM is behind; null: it is behind none, and everything may come to it. */
 export function rulesFor(view: Pick<View, "firewalls">, definition: Pick<VmDefinition, "name" | "labels">): string[] | null {
-  const firewalls = [...(view.firewalls?.values() ?? [])].filter((firewall) => isBehind(firewall, definition));
+  const firewalls = [...view.firewalls.values()].filter((firewall) => isBehind(firewall, definition));
   return firewalls.length === 0 ? null : [...new Set(firewalls.flatMap(({ allow }) => allow))].toSorted();
 }
 

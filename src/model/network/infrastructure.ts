@@ -26,7 +26,7 @@ const SERVER_OPTION = /^(?:ip|ipaddr|addr|mountaddr|mon_addr|address|url|hosts?|
 /** Returns each group's IPv4 addresses and host names, sorted. Nodes report some of them, so anything that is not a host is left out. */
 export function listInfrastructureHosts(view: View): Record<InfrastructureGroup, string[]> {
   const nodes = [...view.nodes.values()].filter(({ state }) => state !== "removed");
-  const devices = [...(view.fencing?.values() ?? [])].flatMap((fencing) => fencing.devices);
+  const devices = [...view.fencing.values()].flatMap((fencing) => fencing.devices);
   const powerDevices = extractHosts(devices.flatMap(({ options }) => listServerOptions(Object.entries(options))));
   const listReported = ({ role }: Node, endpoints: readonly string[]): string[] => {
     const hosts = extractHosts(endpoints);

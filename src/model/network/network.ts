@@ -124,7 +124,7 @@ export function whyNotLeased(network: NewNetwork, ip: string): string | null {
 }
 
 export function networkNamed(view: Pick<View, "networks" | "networkIdByName">, name: string): Network | null {
-  return view.networks?.get(view.networkIdByName?.get(name) ?? "") ?? null;
+  return view.networks.get(view.networkIdByName.get(name) ?? "") ?? null;
 }
 
 /** The definition for another VM like this one: it gets addresses of its own. */
@@ -138,7 +138,7 @@ export function withoutAddresses(definition: VmDefinition): VmDefinition {
 
 /** The name of the network of VMs that name none; null: there is none. */
 export function defaultNetwork(view: Pick<View, "networkIdByName">): string | null {
-  return view.networkIdByName?.has(DEFAULT_NETWORK) === true ? DEFAULT_NETWORK : null;
+  return view.networkIdByName.has(DEFAULT_NETWORK) ? DEFAULT_NETWORK : null;
 }
 
 /** The definition with the bridges that its virtual networks have on each node. */

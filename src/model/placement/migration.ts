@@ -2,6 +2,7 @@
  * Can this VM move to that node while it runs? Everything that prevents it is found and named before anything begins (HA-15). The usual checks say
  * whether the node has a place for the VM. This file checks what only a running guest needs.
  */
+import { clusterLevel, HARDENED_LEVEL } from "../feature-level.ts";
 import type { Node } from "../node.ts";
 import { isStoppedBySignal, STOPPED_BY_SIGNAL } from "../paused.ts";
 import { localPool } from "./placement.ts";
@@ -15,13 +16,10 @@ export interface Blocker {
   detail: string;
 }
 
-/** The feature level from which paused VMs migrate. */
-const PAUSED_MIGRATION_LEVEL = 5;
-
 /** True if the VM's state allows a live migration. A QEMU that a disk error or a signal has stopped cannot send its memory. */
 export function isLiveMigratable(view: Pick<View, "cluster">, vm: Vm): boolean {
   if (vm.state !== "paused") return vm.state === "running";
-  return (view.cluster?.level ?? 1) >= PAUSED_MIGRATION_LEVEL && vm.diskTrouble === undefined && !isStoppedBySignal(vm);
+  return clusterLevel(view) >= HARDENED_LEVEL && vm.diskTrouble === undefined && !isStoppedBySignal(vm);
 }
 
 /** Why the VM cannot leave its node while it runs, whatever the target is; null if it can. */
@@ -32,7 +30,7 @@ export function emigrationBlocker(view: View, vm: Vm): Blocker | null {
     const detail = vm.migration.phase === "incoming" ? `migrates to ${to} already` : `what had arrived on ${to} is not gone yet`;
     return { code: "under-way", detail: `vm ${name} ${detail}` };
   }
-  if (isStoppedBySignal(vm) && (view.cluster?.level ?? 1) >= PAUSED_MIGRATION_LEVEL)
+  if (isStoppedBySignal(vm) && clusterLevel(view) >= HARDENED_LEVEL)
     return { code: "not-running", detail: `vm ${name} is paused: ${STOPPED_BY_SIGNAL}` };
   if (vm.claim === null || !isLiveMigratable(view, vm) || vm.desired.power !== "on" || vm.desired.deleted)
     return { code: "not-running", detail: `vm ${name} is ${vm.state}: only a running VM migrates live` };

@@ -2,6 +2,7 @@
  * May this VM be on this node? These are the hard checks of SCH-1 in their order, each with a code and its numbers. The scheduler filters with
  * them, and the state runs the same checks again when a plan is applied (SCH-20).
  */
+import { clusterLevel, HARDENED_LEVEL } from "../feature-level.ts";
 import { imageOf } from "../../base/image-name.ts";
 import { checkRequirements, printFault } from "../expression/check.ts";
 import { holds, nodeValue } from "../expression/evaluate.ts";
@@ -241,9 +242,7 @@ export function poolsOf(definition: VmDefinition): string[] {
 
 /** Names of the pools that the VM needs as long as it exists, each once. A disk that was copied needs its source no more. */
 export function keptPoolsOf(definition: VmDefinition, level: number): string[] {
-  // Replicas of an older level also counted the sources of copies.
-  if (level < 4) return poolsOf(definition);
-  const disks = level < 5 ? definition.disks : definition.disks.filter((disk) => !isReadOnlyImage(disk));
+  const disks = level < HARDENED_LEVEL ? definition.disks : definition.disks.filter((disk) => !isReadOnlyImage(disk));
   return poolsOf({ ...definition, disks: disks.map((disk) => (isOwnDisk(disk) ? { ...disk, source: null } : disk)) });
 }
 
@@ -254,7 +253,7 @@ function isReadOnlyImage(disk: DiskDefinition): boolean {
 
 /** Name of a pool that the VM needs and that is not shared, which ties the VM to its home node. Null if all its pools are shared. */
 export function localPool(view: Pick<View, "cluster" | "pools" | "poolIdByName">, definition: VmDefinition): string | null {
-  for (const name of keptPoolsOf(definition, view.cluster?.level ?? 1)) {
+  for (const name of keptPoolsOf(definition, clusterLevel(view))) {
     const id = view.poolIdByName.get(name);
     if (id !== undefined && view.pools.get(id)?.shared === false) return name;
   }
@@ -415,7 +414,7 @@ function refusal(code: RefusalCode, node: Node, why: string, numbers: Readonly<R
 /** What the node lacks of a NIC's network, and why as far as it has told. */
 function missingNetwork(view: View, { network: name, bridge }: NicDefinition, info: NodeInfo): string {
   if (name === undefined) return `has no bridge ${bridge}`;
-  const id = view.networkIdByName?.get(name);
+  const id = view.networkIdByName.get(name);
   const why = info.networks?.find(({ networkId }) => networkId === id)?.problem ?? "";
   return `has no network ${name}${why === "" ? " yet" : `: ${why}`}`;
 }

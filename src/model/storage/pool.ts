@@ -8,7 +8,7 @@ export interface Pool {
   kind: string;
   /** For drivers that take one: a folder, the same on each node. Absent in a `dir` pool: a folder in each node's data folder (DEFAULT_POOL). */
   path?: string;
-  /** Other settings of its driver. Only the driver knows what they mean. Absent: none. Since level 3. */
+  /** Other settings of its driver. Only the driver knows what they mean. Absent: none. */
   settings?: Readonly<Record<string, string>>;
   /** True: all nodes see the same files, so a VM with its disks there can be recovered elsewhere. */
   shared: boolean;

@@ -21,13 +21,13 @@ export interface RawFile {
 export function listRawFiles(view: View, pool: Pick<Pool, "name" | "shared">, nodeId: string): RawFile[] {
   const files: RawFile[] = [];
   const isHere = (home: string | null): boolean => pool.shared || home === null || home === nodeId;
-  for (const volume of view.volumes?.values() ?? []) {
+  for (const volume of view.volumes.values()) {
     // The row of a file that is used in place keeps the format of its first user, so those files are taken from the VMs below.
     if (volume.pool !== pool.name || volume.format !== "raw" || volume.inPlace === true || volume.file.endsWith(".raw")) continue;
     if (isHere(nodeOf(view, volume))) files.push({ name: volume.file, isConfirmed: true });
   }
   const prefix = `${pool.name}/`;
-  for (const vm of [...view.vms.values(), ...[...(view.trash?.values() ?? [])].map((trashed) => trashed.vm)]) {
+  for (const vm of [...view.vms.values(), ...[...view.trash.values()].map((trashed) => trashed.vm)]) {
     if (!isHere(vm.claim?.nodeId ?? vm.homeNodeId)) continue;
     for (const { disks } of definitionsOf(vm))
       for (const disk of disks)

@@ -114,7 +114,7 @@ export function volumesOf(vm: Vm, atMs: number, revision: number): Volume[] {
 /** The node that has it on its own disk. Null: all nodes see it, or it is not made yet. */
 export function nodeOf(view: Pick<View, "vms" | "trash" | "pools" | "poolIdByName">, { pool, nodeId, vmId }: Volume): string | null {
   if (view.pools.get(view.poolIdByName.get(pool) ?? "")?.shared !== false) return null;
-  const vm = view.vms.get(vmId ?? "") ?? view.trash?.get(vmId ?? "")?.vm;
+  const vm = view.vms.get(vmId ?? "") ?? view.trash.get(vmId ?? "")?.vm;
   return vm === undefined ? nodeId : (vm.claim?.nodeId ?? vm.homeNodeId);
 }
 
@@ -134,7 +134,7 @@ export function usersOf(view: Using, volume: Volume): Vm[] {
 /** Disks of the VM that other VMs need. VMs that were deleted do not count, so that two of them cannot keep each other. */
 export function lentDisksOf(view: Using, vm: Vm): { volume: Volume; users: Vm[] }[] {
   return vm.definition.disks.flatMap(({ target }) => {
-    const volume = view.volumes?.get(`${vm.id}-${target}`);
+    const volume = view.volumes.get(`${vm.id}-${target}`);
     if (volume?.vmId !== vm.id || volume.state === "planned") return [];
     const users = naming(view, volume).filter(({ id, desired }) => id !== vm.id && view.vms.has(id) && !desired.deleted);
     return users.length === 0 ? [] : [{ volume, users }];
@@ -143,16 +143,15 @@ export function lentDisksOf(view: Using, vm: Vm): { volume: Volume; users: Vm[] 
 
 function naming(view: Using, volume: Volume): Vm[] {
   const reference = referenceTo(volume);
-  // Before level 4 a VM could not get disks later.
-  const isNeeded = (vm: Vm, disk: DiskDefinition): boolean =>
-    (view.cluster?.level ?? 1) >= 4 ? needsSource(view, vm, disk) : !disk.clone || vm.homeNodeId === null;
   // Any node can get an image from the one that has it.
   const onlyOn = volume.image === undefined ? volume.nodeId : null;
   const needs = (vm: Vm): boolean =>
     (onlyOn === null || vm.homeNodeId === null || vm.homeNodeId === onlyOn) &&
     definitionsOf(vm).some(
       ({ boot, disks }) =>
-        boot?.kernel === reference || boot?.initrd === reference || disks.some((disk) => disk.source === reference && isNeeded(vm, disk)),
+        boot?.kernel === reference ||
+        boot?.initrd === reference ||
+        disks.some((disk) => disk.source === reference && needsSource(view, vm, disk)),
     );
   return withTrashed(view)
     .filter(needs)

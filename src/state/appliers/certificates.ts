@@ -2,21 +2,13 @@
 import { RoostError } from "../../base/errors.ts";
 import { formatDuration } from "../../base/units.ts";
 import { isAnswering, type Node } from "../../model/node.ts";
-import { clusterLevel } from "../levels.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
 import { moved, notReadyOf, ownNode, servingState } from "./node-moves.ts";
 import { spend } from "./token.ts";
 import type { Command } from "../commands.ts";
 
-const LAPSED = "its certificate ended while it was away";
-
-/** Replicas of level 2 write the older texts. */
-function lapsedWhy(tx: Transaction): string {
-  return clusterLevel(tx.state) >= 3
-    ? `${LAPSED}: \`roost join\` there, with a new token, takes it back`
-    : `${LAPSED}: \`roost join TOKEN\` there takes it back`;
-}
+const LAPSED_WHY = "its certificate ended while it was away: `roost join` there, with a new token, takes it back";
 
 /**
  * Returns the row, and whether the node has lapsed: it was silent from before the end of its certificate until after it. A node that was heard at the
@@ -34,9 +26,9 @@ export function withLapse(tx: Transaction, node: Node): Node {
 
 /** The state of a node that is heard again. If somebody has disabled it, it stays disabled. */
 export function backIn(tx: Transaction, before: Node, row: Node, why: string): Node {
-  const state = servingState(tx, row);
+  const state = servingState(row);
   if (before.state === "disabled" && state === "disabled" && before.lapsed === row.lapsed) return row;
-  return moved(tx, row, state, row.lapsed !== undefined ? lapsedWhy(tx) : (notReadyOf(tx, row)?.why ?? why));
+  return moved(tx, row, state, row.lapsed !== undefined ? LAPSED_WHY : (notReadyOf(row)?.why ?? why));
 }
 
 /** Makes an event if the certificate ends later than the one before. */
@@ -59,6 +51,6 @@ export function readmit(tx: Transaction, command: Command<"node.readmit">): Comm
   // Removes its silence, too. Otherwise the next report would count as one after a long silence.
   const { lapsed: _, silence: __, ...row } = node;
   tx.emit("node.certificate", node.id, node.name, "let in again with a token", node.id);
-  tx.putNode(isAnswering(node) ? moved(tx, row, servingState(tx, row), `let in again by ${tx.envelope.actor}`) : row);
+  tx.putNode(isAnswering(node) ? moved(tx, row, servingState(row), `let in again by ${tx.envelope.actor}`) : row);
   return { ids: [node.id] };
 }

@@ -15,15 +15,11 @@ import {
   type VdcSettings,
 } from "../../model/settings.ts";
 import { HARDENED_LEVEL, heldBackBy } from "../levels.ts";
-import { VDC_LEVEL } from "../quotas.ts";
-import { addVolumes } from "../tasks/vm-volumes.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
 import { add as addNetwork, requireWireguard } from "./network.ts";
 import { newNode } from "./node.ts";
-import { loseSightWithoutDaemon, moved, notReadyOf, servingState } from "./node-moves.ts";
 import { add as addPool } from "./pool.ts";
-import { addVdcsInUse } from "./vdc.ts";
 import type { Command } from "../commands.ts";
 import { reassessHa } from "./vm-moves.ts";
 
@@ -40,16 +36,18 @@ export function init(tx: Transaction, command: Command<"cluster.init">): Command
     caCertificate: command.caCertificate,
     caKey: command.caKey,
     ...(command.keyring === undefined ? {} : { keyring: command.keyring }),
-    settings: storedDefaults(0, 3) as Settings,
+    settings: storedDefaults(),
     longestClaimMs: defaultSettings()["ha.claimMs"],
     // The first node is peer 1. It starts Raft alone.
     nextPeerId: 2,
     nextVmNumber: 1,
     nextTaskNumber: 1,
+    level: command.level,
   });
   tx.putNode({ ...newNode(tx, command.node, 1, null), role: "voter" });
   tx.emit("cluster.created", command.clusterId, command.name, `cluster ${command.name} created by node ${command.node.name}`);
-  if (command.level !== undefined) raiseLevel(tx, { type: "level.raise", level: command.level });
+  // The 1 is part of the event in existing logs.
+  emitLevel(tx, 1, command.level);
   if (command.network !== undefined) addNetwork(tx, command.network);
   if (command.pool !== undefined) addPool(tx, command.pool);
   return { ids: [command.clusterId], peerId: 1 };
@@ -140,7 +138,7 @@ function sorted<Row>(rows: Record<string, Row>): Record<string, Row> {
 /** From now on commands of the level may be proposed. Checked again, because a node may have joined since the leader looked. */
 export function raiseLevel(tx: Transaction, command: Command<"level.raise">): CommandResult {
   const cluster = tx.needCluster();
-  const level = cluster.level ?? 1;
+  const { level } = cluster;
   if (command.level <= level) return { ids: [] };
   const behind = heldBackBy(tx.state, command.level);
   if (behind.length > 0)
@@ -148,25 +146,20 @@ export function raiseLevel(tx: Transaction, command: Command<"level.raise">): Co
       kind: "precondition",
       reason: `${someOf(behind.map(({ name }) => name))} cannot apply level ${command.level}`,
     });
-  // The rows of an older cluster do not have what its programs did not know.
-  const settings = { ...storedDefaults(level, command.level), ...cluster.settings };
-  tx.put("cluster", "self", { ...cluster, level: command.level, settings });
-  // Older programs have no rows for volumes.
-  if (level < 3 && command.level >= 3) for (const vm of tx.rows("vms")) addVolumes(tx, vm);
-  if (level < VDC_LEVEL && command.level >= VDC_LEVEL) addVdcsInUse(tx);
+  tx.put("cluster", "self", { ...cluster, level: command.level });
   // Older levels never gave HA back to a running VM, and counted a read-only image as a local disk.
   if (level < HARDENED_LEVEL && command.level >= HARDENED_LEVEL)
     for (const vm of tx.rows("vms")) {
       const row = reassessHa(tx, vm);
       if (row.underHa !== vm.underHa || row.warnings.join() !== vm.warnings.join()) tx.putVm(row);
     }
-  if (command.pool !== undefined && !tx.state.poolIdByName.has(command.pool.name)) addPool(tx, command.pool);
-  tx.emit("cluster.level", cluster.id, cluster.name, `level ${level} → ${command.level}: all nodes can apply it`);
-  for (const node of tx.rows("nodes", (row) => row.state === "ready" && notReadyOf(tx, row) !== null)) {
-    tx.putNode(moved(tx, node, servingState(tx, node), notReadyOf(tx, node)?.why ?? ""));
-    loseSightWithoutDaemon(tx, node);
-  }
+  emitLevel(tx, level, command.level);
   return { ids: [cluster.id] };
+}
+
+function emitLevel(tx: Transaction, from: number, to: number): void {
+  const { id, name } = tx.needCluster();
+  tx.emit("cluster.level", id, name, `level ${from} → ${to}: all nodes can apply it`);
 }
 
 /** The leader says that nothing is in force any more that was granted with an earlier, longer `ha.claimMs`. */

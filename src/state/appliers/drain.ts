@@ -27,7 +27,7 @@ export function drain(tx: Transaction, command: Command<"node.drain">): CommandR
   const wishes = { limitMs, allowRestart, parallel };
   const fresh = { actor, beganMs: tx.atMs, done: false, blocked: [], restarting: [] };
   const row: Node = { ...node, drain: { ...(node.drain ?? fresh), ...wishes } };
-  tx.putNode(moved(tx, row, servingState(tx, row), `drained by ${actor}`));
+  tx.putNode(moved(tx, row, servingState(row), `drained by ${actor}`));
   return { ids: [node.id] };
 }
 
@@ -41,7 +41,7 @@ export function undrain(tx: Transaction, command: Command<"node.undrain">): Comm
   }
   const restarting = [...(node.restarting ?? []), ...ended.restarting];
   const row: Node = { ...rest, ...(restarting.length === 0 ? {} : { restarting }) };
-  tx.putNode(isAnswering(node) ? moved(tx, row, servingState(tx, row), command.why) : row);
+  tx.putNode(isAnswering(node) ? moved(tx, row, servingState(row), command.why) : row);
   tx.emit("node.drain", node.id, node.name, `ended: ${command.why}`, node.id);
   return { ids: [node.id] };
 }
@@ -59,6 +59,6 @@ export function report(tx: Transaction, command: Command<"node.drain-report">): 
   const known = new Set(node.drain.blocked.map((one) => one.vmId));
   for (const { vmId, name, reasons } of blocked)
     if (!known.has(vmId)) tx.emit("node.drain", node.id, node.name, `vm ${name} cannot leave: ${reasons.join("; ")}`, node.id);
-  tx.putNode(isAnswering(node) ? moved(tx, row, servingState(tx, row), done ? "drained" : node.stateWhy) : row);
+  tx.putNode(isAnswering(node) ? moved(tx, row, servingState(row), done ? "drained" : node.stateWhy) : row);
   return { ids: [node.id] };
 }

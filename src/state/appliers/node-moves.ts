@@ -2,7 +2,6 @@
 import { RoostError } from "../../base/errors.ts";
 import type { Node, NodeState, NotReady } from "../../model/node.ts";
 import type { Proof } from "../../model/proof.ts";
-import { CHECKED_LEVEL, clusterLevel } from "../levels.ts";
 import type { Transaction } from "../transaction.ts";
 import { endIncoming } from "./vm-migration.ts";
 import { afterRelease, loseSight, rehomeCleaning } from "./vm-moves.ts";
@@ -21,8 +20,7 @@ export function endClaims(
   times: { lastHeartbeatMs: number; leaderChanged: boolean; suspectMs: number },
   covers: (claim: { deadline: boolean }) => boolean,
 ): void {
-  if (proof.nodeId !== node.id && clusterLevel(tx.state) >= CHECKED_LEVEL)
-    throw new RoostError({ kind: "conflict", reason: `the proof is of node ${proof.nodeId}` });
+  if (proof.nodeId !== node.id) throw new RoostError({ kind: "conflict", reason: `the proof is of node ${proof.nodeId}` });
   const why = proof.kind === "expiry" ? `expired: ${proof.sinceAckMs} ms since the last acknowledgement` : `fenced by ${proof.kind}`;
   const { leftOut: _, ...known } = node;
   tx.putNode({ ...moved(tx, known, "fenced", why), claimRevision: tx.index });
@@ -34,20 +32,20 @@ export function endClaims(
 }
 
 /** What a node is when it answers. */
-export function servingState(tx: Transaction, node: Node): NodeState {
+export function servingState(node: Node): NodeState {
   if (node.drain !== undefined) return node.drain.done ? "maintenance" : "draining";
   if (node.disabled === true || node.lapsed !== undefined) return "disabled";
-  return notReadyOf(tx, node) === null ? "ready" : "not-ready";
+  return notReadyOf(node) === null ? "ready" : "not-ready";
 }
 
-/** Why no VM can be started there, in a form that all programs of the cluster know. */
-export function notReadyOf(tx: Transaction, { info }: Node): NotReady | null {
-  return tx.hasLevel(3) ? (info?.notReady ?? null) : null;
+/** Why no VM can be started there. */
+export function notReadyOf({ info }: Node): NotReady | null {
+  return info?.notReady ?? null;
 }
 
 /** The hypervisor's daemon on that node does not answer. It is not known what its VMs do, but their processes exist. */
 export function loseSightWithoutDaemon(tx: Transaction, node: Node): void {
-  const notReady = notReadyOf(tx, node);
+  const notReady = notReadyOf(node);
   if (notReady?.blind !== true) return;
   const why = `${notReady.why} on ${node.name}; its process is there`;
   for (const vm of tx.vmsOn(node.id)) {

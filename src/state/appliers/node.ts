@@ -9,7 +9,7 @@ import { isAnswering, type Node, type NodeInfo, PARK_MAX_MS } from "../../model/
 import { eligibleVoters, minimumVoters } from "../../model/voters.ts";
 import type { AfterRun, JoiningNode } from "../commands/node.ts";
 import type { CommandResult } from "../outcome.ts";
-import { clusterLevel, HARDENED_LEVEL } from "../levels.ts";
+import { HARDENED_LEVEL } from "../levels.ts";
 import type { Transaction } from "../transaction.ts";
 import { noteLife } from "./fencing.ts";
 import { forgetNode } from "./policy.ts";
@@ -18,17 +18,15 @@ import { backIn, noteRenewal, withLapse } from "./certificates.ts";
 import { endClaims, loseSightWithoutDaemon, moved, notReadyOf, ownNode, servingState } from "./node-moves.ts";
 import { grantsVote, requireToken, spend } from "./token.ts";
 import { loseSight, rehomeCleaning } from "./vm-moves.ts";
-import { type Command, COMMANDS } from "../commands.ts";
+import { type Command } from "../commands.ts";
 
-/** The level from which this event is made. Older replicas would not have it. */
-const RESET_TOLD_LEVEL = 3;
 const NAMED_MOST = 5;
 /** Twice the longest `ha.claimMs`. Every failover waits for the time that a node claims to hold, so a node must not name any time it likes. */
 const HELD_MAX_MS = 1_200_000;
 
 /** Reported once, in the first hello after the reset. */
 function whyReset(tx: Transaction, before: Node, { bootId, resetFor = [] }: NodeInfo): string {
-  if (resetFor.length === 0 || before.info?.bootId === bootId || clusterLevel(tx.state) < RESET_TOLD_LEVEL) return "";
+  if (resetFor.length === 0 || before.info?.bootId === bootId) return "";
   const names = resetFor.map((id) => tx.get("vms", id)?.definition.name ?? id);
   return `; its guardian had reset the host, because VMs or their last writes could not be ended in time: ${someOf(names, NAMED_MOST)}`;
 }
@@ -51,15 +49,12 @@ export function newNode(tx: Transaction, joining: JoiningNode, peerId: number, t
   };
 }
 
-/** From this level of the cluster on, a join can be repeated. */
-const REPEATS_LEVEL = 3;
-
 export function join(tx: Transaction, command: Command<"node.join">): CommandResult {
   const cluster = tx.needCluster();
-  const level = cluster.level ?? 1;
+  const { level } = cluster;
   // The node's id is made from its key and the token's secret. So if the same id asks again, it has not received the answer.
   const same = tx.get("nodes", command.node.id);
-  if (level >= REPEATS_LEVEL && same?.state === "joining" && same.tokenId === command.tokenId) {
+  if (same?.state === "joining" && same.tokenId === command.tokenId) {
     requireToken(tx.token(command.tokenId), command);
     return { ids: [same.id], peerId: same.peerId };
   }
@@ -106,7 +101,7 @@ function applyTokenScope(tx: Transaction, token: JoinToken, node: Node): Node {
 
 /** Others call what a node names here. With a path they would call a socket of their own host, as root and without TLS. */
 function requireAddresses(tx: Transaction, { apiAddress, peerAddress }: Pick<Node, "apiAddress" | "peerAddress">): void {
-  if (tx.hasLevel(4) && ![apiAddress, peerAddress].every((address) => /^(?!\.)[\w.:%[\]-]{0,300}$/.test(address)))
+  if (![apiAddress, peerAddress].every((address) => /^(?!\.)[\w.:%[\]-]{0,300}$/.test(address)))
     throw invalid("address", "expected host:port");
   if (tx.hasLevel(HARDENED_LEVEL) && ![apiAddress, peerAddress].every(isDialable))
     throw invalid("address", "expected host:port, with a port from 1 to 65535");
@@ -148,7 +143,7 @@ export function hello(tx: Transaction, command: Command<"node.hello">): CommandR
   // A hello that was sent before the park may arrive after it. It does not name the park, so it does not end it.
   const parkedMs = command.parkRevision === node.parkRevision ? 0 : node.parkedMs;
   const cluster = tx.needCluster();
-  const level = cluster.level ?? 1;
+  const { level } = cluster;
   if ((command.info.level ?? 1) < level) {
     throw new RoostError(
       {
@@ -159,7 +154,7 @@ export function hello(tx: Transaction, command: Command<"node.hello">): CommandR
     );
   }
   // The node has destroyed everything without a claim (HA-7), so it is known again what runs there.
-  const { leftOut, ...known } = withoutOrder(tx, node, command.info);
+  const { leftOut, ...known } = withoutOrder(node, command.info);
   // For this long the node may still use what earlier leaders have granted. Expiry waits for it (never-twice.md, rule 7).
   const heldMs = leftOut === undefined ? 0 : Math.min(command.heldMs ?? 0, tx.hasLevel(HARDENED_LEVEL) ? HELD_MAX_MS : Infinity);
   if (heldMs > cluster.longestClaimMs) tx.put("cluster", "self", { ...cluster, longestClaimMs: heldMs });
@@ -172,8 +167,7 @@ export function hello(tx: Transaction, command: Command<"node.hello">): CommandR
   });
   noteRenewal(tx, node, row);
   tx.putNode(backIn(tx, node, row, `agent ${command.info.version} started${whyReset(tx, node, command.info)}`));
-  // Older programs do not know this event, and all replicas must keep the same ones.
-  if (level >= COMMANDS["node.readdress"].level) tellMoved(tx, node, command.apiAddress);
+  tellMoved(tx, node, command.apiAddress);
   loseSightWithoutDaemon(tx, row);
   prove(tx, node.id);
   rehomeCleaning(tx);
@@ -206,15 +200,15 @@ export function withRun(node: Node, { run, afterRun }: { run?: string; afterRun?
 /** WireGuard knows its peers by their keys. A node that named the key of another one would cut that one off. */
 function withOwnKey(tx: Transaction, node: Node, info: NodeInfo): NodeInfo {
   const { wireguardKey: key, ...without } = info;
-  if (key === undefined || key === node.info?.wireguardKey || !tx.hasLevel(4)) return info;
+  if (key === undefined || key === node.info?.wireguardKey) return info;
   return tx.rows("nodes", (other) => other.state !== "removed" && other.info?.wireguardKey === key).length === 0 ? info : without;
 }
 
 export function report(tx: Transaction, command: Command<"node.info">): CommandResult {
   const node = ownNode(tx, command.nodeId);
-  const row = withLapse(tx, { ...withoutOrder(tx, node, command.info), info: withOwnKey(tx, node, command.info) });
+  const row = withLapse(tx, { ...withoutOrder(node, command.info), info: withOwnKey(tx, node, command.info) });
   noteRenewal(tx, node, row);
-  const isOther = row.lapsed !== node.lapsed || notReadyOf(tx, row)?.why !== notReadyOf(tx, node)?.why;
+  const isOther = row.lapsed !== node.lapsed || notReadyOf(row)?.why !== notReadyOf(node)?.why;
   const why = row.lapsed === node.lapsed ? "VMs can be started again" : "its certificate is good";
   tx.putNode(isOther && isAnswering(node) ? backIn(tx, node, row, why) : row);
   loseSightWithoutDaemon(tx, row);
@@ -223,8 +217,8 @@ export function report(tx: Transaction, command: Command<"node.info">): CommandR
 }
 
 /** The hypervisor's daemon is back, so the node's VMs can move while they run. */
-function withoutOrder(tx: Transaction, node: Node, info: NodeInfo): Node {
-  if (node.givesUp === undefined || notReadyOf(tx, { ...node, info })?.blind === true) return node;
+function withoutOrder(node: Node, info: NodeInfo): Node {
+  if (node.givesUp === undefined || notReadyOf({ ...node, info })?.blind === true) return node;
   const { givesUp: _, ...rest } = node;
   return rest;
 }
@@ -286,7 +280,7 @@ export function expire(tx: Transaction, command: Command<"node.expire">): Comman
 export function fence(tx: Transaction, command: Command<"node.fence">): CommandResult {
   const node = tx.needNode(command.nodeId);
   // The node is not off, so its claims do not end by a person's word. It ends its VMs itself, and reports each.
-  if (isAnswering(node) && notReadyOf(tx, node)?.blind === true) {
+  if (isAnswering(node) && notReadyOf(node)?.blind === true) {
     tx.putNode({ ...node, givesUp: true });
     tx.emit("node.state", node.id, node.name, `its VMs are ended there and start elsewhere, by ${tx.envelope.actor}`);
     return { ids: [node.id] };
@@ -336,7 +330,7 @@ export function enable(tx: Transaction, command: Command<"node.enable">): Comman
     );
   }
   const row = { ...node, disabled: !command.enabled };
-  tx.putNode(moved(tx, row, servingState(tx, row), (command.enabled ? notReadyOf(tx, row)?.why : undefined) ?? tx.envelope.actor));
+  tx.putNode(moved(tx, row, servingState(row), (command.enabled ? notReadyOf(row)?.why : undefined) ?? tx.envelope.actor));
   return { ids: [node.id] };
 }
 

@@ -26,9 +26,7 @@ export function add(tx: Transaction, pool: Command<"pool.create">["pool"]): void
       });
   }
   // Through the outer one, the disks in the inner one would have a second name, and nobody would know whose they are.
-  const nested = tx.hasLevel(4)
-    ? tx.rows("pools", (other) => isInside(other.path, pool.path) || isInside(pool.path, other.path))[0]
-    : undefined;
+  const nested = tx.rows("pools", (other) => isInside(other.path, pool.path) || isInside(pool.path, other.path))[0];
   if (nested !== undefined)
     throw new RoostError(
       { kind: "precondition", reason: `${pool.path} and the folder of pool ${nested.name}, ${nested.path}, lie in each other` },

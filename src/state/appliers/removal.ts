@@ -104,7 +104,7 @@ function checkDead(tx: Transaction, node: Node, command: Command<"node.remove">)
 }
 
 function refuseOnlyCopies(tx: Transaction, node: Node, hint: string): void {
-  const only = tx.hasLevel(4) ? onlyCopiesOn(tx, node.id) : [];
+  const only = onlyCopiesOn(tx, node.id);
   if (only.length > 0)
     throw new RoostError({ kind: "precondition", reason: `node ${node.name} has the only copy of ${someOf(only, NAMED_MAX)}` }, hint);
 }

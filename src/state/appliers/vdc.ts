@@ -49,12 +49,6 @@ export function remove(tx: Transaction, { name }: Command<"vdc.delete">): Comman
   return { ids: [name] };
 }
 
-/** Below level 4 a vdc was only a name in definitions. */
-export function addVdcsInUse(tx: Transaction): void {
-  const definitions = [...tx.rows("vms"), ...tx.rows("trash").map(({ vm }) => vm)].map(({ definition }) => definition);
-  for (const name of new Set(definitions.map(vdcOf))) if (name !== DEFAULT_VDC) tx.put("vdcs", name, empty(tx, name));
-}
-
 function empty(tx: Transaction, name: string): Vdc {
   return { name, quota: {}, createdAtMs: tx.atMs, revision: tx.index };
 }

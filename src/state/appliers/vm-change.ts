@@ -78,7 +78,7 @@ export function protect(tx: Transaction, command: Command<"vm.protect">): Comman
     definition: set(vm.definition),
     ...(vm.nextDefinition === undefined ? {} : { nextDefinition: set(vm.nextDefinition) }),
     // Whoever edits the definition meanwhile must not take this back without knowing.
-    ...(tx.hasLevel(4) ? { definitionRevision: tx.index } : {}),
+    definitionRevision: tx.index,
   });
   tx.emit("vm.changed", vm.id, name, command.protected ? "protected: it cannot be deleted" : "not protected any more");
   return { ids: [vm.id] };

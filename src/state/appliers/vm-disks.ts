@@ -4,18 +4,14 @@ import { type DiskTrouble, troubleText } from "../../model/storage/disk-trouble.
 import { isOwnDisk, withGivenUp, withoutWritten, withWritten } from "../../model/storage/written.ts";
 import type { TaskError } from "../../model/task/task.ts";
 import type { Claim, Vm } from "../../model/vm.ts";
-import { clusterLevel } from "../levels.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
 import type { Command } from "../commands.ts";
 import { refuseWhileMoving } from "./disk-move.ts";
 
-/** The level from which rows record this. Older replicas would have other rows. */
-const LEVEL = 3;
-
 /** A node is about to start a guest of this VM. */
 export function startBegun(tx: Transaction, vm: Vm): void {
-  if (vm.claim !== null && clusterLevel(tx.state) >= LEVEL) tx.putVm(withWritten(vm, vm.claim.generation));
+  if (vm.claim !== null) tx.putVm(withWritten(vm, vm.claim.generation));
 }
 
 /** The start was undone, and nothing of it ran. */
@@ -24,13 +20,13 @@ export function startUndone(vm: Vm, claim: Claim): Vm {
 }
 
 /** No other node could start the VM. Somebody must restore the disk or give it up. So the start is not repeated automatically. */
-export function isHopeless(tx: Transaction, error: TaskError | null): error is TaskError {
-  return error?.code === "disk-lost" && clusterLevel(tx.state) >= LEVEL;
+export function isHopeless(error: TaskError | null): error is TaskError {
+  return error?.code === "disk-lost";
 }
 
 /** The VM is paused. The row says why, if a disk was the reason. */
 export function stoppedByDisk(tx: Transaction, vm: Vm, claim: Claim, trouble: DiskTrouble | undefined): Vm | null {
-  if (trouble === undefined || clusterLevel(tx.state) < LEVEL) return null;
+  if (trouble === undefined) return null;
   const why = troubleText(vm, trouble, tx.get("nodes", claim.nodeId)?.name ?? claim.nodeId);
   return { ...tx.moved(vm, "paused", why, why), diskTrouble: trouble };
 }

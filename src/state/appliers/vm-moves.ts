@@ -78,7 +78,7 @@ function released(tx: Transaction, vm: Vm, afterwards: Afterwards): Vm {
   assert(vm.claim !== null, `vm ${vm.id}: no claim ends`);
   const { mayStillObey: _, pendingUnplugs: _pending, detachedDevices: _detached, renews, ...ended } = vm;
   // A node that is gone may have made disks without telling.
-  if (afterwards.to === "recover" && tx.hasLevel(4)) volumesPrepared(tx, vm, true);
+  if (afterwards.to === "recover") volumesPrepared(tx, vm, true);
   const unclaimed = endClaim(
     giveUpMigration(tx, ended, "the VM ended at its source"),
     afterwards.to === "recover" ? afterwards.proof : releaseOf(vm.claim),
@@ -158,7 +158,7 @@ export function redefined(tx: Transaction, vm: Vm, shape: Shape): Vm {
  * loses HA only when the claim ends, because a deadline is never disarmed.
  */
 export function reassessHa(tx: Transaction, vm: Vm): Vm {
-  const { underHa, warnings } = protectionOf(vm.definition, localPools(tx, vm), tx.cluster()?.level ?? 1);
+  const { underHa, warnings } = protectionOf(vm.definition, localPools(tx, vm), tx.needCluster().level);
   if (vm.claim === null) return { ...vm, warnings, underHa };
   return { ...vm, warnings, underHa: vm.underHa || (underHa && tx.hasLevel(HARDENED_LEVEL)) };
 }
@@ -170,7 +170,7 @@ export function isRecoverable(tx: Transaction, vm: Pick<Vm, "definition">): bool
 
 /** Names of the VM's pools that are local to a node. */
 export function localPools(tx: Transaction, vm: Pick<Vm, "definition">): string[] {
-  const names = keptPoolsOf(vm.definition, tx.cluster()?.level ?? 1);
+  const names = keptPoolsOf(vm.definition, tx.needCluster().level);
   return names.filter((name) => tx.get("pools", tx.state.poolIdByName.get(name) ?? "")?.shared !== true);
 }
 

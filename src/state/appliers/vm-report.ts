@@ -6,7 +6,7 @@ import { staysPaused, STOPPED_BY_SIGNAL } from "../../model/paused.ts";
 import { isSent } from "../../model/task/task.ts";
 import { type Claim, type Vm, VM_LIMITS } from "../../model/vm.ts";
 import type { VmObservation } from "../commands/vm.ts";
-import { clusterLevel, ENDS_LEVEL, FREEZE_LEVEL, HARDENED_LEVEL } from "../levels.ts";
+import { HARDENED_LEVEL } from "../levels.ts";
 import type { Transaction } from "../transaction.ts";
 import { migrationArrived } from "../tasks/migration.ts";
 import { notReadyOf } from "./node-moves.ts";
@@ -36,7 +36,7 @@ export function observe(tx: Transaction, vm: Vm, claim: Claim, observed: Exclude
       if (vm.state === "migrating" && vm.migration?.phase !== "incoming" && staysPaused(vm) && tx.hasLevel(HARDENED_LEVEL))
         return tx.moved(vm, "paused", vm.reason ?? "still paused after its migration", vm.reason);
       if (vm.state !== "running" && vm.state !== "unknown") return vm;
-      if (observed.signal === true && tx.hasLevel(FREEZE_LEVEL)) return tx.moved(vm, "paused", STOPPED_BY_SIGNAL, STOPPED_BY_SIGNAL);
+      if (observed.signal === true) return tx.moved(vm, "paused", STOPPED_BY_SIGNAL, STOPPED_BY_SIGNAL);
       return stoppedByDisk(tx, vm, claim, observed.trouble) ?? tx.moved(vm, "paused", "its CPUs are stopped");
     case "deadline-armed":
       if (claim.deadline || !needsDeadline(vm) || !tx.hasLevel(HARDENED_LEVEL)) return vm;
@@ -53,7 +53,7 @@ export function observe(tx: Transaction, vm: Vm, claim: Claim, observed: Exclude
 
 /** The guest stood still, and its clock did, too. */
 function wasFrozen(tx: Transaction, vm: Vm, { nodeId, generation }: Claim, { pause }: VmObservation & { kind: "running" }): Vm {
-  if (pause === undefined || !tx.hasLevel(FREEZE_LEVEL)) return vm;
+  if (pause === undefined) return vm;
   if (vm.frozen?.generation === generation && vm.frozen.endedMs === pause.endedMs) return vm;
   const node = tx.get("nodes", nodeId)?.name ?? nodeId;
   const why = `stood still for ${formatDuration(pause.lastedMs)}, as ${node} had no quorum; its clock is late by that until it is set`;
@@ -109,7 +109,6 @@ function gone(tx: Transaction, vm: Vm, claim: Claim, observed: VmObservation & {
       const why = "the guest shut down";
       if (vm.mayStillObey === true) return afterRelease(tx, vm, { to: "stop", why: `${why}, as it had been asked to` });
       if (vm.definition.restart !== "always") return afterRelease(tx, vm, { to: "stop", why });
-      if (clusterLevel(tx.state) < ENDS_LEVEL) return afterRelease(tx, vm, { to: "restart", why, retryAtMs: tx.atMs, failures: 0 });
       const { row, retryAtMs, times } = endedSoon(tx, vm, ranWell);
       return afterRelease(tx, row, { to: "restart", why: `${why}${times}`, retryAtMs, failures: 0 });
     }
@@ -129,7 +128,7 @@ function gone(tx: Transaction, vm: Vm, claim: Claim, observed: VmObservation & {
     case "failed":
     case "never-started":
       // This is no failure of the VM. It starts elsewhere at once. A recovery stays a recovery.
-      if (notReadyOf(tx, tx.needNode(claim.nodeId)) !== null)
+      if (notReadyOf(tx.needNode(claim.nodeId)) !== null)
         return afterRelease(tx, vm, { to: "wait", why: `could not start${detail}`, retryAtMs: 0 });
       return again(tx, vm, failed, `could not start${detail}`);
   }
@@ -158,8 +157,7 @@ function backOffMs(times: number, mostMs: number): number {
 export function again(tx: Transaction, vm: Vm, failures: number, why: string): Vm {
   if (failures >= tx.settings["ha.maxFailures"]) {
     const row = afterRelease(tx, vm, { to: "fail", why: `${why}; given up after ${failures} failures` });
-    // Programs before level 3 left the last one out.
-    return row.state === "failed" && clusterLevel(tx.state) >= 3 ? { ...row, failures } : row;
+    return row.state === "failed" ? { ...row, failures } : row;
   }
   return afterRelease(tx, vm, { to: "restart", why, retryAtMs: tx.atMs + backOffMs(failures, BACKOFF_LAST_MS), failures });
 }

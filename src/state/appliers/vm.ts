@@ -15,10 +15,8 @@ import { isWorthKeeping, TRASH_MAX } from "../../model/storage/trash.ts";
 import { numaMemoryOf } from "../../model/placement/pinning.ts";
 import type { Task } from "../../model/task/task.ts";
 import type { VmAction } from "../../model/lifecycle.ts";
-import { type Claim, type Vm, VM_LIMITS } from "../../model/vm.ts";
-import { definitionBytes } from "../../model/definition.ts";
+import { type Claim, type Vm } from "../../model/vm.ts";
 import { withLeases } from "../leases.ts";
-import { clusterLevel } from "../levels.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
 import { cancelAll, remove, startOf } from "../tasks/effects.ts";
@@ -36,26 +34,8 @@ import type { Command } from "../commands.ts";
 
 const ENDS: ReadonlySet<VmAction> = new Set<VmAction>(["shutdown", "force-shutdown", "delete"]);
 
-/** At this level of the cluster all definitions together have a limit that only new VMs are checked against. Later: src/state/quotas.ts. */
-const LIMITED_LEVEL = 3;
-
-function requireRoom(tx: Transaction, { vms }: Command<"vm.create">): void {
-  if (clusterLevel(tx.state) !== LIMITED_LEVEL) return;
-  const known = tx.state.vms.definitionsBytes;
-  const further = vms.reduce((sum, { definition }) => sum + definitionBytes(definition), 0);
-  if (known + further <= VM_LIMITS.definitionsBytes) return;
-  throw new RoostError(
-    {
-      kind: "exhausted",
-      reason: `the definitions of ${tx.state.vms.size} VMs take ${known} bytes and these ${further} more; at most ${VM_LIMITS.definitionsBytes} are kept`,
-    },
-    "delete VMs that are not needed, or give them fewer and shorter labels",
-  );
-}
-
 export function create(tx: Transaction, command: Command<"vm.create">): CommandResult {
   const cluster = tx.needCluster();
-  requireRoom(tx, command);
   if (command.vms.some(({ power }) => power === "on")) refuseWhileOff(tx);
   const names = new Set<string>();
   let number = cluster.nextVmNumber;
@@ -131,7 +111,7 @@ function refuseUnlike({ definition, desired, revision }: Vm, command: Command<"v
 /** The node that was named for a VM that was created stopped or held, if this is its first start. */
 function createdFor(tx: Transaction, { desired, history }: Vm): string | null {
   const isFirst = desired.hold || history.every(({ state }) => state === "stopped");
-  return tx.hasLevel(4) && isFirst && tx.state.nodes.has(desired.nodeId ?? "") ? desired.nodeId : null;
+  return isFirst && tx.state.nodes.has(desired.nodeId ?? "") ? desired.nodeId : null;
 }
 
 /** @returns the task that does it. */
@@ -165,7 +145,7 @@ function asked(tx: Transaction, vm: Vm, { action, nodeId, keepDisks = false }: C
       return change(tx, task, { kind: "already-off", cleaned: false });
     }
     case "delete": {
-      const keeps = keepDisks && tx.hasLevel(3) && tx.settings["trash.keepMs"] > 0 && isWorthKeeping(vm);
+      const keeps = keepDisks && tx.settings["trash.keepMs"] > 0 && isWorthKeeping(vm);
       if (keeps) requirePlaceInTrash(tx);
       const refusal = keeps ? null : whyDisksStay(tx, vm);
       if (refusal !== null) throw refusal;
@@ -272,9 +252,7 @@ export function place(tx: Transaction, command: Command<"vm.place">): CommandRes
     };
     const failover =
       vm.state === "recovering" && vm.failover !== null ? { ...vm.failover, toNodeId: nodeId, plannedMs: tx.atMs } : vm.failover;
-    // "Only this node" is valid until the VM runs there (vm-report.ts). Older programs forgot it here.
-    const desired = tx.hasLevel(3) ? vm.desired : { ...vm.desired, nodeId: null };
-    const row = giveClaim({ ...vm, ...decided(vm), desired, homeNodeId: nodeId, pendingReasons: [], failover }, claim);
+    const row = giveClaim({ ...vm, ...decided(vm), homeNodeId: nodeId, pendingReasons: [], failover }, claim);
     if (vm.state === "recovering")
       tx.emit("failover.planned", vm.id, vm.definition.name, `to ${node.name}, generation ${formatGeneration(next)}`, nodeId);
     tx.emit("vm.placed", vm.id, vm.definition.name, `on ${node.name}, generation ${formatGeneration(next)}`, nodeId);

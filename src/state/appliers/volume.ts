@@ -182,7 +182,6 @@ function removeOne(tx: Transaction, volume: Volume): CommandResult {
 
 /** The refusal to delete the VM's disks, if another VM needs one of them; else null. */
 export function whyDisksStay(tx: Transaction, vm: Vm): RoostError | null {
-  if (!tx.hasLevel(4)) return null;
   const [lent] = lentDisksOf(tx.state, vm);
   if (lent === undefined) return null;
   const names = someOf(lent.users.map(({ definition }) => definition.name));

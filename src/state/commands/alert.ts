@@ -5,11 +5,11 @@ import { command } from "./declaration.ts";
 
 export const ALERT_COMMANDS = {
   /** What the leader has found: new problems, each with the id of its alert, and the ids of alerts that are over. */
-  "alert.change": command({ begin: list(object({ id: text, problem: problemSchema })), end: list(text) }, { level: 4, byLeader: true }),
+  "alert.change": command({ begin: list(object({ id: text, problem: problemSchema })), end: list(text) }, { byLeader: true }),
   /** The leader has tried to send these alerts to a receiver. `problem`: why it failed; null: it did not. */
-  "alert.sent": command({ receiver: text, alertIds: list(text), problem: nullable(text) }, { level: 4, byLeader: true }),
-  "receiver.set": command({ receiver: receiverSchema }, { level: 4 }),
+  "alert.sent": command({ receiver: text, alertIds: list(text), problem: nullable(text) }, { byLeader: true }),
+  "receiver.set": command({ receiver: receiverSchema }),
   /** null: no pause any more. */
-  "receiver.pause": command({ name: text, untilMs: nullable(whole) }, { level: 4 }),
-  "receiver.delete": command({ name: text }, { level: 4 }),
+  "receiver.pause": command({ name: text, untilMs: nullable(whole) }),
+  "receiver.delete": command({ name: text }),
 };

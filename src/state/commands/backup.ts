@@ -4,8 +4,5 @@ import { command } from "./declaration.ts";
 
 export const BACKUP_COMMANDS = {
   /** `made`: the new backup; null: the try has failed, because of `problem`. */
-  "backup.report": command(
-    { nodeId: text, place: text, made: nullable(object({ bytes: whole, index: whole })), problem: nullable(text) },
-    { level: 4 },
-  ),
+  "backup.report": command({ nodeId: text, place: text, made: nullable(object({ bytes: whole, index: whole })), problem: nullable(text) }),
 };

@@ -18,8 +18,8 @@ export const CLUSTER_COMMANDS = {
     caKey: text,
     keyring: optional(keyringSchema),
     node: joiningNode,
-    /** The level of the new cluster, which its first node can apply; absent: 1. */
-    level: optional(whole),
+    /** The level of the new cluster, which its first node can apply. */
+    level: whole,
     /** The network of VMs that name none; absent: there is none. */
     network: optional(newNetworkSchema),
     /** The first pool, which is local to each node; absent: there is none. */
@@ -41,24 +41,14 @@ export const CLUSTER_COMMANDS = {
     { byLeader: true },
   ),
   /** Every node can apply what the level brings (RAFT-7). */
-  "level.raise": command(
-    {
-      level: whole,
-      /** A pool that a cluster of before gets, unless it has one of that name. */
-      pool: optional(newPoolSchema),
-    },
-    { byLeader: true },
-  ),
+  "level.raise": command({ level: whole }, { byLeader: true }),
   /** Each replica hashes its tables as they are at this command's index (STA-1). */
-  "digest.ask": command(
-    {
-      /** Why: `verify`, `periodic`. */
-      why: text,
-    },
-    { level: 2 },
-  ),
+  "digest.ask": command({
+    /** Why: `verify`, `periodic`. */
+    why: text,
+  }),
   /** What the replica of a node had at the index that was asked about. */
-  "digest.report": command({ nodeId: text, index: whole, tables: list(tableDigestSchema) }, { level: 2 }),
+  "digest.report": command({ nodeId: text, index: whole, tables: list(tableDigestSchema) }),
   "token.create": command({
     id: text,
     secretHash: text,
@@ -86,25 +76,22 @@ export const CLUSTER_COMMANDS = {
   /** After `ha.claimMs` was made smaller: nothing that was granted with the longer one is in force any more. Valid in its term only. */
   "claims.shorten": command({ claimMs: number }, { byLeader: true }),
   /** All VMs are shut down, then all agents stop; when the hosts are on again the same VMs start (HOST-8). */
-  "cluster.shut-down": command(
-    {
-      /** How long the guests of one priority may take before they are ended by force, ms. */
-      limitMs: number,
-    },
-    { level: 3 },
-  ),
+  "cluster.shut-down": command({
+    /** How long the guests of one priority may take before they are ended by force, ms. */
+    limitMs: number,
+  }),
   /** No VM runs any more. The agents that run now shall end. */
-  "cluster.off": command({}, { level: 3, byLeader: true }),
+  "cluster.off": command({}, { byLeader: true }),
   /** All hosts were off, and nobody had shut the cluster down: VMs wait for the nodes on which they ran, until `cluster.start`. */
   "cluster.outage": command(
     {
       /** Node id → the boot that it reported before. */
       boots: record(text),
     },
-    { level: 4, byLeader: true },
+    { byLeader: true },
   ),
   /** Start the VMs that ran, whichever nodes are there. Also cancels a shutdown. */
-  "cluster.start": command({}, { level: 3 }),
+  "cluster.start": command({}),
   /** These VMs are being started, or need no start. */
-  "cluster.started": command({ vms: list(text) }, { level: 3, byLeader: true }),
+  "cluster.started": command({ vms: list(text) }, { byLeader: true }),
 };

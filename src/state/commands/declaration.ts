@@ -1,5 +1,6 @@
 /** How a command is declared: its fields, from which its type follows, who may propose it, and its level. */
 import { type Fields, object, type ObjectOf, type Schema } from "../../base/schema.ts";
+import { MIN_LEVEL } from "../../model/feature-level.ts";
 
 export interface Declaration<Content> {
   fields: Schema<Content>;
@@ -11,7 +12,7 @@ export interface Declaration<Content> {
 
 export function command<const F extends Fields>(
   fields: F,
-  { level = 1, byLeader = false }: { level?: number; byLeader?: boolean } = {},
+  { level = MIN_LEVEL, byLeader = false }: { level?: number; byLeader?: boolean } = {},
 ): Declaration<ObjectOf<F>> {
   return { fields: object(fields), level, byLeader };
 }

@@ -6,16 +6,18 @@ import { fixedAddressSchema, newNetworkSchema } from "../../model/network/networ
 import { command } from "./declaration.ts";
 
 export const NETWORK_COMMANDS = {
-  "network.create": command({ network: newNetworkSchema }, { level: 4 }),
+  "network.create": command({ network: newNetworkSchema }),
   /** What is absent stays as it is. An empty `dns` takes the servers away. */
-  "network.change": command(
-    { networkId: text, size: optional(whole), fixed: optional(list(fixedAddressSchema)), dns: optional(list(text)) },
-    { level: 4 },
-  ),
-  "network.delete": command({ networkId: text }, { level: 4 }),
-  "forward.add": command({ networkId: text, vmId: text, forward: forwardSchema }, { level: 4 }),
-  "forward.remove": command({ networkId: text, protocol: oneOf("tcp", "udp"), port: whole }, { level: 4 }),
+  "network.change": command({
+    networkId: text,
+    size: optional(whole),
+    fixed: optional(list(fixedAddressSchema)),
+    dns: optional(list(text)),
+  }),
+  "network.delete": command({ networkId: text }),
+  "forward.add": command({ networkId: text, vmId: text, forward: forwardSchema }),
+  "forward.remove": command({ networkId: text, protocol: oneOf("tcp", "udp"), port: whole }),
   /** A new one, or in the place of the one of that name. */
-  "firewall.set": command({ firewall: firewallSchema }, { level: 4 }),
-  "firewall.delete": command({ name: text }, { level: 4 }),
+  "firewall.set": command({ firewall: firewallSchema }),
+  "firewall.delete": command({ name: text }),
 };

@@ -49,7 +49,7 @@ export const NODE_COMMANDS = {
   }),
   "node.info": command({ nodeId: text, info: nodeInfoSchema }),
   /** A node that was away past the end of its certificate shows a new join token (CLU-4). */
-  "node.readmit": command({ nodeId: text, tokenId: text, secretHash: text }, { level: 2 }),
+  "node.readmit": command({ nodeId: text, tokenId: text, secretHash: text }),
   /** The leader misses heartbeats. The node is shown as unreachable, and keeps its rights. */
   "node.suspect": command(
     {
@@ -78,14 +78,11 @@ export const NODE_COMMANDS = {
   /** The agent will restart. The node does not expire for this long (HA-9). */
   "node.park": command({ nodeId: text, durationMs: number }),
   /** The VMs of the node shall leave. A repeated command changes the options. */
-  "node.drain": command({ nodeId: text, limitMs: number, allowRestart: flag, parallel: whole }, { level: 2 }),
+  "node.drain": command({ nodeId: text, limitMs: number, allowRestart: flag, parallel: whole }),
   /** The node is as it was before. VMs that have not moved yet stay. */
-  "node.undrain": command({ nodeId: text, why: text }, { level: 2 }),
+  "node.undrain": command({ nodeId: text, why: text }),
   /** How far the leader has come with a drain. */
-  "node.drain-report": command(
-    { nodeId: text, done: flag, blocked: list(drainBlockSchema), restarting: list(text) },
-    { level: 2, byLeader: true },
-  ),
+  "node.drain-report": command({ nodeId: text, done: flag, blocked: list(drainBlockSchema), restarting: list(text) }, { byLeader: true }),
   "node.enable": command({ nodeId: text, enabled: flag }),
   /** An operator has made sure that the node is off. The proof of a power device comes with `fence.report`. */
   "node.fence": command({ nodeId: text, proof: operatorProofSchema }),
@@ -111,14 +108,11 @@ export const NODE_COMMANDS = {
     voter: optional(flag),
   }),
   /** The node has a new address from now on (HOST-7). It says so itself, because it must listen there. */
-  "node.readdress": command(
-    {
-      nodeId: text,
-      apiAddress: text,
-      peerAddress: text,
-      /** Who asked the node to move. */
-      by: text,
-    },
-    { level: 3 },
-  ),
+  "node.readdress": command({
+    nodeId: text,
+    apiAddress: text,
+    peerAddress: text,
+    /** Who asked the node to move. */
+    by: text,
+  }),
 };

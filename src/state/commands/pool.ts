@@ -7,5 +7,5 @@ export const POOL_COMMANDS = {
   "pool.create": command({ pool: newPoolSchema }),
   "pool.delete": command({ name: text }),
   /** A node shall use the pool's folder as it is, although it has no marker, or that of a removed node or deleted pool. */
-  "pool.take-over": command({ name: text, nodeId: text }, { level: 3 }),
+  "pool.take-over": command({ name: text, nodeId: text }),
 };

@@ -5,8 +5,8 @@ import { grantsSchema } from "../../model/access/rights.ts";
 import { command } from "./declaration.ts";
 
 export const PROVIDER_COMMANDS = {
-  "provider.set": command({ provider: providerSchema }, { level: 4 }),
-  "provider.unset": command({}, { level: 4 }),
+  "provider.set": command({ provider: providerSchema }),
+  "provider.unset": command({}),
   /** A user has logged in there for the first time, or his claims give other roles than before. */
-  "provider.enter": command({ id: text, name: text, subject: text, grants: grantsSchema }, { level: 4 }),
+  "provider.enter": command({ id: text, name: text, subject: text, grants: grantsSchema }),
 };

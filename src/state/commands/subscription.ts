@@ -3,7 +3,7 @@ import { text, whole } from "../../base/schema.ts";
 import { command } from "./declaration.ts";
 
 export const SUBSCRIPTION_COMMANDS = {
-  "subscription.create": command({ owner: text, name: text }, { level: 4 }),
-  "subscription.acknowledge": command({ key: text, revision: whole }, { level: 4 }),
-  "subscription.delete": command({ key: text }, { level: 4 }),
+  "subscription.create": command({ owner: text, name: text }),
+  "subscription.acknowledge": command({ key: text, revision: whole }),
+  "subscription.delete": command({ key: text }),
 };

@@ -5,19 +5,19 @@ import { apiTokenSchema } from "../../model/access/user.ts";
 import { command } from "./declaration.ts";
 
 export const USER_COMMANDS = {
-  "user.create": command({ id: text, name: text, description: text, grants: grantsSchema }, { level: 4 }),
+  "user.create": command({ id: text, name: text, description: text, grants: grantsSchema }),
   /** What is absent stays as it is. */
-  "user.update": command({ userId: text, description: optional(text), grants: optional(grantChangesSchema) }, { level: 4 }),
-  "user.end-sessions": command({ userId: text }, { level: 4 }),
+  "user.update": command({ userId: text, description: optional(text), grants: optional(grantChangesSchema) }),
+  "user.end-sessions": command({ userId: text }),
   /** Ends one session, which would otherwise last until `endsMs`. */
   "session.end": command({ id: text, endsMs: number }, { level: 5 }),
   /** `hash`: of argon2id, sealed; null: he has no password any more. Sessions end. */
-  "user.set-password": command({ userId: text, hash: nullable(text) }, { level: 4 }),
+  "user.set-password": command({ userId: text, hash: nullable(text) }),
   /** From now on his present password, certificates, tokens and sessions are refused. */
-  "user.revoke": command({ userId: text }, { level: 4 }),
-  "user.revoke-certificate": command({ userId: text, serial: text }, { level: 4 }),
-  "user.delete": command({ userId: text }, { level: 4 }),
-  "user.add-token": command({ userId: text, token: apiTokenSchema }, { level: 4 }),
+  "user.revoke": command({ userId: text }),
+  "user.revoke-certificate": command({ userId: text, serial: text }),
+  "user.delete": command({ userId: text }),
+  "user.add-token": command({ userId: text, token: apiTokenSchema }),
   /** By the token's name. */
-  "user.drop-token": command({ userId: text, name: text }, { level: 4 }),
+  "user.drop-token": command({ userId: text, name: text }),
 };

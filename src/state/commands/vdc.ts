@@ -4,7 +4,7 @@ import { quotaChangesSchema } from "../../model/vdc.ts";
 import { command } from "./declaration.ts";
 
 export const VDC_COMMANDS = {
-  "vdc.create": command({ name: text, description: optional(text), quota: quotaChangesSchema }, { level: 4 }),
-  "vdc.change": command({ name: text, description: optional(text), quota: quotaChangesSchema }, { level: 4 }),
-  "vdc.delete": command({ name: text }, { level: 4 }),
+  "vdc.create": command({ name: text, description: optional(text), quota: quotaChangesSchema }),
+  "vdc.change": command({ name: text, description: optional(text), quota: quotaChangesSchema }),
+  "vdc.delete": command({ name: text }),
 };

@@ -11,11 +11,11 @@ import { afterRun } from "./node.ts";
 /** Changes of a VM that do not come from a job. The answers of jobs report the others. */
 export type VmObservation =
   /**
-   * The node was unreachable, or somebody has unpaused the VM. `pause`, since level 4: the VM had been frozen (HA-19), until that time of its node's
+   * The node was unreachable, or somebody has unpaused the VM. `pause`: the VM had been frozen (HA-19), until that time of its node's
    * boot clock.
    */
   | { kind: "running"; pause?: { endedMs: number; lastedMs: number } }
-  /** `signal`, since level 4: its process got SIGSTOP. */
+  /** `signal`: its process got SIGSTOP. */
   | { kind: "paused"; trouble?: DiskTrouble; signal?: true }
   /** Nothing of this generation runs here any more. This is a release. */
   | { kind: "gone"; cause: GoneCause; detail: string }
@@ -58,7 +58,7 @@ export const VM_COMMANDS = {
         hold: flag,
         nodeId: nullable(text),
         power: oneOf("on", "off"),
-        /** The VM was a domain of that node (`vm.hardware`). Since level 4. */
+        /** The VM was a domain of that node (`vm.hardware`). */
         hardware: optional(text),
       }),
     ),
@@ -68,44 +68,41 @@ export const VM_COMMANDS = {
     action: vmActionSchema,
     /** Only for start and deploy: run only on this node. */
     nodeId: nullable(text),
-    /** Refused if the VM has changed since this revision; absent: not checked. Since level 3. */
+    /** Refused if the VM has changed since this revision; absent: not checked. */
     revision: optional(whole),
-    /** Only for delete: its disks go into the trash. Since level 3. */
+    /** Only for delete: its disks go into the trash. */
     keepDisks: optional(flag),
   }),
   /** Brings a VM back from the trash. `name`: a new one, because another VM has its name now. */
-  "vm.undelete": command({ vmId: text, name: nullable(text) }, { level: 3 }),
+  "vm.undelete": command({ vmId: text, name: nullable(text) }),
   /** `expired`: from the leader, for VMs whose time in the trash is over. */
-  "trash.purge": command({ vmIds: readonlyList(text), expired: flag }, { level: 3 }),
+  "trash.purge": command({ vmIds: readonlyList(text), expired: flag }),
   /**
    * The whole definition that the VM shall have from now on (VM-19). What it cannot take while it runs waits for its next start. `revision`: refused if
    * somebody has changed the definition since; absent: not checked.
    */
-  "vm.change": command({ vmId: text, definition: vmDefinitionSchema, revision: optional(whole) }, { level: 4 }),
+  "vm.change": command({ vmId: text, definition: vmDefinitionSchema, revision: optional(whole) }),
   /** A protected VM cannot be deleted (VM-20). */
-  "vm.protect": command({ vmId: text, protected: flag }, { level: 3 }),
+  "vm.protect": command({ vmId: text, protected: flag }),
   /** A VM that is off gets its own disks in this pool (STO-9). */
-  "vm.move-disks": command({ vmId: text, pool: text }, { level: 4 }),
+  "vm.move-disks": command({ vmId: text, pool: text }),
   /** Cold migration: a stopped VM gets another home node. */
   "vm.rehome": command({ vmId: text, nodeId: text }),
   /** Live migration begins: the target may receive the VM, the source keeps its claim until it hands over (HA-8). */
-  "vm.migrate": command(
-    {
-      vmId: text,
-      nodeId: text,
-      /** The generation of the claim when it was decided. If the VM was placed since, the command is refused. */
-      generation: whole,
-      /** As in the claim: CPUs of the target that only this VM uses. */
-      cpus: optional(list(whole)),
-      /** For people: `drain of n1`; empty if a user asked for it. */
-      why: text,
-      /** As in `Migration`. Since level 5. */
-      force: optional(oneOf(true)),
-    },
-    { level: 2 },
-  ),
+  "vm.migrate": command({
+    vmId: text,
+    nodeId: text,
+    /** The generation of the claim when it was decided. If the VM was placed since, the command is refused. */
+    generation: whole,
+    /** As in the claim: CPUs of the target that only this VM uses. */
+    cpus: optional(list(whole)),
+    /** For people: `drain of n1`; empty if a user asked for it. */
+    why: text,
+    /** As in `Migration`. Since level 5. */
+    force: optional(oneOf(true)),
+  }),
   /** Gives the present migration up. After the hand-over there is none. */
-  "vm.migrate-abort": command({ vmId: text, why: text }, { level: 2 }),
+  "vm.migrate-abort": command({ vmId: text, why: text }),
   /** A plan of the scheduler. Each placement is checked again here. Those that do not fit are named in the answer (SCH-20). */
   "vm.place": command(
     {
@@ -144,13 +141,13 @@ export const VM_COMMANDS = {
   /** From the VM's node: all devices that the guest has been asked to release, or is about to be, and still has. */
   "vm.unplugs": command({ vmId: text, generation: whole, devices: readonlyList(text) }, { level: 5 }),
   /** From the VM's node: what the guest agent says. */
-  "guest.addresses": command({ vmId: text, generation: whole, addresses: list(object({ mac: text, ip: text })) }, { level: 4 }),
+  "guest.addresses": command({ vmId: text, generation: whole, addresses: list(object({ mac: text, ip: text })) }),
   /** The guest's file systems may stand still from now on. Whichever node has the VM after `forMs` lets them go on. */
-  "guest.quiesce": command({ vmId: text, forMs: whole }, { level: 4 }),
+  "guest.quiesce": command({ vmId: text, forMs: whole }),
   /** From the VM's node: they go on. `index`: of the command that had asked for it. */
-  "guest.unquiesced": command({ vmId: text, generation: whole, index: whole, why: oneOf("asked", "expired", "failed") }, { level: 4 }),
+  "guest.unquiesced": command({ vmId: text, generation: whole, index: whole, why: oneOf("asked", "expired", "failed") }),
   /** The pause before the VM's next start is over, or an operator wants it now. */
   "vm.retry": command({ vmId: text }),
   /** An operator says that the data of these disks, by target, are lost for good. The next start may make their volumes again. */
-  "vm.replace-disks": command({ vmId: text, targets: readonlyList(text) }, { level: 3 }),
+  "vm.replace-disks": command({ vmId: text, targets: readonlyList(text) }),
 };

@@ -3,17 +3,14 @@ import { object, optional, text } from "../../base/schema.ts";
 import { command } from "./declaration.ts";
 
 export const VOLUME_COMMANDS = {
-  /** Copies an image into a pool that this node reaches: the node's file at the path `source`, or from level 4 on what is at this address. */
-  "volume.import": command(
-    {
-      volume: object({ id: text, pool: text, file: text, vdc: text, source: text, checksum: optional(text), image: optional(text) }),
-      nodeId: text,
-    },
-    { level: 3 },
-  ),
+  /** Copies an image into a pool that this node reaches: the node's file at the path `source`, or what is at this address. */
+  "volume.import": command({
+    volume: object({ id: text, pool: text, file: text, vdc: text, source: text, checksum: optional(text), image: optional(text) }),
+    nodeId: text,
+  }),
   /** Copies an image to another node that has such a pool for itself. */
-  "image.copy": command({ volumeId: text, name: text, nodeId: text }, { level: 4, byLeader: true }),
+  "image.copy": command({ volumeId: text, name: text, nodeId: text }, { byLeader: true }),
   /** Deletes all copies of an image, or none. */
-  "image.delete": command({ name: text }, { level: 4 }),
-  "volume.delete": command({ volumeId: text }, { level: 3 }),
+  "image.delete": command({ name: text }),
+  "volume.delete": command({ volumeId: text }),
 };

@@ -8,7 +8,6 @@ import { isHopeless, startUndone } from "../appliers/vm-disks.ts";
 import { afterRelease } from "../appliers/vm-moves.ts";
 import { again, held, running, started } from "../appliers/vm-report.ts";
 import { releaseLeases } from "../leases.ts";
-import { clusterLevel, ENDS_LEVEL } from "../levels.ts";
 import type { Transaction } from "../transaction.ts";
 import { change, changeIfPossible } from "./queue.ts";
 import { removeVolumes, volumesPrepared } from "./vm-volumes.ts";
@@ -34,7 +33,7 @@ export function jobAnswered(tx: Transaction, after: Task, path: string): void {
   if (job.state === "done") jobDone(tx, after, job, vm);
   else if (job.state === "undone") jobUndone(tx, job, vm);
   else if (job.state === "failed" && (job.name === "shutdown" || job.name === "wait-for-power-off"))
-    stillOn(tx, wasAsked(job) && clusterLevel(tx.state) >= ENDS_LEVEL ? { ...vm, mayStillObey: true } : vm, job.error?.message ?? "");
+    stillOn(tx, wasAsked(job) ? { ...vm, mayStillObey: true } : vm, job.error?.message ?? "");
   releaseIfDue(tx, after);
 }
 
@@ -51,7 +50,7 @@ function jobDone(tx: Transaction, task: Task, job: Job, vm: Vm): void {
       if (task.state === "rolling-back" || claim === null) return;
       tx.putVm(running(tx, vm, claim));
       // A recovery skips `configure`, and makes disks here that were added before.
-      if (tx.hasLevel(4)) volumesPrepared(tx, vm, true);
+      volumesPrepared(tx, vm, true);
       return;
     case "wait-for-power-off":
     case "power-off":
@@ -107,7 +106,7 @@ export function releaseIfDue(tx: Transaction, task: Task): void {
   const { error } = ended;
   const what = error?.message ?? "";
   if (error?.code === "disk-held") release(tx, claim, held(tx, vm, what));
-  else if (isHopeless(tx, error)) release(tx, claim, afterRelease(tx, vm, { to: "fail", why: `${what}; ${error.hint}` }));
+  else if (isHopeless(error)) release(tx, claim, afterRelease(tx, vm, { to: "fail", why: `${what}; ${error.hint}` }));
   else release(tx, claim, again(tx, vm, vm.failures + 1, what === "" ? "could not start" : `could not start: ${what}`));
 }
 

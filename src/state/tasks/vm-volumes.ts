@@ -6,11 +6,7 @@ import { isWritten } from "../../model/storage/written.ts";
 import { definitionsOf, type Vm } from "../../model/vm.ts";
 import type { Transaction } from "../transaction.ts";
 
-/** The level from which there are such rows. */
-const LEVEL = 3;
-
 export function addVolumes(tx: Transaction, vm: Vm): void {
-  if (!tx.hasLevel(LEVEL)) return;
   for (const volume of volumesOf(vm, tx.atMs, tx.index)) {
     const isTaken = tx.get("volumes", volume.id) !== undefined;
     if (volume.inPlace === true) keepRemoved(tx, referenceTo(volume));
@@ -40,7 +36,6 @@ export function resizeVolumes(tx: Transaction, vm: Vm): void {
 
 /** The VM was changed. A disk of its own that it does not have any more is kept for a while, unless it was never made. */
 export function forgetVolumes(tx: Transaction, before: Vm, after: Vm): void {
-  if (!tx.hasLevel(LEVEL)) return;
   const all = (vm: Vm): Volume[] => definitionsOf(vm).flatMap((definition) => volumesOf({ ...vm, definition }, tx.atMs, tx.index));
   const kept = new Set(all(after).map(referenceTo));
   for (const volume of all(before)) {
@@ -72,7 +67,6 @@ export function volumesPrepared(tx: Transaction, vm: Vm, areThere: boolean): voi
 
 /** The VM is deleted, with everything that was made for it. Files that it used in place are forgotten if no other VM uses them. */
 export function removeVolumes(tx: Transaction, vm: Vm): void {
-  if (!tx.hasLevel(LEVEL)) return;
   for (const volume of volumesOf(vm, tx.atMs, tx.index)) {
     if (volume.vmId !== vm.id) forget(tx, vm, referenceTo(volume));
     else if (tx.get("volumes", volume.id) !== undefined) tx.put("volumes", volume.id, null);

@@ -6,6 +6,7 @@
 import { IDLE_HOOKS } from "../../support/idle-hooks.ts";
 import { Session } from "node:inspector/promises";
 import type { Profiler } from "node:inspector";
+import { MIN_LEVEL } from "../../../src/model/feature-level.ts";
 import { systemClock } from "../../../src/base/clock.ts";
 import { newId, newSecret } from "../../../src/base/ids.ts";
 import { silentLogger } from "../../../src/base/log.ts";
@@ -57,6 +58,7 @@ rows.write({
     id: "bench",
     name: "bench",
     generation: 1,
+    level: MIN_LEVEL,
     createdAtMs: 0,
     caCertificate: "",
     caKey: "",

@@ -158,8 +158,7 @@ t.test("a node that lapsed waits for its token, and one that was removed for not
   const endsMs = now() + YEAR_MS;
   const say = (command: Parameters<typeof store.propose>[0]): Promise<unknown> => store.propose(command, { actor: "test" });
   store.nowMs = now();
-  await say({ type: "level.raise", level: 2 }).catch(() => {});
-  await say({ type: "node.info", nodeId, info: nodeInfo({ level: 2, certificateEndsMs: endsMs }) });
+  await say({ type: "node.info", nodeId, info: nodeInfo({ certificateEndsMs: endsMs }) });
   await say({ type: "node.suspect", nodeId, silentMs: 2_000 });
   store.nowMs = endsMs + DAY_MS;
   await say({ type: "node.alive", nodeId });

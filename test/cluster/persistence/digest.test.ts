@@ -11,8 +11,7 @@ const { signal } = new AbortController();
 const digest = async (state: State) => (await digestOf(freeze(state), systemClock, signal)) ?? [];
 
 function setUp(): CommandLog {
-  const log = CommandLog.withNodes(3, { level: 2 });
-  log.ok({ type: "level.raise", level: 2 });
+  const log = CommandLog.withNodes(3);
   for (const id of ["a1", "a2", "b1"]) log.create(id);
   return log;
 }

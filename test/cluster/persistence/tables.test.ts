@@ -93,9 +93,10 @@ t.test("a digest tells a change in any of them", async (t) => {
   }
 });
 
-t.test("programs of level 2 name these tables in their digests, in this order", (t) => {
-  const known = "cluster nodes vms tasks pools policies zoneRoles fencing tokens requests callers events history digests bench";
-  t.equal(tablesAt(2).join(" "), known, "a new table has a level, and comes last");
+t.test("programs of level 4 name these tables in their digests, in this order", (t) => {
+  const known =
+    "cluster nodes vms tasks pools policies zoneRoles fencing tokens requests callers events history digests bench volumes trash networks leases firewalls users vdcs provider audit alerts receivers backups subscriptions";
+  t.equal(tablesAt(4).join(" "), known, "a new table has a level, and comes last");
   t.same(tablesAt(PROGRAM_LEVEL), TABLE_NAMES);
   t.equal(new Set(TABLE_NAMES.map((table) => TABLES[table].prefix)).size, TABLE_NAMES.length, "no prefix twice");
   t.end();

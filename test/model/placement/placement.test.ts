@@ -119,5 +119,4 @@ t.test("pools of a definition", async (t) => {
   const now = { ...view, cluster: { ...view.cluster!, level: 4 } };
   t.equal(localPool(now, copied), null, "a copy in a shared pool needs its source no more");
   t.equal(localPool(now, inPlace), "b");
-  t.equal(localPool(view, copied), "b", "as replicas of an older level see it");
 });
