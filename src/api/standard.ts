@@ -6,10 +6,10 @@ import type grpc from "@grpc/grpc-js";
 import { fromJSON } from "@grpc/proto-loader";
 import { ReflectionV1Implementation } from "@grpc/reflection/build/src/implementations/reflection-v1.js";
 import { RoostError } from "../base/errors.ts";
-import { packageDefinition } from "../base/rpc/rpc.ts";
 import { serve } from "../base/rpc/rpc-serve.ts";
 import type { Adapter } from "../base/rpc/rpc-serve.ts";
 import type { GrpcServer } from "../base/rpc/grpc-server.ts";
+import { descriptor, loaderOptions } from "../gen/descriptor.ts";
 import { buildReflectionPackage } from "./reflection-descriptors.ts";
 
 const text = (id: number): object => ({ type: "string", id });
@@ -144,7 +144,7 @@ let reflection: ReflectionV1Implementation | null = null;
 
 /** Made when somebody first asks for it. Reading all declarations takes a third of a second and tens of megabytes, and few callers need it. */
 function reflect(request: ReflectionRequest): unknown {
-  reflection ??= new ReflectionV1Implementation(buildReflectionPackage(packageDefinition, healthPackage));
+  reflection ??= new ReflectionV1Implementation(buildReflectionPackage(fromJSON(descriptor, loaderOptions), healthPackage));
   return reflection.handleServerReflectionRequest(request);
 }
 

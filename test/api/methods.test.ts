@@ -4,7 +4,7 @@ import { authorize } from "../../src/api/auth.ts";
 import type { Identity } from "../../src/api/identity.ts";
 import { type MethodRule, ruleOf } from "../../src/api/methods.ts";
 import { RoostError } from "../../src/base/errors.ts";
-import { packageDefinition } from "../../src/base/rpc/rpc.ts";
+import { packageDefinition } from "../support/package-definition.ts";
 import { type Grants, ROLES, type Role } from "../../src/model/access/rights.ts";
 import { testCluster } from "../support/api.ts";
 

@@ -13,7 +13,7 @@ import { RoostError } from "../../src/base/errors.ts";
 import type { Fault } from "../../src/base/errors.ts";
 import { clockOf } from "../../src/base/rpc/clock-of.ts";
 import { createClient, type RpcClient } from "../../src/base/rpc/rpc-client.ts";
-import { packageDefinition } from "../../src/base/rpc/rpc.ts";
+import { packageDefinition } from "../support/package-definition.ts";
 import { confirmJoin, joinCluster } from "../../src/cluster/joining/join.ts";
 import type { Store } from "../../src/cluster/store.ts";
 import { formatToken, parseToken } from "../../src/cluster/joining/tokens.ts";

@@ -1,10 +1,10 @@
 /** How faults travel: as ErrorDetail and google.rpc.Status in trailers. The caller turns them back into the same RoostError. */
 import grpc from "@grpc/grpc-js";
 import protobuf from "protobufjs";
-import { descriptor } from "../../gen/descriptor.ts";
 import type { ErrorDetail, ErrorDetail__Output } from "../../gen/roost/v1/common.ts";
 import { describe, isRetryable, mayElsewhere, RoostError } from "../errors.ts";
 import type { Fault } from "../errors.ts";
+import { messageType } from "./message-types.ts";
 
 export const ERROR_TRAILER = "roost-error-bin";
 /** Read by generic gRPC tools: https://cloud.google.com/apis/design/errors */
@@ -44,7 +44,7 @@ const GOOGLE_RPC = {
 };
 
 const google = protobuf.Root.fromJSON(GOOGLE_RPC);
-const detailType = protobuf.Root.fromJSON(descriptor).lookupType("roost.v1.ErrorDetail");
+const detailType = messageType("roost.v1.ErrorDetail");
 
 export function toDetail(fault: Fault, hint?: string): ErrorDetail {
   return {

@@ -1,16 +1,43 @@
-/** What gRPC clients and servers share: the loaded descriptor, limits, credentials, and the types of services, derived from the protos. */
+/** What gRPC clients and servers share: codecs, limits, credentials, and the types of services, derived from the protos. */
 import type grpc from "@grpc/grpc-js";
-import { fromJSON } from "@grpc/proto-loader";
-import { descriptor, loaderOptions } from "../../gen/descriptor.ts";
+import { loaderOptions } from "../../gen/descriptor.ts";
 import type { Rpc, Sent } from "../../gen/message.ts";
 import type { Services } from "../../gen/services.ts";
+import { messageType, serviceMethods } from "./message-types.ts";
 
-/** All of proto/, for registering services and for reflection. */
-export const packageDefinition = fromJSON(descriptor, loaderOptions);
+const definitions = new Map<string, grpc.ServiceDefinition>();
 
 /** Paths and codecs of a service's methods; `service` is its full name, `roost.v1.VmService`. */
 export function serviceDefinition(service: `roost.v1.${ServiceName}` | "roost.internal.v1.Peer"): grpc.ServiceDefinition {
-  return packageDefinition[service] as grpc.ServiceDefinition;
+  let definition = definitions.get(service);
+  if (definition === undefined) definitions.set(service, (definition = defineService(service)));
+  return definition;
+}
+
+function defineService(service: string): grpc.ServiceDefinition {
+  const methods = Object.entries(serviceMethods(service)).map(([name, { requestType, responseType, requestStream, responseStream }]) => {
+    const method: grpc.MethodDefinition<object, object> = {
+      path: `/${service}/${name}`,
+      requestStream,
+      responseStream,
+      requestSerialize: (message) => encode(requestType, message),
+      requestDeserialize: (bytes) => decode(requestType, bytes),
+      responseSerialize: (message) => encode(responseType, message),
+      responseDeserialize: (bytes) => decode(responseType, bytes),
+    };
+    return [name, method] as const;
+  });
+  return Object.fromEntries(methods);
+}
+
+function encode(typeName: string, message: object): Buffer {
+  const type = messageType(typeName);
+  return type.encode(type.fromObject(message)).finish() as Buffer;
+}
+
+function decode(typeName: string, bytes: Buffer): object {
+  const type = messageType(typeName);
+  return type.toObject(type.decode(bytes), loaderOptions);
 }
 
 /** Every node certificate carries this DNS name. So a client that trusts only the cluster's CA need not know the names of hosts. */

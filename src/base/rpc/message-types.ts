@@ -1,0 +1,69 @@
+/**
+ * The messages of proto/ at run time, each loaded on first use. Loading all of them takes longer than the rest of a CLI command, which needs
+ * only a few.
+ */
+import protobuf from "protobufjs";
+import { descriptor } from "../../gen/descriptor.ts";
+import { assert } from "../assert.ts";
+
+/** A package, message, enum or service as the descriptor has it. */
+interface Declaration {
+  nested?: Record<string, Declaration>;
+  fields?: Record<string, protobuf.IField>;
+  methods?: Record<string, protobuf.IMethod>;
+}
+
+export interface MethodDeclaration {
+  /** Full names, such as `roost.v1.ListVmsRequest`. */
+  requestType: string;
+  responseType: string;
+  requestStream: boolean;
+  responseStream: boolean;
+}
+
+const root = new protobuf.Root();
+const loaded = new Map<string, protobuf.Type>();
+
+function findDeclaration(fullName: string): Declaration | undefined {
+  return fullName.split(".").reduce<Declaration | undefined>((parent, name) => parent?.nested?.[name], descriptor as Declaration);
+}
+
+function packageName(fullName: string): string {
+  return fullName.slice(0, fullName.lastIndexOf("."));
+}
+
+/** @param fullName `roost.v1.Vm` */
+export function messageType(fullName: string): protobuf.Type {
+  let type = loaded.get(fullName);
+  if (type === undefined) loaded.set(fullName, (type = loadMessage(fullName)));
+  return type;
+}
+
+/** Adds the message and every type that it refers to. No message refers to another package. */
+function loadMessage(fullName: string): protobuf.Type {
+  const scope = packageName(fullName);
+  const declarations = findDeclaration(scope)?.nested ?? {};
+  const namespace = root.define(scope);
+  const names = new Set([fullName.slice(scope.length + 1)]);
+  for (const name of names) {
+    const declaration = declarations[name];
+    // Scalar types have no declaration.
+    if (declaration === undefined || namespace.get(name) !== null) continue;
+    namespace.addJSON({ [name]: declaration as protobuf.AnyNestedObject });
+    for (const field of Object.values(declaration.fields ?? {})) names.add(field.type);
+  }
+  return root.resolveAll().lookupType(fullName);
+}
+
+/** The methods of a service by name. @param service `roost.v1.VmService` */
+export function serviceMethods(service: string): Record<string, MethodDeclaration> {
+  const methods = findDeclaration(service)?.methods;
+  assert(methods !== undefined, `proto/ has no service ${service}`);
+  const scope = packageName(service);
+  return Object.fromEntries(
+    Object.entries(methods).map(([name, { requestType, responseType, requestStream = false, responseStream = false }]) => [
+      name,
+      { requestType: `${scope}.${requestType}`, responseType: `${scope}.${responseType}`, requestStream, responseStream },
+    ]),
+  );
+}
