@@ -53,6 +53,8 @@ function toJob(view: View, job: Job): JobMessage {
     retryAtMs: job.retryAtMs,
     steps: job.steps.map((step) => ({ ...step })),
     progress: job.progress === null ? null : { ...job.progress, total: job.progress.total ?? 0 },
+    paramsJson: job.params === undefined ? "" : JSON.stringify(job.params),
+    resultJson: job.result === undefined ? "" : JSON.stringify(job.result),
     undo: rule.undo ?? "",
     limitSetting: rule.limit ?? "",
     limitMs: rule.limit === null ? 0 : Number(settingsOf(view)[rule.limit]),

@@ -213,6 +213,7 @@ export const METHODS: { readonly [S in ServiceName]: { readonly [M in MethodName
     ListTasks: { ...inVdc(view("task", "GET /tasks")), alsoAt: { ListTasksOfVm: "GET /vms/{vm}/tasks" } },
     GetTask: inVdc(view("task", "GET /tasks/{task}")),
     WatchTask: inVdc(view("task", "GET /tasks/{task}/watch")),
+    StartTask: inVdc(operate("vm", "POST /vms/{vm}/tasks")),
     CancelTask: inVdc(operate("task", "POST /tasks/{task}/cancel")),
   },
   LimitService: { ListLimits: view("task", "GET /limits"), ExplainLimits: view("task", "GET /tasks/{task}/limits") },

@@ -14,6 +14,7 @@ import { isStart, mayStart, mayUndo, migrationOf } from "../model/task/task-flow
 import { STEPS } from "../model/task/task-steps.ts";
 import { targetOf } from "../model/task/task-target.ts";
 import { taskBefore } from "../model/task/task-turn.ts";
+import { VM_JOBS } from "../model/task/worker-jobs.ts";
 import type { View } from "../model/view.ts";
 import type { Vm } from "../model/vm.ts";
 import { poolsOf } from "../tasks/queue-view.ts";
@@ -272,6 +273,7 @@ export function commandFor({ action, targetPool = "", object: { kind, name } }: 
   if (action === "move-disks") return moveCommands(name, targetPool, false);
   if (action === "reconfigure") return `roost vm restart ${name}`;
   if (action === "update-devices" || action === "backup") return "repeat the request";
+  if (Object.hasOwn(VM_JOBS, action)) return `roost task start ${action} ${name}`;
   const verb = VERB_OF[action] ?? action;
   const image = kind === "volume" ? imageOf(name) : null;
   const words = image === null ? `roost ${kind} ${verb} ${name}` : `roost image ${verb} ${image}`;

@@ -91,6 +91,7 @@ function vdcsOf(view: View, command: Command): readonly (string | null)[] {
     case "vm.create":
       return command.vms.map(({ definition }) => vdcOf(definition));
     case "guest.quiesce":
+    case "task.start":
     case "vm.change":
     case "vm.desire":
     case "vm.move-disks":

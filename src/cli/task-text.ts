@@ -96,6 +96,7 @@ export function taskText(io: Io, task: Task__Output): string {
   ]);
   if (task.summary !== "") text += `\n${task.summary}\n`;
   text += `\n${jobTable(io, task)}`;
+  for (const { name, resultJson } of task.jobs) if (resultJson !== "") text += `\nResult of ${name}: ${resultJson}\n`;
   const steps = task.jobs.flatMap((job) => job.steps.map((step) => ({ job, step }))).toSorted((a, b) => a.step.atMs - b.step.atMs);
   if (steps.length > 0) {
     text += "\nSteps:\n";

@@ -142,6 +142,7 @@ const APPLIERS: { [T in CommandType]: Applier<T> } = {
   "vm.report": vm.report,
   "vm.retry": vm.retry,
   "vm.replace-disks": disks.replaceDisks,
+  "task.start": task.start,
   "task.cancel": task.cancel,
   "task.dispatch": task.dispatch,
   "task.begin": task.begin,

@@ -2,6 +2,7 @@
 import type { DomainStatus } from "../../src/hypervisor/driver.ts";
 import { DEFINITIONS } from "../../src/model/task/task-definitions.ts";
 import type { TaskAction } from "../../src/model/task/task.ts";
+import { mapVmJobs } from "../../src/model/task/worker-jobs.ts";
 import type { VmDefinition } from "../../src/model/vm.ts";
 import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
 import type { World } from "./world.ts";
@@ -25,6 +26,7 @@ export const NOT_COVERED: Partial<Record<TaskAction, string>> = {
   migrate: "no agent is sent it, two words in the log decide it: test/sim/ha.test.ts",
   "update-devices": "its jobs go to network devices: test/tasks/limits",
   "copy-image": "it has the one job of import-volume",
+  ...mapVmJobs(() => "it runs in the background lane: test/state/tasks/background.test.ts"),
   backup: "its jobs go to backup managers: test/tasks/limits",
 };
 

@@ -1,6 +1,8 @@
 /** Tasks: list, show, follow and cancel them. */
 import { invalid, RoostError } from "../../base/errors.ts";
 import type { ServiceMethods } from "../../base/rpc/rpc.ts";
+import { faultOf } from "../../base/schema.ts";
+import { isVmJob, listParams, VM_JOBS } from "../../model/task/worker-jobs.ts";
 import { FINISHED, isTaskId } from "../../model/task/task.ts";
 import type { Task, TaskState } from "../../model/task/task.ts";
 import type { View } from "../../model/view.ts";
@@ -41,6 +43,22 @@ function vmIdOf(view: View, text: string): string {
   return findVm(view, text).id;
 }
 
+/** Converts the values to the declared types where it can. The applier refuses the rest, and unknown jobs. */
+function parseParams(job: string, given: Readonly<Record<string, string>>): object {
+  if (!isVmJob(job)) return {};
+  const declared = listParams(VM_JOBS[job]);
+  const entries = Object.entries(given).map(([name, value]): [string, unknown] => {
+    const form = declared.get(name);
+    if (form === undefined) throw invalid(`params.${name}`, "this job has no such parameter", "roost task start --help lists them");
+    try {
+      return [name, faultOf(form, value) === null ? value : JSON.parse(value)];
+    } catch {
+      return [name, value];
+    }
+  });
+  return Object.fromEntries(entries);
+}
+
 export const taskService: ServiceMethods<"TaskService", CallContext> = {
   async ListTasks(request, context) {
     const { view, info } = await readState(context, request.consistency);
@@ -62,6 +80,13 @@ export const taskService: ServiceMethods<"TaskService", CallContext> = {
   async GetTask(request, context) {
     const { view, info } = await readState(context, request.consistency);
     return { task: toTask(view, findTask(view, request.task), context.nowMs()), read: info };
+  },
+
+  async StartTask({ vm, job, params, requestId }, context) {
+    const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
+    const command = { type: "task.start", vmId: findVm(view, vm).id, job, params: parseParams(job, params) } as const;
+    const { taskIds = [] } = await propose(context, command, requestId);
+    return { task: latest(context, findTask(context.store.view(), taskIds[0] ?? "")) };
   },
 
   async CancelTask(request, context) {

@@ -1,7 +1,9 @@
 /** roost task …, roost vm tasks: what is done, what was done, and what it waits for. */
 import type { Command } from "commander";
 import { invalid } from "../../base/errors.ts";
+import { pairOf } from "../../base/pair.ts";
 import type { Task__Output } from "../../gen/roost/v1/task.ts";
+import { listParams, mapVmJobs } from "../../model/task/worker-jobs.ts";
 import { followTask } from "../follow-task.ts";
 import type { Io } from "../io.ts";
 import { timeText } from "../moment.ts";
@@ -111,6 +113,31 @@ export function addTaskCommands(program: Command, io: Io): void {
       withSession(io, command, async (session) => {
         const first = await getTask(session, id);
         await followTask(session, { id: first.id, name: first.objectName }, { onward: false });
+      }),
+    );
+
+  const jobs = mapVmJobs((name, job) => {
+    const params = [...listParams(job)].map(([key, { kind }]) => (kind === "optional" ? ` [${key}=…]` : ` ${key}=…`));
+    return `  ${String(name)}${params.join("")}\n      ${job.description}`;
+  });
+  task
+    .command("start <job> <vm> [key=value...]")
+    .description("Run a background job on a VM")
+    .option("-w, --wait", "wait for the job, and print its result")
+    .addHelpText("after", `\nJobs:\n${Object.values(jobs).join("\n")}`)
+    .action((job: string, vm: string, pairs: string[], options: { wait?: boolean }, command: Command) =>
+      withSession(io, command, async (session) => {
+        const request = { vm, job, params: Object.fromEntries(pairs.map((pair) => pairOf("params", pair))), requestId: io.newId() };
+        let { task: started } = await session.client.call("TaskService", "StartTask", request, session.limits);
+        if (started === null) return;
+        if (options.wait === true) {
+          await followTask(session, { id: started.id, name: started.objectName }, { onward: false });
+          started = await getTask(session, started.id);
+        }
+        const result = started.jobs[0]?.resultJson ?? "";
+        if (session.format === "json" || session.format === "yaml") await printValue(io, session.format, taskRow(started));
+        else if (result === "") io.out(`${started.id}: ${taskLine(io, started)}\n`);
+        else await printValue(io, "yaml", JSON.parse(result) as object);
       }),
     );
 

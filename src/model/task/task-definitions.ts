@@ -1,7 +1,7 @@
 /** The jobs of each action, and the properties of each job. Everything about tasks is read from these two tables. */
 import type { JobRule } from "./job-rule.ts";
 import type { HypervisorJob, Job, JobName, JobTree, TaskAction } from "./task.ts";
-import { WORKER_JOBS } from "./worker-jobs.ts";
+import { mapVmJobs, WORKER_JOBS } from "./worker-jobs.ts";
 
 const job = (name: JobName): JobTree => ({ kind: "job", name });
 const sequence = (...of: JobTree[]): JobTree => ({ kind: "sequence", of });
@@ -26,6 +26,7 @@ export const DEFINITIONS: Record<TaskAction, JobTree> = {
   "import-volume": job("copy-image"),
   "copy-image": job("copy-image"),
   "delete-volume": job("remove-volume"),
+  ...mapVmJobs(job),
 };
 
 /** The tree as the jobs of a new task, in the order in which it is written. */

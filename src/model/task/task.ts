@@ -5,7 +5,7 @@
  */
 import { like, nullable, number, oneOf, text } from "../../base/schema.ts";
 import type { HistoryEntry } from "../vm.ts";
-import type { WorkerJob } from "./worker-jobs.ts";
+import type { VmJob, WorkerJob } from "./worker-jobs.ts";
 
 /** What somebody asked for, or the cluster by itself. Each has one definition. */
 export type TaskAction =
@@ -31,7 +31,8 @@ export type TaskAction =
   | "import-volume"
   /** Another node gets an image that one node has. */
   | "copy-image"
-  | "delete-volume";
+  | "delete-volume"
+  | VmJob;
 
 export type JobName = HypervisorJob | WorkerJob;
 

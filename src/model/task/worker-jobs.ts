@@ -26,7 +26,11 @@ const DEFAULTS = {
 const BACKGROUND = { ...DEFAULTS, background: true } as const;
 const ON_DEVICE = { ...DEFAULTS, limit: "vm.operationTimeoutMs", pool: "device", takes: "configure" } as const;
 
+/** The jobs that an operator can run on a VM with `roost task start`. Each is a task action of its own. */
+export const VM_JOBS = {} as const satisfies Record<string, JobDeclaration & { background: true; description: string }>;
+
 export const WORKER_JOBS = {
+  ...VM_JOBS,
   /** A VM's entries on a network device: firewall policies, load balancers, NAT. */
   "configure-device": { ...ON_DEVICE, undo: "take its entries off the device" },
   "unconfigure-device": { ...ON_DEVICE, onFailure: "retry" },
@@ -54,12 +58,28 @@ export const WORKER_JOBS = {
   "remove-volume": { ...DEFAULTS, limit: "vm.configureTimeoutMs", onFailure: "retry" },
 } as const satisfies Record<string, JobDeclaration>;
 
+export type VmJob = keyof typeof VM_JOBS;
 export type WorkerJob = keyof typeof WORKER_JOBS;
 export type JobParams<Name extends WorkerJob> = TypeOf<(typeof WORKER_JOBS)[Name]["params"]>;
 export type JobResult<Name extends WorkerJob> = TypeOf<(typeof WORKER_JOBS)[Name]["result"]>;
 
 export function isWorkerJob(name: string): name is WorkerJob {
   return Object.hasOwn(WORKER_JOBS, name);
+}
+
+export function isVmJob(name: string): name is VmJob {
+  return Object.hasOwn(VM_JOBS, name);
+}
+
+/** Maps each of `VM_JOBS` to a value. */
+export function mapVmJobs<T>(map: (name: VmJob, job: JobDeclaration & { description: string }) => T): Record<VmJob, T> {
+  const entries = Object.entries<JobDeclaration & { description: string }>(VM_JOBS);
+  return Object.fromEntries(entries.map(([name, job]) => [name, map(name as VmJob, job)])) as Record<VmJob, T>;
+}
+
+/** The schema of each parameter of a job, by name. */
+export function listParams({ params }: JobDeclaration): ReadonlyMap<string, Form> {
+  return new Map(params.kind === "object" ? params.fields : []);
 }
 
 /** Every replica stores parameters and results for as long as it keeps the task. */

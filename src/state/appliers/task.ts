@@ -1,16 +1,16 @@
 /** Tasks: jobs that the orchestrator sends, answers of workers, and cancelling by users. */
-import { RoostError } from "../../base/errors.ts";
+import { invalid, RoostError } from "../../base/errors.ts";
 import { someOf } from "../../base/some-of.ts";
 import { leftOutNodes } from "../../model/node.ts";
 import { isEnd, isStart, jobAt, mayRun, TOLD } from "../../model/task/task-flow.ts";
 import { admit, targetOf } from "../../model/task/task-target.ts";
 import { queueKey, taskBefore } from "../../model/task/task-turn.ts";
 import { FINISHED, TASK_LIMITS, type Job, type JobKey, type Step, type Task } from "../../model/task/task.ts";
-import { isWorkerJob, type JobResult, validateJobData, type WorkerJob } from "../../model/task/worker-jobs.ts";
+import { isVmJob, isWorkerJob, type JobResult, validateJobData, type WorkerJob } from "../../model/task/worker-jobs.ts";
 import { clusterLevel, HARDENED_LEVEL } from "../levels.ts";
 import type { CommandResult } from "../outcome.ts";
 import { jobAnswered, jobSent, releaseIfDue, stillOn } from "../tasks/effects.ts";
-import { change, needTask } from "../tasks/queue.ts";
+import { change, enqueue, needTask } from "../tasks/queue.ts";
 import { type JobOutcome, reduce } from "../tasks/reduce.ts";
 import { volumeMade } from "../tasks/volumes.ts";
 import type { Transaction } from "../transaction.ts";
@@ -25,6 +25,21 @@ import type { Command } from "../commands.ts";
 
 /** Longest text of a step or an error that is kept. */
 const TEXT_MAX = 512;
+
+export function start(tx: Transaction, { vmId, job, params }: Command<"task.start">): CommandResult {
+  const vm = tx.needVm(vmId);
+  const { name } = vm.definition;
+  if (!isVmJob(job)) throw invalid("job", `there is no job ${JSON.stringify(job)}`, "roost task start --help lists the jobs");
+  const problem = validateJobData(job, "params", params);
+  if (problem !== null) throw invalid("", problem, "roost task start --help lists the parameters");
+  if (vm.desired.deleted) throw new RoostError({ kind: "precondition", reason: `vm ${name} is being deleted` });
+  if (vm.homeNodeId === null)
+    throw new RoostError(
+      { kind: "precondition", reason: `vm ${name} has never been started, so no node can run the job` },
+      `start it first: roost vm start ${name}`,
+    );
+  return { ids: [vm.id], taskIds: [enqueue(tx, { action: job, vm, cause: "asked", params }).id] };
+}
 
 export function dispatch(tx: Transaction, command: Command<"task.dispatch">): CommandResult {
   if (tx.envelope.term !== tx.term) {
@@ -130,7 +145,7 @@ function checkOutcome(tx: Transaction, { name }: Job, { outcome, result }: Comma
   }
   if (result === undefined || !isWorkerJob(name) || clusterLevel(tx.state) < HARDENED_LEVEL) return { ok: true };
   const problem = validateJobData(name, "result", result);
-  if (problem === null) return { ok: true, result };
+  if (problem === null) return Object.keys(result).length === 0 ? { ok: true } : { ok: true, result };
   return { ok: false, error: { code: "invalid", message: `the node sent an invalid ${problem}`.slice(0, TEXT_MAX), hint: "" } };
 }
 

@@ -8,6 +8,8 @@ import { afterRun } from "./node.ts";
 const jobKey = { taskId: text, path: text, attempt: whole } satisfies FieldsOf<JobKey>;
 
 export const TASK_COMMANDS = {
+  /** Queues one of `VM_JOBS` in the background lane of a VM. */
+  "task.start": command({ vmId: text, job: text, params: object({}) }, { level: 5 }),
   "task.cancel": command({ taskId: text }),
   /** The jobs that the orchestrator sends. Each is checked again, and the answer names those that are refused. Valid in the leader's term only. */
   "task.dispatch": command(

@@ -10,6 +10,8 @@ export interface TaskService {
   WatchTask: Rpc<WatchTaskRequest__Output, WatchTaskResponse__Output>;
   /** Waiting, it is dropped; running, its present job is ended and what was done is undone (TSK-6). */
   CancelTask: Rpc<CancelTaskRequest__Output, CancelTaskResponse__Output>;
+  /** Runs a job on a VM in the background. It blocks no other task of the VM, and follows the VM to another node. */
+  StartTask: Rpc<StartTaskRequest__Output, StartTaskResponse__Output>;
 }
 
 /** How many jobs may run at the same time (LIM-1..8). */
@@ -83,6 +85,10 @@ export interface Job__Output {
   /** Setting of its time limit, and that limit now; empty and 0 for none. */
   limitSetting: string;
   limitMs: number;
+  /** Its parameters as a JSON object. Empty if it has none. */
+  paramsJson: string;
+  /** Its result as a JSON object. Empty until the job is done, and if it has none. */
+  resultJson: string;
 }
 export type Job = Sent<Job__Output>;
 
@@ -174,6 +180,22 @@ export interface WatchTaskResponse__Output {
   task: Task__Output | null;
 }
 export type WatchTaskResponse = Sent<WatchTaskResponse__Output>;
+
+export interface StartTaskRequest__Output {
+  /** Required. The name or id of the VM. */
+  vm: string;
+  /** Required. The name of the job. `roost task start --help` lists the jobs and their parameters. */
+  job: string;
+  /** Write a string parameter as it is, and any other as JSON. */
+  params: { [key: string]: string };
+  requestId: string;
+}
+export type StartTaskRequest = Sent<StartTaskRequest__Output>;
+
+export interface StartTaskResponse__Output {
+  task: Task__Output | null;
+}
+export type StartTaskResponse = Sent<StartTaskResponse__Output>;
 
 export interface CancelTaskRequest__Output {
   task: string;
