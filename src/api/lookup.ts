@@ -58,6 +58,16 @@ export function findVolume(view: View, text: string, purpose: Purpose = "use"): 
   return volume;
 }
 
+/** Like `findVolume`, but returns nothing for an unknown volume, so that all errors of a definition can be reported together. */
+export function lookUpVolume(view: View, text: string): Volume | undefined {
+  try {
+    return view.volumes.get(text) ?? findVolume(view, text);
+  } catch (error) {
+    if (error instanceof RoostError && error.fault.kind === "not-found") return undefined;
+    throw error;
+  }
+}
+
 export function findNetwork(view: View, text: string, purpose: Purpose = "use"): Network {
   const network = find(view.networks ?? new Map<string, Network>(), view.networkIdByName ?? new Map<string, string>(), "network", text);
   if (purpose === "destroy") refuseShortPrefix("network", text, network);

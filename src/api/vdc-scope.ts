@@ -5,9 +5,9 @@
 import type { Store } from "../cluster/store.ts";
 import { hasRole, vdcsWith } from "../model/access/rights.ts";
 import { isSame } from "../model/definition.ts";
-import { vmOfVolume } from "../model/doctor.ts";
 import { networkNamed } from "../model/network/network.ts";
 import { imagesIn } from "../model/storage/image.ts";
+import { isGeneratedFileName, isReservedFileName } from "../model/storage/volume-names.ts";
 import { capturedFrom, referenceTo, type Volume, withTrashed } from "../model/storage/volume.ts";
 import { isOwnDisk } from "../model/storage/written.ts";
 import { vdcOf } from "../model/vdc.ts";
@@ -218,12 +218,16 @@ function requireSources(identity: UserIdentity, view: View, { boot, disks }: VmD
     const volumes = volumesAt(view, reference);
     // A file without a row is an image that somebody has put into the pool, unless it has a name that roost gives. Then it is what a VM has left
     // behind, or what another tenant may make later.
-    const isStray = volumes.every(({ inPlace }) => inPlace === true) && OWN_NAME.test(reference);
+    const isStray = volumes.every(({ inPlace }) => inPlace === true) && isReservedFileName(reference.slice(reference.lastIndexOf("/") + 1));
     const owners = [...volumes.filter((volume) => !isForAll(volume)).map(({ vdc }) => vdc), ...(writers.get(reference) ?? [])];
     for (const scope of isStray && owners.length === 0 ? [null] : owners)
       requireRight(identity, view, { right: "operator", scope, what: `a disk from ${reference}` });
   }
   for (const disk of disks) {
+    // The applier checks that the volume is in the VM's vdc. Attaching a shared one would take it away from all other tenants.
+    const attached = view.volumes.get(disk.volumeId ?? "");
+    if (attached !== undefined && isForAll(attached))
+      requireRight(identity, view, { right: "operator", scope: null, what: `attaching ${referenceTo(attached)}` });
     if (disk.source === null || isOwnDisk(disk) || disk.readonly) continue;
     const volumes = volumesAt(view, disk.source);
     // The first bytes of an image say its format. A guest could make them a qcow2 header that names any file of the host.
@@ -233,9 +237,6 @@ function requireSources(identity: UserIdentity, view: View, { boot, disks }: VmD
     for (const scope of scopes) requireRight(identity, view, { right: "operator", scope, what });
   }
 }
-
-/** Disks of VMs with whatever other tools have made of them, and images. */
-const OWN_NAME = /\/(?:vm-[\w-]+-[a-z]+\.[^/]+|image-[a-z0-9.-]+)$/;
 
 /** By `POOL/FILE`, the vdcs whose VMs write to a file in place, as adopted VMs do. Such a file has their data, and is no image for all. */
 type Writers = ReadonlyMap<string, readonly string[]>;
@@ -255,6 +256,6 @@ function volumesAt(view: View, reference: string): Volume[] {
 }
 
 /** True for an image that was made neither with a VM nor for a tenant's vdc. */
-function isForAll({ vdc, vmId, inPlace, file }: Volume): boolean {
-  return vmId === null && vmOfVolume(file) === null && (vdc === DEFAULT_VDC || inPlace === true);
+function isForAll({ vdc, vmId, lastVmId, inPlace, file }: Volume): boolean {
+  return vmId === null && lastVmId === undefined && !isGeneratedFileName(file) && (vdc === DEFAULT_VDC || inPlace === true);
 }

@@ -14,6 +14,7 @@ export interface SetOptions {
   description?: string;
   diskSize?: string[];
   addDisk?: string[];
+  attachVolume?: string[];
   removeDisk?: string[];
   cdrom?: string;
   bootOrder?: string;
@@ -83,7 +84,8 @@ function grown(size: unknown, more: string): string {
 
 type Plain = Record<string, unknown>;
 
-function changeDevices(plain: Plain, { addDisk = [], removeDisk = [], cdrom, addNic = [], removeNic = [] }: SetOptions): void {
+function changeDevices(plain: Plain, options: SetOptions): void {
+  const { addDisk = [], attachVolume = [], removeDisk = [], cdrom, addNic = [], removeNic = [] } = options;
   const listOf = (key: string): Plain[] => (plain[key] ?? []) as Plain[];
   const without = (option: string, all: Plain[], names: readonly string[], keys: readonly string[]): Plain[] => {
     for (const name of names) {
@@ -105,16 +107,14 @@ function changeDevices(plain: Plain, { addDisk = [], removeDisk = [], cdrom, add
     const medium = cdrom.includes("/") ? { source: cdrom } : { image: cdrom };
     if (cdrom !== "none") disks.push({ ...same, device: "cdrom", ...medium });
   }
+  // Without a target a new disk would get that of a removed one, and so be the old one with all its data.
+  const newTarget = (): Plain => (removeDisk.length === 0 ? {} : { target: targetAfter([...listOf("disks"), ...disks]) });
   for (const text of addDisk) {
     const [size = "", pool = disks[0]?.["pool"]] = text.split("/").toReversed();
     if (pool === undefined) throw invalid("--add-disk", `expected POOL/${size}, because the VM has no disk yet`);
-    // Without a target the new disk would get that of a removed one, and so be the old one with all its data.
-    disks.push({
-      pool,
-      size: diskSizeIn("--add-disk", size),
-      ...(removeDisk.length === 0 ? {} : { target: targetAfter([...listOf("disks"), ...disks]) }),
-    });
+    disks.push({ pool, size: diskSizeIn("--add-disk", size), ...newTarget() });
   }
+  for (const volume of attachVolume) disks.push({ "volume-id": volume, ...newTarget() });
   const nics = without("--remove-nic", listOf("nics"), removeNic, ["ip", "mac", "network"]);
   plain["disks"] = disks;
   plain["nics"] = [...nics, ...addNic.map((network) => ({ network }))];

@@ -49,6 +49,12 @@ export function writeDefinition(definition: DefinitionInput): Record<string, unk
   return definition.noNics === true ? { ...written, nics: [] } : written;
 }
 
+/** Leaves out the ids of the volumes, so that the result describes a VM with new disks. A disk with neither a size nor a source keeps its id. */
+export function exportDefinition(definition: DefinitionInput): Record<string, unknown> {
+  const disks = (definition.disks ?? []).map((disk) => (disk.sizeBytes || disk.source ? { ...disk, volumeId: "" } : disk));
+  return writeDefinition({ ...definition, disks });
+}
+
 function vmFields(): Fields {
   const { noNics: _, ...fields } = fieldsOf("VmDefinition");
   return fields;

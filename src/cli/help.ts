@@ -49,6 +49,7 @@ const VM_FILE = `A VM definition, in YAML or JSON. All fields but name, cpus and
       source: images/base.qcow2  # is copied, unless you say clone: false. Or image: debian (roost image list)
       size: 10GiB              # at least the size of the source; needed for an empty disk
       # target: vda  bus: virtio  format: qcow2  device: disk  readonly: false  cache: default
+      # volume-id: ID attaches an existing volume instead of creating one (roost volume list)
       # clone: false uses the source itself. With it and format: raw, shareable: true lets several VMs write to it
   nics:                        # default: one on the network default; nics: [] is none
     - network: default         # roost network list; ip and mac are chosen if not given; model: virtio

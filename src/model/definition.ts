@@ -18,6 +18,7 @@ import { checkGuestContext, contextOf } from "./guest-context.ts";
 import { parseIp } from "./network/address.ts";
 import { isBridgeName, isNetworkBridge } from "./network/bridge.ts";
 import { nvramsOf } from "./storage/nvram.ts";
+import type { Volume } from "./storage/volume.ts";
 import { DEFAULT_VDC, VM_CHOICES, VM_LIMITS } from "./vm.ts";
 import type { BootDefinition, ContextDefinition, CpuDefinition, DiskDefinition, HaDefinition, NicDefinition, VmDefinition } from "./vm.ts";
 
@@ -34,6 +35,8 @@ export interface DefinitionContext {
   images?: ReadonlyMap<string, string>;
   /** Targets of disks that the VM has lost, and whose data are still there. Disks without a target get others. Absent: none. */
   keptTargets?: readonly string[];
+  /** Finds a volume by its id or `POOL/FILE`. Absent: the disks that name one are complete already. */
+  findVolume?: (text: string) => Volume | undefined;
 }
 
 /** `partial` has everything that was valid, and something legal for the rest. Use it only to find more faults. */
@@ -150,9 +153,12 @@ export function checkDefinition(input: ReceivedDefinition, context: DefinitionCo
 
 /** The fields that a definition has and that came after the oldest level, as people write their names. */
 export function laterFields(definition: VmDefinition): { key: string; level: number }[] {
-  return RULES.flatMap(([field, { level }]) =>
-    level !== undefined && Object.hasOwn(definition, field) ? [{ key: keyOf(field), level }] : [],
-  );
+  return [
+    ...RULES.flatMap(([field, { level }]) =>
+      level !== undefined && Object.hasOwn(definition, field) ? [{ key: keyOf(field), level }] : [],
+    ),
+    ...(definition.disks.some(({ volumeId }) => volumeId !== undefined) ? [{ key: "disks.volume-id", level: 5 }] : []),
+  ];
 }
 
 /** What a VM that runs has after a change: the new value where it can take that at once, and elsewhere the old one until its next start. */
@@ -341,7 +347,7 @@ function checkDisks(disks: ReceivedDefinition["disks"], key: string, faults: Fau
   });
   for (const target of context.keptTargets ?? []) if (!taken.has(target)) taken.set(target, -1);
   return disks.map((disk, i) => {
-    const from = withSource(disk, `${key}[${i}]`, faults, context);
+    const from = withSource(withVolume(disk, `${key}[${i}]`, faults, context), `${key}[${i}]`, faults, context);
     // The copy of an image stays beside the image, unless there is a pool in which HA protects it.
     const takesUsual = from.source === "" || (isCopyOfImage(disk) && context.pool !== DEFAULT_POOL);
     const pool = from.pool === "" && takesUsual ? (context.pool ?? "") : from.pool;
@@ -351,6 +357,20 @@ function checkDisks(disks: ReceivedDefinition["disks"], key: string, faults: Fau
 
 export function isCopyOfImage({ image, device, clone }: ReceivedDisk): boolean {
   return image !== "" && device !== "cdrom" && clone !== false;
+}
+
+/** A disk that attaches an existing volume takes what it leaves out from the volume's row. */
+function withVolume(disk: ReceivedDisk, field: string, faults: Faults, { vmId, findVolume }: DefinitionContext): ReceivedDisk {
+  if (disk.volumeId === "" || findVolume === undefined) return disk;
+  const volume = findVolume(disk.volumeId);
+  if (volume === undefined) {
+    faults.add(`${field}.volume-id`, `volume ${quote(disk.volumeId)} does not exist; see roost volume list`);
+    return disk;
+  }
+  const { id, pool, format, sizeBytes, standalone = false } = volume;
+  if (volume.vmId === vmId && !standalone) return { ...disk, volumeId: id };
+  const known = { pool: disk.pool || pool, format: disk.format || (format ?? ""), sizeBytes: disk.sizeBytes || (sizeBytes ?? 0) };
+  return { ...disk, ...known, volumeId: id };
 }
 
 /** An image is another name for the source. */
@@ -381,7 +401,8 @@ function checkDisk(disk: ReceivedDisk, field: string, taken: Map<string, number>
   const clone = disk.clone ?? !cdrom;
   if (source === "" && cdrom) faults.add(`${field}.source`, "expected POOL/FILE of an image; a cdrom cannot be empty");
   if (source === "" && !cdrom && disk.clone === false) faults.add(`${field}.source`, "expected POOL/FILE, because clone is false");
-  if (source === "" && !cdrom && size === 0) faults.add(`${field}.size`, "expected a size, because the disk has no source");
+  if (source === "" && !cdrom && size === 0 && disk.volumeId === "")
+    faults.add(`${field}.size`, "expected a size, because the disk has no source");
   if (source !== "" && !clone && size !== 0)
     faults.add(`${field}.size`, "cannot be given for a source that is used as it is (clone: false)");
   if (size < 0 || size > MAX_DISK_BYTES || !Number.isSafeInteger(size)) faults.add(`${field}.size`, "expected a size up to 1024TiB");
@@ -400,6 +421,7 @@ function checkDisk(disk: ReceivedDisk, field: string, taken: Map<string, number>
     if (cdrom || disk.readonly) faults.add(`${field}.shareable`, "is only for disks that are written; a read-only disk does not need it");
   }
   return {
+    ...(disk.volumeId === "" ? {} : { volumeId: disk.volumeId }),
     pool,
     source: source === "" ? null : source,
     sizeBytes: size === 0 ? null : size,

@@ -12,14 +12,15 @@ import { poolMountFindings } from "./storage/mount.ts";
 import { formerNvramsOf } from "./storage/nvram.ts";
 import type { Pool } from "./storage/pool.ts";
 import { roomOf, roomText } from "./storage/room.ts";
-import type { Volume } from "./storage/volume.ts";
+import { isGeneratedFileName, vmFileName } from "./storage/volume-names.ts";
+import { findAttachedVolume, nodeOf, type Volume, withTrashed } from "./storage/volume.ts";
 import { FINISHED } from "./task/task.ts";
 import type { Job, Task } from "./task/task.ts";
 import type { Network } from "./network/network.ts";
 import type { View } from "./view.ts";
 import { isStoppedBySignal } from "./paused.ts";
 import { describeDetached, describeRescue, type DetachedDisk } from "./storage/detached.ts";
-import { definitionsOf, type DiskDefinition, type Vm } from "./vm.ts";
+import { definitionsOf, type Vm } from "./vm.ts";
 
 /** What was found on one node. */
 export interface Inspection {
@@ -30,8 +31,8 @@ export interface Inspection {
   /** VMs that are registered with the keeper. */
   registrations: { vmId: string; generation: number; phase: string }[];
   keeperProblem: string;
-  /** Volumes of VMs, in the pools that could be listed. */
-  volumes: { poolId: string; name: string; vmId: string; allocatedBytes: number }[];
+  /** The files in the pools that could be listed. */
+  volumes: { poolId: string; name: string; allocatedBytes: number }[];
   missingPools: PoolStatus[];
   detachedDisks?: (DetachedDisk & { vmId: string })[];
   /** Open sessions with the hypervisor, without the one of this inspection. */
@@ -395,62 +396,37 @@ function networkFindings(view: View): Finding[] {
   );
 }
 
-/** Name of the disk's own volume; null if the disk uses its source directly. */
-function ownVolume(vm: Vm, disk: DiskDefinition): string | null {
-  return disk.source !== null && !disk.clone ? null : volumeNameOf(vm.id, disk);
-}
-
-/** The name of the volume that is made for a disk of a VM. */
-export function volumeNameOf(vmId: string, disk: Pick<DiskDefinition, "target" | "format">): string {
-  return `vm-${vmId}-${disk.target}.${disk.format}`;
-}
-
-const VOLUME = /^vm-([0-9a-zA-Z-]+)-[a-z]+\.(?:raw|qcow2)$/;
-
-/** The VM that a volume was made for; null for any other volume. */
-export function vmOfVolume(name: string): string | null {
-  return VOLUME.exec(name)?.[1] ?? null;
-}
-
 function volumeFindings(view: View, inspections: readonly Inspection[]): Finding[] {
   const found: Finding[] = [];
   /** Key: `pool name`, with the node in front if the pool is the node's own. */
-  const there = new Map<string, { poolId: string; nodeId: string; name: string; vmId: string }>();
+  const there = new Map<string, { poolId: string; nodeId: string; name: string }>();
   const listed = new Set<string>();
   for (const { nodeId, volumes, missingPools } of inspections) {
     const missing = new Set(missingPools.map(({ poolId }) => poolId));
     for (const pool of view.pools.values()) if (!missing.has(pool.id)) listed.add(pool.shared ? pool.id : `${nodeId} ${pool.id}`);
-    for (const { poolId, name, vmId } of volumes) {
+    for (const { poolId, name } of volumes) {
       const shared = view.pools.get(poolId)?.shared === true;
-      there.set(shared ? `${poolId} ${name}` : `${nodeId} ${poolId} ${name}`, { poolId, nodeId, name, vmId });
+      there.set(shared ? `${poolId} ${name}` : `${nodeId} ${poolId} ${name}`, { poolId, nodeId, name });
     }
   }
   const poolText = (poolId: string, nodeId: string | null): string => {
     const pool = view.pools.get(poolId);
     return `pool ${pool?.name ?? poolId}${nodeId === null || pool?.shared === true ? "" : ` on ${view.nodes.get(nodeId)?.name ?? nodeId}`}`;
   };
-  const loose = new Set([...view.volumes.values()].flatMap(({ vmId, pool, file }) => (vmId === null ? `${pool}/${file}` : [])));
-  // Advice to delete or restore a file of these VMs could lose their data.
+  const known = locateKnownFiles(view);
+  // While QEMU holds a file that was deleted or renamed, advice to delete or restore a file could lose its data.
   const detached = new Set(inspections.flatMap(({ detachedDisks = [] }) => detachedDisks.map(({ vmId }) => vmId)));
-  for (const { poolId, nodeId, name, vmId } of there.values()) {
-    if (detached.has(vmId)) continue;
-    // A disk that was removed from its VM is a volume by itself.
-    if (loose.has(`${view.pools.get(poolId)?.name ?? ""}/${name}`)) continue;
-    const vm = view.vms.get(vmId) ?? view.trash.get(vmId)?.vm;
-    const pool = view.pools.get(poolId)?.name;
-    const isArriving = view.tasksByObject.get(vmId)?.some((id) => view.tasks.get(id)?.targetPool === pool) === true;
-    const isThis = (disk: DiskDefinition): boolean =>
-      vm !== undefined && ownVolume(vm, disk) === name && (disk.pool === pool || isArriving);
-    const isIts = vm !== undefined && definitionsOf(vm).some(({ disks }) => [...disks, ...formerNvramsOf(disks)].some(isThis));
-    if (isIts && !leftBehind(view, vm, poolId, nodeId)) continue;
-    const whose = vm === undefined ? "no VM" : `vm ${vm.definition.name}, which is ${vm.state} and has no disks there`;
+  for (const { poolId, nodeId, name } of there.values()) {
+    const pool = view.pools.get(poolId);
+    const isKnown = known.get(`${pool?.name ?? ""}/${name}`)?.some((home) => pool?.shared === true || (home ?? nodeId) === nodeId);
+    if (detached.size > 0 || isKnown === true || !isGeneratedFileName(name)) continue;
     found.push({
       code: "orphan-volume",
       severity: "error",
       where: poolText(poolId, nodeId),
       subject: `volume ${name}`,
       about: { kind: "pool", name: view.pools.get(poolId)?.name ?? poolId },
-      what: `belongs to ${whose}`,
+      what: "belongs to no VM",
       do: "check whether somebody still needs its contents, then delete the file",
     });
   }
@@ -458,9 +434,10 @@ function volumeFindings(view: View, inspections: readonly Inspection[]): Finding
     if (detached.has(vm.id)) continue;
     if (!WITH_DISKS.has(vm.state) || (vm.state === "stopped" && !vm.history.some(({ state }) => state === "running"))) continue;
     for (const disk of vm.definition.disks) {
-      const name = ownVolume(vm, disk);
-      const poolId = name === null ? undefined : view.poolIdByName.get(disk.pool);
-      if (name === null || poolId === undefined) continue;
+      const volume = findAttachedVolume(view, vm.id, disk);
+      const poolId = view.poolIdByName.get(disk.pool);
+      if (volume === undefined || volume.state === "planned" || poolId === undefined) continue;
+      const name = volume.file;
       const shared = view.pools.get(poolId)?.shared === true;
       const nodeId = vm.claim?.nodeId ?? vm.homeNodeId;
       const place = shared ? poolId : `${nodeId ?? ""} ${poolId}`;
@@ -481,11 +458,18 @@ function volumeFindings(view: View, inspections: readonly Inspection[]): Finding
   return found;
 }
 
-/** True if the disk is in a pool of one node, but the VM now belongs to another node. */
-function leftBehind(view: View, vm: Vm, poolId: string, nodeId: string): boolean {
-  if (view.pools.get(poolId)?.shared !== false) return false;
-  const home = vm.claim?.nodeId ?? vm.homeNodeId;
-  return home !== null && home !== nodeId;
+/** Returns the nodes that should have each `POOL/FILE`; null: any node. */
+function locateKnownFiles(view: View): Map<string, (string | null)[]> {
+  const known = new Map<string, (string | null)[]>();
+  const add = (pool: string, file: string, nodeId: string | null): void =>
+    void known.set(`${pool}/${file}`, [...(known.get(`${pool}/${file}`) ?? []), nodeId]);
+  for (const volume of view.volumes.values()) add(volume.pool, volume.file, nodeOf(view, volume));
+  for (const vm of withTrashed(view)) {
+    const arriving = view.tasksByObject.get(vm.id)?.flatMap((id) => view.tasks.get(id)?.targetPool ?? []) ?? [];
+    for (const nvram of definitionsOf(vm).flatMap(({ disks }) => formerNvramsOf(disks)))
+      for (const pool of [nvram.pool, ...arriving]) add(pool, vmFileName(vm.id, nvram), vm.claim?.nodeId ?? vm.homeNodeId);
+  }
+  return known;
 }
 
 /** How often an undo or a retry may fail before it is reported. */

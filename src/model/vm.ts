@@ -32,6 +32,8 @@ const boot = object({
 });
 
 const disk = object({
+  /** The volume that holds the disk's data. Absent for a file that is used in place, and below feature level 5. */
+  volumeId: optional(text),
   /** The pool where the disk's volume is, or will be made. */
   pool: text,
   /** The `POOL/FILE` from which the disk is made; null for an empty disk. */

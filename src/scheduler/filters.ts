@@ -9,6 +9,7 @@ import { awaitedHome } from "../model/outage.ts";
 import { PLACEMENT_CHECKS, localPool, poolsOf } from "../model/placement/placement.ts";
 import type { PlacementContext, Refusal } from "../model/placement/placement.ts";
 import { roomOf } from "../model/storage/room.ts";
+import { findAttachedVolume } from "../model/storage/volume.ts";
 import { isOwnDisk, isWritten } from "../model/storage/written.ts";
 import type { DiskDefinition, Vm } from "../model/vm.ts";
 import { agrees, isBetweenVms, isMust, isSecondary, nodesOfOthers, policiesOf } from "../model/placement/policy.ts";
@@ -72,7 +73,7 @@ const running: Filter = {
 function poolsForNewDisks({ view, request }: FilterContext, vm: Vm): string[] {
   if (request.kind !== "start" || vm.state === "recovering") return [];
   const isNew = (disk: DiskDefinition): boolean =>
-    isOwnDisk(disk) && !isWritten(vm, disk.target) && view.volumes.get(`${vm.id}-${disk.target}`)?.state !== "ready";
+    isOwnDisk(disk) && !isWritten(vm, disk.target) && findAttachedVolume(view, vm.id, disk)?.state !== "ready";
   return vm.definition.disks.filter(isNew).map(({ pool }) => pool);
 }
 

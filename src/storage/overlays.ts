@@ -11,7 +11,7 @@ import { readBackingName } from "./image.ts";
 import type { VolumeFormat } from "./pool.ts";
 
 /** Volumes of VMs, as roost makes them, are complete files. Most files of a pool are such volumes and need not be read. */
-const MADE_WHOLE = /^vm-[0-9a-f-]{36}-[a-z]+\.(?:raw|qcow2)$/;
+const MADE_WHOLE = /^(?:vm|vol)-[0-9a-f-]{36}(?:-[a-z]+)?\.(?:raw|qcow2)$/;
 
 /**
  * Throws `precondition` if the volume's newest data are in an overlay. The header of an unrecorded file may be forged, for example by a guest that roost

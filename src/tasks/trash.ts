@@ -4,6 +4,7 @@ import type { LeaderService } from "../cluster/leadership.ts";
 import type { Store } from "../cluster/store.ts";
 import { settingsOf } from "../model/placement/placement.ts";
 import { lentDisksOf, usersOf } from "../model/storage/volume.ts";
+import { clusterLevel, HARDENED_LEVEL } from "../state/levels.ts";
 
 /** Most VMs in one command, and most disks at once. The others follow with the next run. */
 const BATCH_MAX = 50;
@@ -25,8 +26,11 @@ export function trashService(store: Store, { clock }: { clock: Clock }): LeaderS
         (volume) => volume.removed !== undefined && nowMs - volume.removed.atMs >= keepMs && volume.state === "ready",
       );
       const unused = disks.slice(0, BATCH_MAX).filter((volume) => usersOf(view, volume).length === 0);
+      const expired = clusterLevel(view) >= HARDENED_LEVEL ? { expired: true } : {};
       // One that no node reaches now is tried again with the next run, and keeps no others.
-      await Promise.allSettled(unused.map(({ id }) => store.propose({ type: "volume.delete", volumeId: id }, { actor: "trash", term })));
+      await Promise.allSettled(
+        unused.map(({ id }) => store.propose({ type: "volume.delete", volumeId: id, ...expired }, { actor: "trash", term })),
+      );
     },
   };
 }

@@ -1,7 +1,7 @@
 /** Definitions as people write them, by the same code as `roost vm export` and `vm apply`. A file of its own, because the first page does not need it. */
 import { stringify } from "yaml";
 import { type DefinitionInput, readDefinition, writeDefinition } from "../base/definition.ts";
-export { EXPORT_NOTE } from "../base/definition.ts";
+export { EXPORT_NOTE, exportDefinition } from "../base/definition.ts";
 export { changesOf, wantedOf } from "../base/definition-changes.ts";
 import { RoostError, type Violation } from "../base/errors.ts";
 import { readYaml } from "../base/yaml.ts";

@@ -113,3 +113,30 @@ tap.test("he moves the disks of his own VMs only", async (t) => {
   t.equal(await move("web1"), null);
   t.match([...cluster.store.state.volumes.values()], [{ pool: "q", vdc: "web" }]);
 });
+
+tap.test("a tenant attaches only volumes of their own vdc, and a detached volume does not become a shared image", async (t) => {
+  const { olga, cluster } = await withTenant(t);
+  const { state } = cluster.store;
+  const row = {
+    pool: "p",
+    nodeId: null,
+    vmId: null,
+    format: "raw",
+    sizeBytes: 512,
+    state: "ready",
+    source: "",
+    createdAtMs: 0,
+    revision: 0,
+  } as const;
+  const add = (id: string, more: { vdc: string; lastVmId?: string }): void =>
+    state.write({ table: "volumes", key: id, row: { ...row, id, file: `${id}.raw`, ...more } });
+  add("own", { vdc: "web" });
+  add("other", { vdc: "hidden" });
+  add("shared", { vdc: "default" });
+  add("used", { vdc: "default", lastVmId: "gone" });
+  const use = (disk: object): Promise<unknown> => faultOf(stopped(olga, { ...vm("web1", "web"), disks: [disk] }));
+  t.match(await use({ volumeId: "other" }), { violations: [{ message: /does not exist/ }] });
+  t.match(await use({ volumeId: "shared" }), { kind: "denied" });
+  t.match(await use({ source: "p/used.raw" }), { kind: "denied" });
+  t.equal(await use({ volumeId: "p/own.raw" }), null);
+});

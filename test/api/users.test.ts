@@ -275,9 +275,10 @@ tap.test("no disk is made of another vdc's data", async (t) => {
     const definition = { ...vm("web1", "web"), disks: disk(source, clone) };
     return faultOf(olga.call("VmService", "CreateVm", { definitions: [definition], hold: true }, LIMITS));
   };
-  const refused = { kind: "denied", reason: /^a disk from p\/vm-.* needs operator in vdc hidden/ };
-  t.match(await from(`p/vm-${id}-vda.qcow2`), refused);
-  t.match(await from(`p/vm-${id}-vda.qcow2`, false), refused);
+  const refused = { kind: "denied", reason: /^a disk from p\/vol-.* needs operator in vdc hidden/ };
+  const { file } = [...cluster.store.state.volumes.values()].find(({ vmId }) => vmId === id)!;
+  t.match(await from(`p/${file}`), refused);
+  t.match(await from(`p/${file}`, false), refused);
   t.match(
     await from("p/vm-00000000-gone-vda.qcow2"),
     { kind: "denied", reason: /needs operator in the cluster/ },
@@ -318,7 +319,7 @@ tap.test("an image of a tenant's disk is the tenant's, until somebody of the who
   await cluster.store.propose({ type: "node.info", nodeId, info }, { actor: "test" });
   await root.call("VmService", "CreateVm", { definitions: [{ ...vm("web1", "web"), disks: [{ sizeBytes: 512 }] }], stopped: true }, LIMITS);
   const vmId = cluster.store.state.vmIdByName.get("web1") ?? "";
-  const disk = cluster.store.state.volumes.get(`${vmId}-vda`)!;
+  const disk = [...cluster.store.state.volumes.values()].find((row) => row.vmId === vmId)!;
   cluster.store.state.volumes.write(disk.id, { ...disk, state: "ready" });
   const [web, db] = await Promise.all(["olga-web", "olga-db"].map((name) => certified(name)));
   const capture = (by: RpcClient, name: string, forAll = false): Promise<unknown> =>

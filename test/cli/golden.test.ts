@@ -291,10 +291,11 @@ t.test("tasks in trouble", async (t) => {
   ]);
   const web = [...store.view().vms.values()].find((vm) => vm.definition.name === "web");
   const images = [...store.view().pools.keys()][0] ?? "";
-  const volume = (vmId: string) => ({ poolId: images, name: `vm-${vmId}-vda.qcow2`, vmId, allocatedBytes: 196_608 });
+  const file = (name: string) => ({ poolId: images, name, allocatedBytes: 196_608 });
+  const webFiles = [...store.state.volumes.values()].flatMap((row) => (row.vmId === web?.id ? file(row.file) : []));
   const empty = { hypervisorProblem: "", registrations: [], keeperProblem: "", missingPools: [], sessions: 0 };
   const running = { vmId: web?.id ?? "", generation: web?.generation ?? 0, name: "web", state: "running" };
-  inspections.set(n2, { nodeId: n2, domains: [running], volumes: [volume(running.vmId)], ...empty });
+  inspections.set(n2, { nodeId: n2, domains: [running], volumes: webFiles, ...empty });
   // A start fails, and so does its undo, again and again.
   answers = (_task, job) => {
     if (job.name === "power-on" && job.state === "sent")
@@ -336,7 +337,7 @@ t.test("tasks in trouble", async (t) => {
   text += await transcript(host, ["task show t11", "task list --open", "task list --state sleeping", "task show t99", "task show web"]);
   const stray = "00000099-0000-4000-8000-000000000000";
   const registrations = [{ vmId: stray, generation: 1, phase: "live" }];
-  inspections.set(n1, { nodeId: n1, domains: [running], volumes: [volume(stray)], ...empty, registrations, sessions: 2 });
+  inspections.set(n1, { nodeId: n1, domains: [running], volumes: [file(`vm-${stray}-vda.qcow2`)], ...empty, registrations, sessions: 2 });
   text += await transcript(host, ["doctor"]);
   golden(t, "tasks", text);
 });

@@ -42,3 +42,34 @@ t.test("each dead end names the way out", async (t) => {
   await type("vm migrate web --node n2", "node undrain n1", "vm migrate web --node n1", "vm move-disks web --pool local");
   golden(t, "move-disks", text);
 });
+
+t.test("a volume outlives its VM and moves to another one", async (t) => {
+  const host = await cliHost(1);
+  t.teardown(() => host.close());
+  const { store } = host.cluster;
+  store.state.write({ table: "cluster", key: "self", row: { ...store.state.cluster!, level: PROGRAM_LEVEL } });
+  const agents = playAgents(host.cluster);
+  t.teardown(agents);
+  const run = async (line: string): Promise<string> => {
+    const { code, out, err } = await host.run(line.split(" "));
+    await agents.quiet();
+    return code === 0 ? out : `[exit ${code}] ${err}`;
+  };
+  await run("pool create local --path /srv/local");
+  host.files.set("web.yaml", web(""));
+  await run("vm create -f web.yaml --wait");
+  const [, id = ""] = /^Disk vda: .*, volume (\S+)$/m.exec(await run("vm show web")) ?? [];
+  t.match(await run("volume list"), new RegExp(`ready +n1 +web +${id}$`, "m"));
+  t.notMatch(await run("vm export web"), id, "an export describes a VM with new disks");
+  host.files.set("db.yaml", `name: db\ncpus: 1\nmemory: 64MiB\ndisks: [{volume-id: ${id}}]\n`);
+  t.match(await run("vm create -f db.yaml"), /cannot attach volume .*: it is attached to VM web/);
+  await run("vm delete web --keep-volumes --yes --wait");
+  t.match(await run("volume list"), new RegExp(`ready +n1 +- +${id}$`, "m"));
+  await run("vm create -f db.yaml --stopped");
+  t.match(await run("vm show db"), `Disk vda: pool local, 1GiB, volume ${id}`);
+  t.notMatch(await run("vm apply -f db.yaml"), /exit|→/);
+  await run("vm set db --remove-disk vda --yes");
+  await run("vm create -f web.yaml --stopped");
+  t.match(await run(`vm set web --attach-volume local/vol-${id}.qcow2`), /disks\[vdb\]: added/);
+  t.match(await run(`volume show ${id}`), /Disk of: +web\nDeleted with VM: +no/);
+});

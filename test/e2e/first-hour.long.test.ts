@@ -59,7 +59,7 @@ t.test("the first hour", async (t) => {
   await h1.type("roost node disable h1");
   await h2.shutDown(LIMIT_MS);
   t.equal(await bootOfWeb2(), boot, "a VM leaves a host that shuts down, and does not boot again");
-  const owners = await h1.type("stat -c %U /srv/shared/vm-*.qcow2 /srv/shared/vm-*nvram* | sort -u");
+  const owners = await h1.type("stat -c %U /srv/shared/vol-*.qcow2 /srv/shared/vm-*nvram* | sort -u");
   t.equal(owners, "libvirt-qemu", "the former host has left the disks to QEMU");
   await h2.boot();
   await h1.until("roost node list | grep 'h2 *ready'");

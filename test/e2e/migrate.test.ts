@@ -83,8 +83,9 @@ t.test("live migration", { skip: await labRefused() }, async (t) => {
     await cluster.must(["vm", "unpause", "wander", "--wait"]);
 
     const row = await cluster.vm("wander");
+    const [, volumeId = ""] = /^Disk vda: .*, volume (\S+)/m.exec(await cluster.must(["vm", "show", "wander"])) ?? [];
     const fds = `/proc/${String(cluster.pids([row])["wander"])}/fd`;
-    const fd = readdirSync(fds).find((one) => readlinkSync(`${fds}/${one}`).includes(`${row.id}-vda`)) ?? "";
+    const fd = readdirSync(fds).find((one) => readlinkSync(`${fds}/${one}`).includes(`/vol-${volumeId}.`)) ?? "";
     const path = `${fds}/../root${readlinkSync(`${fds}/${fd}`)}`;
     copyFileSync(path, `${path}.old`);
     renameSync(`${path}.old`, path);

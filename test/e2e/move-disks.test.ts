@@ -1,4 +1,4 @@
-/** A real guest whose disk lies on one node gets it in a shared pool, and then outlives that node. */
+/** A real guest whose disk lies on one node gets it in a shared pool, and then outlives that node. The volume outlives the VM. */
 import { writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import t from "tap";
@@ -21,7 +21,7 @@ t.test("what the guest wrote before the move, it finds on another node", { skip:
   await cluster.must(["vm", "force-shutdown", "web", "--wait"]);
   const before = await readSerial(home, "web");
   t.equal(await cluster.must(["vm", "move-disks", "web", "--pool", "shared", "--wait"]), "web: its disks are in pool shared\n");
-  t.match(await cluster.must(["volume", "list"]), /^default\/vm-\S+-hda.qcow2 .*trash/m);
+  t.match(await cluster.must(["volume", "list"]), /^default\/vol-\S+.qcow2 .*trash/m);
   t.notMatch((await cluster.roost(["doctor"])).stdout, /volume|not protected/);
   await cluster.must(["vm", "start", "web", "--node", home.name, "--wait"]);
   const after = await cluster.marksOn(home, "web", Date.now());
@@ -30,4 +30,13 @@ t.test("what the guest wrote before the move, it finds on another node", { skip:
   await home.kill("all");
   const rows = await cluster.until("running elsewhere", ["web"], (vm) => vm.state === "running" && vm.node !== home.name);
   await cluster.takenOver(t, home, rows);
+
+  const survivor = cluster.node((await cluster.vm("web")).node ?? "");
+  const [, volumeId = ""] = /^Disk hda: .*, volume (\S+)/m.exec(await cluster.must(["vm", "show", "web"])) ?? [];
+  const last = await readSerial(survivor, "web");
+  await cluster.must(["vm", "delete", "web", "--keep-volumes", "--yes", "--wait"]);
+  const heir = `name: heir\ncpus: 1\nmemory: 16MiB\ndisks: [{volume-id: ${volumeId}, bus: ide}]\n`;
+  await cluster.must(["vm", "create", "-f", "-", "--node", survivor.name, "--wait"], { input: heir });
+  t.ok(last !== null && last.lastN > 0 && (await cluster.marksOn(survivor, "heir")).foundN >= last.lastN, "another VM finds the data");
+  t.notMatch((await cluster.roost(["doctor"])).stdout, /volume/);
 });

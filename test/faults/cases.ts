@@ -136,9 +136,10 @@ async function changeDisks(world: World, vmId: string): Promise<void> {
   if (vm === undefined) return;
   const { definition } = vm;
   const [first, second] = definition.disks;
-  const isFree = (target: string): boolean => !world.state.volumes.has(`${vmId}-${target}`);
+  const isFree = (target: string): boolean => !definition.disks.some((disk) => disk.target === target);
   const target = ["vdc", "vdd", "vde", "vdf"].find(isFree) ?? "vdg";
-  await world.request({ type: "vm.change", vmId, definition: { ...definition, disks: [first!, second!, { ...second!, target }] } });
+  const { volumeId: _, ...empty } = second!;
+  await world.request({ type: "vm.change", vmId, definition: { ...definition, disks: [first!, second!, { ...empty, target }] } });
 }
 
 /** To the pool in which they are not. */

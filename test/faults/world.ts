@@ -10,6 +10,7 @@ import { isSent } from "../../src/model/task/task.ts";
 import type { Task } from "../../src/model/task/task.ts";
 import type { Vm } from "../../src/model/vm.ts";
 import type { Command } from "../../src/state/commands.ts";
+import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
 import type { CommandResult } from "../../src/state/outcome.ts";
 import { VirtualClock } from "./clock.ts";
 import { Consensus, Replica } from "./consensus.ts";
@@ -279,6 +280,10 @@ export class World {
     for (const pool of this.state.pools.values())
       for (const { nodeId } of this.hosts) this.shelfOf(pool, nodeId).volumes.set(base.name, base);
     if (!(await this.clock.until(() => this.allReady(), 30_000))) throw new Error("the cluster does not come up");
+    // Cases with local disks start at the oldest level, so that disks without a `volumeId`, and upgraded ones, are covered too.
+    if (this.disks === "local") return;
+    void this.request({ type: "level.raise", level: PROGRAM_LEVEL });
+    if (!(await this.clock.until(() => this.state.cluster?.level === PROGRAM_LEVEL, 30_000))) throw new Error("the level is not raised");
   }
 
   allReady(): boolean {

@@ -1,5 +1,6 @@
 import t from "tap";
-import { diagnose, vmOfVolume, volumeNameOf } from "../../src/model/doctor.ts";
+import { diagnose } from "../../src/model/doctor.ts";
+import { volumesOf } from "../../src/model/storage/volume.ts";
 import { clockFindings, commonAheadMs } from "../../src/model/clocks.ts";
 import type { Inspection } from "../../src/model/doctor.ts";
 import type { Node } from "../../src/model/node.ts";
@@ -13,26 +14,24 @@ function inspection(nodeId: string, changes: Partial<Inspection> = {}): Inspecti
 }
 
 const ID = "00000000-0000-4000-8000-00000000000a";
+const VOLUME_ID = "00000000-0000-8000-8000-00000000000b";
 
 /** A VM with a disk, running on n1. */
 function withDisk(pool: string, changes: Partial<Vm> = {}): Vm {
-  const vm = testVm(ID, { disks: [diskIn(pool)] }, { claim: "n1", home: "n1" });
+  const vm = testVm(ID, { disks: [{ ...diskIn(pool), volumeId: VOLUME_ID }] }, { claim: "n1", home: "n1" });
   return { ...vm, history: [{ state: "running", atMs: 0, nodeId: "n1", generation: 1, why: "" }], ...changes };
 }
 
 const domain = (generation: number) => ({ vmId: ID, generation, name: "a", state: "running" });
-const volume = (poolId: string, vmId = ID) => ({
-  poolId,
-  name: volumeNameOf(vmId, { target: "vda", format: "raw" }),
-  vmId,
-  allocatedBytes: 0,
-});
+const volume = (poolId: string, name = `vol-${VOLUME_ID}.raw`) => ({ poolId, name, allocatedBytes: 0 });
 const nodes = [testNode("n1", {}), testNode("n2", {})];
 const shared = testPool("images", true);
 const local = testPool("local", false);
 
-const codes = (vms: Vm[], inspections: Inspection[]): string[] =>
-  diagnose(testView(nodes, vms, [shared, local]), inspections).map(({ code, where, subject }) => `${code}: ${where}: ${subject}`);
+function codes(vms: Vm[], inspections: Inspection[], rows = vms.flatMap((vm) => volumesOf(vm, 0, 0))): string[] {
+  const view = { ...testView(nodes, vms, [shared, local]), volumes: new Map(rows.map((row) => [row.id, row])) };
+  return diagnose(view, inspections).map(({ code, where, subject }) => `${code}: ${where}: ${subject}`);
+}
 
 t.test("as it should be, nothing is found", async (t) => {
   const whole = inspection("n1", {
@@ -126,9 +125,15 @@ t.test("whose clock is wrong", async (t) => {
   t.same(told(0), []);
 });
 
-t.test("names of volumes and the VMs they are of", async (t) => {
-  t.equal(vmOfVolume(volumeNameOf(ID, { target: "sdb", format: "qcow2" })), ID);
-  for (const other of ["base.raw", "vm.raw", "vm-x", ".roost-pool"]) t.equal(vmOfVolume(other), null, other);
+t.test("the row decides whose a file is, not its name", async (t) => {
+  const vm = withDisk("images");
+  const file = "vm-deleted-long-ago-vda.raw";
+  const rows = volumesOf(vm, 0, 0).map((row) => ({ ...row, file }));
+  const files = [file, `vm-${ID}-nvram.raw`, "base.raw", "vol-data.raw"].map((name) => volume("p-images", name));
+  t.same(codes([vm], [inspection("n1", { domains: [domain(1)], volumes: files })], rows), []);
+  t.same(codes([vm], [inspection("n1", { domains: [domain(1)], volumes: [...files, volume("p-images", `vm-${ID}-vda.raw`)] })], rows), [
+    `orphan-volume: pool images: volume vm-${ID}-vda.raw`,
+  ]);
 });
 
 t.test("pools that run full are told, a shared one once; and guests that a disk stopped, with what helps", (t) => {

@@ -34,7 +34,10 @@ function copy(log: CommandLog, copied = ["vda"]): void {
 
 const volumes = (log: CommandLog): string[] =>
   [...log.state.volumes.values()]
-    .map((row) => `${referenceTo(row)} ${row.removed === undefined ? row.state : "trash"} ${row.vmId ?? row.nodeId ?? "-"}`)
+    .map(
+      (row) =>
+        `${referenceTo(row).replace(/vol-[\w-]{36}/, "vol-ID")} ${row.removed === undefined ? row.state : "trash"} ${row.vmId ?? row.nodeId ?? "-"}`,
+    )
     .toSorted();
 
 t.test("from a node's own pool to a shared one: HA protects the VM, and the old files are in the trash", async (t) => {
@@ -43,11 +46,15 @@ t.test("from a node's own pool to a shared one: HA protects the VM, and the old 
   t.same(log.ok(to("shared")).taskIds, taskIds, "a script may ask again");
   t.match(log.head("v"), { action: "move-disks", targetNodeId: "n2", vdc: "shop" });
   t.match(log.vm("v"), { definition: { disks: [{ pool: "local" }] }, underHa: false, warnings: [/roost vm move-disks v --pool/] });
-  t.same(volumes(log), ["local/vm-v-vda.raw ready v", "shared/vm-v-vda.raw making -"]);
+  t.same(volumes(log), ["local/vol-ID.raw ready v", "shared/vol-ID.raw making -"]);
+  const { id } = log.volume("v");
+  const copies = (): unknown[] => [...log.state.volumes.values()].filter(({ copyOf }) => copyOf === id).map((row) => row.pool);
+  t.same([log.volume("v").pool, copies()], ["local", ["shared"]], "the volume has two copies");
   copy(log, ["vda", "nvram"]);
+  t.same([log.volume("v").id, log.volume("v").pool, copies()], [id, "shared", ["local"]], "and keeps its id");
   t.match(log.vm("v"), { state: "stopped", definition: { disks: [{ pool: "shared" }] }, underHa: true });
   t.same(log.vm("v").warnings, []);
-  t.same(volumes(log), ["local/vm-v-nvram.raw trash n2", "local/vm-v-vda.raw trash n2", "shared/vm-v-vda.raw ready v"]);
+  t.same(volumes(log), ["local/vm-v-nvram.raw trash n2", "local/vol-ID.raw trash n2", "shared/vol-ID.raw ready v"]);
   t.equal(log.ok(to("shared")).taskIds, undefined, "nothing is left to do");
   log.ok(desire("start"));
   t.same(log.place("v", "n3").ids, ["v"]);
@@ -66,14 +73,14 @@ t.test("into a local pool the disks go on the VM's home; between shared pools an
   t.equal(log.head("v").targetNodeId, "n3");
   copy(log);
   t.match(log.vm("v"), { homeNodeId: "n3", underHa: false, warnings: [/not protected/] });
-  t.same(volumes(log), ["local/vm-v-vda.raw ready v", "other/vm-v-vda.raw trash -", "shared/vm-v-vda.raw trash -"]);
+  t.same(volumes(log), ["local/vol-ID.raw ready v", "other/vol-ID.raw trash -", "shared/vol-ID.raw trash -"]);
 });
 
 t.test("a VM that never had files needs no task", async (t) => {
   const log = cluster("shared");
   log.create("new", { disks: [diskIn("local")] }, "off");
   t.equal(log.ok({ type: "vm.move-disks", vmId: "new", pool: "shared" }).taskIds, undefined);
-  t.match(log.state.volumes.get("new-vda"), { pool: "shared", state: "planned" });
+  t.match(log.volume("new"), { pool: "shared", state: "planned" });
   t.equal(log.vm("new").underHa, true);
 });
 
@@ -84,7 +91,7 @@ t.test("what is refused at once", async (t) => {
   t.match(log.refused(to("shared")), { reason: /n2 cannot reach pool shared/ });
   t.match(log.refused(to("other")), { kind: "exhausted", reason: /pool other is 100 % full/ });
   log.hello("n2", { level: PROGRAM_LEVEL, pools: POOLS });
-  log.create("guest", { disks: [{ ...diskIn("local"), source: "local/vm-v-vda.raw", clone: false }] }, "off");
+  log.create("guest", { disks: [{ ...diskIn("local"), source: referenceTo(log.volume("v")), clone: false }] }, "off");
   t.match(log.refused(to("shared")), { reason: /is in use by guest/ });
   t.match(log.refused({ type: "vm.move-disks", vmId: "guest", pool: "shared" }), { reason: /no disk of its own/ });
   log.ok(desire("start"));
@@ -130,7 +137,7 @@ t.test("after a failure or a cancel the VM is as before, even if its copies were
     log.done("v", "copy-disks");
     t.equal(log.state.tasks.get(id)?.state, state);
     t.same(log.vm("v").definition, definition);
-    t.same(volumes(log), ["local/vm-v-vda.raw ready v"]);
+    t.same(volumes(log), ["local/vol-ID.raw ready v"]);
   }
 });
 
@@ -147,20 +154,21 @@ t.test("the VM waits neither for a node that is gone nor for a pool that is brok
     const left = log.head("v").uses![0]!.id;
     log.send("v");
     end(log);
-    t.same(volumes(log), ["other/vm-v-vda.raw deleting -", "shared/vm-v-vda.raw ready v"], how);
+    t.same(volumes(log), ["other/vol-ID.raw deleting -", "shared/vol-ID.raw ready v"], how);
     t.match(log.refused(to("other")), { reason: /still have the names/ });
     log.ok(desire("start"));
     log.done(left, "remove-volume");
-    t.same(volumes(log), ["shared/vm-v-vda.raw ready v"]);
+    t.same(volumes(log), ["shared/vol-ID.raw ready v"]);
     t.same(log.replayed(3), log.state);
   }
 });
 
 t.test("no file of the VM gets the name of an old one, which the trash would delete", async (t) => {
-  const log = cluster("local");
+  const log = cluster("local", { firmware: "uefi" });
+  const { file } = log.volume("v");
   log.ok(to("shared"));
-  copy(log);
-  t.match(log.refused(to("local")), { reason: /still have the names that it needs: local\/vm-v-vda.raw/ });
+  copy(log, ["vda", "nvram"]);
+  t.match(log.refused(to("local")), { reason: `still have the names that it needs: local/${file}` });
   const deleteFile = (reference: string): void => {
     const volumeId = log.state.volumes.named(reference)[0]!.id;
     log.ok({ type: "volume.delete", volumeId });
@@ -168,9 +176,8 @@ t.test("no file of the VM gets the name of an old one, which the trash would del
   };
   const { definition } = log.vm("v");
   log.ok({ type: "vm.change", vmId: "v", definition: { ...definition, disks: [] } });
-  deleteFile("shared/vm-v-vda.raw");
   const again: Command = { type: "vm.change", vmId: "v", definition: { ...definition, disks: [diskIn("local")] } };
   t.match(log.refused(again), { reason: /still have the names/ });
-  deleteFile("local/vm-v-vda.raw");
+  deleteFile("local/vm-v-nvram.raw");
   log.ok(again);
 });

@@ -116,15 +116,16 @@ t.test("a running VM gets the image of a new CD to its node", (t) => {
 
 t.test("a VM's disk becomes an image while the VM is off; the VM's next start and its deletion wait until the copy is whole", (t) => {
   const log = withPools();
-  const volume = { ...IMAGE, vdc: "web", source: "volume:shared/vm-v-vda.raw disk vda of vm v" };
-  const capture = { type: "volume.import", volume, nodeId: "n1" } as const;
-  t.match(log.refused(capture), { kind: "not-found", name: "shared/vm-v-vda.raw" });
+  const captureOf = (file: string) =>
+    ({ type: "volume.import", volume: { ...IMAGE, vdc: "web", source: `volume:shared/${file} disk vda of vm v` }, nodeId: "n1" }) as const;
+  t.match(log.refused(captureOf("none.raw")), { kind: "not-found", name: "shared/none.raw" });
   log.create("v", { disks: [{ ...diskIn("shared"), format: "raw", target: "vda" }] }, "off");
+  const capture = captureOf(log.volume("v").file);
   t.match(log.refused(capture), { reason: /is not there yet \(planned\)/ });
   log.ok({ type: "vm.desire", vmId: "v", action: "start", nodeId: null });
   log.place("v", "n1");
   log.done("v", "power-on");
-  t.match(log.refused(capture), { reason: "v can write to volume shared/vm-v-vda.raw while it is copied" });
+  t.match(log.refused(capture), { reason: /^v can write to volume shared\/vol-\S+ while it is copied/ });
   log.ok({ type: "vm.desire", vmId: "v", action: "force-shutdown", nodeId: null });
   log.done("v", "power-off");
 

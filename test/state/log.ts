@@ -20,7 +20,8 @@ import { NO_MEMBERSHIP } from "../../src/model/membership.ts";
 import type { NodeInfo } from "../../src/model/node.ts";
 import { isSent, type JobName, type Task } from "../../src/model/task/task.ts";
 import { candidates } from "../../src/tasks/candidates.ts";
-import type { Vm, VmDefinition } from "../../src/model/vm.ts";
+import { findAttachedVolume, type Volume } from "../../src/model/storage/volume.ts";
+import { definitionsOf, type Vm, type VmDefinition } from "../../src/model/vm.ts";
 import { ownRequestId, packed } from "../../src/state/requests.ts";
 import { changedObjects, State } from "../../src/state/state.ts";
 
@@ -91,6 +92,14 @@ export class CommandLog {
     const vm = this.state.vms.get(id);
     if (vm === undefined) throw new Error(`no VM ${id}`);
     return vm;
+  }
+
+  /** The volume of a disk that the VM has or is about to get. */
+  volume(vmId: string, target = "vda"): Volume {
+    const disks = definitionsOf(this.state.trash.get(vmId)?.vm ?? this.vm(vmId)).flatMap((one) => one.disks);
+    const [volume] = disks.flatMap((disk) => (disk.target === target ? (findAttachedVolume(this.state, vmId, disk) ?? []) : []));
+    if (volume === undefined) throw new Error(`${target} of ${vmId} has no volume`);
+    return volume;
   }
 
   /** Founds a cluster whose nodes have said hello. n1 is peer 1. */

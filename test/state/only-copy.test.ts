@@ -37,18 +37,25 @@ const toTrash = (vmId: string): Command => ({ type: "vm.desire", vmId, action: "
 t.test("a new disk does not get the file of a removed one that another VM has now", async (t) => {
   const log = cluster();
   used(log, "v", { disks: [vda, vdb] });
+  const { file } = log.volume("v", "vdb");
   log.ok(to(log, "v", { disks: [vda] }));
-  log.create("w", { disks: [inPlace("shared/vm-v-vdb.raw")] }, "off");
-  t.match(log.refused(to(log, "v", { disks: [vda, vdb] })), { violations: [{ field: "disks[1].target", message: /choose another/ }] });
+  log.create("w", { disks: [inPlace(`shared/${file}`)] }, "off");
+  log.ok(to(log, "v", { disks: [vda, vdb] }));
+  t.not(log.volume("v", "vdb").file, file);
 });
 
-t.test("a new disk does not take the place of a file that the running VM uses as it is: nothing would count it", async (t) => {
+t.test("a new disk that replaces a file used in place gets a row, so that it counts", async (t) => {
   const log = cluster();
   log.running("v", "n1", { disks: [vda, inPlace("shared/old.raw")] });
-  t.match(log.refused(to(log, "v", { disks: [vda, vdb] })), { violations: [{ field: "disks[1].target" }] });
+  log.ok(to(log, "v", { disks: [vda, vdb] }));
+  t.match([log.volume("v", "vdb"), log.state.volumes.named("shared/old.raw").length], [{ state: "planned" }, 1]);
   used(log, "w", { disks: [vda, inPlace("shared/other.raw")] });
   log.ok(to(log, "w", { disks: [vda, vdb] }));
-  t.match(log.state.volumes.get("w-vdb"), { vmId: "w" }, "a VM that is off has let go of the file at once");
+  t.same(
+    [log.volume("w", "vdb").vmId, log.state.volumes.named("shared/other.raw")],
+    ["w", []],
+    "a VM that is off has let go of the file at once",
+  );
 });
 
 t.test("a protected VM loses no disk, also if the same change takes its protection away", async (t) => {
@@ -64,8 +71,9 @@ t.test("a protected VM loses no disk, also if the same change takes its protecti
 t.test("a VM's disk is not deleted with it while another VM uses it as it is", async (t) => {
   const log = cluster();
   used(log, "v", { disks: [vda] });
-  log.create("w", { disks: [inPlace("shared/vm-v-vda.raw")] }, "off");
-  const refusal = { reason: "shared/vm-v-vda.raw, a disk of vm v, is in use by w" };
+  const reference = `shared/${log.volume("v").file}`;
+  log.create("w", { disks: [inPlace(reference)] }, "off");
+  const refusal = { reason: `${reference}, a disk of vm v, is in use by w` };
   t.match(log.refused({ type: "vm.desire", vmId: "v", action: "delete", nodeId: null }), refusal);
   log.ok(toTrash("v"));
   t.match(log.refused({ type: "trash.purge", vmIds: ["v"], expired: false }), refusal);

@@ -35,7 +35,7 @@ t.test("a deleted VM is ended, and its disks stay; it comes back as it was", asy
   t.notOk(log.state.vms.has("v"));
   t.notOk(log.state.tasksByObject.has("v"), "nobody deletes its disks");
   t.match([...log.state.tasks.values()].at(-1), { action: "delete", state: "done", vmHistory: Array });
-  t.match(log.state.volumes.get("v-vda"), { vmId: "v" });
+  t.match(log.volume("v"), { vmId: "v" });
   t.match(log.refused({ type: "pool.delete", name: "shared" }), { reason: "the disks of vm v are in the trash there" });
   log.ok(back);
   t.match(log.vm("v"), {

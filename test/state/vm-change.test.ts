@@ -36,9 +36,9 @@ t.test("a VM that is off is changed at once", async (t) => {
   t.match(log.vm("v"), { definition: { memoryMib: 2_048, name: "web" }, underHa: false, warnings: [/local to a node/] });
   t.notOk("nextDefinition" in log.vm("v"));
   t.equal(log.state.vmIdByName.get("web"), "v");
-  t.match(log.state.volumes.get("v-vda"), { state: "planned", pool: "local", vmId: "v" });
+  t.match(log.volume("v"), { state: "planned", pool: "local", vmId: "v" });
   log.ok(to(log, "v", { disks: [] }));
-  t.notOk(log.state.volumes.has("v-vda"), "a disk that was never made can go");
+  t.equal(log.state.volumes.size, 0, "a disk that was never made can go");
   t.same(log.replayed(3), log.state);
 });
 
@@ -162,7 +162,8 @@ t.test("a running VM gets and loses disks, and what was removed is kept in the t
   const more = { ...disk, target: "vdb" };
   const other = { ...iso, source: "shared/b.iso" };
   log.ok(to(log, "v", { disks: [disk, more, other] }));
-  t.match(log.state.volumes.get("v-vdb"), { state: "planned" });
+  const { id, file, state } = log.volume("v", "vdb");
+  t.equal(state, "planned");
   t.same([log.state.volumes.named("shared/a.iso").length, log.state.volumes.named("shared/b.iso").length], [1, 1], "both are in use");
   t.match(log.refused({ type: "pool.delete", name: "shared" }), { kind: "precondition" });
   plug(log, "v");
@@ -173,19 +174,17 @@ t.test("a running VM gets and loses disks, and what was removed is kept in the t
   log.ok(to(log, "v", { disks: [disk] }));
   plug(log, "v", ["vdb"]);
   t.match(log.vm("v"), { definition: { disks: [disk, more] }, nextDefinition: { disks: [disk] } }, "the guest did not let go of it");
-  t.match(log.state.volumes.get("v-vdb"), { vmId: "v", state: "ready" });
+  t.match(log.volume("v", "vdb"), { vmId: "v", state: "ready" });
   log.ok({ type: "vm.desire", vmId: "v", action: "force-shutdown", nodeId: null });
   log.done("v", "power-off");
   const removed = { vmId: null, state: "ready", removed: { vm: "v", atMs: Number }, vdc: "default" };
-  t.match(log.state.volumes.get("v-vdb"), removed);
+  t.match(log.state.volumes.get(id), removed);
   t.notOk(Object.hasOwn(log.vm("v").written ?? {}, "vdb"));
-  t.match(log.refused(to(log, "v", { disks: [disk, more] })), { violations: [{ field: "disks[1].target", message: /in the trash/ }] });
   t.equal(log.state.vdcUsage("default").diskBytes, 2 * GIB, "what is in the trash counts");
 
   // Its data are there for whoever wants them back, and then nothing deletes them.
-  const { file } = log.state.volumes.get("v-vdb")!;
   log.ok(to(log, "v", { disks: [disk, { ...more, target: "vdc", source: `shared/${file}`, sizeBytes: null, clone: false }] }));
-  t.notOk("removed" in log.state.volumes.get("v-vdb")!);
+  t.notOk("removed" in log.state.volumes.get(id)!);
   t.same(log.replayed(3), log.state);
 });
 
@@ -223,14 +222,18 @@ t.test("wherever a change of its devices stops, nothing that the VM may have is 
   const { definition } = log.vm("v");
   log.ok(to(log, "v", { disks: definition.disks, nics: definition.nics }));
   t.equal(log.state.leases.size, 2);
-  t.match(log.state.volumes.get("v-vdb"), { vmId: "v", state: "ready" });
+  t.match(log.volume("v", "vdb"), { vmId: "v", state: "ready" });
   t.equal([...log.state.tasks.values()].filter(({ action, endedAtMs }) => action === "reconfigure" && endedAtMs === null).length, 2);
   log.suspect("n1");
   log.ok({ type: "node.fence", nodeId: "n1", proof: { kind: "operator", nodeId: "n1", user: "root" } });
   t.match(log.vm("v"), { state: "recovering", definition });
   t.notOk("plugging" in log.vm("v"));
   t.equal(log.state.leases.size, 1);
-  t.match(log.state.volumes.get("v-vdb"), { removed: { vm: "v" } }, "its node may have made it");
+  t.match(
+    [...log.state.volumes.values()].filter(({ vmId }) => vmId === null),
+    [{ removed: { vm: "v" } }],
+    "its node may have made it",
+  );
   t.same(log.replayed(3), log.state);
 });
 
@@ -318,7 +321,7 @@ t.test("a disk that the guest releases after its removal was cancelled is reatta
   log.ok(to(log, "v", { disks: [disk] }));
   log.ok({ type: "vm.unplugs", vmId: "v", generation, devices: ["vdb", "unknown"] }, { origin: "n1" });
   plug(log, "v", ["vdb"]);
-  t.equal(log.state.volumes.get("v-vdb")?.removed, undefined, "QEMU still has it open");
+  t.equal(log.volume("v", "vdb").removed, undefined, "QEMU still has it open");
   log.ok(to(log, "v", { disks }));
   t.same(log.vm("v").pendingUnplugs, ["vdb"]);
   log.refused(devicesReport(log, { missing: ["vdb"] }), { origin: "n2" });
@@ -330,7 +333,7 @@ t.test("a disk that the guest releases after its removal was cancelled is reatta
   t.match(log.refused({ type: "vm.migrate", vmId: "v", nodeId: "n2", generation, why: "" }), { reason: /released vdb/ });
   plug(log, "v");
   t.equal(log.vm("v").detachedDevices, undefined);
-  t.equal(log.state.volumes.get("v-vdb")?.removed, undefined);
+  t.equal(log.volume("v", "vdb").removed, undefined);
   t.same(log.replayed(3), log.state);
 });
 

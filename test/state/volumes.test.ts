@@ -113,11 +113,13 @@ t.test("a deletion goes to another node while it was not sent", async (t) => {
 t.test("each disk of a VM has a row, from its creation to its deletion", async (t) => {
   const log = imported();
   const rows = (): string[] =>
-    [...log.state.volumes.values()].filter(({ id }) => id !== "vol").map(({ id, file, vmId, state }) => `${id} ${file} ${vmId} ${state}`);
+    [...log.state.volumes.values()]
+      .filter(({ id }) => id !== "vol")
+      .map(({ id, file, vmId, state }) => `${file.replace(id, "ID")} ${vmId} ${state}`);
   const cdrom = { ...fromBase, source: "shared/tools.iso", clone: false, readonly: true, target: "sda" };
   log.create("v", { disks: [fromBase, cdrom] });
-  t.same(rows(), ["v-vda vm-v-vda.raw v planned", "v-sda tools.iso null ready"]);
-  t.equal(log.state.volumes.get("v-vda")?.sizeBytes, FACTS.sizeBytes, "that of what it is copied from");
+  t.same(rows(), ["vol-ID.raw v planned", "tools.iso null ready"]);
+  t.equal(log.volume("v").sizeBytes, FACTS.sizeBytes, "that of what it is copied from");
   log.place("v", "n1");
   log.done("v", "configure");
   t.match(rows(), [/ready/, /ready/]);
@@ -128,10 +130,10 @@ t.test("each disk of a VM has a row, from its creation to its deletion", async (
   t.match(rows(), [/planned/, /ready/], "taken back");
   log.create("w", { disks: [cdrom] }, "off");
   t.equal(rows().length, 2, "a file has one row, however many use it");
-  t.match(log.refused({ type: "volume.delete", volumeId: "v-vda" }), { reason: "volume shared/vm-v-vda.raw is a disk of vm v" });
+  t.match(log.refused({ type: "volume.delete", volumeId: log.volume("v").id }), { reason: /^volume shared\/vol-\S+ is a disk of vm v/ });
   log.ok({ type: "vm.desire", vmId: "v", action: "delete", nodeId: null });
   if (log.state.vms.has("v")) log.done("v", "unconfigure");
-  t.same(rows(), ["v-sda tools.iso null ready"], "w still has it");
+  t.same(rows(), ["tools.iso null ready"], "w still has it");
   log.ok({ type: "vm.desire", vmId: "w", action: "delete", nodeId: null });
   t.same(rows(), []);
 });

@@ -153,6 +153,7 @@ export async function testCluster(nodes = 1, id: () => string = newId, nowMs = D
         return {
           ...found,
           missingPools: found.missingPools.map(({ poolId, ...pool }) => ({ name: poolId, ...pool })),
+          volumes: found.volumes.map((file) => ({ ...file, vmId: "" })),
           detachedDisks: [],
           revision: 0,
         };

@@ -48,7 +48,7 @@ export async function furnish(cluster: LivingCluster, text = "the people of the 
   }));
   await store.propose({ type: "vm.create", vms }, { actor: "user:ann" });
   await cluster.live();
-  await vmService.DeleteVm({ vm: "old", now: false, force: false, revision: 0, requestId: "" }, cluster.as());
+  await vmService.DeleteVm({ vm: "old", now: false, force: false, keepVolumes: false, revision: 0, requestId: "" }, cluster.as());
   await cluster.live();
   const { hooks } = cluster.server;
   hooks.usage = madeUsage(cluster);

@@ -17,12 +17,13 @@ t.test("a disk that was removed from its VM is deleted after its time, unless a 
   log.ok({ type: "vm.desire", vmId: "v", action: "force-shutdown", nodeId: null });
   log.done("v", "power-off");
   const { definition } = log.vm("v");
+  const [vdb, vdc] = [log.volume("v", "vdb"), log.volume("v", "vdc")];
   log.ok({ type: "vm.change", vmId: "v", definition: { ...definition, disks: disks.slice(0, 1) } });
   const again = {
     ...diskIn("shared"),
     target: "vdd",
     clone: false,
-    source: `shared/${log.state.volumes.get("v-vdc")!.file}`,
+    source: `shared/${vdc.file}`,
     sizeBytes: null,
   };
   log.ok({ type: "vm.change", vmId: "v", definition: { ...definition, disks: [disks[0]!, again] } });
@@ -36,5 +37,5 @@ t.test("a disk that was removed from its VM is deleted after its time, unless a 
     return [...proposed];
   };
   t.same(await at(log.nowMs + DAY_MS / 2), []);
-  t.same(await at(log.nowMs + DAY_MS), [{ type: "volume.delete", volumeId: "v-vdb" }]);
+  t.same(await at(log.nowMs + DAY_MS), [{ type: "volume.delete", volumeId: vdb.id, expired: true }]);
 });

@@ -4,12 +4,12 @@
  */
 import { RoostError } from "../../base/errors.ts";
 import { formatBytes } from "../../base/units.ts";
-import { volumeNameOf } from "../../model/doctor.ts";
 import { poolOfReference } from "../../model/placement/placement.ts";
 import { toMove } from "../../model/storage/disk-move.ts";
 import { isNvram } from "../../model/storage/nvram.ts";
 import { placeOf } from "../../model/storage/pool.ts";
-import { isOwnDisk, isWritten } from "../../model/storage/written.ts";
+import { diskFileName, mayHoldData } from "../../model/storage/volume.ts";
+import { isOwnDisk } from "../../model/storage/written.ts";
 import { STEPS } from "../../model/task/task-steps.ts";
 import type { View } from "../../model/view.ts";
 import { definitionsOf, type DiskDefinition, type Vm } from "../../model/vm.ts";
@@ -20,7 +20,7 @@ import { type JobHandler, requireVm } from "./handler.ts";
 export const copyDisksJob: JobHandler<"copy-disks"> = {
   async run(context, { pool }) {
     const target = poolNamed(context.pools, pool, "for the copies");
-    return { copied: await copyDisks(requireVm(context), context.job.generation, target, context) };
+    return { copied: await copyDisks(context.view(), requireVm(context), context.job.generation, target, context) };
   },
   async undo(context, { pool }) {
     const target = poolNamed(context.pools, pool, "for the copies");
@@ -34,13 +34,19 @@ export const copyDisksJob: JobHandler<"copy-disks"> = {
  * @returns the targets of the files that exist and were copied
  * @throws RoostError `precondition` if the pool has another file with the name of a copy, or a disk is lost; `conflict` if a disk is open
  */
-export async function copyDisks(vm: Vm, generation: number, to: StoragePool, call: VolumeCall & { pools: Pools }): Promise<string[]> {
+export async function copyDisks(
+  view: Pick<View, "volumes">,
+  vm: Vm,
+  generation: number,
+  to: StoragePool,
+  call: VolumeCall & { pools: Pools },
+): Promise<string[]> {
   const owner = ownerOf(vm.id);
   const making = { ...(await to.mark(owner, generation)).making };
   const copied: string[] = [];
   for (const disk of toMove(vm.definition, to.pool.name)) {
     const { target, format } = disk;
-    const name = volumeNameOf(vm.id, disk);
+    const name = diskFileName(view, vm.id, disk);
     if ((await to.stat(name)) !== null) {
       if (!Object.hasOwn(making, name)) throw inTheWay(to, name);
       copied.push(target);
@@ -48,7 +54,7 @@ export async function copyDisks(vm: Vm, generation: number, to: StoragePool, cal
     }
     const from = poolNamed(call.pools, disk.pool, `disk ${target}`);
     if ((await from.stat(name)) === null) {
-      if (mustExist(vm, disk)) throw lost(vm, { disk, pool: from, name });
+      if (mustExist(view, vm, disk)) throw lost(vm, { disk, pool: from, name });
       continue;
     }
     const source = await from.attach(name, { format, exclusive: true }, call);
@@ -76,8 +82,8 @@ export async function copyDisks(vm: Vm, generation: number, to: StoragePool, cal
 }
 
 /** Other files are made at the VM's next start, in whatever pool it has then. */
-function mustExist(vm: Vm, disk: DiskDefinition): boolean {
-  return !isNvram(disk) && isWritten(vm, disk.target) && vm.givenUp?.includes(disk.target) !== true;
+function mustExist(view: Pick<View, "volumes">, vm: Vm, disk: DiskDefinition): boolean {
+  return !isNvram(disk) && mayHoldData(view, vm, disk) && vm.givenUp?.includes(disk.target) !== true;
 }
 
 function inTheWay({ pool }: StoragePool, name: string): RoostError {

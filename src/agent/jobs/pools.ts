@@ -3,12 +3,12 @@ import { asRoostError } from "../../base/errors.ts";
 import type { Clock } from "../../base/clock.ts";
 import type { Logger } from "../../base/log.ts";
 import type { Store } from "../../cluster/store.ts";
-import { vmOfVolume } from "../../model/doctor.ts";
 import { isAnswering, type PoolStatus } from "../../model/node.ts";
 import { poolsOf } from "../../model/placement/placement.ts";
 import { type Pool, placeOf } from "../../model/storage/pool.ts";
 import { listRawFiles } from "../../model/storage/raw-files.ts";
 import { isWritten } from "../../model/storage/written.ts";
+import type { View } from "../../model/view.ts";
 import type { Vm } from "../../model/vm.ts";
 import type { HostFolders } from "../../storage/folders.ts";
 import { openPool } from "../../storage/open.ts";
@@ -31,10 +31,11 @@ interface Effects {
   log: Logger;
 }
 
-/** A VM's own volumes may grow to their full size. Other volumes keep theirs. */
-function promisedBytes(volumes: readonly VolumeInfo[]): number {
+/** Attached volumes may grow to their full size. Other files keep theirs. */
+function promisedBytes(view: View, pool: Pool, volumes: readonly VolumeInfo[]): number {
+  const attached = new Set([...view.volumes.values()].flatMap((row) => (row.vmId !== null && row.pool === pool.name ? row.file : [])));
   const most = ({ name, sizeBytes, allocatedBytes }: VolumeInfo): number =>
-    vmOfVolume(name) === null ? allocatedBytes : Math.max(sizeBytes, allocatedBytes);
+    attached.has(name) ? Math.max(sizeBytes, allocatedBytes) : allocatedBytes;
   return volumes.reduce((sum, volume) => sum + most(volume), 0);
 }
 
@@ -95,7 +96,7 @@ export class OpenPools {
     const nowMs = this.#clock.monotonicMs();
     if (known !== undefined && nowMs - known.atMs < PROMISED_MS) return { ...status, promisedBytes: known.bytes };
     try {
-      const bytes = promisedBytes(await pool.list());
+      const bytes = promisedBytes(this.#store.view(), pool.pool, await pool.list());
       this.#promised.set(pool.pool.id, { bytes, atMs: nowMs });
       return { ...status, promisedBytes: bytes };
     } catch (error) {

@@ -4,9 +4,8 @@
  */
 import { RoostError } from "../../base/errors.ts";
 import { formatBytes } from "../../base/units.ts";
-import { vmOfVolume } from "../../model/doctor.ts";
 import type { Volume, VolumeFacts } from "../../model/storage/volume.ts";
-import { capturedFrom, isAddress, referenceTo, sourceText, uploadOf } from "../../model/storage/volume.ts";
+import { capturedFrom, findLastVmId, isAddress, referenceTo, sourceText, uploadOf } from "../../model/storage/volume.ts";
 import { STEPS } from "../../model/task/task-steps.ts";
 import { checksumOf } from "../../storage/checksum.ts";
 import {
@@ -18,7 +17,7 @@ import {
   type VolumeLocation,
 } from "../../storage/pool.ts";
 import { parseVolumeReference } from "../../storage/names.ts";
-import type { VolumeCall } from "../vms/disks.ts";
+import { type VolumeCall, volumeMarkOwner } from "../vms/disks.ts";
 import { deleteCopies, unmarkIfUnused } from "./disk-move.ts";
 import type { JobContext, JobHandler } from "./handler.ts";
 
@@ -43,7 +42,7 @@ export const removeVolumeJob: JobHandler<"remove-volume"> = {
 };
 
 function findVolume({ task, view, pools }: Call): [Volume, StoragePool] {
-  const volume = view().volumes?.get(task.object.id);
+  const volume = view().volumes.get(task.object.id);
   if (volume === undefined) throw new RoostError({ kind: "not-found", what: "volume", name: task.object.name });
   const pool = pools.get(volume.pool);
   if (pool === undefined) throw new RoostError({ kind: "not-found", what: "pool", name: volume.pool });
@@ -52,10 +51,6 @@ function findVolume({ task, view, pools }: Call): [Volume, StoragePool] {
 
 /** Only one task at a time works on such a volume, so its marks always have the same generation. */
 const GENERATION = 1;
-
-function ownerOf({ id }: Volume): string {
-  return `volume-${id}`;
-}
 
 /** The end of the file's name says the format. Otherwise it stays as it was. */
 function formatOf(file: string): VolumeFormat | null {
@@ -67,7 +62,7 @@ async function copyImage(volume: Volume, pool: StoragePool, call: Call): Promise
   const { file } = volume;
   const source = sourceText(volume.source);
   const at = referenceTo(volume);
-  const owner = ownerOf(volume);
+  const owner = volumeMarkOwner(volume);
   await pool.mark(owner, GENERATION);
   const mark = await pool.readMark(owner, GENERATION);
   const there = await pool.stat(file);
@@ -110,7 +105,7 @@ async function unusedVolume(reference: string, call: Call): Promise<VolumeLocati
 
 /** The volume has a copy, or is not made. */
 async function dropArrived(volume: Volume, pool: StoragePool): Promise<void> {
-  await pool.downloads?.drop(ownerOf(volume));
+  await pool.downloads?.drop(volumeMarkOwner(volume));
   const upload = volume.copy === true ? null : uploadOf(volume.source);
   if (upload !== null) await pool.uploads?.drop(upload.name);
 }
@@ -127,17 +122,17 @@ async function download(volume: Volume, pool: StoragePool, call: Call): Promise<
   const at =
     volume.copy === true
       ? await pool.downloads.receive(
-          ownerOf(volume),
+          volumeMarkOwner(volume),
           { name: what, checksum, read: (from) => call.readImage(volume, from, call.signal) },
           options,
         )
-      : await pool.downloads.get(ownerOf(volume), { url, checksum }, options);
+      : await pool.downloads.get(volumeMarkOwner(volume), { url, checksum }, options);
   call.step?.(STEPS.downloaded, what);
   return at;
 }
 
 async function undoCopyImage(volume: Volume, pool: StoragePool, call: VolumeCall): Promise<void> {
-  const owner = ownerOf(volume);
+  const owner = volumeMarkOwner(volume);
   const stamp = (await pool.readMark(owner, GENERATION))?.making[volume.file];
   if (stamp !== undefined && (await pool.delete(volume.file, { signal: call.signal, stamp })))
     call.step?.(STEPS.diskDeleted, referenceTo(volume));
@@ -147,14 +142,15 @@ async function undoCopyImage(volume: Volume, pool: StoragePool, call: VolumeCall
 
 /** Throws `conflict` while another program has the file open. */
 async function removeVolume(volume: Volume, pool: StoragePool, call: Call): Promise<void> {
-  const vmId = vmOfVolume(volume.file);
-  const { moveGeneration } = volume;
+  const vmId = findLastVmId(volume);
+  const { moveGeneration, generation = GENERATION } = volume;
+  await pool.checkMark(volumeMarkOwner(volume), generation, "none above");
   // A leftover of a move is deleted only by its stamp, never by its name.
-  if (moveGeneration !== undefined && vmId !== null) await deleteCopies(vmId, moveGeneration, pool, call);
+  if (moveGeneration !== undefined && vmId !== undefined) await deleteCopies(vmId, moveGeneration, pool, call);
   if (moveGeneration === undefined && (await pool.delete(volume.file, { signal: call.signal })))
     call.step?.(STEPS.diskDeleted, referenceTo(volume));
-  await pool.unmark(ownerOf(volume), GENERATION);
-  if (vmId !== null) await unmarkIfUnused(call.view(), vmId, pool);
+  await pool.unmark(volumeMarkOwner(volume), generation);
+  if (vmId !== undefined) await unmarkIfUnused(call.view(), vmId, pool);
 }
 
 async function factsOf(volume: Volume, pool: StoragePool, { format, sizeBytes }: VolumeInfo, call: Call): Promise<VolumeFacts> {

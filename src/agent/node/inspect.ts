@@ -3,7 +3,6 @@ import { asRoostError } from "../../base/errors.ts";
 import { within } from "../../base/time-limit.ts";
 import type { Driver } from "../../hypervisor/driver.ts";
 import type { Inspection } from "../../model/doctor.ts";
-import { vmOfVolume } from "../../model/doctor.ts";
 import type { StoragePool } from "../../storage/pool.ts";
 import type { Keeper } from "../keeper/client.ts";
 
@@ -84,10 +83,7 @@ async function listVolumes(pools: readonly StoragePool[]): Promise<Pick<Inspecti
     }
     const listed = await attempt([], `listing pool ${storage.pool.name}`, () => storage.list());
     if (listed.problem !== "") missingPools.push({ ...status, available: false, problem: listed.problem });
-    for (const { name, allocatedBytes } of listed.value) {
-      const vmId = vmOfVolume(name);
-      if (vmId !== null) volumes.push({ poolId: storage.pool.id, name, vmId, allocatedBytes });
-    }
+    for (const { name, allocatedBytes } of listed.value) volumes.push({ poolId: storage.pool.id, name, allocatedBytes });
   }
   return { volumes, missingPools };
 }

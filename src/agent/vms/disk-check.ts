@@ -1,6 +1,7 @@
 /** Finds out which problems the preparation of a VM's disks on this node would have, without making anything. For `roost vm create --dry-run`. */
 import { RoostError, type Violation } from "../../base/errors.ts";
 import { formatBytes, formatBytesExact } from "../../base/units.ts";
+import { vmFileName } from "../../model/storage/volume-names.ts";
 import type { Vm } from "../../model/vm.ts";
 import { parseVolumeReference } from "../../storage/names.ts";
 import type { CallOptions, StoragePool } from "../../storage/pool.ts";
@@ -28,7 +29,8 @@ async function faultsOf(
   options: CallOptions | undefined,
 ): Promise<Violation[]> {
   const faults: Violation[] = [];
-  const plans = await planVolumes(vm, pools, options).then(
+  // The volumes have no rows yet, so any unused name will do.
+  const plans = await planVolumes(vm.definition, (disk) => vmFileName(vm.id, disk), pools, options).then(
     ({ plans }) => plans,
     (error: unknown) => {
       if (!(error instanceof RoostError) || error.fault.kind !== "invalid") throw error;

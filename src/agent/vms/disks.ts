@@ -8,13 +8,14 @@ import { formatBytes, formatGeneration } from "../../base/units.ts";
 import type { Attachments, DirectBoot, DiskAttachment } from "../../hypervisor/driver.ts";
 import { FIRMWARE_FILES } from "../../hypervisor/firmware.ts";
 import { withNewTpm } from "../../hypervisor/tpm.ts";
-import { volumeNameOf } from "../../model/doctor.ts";
 import { addressText } from "../../model/storage/address.ts";
 import { cacheOf } from "../../model/storage/cache.ts";
 import { formerNvramsOf, isNvram, isOfTpm, nvramsOf } from "../../model/storage/nvram.ts";
 import { placeOf } from "../../model/storage/pool.ts";
 import { roomOf } from "../../model/storage/room.ts";
-import { isOwnDisk, isWritten } from "../../model/storage/written.ts";
+import { diskFileName, findAttachedVolume, mayHoldData, type Volume } from "../../model/storage/volume.ts";
+import { isOwnDisk } from "../../model/storage/written.ts";
+import type { View } from "../../model/view.ts";
 import type { DiskDefinition, Vm } from "../../model/vm.ts";
 import { STEPS } from "../../model/task/task-steps.ts";
 import type { JobProgress } from "../../model/task/task.ts";
@@ -23,6 +24,11 @@ import type { CallOptions, DeleteOptions, MakeOptions, Mark, StoragePool, Volume
 
 /** Opened pools by name. */
 export type Pools = ReadonlyMap<string, StoragePool>;
+
+type Rows = Pick<View, "volumes">;
+
+/** Returns the file name of an own disk. */
+type NameFile = (disk: DiskDefinition) => string;
 
 export interface VolumeCall extends CallOptions {
   /** Called with each step that was done, in the words of model/task/task-steps.ts. */
@@ -55,11 +61,6 @@ interface Plan {
   source: VolumeLocation | null;
 }
 
-/** The name of the volume that is made for a disk. */
-export function volumeName(vmId: string, disk: DiskDefinition): string {
-  return volumeNameOf(vmId, disk);
-}
-
 /**
  * Makes the missing volumes of the VM, and returns how to attach them all. An existing volume is used as it is, or grown to the size that the VM's
  * definition says; this is how a recovered VM finds its disks. Both the pool's mark and the VM's row record which volumes once existed, because the mark may be lost together with the volume.
@@ -69,7 +70,7 @@ export function volumeName(vmId: string, disk: DiskDefinition): string {
  * @throws RoostError `invalid` with all wrong fields, before anything is made; `conflict` if this node's generation is too old, or if a disk is still
  * open elsewhere (try again later); DiskLost if a volume that once existed is missing
  */
-export async function prepare(vm: Vm, pools: Pools, options?: PrepareOptions): Promise<Attachments> {
+export async function prepare(view: Rows, vm: Vm, pools: Pools, options?: PrepareOptions): Promise<Attachments> {
   const generation = generationOf(vm);
   if (vm.claim === null)
     throw new RoostError({
@@ -81,10 +82,13 @@ export async function prepare(vm: Vm, pools: Pools, options?: PrepareOptions): P
   const { firmware: _firmware, tpm: _tpm, ...others } = definition;
   const asked =
     only === undefined ? definition : { ...others, boot: null, disks: definition.disks.filter(({ target }) => target === only) };
-  const { boot, plans } = await planVolumes({ ...vm, definition: asked }, pools, options);
+  const nameFile: NameFile = (disk) => diskFileName(view, vm.id, disk);
+  const volumes = findVolumes(view, vm.id, asked.disks, pools);
+  const { boot, plans } = await planVolumes(asked, nameFile, pools, options);
 
   const marks = new Map<StoragePool, Mark>();
   for (const pool of markedPools(plans)) marks.set(pool, await pool.mark(ownerOf(vm.id), generation, lastAbandonedGeneration(vm)));
+  for (const { volume, pool } of volumes) await markVolume(volume, pool);
   const arriving = options?.arriving === true;
   const missing = new Set<Plan>();
   /** The user wants them larger than they are. */
@@ -98,7 +102,7 @@ export async function prepare(vm: Vm, pools: Pools, options?: PrepareOptions): P
     }
     if (arriving) throw new RoostError({ kind: "not-found", what: `volume in pool ${step.pool.pool.name}`, name: step.name });
     const { target } = step.disk;
-    const wasThere = marks.get(step.pool)?.volumes.includes(step.name) === true || isWritten(vm, target);
+    const wasThere = marks.get(step.pool)?.volumes.includes(step.name) === true || mayHoldData(view, vm, step.disk);
     // A firmware without its settings finds the system by itself.
     if (wasThere && !(isNvram(step.disk) && !isOfTpm(step.disk)) && vm.givenUp?.includes(target) !== true) throw lost(vm, step);
     missing.add(step);
@@ -133,12 +137,12 @@ export async function prepare(vm: Vm, pools: Pools, options?: PrepareOptions): P
     });
   }
   // Disks that were removed from the VM are not missed.
-  const own = new Set([...definition.disks, ...nvramsOf(definition)].filter(isOwnDisk).map((disk) => volumeName(vm.id, disk)));
+  const own = new Set([...definition.disks, ...nvramsOf(definition)].filter(isOwnDisk).map(nameFile));
   for (const [pool, mark] of marks) {
-    const volumes = mark.volumes.filter((name) => own.has(name));
+    const kept = mark.volumes.filter((name) => own.has(name));
     const made = plans.filter((step) => step.own && step.pool === pool).map((step) => step.name);
     const making = (await pool.readMark(ownerOf(vm.id), generation))?.making ?? {};
-    await pool.recordVolumes(ownerOf(vm.id), generation, { volumes: [...new Set([...volumes, ...made])], making });
+    await pool.recordVolumes(ownerOf(vm.id), generation, { volumes: [...new Set([...kept, ...made])], making });
   }
   return { boot, disks, ...nvrams };
 }
@@ -149,9 +153,10 @@ export async function prepare(vm: Vm, pools: Pools, options?: PrepareOptions): P
  *
  * @throws RoostError `conflict` if a higher generation has been here, or a disk is still open
  */
-export async function takeBack(vm: Vm, pools: Pools, options?: VolumeCall): Promise<void> {
+export async function takeBack(view: Rows, vm: Vm, pools: Pools, options?: VolumeCall): Promise<void> {
   const generation = generationOf(vm);
   const owner = ownerOf(vm.id);
+  await requireCurrentRows(findVolumes(view, vm.id, vm.definition.disks, pools));
   for (const pool of new Set(vm.definition.disks.map((disk) => pools.get(poolNameOf(disk))))) {
     const mark = (await pool?.readMark(owner, generation)) ?? null;
     if (pool === undefined || mark === null) continue;
@@ -174,11 +179,11 @@ async function remove(pool: StoragePool, name: string, options: (VolumeCall & De
 }
 
 /**
- * Deletes the volumes that `prepare` made for the VM, and its marks. Sources that are used in place stay.
+ * Deletes the volumes that `prepare` made for the VM, and its marks. Standalone volumes and sources that are used in place stay.
  *
  * @throws RoostError `conflict` if a higher generation has been here, or a disk is still open
  */
-export async function clean(vm: Vm, pools: Pools, options?: VolumeCall): Promise<void> {
+export async function clean(view: Rows, vm: Vm, pools: Pools, options?: VolumeCall): Promise<void> {
   const generation = generationOf(vm);
   const owner = ownerOf(vm.id);
   // A source that is used in place may not exist any more, and neither may its pool. At most a mark of ours is there.
@@ -189,9 +194,41 @@ export async function clean(vm: Vm, pools: Pools, options?: VolumeCall): Promise
     .map((disk) => ({ disk, pool: poolNamed(pools, disk.pool, `VM ${vm.definition.name}, disk ${disk.target}`) }));
   const marked = new Set([...own.map((step) => step.pool), ...inPlace.filter((pool) => pool !== undefined)]);
   for (const pool of marked) await pool.checkMark(owner, generation, "none above");
-  for (const { disk, pool } of own) await remove(pool, volumeName(vm.id, disk), options);
+  await requireCurrentRows(findVolumes(view, vm.id, disks, pools));
+  for (const { disk, pool } of own) {
+    const volume = findAttachedVolume(view, vm.id, disk);
+    const isKept = disk.volumeId !== undefined && (volume === undefined || volume.standalone === true);
+    if (!isKept) await remove(pool, diskFileName(view, vm.id, disk), options);
+  }
   // Delete the marks last. After a crash in between they still turn away a node with an old generation.
   for (const pool of marked) await pool.unmark(owner, generation);
+}
+
+function findVolumes(view: Rows, vmId: string, disks: readonly DiskDefinition[], pools: Pools): { volume: Volume; pool: StoragePool }[] {
+  return disks.flatMap((disk) => {
+    const volume = findAttachedVolume(view, vmId, disk);
+    const pool = pools.get(volume?.pool ?? "");
+    return volume === undefined || pool === undefined ? [] : [{ volume, pool }];
+  });
+}
+
+/**
+ * A VM's marks order only that VM's generations. A volume that was attached to another VM therefore gets a mark of its own, which refuses a node that
+ * still has the row from before. Each node of the new VM accepts the mark that the first one wrote.
+ */
+async function markVolume(volume: Volume, pool: StoragePool): Promise<void> {
+  const { generation } = volume;
+  await requireCurrentRows([{ volume, pool }]);
+  if (generation !== undefined && (await pool.readMark(volumeMarkOwner(volume), generation)) === null)
+    await pool.mark(volumeMarkOwner(volume), generation);
+}
+
+async function requireCurrentRows(volumes: readonly { volume: Volume; pool: StoragePool }[]): Promise<void> {
+  for (const { volume, pool } of volumes) await pool.checkMark(volumeMarkOwner(volume), volume.generation ?? 1, "none above");
+}
+
+export function volumeMarkOwner({ id }: Volume): string {
+  return `volume-${id}`;
 }
 
 /** True if the pools of the VM's disks are available, and have room for what its guest writes. */
@@ -205,7 +242,8 @@ export async function areWell(vm: Pick<Vm, "definition">, pools: Pools): Promise
 
 /** Looks up everything that the VM's disks refer to, and makes nothing. Throws the same errors as `prepare`. */
 export async function planVolumes(
-  vm: Pick<Vm, "id" | "definition">,
+  definition: Vm["definition"],
+  nameFile: NameFile,
   pools: Pools,
   options: CallOptions | undefined,
 ): Promise<{ boot: DirectBoot | null; plans: Plan[] }> {
@@ -223,7 +261,7 @@ export async function planVolumes(
     }
   };
 
-  const { boot, disks } = vm.definition;
+  const { boot, disks } = definition;
   const file = async (reference: string): Promise<string> => {
     const { pool, file: name } = parseVolumeReference(reference);
     return await poolNamed(pools, pool, reference).file(name);
@@ -234,12 +272,12 @@ export async function planVolumes(
   const plans: Plan[] = [];
   for (const [i, disk] of disks.entries()) {
     const field = `disks[${i}]`;
-    const planned = await attempt(disk.source === null ? field : `${field}.source`, () => planDisk(vm, disk, field, pools, options));
+    const planned = await attempt(disk.source === null ? field : `${field}.source`, () => planDisk(nameFile, disk, field, pools, options));
     if (planned !== null) plans.push(planned);
   }
-  for (const disk of nvramsOf(vm.definition)) {
+  for (const disk of nvramsOf(definition)) {
     const field = isOfTpm(disk) ? "tpm" : "firmware";
-    const planned = await attempt(field, () => planNvram(vm, disk, field, pools));
+    const planned = await attempt(field, () => planNvram(definition, nameFile(disk), disk, field, pools));
     if (planned !== null) plans.push(planned);
   }
   if (violations.length > 0) throw new RoostError({ kind: "invalid", violations }, hints.size === 0 ? undefined : [...hints].join("; "));
@@ -247,15 +285,16 @@ export async function planVolumes(
 }
 
 async function planDisk(
-  vm: Pick<Vm, "id">,
+  nameFile: NameFile,
   disk: DiskDefinition,
   field: string,
   pools: Pools,
   options: CallOptions | undefined,
 ): Promise<Plan> {
   if (disk.source === null) {
-    if (disk.sizeBytes === null) throw invalid("sizeBytes", "an empty disk needs a size", "give it a size, or a source to copy");
-    return { disk, field, pool: poolNamed(pools, disk.pool, "the disk's pool"), name: volumeName(vm.id, disk), own: true, source: null };
+    if (disk.sizeBytes === null && disk.volumeId === undefined)
+      throw invalid("sizeBytes", "an empty disk needs a size", "give it a size, or a source to copy");
+    return { disk, field, pool: poolNamed(pools, disk.pool, "the disk's pool"), name: nameFile(disk), own: true, source: null };
   }
   const reference = parseVolumeReference(disk.source);
   const sourcePool = poolNamed(pools, reference.pool, disk.source);
@@ -272,7 +311,7 @@ async function planDisk(
     return { disk, field, pool: sourcePool, name: reference.file, own: false, source: null };
   }
   const pool = poolNamed(pools, disk.pool, "the disk's pool");
-  const name = volumeName(vm.id, disk);
+  const name = nameFile(disk);
   // When the copy exists, its source is no longer needed, and may have been deleted.
   const source =
     (await pool.stat(name)) === null ? await sourcePool.attach(reference.file, { format: null, exclusive: false }, options) : null;
@@ -280,15 +319,8 @@ async function planDisk(
 }
 
 /** A firmware begins with the settings that came with it, and a TPM is made new. */
-async function planNvram(
-  { id, definition }: Pick<Vm, "id" | "definition">,
-  disk: DiskDefinition,
-  field: string,
-  pools: Pools,
-): Promise<Plan> {
+async function planNvram({ firmware }: Vm["definition"], name: string, disk: DiskDefinition, field: string, pools: Pools): Promise<Plan> {
   const pool = poolNamed(pools, disk.pool, `the VM's ${field}`);
-  const name = volumeName(id, disk);
-  const { firmware } = definition;
   const isCopied = !isOfTpm(disk) && firmware !== undefined && (await pool.stat(name)) === null;
   const source: VolumeLocation | null = isCopied ? { kind: "file", path: FIRMWARE_FILES[firmware].settings, format: "raw" } : null;
   return { disk, field, pool, name, own: true, source };

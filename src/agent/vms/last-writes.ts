@@ -3,8 +3,8 @@
  */
 import { dirname, join } from "node:path";
 import { writesEnded } from "../../base/writes-ended.ts";
-import { volumeNameOf } from "../../model/doctor.ts";
 import { nvramsOf } from "../../model/storage/nvram.ts";
+import { vmFileName } from "../../model/storage/volume-names.ts";
 import type { View } from "../../model/view.ts";
 import type { Vm } from "../../model/vm.ts";
 import { FileGuard } from "../../storage/file-guard.ts";
@@ -16,7 +16,7 @@ const LIMIT_MS = 10_000;
  * Paths of the VM's disks that other nodes can write to. They follow from the cluster's rows, so it does not matter which pools this node has open.
  */
 export function sharedDisks(
-  view: Pick<View, "pools" | "poolIdByName">,
+  view: Pick<View, "pools" | "poolIdByName" | "volumes">,
   { id, definition, plugging }: Pick<Vm, "id" | "definition" | "plugging">,
 ): string[] {
   const paths = [...definition.disks, ...nvramsOf(definition), ...(plugging?.disks ?? [])].flatMap((disk) => {
@@ -25,7 +25,7 @@ export function sharedDisks(
     // A device or network disk has no page cache on this node. Its writes ended with the process.
     return disk.readonly || pool?.shared !== true || pool.path === undefined
       ? []
-      : [join(pool.path, inPlace?.file ?? volumeNameOf(id, disk))];
+      : [join(pool.path, inPlace?.file ?? view.volumes.get(disk.volumeId ?? "")?.file ?? vmFileName(id, disk))];
   });
   return [...new Set(paths)];
 }

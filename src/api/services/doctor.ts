@@ -242,7 +242,7 @@ function fromMessage(answer: InspectNodeResponse__Output): Inspection {
     hypervisorProblem: answer.hypervisorProblem,
     registrations: answer.registrations.map(({ vmId, generation, phase }) => ({ vmId, generation, phase })),
     keeperProblem: answer.keeperProblem,
-    volumes: answer.volumes.map(({ poolId, name, vmId, allocatedBytes }) => ({ poolId, name, vmId, allocatedBytes })),
+    volumes: answer.volumes.map(({ poolId, name, allocatedBytes }) => ({ poolId, name, allocatedBytes })),
     missingPools: answer.missingPools.map(({ name, available, problem, totalBytes, freeBytes }) => ({
       poolId: name,
       available,

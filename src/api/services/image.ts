@@ -8,7 +8,16 @@ import { isName, NAME_RULE } from "../../model/definition.ts";
 import { isAnswering, type Node } from "../../model/node.ts";
 import { imageFile, imagesIn, refuseTaken } from "../../model/storage/image.ts";
 import { usualPool } from "../../model/storage/pool.ts";
-import { nodeOf, nodesWith, referenceTo, sourceText, uploadOf, usersOf, type Volume } from "../../model/storage/volume.ts";
+import {
+  findAttachedVolume,
+  nodeOf,
+  nodesWith,
+  referenceTo,
+  sourceText,
+  uploadOf,
+  usersOf,
+  type Volume,
+} from "../../model/storage/volume.ts";
 import type { View } from "../../model/view.ts";
 import { DEFAULT_VDC } from "../../model/vm.ts";
 import { needsVoter } from "../../state/rights.ts";
@@ -97,7 +106,8 @@ function nodesReaching(view: View, pool: string): string[] {
 function firstDiskOf(view: View, name: string): Volume {
   const { id, definition } = findVm(view, name);
   const disk = definition.disks.find((one) => one.device === "disk");
-  const volume = view.volumes.get(`${id}-${disk?.target ?? ""}`);
+  const isSource = (volume: Volume): boolean => referenceTo(volume) === disk?.source;
+  const volume = disk && (findAttachedVolume(view, id, disk) ?? [...view.volumes.values()].find(isSource));
   if (volume !== undefined) return volume;
   throw new RoostError({ kind: "precondition", reason: `vm ${definition.name} has no disk` });
 }
@@ -105,7 +115,8 @@ function firstDiskOf(view: View, name: string): Volume {
 /** For people, also when the VM is no more. */
 function whatIs(view: View, volume: Volume): string {
   const vm = view.vms.get(volume.vmId ?? "");
-  return vm === undefined ? referenceTo(volume) : `disk ${volume.id.slice(vm.id.length + 1)} of vm ${vm.definition.name}`;
+  const disk = vm?.definition.disks.find((one) => findAttachedVolume(view, vm.id, one) === volume);
+  return vm === undefined || disk === undefined ? referenceTo(volume) : `disk ${disk.target} of vm ${vm.definition.name}`;
 }
 
 /** Where an image is to be made. Without a node it is the answering one, if that reaches the pool. */

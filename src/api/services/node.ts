@@ -1,5 +1,5 @@
 /** Nodes: show, disable, enable and fence them, and stop the agent of this node. */
-import { HARDENED_LEVEL, whyBelow } from "../../state/levels.ts";
+import { clusterLevel, HARDENED_LEVEL, whyBelow } from "../../state/levels.ts";
 import { PARK_MAX_MS, PARK_MS, whyNeeded } from "../../model/node.ts";
 import { invalid, RoostError } from "../../base/errors.ts";
 import { someOf } from "../../base/some-of.ts";
@@ -7,6 +7,7 @@ import { within } from "../../base/time-limit.ts";
 import type { Change } from "../../cluster/store.ts";
 import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { claimOn } from "../../model/claims.ts";
+import { legacyVmId } from "../../model/storage/volume-names.ts";
 import type { View } from "../../model/view.ts";
 import { usageOf } from "../../model/placement/capacity.ts";
 import type { Node as NodeMessage } from "../../gen/roost/v1/node.ts";
@@ -221,7 +222,13 @@ export const nodeService: ServiceMethods<"NodeService", CallContext> = {
     const found = await context.hooks.inspect(onlyVmId);
     // By id. The node that asked looks up the names.
     const missingPools = found.missingPools.map(({ poolId, ...pool }) => ({ name: poolId, ...pool }));
-    return { ...found, missingPools, revision: context.store.view().index };
+    const view = context.store.view();
+    // A doctor of feature level 4 would report every other file as an orphan.
+    const volumes =
+      clusterLevel(view) >= HARDENED_LEVEL
+        ? found.volumes
+        : found.volumes.map((file) => ({ ...file, vmId: legacyVmId(file.name) ?? "" })).filter(({ vmId }) => vmId !== "");
+    return { ...found, volumes, missingPools, revision: view.index };
   },
 
   DescribeForeign: ({ name }, context) => context.hooks.describeForeign(name),

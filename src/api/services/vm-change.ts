@@ -8,6 +8,7 @@ import { doneOnce } from "../../model/guest-context.ts";
 import { defaultNetwork, withBridges } from "../../model/network/network.ts";
 import { imageSources } from "../../model/storage/image.ts";
 import { usualPool } from "../../model/storage/pool.ts";
+import { inheritVolumeIds, type Volume } from "../../model/storage/volume.ts";
 import { isOwnDisk, lostDisks } from "../../model/storage/written.ts";
 import type { View } from "../../model/view.ts";
 import { definitionsOf, type DiskDefinition, type Vm, type VmDefinition } from "../../model/vm.ts";
@@ -19,7 +20,7 @@ import { answeredBefore, type CallContext, propose, readState } from "../context
 import { toVm } from "../convert.ts";
 import { faultsAtOnce } from "../create-plan.ts";
 import { describeHaLosses } from "../ha-verdicts.ts";
-import { findVm, stateOf } from "../lookup.ts";
+import { findVm, lookUpVolume, stateOf } from "../lookup.ts";
 import { requireDisksInPlace } from "../detached-disks.ts";
 import { requireInVdcs } from "../vdc-scope.ts";
 
@@ -99,11 +100,21 @@ function check(view: View, vm: Vm, said: ReceivedDefinition): VmDefinition {
     view,
     present.disks.map(({ source }) => source),
   );
+  // At feature level 4 a removed disk keeps the row that a new disk with its target would need.
   const keptTargets = [...view.volumes.values()]
     .flatMap(({ id, vmId }) => (vmId === null && id.startsWith(`${vm.id}-`) ? id.slice(vm.id.length + 1) : []))
     .filter((kept) => !present.disks.some(({ target }) => target === kept));
   const asked = withPools(withAddresses(said, present, network), present);
-  const checked = checkDefinition(asked, { vmId: vm.id, arch: present.arch, network, images, keptTargets, pool: usualPool(view) });
+  const findVolume = (text: string): Volume | undefined => lookUpVolume(view, text);
+  const checked = checkDefinition(asked, {
+    vmId: vm.id,
+    arch: present.arch,
+    network,
+    images,
+    keptTargets,
+    pool: usualPool(view),
+    findVolume,
+  });
   const own = checked.ok ? unclearDisks(said, present, checked.definition) : checked.violations;
   const userData = checked.ok ? checked.definition.context?.userData : undefined;
   // User data that the VM already has must not block an unrelated change.
@@ -117,7 +128,7 @@ function check(view: View, vm: Vm, said: ReceivedDefinition): VmDefinition {
   const fields = new Set(own.map(({ field }) => field));
   const others = faultsInView(view, null)(checked.ok ? checked.definition : checked.partial).filter(({ field }) => !fields.has(field));
   if (!checked.ok || own.length + others.length > 0) throw new RoostError({ kind: "invalid", violations: [...own, ...others] }, NOTHING);
-  return withBridges(view, checked.definition);
+  return withBridges(view, inheritVolumeIds(checked.definition, present.disks));
 }
 
 /**
@@ -127,7 +138,7 @@ function check(view: View, vm: Vm, said: ReceivedDefinition): VmDefinition {
 function unclearDisks(said: ReceivedDefinition, present: VmDefinition, wanted: VmDefinition): Violation[] {
   const lost = lostDisks(present.disks, wanted.disks);
   return wanted.disks.flatMap((disk, i) => {
-    const other = lost.find(({ source }) => isOwnDisk(disk) && source === disk.source);
+    const other = lost.find(({ source }) => isOwnDisk(disk) && disk.volumeId === undefined && source === disk.source);
     if (other === undefined || said.disks[i]?.target !== "") return [];
     const message = `expected which disk this is: as ${disk.target} it would take ${other.target} away from the VM (roost vm export shows the targets)`;
     return [{ field: `disks[${i}].target`, message }];
@@ -137,7 +148,7 @@ function unclearDisks(said: ReceivedDefinition, present: VmDefinition, wanted: V
 /** A disk that names no pool stays in its own. */
 function withPools(said: ReceivedDefinition, present: VmDefinition): ReceivedDefinition {
   const disks = said.disks.map((disk, i) => {
-    if (disk.pool !== "" || (disk.image !== "" && !isCopyOfImage(disk))) return disk;
+    if (disk.pool !== "" || disk.volumeId !== "" || (disk.image !== "" && !isCopyOfImage(disk))) return disk;
     const has = disk.target === "" ? present.disks[i] : present.disks.find(({ target }) => target === disk.target);
     // The copy of a file may have moved away from that file's pool.
     if (disk.source !== "" && (has?.source !== disk.source || !has.clone || disk.clone === false)) return disk;

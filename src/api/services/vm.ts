@@ -6,7 +6,7 @@ import { checkDefinition } from "../../model/definition.ts";
 import { faultsInView } from "../../model/definition-view.ts";
 import type { Node } from "../../model/node.ts";
 import type { View } from "../../model/view.ts";
-import type { Vm } from "../../model/vm.ts";
+import type { DiskDefinition, Vm } from "../../model/vm.ts";
 import { newVm } from "../../model/new-vm.ts";
 import { planMoves } from "../../placing/moves.ts";
 import { passedOver, refusedBy } from "../../scheduler/manual.ts";
@@ -18,7 +18,7 @@ import { validateCloudConfig } from "../cloud-config.ts";
 import type { CallContext } from "../context.ts";
 import { nodeName, toDefinition, toHistory, toVm } from "../convert.ts";
 import { faultsAtOnce, planCreate } from "../create-plan.ts";
-import { findDeletion, findNode, findVm, page, stateOf } from "../lookup.ts";
+import { findDeletion, findNode, findVm, lookUpVolume, page, stateOf } from "../lookup.ts";
 import { trashMethods } from "./trash.ts";
 import { adoptMethods } from "./vm-adopt.ts";
 import { changeVm } from "./vm-change.ts";
@@ -33,7 +33,7 @@ import { wayOut } from "../../model/storage/disk-move.ts";
 import { imageSources } from "../../model/storage/image.ts";
 import { usualPool } from "../../model/storage/pool.ts";
 import { createHaJudge } from "../../placing/verdict.ts";
-import { clusterLevel, HARDENED_LEVEL } from "../../state/levels.ts";
+import { clusterLevel, HARDENED_LEVEL, whyBelow } from "../../state/levels.ts";
 import { requireDisksInPlace } from "../detached-disks.ts";
 import { isStoppedBySignal } from "../../model/paused.ts";
 import type { Command } from "../../state/commands.ts";
@@ -75,6 +75,7 @@ function checkAll(request: CreateVmRequest__Output, view: View, only: Node | nul
       network: defaultNetwork(view),
       images,
       pool,
+      findVolume: (text) => lookUpVolume(view, text),
     });
     if (!checked.ok) {
       const said = new Set(checked.violations.map((violation) => violation.field));
@@ -207,7 +208,8 @@ async function desire(
     force = false,
     revision = 0,
     keepDisks = false,
-  }: { node?: string; force?: boolean; revision?: number; keepDisks?: boolean } = {},
+    keepVolumes = false,
+  }: { node?: string; force?: boolean; revision?: number; keepDisks?: boolean; keepVolumes?: boolean } = {},
 ): Promise<{ vm: VmMessage; task: string }> {
   const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
   const first = answeredBefore(context, view, requestId);
@@ -227,7 +229,9 @@ async function desire(
   // node or to remove the wish for one.
   const asksAnew = vm.desired.hold || (vm.state === "pending" && nodeId !== vm.desired.nodeId);
   const resolved = action === "auto-start" ? (asksAnew ? "deploy" : "start") : action;
-  const wish = { ...(revision === 0 ? {} : { revision }), ...(keepDisks ? { keepDisks } : {}) };
+  const notYet = keepVolumes ? whyBelow(view, HARDENED_LEVEL, "--keep-volumes") : null;
+  if (notYet !== null) throw notYet;
+  const wish = { ...(revision === 0 ? {} : { revision }), ...(keepDisks ? { keepDisks } : {}), ...(keepVolumes ? { keepVolumes } : {}) };
   const command = { type: "vm.desire", vmId: vm.id, action: resolved, nodeId, ...wish } as const;
   const { taskIds } = await propose(context, command, requestId);
   const after = context.store.view();
@@ -287,10 +291,13 @@ async function answerPlan(
   const { vms, state, faults, unknown } = await planCreate(context, stateOf(context.store.view()), command);
   refuseFaulty(faults);
   const judge = createHaJudge(state);
+  // The real request gets other ids for its new volumes.
+  const withoutPlannedId = ({ volumeId, ...disk }: DiskDefinition): DiskDefinition =>
+    volumeId !== undefined && view.volumes.has(volumeId) ? { ...disk, volumeId } : disk;
   const planned = vms.map((vm): VmMessage => ({
     name: vm.definition.name,
     state: request.stopped ? "stopped" : "pending",
-    definition: toDefinition(vm.definition, true),
+    definition: toDefinition({ ...vm.definition, disks: vm.definition.disks.map(withoutPlannedId) }, true),
     desired: request.stopped ? "off" : "on",
     hold: request.hold,
     wantedNode: request.node,
@@ -395,8 +402,8 @@ export const vmService: ServiceMethods<"VmService", CallContext> = {
     return { vm: toVm(after, after.vms.get(vm.id) ?? gone(vm), context.identity) };
   },
   ShutdownVm: (request, context) => desire(context, request.vm, request.force ? "force-shutdown" : "shutdown", request.requestId),
-  DeleteVm: ({ vm, requestId, revision, now, force }, context) =>
-    desire(context, vm, "delete", requestId, { revision, force, keepDisks: !now }),
+  DeleteVm: ({ vm, requestId, revision, now, force, keepVolumes }, context) =>
+    desire(context, vm, "delete", requestId, { revision, force, keepDisks: !now && !keepVolumes, keepVolumes }),
 
   ...trashMethods,
   ...adoptMethods,

@@ -2,7 +2,7 @@
 import { invalid } from "../../base/errors.ts";
 import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import type { Volume as VolumeMessage } from "../../gen/roost/v1/volume.ts";
-import { vmOfVolume } from "../../model/doctor.ts";
+import { isGeneratedFileName } from "../../model/storage/volume-names.ts";
 import { nodeOf, referenceTo, sourceText, usersOf, type Volume } from "../../model/storage/volume.ts";
 import type { View } from "../../model/view.ts";
 import { checkVolumeName, parseVolumeReference } from "../../storage/names.ts";
@@ -31,6 +31,8 @@ function toVolume(view: View, volume: Volume): VolumeMessage {
     createdAtMs,
     vm: vmId === null ? (removed?.vm ?? "") : ((view.vms.get(vmId) ?? view.trash.get(vmId)?.vm)?.definition.name ?? vmId),
     inPlace,
+    standalone: volume.standalone === true,
+    copyOf: volume.copyOf ?? "",
   };
 }
 
@@ -38,7 +40,7 @@ function toVolume(view: View, volume: Volume): VolumeMessage {
 function newVolume(reference: string): { pool: string; file: string } {
   const { pool, file } = parseVolumeReference(reference);
   checkVolumeName(file);
-  if (vmOfVolume(file) !== null) throw invalid("name", `names such as ${file} are for the disks of VMs`, "choose another name");
+  if (isGeneratedFileName(file)) throw invalid("name", `names such as ${file} are for the disks of VMs`, "choose another name");
   return { pool, file };
 }
 

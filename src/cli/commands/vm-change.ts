@@ -41,6 +41,7 @@ export function addVmChanges(vm: Command, io: Io): void {
     .option("--machine-type <type>", "such as pc-i440fx-7.2; latest: the newest at each start; keep: the one it last ran with")
     .option("--disk-size <disk=size...>", "grow disks, such as vda=20GiB or vda=+5GiB")
     .option("--add-disk <size...>", "add empty disks, such as 20GiB, or POOL/20GiB for another pool than that of the first disk")
+    .option("--attach-volume <volume...>", "attach existing volumes as disks, by id or POOL/FILE; they outlive the VM")
     .option("--remove-disk <disk...>", "take disks away, such as vdb; their data stay in the trash for a while")
     .option("--cdrom <image>", "put an image (roost image list) or POOL/FILE into the CD drive; none: take out what is in it")
     .option("--boot-order <disks>", "what the firmware tries first, such as cdrom or vdb,vda; default: the disks, then the CDs")

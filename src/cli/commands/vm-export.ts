@@ -1,5 +1,5 @@
 /** roost vm export: prints definitions with every default written out, so that reading them back changes nothing (VM-21). */
-import { EXPORT_NOTE, keysNotShown, writeDefinition } from "../../base/definition.ts";
+import { EXPORT_NOTE, exportDefinition, keysNotShown } from "../../base/definition.ts";
 import { paint } from "../io.ts";
 import { printValue, yamlText } from "../output.ts";
 import { eachItem } from "../session.ts";
@@ -14,7 +14,7 @@ export async function exportVms(session: Session, names: string[]): Promise<void
       const vm = await getVm(session, name);
       const definition = vm.nextDefinition ?? vm.definition;
       if (definition === null) return;
-      definitions.set(name, writeDefinition(definition));
+      definitions.set(name, exportDefinition(definition));
       const keys = keysNotShown(definition);
       if (keys.length === 0) return;
       const where = `vdc ${definition.vdc === "" ? "default" : definition.vdc}`;

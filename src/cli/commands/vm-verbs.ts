@@ -231,12 +231,13 @@ function addDelete(vm: Command, io: Io): void {
     .alias("rm")
     .description("delete VMs; asks before if a VM runs or has data. The disks are kept for a while (roost trash list)")
     .option("--now", "also delete the disks at once")
+    .option("--keep-volumes", "keep the volumes, so that you can attach them to another VM; UEFI and TPM state is deleted")
     .option("--force", "delete even if QEMU holds the only copy of a disk")
     .option(...YES)
     .option(...WAIT)
-    .action((names: string[], options: VerbOptions & { yes?: boolean; now?: boolean }, command: Command) =>
+    .action((names: string[], options: VerbOptions & { yes?: boolean; now?: boolean; keepVolumes?: boolean }, command: Command) =>
       withSession(io, command, async (session) => {
-        const { now = false } = options;
+        const { now = false, keepVolumes = false } = options;
         const vms = await namedVms(session, names, true);
         const guarded = vms.filter((one) => one.definition?.protected === true).map(({ name }) => name);
         if (guarded.length > 0) {
@@ -248,12 +249,17 @@ function addDelete(vm: Command, io: Io): void {
         const losses = vms.flatMap((one) => lossOf(one) ?? []);
         const kept = now ? [] : vms.filter((one) => lossOf(one) !== null && (one.definition?.disks ?? []).some(isOwn));
         const question = losses.length === 1 ? "Delete it?" : `Delete these ${losses.length} VMs?`;
-        await confirm(io, losses, `${question} ${afterwards(losses.length, kept.length)}`, options.yes === true);
+        await confirm(
+          io,
+          losses,
+          `${question} ${keepVolumes ? "The volumes are kept." : afterwards(losses.length, kept.length)}`,
+          options.yes === true,
+        );
         await doToEach(session, vms, options, (id) =>
           session.client.call(
             "VmService",
             "DeleteVm",
-            { vm: id, now, force: options.force === true, requestId: io.newId() },
+            { vm: id, now, keepVolumes, force: options.force === true, requestId: io.newId() },
             session.limits,
           ),
         );

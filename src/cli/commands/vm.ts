@@ -177,7 +177,7 @@ function vmText(io: Io, vm: UsedVm): string {
     ]),
     ...(definition?.disks ?? []).map(
       (disk) =>
-        `Disk ${disk.target}: pool ${disk.pool}${disk.sizeBytes === 0 ? "" : `, ${formatBytes(disk.sizeBytes)}`}${disk.source === "" ? "" : `, from ${disk.source}`}\n`,
+        `Disk ${disk.target}: pool ${disk.pool}${disk.sizeBytes === 0 ? "" : `, ${formatBytes(disk.sizeBytes)}`}${disk.source === "" ? "" : `, from ${disk.source}`}${disk.volumeId === "" ? "" : `, volume ${disk.volumeId}`}\n`,
     ),
     ...(definition?.nics ?? []).map(nicText),
     ...vm.warnings.map((warning) => `${paint(io, "yellow", "Warning:")} ${warning}\n`),

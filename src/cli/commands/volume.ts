@@ -24,7 +24,7 @@ const COLUMNS: Column<Volume__Output>[] = [
   { header: "NODE", cell: (row) => row.node },
   { header: "USED BY", cell: (row) => row.usedBy.join(",") },
   { header: "VDC", cell: (row) => row.vdc, wide: true },
-  { header: "ID", cell: (row) => row.id, wide: true },
+  { header: "ID", cell: (row) => row.id },
 ];
 
 export async function listVolumes({ client, consistency, limits }: Session): Promise<Volume__Output[]> {
@@ -54,6 +54,8 @@ function volumeText(volume: Volume__Output): string {
     ["On node", volume.node],
     ["Disk of", volume.vm],
     ["Used by", volume.vm === "" ? volume.usedBy.join(", ") : ""],
+    ["Deleted with VM", volume.vm === "" || volume.state === "trash" ? "" : volume.standalone ? "no" : "yes"],
+    ["Second copy of", volume.copyOf],
     ["VDC", volume.vdc],
     ["Copied from", volume.source],
     ["Created", timeText(volume.createdAtMs)],

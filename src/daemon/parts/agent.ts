@@ -115,7 +115,7 @@ export async function openAgent(context: PartContext, needs: AgentNeeds): Promis
       driver,
       keeper: keeper.client,
       ensureKeeper: () => keeper.ensure(),
-      volumes: volumesIn(pools, {
+      volumes: volumesIn(replica, pools, {
         imagesArrived: (vm, signal) => imagesArrived(replica, nodeId, vm, signal),
         seedOf: (vm) => seeds.make(replica.view(), nodeId, vm),
       }),
@@ -180,9 +180,9 @@ interface DiskSources {
   seedOf: (vm: Vm) => Promise<DiskAttachment | null>;
 }
 
-function volumesIn(pools: OpenPools, { imagesArrived, seedOf }: DiskSources): Volumes {
+function volumesIn(replica: Replica, pools: OpenPools, { imagesArrived, seedOf }: DiskSources): Volumes {
   const withSeed = async (vm: Vm, options: PrepareOptions): Promise<Attachments> => {
-    const prepared = await prepare(vm, await pools.current(), options);
+    const prepared = await prepare(replica.view(), vm, await pools.current(), options);
     const seed = options.only === undefined ? await seedOf(vm) : null;
     return seed === null ? prepared : { ...prepared, disks: [...prepared.disks, seed] };
   };
@@ -195,8 +195,8 @@ function volumesIn(pools: OpenPools, { imagesArrived, seedOf }: DiskSources): Vo
       await imagesArrived(vm, signal);
       return await withSeed(vm, { signal, arriving: true });
     },
-    takeBack: async (vm, call) => await takeBack(vm, await pools.current(), call),
-    clean: async (vm, call) => await clean(vm, await pools.current(), call),
+    takeBack: async (vm, call) => await takeBack(replica.view(), vm, await pools.current(), call),
+    clean: async (vm, call) => await clean(replica.view(), vm, await pools.current(), call),
     areWell: (vm) => areWell(vm, pools.byName),
     written: lastWritesEnded,
   };

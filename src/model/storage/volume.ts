@@ -1,10 +1,11 @@
 /** Volumes: the data of disks, each a file of a pool (STO-3). Pure. */
+import { RoostError } from "../../base/errors.ts";
 import { like, nullable, oneOf, optional, text, whole } from "../../base/schema.ts";
 import type { Node } from "../node.ts";
 import type { View } from "../view.ts";
-import { volumeNameOf } from "../doctor.ts";
-import { DEFAULT_VDC, definitionsOf, type DiskDefinition, type Vm } from "../vm.ts";
+import { DEFAULT_VDC, definitionsOf, type DiskDefinition, type Vm, type VmDefinition } from "../vm.ts";
 import type { Pool } from "./pool.ts";
+import { legacyVmId, legacyVolumeId, newVolumeFileName, vmFileName } from "./volume-names.ts";
 import { isOwnDisk, isWritten } from "./written.ts";
 
 export interface Volume {
@@ -12,14 +13,22 @@ export interface Volume {
   pool: string;
   /** Its file in the pool. */
   file: string;
-  /** For a local pool: the node that has the file. Null: all nodes see it. */
+  /** For a local pool: the node that has the file. Null: all nodes see it, or it is created wherever its VM is placed. */
   nodeId: string | null;
   /** The size that a guest sees; null: not known yet. */
   sizeBytes: number | null;
   format: DiskDefinition["format"] | null;
   vdc: string;
-  /** The VM for which it was made, and with which it is deleted; null: none. */
+  /** The VM that it is attached to, which may be in the trash; null: none. */
   vmId: string | null;
+  /** The VM that it was last detached from, or whose disks it was copied with. That VM may still have generation marks in the pool. */
+  lastVmId?: string;
+  /** It outlives its VM and its disk: only `volume.delete` deletes it. */
+  standalone?: true;
+  /** Rises each time that the existing volume is attached to a VM. Absent: 1. Nodes with an older row are refused by the volume's mark. */
+  generation?: number;
+  /** The volume that this is a second copy of: the new copy during a move to another pool, and the old one in the trash afterwards. */
+  copyOf?: string;
   /** The image that it is, or a copy of (image.ts). */
   image?: string;
   /** It is copied from another node that has the image, and not from `source`. */
@@ -85,16 +94,61 @@ export function sourceText(source: string): string {
   return capturedFrom(source)?.what ?? (uploadOf(source) === null ? source : "an upload");
 }
 
-/** The volume of each disk of a VM, as far as the VM's row says. They are `planned` until the disks were made. */
+export function diskVolumeId(vmId: string, { volumeId, target }: DiskDefinition): string {
+  return volumeId ?? legacyVolumeId(vmId, target);
+}
+
+/** Returns nothing for a file that is used in place, for UEFI and TPM state, and if the volume no longer belongs to this VM. */
+export function findAttachedVolume({ volumes }: Pick<View, "volumes">, vmId: string, disk: DiskDefinition): Volume | undefined {
+  const volume = volumes.get(diskVolumeId(vmId, disk));
+  return volume?.vmId === vmId ? volume : undefined;
+}
+
+/** Includes the volumes of disks that the VM is about to get or lose. */
+export function listAttachedVolumes(view: Pick<View, "volumes">, vm: Vm): Volume[] {
+  return [...new Set(definitionsOf(vm).flatMap(({ disks }) => disks.flatMap((disk) => findAttachedVolume(view, vm.id, disk) ?? [])))];
+}
+
+/**
+ * Returns the file name of an own disk.
+ * @throws RoostError `conflict` if its volume no longer belongs to this VM
+ */
+export function diskFileName(view: Pick<View, "volumes">, vmId: string, disk: DiskDefinition): string {
+  const file = disk.volumeId === undefined ? vmFileName(vmId, disk) : findAttachedVolume(view, vmId, disk)?.file;
+  if (file !== undefined) return file;
+  throw new RoostError({ kind: "conflict", reason: `volume ${disk.volumeId ?? ""} is no longer attached to VM ${vmId} as ${disk.target}` });
+}
+
+export function findLastVmId({ lastVmId, file }: Volume): string | undefined {
+  return lastVmId ?? legacyVmId(file);
+}
+
+/** True if the disk's file may hold the only copy of some data, so that a missing file must not be replaced with a new one. */
+export function mayHoldData(view: Pick<View, "volumes">, vm: Vm, disk: DiskDefinition): boolean {
+  return isWritten(vm, disk.target) || findAttachedVolume(view, vm.id, disk)?.standalone === true;
+}
+
+/** Definition files need not name volumes: an own disk without a `volumeId` keeps the volume that its target has. */
+export function inheritVolumeIds(wanted: VmDefinition, present: readonly DiskDefinition[]): VmDefinition {
+  const disks = wanted.disks.map((disk) => {
+    const { volumeId, ...rest } = disk;
+    const inherited = present.find((other) => other.target === disk.target && other.volumeId !== undefined)?.volumeId;
+    if (inherited === undefined || (volumeId ?? inherited) !== inherited) return disk;
+    return isOwnDisk(disk) ? { ...rest, volumeId: inherited } : rest;
+  });
+  return { ...wanted, disks };
+}
+
+/** The rows that the disks of a VM get if they have none yet. They are `planned` until the disks were made. */
 export function volumesOf(vm: Vm, atMs: number, revision: number): Volume[] {
   const { definition, homeNodeId, id: vmId } = vm;
   return definition.disks.map((disk): Volume => {
-    const { target, source, sizeBytes, format } = disk;
+    const { volumeId, source, sizeBytes, format } = disk;
     const own = isOwnDisk(disk);
-    const [pool = "", ...file] = own ? [disk.pool, volumeNameOf(vmId, disk)] : (source ?? "").split("/");
+    const name = volumeId === undefined ? vmFileName(vmId, disk) : newVolumeFileName(volumeId, format);
+    const [pool = "", ...file] = own ? [disk.pool, name] : (source ?? "").split("/");
     return {
-      // Applying draws no ids.
-      id: `${vmId}-${target}`,
+      id: diskVolumeId(vmId, disk),
       pool,
       file: file.join("/"),
       nodeId: null,
@@ -115,12 +169,12 @@ export function volumesOf(vm: Vm, atMs: number, revision: number): Volume[] {
 export function nodeOf(view: Pick<View, "vms" | "trash" | "pools" | "poolIdByName">, { pool, nodeId, vmId }: Volume): string | null {
   if (view.pools.get(view.poolIdByName.get(pool) ?? "")?.shared !== false) return null;
   const vm = view.vms.get(vmId ?? "") ?? view.trash.get(vmId ?? "")?.vm;
-  return vm === undefined ? nodeId : (vm.claim?.nodeId ?? vm.homeNodeId);
+  return nodeId ?? vm?.claim?.nodeId ?? vm?.homeNodeId ?? null;
 }
 
 /** True unless the disk is a copy that certainly was made. A row is `ready` as soon as a node may have made it, so only a guest's use proves it. */
 export function needsSource({ volumes }: Pick<View, "volumes">, vm: Vm, disk: DiskDefinition): boolean {
-  return !isOwnDisk(disk) || !isWritten(vm, disk.target) || volumes?.get(`${vm.id}-${disk.target}`)?.state === "planned";
+  return !isOwnDisk(disk) || !isWritten(vm, disk.target) || volumes.get(diskVolumeId(vm.id, disk))?.state === "planned";
 }
 
 type Using = Pick<View, "vms" | "trash" | "volumes" | "cluster">;
@@ -133,9 +187,9 @@ export function usersOf(view: Using, volume: Volume): Vm[] {
 
 /** Disks of the VM that other VMs need. VMs that were deleted do not count, so that two of them cannot keep each other. */
 export function lentDisksOf(view: Using, vm: Vm): { volume: Volume; users: Vm[] }[] {
-  return vm.definition.disks.flatMap(({ target }) => {
-    const volume = view.volumes.get(`${vm.id}-${target}`);
-    if (volume?.vmId !== vm.id || volume.state === "planned") return [];
+  return vm.definition.disks.flatMap((disk) => {
+    const volume = findAttachedVolume(view, vm.id, disk);
+    if (volume === undefined || volume.state === "planned") return [];
     const users = naming(view, volume).filter(({ id, desired }) => id !== vm.id && view.vms.has(id) && !desired.deleted);
     return users.length === 0 ? [] : [{ volume, users }];
   });

@@ -22,6 +22,7 @@ import { newNode } from "./node.ts";
 import { add as addPool } from "./pool.ts";
 import type { Command } from "../commands.ts";
 import { reassessHa } from "./vm-moves.ts";
+import { bindLegacyDisks } from "./volume-attachments.ts";
 
 /** How many limits for single kinds of drivers are kept. This is far more than there are kinds. */
 const LIMITS_MAX = 256;
@@ -147,6 +148,7 @@ export function raiseLevel(tx: Transaction, command: Command<"level.raise">): Co
       reason: `${someOf(behind.map(({ name }) => name))} cannot apply level ${command.level}`,
     });
   tx.put("cluster", "self", { ...cluster, level: command.level });
+  if (level < HARDENED_LEVEL && command.level >= HARDENED_LEVEL) bindLegacyDisks(tx);
   // Older levels never gave HA back to a running VM, and counted a read-only image as a local disk.
   if (level < HARDENED_LEVEL && command.level >= HARDENED_LEVEL)
     for (const vm of tx.rows("vms")) {

@@ -5,20 +5,22 @@
 import { RoostError } from "../../base/errors.ts";
 import { someOf } from "../../base/some-of.ts";
 import { GENERATIONS_PER_CLUSTER_GENERATION } from "../../model/cluster.ts";
-import { volumeNameOf } from "../../model/doctor.ts";
 import { isAnswering, type Node } from "../../model/node.ts";
 import { moveAmong, moveCommands, toMove, withDisksIn } from "../../model/storage/disk-move.ts";
 import { nvramsOf } from "../../model/storage/nvram.ts";
 import type { Pool } from "../../model/storage/pool.ts";
 import { roomOf, roomText } from "../../model/storage/room.ts";
-import { referenceTo, type Volume } from "../../model/storage/volume.ts";
+import { vmFileName } from "../../model/storage/volume-names.ts";
+import { diskVolumeId, listAttachedVolumes, referenceTo, type Volume } from "../../model/storage/volume.ts";
 import { isOwnDisk } from "../../model/storage/written.ts";
 import type { Task } from "../../model/task/task.ts";
 import { vdcOf } from "../../model/vdc.ts";
 import type { DiskDefinition, Vm, VmDefinition } from "../../model/vm.ts";
 import type { Command } from "../commands.ts";
+import { HARDENED_LEVEL } from "../levels.ts";
 import type { CommandResult } from "../outcome.ts";
 import { enqueue } from "../tasks/queue.ts";
+import { newVolumeId } from "../tasks/vm-volumes.ts";
 import type { Transaction } from "../transaction.ts";
 import { redefined } from "./vm-moves.ts";
 import { poolOf, whyDisksStay } from "./volume.ts";
@@ -47,6 +49,11 @@ export function moveDisks(tx: Transaction, command: Command<"vm.move-disks">): C
     );
   // No node has had the VM, so it has no files yet.
   if (vm.homeNodeId === null) {
+    if (listAttachedVolumes(tx.state, vm).some(({ standalone }) => standalone === true))
+      throw new RoostError(
+        { kind: "precondition", reason: `VM ${name} has no node yet that could copy its volumes` },
+        `choose one: roost vm migrate ${name} --node NODE`,
+      );
     switchOver(tx, vm, { pool, nodeId: null, copied: [] });
     return { ids: [vm.id] };
   }
@@ -63,8 +70,8 @@ export function moveDisks(tx: Transaction, command: Command<"vm.move-disks">): C
       const old = rowOf(tx, vm, disk);
       const place = { pool: pool.name, nodeId: pool.shared ? null : node.id };
       const source = `volume:${referenceTo(old)} disk ${disk.target} of vm ${name}`;
-      const id = `${old.id}-move-${generation}`;
-      return { ...old, ...place, id, source, vmId: null, state: "making", moveGeneration: generation, createdAtMs: tx.atMs };
+      const copy = secondCopy(tx, vm, old, `move-${generation}`);
+      return { ...copy, ...place, source, state: "making", moveGeneration: generation, createdAtMs: tx.atMs };
     });
   for (const copy of copies) tx.put("volumes", copy.id, copy);
   tx.putVm({ ...vm, generation });
@@ -93,12 +100,27 @@ export function refuseWhileMoving(tx: Transaction, { id, definition }: Vm): void
  * use the old data, and the trash would delete them later.
  */
 export function requireNamesFree(tx: Transaction, { id, definition, homeNodeId }: Vm, wanted: VmDefinition): void {
-  const files = (of: VmDefinition): string[] =>
-    [...of.disks, ...nvramsOf(of)].filter(isOwnDisk).map((disk) => referenceTo({ pool: disk.pool, file: volumeNameOf(id, disk) }));
-  const has = new Set(files(definition));
-  const taken = files(wanted)
-    .flatMap((reference) => (has.has(reference) ? [] : tx.state.volumes.named(reference)))
-    .filter(({ vmId, nodeId }) => vmId === null && (nodeId === null || nodeId === homeNodeId));
+  const isLegacy = !tx.hasLevel(HARDENED_LEVEL);
+  const files = (of: VmDefinition): { reference: string; volumeId: string }[] =>
+    [...of.disks, ...nvramsOf(of)].filter(isOwnDisk).flatMap((disk) => {
+      const file = disk.volumeId === undefined ? vmFileName(id, disk) : tx.get("volumes", disk.volumeId)?.file;
+      return file === undefined ? [] : { reference: referenceTo({ pool: disk.pool, file }), volumeId: diskVolumeId(id, disk) };
+    });
+  const has = new Set(files(definition).map(({ reference }) => reference));
+  const needed = files(wanted);
+  const twice = needed.find(({ reference }, i) => needed.findIndex((other) => other.reference === reference) < i);
+  if (twice !== undefined && !isLegacy)
+    throw new RoostError(
+      { kind: "precondition", reason: `two disks of VM ${definition.name} would be stored as ${twice.reference}` },
+      `detach one of them first: roost vm set ${definition.name} --remove-disk DISK`,
+    );
+  const taken = needed
+    .flatMap(({ reference, volumeId }) =>
+      has.has(reference)
+        ? []
+        : tx.state.volumes.named(reference).filter((other) => (isLegacy ? other.vmId === null : other.id !== volumeId)),
+    )
+    .filter(({ nodeId }) => nodeId === null || nodeId === homeNodeId);
   if (taken.length === 0) return;
   const names = taken.map(referenceTo);
   throw new RoostError(
@@ -140,12 +162,20 @@ function nodeFor(tx: Transaction, vm: Vm, target: Pool, disks: readonly DiskDefi
 
 /** The row of one of the VM's files. Those of its firmware and TPM have none in the table, so one is made up. */
 function rowOf(tx: Transaction, vm: Vm, disk: DiskDefinition): Volume {
-  const id = `${vm.id}-${disk.target}`;
+  const id = diskVolumeId(vm.id, disk);
   const row = tx.get("volumes", id);
   if (row?.vmId === vm.id) return { ...row, revision: tx.index };
   const { pool, format, sizeBytes } = disk;
-  const file = { id, pool, file: volumeNameOf(vm.id, disk), nodeId: null, format, sizeBytes, source: "" };
+  const file = { id, pool, file: vmFileName(vm.id, disk), nodeId: null, format, sizeBytes, source: "" };
   return { ...file, vdc: vdcOf(vm.definition), vmId: vm.id, state: "ready", createdAtMs: tx.atMs, revision: tx.index };
+}
+
+/** The row for another copy of the volume. The volume keeps its id wherever its data is stored. */
+function secondCopy(tx: Transaction, vm: Vm, volume: Volume, suffix: string): Volume {
+  const { standalone: _standalone, generation: _generation, ...row } = volume;
+  const key = `${volume.id}-${suffix}`;
+  if (!tx.hasLevel(HARDENED_LEVEL)) return { ...row, id: key, vmId: null };
+  return { ...row, id: newVolumeId(tx, key), vmId: null, lastVmId: vm.id, copyOf: volume.id };
 }
 
 /**
@@ -164,11 +194,11 @@ function switchOver(
   const { name } = vm.definition;
   for (const disk of toMove(vm.definition, pool.name)) {
     const old = rowOf(tx, vm, disk);
-    if (vm.definition.disks.includes(disk)) tx.put("volumes", old.id, { ...old, pool: pool.name });
+    if (vm.definition.disks.includes(disk)) tx.put("volumes", old.id, { ...old, pool: pool.name, nodeId: null });
     if (!copied.includes(disk.target)) continue;
-    const id = `${old.id}-old-${vm.generation}`;
+    const copy = secondCopy(tx, vm, old, `old-${vm.generation}`);
     const place = poolOf(tx, old).shared ? null : nodeId;
-    tx.put("volumes", id, { ...old, id, nodeId: place, vmId: null, state: "ready", removed: { vm: name, atMs: tx.atMs } });
+    tx.put("volumes", copy.id, { ...copy, nodeId: place, state: "ready", removed: { vm: name, atMs: tx.atMs } });
   }
   const definition = withDisksIn(vm.definition, pool.name);
   // The rows of its volumes are right already. What is left to do is to say whether HA protects it now.

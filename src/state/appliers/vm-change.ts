@@ -6,12 +6,13 @@ import { differences, takenAtOnce } from "../../model/definition.ts";
 import { checkPlacement, poolsOf } from "../../model/placement/placement.ts";
 import { moveCommands } from "../../model/storage/disk-move.ts";
 import { nvramsOf } from "../../model/storage/nvram.ts";
-import { referenceTo, usersOf, type Volume } from "../../model/storage/volume.ts";
+import { diskVolumeId, referenceTo, usersOf, type Volume } from "../../model/storage/volume.ts";
 import { isOwnDisk, lostDisks, withKnownWritten } from "../../model/storage/written.ts";
 import { vdcOf } from "../../model/vdc.ts";
 import type { DiskDefinition, Shape, Vm, VmDefinition } from "../../model/vm.ts";
 import type { Command } from "../commands.ts";
 import { withOwnLeases } from "../leases.ts";
+import { HARDENED_LEVEL } from "../levels.ts";
 import type { CommandResult } from "../outcome.ts";
 import { addVolumes, resizeVolumes } from "../tasks/vm-volumes.ts";
 import type { Transaction } from "../transaction.ts";
@@ -19,6 +20,7 @@ import { refuseWhileMoving, requireNamesFree } from "./disk-move.ts";
 import { renamed } from "./firewall.ts";
 import { askForDevices } from "./vm-devices.ts";
 import { redefined } from "./vm-moves.ts";
+import { bindDisks } from "./volume-attachments.ts";
 
 export function change(tx: Transaction, { vmId, definition: asked, revision }: Command<"vm.change">): CommandResult {
   const vm = tx.needVm(vmId);
@@ -35,7 +37,7 @@ export function change(tx: Transaction, { vmId, definition: asked, revision }: C
   requireDisksKept(tx, vm, asked);
   requireProtectedKept(vm, asked);
   requireNvramKept(vm, asked);
-  const wanted = withOwnLeases(tx, vm.id, asked);
+  const { vm: bound, definition: wanted } = bindDisks(tx, vm, withOwnLeases(tx, vm.id, asked));
   const changed = differences(vm.nextDefinition ?? vm.definition, wanted);
   // The guest may let go of a device now that it did not let go of before.
   if (changed.length === 0) return { ids: [vm.id], taskIds: askForDevices(tx, vm) };
@@ -51,7 +53,7 @@ export function change(tx: Transaction, { vmId, definition: asked, revision }: C
     ...(isWhole ? {} : { nextDefinition: wanted }),
     ...(vm.plugging === undefined ? {} : { plugging: vm.plugging }),
   };
-  const row = redefined(tx, { ...withKnownWritten(vm), definitionRevision: tx.index }, shape);
+  const row = redefined(tx, { ...withKnownWritten(bound), definitionRevision: tx.index }, shape);
   tx.putVm(row);
   // Its new disks are made when it gets them.
   addVolumes(tx, { ...row, definition: wanted, homeNodeId: null });
@@ -90,10 +92,11 @@ function requireDisksKept(tx: Transaction, vm: Vm, wanted: VmDefinition): void {
   const faults = wanted.disks.flatMap((after, index): Violation[] => {
     const { target } = after;
     const field = `disks[${index}]`;
-    const volume = tx.get("volumes", `${vm.id}-${target}`);
     const before = [...vm.definition.disks, ...(vm.plugging?.disks ?? [])].find((disk) => disk.target === target);
+    const volume = tx.get("volumes", diskVolumeId(vm.id, before ?? after));
     if (before === undefined || !isOwnDisk(before)) {
-      // Row and file of an own disk are named after its target. The row of a file that only this VM uses goes at once if the VM is off.
+      if (tx.hasLevel(HARDENED_LEVEL)) return [];
+      // At level 4 the row and the file of an own disk are named after its target. The row of a file that only this VM uses goes at once if the VM is off.
       if (volume === undefined || volume.vmId === vm.id || !isOwnDisk(after) || isFreedAtOnce(tx, vm, wanted, volume)) return [];
       const whose = volume.removed === undefined ? "which is in use" : "which was removed and is in the trash";
       return [{ field: `${field}.target`, message: `${target} is kept for ${referenceTo(volume)}, ${whose}: choose another target` }];

@@ -17,6 +17,7 @@ import type { Task } from "../../model/task/task.ts";
 import type { VmAction } from "../../model/lifecycle.ts";
 import { type Claim, type Vm } from "../../model/vm.ts";
 import { withLeases } from "../leases.ts";
+import { HARDENED_LEVEL } from "../levels.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
 import { cancelAll, remove, startOf } from "../tasks/effects.ts";
@@ -29,6 +30,7 @@ import { decisionsWith } from "./vm-decisions.ts";
 import { beginCleaning, localPools } from "./vm-moves.ts";
 import { observeIncoming } from "./vm-migration.ts";
 import { observe } from "./vm-report.ts";
+import { bindDisks, keepVolumes } from "./volume-attachments.ts";
 import { whyDisksStay } from "./volume.ts";
 import type { Command } from "../commands.ts";
 
@@ -55,13 +57,13 @@ export function create(tx: Transaction, command: Command<"vm.create">): CommandR
     const missing = poolsOf(definition).find((name) => !tx.state.poolIdByName.has(name));
     if (missing !== undefined) throw invalid("disks", `no pool is named ${JSON.stringify(missing)}`, "`roost pool list` shows the pools");
     const by = { cluster, atMs: tx.atMs, index: tx.index, actor: tx.envelope.actor };
-    const row = newVm(
-      { id, number: number++, definition, hold, nodeId, power, ...(hardware === undefined ? {} : { hardware }) },
-      local,
-      by,
-    );
+    const wish = { id, number: number++, definition, hold, nodeId, power, ...(hardware === undefined ? {} : { hardware }) };
+    const created = newVm(wish, local, by);
+    const bound = bindDisks(tx, created, definition, true);
+    const row = { ...bound.vm, definition: bound.definition };
     tx.putVm(row);
-    addVolumes(tx, row);
+    // A local volume gives the VM a home node before its other disks exist.
+    addVolumes(tx, { ...row, homeNodeId: created.homeNodeId });
     tx.emit("vm.created", id, definition.name, `created, ${row.state}`);
     if (power === "on") taskIds.push(enqueue(tx, { action: "deploy", vm: row, cause: "asked" }).id);
   }
@@ -73,6 +75,7 @@ export function desire(tx: Transaction, command: Command<"vm.desire">): CommandR
   const vm = tx.needVm(command.vmId);
   refuseUnlike(vm, command);
   if (command.action === "start" || command.action === "deploy") refuseWhileOff(tx);
+  if (command.action === "delete" && command.keepVolumes === true && tx.hasLevel(HARDENED_LEVEL)) keepVolumes(tx, vm);
   const legal = legalActions(vm.state);
   if (!legal.includes(command.action)) {
     // If the wanted state is reached already, or on its way, this is no error, because scripts repeat requests.

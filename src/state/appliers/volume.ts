@@ -1,12 +1,12 @@
 /** Volumes that belong to no VM: copied into a pool, and deleted. */
 import { RoostError } from "../../base/errors.ts";
 import { someOf } from "../../base/some-of.ts";
-import { vmOfVolume } from "../../model/doctor.ts";
 import { isAnswering } from "../../model/node.ts";
 import type { Pool } from "../../model/storage/pool.ts";
 import { imagesIn, refuseTaken } from "../../model/storage/image.ts";
 import {
   capturedFrom,
+  findLastVmId,
   lentDisksOf,
   nodeOf,
   nodesWith,
@@ -20,6 +20,7 @@ import type { Use } from "../../model/task/task.ts";
 import { vdcOf } from "../../model/vdc.ts";
 import { DEFAULT_VDC, definitionsOf, type Vm, type VmDefinition } from "../../model/vm.ts";
 import type { Command } from "../commands.ts";
+import { HARDENED_LEVEL } from "../levels.ts";
 import type { CommandResult } from "../outcome.ts";
 import { change, enqueue } from "../tasks/queue.ts";
 import type { Transaction } from "../transaction.ts";
@@ -130,9 +131,12 @@ function begin(
   return { ids: [row.id], taskIds: [task.id] };
 }
 
-export function remove(tx: Transaction, { volumeId }: Command<"volume.delete">): CommandResult {
+export function remove(tx: Transaction, { volumeId, expired = false }: Command<"volume.delete">): CommandResult {
   const volume = tx.get("volumes", volumeId);
   if (volume === undefined) throw new RoostError({ kind: "not-found", what: "volume", name: volumeId });
+  // The volume may have been attached and detached again since the leader looked.
+  if (expired && tx.hasLevel(HARDENED_LEVEL) && tx.atMs - (volume.removed?.atMs ?? Infinity) < tx.settings["trash.keepMs"])
+    throw new RoostError({ kind: "conflict", reason: `${textOf(volume)} has not expired` });
   return removeOne(tx, volume);
 }
 
@@ -153,7 +157,9 @@ function removeOne(tx: Transaction, volume: Volume): CommandResult {
         `roost trash empty ${trashed} deletes it now`,
       );
     const name = tx.get("vms", volume.vmId)?.definition.name ?? volume.vmId;
-    throw new RoostError({ kind: "precondition", reason: `${what} is a disk of vm ${name}` }, `roost vm delete ${name} deletes both`);
+    const hint =
+      volume.standalone === true ? `detach it first: roost vm set ${name} --remove-disk DISK` : `roost vm delete ${name} deletes both`;
+    throw new RoostError({ kind: "precondition", reason: `${what} is a disk of vm ${name}` }, hint);
   }
   // The deletion is under way already. This is no error, because scripts repeat requests.
   if (volume.state === "deleting") return { ids: [volume.id], taskIds: tx.tasksOf(volume.id).map(({ id }) => id) };
@@ -196,7 +202,10 @@ export function onlyCopiesOn(tx: Transaction, nodeId: string): string[] {
   const isKept = ({ state, nodeId: place }: Volume): boolean =>
     state === "ready" && place !== nodeId && tx.get("nodes", place ?? "")?.removing === undefined;
   return tx
-    .rows("volumes", (volume) => volume.nodeId === nodeId && volume.state === "ready" && volume.removed === undefined)
+    .rows(
+      "volumes",
+      (volume) => volume.nodeId === nodeId && volume.vmId === null && volume.state === "ready" && volume.removed === undefined,
+    )
     .filter((volume) => !tx.state.volumes.named(referenceTo(volume)).some(isKept))
     .map(textOf);
 }
@@ -206,8 +215,8 @@ function textOf(volume: Volume): string {
 }
 
 /** The object of the tasks that make or delete the volume. The copy of a disk that moves is made by a task of its VM. */
-export function makerOf({ id, file, state, moveGeneration }: Volume): string {
-  return state === "making" && moveGeneration !== undefined ? (vmOfVolume(file) ?? id) : id;
+export function makerOf(volume: Volume): string {
+  return volume.state === "making" && volume.moveGeneration !== undefined ? (findLastVmId(volume) ?? volume.id) : volume.id;
 }
 
 export function poolOf(tx: Transaction, { pool: name }: Pick<Volume, "pool">): Pool {
@@ -238,7 +247,8 @@ export function forgetVolumesOf(tx: Transaction, nodeId: string): void {
   for (const volume of tx.rows("volumes")) {
     for (const task of tx.tasksOf(volume.id))
       if (task.targetNodeId === nodeId) change(tx, task, { kind: "claim-ended", again: false, error });
-    if (volume.nodeId === nodeId) tx.put("volumes", volume.id, null);
+    // An attached volume keeps its row, so that its disk is reported as lost and can be replaced.
+    if (volume.nodeId === nodeId) tx.put("volumes", volume.id, volume.vmId === null ? null : { ...volume, nodeId: null });
   }
   // VMs in the trash are gone together with these disks.
   const isLocal = ({ pool }: Volume): boolean => tx.get("pools", tx.state.poolIdByName.get(pool) ?? "")?.shared !== true;

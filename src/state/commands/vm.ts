@@ -72,6 +72,8 @@ export const VM_COMMANDS = {
     revision: optional(whole),
     /** Only for delete: its disks go into the trash. */
     keepDisks: optional(flag),
+    /** Only for delete: its volumes are detached and kept. Since level 5. */
+    keepVolumes: optional(flag),
   }),
   /** Brings a VM back from the trash. `name`: a new one, because another VM has its name now. */
   "vm.undelete": command({ vmId: text, name: nullable(text) }),

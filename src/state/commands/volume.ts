@@ -1,5 +1,5 @@
 /** Volumes that belong to no VM. */
-import { object, optional, text } from "../../base/schema.ts";
+import { flag, object, optional, text } from "../../base/schema.ts";
 import { command } from "./declaration.ts";
 
 export const VOLUME_COMMANDS = {
@@ -12,5 +12,6 @@ export const VOLUME_COMMANDS = {
   "image.copy": command({ volumeId: text, name: text, nodeId: text }, { byLeader: true }),
   /** Deletes all copies of an image, or none. */
   "image.delete": command({ name: text }),
-  "volume.delete": command({ volumeId: text }),
+  /** `expired`: refused unless the volume is still in the trash and its time there is over. Since level 5. */
+  "volume.delete": command({ volumeId: text, expired: optional(flag) }),
 };

@@ -1,10 +1,16 @@
-/**
- * Rows for the volumes of VMs. They are made and deleted together with the VM. So code that counts or changes disks finds all of them in one table.
- */
-import { nodeOf, referenceTo, volumesOf, type Volume } from "../../model/storage/volume.ts";
+/** Creates, detaches and deletes the rows of a VM's volumes as the VM changes. */
+import { deriveVolumeId } from "../../model/storage/volume-names.ts";
+import { diskVolumeId, nodeOf, referenceTo, volumesOf, type Volume } from "../../model/storage/volume.ts";
 import { isWritten } from "../../model/storage/written.ts";
 import { definitionsOf, type Vm } from "../../model/vm.ts";
+import { HARDENED_LEVEL } from "../levels.ts";
 import type { Transaction } from "../transaction.ts";
+
+/** @param key distinguishes the volumes that one command creates */
+export function newVolumeId(tx: Transaction, key: string): string {
+  const id = deriveVolumeId(`${key}/${tx.index}/${tx.atMs}`);
+  return tx.get("volumes", id) === undefined ? id : newVolumeId(tx, id);
+}
 
 export function addVolumes(tx: Transaction, vm: Vm): void {
   for (const volume of volumesOf(vm, tx.atMs, tx.index)) {
@@ -13,7 +19,8 @@ export function addVolumes(tx: Transaction, vm: Vm): void {
     // If the file is known already, as an image or from another VM, it has a row.
     if (volume.inPlace === true ? tx.state.volumes.named(referenceTo(volume)).length > 0 : isTaken) continue;
     // The VM had another file there, which other VMs use still.
-    const id = isTaken ? `${volume.id}-${tx.index}` : volume.id;
+    const freeId = isTaken ? `${volume.id}-${tx.index}` : volume.id;
+    const id = volume.inPlace === true && tx.hasLevel(HARDENED_LEVEL) ? newVolumeId(tx, volume.id) : freeId;
     const [source] = volume.source === "" ? [] : tx.state.volumes.named(volume.source);
     tx.put("volumes", id, { ...volume, id, sizeBytes: volume.sizeBytes ?? source?.sizeBytes ?? null });
   }
@@ -27,8 +34,9 @@ function keepRemoved(tx: Transaction, reference: string): void {
 
 /** The VM was changed: its disks have other sizes from its next start on. They count at once, so that there is room for them then. */
 export function resizeVolumes(tx: Transaction, vm: Vm): void {
-  for (const { target, sizeBytes } of vm.definition.disks) {
-    const volume = tx.get("volumes", `${vm.id}-${target}`);
+  for (const disk of vm.definition.disks) {
+    const { sizeBytes } = disk;
+    const volume = tx.get("volumes", diskVolumeId(vm.id, disk));
     if (volume === undefined || volume.vmId !== vm.id || sizeBytes === null || volume.sizeBytes === sizeBytes) continue;
     tx.put("volumes", volume.id, { ...volume, sizeBytes, revision: tx.index });
   }
@@ -41,26 +49,32 @@ export function forgetVolumes(tx: Transaction, before: Vm, after: Vm): void {
   for (const volume of all(before)) {
     if (kept.has(referenceTo(volume))) continue;
     if (volume.vmId === null) forget(tx, before, referenceTo(volume));
-    else throwAway(tx, before, volume.id);
+    else detach(tx, before, volume.id);
   }
 }
 
-function throwAway(tx: Transaction, vm: Vm, volumeId: string): void {
+function detach(tx: Transaction, vm: Vm, volumeId: string): void {
   const volume = tx.get("volumes", volumeId);
   if (volume === undefined || volume.vmId !== vm.id) return;
   if (volume.state === "planned") return tx.put("volumes", volumeId, null);
   const { name } = vm.definition;
   const nodeId = nodeOf(tx.state, { ...volume, vmId: vm.id });
-  tx.put("volumes", volumeId, { ...volume, vmId: null, nodeId, removed: { vm: name, atMs: tx.atMs }, revision: tx.index });
-  tx.emit("vm.disk", vm.id, name, `its disk ${referenceTo(volume)} was removed and is in the trash`);
+  const row: Volume = { ...volume, vmId: null, nodeId, ...(tx.hasLevel(HARDENED_LEVEL) ? { lastVmId: vm.id } : {}), revision: tx.index };
+  if (volume.standalone !== true) {
+    tx.put("volumes", volumeId, { ...row, removed: { vm: name, atMs: tx.atMs } });
+    return tx.emit("vm.disk", vm.id, name, `its disk ${referenceTo(volume)} was removed and is in the trash`);
+  }
+  const isLost = tx.get("nodes", nodeId ?? "")?.state === "removed";
+  tx.put("volumes", volumeId, isLost ? null : row);
+  tx.emit("vm.disk", vm.id, name, `volume ${referenceTo(volume)} was ${isLost ? "lost with its node" : "detached"}`);
 }
 
 /** The VM's disks were prepared, or this was undone. Disks to which a guest may have written stay. */
 export function volumesPrepared(tx: Transaction, vm: Vm, areThere: boolean): void {
-  for (const { target } of vm.definition.disks) {
-    const volume = tx.get("volumes", `${vm.id}-${target}`);
-    if (volume === undefined || volume.vmId !== vm.id) continue;
-    const state = areThere || isWritten(vm, target) ? "ready" : "planned";
+  for (const disk of vm.definition.disks) {
+    const volume = tx.get("volumes", diskVolumeId(vm.id, disk));
+    if (volume === undefined || volume.vmId !== vm.id || volume.standalone === true) continue;
+    const state = areThere || isWritten(vm, disk.target) ? "ready" : "planned";
     if (state !== volume.state) tx.put("volumes", volume.id, { ...volume, state, revision: tx.index });
   }
 }
@@ -68,8 +82,10 @@ export function volumesPrepared(tx: Transaction, vm: Vm, areThere: boolean): voi
 /** The VM is deleted, with everything that was made for it. Files that it used in place are forgotten if no other VM uses them. */
 export function removeVolumes(tx: Transaction, vm: Vm): void {
   for (const volume of volumesOf(vm, tx.atMs, tx.index)) {
+    const row = tx.get("volumes", volume.id);
     if (volume.vmId !== vm.id) forget(tx, vm, referenceTo(volume));
-    else if (tx.get("volumes", volume.id) !== undefined) tx.put("volumes", volume.id, null);
+    else if (row?.standalone === true) detach(tx, vm, row.id);
+    else if (row !== undefined) tx.put("volumes", volume.id, null);
   }
 }
 

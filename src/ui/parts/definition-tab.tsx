@@ -14,7 +14,7 @@ export function DefinitionTab({ vm }: { vm: Vm }): JSX.Element {
   const yaml = useSignal<string | null>(null);
   const isOpen = useSignal(false);
   useEffect(() => {
-    void import("../definition.ts").then(({ definitionYaml, wantedOf }) => (yaml.value = definitionYaml(wantedOf(vm))));
+    void import("../definition.ts").then(({ exportDefinition, wantedOf, yamlOf }) => (yaml.value = yamlOf(exportDefinition(wantedOf(vm)))));
   }, [vm.revision]);
   if (yaml.value === null) return <Ghost />;
   if (isOpen.value) return <Editor vm={vm} before={yaml.value} close={() => (isOpen.value = false)} />;

@@ -22,7 +22,12 @@ async function setUp(t: Test) {
     const names = (await readdir(join(folder, pool))).filter((name) => !/^\.roost-pool$|\.generation-/.test(name));
     return Object.fromEntries(await Promise.all(names.map(async (name) => [name, await readFile(join(folder, pool, name), "utf8")])));
   };
-  return { folder, to, files, copy: (generation = 2) => copyDisks(vm, generation, to, { pools: new Map([["old", from]]) }) };
+  return {
+    folder,
+    to,
+    files,
+    copy: (generation = 2) => copyDisks({ volumes: new Map() }, vm, generation, to, { pools: new Map([["old", from]]) }),
+  };
 }
 
 t.test(

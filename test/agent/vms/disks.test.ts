@@ -2,7 +2,8 @@
 import { mkdir, readdir, readFile, rm, stat, utimes, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import t, { type Test } from "tap";
-import { clean, DiskHeld, DiskLost, type Pools, prepare, takeBack, volumeName } from "../../../src/agent/vms/disks.ts";
+import { clean, DiskHeld, DiskLost, type Pools, prepare, takeBack } from "../../../src/agent/vms/disks.ts";
+import { vmFileName } from "../../../src/model/storage/volume-names.ts";
 import { RoostError } from "../../../src/base/errors.ts";
 import { hasTpms } from "../../../src/hypervisor/tpm.ts";
 import { FIRMWARE_FILES, installedFirmwares } from "../../../src/hypervisor/firmware.ts";
@@ -13,6 +14,8 @@ import { errorOf, faultOf, poolRow } from "../../storage/support.ts";
 
 const ID = "0b5c1f0e-0000-4000-8000-000000000001";
 const KIB = 1024;
+/** The disks of these tests have no `volumeId`. attached-volumes.test.ts covers those that do. */
+const NO_ROWS = { volumes: new Map() };
 
 // Much of it waits for the disk.
 t.setTimeout(180_000);
@@ -105,7 +108,7 @@ async function ours(folder: string): Promise<string[]> {
 await t.test("a disk grows when its VM starts, with its data, and never shrinks", async (t) => {
   const { folder, a } = await twoNodes(t);
   const at = async (generation: number, sizeBytes: number): Promise<Buffer> => {
-    await prepare(vm(generation, [disk({ source: null, sizeBytes })]), a);
+    await prepare(NO_ROWS, vm(generation, [disk({ source: null, sizeBytes })]), a);
     return await readFile(join(folder, `vm-${ID}-vda.raw`));
   };
   t.equal((await at(1, 8 * KIB)).length, 8 * KIB);
@@ -123,7 +126,7 @@ await t.test("the settings of a VM's firmware are wherever its disk is, and go w
     const row = vm(generation, [disk(), disk({ target: "vdb", pool: "q" })]);
     return firmware === undefined ? row : { ...row, definition: { ...row.definition, firmware } };
   };
-  const first = await prepare(withFirmware(1, "uefi"), a);
+  const first = await prepare(NO_ROWS, withFirmware(1, "uefi"), a);
   const nvramPath = join(folder, `vm-${ID}-nvram.raw`);
   t.same(first.firmware, { kind: "uefi", nvramPath });
   t.same(
@@ -135,18 +138,18 @@ await t.test("the settings of a VM's firmware are wherever its disk is, and go w
 
   await writeFile(nvramPath, "boot Windows");
   const row = { ...withFirmware(2, "uefi"), claim: { nodeId: "b", generation: 2, deadline: true, sinceMs: 0 } };
-  await prepare(row, b);
-  await prepare(row, b, { only: "vdb" });
+  await prepare(NO_ROWS, row, b);
+  await prepare(NO_ROWS, row, b, { only: "vdb" });
   t.equal(await readFile(nvramPath, "utf8"), "boot Windows", "another node finds them");
-  await takeBack(row, b);
+  await takeBack(NO_ROWS, row, b);
   t.equal(await readFile(nvramPath, "utf8"), "boot Windows", "a start that is undone did not make them");
 
   await rm(nvramPath);
-  await prepare(withFirmware(3, "uefi"), a);
+  await prepare(NO_ROWS, withFirmware(3, "uefi"), a);
   t.same(await readFile(nvramPath), await readFile(FIRMWARE_FILES.uefi.settings), "a firmware without its settings gets new ones");
-  await prepare(withFirmware(4, "uefi-secure"), a);
+  await prepare(NO_ROWS, withFirmware(4, "uefi-secure"), a);
   t.same(await readFile(join(folder, `vm-${ID}-nvramsecure.raw`)), await readFile(FIRMWARE_FILES["uefi-secure"].settings));
-  await clean(withFirmware(4), a);
+  await clean(NO_ROWS, withFirmware(4), a);
   t.same(await ours(folder), [], "also those of firmware that it had before");
 });
 
@@ -160,17 +163,17 @@ await t.test(
       return { ...row, definition: { ...row.definition, ...tpm } };
     };
     const statePath = join(folder, `vm-${ID}-tpm.raw`);
-    t.same((await prepare(withTpm(1), a)).tpm, { statePath });
+    t.same((await prepare(NO_ROWS, withTpm(1), a)).tpm, { statePath });
     const state = await readFile(statePath);
-    await prepare(withTpm(2), a);
+    await prepare(NO_ROWS, withTpm(2), a);
     t.same(await readFile(statePath), state);
 
     await rm(statePath);
-    await t.rejects(prepare(withTpm(3), a), { message: /disk tpm of VM web is lost/, hint: /start the VM once without tpm/ });
-    await prepare(withTpm(4, {}), a);
-    await prepare(withTpm(5), a);
+    await t.rejects(prepare(NO_ROWS, withTpm(3), a), { message: /disk tpm of VM web is lost/, hint: /start the VM once without tpm/ });
+    await prepare(NO_ROWS, withTpm(4, {}), a);
+    await prepare(NO_ROWS, withTpm(5), a);
     t.notSame(await readFile(statePath), state, "as the hint says");
-    await clean(withTpm(5), a);
+    await clean(NO_ROWS, withTpm(5), a);
     t.same(await ours(folder), []);
   },
 );
@@ -188,7 +191,7 @@ await t.test("copies, empty disks and sources in place", async (t) => {
     ],
     { kernel: "p/boot/vmlinuz", initrd: "p/boot/initrd", cmdline: "quiet" },
   );
-  const prepared = await prepare(row, a);
+  const prepared = await prepare(NO_ROWS, row, a);
   t.same(prepared, {
     boot: { kernelPath: join(folder, "boot/vmlinuz"), initrdPath: join(folder, "boot/initrd"), cmdline: "quiet" },
     disks: [
@@ -230,21 +233,21 @@ await t.test("copies, empty disks and sources in place", async (t) => {
   t.equal((await stat(join(other, `vm-${ID}-vdb.raw`))).size, 8 * KIB);
   t.equal(await readFile(join(other, `vm-${ID}-vdc.raw`), "utf8"), "b".repeat(4 * KIB) + "\0".repeat(12 * KIB), "grown after the copy");
   t.same(await ours(folder), [`vm-${ID}-vda.raw`, `vm-${ID}.generation-1`]);
-  t.same(await prepare(row, a), prepared, "twice is once");
+  t.same(await prepare(NO_ROWS, row, a), prepared, "twice is once");
 
-  await clean(row, a);
+  await clean(NO_ROWS, row, a);
   t.same(await ours(folder), []);
   t.same(await ours(other), []);
   t.same((await readdir(folder)).sort(), [".roost-pool", "base.raw", "boot"], "sources stay");
-  await clean(row, a);
+  await clean(NO_ROWS, row, a);
 });
 
 await t.test("another node finds the disks as they were left", async (t) => {
   const { folder, a, b } = await twoNodes(t);
-  await prepare(vm(1, [disk()]), a);
+  await prepare(NO_ROWS, vm(1, [disk()]), a);
   await writeFile(join(folder, `vm-${ID}-vda.raw`), Buffer.alloc(4 * KIB, "w"));
   await rm(join(folder, "base.raw"));
-  await prepare(vm(2, [disk()]), b);
+  await prepare(NO_ROWS, vm(2, [disk()]), b);
   t.equal(
     await readFile(join(folder, `vm-${ID}-vda.raw`), "utf8"),
     "w".repeat(4 * KIB),
@@ -257,31 +260,31 @@ await t.test("another node finds the disks as they were left", async (t) => {
   );
 
   const stale = { kind: "conflict", reason: /generation 2 of vm-.* is marked in pool "p"; this node still works on generation 1/ };
-  t.match(await faultOf(prepare(vm(1, [disk()]), a)), stale, "the node before is stale");
-  t.match(await faultOf(clean(vm(1, [disk()]), a)), stale, "and deletes nothing");
+  t.match(await faultOf(prepare(NO_ROWS, vm(1, [disk()]), a)), stale, "the node before is stale");
+  t.match(await faultOf(clean(NO_ROWS, vm(1, [disk()]), a)), stale, "and deletes nothing");
   t.equal(await readFile(join(folder, `vm-${ID}-vda.raw`), "utf8"), "w".repeat(4 * KIB));
   t.match(
-    await faultOf(prepare(vm(2, [disk()]), a)),
+    await faultOf(prepare(NO_ROWS, vm(2, [disk()]), a)),
     { kind: "conflict", reason: /generation 2 .* is marked by node b/ },
     "one generation, one node",
   );
-  await clean(vm(2, [disk()]), b);
+  await clean(NO_ROWS, vm(2, [disk()]), b);
   t.same(await ours(folder), []);
 });
 
 await t.test("a source in place is marked too, and never deleted", async (t) => {
   const { folder, a, b } = await twoNodes(t);
   const row = (generation: number): Vm => vm(generation, [disk({ clone: false, pool: "q" })]);
-  t.match(await prepare(row(3), a), { disks: [{ source: { path: join(folder, "base.raw") } }] });
-  t.match(await faultOf(prepare(row(2), b)), { kind: "conflict" });
-  await clean(row(3), a);
+  t.match(await prepare(NO_ROWS, row(3), a), { disks: [{ source: { path: join(folder, "base.raw") } }] });
+  t.match(await faultOf(prepare(NO_ROWS, row(2), b)), { kind: "conflict" });
+  await clean(NO_ROWS, row(3), a);
   t.same(await ours(folder), []);
   t.equal((await stat(join(folder, "base.raw"))).size, 4 * KIB);
 });
 
 await t.test("a volume that was lost is not made anew", async (t) => {
   const { folder, a, b } = await twoNodes(t);
-  await prepare(vm(1, [disk()]), a);
+  await prepare(NO_ROWS, vm(1, [disk()]), a);
   await rm(join(folder, `vm-${ID}-vda.raw`));
   for (const [generation, node] of [
     [1, a],
@@ -289,56 +292,56 @@ await t.test("a volume that was lost is not made anew", async (t) => {
     [2, b],
     [3, b],
   ] as const) {
-    const error = await errorOf(prepare(vm(generation, [disk()]), node));
+    const error = await errorOf(prepare(NO_ROWS, vm(generation, [disk()]), node));
     t.ok(error instanceof DiskLost);
     t.equal(error.message, `disk vda of VM web is lost: its volume ${folder}/vm-${ID}-vda.raw does not exist any more`);
     t.match(error.hint, /restore that file, then: roost vm start web\. .*: roost vm replace-disk web vda/);
     // The start is undone, as after any failure: that must not make the pool forget. Generation 1 ran, and is not undone.
-    if (generation > 1) await takeBack(vm(generation, [disk()]), node);
+    if (generation > 1) await takeBack(NO_ROWS, vm(generation, [disk()]), node);
   }
   t.same(
     (await ours(folder)).filter((name) => name.endsWith(".raw")),
     [],
   );
-  await clean(vm(3, [disk()]), b);
+  await clean(NO_ROWS, vm(3, [disk()]), b);
   t.same(await ours(folder), [], "deleting such a VM still works");
-  await prepare(vm(4, [disk()]), b);
+  await prepare(NO_ROWS, vm(4, [disk()]), b);
 });
 
 await t.test("a mark that went with its folder is not the only memory, and only an operator's word goes above both", async (t) => {
   const { folder, a } = await twoNodes(t);
   const raw = join(folder, `vm-${ID}-vda.raw`);
   const written = { ...vm(1, [disk()]), written: { vda: 1 } };
-  t.ok((await errorOf(prepare(written, a))) instanceof DiskLost, "nothing in the pool tells of it");
+  t.ok((await errorOf(prepare(NO_ROWS, written, a))) instanceof DiskLost, "nothing in the pool tells of it");
   const before = { state: "running" as const, atMs: 0, nodeId: "a", generation: 1, why: "" };
-  t.ok((await errorOf(prepare({ ...vm(2, [disk()]), history: [before] }, a))) instanceof DiskLost, "a row of before level 3");
+  t.ok((await errorOf(prepare(NO_ROWS, { ...vm(2, [disk()]), history: [before] }, a))) instanceof DiskLost, "a row of before level 3");
 
-  await prepare(vm(3, [disk()]), a);
+  await prepare(NO_ROWS, vm(3, [disk()]), a);
   await rm(raw);
   const givenUp = { ...vm(4, [disk()]), written: {}, givenUp: ["vda"] };
-  await prepare(givenUp, a);
+  await prepare(NO_ROWS, givenUp, a);
   t.equal(await readFile(raw, "utf8"), "b".repeat(4 * KIB), "made anew from its source");
-  await takeBack(givenUp, a);
+  await takeBack(NO_ROWS, givenUp, a);
   t.notOk((await ours(folder)).includes(`vm-${ID}-vda.raw`));
-  await prepare({ ...vm(5, [disk()]), written: {} }, a);
+  await prepare(NO_ROWS, { ...vm(5, [disk()]), written: {} }, a);
 });
 
 await t.test("a volume is not opened while its newest data are in a snapshot that others made", async (t) => {
   const { folder, a, b } = await twoNodes(t);
-  await prepare(vm(1, [disk()]), a);
+  await prepare(NO_ROWS, vm(1, [disk()]), a);
   const raw = join(folder, `vm-${ID}-vda.raw`);
   const snapshot = join(folder, `vm-${ID}-vda.1797991629`);
   for (const backing of [raw, `vm-${ID}-vda.raw`]) {
     await writeFile(snapshot, qcow2On(backing));
     await utimes(raw, 1000, 1000);
-    const error = await errorOf(prepare(vm(2, [disk()]), b));
+    const error = await errorOf(prepare(NO_ROWS, vm(2, [disk()]), b));
     t.ok(error instanceof DiskLost, "no other node and no other try would do better");
     t.match(error.message, `the newest data are not in ${raw}, but in ${snapshot}`);
     t.match(error.hint, `qemu-img convert -f qcow2 -O raw ${snapshot} NEW_FILE`);
     t.notMatch(error.hint, /commit|\brm\b/, "the header may be forged, so the advice destroys nothing");
   }
   await utimes(snapshot, 999, 999);
-  await prepare(vm(3, [disk()]), b);
+  await prepare(NO_ROWS, vm(3, [disk()]), b);
   t.pass("one that was merged and left behind is in nobody's way");
 });
 
@@ -355,23 +358,23 @@ function qcow2On(backing: string): Buffer {
 await t.test("what was written, or put there, since a start made its disks is not taken back", async (t) => {
   const { folder, a } = await twoNodes(t);
   const raw = join(folder, `vm-${ID}-vda.raw`);
-  await prepare(vm(1, [disk()]), a);
+  await prepare(NO_ROWS, vm(1, [disk()]), a);
   await writeFile(raw, Buffer.alloc(4 * KIB, "w"));
-  await takeBack(vm(1, [disk()]), a);
+  await takeBack(NO_ROWS, vm(1, [disk()]), a);
   t.equal(await readFile(raw, "utf8"), "w".repeat(4 * KIB), "its guest ran, though nobody knows");
   await rm(raw);
-  t.ok((await errorOf(prepare(vm(2, [disk()]), a))) instanceof DiskLost, "and is remembered");
+  t.ok((await errorOf(prepare(NO_ROWS, vm(2, [disk()]), a))) instanceof DiskLost, "and is remembered");
 
   await writeFile(raw, Buffer.alloc(4 * KIB, "r"));
-  await takeBack(vm(2, [disk()]), a);
+  await takeBack(NO_ROWS, vm(2, [disk()]), a);
   t.equal(await readFile(raw, "utf8"), "r".repeat(4 * KIB), "brought back from a backup while the start that missed it was undone");
-  await prepare(vm(3, [disk()]), a);
+  await prepare(NO_ROWS, vm(3, [disk()]), a);
   t.equal(await readFile(raw, "utf8"), "r".repeat(4 * KIB));
 });
 
 await t.test("a disk that is still open elsewhere is told with who had it", async (t) => {
   const { a, b } = await twoNodes(t);
-  await prepare(vm(1, [disk()]), a);
+  await prepare(NO_ROWS, vm(1, [disk()]), a);
   const pool = b.get("p");
   if (pool === undefined) return t.fail("no pool");
   const held = new Map(b).set(
@@ -381,11 +384,11 @@ await t.test("a disk that is still open elsewhere is told with who had it", asyn
       throw new RoostError({ kind: "conflict", reason: `${name} is held` }, "wait");
     }),
   );
-  const error = await errorOf(prepare(vm(2, [disk()]), held));
+  const error = await errorOf(prepare(NO_ROWS, vm(2, [disk()]), held));
   t.ok(error instanceof DiskHeld, "told apart from other conflicts: it is no failure of the VM");
   t.match(error.fault, { kind: "conflict", reason: `vm-${ID}-vda.raw is held; before, node a had it (generation 0.1)` });
   t.equal(error.hint, "wait");
-  await prepare(vm(2, [disk()]), b);
+  await prepare(NO_ROWS, vm(2, [disk()]), b);
 });
 
 await t.test("only a shareable source may be open elsewhere", async (t) => {
@@ -401,10 +404,10 @@ await t.test("only a shareable source may be open elsewhere", async (t) => {
     }),
   );
   const inPlace = { clone: false, source: "p/base.raw" } as const;
-  await prepare(vm(1, [disk(inPlace)]), noting);
+  await prepare(NO_ROWS, vm(1, [disk(inPlace)]), noting);
   t.ok(asked.includes(true), "another writer of a disk of one's own is looked for");
   asked.length = 0;
-  t.match(await prepare(vm(1, [disk({ ...inPlace, shareable: true })]), noting), { disks: [{ shareable: true }] });
+  t.match(await prepare(NO_ROWS, vm(1, [disk({ ...inPlace, shareable: true })]), noting), { disks: [{ shareable: true }] });
   t.notOk(asked.includes(true), "of a shareable one nobody is");
 });
 
@@ -416,12 +419,12 @@ await t.test("a node that became stale in the middle of a copy does not publish 
   const between = new Map(a).set(
     "p",
     replaced(slow, "clone", async (...args) => {
-      await prepare(vm(2, [disk()]), b);
-      await clean(vm(2, [disk()]), b);
+      await prepare(NO_ROWS, vm(2, [disk()]), b);
+      await clean(NO_ROWS, vm(2, [disk()]), b);
       return await slow.clone(...args);
     }),
   );
-  t.match(await faultOf(prepare(vm(1, [disk()]), between)), { kind: "conflict", reason: /generation 1 .* is no longer marked/ });
+  t.match(await faultOf(prepare(NO_ROWS, vm(1, [disk()]), between)), { kind: "conflict", reason: /generation 1 .* is no longer marked/ });
   t.same(await ours(folder), []);
 });
 
@@ -439,7 +442,7 @@ await t.test("everything wrong is told at once, and nothing is made", async (t) 
     disk({ target: "vdh", clone: false, sizeBytes: 8 * KIB }),
     disk({ target: "vdi", pool: "nopool" }),
   ];
-  const error = await errorOf(prepare(vm(1, disks, { kernel: "p/none", initrd: "p/.roost-pool", cmdline: "" }), a));
+  const error = await errorOf(prepare(NO_ROWS, vm(1, disks, { kernel: "p/none", initrd: "p/.roost-pool", cmdline: "" }), a));
   t.match(error.fault, { kind: "invalid" });
   const told = error.fault.kind === "invalid" ? error.fault.violations.map((v) => `${v.field}: ${v.message}`) : [];
   t.same(told, [
@@ -458,7 +461,7 @@ await t.test("everything wrong is told at once, and nothing is made", async (t) 
   t.same(await ours(folder), []);
   t.same(await ours(other), []);
 
-  const tooSmall = await errorOf(prepare(vm(1, [disk({ sizeBytes: 512 })]), a));
+  const tooSmall = await errorOf(prepare(NO_ROWS, vm(1, [disk({ sizeBytes: 512 })]), a));
   t.match(tooSmall.fault, {
     kind: "invalid",
     violations: [{ field: "disks[0].size", message: /512 is smaller than the source .*base\.raw, which has 4096/ }],
@@ -468,10 +471,10 @@ await t.test("everything wrong is told at once, and nothing is made", async (t) 
 await t.test("a pool that is not there is a matter of time, not of the definition", async (t) => {
   const { folder, a } = await twoNodes(t);
   await rm(join(folder, ".roost-pool"));
-  t.match(await faultOf(prepare(vm(1, [disk()]), a)), { kind: "unavailable", reason: /holds no marker of pool "p"/ });
-  t.match(await faultOf(clean(vm(1, [disk()]), a)), { kind: "unavailable" });
-  t.match(await faultOf(prepare({ ...vm(1, []), claim: null }, a)), { kind: "precondition" });
-  t.same(await prepare(vm(1, []), new Map()), { boot: null, disks: [] }, "a VM without disks needs no pool");
+  t.match(await faultOf(prepare(NO_ROWS, vm(1, [disk()]), a)), { kind: "unavailable", reason: /holds no marker of pool "p"/ });
+  t.match(await faultOf(clean(NO_ROWS, vm(1, [disk()]), a)), { kind: "unavailable" });
+  t.match(await faultOf(prepare(NO_ROWS, { ...vm(1, []), claim: null }, a)), { kind: "precondition" });
+  t.same(await prepare(NO_ROWS, vm(1, []), new Map()), { boot: null, disks: [] }, "a VM without disks needs no pool");
 });
 
 await t.test("what a start made is taken back, what was there before stays", async (t) => {
@@ -481,8 +484,8 @@ await t.test("what a start made is taken back, what was there before stays", asy
   const steps: string[] = [];
   const step = (name: string, detail: string): void => void steps.push(`${name}: ${detail}`);
 
-  await prepare(vm(1, [disk(), second]), a, { step });
-  await takeBack(vm(1, [disk(), second]), a, { step });
+  await prepare(NO_ROWS, vm(1, [disk(), second]), a, { step });
+  await takeBack(NO_ROWS, vm(1, [disk(), second]), a, { step });
   t.same(await ours(folder), []);
   t.same(await ours(other), []);
   t.same(steps, [
@@ -492,17 +495,21 @@ await t.test("what a start made is taken back, what was there before stays", asy
     `disk deleted: p/${raw}`,
     `disk deleted: q/vm-${ID}-vdb.raw`,
   ]);
-  await takeBack(vm(1, [disk(), second]), a);
+  await takeBack(NO_ROWS, vm(1, [disk(), second]), a);
 
-  await prepare(vm(2, [disk()]), a);
+  await prepare(NO_ROWS, vm(2, [disk()]), a);
   await writeFile(join(folder, raw), Buffer.alloc(4 * KIB, "w"));
-  await prepare(vm(3, [disk(), second]), b);
-  await takeBack(vm(3, [disk(), second]), b);
+  await prepare(NO_ROWS, vm(3, [disk(), second]), b);
+  await takeBack(NO_ROWS, vm(3, [disk(), second]), b);
   t.equal(await readFile(join(folder, raw), "utf8"), "w".repeat(4 * KIB), "an older generation's");
   t.same(await ours(other), [], "its own");
-  t.match(await faultOf(takeBack(vm(2, [disk()]), a)), { kind: "conflict" }, "a stale node takes nothing back");
+  t.match(await faultOf(takeBack(NO_ROWS, vm(2, [disk()]), a)), { kind: "conflict" }, "a stale node takes nothing back");
   t.equal((await stat(join(folder, raw))).size, 4 * KIB);
-  t.match(await prepare(vm(4, [disk(), second]), b), { disks: [{ target: "vda" }, { target: "vdb" }] }, "and it can be tried again");
+  t.match(
+    await prepare(NO_ROWS, vm(4, [disk(), second]), b),
+    { disks: [{ target: "vda" }, { target: "vdb" }] },
+    "and it can be tried again",
+  );
 });
 
 await t.test("a crash at any moment of making and taking back leaves what can be taken back", { timeout: 120_000 }, async (t) => {
@@ -538,18 +545,22 @@ await t.test("a crash at any moment of making and taking back leaves what can be
       const pool = a.get("p");
       if (pool === undefined) return t.fail("no pool");
       if (before) {
-        await prepare(vm(1, [disk()]), a);
+        await prepare(NO_ROWS, vm(1, [disk()]), a);
         await writeFile(join(folder, raw), Buffer.alloc(4 * KIB, "w"));
       }
-      if (first === "takeBack") await prepare(vm(2, [disk()]), a);
-      const broke = await (first === "prepare" ? prepare : takeBack)(vm(2, [disk()]), new Map(a).set("p", dying(pool, at, after))).then(
+      if (first === "takeBack") await prepare(NO_ROWS, vm(2, [disk()]), a);
+      const broke = await (first === "prepare" ? prepare : takeBack)(
+        NO_ROWS,
+        vm(2, [disk()]),
+        new Map(a).set("p", dying(pool, at, after)),
+      ).then(
         () => false,
         (error: unknown) => error === broken,
       );
-      await takeBack(vm(2, [disk()]), a);
+      await takeBack(NO_ROWS, vm(2, [disk()]), a);
       const label = `${first} died ${after ? "after" : "before"} change ${at}`;
       t.equal((await ours(folder)).includes(raw), before, `${label}: only an older generation's disk is left`);
-      await prepare(vm(3, [disk()]), a);
+      await prepare(NO_ROWS, vm(3, [disk()]), a);
       t.equal(await readFile(join(folder, raw), "utf8"), (before ? "w" : "b").repeat(4 * KIB), `${label}: the next start finds it`);
       if (!broke) break;
     }
@@ -558,11 +569,11 @@ await t.test("a crash at any moment of making and taking back leaves what can be
 
 await t.test("runs at the same time end with one volume", async (t) => {
   const { folder, a } = await twoNodes(t);
-  const all = await Promise.allSettled(Array.from({ length: 8 }, () => prepare(vm(1, [disk()]), a)));
+  const all = await Promise.allSettled(Array.from({ length: 8 }, () => prepare(NO_ROWS, vm(1, [disk()]), a)));
   t.ok(all.some((one) => one.status === "fulfilled"));
   for (const one of all) {
     // They look at each other's locks while they look: told as a conflict, which is tried again.
     if (one.status === "rejected") t.match(one.reason, { fault: { kind: "conflict" } });
   }
-  t.same(await ours(folder), [volumeName(ID, disk()), `vm-${ID}.generation-1`]);
+  t.same(await ours(folder), [vmFileName(ID, disk()), `vm-${ID}.generation-1`]);
 });

@@ -145,6 +145,8 @@ export interface Disk__Output {
   shareable: boolean;
   /** One of: none, writeback, writethrough, default, or empty. */
   cache: string;
+  /** The volume that holds the data; empty for a file that is used in place. To attach an existing volume, give its id or `POOL/FILE`. If it is empty in a request, the disk keeps the volume that its target has, or gets a new one. */
+  volumeId: string;
 }
 export type Disk = Sent<Disk__Output>;
 
@@ -494,6 +496,8 @@ export interface DeleteVmRequest__Output {
   now: boolean;
   /** Proceed even if QEMU holds the only current copy of a disk. */
   force: boolean;
+  /** Detach the VM's volumes and keep them. The VM itself does not go into the trash, and its UEFI and TPM state is deleted. */
+  keepVolumes: boolean;
 }
 export type DeleteVmRequest = Sent<DeleteVmRequest__Output>;
 

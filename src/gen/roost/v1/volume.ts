@@ -31,10 +31,14 @@ export interface Volume__Output {
   /** What it was copied from; empty: nothing. */
   source: string;
   createdAtMs: number;
-  /** Name of the VM that it was made for; empty: none. */
+  /** Name of the VM that it is attached to or, in the trash, was removed from; empty: none. */
   vm: string;
   /** A file that VMs use as it is; roost does not delete it. */
   inPlace: boolean;
+  /** It outlives its VM: only DeleteVolume deletes it. */
+  standalone: boolean;
+  /** Id of the volume that this is a second copy of, during or after a move to another pool; empty: none. */
+  copyOf: string;
 }
 export type Volume = Sent<Volume__Output>;
 

@@ -1,0 +1,42 @@
+/** Ids and file names of volumes. A name is chosen once and stored in the volume's row. It says nothing about who owns the volume. */
+import { hash32 } from "../hash.ts";
+import type { DiskDefinition } from "../vm.ts";
+
+/** Returns a UUID (version 8) that depends only on the seed, because appliers cannot draw random numbers. */
+export function deriveVolumeId(seed: string): string {
+  const hex = [0, 1, 2, 3].map((part) => hash32(`${part}/${seed}/${part}`).toString(16).padStart(8, "0")).join("");
+  return `${hex.slice(0, 8)}-${hex.slice(8, 12)}-8${hex.slice(13, 16)}-8${hex.slice(17, 20)}-${hex.slice(20)}`;
+}
+
+export function newVolumeFileName(id: string, format: DiskDefinition["format"]): string {
+  return `vol-${id}.${format}`;
+}
+
+const GENERATED = /^(?:vol-[0-9a-f-]{36}[a-z-]*|vm-[\w-]+-[a-z]+)\.(.+)$/;
+
+/** True for the names that roost generates for disks. Users cannot choose them, so such a file without a row is a leftover and not an image. */
+export function isGeneratedFileName(file: string): boolean {
+  const extension = GENERATED.exec(file)?.[1];
+  return extension === "raw" || extension === "qcow2";
+}
+
+/** Also true for images, and for files that other tools name after a disk, such as libvirt's external snapshots. */
+export function isReservedFileName(file: string): boolean {
+  return GENERATED.test(file) || /^image-[a-z0-9.-]+$/.test(file);
+}
+
+/** Names the files that have no row of their own: a VM's UEFI and TPM state, and the disks of feature level 4 (see below). */
+export function vmFileName(vmId: string, { target, format }: Pick<DiskDefinition, "target" | "format">): string {
+  return `vm-${vmId}-${target}.${format}`;
+}
+
+// Legacy rules of feature level 4, where a disk has no `volumeId` and its row and file are named after its VM. They are needed to replay such a log,
+// and while a cluster is being upgraded. Raising the level to 5 stores their results in the rows. Delete them with the support for level 4.
+
+export function legacyVolumeId(vmId: string, target: string): string {
+  return `${vmId}-${target}`;
+}
+
+export function legacyVmId(file: string): string | undefined {
+  return /^vm-([0-9a-zA-Z-]+)-[a-z]+\.(?:raw|qcow2)$/.exec(file)?.[1];
+}

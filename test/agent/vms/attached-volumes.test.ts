@@ -1,0 +1,40 @@
+/** The agent takes a disk's file from its volume's row, on a real directory. */
+import { rm, stat } from "node:fs/promises";
+import { join } from "node:path";
+import t from "tap";
+import { clean, DiskLost, type Pools, prepare, takeBack } from "../../../src/agent/vms/disks.ts";
+import { type Volume, volumesOf } from "../../../src/model/storage/volume.ts";
+import type { Vm } from "../../../src/model/vm.ts";
+import { openPool } from "../../../src/storage/open.ts";
+import { diskIn } from "../../state/log.ts";
+import { errorOf, faultOf, poolRow } from "../../storage/support.ts";
+import { testVm } from "../../support/world.ts";
+
+function vm(id: string, generation: number): Vm {
+  const row = testVm(id, { disks: [{ ...diskIn("p"), volumeId: "data", sizeBytes: 4_096 }] }, {});
+  return { ...row, history: [], generation, claim: { nodeId: "a", generation, deadline: true, sinceMs: 0 } };
+}
+
+t.test("a volume that moved to another VM keeps its file, and a node with the old row cannot touch it", async (t) => {
+  const directory = t.testdir();
+  const open = async (nodeId: string): Promise<Pools> =>
+    new Map([["p", await openPool(poolRow(directory), { nodeId, mayInitialise: true })]]);
+  const [a, b] = [await open("a"), await open("b")];
+  const first = vm("first", 5);
+  const [row] = volumesOf(first, 0, 0);
+  const rows = (changes: Partial<Volume>) => ({ volumes: new Map([["data", { ...row!, ...changes }]]) });
+  const [stale, current] = [rows({}), rows({ vmId: "second", standalone: true, generation: 2 })];
+  const path = join(directory, "vol-data.raw");
+
+  await prepare(stale, first, a);
+  t.match(await prepare(current, vm("second", 1), b), { disks: [{ source: { path } }] });
+  t.match(await faultOf(prepare(current, first, a)), { reason: /no longer attached/ });
+  for (const act of [prepare, takeBack, clean])
+    t.match(await faultOf(act(stale, first, a)), { reason: /generation 2 of volume-data/ }, act.name);
+  await clean(current, first, a);
+  await prepare(current, vm("second", 2), a);
+  await clean(current, vm("second", 2), a);
+  t.equal((await stat(path)).size, 4_096, "it outlives both VMs");
+  await rm(path);
+  t.type(await errorOf(prepare(current, vm("second", 3), b)), DiskLost, "a missing file is not replaced with an empty one");
+});
