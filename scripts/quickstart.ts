@@ -185,8 +185,8 @@ function shortest(path: string): string {
 
 /** null while it runs nowhere. */
 async function nodeOf(lab: Lab, vm: string): Promise<LabNode | null> {
-  const { state, node } = await asked<{ state: string; node: string | null }>(lab, "vm", "show", vm);
-  return state === "running" && node !== null ? lab.node(node) : null;
+  const { state, node } = await asked<{ state: string; node: string }>(lab, "vm", "show", vm);
+  return state === "running" && node !== "" ? lab.node(node) : null;
 }
 
 /** For a node without a guardian: its silence proves nothing, so somebody has to say that it is off. */

@@ -1,6 +1,6 @@
 /**
  * Times, by the same rule everywhere. People read and write the local time of their machine, with its offset from UTC. Programs get milliseconds
- * since 1970, and the same time as RFC 3339.
+ * since 1970.
  */
 import { invalid } from "../base/errors.ts";
 import { parseDuration } from "../base/units.ts";
@@ -34,17 +34,4 @@ export function parseMoment(option: string, text: string, nowMs: number): number
     option,
     `expected a time such as "${example}" or ${example.slice(0, 10)}, or how long ago, 2h, not ${JSON.stringify(text)}`,
   );
-}
-
-const MOMENT = /^(?:.*(?:At|Since|Until|Ends)|at|since|until)Ms$/;
-
-/** Adds a `createdAt` in RFC 3339 beside each `createdAtMs`; null if there is none. */
-export function withTexts(row: Record<string, unknown>): Record<string, unknown> {
-  const out: Record<string, unknown> = {};
-  for (const [key, value] of Object.entries(row)) {
-    out[key] = value;
-    if (!MOMENT.test(key) || (typeof value !== "number" && value !== null)) continue;
-    out[key.slice(0, -2)] = value === null || value === 0 ? null : timeText(value, "milliseconds").replace(" ", "T");
-  }
-  return out;
 }

@@ -2,7 +2,6 @@
 import { invalid } from "../base/errors.ts";
 import { plainJson, plainLines } from "../base/plain-text.ts";
 import type { Io } from "./io.ts";
-import { withTexts } from "./moment.ts";
 import { table } from "./table.ts";
 
 export type Format = "table" | "wide" | "json" | "yaml";
@@ -48,25 +47,16 @@ export function columnsText<T>(rows: readonly T[], columns: readonly Column<T>[]
 }
 
 export async function printValue(io: Io, format: "json" | "yaml", value: unknown): Promise<void> {
-  io.out(format === "json" ? `${plainJson(JSON.stringify(value, forPrograms, 2))}\n` : await yamlText(value));
+  io.out(format === "json" ? `${plainJson(JSON.stringify(value, null, 2))}\n` : await yamlText(value));
 }
 
 export async function yamlText(value: unknown): Promise<string> {
   const { stringify } = await import("yaml");
   // A tab may be part of a script for the guest.
-  return stringify(value, forPrograms, { lineWidth: 0, aliasDuplicateObjects: false }).replaceAll(/[^\t]+/g, plainLines);
+  return stringify(value, { lineWidth: 0, aliasDuplicateObjects: false }).replaceAll(/[^\t]+/g, plainLines);
 }
 
 /** One object of a stream. */
 export function printLine(io: Io, value: object): void {
-  io.out(`${plainJson(JSON.stringify(value, forPrograms))}\n`);
-}
-
-/**
- * The loader adds a mark for each optional field that is set, such as `_score: "score"`. It is not part of the answer, so it is removed. Times get
- * their text.
- */
-function forPrograms(key: string | number, value: unknown): unknown {
-  if (typeof value === "string" && key === `_${value}`) return undefined;
-  return typeof value === "object" && value !== null && !Array.isArray(value) ? withTexts(value as Record<string, unknown>) : value;
+  io.out(`${plainJson(JSON.stringify(value))}\n`);
 }

@@ -2,6 +2,7 @@
 import type { Command } from "commander";
 import { invalid } from "../base/errors.ts";
 import { refuseShortPrefix } from "../base/ids.ts";
+import type { jsonEncoder } from "../base/rpc/json.ts";
 import type { RpcClient } from "../base/rpc/rpc-client.ts";
 import { parseDuration } from "../base/units.ts";
 import type { Consistency } from "../gen/roost/v1/common.ts";
@@ -28,6 +29,8 @@ export interface Session {
   io: Io;
   client: RpcClient;
   format: Format;
+  /** The encoder for `-o json` and `-o yaml` of an API message, such as `Vm`. */
+  json: typeof jsonEncoder;
   consistency: Consistency;
   /** Limits of one call. */
   limits: { timeoutMs: number; signal: AbortSignal };
@@ -65,6 +68,7 @@ export async function withSession(
       io,
       client: clientFor(format, guardDryRun(io, client)),
       format,
+      json: (await import("../base/rpc/json.ts")).jsonEncoder,
       consistency: options.stale === true ? "CONSISTENCY_STALE" : "CONSISTENCY_LINEARIZABLE",
       limits: { timeoutMs: Math.min(timeoutMs ?? CALL_MS, CALL_MS), signal: io.signal },
       waitMs: timeoutMs ?? WAIT_MS,

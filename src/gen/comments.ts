@@ -280,6 +280,7 @@ export const comments: Readonly<Record<string, string>> = {
   "GetClusterResponse.caEndsMs": "Wall clock at which the cluster's CA ends, ms.",
   "GetClusterResponse.caFingerprint": "SHA-256 of the CA's certificate, hex: by it people tell the cluster from one that poses as it.",
   "GetClusterResponse.hasRecoveryKey": "There is a key that opens a backup's secrets when all voters are lost.",
+  "GetClusterResponse.leader": "The name of the leader; empty if there is none.",
   "GetClusterResponse.leaderNodeId": "Node id of the leader as the answering node knows it; empty if none.",
   "GetClusterResponse.level": "Feature level: what every node can apply (RAFT-7).",
   "GetClusterResponse.levelHeldBackBy": "Nodes whose programs hold back a level that the answering one has.",

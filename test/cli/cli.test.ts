@@ -23,61 +23,24 @@ async function host(test: Pick<typeof t, "teardown">, nodes = 1): Promise<CliHos
   return made;
 }
 
-t.test("-o json of lists is an array of the documented fields", async (t) => {
+t.test("-o json of lists is an array of API messages", async (t) => {
   const cli = await host(t);
   t.teardown(playAgents(cli.cluster));
   cli.files.set("a.yaml", A);
   const created = await cli.run(["vm", "create", "-f", "a.yaml", "--wait", "-o", "json"]);
   t.equal(created.code, 0);
   const rows = JSON.parse((await cli.run(["vm", "list", "-o", "json"])).out) as Record<string, unknown>[];
-  t.same(Object.keys(rows[0] ?? {}), [
-    "id",
-    "number",
-    "name",
-    "state",
-    "node",
-    "nodeId",
-    "generation",
-    "cpus",
-    "memoryMib",
-    "arch",
-    "underHa",
-    "ha",
-    "desired",
-    "hold",
-    "protected",
-    "wantedNode",
-    "homeNode",
-    "vdc",
-    "pinnedCpus",
-    "unpinned",
-    "policies",
-    "reason",
-    "pendingReasons",
-    "warnings",
-    "waitsForRestart",
-    "addresses",
-    "quiesced",
-    "labels",
-    "tasks",
-    "failures",
-    "stateSinceMs",
-    "stateSince",
-    "createdAtMs",
-    "createdAt",
-    "revision",
-  ]);
-  t.match(rows[0], { name: "a", state: "running", node: "n1", cpus: 1, memoryMib: 128, wantedNode: null, generation: 2 ** 32 + 1 });
+  t.match(rows[0], { name: "a", state: "running", node: "n1", definition: { cpus: 1, memoryMib: 128 }, generation: 2 ** 32 + 1 });
   t.same((JSON.parse(created.out) as unknown[]).length, 1);
   t.same(JSON.parse((await cli.run(["-o", "json", "pool", "list"])).out), [], "the option may come first");
   const shown = JSON.parse((await cli.run(["vm", "show", "a", "-o", "json"])).out) as {
-    definition: { memory: string };
+    definition: { memoryMib: number };
     history: unknown[];
   };
-  t.equal(shown.definition.memory, "128MiB");
+  t.equal(shown.definition.memoryMib, 128);
   t.ok(shown.history.length >= 4);
   const nodes = JSON.parse((await cli.run(["node", "list", "-o", "json"])).out) as Record<string, unknown>[];
-  t.match(nodes[0], { name: "n1", state: "ready", vms: 1, zone: null, pools: [] });
+  t.match(nodes[0], { name: "n1", state: "ready", vms: 1, zone: /^$/, pools: [] });
   for (const words of [["cluster", "show"], ["settings", "list"], ["token", "list"], ["ha", "show"], ["events"], ["config", "explain"]]) {
     JSON.parse((await cli.run([...words, "-o", "json"])).out);
     t.equal((await cli.run([...words, "-o", "yaml"])).code, 0, words.join(" "));
@@ -461,10 +424,10 @@ t.test("a parked node says until when", async (t) => {
   t.match((await host.run(["node", "list"])).out, /^n1 +ready +\S+ .*\nn2 +ready, parked until 1970-01-01 00:26:40Z /m);
   t.match((await host.run(["node", "show", "n2"])).out, /^Parked: +until 1970-01-01 00:26:40Z: a planned restart/m);
   const rows = async (): Promise<unknown> => JSON.parse((await host.run(["node", "list", "-o", "json"])).out);
-  t.match(await rows(), [{ parkedUntilMs: null }, { parkedUntilMs: 1_600_000 }]);
+  t.match(await rows(), [{ parkedUntilMs: 0 }, { parkedUntilMs: 1_600_000 }]);
   const { info, parkRevision } = store.view().nodes.get(nodeId)!;
   await store.propose({ type: "node.hello", nodeId, info: info!, parkRevision, apiAddress: "a:1", peerAddress: "a:2" }, { actor: "test" });
-  t.match(await rows(), [{ parkedUntilMs: null }, { parkedUntilMs: null }], "it is back");
+  t.match(await rows(), [{ parkedUntilMs: 0 }, { parkedUntilMs: 0 }], "it is back");
 });
 
 t.test("a VM that waits for the node it was asked for says how to take that back", async (t) => {

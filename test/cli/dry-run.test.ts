@@ -7,7 +7,7 @@ import { NO_DRY_RUN } from "../../src/cli/dry-run.ts";
 import { buildProgram } from "../../src/cli/program.ts";
 import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
 import { encodeRequest, typesOf } from "../../src/base/rpc/json.ts";
-import { cliHost, playAgents } from "../support/cli.ts";
+import { cliHost, listCommands, playAgents } from "../support/cli.ts";
 
 const host = await cliHost(3);
 t.teardown(() => host.close());
@@ -79,11 +79,6 @@ const EXAMPLES: Readonly<Record<string, [string, RegExp]>> = {
   "user token create": ["ci --user ann", /ann/],
   "context issue": ["--user ann", /^Would sign a certificate/],
 };
-
-function listCommands(command: Command, path: string[] = []): [string, Command][] {
-  if (command.commands.length === 0) return [[path.join(" "), command]];
-  return command.commands.flatMap((one) => listCommands(one, [...path, one.name()]));
-}
 
 function guessArguments({ registeredArguments, options }: Command): string[] {
   const valueOf = (name: string): string => VALUES[name] ?? "x";

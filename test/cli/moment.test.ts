@@ -1,6 +1,6 @@
 /** Moments: what tables print is what `--from` reads, in whatever zone the machine stands. */
 import t from "tap";
-import { parseMoment, timeText, withTexts } from "../../src/cli/moment.ts";
+import { parseMoment, timeText } from "../../src/cli/moment.ts";
 
 const NOW_MS = Date.UTC(2026, 11, 23, 0, 35, 32, 120);
 
@@ -29,7 +29,6 @@ t.test("local time with its zone, which reads back as the same moment", (t) => {
       t.equal(parseMoment("--from", timeText(NOW_MS, "milliseconds"), 0), NOW_MS, zone);
       t.equal(parseMoment("--from", rfc3339, 0), NOW_MS, zone);
       t.equal(parseMoment("--from", text.slice(0, 19), 0), NOW_MS - 120, "without a zone it is local time");
-      t.same(withTexts({ createdAtMs: NOW_MS }), { createdAtMs: NOW_MS, createdAt: rfc3339 }, zone);
     });
   }
   inZone("Europe/Berlin", () => {
@@ -44,22 +43,5 @@ t.test("how long ago, and what is no time", (t) => {
   t.equal(parseMoment("--from", "2h", NOW_MS), NOW_MS - 7_200_000);
   for (const wrong of ["1", "noon", "2026", "12/23/2026", "2026-13-01", "2026-12-23 25:00", "", "Dec 23 2026"])
     t.throws(() => parseMoment("--from", wrong, NOW_MS), /--from: expected a time such as/, wrong);
-  t.end();
-});
-
-t.test("programs get each moment as text, too, and spans as they are", (t) => {
-  const row = { stateSinceMs: 1_000, parkedUntilMs: null, atMs: 1, limitMs: 5_000, proofMs: 7, ageMs: 3 };
-  t.same(Object.keys(withTexts(row)), [
-    "stateSinceMs",
-    "stateSince",
-    "parkedUntilMs",
-    "parkedUntil",
-    "atMs",
-    "at",
-    "limitMs",
-    "proofMs",
-    "ageMs",
-  ]);
-  t.equal(withTexts(row)["parkedUntil"], null);
   t.end();
 });

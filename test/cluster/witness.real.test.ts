@@ -16,7 +16,7 @@ interface NodeRow {
 interface VmRow {
   name: string;
   state: string;
-  node: string | null;
+  node: string;
 }
 
 // The node's silence must prove something: its keeper kills, and somebody would reset the host if the keeper were gone.

@@ -149,7 +149,7 @@ async function sameAs(t: Tap, cluster: Cluster, before: Record<string, Sight>, w
   const plain = (all: Record<string, Sight>): string[] =>
     NAMES.map((name) => `${name} ${all[name]?.node} generation ${all[name]?.generation} pid ${all[name]?.pid}`);
   t.same(plain(await sights(cluster)), plain(before), `the same VMs run in the same processes ${when}`);
-  for (const vm of Object.values(before)) await cluster.untilItTicks(cluster.lab.node(vm.node ?? ""), vm.name);
+  for (const vm of Object.values(before)) await cluster.untilItTicks(cluster.lab.node(vm.node), vm.name);
 }
 
 async function fences(cluster: Cluster): Promise<unknown[]> {

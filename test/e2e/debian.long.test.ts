@@ -38,7 +38,7 @@ t.test("a Debian guest", { skip: await labRefused(), timeout: ALL_MS }, async (t
   await n2.kill("agent");
   await n2.startAgent();
   await answering(n2);
-  await until("the end of its time", async () => (await row()).quiesced === null);
+  await until("the end of its time", async () => (await row()).quiescedBy === "");
   t.match(await fileSystems(), "thawed", "the deadline outlives agent and libvirtd");
   await t.rejects(roost("vm unquiesce web1"), /do not trust a copy/);
 

@@ -10,11 +10,6 @@ import { clusterForTest, type VmRow } from "../support/e2e.ts";
 const BOOT_MS = 20 * 60_000;
 const STEP_MS = 5 * 60_000;
 
-interface Row extends VmRow {
-  addresses: { ip: string; source: string }[];
-  quiesced: object | null;
-}
-
 /** The VM has the key `ann`, and the cluster gives it the key `all`. The key `ben` is made, too. */
 export async function debianGuest(t: Test) {
   const { imagePath } = await ensureDebianGuest((line) => t.comment(line));
@@ -26,7 +21,7 @@ export async function debianGuest(t: Test) {
   const roost = (line: string, input = ""): Promise<string> => cluster.must(line.split(" "), { timeoutMs: STEP_MS, input });
   const ssh = async (command: string, key = "ann"): Promise<string> =>
     (await cluster.must(["vm", "ssh", "web1", "--timeout", "20m", "-i", keyOf(key), "--", command], { timeoutMs: BOOT_MS })).trim();
-  const row = (): Promise<Row> => cluster.json<Row>(["vm", "show", "web1"]);
+  const row = (): Promise<VmRow> => cluster.json<VmRow>(["vm", "show", "web1"]);
   const until = (what: string, is: () => Promise<unknown>): Promise<unknown> => waitFor(what, is, STEP_MS, { everyMs: 2_000 });
   /** An emulated guest on a busy machine can take longer than a guest agent may. */
   const patiently = (line: string, input = ""): Promise<unknown> => until(line, () => roost(line, input));

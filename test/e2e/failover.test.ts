@@ -13,7 +13,7 @@ t.test("dead nodes", { skip: await labRefused() }, async (t) => {
   const cluster = await clusterForTest(t, "failover");
   const rows = await cluster.createGuests(NAMES);
   const spread = new Map<string, number>();
-  for (const vm of rows) spread.set(vm.node ?? "", (spread.get(vm.node ?? "") ?? 0) + 1);
+  for (const vm of rows) spread.set(vm.node, (spread.get(vm.node) ?? 0) + 1);
   t.same([...spread.values()], [2, 2, 2], "six VMs are spread over three nodes");
   t.ok(
     rows.every((vm) => vm.underHa && vm.warnings.length === 0),
@@ -45,7 +45,11 @@ async function dies(t: Tap, cluster: Cluster, victim: LabNode, who: string): Pro
     (vm) => vm.state === "running" && vm.node !== victim.name,
   );
   t.comment(`${who} killed → all of ${names.join(", ")} listed as running elsewhere: ${Date.now() - killedAtMs} ms`);
-  t.match(await cluster.json<object>(["vm", "show", changed]), { cpus: 2, waitsForRestart: [] }, "it has what waited for its restart");
+  t.match(
+    await cluster.json<object>(["vm", "show", changed]),
+    { definition: { cpus: 2 }, waitsForRestart: [] },
+    "it has what waited for its restart",
+  );
   for (const vm of after) {
     t.same(
       cluster.lab.nodesRunning(vm.id).map((node) => node.name),
@@ -61,9 +65,9 @@ async function dies(t: Tap, cluster: Cluster, victim: LabNode, who: string): Pro
   const failovers = (await cluster.failovers()).filter((one) => names.includes(one.vmName) && one.fromNode === victim.name);
   t.same(failovers.map((one) => one.vmName).toSorted(), names.toSorted(), "each has its failover record");
   for (const one of failovers) {
-    const tookMs = (one.startedMs ?? NaN) - one.lastHeartbeatMs;
+    const tookMs = (one.startedMs || NaN) - one.lastHeartbeatMs;
     t.comment(
-      `${one.vmName}: last heartbeat → suspect ${one.suspectMs - one.lastHeartbeatMs}, proof ${one.proofMs - one.lastHeartbeatMs}, planned ${(one.plannedMs ?? NaN) - one.lastHeartbeatMs}, started ${tookMs}, running ${(one.runningMs ?? NaN) - one.lastHeartbeatMs} ms; budget ${one.budgetMs}`,
+      `${one.vmName}: last heartbeat → suspect ${one.suspectMs - one.lastHeartbeatMs}, proof ${one.proofMs - one.lastHeartbeatMs}, planned ${(one.plannedMs || NaN) - one.lastHeartbeatMs}, started ${tookMs}, running ${(one.runningMs ?? NaN) - one.lastHeartbeatMs} ms; budget ${one.budgetMs}`,
     );
     t.equal(one.proofKind, "expiry", `${one.vmName}: the proof is that its node's claims ran out`);
     t.ok(tookMs > 0 && tookMs <= LOOSE_BUDGET_MS, `${one.vmName}: started ${tookMs} ms after the last heartbeat`);

@@ -18,7 +18,7 @@ t.test("what ends a node's VMs", { skip: await labRefused() }, async (t) => {
 
   await t.test("cut off with a VM that no time frees: its power is, after an order that was not obeyed", async (t) => {
     await cluster.createGuests(["kept"], "ha: {on-quorum-loss: keep}\n");
-    const home = cluster.lab.node((await cluster.vm("kept")).node ?? "");
+    const home = cluster.lab.node((await cluster.vm("kept")).node);
     t.comment(`kept runs on ${home.name}, ${(await cluster.leader()).name} leads`);
     const bmc = new LabBmc(cluster, home);
     t.teardown(() => bmc.stop());
@@ -119,7 +119,7 @@ t.test("what ends a node's VMs", { skip: await labRefused() }, async (t) => {
     // It may have been given up while the disk was held.
     for (const name of names) if ((await cluster.vm(name)).state === "failed") await cluster.must(["vm", "start", name]);
     const rows = await cluster.until("running again", names, (row) => row.state === "running");
-    for (const row of rows) await cluster.untilItTicks(cluster.lab.node(row.node ?? ""), row.name);
+    for (const row of rows) await cluster.untilItTicks(cluster.lab.node(row.node), row.name);
   });
   t.same(cluster.sampler.violations, [], cluster.sampler.summary());
 });

@@ -81,7 +81,7 @@ t.test("nodes that come back after somebody gave them up", { skip: refused }, as
     "somebody says that it is off, and it is not: its VM waits for the disk, and the leftover dies when it comes back",
     async (t) => {
       const row = await cluster.vm("kept");
-      const home = cluster.node(row.node ?? "");
+      const home = cluster.node(row.node);
       const old = cluster.qemu(row.id).pid;
       await home.cut();
       await cluster.untilNodes("unreachable", [home.name], (node) => node.state === "unreachable");
@@ -106,7 +106,7 @@ t.test("nodes that come back after somebody gave them up", { skip: refused }, as
         "the image's lock keeps everybody else from it",
       );
       const [failover] = (await cluster.failovers()).filter((one) => one.vmName === "kept");
-      t.match(failover, { proofKind: "operator", budgetMs: null }, "and whose word it was stays on record, against no budget");
+      t.match(failover, { proofKind: "operator", budgetMs: 0 }, "and whose word it was stays on record, against no budget");
 
       await home.heal();
       await waitFor("the leftover to be destroyed", () => !home.qemuProcesses().some(({ pid }) => pid === old), SOON_MS, { everyMs: 50 });

@@ -23,7 +23,7 @@ t.test("live migration", { skip: await labRefused() }, async (t) => {
   await t.test("a guest goes on elsewhere", async (t) => {
     await cluster.must(["vm", "create", "-f", "-", "--wait"], { input: guestDefinition("wander", "shared/button.img") });
     let before = await cluster.vm("wander");
-    await waitFor("the guest", async () => (await lines(before.node ?? "", "wander")).includes("guest up"), SOON_MS);
+    await waitFor("the guest", async () => (await lines(before.node, "wander")).includes("guest up"), SOON_MS);
     // It moves with what it got while it ran, and with what waits for its restart.
     await cluster.must(["vm", "set", "wander", "--cpus", "2", "--add-disk", "1MiB", "--add-nic", "default"]);
     // This guest never answers an unplug request, so the removal stays pending after it is cancelled.
@@ -49,20 +49,19 @@ t.test("live migration", { skip: await labRefused() }, async (t) => {
         [after.node],
         "and nowhere else",
       );
-      await beats(after.node ?? "", "wander");
-      const log = await lines(after.node ?? "", "wander");
+      await beats(after.node, "wander");
+      const log = await lines(after.node, "wander");
       // What it had printed before comes with it.
       if (to !== "") t.equal(boots(log), 1, "it went on, it did not boot again");
       t.notMatch(log, /!/, "all it wrote went through");
     }
     t.match(await cluster.json<object>(["vm", "show", "wander"]), {
-      cpus: 1,
       waitsForRestart: ["cpus"],
-      definition: { disks: [{}, { size: "1MiB" }] },
+      definition: { cpus: 1, disks: [{}, { sizeBytes: 2 ** 20 }] },
     });
     t.match(await cluster.must(["vm", "set", "wander", "--add-disk", "2MiB"]), /after a restart/, "a hot plug would pull vda out");
     // A reset completes the unplug. The disk comes back, and the postponed one with it.
-    await cluster.lab.node((await cluster.vm("wander")).node ?? "").exec(`virsh reset ${before.id}`);
+    await cluster.lab.node((await cluster.vm("wander")).node).exec(`virsh reset ${before.id}`);
     const isSettled = async (): Promise<boolean> => {
       const shown = await cluster.json<{ waitsForRestart: string[]; definition: { disks: unknown[] } }>(["vm", "show", "wander"]);
       return shown.definition.disks.length === 3 && !/is pending|is detached/.test(JSON.stringify(shown));
@@ -122,7 +121,7 @@ t.test("live migration", { skip: await labRefused() }, async (t) => {
     t.same(cluster.pids(after.filter(({ name }) => name in stay)), stay, "the others were left alone");
     for (const row of after) {
       await waitFor("one copy", () => cluster.lab.nodesRunning(row.id).length === 1, SOON_MS);
-      if (hit.includes(row.name)) t.equal(boots(await lines(row.node ?? "", row.name)), 1, `${row.name} did not boot again`);
+      if (hit.includes(row.name)) t.equal(boots(await lines(row.node, row.name)), 1, `${row.name} did not boot again`);
     }
     const states = async (): Promise<string> =>
       (await cluster.json<{ name: string; state: string }[]>(["node", "list"])).find(({ name }) => name === victim)?.state ?? "";
@@ -166,7 +165,7 @@ t.test("live migration", { skip: await labRefused() }, async (t) => {
     t.comment(`${lives.filter((code) => code === 0).length} of ${lives.length} VMs came, moved and went meanwhile`);
     t.same(cluster.pids((await cluster.vms()).filter(({ name }) => names.includes(name))), before, "the same processes run on");
     for (const guest of guests) {
-      const node = cluster.lab.node(guest.node ?? "");
+      const node = cluster.lab.node(guest.node);
       await cluster.untilItTicks(node, guest.name);
       const serial = await readSerial(node, guest.name);
       t.match(serial, { boots: 1, marks: (serial?.lastN ?? 0) - (serial?.foundN ?? 0) }, `${guest.name}: one boot, and no mark is missing`);

@@ -12,7 +12,7 @@ t.test("what the guest wrote before the move, it finds on another node", { skip:
   await writeFile(join(cluster.lab.sharedDir, "web.img"), Buffer.concat([bootSector("web")], BOOT_SECTOR_DISK_BYTES));
   const input = "name: web\ncpus: 1\nmemory: 16MiB\ndisks: [{pool: default, source: shared/web.img, bus: ide}]\n";
   await cluster.must(["vm", "create", "-f", "-", "--wait"], { input });
-  const home = cluster.node((await cluster.vm("web")).node ?? "");
+  const home = cluster.node((await cluster.vm("web")).node);
   await cluster.marksOn(home, "web");
   const drained = await cluster.roost(["node", "drain", home.name, "--wait"]);
   t.match(drained.stderr, /roost vm move-disks web --pool shared[^]*does not get empty by waiting/);

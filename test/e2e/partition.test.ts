@@ -111,7 +111,7 @@ t.test("partitions", { skip: await labRefused() }, async (t) => {
     );
     t.equal(back.length, 4, "all VMs run again, each once, where the list says");
     t.comment(`healed → all running: ${Date.now() - healedAtMs} ms`);
-    for (const vm of back) await cluster.untilItTicks(cluster.lab.node(vm.node ?? ""), vm.name);
+    for (const vm of back) await cluster.untilItTicks(cluster.lab.node(vm.node), vm.name);
     t.equal(cluster.qemu(kept.id).pid, keptPid, "the kept one was never touched");
     for (const { uuid, pid, domain } of frozen) t.equal(cluster.qemu(uuid).pid, pid, `${domain} went on where it was`);
   });

@@ -17,8 +17,8 @@ const SOON_MS = 60_000;
 interface VmRow {
   name: string;
   state: string;
-  node: string | null;
-  homeNode: string | null;
+  node: string;
+  homeNode: string;
   pinnedCpus: number[];
   pendingReasons: { code: string; nodes: number; detail: string }[];
 }

@@ -18,7 +18,7 @@ t.test("VMs", { skip: await labRefused() }, async (t) => {
     await cluster.must(["vm", "create", "-f", "-", "--wait"], { input: guestDefinition("life", "shared/button.img") });
     const born = await cluster.vm("life");
     t.equal(born.state, "running");
-    const node = cluster.lab.node(born.node ?? "");
+    const node = cluster.lab.node(born.node);
     await untilPrinted(node, "life", "guest up");
     t.equal((await volumesOf(cluster, born)).length, 1, "its disk is a copy in the shared folder");
 
@@ -28,7 +28,7 @@ t.test("VMs", { skip: await labRefused() }, async (t) => {
     t.equal((await cluster.roost(["vm", "shutdown", "life", "--wait"])).code, 0, "shutdown");
     t.match(await node.serialLog("life"), /guest off/, "the guest was asked, and went by itself");
     const off = await cluster.vm("life");
-    t.match(off, { state: "stopped", node: null });
+    t.match(off, { state: "stopped", node: /^$/ });
     t.same(cluster.lab.nodesRunning(born.id), []);
 
     t.equal((await cluster.roost(["vm", "start", "life", "--wait"])).code, 0, "start");
@@ -50,7 +50,7 @@ t.test("VMs", { skip: await labRefused() }, async (t) => {
   await t.test("behind roost's back", async (t) => {
     const hit = async (name: string, strike: (vm: VmRow, node: LabNode) => Promise<void>): Promise<VmRow> => {
       const vm = await cluster.vm(name);
-      await strike(vm, cluster.lab.node(vm.node ?? ""));
+      await strike(vm, cluster.lab.node(vm.node));
       return vm;
     };
     const kill = async (vm: VmRow): Promise<void> => void process.kill(cluster.qemu(vm.id).pid, "SIGKILL");
@@ -74,7 +74,7 @@ t.test("VMs", { skip: await labRefused() }, async (t) => {
     const all = ["often", "never", "always"];
     const file = all.map((name) => guestDefinition(name, "shared/button.img", name === "often" ? "" : `restart: ${name}\n`)).join("---\n");
     await cluster.must(["vm", "create", "-f", "-", "--wait"], { input: file });
-    for (const vm of await cluster.vms()) await untilPrinted(cluster.lab.node(vm.node ?? ""), vm.name, "guest up");
+    for (const vm of await cluster.vms()) await untilPrinted(cluster.lab.node(vm.node), vm.name, "guest up");
 
     await restarted(await hit("often", kill), "kill -9 of QEMU");
     await restarted(await hit("often", (vm, node) => virsh(vm, node, "destroy")), "virsh destroy");
@@ -201,7 +201,7 @@ async function localDisk(t: Tap, cluster: Cluster): Promise<void> {
   t.match(vm, { state: "running", underHa: false });
   t.match(vm.warnings.join(" "), /local/, "it is said that it cannot be recovered");
 
-  const node = cluster.lab.node(vm.node ?? "");
+  const node = cluster.lab.node(vm.node);
   await untilPrinted(node, "home", "guest up");
   await node.kill("all");
   const [lost] = await cluster.until("unknown", ["home"], (row) => row.state === "unknown");

@@ -2,6 +2,7 @@
 import { mkdtemp, readFile, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import type { Command as CliCommand } from "commander";
 import { createClient } from "../../src/base/rpc/rpc-client.ts";
 import { startApi } from "../../src/api/server.ts";
 import type { Handlers } from "../../src/cli/handlers.ts";
@@ -185,6 +186,12 @@ export async function cliHost(nodes = 1, foundedMs = 1_000_000): Promise<CliHost
       await rm(folder, { recursive: true, force: true });
     },
   };
+}
+
+/** Every command without subcommands, with its full name. */
+export function listCommands(command: CliCommand, path: string[] = []): [string, CliCommand][] {
+  if (command.commands.length === 0) return [[path.join(" "), command]];
+  return command.commands.flatMap((one) => listCommands(one, [...path, one.name()]));
 }
 
 /** What agents answer; null leaves the job sent. */

@@ -24,7 +24,7 @@ export class Sampler {
   listLooks = 0;
   /** Longest time between two looks at the processes. */
   worstGapMs = 0;
-  readonly #generations = new Map<string, { generation: number; node: string | null }>();
+  readonly #generations = new Map<string, { generation: number; node: string }>();
   readonly #emulators: Emulators;
 
   constructor(lab: Lab, list: () => Promise<Row[]>) {
@@ -79,13 +79,13 @@ export class Sampler {
   #judge(vm: Row): void {
     // Its row has the generation to come already, and the node of now.
     if (vm.state === "migrating") return;
-    if (vm.state === "running" && vm.node === null) this.#violation(`${vm.name} runs on no node`);
+    if (vm.state === "running" && vm.node === "") this.#violation(`${vm.name} runs on no node`);
     const before = this.#generations.get(vm.id);
     if (before !== undefined && vm.generation < before.generation)
       this.#violation(`${vm.name} went back from generation ${before.generation} to ${vm.generation}`);
-    if (before?.generation === vm.generation && before.node !== null && vm.node !== null && before.node !== vm.node)
+    if (before?.generation === vm.generation && before.node !== "" && vm.node !== "" && before.node !== vm.node)
       this.#violation(`${vm.name}: generation ${vm.generation} on ${before.node} and on ${vm.node}`);
-    const node = vm.node ?? (before?.generation === vm.generation ? before.node : null);
+    const node = vm.node || (before?.generation === vm.generation ? before.node : "");
     this.#generations.set(vm.id, { generation: vm.generation, node });
   }
 

@@ -4,6 +4,9 @@
  */
 import { readFile, rm, stat, writeFile } from "node:fs/promises";
 import { join } from "node:path";
+import type { Failover__Output } from "../../src/gen/roost/v1/cluster.ts";
+import type { Node__Output } from "../../src/gen/roost/v1/node.ts";
+import type { Vm__Output } from "../../src/gen/roost/v1/vm.ts";
 import { roostCommand } from "../../scripts/lab/agent.ts";
 import { answering, formCluster } from "../../scripts/lab/cluster.ts";
 import { Lab, waitFor, type LabNode } from "../../scripts/lab/lab.ts";
@@ -20,42 +23,10 @@ export interface Test {
   passing(): boolean;
 }
 
-/** Of `roost vm list -o json`, as docs/cli-json.md promises it. */
-export interface VmRow {
-  id: string;
-  name: string;
-  state: string;
-  node: string | null;
-  generation: number;
-  underHa: boolean;
-  desired: string;
-  reason: string | null;
-  warnings: string[];
-  failures: number;
-  pendingReasons: { code: string; nodes: number; detail: string }[];
-}
-
-export interface NodeRow {
-  name: string;
-  state: string;
-  leader: boolean;
-  role: string;
-  vms: number;
-}
-
-export interface FailoverRow {
-  vmName: string;
-  fromNode: string;
-  toNode: string | null;
-  proofKind: string;
-  lastHeartbeatMs: number;
-  suspectMs: number;
-  proofMs: number;
-  plannedMs: number | null;
-  startedMs: number | null;
-  runningMs: number | null;
-  budgetMs: number;
-}
+/** `-o json` prints the messages of the API. */
+export type VmRow = Vm__Output;
+export type NodeRow = Node__Output;
+export type FailoverRow = Failover__Output;
 
 /** For whatever should come soon; far above what it takes on a quiet machine. */
 export const SOON_MS = 60_000;
@@ -134,7 +105,7 @@ export class Cluster {
       `${names.join(", ")}: ${what}`,
       async (saw) => {
         const rows = (await this.vms()).filter((vm) => names.includes(vm.name));
-        saw(rows.map((vm) => `${vm.name} ${vm.state} ${vm.node ?? "-"} g${vm.generation} ${vm.reason ?? ""}`));
+        saw(rows.map((vm) => `${vm.name} ${vm.state} ${vm.node || "-"} g${vm.generation} ${vm.reason}`));
         return rows.length === names.length && rows.every(good) ? rows : null;
       },
       timeoutMs,
@@ -164,7 +135,7 @@ export class Cluster {
     const file = names.map((name) => guestDefinition(name, `shared/${name}.img`, more)).join("---\n");
     await this.must(["vm", "create", "-f", "-", "--wait", "--timeout", "60s"], { input: file });
     const rows = await this.until("running", names, (vm) => vm.state === "running");
-    for (const vm of rows) await this.marksOn(this.lab.node(vm.node ?? ""), vm.name);
+    for (const vm of rows) await this.marksOn(this.lab.node(vm.node), vm.name);
     return rows;
   }
 
@@ -194,7 +165,7 @@ export class Cluster {
   async takenOver(t: Test, from: LabNode, rows: readonly VmRow[]): Promise<Map<string, Serial>> {
     const taken = new Map<string, Serial>();
     for (const { name, node } of rows) {
-      const to = this.lab.node(node ?? "");
+      const to = this.lab.node(node);
       const old = await readSerial(from, name);
       const now = await this.marksOn(to, name, old?.lastMs);
       t.ok(

@@ -174,6 +174,7 @@ export const clusterService: ServiceMethods<"ClusterService", CallContext> = {
       name: cluster.name,
       generation: cluster.generation,
       leaderNodeId: leaderNodeId ?? "",
+      leader: view.nodes.get(leaderNodeId ?? "")?.name ?? "",
       term,
       voters: nodes.filter((node) => node.role === "voter").length,
       nodes: nodes.length,

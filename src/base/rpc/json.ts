@@ -11,6 +11,15 @@ import { descriptor } from "../../gen/descriptor.ts";
 /** Made for the first request, so that other agents need no memory for it. */
 let root: protobuf.Namespace | null = null;
 
+function loadRoot(): protobuf.Namespace {
+  return (root ??= protobuf.Root.fromJSON(descriptor).resolveAll());
+}
+
+/** Returns the JSON encoder of a message in roost.v1, such as `Vm`. REST and the CLI both use it, so they print the same. */
+export function jsonEncoder(name: string): (message: object) => Record<string, unknown> {
+  return (message) => toJson(loadRoot().lookupType(`roost.v1.${name}`), message);
+}
+
 export interface MethodTypes {
   request: protobuf.Type;
   response: protobuf.Type;
@@ -18,9 +27,9 @@ export interface MethodTypes {
 
 /** @param path `/roost.v1.VmService/ListVms` */
 export function typesOf(path: string): MethodTypes {
-  root ??= protobuf.Root.fromJSON(descriptor).resolveAll();
   const [, service = "", method = ""] = path.split("/");
-  const { resolvedRequestType: request = null, resolvedResponseType: response = null } = root.lookupService(service).methods[method] ?? {};
+  const { resolvedRequestType: request = null, resolvedResponseType: response = null } =
+    loadRoot().lookupService(service).methods[method] ?? {};
   if (request === null || response === null) throw new Error(`proto/ has no ${path}`);
   return { request, response };
 }

@@ -7,7 +7,7 @@ import { confirm, YES } from "../confirm.ts";
 import { type Io, paint } from "../io.ts";
 import { timeText } from "../moment.ts";
 import { type Column, isForPeople, printList, printValue } from "../output.ts";
-import { alertRow, receiverRow } from "../rows.ts";
+import { receiverRow } from "../rows.ts";
 import { eachItem, type Session, withSession } from "../session.ts";
 
 interface ReceiverFlags {
@@ -72,10 +72,10 @@ export function addAlertCommands(program: Command, io: Io): void {
     .description("problems that last, the newest first")
     .option("--all", "also those that are over")
     .action((options: { all?: boolean }, command: Command) =>
-      withSession(io, command, async ({ client, consistency, limits, format }) => {
+      withSession(io, command, async ({ client, consistency, limits, format, json }) => {
         const { alerts } = await client.call("AlertService", "ListAlerts", { all: options.all === true, consistency }, limits);
         const columns = alertColumns(io).filter(({ header }) => header !== "UNTIL" || options.all === true);
-        await printList(io, format, alerts, columns, alertRow);
+        await printList(io, format, alerts, columns, json("Alert"));
       }),
     );
 

@@ -7,7 +7,6 @@ import { EXIT, Exit } from "../exit.ts";
 import { type Io, paint } from "../io.ts";
 import { parseMoment, timeText } from "../moment.ts";
 import { type Column, isForPeople, printLine, printList } from "../output.ts";
-import { auditEntryRow } from "../rows.ts";
 import { type Session, withSession } from "../session.ts";
 
 const FOLLOW_MS = 2_000;
@@ -61,7 +60,7 @@ export function addAuditLog(audit: Command, io: Io): void {
         const wanted = { user: options.user ?? "", sinceMs, limit };
         const silent = new Set<string>();
         const first = await entriesOf(session, wanted, silent);
-        if (options.follow !== true) return await printList(io, session.format, first, COLUMNS, auditEntryRow);
+        if (options.follow !== true) return await printList(io, session.format, first, COLUMNS, session.json("AuditEntry"));
         await follow(session, wanted, first, silent);
       }),
     );
@@ -76,7 +75,7 @@ async function follow(session: Session, wanted: Wanted, first: AuditEntry__Outpu
     const keys = entries.map((entry) => JSON.stringify(entry));
     entries.forEach((entry, i) => {
       if (shown.has(keys[i] ?? "")) return;
-      if (!isForPeople(session.format)) return printLine(io, auditEntryRow(entry));
+      if (!isForPeople(session.format)) return printLine(io, session.json("AuditEntry")(entry));
       const { atMs, actor, from, action, subject } = entry;
       io.out(
         `${[timeText(atMs), actor.replace(/^user:/, ""), from, action, subject, resultOf(entry)].filter((text) => text !== "").join("  ")}\n`,

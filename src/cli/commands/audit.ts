@@ -6,7 +6,6 @@ import { EXIT, Exit } from "../exit.ts";
 import { type Io, paint } from "../io.ts";
 import { parseMoment, timeText } from "../moment.ts";
 import { printValue } from "../output.ts";
-import { auditRow } from "../rows.ts";
 import { withSession } from "../session.ts";
 import { table } from "../table.ts";
 import { addAuditLog } from "./audit-log.ts";
@@ -24,7 +23,8 @@ export function addAuditCommands(program: Command, io: Io): void {
         const fromMs = options.from === undefined ? 0 : parseMoment("--from", options.from, io.nowMs());
         const toMs = options.to === undefined ? 0 : parseMoment("--to", options.to, io.nowMs());
         const answer = await session.client.call("AuditService", "AuditRuns", { vms, fromMs, toMs }, session.limits);
-        if (session.format === "json" || session.format === "yaml") await printValue(io, session.format, auditRow(answer));
+        if (session.format === "json" || session.format === "yaml")
+          await printValue(io, session.format, session.json("AuditRunsResponse")(answer));
         else io.out(auditText(io, answer));
         if (answer.overlaps > 0) throw new Exit(EXIT.failed);
       }),

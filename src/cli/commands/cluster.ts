@@ -12,7 +12,7 @@ import type { Handlers } from "../handlers.ts";
 import type { Io } from "../io.ts";
 import { addStateCommands } from "./state.ts";
 import { printList, printValue } from "../output.ts";
-import { poolRow, tokenRow } from "../rows.ts";
+import { poolRow } from "../rows.ts";
 import { eachOf, findAll, withSession } from "../session.ts";
 import type { Session } from "../session.ts";
 import { facts } from "../table.ts";
@@ -47,7 +47,7 @@ export function addClusterCommands(program: Command, io: Io, handlers: Handlers)
         ]);
         const leader = nodes.find((node) => node.id === cluster.leaderNodeId)?.name ?? cluster.leaderNodeId;
         const form = structured(session);
-        if (form !== null) return printValue(io, form, { ...cluster, leader: leader === "" ? null : leader });
+        if (form !== null) return printValue(io, form, session.json("GetClusterResponse")(cluster));
         const read = cluster.read;
         io.out(
           facts([
@@ -118,7 +118,7 @@ export function addTokenCommands(program: Command, io: Io): void {
           session.limits,
         );
         const form = structured(session);
-        if (form !== null) return printValue(io, form, { token: answer.token, ...answer.info });
+        if (form !== null) return printValue(io, form, session.json("CreateTokenResponse")(answer));
         // On standard error, so that $(roost token create) is only the token.
         const info = answer.info;
         if (info !== null) {
@@ -156,7 +156,7 @@ export function addTokenCommands(program: Command, io: Io): void {
             { header: "VOTER", cell: (row) => row.voter },
             { header: "BY", cell: (row) => row.createdBy },
           ],
-          tokenRow,
+          session.json("Token"),
         );
       }),
     );
@@ -372,7 +372,7 @@ export function addSettingsCommands(program: Command, io: Io): void {
             { header: "EXPECTED", cell: (row) => row.expected, wide: true },
             { header: "ABOUT", cell: (row) => (row.ignored === "" ? row.about : paint(io, "yellow", `without effect: ${row.ignored}`)) },
           ],
-          (row) => ({ ...row }),
+          session.json("Setting"),
         ),
       ),
     );
@@ -384,7 +384,7 @@ export function addSettingsCommands(program: Command, io: Io): void {
       session.limits,
     );
     const form = structured(session);
-    if (form !== null) return printValue(io, form, setting);
+    if (form !== null) return printValue(io, form, setting && session.json("Setting")(setting));
     const now =
       wish.vdc === ""
         ? formatSetting(key, setting?.value ?? "")
@@ -431,7 +431,7 @@ export function addSettingsCommands(program: Command, io: Io): void {
             },
             { header: "ABOUT", cell: (one) => one.about },
           ],
-          (one) => ({ ...one }),
+          session.json("SettingProfile"),
         );
       }),
     );
@@ -452,7 +452,7 @@ export function addSettingsCommands(program: Command, io: Io): void {
           );
         }
         const form = structured(session);
-        if (form !== null) return printValue(io, form, row);
+        if (form !== null) return printValue(io, form, session.json("Setting")(row));
         io.out(
           `${row.about}\n\n${facts([
             ["Key", row.key],

@@ -30,12 +30,7 @@ export function addDoctorCommand(program: Command, io: Io, handlers: Handlers): 
         const answer = await session.client.call("DoctorService", "Diagnose", {}, { ...session.limits, timeoutMs: DOCTOR_MS });
         const { findings, asked, unasked } = answer;
         if (session.format === "json" || session.format === "yaml") {
-          await printValue(io, session.format, {
-            findings: findings.map((finding) => ({ ...finding })),
-            asked,
-            unasked: unasked.map((node) => ({ ...node })),
-            revision: answer.revision,
-          });
+          await printValue(io, session.format, session.json("DiagnoseResponse")(answer));
         } else {
           for (const finding of findings) io.out(findingText(io, finding));
           for (const { node, why } of unasked) io.err(`${paint(io, "yellow", "not asked:", "err")} ${node}: ${why}\n`);

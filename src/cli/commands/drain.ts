@@ -8,7 +8,6 @@ import { EXIT, Exit } from "../exit.ts";
 import { paint } from "../io.ts";
 import type { Io } from "../io.ts";
 import { printList, printValue } from "../output.ts";
-import { nodeRow } from "../rows.ts";
 import { withSession } from "../session.ts";
 import type { Session } from "../session.ts";
 import { watching } from "../watching.ts";
@@ -53,7 +52,7 @@ export function addDrainCommands(node: Command, io: Io, change: Change): void {
         if (waits) await untilEmpty(session, name);
         const now = waits ? await getNode(session, name) : answer.node;
         if (now === null) return;
-        if (session.format === "json" || session.format === "yaml") return await printValue(io, session.format, nodeRow(now));
+        if (session.format === "json" || session.format === "yaml") return await printValue(io, session.format, session.json("Node")(now));
         io.out(`${now.name}: ${now.state}\n`);
       }),
     );
@@ -81,7 +80,7 @@ function printSteps(session: Session, steps: readonly DrainStep__Output[]): Prom
       { header: "TO", cell: (step) => step.to },
       { header: "WHY", cell: (step) => step.reasons.join("; ") },
     ],
-    (step) => ({ ...step, to: step.to === "" ? null : step.to }),
+    session.json("DrainStep"),
   );
 }
 

@@ -9,7 +9,6 @@ import { paint } from "../io.ts";
 import type { Io } from "../io.ts";
 import { timeText } from "../moment.ts";
 import { printLine, printValue } from "../output.ts";
-import { eventRow } from "../rows.ts";
 import { withSession } from "../session.ts";
 import type { GlobalOptions, Session } from "../session.ts";
 
@@ -41,8 +40,8 @@ export function addEventCommands(program: Command, io: Io): void {
         const isLines = session.format === "json" && options.follow === true;
         const rows: object[] = [];
         const tell = (event: Event__Output): void => {
-          if (isLines) printLine(io, eventRow(event));
-          else if (structured) rows.push(eventRow(event));
+          if (isLines) printLine(io, session.json("Event")(event));
+          else if (structured) rows.push(session.json("Event")(event));
           else io.out(line(io, event));
         };
         const printed = async (client: RpcClient, revision: number): Promise<void> => {

@@ -7,7 +7,6 @@ import { EXIT, Exit } from "../exit.ts";
 import { paint, type Io } from "../io.ts";
 import { timeText } from "../moment.ts";
 import { type Column, printList, printValue } from "../output.ts";
-import { fencingRow } from "../rows.ts";
 import { type Session, withSession } from "../session.ts";
 import { watching } from "../watching.ts";
 
@@ -148,9 +147,9 @@ export function addFencingCommands(node: Command, io: Io): void {
         );
         if (asked.confirmed && row?.state !== "fenced")
           io.err(`${nodeName} answers: it ends its VMs itself, and each starts elsewhere as soon as it has ended\n`);
-        const value = { name: nodeName, state: row?.state ?? "", attempt: answer.attempt === 0 ? null : answer.attempt };
-        if (session.format === "json" || session.format === "yaml") return printValue(io, session.format, value);
-        io.out(`${value.name}: ${value.state}\n`);
+        if (session.format === "json" || session.format === "yaml")
+          return printValue(io, session.format, session.json("FenceNodeResponse")({ ...answer, node: row }));
+        io.out(`${nodeName}: ${row?.state ?? ""}\n`);
       }),
     );
 
@@ -162,9 +161,10 @@ export function addFencingCommands(node: Command, io: Io): void {
     .action((name: string | undefined, _options: object, command: Command) =>
       withSession(io, command, async (session) => {
         const found = await listFencing(session, name ?? "");
-        if (session.format === "json" || session.format === "yaml") return printValue(io, session.format, found.map(fencingRow));
+        if (session.format === "json" || session.format === "yaml")
+          return printValue(io, session.format, found.map(session.json("NodeFencing")));
         const rows = found.flatMap((one) => one.devices.map((device, i): DeviceRow => ({ fencing: one, device, first: i === 0 })));
-        await printList(io, session.format, rows, columns(io), (row) => fencingRow(row.fencing));
+        await printList(io, session.format, rows, columns(io), (row) => session.json("NodeFencing")(row.fencing));
         if (name === undefined) return;
         for (const step of found[0]?.attempt?.steps ?? [])
           io.out(`  ${timeText(step.atMs)}  ${step.node === "" ? "" : `${step.node}: `}${step.text}\n`);
@@ -202,7 +202,7 @@ export function addFencingCommands(node: Command, io: Io): void {
         const request = { node: name, device, unchecked: options.unchecked ?? false, requestId: io.newId() };
         const { fencing: row } = await session.client.call("NodeService", "SetFencing", request, session.limits);
         if (row === null) return;
-        if (session.format === "json" || session.format === "yaml") return printValue(io, session.format, fencingRow(row));
+        if (session.format === "json" || session.format === "yaml") return printValue(io, session.format, session.json("NodeFencing")(row));
         io.out(`${row.node}: ${row.devices.map((one) => `${one.name} (level ${one.level})`).join(", ")}\n`);
       }),
     );
@@ -228,13 +228,7 @@ export function addFencingCommands(node: Command, io: Io): void {
           { header: "POWER", cell: (one) => one.power },
           { header: "PROBLEM", cell: (one) => (one.problem === "" ? "" : paint(io, "red", one.problem)) },
         ];
-        const json = ({ power, problem, ...rest }: TestedFenceDevice__Output): object => ({
-          ...rest,
-          power: power === "" ? null : power,
-          problem: problem === "" ? null : problem,
-          askedFrom: answer.askedFrom,
-        });
-        await printList(io, session.format, answer.devices, shown, json);
+        await printList(io, session.format, answer.devices, shown, session.json("TestedFenceDevice"));
         if (answer.devices.some((one) => one.problem !== "")) throw new Exit(EXIT.failed);
       }),
     );

@@ -8,7 +8,6 @@ import type { GetHaResponse__Output, HaForecast__Output } from "../../gen/roost/
 import { paint } from "../io.ts";
 import type { Colour, Io } from "../io.ts";
 import { printValue } from "../output.ts";
-import { failoverRow, forecastRow, haRow } from "../rows.ts";
 import { withSession } from "../session.ts";
 import { facts, table } from "../table.ts";
 import { timeline } from "../timeline.ts";
@@ -45,7 +44,7 @@ function addShow(ha: Command, io: Io): void {
         for (const name of names.filter((one) => !shown.some((failover) => failover.vmName === one || failover.vmId === one)))
           await session.client.call("VmService", "GetVm", { vm: name, consistency: session.consistency }, session.limits);
         if (session.format === "json" || session.format === "yaml")
-          return printValue(io, session.format, { ...haRow(answer), failovers: shown.map(failoverRow) });
+          return printValue(io, session.format, session.json("GetHaResponse")({ ...answer, failovers: shown }));
         io.out(names.length === 0 ? statusText(io, answer) : "");
         io.out(failoversText(io, shown, names.length === 0));
       }),
@@ -69,7 +68,8 @@ function addForecast(ha: Command, io: Io): void {
           consistency: session.consistency,
         };
         const { forecasts } = await session.client.call("HaService", "ForecastHa", request, session.limits);
-        if (session.format === "json" || session.format === "yaml") return printValue(io, session.format, forecasts.map(forecastRow));
+        if (session.format === "json" || session.format === "yaml")
+          return printValue(io, session.format, forecasts.map(session.json("HaForecast")));
         const isOverview = names.length === 0 && kill.length === 0 && options.zone === undefined && session.format !== "wide";
         io.out(isOverview ? overview(forecasts) : forecasts.map((one) => forecastText(io, one)).join("\n"));
       }),

@@ -14,7 +14,6 @@ import type { Io } from "../io.ts";
 import { timeText } from "../moment.ts";
 import { printList, printValue } from "../output.ts";
 import type { Column } from "../output.ts";
-import { imageRow } from "../rows.ts";
 import { eachOf, findAll, showEach, withSession } from "../session.ts";
 import type { Session } from "../session.ts";
 import { facts } from "../table.ts";
@@ -114,7 +113,8 @@ async function captureImage(session: Session, name: string, source: string | und
 async function told(session: Session, name: string, taskId: string, wait: boolean): Promise<void> {
   const { io, format } = session;
   if (wait) await followTask(session, { id: taskId, name }, { onward: false });
-  if (format === "json" || format === "yaml") return await printValue(io, format, { ...imageRow(await getImage(session, name)), taskId });
+  if (format === "json" || format === "yaml")
+    return await printValue(io, format, session.json("ImportImageResponse")({ image: await getImage(session, name), taskId }));
   io.out(`${name}: ${wait ? "imported" : `import asked (${taskId}); roost task watch ${taskId} follows it`}\n`);
 }
 
@@ -126,7 +126,7 @@ export function addImageCommands(program: Command, io: Io, handlers: Handlers): 
     .alias("ls")
     .description("images, and the VMs that need them")
     .action((_options: object, command: Command) =>
-      withSession(io, command, async (session) => printList(io, session.format, await listImages(session), COLUMNS, imageRow)),
+      withSession(io, command, async (session) => printList(io, session.format, await listImages(session), COLUMNS, session.json("Image"))),
     );
 
   image
@@ -135,7 +135,7 @@ export function addImageCommands(program: Command, io: Io, handlers: Handlers): 
     .description("all about images")
     .action((names: string[], _options: object, command: Command) =>
       withSession(io, command, (session) =>
-        showEach(session, names, { find: (name) => getImage(session, name), json: imageRow, text: imageText }),
+        showEach(session, names, { find: (name) => getImage(session, name), json: session.json("Image"), text: imageText }),
       ),
     );
 

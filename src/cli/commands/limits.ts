@@ -4,7 +4,6 @@ import { someOf } from "../../base/some-of.ts";
 import type { ExplainLimitsResponse__Output, LimitHolder__Output, LimitPool__Output } from "../../gen/roost/v1/task.ts";
 import type { Io } from "../io.ts";
 import { printList, printValue } from "../output.ts";
-import { limitRow } from "../rows.ts";
 import { withSession } from "../session.ts";
 import { shortTime, taskLine } from "../task-text.ts";
 
@@ -38,7 +37,7 @@ export function addLimitCommands(program: Command, io: Io): void {
             { header: "NEXT", cell: (pool) => names(pool.waiting) },
             { header: "WHY", cell: (pool) => pool.why, wide: true },
           ],
-          limitRow,
+          session.json("LimitPool"),
         );
         if (!structured && shown.length === 0) io.err("no slot is taken; roost limits --all shows every pool\n");
       }),
@@ -50,26 +49,11 @@ export function addLimitCommands(program: Command, io: Io): void {
       withSession(io, command, async (session) => {
         const request = { task, consistency: session.consistency };
         const answer = await session.client.call("LimitService", "ExplainLimits", request, session.limits);
-        if (session.format === "json" || session.format === "yaml") return printValue(io, session.format, explainRow(answer));
+        if (session.format === "json" || session.format === "yaml")
+          return printValue(io, session.format, session.json("ExplainLimitsResponse")(answer));
         io.out(explainText(io, answer));
       }),
     );
-}
-
-function explainRow({ task, jobs }: ExplainLimitsResponse__Output): object {
-  return {
-    task: task?.id ?? null,
-    state: task?.state ?? null,
-    jobs: jobs.map((job) => ({
-      path: job.path,
-      job: job.job,
-      state: job.state,
-      pool: job.pool === null ? null : limitRow(job.pool),
-      place: job.place === 0 ? null : job.place,
-      expectedMs: job.expectedMs < 0 ? null : job.expectedMs,
-      why: job.why,
-    })),
-  };
 }
 
 function explainText(io: Io, { task, jobs }: ExplainLimitsResponse__Output): string {

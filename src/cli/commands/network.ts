@@ -248,7 +248,7 @@ export function addNetworkCommands(program: Command, io: Io): void {
           (pageToken) => client.call("NetworkService", "ListLeases", { network: name ?? "", consistency, pageToken }, limits),
           (answer) => answer.leases,
         );
-        await printList(io, session.format, leases, LEASE_COLUMNS, (row) => row);
+        await printList(io, session.format, leases, LEASE_COLUMNS, session.json("Lease"));
       }),
     );
 }

@@ -6,7 +6,6 @@ import { connectTo } from "../context.ts";
 import type { Handlers } from "../handlers.ts";
 import type { Io } from "../io.ts";
 import { parseFormat, printValue } from "../output.ts";
-import { nodeRow } from "../rows.ts";
 import type { GlobalOptions, Session } from "../session.ts";
 import { table } from "../table.ts";
 
@@ -25,7 +24,7 @@ export async function moveNode(session: Session, flags: GlobalOptions, name: str
   try {
     const answer = await target.call("NodeService", "MoveNode", { address }, { ...limits, timeoutMs: MOVE_MS });
     if (answer.node === null) return;
-    if (format === "json" || format === "yaml") return await printValue(io, format, nodeRow(answer.node));
+    if (format === "json" || format === "yaml") return await printValue(io, format, session.json("Node")(answer.node));
     io.out(`${answer.node.name}: reached at ${answer.node.apiAddress}; it also answers at ${node.apiAddress} until its agent restarts\n`);
   } catch (thrown) {
     const error = asRoostError(thrown);

@@ -13,7 +13,6 @@ import type { Colour, Io } from "../io.ts";
 import { timeText } from "../moment.ts";
 import { printList, printValue } from "../output.ts";
 import type { Column } from "../output.ts";
-import { nodeRow } from "../rows.ts";
 import { eachOf, findAll, showEach, withSession } from "../session.ts";
 import type { GlobalOptions, Session } from "../session.ts";
 import { facts } from "../table.ts";
@@ -206,7 +205,7 @@ export function addNodeCommands(program: Command, io: Io, handlers: Handlers): v
     .action((options: { removed?: boolean }, command: Command) =>
       withSession(io, command, async (session) => {
         const nodes = (await listNodes(session)).filter((row) => options.removed === true || row.state !== "removed");
-        await printList(io, session.format, nodes, columns(io), nodeRow);
+        await printList(io, session.format, nodes, columns(io), session.json("Node"));
       }),
     );
 
@@ -222,7 +221,7 @@ export function addNodeCommands(program: Command, io: Io, handlers: Handlers): v
             const { nodes } = await usageNow(session, [found.id]);
             return { ...found, usage: nodes[0]?.usage ?? null };
           },
-          json: nodeRow,
+          json: session.json("Node"),
           text: (found) => nodeText(io, found),
         }),
       ),
@@ -237,7 +236,7 @@ export function addNodeCommands(program: Command, io: Io, handlers: Handlers): v
       done.push(answer.node);
       if (session.format === "table" || session.format === "wide") io.out(`${answer.node.name}: ${answer.node.state}\n`);
     });
-    if (session.format === "json" || session.format === "yaml") await printValue(io, session.format, done.map(nodeRow));
+    if (session.format === "json" || session.format === "yaml") await printValue(io, session.format, done.map(session.json("Node")));
   };
 
   node

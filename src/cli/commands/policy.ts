@@ -8,7 +8,7 @@ import { paint } from "../io.ts";
 import type { Io } from "../io.ts";
 import { printList, printValue } from "../output.ts";
 import type { Column } from "../output.ts";
-import { policyRow, zoneRow } from "../rows.ts";
+import { policyRow } from "../rows.ts";
 import { eachOf, findAll, showEach, withSession } from "../session.ts";
 import type { Session } from "../session.ts";
 import { facts } from "../table.ts";
@@ -344,7 +344,7 @@ export function addZoneCommands(program: Command, io: Io): void {
             { header: "ROLE", cell: (row) => row.role },
             { header: "NODES", cell: (row) => row.nodes.join(",") },
           ],
-          zoneRow,
+          session.json("Zone"),
         );
       }),
     );
@@ -355,7 +355,7 @@ export function addZoneCommands(program: Command, io: Io): void {
       withSession(io, command, async (session) => {
         const answer = await session.client.call("PolicyService", "SetZone", { zone: name, role, requestId: io.newId() }, session.limits);
         const form = structured(session);
-        if (form !== null) return printValue(io, form, answer.zone === null ? null : zoneRow(answer.zone));
+        if (form !== null) return printValue(io, form, answer.zone === null ? null : session.json("Zone")(answer.zone));
         io.out(`${name}: ${answer.zone === null || answer.zone.role === "" ? "no role" : answer.zone.role}\n`);
       }),
     );

@@ -67,7 +67,7 @@ export function addRebalance(cluster: Command, io: Io): void {
         const answer = await session.client.call("SchedulerService", "PlanRebalance", request, session.limits);
         if (flags.execute === true) await execute(session, answer.steps);
         const form = parseFormat(command.optsWithGlobals<GlobalOptions>().output);
-        if (form === "json" || form === "yaml") return printValue(io, form, rebalanceRow(answer));
+        if (form === "json" || form === "yaml") return printValue(io, form, session.json("PlanRebalanceResponse")(answer));
         io.out(
           summary(answer) + (answer.steps.length === 0 ? "" : `\n${flags.explain === true ? proofs(answer) : stepTable(answer.steps)}`),
         );
@@ -148,20 +148,6 @@ function memoryFits({ usedMib, memoryMib, limitMib }: RebalanceStep__Output): st
 
 function vcpusFit({ usedVcpus, vcpus, limitVcpus }: RebalanceStep__Output): string {
   return `${usedVcpus} + ${vcpus}${limitVcpus === undefined ? ", no limit" : ` ≤ ${limitVcpus}`}`;
-}
-
-function rebalanceRow({ viewRevision, scoreBefore, scoreAfter, movedMib, stopped, steps }: PlanRebalanceResponse__Output): object {
-  return {
-    viewRevision,
-    scoreBefore,
-    scoreAfter,
-    movedMib,
-    stopped,
-    steps: steps.map(({ usedMib, limitMib, usedVcpus, limitVcpus = null, _limitVcpus, ...step }) => ({
-      ...step,
-      target: { usedMib, limitMib, usedVcpus, limitVcpus },
-    })),
-  };
 }
 
 function fromZero(flag: string, text: string): number {

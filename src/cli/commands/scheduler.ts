@@ -46,7 +46,7 @@ function addExplain(program: Command, io: Io): void {
         const request = { vm, revision, whyNot, consistency: session.consistency };
         const answer = await session.client.call("SchedulerService", "ExplainVm", request, session.limits);
         const form = structured(session);
-        if (form !== null) return printValue(io, form, explainRow(answer));
+        if (form !== null) return printValue(io, form, session.json("ExplainVmResponse")(answer));
         io.out(whyNot === "" ? explainText(io, answer) : whyNotText(answer.whyNot));
       }),
     );
@@ -78,7 +78,7 @@ Examples:
         const request = { script, definitions, consistency: session.consistency };
         const answer = await session.client.call("SchedulerService", "WhatIf", request, session.limits);
         const form = structured(session);
-        if (form !== null) return printValue(io, form, whatIfRow(answer));
+        if (form !== null) return printValue(io, form, session.json("WhatIfResponse")(answer));
         io.out(whatIfText(io, answer));
       }),
     );
@@ -141,14 +141,15 @@ interface ReplayFlags {
 async function replayLive(session: Session, asked: { from: number; to: number; settings: Record<string, string> }): Promise<void> {
   const { io } = session;
   const request = { fromRevision: asked.from, toRevision: asked.to, settings: asked.settings, consistency: session.consistency };
-  const { plans, historyBegins } = await session.client.call("SchedulerService", "ReplayPlans", request, session.limits);
+  const answer = await session.client.call("SchedulerService", "ReplayPlans", request, session.limits);
+  const { plans, historyBegins } = answer;
   const form = structured(session);
   const rows = plans.map(({ placedAgain, differences, ...plan }) => ({
     ...plan,
     placedAgain: placedAgain < 0 ? null : placedAgain,
     differences: differences.map(({ vm, before, after, reasons }) => ({ vm, before: before || null, after: after || null, reasons })),
   }));
-  if (form !== null) return printValue(io, form, { historyBegins, plans: rows });
+  if (form !== null) return printValue(io, form, session.json("ReplayPlansResponse")(answer));
   io.out(
     table(
       ["REVISION", "TIME", "KIND", "VMS", "PLACED", "AGAIN", "SAME", "DIFFERENCES"],
@@ -367,35 +368,4 @@ function whatIfText(io: Io, answer: WhatIfResponse__Output): string {
 function haText(io: Io, { haFailed, haRecovered }: WhatIfResponse__Output): string {
   if (haRecovered === haFailed) return `all ${haFailed} HA VMs that failed run again`;
   return paint(io, "red", `${haFailed - haRecovered} of ${haFailed} HA VMs that failed do not run again`);
-}
-
-/** The JSON form, with null for missing values. */
-function explainRow({ read: _read, decision, verdicts, verdictsNow, ...rest }: ExplainVmResponse__Output): object {
-  const verdictRow = ({ node, nodeId, chosen, score, cpuScore, memoryScore, tier, refusals }: NodeVerdict__Output): object => ({
-    node,
-    nodeId,
-    chosen,
-    score: score ?? null,
-    cpuScore: cpuScore ?? null,
-    memoryScore: memoryScore ?? null,
-    tier,
-    refusals,
-  });
-  return {
-    ...rest,
-    node: rest.node || null,
-    problem: rest.problem || null,
-    decision:
-      decision === null ? null : { ...decision, node: decision.node || null, score: decision.score ?? null, moved: decision.moved || null },
-    verdicts: verdicts.map(verdictRow),
-    verdictsNow: verdictsNow.map(verdictRow),
-  };
-}
-
-function whatIfRow({ read: _read, steps, stranded, ...rest }: WhatIfResponse__Output): object {
-  return {
-    steps: steps.map((step) => ({ ...step, moves: step.moves.map(({ vm, from, to }) => ({ vm, from: from || null, to: to || null })) })),
-    stranded: stranded.map(({ memoryMib: _size, ...one }) => ({ ...one, from: one.from || null })),
-    ...rest,
-  };
 }

@@ -41,7 +41,8 @@ function addVerify(cluster: Command, io: Io): void {
       withSession(io, command, async (session) => {
         const answer = await session.client.call("ClusterService", "VerifyCluster", { requestId: io.newId() }, session.limits);
         const differs = answer.nodes.some((node) => node.result === "differs");
-        if (session.format === "json" || session.format === "yaml") await printValue(io, session.format, answer);
+        if (session.format === "json" || session.format === "yaml")
+          await printValue(io, session.format, session.json("VerifyClusterResponse")(answer));
         else {
           const what = (node: (typeof answer.nodes)[number]): string =>
             node.differences.map(({ table: name, first }) => (first === "" ? name : `${name}, first at keys ${first}…`)).join("; ");

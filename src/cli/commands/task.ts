@@ -9,7 +9,6 @@ import type { Io } from "../io.ts";
 import { timeText } from "../moment.ts";
 import { printList, printValue } from "../output.ts";
 import type { Column } from "../output.ts";
-import { taskRow } from "../rows.ts";
 import { eachOf, findAll, showEach, withSession } from "../session.ts";
 import type { Session } from "../session.ts";
 import { paintTask, shortTime, taskLine, taskText, tookMs } from "../task-text.ts";
@@ -74,7 +73,7 @@ async function printTasks(session: Session, options: ListOptions): Promise<void>
     throw invalid("--limit", `expected a whole number from 1 on, not ${JSON.stringify(options.limit)}`);
   const states = [...(options.state ?? []), ...(options.open === true ? ["open"] : [])];
   const tasks = await listTasks(session, { vm: options.vm ?? "", node: options.node ?? "", states }, most);
-  await printList(session.io, session.format, tasks, columns(session.io), taskRow);
+  await printList(session.io, session.format, tasks, columns(session.io), session.json("Task"));
 }
 
 async function getTask(session: Session, id: string): Promise<Task__Output> {
@@ -102,7 +101,7 @@ export function addTaskCommands(program: Command, io: Io): void {
     .description("what happened, what was undone, what the task waits for, and what you can do")
     .action((ids: string[], _options: object, command: Command) =>
       withSession(io, command, (session) =>
-        showEach(session, ids, { find: (id) => getTask(session, id), json: taskRow, text: (one) => taskText(io, one) }),
+        showEach(session, ids, { find: (id) => getTask(session, id), json: session.json("Task"), text: (one) => taskText(io, one) }),
       ),
     );
 
@@ -135,7 +134,7 @@ export function addTaskCommands(program: Command, io: Io): void {
           started = await getTask(session, started.id);
         }
         const result = started.jobs[0]?.resultJson ?? "";
-        if (session.format === "json" || session.format === "yaml") await printValue(io, session.format, taskRow(started));
+        if (session.format === "json" || session.format === "yaml") await printValue(io, session.format, session.json("Task")(started));
         else if (result === "") io.out(`${started.id}: ${taskLine(io, started)}\n`);
         else await printValue(io, "yaml", JSON.parse(result) as object);
       }),
@@ -163,7 +162,7 @@ export function addTaskCommands(program: Command, io: Io): void {
           done.push(last);
           if (session.format === "table" || session.format === "wide") io.out(`${last.id}: ${taskLine(io, last)}\n`);
         });
-        if (session.format === "json" || session.format === "yaml") await printValue(io, session.format, done.map(taskRow));
+        if (session.format === "json" || session.format === "yaml") await printValue(io, session.format, done.map(session.json("Task")));
       }),
     );
 }

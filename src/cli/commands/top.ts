@@ -58,7 +58,7 @@ export function addTopCommand(program: Command, io: Io): void {
         if (by === undefined)
           throw invalid("--sort", `expected one of ${Object.keys(SORTS).join(", ")}, not ${JSON.stringify(options.sort)}`);
         const look = (): Promise<ListUsageResponse__Output> => sorted(session, options.node ?? [], by);
-        if (!isForPeople(session.format)) return await printValue(io, session.format, await look());
+        if (!isForPeople(session.format)) return await printValue(io, session.format, session.json("ListUsageResponse")(await look()));
         if (io.screen === null || options.once === true) return io.out(pageOf(io, await look()));
         while (!io.signal.aborted) {
           io.screen.show(`${paint(io, "bold", "roost top")}  ${timeText(io.nowMs())}  by ${options.sort}\n\n${pageOf(io, await look())}`);

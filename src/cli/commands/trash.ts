@@ -7,7 +7,6 @@ import { followTask } from "../follow-task.ts";
 import type { Io } from "../io.ts";
 import { timeText } from "../moment.ts";
 import { printList, printValue } from "../output.ts";
-import { vmRow } from "../rows.ts";
 import { withSession } from "../session.ts";
 import { shortTime } from "../task-text.ts";
 
@@ -24,7 +23,7 @@ export function addTrashCommands(program: Command, io: Io): void {
     .alias("ls")
     .description("deleted VMs that you can bring back, and for how long")
     .action((_options: object, command: Command) =>
-      withSession(io, command, async ({ client, consistency, limits, format }) => {
+      withSession(io, command, async ({ client, consistency, limits, format, json }) => {
         const { vms } = await client.call("VmService", "ListTrash", { consistency }, limits);
         await printList(
           io,
@@ -39,7 +38,7 @@ export function addTrashCommands(program: Command, io: Io): void {
             { header: "BY", cell: (row) => row.deletedBy, wide: true },
             { header: "ID", cell: (row) => row.id, wide: true },
           ],
-          (row) => row,
+          json("TrashedVm"),
         );
       }),
     );
@@ -71,11 +70,11 @@ export function addUndelete(vm: Command, io: Io): void {
     .description("bring a deleted VM back, off, with its definition, disks and addresses")
     .option("--name <name>", "new name, if another VM has the old one now")
     .action((text: string, { name = "" }: { name?: string }, command: Command) =>
-      withSession(io, command, async ({ client, limits, format }) => {
+      withSession(io, command, async ({ client, limits, format, json }) => {
         const answer = await client.call("VmService", "UndeleteVm", { vm: text, name, requestId: io.newId() }, limits);
         const row = answer.vm;
         if (row === null) return;
-        if (format === "json" || format === "yaml") return printValue(io, format, vmRow(row));
+        if (format === "json" || format === "yaml") return printValue(io, format, json("Vm")(row));
         io.out(`${row.name}: is back, ${row.state}; roost vm start ${row.name} starts it\n`);
       }),
     );

@@ -27,8 +27,8 @@ function readRule(text: string): Provider__Output["rules"][number] {
   return { claim, value, role, vdc };
 }
 
-async function show({ io, format }: Session, provider: Provider__Output | null): Promise<void> {
-  if (format === "json" || format === "yaml") return await printValue(io, format, provider);
+async function show({ io, format, json }: Session, provider: Provider__Output | null): Promise<void> {
+  if (format === "json" || format === "yaml") return await printValue(io, format, provider && json("Provider")(provider));
   if (provider === null) return io.out("no identity provider is set; roost user provider set --help\n");
   const rules = provider.rules.map(({ claim, value, role, vdc }): [string, string] => [
     `${claim}=${value}`,

@@ -9,7 +9,6 @@ import { timeText } from "../moment.ts";
 import { type Column, printList, printValue } from "../output.ts";
 import { addProviderCommands } from "./user-provider.ts";
 import { addPasswordCommand } from "./login.ts";
-import { userRow, userTokenRow } from "../rows.ts";
 import { eachItem, type Session, withSession } from "../session.ts";
 import { facts, table } from "../table.ts";
 
@@ -83,7 +82,7 @@ function userText(user: User__Output, nowMs: number): string {
 async function showCaller(session: Session): Promise<void> {
   const { io, client, limits, format } = session;
   const caller = await client.call("UserService", "GetCaller", {}, limits);
-  if (format === "json" || format === "yaml") return printValue(io, format, caller);
+  if (format === "json" || format === "yaml") return printValue(io, format, session.json("GetCallerResponse")(caller));
   io.out(
     facts([
       ["You are", caller.name],
@@ -103,9 +102,9 @@ export function addUserCommands(program: Command, io: Io): void {
     .alias("ls")
     .description("users and their roles")
     .action((_options: object, command: Command) =>
-      withSession(io, command, async ({ client, limits, format }) => {
+      withSession(io, command, async ({ client, limits, format, json }) => {
         const { users } = await client.call("UserService", "ListUsers", {}, limits);
-        await printList(io, format, users, COLUMNS, userRow);
+        await printList(io, format, users, COLUMNS, json("User"));
       }),
     );
   user
@@ -115,7 +114,7 @@ export function addUserCommands(program: Command, io: Io): void {
       withSession(io, command, async (session) => {
         if (name === undefined) return showCaller(session);
         const found = await getUser(session, name);
-        if (session.format === "json" || session.format === "yaml") return printValue(io, session.format, userRow(found));
+        if (session.format === "json" || session.format === "yaml") return printValue(io, session.format, session.json("User")(found));
         io.out(userText(found, io.nowMs()));
       }),
     );
@@ -136,11 +135,11 @@ viewer looks; operator also works with VMs; admin also changes nodes, pools, set
 `,
     )
     .action((name: string, options: RoleFlags & { description?: string }, command: Command) =>
-      withSession(io, command, async ({ client, limits, format }) => {
+      withSession(io, command, async ({ client, limits, format, json }) => {
         const request = { name, description: options.description ?? "", grants: grantsOf(options), requestId: io.newId() };
         const { user: made } = await client.call("UserService", "CreateUser", request, limits);
         if (made === null) return;
-        if (format === "json" || format === "yaml") return printValue(io, format, userRow(made));
+        if (format === "json" || format === "yaml") return printValue(io, format, json("User")(made));
         io.out(
           `${name}: made, ${grantsText(made.grants) || "without a role"}; roost context issue --user ${name} --out FILE gives access\n`,
         );
@@ -153,7 +152,7 @@ viewer looks; operator also works with VMs; admin also changes nodes, pools, set
     .option(`${VDC[0]}`, `${VDC[1]}; NAME=none takes it away`)
     .option("--description <text>", "who that is")
     .action((name: string, options: RoleFlags & { description?: string }, command: Command) =>
-      withSession(io, command, async ({ client, limits, format }) => {
+      withSession(io, command, async ({ client, limits, format, json }) => {
         const { description } = options;
         if (options.role === undefined && options.vdc === undefined && description === undefined)
           throw invalid("", "expected --role, --vdc or --description");
@@ -165,7 +164,7 @@ viewer looks; operator also works with VMs; admin also changes nodes, pools, set
         };
         const { user: after } = await client.call("UserService", "UpdateUser", request, limits);
         if (after === null) return;
-        if (format === "json" || format === "yaml") return printValue(io, format, userRow(after));
+        if (format === "json" || format === "yaml") return printValue(io, format, json("User")(after));
         io.out(`${name}: ${grantsText(after.grants) || "no role"}\n`);
       }),
     );
@@ -246,10 +245,7 @@ For a job that may restart the VMs of one vdc and nothing else:
           await file.commit();
         }
         if (format === "json" || format === "yaml")
-          return printValue(io, format, {
-            ...(file === null ? { token: made.token } : {}),
-            ...(made.info === null ? {} : userTokenRow(made.info)),
-          });
+          return printValue(io, format, session.json("CreateUserTokenResponse")({ ...made, token: file === null ? made.token : "" }));
         const { info } = made;
         if (info !== null) {
           const only = info.only.length === 0 ? "" : `; of what changes something, only ${info.only.join(", ")}`;
@@ -268,7 +264,7 @@ For a job that may restart the VMs of one vdc and nothing else:
     .action((name: string | undefined, _options: object, command: Command) =>
       withSession(io, command, async (session) => {
         const { tokens } = await getUser(session, name ?? "");
-        await printList(io, session.format, tokens, tokenColumns(io.nowMs()), userTokenRow);
+        await printList(io, session.format, tokens, tokenColumns(io.nowMs()), session.json("UserToken"));
       }),
     );
   token

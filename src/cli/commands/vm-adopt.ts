@@ -6,7 +6,6 @@ import { formatMib } from "../../base/units.ts";
 import { confirm, YES } from "../confirm.ts";
 import type { Io } from "../io.ts";
 import { printList, printValue } from "../output.ts";
-import { vmRow } from "../rows.ts";
 import { type Session, withSession } from "../session.ts";
 
 interface ForeignRow {
@@ -78,7 +77,7 @@ libvirt's own definition goes away when roost starts the VM for the first time. 
         const losses = planned.notes.map((note) => `${name}: ${note}`);
         await confirm(io, losses, `Adopt ${name}?`, options.yes === true);
         const { vm: made } = await client.call("VmService", "AdoptVm", { ...request, requestId: io.newId() }, limits);
-        if (made !== null && (format === "json" || format === "yaml")) return await printValue(io, format, vmRow(made));
+        if (made !== null && (format === "json" || format === "yaml")) return await printValue(io, format, session.json("Vm")(made));
         io.out(`${name}: adopted from ${node}; roost vm start ${name} starts it\n`);
       }),
     );

@@ -12,7 +12,6 @@ import { EXIT, Exit, printError } from "../exit.ts";
 import { type Draft, type Io, paint } from "../io.ts";
 import { followTask } from "../follow-task.ts";
 import { printValue, yamlText } from "../output.ts";
-import { vmRow } from "../rows.ts";
 import { eachOf, type Session, withSession } from "../session.ts";
 import { located, readInput, violationsOf } from "./vm-create.ts";
 import { diskText, getVm, isOwn, listAll, namedVms } from "./vm-verbs.ts";
@@ -194,7 +193,7 @@ class Results {
   }
 
   async print(names: readonly string[]): Promise<void> {
-    const { io, format } = this.#session;
+    const { io, format, json } = this.#session;
     warn(io, this.#warnings);
     const rows = names.flatMap((name) => {
       const row = this.#rows.get(name);
@@ -204,7 +203,7 @@ class Results {
       return await printValue(
         io,
         format,
-        rows.map(({ vm }) => vmRow(vm)),
+        rows.map(({ vm }) => json("Vm")(vm)),
       );
     for (const { name, text } of rows) io.out(`${name}: ${text}\n`);
     const waiting = rows

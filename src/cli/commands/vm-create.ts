@@ -11,7 +11,6 @@ import { followTask } from "../follow-task.ts";
 import { newVm, type NewVmOptions } from "../new-vm.ts";
 import { stateLine } from "../state-line.ts";
 import { printValue } from "../output.ts";
-import { vmRow } from "../rows.ts";
 import { eachItem } from "../session.ts";
 import type { Session } from "../session.ts";
 import { parseVmFile, splitField } from "../definition-file.ts";
@@ -62,7 +61,7 @@ export async function createVms(session: Session, vmName: string | undefined, op
   });
   const structured = session.format === "json" || session.format === "yaml" ? session.format : null;
   if (options.dryRun === true) {
-    if (structured !== null) return printValue(io, structured, answer.vms.map(vmRow));
+    if (structured !== null) return printValue(io, structured, answer.vms.map(session.json("Vm")));
     io.out(planTable(answer.vms));
     const warning = paint(io, "yellow", "warning:", "err");
     for (const vm of answer.vms) {
@@ -97,7 +96,7 @@ export async function createVms(session: Session, vmName: string | undefined, op
       );
   } finally {
     if (waits) vms = await Promise.all(vms.map(async (vm) => (await client.call("VmService", "GetVm", { vm: vm.id }, limits)).vm ?? vm));
-    if (structured !== null) await printValue(io, structured, vms.map(vmRow));
+    if (structured !== null) await printValue(io, structured, vms.map(session.json("Vm")));
     else if (waits) for (const vm of vms) io.out(`${vm.name}: ${stateLine(vm)}\n`);
   }
 }

@@ -11,7 +11,6 @@ import { confirm, YES } from "../confirm.ts";
 import { followTask } from "../follow-task.ts";
 import type { Io } from "../io.ts";
 import { printValue } from "../output.ts";
-import { vmRow } from "../rows.ts";
 import { eachOf, findAll, withSession } from "../session.ts";
 import type { Session } from "../session.ts";
 import { stateLine } from "../state-line.ts";
@@ -97,7 +96,7 @@ async function doToEach(
   } finally {
     // In the order in which they were named, not in that of the answers.
     const rows = vms.flatMap(({ name }) => done.get(name) ?? []);
-    if (format === "json" || format === "yaml") await printValue(io, format, rows.map(vmRow));
+    if (format === "json" || format === "yaml") await printValue(io, format, rows.map(session.json("Vm")));
     else for (const vm of rows) io.out(`${vm.name}: ${says(vm)}${vm.tasks.length === 0 ? "" : ` (${vm.tasks.join(", ")})`}\n`);
     // A person could take the state from before the task for a refusal.
     const [open] = rows.flatMap(({ tasks }) => tasks);

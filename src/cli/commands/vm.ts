@@ -11,7 +11,6 @@ import type { Colour, Io } from "../io.ts";
 import { timeText } from "../moment.ts";
 import { printLine, printList } from "../output.ts";
 import type { Column } from "../output.ts";
-import { historyRow, vmDetailRow, vmRow } from "../rows.ts";
 import { showEach, withSession } from "../session.ts";
 import type { Session } from "../session.ts";
 import { facts } from "../table.ts";
@@ -217,7 +216,7 @@ export function addVmCommands(program: Command, io: Io): void {
         if (options.foreign === true) return await listForeign(session, options.node ?? "");
         const vms = await listAll(session, { labels: options.label ?? [], node: options.node ?? "", withHa: true });
         const shown = session.format === "wide" ? await withUsage(session, vms, []) : vms;
-        await printList(io, session.format, shown, columns(io), vmRow);
+        await printList(io, session.format, shown, columns(io), session.json("Vm"));
       }),
     );
 
@@ -231,7 +230,7 @@ export function addVmCommands(program: Command, io: Io): void {
             const vm = await getVm(session, name, true);
             return vm.node === "" ? vm : (await withUsage(session, [vm], [vm.nodeId]))[0]!;
           },
-          json: vmDetailRow,
+          json: session.json("Vm"),
           text: (found) => vmText(io, found),
         }),
       ),
@@ -268,7 +267,7 @@ export function addVmCommands(program: Command, io: Io): void {
             { header: "GENERATION", cell: (entry) => formatGeneration(entry.generation), right: true, wide: true },
             { header: "WHY", cell: (entry) => entry.why },
           ],
-          historyRow,
+          session.json("HistoryEntry"),
         );
       }),
     );
@@ -294,7 +293,7 @@ async function watchVms(session: Session, names: string[]): Promise<void> {
   const watchOne = async (name: string): Promise<void> => {
     try {
       for await (const { vm, deleted } of session.client.watch("VmService", "WatchVm", { vm: name }, { signal: io.signal })) {
-        if (session.format === "json") printLine(io, vm === null ? { name, state: "deleted" } : vmRow(vm));
+        if (session.format === "json") printLine(io, vm === null ? { name, state: "deleted" } : session.json("Vm")(vm));
         else io.out(`${timeText(io.nowMs())}  ${vm?.name ?? name}  ${deleted || vm === null ? "deleted" : stateLine(vm)}\n`);
       }
     } catch (error) {

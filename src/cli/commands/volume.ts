@@ -9,7 +9,6 @@ import type { Io } from "../io.ts";
 import { timeText } from "../moment.ts";
 import { printList, printValue } from "../output.ts";
 import type { Column } from "../output.ts";
-import { volumeRow } from "../rows.ts";
 import { eachOf, findAll, showEach, withSession } from "../session.ts";
 import type { Session } from "../session.ts";
 import { facts } from "../table.ts";
@@ -70,7 +69,9 @@ export function addVolumeCommands(program: Command, io: Io): void {
     .alias("ls")
     .description("volumes, and the VMs that need them")
     .action((_options: object, command: Command) =>
-      withSession(io, command, async (session) => printList(io, session.format, await listVolumes(session), COLUMNS, volumeRow)),
+      withSession(io, command, async (session) =>
+        printList(io, session.format, await listVolumes(session), COLUMNS, session.json("Volume")),
+      ),
     );
 
   volume
@@ -78,7 +79,7 @@ export function addVolumeCommands(program: Command, io: Io): void {
     .description("all about volumes")
     .action((names: string[], _options: object, command: Command) =>
       withSession(io, command, (session) =>
-        showEach(session, names, { find: (name) => getVolume(session, name), json: volumeRow, text: volumeText }),
+        showEach(session, names, { find: (name) => getVolume(session, name), json: session.json("Volume"), text: volumeText }),
       ),
     );
 
@@ -99,7 +100,7 @@ export function addVolumeCommands(program: Command, io: Io): void {
         if (wait) await followTask(session, { id: answer.taskId, name }, { onward: false });
         if (session.format === "json" || session.format === "yaml") {
           const row = await getVolume(session, answer.volume?.id ?? name);
-          return printValue(io, session.format, { ...volumeRow(row), taskId: answer.taskId });
+          return printValue(io, session.format, session.json("ImportVolumeResponse")({ ...answer, volume: row }));
         }
         io.out(`${name}: ${wait ? "imported" : `import asked (${answer.taskId}); roost task watch ${answer.taskId} follows it`}\n`);
       }),

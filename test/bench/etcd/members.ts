@@ -270,8 +270,8 @@ export async function startRoost(
     return member;
   };
   const join_ = async (): Promise<Member> => await add((await roostOn("n1", ["token", "create", "--voter"])).trim());
-  const cluster = async (): Promise<{ leader: string | null; term: number; voters: number }> =>
-    JSON.parse(await roostOn(alive(), ["cluster", "show", "-o", "json"])) as { leader: string | null; term: number; voters: number };
+  const cluster = async (): Promise<{ leader: string; term: number; voters: number }> =>
+    JSON.parse(await roostOn(alive(), ["cluster", "show", "-o", "json"])) as { leader: string; term: number; voters: number };
 
   await add(null);
   const count = options.members ?? 3;

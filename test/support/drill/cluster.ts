@@ -8,13 +8,14 @@ import { Lab, type LabNode, waitFor } from "../../../scripts/lab/lab.ts";
 import { run, tryRun } from "../../../scripts/lab/run.ts";
 import { createClient, type RpcClient } from "../../../src/base/rpc/rpc-client.ts";
 import { Sampler } from "../e2e-sampler.ts";
+import type { VmRow } from "../e2e.ts";
 import { judgeRuns, readMarkerDisk, readSerialRuns, type Verdict } from "../runs.ts";
 
 export interface DrillVm {
   id: string;
   name: string;
-  state: string;
-  node: string | null;
+  state: VmRow["state"];
+  node: string;
   generation: number;
   reason: string;
 }
@@ -119,7 +120,7 @@ export class DrillCluster {
       id,
       name,
       state,
-      node: node === "" ? null : node,
+      node,
       generation,
       reason,
     }));
@@ -189,7 +190,7 @@ export class DrillCluster {
         saw(nodes.map((node) => `${node.name} ${node.state}`).join(", "));
         if (nodes.length < this.lab.nodes.length || nodes.some((node) => node.state !== "ready")) return null;
         const vms = await this.vms();
-        saw(vms.map((vm) => `${vm.name} ${vm.state} ${vm.node ?? "-"} ${vm.reason}`).join(", "));
+        saw(vms.map((vm) => `${vm.name} ${vm.state} ${vm.node || "-"} ${vm.reason}`).join(", "));
         const seen = this.#look(vms);
         return vms.length === this.#vmNames.length && seen.size === vms.length ? seen : null;
       },

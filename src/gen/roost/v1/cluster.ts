@@ -78,6 +78,8 @@ export interface GetClusterResponse__Output {
   caChange: CaChange__Output | null;
   /** The newest backup of the state that a node has made by schedule; absent: there is none. */
   backup: StateBackup__Output | null;
+  /** The name of the leader; empty if there is none. */
+  leader: string;
 }
 export type GetClusterResponse = Sent<GetClusterResponse__Output>;
 

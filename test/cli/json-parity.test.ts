@@ -1,0 +1,85 @@
+/** `-o json` of every list and show command prints the same objects as the REST API. */
+import t from "tap";
+import { buildProgram } from "../../src/cli/program.ts";
+import { cliHost, listCommands, playAgents } from "../support/cli.ts";
+import { webDoor } from "../support/web.ts";
+
+const host = await cliHost(2, Date.now());
+t.teardown(() => host.close());
+const { store } = host.cluster;
+const { call, login } = await webDoor(t, host.cluster);
+
+const vm = (name: string): string => `name: ${name}\ncpus: 1\nmemory: 64MiB\ndisks: [{pool: default, size: 1MiB}]\n`;
+host.files.set("vms.yaml", `${vm("web")}---\n${vm("old")}`);
+const agents = playAgents(host.cluster);
+for (const line of [
+  "user create ann --role admin",
+  "user token create ci --user ann",
+  "token create",
+  "pool create default --path /srv/default --shared",
+  "vm create -f vms.yaml",
+  "vm delete old --yes",
+  "image import tiny https://example.org/tiny.qcow2",
+  "node fencing set n2 --agent fence_dummy",
+  "node zone n2 east",
+]) {
+  const { code, err } = await host.run([...line.split(" "), "--timeout", "10s"]);
+  if (code !== 0) throw new Error(`${line}: ${err}`);
+  await agents.quiet();
+}
+agents();
+const cookie = await login();
+const [volumeId] = store.state.volumes.keys();
+
+/** A command line, its REST path, and the field of the response that it prints (all of it if absent). */
+const PAIRS: readonly (readonly [string, string, string?])[] = [
+  ["cluster show", "/cluster"],
+  ["node list", "/nodes", "nodes"],
+  ["node show n1", "/nodes/n1", "node"],
+  ["node fencing list", "/fencing", "nodes"],
+  ["token list", "/join-tokens", "tokens"],
+  ["vm list", "/vms?withHa=true", "vms"],
+  ["vm show web", "/vms/web?withHa=true", "vm"],
+  ["vm history web", "/vms/web/history", "history"],
+  ["task list", "/tasks", "tasks"],
+  ["task show t1", "/tasks/t1", "task"],
+  ["limits", "/limits", "pools"],
+  ["volume list", "/volumes", "volumes"],
+  [`volume show ${volumeId}`, `/volumes/${volumeId}`, "volume"],
+  ["image list", "/images", "images"],
+  ["image show tiny", "/images/tiny", "image"],
+  ["lease list", "/leases", "leases"],
+  ["trash list", "/trash", "vms"],
+  ["zone list", "/zones", "zones"],
+  ["ha show", "/ha"],
+  ["ha forecast", "/ha/forecast", "forecasts"],
+  ["explain web", "/vms/web/explain"],
+  ["alert list", "/alerts", "alerts"],
+  ["settings list", "/settings", "settings"],
+  ["user list", "/users", "users"],
+  ["user show ann", "/users/ann", "user"],
+  ["user token list ann", "/users/ann", "user.tokens"],
+  ["user provider show", "/identity-provider", "provider"],
+];
+
+t.test("every list and show command is compared", async (t) => {
+  const program = buildProgram({ io: host.io, handlers: {} as never, listDir: async () => [] });
+  const names = listCommands(program).map(([name]) => name);
+  const isCompared = (name: string): boolean => PAIRS.some(([line]) => `${line} `.startsWith(`${name} `));
+  const missing = names.filter((name) => / (list|show)$/.test(name) && !isCompared(name));
+  // Contexts are local files.
+  t.same(
+    missing.filter((name) => !/^(context|pool|network|firewall|vdc|policy|subscription) /.test(name)),
+    [],
+  );
+});
+
+t.test("the CLI and REST return the same JSON", async (t) => {
+  for (const [line, path, field] of PAIRS) {
+    const { out, err } = await host.run([...line.split(" "), "-o", "json"]);
+    const { body } = await call("GET", `/v1${path}`, { cookie });
+    const expected = (field?.split(".") ?? []).reduce((value: unknown, key) => (value as Record<string, unknown>)[key], body);
+    // As text, so that the order of the keys counts too.
+    t.equal(out, `${JSON.stringify(expected, null, 2)}\n`, `${line} ${err}`);
+  }
+});
