@@ -3,7 +3,7 @@ import type { DomainStatus } from "../../src/hypervisor/driver.ts";
 import { DEFINITIONS } from "../../src/model/task/task-definitions.ts";
 import type { TaskAction } from "../../src/model/task/task.ts";
 import { mapVmJobs } from "../../src/model/task/worker-jobs.ts";
-import type { VmDefinition } from "../../src/model/vm.ts";
+import { definitionsOf, type VmDefinition } from "../../src/model/vm.ts";
 import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
 import type { World } from "./world.ts";
 
@@ -136,7 +136,7 @@ async function changeDisks(world: World, vmId: string): Promise<void> {
   if (vm === undefined) return;
   const { definition } = vm;
   const [first, second] = definition.disks;
-  const isFree = (target: string): boolean => !definition.disks.some((disk) => disk.target === target);
+  const isFree = (target: string): boolean => !definitionsOf(vm).some(({ disks }) => disks.some((disk) => disk.target === target));
   const target = ["vdc", "vdd", "vde", "vdf"].find(isFree) ?? "vdg";
   const { volumeId: _, ...empty } = second!;
   await world.request({ type: "vm.change", vmId, definition: { ...definition, disks: [first!, second!, { ...empty, target }] } });
