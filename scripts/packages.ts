@@ -5,41 +5,45 @@
  *   node scripts/packages.ts           install what is missing (root)
  *   node scripts/packages.ts --check   only say what is missing; exit code 1 if something is
  */
-import { existsSync } from "node:fs";
 import { mkdir } from "node:fs/promises";
 import { RoostError } from "../src/base/errors.ts";
 import { run, tryRun } from "./lab/run.ts";
 import type { Progress } from "./lab/places.ts";
 
-/** Each with what it is for; without recommended packages this is about 50 MB to fetch. */
-export const PACKAGES: Readonly<Record<string, string>> = {
+/** What the quickstart needs, each with its purpose. */
+export const LAB_PACKAGES: Readonly<Record<string, string>> = {
   "libvirt-daemon": "runs the VMs",
   "libvirt-clients": "virsh, to look behind roost's back",
   "qemu-system-x86": "emulates or virtualises the VMs",
   "qemu-utils": "qemu-img",
   seabios: "firmware of the VMs",
-  ovmf: "UEFI firmware of the VMs",
-  swtpm: "TPMs of the VMs",
-  "swtpm-tools": "makes them",
   "busybox-static": "the test guest's programs",
   iproute2: "virtual networks, and the lab's network namespaces",
   nftables: "rules of virtual networks",
-  iptables: "rules as Docker makes them, to live beside them",
   "dnsmasq-base": "DHCP and DNS of virtual networks",
-  "wireguard-tools": "encrypts virtual networks",
-  "wireguard-go": "the same on kernels without WireGuard",
   "openssh-client": "to log in to test guests",
   curl: "downloads images",
   gpgv: "checks the signature of a list of images",
-  gnupg: "signs such a list in tests",
   "util-linux": "unshare and nsenter for the lab's nodes",
   procps: "ps",
   "xz-utils": "compressed kernel modules",
+};
+
+/** What the real tier needs. */
+const PACKAGES: Readonly<Record<string, string>> = {
+  ...LAB_PACKAGES,
+  ovmf: "UEFI firmware of the VMs",
+  swtpm: "TPMs of the VMs",
+  "swtpm-tools": "makes them",
+  iptables: "rules as Docker makes them, to live beside them",
+  "wireguard-tools": "encrypts virtual networks",
+  "wireguard-go": "the same on kernels without WireGuard",
+  gnupg: "signs such a list in tests",
   chromium: "opens the web page in tests",
   mmdebstrap: "the Debian of the hosts on which the package is tested",
 };
 
-/** For a package that only a test of the long tier needs. */
+/** Installs a package when it is first needed. */
 export async function ensurePackage(name: string, progress: Progress): Promise<void> {
   if ((await missingPackages([name])).length > 0) await install([name], progress);
 }
@@ -61,21 +65,12 @@ export async function missingPackages(names = Object.keys(PACKAGES)): Promise<st
   return names.filter((name) => !installed.has(name));
 }
 
-/** True if nothing has to be done as root. */
-export async function isPrepared(): Promise<boolean> {
-  return (
-    (await missingPackages()).length === 0 &&
-    (await missingAccounts()).length === 0 &&
-    LIBVIRT_FOLDERS.every((folder) => existsSync(folder))
-  );
-}
-
 /**
  * Installs what is missing.
  * @throws RoostError `denied` if something is missing and this is not root; CommandError with apt's last words.
  */
-export async function ensurePackages(progress: Progress): Promise<void> {
-  const missing = await missingPackages();
+export async function ensurePackages(progress: Progress, packages = PACKAGES): Promise<void> {
+  const missing = await missingPackages(Object.keys(packages));
   const accounts = await missingAccounts();
   if (process.getuid?.() !== 0 && (missing.length > 0 || accounts.length > 0)) {
     const what =
@@ -87,7 +82,7 @@ export async function ensurePackages(progress: Progress): Promise<void> {
       "Run this once as root, with sudo for example.",
     );
   }
-  if (missing.length === 0) progress(`packages: all ${Object.keys(PACKAGES).length} are installed`);
+  if (missing.length === 0) progress(`packages: all ${Object.keys(packages).length} are installed`);
   else await install(missing, progress);
   for (const add of accounts) await run(add);
   if (accounts.length > 0) progress("accounts: made what libvirtd insists on: user libvirt-qemu, groups kvm and libvirt-qemu");

@@ -21,7 +21,7 @@ import { BINARY, built } from "./lab/built.ts";
 import { CHECKOUT, NODE } from "./lab/places.ts";
 import { createSteps, type Steps } from "./lab/progress.ts";
 import { run } from "./lab/run.ts";
-import { ensurePackages } from "./packages.ts";
+import { ensurePackages, LAB_PACKAGES } from "./packages.ts";
 
 const HELP = `usage: ./scripts/quickstart [--guest IMAGE] [--base DIR] [--down]
 
@@ -105,7 +105,7 @@ async function quickstart(steps: Steps): Promise<void> {
 /** Everything that the story needs, made beside each other: building takes the processor, the image the network, the lab neither. */
 async function prepare(steps: Steps): Promise<{ lab: Lab; image: Image }> {
   const isRoot = process.getuid?.() === 0;
-  if (isRoot) await ensurePackages(steps.line);
+  if (isRoot) await ensurePackages(steps.line, LAB_PACKAGES);
   else steps.line("this is not root: the VM will be simulated, without a login, and nothing is installed");
   const [lab, chosen] = await allOrNone([
     steps.step("three hosts on this machine", () => Lab.up({ base: values.base, nodes: 3, replace: true, progress: () => {} })),

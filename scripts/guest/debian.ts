@@ -8,6 +8,7 @@ import { dirname, join } from "node:path";
 import { unpackPackages } from "../guest.ts";
 import { CHECKOUT, type Progress } from "../lab/places.ts";
 import { run } from "../lab/run.ts";
+import { ensurePackage } from "../packages.ts";
 import { GRUB_PACKAGES, writeGuestDisk } from "./disk.ts";
 
 const FOLDER = join(CHECKOUT, ".lab", "debian-guest");
@@ -55,6 +56,7 @@ export async function ensureDebianGuest(progress: Progress): Promise<DebianGuest
     progress(`Debian: kept from ${FOLDER}`);
     return guest;
   }
+  await ensurePackage("mmdebstrap", progress);
   progress("Debian: making an image from its packages, once; this takes some minutes");
   await rm(FOLDER, { recursive: true, force: true });
   const work = join(FOLDER, "work");

@@ -1,5 +1,6 @@
 /** How the agent of a lab's node is started and asked: the one place that knows roost's command lines. */
 import { dirname, join } from "node:path";
+import { environmentForLong } from "../../src/base/process/environment.ts";
 import { BINARY, built } from "./built.ts";
 import { CHECKOUT, NODE } from "./places.ts";
 
@@ -72,6 +73,8 @@ export function agentCommand(
   return {
     argv: [...roostCommand(), ...words, "--foreground", ...(extra.args ?? [])],
     env: {
+      // The service's malloc settings, so that an agent in a lab uses as much memory as a real one.
+      ...environmentForLong<string>({}),
       ...foldersOf(node),
       // The lab's shared folder, and what a node in namespaces has of its own.
       ROOST_POOL_FOLDERS: `${dirname(dirname(node.dataDir))},/var/lib/libvirt`,

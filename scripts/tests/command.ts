@@ -17,7 +17,7 @@ export interface CommandOptions {
 }
 
 /** What is kept of each stream, in characters: its end, where the reason is. */
-const KEPT = 2_000_000;
+const KEPT = 50_000_000;
 
 /** Process groups that run now: they go when this process is told to go. */
 const running = new Set<number>();
@@ -44,7 +44,8 @@ export function runCommand(command: readonly string[], options: CommandOptions):
   for (const stream of ["stdout", "stderr"] as const) {
     child[stream].setEncoding("utf8");
     child[stream].on("data", (chunk: string) => {
-      text[stream] = (text[stream] + chunk).slice(-KEPT);
+      text[stream] += chunk;
+      if (text[stream].length > 2 * KEPT) text[stream] = text[stream].slice(-KEPT);
     });
   }
   const group = child.pid;

@@ -1,7 +1,6 @@
 /** Judges what a test file printed and how it ended; the totals CI reads. */
 import type { Outcome } from "./command.ts";
 
-/** Counts of assertions, or of checks. */
 export interface Tally {
   passed: number;
   failed: number;
@@ -9,6 +8,8 @@ export interface Tally {
 
 export interface Judgement {
   tally: Tally;
+  /** `name (reason)` of each test that did not run. */
+  skipped: string[];
   /** Why it is not simply good; undefined if it is. */
   reason: string | undefined;
 }
@@ -22,30 +23,40 @@ export function tierOf(file: string): Tier {
 }
 
 /**
- * The totals of one test file from tap's last comment, `# { total: 9, pass: 8, fail: 1 }`. A file that ends badly, or without totals, or
- * with nothing asserted counts as failed even if all it said was "ok": it did not get to say the rest.
+ * Counts the subtests of one file at every depth, not their assertions. A file without subtests is one test. A file that ends badly, or without
+ * tap's totals, or with nothing asserted counts as failed even if all it printed was "ok": it did not get to run the rest.
  */
-export function judgeTest(outcome: Outcome): Judgement {
-  const totals = totalsOf(outcome.stdout);
-  const passed = totals?.passed ?? 0;
-  const failed = totals?.failed ?? 0;
-  if (failed > 0)
-    return {
-      tally: { passed, failed },
-      reason: `${failed} of ${passed + failed} failed${outcome.ending === "exit 1" ? "" : `, ${outcome.ending}`}`,
-    };
-  if (outcome.ending !== "exit 0") return { tally: { passed, failed: 1 }, reason: outcome.ending };
-  if (totals === undefined) return { tally: { passed: 0, failed: 1 }, reason: "ended without totals" };
-  // A file skipped whole, by a condition it names, has a plan of nothing; one with assertions lost has neither.
-  if (passed === 0 && totals.skipped === 0) return { tally: { passed: 0, failed: 1 }, reason: "asserted nothing" };
-  return { tally: { passed, failed: 0 }, reason: undefined };
+export function judgeTest({ stdout, ending }: Outcome): Judgement {
+  // tap adds a time to the result line of a subtest, but not to that of an assertion.
+  const results = [...stdout.matchAll(/^ *(ok|not ok) \d+ - .* # time=[\d.]+m?s$/gm)].map(([, result]) => result);
+  const passed = results.filter((result) => result === "ok").length;
+  const failed = results.length - passed;
+  const skipped = listSkips(stdout);
+  if (failed > 0) {
+    const reason = `${failed} of ${results.length} failed${ending === "exit 1" ? "" : `, ${ending}`}`;
+    return { tally: { passed, failed }, skipped, reason };
+  }
+  const assertions = totalsOf(stdout);
+  const fail = (reason: string): Judgement => ({ tally: { passed, failed: 1 }, skipped, reason });
+  if (assertions !== undefined && assertions.failed > 0) return fail("an assertion failed");
+  if (ending !== "exit 0") return fail(ending);
+  if (assertions === undefined) return fail("ended without totals");
+  if (assertions.passed === 0 && skipped.length === 0) return fail("asserted nothing");
+  return { tally: { passed: passed === 0 && assertions.passed > 0 ? 1 : passed, failed: 0 }, skipped, reason: undefined };
 }
 
-function totalsOf(stdout: string): (Tally & { skipped: number }) | undefined {
+/** Skipped subtests and assertions. */
+function listSkips(stdout: string): string[] {
+  const matches = stdout.matchAll(/^ *(?:not )?ok \d+(?: - (.*?))? # (?:SKIP|TODO)\b *(.*)$/gm);
+  return [...matches].map(([, name = "unnamed", reason]) => `${name} (${reason || "no reason given"})`);
+}
+
+/** Counts of assertions, from tap's last comment: `# { total: 9, pass: 8, fail: 1 }`. */
+function totalsOf(stdout: string): Tally | undefined {
   const line = stdout.split("\n").findLast((candidate) => /^# \{ total: \d+/.test(candidate));
   if (line === undefined) return undefined;
   const value = (key: string): number => Number(new RegExp(`\\b${key}: (\\d+)`).exec(line)?.[1] ?? 0);
-  return { passed: value("pass"), failed: value("fail"), skipped: value("skip") + value("todo") };
+  return { passed: value("pass"), failed: value("fail") };
 }
 
 /** A failed test's output without its passed assertions. */

@@ -2,6 +2,7 @@
  * The main thread of a real agent stands still for two seconds, of the leader and then of a follower, under writes: no election,
  * and the writes of the others go on, because Raft, its log and its links live in a thread of their own.
  */
+// @lane exclusive: a starved agent would start an election
 import { readdirSync, readFileSync } from "node:fs";
 import { getPriority } from "node:os";
 import t from "tap";

@@ -1,4 +1,5 @@
 /** Agents and keepers are stopped, killed, paused and restarted: VMs run on, or die by the keeper's hand before others start them. */
+// @lane exclusive: agents must restart within a claim
 import { readdir, readFile } from "node:fs/promises";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -24,6 +25,10 @@ t.test("agents and keepers", { skip: await labRefused() }, async (t) => {
       const names = await Promise.all((await readdir(tasks)).map((id) => readFile(join(tasks, id, "comm"), "utf8").catch(() => "")));
       t.equal(names.filter((name) => name === "libuv-worker\n").length, 16, node.name);
     }
+  });
+
+  await t.test("an agent has the service's malloc settings", async (t) => {
+    t.match(await readFile(`/proc/${nodes[0]!.processes("agent")[0]!.pid}/environ`, "utf8"), /MALLOC_ARENA_MAX=2/);
   });
 
   await t.test("an agent stands still for 2 s, on each node, the leader too", async (t) => {

@@ -1,5 +1,6 @@
-/** What is done to a real Debian after its first boot, by the commands that an operator types (NET-4, NET-9, NET-11). Each boot takes minutes. */
+/** The first boot of a real Debian and what is done to it afterwards, by the commands that an operator types (NET-4, NET-9, NET-11). Each boot takes minutes. */
 import { readFile } from "node:fs/promises";
+import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import t from "tap";
 import { answering } from "../../scripts/lab/cluster.ts";
@@ -13,7 +14,19 @@ t.test("a Debian guest", { skip: await labRefused(), timeout: ALL_MS }, async (t
   const { cluster, keyOf, roost, ssh, row, until, patiently } = await debianGuest(t);
   const [n1, n2] = [cluster.node(1), cluster.node(2)];
   const clockIsSet = (): Promise<unknown> => until("the clock", async () => (await ssh("date +%Y")) !== "2001");
-  await ssh("true");
+  t.equal(await ssh("echo $(whoami)@$(hostname)"), "debian@web1", "the first login, asked for while it boots");
+  t.match(await readFile(join(cluster.lab.base, "roost", "known_hosts"), "utf8"), / debian\n/, "its host key is the one that it printed");
+  t.equal(await ssh("sudo whoami", "all"), "root", "the cluster's key");
+  t.equal(await ssh("df -BG --output=size / | tail -1"), "20G", "its root has grown");
+  t.equal(await ssh("readlink -f /dev/disk/by-id/virtio-roost-vdz"), "/dev/vdb", "the guest finds a disk by roost's name for it");
+  t.match(await ssh("cat /run/cloud-init/result.json"), /"errors": \[\]/);
+  t.match(await ssh(`ping -c1 -W20 ${cluster.lab.subnet}.254`), / 1 received/, "the world is reached");
+  await until("its address, confirmed", async () => (await row()).addresses[0]?.source === "confirmed");
+  t.match(await ssh("ip -br address"), (await row()).addresses[0]?.ip);
+
+  await patiently("vm password web1", "a: good öne\n");
+  const check = `perl -e '$hash = (getpwnam "debian")[1]; print crypt("a: good öne", $hash) eq $hash'`;
+  t.equal(await ssh(`sudo ${check}`), "1", "a password");
 
   await patiently(`vm keys web1 ${keyOf("ben")}.pub`);
   t.equal(await ssh("whoami", "ben"), "debian", "another key");

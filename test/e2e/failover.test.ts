@@ -1,4 +1,5 @@
 /** A node dies with all that is on it, then the leader does: their VMs run elsewhere, each exactly once, with their disks. */
+// @lane exclusive: measures failover times
 import t, { type Test as Tap } from "tap";
 import { type Cluster, clusterForTest } from "../support/e2e.ts";
 import type { LabNode } from "../../scripts/lab/lab.ts";

@@ -2,6 +2,7 @@
  * What ends a node's VMs when time alone does not: its power, seen off; the guardian, where agent and keeper stand still; the keeper, where
  * libvirtd hangs; and the image's lock, where the whole host stood still and goes on.
  */
+// @lane exclusive: checks the keeper's and the guardian's deadlines
 import { chmodSync, copyFileSync, existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import t from "tap";

@@ -1,4 +1,5 @@
 /** VMs that move while they run, with real guests: one at a time, and all of a node. */
+// @lane exclusive: agents must be replaced within a claim
 import { execFileSync } from "node:child_process";
 import { copyFileSync, readdirSync, readlinkSync, renameSync } from "node:fs";
 import t from "tap";

@@ -1,3 +1,4 @@
+// @lane background
 import { availableParallelism } from "node:os";
 import t from "tap";
 import { cases, nameOf } from "./cases.ts";
@@ -6,7 +7,7 @@ import { entries, runAll } from "./matrix.ts";
 // Other seeds, or one case alone: npm run faults -- --seed S --only TEXT
 const SEED = Number(process.env["ROOST_SEED"] ?? 1);
 
-t.setTimeout(600_000);
+t.setTimeout(3_600_000);
 t.test("every fault at every moment of every task: it goes on or back, nothing is left over, and the same request succeeds", async (t) => {
   t.comment(`seed ${SEED}`);
   const all = await entries(SEED);

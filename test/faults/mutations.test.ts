@@ -1,4 +1,5 @@
 /** Proof that the matrix sees: with a rule broken, a fault of it finds what it must. */
+// @lane background
 import t from "tap";
 import { cases } from "./cases.ts";
 import { entries } from "./matrix.ts";
@@ -32,7 +33,7 @@ const FOUND: Record<Mutation, { in: string; as: RegExp }> = {
   "leave sessions open": { in: "pause (shared disks): leader killed", as: /sessions/ },
 };
 
-t.setTimeout(120_000);
+t.setTimeout(3_600_000);
 for (const [mutation, { in: where, as }] of Object.entries(FOUND)) {
   t.test(`found: ${mutation}`, async (t) => {
     const all = await entries(SEED, where);

@@ -1,4 +1,5 @@
 /** The lab itself, on real namespaces, libvirtd and QEMU. One lab for all parts: they go on from each other's end. */
+// @lane exclusive: compares the host's mounts and interfaces before and after
 import { existsSync } from "node:fs";
 import { copyFile, readFile, rename, rm, truncate, writeFile } from "node:fs/promises";
 import { networkInterfaces } from "node:os";

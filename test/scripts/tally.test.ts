@@ -1,22 +1,45 @@
 import t from "tap";
 import type { Outcome } from "../../scripts/tests/command.ts";
 import { runCommand } from "../../scripts/tests/command.ts";
-import { closingLine, failedAssertions, tierOf, judgeTest, worthReading } from "../../scripts/tests/tally.ts";
+import { closingLine, failedAssertions, type Judgement, tierOf, judgeTest, worthReading } from "../../scripts/tests/tally.ts";
 
 const outcome = (stdout: string, ending = "exit 0"): Outcome => ({ stdout, stderr: "", ending, tookMs: 1 });
 
+/** Judges what tap itself prints for a test file. */
+async function judge(source: string): Promise<Judgement> {
+  const command = [process.execPath, "--input-type=module", "-e", `import t from "tap"; ${source}`];
+  return judgeTest(await runCommand(command, { cwd: import.meta.dirname, env: { ...process.env, TAP: "1" }, timeoutMs: 120_000 }));
+}
+
+t.test("subtests are counted, assertions are not, and skips are named", async (t) => {
+  const source = `
+    const missing = "no TPM";
+    t.test("loop", async (t) => { for (let i = 0; i < 100; i++) t.pass(); });
+    t.test("outer", async (t) => {
+      await t.test("inner", async (t) => t.pass());
+      await t.test("sealing", { skip: missing }, async (t) => t.fail());
+    });
+    t.test("broken", async (t) => { t.fail(); t.fail(); });`;
+  t.strictSame(await judge(source), { tally: { passed: 3, failed: 1 }, skipped: ["sealing (no TPM)"], reason: "1 of 4 failed" });
+  const emptyPlan = await judge(`t.test("boot", async (t) => t.plan(0, "not root"));`);
+  t.strictSame(emptyPlan, { tally: { passed: 0, failed: 0 }, skipped: ["boot (not root)"], reason: undefined });
+});
+
 t.test("a test file is good only if it ended well and asserted something", (t) => {
-  t.same(judgeTest(outcome("ok 1\n# { total: 9, pass: 9 }\n# time=1ms\n")), { tally: { passed: 9, failed: 0 }, reason: undefined });
-  t.same(judgeTest(outcome("# { total: 9, pass: 7, fail: 2 }\n", "exit 1")), { tally: { passed: 7, failed: 2 }, reason: "2 of 9 failed" });
-  t.same(judgeTest(outcome("# { total: 9, pass: 9 }\n", "exit 1")).tally, { passed: 9, failed: 1 }, "a crash at the very end");
+  const subtest = "ok 1 - a # time=1.5ms\n";
   t.same(
-    judgeTest(outcome("# { total: 3, pass: 2, fail: 1 }\n", "exit 0")).tally,
-    { passed: 2, failed: 1 },
-    "failures count whatever the exit code",
+    judgeTest(outcome("ok 1\nok 2\n# { total: 2, pass: 2 }\n")).tally,
+    { passed: 1, failed: 0 },
+    "a file without subtests is one test",
   );
-  t.same(judgeTest(outcome("ok 1\nok 2\n")), { tally: { passed: 0, failed: 1 }, reason: "ended without totals" });
+  t.same(judgeTest(outcome(`${subtest}# { total: 9, pass: 9 }\n`, "exit 1")).tally, { passed: 1, failed: 1 }, "a crash at the very end");
+  t.same(
+    judgeTest(outcome(`${subtest}# { total: 3, pass: 2, fail: 1 }\n`)).tally,
+    { passed: 1, failed: 1 },
+    "a failure outside any subtest",
+  );
+  t.same(judgeTest(outcome(subtest)).reason, "ended without totals");
   t.same(judgeTest(outcome("# { total: 0, pass: 0 }\n")).reason, "asserted nothing");
-  t.same(judgeTest(outcome("# { total: 1, skip: 1 }\n")), { tally: { passed: 0, failed: 0 }, reason: undefined });
   t.same(judgeTest(outcome("    # { total: 9, pass: 9 }\n")).reason, "ended without totals", "a subtest's totals are not the file's");
   t.same(judgeTest(outcome("# { total: 9, pass: 9 }\n", "timed out after 120 s")).tally.failed, 1);
   t.end();

@@ -1,4 +1,5 @@
 /** A short run of the simulation, and proof that it sees: with a rule broken, a seed that holds otherwise finds it. */
+// @lane background
 import t from "tap";
 import { MUTATIONS } from "./core-mutations.ts";
 import { simulateCore } from "./core.ts";
@@ -7,7 +8,7 @@ const first = Number(process.env["ROOST_SEED"] ?? 1);
 const seeds = Number(process.env["ROOST_SEEDS"] ?? 40);
 console.log(`# seed ${first}`);
 
-t.setTimeout(600_000);
+t.setTimeout(3_600_000);
 t.test(`${seeds} seeds hold`, async (t) => {
   let applied = 0;
   for (let seed = first; seed < first + seeds; seed++) {

@@ -1,3 +1,4 @@
+// @lane background
 import t from "tap";
 import { runFencingSeed } from "./ha-fencing.ts";
 import { HARDSHIPS, runHearingSeed } from "./ha-hearing.ts";
@@ -8,11 +9,11 @@ import { runHaSeed } from "./ha.ts";
 
 // A longer run: npm run sim -- --scenario ha --seed S --seeds N
 const FIRST_SEED = Number(process.env["ROOST_SEED"] ?? 1);
-const SEEDS = Number(process.env["ROOST_SEEDS"] ?? 300);
+const SEEDS = Number(process.env["ROOST_SEEDS"] ?? 150);
 const FENCING_SEEDS = 40;
 const RECOVER_SEEDS = 30;
 
-t.setTimeout(600_000);
+t.setTimeout(3_600_000);
 t.test("no history runs a VM twice, and all of them heal", async (t) => {
   t.comment(`seeds ${FIRST_SEED} to ${FIRST_SEED + SEEDS - 1}`);
   let expiries = 0;

@@ -1,11 +1,12 @@
 /** Proof that the simulation sees: with a rule broken, a seed finds it that raft.test.ts shows to hold otherwise. */
+// @lane background
 import t from "tap";
 import { MUTATIONS, runBroken } from "./mutations.ts";
 
 /** The seed that found it last is tried first; a change of the product may have moved it. */
 const PATIENCE = 250;
 
-t.setTimeout(600_000);
+t.setTimeout(3_600_000);
 for (const mutation of MUTATIONS) {
   t.test(`found: ${mutation.name}`, async (t) => {
     let found: string | null = null;

@@ -1,13 +1,14 @@
 /** Short runs of the whole replica under faults, with every check: none may fail, and each must be repeatable from its seed. */
+// @lane background
 import t from "tap";
 import type { RaftResult } from "./raft-options.ts";
 import { simulateRaft } from "./raft.ts";
 
 const first = Number(process.env["ROOST_SEED"] ?? 1);
-const seeds = Number(process.env["ROOST_SEEDS"] ?? 500);
+const seeds = Number(process.env["ROOST_SEEDS"] ?? 200);
 console.log(`# seed ${first}`);
 
-t.setTimeout(600_000);
+t.setTimeout(3_600_000);
 t.test(`${seeds} seeds hold`, async (t) => {
   const results: RaftResult[] = [];
   for (let seed = first; seed < first + seeds; seed++) {

@@ -5,6 +5,7 @@ import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { roostCommand } from "../../scripts/lab/agent.ts";
+import { environmentForLong } from "../../src/base/process/environment.ts";
 
 const START_LIMIT_MS = 60_000;
 
@@ -26,9 +27,9 @@ export class Hosts {
     return new Hosts(await mkdtemp(join(tmpdir(), "roost-hosts-")));
   }
 
-  /** A host with a free pair of ports; nothing runs there yet. `program`: another roost than these sources. */
+  /** A host with free ports; nothing runs there yet. `program`: another roost than these sources. */
   async add(name: string, program?: readonly string[]): Promise<Host> {
-    const host = new Host(name, join(this.root, name), await freePair(), program ?? roostCommand());
+    const host = new Host(name, join(this.root, name), await findFreePorts(), program ?? roostCommand());
     this.all.push(host);
     return host;
   }
@@ -187,7 +188,7 @@ export class Host {
     // What comes last counts.
     const all = [...before, command, "--foreground", "--driver", "simulated", "--guardian", "none", ...flags];
     const child = spawn(program ?? "", all, {
-      env: { ...process.env, ROOST_ETC: `${this.data}-etc`, NODE_OPTIONS: "--disable-warning=ExperimentalWarning" },
+      env: { ...environmentForLong(process.env), ROOST_ETC: `${this.data}-etc`, NODE_OPTIONS: "--disable-warning=ExperimentalWarning" },
       stdio: ["ignore", "pipe", "pipe"],
     });
     const note = (data: Buffer): void => void (this.log += data.toString());
@@ -206,10 +207,11 @@ export class Host {
   }
 }
 
-async function freePair(): Promise<number> {
+/** The first of three consecutive ports: API, peers and web. */
+async function findFreePorts(): Promise<number> {
   for (;;) {
-    const port = 20_000 + Math.floor(Math.random() * 6_000) * 2;
-    if ((await isFree(port)) && (await isFree(port + 1))) return port;
+    const port = 20_000 + Math.floor(Math.random() * 4_000) * 3;
+    if ((await isFree(port)) && (await isFree(port + 1)) && (await isFree(port + 2))) return port;
   }
 }
 

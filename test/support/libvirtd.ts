@@ -5,7 +5,7 @@
  */
 import { execFileSync, spawn } from "node:child_process";
 import type { ChildProcess } from "node:child_process";
-import { existsSync, mkdirSync, mkdtempSync, readFileSync, readdirSync, rmSync, writeFileSync } from "node:fs";
+import { existsSync, mkdirSync, mkdtempSync, readFileSync, readdirSync, readlinkSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { openToQemu, qemuConf } from "../../scripts/lab/libvirt-config.ts";
@@ -78,8 +78,11 @@ export class PrivateLibvirtd {
   /** Pids, as this process sees them, of QEMUs inside with `text` in their command line. */
   emulators(text: string): number[] {
     const pids = readdirSync("/proc").filter((name) => /^\d+$/.test(name));
+    const namespace = readlinkSync(`/proc/${this.initPid}/ns/pid`);
     return pids.map(Number).filter((pid) => {
       try {
+        // A concurrent test may run a VM with the same id.
+        if (readlinkSync(`/proc/${pid}/ns/pid`) !== namespace) return false;
         const argv = readFileSync(`/proc/${pid}/cmdline`, "utf8").split("\0");
         return (argv[0] ?? "").includes("qemu-system") && argv.some((argument) => argument.includes(text));
       } catch {
