@@ -4,11 +4,12 @@ import { asRoostError, RoostError } from "../base/errors.ts";
 import { grantsText, hasRole } from "../model/access/rights.ts";
 import { serviceDefinition } from "../base/rpc/rpc.ts";
 import type { ServiceMethods, ServiceName, TlsIdentity } from "../base/rpc/rpc.ts";
-import { type CallInfo, CODE, type Status } from "../base/rpc/grpc-call.ts";
+import { beginResponse, type CallInfo, CODE, type Status } from "../base/rpc/grpc-call.ts";
 import type { GrpcServer, Method } from "../base/rpc/grpc-server.ts";
 import { isEndpointAt } from "../base/rpc/connection-limits.ts";
 import { createServer, serve } from "../base/rpc/rpc-serve.ts";
 import type { Adapter } from "../base/rpc/rpc-serve.ts";
+import { SHARE } from "../base/rpc/shares.ts";
 import { askedHash } from "./asked.ts";
 import type { View } from "../model/view.ts";
 import { authorize, isOpen, requirePlainText } from "./auth.ts";
@@ -143,7 +144,7 @@ export async function startApi(context: ServerContext, options: ApiOptions): Pro
         callerOf: (info) => callerOf(context, info, identify),
         isMember: (address) => isMember(context.store.view(), address),
       }));
-      port = await server.listenTls(options.tls.listen, identity, "asked");
+      port = await server.listenTls(options.tls.listen, identity);
       closers.push((drainMs) => server.close(drainMs));
     }
     return {
@@ -154,7 +155,7 @@ export async function startApi(context: ServerContext, options: ApiOptions): Pro
         identity = renewed;
         secure?.updateIdentity(renewed);
       },
-      listenAt: async (addresses) => void (await secure?.listenTls(addresses, identity, "asked")),
+      listenAt: async (addresses) => void (await secure?.listenTls(addresses, identity)),
       close,
     };
   } catch (error) {
@@ -187,13 +188,12 @@ function serveAll(server: Pick<GrpcServer, "add">, adapter: Adapter<CallContext>
 function serverOf(adapter: Adapter<CallContext>, health: Health, callers: Parameters<typeof createServer>[1] = {}): GrpcServer {
   const server = createServer(adapter, callers);
   serveAll(server, adapter);
-  server.add(IMMIGRATE_METHOD, {
-    kind: "tunnel",
-    open(stream, info) {
-      const { identity, hooks } = adapter.contextOf(info, null);
-      if (identity.kind !== "node") throw new RoostError({ kind: "denied", reason: "only a node's agent sends VMs" });
-      hooks.immigrate(identity.nodeId, stream);
-    },
+  // A live migration has its own protocol, and uses the HTTP/2 stream directly.
+  server.route(IMMIGRATE_METHOD, SHARE.pipe, (stream, info) => {
+    const { identity, hooks } = adapter.contextOf(info, null);
+    if (identity.kind !== "node") throw new RoostError({ kind: "denied", reason: "only a node's agent sends VMs" });
+    hooks.immigrate(identity.nodeId, stream);
+    beginResponse(stream, () => null);
   });
   serveHealth(server, health, adapter);
   serveReflection(server);

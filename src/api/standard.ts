@@ -148,16 +148,20 @@ function reflect(request: ReflectionRequest): unknown {
   return reflection.handleServerReflectionRequest(request);
 }
 
+async function* reflectEach(requests: AsyncIterable<ReflectionRequest>): AsyncGenerator<unknown> {
+  for await (const request of requests) yield reflect(request);
+}
+
 /** Reflection of the public API only, without the protocol between agents. In both versions that tools use. */
 export function serveReflection(server: GrpcServer): void {
   for (const version of ["v1", "v1alpha"]) {
     const definition = load(`grpc.reflection.${version}`, REFLECTION)[`grpc.reflection.${version}.ServerReflection`];
     for (const method of Object.values(definition as unknown as grpc.ServiceDefinition)) {
       server.add(method.path, {
-        kind: "conversation",
+        kind: "duplex",
         decode: method.requestDeserialize,
         encode: method.responseSerialize,
-        answer: (request) => reflect(request as ReflectionRequest),
+        call: (requests) => ({ answers: reflectEach(requests as AsyncIterable<ReflectionRequest>), check() {} }),
       });
     }
   }

@@ -87,5 +87,5 @@ async function callDryRun(calls: Calls, exchange: Exchange, request: DryRunReque
 }
 
 function decodedBy(method: Method | undefined, bytes: Uint8Array): unknown {
-  return method !== undefined && "decode" in method ? method.decode(Buffer.from(bytes)) : null;
+  return method?.decode(Buffer.from(bytes)) ?? null;
 }

@@ -4,13 +4,12 @@
  */
 import http2, { type ServerHttp2Session, type ServerHttp2Stream } from "node:http2";
 import type { IncomingMessage, ServerResponse } from "node:http";
-import { createServer as createNetServer, type Server, type Socket } from "node:net";
+import type { Socket } from "node:net";
 import type { Calls } from "../api/server.ts";
 import { systemClock } from "../base/clock.ts";
-import { splitListen } from "../base/config.ts";
 import { asRoostError, RoostError } from "../base/errors.ts";
-import { cannotListen } from "../base/rpc/grpc-server.ts";
 import { RequestMemory } from "../base/rpc/request-memory.ts";
+import { TcpListeners } from "../base/rpc/rpc-listen.ts";
 import type { TlsIdentity } from "../base/rpc/rpc.ts";
 import { SHARE, type Share, Shares, shareUsed } from "../base/rpc/shares.ts";
 import { networkOf, UNAUTHENTICATED, ConnectionLimits } from "../base/rpc/connection-limits.ts";
@@ -30,8 +29,6 @@ const MAX_STREAMS = 128;
 const MAX_SESSION_MIB = 64;
 /** A connection on which nothing happens for this long is closed. */
 const IDLE_MS = 5 * 60_000;
-/** Consoles may be silent for longer. After this time the kernel asks whether the browser is still there. */
-const ALIVE_MS = 60_000;
 
 const contentPolicy = (styles: string): string =>
   `default-src 'none'; script-src 'self'; style-src ${styles}; img-src 'self' data:; connect-src 'self'; font-src 'self'; ` +
@@ -100,7 +97,7 @@ export function makeWeb(calls: Calls, { identity, elsewhere }: WebOptions): WebS
   server.on("session", (session: ServerHttp2Session) => session.setTimeout(IDLE_MS, () => session.close()));
   // A broken connection tells its requests itself.
   server.on("sessionError", () => {});
-  const take = (socket: Socket): void => {
+  const listeners = new TcpListeners((socket) => {
     sockets.add(socket);
     socket.once("close", () => sockets.delete(socket));
     limits.take(socket, () => {
@@ -114,39 +111,19 @@ export function makeWeb(calls: Calls, { identity, elsewhere }: WebOptions): WebS
         passOn(socket, voters, () => limits.release(socket));
       }
     });
-  };
-  const doors = new Map<string, Server>();
-  const unlisten = (address: string): void => {
-    doors.get(address)?.close();
-    doors.delete(address);
-  };
+  });
   return {
-    async listenAt(addresses) {
-      for (const address of addresses) if (!doors.has(address)) doors.set(address, await listen(address, take));
-      for (const address of doors.keys()) if (!addresses.includes(address)) unlisten(address);
-      const bound = doors.get(addresses[0] ?? "")?.address();
-      return typeof bound === "object" && bound !== null ? bound.port : 0;
-    },
+    listenAt: (addresses) => listeners.listenAt(addresses),
     updateIdentity({ ca, cert, key }) {
       shared.ca = ca;
       server.setSecureContext({ cert, key, minVersion: "TLSv1.2" });
     },
     close() {
-      for (const address of doors.keys()) unlisten(address);
+      listeners.close();
       limits.close();
       for (const socket of sockets) socket.destroy();
     },
   };
-}
-
-async function listen(address: string, take: (socket: Socket) => void): Promise<Server> {
-  const { host, port } = splitListen(address);
-  const door = createNetServer({ pauseOnConnect: true, noDelay: true, keepAlive: true, keepAliveInitialDelay: ALIVE_MS }, take);
-  await new Promise<void>((resolve, reject) => {
-    door.once("error", (error) => reject(cannotListen(address, error)));
-    door.listen(port, host, resolve);
-  });
-  return door;
 }
 
 /** What all requests share. */

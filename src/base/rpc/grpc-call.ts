@@ -1,6 +1,8 @@
-/** One gRPC call over one HTTP/2 stream, on the server's side: message frames in both directions, deadline, status. */
+/** What is known about a call, and gRPC's message framing for the streams that bypass grpc-js: Raft and live migration. */
 import type { IncomingHttpHeaders, ServerHttp2Stream } from "node:http2";
-import { type Share, Shares } from "./shares.ts";
+import type { Writable } from "node:stream";
+import { UNAUTHENTICATED } from "./connection-limits.ts";
+import { SHARE, type Share, SHARE_USED, Shares, shareUsed } from "./shares.ts";
 
 /** What the client's certificate says, once TLS has verified it. */
 export interface ClientCertificate {
@@ -51,6 +53,8 @@ export const CODE = {
   unauthenticated: 16,
 } as const;
 
+export const QUOTA_EXCEEDED: Status = { code: CODE.resourceExhausted, details: SHARE_USED };
+
 /**
  * Largest request that the server accepts, and largest answer that a client
  * reads, bytes (SEC-4). Lists of 10,000 VMs are sent in pages far below this.
@@ -75,6 +79,7 @@ export class Call implements CallInfo {
   #over = false;
   /** For what this call keeps in memory. */
   share = UNLIMITED;
+  maxRequestBytes: number = UNAUTHENTICATED.requestBytes;
 
   constructor(headers: IncomingHttpHeaders, certificate: ClientCertificate | null, from: string) {
     this.from = from;
@@ -91,7 +96,9 @@ export class Call implements CallInfo {
     return this.#abort.signal;
   }
 
+  /** Marks the call's connection as authenticated. */
   within(share: Share): this {
+    this.maxRequestBytes = MAX_REQUEST_BYTES;
     this.share = share;
     return this;
   }
@@ -200,19 +207,13 @@ const HEADERS = { ":status": 200, "content-type": CONTENT_TYPE };
 const OK_TRAILERS = { "grpc-status": "0" };
 
 /** Sends the headers. The status follows after the last message. */
-export function begin(stream: ServerHttp2Stream, statusOf: () => Status | null): void {
+export function beginResponse(stream: ServerHttp2Stream, statusOf: () => Status | null): void {
   stream.once("wantTrailers", () => {
     const status = statusOf();
     stream.sendTrailers(status === null ? OK_TRAILERS : trailersOf(status));
   });
   // To respond to a caller who has left already would throw.
   if (!stream.destroyed && !stream.closed) stream.respond(HEADERS, { waitForTrailers: true });
-}
-
-/** Sends the whole answer of a unary call. */
-export function answer(stream: ServerHttp2Stream, message: Uint8Array): void {
-  begin(stream, () => null);
-  stream.end(frame(message));
 }
 
 /** Ends a call for which nothing was sent yet. What the caller still sends is not read. */
@@ -238,28 +239,17 @@ export function isGrpc(method: unknown, contentType: unknown): boolean {
   return method === "POST" && typeof contentType === "string" && contentType.startsWith(CONTENT_TYPE);
 }
 
-/** Ends a call at its deadline. Timers cannot wait for more than 2^31 - 1 ms, so a later deadline gets none. */
-export function limited(call: CallInfo, end: () => void): NodeJS.Timeout | undefined {
-  const leftMs = call.deadlineMs - Date.now();
-  return leftMs < 2 ** 31 ? setTimeout(end, leftMs) : undefined;
-}
-
-/** Waits until the caller has read, or is gone. Returns false if neither happened within the limit, or if he has too much unread already. */
-export function drained(stream: ServerHttp2Stream, { signal, share }: Call, limitMs: number | undefined): Promise<boolean> {
-  const bytes = stream.writableLength;
-  if (!share.take(bytes)) return Promise.resolve(false);
-  return new Promise((resolve) => {
-    const end = (inTime: boolean): void => {
-      clearTimeout(late);
-      stream.off("drain", done);
-      signal.removeEventListener("abort", done);
-      share.free(bytes);
-      resolve(inTime);
-    };
-    const done = (): void => end(true);
-    const late = limitMs === undefined ? undefined : setTimeout(end, limitMs, false);
-    stream.once("drain", done);
-    signal.addEventListener("abort", done, { once: true });
-    if (signal.aborted) done();
-  });
+/**
+ * Resolves when the message has been sent or the call is cancelled. Until then a large message counts toward the caller's quota.
+ * @throws RoostError `exhausted` if the quota is used up
+ */
+export async function writeWithinQuota(out: Writable, message: Buffer, { signal, share }: Call): Promise<void> {
+  const bytes = message.length > SHARE.call ? message.length : 0;
+  if (!share.take(bytes)) throw shareUsed();
+  const { promise, resolve } = Promise.withResolvers<unknown>();
+  signal.addEventListener("abort", resolve);
+  out.write(message, resolve);
+  await promise;
+  signal.removeEventListener("abort", resolve);
+  share.free(bytes);
 }

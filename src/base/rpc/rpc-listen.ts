@@ -1,8 +1,73 @@
-/** Makes a unix socket that only its owner can open, from the first moment on. */
+/** Listening sockets: TCP addresses that can change at run time, and a Unix socket that only its owner can open. */
+import { once } from "node:events";
 import { chmod, mkdtemp, rename, rm, rmdir } from "node:fs/promises";
-import { connect, type Server } from "node:net";
+import { connect, createServer, type Server, type Socket } from "node:net";
 import { dirname, join } from "node:path";
+import { splitListen } from "../config.ts";
 import { RoostError } from "../errors.ts";
+
+/** After this idle time the kernel checks whether the client is still there. */
+const KEEPALIVE_MS = 60_000;
+
+export class TcpListeners {
+  readonly #byAddress = new Map<string, Server>();
+  readonly #accept: (socket: Socket) => void;
+
+  /** @param accept receives each connection paused, so that nothing is read before it is admitted */
+  constructor(accept: (socket: Socket) => void) {
+    this.#accept = accept;
+  }
+
+  /**
+   * Listens at these addresses (`host:port`) and no others. Open connections continue. Returns the port of the first address.
+   * @throws RoostError `precondition` if an address cannot be used; then nothing has changed
+   */
+  async listenAt(addresses: readonly string[]): Promise<number> {
+    const before = [...this.#byAddress.keys()];
+    for (const address of addresses) {
+      if (this.#byAddress.has(address)) continue;
+      const server = createServer(
+        { pauseOnConnect: true, noDelay: true, keepAlive: true, keepAliveInitialDelay: KEEPALIVE_MS },
+        this.#accept,
+      );
+      try {
+        await once(server.listen(splitListen(address)), "listening");
+      } catch (thrown) {
+        this.#keepOnly(before);
+        throw cannotListen(address, thrown as Error);
+      }
+      // A failed accept, for lack of file descriptors for example, must not end the process.
+      this.#byAddress.set(
+        address,
+        server.on("error", () => {}),
+      );
+    }
+    this.#keepOnly(addresses);
+    const bound = this.#byAddress.get(addresses[0] ?? "")?.address();
+    return typeof bound === "object" && bound !== null ? bound.port : 0;
+  }
+
+  close(): void {
+    this.#keepOnly([]);
+  }
+
+  #keepOnly(addresses: readonly string[]): void {
+    for (const [address, server] of this.#byAddress) {
+      if (addresses.includes(address)) continue;
+      server.close();
+      this.#byAddress.delete(address);
+    }
+  }
+}
+
+export function cannotListen(address: string, error: Error & { code?: string }): RoostError {
+  return new RoostError(
+    { kind: "precondition", reason: `cannot listen on ${address}: ${error.message}` },
+    error.code === "EADDRNOTAVAIL"
+      ? "this host does not have that address (see: ip address); if the node has a new one: roost node readdress NODE=ADDRESS"
+      : "stop the program that listens there (see: ss -ltnp), or give a new node another address with --listen",
+  );
+}
 
 /**
  * Lets the server listen at `path`. The socket is made in a private folder and then moved to its place with mode 0600. So there is no moment at

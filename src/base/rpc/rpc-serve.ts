@@ -1,8 +1,9 @@
 /** Turns a service of plain functions into methods of a gRPC server. */
 import type grpc from "@grpc/grpc-js";
 import type { RoostError } from "../errors.ts";
+import type { CallListenerOptions } from "./call-listener.ts";
 import type { CallInfo } from "./grpc-call.ts";
-import { GrpcServer, type GrpcServerOptions } from "./grpc-server.ts";
+import { GrpcServer } from "./grpc-server.ts";
 import { countingParts } from "./request-parts.ts";
 
 export interface Adapter<C> {
@@ -21,7 +22,7 @@ export interface Adapter<C> {
 /** Makes a server that reports faults as the adapter says. */
 export function createServer(
   adapter: Pick<Adapter<unknown>, "statusOf">,
-  { admit = () => null, ...options }: Partial<Pick<GrpcServerOptions, "admit" | "callerOf" | "isMember">> = {},
+  { admit = () => null, ...options }: Partial<Pick<CallListenerOptions, "admit" | "callerOf" | "isMember">> = {},
 ): GrpcServer {
   return new GrpcServer({
     ...options,

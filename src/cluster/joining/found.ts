@@ -3,7 +3,7 @@ import { createServer } from "node:net";
 import { hostname, networkInterfaces } from "node:os";
 import { DEFAULT_API_PORT, isWildcard, type NodeConfig, splitListen } from "../../base/config.ts";
 import { RoostError } from "../../base/errors.ts";
-import { cannotListen } from "../../base/rpc/grpc-server.ts";
+import { cannotListen } from "../../base/rpc/rpc-listen.ts";
 import type { KeyPair } from "../../base/sealed.ts";
 import { newId, newSecret } from "../../base/ids.ts";
 import { isOurs } from "../../network/names.ts";

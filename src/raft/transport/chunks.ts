@@ -1,13 +1,13 @@
 /** Sends and receives a checkpoint's chunks over a gRPC stream, at the receiver's pace: neither side holds more than a few. */
-import type { ClientHttp2Session, ClientHttp2Stream, IncomingHttpHeaders } from "node:http2";
+import type { ClientHttp2Session, ClientHttp2Stream, IncomingHttpHeaders, ServerHttp2Stream } from "node:http2";
 import { asRoostError, RoostError } from "../../base/errors.ts";
-import { CODE, frame, MessageReader, type Status } from "../../base/rpc/grpc-call.ts";
+import { beginResponse, type Call, CODE, frame, MessageReader, refuse, type Status, writeWithinQuota } from "../../base/rpc/grpc-call.ts";
 import type { Logger } from "../../base/log.ts";
 import type { TlsIdentity } from "../../base/rpc/rpc.ts";
 import { CHUNK_MAX_BYTES } from "./checkpoint-file.ts";
 import { connectTo } from "./connection.ts";
 import type { CheckpointRequest, Peer, WireChunk } from "./links.ts";
-import { readChunk, requestOf } from "./wire.ts";
+import { chunkOf, readChunk, readRequest, requestOf } from "./wire.ts";
 
 /** A receiver that takes nothing for this long is cut off. It may come back for the rest. */
 export const TAKE_LIMIT_MS = 10_000;
@@ -16,14 +16,42 @@ export const CHECKPOINT_PATH = "/roost.internal.v1.Peer/Checkpoint";
 /** Limit of a message's bytes besides the chunk itself. */
 const CHUNK_HEAD_BYTES = 1_024;
 
-/** Logs the errors of the chunks that are sent. They also go over the wire, see `refusalOf`. */
-export async function* sentChunks(chunks: AsyncIterable<WireChunk>, log: Logger): AsyncGenerator<WireChunk> {
-  try {
-    yield* chunks;
-  } catch (thrown) {
-    log.info("a checkpoint is not sent", { error: asRoostError(thrown).message });
-    throw thrown;
-  }
+/** Reads a peer's request and sends the chunks that `open` returns. Errors are logged and sent as the call's status. */
+export function sendChunks(
+  stream: ServerHttp2Stream,
+  call: Call,
+  open: (request: CheckpointRequest) => AsyncIterable<WireChunk>,
+  { log, takeLimitMs = TAKE_LIMIT_MS }: { log: Logger; takeLimitMs?: number },
+): void {
+  const reader = new MessageReader(CHUNK_HEAD_BYTES);
+  const send = async (request: Buffer): Promise<void> => {
+    let status: Status | null = null;
+    beginResponse(stream, () => status);
+    try {
+      for await (const chunk of open(readRequest(request))) {
+        if (call.signal.aborted) break;
+        const late = setTimeout(() => {
+          // A stream with unsent data can take long to close, and the checkpoint is held until then.
+          call.cancel();
+          stream.destroy();
+        }, takeLimitMs);
+        await writeWithinQuota(stream, frame(chunkOf(chunk)), call).finally(() => clearTimeout(late));
+        if (call.signal.aborted) break;
+      }
+    } catch (thrown) {
+      const error = asRoostError(thrown);
+      log.info("a checkpoint is not sent", { error: error.message });
+      status = refusalOf(error);
+    }
+    stream.end();
+  };
+  stream.on("data", (part: Buffer) => {
+    if (stream.closed || stream.headersSent) return;
+    const messages = reader.push(part);
+    if (!Array.isArray(messages)) refuse(stream, messages);
+    else if (messages[0] !== undefined) void send(messages[0]);
+  });
+  stream.once("end", () => refuse(stream, { code: CODE.internal, details: "the request is incomplete" }));
 }
 
 export function refusalOf(error: RoostError): Status {
@@ -71,7 +99,7 @@ export async function* receiveChunks(
     stream.end(frame(requestOf(request)));
     for await (const message of messagesOf(stream, closed)) yield readChunk(message);
     await closed;
-    if (status !== null) refuse(status, request);
+    if (status !== null) checkStatus(status, request);
     else throw unavailable(why);
   } catch (thrown) {
     throw thrown instanceof RoostError ? thrown : unavailable(why, thrown);
@@ -107,7 +135,7 @@ async function* messagesOf(stream: ClientHttp2Stream, closed: Promise<void>): As
 const HEADERS = { ":method": "POST", ":path": CHECKPOINT_PATH, "content-type": "application/grpc", te: "trailers" };
 
 /** @throws RoostError unless the call ended well. */
-function refuse(status: IncomingHttpHeaders, { id }: CheckpointRequest): void {
+function checkStatus(status: IncomingHttpHeaders, { id }: CheckpointRequest): void {
   const code = Number(status["grpc-status"]);
   if (code === CODE.ok) return;
   if (code === CODE.notFound) throw new RoostError({ kind: "not-found", what: "checkpoint", name: id });

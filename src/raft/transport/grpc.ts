@@ -1,16 +1,17 @@
 /** Links between nodes over gRPC streams with mutual TLS: one stream per peer, lane and direction, opened by the sender (RAFT-4). */
-import type { IncomingHttpHeaders } from "node:http2";
+import type { IncomingHttpHeaders, ServerHttp2Stream } from "node:http2";
 import type { Logger } from "../../base/log.ts";
 import { isEndpointAt } from "../../base/rpc/connection-limits.ts";
 import { RoostError } from "../../base/errors.ts";
-import { type CallInfo, CODE } from "../../base/rpc/grpc-call.ts";
-import { GrpcServer } from "../../base/rpc/grpc-server.ts";
+import { type Call, type CallInfo, CODE, MessageReader, QUOTA_EXCEEDED, refuse, type Status } from "../../base/rpc/grpc-call.ts";
+import { CallListener } from "../../base/rpc/call-listener.ts";
+import { SHARE } from "../../base/rpc/shares.ts";
 import type { TlsIdentity } from "../../base/rpc/rpc.ts";
-import { CHECKPOINT_PATH, receiveChunks, refusalOf, sentChunks, TAKE_LIMIT_MS } from "./chunks.ts";
+import { CHECKPOINT_PATH, receiveChunks, refusalOf, sendChunks } from "./chunks.ts";
 import { OwnGeneration } from "./generation.ts";
-import type { CheckpointRequest, LinkEvents, LinkPlace, Peer, PeerLinks, WireChunk } from "./links.ts";
+import type { LinkEvents, LinkPlace, Peer, PeerLinks } from "./links.ts";
 import { ADDRESS_KEY, SEND_PATH, Sender } from "./sender.ts";
-import { chunkOf, payloadOf, readRequest } from "./wire.ts";
+import { payloadOf } from "./wire.ts";
 
 /** Limit of a frame: an append has up to 1 MiB, or one entry as large as a request may be (4 MiB). A longer frame breaks the link. */
 const MAX_FRAME_BYTES = 8 * 2 ** 20;
@@ -20,6 +21,28 @@ const IDLE_MS = 60_000;
 
 function nodeIdOf({ certificate }: CallInfo): string {
   return certificate?.name.replace(/^node:/, "") ?? "";
+}
+
+/** Passes each message to `receive`, until it returns a status. An incomplete message counts toward the sender's quota. */
+export function receiveFrames(stream: ServerHttp2Stream, { share }: Call, receive: (message: Buffer) => Status | null): void {
+  const reader = new MessageReader(MAX_FRAME_BYTES);
+  let held = 0;
+  stream.once("close", () => share.free(held));
+  stream.on("data", (chunk: Buffer) => {
+    if (stream.closed) return;
+    const messages = reader.push(chunk);
+    if (!Array.isArray(messages)) return refuse(stream, messages);
+    if (reader.coming !== held) {
+      share.free(held);
+      held = share.take(reader.coming) ? reader.coming : 0;
+      if (held !== reader.coming) return refuse(stream, QUOTA_EXCEEDED);
+    }
+    for (const message of messages) {
+      const status = receive(message);
+      if (status !== null) return refuse(stream, status);
+    }
+  });
+  stream.once("end", () => refuse(stream, { code: CODE.ok, details: "" }));
 }
 
 function wrongGeneration(theirs: number, ours: number): string {
@@ -82,7 +105,8 @@ export async function openGrpcLinks(options: GrpcLinksOptions): Promise<PeerLink
     return generation;
   };
 
-  const server = new GrpcServer({
+  const server = new CallListener({
+    nodesOnly: true,
     admit: (info, headers) => {
       const from = nodeIdOf(info);
       const theirs = hearGeneration(from, headers);
@@ -96,29 +120,21 @@ export async function openGrpcLinks(options: GrpcLinksOptions): Promise<PeerLink
     isMember: (address) => [...byPeerId.values()].some((peer) => isEndpointAt(peer.address, address)),
     streamWindowBytes: MAX_FRAME_BYTES,
   });
-  server.add(SEND_PATH, {
-    kind: "intake",
-    maxBytes: MAX_FRAME_BYTES,
-    open(info) {
-      const nodeId = nodeIdOf(info);
-      return (message) => {
-        if (removedIds.has(nodeId)) return { code: CODE.permissionDenied, details: "this node was removed from the cluster" };
-        // Look the peer up for each frame: it can be removed while its stream is open.
-        const peer = byNodeId.get(nodeId);
-        const payload = peer === undefined ? null : payloadOf(message);
-        if (peer !== undefined && payload !== null) events.frame(peer, payload);
-        return null;
-      };
-    },
+  server.route(SEND_PATH, SHARE.call, (stream, call) => {
+    const nodeId = nodeIdOf(call);
+    receiveFrames(stream, call, (message) => {
+      if (removedIds.has(nodeId)) return { code: CODE.permissionDenied, details: "this node was removed from the cluster" };
+      // Look the peer up for each frame: it can be removed while its stream is open.
+      const peer = byNodeId.get(nodeId);
+      const payload = peer === undefined ? null : payloadOf(message);
+      if (peer !== undefined && payload !== null) events.frame(peer, payload);
+      return null;
+    });
   });
-  server.add(CHECKPOINT_PATH, {
-    kind: "stream",
-    decode: readRequest,
-    encode: (chunk) => chunkOf(chunk as WireChunk),
-    takeLimitMs: TAKE_LIMIT_MS,
-    call: (request, info) => sentChunks(events.checkpoint(nodeIdOf(info), request as CheckpointRequest), log),
-  });
-  await server.listenTls(place.listen, identity, "nodes");
+  server.route(CHECKPOINT_PATH, SHARE.call, (stream, call) =>
+    sendChunks(stream, call, (request) => events.checkpoint(nodeIdOf(call), request), { log }),
+  );
+  await server.listenTls(place.listen, identity);
   const sweep = setInterval(() => {
     for (const [key, sender] of senders) {
       if (sender.saidAnything()) continue;
@@ -178,7 +194,7 @@ export async function openGrpcLinks(options: GrpcLinksOptions): Promise<PeerLink
     },
     prove: (proof) => own.prove(proof),
     async place(wanted) {
-      await server.listenTls(wanted.listen, identity, "nodes");
+      await server.listenTls(wanted.listen, identity);
       if (wanted.address === place.address) return;
       place = wanted;
       // New streams tell the other nodes the new address.

@@ -2,7 +2,9 @@
 import { EventEmitter, once } from "node:events";
 import http2 from "node:http2";
 import type { Socket } from "node:net";
+import { text } from "node:stream/consumers";
 import t from "tap";
+import { CallListener } from "../../../src/base/rpc/call-listener.ts";
 import { GrpcServer } from "../../../src/base/rpc/grpc-server.ts";
 import { MessageReader } from "../../../src/base/rpc/grpc-call.ts";
 import { UNAUTHENTICATED, ConnectionLimits } from "../../../src/base/rpc/connection-limits.ts";
@@ -113,10 +115,10 @@ t.test("half a message keeps no more than its own bytes", (t) => {
 
 t.test("a stranger has few calls at a time, a user many", async (t) => {
   const cluster = await testCluster(1);
-  const server = new GrpcServer({ admit: () => null, statusOf: () => ({ code: 13, details: "" }) });
+  const server = new CallListener({ admit: () => null, statusOf: () => ({ code: 13, details: "" }) });
   const calls = new EventEmitter();
-  server.add("/x/Take", { kind: "intake", maxBytes: 100, open: () => (calls.emit("call"), () => null) });
-  const port = await server.listenTls(["127.0.0.1:0"], await cluster.identity({ kind: "node", nodeId: cluster.nodeIds[0]! }), "asked");
+  server.route("/x/Take", 0, () => calls.emit("call"));
+  const port = await server.listenTls(["127.0.0.1:0"], await cluster.identity({ kind: "node", nodeId: cluster.nodeIds[0]! }));
   t.teardown(() => server.close(0));
   const begin = async (tls: http2.SecureClientSessionOptions): Promise<http2.ClientHttp2Session> => {
     const session = http2.connect(`https://127.0.0.1:${port}`, { ...tls, rejectUnauthorized: false });
@@ -136,4 +138,49 @@ t.test("a stranger has few calls at a time, a user many", async (t) => {
   const session = await begin(await cluster.identity({ kind: "user", name: "alice" }));
   await all;
   t.notOk(session.destroyed);
+});
+
+t.test("the gRPC server renews its certificate and replaces its CA without a restart", { timeout: 20_000 }, async (t) => {
+  const [before, after] = [await testCluster(1), await testCluster(1)];
+  const nodeIdentity = (cluster: typeof before) => cluster.identity({ kind: "node", nodeId: cluster.nodeIds[0]! });
+  const server = new GrpcServer({ admit: () => null, statusOf: () => ({ code: 13, details: "" }) });
+  const codec = { decode: () => null, encode: (name: unknown) => Buffer.from(String(name)) };
+  server.add("/x/Who", { kind: "unary", ...codec, call: async (_request, { certificate }) => certificate?.name ?? "nobody" });
+  const port = await server.listenTls(["127.0.0.1:0"], await nodeIdentity(before));
+  t.teardown(() => server.close(0));
+  const connect = (tls: http2.SecureClientSessionOptions): http2.ClientHttp2Session => {
+    const session = http2.connect(`https://127.0.0.1:${port}`, tls).on("error", () => {});
+    t.teardown(() => session.destroy());
+    return session;
+  };
+  const who = async (session: http2.ClientHttp2Session): Promise<string> => {
+    const stream = session.request({ ":method": "POST", ":path": "/x/Who", "content-type": "application/grpc" });
+    return (await text(stream.end(Buffer.alloc(5)))).slice(5);
+  };
+  const [alice, bob] = [await before.identity({ kind: "user", name: "alice" }), await after.identity({ kind: "user", name: "bob" })];
+  const open = connect(alice);
+  t.match(await who(open), /alice/);
+
+  const renewed = await nodeIdentity(after);
+  server.updateIdentity({ ...renewed, ca: `${alice.ca}\n${renewed.ca}` });
+  t.match(await who(open), /alice/, "open connections continue");
+  t.match(await who(connect(bob)), /bob/, "new connections get the new certificate");
+
+  const closed = new Promise((resolve) => open.once("close", resolve));
+  server.updateIdentity(renewed);
+  await closed;
+  t.equal(await who(connect({ ...alice, ca: renewed.ca })), "nobody", "the old CA's certificates no longer authenticate");
+});
+
+t.test("the peer port closes connections of a CA that is no longer trusted", { timeout: 20_000 }, async (t) => {
+  const nodeIdentity = async () => (await testCluster(1)).identity({ kind: "node", nodeId: "n" });
+  const [before, after] = [await nodeIdentity(), await nodeIdentity()];
+  const server = new CallListener({ nodesOnly: true, admit: () => null, statusOf: () => ({ code: 13, details: "" }) });
+  const port = await server.listenTls(["127.0.0.1:0"], before);
+  t.teardown(() => server.close(0));
+  const session = http2.connect(`https://127.0.0.1:${port}`, before).on("error", () => {});
+  await once(session, "remoteSettings");
+  server.updateIdentity(after);
+  await new Promise((resolve) => session.once("close", resolve));
+  t.pass("closed");
 });

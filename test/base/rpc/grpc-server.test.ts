@@ -1,4 +1,5 @@
 /** The API's gRPC server against what callers may send: whole calls, half ones, too large ones, other protocols, and leaving early. */
+import { once } from "node:events";
 import { mkdtemp, rm } from "node:fs/promises";
 import http2 from "node:http2";
 import type { ClientHttp2Session, IncomingHttpHeaders } from "node:http2";
@@ -8,12 +9,16 @@ import { join } from "node:path";
 import grpc from "@grpc/grpc-js";
 import t from "tap";
 import { RoostError } from "../../../src/base/errors.ts";
-import { type CallInfo, MAX_REQUEST_BYTES } from "../../../src/base/rpc/grpc-call.ts";
+import { silentLogger } from "../../../src/base/log.ts";
+import { type CallInfo, frame, MAX_REQUEST_BYTES } from "../../../src/base/rpc/grpc-call.ts";
 import { GrpcServer } from "../../../src/base/rpc/grpc-server.ts";
+import { sendChunks } from "../../../src/raft/transport/chunks.ts";
+import { receiveFrames } from "../../../src/raft/transport/grpc.ts";
+import type { WireChunk } from "../../../src/raft/transport/links.ts";
 
 type Test = Pick<typeof t, "teardown">;
 
-const raw = { decode: (bytes: Buffer): unknown => bytes, encode: (value: unknown): Uint8Array => value as Uint8Array };
+const raw = { decode: (bytes: Buffer): unknown => bytes, encode: (value: unknown): Buffer => value as Buffer };
 const identity = (bytes: Buffer): Buffer => bytes;
 
 async function serving(test: Test): Promise<{ server: GrpcServer; socket: string; calls: CallInfo[]; taken: Buffer[] }> {
@@ -50,14 +55,12 @@ async function serving(test: Test): Promise<{ server: GrpcServer; socket: string
       await new Promise<void>((resolve) => info.signal.addEventListener("abort", () => resolve()));
     },
   });
-  server.add("/x/Flood", {
-    kind: "stream",
-    ...raw,
-    takeLimitMs: 50,
-    async *call(_request, info) {
-      calls.push(info);
-      for (;;) yield Buffer.alloc(1_000_000);
-    },
+  server.route("/x/Flood", 0, (stream, call) => {
+    calls.push(call);
+    async function* chunks(): AsyncGenerator<WireChunk> {
+      for (;;) yield { id: "", number: 0, crc: 0, bytes: Buffer.alloc(1_000_000) };
+    }
+    sendChunks(stream, call, chunks, { log: silentLogger, takeLimitMs: 50 });
   });
   server.add("/x/Talk", {
     kind: "duplex",
@@ -76,17 +79,12 @@ async function serving(test: Test): Promise<{ server: GrpcServer; socket: string
       return { answers: answers(), check };
     },
   });
-  server.add("/x/Intake", {
-    kind: "intake",
-    maxBytes: 3_000_000,
-    open(info) {
-      calls.push(info);
-      return (message) => {
-        taken.push(message);
-        return message.toString("latin1", 0, 4) === "stop" ? { code: 9, details: "enough" } : null;
-      };
-    },
-  });
+  server.route("/x/Intake", 0, (stream, call) =>
+    receiveFrames(stream, call, (message) => {
+      taken.push(message);
+      return message.toString("latin1", 0, 4) === "stop" ? { code: 9, details: "enough" } : null;
+    }),
+  );
   await server.listenUnix(socket);
   test.teardown(async () => {
     await server.close(0);
@@ -213,8 +211,8 @@ t.test("what is no whole call of gRPC is answered as such, and the connection go
   const path = { ":path": "/x/Echo" };
   t.match(await send(session, { ...path, "content-type": "application/json" }, Buffer.from("{}")), { ":status": 415 });
   t.match(await send(session, { ":path": "/x/Echo", ":method": "GET" }, null), { ":status": 415 });
-  t.match(await send(session, path, null), { "grpc-status": "13" }, "no message");
-  t.match(await send(session, path, Buffer.from([0, 0, 0, 0, 9, 1])), { "grpc-status": "13" }, "half a message");
+  t.match(await send(session, path, null), { "grpc-status": "12" }, "no message");
+  t.match(await send(session, path, Buffer.from([0, 0, 0, 0, 9, 1])), { "grpc-status": "12" }, "half a message");
   t.match(await send(session, path, Buffer.from([1, 0, 0, 0, 0])), { "grpc-status": "12" }, "a compressed message");
   t.match(await send(session, path, Buffer.from([0, 0, 0, 0, 0, 0, 0, 0, 0, 0])), { "grpc-status": "12" }, "two messages");
   t.match(await send(session, path, Buffer.from([0, 0, 0, 0, 1, 65])), { ":status": 200, "grpc-status": "0" });
@@ -289,7 +287,7 @@ t.test("a stream of requests: whole messages in order whatever they come in, unt
   t.same(taken.map(String), ["go", "stop"], "nothing after the end");
 
   const third = open();
-  third.call.write(Buffer.alloc(3_000_001));
+  third.call.write(Buffer.alloc(8 * 2 ** 20 + 1));
   t.match(await third.ended, { code: grpc.status.RESOURCE_EXHAUSTED });
 
   const stranger = new grpc.Metadata();
@@ -363,7 +361,7 @@ t.test("callers who leave at once do not end the server", async (t) => {
   // What is destroyed before that is never sent.
   await new Promise((resolve) => session.once("connect", resolve));
   const left: Promise<void>[] = [];
-  for (const path of ["/x/Echo", "/x/Wait", "/x/Talk"])
+  for (const path of ["/x/Echo", "/x/Wait", "/x/Talk", "/x/None"])
     for (let i = 0; i < 20; i++) {
       const stream = session.request({ ":path": path, ":method": "POST", "content-type": "application/grpc", te: "trailers" });
       left.push(new Promise((resolve) => stream.once("close", resolve)));
@@ -373,4 +371,31 @@ t.test("callers who leave at once do not end the server", async (t) => {
     }
   await Promise.all(left);
   t.same(await unary(clientOf(t, socket), "/x/Echo", Buffer.from("still here")), Buffer.from("still here"));
+});
+
+t.test("grpc-js answers, and input that it would mishandle never reaches it", async (t) => {
+  const { server, socket } = await serving(t);
+  const session = http2.connect("http://x", { createConnection: () => connect(socket) });
+  t.teardown(() => session.destroy());
+  const [echo, talk, message] = [{ ":path": "/x/Echo" }, { ":path": "/x/Talk" }, frame(Buffer.from("a"))];
+  t.match(await send(session, echo, message), { "grpc-status": "0", "content-type": "application/grpc+proto" });
+  t.match(await send(session, { ...talk, "grpc-encoding": "gzip" }, Buffer.from([1, 0, 0, 0, 0])), { "grpc-status": "12" }, "compression");
+  t.match(await send(session, talk, frame(Buffer.alloc(300_000))), { "grpc-status": "8" }, "a large duplex message");
+  t.match(await send(session, echo, Buffer.concat([message, Buffer.from([0, 0, 1])])), { "grpc-status": "12" }, "part of a second request");
+
+  server.add("/x/Slow", { kind: "unary", ...raw, call: (request) => new Promise((resolve) => setTimeout(resolve, 20, request)) });
+  t.match(await send(session, { ":path": "/x/Slow", "grpc-timeout": "1000H" }, message), { "grpc-status": "0" }, "a distant deadline");
+  const truncated = new RoostError({ kind: "precondition", reason: "😀".slice(0, 1) });
+  server.add("/x/Cut", { kind: "unary", ...raw, call: () => Promise.reject(truncated) });
+  t.match(await send(session, { ":path": "/x/Cut" }, message), { "grpc-status": "9" }, "a lone surrogate in the status");
+});
+
+t.test("a finished call is closed even if the client keeps its side open", async (t) => {
+  const { socket } = await serving(t);
+  const session = http2.connect("http://x", { createConnection: () => connect(socket) });
+  t.teardown(() => session.destroy());
+  const stream = session.request({ ":path": "/x/Echo", ":method": "POST", "content-type": "application/grpc", "grpc-timeout": "1m" });
+  stream.resume().write(Buffer.from([0]));
+  const [[headers]] = await Promise.all([once(stream, "response"), once(stream, "close")]);
+  t.match(headers, { "grpc-status": String(grpc.status.DEADLINE_EXCEEDED) });
 });

@@ -1,0 +1,200 @@
+/**
+ * Accepts connections and decides which calls may begin: connection limits before the TLS handshake, the client's certificate, each caller's memory
+ * quota, and authentication before the request body is read. The API passes admitted calls to grpc-js (grpc-server.ts). Raft handles its own streams.
+ */
+import http2 from "node:http2";
+import type { IncomingHttpHeaders, Http2SecureServer, Http2Server, ServerHttp2Session, ServerHttp2Stream } from "node:http2";
+import type { Socket } from "node:net";
+import type { TLSSocket } from "node:tls";
+import { systemClock } from "../clock.ts";
+import { asRoostError, type RoostError } from "../errors.ts";
+import { certificateOf, nodeCertificateOf } from "./client-certificate.ts";
+import { ConnectionLimits, UNAUTHENTICATED } from "./connection-limits.ts";
+import { Call, type CallInfo, type ClientCertificate, CODE, isGrpc, QUOTA_EXCEEDED, refuse, type Status } from "./grpc-call.ts";
+import { certificatesIn, isSignedBy } from "./node-certificate.ts";
+import { listenUnix, TcpListeners } from "./rpc-listen.ts";
+import type { TlsIdentity } from "./rpc.ts";
+import { SHARE, type Share, Shares } from "./shares.ts";
+
+export interface CallListenerOptions {
+  /** Called before any of the request is read. A status, or a RoostError thrown, refuses the call; null accepts it. */
+  admit: (info: CallInfo, headers: IncomingHttpHeaders) => Status | null;
+  statusOf: (error: RoostError, info: CallInfo) => Status;
+  /** Whose quota this call's connection uses; null: it has no limit; undefined: it is unauthenticated. Default: the certificate's name. */
+  callerOf?: (info: CallInfo) => string | null | undefined;
+  /** Whether a node of the cluster has this IP address. Members have connection slots that nobody else can use up. */
+  isMember?: (address: string) => boolean;
+  /** Accept only clients with a node's certificate, even an expired one (node-certificate.ts). Otherwise a certificate is optional. */
+  nodesOnly?: boolean;
+  /** How much a caller may send ahead on one stream, in bytes. */
+  streamWindowBytes?: number;
+}
+
+/** Serves an admitted call. If it throws before it has responded, the call is refused. */
+export type StreamHandler = (stream: ServerHttp2Stream, call: Call, headers: IncomingHttpHeaders) => void;
+
+const MAX_STREAMS = 256;
+/** The most memory that nghttp2 may use for one connection: for its windows, and for responses that the client does not read. */
+export const MAX_SESSION_MIB = 256;
+/** Large enough that requests of many callers on one connection do not wait for each other. */
+export const STREAM_WINDOW_BYTES = 2 ** 20;
+const SESSION_WINDOW_BYTES = 8 * 2 ** 20;
+const PING_EVERY_MS = 10_000;
+const PING_TIMEOUT_MS = 5_000;
+/** How long a live client needs at most to close its side. */
+export const LINGER_MS = 500;
+
+export class CallListener {
+  protected readonly options: CallListenerOptions;
+  readonly #routes = new Map<string, { quotaBytes: number; handle: StreamHandler }>();
+  readonly #limits: ConnectionLimits;
+  readonly #shares = new Shares();
+  readonly #sessions = new Set<ServerHttp2Session>();
+  readonly #sockets = new Set<Socket>();
+  readonly #tcp = new TcpListeners((socket) =>
+    this.#limits.take(socket, () => {
+      this.#secure?.emit("connection", socket);
+      socket.resume();
+    }),
+  );
+  #secure: Http2SecureServer | null = null;
+  #unlistenUnix: (() => Promise<void>) | null = null;
+  #pings: NodeJS.Timeout | undefined;
+  /** The CAs whose certificates are accepted, PEM. */
+  #cas = "";
+
+  constructor(options: CallListenerOptions) {
+    this.options = options;
+    this.#limits = new ConnectionLimits(systemClock, options.isMember);
+  }
+
+  /** @param quotaBytes what each open call takes from its caller's quota */
+  route(path: string, quotaBytes: number, handle: StreamHandler): void {
+    this.#routes.set(path, { quotaBytes, handle });
+  }
+
+  /** Listens at these addresses and no others, see `TcpListeners`. Only the first call uses `identity`; `updateIdentity` changes it. */
+  listenTls(addresses: readonly string[], identity: TlsIdentity): Promise<number> {
+    if (this.#secure === null) {
+      const tls = { requestCert: true, rejectUnauthorized: false, handshakeTimeout: UNAUTHENTICATED.handshakeMs };
+      this.#secure = this.createHttp2Server({ ...tls, ...identity, minVersion: "TLSv1.2" }) as Http2SecureServer;
+      this.#cas = identity.ca;
+      this.#watch(this.#secure, (session) => {
+        const certificate = this.options.nodesOnly === true ? nodeCertificateOf(session, this.#cas) : certificateOf(session);
+        if (this.options.nodesOnly === true && certificate === null) return session.destroy();
+        this.#serve(session, certificate, this.options.callerOf ?? (() => certificate?.name));
+      });
+    }
+    return this.#tcp.listenAt(addresses);
+  }
+
+  /** Listens without TLS and without quotas: every process that can open the socket may call. */
+  async listenUnix(path: string): Promise<void> {
+    const server = this.createHttp2Server(null);
+    this.#watch(server, (session) => this.#serve(session, null, () => null));
+    const unlink = await listenUnix(server, path);
+    this.#unlistenUnix = () => (server.close(), unlink());
+  }
+
+  /** New connections get the new certificate. Open ones continue, unless the client's CA is no longer accepted. */
+  updateIdentity(identity: TlsIdentity): void {
+    this.#secure?.setSecureContext({ ...identity, minVersion: "TLSv1.2" });
+    const isCaRemoved = certificatesIn(this.#cas).some((ca) => !identity.ca.includes(ca));
+    this.#cas = identity.ca;
+    for (const session of isCaRemoved ? this.#sessions : []) {
+      if (session.destroyed || session.encrypted !== true) continue;
+      const certificate = (session.socket as TLSSocket).getPeerX509Certificate();
+      if (certificate !== undefined && !isSignedBy(certificate, identity.ca)) session.destroy();
+    }
+  }
+
+  /** Gives running calls `drainMs` to finish, then ends them. Does not wait for clients to close, because an unreachable one never does. */
+  async close(drainMs: number): Promise<void> {
+    clearInterval(this.#pings);
+    this.#tcp.close();
+    const closed = [...this.#sockets].map((socket) => new Promise((resolve) => socket.once("close", resolve)));
+    this.#limits.close();
+    for (const session of this.#sessions) session.close();
+    const timers = [
+      setTimeout(() => this.#sessions.forEach((session) => session.destroy()), drainMs),
+      setTimeout(() => this.#sockets.forEach((socket) => socket.destroy()), drainMs + LINGER_MS),
+    ];
+    await Promise.all([this.#unlistenUnix?.(), ...closed]);
+    for (const timer of timers) clearTimeout(timer);
+  }
+
+  /** @param tls null for the local socket */
+  protected createHttp2Server(tls: http2.SecureServerOptions | null): Http2Server | Http2SecureServer {
+    const common = { maxSessionMemory: MAX_SESSION_MIB };
+    return tls === null ? http2.createServer(common) : http2.createSecureServer({ ...common, ...tls });
+  }
+
+  #watch(server: Http2Server | Http2SecureServer, onSession: (session: ServerHttp2Session) => void): void {
+    server.updateSettings({ maxConcurrentStreams: MAX_STREAMS, initialWindowSize: this.options.streamWindowBytes ?? STREAM_WINDOW_BYTES });
+    server.on("connection", (socket: Socket) => {
+      this.#sockets.add(socket);
+      socket.once("close", () => this.#sockets.delete(socket));
+    });
+    server.on("session", (session: ServerHttp2Session) => {
+      this.#sessions.add(session);
+      session.once("close", () => this.#sessions.delete(session));
+      onSession(session);
+    });
+    // The calls of a broken connection learn of it from their streams.
+    server.on("sessionError", () => {});
+    this.#pings ??= setInterval(() => this.#ping(), PING_EVERY_MS).unref();
+  }
+
+  #ping(): void {
+    for (const session of this.#sessions) {
+      if (session.destroyed) continue;
+      const late = setTimeout(() => session.destroy(), PING_TIMEOUT_MS).unref();
+      session.ping(() => clearTimeout(late));
+    }
+  }
+
+  /** Until a client authenticates, it may only join or log in, which takes a few short calls. */
+  #serve(session: ServerHttp2Session, certificate: ClientCertificate | null, callerOf: NonNullable<CallListenerOptions["callerOf"]>): void {
+    const from = session.socket.remoteAddress ?? "";
+    const authenticate = (call: Call): Share | null => {
+      const caller = callerOf(call);
+      if (caller === undefined) return null;
+      const share = this.#shares.of(caller);
+      if (!share.hold(session, SHARE.connection)) return null;
+      this.#limits.authenticated(session.socket);
+      session.setLocalWindowSize(SESSION_WINDOW_BYTES);
+      return share;
+    };
+    let share = authenticate(new Call({}, certificate, from));
+    let [calls, open] = [0, 0];
+    session.on("stream", (stream, headers) => {
+      // An error also closes the stream.
+      stream.on("error", () => {});
+      if (session.destroyed) return;
+      const call = new Call(headers, certificate, from);
+      share ??= authenticate(call);
+      if (share !== null) return this.#dispatch(stream, call.within(share), headers);
+      if (++calls > UNAUTHENTICATED.calls || ++open > UNAUTHENTICATED.callsAtOnce) return session.destroy();
+      stream.once("close", () => (open -= 1));
+      if (callerOf(call) !== undefined) return refuse(stream, QUOTA_EXCEEDED);
+      this.#dispatch(stream, call, headers);
+    });
+  }
+
+  #dispatch(stream: ServerHttp2Stream, call: Call, headers: IncomingHttpHeaders): void {
+    // Responding to a stream that the client has already reset would throw.
+    if (stream.destroyed || stream.closed) return;
+    if (!isGrpc(headers[":method"], headers["content-type"])) return stream.respond({ ":status": 415 }, { endStream: true });
+    try {
+      const refusal = this.options.admit(call, headers);
+      if (refusal !== null) return refuse(stream, refusal);
+      const route = this.#routes.get(call.path);
+      if (route === undefined) return refuse(stream, { code: CODE.unimplemented, details: `there is no method ${call.path}` });
+      if (!call.share.hold(stream, route.quotaBytes)) return refuse(stream, QUOTA_EXCEEDED);
+      stream.once("close", () => call.cancel());
+      route.handle(stream, call, headers);
+    } catch (thrown) {
+      refuse(stream, this.options.statusOf(asRoostError(thrown), call));
+    }
+  }
+}
