@@ -6,7 +6,7 @@ import { serviceDefinition } from "../base/rpc/rpc.ts";
 import type { ServiceMethods, ServiceName, TlsIdentity } from "../base/rpc/rpc.ts";
 import { beginResponse, type CallInfo, CODE, type Status } from "../base/rpc/grpc-call.ts";
 import type { GrpcServer, Method } from "../base/rpc/grpc-server.ts";
-import { isEndpointAt } from "../base/rpc/connection-limits.ts";
+import { splitHostPort } from "../base/host-port.ts";
 import { createServer, serve } from "../base/rpc/rpc-serve.ts";
 import type { Adapter } from "../base/rpc/rpc-serve.ts";
 import { SHARE } from "../base/rpc/shares.ts";
@@ -260,7 +260,7 @@ function whyNotServed(info: CallInfo, identify: (info: CallInfo) => Identity): S
 }
 
 function isMember({ nodes }: View, address: string): boolean {
-  return [...nodes.values()].some(({ state, apiAddress }) => state !== "removed" && isEndpointAt(apiAddress, address));
+  return [...nodes.values()].some(({ state, apiAddress }) => state !== "removed" && splitHostPort(apiAddress).host === address);
 }
 
 /** Whose share a connection takes (shares.ts). Voters call for all users, so they have no limit. What was revoked or removed is a stranger's. */

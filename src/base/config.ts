@@ -3,6 +3,7 @@
  * cluster shares are settings (src/model/settings.ts), not options.
  */
 import { RoostError } from "./errors.ts";
+import { splitHostPort } from "./host-port.ts";
 import type { Violation } from "./errors.ts";
 import { isPlainPath } from "./plain-text.ts";
 import { didYouMean } from "./suggest.ts";
@@ -351,8 +352,8 @@ export function socketPath(data: string): string {
 
 /** Host and API port of a `listen` or `advertise` text. Peers use port + 1. */
 export function splitListen(text: string): { host: string; port: number } {
-  const match = /^(\[[^\]]+\]|[^:]+)(?::(\d+))?$/.exec(text);
-  return { host: (match?.[1] ?? text).replace(/^\[|\]$/g, ""), port: match?.[2] === undefined ? DEFAULT_API_PORT : Number(match[2]) };
+  const { host, port } = splitHostPort(text);
+  return { host, port: port ?? DEFAULT_API_PORT };
 }
 
 /** The port of REST and the web page. Browsers would be asked for a certificate at the API's own port, and the one after it is for peers. */

@@ -1,9 +1,15 @@
-/** Validation of network addresses that come from other nodes. It is pure, because appliers use it. */
+/** Parses `host:port` and `[IPv6]:port`. It is pure, because appliers use it. */
 
-const HOST_PORT = /^(?:\[[\da-f:.]{2,45}(?:%[\w.-]{1,15})?\]|\w[\w.-]{0,252}):(\d{1,5})$/i;
+const VALID_HOST = /^(?:\[[\da-f:.]{2,45}(?:%[\w.-]{1,15})?\]|\w[\w.-]{0,252}):/i;
 
-/** Returns whether this is `host:port` or `[IPv6]:port` with a valid port. Node throws synchronously when it dials a port out of range. */
-export function isDialable(address: string): boolean {
-  const port = Number(HOST_PORT.exec(address)?.[1]);
-  return port >= 1 && port <= 65_535;
+/** Splits an address without validating it. The port is null if the text has none. */
+export function splitHostPort(text: string): { host: string; port: number | null } {
+  const [, host = text, port] = /^(\[[^\]]+\]|[^:]+)(?::(\d+))?$/.exec(text) ?? [];
+  return { host: host.replace(/^\[|\]$/g, ""), port: port === undefined ? null : Number(port) };
+}
+
+/** Returns null unless the text has a valid host and port. Use it for addresses from other nodes: Node throws when it dials an invalid port. */
+export function parseAddress(text: string): { host: string; port: number } | null {
+  const { host, port } = splitHostPort(text);
+  return VALID_HOST.test(text) && port !== null && port >= 1 && port <= 65_535 ? { host, port } : null;
 }

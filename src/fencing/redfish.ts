@@ -6,7 +6,7 @@ import { request as httpRequest } from "node:http";
 import { connect, type PeerCertificate, type TLSSocket } from "node:tls";
 import { isIP } from "node:net";
 import { RoostError, type Violation } from "../base/errors.ts";
-import { parseAddress } from "../base/rpc/rpc.ts";
+import { parseAddress } from "../base/host-port.ts";
 import type { PowerFence, PowerState } from "./driver.ts";
 
 const ANSWER_MAX_BYTES = 1024 * 1024;

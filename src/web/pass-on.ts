@@ -3,8 +3,7 @@
  * node, so this node never sees a session (SEC-3).
  */
 import { connect, type Socket } from "node:net";
-import { splitListen } from "../base/config.ts";
-import { isDialable } from "../base/host-port.ts";
+import { parseAddress } from "../base/host-port.ts";
 
 const CONNECT_MS = 2_000;
 
@@ -14,8 +13,9 @@ const CONNECT_MS = 2_000;
  */
 export function passOn(socket: Socket, [address, ...others]: readonly string[], answered: () => void): void {
   if (address === undefined) return void socket.destroy();
-  if (!isDialable(address)) return passOn(socket, others, answered);
-  const voter = connect({ ...splitListen(address), noDelay: true });
+  const target = parseAddress(address);
+  if (target === null) return passOn(socket, others, answered);
+  const voter = connect({ ...target, noDelay: true });
   voter.setTimeout(CONNECT_MS, () => voter.destroy(new Error("no answer")));
   const next = (): void => passOn(socket, others, answered);
   voter.once("error", next);

@@ -6,7 +6,7 @@ import { STATUS, statusOf } from "../../src/api/status.ts";
 import { asRoostError, RoostError } from "../../src/base/errors.ts";
 import type { Fault } from "../../src/base/errors.ts";
 import { faultFromService, STATUS_TRAILER } from "../../src/base/rpc/fault-detail.ts";
-import { parseAddress } from "../../src/base/rpc/rpc.ts";
+import { parseAddress } from "../../src/base/host-port.ts";
 import { editDistance, suggest } from "../../src/base/suggest.ts";
 import {
   formatBytes,
@@ -144,7 +144,8 @@ t.test("did you mean", async (t) => {
 t.test("addresses and tokens", async (t) => {
   t.same(parseAddress("10.0.0.1:80"), { host: "10.0.0.1", port: 80 });
   t.same(parseAddress("[::1]:80"), { host: "::1", port: 80 });
-  for (const bad of ["x", "x:0", "x:65536", "::1:80", "x:80 ", "http://x:80"]) t.equal(parseAddress(bad), null, bad);
+  for (const bad of ["x", "x:0", "x:65536", "::1:80", "x:80 ", "http://x:80", "x:80:90", "[::1]", "a b:80"])
+    t.equal(parseAddress(bad), null, bad);
   const token = { id: "i", secret: "s", caFingerprint: "a".repeat(64), addresses: ["h:1"] };
   t.same(parseToken(`  ${formatToken(token)}\n`), token);
   for (const bad of [

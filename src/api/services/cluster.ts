@@ -1,7 +1,7 @@
 /** The cluster as a whole: joining, tokens, settings, certificates, events, failovers. */
 import { invalid, RoostError } from "../../base/errors.ts";
 import type { Violation } from "../../base/errors.ts";
-import { parseAddress } from "../../base/rpc/rpc.ts";
+import { parseAddress } from "../../base/host-port.ts";
 import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { expiresAtMs, fingerprint, fingerprints, issue, USER_TTL_MS } from "../../cluster/joining/certificates.ts";
 import { certificateFindings } from "../../cluster/joining/renewal.ts";

@@ -1,6 +1,7 @@
 /** Gives a node another address while its VMs run (HOST-7). */
 import { asRoostError, invalid, RoostError } from "../../base/errors.ts";
-import { parseAddress, type ServiceMethods } from "../../base/rpc/rpc.ts";
+import { parseAddress } from "../../base/host-port.ts";
+import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { someOf } from "../../base/some-of.ts";
 import { trustedCas } from "../../model/cluster.ts";
 import type { Addresses } from "../../cluster/joining/addresses.ts";

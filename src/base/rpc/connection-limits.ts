@@ -184,8 +184,3 @@ export function networkOf(address: string): string {
   const zeros = Array.from({ length: 8 - front.length - back.length }, () => "0");
   return [...front, ...zeros, ...back].slice(0, 4).join(":");
 }
-
-/** Whether `endpoint` (`host:port`) is on this IP address. It never throws, because endpoints come from other nodes. */
-export function isEndpointAt(endpoint: string, address: string): boolean {
-  return endpoint.startsWith(address.includes(":") ? `[${address}]:` : `${address}:`);
-}

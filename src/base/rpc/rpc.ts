@@ -85,11 +85,3 @@ export const KEEPALIVE = {
   "grpc.keepalive_timeout_ms": 5_000,
   "grpc.keepalive_permit_without_calls": 0,
 } as const;
-
-/** Splits `host:port`, `[v6]:port`; null if it is neither. */
-export function parseAddress(text: string): { host: string; port: number } | null {
-  const match = /^(?:\[([0-9a-fA-F:.]+)\]|([^:[\]/\s]+)):(\d{1,5})$/.exec(text);
-  const port = Number(match?.[3]);
-  if (match === null || port < 1 || port > 65_535) return null;
-  return { host: match[1] ?? match[2] ?? "", port };
-}

@@ -3,7 +3,8 @@ import { X509Certificate } from "node:crypto";
 import { connect as connectTls } from "node:tls";
 import type { DetailedPeerCertificate } from "node:tls";
 import { nodeOfCertificate } from "./node-certificate.ts";
-import { parseAddress, SERVER_NAME } from "./rpc.ts";
+import { parseAddress } from "../host-port.ts";
+import { SERVER_NAME } from "./rpc.ts";
 
 /**
  * Returns the chain in DER, the server's own certificate first. Nothing is verified, except that the server has the key of its own

@@ -1,6 +1,7 @@
 /** roost login, logout: a session by name and password, kept as a context. */
 import type { Command } from "commander";
 import { invalid, RoostError } from "../../base/errors.ts";
+import { parseAddress } from "../../base/host-port.ts";
 import type { RpcClient } from "../../base/rpc/rpc-client.ts";
 import { formatDuration } from "../../base/units.ts";
 import type { LoginResponse__Output } from "../../gen/roost/v1/user.ts";
@@ -17,7 +18,6 @@ const LIMITS = { timeoutMs: 15_000 };
 
 /** The cluster at an address that nobody on this machine has called before: its CA is for a person to compare, as with ssh. */
 async function firstSight(io: Io, address: string, expected: string | undefined): Promise<Place> {
-  const { parseAddress } = await import("../../base/rpc/rpc.ts");
   if (parseAddress(address) === null)
     throw invalid("address", `expected HOST:PORT of a node's API, such as 10.0.0.1:7710, not ${JSON.stringify(address)}`);
   const { X509Certificate } = await import("node:crypto");

@@ -2,7 +2,7 @@
 import { isIPv6 } from "node:net";
 import { hostPort, isWildcard, splitListen } from "../../base/config.ts";
 import { invalid } from "../../base/errors.ts";
-import { parseAddress } from "../../base/rpc/rpc.ts";
+import { parseAddress } from "../../base/host-port.ts";
 import type { Identity } from "./identity.ts";
 
 /** Each is host:port. */

@@ -9,7 +9,7 @@ import { asRoostError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import { nodeOfCertificate } from "../../base/rpc/node-certificate.ts";
 import type { TlsIdentity } from "../../base/rpc/rpc.ts";
-import { parseAddress } from "../../base/rpc/rpc.ts";
+import { parseAddress } from "../../base/host-port.ts";
 import { endText, formatDuration } from "../../base/units.ts";
 import type { Cluster } from "../../model/cluster.ts";
 import type { Finding } from "../../model/doctor.ts";

@@ -1,7 +1,7 @@
 /** The text of a join token (CLU-3): `roost1.` and base64url of its parts as JSON. The secret exists in this text only. */
 import { createHash } from "node:crypto";
 import { invalid } from "../../base/errors.ts";
-import { parseAddress } from "../../base/rpc/rpc.ts";
+import { parseAddress } from "../../base/host-port.ts";
 
 export interface TokenText {
   id: string;

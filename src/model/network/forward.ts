@@ -1,6 +1,7 @@
 /** Forwards: a port of every node leads to a port of a VM (NET-9). Pure. */
 import { webPort } from "../../base/config.ts";
 import type { Violation } from "../../base/errors.ts";
+import { splitHostPort } from "../../base/host-port.ts";
 import { like, oneOf, whole } from "../../base/schema.ts";
 import type { Node } from "../node.ts";
 
@@ -35,14 +36,11 @@ export function portText({ port, protocol }: { port: number; protocol: string })
  * Returns why the nodes cannot give up this port, or null if they can. Unlike `forwardFaults`, which old logs replay with, it knows the web port.
  */
 export function findPortConflict(forward: Forward, nodes: Iterable<Pick<Node, "apiAddress" | "peerAddress" | "state">>): string | null {
+  const port = (address: string): number => splitHostPort(address).port ?? NaN;
   const isRoostPort = ({ apiAddress, peerAddress, state }: Pick<Node, "apiAddress" | "peerAddress" | "state">): boolean =>
-    state !== "removed" && [parsePort(apiAddress), parsePort(peerAddress), webPort(parsePort(apiAddress))].includes(forward.port);
+    state !== "removed" && [port(apiAddress), port(peerAddress), webPort(port(apiAddress))].includes(forward.port);
   const use = forward.protocol === "tcp" && [...nodes].some(isRoostPort) ? "roost" : KEPT[portText(forward)];
   return use === undefined ? null : `the nodes need ${portText(forward)} for ${use}`;
-}
-
-function parsePort(address: string): number {
-  return Number(address.slice(address.lastIndexOf(":") + 1));
 }
 
 /** @param nodeAddresses `host:port` at which the nodes listen */

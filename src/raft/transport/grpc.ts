@@ -1,7 +1,7 @@
 /** Links between nodes over gRPC streams with mutual TLS: one stream per peer, lane and direction, opened by the sender (RAFT-4). */
 import type { IncomingHttpHeaders, ServerHttp2Stream } from "node:http2";
 import type { Logger } from "../../base/log.ts";
-import { isEndpointAt } from "../../base/rpc/connection-limits.ts";
+import { splitHostPort } from "../../base/host-port.ts";
 import { RoostError } from "../../base/errors.ts";
 import { type Call, type CallInfo, CODE, MessageReader, QUOTA_EXCEEDED, refuse, type Status } from "../../base/rpc/grpc-call.ts";
 import { CallListener } from "../../base/rpc/call-listener.ts";
@@ -117,7 +117,7 @@ export async function openGrpcLinks(options: GrpcLinksOptions): Promise<PeerLink
       return null;
     },
     statusOf: refusalOf,
-    isMember: (address) => [...byPeerId.values()].some((peer) => isEndpointAt(peer.address, address)),
+    isMember: (address) => [...byPeerId.values()].some((peer) => splitHostPort(peer.address).host === address),
     streamWindowBytes: MAX_FRAME_BYTES,
   });
   server.route(SEND_PATH, SHARE.call, (stream, call) => {

@@ -1,6 +1,6 @@
 /** Nodes: how they join, what they report, and how their rights end. */
 import { invalid, RoostError } from "../../base/errors.ts";
-import { isDialable } from "../../base/host-port.ts";
+import { parseAddress } from "../../base/host-port.ts";
 import { someOf } from "../../base/some-of.ts";
 import { isName, labelFaults, NAME_RULE } from "../../model/definition.ts";
 import type { JoinToken } from "../../model/cluster.ts";
@@ -103,7 +103,7 @@ function applyTokenScope(tx: Transaction, token: JoinToken, node: Node): Node {
 function requireAddresses(tx: Transaction, { apiAddress, peerAddress }: Pick<Node, "apiAddress" | "peerAddress">): void {
   if (![apiAddress, peerAddress].every((address) => /^(?!\.)[\w.:%[\]-]{0,300}$/.test(address)))
     throw invalid("address", "expected host:port");
-  if (tx.hasLevel(HARDENED_LEVEL) && ![apiAddress, peerAddress].every(isDialable))
+  if (tx.hasLevel(HARDENED_LEVEL) && [apiAddress, peerAddress].some((address) => parseAddress(address) === null))
     throw invalid("address", "expected host:port, with a port from 1 to 65535");
 }
 

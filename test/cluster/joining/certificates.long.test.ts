@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { connect as connectTls } from "node:tls";
 import t from "tap";
 import { newSecret } from "../../../src/base/ids.ts";
-import { parseAddress } from "../../../src/base/rpc/rpc.ts";
+import { parseAddress } from "../../../src/base/host-port.ts";
 import { type Ca, chainOf, createKeyAndRequest, issue } from "../../../src/cluster/joining/certificates.ts";
 import { type Identity, saveIdentity } from "../../../src/cluster/joining/identity.ts";
 import { caOf } from "../../support/ca-of.ts";
