@@ -477,9 +477,9 @@ export function allSettings(cluster: { settings: Settings } | null | undefined):
   return { ...defaultSettings(), ...cluster?.settings };
 }
 
-/** The settings in a new cluster's row. `trash.keepMs` comes first, because existing logs must replay to the same bytes. */
+/** The settings in a new cluster's row. */
 export function storedDefaults(): Settings {
-  return initialOf(["trash.keepMs", ...SETTING_KEYS.filter((key) => !isUnsettable(key))]) as Settings;
+  return initialOf(SETTING_KEYS.filter((key) => !isUnsettable(key))) as Settings;
 }
 
 /** True if the cluster's row can do without it. */
@@ -513,12 +513,14 @@ function initialOf(keys: readonly SettingKey[]): Partial<Settings> {
 const KEYS_CHARACTERS = 16 * 1024;
 const MAX_RULES = 64;
 
-/** Parses a setting's value. If it is not allowed, returns what was expected. */
+/** Parses a setting's value. If it is not allowed, returns what was expected. Settings that came after `level` count as unknown. */
 export function parseSetting(
   key: string,
   text: string,
+  level = Infinity,
 ): { ok: true; key: SettingKey; value: string | number } | { ok: false; expected: string } {
-  if (!Object.hasOwn(SETTING_RULES, key)) return { ok: false, expected: `one of ${SETTING_KEYS.join(", ")}` };
+  const keys = SETTING_KEYS.filter((one) => (SETTING_RULES[one].level ?? 0) <= level);
+  if (!keys.includes(key as SettingKey)) return { ok: false, expected: `one of ${keys.join(", ")}` };
   const known = key as SettingKey;
   const rule = SETTING_RULES[known];
   if (rule.kind === "choice") {

@@ -247,6 +247,7 @@ t.test("tasks in trouble", async (t) => {
   host.files.set("-", WEB);
   host.files.set("two.yaml", TWO);
   host.files.set("big.yaml", BIG);
+  await store.propose({ type: "vdc.create", name: "blue", quota: {} }, { actor: "test" });
   const full = { code: "exhausted", message: "pool images: no space left on device", hint: "free space in pool images (roost pool list)" };
   const busy = { code: "conflict", message: "volume vda is open: qemu-img (pid 4711) reads it", hint: "" };
   let answers: Answers = () => ({ ok: true });

@@ -1,6 +1,7 @@
 /** The cluster's own row: made once, and then its settings. */
 import { invalid, RoostError } from "../../base/errors.ts";
 import { someOf } from "../../base/some-of.ts";
+import { MIN_LEVEL } from "../../model/feature-level.ts";
 import { parseLimit } from "../../model/task/limit-settings.ts";
 import {
   allSettings,
@@ -29,6 +30,7 @@ const LIMITS_MAX = 256;
 
 export function init(tx: Transaction, command: Command<"cluster.init">): CommandResult {
   if (tx.cluster() !== undefined) throw new RoostError({ kind: "exists", what: "cluster", name: tx.cluster()?.name ?? "" });
+  const { level = MIN_LEVEL } = command;
   tx.put("cluster", "self", {
     id: command.clusterId,
     name: command.name,
@@ -43,12 +45,12 @@ export function init(tx: Transaction, command: Command<"cluster.init">): Command
     nextPeerId: 2,
     nextVmNumber: 1,
     nextTaskNumber: 1,
-    level: command.level,
+    level,
   });
   tx.putNode({ ...newNode(tx, command.node, 1, null), role: "voter" });
   tx.emit("cluster.created", command.clusterId, command.name, `cluster ${command.name} created by node ${command.node.name}`);
   // The 1 is part of the event in existing logs.
-  emitLevel(tx, 1, command.level);
+  emitLevel(tx, 1, level);
   if (command.network !== undefined) addNetwork(tx, command.network);
   if (command.pool !== undefined) addPool(tx, command.pool);
   return { ids: [command.clusterId], peerId: 1 };
@@ -66,7 +68,7 @@ export function updateSetting(tx: Transaction, command: Command<"setting.update"
     tx.emit("cluster.setting", cluster.id, command.key, `${command.key}: ${before ?? "as the platform's"} → ${limit.value}`);
     return { ids: [command.key] };
   }
-  const parsed = parseSetting(command.key, String(command.value));
+  const parsed = parseSetting(command.key, String(command.value), cluster.level);
   if (!parsed.ok) throw invalid(command.key, `expected ${parsed.expected}`);
   if (command.vdc !== undefined) {
     const fault = vdcSettingFault(parsed.key, command.vdc);
@@ -91,7 +93,7 @@ export function applyProfile(tx: Transaction, command: Command<"settings.profile
   const settings: Settings = { ...cluster.settings };
   const changes: string[] = [];
   for (const [key, value] of Object.entries(command.values)) {
-    const parsed = parseSetting(key, String(value));
+    const parsed = parseSetting(key, String(value), cluster.level);
     if (!parsed.ok) throw invalid(key, `expected ${parsed.expected}`);
     if (settings[parsed.key] !== parsed.value) changes.push(`${key}: ${settings[parsed.key]} → ${parsed.value}`);
     Object.assign(settings, { [parsed.key]: parsed.value });

@@ -18,8 +18,8 @@ export const CLUSTER_COMMANDS = {
     caKey: text,
     keyring: optional(keyringSchema),
     node: joiningNode,
-    /** The level of the new cluster, which its first node can apply. */
-    level: whole,
+    /** The level of the new cluster, which its first node can apply. A log without it is too old to replay. */
+    level: optional(whole),
     /** The network of VMs that name none; absent: there is none. */
     network: optional(newNetworkSchema),
     /** The first pool, which is local to each node; absent: there is none. */

@@ -1,0 +1,56 @@
+/**
+ * Logs that the level-4 program (commit 93cc3fa2) applied must give the same outcomes, events, rows and digests with this one. Otherwise replicas
+ * diverge during a rolling upgrade. Never record the fixture again to make this pass: gate the change with `HARDENED_LEVEL` instead.
+ */
+import { readFileSync } from "node:fs";
+import { join } from "node:path";
+import { isDeepStrictEqual } from "node:util";
+import { brotliDecompressSync } from "node:zlib";
+import t from "tap";
+import { MIN_LEVEL } from "../../src/model/feature-level.ts";
+import { COMMANDS } from "../../src/state/commands.ts";
+import { fixturePath, loadProgram, type RecordedLog, replayEntry, tableDigests } from "../support/replay.ts";
+
+const program = await loadProgram(join(import.meta.dirname, "..", ".."));
+const logs = JSON.parse(brotliDecompressSync(readFileSync(fixturePath(MIN_LEVEL))).toString()) as RecordedLog[];
+
+/** Describes the innermost values that differ. */
+function differences(found: unknown, expected: unknown, path: string): string[] {
+  if (isDeepStrictEqual(found, expected)) return [];
+  if (typeof found !== "object" || typeof expected !== "object" || found === null || expected === null)
+    return [`${path}: expected ${JSON.stringify(expected)?.slice(0, 300)}, found ${JSON.stringify(found)?.slice(0, 300)}`];
+  const keys = new Set([...Object.keys(expected), ...Object.keys(found)]);
+  return [...keys].flatMap((key) => differences(Reflect.get(found, key), Reflect.get(expected, key), `${path}.${key}`));
+}
+
+async function findFirstDifference({ name, entries, digests }: RecordedLog): Promise<string | null> {
+  const state = new program.State();
+  for (const entry of entries) {
+    const { type } = entry.expected;
+    const where = `entry ${entry.index} (${type}) of ${name}`;
+    try {
+      const found = differences(replayEntry(program, state, entry), entry.expected, "result");
+      if (found.length > 0) return [where, ...found.slice(0, 5), "data" in entry ? entry.data.slice(0, 400) : ""].join("\n");
+    } catch (thrown) {
+      return `${where} stops the replica: ${String(thrown)}`;
+    }
+  }
+  const found = differences(await tableDigests(program, state), digests, "digests");
+  return found.length === 0 ? null : [`the end of ${name}`, ...found.slice(0, 5)].join("\n");
+}
+
+t.test("level-4 logs replay identically", async (t) => {
+  const failures = (await Promise.all(logs.map(findFirstDifference))).filter((failure) => failure !== null);
+  for (const failure of failures.slice(0, 20)) t.comment(`First difference at ${failure}`);
+  t.equal(failures.length, 0, `none of ${logs.length} logs differs`);
+});
+
+t.test("the logs contain every level-4 command", async (t) => {
+  const recorded = new Set(logs.flatMap(({ entries }) => entries.map(({ expected }) => expected.type)));
+  const missing = Object.entries(COMMANDS).filter(([type, { level }]) => level === MIN_LEVEL && !recorded.has(type));
+  t.same(
+    missing.map(([type]) => type),
+    [],
+    "a new command needs `level: HARDENED_LEVEL`",
+  );
+});
