@@ -20,6 +20,8 @@ import { waitOfNode, waitOfVm } from "./waits.ts";
 
 /** A recovery that has not found a place, or a node's report, after this time needs somebody. */
 const RECOVERY_MS = 120_000;
+/** About two minutes of attempts. An NFS server keeps the locks of a failed node for 90 s. */
+const MAX_BLOCKED_STARTS = 25;
 
 /** @param nowMs wall clock */
 export function problemsIn(view: View, nowMs: number, leftOut: number | null): Problem[] {
@@ -86,10 +88,16 @@ function silentProblems(view: View, nowMs: number): Problem[] {
   });
 }
 
-function recoveryProblems(view: View, nowMs: number): Problem[] {
+export function recoveryProblems(view: View, nowMs: number): Problem[] {
   return [...view.vms.values()].flatMap((vm): Problem[] => {
-    if ((vm.state !== "recovering" && vm.state !== "unknown") || nowMs - vm.stateSinceMs < RECOVERY_MS) return [];
     const { name } = vm.definition;
+    // Every attempt changes the VM's state, so the time in its state says nothing here.
+    if ((vm.heldTries ?? 0) >= MAX_BLOCKED_STARTS && vm.desired.power === "on") {
+      const why = vm.history.findLast(({ state }) => state === "recovering" || state === "pending")?.why ?? "";
+      const what = `cannot start, because another node may still write to its disks: ${why}`;
+      return [{ code: "recovery", severity: "error", where: "cluster", ...concerning("vm", name), what, do: `roost vm tasks ${name}` }];
+    }
+    if ((vm.state !== "recovering" && vm.state !== "unknown") || nowMs - vm.stateSinceMs < RECOVERY_MS) return [];
     const what = `is ${vm.state} and waits for ${waitOfVm(view, vm, nowMs)}`;
     return [{ code: "recovery", severity: "error", where: "cluster", ...concerning("vm", name), what, do: `roost explain ${name}` }];
   });

@@ -12,11 +12,8 @@ export type Proof =
    * The node has a guardian, and the longest granted duration + margin has passed since its last acknowledgement (or since the leader's election).
    */
   | { kind: "expiry"; nodeId: string; term: number; sinceAckMs: number; grantedMs: number; marginMs: number }
-  /**
-   * `power`: node `observerId` saw all of `device` off at the same time. `storage`:
-   * nothing that the node or its generations write can reach the disks any more.
-   */
-  | { kind: "fence"; nodeId: string; by: "power" | "storage"; device: string; observerId: string; attempt: number }
+  /** Node `observerId` saw all of `device` powered off at the same time. */
+  | { kind: "fence"; nodeId: string; by: "power"; device: string; observerId: string; attempt: number }
   | { kind: "operator"; nodeId: string; user: string };
 
 export const expiryProofSchema = like<Proof & { kind: "expiry" }>({

@@ -19,10 +19,11 @@ import { FileGuard } from "./file-guard.ts";
 import { errorCode, explain } from "./faults.ts";
 import { dropTemp, makeTemp, publish, sweepTemps, syncPath, unlinkIfThere } from "./files.ts";
 import { type HostFolders, howToAllow, ownPoolOf, whyOutOfReach } from "./folders.ts";
+import type { GenerationMarks } from "./generation-marks.ts";
 import { usableAs } from "./image.ts";
 import { refuseIfUsed, type Users } from "./locks.ts";
 import { checkMarker, type FolderPool, takeOver, type Viewer, writeMarker } from "./marker.ts";
-import { addMark, checkMark, isMarkName, lookAtMark, recordVolumes, removeMarks } from "./marks.ts";
+import { createFileMarks, isMarkName } from "./marks.ts";
 import { readMount, whyUnmounted } from "./mount.ts";
 import { checkFileName, checkVolumeName } from "./names.ts";
 import { refuseIfOverlaid } from "./overlays.ts";
@@ -32,8 +33,6 @@ import {
   type DeleteOptions,
   LIST_LIMIT,
   type MakeOptions,
-  type Mark,
-  type PoolCapabilities,
   type PoolDriver,
   type PoolLimits,
   type SettledOpenOptions,
@@ -42,7 +41,6 @@ import {
   type VolumeFormat,
   type VolumeInfo,
   type VolumeLocation,
-  type VolumeRecord,
 } from "./pool.ts";
 import { FolderUploads } from "./uploads.ts";
 import { type Found, infoOf, inspect, resolveFiles } from "./volume-file.ts";
@@ -71,7 +69,7 @@ export const DIR_DRIVER: PoolDriver = {
 
 export class DirPool implements StoragePool {
   readonly pool: FolderPool;
-  readonly capabilities: PoolCapabilities;
+  readonly marks: GenerationMarks;
   readonly downloads: FolderDownloads;
   readonly uploads: FolderUploads;
   readonly #nodeId: string;
@@ -86,7 +84,7 @@ export class DirPool implements StoragePool {
 
   private constructor(pool: FolderPool, options: SettledOpenOptions) {
     this.pool = pool;
-    this.capabilities = { shared: pool.shared, snapshot: false, clone: true, thin: true, liveMigrate: pool.shared, fence: false };
+    this.marks = createFileMarks({ folder: pool.path, poolName: pool.name, nodeId: options.nodeId }, (what, act) => this.#in(what, act));
     this.#nodeId = options.nodeId;
     this.#viewer = options;
     this.#limits = options.limits;
@@ -466,46 +464,8 @@ export class DirPool implements StoragePool {
     return await this.#in(`opening ${name}`, () => this.#resolve(name));
   }
 
-  async mark(owner: string, generation: number, abandonedUpTo?: number): Promise<Mark> {
-    checkVolumeName(owner);
-    return await this.#in(`marking generation ${generation} of ${owner}`, () => addMark(this.#marks(), owner, generation, abandonedUpTo));
-  }
-
-  async checkMark(owner: string, generation: number, need: "own" | "none above"): Promise<void> {
-    checkVolumeName(owner);
-    await this.#in(`checking generation ${generation} of ${owner}`, () => checkMark(this.#marks(), owner, generation, need));
-  }
-
-  async readMark(owner: string, generation: number): Promise<Mark | null> {
-    checkVolumeName(owner);
-    return await this.#in(`reading the mark of ${owner}`, () => lookAtMark(this.#marks(), owner, generation));
-  }
-
-  async recordVolumes(owner: string, generation: number, record: VolumeRecord): Promise<void> {
-    checkVolumeName(owner);
-    await this.#in(`recording volumes of ${owner}`, () => recordVolumes(this.#marks(), owner, generation, record));
-  }
-
-  async unmark(owner: string, generation: number): Promise<void> {
-    checkVolumeName(owner);
-    await this.#in(`forgetting ${owner}`, () => removeMarks(this.#marks(), owner, generation));
-  }
-
-  async snapshot(): Promise<void> {
-    throw unsupported(this.pool, "snapshot");
-  }
-
-  async rollback(): Promise<void> {
-    throw unsupported(this.pool, "rollback");
-  }
-
-  async fence(): Promise<void> {
-    throw unsupported(this.pool, "fence");
-  }
-
-  #marks(): { folder: string; poolName: string; nodeId: string } {
-    return { folder: this.pool.path, poolName: this.pool.name, nodeId: this.#nodeId };
-  }
+  /** A file needs no login, and QEMU's lock ends with its process. */
+  async detach(): Promise<void> {}
 
   /** The real path of a file of the pool. Throws `not-found`, or `denied` if a link leads out of the pool. */
   async #resolve(name: string): Promise<string> {

@@ -8,9 +8,10 @@ import { join } from "node:path";
 import { RoostError } from "../base/errors.ts";
 import { dropTemp, makeTemp, syncPath, unlinkIfThere, writeNew } from "./files.ts";
 import { errorCode } from "./faults.ts";
-import type { Mark, VolumeRecord } from "./pool.ts";
+import type { GenerationMarks, Mark, VolumeRecord } from "./generation-marks.ts";
+import { checkVolumeName } from "./names.ts";
 
-export interface MarkFolder {
+interface MarkFolder {
   folder: string;
   poolName: string;
   nodeId: string;
@@ -22,11 +23,26 @@ interface MarkFile {
   making: Record<string, string>;
 }
 
+/** @param guard runs file operations with the pool's checks and timeout. `what` names them in errors. */
+export function createFileMarks(at: MarkFolder, guard: <T>(what: string, act: () => Promise<T>) => Promise<T>): GenerationMarks {
+  const run = async <T>(verb: string, owner: string, act: () => Promise<T>): Promise<T> => {
+    checkVolumeName(owner);
+    return await guard(`${verb} the generation mark of ${owner}`, act);
+  };
+  return {
+    add: (owner, generation, abandonedUpTo) => run("adding", owner, () => addMark(at, owner, generation, abandonedUpTo)),
+    check: (owner, generation, need) => run("checking", owner, () => checkMark(at, owner, generation, need)),
+    read: (owner, generation) => run("reading", owner, () => lookAtMark(at, owner, generation)),
+    record: (owner, generation, record) => run("updating", owner, () => recordVolumes(at, owner, generation, record)),
+    remove: (owner, generation) => run("removing", owner, () => removeMarks(at, owner, generation)),
+  };
+}
+
 /**
  * Adds this node's mark. Throws `conflict` if its generation is too old. The mark of one earlier generation is kept for messages.
- * @param abandonedUpTo marks above `generation` and up to this one are removed (see `StoragePool.mark`)
+ * @param abandonedUpTo marks above `generation` and up to this one are removed (see `GenerationMarks.add`)
  */
-export async function addMark(at: MarkFolder, owner: string, generation: number, abandonedUpTo = generation): Promise<Mark> {
+async function addMark(at: MarkFolder, owner: string, generation: number, abandonedUpTo = generation): Promise<Mark> {
   const before = (await generations(at, owner)).filter((n) => n !== generation);
   refuseIfStale(at, owner, Math.max(generation, abandonedUpTo), before);
   const abandoned = before.filter((n) => n > generation);
@@ -59,7 +75,7 @@ export async function addMark(at: MarkFolder, owner: string, generation: number,
 }
 
 /** Throws `conflict` if there is a mark of a higher generation; with `own` also if there is none of this one. */
-export async function checkMark(at: MarkFolder, owner: string, generation: number, need: "own" | "none above"): Promise<void> {
+async function checkMark(at: MarkFolder, owner: string, generation: number, need: "own" | "none above"): Promise<void> {
   const all = await generations(at, owner);
   refuseIfStale(at, owner, generation, all);
   if (need === "own" && !all.includes(generation))
@@ -67,7 +83,7 @@ export async function checkMark(at: MarkFolder, owner: string, generation: numbe
 }
 
 /** The mark as it is; null if there is none. */
-export async function lookAtMark(at: MarkFolder, owner: string, generation: number): Promise<Mark | null> {
+async function lookAtMark(at: MarkFolder, owner: string, generation: number): Promise<Mark | null> {
   const own = await readMark(at, owner, generation);
   if (own === null) return null;
   const below = (await generations(at, owner)).findLast((n) => n < generation);
@@ -76,7 +92,7 @@ export async function lookAtMark(at: MarkFolder, owner: string, generation: numb
 }
 
 /** Replaces the lists in this node's own mark. No other node writes this file. */
-export async function recordVolumes(at: MarkFolder, owner: string, generation: number, { volumes, making }: VolumeRecord): Promise<void> {
+async function recordVolumes(at: MarkFolder, owner: string, generation: number, { volumes, making }: VolumeRecord): Promise<void> {
   await checkMark(at, owner, generation, "own");
   const now = await readMark(at, owner, generation);
   const next = markText({ nodeId: at.nodeId, volumes: [...volumes], making: { ...making } });
@@ -98,7 +114,7 @@ export async function recordVolumes(at: MarkFolder, owner: string, generation: n
 }
 
 /** Deletes the owner's marks up to this generation. Throws `conflict` if there is a higher one. */
-export async function removeMarks(at: MarkFolder, owner: string, generation: number): Promise<void> {
+async function removeMarks(at: MarkFolder, owner: string, generation: number): Promise<void> {
   const all = await generations(at, owner);
   refuseIfStale(at, owner, generation, all);
   for (const n of all) await unlinkIfThere(join(at.folder, markName(owner, n)));

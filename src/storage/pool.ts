@@ -9,9 +9,9 @@
  * - Each call checks again that this really is the pool, because an unmounted folder looks like an empty one. If it is not, the call fails with
  *   `unavailable`.
  * - Everything has a time limit. Long calls also have a signal.
- * - `capabilities` is false for what a driver cannot do. If it is called nevertheless, it throws `unsupported`.
+ * - What a driver cannot do is an optional member that it leaves out.
  */
-import type { StorageFence } from "./fence.ts";
+import type { GenerationMarks } from "./generation-marks.ts";
 import type { HostFolders } from "./folders.ts";
 import { invalid, RoostError } from "../base/errors.ts";
 import type { PoolStatus } from "../model/node.ts";
@@ -21,9 +21,7 @@ import type { RawFile } from "../model/storage/raw-files.ts";
 
 export interface StoragePool {
   readonly pool: Pool;
-  readonly capabilities: PoolCapabilities;
-  /** Cuts nodes off from all volumes of the pool. Absent if the storage cannot distinguish nodes. */
-  readonly nodeFence?: StorageFence;
+  readonly marks: GenerationMarks;
   /** Absent if the pool has no place for unfinished downloads. */
   readonly downloads?: Downloads;
   /** Absent if the pool has no place for them. */
@@ -55,30 +53,30 @@ export interface StoragePool {
    * With `exclusive`, throws `conflict` while another process has it open (HA-6), and `precondition` if the newest data are in a snapshot that
    * another tool has made. Also throws `not-found` and `denied`.
    */
-  attach(name: string, want: { format: VolumeFormat | null; exclusive: boolean }, options?: CallOptions): Promise<VolumeLocation>;
+  attach(name: string, want: AttachRequest, options?: CallOptions): Promise<VolumeLocation>;
+  /** Releases whatever `attach` has set up on this node for the holder, such as a login or a mapped device. Idempotent, and quick if there is nothing. */
+  detach(holder: VolumeHolder): Promise<void>;
+  /**
+   * Cuts every lower generation of the owner off from the pool, permanently and without contacting its node. Resolves only when the storage enforces
+   * that, also for writes in flight. Idempotent, and never affects this or a higher generation. Absent if the storage cannot tell its clients apart.
+   * A pool that has it also passes test/contract/storage-fence.ts.
+   */
+  fence?(holder: VolumeHolder, signal: AbortSignal): Promise<void>;
   /** The path on this node of a file that is not a disk (kernel, initrd). Throws `not-found`, `denied`. */
   file(name: string): Promise<string>;
+}
 
-  /**
-   * Marks that this node works on the owner's volumes under a generation (HA-6). Can be repeated. Throws `conflict` if there is a mark of a higher
-   * generation, or of the same one by another node: then this node's generation is too old.
-   * @param abandonedUpTo the generations above `generation` and up to this one can never hold a claim. Their marks are removed first.
-   */
-  mark(owner: string, generation: number, abandonedUpTo?: number): Promise<Mark>;
-  /** Throws `conflict` if there is a mark of a higher generation; with `own` also if there is none of this one. */
-  checkMark(owner: string, generation: number, need: "own" | "none above"): Promise<void>;
-  /** The mark of this generation as it is; null if there is none. */
-  readMark(owner: string, generation: number): Promise<Mark | null>;
-  /** Records in this node's own mark which volumes the owner has, and which are about to be made. Throws `conflict` if this generation is too old. */
-  recordVolumes(owner: string, generation: number, record: VolumeRecord): Promise<void>;
-  /** Forgets the owner. Throws `conflict` if there is a mark of a higher generation. */
-  unmark(owner: string, generation: number): Promise<void>;
+/** One generation of a VM. */
+export interface VolumeHolder {
+  owner: string;
+  generation: number;
+}
 
-  /** For later drivers; see `capabilities`. */
-  snapshot(name: string, snapshot: string): Promise<void>;
-  rollback(name: string, snapshot: string): Promise<void>;
-  /** Cuts every lower generation of the owner off from its volumes. */
-  fence(owner: string, generation: number): Promise<void>;
+export interface AttachRequest {
+  format: VolumeFormat | null;
+  exclusive: boolean;
+  /** Whose hypervisor opens the volume. Absent for a lookup or a copy, which must leave nothing to detach. */
+  holder?: VolumeHolder;
 }
 
 /** Some bytes of a file on their way. */
@@ -174,15 +172,6 @@ export interface PoolSetting {
   fault: (value: string) => string | null;
 }
 
-export interface PoolCapabilities {
-  shared: boolean;
-  snapshot: boolean;
-  clone: boolean;
-  thin: boolean;
-  liveMigrate: boolean;
-  fence: boolean;
-}
-
 export type VolumeFormat = "raw" | "qcow2";
 
 /** Where a volume's bytes are, for hypervisors and for copies. */
@@ -216,21 +205,6 @@ export interface MakeOptions extends CallOptions {
 export interface DeleteOptions extends CallOptions {
   /** Deletes the volume only if it has this stamp, and nobody has written to it since. */
   stamp?: string;
-}
-
-export interface VolumeRecord {
-  /** Volumes that the owner is known to have, from this and earlier generations. So a lost one is noticed, and not made again. */
-  volumes: readonly string[];
-  /** Stamps by name. Each is written before its volume appears. An undo may delete the volumes that this generation has made. */
-  making: Readonly<Record<string, string>>;
-}
-
-export interface Mark extends VolumeRecord {
-  owner: string;
-  generation: number;
-  nodeId: string;
-  /** The generation before, for messages about which node may still have a disk open. */
-  previous: { generation: number; nodeId: string } | null;
 }
 
 export const LIST_LIMIT = 10_000;

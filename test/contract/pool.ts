@@ -3,6 +3,7 @@ import { open } from "node:fs/promises";
 import type { Test } from "tap";
 import type { StoragePool, VolumeFormat, VolumeLocation } from "../../src/storage/pool.ts";
 import { faultOf } from "../storage/support.ts";
+import { generationMarksContract } from "./generation-marks.ts";
 
 export interface PoolUnderTest {
   name: string;
@@ -160,7 +161,7 @@ export async function poolContract(t: Test, under: PoolUnderTest): Promise<void>
       t.match(await faultOf(a.resize(name, 512)), invalid, `resize ${shown}`);
       t.match(await faultOf(a.attach(name, { format: "raw", exclusive: false })), invalid, `attach ${shown}`);
       t.match(await faultOf(a.file(name)), invalid, `file ${shown}`);
-      t.match(await faultOf(a.mark(name, 1)), invalid, `mark ${shown}`);
+      t.match(await faultOf(a.marks.add(name, 1)), invalid, `mark ${shown}`);
     }
     t.match(await faultOf(a.create("folder/x.raw", { format: "raw", sizeBytes: 512 })), { kind: "invalid" }, "volumes are made at the top");
     t.same(await a.list(), []);
@@ -180,56 +181,21 @@ export async function poolContract(t: Test, under: PoolUnderTest): Promise<void>
     t.match(await faultOf(a.file("none")), { kind: "not-found", name: "none" });
   });
 
-  await t.test(`${under.name}: capabilities are the truth`, async (t) => {
+  await t.test(`${under.name}: detach is idempotent, and keeps the volume`, async (t) => {
     const { a } = await under.open(t);
-    t.equal(a.capabilities.shared, a.pool.shared);
-    await a.create("x.raw", { format: "raw", sizeBytes: 512 });
-    if (!a.capabilities.snapshot) t.match(await faultOf(a.snapshot("x.raw", "s")), { kind: "unsupported" });
-    if (!a.capabilities.snapshot) t.match(await faultOf(a.rollback("x.raw", "s")), { kind: "unsupported" });
-    if (!a.capabilities.fence) t.match(await faultOf(a.fence("vm-1", 2)), { kind: "unsupported" });
+    const want = { format: "raw", exclusive: true, holder: { owner: "vm-1", generation: 1 } } as const;
+    await a.create("x.raw", { format: "raw", sizeBytes: MIB });
+    await a.detach(want.holder);
+    await write(await a.attach("x.raw", want), 0, "kept");
+    await a.detach(want.holder);
+    await a.detach(want.holder);
+    t.equal(await read(await a.attach("x.raw", want), 0, 4), "kept");
   });
 
-  await t.test(`${under.name}: generations`, async (t) => {
+  await t.test(`${under.name}: generation marks`, async (t) => {
     const { a, b } = await under.open(t);
-    t.match(await a.mark("vm-1", 5), { owner: "vm-1", generation: 5, volumes: [], previous: null });
-    t.match(await a.mark("vm-1", 5), { generation: 5, previous: null }, "twice is once");
-    await a.recordVolumes("vm-1", 5, { volumes: ["vm-1-vda.raw"], making: { "vm-1-vda.raw": "stamp" } });
-    t.match(
-      await a.mark("vm-1", 5),
-      { volumes: ["vm-1-vda.raw"], making: { "vm-1-vda.raw": "stamp" } },
-      "what it set out to make is not forgotten",
-    );
-    t.match(
-      await b.mark("vm-1", 6),
-      { generation: 6, volumes: ["vm-1-vda.raw"], making: {}, previous: { generation: 5 } },
-      "a higher one takes over with the volumes, and made none of them",
-    );
-    t.match(await b.readMark("vm-1", 6), { generation: 6, volumes: ["vm-1-vda.raw"], making: {}, previous: { generation: 5 } });
-    t.equal(await b.readMark("vm-1", 7), null, "reading adds none");
-    await b.checkMark("vm-1", 6, "none above");
-
-    const stale = { kind: "conflict", reason: /generation 6 of vm-1 is marked/ };
-    t.match(await faultOf(a.mark("vm-1", 5)), stale, "the lower one is stale");
-    t.match(await faultOf(a.checkMark("vm-1", 5, "own")), stale);
-    t.match(await faultOf(a.checkMark("vm-1", 5, "none above")), stale);
-    t.match(await faultOf(a.recordVolumes("vm-1", 5, { volumes: [], making: {} })), stale);
-    t.match(await faultOf(a.unmark("vm-1", 5)), stale);
-    await b.checkMark("vm-1", 6, "own");
-
-    await a.mark("vm-1", 7);
-    await a.mark("vm-1", 8);
-    t.match(await faultOf(b.mark("vm-1", 6, 7)), { kind: "conflict" }, "a generation that was not abandoned still wins");
-    t.match(await b.mark("vm-1", 6, 8), { volumes: ["vm-1-vda.raw"] }, "the marks of two abandoned migrations are removed");
-    await b.checkMark("vm-1", 6, "own");
-
-    t.match(await b.mark("vm-1", 9), { volumes: ["vm-1-vda.raw"], previous: { generation: 6 } });
-    t.match(await b.mark("vm-1", 2 ** 52 + 1), { previous: { generation: 9 } }, "generations of a recovered cluster are large");
-    t.match(await a.mark("vm-10", 1), { previous: null }, "owners are told apart by their whole name");
-    await b.unmark("vm-1", 2 ** 52 + 1);
-    await b.checkMark("vm-1", 1, "none above");
-    t.match(await faultOf(b.checkMark("vm-1", 1, "own")), { kind: "conflict" }, "forgotten");
-    await a.checkMark("vm-10", 1, "own");
-    t.same(await a.list(), [], "marks are no volumes");
+    await generationMarksContract(t, a.marks, b.marks);
+    t.same(await a.list(), [], "marks are not volumes");
   });
 }
 

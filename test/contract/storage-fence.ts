@@ -1,54 +1,37 @@
-/** What every storage fence must do. The fixture writes as a node would, so that `cut` is judged by what reaches the disk. */
+/** What every pool with a fence must do. It is judged by which writes reach the disk. */
 import type { Test } from "tap";
-import type { StorageFence } from "../../src/storage/fence.ts";
+import type { StoragePool, VolumeHolder, VolumeLocation } from "../../src/storage/pool.ts";
 
-export interface FencedStorage {
-  fence: StorageFence;
-  /** A write under a generation; resolves with whether it reached the disk. */
-  write: (nodeId: string, generation: number) => Promise<boolean>;
-  /** A write that is on its way until it is let go. */
-  delayedWrite: (nodeId: string, generation: number) => () => Promise<boolean>;
+export interface FencedPoolUnderTest {
+  /** A new, empty pool as two nodes see it. */
+  open(t: Test): Promise<{ a: StoragePool; b: StoragePool }>;
+  /** Opens the volume as a guest would. The returned function writes on that connection, and says whether the write reached the disk. */
+  connect(at: VolumeLocation, holder: VolumeHolder): Promise<() => Promise<boolean>>;
 }
 
-const never = new AbortController().signal;
+export async function storageFenceContract(t: Test, under: FencedPoolUnderTest): Promise<void> {
+  await t.test("a fence cuts off the owner's earlier generations, and nobody else", async (t) => {
+    const { a, b } = await under.open(t);
+    const start = async (pool: StoragePool, owner: string, generation: number): Promise<() => Promise<boolean>> => {
+      const holder = { owner, generation };
+      return await under.connect(await pool.attach(`${owner}.raw`, { format: "raw", exclusive: false, holder }), holder);
+    };
+    const fence = (pool: StoragePool, generation: number): Promise<void> =>
+      pool.fence!({ owner: "vm-1", generation }, new AbortController().signal);
+    for (const name of ["vm-1.raw", "vm-2.raw"]) await a.create(name, { format: "raw", sizeBytes: 2 ** 20 });
+    const [old, neighbor] = [await start(a, "vm-1", 3), await start(a, "vm-2", 3)];
+    t.ok(await old());
 
-export function storageFenceContract(t: Test, setUp: () => Promise<FencedStorage>): void {
-  t.test("cut is seen, and nothing of the node reaches the disk", async (t) => {
-    const { fence, write } = await setUp();
-    const client = { nodeId: "n1", generation: 3 };
-    t.equal(await fence.observe(client, never), "open");
-    t.ok(await write("n1", 3));
-    await fence.fence(client, never);
-    t.equal(await fence.observe(client, never), "cut");
-    t.notOk(await write("n1", 3));
-    t.notOk(await write("n1", 2), "generations before it, too");
-    await fence.fence(client, never);
-    t.equal(await fence.observe(client, never), "cut", "again is no error");
-  });
+    await fence(b, 5);
+    t.notOk(await old(), "also on an open connection, and across a skipped generation");
+    t.ok(await neighbor(), "another VM on the same node keeps writing");
+    const current = await start(b, "vm-1", 5);
+    await fence(b, 5);
+    t.ok(await current(), "it is idempotent");
 
-  t.test("others, and the node under a later generation, write on", async (t) => {
-    const { fence, write } = await setUp();
-    await fence.fence({ nodeId: "n1", generation: 3 }, never);
-    t.ok(await write("n2", 3));
-    t.ok(await write("n1", 4));
-    t.equal(await fence.observe({ nodeId: "n1", generation: 4 }, never), "open");
-    t.equal(await fence.observe({ nodeId: "n2", generation: 3 }, never), "open");
-  });
-
-  t.test("a write that was under way when it was cut off does not come late", async (t) => {
-    const { fence, delayedWrite } = await setUp();
-    const letGo = delayedWrite("n1", 3);
-    const client = { nodeId: "n1", generation: 3 };
-    await fence.fence(client, never);
-    t.equal(await fence.observe(client, never), "cut");
-    t.notOk(await letGo());
-  });
-
-  t.test("an order that was given up is no fence by itself", async (t) => {
-    const { fence, write } = await setUp();
-    const client = { nodeId: "n1", generation: 3 };
-    await t.rejects(fence.fence(client, AbortSignal.abort(new Error("given up"))), /given up/);
-    // Whatever came of it, what is observed and what is written agree.
-    t.equal(await fence.observe(client, never), (await write("n1", 3)) ? "open" : "cut");
+    await fence(a, 4);
+    t.same([await old(), await current()], [false, true], "a late fence of a lower generation changes nothing");
+    const again = await start(a, "vm-1", 3).catch(() => null);
+    t.notOk(await again?.(), "attaching again does not restore access");
   });
 }

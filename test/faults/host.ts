@@ -9,7 +9,8 @@ import type { Keeper, KeeperReply } from "../../src/agent/keeper/client.ts";
 import { startKeeper, statusOf, step, wakeAtMs } from "../../src/agent/keeper/machine.ts";
 import type { KeeperInput, KeeperState } from "../../src/agent/keeper/machine.ts";
 import type { KeeperAnswer, KeeperRequest } from "../../src/agent/keeper/protocol.ts";
-import { clean, prepare, takeBack } from "../../src/agent/vms/disks.ts";
+import { clean, ownerOf, prepare, takeBack } from "../../src/agent/vms/disks.ts";
+import { detachVolumes } from "../../src/agent/vms/pool-access.ts";
 import type { Clock } from "../../src/base/clock.ts";
 import { RoostError } from "../../src/base/errors.ts";
 import { silentLogger } from "../../src/base/log.ts";
@@ -184,10 +185,12 @@ class AgentProcess {
         keeper: this.keeper,
         ensureKeeper: () => Promise.resolve(),
         volumes: {
-          prepare: (vm, options) => prepare(host.replica.view(), vm, call(), options),
+          prepare: (vm, options) => prepare(host.replica.view(), vm, call(), { ...options, clock: this.#clock }),
           takeBack: (vm, options) => takeBack(host.replica.view(), vm, call(), options),
           clean: (vm, options) => clean(host.replica.view(), vm, call(), options),
           arriving: (vm, signal) => prepare(host.replica.view(), vm, call(), { signal, arriving: true }),
+          detach: ({ vmId, generation }) =>
+            detachVolumes(call().values(), { owner: ownerOf(vmId), generation }, { clock: this.#clock, log: world.log }),
           areWell: () => Promise.resolve(true),
           written: () => Promise.resolve(),
         },

@@ -7,7 +7,8 @@ import type { PoolStatus } from "../../src/model/node.ts";
 import type { Pool } from "../../src/model/storage/pool.ts";
 import { checkFileName, checkVolumeName } from "../../src/storage/names.ts";
 import { checkSize } from "../../src/storage/pool.ts";
-import type { MakeOptions, Mark, PoolCapabilities, StoragePool, VolumeInfo, VolumeLocation } from "../../src/storage/pool.ts";
+import type { GenerationMarks, Mark } from "../../src/storage/generation-marks.ts";
+import type { AttachRequest, MakeOptions, StoragePool, VolumeHolder, VolumeInfo, VolumeLocation } from "../../src/storage/pool.ts";
 import type { VolumeBytes } from "../contract/pool.ts";
 
 /** What lies there; shared by the nodes that see the same folder. */
@@ -19,6 +20,15 @@ export class Shelf {
   readonly written = new Map<string, Written[]>();
   /** Volumes made here so far. */
   made = 0;
+  /** By owner: the lowest generation that may write. */
+  readonly fences = new Map<string, number>();
+  /** Who has attached volumes and not detached them. */
+  readonly holders = new Set<string>();
+  beforeFence = (): Promise<void> => Promise.resolve();
+
+  mayWrite({ owner, generation }: VolumeHolder): boolean {
+    return generation >= (this.fences.get(owner) ?? 0);
+  }
 }
 
 /** Runs a change between its two gates: before it nothing has happened, after it everything has. */
@@ -33,7 +43,13 @@ interface Written {
 
 export class MemoryPool implements StoragePool {
   readonly pool: Pool;
-  readonly capabilities: PoolCapabilities;
+  readonly marks: GenerationMarks = {
+    add: (...args) => this.#addMark(...args),
+    check: (...args) => this.#checkMark(...args),
+    read: async (owner, generation) => structuredClone(this.#own(owner, generation)),
+    record: (...args) => this.#recordVolumes(...args),
+    remove: (...args) => this.#removeMarks(...args),
+  };
   readonly #shelf: Shelf;
   readonly #nodeId: string;
   readonly #gate: Gate;
@@ -43,7 +59,6 @@ export class MemoryPool implements StoragePool {
   constructor(pool: Pool, shelf: Shelf, nodeId: string, gate: Gate, shelfOf: (pool: string) => Shelf | undefined = () => undefined) {
     this.#shelfOf = shelfOf;
     this.pool = pool;
-    this.capabilities = { shared: pool.shared, snapshot: false, clone: true, thin: false, liveMigrate: false, fence: false };
     this.#shelf = shelf;
     this.#nodeId = nodeId;
     this.#gate = gate;
@@ -110,8 +125,9 @@ export class MemoryPool implements StoragePool {
     });
   }
 
-  async attach(name: string): Promise<VolumeLocation> {
+  async attach(name: string, { holder }: AttachRequest): Promise<VolumeLocation> {
     const { format } = this.#found(name);
+    if (holder !== undefined) this.#shelf.holders.add(`${holder.owner} ${holder.generation}`);
     return { kind: "network", protocol: "rbd", name: `${this.pool.name}/${name}`, hosts: [{ name: "monitor", port: 6789 }], format };
   }
 
@@ -127,7 +143,7 @@ export class MemoryPool implements StoragePool {
     return found;
   }
 
-  async mark(owner: string, generation: number, abandonedUpTo = generation): Promise<Mark> {
+  async #addMark(owner: string, generation: number, abandonedUpTo = generation): Promise<Mark> {
     checkVolumeName(owner);
     return await this.#gate("mark", owner, () => {
       this.#refuseIfStale(owner, Math.max(generation, abandonedUpTo));
@@ -144,18 +160,14 @@ export class MemoryPool implements StoragePool {
     });
   }
 
-  checkMark(...[owner, generation, need]: Parameters<StoragePool["checkMark"]>): Promise<void> {
+  #checkMark(...[owner, generation, need]: Parameters<GenerationMarks["check"]>): Promise<void> {
     return attempt(() => {
       this.#refuseIfStale(owner, generation);
       if (need === "own" && this.#own(owner, generation) === null) throw stale(owner, generation);
     });
   }
 
-  readMark(owner: string, generation: number): Promise<Mark | null> {
-    return Promise.resolve(structuredClone(this.#own(owner, generation)));
-  }
-
-  recordVolumes(...[owner, generation, record]: Parameters<StoragePool["recordVolumes"]>): Promise<void> {
+  #recordVolumes(...[owner, generation, record]: Parameters<GenerationMarks["record"]>): Promise<void> {
     return this.#gate("record", owner, () => {
       this.#refuseIfStale(owner, generation);
       const own = this.#own(owner, generation);
@@ -168,16 +180,22 @@ export class MemoryPool implements StoragePool {
     });
   }
 
-  unmark(owner: string, generation: number): Promise<void> {
+  #removeMarks(owner: string, generation: number): Promise<void> {
     return this.#gate("unmark", owner, () => {
       this.#refuseIfStale(owner, generation);
       this.#shelf.marks.delete(owner);
     });
   }
 
-  snapshot = unsupported;
-  rollback = unsupported;
-  fence = unsupported;
+  async detach({ owner, generation }: VolumeHolder): Promise<void> {
+    this.#shelf.holders.delete(`${owner} ${generation}`);
+  }
+
+  async fence({ owner, generation }: VolumeHolder): Promise<void> {
+    await this.#shelf.beforeFence();
+    const { fences } = this.#shelf;
+    await this.#gate("fence", owner, () => void fences.set(owner, Math.max(generation, fences.get(owner) ?? 0)));
+  }
 
   #own(owner: string, generation: number): Mark | null {
     return this.#shelf.marks.get(owner)?.find((mark) => mark.generation === generation) ?? null;
@@ -206,10 +224,6 @@ function nameAt(at: VolumeLocation): string {
 
 async function attempt(work: () => void): Promise<void> {
   work();
-}
-
-function unsupported(): Promise<never> {
-  return Promise.reject(new RoostError({ kind: "unsupported", what: "this" }));
 }
 
 function stale(owner: string, generation: number, why = ""): RoostError {

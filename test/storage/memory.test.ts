@@ -8,6 +8,7 @@ import { KnownPools } from "../../src/agent/jobs/known-pools.ts";
 import { POOL_DRIVERS } from "../../src/storage/open.ts";
 import type { PoolDriver } from "../../src/storage/pool.ts";
 import { poolContract } from "../contract/pool.ts";
+import { storageFenceContract } from "../contract/storage-fence.ts";
 import { guestBytes, MemoryPool, Shelf } from "../faults/memory-pool.ts";
 import { nodeInfo, testCluster } from "../support/api.ts";
 import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
@@ -22,17 +23,14 @@ const MEMORY: PoolDriver = {
   open: async (pool, { nodeId }) => new MemoryPool(pool, shelf, nodeId, atOnce),
 };
 
-await poolContract(t, {
-  name: "memory",
-  formats: ["raw"],
-  async open() {
-    Object.assign(shelf, new Shelf());
-    const pool = poolRow("", { kind: "memory" });
-    const open = async (nodeId: string): Promise<MemoryPool> => new MemoryPool(pool, shelf, nodeId, atOnce);
-    return { a: await open("n1"), b: await open("n2") };
-  },
-  bytes: guestBytes(shelf),
-});
+async function open(): Promise<{ a: MemoryPool; b: MemoryPool }> {
+  Object.assign(shelf, new Shelf());
+  const pool = poolRow("", { kind: "memory" });
+  return { a: new MemoryPool(pool, shelf, "n1", atOnce), b: new MemoryPool(pool, shelf, "n2", atOnce) };
+}
+
+await poolContract(t, { name: "memory", formats: ["raw"], open, bytes: guestBytes(shelf) });
+await storageFenceContract(t, { open, connect: async (_at, holder) => async () => shelf.mayWrite(holder) });
 
 await t.test("a new kind needs one line in the table: API, state and agents know no driver", async (t) => {
   POOL_DRIVERS.set("memory", MEMORY);

@@ -125,6 +125,7 @@ export async function oneNode(t: { teardown: (end: () => Promise<void>) => void 
           takeBack: (vm) => Promise.resolve(void done.push(`take back ${vm.id}`)),
           arriving: () => Promise.resolve({ boot: null, disks: [] }),
           clean: (vm) => Promise.resolve(void done.push(`clean ${vm.id}`)),
+          detach: () => Promise.resolve(),
           areWell: () => Promise.resolve(tuned.areWell()),
           written: () => tuned.written(),
         },

@@ -42,7 +42,7 @@ export async function copyDisks(
   call: VolumeCall & { pools: Pools },
 ): Promise<string[]> {
   const owner = ownerOf(vm.id);
-  const making = { ...(await to.mark(owner, generation)).making };
+  const making = { ...(await to.marks.add(owner, generation)).making };
   const copied: string[] = [];
   for (const disk of toMove(vm.definition, to.pool.name)) {
     const { target, format } = disk;
@@ -70,8 +70,8 @@ export async function copyDisks(
         progress: (done, total) => call.progress?.({ what: `copy of ${what}`, done, total, unit: "bytes" }),
         confirm: async (stamp) => {
           making[name] = stamp;
-          const { volumes = [] } = (await to.readMark(owner, generation)) ?? {};
-          await to.recordVolumes(owner, generation, { volumes, making });
+          const { volumes = [] } = (await to.marks.read(owner, generation)) ?? {};
+          await to.marks.record(owner, generation, { volumes, making });
         },
       },
     );
@@ -95,7 +95,7 @@ function inTheWay({ pool }: StoragePool, name: string): RoostError {
 
 /** Deletes the copies that the move of this generation has made. For a shared pool any node can do it. */
 export async function deleteCopies(vmId: string, generation: number, pool: StoragePool, call: VolumeCall): Promise<void> {
-  const { making = {} } = (await pool.readMark(ownerOf(vmId), generation)) ?? {};
+  const { making = {} } = (await pool.marks.read(ownerOf(vmId), generation)) ?? {};
   for (const [name, stamp] of Object.entries(making))
     if (await pool.delete(name, { signal: call.signal, stamp })) call.step?.(STEPS.diskDeleted, `${pool.pool.name}/${name}`);
 }
@@ -103,11 +103,11 @@ export async function deleteCopies(vmId: string, generation: number, pool: Stora
 /** Deletes the VM's marks in a pool in which it has no disk. Nobody else would: a VM that is deleted is cleaned up only in the pools that it has then. */
 export async function unmarkIfUnused(view: View, vmId: string, pool: StoragePool): Promise<void> {
   const vm = view.vms.get(vmId) ?? view.trash.get(vmId)?.vm;
-  if (vm === undefined) return await pool.unmark(ownerOf(vmId), Number.MAX_SAFE_INTEGER);
+  if (vm === undefined) return await pool.marks.remove(ownerOf(vmId), Number.MAX_SAFE_INTEGER);
   const pools = definitionsOf(vm).flatMap(({ disks }) =>
     disks.map((disk) => (isOwnDisk(disk) ? disk.pool : poolOfReference(disk.source ?? ""))),
   );
   const arriving = (view.tasksByObject.get(vmId) ?? []).map((id) => view.tasks.get(id)).filter((task) => task?.state !== "rolling-back");
   if (pools.includes(pool.pool.name) || arriving.some((task) => task?.targetPool === pool.pool.name)) return;
-  await pool.unmark(ownerOf(vmId), vm.generation);
+  await pool.marks.remove(ownerOf(vmId), vm.generation);
 }

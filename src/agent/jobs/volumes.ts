@@ -63,8 +63,8 @@ async function copyImage(volume: Volume, pool: StoragePool, call: Call): Promise
   const source = sourceText(volume.source);
   const at = referenceTo(volume);
   const owner = volumeMarkOwner(volume);
-  await pool.mark(owner, GENERATION);
-  const mark = await pool.readMark(owner, GENERATION);
+  await pool.marks.add(owner, GENERATION);
+  const mark = await pool.marks.read(owner, GENERATION);
   const there = await pool.stat(file);
   if (there !== null && mark !== null && Object.hasOwn(mark.making, file)) return await factsOf(volume, pool, there, call);
   const from = await arrived(volume, pool, call);
@@ -75,7 +75,7 @@ async function copyImage(volume: Volume, pool: StoragePool, call: Call): Promise
     { format: formatOf(file) ?? from.format, sizeBytes: null },
     {
       signal: call.signal,
-      confirm: (stamp) => pool.recordVolumes(owner, GENERATION, { volumes: [], making: { [file]: stamp } }),
+      confirm: (stamp) => pool.marks.record(owner, GENERATION, { volumes: [], making: { [file]: stamp } }),
       progress: (done, total) => call.progress?.({ what: `copy of ${source} to ${at}`, done, total, unit: "bytes" }),
     },
   );
@@ -133,23 +133,23 @@ async function download(volume: Volume, pool: StoragePool, call: Call): Promise<
 
 async function undoCopyImage(volume: Volume, pool: StoragePool, call: VolumeCall): Promise<void> {
   const owner = volumeMarkOwner(volume);
-  const stamp = (await pool.readMark(owner, GENERATION))?.making[volume.file];
+  const stamp = (await pool.marks.read(owner, GENERATION))?.making[volume.file];
   if (stamp !== undefined && (await pool.delete(volume.file, { signal: call.signal, stamp })))
     call.step?.(STEPS.diskDeleted, referenceTo(volume));
   await dropArrived(volume, pool);
-  await pool.unmark(owner, GENERATION);
+  await pool.marks.remove(owner, GENERATION);
 }
 
 /** Throws `conflict` while another program has the file open. */
 async function removeVolume(volume: Volume, pool: StoragePool, call: Call): Promise<void> {
   const vmId = findLastVmId(volume);
   const { moveGeneration, generation = GENERATION } = volume;
-  await pool.checkMark(volumeMarkOwner(volume), generation, "none above");
+  await pool.marks.check(volumeMarkOwner(volume), generation, "none above");
   // A leftover of a move is deleted only by its stamp, never by its name.
   if (moveGeneration !== undefined && vmId !== undefined) await deleteCopies(vmId, moveGeneration, pool, call);
   if (moveGeneration === undefined && (await pool.delete(volume.file, { signal: call.signal })))
     call.step?.(STEPS.diskDeleted, referenceTo(volume));
-  await pool.unmark(volumeMarkOwner(volume), generation);
+  await pool.marks.remove(volumeMarkOwner(volume), generation);
   if (vmId !== undefined) await unmarkIfUnused(call.view(), vmId, pool);
 }
 

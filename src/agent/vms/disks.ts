@@ -3,6 +3,7 @@
  * (unconfigure). All of this can be repeated, and survives a crash at any point. Nothing is touched if a higher generation of the VM has been here
  * (HA-6).
  */
+import type { Clock } from "../../base/clock.ts";
 import { invalid, RoostError, type Violation } from "../../base/errors.ts";
 import { formatBytes, formatGeneration } from "../../base/units.ts";
 import type { Attachments, DirectBoot, DiskAttachment } from "../../hypervisor/driver.ts";
@@ -20,7 +21,9 @@ import type { DiskDefinition, Vm } from "../../model/vm.ts";
 import { STEPS } from "../../model/task/task-steps.ts";
 import type { JobProgress } from "../../model/task/task.ts";
 import { parseVolumeReference } from "../../storage/names.ts";
-import type { CallOptions, DeleteOptions, MakeOptions, Mark, StoragePool, VolumeLocation } from "../../storage/pool.ts";
+import type { Mark } from "../../storage/generation-marks.ts";
+import type { CallOptions, DeleteOptions, MakeOptions, StoragePool, VolumeHolder, VolumeLocation } from "../../storage/pool.ts";
+import { DiskHeld, fenceEarlierGenerations } from "./pool-access.ts";
 
 /** Opened pools by name. */
 export type Pools = ReadonlyMap<string, StoragePool>;
@@ -41,10 +44,9 @@ export type PrepareOptions = VolumeCall & {
   arriving?: boolean;
   /** The target of the only disk to prepare, for a VM that runs; absent: all. */
   only?: string;
+  /** Times the pools' fences. Absent: the system clock. */
+  clock?: Clock;
 };
-
-/** Another process or node has the disk open. This is shown, and the lock is never broken by force (HA-6). */
-export class DiskHeld extends RoostError {}
 
 /** The volume does not exist, or does not contain what the guest wrote last. No new volume is made in its place, and no older data are used. */
 export class DiskLost extends RoostError {}
@@ -87,9 +89,12 @@ export async function prepare(view: Rows, vm: Vm, pools: Pools, options?: Prepar
   const { boot, plans } = await planVolumes(asked, nameFile, pools, options);
 
   const marks = new Map<StoragePool, Mark>();
-  for (const pool of markedPools(plans)) marks.set(pool, await pool.mark(ownerOf(vm.id), generation, lastAbandonedGeneration(vm)));
+  for (const pool of markedPools(plans)) marks.set(pool, await pool.marks.add(ownerOf(vm.id), generation, lastAbandonedGeneration(vm)));
   for (const { volume, pool } of volumes) await markVolume(volume, pool);
   const arriving = options?.arriving === true;
+  const holder = { owner: ownerOf(vm.id), generation };
+  // The source of a live migration is still writing, and must be able to continue if the migration fails.
+  if (!arriving) for (const pool of marks.keys()) await fenceEarlierGenerations(pool, holder, options);
   const missing = new Set<Plan>();
   /** The user wants them larger than they are. */
   const small = new Set<Plan>();
@@ -113,12 +118,12 @@ export async function prepare(view: Rows, vm: Vm, pools: Pools, options?: Prepar
   for (const step of plans) {
     // Recorded before the volume is made. So wherever this stops, an undo recognises the volume.
     const record = async (stamp: string): Promise<void> => {
-      const mark = await step.pool.readMark(ownerOf(vm.id), generation);
+      const mark = await step.pool.marks.read(ownerOf(vm.id), generation);
       const making = { ...mark?.making, [step.name]: stamp };
-      await step.pool.recordVolumes(ownerOf(vm.id), generation, { volumes: mark?.volumes ?? [], making });
+      await step.pool.marks.record(ownerOf(vm.id), generation, { volumes: mark?.volumes ?? [], making });
     };
     if (missing.has(step)) await make(step, record, options);
-    const source = await attach(step, arriving, marks.get(step.pool), options);
+    const source = await attach(step, holder, marks.get(step.pool), options);
     // Only now is it known that nobody has it open.
     if (small.has(step)) await grow(step, options);
     if (isNvram(step.disk)) {
@@ -141,8 +146,8 @@ export async function prepare(view: Rows, vm: Vm, pools: Pools, options?: Prepar
   for (const [pool, mark] of marks) {
     const kept = mark.volumes.filter((name) => own.has(name));
     const made = plans.filter((step) => step.own && step.pool === pool).map((step) => step.name);
-    const making = (await pool.readMark(ownerOf(vm.id), generation))?.making ?? {};
-    await pool.recordVolumes(ownerOf(vm.id), generation, { volumes: [...new Set([...kept, ...made])], making });
+    const making = (await pool.marks.read(ownerOf(vm.id), generation))?.making ?? {};
+    await pool.marks.record(ownerOf(vm.id), generation, { volumes: [...new Set([...kept, ...made])], making });
   }
   return { boot, disks, ...nvrams };
 }
@@ -158,17 +163,17 @@ export async function takeBack(view: Rows, vm: Vm, pools: Pools, options?: Volum
   const owner = ownerOf(vm.id);
   await requireCurrentRows(findVolumes(view, vm.id, vm.definition.disks, pools));
   for (const pool of new Set(vm.definition.disks.map((disk) => pools.get(poolNameOf(disk))))) {
-    const mark = (await pool?.readMark(owner, generation)) ?? null;
+    const mark = (await pool?.marks.read(owner, generation)) ?? null;
     if (pool === undefined || mark === null) continue;
     const volumes = mark.volumes.filter((name) => !Object.hasOwn(mark.making, name));
     // First take the volume out of the mark, then delete it. In the other order a crash in between would leave a missing volume that looks lost.
-    await pool.recordVolumes(owner, generation, { volumes, making: mark.making });
+    await pool.marks.record(owner, generation, { volumes, making: mark.making });
     for (const [name, stamp] of Object.entries(mark.making)) {
       const deleted = await remove(pool, name, { ...options, stamp });
       if (!deleted && (await pool.stat(name)) !== null) volumes.push(name);
     }
-    if (volumes.length === 0 && mark.previous === null) await pool.unmark(owner, generation);
-    else await pool.recordVolumes(owner, generation, { volumes, making: {} });
+    if (volumes.length === 0 && mark.previous === null) await pool.marks.remove(owner, generation);
+    else await pool.marks.record(owner, generation, { volumes, making: {} });
   }
 }
 
@@ -193,7 +198,7 @@ export async function clean(view: Rows, vm: Vm, pools: Pools, options?: VolumeCa
     .filter(isOwnDisk)
     .map((disk) => ({ disk, pool: poolNamed(pools, disk.pool, `VM ${vm.definition.name}, disk ${disk.target}`) }));
   const marked = new Set([...own.map((step) => step.pool), ...inPlace.filter((pool) => pool !== undefined)]);
-  for (const pool of marked) await pool.checkMark(owner, generation, "none above");
+  for (const pool of marked) await pool.marks.check(owner, generation, "none above");
   await requireCurrentRows(findVolumes(view, vm.id, disks, pools));
   for (const { disk, pool } of own) {
     const volume = findAttachedVolume(view, vm.id, disk);
@@ -201,7 +206,7 @@ export async function clean(view: Rows, vm: Vm, pools: Pools, options?: VolumeCa
     if (!isKept) await remove(pool, diskFileName(view, vm.id, disk), options);
   }
   // Delete the marks last. After a crash in between they still turn away a node with an old generation.
-  for (const pool of marked) await pool.unmark(owner, generation);
+  for (const pool of marked) await pool.marks.remove(owner, generation);
 }
 
 function findVolumes(view: Rows, vmId: string, disks: readonly DiskDefinition[], pools: Pools): { volume: Volume; pool: StoragePool }[] {
@@ -219,12 +224,12 @@ function findVolumes(view: Rows, vmId: string, disks: readonly DiskDefinition[],
 async function markVolume(volume: Volume, pool: StoragePool): Promise<void> {
   const { generation } = volume;
   await requireCurrentRows([{ volume, pool }]);
-  if (generation !== undefined && (await pool.readMark(volumeMarkOwner(volume), generation)) === null)
-    await pool.mark(volumeMarkOwner(volume), generation);
+  if (generation !== undefined && (await pool.marks.read(volumeMarkOwner(volume), generation)) === null)
+    await pool.marks.add(volumeMarkOwner(volume), generation);
 }
 
 async function requireCurrentRows(volumes: readonly { volume: Volume; pool: StoragePool }[]): Promise<void> {
-  for (const { volume, pool } of volumes) await pool.checkMark(volumeMarkOwner(volume), volume.generation ?? 1, "none above");
+  for (const { volume, pool } of volumes) await pool.marks.check(volumeMarkOwner(volume), volume.generation ?? 1, "none above");
 }
 
 export function volumeMarkOwner({ id }: Volume): string {
@@ -387,10 +392,16 @@ async function grow({ disk, pool, name }: Plan, options: VolumeCall | undefined)
   options?.step?.(STEPS.diskGrown, `${pool.pool.name}/${name}, ${formatBytes(sizeBytes)}`);
 }
 
-async function attach(step: Plan, arriving: boolean, mark: Mark | undefined, options: CallOptions | undefined): Promise<VolumeLocation> {
+async function attach(
+  step: Plan,
+  holder: VolumeHolder,
+  mark: Mark | undefined,
+  options: PrepareOptions | undefined,
+): Promise<VolumeLocation> {
   const { disk, pool, name } = step;
   try {
-    return await pool.attach(name, { format: disk.format, exclusive: !disk.readonly && disk.shareable !== true && !arriving }, options);
+    const exclusive = !disk.readonly && disk.shareable !== true && options?.arriving !== true;
+    return await pool.attach(name, { format: disk.format, exclusive, holder }, options);
   } catch (error) {
     if (error instanceof RoostError && error.fault.kind === "precondition") throw new DiskLost(error.fault, error.hint, { cause: error });
     if (!(error instanceof RoostError) || error.fault.kind !== "conflict") throw error;

@@ -11,7 +11,8 @@ import type { VmObservation } from "../../state/commands/vm.ts";
 import { untold } from "./memory.ts";
 import { ClaimLost, JobOverdue, type OperationDeps, Operations, Refused } from "./operations.ts";
 import { type Action, NOBODY_KNOWS, overdue, type Plan, type SentJob } from "./reconcile.ts";
-import { DiskHeld, DiskLost } from "./disks.ts";
+import { DiskLost } from "./disks.ts";
+import { DiskHeld } from "./pool-access.ts";
 
 export interface ExecutorDeps extends OperationDeps {
   log: Logger;

@@ -30,6 +30,8 @@ export interface Volumes {
   takeBack(vm: Vm, call: VolumeCall): Promise<void>;
   /** Deletes clones and swap, and never a disk that was not made for the VM. */
   clean(vm: Vm, call: VolumeCall): Promise<void>;
+  /** Releases what `prepare` or `arriving` has set up on this node for the generation. Never throws. */
+  detach(ref: DomainRef): Promise<void>;
   /** Resolves when none of this node's writes to these files is under way any more. */
   written(paths: readonly string[]): Promise<void>;
   /** True if the VM's pools are available, and have room for what its guest writes. */
@@ -145,6 +147,7 @@ export class Operations {
       case "plug":
         return await hypervisor("changing its devices", (session) => this.#plug(session));
       case "clean-made":
+        await volumes.detach(ref);
         await onVolumes("taking disks back", (call) => volumes.takeBack(this.#row(), call));
         return this.#step(STEPS.disksDeleted, "those made by this start");
       case "clean-disks": {
@@ -224,7 +227,8 @@ export class Operations {
         return;
       }
       case "undefine":
-        return await hypervisor("forgetting the domain", (session) => session.undefine(ref));
+        await hypervisor("forgetting the domain", (session) => session.undefine(ref));
+        return await volumes.detach(ref);
       case "unregister":
         await this.#ask(keeper.unregister(ref));
         return this.#step(STEPS.unregistered, "");

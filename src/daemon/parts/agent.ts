@@ -9,9 +9,10 @@ import type { Networks } from "../../agent/networks/networks.ts";
 import { scriptsIn } from "../../agent/networks/nic-scripts.ts";
 import { LoadMeter } from "../../agent/node/load.ts";
 import { Probes } from "../../agent/node/probes.ts";
-import { areWell, clean, prepare, type PrepareOptions, takeBack } from "../../agent/vms/disks.ts";
+import { areWell, clean, ownerOf, prepare, type PrepareOptions, takeBack } from "../../agent/vms/disks.ts";
 import { lastWritesEnded } from "../../agent/vms/last-writes.ts";
 import type { Volumes } from "../../agent/vms/operations.ts";
+import { detachVolumes } from "../../agent/vms/pool-access.ts";
 import { Seeds } from "../../agent/vms/seed.ts";
 import type { SerialLogs } from "../../agent/vms/serial-logs.ts";
 import { asRoostError } from "../../base/errors.ts";
@@ -115,7 +116,7 @@ export async function openAgent(context: PartContext, needs: AgentNeeds): Promis
       driver,
       keeper: keeper.client,
       ensureKeeper: () => keeper.ensure(),
-      volumes: volumesIn(replica, pools, {
+      volumes: volumesIn(context, replica, pools, {
         imagesArrived: (vm, signal) => imagesArrived(replica, nodeId, vm, signal),
         seedOf: (vm) => seeds.make(replica.view(), nodeId, vm),
       }),
@@ -180,7 +181,7 @@ interface DiskSources {
   seedOf: (vm: Vm) => Promise<DiskAttachment | null>;
 }
 
-function volumesIn(replica: Replica, pools: OpenPools, { imagesArrived, seedOf }: DiskSources): Volumes {
+function volumesIn(context: PartContext, replica: Replica, pools: OpenPools, { imagesArrived, seedOf }: DiskSources): Volumes {
   const withSeed = async (vm: Vm, options: PrepareOptions): Promise<Attachments> => {
     const prepared = await prepare(replica.view(), vm, await pools.current(), options);
     const seed = options.only === undefined ? await seedOf(vm) : null;
@@ -197,6 +198,7 @@ function volumesIn(replica: Replica, pools: OpenPools, { imagesArrived, seedOf }
     },
     takeBack: async (vm, call) => await takeBack(replica.view(), vm, await pools.current(), call),
     clean: async (vm, call) => await clean(replica.view(), vm, await pools.current(), call),
+    detach: ({ vmId, generation }) => detachVolumes(pools.byName.values(), { owner: ownerOf(vmId), generation }, context),
     areWell: (vm) => areWell(vm, pools.byName),
     written: lastWritesEnded,
   };

@@ -2,8 +2,9 @@
 import { mkdir, readdir, readFile, rm, stat, utimes, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import t, { type Test } from "tap";
-import { clean, DiskHeld, DiskLost, type Pools, prepare, takeBack } from "../../../src/agent/vms/disks.ts";
+import { clean, DiskLost, type Pools, prepare, takeBack } from "../../../src/agent/vms/disks.ts";
 import { vmFileName } from "../../../src/model/storage/volume-names.ts";
+import { DiskHeld } from "../../../src/agent/vms/pool-access.ts";
 import { RoostError } from "../../../src/base/errors.ts";
 import { hasTpms } from "../../../src/hypervisor/tpm.ts";
 import { FIRMWARE_FILES, installedFirmwares } from "../../../src/hypervisor/firmware.ts";
@@ -518,11 +519,12 @@ await t.test("a crash at any moment of making and taking back leaves what can be
   /** The pool of a process that dies at its `at`th call that changes something, before or after it. */
   const dying = (pool: StoragePool, at: number, after: boolean): StoragePool => {
     let calls = 0;
-    return new Proxy(pool, {
+    const handler: ProxyHandler<object> = {
       get: (target, key) => {
         const value: unknown = Reflect.get(target, key, target);
+        if (key === "marks") return new Proxy(pool.marks, handler);
         if (typeof value !== "function") return value;
-        const changes = ["mark", "recordVolumes", "clone", "delete", "unmark"].includes(String(key));
+        const changes = ["add", "record", "clone", "delete", "remove"].includes(String(key));
         return async (...args: unknown[]): Promise<unknown> => {
           const now = changes ? ++calls : 0;
           if (now === at && !after) throw broken;
@@ -531,7 +533,8 @@ await t.test("a crash at any moment of making and taking back leaves what can be
           return result;
         };
       },
-    });
+    };
+    return new Proxy<StoragePool>(pool, handler);
   };
   // `before`: with a generation before, which has the disk; or without.
   for (const [first, after, before] of [
