@@ -6,18 +6,11 @@ import protobuf from "protobufjs";
 import { invalid, RoostError, type Violation } from "../errors.ts";
 import { requireFewParts } from "./request-parts.ts";
 import { didYouMean } from "../suggest.ts";
-import { descriptor } from "../../gen/descriptor.ts";
-
-/** Made for the first request, so that other agents need no memory for it. */
-let root: protobuf.Namespace | null = null;
-
-function loadRoot(): protobuf.Namespace {
-  return (root ??= protobuf.Root.fromJSON(descriptor).resolveAll());
-}
+import { messageType, serviceMethods } from "./message-types.ts";
 
 /** Returns the JSON encoder of a message in roost.v1, such as `Vm`. REST and the CLI both use it, so they print the same. */
 export function jsonEncoder(name: string): (message: object) => Record<string, unknown> {
-  return (message) => toJson(loadRoot().lookupType(`roost.v1.${name}`), message);
+  return (message) => toJson(messageType(`roost.v1.${name}`), message);
 }
 
 export interface MethodTypes {
@@ -28,10 +21,9 @@ export interface MethodTypes {
 /** @param path `/roost.v1.VmService/ListVms` */
 export function typesOf(path: string): MethodTypes {
   const [, service = "", method = ""] = path.split("/");
-  const { resolvedRequestType: request = null, resolvedResponseType: response = null } =
-    loadRoot().lookupService(service).methods[method] ?? {};
-  if (request === null || response === null) throw new Error(`proto/ has no ${path}`);
-  return { request, response };
+  const declared = serviceMethods(service)[method];
+  if (declared === undefined) throw new Error(`proto/ has no ${path}`);
+  return { request: messageType(declared.requestType), response: messageType(declared.responseType) };
 }
 
 /** The fields of a message that somebody wants. Null in place of a mask: all fields. */
