@@ -8,8 +8,10 @@ import type { Entry } from "../../src/raft/core/types.ts";
 import { decodeEnvelope } from "../../src/state/codec.ts";
 import type { Command } from "../../src/state/commands.ts";
 import { CALLERS_KEPT } from "../../src/state/caller-answers.ts";
+import { isReport } from "../../src/state/rights.ts";
 import type { State } from "../../src/state/state.ts";
 import { Checks, Violation } from "./checks.ts";
+import { peerOf } from "./founding.ts";
 import type { SimNode } from "./node.ts";
 
 /** What a register was from an index on. */
@@ -28,6 +30,8 @@ export class Invariants {
   /** By request id: index of the first entry with it, which is the one that counts. */
   readonly #first = new Map<string, number>();
   readonly #removed = new Set<string>();
+  /** Node ids, as of the newest committed entry. */
+  #voters = new Set<string>();
   readonly #versions = new Map<string, Version[]>();
   /** All rows by index, at some of them. */
   readonly #tables = new Map<number, { rows: string[]; peerId: number }>();
@@ -43,6 +47,10 @@ export class Invariants {
   /** Highest index that any main thread was given. */
   get highest(): number {
     return this.#checks.highest;
+  }
+
+  setVoters(peerIds: readonly number[]): void {
+    this.#voters = new Set(peerIds.map((peerId) => peerOf(peerId).nodeId));
   }
 
   leads(node: SimNode, raft: Raft): void {
@@ -68,6 +76,7 @@ export class Invariants {
     this.#checks.applies(node.peer.peerId, index - 1, membership === null && data === null ? { ...entry, kind: "conf" } : entry, seenIn);
     // Of what a checkpoint skipped here, others were told.
     if (data !== null && index > this.#known) this.#replay(index, data);
+    if (membership !== null && index > this.#known) this.setVoters([...membership.voters, ...membership.outgoing]);
     this.#known = Math.max(this.#known, index);
   }
 
@@ -75,6 +84,8 @@ export class Invariants {
   #replay(index: number, data: Uint8Array): void {
     const { requestId, origin, command } = decodeEnvelope(data);
     if (this.#first.has(requestId) || this.#removed.has(origin)) return;
+    // A node that does not vote may only report about itself.
+    if (!this.#voters.has(origin) && !isReport(command.type)) return;
     this.#first.set(requestId, index);
     if (command.type === "node.removed") this.#removed.add(command.nodeId);
     const change = this.#effect(command);

@@ -62,12 +62,13 @@ export class Operator {
     this.#world.queue.after(delayMs, () => void work().catch((thrown: unknown) => this.#world.fail(thrown)));
   }
 
-  /** Until it is decided; the state of the node that said so. */
+  /** Until it is decided; the state of the node that said so. @param only the node that sends this as a report about itself */
   async #command(text: string, command: Command, only: SimNode | null = null): Promise<State> {
     const requestId = this.#clients.requestId(text);
     for (;;) {
       const node = only ?? this.#world.someNode();
-      const answer = await this.#clients.call(node, (replica) => replica.propose(command, { actor: "sim", requestId, timeoutMs: 3_000 }));
+      const sender = only === null ? { actor: "sim", requestId } : { actor: `node:${only.peer.nodeId}` };
+      const answer = await this.#clients.call(node, (replica) => replica.propose(command, { ...sender, timeoutMs: 3_000 }));
       if (answer !== null && "value" in answer && node !== null && node.replica !== null) return node.replica.view() as State;
       if (answer !== null && "fault" in answer && !mayElsewhere(answer.fault))
         throw new Violation(`${text}: ${JSON.stringify(answer.fault)}`);

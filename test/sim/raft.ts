@@ -15,7 +15,7 @@ import { checkLinearizable, REGISTER } from "../support/linearizable.ts";
 import { Violation } from "./checks.ts";
 import { type ClientWorld, Clients } from "./clients.ts";
 import { SimDisk } from "./disk.ts";
-import { founded, peerOf } from "./founding.ts";
+import { founded, helloOf, peerOf } from "./founding.ts";
 import { FORGED_TERM, HostileFollower } from "./hostile.ts";
 import { Invariants } from "./invariants.ts";
 import { PERFECT, SimNetwork } from "./network.ts";
@@ -107,6 +107,7 @@ class RaftSimulation implements NodeWorld, ClientWorld, OperatorWorld {
     try {
       const voters = [1, 3, 3, 3, 5][random.below(5)]!;
       const image = await founded(voters);
+      this.invariants.setVoters(Array.from({ length: voters }, (_, i) => i + 1));
       this.network.quality = this.#someQuality();
       for (let number = 1; number <= voters; number++) {
         const node = this.add(number);
@@ -538,13 +539,16 @@ class RaftSimulation implements NodeWorld, ClientWorld, OperatorWorld {
   }
 
   async #serveAgain(node: SimNode): Promise<void> {
-    const { peerId } = node.peer;
+    const { peerId, nodeId } = node.peer;
     for (let i = 1; ; i++) {
       const written = await this.#clients.call(node, (replica) =>
-        replica.propose(
-          { type: "bench.put", key: `end ${peerId}`, value: new Uint8Array([120]) },
-          { actor: "sim", requestId: this.#clients.requestId(`end ${peerId} ${i}`), timeoutMs: 3_000 },
-        ),
+        // A node that does not vote may only report about itself.
+        replica.view().nodes.get(nodeId)?.role === "voter"
+          ? replica.propose(
+              { type: "bench.put", key: `end ${peerId}`, value: new Uint8Array([120]) },
+              { actor: "sim", requestId: this.#clients.requestId(`end ${peerId} ${i}`), timeoutMs: 3_000 },
+            )
+          : replica.propose(helloOf(node.peer), { actor: `node:${nodeId}`, timeoutMs: 3_000 }),
       );
       const read = await this.#clients.call(node, (replica) => replica.read({ timeoutMs: 3_000 }));
       if (written !== null && "value" in written && read !== null && "value" in read) return;
