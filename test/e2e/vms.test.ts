@@ -20,7 +20,8 @@ t.test("VMs", { skip: await labRefused() }, async (t) => {
     t.equal(born.state, "running");
     const node = cluster.lab.node(born.node);
     await untilPrinted(node, "life", "guest up");
-    t.equal((await volumesOf(cluster, born)).length, 1, "its disk is a copy in the shared folder");
+    const [, volumeId = "none"] = /^Disk \w+: .*, volume (\S+)/m.exec(await cluster.must(["vm", "show", "life"])) ?? [];
+    t.equal((await volumesOf(cluster, volumeId)).length, 1, "its disk is a copy in the shared folder");
 
     t.equal((await cluster.roost(["vm", "start", "life"])).code, 0, "starting what runs is no error");
     t.equal((await cluster.vm("life")).generation, born.generation, "and does nothing");
@@ -43,7 +44,7 @@ t.test("VMs", { skip: await labRefused() }, async (t) => {
     t.equal((await cluster.roost(["vm", "delete", "life", "--now", "--wait", "--yes"])).code, 0, "delete, while it runs");
     t.same(await cluster.vms(), [], "it is gone from the list");
     t.same(cluster.lab.nodesRunning(born.id), [], "and from the nodes");
-    t.same(await volumesOf(cluster, born), [], "and its volume from the shared folder");
+    t.same(await volumesOf(cluster, volumeId), [], "and its volume from the shared folder");
     t.ok((await readdir(cluster.lab.sharedDir)).includes("button.img"), "the image it was made from stays");
   });
 
@@ -228,10 +229,10 @@ async function untilPrinted(node: LabNode, name: string, text: string): Promise<
   );
 }
 
-/** Files in the shared folder, at any depth, that are named after a VM. */
-async function volumesOf(cluster: Cluster, vm: VmRow): Promise<string[]> {
+/** Files in the shared folder, at any depth, that are named after a volume. */
+async function volumesOf(cluster: Cluster, volumeId: string): Promise<string[]> {
   const files = await readdir(cluster.lab.sharedDir, { recursive: true });
-  return files.filter((file) => file.includes(vm.id) && file.endsWith(".raw"));
+  return files.filter((file) => file.includes(volumeId) && file.endsWith(".raw"));
 }
 
 async function definitionFile(cluster: Cluster, name: string): Promise<string> {

@@ -128,7 +128,13 @@ function check(view: View, vm: Vm, said: ReceivedDefinition): VmDefinition {
   const fields = new Set(own.map(({ field }) => field));
   const others = faultsInView(view, null)(checked.ok ? checked.definition : checked.partial).filter(({ field }) => !fields.has(field));
   if (!checked.ok || own.length + others.length > 0) throw new RoostError({ kind: "invalid", violations: [...own, ...others] }, NOTHING);
-  return withBridges(view, inheritVolumeIds(checked.definition, present.disks));
+  return withBridges(
+    view,
+    inheritVolumeIds(
+      checked.definition,
+      definitionsOf(vm).flatMap(({ disks }) => disks),
+    ),
+  );
 }
 
 /**
