@@ -186,6 +186,19 @@ t.test("the program starts without packages, and so does the keeper; the consens
   t.end();
 });
 
+t.test("only hypervisor/ compares a driver's name", (t) => {
+  const name = String.raw`"(libvirt|simulated|script|ec2)"`;
+  const comparison = new RegExp(String.raw`([!=]==|case|\.includes\(|\.has\() *${name}|${name} *[!=]==`);
+  t.match('if (config.driver !== "simulated") return;', comparison);
+  const outside = [...FILES].filter(([path]) => /^src\/(?!hypervisor\/|gen\/).*\.tsx?$/.test(path));
+  t.same(
+    outside.filter(([, text]) => comparison.test(text)).map(([path]) => path),
+    [],
+    "read a property of src/hypervisor/drivers.ts instead",
+  );
+  t.end();
+});
+
 t.test("the lock has the native parts of every platform", (t) => {
   const gap: Lock = {
     packages: { "": {}, "node_modules/a": { dev: true, optionalDependencies: { "@a/binding-linux-x64-musl": "1.2.3" } } },

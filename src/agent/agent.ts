@@ -2,6 +2,7 @@
  * The agent's loop. It reads claims and domains, gets plans from reconcile.ts, and has the executor carry them out. An event of the driver, a change
  * of the state, or the regular poll only means "look again" (VM-10).
  */
+import { runsOnHost } from "../hypervisor/drivers.ts";
 import { asRoostError } from "../base/errors.ts";
 import type { Clock } from "../base/clock.ts";
 import type { Duplex } from "node:stream";
@@ -308,7 +309,8 @@ export class Agent {
     const notReady = this.#hypervisor.notReady?.why ?? null;
     const givenUp = isBlind && view.nodes.get(nodeId)?.givesUp === true ? movableVms(view, nodeId) : new Set<string>();
     const here = { vms, jobs, domains, registered, givenUp, memory: memory.vms, helped: goOn };
-    const plans = reconcile({ clusterId: cluster.id, nodeId, run, fresh: this.#fresh, notReady, nowMs, ...here });
+    const keeperCannotKill = this.#deps.driver.killRecipe === undefined;
+    const plans = reconcile({ clusterId: cluster.id, nodeId, run, fresh: this.#fresh, notReady, keeperCannotKill, nowMs, ...here });
     const known = (domain: DomainStatus): boolean => {
       const vm = vms.get(domain.vmId);
       const held = vm === undefined ? null : claimOn(vm, nodeId);
@@ -331,8 +333,8 @@ export class Agent {
     const isUntold = isBlind || domains.some(({ stoppedBy }) => stoppedBy === "signal");
     this.#lookWhenDue(jobs, nowMs, nowMs + Math.min(isUntold ? BLIND_LOOK_MS : Infinity, againMs));
     if (!isBlind) this.#confiner.follow(view);
-    // A simulated guest has no PCI bus, and never releases a device by itself.
-    if (!isBlind && this.#fresh && this.#deps.driver.kind !== "simulated") this.#devices.check();
+    // Only a guest on this host has a PCI bus, and can release a device by itself.
+    if (!isBlind && this.#fresh && runsOnHost(this.#deps.driver.kind)) this.#devices.check();
     const present = new Set([...domains.map((domain) => domain.vmId), ...registered.keys()]);
     memory.forget((vmId, generation) => {
       const vm = view.vms.get(vmId);
@@ -457,7 +459,7 @@ export class Agent {
         clusterId,
         nodeId,
         hypervisor: this.#hypervisor,
-        killRecipe: (ref) => driver.killRecipe(ref),
+        killRecipe: (ref) => driver.killRecipe?.(ref) ?? { kind: "none", vmId: ref.vmId },
         keeper,
         volumes,
         push: (session, vm, ref, signal) => {

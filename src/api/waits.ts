@@ -29,13 +29,14 @@ export function waitOfNode(view: View, node: Node, nowMs: number): string {
 function silenceOf(view: View, node: Node, nowMs: number): string {
   const silent = `silent for ${seconds(nowMs - (node.silence?.sinceMs ?? node.stateSinceMs))}`;
   const holds = [...(view.claimsByNode.get(node.id) ?? [])].some((id) => view.vms.get(id)?.claim?.deadline === true);
-  if (!holds) return `${silent}; none of its VMs has a claim that ends with time`;
+  const hasNoDeadlines = node.info?.keeperCannotKill === true;
+  if (!holds && !hasNoDeadlines) return `${silent}; none of its VMs has a claim that ends with time`;
   const attempt = view.fencing.get(node.id)?.attempt;
   const fence =
     attempt?.state === "open"
       ? `; it is being switched off${attempt.current === null ? "" : ` by ${nodeName(view, attempt.current.executorId)}`}`
       : "";
-  const endMs = node.silence?.claimsEndMs ?? null;
+  const endMs = hasNoDeadlines ? null : (node.silence?.claimsEndMs ?? null);
   if (endMs === null) return `${silent}; ${whyNoExpiry(node) ?? "the leader has not said yet when its claims end"}${fence}`;
   if (endMs > nowMs) return `${silent}; its claims end in ${seconds(endMs - nowMs)}${fence}`;
   return `${silent}; its claims ended ${seconds(nowMs - endMs)} ago, and the leader will commit this in a moment, unless a new leader has to wait again${fence}`;

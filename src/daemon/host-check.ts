@@ -3,6 +3,7 @@ import { accessSync, constants, existsSync } from "node:fs";
 import { statfs } from "node:fs/promises";
 import { networkInterfaces } from "node:os";
 import { dirname } from "node:path";
+import { runsOnHost, whyNoVms } from "../hypervisor/drivers.ts";
 import { type NodeConfig, splitListen } from "../base/config.ts";
 import { runProgram } from "../base/process/run.ts";
 import { asRoostError } from "../base/errors.ts";
@@ -12,7 +13,6 @@ import { type Identity, loadIdentity } from "../cluster/joining/identity.ts";
 import { type ClosedFirewall, closedFirewalls } from "../network/host-firewalls.ts";
 import { isOurs } from "../network/names.ts";
 import { missingPackages } from "../network/programs.ts";
-import { whyNoVms } from "./drivers.ts";
 
 export interface HostFinding {
   code: "hypervisor" | "kvm" | "clock" | "name" | "address" | "space" | "console" | "guardian" | "network" | "firewall";
@@ -127,14 +127,14 @@ export async function lookAtHost(config: NodeConfig): Promise<HostFacts> {
   return {
     ...place,
     hypervisor: await whyNoVms(config),
-    kvm: config.driver === "simulated" ? "usable" : kvmState(),
+    kvm: runsOnHost(config.driver) ? kvmState() : "usable",
     clockSynchronized: await clockState(),
     formerAddress: known === null ? null : formerAddress(known, addresses),
     addresses,
     freeBytes: await freeBytes(config.data),
     hasGuardian: guardianWord(config) !== "none",
-    hasVirtlogd: config.driver === "simulated" || !existsSync("/run/libvirt") || existsSync("/run/libvirt/virtlogd-sock"),
-    missingForNetworks: config.driver === "simulated" ? [] : missingPackages(),
+    hasVirtlogd: !runsOnHost(config.driver) || !existsSync("/run/libvirt") || existsSync("/run/libvirt/virtlogd-sock"),
+    missingForNetworks: runsOnHost(config.driver) ? missingPackages() : [],
     closedFirewalls: await hostFirewalls(config),
   };
 }
@@ -206,7 +206,7 @@ async function clockState(): Promise<boolean | null> {
 
 /** None if nft is missing, or if this is not root. */
 export async function hostFirewalls({ driver }: Pick<NodeConfig, "driver">): Promise<ClosedFirewall[]> {
-  if (driver === "simulated") return [];
+  if (!runsOnHost(driver)) return [];
   const nft = async (...words: string[]): Promise<string> =>
     (await runProgram("nft", words, { timeoutMs: ASK_MS, maxBytes: RULES_BYTES })).stdout;
   return await closedFirewalls(nft).catch(() => []);

@@ -1,5 +1,6 @@
 /** The information about this node, collected from host, driver, pools, keeper and probes (CLU-6, CLU-7). */
 import { networkInterfaces } from "node:os";
+import { runsOnHost } from "../hypervisor/drivers.ts";
 import type { LoadMeter } from "../agent/node/load.ts";
 import type { KeeperStatus } from "../agent/keeper/protocol.ts";
 import { type NodeProbe, probeNode } from "../agent/node/probe.ts";
@@ -87,7 +88,7 @@ export async function nodeInfo(informants: Informants): Promise<NodeInfo> {
   ];
   const { resetFor } = informants;
   const foreign = capabilities === null ? (informants.before?.foreign ?? []) : await foreignVms(informants);
-  const firmwares = driver.kind === "libvirt" ? installedFirmwares() : [];
+  const firmwares = runsOnHost(driver.kind) ? installedFirmwares() : [];
   // VMs can use a bridge that roost made only if its network is complete.
   const bridges = [...probed.bridges.filter((name) => !isOurs(name)), ...networks.bridges()].toSorted();
   return {
@@ -99,7 +100,7 @@ export async function nodeInfo(informants: Informants): Promise<NodeInfo> {
     addresses: listHostAddresses(),
     pools: await pools.statuses(),
     ...(firmwares.length === 0 ? {} : { firmwares }),
-    ...(driver.kind === "libvirt" && hasTpms() ? { tpm: true as const } : {}),
+    ...(runsOnHost(driver.kind) && hasTpms() ? { tpm: true as const } : {}),
     bootId,
     certificateEndsMs: informants.certificateEndsMs,
     cas: informants.cas,
@@ -107,6 +108,7 @@ export async function nodeInfo(informants: Informants): Promise<NodeInfo> {
     level: PROGRAM_LEVEL,
     version: VERSION,
     driver: driver.kind,
+    ...(driver.killRecipe === undefined ? { keeperCannotKill: true as const } : {}),
     ...(capabilities === null ? asBefore(informants.before, probed) : told(capabilities, driver, probed, freezes === true)),
     ...(connections.length === 0 ? {} : { connections: [...connections] }),
     ...(Object.keys(values).length === 0 ? {} : { values }),
@@ -150,7 +152,7 @@ function told(capabilities: Capabilities, { kind }: Driver, host: NodeProbe, fre
     hardwareAccelerated: capabilities.hardwareAccelerated,
     arch: capabilities.arch,
     // Placements count in CPUs that the driver can give.
-    cpus: kind === "simulated" ? capabilities.cpus : host.cpus,
+    cpus: runsOnHost(kind) ? host.cpus : capabilities.cpus,
     ...(cpuTopology === null ? {} : { cpuTopology }),
     ...(cpuModels === null ? {} : { cpuModels }),
     ...(cpuFeatures === null ? {} : { cpuFeatures }),

@@ -2,6 +2,7 @@
 import { existsSync } from "node:fs";
 import { readFile } from "node:fs/promises";
 import { join } from "node:path";
+import { runsOnHost, whyNoVms } from "../hypervisor/drivers.ts";
 import { KeeperClient } from "../agent/keeper/client.ts";
 import { systemClock } from "../base/clock.ts";
 import { runForLong } from "../base/process/collect.ts";
@@ -29,7 +30,6 @@ import { confirmUntilTaken } from "./confirm.ts";
 import { type Daemon, startDaemon } from "./daemon.ts";
 import { logOf, serves, startAgent, untilReady } from "./detached.ts";
 import { type HostFinding, hostFindings, hostFirewalls, lookAtHost } from "./host-check.ts";
-import { whyNoVms } from "./drivers.ts";
 import { markHost, refuseMissing } from "./host-mark.ts";
 import { keepOptions, keptOptions } from "./kept-options.ts";
 import { flagsForNextStart, flagsWithoutEffect } from "./own-options.ts";
@@ -409,7 +409,7 @@ async function tellOfFirewalls(config: NodeConfig): Promise<void> {
 
 /** Warns about things that an operator would otherwise notice only when it is too late. */
 async function tellOfHost(config: NodeConfig): Promise<void> {
-  if (config.driver === "simulated") return;
+  if (!runsOnHost(config.driver)) return;
   const urgent = hostFindings(await lookAtHost(config)).filter(
     ({ code }) => code === "guardian" || code === "address" || code === "network",
   );

@@ -2,6 +2,7 @@
  * Decides which silent nodes are switched off, and which node does it (HA-4). Pure: the state and the leader's monotonic times are passed in. Each
  * decision becomes a command, so a majority knows of it before anything is switched off.
  */
+import { whyNoExpiry } from "../model/proof.ts";
 import { someOf } from "../base/some-of.ts";
 import { claimOn } from "../model/claims.ts";
 import { type FenceAttempt, type Fencing, openAttempt } from "../model/fencing.ts";
@@ -53,7 +54,7 @@ export function waitingForFence(node: Node, { view, settings }: Pick<FencePlanIn
   const mode = settings["ha.fence"];
   // A node that a recover left out may be alive and rightfully run its VMs. People must decide about it.
   if (mode === "never" || node.leftOut !== undefined) return [];
-  const timeFrees = node.info !== null && node.info.guardian !== null;
+  const timeFrees = whyNoExpiry(node) === null;
   const names: string[] = [];
   for (const vmId of view.claimsByNode.get(node.id) ?? []) {
     const vm = view.vms.get(vmId);

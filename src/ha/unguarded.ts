@@ -17,6 +17,8 @@ export function unguarded(view: View, node: Node): Unguarded | null {
   const devices = view.fencing.get(node.id)?.devices.length ?? 0;
   if (devices > 0 && settingsOf(view)["ha.fence"] !== "never") return { why, todo: "" };
   const { name, info, leftOut } = node;
+  if (info?.keeperCannotKill === true && leftOut === undefined)
+    return { why, todo: `add a power device that stops its VMs: roost node fencing set ${name}` };
   const todo =
     info === null || leftOut !== undefined
       ? `roost node show ${name}`

@@ -9,6 +9,9 @@
  * - `capabilities().actions` does not list unsupported operations. If such an operation is called, it throws `unsupported`.
  */
 import type { Duplex } from "node:stream";
+import type { Clock } from "../base/clock.ts";
+import type { NodeConfig } from "../base/config.ts";
+import type { Logger } from "../base/log.ts";
 import type { MachineLayout } from "../model/machine.ts";
 import type { CpuTopology, NotReady } from "../model/node.ts";
 import type { DiskAddress } from "../model/storage/address.ts";
@@ -17,9 +20,21 @@ import type { Counters } from "../model/usage.ts";
 import type { CpuDefinition, Firmware } from "../model/vm.ts";
 import type { DetachedDisk } from "../model/storage/detached.ts";
 import type { GuestAgents } from "./guest-agents.ts";
+import type { ProbeResult } from "./libvirt/probe.ts";
+
+export interface DriverContext {
+  config: NodeConfig;
+  clusterId: string;
+  owns: Owns;
+  clock: Clock;
+  log: Logger;
+  /** Finds out whether guests get hardware virtualisation here, and caches the result in `path`. */
+  probe: (options: { path: string; emulatorPath: string; arch: string }) => Promise<ProbeResult>;
+}
 
 export interface Driver {
-  readonly kind: DriverKind;
+  /** Its name in the table (drivers.ts). */
+  readonly kind: string;
   /** They need no session, so that guests cannot use sessions up. Absent: this hypervisor has no way to them. */
   readonly guestAgents?: GuestAgents;
   /**
@@ -41,15 +56,19 @@ export interface Driver {
    * called. After a reconnect it sends `resync`, and the receiver must list again.
    */
   watch(listener: (event: DomainEvent) => void): () => void;
-  /** How a keeper can kill a domain of this driver without a session. */
-  killRecipe(domain: DomainRef): KillRecipe;
+  /**
+   * How the local keeper can kill a domain without a session. Absent: it cannot, for example because the VM runs in a cloud. Such VMs have no
+   * deadline, and the expiry of their node proves nothing.
+   */
+  killRecipe?(domain: DomainRef): KillRecipe;
   close(): Promise<void>;
 }
 
-export type DriverKind = "libvirt" | "simulated" | "script" | "ec2";
+/** One session, as callers see it. All calls throw RoostError. */
+export type Session = CoreSession & Consoles & Hotplug & LiveMigration & CpuPinning & UsageStats & Adoption;
 
-/** One session. All calls throw RoostError. */
-export interface Session {
+/** What every driver implements. */
+export interface CoreSession {
   list(): Promise<DomainStatus[]>;
   /** Makes the domain known (configure). For libvirt's transient domains this only stores what the start needs. */
   define(spec: DomainSpec): Promise<void>;
@@ -61,8 +80,6 @@ export interface Session {
   shutdown(ref: DomainRef): Promise<void>;
   /** Ends the domain now. No error if it does not run. When this returns, nothing of the domain runs. */
   destroy(ref: DomainRef): Promise<void>;
-  /** From now on its vCPUs, `vcpus` of them, and the hypervisor's threads for it use only these logical CPUs. */
-  confine(ref: DomainRef, to: { vcpus: number; cpus: readonly number[] }): Promise<void>;
   /** Asks the guest to reboot, and returns at once. Do not repeat it without need, because the guest would reboot again. */
   reboot(ref: DomainRef): Promise<void>;
   /** Resets the guest, like the reset button. Do not repeat it without need. */
@@ -70,8 +87,26 @@ export interface Session {
   pause(ref: DomainRef): Promise<void>;
   resume(ref: DomainRef): Promise<void>;
   state(ref: DomainRef): Promise<DomainStatus | null>;
-  /** What the running domains have used so far. One that is busy at this moment is left out. */
-  stats(): Promise<DomainStats[]>;
+  /** The devices of a running domain that can come and go. A drive without a medium is not among them. */
+  devices(ref: DomainRef): Promise<DomainDevices>;
+  /** The machine type and PCI addresses of a running domain. Absent: this hypervisor has none. */
+  layout?(ref: DomainRef): Promise<MachineLayout>;
+  /** Writable disks whose open file is no longer the one at their path. Absent: the driver keeps no files open. */
+  detachedDisks?(ref: DomainRef): Promise<DetachedDisk[]>;
+  logout(): Promise<void>;
+}
+
+/** What a driver may leave out, part by part: `composeSession` supplies the fallbacks. */
+export interface SessionParts {
+  consoles: Consoles;
+  hotplug: Hotplug;
+  migration: LiveMigration;
+  pinning: CpuPinning;
+  usage: UsageStats;
+  adoption: Adoption;
+}
+
+interface Consoles {
   /**
    * The other end of the guest's serial line, for typing. Several may be open. The guest may wait until somebody takes what it prints, so read it;
    * `serialLogPath` has all of it. Ends with the domain, not with the session. Throws `precondition` if the domain has no such line.
@@ -79,10 +114,9 @@ export interface Session {
   openSerial(ref: DomainRef): Promise<Duplex>;
   /** The guest's screen, keyboard and mouse, by the protocol of VNC (RFC 6143). Ends with the domain. Throws `precondition` without a screen. */
   openScreen(ref: DomainRef): Promise<Duplex>;
-  /** The devices of a running domain that can come and go. A drive without a medium is not among them. */
-  devices(ref: DomainRef): Promise<DomainDevices>;
-  /** The machine type and PCI addresses of a running domain. Absent: this hypervisor has none. */
-  layout?(ref: DomainRef): Promise<MachineLayout>;
+}
+
+interface Hotplug {
   /**
    * Gives a running domain a disk or a network card. A cdrom is put into the domain's drive with this target, in place of what is in it. Throws
    * `precondition` or `unsupported` if the domain can have the device only from its next start on.
@@ -95,8 +129,9 @@ export interface Session {
   unplug(ref: DomainRef, device: DeviceName): Promise<void>;
   /** Makes a disk larger, which the guest sees at once; no effect if it is that large. */
   grow(ref: DomainRef, disk: { target: string; sizeBytes: number }): Promise<void>;
-  /** Writable disks whose open file is no longer the one at their path. Absent: the driver keeps no files open. */
-  detachedDisks?(ref: DomainRef): Promise<DetachedDisk[]>;
+}
+
+interface LiveMigration {
   /** Begins to move a running domain away. The guest notices nothing yet. A domain has at most one migration at a time. */
   emigrate(ref: DomainRef): Promise<Emigration>;
   /**
@@ -105,6 +140,19 @@ export interface Session {
    * @param offer from the source's `Emigration`
    */
   immigrate(spec: DomainSpec, offer: Uint8Array): Promise<Immigration>;
+}
+
+interface CpuPinning {
+  /** From now on its vCPUs, `vcpus` of them, and the hypervisor's threads for it use only these logical CPUs. */
+  confine(ref: DomainRef, to: { vcpus: number; cpus: readonly number[] }): Promise<void>;
+}
+
+interface UsageStats {
+  /** What the running domains have used so far. One that is busy at this moment is left out. */
+  stats(): Promise<DomainStats[]>;
+}
+
+interface Adoption {
   /** Domains on this host that no roost has made, running or not. */
   foreign(): Promise<ForeignDomain[]>;
   /**
@@ -113,7 +161,6 @@ export interface Session {
    * @throws RoostError `precondition` if it runs, or has more than its disks: a saved memory, snapshots
    */
   describe(name: string): Promise<ForeignDefinition>;
-  logout(): Promise<void>;
 }
 
 /** A domain that belongs to no roost. */
@@ -388,6 +435,8 @@ export interface Capabilities {
 export type KillRecipe = (
   | { kind: "libvirt"; socketPath: string; uri: string; uuid: string; processMark: string }
   | { kind: "file"; path: string; vmId: string; generation: number }
+  /** For a driver without `killRecipe`. The keeper tracks the domain, and only the agent can end it. */
+  | { kind: "none"; vmId: string }
 ) & {
   /** Paths of disks to which other nodes write next. The domain has gone only when its last writes to them have ended. Absent: none. */
   disks?: readonly string[];

@@ -40,6 +40,7 @@ const lastWrites = new LastWrites();
  * @throws RoostError `timeout` after `limitMs`
  */
 export async function kill(recipe: KillRecipe, options: KillOptions): Promise<KillReport> {
+  if (recipe.kind === "none") throw new RoostError({ kind: "unsupported", what: `killing VM ${recipe.vmId} without its driver` });
   const startedMs = performance.now();
   const deadlineMs = startedMs + options.limitMs;
   const by = recipe.kind === "file" ? ((await removeFile(recipe)) ? "file" : "absent") : await endProcess(recipe, deadlineMs, options);
@@ -125,6 +126,7 @@ export function signalProcess(process: Process, name: "SIGSTOP" | "SIGCONT"): vo
 
 /** True if nothing of the recipe's domain runs on this host. Throws if the processes could not be seen. */
 export async function isGone(recipe: KillRecipe): Promise<boolean> {
+  if (recipe.kind === "none") return false;
   if (recipe.kind === "file") return (await readGeneration(recipe.path)) !== recipe.generation;
   const scan = await processes.scan();
   if (scan.of(recipe).length > 0) return false;

@@ -8,7 +8,7 @@ import { RoostError, asRoostError } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
 import type { NotReady } from "../model/node.ts";
 import type { DiskTrouble } from "../model/storage/disk-trouble.ts";
-import { directSession } from "./direct-session.ts";
+import { directSession } from "./partial-session.ts";
 import type {
   Capabilities,
   DomainEnd,

@@ -1,4 +1,6 @@
 /** Which nodes hold claims of a VM: its own claim and, during a migration, that of the target. */
+import { clusterLevel, HARDENED_LEVEL } from "./feature-level.ts";
+import type { View } from "./view.ts";
 import type { Claim, Vm } from "./vm.ts";
 
 /** All claims of the VM. Each takes room on its node, is in the node's claim set, and needs a proof to end. */
@@ -16,6 +18,15 @@ export function claimOn(vm: Pick<Vm, "claim" | "migration">, nodeId: string): Cl
 /** True if the VM's claims must expire unless heartbeats renew them, so that HA can restart it without fencing its node. */
 export function needsDeadline({ underHa, definition }: Pick<Vm, "underHa" | "definition">): boolean {
   return underHa && definition.ha.onQuorumLoss !== "keep";
+}
+
+/** True if the VM's claim on this node has a deadline: the VM needs one, and the node's keeper can enforce it. */
+export function getsDeadline(view: Pick<View, "cluster" | "nodes">, vm: Vm, nodeId: string): boolean {
+  return needsDeadline(vm) && canKeeperKill(view, nodeId);
+}
+
+export function canKeeperKill(view: Pick<View, "cluster" | "nodes">, nodeId: string): boolean {
+  return view.nodes.get(nodeId)?.info?.keeperCannotKill !== true || clusterLevel(view) < HARDENED_LEVEL;
 }
 
 /** Another node holds the VM under exactly this generation: what runs of it on a host that they share is the other's. */

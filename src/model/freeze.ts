@@ -34,10 +34,7 @@ export function whyEnded(view: View, vm: Vm, nodeId: string): string | null {
   if (onQuorumLoss !== "freeze" && settingsOf(view)["ha.onQuorumLoss"] !== "freeze") return "ha.onQuorumLoss is kill";
   const node = view.nodes.get(nodeId);
   const name = node?.name ?? nodeId;
-  if (node?.info?.actions?.includes("freeze") !== true)
-    return node?.info?.driver === "libvirt"
-      ? `the keeper of ${name} is older than its agent: it is replaced when no VM is on ${name}`
-      : `${name} cannot freeze VMs`;
+  if (node?.info?.actions?.includes("freeze") !== true) return `${name} cannot freeze VMs`;
   // The host would have to write its cache before the VM stands still, which may take longer than there is time.
   const cached = vm.definition.disks.find((disk) => !disk.readonly && isCached(view, disk));
   return cached === undefined ? null : `the host caches its disk ${cached.target}: cache: none lets it freeze`;

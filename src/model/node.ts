@@ -240,6 +240,8 @@ export interface NodeInfo {
   reserveMib: number;
   /** What resets the host when agent and keeper are both gone (HA-3). If null, expiry proves nothing. */
   guardian: string | null;
+  /** The node's driver runs VMs that its keeper cannot kill, so expiry proves nothing. Since level 5. */
+  keeperCannotKill?: true;
   /** The time-out of the watchdog that its keeper uses; absent: it uses none. */
   watchdogMs?: number;
   /** The longest time that the node waits without a leader before it looks for another one, ms; absent: not reported. */
@@ -366,6 +368,7 @@ export const nodeInfoSchema = like<NodeInfo>({
   memoryMib: number,
   reserveMib: number,
   guardian: nullable(text),
+  keeperCannotKill: optional(oneOf(true)),
   watchdogMs: optional(number),
   electionMs: optional(number),
   pools: list(

@@ -30,6 +30,8 @@ export const operatorProofSchema = like<Proof & { kind: "operator" }>({ kind: on
 export function whyNoExpiry(node: Node): string | null {
   if (node.leftOut !== undefined) return "it was left out by a recover or restore: only its hello, a fence or an operator accounts for it";
   if (node.info === null) return "it never reported ready, so nothing is known of its guardian";
+  if (node.info.keeperCannotKill === true)
+    return `it uses the ${node.info.driver} driver, whose VMs the keeper cannot kill: failover waits for a power fence or an operator's confirmation`;
   if (node.info.guardian === null) return "it has no guardian: only a release, a fence or an operator frees its VMs";
   return null;
 }

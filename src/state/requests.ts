@@ -50,14 +50,14 @@ export function markOf(nodeId: string): string {
   return `${nodeId.slice(-8)}:`;
 }
 
-/** True if the id belongs to another node. Nodes below level 3 made ids without this part. */
+/** True if the id belongs to another node. */
 export function isOthers(requestId: string, nodeId: string): boolean {
   const mark = /^#\d+\.([^:/]*:)/.exec(requestId)?.[1];
   return mark !== undefined && mark !== markOf(nodeId);
 }
 
 /**
- * The part of a request that is needed to find its answer. `asked` is a hash of the caller and his request; absent below level 3, and for nodes' own
+ * The part of a request that is needed to find its answer. `asked` is a hash of the caller and his request; absent for nodes' own
  * proposals.
  */
 export type Asked = Pick<Envelope, "requestId" | "asked">;

@@ -513,7 +513,7 @@ t.test("decisions explained, made again, and what if", async (t) => {
     ["what-if", "fail n9"],
     ["what-if", "add 0 web; resize db memory=lots"],
   ];
-  // A drain came with level 2, and from level 3 on what-if's commands need a node that votes.
+  // The commands of what-if need a node that votes.
   for (const [key, node] of store.state.nodes)
     store.state.write({ table: "nodes", key, row: { ...node, info: { ...node.info!, level: PROGRAM_LEVEL, actions: ["migrate"] } } });
   await store.propose({ type: "level.raise", level: PROGRAM_LEVEL }, { actor: "test" });

@@ -309,7 +309,7 @@ export function driverContract(name: string, makeHarness: () => Promise<DriverHa
         t.notOk((await session.stats()).some(({ vmId }) => vmId === spec.vmId));
         t.ok(await foreign.runs());
         if (harness.killable) {
-          const report = await kill(driver.killRecipe(spec), { libvirtTimeoutMs: 5_000, limitMs: 10_000, log: silentLogger });
+          const report = await kill(driver.killRecipe!(spec), { libvirtTimeoutMs: 5_000, limitMs: 10_000, log: silentLogger });
           t.equal(report.by, "absent");
           t.ok(await foreign.runs());
         }
@@ -467,12 +467,12 @@ export function driverContract(name: string, makeHarness: () => Promise<DriverHa
       async (t) => {
         const { spec, log } = await fresh();
         const options = { libvirtTimeoutMs: 5_000, limitMs: 15_000, log: silentLogger };
-        const recipe = driver.killRecipe(spec);
+        const recipe = driver.killRecipe!(spec);
         t.ok(await isGone(recipe));
         t.equal((await kill(recipe, options)).by, "absent");
         await session.start(spec, { paused: false });
         t.notOk(await isGone(recipe));
-        const older = driver.killRecipe({ vmId: spec.vmId, generation: 6 });
+        const older = driver.killRecipe!({ vmId: spec.vmId, generation: 6 });
         t.ok(await isGone(older));
         t.equal((await kill(older, options)).by, "absent");
         t.notOk(await isGone(recipe));

@@ -305,7 +305,7 @@ class AgentProcess {
         this.#stopWatching = stop;
         return stop;
       },
-      killRecipe: (ref) => hypervisor.killRecipe(ref),
+      ...(this.#world.keeperCannotKill ? {} : { killRecipe: (ref) => hypervisor.killRecipe(ref) }),
       close: () => Promise.resolve(),
     };
   }
@@ -362,6 +362,7 @@ class AgentProcess {
       memoryMib: 65_536,
       reserveMib: 0,
       guardian: "file",
+      ...(this.#world.keeperCannotKill ? { keeperCannotKill: true } : {}),
       pools: [...pools.keys()].map((poolId) => ({ poolId, available: true, problem: "", totalBytes: 2 ** 40, freeBytes: 2 ** 39 })),
       bridges: ["br0"],
     };

@@ -1,5 +1,8 @@
 /** The HA verdict is true: real agents, keepers and placing on virtual time bring back every VM that it calls HA-protected. */
 import t from "tap";
+import { waitOfVm } from "../../src/api/waits.ts";
+import { waitingForFence } from "../../src/ha/fence-plan.ts";
+import { settingsOf } from "../../src/model/placement/placement.ts";
 import { RoostError } from "../../src/base/errors.ts";
 import { seededRandom } from "../../src/base/random.ts";
 import type { DiskDefinition, Vm, VmDefinition } from "../../src/model/vm.ts";
@@ -43,15 +46,15 @@ function definition(name: string, changes: Partial<VmDefinition> = {}): VmDefini
   return { name, ...machine, labels: {}, restart: "on-failure", ha, ...changes };
 }
 
-async function startCluster(worldSeed: number, level: number) {
+async function startCluster(worldSeed: number, level: number, keeperCannotKill = false) {
   const world = new World({ disks: "shared", seed: worldSeed });
-  await world.found();
+  world.keeperCannotKill = keeperCannotKill;
+  await world.found(level);
   const wait = (ms: number): Promise<void> => during(world, world.clock.sleep(ms));
   const run = async (command: Command): Promise<void> => {
     await during(world, world.request(command));
     await wait(2_000);
   };
-  await run({ type: "level.raise", level });
   const create = (wanted: VmDefinition): Promise<void> =>
     run({ type: "vm.create", vms: [{ id: wanted.name, definition: wanted, hold: false, nodeId: null, power: "on" }] });
   const change = (vmId: string, changes: Partial<VmDefinition>): Promise<void> => {
@@ -103,6 +106,30 @@ t.test("a read-only image in a local pool costs no HA once another node has a co
   }
   t.equal(judge(V), "protected");
   t.same(await failNode("n1"), [V]);
+});
+
+t.test("if the keeper cannot kill a driver's VMs, failover waits for a fence, and the verdict says why", async (t) => {
+  const { world, wait, run, create, failNode } = await startCluster(seed, PROGRAM_LEVEL, true);
+  await create(definition(V));
+  t.match(world.vm(V), { state: "running", underHa: true, claim: { deadline: false } });
+  const { nodeId } = world.vm(V)!.claim!;
+  const node = () => world.state.nodes.get(nodeId)!;
+  const why = /simulated driver, whose VMs the keeper cannot kill: failover waits for a power fence or an operator/;
+  t.match(createHaJudge(world.state)(world.vm(V)!), { code: "no-proof", reason: why });
+  t.same(waitingForFence(node(), { view: world.state, settings: settingsOf(world.state) }), [V], "a power device would be used");
+
+  const { index } = world.state;
+  await wait(2_000);
+  t.ok(world.state.index - index < 5, "the agent does not keep trying to arm a deadline");
+
+  t.same(await failNode(nodeId), [], "expiry restarts nothing");
+  t.match(world.vm(V), { state: "unknown", claim: { nodeId } });
+  t.match(waitOfVm(world.state, world.vm(V)!, world.clock.wallMs()), why);
+
+  await run({ type: "node.fence", nodeId, proof: { kind: "operator", nodeId, user: "root" } });
+  await wait(FAILOVER_MS);
+  t.equal(world.vm(V)?.state, "running");
+  t.not(world.vm(V)?.claim?.nodeId, nodeId);
 });
 
 t.test("a dry run names the VMs that would lose HA", async (t) => {

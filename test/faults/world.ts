@@ -52,6 +52,8 @@ export interface WorldOptions {
 }
 
 export class World {
+  /** Set it before `found`: the drivers then have no kill recipe. */
+  keeperCannotKill = false;
   readonly clock = new VirtualClock();
   readonly consensus: Consensus;
   readonly hosts: Host[] = [];
@@ -239,7 +241,7 @@ export class World {
     }
   }
 
-  async found(): Promise<void> {
+  async found(level = PROGRAM_LEVEL): Promise<void> {
     const joining = (id: string) => ({
       id,
       name: id,
@@ -282,8 +284,8 @@ export class World {
     if (!(await this.clock.until(() => this.allReady(), 30_000))) throw new Error("the cluster does not come up");
     // Cases with local disks start at the oldest level, so that disks without a `volumeId`, and upgraded ones, are covered too.
     if (this.disks === "local") return;
-    void this.request({ type: "level.raise", level: PROGRAM_LEVEL });
-    if (!(await this.clock.until(() => this.state.cluster?.level === PROGRAM_LEVEL, 30_000))) throw new Error("the level is not raised");
+    void this.request({ type: "level.raise", level });
+    if (!(await this.clock.until(() => this.state.cluster?.level === level, 30_000))) throw new Error("the level is not raised");
   }
 
   allReady(): boolean {

@@ -310,7 +310,6 @@ t.test("UEFI needs a disk of the VM's own for its settings, and another machine 
   const { definition } = checked({ ...MINIMAL, disks, firmware: "uefi-secure" });
   t.equal(definition?.firmware, "uefi-secure");
   t.match(checked(writeDefinition(received(definition!))).definition, { firmware: "uefi-secure" });
-  t.same(laterFields(definition!), [{ key: "firmware", level: 4 }]);
   t.match(faultsOf({ firmware: "efi" }), [/^firmware: expected one of bios, uefi, uefi-secure/]);
   t.match(faultsOf({ disks: [{ source: "iso/x.iso", device: "cdrom" }] }), [/^firmware: needs a disk that is the VM's own/]);
   t.match(faultsOf({ disks: [{ ...disks[0], bus: "ide" }] }), [/^disks\[0\]\.bus: expected sata/]);
@@ -332,10 +331,6 @@ t.test("a disk keeps its target, and with that its data, when its bus changes", 
   });
   t.same(faults, []);
   t.match(definition?.disks, [{ target: "sda", bus: "virtio" }, { target: "vdb" }], "a new disk gets another place");
-  t.same(laterFields(checked({ ...MINIMAL, os: "windows", nics: [{ network: "lan", model: "e1000e" }] }).definition!), [
-    { key: "os", level: 4 },
-    { key: "nics.model: e1000e", level: 4 },
-  ]);
 });
 
 t.test("a disk size must be a whole number of sectors, and within the limit", async (t) => {

@@ -211,7 +211,7 @@ class Keeper {
 
   /** Looks up the pids of running VMs before they have to be killed. So a kill need not search all of /proc first. */
   #note(): void {
-    if (![...this.#state.vms.values()].some(({ recipe }) => recipe.kind === "libvirt")) return;
+    if (![...this.#state.vms.values()].some(({ recipe }) => "processMark" in recipe)) return;
     noteProcesses().catch((error: unknown) =>
       this.#log.warn("the host's processes could not be looked at", { reason: asRoostError(error).message }),
     );

@@ -138,14 +138,19 @@ const isCount = (value: unknown): value is number => typeof value === "number" &
 const isFields = (value: unknown): value is Fields => typeof value === "object" && value !== null && !Array.isArray(value);
 const isVm = (value: unknown): value is Fields & VmGeneration => isFields(value) && isText(value["vmId"]) && isCount(value["generation"]);
 
+const RECIPE_TEXT_FIELDS: Record<KillRecipe["kind"], readonly string[]> = {
+  libvirt: ["socketPath", "uri", "uuid", "processMark"],
+  file: ["path"],
+  none: ["vmId"],
+};
+const isRecipeKind = (kind: string): kind is KillRecipe["kind"] => Object.hasOwn(RECIPE_TEXT_FIELDS, kind);
+
 function isRecipe(value: unknown): value is KillRecipe {
   if (!isFields(value)) return false;
   const { disks } = value;
   if (disks !== undefined && !(Array.isArray(disks) && disks.every(isText))) return false;
-  if (value["kind"] === "libvirt") {
-    return isText(value["socketPath"]) && isText(value["uri"]) && isText(value["uuid"]) && isText(value["processMark"]);
-  }
-  return value["kind"] === "file" && isText(value["path"]) && isVm(value);
+  const kind = String(value["kind"]);
+  return isRecipeKind(kind) && RECIPE_TEXT_FIELDS[kind].every((field) => isText(value[field])) && (kind !== "file" || isVm(value));
 }
 
 /** Checks a request from the socket; null if it is not valid. */

@@ -1,4 +1,5 @@
 /** Collects what is on this node, for `roost doctor`. Each part is asked separately. So if one does not answer, the others are still shown. */
+import { runsOnHost } from "../../hypervisor/drivers.ts";
 import { asRoostError } from "../../base/errors.ts";
 import { within } from "../../base/time-limit.ts";
 import type { Driver } from "../../hypervisor/driver.ts";
@@ -59,7 +60,7 @@ async function listDomains(driver: Driver | null) {
 }
 
 async function listDetachedDisks(driver: Driver | null, onlyVmId: string) {
-  if (driver?.kind !== "libvirt") return [];
+  if (driver === null || !runsOnHost(driver.kind)) return [];
   const session = await driver.login();
   try {
     const domains = (await session.list()).filter(({ vmId }) => onlyVmId === "" || vmId === onlyVmId);

@@ -8,7 +8,7 @@ import { networkNamed, portOf } from "../../model/network/network.ts";
 import { STEPS } from "../../model/task/task-steps.ts";
 import type { JobProgress } from "../../model/task/task.ts";
 import type { View } from "../../model/view.ts";
-import { claimOn, needsDeadline } from "../../model/claims.ts";
+import { claimOn, getsDeadline } from "../../model/claims.ts";
 import type { Claim, NicDefinition, Vm } from "../../model/vm.ts";
 import { whyNotYet } from "../../state/levels.ts";
 import type { Hypervisor } from "../hypervisor.ts";
@@ -53,7 +53,7 @@ export interface OperationDeps {
   clusterId: string;
   nodeId: string;
   hypervisor: Pick<Hypervisor, "login" | "doubt">;
-  killRecipe: Driver["killRecipe"];
+  killRecipe: NonNullable<Driver["killRecipe"]>;
   keeper: Keeper;
   volumes: Volumes;
   push: Push;
@@ -157,7 +157,7 @@ export class Operations {
       }
       case "register": {
         const vm = this.#deps.view().vms.get(ref.vmId);
-        const deadline = this.#held().deadline || (vm !== undefined && needsDeadline(vm));
+        const deadline = this.#held().deadline || (vm !== undefined && getsDeadline(this.#deps.view(), vm, this.#deps.nodeId));
         const node = this.#deps.view().nodes.get(this.#deps.nodeId);
         // At least 1. A keeper that does not know a claim set yet (revision 0) believes the agent until it gets the first one.
         const revision = Math.max(1, node?.claimRevision ?? 0);

@@ -125,6 +125,8 @@ export interface ReconcileInput {
   notReady: string | null;
   /** VMs that must not wait for the hypervisor's daemon, because an operator said so. Absent: none. */
   givenUp?: ReadonlySet<string>;
+  /** True if claims here have no deadline, because the keeper cannot kill the driver's VMs. */
+  keeperCannotKill?: boolean;
   nowMs: number;
   /** The VMs to look at: those with a claim, a job or a domain here, and those registered with the keeper. */
   vms: ReadonlyMap<string, Vm>;
@@ -469,7 +471,7 @@ function withDomain({ vm, claim, kept, memory, job, input }: At, domain: Seen, s
     const seen = stoppedBy === "signal" ? stoppedBySignal(vm) : (observed(vm, domain, trouble) ?? wasFrozen(vm, claim, domain, kept));
     if (seen !== null) return plan("settle", [{ op: "report", observed: seen }]);
     // The VM gained HA while running. The keeper must enforce the deadline before the cluster may rely on it.
-    const isArmed = !needsDeadline(vm) || (claim.deadline && kept.deadline);
+    const isArmed = !needsDeadline(vm) || input.keeperCannotKill === true || (claim.deadline && kept.deadline);
     return isArmed ? null : plan("settle", [{ op: "register" }, { op: "report", observed: { kind: "deadline-armed" } }]);
   }
   if (domain === "unseen") return withProcess({ vm, claim, kept, memory, job, input }, job);

@@ -1,4 +1,5 @@
 /** Calls for the guest agent of a VM (NET-11). The node that the user calls checks his right, and repeats the call at the node that has the VM. */
+import { findDriver } from "../../hypervisor/drivers.ts";
 import type { Guest } from "../../agent/guests/guest.ts";
 import { invalid, RoostError } from "../../base/errors.ts";
 import { isPlain } from "../../base/plain-text.ts";
@@ -95,7 +96,7 @@ async function placeOf(context: CallContext, asked: string): Promise<Place> {
   const node = view.nodes.get(vm.claim?.nodeId ?? "");
   if (node === undefined || !["running", "migrating", "shutdown"].includes(vm.state))
     throw new RoostError({ kind: "precondition", reason: `${name} is ${vm.state}` }, "its guest agent answers only while it runs");
-  if (node.info?.driver === "simulated") throw noAgents(node);
+  if (findDriver(node.info?.driver ?? "")?.hasGuestAgents === false) throw noAgents(node);
   return { vm, node };
 }
 

@@ -8,7 +8,8 @@ import { RunRecorder } from "../../agent/runs/recorder.ts";
 import type { Store } from "../../cluster/store.ts";
 import type { Driver } from "../../hypervisor/driver.ts";
 import type { NodeRuns } from "../../model/run.ts";
-import { openDriver } from "../drivers.ts";
+import { openDriver, WITNESS_DRIVER } from "../../hypervisor/drivers.ts";
+import { probedAcceleration } from "../probed.ts";
 import type { PartContext } from "./context.ts";
 
 export interface HypervisorPart {
@@ -25,8 +26,15 @@ export async function openHypervisor(context: PartContext, store: Store, bootClo
   const { nodeId, clusterId } = identity;
   // If a removed node has left VMs running here, only this agent can end them.
   const owns = (id: string): boolean => id === nodeId || store.view().nodes.get(id)?.state === "removed";
-  // A witness runs no VMs, whatever its host could do.
-  const driver = openDriver(identity.witness === true ? { ...config, driver: "simulated" } : config, { clusterId, owns }, { clock, log });
+  const driverLog = log.child("driver");
+  const driver = openDriver({
+    config: identity.witness === true ? { ...config, driver: WITNESS_DRIVER } : config,
+    clusterId,
+    owns,
+    clock,
+    log: driverLog,
+    probe: (options) => probedAcceleration(options, { nowMs: () => clock.wallMs(), log: driverLog }),
+  });
   const path = join(config.data, "runs", "agent.log");
   const { runs: keeperPath } = keeperPaths(config.data);
   const recorder = await RunRecorder.open({

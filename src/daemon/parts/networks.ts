@@ -3,6 +3,7 @@ import { lookup } from "node:dns/promises";
 import { readFileSync } from "node:fs";
 import { createServer } from "node:net";
 import { join } from "node:path";
+import { runsOnHost } from "../../hypervisor/drivers.ts";
 import { Networks } from "../../agent/networks/networks.ts";
 import { splitListen } from "../../base/config.ts";
 import { asRoostError } from "../../base/errors.ts";
@@ -41,8 +42,8 @@ export async function startNetworks(context: PartContext, store: Store, removed:
 
 async function fabricOf(context: PartContext): Promise<Fabric> {
   const { config, identity, stopping, clock, log } = context;
-  const isSimulated = config.driver === "simulated" || identity.witness === true;
-  if (isSimulated || !mayMakeBridges() || (await isLoopback(identity.peerAddress))) return outgoingFabric;
+  const hasNoGuests = !runsOnHost(config.driver) || identity.witness === true;
+  if (hasNoGuests || !mayMakeBridges() || (await isLoopback(identity.peerAddress))) return outgoingFabric;
   const release = await takeHostNetwork();
   if (release === null) {
     log.warn("another agent makes the virtual networks of this host; VMs of this one only reach out");

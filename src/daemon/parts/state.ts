@@ -5,7 +5,7 @@ import { RoostError } from "../../base/errors.ts";
 import { StateDb } from "../../cluster/persistence/state-db.ts";
 import { firstMembership } from "../../model/membership.ts";
 import type { Position, State } from "../../state/state.ts";
-import { refuseToForgetVms } from "../drivers.ts";
+import { refuseToForgetVms } from "../../hypervisor/drivers.ts";
 import type { PartContext } from "./context.ts";
 
 /**

@@ -5,7 +5,7 @@
 import { asRoostError, RoostError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import type { NotReady } from "../../model/node.ts";
-import { directSession } from "../direct-session.ts";
+import { directSession } from "../partial-session.ts";
 import type { Capabilities, DomainEvent, DomainRef, DomainStatus, Driver, KillRecipe, Owns, Session } from "../driver.ts";
 import { kill, listProcesses } from "../kill.ts";
 import { refKey } from "../refs.ts";

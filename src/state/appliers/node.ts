@@ -1,4 +1,5 @@
 /** Nodes: how they join, what they report, and how their rights end. */
+import { canKeeperKill } from "../../model/claims.ts";
 import { invalid, RoostError } from "../../base/errors.ts";
 import { parseAddress } from "../../base/host-port.ts";
 import { someOf } from "../../base/some-of.ts";
@@ -268,6 +269,12 @@ export function expire(tx: Transaction, command: Command<"node.expire">): Comman
     throw new RoostError(
       { kind: "precondition", reason: `node ${node.name} has no guardian: expiry proves nothing` },
       "confirm that it is off with `roost node fence`",
+    );
+  }
+  if (!canKeeperKill(tx.state, node.id)) {
+    throw new RoostError(
+      { kind: "precondition", reason: `the keeper of node ${node.name} cannot kill its VMs: expiry proves nothing` },
+      "confirm that its VMs are off with `roost node fence`",
     );
   }
   if (node.parkedMs > 0 && command.parkRevision !== undefined && command.parkRevision !== node.parkRevision)

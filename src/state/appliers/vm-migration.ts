@@ -6,7 +6,7 @@
 import { formatGeneration } from "../../base/units.ts";
 import { RoostError } from "../../base/errors.ts";
 import { someOf } from "../../base/some-of.ts";
-import { needsDeadline } from "../../model/claims.ts";
+import { getsDeadline } from "../../model/claims.ts";
 import { GENERATIONS_PER_CLUSTER_GENERATION } from "../../model/cluster.ts";
 import { leftOutNodes } from "../../model/node.ts";
 import { emigrationBlocker, guestBlocker } from "../../model/placement/migration.ts";
@@ -55,7 +55,7 @@ export function migrate(tx: Transaction, command: Command<"vm.migrate">): Comman
   const claim: Claim = {
     nodeId: target.id,
     generation,
-    deadline: needsDeadline(vm),
+    deadline: getsDeadline(tx.state, vm, command.nodeId),
     sinceMs: tx.atMs,
     ...(cpus === undefined ? {} : { cpus }),
   };

@@ -1,7 +1,7 @@
 /** What a report of an agent changes in a VM's row. */
 import { formatDuration } from "../../base/units.ts";
 import { releaseOf } from "../../model/claim.ts";
-import { needsDeadline } from "../../model/claims.ts";
+import { getsDeadline } from "../../model/claims.ts";
 import { staysPaused, STOPPED_BY_SIGNAL } from "../../model/paused.ts";
 import { isSent } from "../../model/task/task.ts";
 import { type Claim, type Vm, VM_LIMITS } from "../../model/vm.ts";
@@ -39,7 +39,7 @@ export function observe(tx: Transaction, vm: Vm, claim: Claim, observed: Exclude
       if (observed.signal === true) return tx.moved(vm, "paused", STOPPED_BY_SIGNAL, STOPPED_BY_SIGNAL);
       return stoppedByDisk(tx, vm, claim, observed.trouble) ?? tx.moved(vm, "paused", "its CPUs are stopped");
     case "deadline-armed":
-      if (claim.deadline || !needsDeadline(vm) || !tx.hasLevel(HARDENED_LEVEL)) return vm;
+      if (claim.deadline || !getsDeadline(tx.state, vm, claim.nodeId) || !tx.hasLevel(HARDENED_LEVEL)) return vm;
       tx.emit("vm.changed", vm.id, vm.definition.name, "HA is active again", claim.nodeId);
       return { ...vm, claim: { ...claim, deadline: true } };
     case "gone":

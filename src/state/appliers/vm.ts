@@ -1,5 +1,5 @@
 /** VMs: what users want, what the scheduler decides, and what agents report. */
-import { needsDeadline } from "../../model/claims.ts";
+import { getsDeadline } from "../../model/claims.ts";
 import { formatGeneration } from "../../base/units.ts";
 import { invalid, RoostError } from "../../base/errors.ts";
 import { someOf } from "../../base/some-of.ts";
@@ -248,7 +248,7 @@ export function place(tx: Transaction, command: Command<"vm.place">): CommandRes
     const claim: Claim = {
       nodeId,
       generation: next,
-      deadline: needsDeadline(vm),
+      deadline: getsDeadline(tx.state, vm, nodeId),
       sinceMs: tx.atMs,
       ...(cpus === undefined ? {} : { cpus }),
       ...(unpinned === undefined ? {} : { unpinned }),

@@ -1,12 +1,9 @@
 /** What a thief finds on disks and in backups (SEC-9): real agents, and every byte that they have written. */
 import { createPrivateKey } from "node:crypto";
-import { readFile, rename, writeFile } from "node:fs/promises";
-import { join } from "node:path";
+import { writeFile } from "node:fs/promises";
 import t from "tap";
-import { loadIdentity } from "../../../src/cluster/joining/identity.ts";
 import { caOf } from "../../support/ca-of.ts";
 import { filesWith } from "../../support/clear-text.ts";
-import { RELEASED_PASSWORD, unpackReleased } from "../../support/released.ts";
 import { type Host, Hosts } from "../../support/hosts.ts";
 
 t.setTimeout(600_000);
@@ -38,28 +35,4 @@ t.test("no secret lies in a data folder or a backup, from the first moment on", 
   t.same(await filesWith(hosts.root, await caKeyOn(n1)), []);
   t.same(await filesWith(hosts.root, Buffer.from(PASSWORD)), [`${n1.data}.secret`], "only where the operator wrote it");
   await t.rejects(caKeyOn(n2), /only voters can read the cluster's secrets/);
-});
-
-t.test("the data folder of an older program: its clear text is gone once the agent has run", async (t) => {
-  const hosts = await Hosts.create();
-  t.teardown(() => hosts.close());
-  const n1 = await hosts.add("n1");
-  const released = await unpackReleased(3, join(hosts.root, "released"));
-  await rename(released.data, n1.data);
-  const identityPath = join(n1.data, "identity.json");
-  const port = Number(n1.api.split(":")[1]);
-  const identity = await readFile(identityPath, "utf8");
-  await writeFile(identityPath, identity.replaceAll("28710", String(port)).replaceAll("28711", String(port + 1)));
-  const password = Buffer.from(RELEASED_PASSWORD);
-  t.match(await filesWith(n1.data, password), [/000003\.log/, /000003\.log/], "log and state have it");
-
-  await n1.up();
-  await n1.until("free of clear text", async () => (await loadIdentity(n1.data))?.purgedBefore !== undefined);
-  t.match(await n1.must("vm", "list"), /web +running/);
-  await n1.kill();
-  t.same(await filesWith(n1.data, password), []);
-  t.same(await filesWith(n1.data, await caKeyOn(n1)), []);
-  t.same(await filesWith(released.backup, await caKeyOn(n1)), [released.backup], "what was copied before stays as it is");
-  await n1.up();
-  t.match(await n1.must("node", "fencing", "list"), /password=\*\*\*/);
 });

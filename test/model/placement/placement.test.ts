@@ -109,14 +109,16 @@ t.test("capacity: claims + in flight + asked, without the VM itself", async (t) 
 });
 
 t.test("pools of a definition", async (t) => {
-  const vm = testVm("v", { disks: [disk("a", "b/i.qcow2"), disk("a")], boot: { kernel: "c/k", initrd: "d/i", cmdline: "" } });
+  const vm = testVm("v", {
+    disks: [{ ...disk("a", "b/i.qcow2"), clone: false }, disk("a")],
+    boot: { kernel: "c/k", initrd: "d/i", cmdline: "" },
+  });
   t.same(poolsOf(vm.definition), ["a", "b", "c", "d"]);
   const view = testView([], [], [testPool("a", true), testPool("b", false)]);
   t.equal(localPool(view, vm.definition), "b");
   t.equal(localPool(view, testVm("v", { disks: [disk("a")] }).definition), null);
   const copied = testVm("v", { disks: [disk("a", "b/image-debian")] }).definition;
   const inPlace = testVm("v", { disks: [{ ...disk("a", "b/image-debian"), clone: false }] }).definition;
-  const now = { ...view, cluster: { ...view.cluster!, level: 4 } };
-  t.equal(localPool(now, copied), null, "a copy in a shared pool needs its source no more");
-  t.equal(localPool(now, inPlace), "b");
+  t.equal(localPool(view, copied), null, "a copy in a shared pool needs its source no more");
+  t.equal(localPool(view, inPlace), "b");
 });

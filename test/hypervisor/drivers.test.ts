@@ -5,7 +5,11 @@ import t from "tap";
 import { systemClock } from "../../src/base/clock.ts";
 import { type ConfigKey, type NodeConfig, resolveConfig } from "../../src/base/config.ts";
 import { silentLogger } from "../../src/base/log.ts";
-import { missingHypervisor, openDriver, refuseToForgetVms } from "../../src/daemon/drivers.ts";
+import type { CoreSession } from "../../src/hypervisor/driver.ts";
+import { openDriver, refuseToForgetVms, whyNoVms } from "../../src/hypervisor/drivers.ts";
+import { isGone, kill } from "../../src/hypervisor/kill.ts";
+import { missingHypervisor } from "../../src/hypervisor/libvirt/setup.ts";
+import { composeSession } from "../../src/hypervisor/partial-session.ts";
 
 const config = (flags: Partial<Record<ConfigKey, string>>): NodeConfig => resolveConfig({ env: {}, flags }).values;
 
@@ -13,7 +17,14 @@ t.test("the simulated driver is taken only by name, whatever answers on the host
   const data = await mkdtemp(join(tmpdir(), "roost-drivers-"));
   t.teardown(() => rm(data, { recursive: true, force: true }));
   const kinds = [{}, { driver: "auto" }, { driver: "libvirt" }, { driver: "simulated" }].map((flags) => {
-    const driver = openDriver(config({ data, ...flags }), { clusterId: "c", owns: () => true }, { clock: systemClock, log: silentLogger });
+    const driver = openDriver({
+      config: config({ data, ...flags }),
+      clusterId: "c",
+      owns: () => true,
+      clock: systemClock,
+      log: silentLogger,
+      probe: () => Promise.reject(new Error("not probed")),
+    });
     void driver.close();
     return driver.kind;
   });
@@ -32,16 +43,27 @@ t.test("a node with real VMs is not started with the driver that would not see t
   t.end();
 });
 
-t.test("what a host lacks is named, with the line that installs it", (t) => {
+t.test("what a host lacks is named, with the line that installs it", async (t) => {
   const on = (...paths: string[]): string | null => missingHypervisor(config({}), (path) => paths.includes(path));
   t.match(on(), /has no libvirt and no QEMU \(\/usr\/bin\/qemu-system-x86_64\)\n {2}install it: {2}apt install libvirt-daemon-system /);
   t.match(on("/usr/bin/qemu-system-x86_64"), /has no libvirt\n/);
   t.match(on("/usr/sbin/libvirtd"), /has no QEMU/);
   t.equal(on("/usr/sbin/virtqemud", "/usr/bin/qemu-system-x86_64"), null, "its daemon may come later");
   t.equal(on("/run/libvirt/libvirt-sock", "/usr/bin/qemu-system-x86_64"), null, "a daemon whose program lies elsewhere");
-  t.equal(
-    missingHypervisor(config({ driver: "simulated" }), () => false),
-    null,
-  );
-  t.end();
+  t.equal(await whyNoVms(config({ driver: "simulated" })), null);
+});
+
+t.test("a driver with only the core lists nothing, and refuses the optional operations", async (t) => {
+  const ref = { vmId: "v", generation: 1 };
+  const session = composeSession({} as CoreSession, { pinning: { confine: () => Promise.resolve() } });
+  t.same([await session.stats(), await session.foreign()], [[], []]);
+  await t.resolves(session.confine(ref, { vcpus: 1, cpus: [0] }));
+  for (const call of [() => session.emigrate(ref), () => session.openSerial(ref), () => session.unplug(ref, { disk: "vdb" })])
+    await t.rejects(async () => void (await call()), /is not supported/);
+});
+
+t.test("the keeper never reports a VM as ended that it cannot kill", async (t) => {
+  const recipe = { kind: "none", vmId: "v" } as const;
+  await t.rejects(kill(recipe, { libvirtTimeoutMs: 1, limitMs: 1, log: silentLogger }), /is not supported/);
+  t.equal(await isGone(recipe), false);
 });

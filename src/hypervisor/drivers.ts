@@ -1,0 +1,75 @@
+/** The table of compute drivers. Code outside this directory reads a driver's properties here, and never compares its name. */
+import { cpus, totalmem } from "node:os";
+import { join } from "node:path";
+import { memoryOption, type NodeConfig } from "../base/config.ts";
+import { RoostError } from "../base/errors.ts";
+import type { Driver, DriverContext } from "./driver.ts";
+import { checkLibvirtHost, openLibvirt } from "./libvirt/setup.ts";
+import { FileDomainStore } from "./simulated-files.ts";
+import { SimulatedDriver } from "./simulated.ts";
+
+interface DriverEntry {
+  /** The hypervisor need not answer yet, because the agent waits for it. */
+  open(context: DriverContext): Driver;
+  /** Why this host cannot run the driver's VMs yet, and what to do; null if it can. Absent: the driver needs nothing from the host. */
+  checkHost?(config: NodeConfig): Promise<string | null>;
+  /** True if its guests are processes on this host, and use the host's CPUs, firmware, bridges and files. */
+  runsOnHost: boolean;
+  /** True if it has `Driver.guestAgents`. Other nodes use this to refuse a request early. */
+  hasGuestAgents: boolean;
+}
+
+/** A new driver needs an entry here, and its name in the `driver` option (src/base/config.ts). */
+const DRIVERS: Readonly<Record<string, DriverEntry>> = {
+  libvirt: { open: openLibvirt, checkHost: checkLibvirtHost, runsOnHost: true, hasGuestAgents: true },
+  simulated: { open: openSimulated, runsOnHost: false, hasGuestAgents: false },
+};
+
+/** A witness runs no VMs, whatever its host could do. */
+export const WITNESS_DRIVER = "simulated";
+
+/** Returns undefined for a name that this program does not know, which another node may have reported. `auto` never picks the simulated driver. */
+export function findDriver(name: string): DriverEntry | undefined {
+  const key = name === "auto" ? "libvirt" : name;
+  return Object.hasOwn(DRIVERS, key) ? DRIVERS[key] : undefined;
+}
+
+export function runsOnHost(name: string): boolean {
+  return findDriver(name)?.runsOnHost === true;
+}
+
+/** @throws RoostError `not-found` if `config.driver` is not in the table */
+export function openDriver(context: DriverContext): Driver {
+  const entry = findDriver(context.config.driver);
+  if (entry === undefined) throw new RoostError({ kind: "not-found", what: "driver", name: context.config.driver });
+  return entry.open(context);
+}
+
+/** Why this host cannot run VMs yet, and what to do; null if it can, as far as is visible from outside. */
+export async function whyNoVms(config: NodeConfig): Promise<string | null> {
+  return (await findDriver(config.driver)?.checkHost?.(config)) ?? null;
+}
+
+/**
+ * A driver sees only its own VMs. Another one would report a node's real VMs as gone, and the cluster would start them a second time elsewhere.
+ * @param before the driver that the cluster knows for this node; undefined if there is none yet
+ */
+export function refuseToForgetVms({ driver, data }: Pick<NodeConfig, "driver" | "data">, before: string | undefined): void {
+  const previous = findDriver(before ?? "");
+  if (previous === undefined || previous === DRIVERS["simulated"] || previous === findDriver(driver)) return;
+  throw new RoostError(
+    { kind: "precondition", reason: `the node in ${data} runs its VMs by ${before}, and the ${driver} driver would not see them` },
+    `start it with --driver ${before}; to try the ${driver} driver, create another node with its own --data directory`,
+  );
+}
+
+function openSimulated({ config, clusterId, owns, clock, log }: DriverContext): Driver {
+  const [cpusText, numaText] = config.simulatedCpus.split("/");
+  const host = {
+    cpus: Number(cpusText === "" ? cpus().length : cpusText),
+    numaNodes: Number(numaText ?? 1),
+    memoryMib: memoryOption(config.memory) ?? Math.floor(totalmem() / 2 ** 20),
+  };
+  const store = new FileDomainStore(join(config.data, "simulated"), { log });
+  return new SimulatedDriver({ clusterId, owns, ...host }, { clock, log, store });
+}

@@ -1,0 +1,62 @@
+/** Opens the libvirt driver, and says what a host lacks to run it. */
+import { existsSync } from "node:fs";
+import { createConnection } from "node:net";
+import { join } from "node:path";
+import type { NodeConfig } from "../../base/config.ts";
+import type { Driver, DriverContext } from "../driver.ts";
+import { DEFAULT_CLIENT_OPTIONS } from "./client.ts";
+import { LibvirtDriver } from "./driver.ts";
+
+const EMULATOR = "/usr/bin/qemu-system-x86_64";
+const SOCKET_LIMIT_MS = 1_000;
+/** The services of libvirt: the usual one, and the one of modular installations. */
+const LIBVIRT_DAEMONS = ["/usr/sbin/libvirtd", "/usr/sbin/virtqemud"];
+
+export function openLibvirt({ config, clusterId, owns, log, probe }: DriverContext): Driver {
+  const cachePath = join(config.data, "run", "acceleration.json");
+  return new LibvirtDriver(
+    { clusterId, owns, client: { uri: config.libvirtUri }, acceleration: "probe", emulatorPath: EMULATOR },
+    { log, probe: () => probe({ path: cachePath, emulatorPath: EMULATOR, arch: "x86_64" }) },
+  );
+}
+
+/** Why this host cannot run VMs yet, and what to do, for people. Null: it can, as far as can be seen from outside. */
+export async function checkLibvirtHost(config: Pick<NodeConfig, "libvirtUri">): Promise<string | null> {
+  const missing = missingHypervisor(config);
+  if (missing !== null) return missing;
+  const answers = await Promise.all(DEFAULT_CLIENT_OPTIONS.socketPaths.map(accepts));
+  if (answers.includes(true)) return null;
+  return [
+    "libvirtd does not answer, so this host cannot run VMs yet",
+    "  start it:  systemctl enable --now libvirtd",
+    "  The node is not ready until then, and becomes ready by itself.",
+  ].join("\n");
+}
+
+function accepts(socketPath: string): Promise<boolean> {
+  return new Promise((resolve) => {
+    const socket = createConnection({ path: socketPath, timeout: SOCKET_LIMIT_MS });
+    const end = (answers: boolean) => (): void => {
+      socket.destroy();
+      resolve(answers);
+    };
+    socket.once("connect", end(true)).once("error", end(false)).once("timeout", end(false));
+  });
+}
+
+/** What a host lacks to run VMs, and what to do, for people. Null: nothing is missing, but its daemon may not run yet. */
+export function missingHypervisor(
+  { libvirtUri }: Pick<NodeConfig, "libvirtUri">,
+  exists: (path: string) => boolean = existsSync,
+): string | null {
+  if (!libvirtUri.startsWith("qemu")) return null;
+  const hasLibvirt = [...LIBVIRT_DAEMONS, ...DEFAULT_CLIENT_OPTIONS.socketPaths].some((path) => exists(path));
+  const missing = [...(hasLibvirt ? [] : ["libvirt"]), ...(exists(EMULATOR) ? [] : [`QEMU (${EMULATOR})`])];
+  if (missing.length === 0) return null;
+  return [
+    `this host cannot run VMs yet: it has no ${missing.join(" and no ")}`,
+    "  install it:  apt install libvirt-daemon-system qemu-system-x86 qemu-utils   (Debian, Ubuntu)",
+    "  The node is not ready until then, and becomes ready by itself.",
+    "  To try roost without a hypervisor, start a new node with --driver simulated. It only pretends to run VMs.",
+  ].join("\n");
+}

@@ -1,0 +1,61 @@
+/** Builds a whole `Session` from less, so that callers need not ask which parts a driver has. */
+import { RoostError } from "../base/errors.ts";
+import type { CoreSession, DomainRef, DomainStatus, Session, SessionParts } from "./driver.ts";
+
+/**
+ * For a driver that lacks some parts. A missing part has nothing to list, and its operations throw `unsupported`. After that error a hot plug takes
+ * effect at the VM's next start.
+ */
+export function composeSession(core: CoreSession, parts: Partial<SessionParts> = {}, refuse = unsupported): Session {
+  const { consoles, hotplug, migration, pinning, usage, adoption } = parts;
+  return {
+    ...core,
+    ...(consoles ?? { openSerial: refuse("a serial console"), openScreen: refuse("a screen") }),
+    ...(hotplug ?? { plug: refuse("hot plug"), unplug: refuse("hot unplug"), grow: refuse("growing a disk in use") }),
+    ...(migration ?? { emigrate: refuse("live migration"), immigrate: refuse("live migration") }),
+    ...(pinning ?? { confine: refuse("CPU pinning") }),
+    ...(usage ?? { stats: () => Promise.resolve([]) }),
+    ...(adoption ?? { foreign: () => Promise.resolve([]), describe: refuse("importing a VM") }),
+  };
+}
+
+function unsupported(what: string): () => Promise<never> {
+  return () => Promise.reject(new RoostError({ kind: "unsupported", what: `with this node's driver, ${what}` }));
+}
+
+export interface Host {
+  /** All domains of the driver's cluster, `unseen`. */
+  list(): Promise<DomainStatus[]>;
+  /** As `Session.destroy`. */
+  destroy(ref: DomainRef): Promise<void>;
+  /** Forgets a definition that was stored. */
+  undefine(ref: DomainRef): void;
+}
+
+/** The session for the time in which the hypervisor's daemon does not answer (`Driver.login`). It uses only what the host itself can see and end. */
+export function directSession(host: Host, release: () => void): Session {
+  const unavailable = (): Promise<never> =>
+    Promise.reject(new RoostError({ kind: "unavailable", reason: "the hypervisor's daemon does not answer" }));
+  const core: CoreSession = {
+    list: () => host.list(),
+    state: async ({ vmId, generation }) =>
+      (await host.list()).find((domain) => domain.vmId === vmId && domain.generation === generation) ?? null,
+    destroy: (ref) => host.destroy(ref),
+    undefine: (ref) => Promise.resolve(host.undefine(ref)),
+    logout: () => Promise.resolve(release()),
+    define: unavailable,
+    start: unavailable,
+    shutdown: unavailable,
+    reboot: unavailable,
+    reset: unavailable,
+    pause: unavailable,
+    resume: unavailable,
+    devices: unavailable,
+  };
+  // An empty list would be a false answer here.
+  return composeSession(
+    core,
+    { usage: { stats: unavailable }, adoption: { foreign: unavailable, describe: unavailable } },
+    () => unavailable,
+  );
+}
