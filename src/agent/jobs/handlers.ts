@@ -1,6 +1,7 @@
 /** The table of job handlers. A job that is declared in src/model/task/worker-jobs.ts does not compile until it has a line here. */
 import { RoostError } from "../../base/errors.ts";
 import { isWorkerJob, validateJobData, type WorkerJob } from "../../model/task/worker-jobs.ts";
+import { checkDisksJob } from "./check-disks.ts";
 import { applyAtConnection, undoAtConnection } from "./connection.ts";
 import { copyDisksJob } from "./disk-move.ts";
 import type { JobContext, JobHandler } from "./handler.ts";
@@ -10,6 +11,7 @@ const HANDLERS: { [Name in WorkerJob]: JobHandler<Name> } = {
   "configure-device": { run: applyAtConnection, undo: undoAtConnection },
   "unconfigure-device": { run: applyAtConnection, undo: null },
   "perform-backup": { run: applyAtConnection, undo: undoAtConnection },
+  "check-disks": checkDisksJob,
   "copy-image": copyImageJob,
   "copy-disks": copyDisksJob,
   "remove-volume": removeVolumeJob,

@@ -2,7 +2,7 @@
  * Declares the jobs that a node's worker runs, with the schemas of their parameters and results. Each needs a handler in
  * src/agent/jobs/handlers.ts. See docs/checklists/new-job.md.
  */
-import { faultOf, type Form, list, object, optional, text, type TypeOf } from "../../base/schema.ts";
+import { faultOf, type Form, list, object, oneOf, optional, text, type TypeOf, whole } from "../../base/schema.ts";
 import { volumeFactsSchema } from "../storage/volume.ts";
 import type { JobRule } from "./job-rule.ts";
 
@@ -27,7 +27,25 @@ const BACKGROUND = { ...DEFAULTS, background: true } as const;
 const ON_DEVICE = { ...DEFAULTS, limit: "vm.operationTimeoutMs", pool: "device", takes: "configure" } as const;
 
 /** The jobs that an operator can run on a VM with `roost task start`. Each is a task action of its own. */
-export const VM_JOBS = {} as const satisfies Record<string, JobDeclaration & { background: true; description: string }>;
+export const VM_JOBS = {
+  "check-disks": {
+    ...BACKGROUND,
+    description: "Report each disk's size and allocated space, and whether its volume is missing or was replaced while in use",
+    limit: "vm.operationTimeoutMs",
+    params: object({ disk: optional(text) }),
+    result: object({
+      disks: list(
+        object({
+          target: text,
+          volume: text,
+          status: oneOf("ok", "not-created", "missing", "replaced"),
+          sizeBytes: whole,
+          allocatedBytes: whole,
+        }),
+      ),
+    }),
+  },
+} as const satisfies Record<string, JobDeclaration & { background: true; description: string }>;
 
 export const WORKER_JOBS = {
   ...VM_JOBS,

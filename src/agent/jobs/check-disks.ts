@@ -1,0 +1,46 @@
+/** Compares a VM's disks with what its pools and its hypervisor have. It changes nothing. */
+import { invalid } from "../../base/errors.ts";
+import { diskFileName, mayHoldData } from "../../model/storage/volume.ts";
+import { isOwnDisk } from "../../model/storage/written.ts";
+import type { JobResult } from "../../model/task/worker-jobs.ts";
+import type { DiskDefinition, Vm } from "../../model/vm.ts";
+import { parseVolumeReference } from "../../storage/names.ts";
+import { poolNamed } from "../vms/disks.ts";
+import { type JobContext, type JobHandler, requireVm } from "./handler.ts";
+
+type DiskReport = JobResult<"check-disks">["disks"][number];
+
+export const checkDisksJob: JobHandler<"check-disks"> = {
+  async run(context, { disk: target }) {
+    const vm = requireVm(context);
+    const disks = vm.definition.disks.filter((disk) => target === undefined || disk.target === target);
+    if (target !== undefined && disks.length === 0)
+      throw invalid("disk", `the VM has no disk ${JSON.stringify(target)}`, `roost vm show ${vm.definition.name} lists its disks`);
+    const replaced = await findReplacedDisks(context, vm);
+    return { disks: await Promise.all(disks.map((disk) => checkDisk(context, vm, disk, replaced.includes(disk.target)))) };
+  },
+  undo: null,
+};
+
+/** Returns the targets of the disks whose open file is no longer the one in the pool. */
+async function findReplacedDisks({ hypervisor, job }: JobContext, vm: Vm): Promise<string[]> {
+  if (vm.claim === null) return [];
+  const ref = { vmId: vm.id, generation: job.generation };
+  const disks = await hypervisor.inSession((call) => call("checking open disks", async (session) => await session.detachedDisks?.(ref)));
+  return (disks ?? []).map(({ target }) => target);
+}
+
+async function checkDisk({ pools, view }: JobContext, vm: Vm, disk: DiskDefinition, isReplaced: boolean): Promise<DiskReport> {
+  const { pool, file } = isOwnDisk(disk)
+    ? { pool: disk.pool, file: diskFileName(view(), vm.id, disk) }
+    : parseVolumeReference(disk.source ?? "");
+  const info = await poolNamed(pools, pool, `disk ${disk.target}`).stat(file);
+  const absence = isOwnDisk(disk) && !mayHoldData(view(), vm, disk) ? "not-created" : "missing";
+  return {
+    target: disk.target,
+    volume: `${pool}/${file}`,
+    status: isReplaced ? "replaced" : info === null ? absence : "ok",
+    sizeBytes: info?.sizeBytes ?? 0,
+    allocatedBytes: info?.allocatedBytes ?? 0,
+  };
+}
