@@ -67,7 +67,7 @@ t.test("layers: down is seen; sideways, up and outside are not", (t) => {
   ]);
   t.same(check("src/raft/core/step.ts", "../storage/level.ts"), [], "raft's own storage is not the layer's storage");
   t.equal(check("src/model/vm.ts", "../cluster/store.ts").length, 1);
-  t.equal(check("src/cli/vm.ts", "../model/vm.ts").length, 1, "the command line sees base and gen only");
+  t.equal(check("src/cli/vm.ts", "../state/state.ts").length, 1, "the CLI sees only the pure layers");
   t.same(check("src/cli/vm.ts", "../gen/descriptor.ts"), []);
   t.equal(check("src/daemon/daemon.ts", "../main.ts").length, 1);
   t.equal(check("src/model/vm.ts", "../../scripts/gen.ts").length, 1);

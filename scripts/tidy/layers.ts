@@ -19,7 +19,7 @@ export const LAYERS: readonly (readonly string[])[] = [
  * at the converters, so the modules that hold the rules speak the model's own types.
  */
 export const NARROWER: Readonly<Record<string, readonly string[]>> = {
-  cli: ["gen", "base"],
+  cli: ["gen", "base", "model"],
   ui: ["gen", "base", "model"],
   model: ["base"],
   state: ["base", "model"],
