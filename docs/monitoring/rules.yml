@@ -61,7 +61,7 @@ groups:
         annotations:
           summary: The certificate of {{ $labels.instance }} ends in {{ $value | humanizeDuration }} and was not renewed
       - alert: RoostBackupOld
-        expr: time() - roost_cluster_backup_timestamp_seconds > 2 * 86400
+        expr: time() - roost_state_backup_timestamp_seconds > 2 * 86400
         labels: { severity: error }
         annotations:
           summary: The newest backup of the cluster's state is {{ $value | humanizeDuration }} old

@@ -323,11 +323,11 @@ async function findings(cluster: Cluster): Promise<string> {
       const { code, stdout, stderr } = await cluster.roost(["doctor", "-o", "json"], { timeoutMs: 40_000 });
       saw(stderr || stdout);
       if (code > 1) return null;
-      const answer = JSON.parse(stdout) as { findings: Record<string, string>[]; unasked: unknown[] };
-      if (answer.unasked.length > 0) return null;
+      const answer = JSON.parse(stdout) as { findings: Record<string, string>[]; unreachableNodes: unknown[] };
+      if (answer.unreachableNodes.length > 0) return null;
       // That a lab's nodes have no guardian is no fault of what was tried.
       const found = answer.findings.filter(({ code: kind }) => kind !== "no-guardian");
-      return { text: found.map(({ code: kind, where, subject, what }) => `${kind} ${where}: ${subject} ${what}`).join("; ") };
+      return { text: found.map(({ code: kind, location, subject, message }) => `${kind} ${location}: ${subject} ${message}`).join("; ") };
     },
     SOON_MS,
     { everyMs: 500 },

@@ -13,7 +13,11 @@ export interface Message {
   alerts: MessageAlert[];
 }
 
-export interface MessageAlert extends Pick<Alert, "id" | "code" | "severity" | "where" | "subject" | "what" | "do" | "beganAtMs"> {
+export interface MessageAlert extends Pick<Alert, "id" | "code" | "severity" | "subject"> {
+  location: string;
+  message: string;
+  hint: string;
+  startedAtMs: number;
   state: "began" | "lasts" | "ended";
   endedAtMs: number | null;
 }
@@ -53,16 +57,27 @@ function toMessage(
   { id, code, severity, where, subject, what, do: todo, beganAtMs, endedAtMs }: Alert,
   state: MessageAlert["state"],
 ): MessageAlert {
-  return { state, id, code, severity, where, subject, what, do: todo, beganAtMs, endedAtMs: endedAtMs ?? null };
+  return {
+    state,
+    id,
+    code,
+    severity,
+    location: where,
+    subject,
+    message: what,
+    hint: todo,
+    startedAtMs: beganAtMs,
+    endedAtMs: endedAtMs ?? null,
+  };
 }
 
-function lineOf({ state, severity, where, subject, what }: MessageAlert): string {
+function lineOf({ state, severity, location, subject, message }: MessageAlert): string {
   const sign = state === "ended" ? "over" : state === "lasts" ? `still ${severity}` : severity;
-  return `${sign}: ${where}: ${subject}: ${what}`;
+  return `${sign}: ${location}: ${subject}: ${message}`;
 }
 
 function textOf(alert: MessageAlert): string {
-  const since = new Date(alert.beganAtMs).toISOString();
+  const since = new Date(alert.startedAtMs).toISOString();
   if (alert.endedAtMs !== null) return `${lineOf(alert)}\n  from ${since} to ${new Date(alert.endedAtMs).toISOString()}\n`;
-  return `${lineOf(alert)}\n  since ${since}; to do: ${alert.do}\n`;
+  return `${lineOf(alert)}\n  since ${since}; to do: ${alert.hint}\n`;
 }

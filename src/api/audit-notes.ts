@@ -17,7 +17,7 @@ export interface AuditNotes {
 }
 
 /** Changes are in the cluster's own log. */
-const NOTED: ReadonlySet<string> = new Set(["Login", "IssueCertificate", "BackupCluster", "StopAgent", "UpgradeNode"]);
+const NOTED: ReadonlySet<string> = new Set(["Login", "IssueCertificate", "DownloadStateBackup", "StopAgent", "UpgradeNode"]);
 
 type Method = (request: { user?: string }, context: CallContext) => unknown;
 

@@ -44,6 +44,16 @@ function authorizeNode(nodeId: string, path: string, view: View): void {
   throw new RoostError({ kind: "denied", reason: `a node's certificate may not call ${path}: this needs a user's` }, PROOF_HINT);
 }
 
+/** Stored tokens may list a method under the name that it had at feature level 4. */
+const FORMER_NAMES: Readonly<Record<string, string>> = {
+  UpdateVm: "ChangeVm",
+  UpdateNode: "EditNode",
+  SetNodeAddress: "MoveNode",
+  DownloadStateBackup: "BackupCluster",
+  CreateRecoveryKey: "NewRecoveryKey",
+  ShutdownCluster: "ShutDownCluster",
+};
+
 function authorizeUser(identity: UserIdentity, path: string, view: View): void {
   const rule = ruleOf(path);
   // Health checks and reflection.
@@ -59,7 +69,7 @@ function authorizeUser(identity: UserIdentity, path: string, view: View): void {
   }
   if (rule.proof !== undefined) requireProof(identity, method, rule.proof);
   if (right === "user" || right === "self") return;
-  if (only !== undefined && right !== "viewer" && !only.includes(method)) {
+  if (only !== undefined && right !== "viewer" && !only.includes(method) && !only.includes(FORMER_NAMES[method] ?? method)) {
     throw new RoostError(
       { kind: "denied", reason: `token ${token} of ${identity.name} may call ${only.join(", ")}, and not ${method}` },
       "`roost user token create` with another --only makes one that may",

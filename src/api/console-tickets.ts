@@ -2,7 +2,7 @@
  * Tickets for consoles in a browser (CON-2). Each is for one use by one user. Only the node that made a ticket knows it, so nobody can use it twice.
  */
 import { RoostError } from "../base/errors.ts";
-import type { VmDoor__Output } from "../gen/roost/v1/console.ts";
+import type { ConsoleTarget__Output } from "../gen/roost/v1/console.ts";
 
 const TICKET_MS = 30_000;
 const TICKET_BYTES = 32;
@@ -12,7 +12,7 @@ const MOST = 1_000;
 interface Ticket {
   /** Who may use it. */
   actor: string;
-  door: VmDoor__Output;
+  door: ConsoleTarget__Output;
   endsMs: number;
 }
 
@@ -24,17 +24,21 @@ interface Effects {
   newSecret: (bytes: number) => Uint8Array;
 }
 
-export function newTicket({ nowMs, newSecret }: Effects, actor: string, door: VmDoor__Output): { ticket: string; endsAtMs: number } {
+export function newTicket(
+  { nowMs, newSecret }: Effects,
+  actor: string,
+  door: ConsoleTarget__Output,
+): { ticket: string; expiresAtMs: number } {
   const ticket = Buffer.from(newSecret(TICKET_BYTES)).toString("base64url");
-  const endsAtMs = nowMs() + TICKET_MS;
-  tickets.set(ticket, { actor, door, endsMs: endsAtMs });
+  const expiresAtMs = nowMs() + TICKET_MS;
+  tickets.set(ticket, { actor, door, endsMs: expiresAtMs });
   const [oldest] = tickets.keys();
   if (tickets.size > MOST && oldest !== undefined) tickets.delete(oldest);
-  return { ticket, endsAtMs };
+  return { ticket, expiresAtMs };
 }
 
 /** What the ticket is for. It is used up, whoever shows it. Throws `denied` if it is not good. */
-export function useTicket({ nowMs }: Effects, actor: string, text: string): VmDoor__Output {
+export function useTicket({ nowMs }: Effects, actor: string, text: string): ConsoleTarget__Output {
   const ticket = tickets.get(text);
   tickets.delete(text);
   if (ticket !== undefined && ticket.actor === actor && ticket.endsMs > nowMs()) return ticket.door;

@@ -36,7 +36,7 @@ export function toDecision(view: View, { decision, certificate }: VmExplanation)
     placedSearch: certificate?.placed.search ?? -1,
     seed: certificate?.seed ?? "",
     digest: certificate?.digest ?? "",
-    moved: decision.moved ?? "",
+    migrationReason: decision.moved ?? "",
   };
 }
 
@@ -66,8 +66,8 @@ export function toReplayed(view: View, { index, viewIndex, atMs, certificate, pl
     kind: certificate.kind,
     vms: certificate.vms.length,
     placed: certificate.decisions.filter(([, node]) => node !== -1).length,
-    placedAgain: plan === null ? -1 : plan.placements.length,
-    same,
+    placedOnReplay: plan === null ? -1 : plan.placements.length,
+    identical: same,
     differences: differences.map(({ vmId, before, after, reasons }) => ({
       vm: view.vms.get(vmId)?.definition.name ?? vmId,
       before: nodeName(view, before),
@@ -89,7 +89,7 @@ export function toWhatIf(view: View, { steps, stranded, ha, nodes, balance }: Wh
     stranded: stranded.map(({ vmName, state, underHa, from, reasons, memoryMib }) => ({
       vm: vmName,
       state,
-      underHa,
+      haEnabled: underHa,
       from: name(from),
       reasons,
       memoryMib,
@@ -117,7 +117,7 @@ export function toRebalance(view: View, { scoreBefore, scoreAfter, movedMib, sto
     scoreBefore,
     scoreAfter,
     movedMib,
-    stopped,
+    stopReason: stopped,
     steps: steps.map(({ vmId, fromNodeId, toNodeId, target: { usedMib, limitMib, usedCpus, limitCpus }, ...step }) => {
       const definition = view.vms.get(vmId)?.definition;
       return {

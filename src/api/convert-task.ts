@@ -3,7 +3,7 @@ import { settingsOf } from "../model/placement/placement.ts";
 import type { Job, Task, TaskError } from "../model/task/task.ts";
 import { JOBS } from "../model/task/task-definitions.ts";
 import type { View } from "../model/view.ts";
-import type { Job as JobMessage, Task as TaskMessage } from "../gen/roost/v1/task.ts";
+import type { JobProgress, Job as JobMessage, Task as TaskMessage } from "../gen/roost/v1/task.ts";
 import { nodeName, withNames } from "./convert.ts";
 import { tell } from "./task-view.ts";
 
@@ -28,7 +28,7 @@ export function toTask(view: View, task: Task, nowMs: number): TaskMessage {
     cancelledBy: task.cancel === null ? "" : withNames(view, task.cancel.by),
     cancelledAtMs: task.cancel?.atMs ?? 0,
     error: toError(task.error),
-    waits: waits.map((wait) => ({ ...wait })),
+    waits: waits.map(({ place, ...wait }) => ({ ...wait, queuePosition: place })),
     summary,
     advice,
     followedBy,
@@ -52,7 +52,7 @@ function toJob(view: View, job: Job): JobMessage {
     error: toError(job.error),
     retryAtMs: job.retryAtMs,
     steps: job.steps.map((step) => ({ ...step })),
-    progress: job.progress === null ? null : { ...job.progress, total: job.progress.total ?? 0 },
+    progress: job.progress === null ? null : toProgress(job.progress),
     paramsJson: job.params === undefined ? "" : JSON.stringify(job.params),
     resultJson: job.result === undefined ? "" : JSON.stringify(job.result),
     undo: rule.undo ?? "",
@@ -63,4 +63,8 @@ function toJob(view: View, job: Job): JobMessage {
 
 function toError(error: TaskError | null): TaskError | null {
   return error === null ? null : { ...error };
+}
+
+function toProgress({ what, done, total, unit }: NonNullable<Task["jobs"][number]["progress"]>): JobProgress {
+  return { description: what, done, total: total ?? 0, unit };
 }

@@ -51,7 +51,7 @@ export function toHistory(view: View, entries: readonly HistoryEntry[]): History
     atMs,
     node: nodeName(view, nodeId),
     generation,
-    why: withNames(view, why),
+    reason: withNames(view, why),
   }));
 }
 
@@ -106,11 +106,11 @@ export function toVm(view: View, vm: Vm, reader: Identity): VmMessage {
     reason: withNames(view, vm.reason ?? ""),
     definition: toDefinition(vm.definition, isOperator),
     nextDefinition: vm.nextDefinition === undefined ? null : toDefinition(vm.nextDefinition, isOperator),
-    waitsForRestart: waitsForRestart(view, vm),
+    restartPendingFields: waitsForRestart(view, vm),
     nodeId: vm.claim?.nodeId ?? "",
     node: nodeName(view, vm.claim?.nodeId ?? null),
     generation: vm.generation,
-    underHa: vm.underHa,
+    haEnabled: vm.underHa,
     machineType: vm.layout?.machineType ?? "",
     warnings: [...deviceWarnings(vm), ...vm.warnings],
     pendingReasons: vm.pendingReasons.map((reason) => ({ ...reason })),
@@ -121,9 +121,9 @@ export function toVm(view: View, vm: Vm, reader: Identity): VmMessage {
     failures: vm.failures,
     homeNode: nodeName(view, vm.homeNodeId),
     hold: vm.desired.hold,
-    wantedNode: nodeName(view, vm.desired.nodeId),
+    requestedNode: nodeName(view, vm.desired.nodeId),
     pinnedCpus: vm.claim?.cpus ?? [],
-    unpinned: vm.claim?.unpinned ?? "",
+    unpinnedReason: vm.claim?.unpinned ?? "",
     policies: policiesOf(view, vm.id).map((policy) => policy.name),
     tasks: [...(view.tasksByObject.get(vm.id) ?? [])],
     addresses: shownAddresses(vm.definition.nics, vm.guest),
@@ -148,12 +148,12 @@ export function toNode(view: View, node: Node, usage: Usage, leaderId: string | 
     name: node.name,
     state: node.state,
     stateSinceMs: node.stateSinceMs,
-    stateWhy: withNames(view, node.stateWhy),
-    silentSinceMs: node.state === "unreachable" ? (node.silence?.sinceMs ?? 0) : 0,
+    stateReason: withNames(view, node.stateWhy),
+    unreachableSinceMs: node.state === "unreachable" ? (node.silence?.sinceMs ?? 0) : 0,
     role: node.witness === true && node.role === "voter" ? "witness" : node.role,
     witness: node.witness === true,
     nonVoter: node.nonVoter === true,
-    ...(node.drain === undefined ? {} : { drain: { ...node.drain, blocked: node.drain.blocked.map((block) => toBlock(view, block)) } }),
+    ...(node.drain === undefined ? {} : { drain: toDrain(view, node.drain) }),
     parkedUntilMs: node.parkedMs > 0 ? (node.parkedUntilMs ?? 0) : 0,
     removing: node.removing !== undefined && node.state !== "removed",
     leader: node.id === leaderId,
@@ -163,7 +163,7 @@ export function toNode(view: View, node: Node, usage: Usage, leaderId: string | 
     peerAddress: node.peerAddress,
     joinedAtMs: node.joinedAtMs,
     version: info?.version ?? "",
-    certificateEndsMs: info?.certificateEndsMs ?? 0,
+    certificateExpiresAtMs: info?.certificateEndsMs ?? 0,
     driver: info?.driver ?? "",
     hypervisor: info?.hypervisor ?? "",
     hardwareAccelerated: info?.hardwareAccelerated ?? false,
@@ -253,7 +253,7 @@ export function toSetting(key: SettingKey, settings: Settings, byVdc: Readonly<R
     value: String(settings[key]),
     defaultValue: String(rule.initial),
     expected: expectedOf(key),
-    about: rule.about,
+    description: rule.about,
     vdcs: Object.fromEntries(own),
   };
 }
@@ -270,8 +270,8 @@ export function toLimit(view: View, key: string): SettingMessage | null {
     key,
     value: String(view.cluster?.limits?.[key] ?? settings[known.base]),
     defaultValue: platform.value ?? "",
-    about: `For ${known.kind}: ${platform.about ?? ""}`,
-    ignored,
+    description: `For ${known.kind}: ${platform.description ?? ""}`,
+    ignoredReason: ignored,
   };
 }
 
@@ -320,9 +320,13 @@ export function proofText(view: View, proof: Proof): string {
   }
 }
 
-function toBlock(view: View, { vmId, name, reasons }: DrainBlock): { vm: string; reasons: string[]; stays: boolean } {
+function toDrain(view: View, { beganMs, blocked, ...drain }: NonNullable<Node["drain"]>): NonNullable<NodeMessage["drain"]> {
+  return { ...drain, startedAtMs: beganMs, blocked: blocked.map((block) => toBlock(view, block)) };
+}
+
+function toBlock(view: View, { vmId, name, reasons }: DrainBlock): { vm: string; reasons: string[]; permanent: boolean } {
   const vm = view.vms.get(vmId);
   // The leader's report may be older than a shutdown of the VM.
   const stays = vm !== undefined && vm.claim !== null && vm.desired.power === "on" && localPool(view, vm.definition) !== null;
-  return { vm: name, reasons, stays };
+  return { vm: name, reasons, permanent: stays };
 }

@@ -69,7 +69,7 @@ export async function askNode(context: CallContext, node: Node, definitions: rea
   try {
     const limits = { timeoutMs: Math.min(NODE_LIMIT_MS, timeLeftMs(context)), signal: context.signal };
     const answer = await client.call("VmService", "CheckDisks", { definitions: [...definitions] }, limits);
-    return answer.vms.map(({ faults }) => faults);
+    return answer.vms.map(({ violations: faults }) => faults);
   } finally {
     client.close();
   }

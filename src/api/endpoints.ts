@@ -10,5 +10,5 @@ export function endpointsOf(view: View, nodeId: string): Endpoint__Output[] {
   const nodes = [...view.nodes.values()].filter((node) => node.state !== "removed" && (node.state !== "joining" || node.id === nodeId));
   const rank = ({ id, role }: Node): number => (role === "voter" ? 0 : 2) + (id === nodeId ? 0 : 1);
   nodes.sort((a, b) => rank(a) - rank(b) || a.peerId - b.peerId);
-  return nodes.slice(0, MOST).map(({ id, apiAddress, role }) => ({ nodeId: id, address: apiAddress, votes: role === "voter" }));
+  return nodes.slice(0, MOST).map(({ id, apiAddress, role }) => ({ nodeId: id, address: apiAddress, voter: role === "voter" }));
 }

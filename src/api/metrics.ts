@@ -192,7 +192,7 @@ function clusterMetrics(view: View): Metric[] {
       { value: settingsOf(view)["ha.tolerate"] },
     ]),
     gauge(
-      "roost_cluster_backup_timestamp_seconds",
+      "roost_state_backup_timestamp_seconds",
       "When the newest scheduled backup of the cluster's state was made.",
       backup === undefined ? [] : [{ value: backup.atMs / 1_000 }],
     ),

@@ -4,6 +4,7 @@
  */
 import { certificateFindings } from "../cluster/joining/renewal.ts";
 import { secretsFindings } from "../cluster/secrets/findings.ts";
+import type { Finding } from "../gen/roost/v1/doctor.ts";
 import { type Problem, problemKey } from "../model/alert.ts";
 import { backupProblems } from "../model/backup.ts";
 import { concerning, diagnose } from "../model/doctor.ts";
@@ -49,11 +50,11 @@ export function problemsIn(view: View, nowMs: number, leftOut: number | null): P
 
 /** What `problemsIn` cannot see. Takes seconds. */
 export async function inspectProblems(context: CallContext): Promise<Problem[]> {
-  const { findings, unasked } = await doctorService.Diagnose({}, context);
+  const { findings, unreachableNodes: unasked } = await doctorService.Diagnose({}, context);
   const view = context.store.view();
   const known = new Set(problemsIn(view, context.nowMs(), null).map(problemKey));
-  const found = (findings ?? []).map((finding) => finding as Problem).filter((finding) => !known.has(problemKey(finding)));
-  const unseen = (unasked ?? []).flatMap(({ node = "", why }): Problem[] => {
+  const found = (findings ?? []).map(fromFinding).filter((finding) => !known.has(problemKey(finding)));
+  const unseen = (unasked ?? []).flatMap(({ node = "", reason: why }): Problem[] => {
     const what = `answers, but could not be asked what is there: ${why}`;
     const isKnown = known.has(problemKey({ code: "node", where: node ?? "", subject: `node ${node}` }));
     return isKnown
@@ -111,4 +112,9 @@ function roomProblems(view: View): Problem[] {
   if (impossible === undefined) return [];
   const what = `is too small for the failures that ha.tolerate names: ${describeImpossible(view, impossible)}`;
   return [{ code: "room", severity: "error", where: "cluster", subject: "its room", what, do: "roost ha show" }];
+}
+
+/** Alerts are stored with the keys of the model. */
+function fromFinding({ code, severity, location, subject, message, hint, object }: Finding): Problem {
+  return { code, severity, where: location, subject, what: message, do: hint, ...(object ? { about: object } : {}) } as Problem;
 }

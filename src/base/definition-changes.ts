@@ -14,7 +14,8 @@ export function wantedOf({ definition, nextDefinition }: Vm__Output): Definition
 export function changesOf(before: Vm__Output, after: Vm__Output): string[] {
   const valuesIn = (definition: DefinitionInput): Values => withDevices(valuesOf(writeDefinition(definition)));
   const [was, is, now] = [valuesIn(wantedOf(before)), valuesIn(wantedOf(after)), valuesIn(after.definition ?? {})];
-  const waits = (path: string): boolean => now.get(path) !== is.get(path) && after.waitsForRestart.some((field) => path.startsWith(field));
+  const waits = (path: string): boolean =>
+    now.get(path) !== is.get(path) && after.restartPendingFields.some((field) => path.startsWith(field));
   const changed = [...new Set([...was.keys(), ...is.keys()])].filter((path) => was.get(path) !== is.get(path));
   return changed.flatMap((path) => {
     const device = DEVICE.exec(path)?.[0];

@@ -114,5 +114,5 @@ export class FrameReader {
   }
 }
 
-/** First line of a backup (`roost cluster backup`). */
+/** First line of a backup (`roost state backup`). */
 export const BACKUP_MAGIC = "roost backup 1";

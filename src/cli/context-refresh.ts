@@ -89,5 +89,5 @@ export function agreed(asked: readonly (readonly Member[] | null)[]): Member[] {
 /** The node that answers, and the nodes that it knows. Nodes that vote come first, because they accept every call. */
 async function askAt(client: RpcClient): Promise<{ nodeId: string; members: Member[] }> {
   const { endpoints, nodeId } = await client.call("UserService", "GetCaller", {}, { timeoutMs: ASK_MS });
-  return { nodeId, members: endpoints.map(({ nodeId: id, address, votes }) => ({ id, address, votes })) };
+  return { nodeId, members: endpoints.map(({ nodeId: id, address, voter: votes }) => ({ id, address, votes })) };
 }

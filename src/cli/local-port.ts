@@ -2,7 +2,7 @@
 import { createServer, type Socket } from "node:net";
 import { asRoostError, RoostError } from "../base/errors.ts";
 import type { RpcClient } from "../base/rpc/rpc-client.ts";
-import type { VmDoor } from "../gen/roost/v1/console.ts";
+import type { ConsoleTarget } from "../gen/roost/v1/console.ts";
 
 export interface LocalPort {
   port: number;
@@ -16,7 +16,7 @@ export interface LocalPort {
  */
 export async function openLocalPort(
   client: RpcClient,
-  door: Partial<VmDoor>,
+  door: Partial<ConsoleTarget>,
   { port, signal, failed }: { port: number; signal: AbortSignal; failed: (error: RoostError) => void },
 ): Promise<LocalPort> {
   const sockets = new Set<Socket>();
@@ -40,7 +40,7 @@ export async function openLocalPort(
   };
 }
 
-async function carry(client: RpcClient, door: Partial<VmDoor>, socket: Socket, signal: AbortSignal): Promise<void> {
+async function carry(client: RpcClient, door: Partial<ConsoleTarget>, socket: Socket, signal: AbortSignal): Promise<void> {
   const gone = new AbortController();
   socket.once("close", () => gone.abort());
   const more = async function* (): AsyncGenerator<{ data: Uint8Array }> {
@@ -48,7 +48,7 @@ async function carry(client: RpcClient, door: Partial<VmDoor>, socket: Socket, s
   };
   try {
     const limits = { signal: AbortSignal.any([signal, gone.signal]) };
-    for await (const { data } of client.connect("ConsoleService", "ConnectVm", { first: { door }, more: more() }, limits)) {
+    for await (const { data } of client.connect("ConsoleService", "ConnectVm", { first: { target: door }, more: more() }, limits)) {
       if (data.length > 0 && !socket.write(data)) await new Promise((resolve) => void socket.once("drain", resolve).once("close", resolve));
     }
   } finally {

@@ -38,7 +38,7 @@ export function progressText({ progress }: Pick<Job__Output, "progress">): strin
   if (progress === null) return "";
   const amount = (value: number): string => (progress.unit === "bytes" ? formatBytes(value) : `${value} %`);
   const share = progress.total > 0 && progress.unit === "bytes" ? `, ${Math.floor((progress.done / progress.total) * 100)} %` : "";
-  return `${progress.what}: ${amount(progress.done)}${progress.total > 0 && progress.unit === "bytes" ? ` of ${amount(progress.total)}` : ""}${share}`;
+  return `${progress.description}: ${amount(progress.done)}${progress.total > 0 && progress.unit === "bytes" ? ` of ${amount(progress.total)}` : ""}${share}`;
 }
 
 /** `, 12.5MiB/s, 1m20s left`; empty if it is not known. */

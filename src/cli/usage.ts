@@ -11,7 +11,7 @@ export async function usageNow({ client, io }: Session, nodes: string[]): Promis
   try {
     return await client.call("UsageService", "ListUsage", { nodes }, { timeoutMs: LIMIT_MS, signal: io.signal });
   } catch {
-    return { nodes: [], vms: [], unasked: [] };
+    return { nodes: [], vms: [], unreachableNodes: [] };
   }
 }
 

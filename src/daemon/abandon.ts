@@ -70,7 +70,7 @@ async function fetchState(client: RpcClient, data: string): Promise<State> {
   try {
     const path = join(directory, "backup");
     const parts: Uint8Array[] = [];
-    for await (const part of client.watch("ClusterService", "BackupCluster", {}, LIMITS)) parts.push(part.data);
+    for await (const part of client.watch("ClusterService", "DownloadStateBackup", {}, LIMITS)) parts.push(part.data);
     await writeFile(path, parts);
     return (await readBackup(path)).state;
   } finally {

@@ -106,7 +106,7 @@ export async function untilReady(config: NodeConfig, nodeId: string): Promise<st
     const answer = await client
       .call("NodeService", "GetNode", { node: nodeId, consistency: "CONSISTENCY_STALE" }, { timeoutMs: CALL_MS })
       .catch(() => null);
-    const { state = "", stateWhy } = answer?.node ?? {};
+    const { state = "", stateReason: stateWhy } = answer?.node ?? {};
     if (state === "not-ready") notReady = `not ready yet: ${stateWhy}`;
     return state === "ready" || state === "not-ready";
   }).finally(() => client.close());

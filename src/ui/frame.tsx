@@ -149,7 +149,7 @@ function NotLive(): JSX.Element | null {
 function ShutDown(): JSX.Element | null {
   const shutdown = cluster.value?.shutdown ?? null;
   if (shutdown === null) return null;
-  const { phase, actor, beganMs, vms, running, away } = shutdown;
+  const { phase, actor, startedAtMs: beganMs, vms, running, offlineNodes: away } = shutdown;
   return (
     <p class="note" role="status">
       <b class="st wait">{phase === "outage" ? "All hosts were off." : `${actor} shut the cluster down at ${moment(beganMs)}.`}</b>{" "}

@@ -2,7 +2,7 @@
 import { useSignal } from "@preact/signals";
 import type { JSX } from "preact";
 import { useEffect } from "preact/hooks";
-import type { GetLoginWaysResponse__Output } from "../gen/roost/v1/user.ts";
+import type { GetLoginMethodsResponse__Output } from "../gen/roost/v1/user.ts";
 import { Refusal, send } from "./api.ts";
 import { Code, Refused } from "./parts/basics.tsx";
 import { TextField } from "./parts/forms.tsx";
@@ -15,7 +15,7 @@ export function Login(): JSX.Element {
   const provider = useSignal("");
   useEffect(() => {
     const ask = async (): Promise<void> => {
-      const ways = await send<GetLoginWaysResponse__Output>("GET", "/login").catch(() => null);
+      const ways = await send<GetLoginMethodsResponse__Output>("GET", "/login").catch(() => null);
       provider.value = ways?.provider ?? "";
     };
     void ask();

@@ -29,13 +29,13 @@ export function useProof(): Reading<Proof> {
 }
 
 /** `n4`, `zone a`: as `roost what-if` names it. */
-export function lossName({ zone, lost }: Forecast): string {
+export function lossName({ zone, failedNodes: lost }: Forecast): string {
   return zone === "" ? (lost[0] ?? "") : `zone ${zone}`;
 }
 
 /** VMs that would not run again by themselves. */
 function down({ vms }: Forecast): Forecast["vms"] {
-  return vms.filter(({ fate }) => fate !== "recovers");
+  return vms.filter(({ outcome: fate }) => fate !== "recovers");
 }
 
 export function isSurvived(forecast: Forecast): boolean {
@@ -56,7 +56,7 @@ export function describeProtection({ protection }: Proof): Verdict {
 
 /** One sentence for each reason. */
 export function describeUnprotected(vms: Proof["unrecoverable"]): string[] {
-  return [...Map.groupBy(vms, ({ why }) => why)].map(([why, group]) => `${names(group.map(({ vm }) => vm))}: ${inGib(why)}.`);
+  return [...Map.groupBy(vms, ({ reason: why }) => why)].map(([why, group]) => `${names(group.map(({ vm }) => vm))}: ${inGib(why)}.`);
 }
 
 /** What would become of each VM, in words. */
@@ -65,7 +65,7 @@ export function fatesText(forecast: Forecast): string {
   if (!forecast.quorum) return `If ${lost} died, there would be no majority, and nothing would be recovered.`;
   if (forecast.vms.length === 0) return `Nothing runs on ${lost}.`;
   const moved = forecast.vms.filter(({ to }) => to !== "").map(({ vm, to }) => `${vm} to ${to}`);
-  const left = down(forecast).map(({ vm, why }) => (why === "" ? vm : `${vm} (${why})`));
+  const left = down(forecast).map(({ vm, reason: why }) => (why === "" ? vm : `${vm} (${why})`));
   const rest = left.length === 0 ? "" : ` Not by itself: ${names(left)}.`;
   return `If ${lost} died: ${moved.length === 0 ? "nothing would run again" : `${names(moved, 6)}, within ${seconds(forecast.budgetMs)}`}.${rest}`;
 }

@@ -55,9 +55,9 @@ async function relay(
   // A closed connection is noticed through `gone`, so a failed write needs no handling.
   const send = (message: Uint8Array | string): Promise<unknown> => new Promise((resolve) => browser.send(message, resolve));
   const requests = async function* (): AsyncGenerator<ConnectVmRequest__Output> {
-    yield method.decode(Buffer.from(encodeRequest(typesOf(METHOD).request, { door: { ticket } }, "body"))) as ConnectVmRequest__Output;
+    yield method.decode(Buffer.from(encodeRequest(typesOf(METHOD).request, { target: { ticket } }, "body"))) as ConnectVmRequest__Output;
     try {
-      for await (const [data] of messages) if (data.length > 0) yield { door: null, data };
+      for await (const [data] of messages) if (data.length > 0) yield { target: null, data };
     } catch (thrown) {
       if (!gone.signal.aborted) throw thrown;
     }

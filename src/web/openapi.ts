@@ -74,7 +74,7 @@ const SESSION_PATH = {
         description: "Done.",
         content: {
           "application/json": {
-            schema: { type: "object", required: ["endsAtMs"], properties: { endsAtMs: { type: "integer", format: "int64" } } },
+            schema: { type: "object", required: ["expiresAtMs"], properties: { expiresAtMs: { type: "integer", format: "int64" } } },
           },
         },
       },
@@ -119,7 +119,7 @@ const UPLOAD_PATHS = {
 const PROBLEM: Schema = {
   type: "object",
   description: "RFC 9457",
-  required: ["title", "status", "detail", "reason", "violations", "retryable", "legalActions"],
+  required: ["title", "status", "detail", "reason", "violations", "retryable", "allowedActions"],
   properties: {
     title: { type: "string" },
     status: { type: "integer" },
@@ -131,7 +131,7 @@ const PROBLEM: Schema = {
       items: { type: "object", required: ["field", "message"], properties: { field: { type: "string" }, message: { type: "string" } } },
     },
     retryable: { type: "boolean", description: comments["ErrorDetail.retryable"] },
-    legalActions: { type: "array", items: { type: "string" }, description: comments["ErrorDetail.legalActions"] },
+    allowedActions: { type: "array", items: { type: "string" }, description: comments["ErrorDetail.allowedActions"] },
   },
 };
 

@@ -39,8 +39,8 @@ export async function answerSession(calls: Calls, exchange: Exchange): Promise<v
     return sendJson(exchange, 200, {});
   }
   if (request.method !== "POST") throw new WrongVerb(request.method, SESSION, "POST, DELETE");
-  const endsAtMs = await begin(calls, exchange, "Login", parseBody(await readBody(exchange)));
-  sendJson(exchange, 200, { endsAtMs });
+  const expiresAtMs = await begin(calls, exchange, "Login", parseBody(await readBody(exchange)));
+  sendJson(exchange, 200, { expiresAtMs });
 }
 
 export const LOGIN_PREFIX = "/login/";
@@ -53,7 +53,10 @@ export async function answerLogin(calls: Calls, exchange: Exchange): Promise<voi
   if (pathname !== PROVIDER) await begin(calls, exchange, "UseLoginLink", { code: pathname.slice(LOGIN_PREFIX.length) });
   else if (!searchParams.has("state")) return await goToProvider(calls, exchange);
   else
-    await begin(calls, exchange, "FinishProviderLogin", { ticket: cookieIn(exchange.request.headers.cookie, TICKET) ?? "", answer: href });
+    await begin(calls, exchange, "FinishProviderLogin", {
+      ticket: cookieIn(exchange.request.headers.cookie, TICKET) ?? "",
+      callbackUrl: href,
+    });
   goTo(exchange, "/");
 }
 
@@ -73,9 +76,9 @@ function goTo({ response }: Exchange, location: string): void {
 
 /** Calls a method that begins a session, and puts the session into the cookie. Returns when it ends, wall clock, ms. */
 async function begin(calls: Calls, exchange: Exchange, name: string, fields: Record<string, unknown>): Promise<number> {
-  const { session, endsAtMs } = await call<LoginResponse__Output>(calls, withoutSession(exchange), name, fields);
-  exchange.response.setHeader("set-cookie", `${COOKIE}=${session}; Expires=${new Date(endsAtMs).toUTCString()}; ${ATTRIBUTES}`);
-  return endsAtMs;
+  const { session, expiresAtMs } = await call<LoginResponse__Output>(calls, withoutSession(exchange), name, fields);
+  exchange.response.setHeader("set-cookie", `${COOKIE}=${session}; Expires=${new Date(expiresAtMs).toUTCString()}; ${ATTRIBUTES}`);
+  return expiresAtMs;
 }
 
 /** A browser that logs in again may still send a session that has ended. */

@@ -77,7 +77,7 @@ t.test("an adopted VM has its disks where they are, and is off on its node", asy
   });
   t.match(await messageOf(adopt()), /a vm named "old" exists already/);
   const definition = received({ ...store.view().vms.get(ID)!.definition, firmware: "uefi" });
-  const change = vmService.ChangeVm({ vm: "old", definition, revision: 0, dryRun: false, force: false, requestId: "" }, cluster.as());
+  const change = vmService.UpdateVm({ vm: "old", definition, revision: 0, dryRun: false, force: false, requestId: "" }, cluster.as());
   t.match(await messageOf(Promise.resolve(change)), /firmware: cannot be given to an adopted VM/);
 });
 

@@ -40,17 +40,17 @@ t.test("logins, issued certificates and refused calls are noted with who and fro
   await root.call("UserService", "SetPassword", { user: "ann", password: "the-right-password" }, LIMITS);
   await open({ endpoints, tls: { ca } }).call("UserService", "Login", { user: "ann", password: "the-right-password" }, LIMITS);
 
-  const { entries, silent } = await root.call("AuditService", "ListAuditEntries", {}, LIMITS);
+  const { entries, unreachableNodes: silent } = await root.call("AuditService", "ListAuditEntries", {}, LIMITS);
   const from = "127.0.0.1";
   const find = (action: string): object[] => entries.filter((entry) => entry.action === action);
   t.match(find("user.create"), [{ subject: "boss", from: "socket" }, { subject: "ann" }]);
-  t.match(find("IssueCertificate"), [{ actor: "user:root@n1", subject: "ann", done: /^serial [0-9a-f]{32}$/, node: "n1" }]);
-  t.match(find("DeletePool"), [{ actor: "user:ann", from, refused: /needs admin/, done: "" }]);
-  t.match(find("ListVms"), [{ actor: "anonymous", from, refused: /needs a certificate/ }]);
+  t.match(find("IssueCertificate"), [{ actor: "user:root@n1", subject: "ann", result: /^serial [0-9a-f]{32}$/, node: "n1" }]);
+  t.match(find("DeletePool"), [{ actor: "user:ann", from, error: /needs admin/, result: "" }]);
+  t.match(find("ListVms"), [{ actor: "anonymous", from, error: /needs a certificate/ }]);
   t.match(find("Login"), [
-    { actor: "anonymous", subject: "ann", from, refused: /wrong name or password/ },
+    { actor: "anonymous", subject: "ann", from, error: /wrong name or password/ },
     { actor: "anonymous", from, subject: "" },
-    { actor: "user:ann", from, subject: "ann", done: "done" },
+    { actor: "user:ann", from, subject: "ann", result: "done" },
   ]);
   t.notMatch(JSON.stringify(entries), /my-password|a-wrong-password|the-right-password/);
   t.match(silent, [{ node: "n2" }]);

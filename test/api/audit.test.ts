@@ -53,11 +53,11 @@ const ask = { vms: [], fromMs: 0, toMs: 0 };
 await t.test("clocks are told apart, and whoever does not answer is named", async (t) => {
   // By n1's clock: until 1,050,000 here, from 1,052,000 there.
   const answer = await auditService.AuditRuns(ask, await context([run(1, 1_000_000, 1_050_000)], [run(2, 1_082_000, null)]));
-  t.match(answer, { node: "n1", nowMs: NOW, overlaps: 0, unsure: 0 });
+  t.match(answer, { node: "n1", nowMs: NOW, overlaps: 0, uncertain: 0 });
   t.match(answer.nodes, [
     { node: "n1", problem: "", offsetMs: -0, offsetBoundMs: 0, sinceMs: 5 },
     // No time passes here: the bound is that of whole ms.
-    { node: "n2", problem: "", offsetMs: AHEAD_MS, offsetBoundMs: 1, lost: 2 },
+    { node: "n2", problem: "", offsetMs: AHEAD_MS, offsetBoundMs: 1, lostRecords: 2 },
     { node: "n3", problem: /no way to it/ },
   ]);
   t.match(answer.vms, [
@@ -70,7 +70,7 @@ await t.test("clocks are told apart, and whoever does not answer is named", asyn
       gaps: [{ fromMs: 1_050_000, toMs: 1_052_000 }],
     },
   ]);
-  t.match(answer.unknown, [
+  t.match(answer.warnings, [
     /node n2 could not write 2 of its records/,
     /node n3 did not answer, so its runs are missing here: no way to it/,
   ]);
@@ -79,7 +79,7 @@ await t.test("clocks are told apart, and whoever does not answer is named", asyn
 await t.test("a VM that ran in two places is found, whatever the clocks say", async (t) => {
   const answer = await auditService.AuditRuns(ask, await context([run(1, 1_000_000, 1_050_000)], [run(2, 1_075_000, null)]));
   t.equal(answer.overlaps, 1, "n2 began at 1,045,000 by n1's clock");
-  t.match(answer.vms?.[0]?.meetings, [{ kind: "overlap", earlier: { node: "n1" }, later: { node: "n2" } }]);
+  t.match(answer.vms?.[0]?.overlaps, [{ kind: "overlap", earlier: { node: "n1" }, later: { node: "n2" } }]);
 });
 
 await t.test("a run that the cluster knows of and no node has on record is not known", async (t) => {
@@ -89,7 +89,7 @@ await t.test("a run that the cluster knows of and no node has on record is not k
   const row = { id: VM, definition: { name: "web" }, history: [{ state: "running", atMs: 7, nodeId: n1?.id, generation: 3 }] };
   const store = { ...calling.store, view: () => ({ ...view, vms: new Map([[VM, row]]), vmIdByName: new Map([["web", VM]]) }) };
   const answer = await auditService.AuditRuns(ask, { ...calling, store: store as unknown as CallContext["store"] });
-  t.match(answer.unknown?.at(-1), /^web ran on n1 \(generation .*\), which has no record of it$/);
+  t.match(answer.warnings?.at(-1), /^web ran on n1 \(generation .*\), which has no record of it$/);
 });
 
 await t.test("a node gives only what touches the time asked about, by its own clock", async (t) => {

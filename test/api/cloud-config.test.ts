@@ -41,6 +41,6 @@ t.test("create and change refuse it, also in a dry run", async (t) => {
   const refused = { kind: "invalid", violations: [{ field: "context.user-data", message: /line 2, column 4/ }] };
   for (const dryRun of [true, false]) {
     t.match(await faultOf(root.call("VmService", "CreateVm", { definitions: [{ ...definition, name: "web2" }], dryRun }, LIMITS)), refused);
-    t.match(await faultOf(root.call("VmService", "ChangeVm", { vm: "web1", definition, dryRun }, LIMITS)), refused);
+    t.match(await faultOf(root.call("VmService", "UpdateVm", { vm: "web1", definition, dryRun }, LIMITS)), refused);
   }
 });

@@ -11,7 +11,7 @@ import type { RoostError } from "../../src/base/errors.ts";
 import { silentLogger } from "../../src/base/log.ts";
 import { createClient, type RpcClient } from "../../src/base/rpc/rpc-client.ts";
 import { SimulatedDriver } from "../../src/hypervisor/simulated.ts";
-import type { VmDoor } from "../../src/gen/roost/v1/console.ts";
+import type { ConsoleTarget } from "../../src/gen/roost/v1/console.ts";
 import type { Vm } from "../../src/model/vm.ts";
 import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
 import { testCluster, type TestCluster } from "../support/api.ts";
@@ -108,7 +108,7 @@ interface Login {
   leave: () => void;
 }
 
-function login(test: Test, client: RpcClient, door: Partial<VmDoor>): Login {
+function login(test: Test, client: RpcClient, door: Partial<ConsoleTarget>): Login {
   const leaving = new AbortController();
   const { signal } = leaving;
   const typed: string[] = [];
@@ -121,7 +121,7 @@ function login(test: Test, client: RpcClient, door: Partial<VmDoor>): Login {
       else yield { data: Buffer.from(next) };
     }
   };
-  const requests = { first: { door: { vm: "web", kind: "serial", ...door } }, more: more() };
+  const requests = { first: { target: { vm: "web", kind: "serial", ...door } }, more: more() };
   const answers = client.connect("ConsoleService", "ConnectVm", requests, { signal })[Symbol.asyncIterator]();
   test.teardown(() => leaving.abort());
   let got = "";
@@ -194,7 +194,7 @@ t.test("a stopped VM shows its last output", async (t) => {
   await moveTo(1, "Kernel panic\n");
   await moveTo(null);
   t.equal(await login(t, root, {}).until("stopped]"), "[the last output of web on n2]Kernel panic\n[web is stopped]");
-  const last = login(t, root, { last: true });
+  const last = login(t, root, { noFollow: true });
   t.equal(await last.until("panic\n"), "[the last output of web on n2]Kernel panic\n");
   t.equal(await last.ended(), null);
 });

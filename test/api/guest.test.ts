@@ -60,16 +60,18 @@ t.test("a password is for operators of the VM's vdc, is checked, and is kept now
 });
 
 t.test("only who has quiesced a guest lets it go on before its time", async (t) => {
-  await t.rejects(async () => guestService.QuiesceVm({ vm: "web", forMs: 3_600_000, requestId: "" }, as("ann")), /from 1s to 10m/);
-  await guestService.QuiesceVm({ vm: "web", forMs: 0, requestId: "" }, as("ann", { vdcs: { default: "operator" } }));
+  await t.rejects(async () => guestService.QuiesceVm({ vm: "web", durationMs: 3_600_000, requestId: "" }, as("ann")), /from 1s to 10m/);
+  await guestService.QuiesceVm({ vm: "web", durationMs: 0, requestId: "" }, as("ann", { vdcs: { default: "operator" } }));
   await t.rejects(async () => guestService.UnquiesceVm({ vm: "web" }, as("ben")), /quiesced by user:ann/);
   t.same(await guestService.UnquiesceVm({ vm: "web" }, as("ann")), {});
 });
 
 t.test("other user-data needs a rerun, and a file without the number does not take that back", async (t) => {
   const change = (context: Context): Promise<{ warnings: string[] }> =>
-    root.call("VmService", "ChangeVm", { vm: "web", definition: { ...web, context } }, LIMITS);
+    root.call("VmService", "UpdateVm", { vm: "web", definition: { ...web, context } }, LIMITS);
   t.match((await change({ userData: "#!/bin/a" })).warnings, [/takes user-data .* roost vm set web --rerun/]);
   t.same((await change({ userData: "#!/bin/b", reruns: 1 })).warnings, []);
-  t.match(await change({ userData: "#!/bin/c" }), { vm: { nextDefinition: { context: { reruns: 1 } }, waitsForRestart: ["context"] } });
+  t.match(await change({ userData: "#!/bin/c" }), {
+    vm: { nextDefinition: { context: { reruns: 1 } }, restartPendingFields: ["context"] },
+  });
 });

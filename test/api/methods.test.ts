@@ -73,7 +73,7 @@ t.test("each method has a rule, and is open to those whom it names", async (t) =
     [
       "/roost.v1.ClusterService/Join",
       "/roost.v1.ClusterService/RenewCertificate",
-      "/roost.v1.UserService/GetLoginWays",
+      "/roost.v1.UserService/GetLoginMethods",
       "/roost.v1.UserService/Login",
       "/roost.v1.UserService/BeginProviderLogin",
       "/roost.v1.UserService/FinishProviderLogin",

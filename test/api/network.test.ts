@@ -103,7 +103,7 @@ t.test("without a certificate every method is refused but those that look at som
       );
     });
     // The page before a login has nothing to say yet.
-    const answers = path === "/roost.v1.UserService/GetLoginWays";
+    const answers = path === "/roost.v1.UserService/GetLoginMethods";
     const expected = answers ? grpc.status.OK : isOpen(path) ? grpc.status.INVALID_ARGUMENT : grpc.status.UNAUTHENTICATED;
     t.equal(code, expected, path);
   }
@@ -259,8 +259,8 @@ t.test("a node is told whether it is reached at an address: itself, and nobody e
     t.teardown(() => client.close());
     return await client.call("NodeService", "ReachNode", { addresses }, LIMITS);
   };
-  t.same(await ask(cluster.nodeIds[0] ?? "", [address, "127.0.0.1:1"]), { missed: ["127.0.0.1:1"] });
-  t.same(await ask("another", [address]), { missed: [address] });
+  t.same(await ask(cluster.nodeIds[0] ?? "", [address, "127.0.0.1:1"]), { unreachable: ["127.0.0.1:1"] });
+  t.same(await ask("another", [address]), { unreachable: [address] });
   t.match(await faultOf(ask("another", ["nowhere"])), { kind: "invalid" });
 });
 

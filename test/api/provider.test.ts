@@ -73,7 +73,7 @@ t.test("a login at the identity provider", async (t) => {
     const { url, ticket } = await stranger.call("UserService", "BeginProviderLogin", begin, LIMITS);
     const answer = await provider.browse(url, name);
     t.ok(answer.startsWith(`${DONE}?`), answer);
-    const { session } = await stranger.call("UserService", "FinishProviderLogin", { ticket, answer }, LIMITS);
+    const { session } = await stranger.call("UserService", "FinishProviderLogin", { ticket, callbackUrl: answer }, LIMITS);
     return client({ token: session });
   };
   provider.people.set("olga", { preferred_username: "olga", groups: ["web"] });
@@ -107,11 +107,11 @@ t.test("a login at the identity provider", async (t) => {
   const { ticket } = await stranger.call("UserService", "BeginProviderLogin", begin, LIMITS);
   const answer = await provider.browse(url, "olga");
   t.match(
-    await faultOf(stranger.call("UserService", "FinishProviderLogin", { ticket, answer }, LIMITS)),
+    await faultOf(stranger.call("UserService", "FinishProviderLogin", { ticket, callbackUrl: answer }, LIMITS)),
     { kind: "denied", reason: /state/ },
     "another's login",
   );
-  t.match(await faultOf(stranger.call("UserService", "FinishProviderLogin", { ticket: `${ticket}x`, answer }, LIMITS)), {
+  t.match(await faultOf(stranger.call("UserService", "FinishProviderLogin", { ticket: `${ticket}x`, callbackUrl: answer }, LIMITS)), {
     kind: "denied",
     reason: /begun elsewhere/,
   });

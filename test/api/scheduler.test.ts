@@ -53,7 +53,7 @@ t.test("a decision is regenerated at the view it was made on, whatever happened 
     schedulerService.ExplainVm({ vm, revision, whyNot, consistency: CONSISTENCY }, context);
   const first = await explain("b");
   // a was placed first, on the node that the tie's hash chose; b scores (1/4 + 2048/4096)/2 on the other.
-  t.match(first, { same: true, problem: "", state: "prolog", decision: { score: 0.375, vms: 2, placedBalanced: 2, proven: true } });
+  t.match(first, { identical: true, problem: "", state: "prolog", decision: { score: 0.375, vms: 2, placedBalanced: 2, proven: true } });
   t.match(first.verdicts, [
     { chosen: true, score: 0.375, cpuScore: 0.25, memoryScore: 0.5, refusals: [] },
     { chosen: false, refusals: [{ code: "memory", numbers: { askedMib: 2_048, freeMib: 1_024 } }] },
@@ -62,9 +62,9 @@ t.test("a decision is regenerated at the view it was made on, whatever happened 
   await cluster.as("n1", { type: "setting.update", key: "scheduler.scoring", value: "consolidate" });
   await cluster.as("n1", { type: "vm.desire", vmId: "a", action: "delete", nodeId: null });
   t.same((await explain("b")).verdicts, first.verdicts);
-  t.equal((await explain("b")).same, true);
+  t.equal((await explain("b")).identical, true);
   const waiting = await explain("big");
-  t.match(waiting, { state: "pending", node: "", decision: { node: "" }, same: true });
+  t.match(waiting, { state: "pending", node: "", decision: { node: "" }, identical: true });
   t.equal(waiting.verdicts?.length, 2);
   t.match(
     waiting.verdictsNow?.map((one) => one.refusals?.map(({ code }) => code)),
@@ -80,7 +80,7 @@ t.test("past retention, what is kept with the VM is shown, and why there is no m
   await cluster.as("n1", { type: "setting.update", key: "scheduler.historyMib", value: 0 });
   await cluster.create("c", {}, true);
   const answer = await schedulerService.ExplainVm({ vm: "b", revision: 0, whyNot: "", consistency: CONSISTENCY }, context);
-  t.match(answer, { verdicts: [], same: false, problem: /is no longer kept/, decision: { score: 0.375, refused: { memory: 1 } } });
+  t.match(answer, { verdicts: [], identical: false, problem: /is no longer kept/, decision: { score: 0.375, refused: { memory: 1 } } });
 });
 
 t.test("why not", async (t) => {
@@ -97,12 +97,12 @@ t.test("the recorded stretch again: the same, or a diff under other settings", a
     schedulerService.ReplayPlans({ fromRevision: 0, toRevision: 0, settings, consistency: CONSISTENCY }, context);
   t.match(await replay({}), {
     plans: [
-      { same: true, placed: 2, placedAgain: 2, differences: [] },
-      { same: true, placed: 0 },
+      { identical: true, placed: 2, placedOnReplay: 2, differences: [] },
+      { identical: true, placed: 0 },
     ],
   });
   const { plans } = await replay({ "scheduler.memoryRatio": "0.5" });
-  t.equal(plans?.[0]?.placedAgain, 1, "2048 MiB a node: only b");
+  t.equal(plans?.[0]?.placedOnReplay, 1, "2048 MiB a node: only b");
   t.match(
     plans?.[0]?.differences?.find(({ vm }) => vm === "a"),
     { after: "", reasons: [{ code: "memory", nodes: 2 }] },
@@ -145,7 +145,7 @@ t.test("a plan of rebalancing, each step with its proof", async (t) => {
     scoreBefore: 0.625,
     scoreAfter: 0.125,
     movedMib: 1_024,
-    stopped: "min-gain",
+    stopReason: "min-gain",
     steps: [
       {
         vm: "a",
@@ -161,9 +161,9 @@ t.test("a plan of rebalancing, each step with its proof", async (t) => {
       },
     ],
   });
-  t.match(await plan({ maxMib: 1_000 }), { steps: [], stopped: "max-mib", scoreAfter: 0.625 });
-  t.match(await plan({ maxSteps: 0 }), { steps: [], stopped: "max-steps" });
-  t.match(await plan({ minGain: 0.6 }), { steps: [], stopped: "min-gain" });
+  t.match(await plan({ maxMib: 1_000 }), { steps: [], stopReason: "max-mib", scoreAfter: 0.625 });
+  t.match(await plan({ maxSteps: 0 }), { steps: [], stopReason: "max-steps" });
+  t.match(await plan({ minGain: 0.6 }), { steps: [], stopReason: "min-gain" });
   await cluster.as("n1", { type: "setting.update", key: "scheduler.cpuRatio", value: 2 });
   t.match((await plan({})).steps?.[0], { limitVcpus: 8 });
   await cluster.as("n1", { type: "setting.update", key: "scheduler.cpuRatio", value: 0 });

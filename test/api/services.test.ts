@@ -75,7 +75,7 @@ t.test("a plan says where VMs would go, why they would wait, and what their node
       { name: "a", node: "n1", pendingReasons: [] },
       { name: "b", node: "", pendingReasons: [{ detail: /no bridge br9/ }] },
     ],
-    unknown: [],
+    skippedChecks: [],
   });
   const disk = {
     pool: "p",
@@ -99,9 +99,13 @@ t.test("a plan says where VMs would go, why they would wait, and what their node
     { violations: [{ field: "definitions[1].disks[0].source" }] },
     "no task has to fail for it",
   );
-  t.match(await vmService.CheckDisks(withDisk, cluster.as()), { vms: [{ faults: [] }, { faults: [fault] }] }, "another node's question");
+  t.match(
+    await vmService.CheckDisks(withDisk, cluster.as()),
+    { vms: [{ violations: [] }, { violations: [fault] }] },
+    "another node's question",
+  );
   server.hooks.checkDisks = () => Promise.reject(new RoostError({ kind: "unavailable", reason: "not mounted" }));
-  t.match(await create(cluster, [], withDisk), { unknown: [/n1 could not look at the disks of c: not mounted/] });
+  t.match(await create(cluster, [], withDisk), { skippedChecks: [/n1 could not look at the disks of c: not mounted/] });
   t.equal(store.view().index, index, "nothing was created");
   t.equal((await create(cluster, [], now)).vms?.length, 2, "a pool that is away for a moment keeps nobody from it");
 });
@@ -468,9 +472,9 @@ t.test("an agent that stops says if it takes the quorum along", async (t) => {
   const rows = cluster.nodeIds.map((id) => ({ ...state.nodes.get(id)!, role: "voter" as const }));
   for (const row of rows) state.write({ table: "nodes", key: row.id, row });
   const request = { parkMs: 0, withoutParking: false, all: false };
-  t.match(await nodeService.StopAgent(request, cluster.as()), { quorumEnds: false }, "two of three are left");
+  t.match(await nodeService.StopAgent(request, cluster.as()), { losesQuorum: false }, "two of three are left");
   state.write({ table: "nodes", key: rows[2]!.id, row: { ...rows[2]!, state: "unreachable" } });
-  t.match(await nodeService.StopAgent(request, cluster.as()), { quorumEnds: true });
+  t.match(await nodeService.StopAgent(request, cluster.as()), { losesQuorum: true });
 });
 
 t.test("an agent that stops says for which VMs its keeper has to stay, and does not take it along then", async (t) => {
@@ -484,7 +488,7 @@ t.test("an agent that stops says for which VMs its keeper has to stay, and does 
     state.write({ table: "vms", key: row.id, row: { ...row, claim } });
   }
   const request = { parkMs: 0, withoutParking: false };
-  t.match(await nodeService.StopAgent({ ...request, all: false }, cluster.as()), { keptVms: ["a", "b"] });
+  t.match(await nodeService.StopAgent({ ...request, all: false }, cluster.as()), { haVms: ["a", "b"] });
   t.match(await faultOf(nodeService.StopAgent({ ...request, all: true }, cluster.as())), {
     kind: "precondition",
     reason: /VMs under HA that run here: a, b$/,
@@ -505,13 +509,13 @@ t.test("nodes: fencing wants a device or a word, pools want a plain path, agents
   );
   t.same(await nodeService.StopAgent({ parkMs: 0, withoutParking: false, all: false }, cluster.as()), {
     parkedMs: 600_000,
-    quorumEnds: false,
-    keptVms: [],
+    losesQuorum: false,
+    haVms: [],
   });
   t.same(await nodeService.StopAgent({ parkMs: 0, withoutParking: true, all: false }, cluster.as()), {
     parkedMs: 0,
-    quorumEnds: false,
-    keptVms: [],
+    losesQuorum: false,
+    haVms: [],
   });
   t.match(await faultOf(nodeService.StopAgent({ parkMs: 1, withoutParking: true, all: false }, cluster.as())), { kind: "invalid" });
   t.same(cluster.stops, [

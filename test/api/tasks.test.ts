@@ -104,10 +104,10 @@ t.test("what it waits for, and cancelling it", async (t) => {
   const { pools } = await limitService.ListLimits({ consistency: "CONSISTENCY_STALE" }, context());
   t.match(pools, [
     { connection: "n1", holders: [], limit: 2 },
-    { connection: "n2", holders: [{ task: "t1", job: "configure" }], why: "openSession" },
+    { connection: "n2", holders: [{ task: "t1", job: "configure" }], reason: "openSession" },
   ]);
   const explained = await limitService.ExplainLimits({ task: "t1", consistency: "CONSISTENCY_STALE" }, context());
-  t.match(explained.jobs, [{ why: /no slot/ }, { why: "it holds a slot", pool: { connection: "n2" } }, { place: 0 }]);
+  t.match(explained.jobs, [{ reason: /no slot/ }, { reason: "it holds a slot", pool: { connection: "n2" } }, { queuePosition: 0 }]);
 
   const cancelled = await taskService.CancelTask({ task: "t1", requestId: "" }, cluster.as());
   t.match(cancelled.task, { state: "rolling-back", cancelledBy: "user:root@n1" });
@@ -153,7 +153,11 @@ t.test("the doctor says only what stays, and whom it could not ask", async (t) =
     inspectOther: () => Promise.reject(new RoostError({ kind: "unavailable", reason: "no route" })),
   };
   const found = await doctorService.Diagnose({}, { ...cluster.as(), hooks });
-  t.match(found, { findings: [{ code: "orphan-domain", where: "n1" }], asked: ["n1"], unasked: [{ node: "n2", why: "no route" }] });
+  t.match(found, {
+    findings: [{ code: "orphan-domain", location: "n1" }],
+    checkedNodes: ["n1"],
+    unreachableNodes: [{ node: "n2", reason: "no route" }],
+  });
 
   const failed = {
     revision: 9,
@@ -172,7 +176,7 @@ t.test("the doctor says only what stays, and whom it could not ask", async (t) =
       { ...cluster.as(), hooks, store: Object.setPrototypeOf(store, cluster.store) as typeof cluster.store },
     ),
     {
-      findings: [{ code: "orphan-domain" }, { code: "command", where: "n1", subject: "revision 9" }],
+      findings: [{ code: "orphan-domain" }, { code: "command", location: "n1", subject: "revision 9" }],
     },
   );
 
@@ -193,5 +197,5 @@ t.test("the doctor names a VM that is not tried again", async (t) => {
   state.write({ table: "vms", key: vm!.id, row: { ...vm!, state: "failed", reason: "no file is named x.qcow2" } });
   const { findings } = await doctorService.Diagnose({}, cluster.as());
   const [found] = (findings ?? []).filter(({ code }) => code === "vm-failed");
-  t.match(found, { subject: "vm a", what: "is off: no file is named x.qcow2", do: /roost vm start a$/ });
+  t.match(found, { subject: "vm a", message: "is off: no file is named x.qcow2", hint: /roost vm start a$/ });
 });

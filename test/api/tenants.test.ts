@@ -43,7 +43,7 @@ tap.test("he takes no name out of a firewall by giving it to his VM for a moment
   await root.call("NetworkService", "SetFirewall", { firewall: { name: "db", vms: ["db1"], allow: ["tcp/22"] } }, LIMITS);
   await stopped(olga, vm("db1", "web"));
   const rename = (by: RpcClient, from: string, to: string): Promise<unknown> =>
-    faultOf(by.call("VmService", "ChangeVm", { vm: from, definition: vm(to, "web") }, LIMITS));
+    faultOf(by.call("VmService", "UpdateVm", { vm: from, definition: vm(to, "web") }, LIMITS));
   t.match(await rename(olga, "db1", "web1"), { kind: "denied", reason: /a name that a firewall has/ });
   t.ok(allowedTo(cluster.store.view(), { name: "db1", labels: {} }), "db1 is made later, or comes back from the trash");
   t.equal(await rename(root, "db1", "web1"), null);
@@ -60,7 +60,7 @@ tap.test("no refusal tells him the name of another vdc's VM", async (t) => {
       const faults = [
         await faultOf(olga.call("VmService", "CreateVm", { definitions: [{ ...vm("web2", "web"), nics: [nic] }], dryRun }, LIMITS)),
         await faultOf(
-          olga.call("VmService", "ChangeVm", { vm: "web1", definition: { ...vm("web1", "web"), nics: [nic] }, dryRun }, LIMITS),
+          olga.call("VmService", "UpdateVm", { vm: "web1", definition: { ...vm("web1", "web"), nics: [nic] }, dryRun }, LIMITS),
         ),
       ];
       for (const fault of faults) t.match(fault, { violations: [{ message: /is the address of another vdc's VM already/ }] });

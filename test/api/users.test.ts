@@ -45,7 +45,7 @@ tap.test("nobody issues more than he has, nor for longer", async (t) => {
   t.match(await faultOf(certified("bob", alice, 9 * HOUR_MS)), refused);
   t.match(await faultOf(alice.call("UserService", "CreateUserToken", { name: "ci", ttlMs: 9 * HOUR_MS }, LIMITS)), refused);
   const usual = await (await certified("alice", alice)).call("UserService", "GetCaller", {}, LIMITS);
-  t.ok(usual.endsAtMs <= Date.now() + 8 * HOUR_MS, "without a wish it ends with the one that it was issued with");
+  t.ok(usual.expiresAtMs <= Date.now() + 8 * HOUR_MS, "without a wish it ends with the one that it was issued with");
   const bob = await certified("bob");
   t.match(await faultOf(certified("alice", bob)), { kind: "denied", reason: /issuing a certificate for alice needs admin/ });
   t.match(await faultOf(tokenOf(bob, { user: "", role: "admin" })), { kind: "invalid", violations: [{ message: /bob has operator/ }] });
@@ -97,7 +97,7 @@ tap.test("a session that somebody finds open or steals gives no access that outl
     by.call("UserService", "SetPassword", { user: "bob", password: "correct horse battery" }, LIMITS),
     by.call("UserService", "UpdateUser", { user: "bob", grants: { role: "admin" } }, LIMITS),
     by.call("ClusterService", "CreateToken", {}, LIMITS),
-    by.call("NodeService", "EditNode", { node: "n1", voter: true }, LIMITS),
+    by.call("NodeService", "UpdateNode", { node: "n1", voter: true }, LIMITS),
     certified("alice", by),
     by.call("VolumeService", "ImportVolume", { name: "default/keys", path: "/etc/roost/keys/node" }, LIMITS),
   ];
@@ -117,7 +117,7 @@ tap.test("an admin's API token cannot grant a vote, directly or through an ident
   const grantVote = (by: RpcClient): Promise<unknown>[] => [
     by.call("ClusterService", "CreateToken", { voter: true }, LIMITS),
     by.call("ClusterService", "CreateToken", {}, LIMITS),
-    by.call("NodeService", "EditNode", { node: "n1", voter: true }, LIMITS),
+    by.call("NodeService", "UpdateNode", { node: "n1", voter: true }, LIMITS),
   ];
   const job = await withToken({ user: "alice" });
   const attempts = [...grantVote(job), job.call("UserService", "SetProvider", {}, LIMITS)];
@@ -133,8 +133,8 @@ tap.test("whoever works in one vdc only does not see what nodes use", async (t) 
   await create(root, "alice", "admin");
   const tenant = await withToken({ user: "alice", vdcs: { web: "viewer" } });
   for (const own of [false, true]) {
-    t.match(await tenant.call("UsageService", "ListUsage", { own }, LIMITS), { nodes: [] });
-    t.match(await faultOf(tenant.call("UsageService", "GetUsageHistory", { node: "n1", own }, LIMITS)), { kind: "denied" });
+    t.match(await tenant.call("UsageService", "ListUsage", { localOnly: own }, LIMITS), { nodes: [] });
+    t.match(await faultOf(tenant.call("UsageService", "GetUsageHistory", { node: "n1", localOnly: own }, LIMITS)), { kind: "denied" });
   }
 });
 
@@ -323,7 +323,7 @@ tap.test("an image of a tenant's disk is the tenant's, until somebody of the who
   cluster.store.state.volumes.write(disk.id, { ...disk, state: "ready" });
   const [web, db] = await Promise.all(["olga-web", "olga-db"].map((name) => certified(name)));
   const capture = (by: RpcClient, name: string, forAll = false): Promise<unknown> =>
-    faultOf(by.call("ImageService", "CaptureImage", { name, vm: "web1", forAll }, LIMITS));
+    faultOf(by.call("ImageService", "CaptureImage", { name, vm: "web1", allVdcs: forAll }, LIMITS));
   const seen = async (by: RpcClient): Promise<string[]> =>
     (await by.call("ImageService", "ListImages", {}, LIMITS)).images.map(({ name }) => name);
 
@@ -378,7 +378,7 @@ tap.test("whoever works in one vdc only uses virtual networks, and no bridge of 
   t.equal(await on(root, "web3", "web", { stopped: true }), null);
   await olga.call("VmService", "StartVm", { vm: "web3" }, LIMITS);
   const change = async (name: string, nics: { bridge: string; mac?: string }[], dryRun = false): Promise<unknown> =>
-    await faultOf(olga.call("VmService", "ChangeVm", { vm: name, definition: { ...vm(name, "web"), cpus: 2, nics }, dryRun }, LIMITS));
+    await faultOf(olga.call("VmService", "UpdateVm", { vm: name, definition: { ...vm(name, "web"), cpus: 2, nics }, dryRun }, LIMITS));
   t.equal(await change("web3", [{ bridge: "br0" }]), null, "the VM keeps what somebody else gave it");
   for (const dryRun of [true, false]) {
     t.match(await change("web3", [{ bridge: "br0", mac }], dryRun), refused, "with another address");
@@ -387,7 +387,7 @@ tap.test("whoever works in one vdc only uses virtual networks, and no bridge of 
   t.match(await change("hidden1", []), { kind: "not-found" });
 
   const prioritize = async (by: RpcClient, priority: number): Promise<unknown> =>
-    await faultOf(by.call("VmService", "ChangeVm", { vm: "web2", definition: { ...vm("web2", "web"), ha: { priority } } }, LIMITS));
+    await faultOf(by.call("VmService", "UpdateVm", { vm: "web2", definition: { ...vm("web2", "web"), ha: { priority } } }, LIMITS));
   const denied = { kind: "denied", reason: /raising ha.priority needs operator in the cluster/ };
   const urgent = { ...vm("urgent", "web"), ha: { priority: 1_000 } };
   t.match(await faultOf(olga.call("VmService", "CreateVm", { definitions: [urgent] }, LIMITS)), denied);
@@ -517,7 +517,7 @@ tap.test("the admin role alone gives no recovery key, which would reveal the CA 
   );
   await create(root, "alice", "admin");
   const replace = (by: RpcClient, currentKey = ""): Promise<{ recoveryKey: string }> =>
-    by.call("ClusterService", "NewRecoveryKey", { currentKey }, LIMITS);
+    by.call("ClusterService", "CreateRecoveryKey", { currentKey }, LIMITS);
   const { url } = await root.call("UserService", "CreateLoginLink", {}, LIMITS);
   const { session } = await client({}).call("UserService", "UseLoginLink", { code: url.split("/").at(-1) ?? "" }, LIMITS);
   const byToken = await withToken({ user: "alice" });

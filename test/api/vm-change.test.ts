@@ -1,10 +1,10 @@
-/** ChangeVm over a cluster in memory (VM-19). */
+/** UpdateVm over a cluster in memory (VM-19). */
 import t from "tap";
 import { withDryRunField } from "../../src/api/dry-run.ts";
 import { vmService } from "../../src/api/services/vm.ts";
 import type { DefinitionInput } from "../../src/base/definition.ts";
 import { asRoostError, type Fault } from "../../src/base/errors.ts";
-import type { ChangeVmRequest__Output } from "../../src/gen/roost/v1/vm.ts";
+import type { UpdateVmRequest__Output } from "../../src/gen/roost/v1/vm.ts";
 import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
 import { nodeInfo, testCluster, type TestCluster } from "../support/api.ts";
 import { received } from "../support/received.ts";
@@ -34,10 +34,10 @@ async function run({ store, nodeIds }: TestCluster): Promise<void> {
 function change(
   cluster: TestCluster,
   definition: DefinitionInput,
-  more: Partial<ChangeVmRequest__Output> = {},
-): ReturnType<typeof vmService.ChangeVm> {
+  more: Partial<UpdateVmRequest__Output> = {},
+): ReturnType<typeof vmService.UpdateVm> {
   const request = { vm: "v", revision: 0, dryRun: false, force: false, requestId: "", ...more };
-  return withDryRunField(vmService).ChangeVm({ ...request, definition: received({ ...MINIMAL, ...definition }) }, cluster.as());
+  return withDryRunField(vmService).UpdateVm({ ...request, definition: received({ ...MINIMAL, ...definition }) }, cluster.as());
 }
 
 const faultOf = (call: Promise<unknown>): Promise<Fault | null> =>
@@ -54,12 +54,12 @@ t.test("the answer says what waits for a restart, and a plan says it without doi
   const waits = {
     definition: { memoryMib: 128, labels: { env: "prod" } },
     nextDefinition: { memoryMib: 256 },
-    waitsForRestart: ["memory"],
+    restartPendingFields: ["memory"],
   };
   t.match(await change(cluster, wish, { dryRun: true }), { vm: waits });
   t.equal(cluster.store.view().index, index, "a plan changes nothing");
   t.match(await change(cluster, wish), { vm: waits });
-  t.match(await change(cluster, MINIMAL), { vm: { nextDefinition: null, waitsForRestart: [] } });
+  t.match(await change(cluster, MINIMAL), { vm: { nextDefinition: null, restartPendingFields: [] } });
 });
 
 t.test("a file that names no addresses changes none", async (t) => {

@@ -30,7 +30,7 @@ type Results = Map<string, number>;
 const folder = await mkdtemp(join(tmpdir(), "roost-bench-scale-"));
 try {
   const backup = join(folder, "small");
-  const small = await measured(undefined, (agents) => agents.cli("n1", "cluster", "backup", backup));
+  const small = await measured(undefined, (agents) => agents.cli("n1", "state", "backup", backup));
   const large = join(folder, "large");
   const tables = Object.entries(await enlarge(backup, large, SIZE)).filter(([, rows]) => rows > 0);
   console.log(tables.map(([table, rows]) => `${rows} ${table}`).join(", "));

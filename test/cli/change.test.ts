@@ -67,7 +67,7 @@ t.test("a restart that takes changes is followed until the VM runs again", async
   const stop = playAgents(cli.cluster);
   t.teardown(stop);
   t.match(await cli.run(["vm", "restart", "web", "--wait"]), { code: 0, out: /^web: running/ });
-  t.match(await cli.run(["vm", "show", "web", "-o", "json"]), { out: /"state": "running"[^]*"cpus": 2,[^]*"waitsForRestart": \[\]/ });
+  t.match(await cli.run(["vm", "show", "web", "-o", "json"]), { out: /"state": "running"[^]*"cpus": 2,[^]*"restartPendingFields": \[\]/ });
 });
 
 t.test("edit shows the changes first; a faulty text can be edited again, and is never lost", async (t) => {

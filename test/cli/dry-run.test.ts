@@ -58,7 +58,7 @@ const EXAMPLES: Readonly<Record<string, [string, RegExp]>> = {
   install: ["", /^Would install roost/],
   down: ["", /^Would stop the agent/],
   upgrade: ["new --all", /^Would upgrade n\d, n\d, n\d, in this order/],
-  "cluster backup": ["out", /^Would write out/],
+  "state backup": ["out", /^Would write out/],
   "cluster recover": ["--yes", /^With --yes/m],
   "cluster shutdown": ["", /shut/],
   "cluster verify": ["", /^Would wait for the nodes/],

@@ -105,7 +105,7 @@ await t.test("none of them succeeds", { timeout: 600_000 }, async (t) => {
   );
   const provider = { issuer: "http://127.0.0.1:1", clientId: "c", rules: [{ claim: "a", value: "b", role: "viewer" }] };
   await root.call("UserService", "SetProvider", { provider, clientSecret: "client-secret" }, LIMITS);
-  await n1.must("cluster", "backup", join(hosts.root, "backup"));
+  await n1.must("state", "backup", join(hosts.root, "backup"));
   writeFileSync(join(hosts.root, "logs"), n1.log + n2.log);
   for (const secret of [password, "$argon2id$", session, made.token.slice(-43), tokenSecret, "hook-secret", "client-secret"])
     t.same(await filesWith(hosts.root, Buffer.from(secret)), [], "3: in no data folder, backup or log");
@@ -152,7 +152,7 @@ await t.test("none of them succeeds", { timeout: 600_000 }, async (t) => {
   await refused(
     "5: a backup for a viewer",
     "denied",
-    vic.watch("ClusterService", "BackupCluster", {}, LIMITS)[Symbol.asyncIterator]().next(),
+    vic.watch("ClusterService", "DownloadStateBackup", {}, LIMITS)[Symbol.asyncIterator]().next(),
   );
 
   await refused(

@@ -17,7 +17,7 @@ t.test("dead nodes", { skip: await labRefused() }, async (t) => {
   for (const vm of rows) spread.set(vm.node, (spread.get(vm.node) ?? 0) + 1);
   t.same([...spread.values()], [2, 2, 2], "six VMs are spread over three nodes");
   t.ok(
-    rows.every((vm) => vm.underHa && vm.warnings.length === 0),
+    rows.every((vm) => vm.haEnabled && vm.warnings.length === 0),
     "all on shared disks are under HA, without warnings",
   );
 
@@ -48,7 +48,7 @@ async function dies(t: Tap, cluster: Cluster, victim: LabNode, who: string): Pro
   t.comment(`${who} killed → all of ${names.join(", ")} listed as running elsewhere: ${Date.now() - killedAtMs} ms`);
   t.match(
     await cluster.json<object>(["vm", "show", changed]),
-    { definition: { cpus: 2 }, waitsForRestart: [] },
+    { definition: { cpus: 2 }, restartPendingFields: [] },
     "it has what waited for its restart",
   );
   for (const vm of after) {

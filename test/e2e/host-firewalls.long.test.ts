@@ -17,10 +17,10 @@ table inet filter {
 /** Types what `roost doctor --host` says about the firewall, and returns what it has found. */
 async function obey(host: DebianHost): Promise<string> {
   const { stdout } = await host.try(["roost", "doctor", "--host", "-o", "json"], { timeoutMs: 60_000 });
-  const { findings } = JSON.parse(stdout) as { findings: { code: string; what: string; do: string }[] };
+  const { findings } = JSON.parse(stdout) as { findings: { code: string; message: string; hint: string }[] };
   const found = findings.filter(({ code }) => code === "firewall");
-  for (const finding of found) await host.type(finding.do);
-  return found.map(({ what }) => what).join("\n");
+  for (const finding of found) await host.type(finding.hint);
+  return found.map(({ message }) => message).join("\n");
 }
 
 t.setTimeout(2_400_000);

@@ -57,14 +57,14 @@ t.test("live migration", { skip: await labRefused() }, async (t) => {
       t.notMatch(log, /!/, "all it wrote went through");
     }
     t.match(await cluster.json<object>(["vm", "show", "wander"]), {
-      waitsForRestart: ["cpus"],
+      restartPendingFields: ["cpus"],
       definition: { cpus: 1, disks: [{}, { sizeBytes: 2 ** 20 }] },
     });
     t.match(await cluster.must(["vm", "set", "wander", "--add-disk", "2MiB"]), /after a restart/, "a hot plug would pull vda out");
     // A reset completes the unplug. The disk comes back, and the postponed one with it.
     await cluster.lab.node((await cluster.vm("wander")).node).exec(`virsh reset ${before.id}`);
     const isSettled = async (): Promise<boolean> => {
-      const shown = await cluster.json<{ waitsForRestart: string[]; definition: { disks: unknown[] } }>(["vm", "show", "wander"]);
+      const shown = await cluster.json<{ restartPendingFields: string[]; definition: { disks: unknown[] } }>(["vm", "show", "wander"]);
       return shown.definition.disks.length === 3 && !/is pending|is detached/.test(JSON.stringify(shown));
     };
     await waitFor("vda to be reattached", isSettled, SOON_MS);

@@ -199,7 +199,7 @@ async function localDisk(t: Tap, cluster: Cluster): Promise<void> {
   const created = await cluster.roost(["vm", "create", "-f", "-", "--wait"], { input: text });
   t.equal(created.code, 0, created.stderr);
   const vm = await cluster.vm("home");
-  t.match(vm, { state: "running", underHa: false });
+  t.match(vm, { state: "running", haEnabled: false });
   t.match(vm.warnings.join(" "), /local/, "it is said that it cannot be recovered");
 
   const node = cluster.lab.node(vm.node);

@@ -89,9 +89,9 @@ t.test(
     const recoveryKey = join(hosts.root, "recovery-key");
     await writeFile(recoveryKey, await n3.must("cluster", "recovery-key", "new"), { mode: 0o600 });
     const backup = join(hosts.root, "backup");
-    await n3.must("cluster", "backup", backup);
+    await n3.must("state", "backup", backup);
     t.equal((await stat(backup)).mode & 0o777, 0o600, "it holds the CA's key");
-    t.match((await n3.roost("cluster", "backup", backup)).err, /exists already/);
+    t.match((await n3.roost("state", "backup", backup)).err, /exists already/);
 
     await t.test("while there is a quorum it is refused", async (t) => {
       await n3.kill();
@@ -174,8 +174,8 @@ t.test(
       bytes[at] = (bytes[at] ?? 0) ^ 1;
       await writeFile(bad, bytes);
       const other = await hosts.add("n9");
-      t.match((await other.roost("cluster", "restore", bad, ...other.place, "--yes")).err, /at byte \d+/);
-      t.match(await other.must("cluster", "restore", backup, ...other.place), /Nothing was changed/);
+      t.match((await other.roost("state", "restore", bad, ...other.place, "--yes")).err, /at byte \d+/);
+      t.match(await other.must("state", "restore", backup, ...other.place), /Nothing was changed/);
       await other.must(
         "cluster",
         "restore",
@@ -193,7 +193,7 @@ t.test(
       await other.until("serving", async () => (await other.roost("token", "create", "--timeout", "3s")).code === 0);
       t.same(await names(other), ["a"]);
       t.match(JSON.parse(await other.must("cluster", "show", "-o", "json")), { generation: 7, alarms: [/not known what runs on n3/] });
-      t.match((await other.roost("cluster", "restore", backup, ...other.place, "--yes")).err, /there is already a node in/);
+      t.match((await other.roost("state", "restore", backup, ...other.place, "--yes")).err, /there is already a node in/);
     });
   },
 );

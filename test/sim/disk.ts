@@ -16,7 +16,7 @@ import type { SimThread } from "./thread.ts";
 type Writes = [key: string, value: Uint8Array | null][];
 
 /** Rules of a disk that mutations break. */
-export interface DiskFaults {
+export interface DiskViolations {
   /** `sync` returns without having done anything. */
   skipFsync?: boolean;
   /** The same for the state's database only. */
@@ -44,11 +44,11 @@ export class SimDisk {
   failed = false;
   /** The file that names the last acknowledged record: what is in it, and what it was before. */
   marks: number[] = [0];
-  readonly faults: DiskFaults;
+  readonly faults: DiskViolations;
   readonly queue: EventQueue;
   readonly random: Random;
 
-  constructor(queue: EventQueue, random: Random, faults: DiskFaults) {
+  constructor(queue: EventQueue, random: Random, faults: DiskViolations) {
     this.queue = queue;
     this.random = random;
     this.faults = faults;

@@ -48,7 +48,7 @@ export class BenchAgents {
     const agents = new BenchAgents(await mkdtemp(join(tmpdir(), "roost-bench-agents-")), extra);
     try {
       const place = ["--name", "n1", "--listen", `127.0.0.1:${await freePort()}`];
-      if (backup !== undefined) await agents.cli("n1", "cluster", "restore", backup, ...place, "--yes");
+      if (backup !== undefined) await agents.cli("n1", "state", "restore", backup, ...place, "--yes");
       agents.start("n1", "up", ...place);
       await waitFor("n1", async () => (await agents.cli("n1", "node", "list").catch(() => "")).includes("ready"), 90_000);
       await agents.cli("n1", "settings", "set", "bench.enabled", "true");

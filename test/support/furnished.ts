@@ -63,8 +63,8 @@ export async function furnish(cluster: LivingCluster, text = "the people of the 
     const answers: Record<string, (request: never, context: typeof there) => unknown> = { ...usageService };
     const call = (service: never, method: never, request: object, limits: never): unknown =>
       answers[method]?.({ vm: "", node: "", ...request } as never, there) ?? client.call(service, method, request as never, limits);
-    async function* connect(_service: string, _method: string, { first }: { first: { door: { vm: string } } }) {
-      const vm = store.state.vms.get(first.door.vm)!;
+    async function* connect(_service: string, _method: string, { first }: { first: { target: { vm: string } } }) {
+      const vm = store.state.vms.get(first.target.vm)!;
       for await (const data of hooks.consoles.serial(
         vm,
         { follow: false, after: Buffer.alloc(0) },

@@ -32,7 +32,12 @@ export async function tokenOf(
   request: { user: string; role?: string; vdcs?: Record<string, string>; only?: string[] },
 ): Promise<string> {
   const { user, role = "", vdcs = {}, only = [] } = request;
-  const made = await by.call("UserService", "CreateUserToken", { user, name: `t${++tokens}`, grants: { role, vdcs }, only }, LIMITS);
+  const made = await by.call(
+    "UserService",
+    "CreateUserToken",
+    { user, name: `t${++tokens}`, grants: { role, vdcs }, allowedMethods: only },
+    LIMITS,
+  );
   return made.token;
 }
 

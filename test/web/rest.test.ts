@@ -100,7 +100,7 @@ t.test("requests and answers are JSON, and each wrong field is named", async (t)
   const [id] = [...cluster.store.state.vms.keys()];
   t.match(await call("GET", `/v1/vms?ids=${id}&ids=gone`, { cookie }), { body: { vms: { length: 1, 0: { id } } } });
   t.match(await call("GET", "/v1/vms?ids=gone", { cookie }), { body: { vms: { length: 0 } } });
-  t.match(await call("GET", "/v1/vms/db", { cookie }), { status: 404, body: { reason: "NOT_FOUND", what: "vm", name: "db" } });
+  t.match(await call("GET", "/v1/vms/db", { cookie }), { status: 404, body: { reason: "NOT_FOUND", objectKind: "vm", name: "db" } });
   t.match(await call("POST", "/v1/vms", { cookie }, { definitions: [{ name: 7, cpu: { model: [] } }], holt: true }), {
     status: 400,
     body: {

@@ -9,6 +9,7 @@ import { receiverPlace } from "../../model/keyring.ts";
 import { remediesOf } from "../../model/remedy.ts";
 import type { View } from "../../model/view.ts";
 import { type CallContext, propose, readState } from "../context.ts";
+import { toFinding } from "./doctor.ts";
 
 const PAUSE_MAX_MS = 365 * 86_400_000;
 
@@ -107,8 +108,15 @@ function deliveryOf({ kind, server, from, to }: Receiver__Output, secret: string
 }
 
 function toAlert(view: View, alert: Alert): AlertMessage {
-  const { revision: _, about = null, endedAtMs = 0, told, ...rest } = alert;
-  return { ...rest, about, endedAtMs, told: Object.keys(told).toSorted(), remedies: endedAtMs === 0 ? remediesOf(view, alert) : [] };
+  const { id, beganAtMs, endedAtMs = 0, told } = alert;
+  return {
+    ...toFinding(alert),
+    id,
+    startedAtMs: beganAtMs,
+    endedAtMs,
+    notified: Object.keys(told).toSorted(),
+    remedies: endedAtMs === 0 ? remediesOf(view, alert) : [],
+  };
 }
 
 function toReceiver({ name, by, least, repeatMs, pausedUntilMs = 0, problem = "" }: Receiver): ReceiverMessage {

@@ -38,7 +38,7 @@ async function notesOf(context: CallContext, wanted: Wanted): Promise<EntryMessa
   const own = (await context.notes.read()).filter((entry) => isWanted(entry, wanted));
   const node = context.store.view().nodes.get(context.nodeId)?.name ?? context.nodeId;
   return newest(
-    own.map((entry) => ({ ...entry, node })),
+    own.map(({ done, refused, ...entry }) => ({ ...entry, result: done, error: refused, node })),
     wanted,
   );
 }
@@ -61,23 +61,24 @@ export const auditLogMethods: Pick<ServiceMethods<"AuditService", CallContext>, 
     if (view.nodes.get(context.nodeId)?.role !== "voter")
       throw needsVoter(view, context.nodeId, "the other nodes do not tell it what they have noted");
     const changes = [...view.audit.values()].filter((entry) => isWanted(entry, wanted));
-    const entries: EntryMessage[] = changes.map((entry) => ({
+    const entries: EntryMessage[] = changes.map(({ done, refused, ...entry }) => ({
       ...entry,
       actor: withNames(view, entry.actor),
-      done: withNames(view, entry.done),
+      result: withNames(view, done),
+      error: refused,
     }));
-    const silent: { node: string; problem: string }[] = [];
+    const silent: { node: string; reason: string }[] = [];
     const nodes = [...view.nodes.values()].filter(({ state }) => state !== "removed" && state !== "joining");
     await Promise.all(
       nodes.map(async (node) => {
         try {
           entries.push(...(await (node.id === context.nodeId ? notesOf(context, wanted) : askOther(context, node, wanted))));
         } catch (thrown) {
-          silent.push({ node: node.name, problem: asRoostError(thrown).message });
+          silent.push({ node: node.name, reason: asRoostError(thrown).message });
         }
       }),
     );
-    return { entries: newest(entries, wanted), silent: silent.toSorted((a, b) => (a.node < b.node ? -1 : 1)) };
+    return { entries: newest(entries, wanted), unreachableNodes: silent.toSorted((a, b) => (a.node < b.node ? -1 : 1)) };
   },
 
   async GetAuditNotes(request, context) {

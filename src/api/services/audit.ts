@@ -3,7 +3,7 @@ import { asRoostError, invalid } from "../../base/errors.ts";
 import type { RpcClient } from "../../base/rpc/rpc-client.ts";
 import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { formatGeneration } from "../../base/units.ts";
-import type { AuditedRun as AuditedRunMessage } from "../../gen/roost/v1/audit.ts";
+import type { AuditedRun as AuditedRunMessage, AuditedVm } from "../../gen/roost/v1/audit.ts";
 import { type AuditedRun, auditRuns, type NodeRecords, type VmAudit } from "../../ha/audit.ts";
 import type { Node } from "../../model/node.ts";
 import type { NodeRun } from "../../model/run.ts";
@@ -56,12 +56,12 @@ export const auditService: ServiceMethods<"AuditService", CallContext> = {
         offsetMs: records === null ? 0 : -records.offsetMs,
         offsetBoundMs: records?.offsetBoundMs ?? 0,
         sinceMs: records?.sinceMs ?? 0,
-        lost: records?.lost ?? 0,
+        lostRecords: records?.lost ?? 0,
       })),
       vms: audits.map((audit) => toVm(view, audit)),
       overlaps: count("overlap"),
-      unsure: count("unsure"),
-      unknown: unknownOf(view, asked, audits, { fromMs, wanted }),
+      uncertain: count("unsure"),
+      warnings: unknownOf(view, asked, audits, { fromMs, wanted }),
     };
   },
 
@@ -153,20 +153,20 @@ function unknownOf(
   return unknown;
 }
 
-function toVm(view: View, { vmId, runs, meetings, gaps }: VmAudit): object {
+function toVm(view: View, { vmId, runs, meetings, gaps }: VmAudit): AuditedVm {
   const toRun = (run: AuditedRun): AuditedRunMessage => ({
     node: view.nodes.get(run.nodeId)?.name ?? run.nodeId,
     generation: run.generation,
     fromMs: Math.floor(run.fromMs),
     toMs: run.toMs === null ? 0 : Math.ceil(run.toMs),
     boundMs: run.boundMs,
-    ended: run.ended,
+    endReason: run.ended,
   });
   return {
     vmId,
     vm: view.vms.get(vmId)?.definition.name ?? "",
     runs: runs.map(toRun),
-    meetings: meetings.map(({ kind, earlier, later, atLeastMs, atMostMs }) => ({
+    overlaps: meetings.map(({ kind, earlier, later, atLeastMs, atMostMs }) => ({
       kind,
       earlier: toRun(earlier),
       later: toRun(later),

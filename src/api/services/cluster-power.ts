@@ -9,8 +9,8 @@ import { type CallContext, propose } from "../context.ts";
 
 const LIMIT_MS = 2 * 60_000;
 
-export const powerMethods: Pick<ServiceMethods<"ClusterService", CallContext>, "ShutDownCluster" | "StartCluster"> = {
-  async ShutDownCluster(request, context) {
+export const powerMethods: Pick<ServiceMethods<"ClusterService", CallContext>, "ShutdownCluster" | "StartCluster"> = {
+  async ShutdownCluster(request, context) {
     await propose(context, { type: "cluster.shut-down", limitMs: request.limitMs === 0 ? LIMIT_MS : request.limitMs }, request.requestId);
     return { shutdown: toShutdown(context.store.view()) };
   },
@@ -29,14 +29,14 @@ export function toShutdown(view: View): Sent<ClusterShutdown> | null {
   return {
     phase,
     actor,
-    beganMs,
+    startedAtMs: beganMs,
     vms: rows.length,
     running: rows.filter((vm) => !isOff(view, vm)).map((vm) => vm.definition.name),
-    away: phase === "off" ? nodesAway(view, shutdown).map((node) => node.name) : [],
+    offlineNodes: phase === "off" ? nodesAway(view, shutdown).map((node) => node.name) : [],
   };
 }
 
 function toOutage(view: View, outage: Outage): Sent<ClusterShutdown> {
   const away = notBack(view, outage).map((node) => node.name);
-  return { phase: "outage", actor: "", beganMs: outage.sinceMs, vms: awaiting(view).length, running: [], away };
+  return { phase: "outage", actor: "", startedAtMs: outage.sinceMs, vms: awaiting(view).length, running: [], offlineNodes: away };
 }

@@ -156,7 +156,7 @@ function toBackup(view: View): StateBackup | null {
   const newest = newestBackup(view);
   if (newest?.last === undefined) return null;
   const { atMs, bytes } = newest.last;
-  return { node: nodeName(view, newest.nodeId), place: newest.place, atMs, bytes };
+  return { node: nodeName(view, newest.nodeId), destination: newest.place, atMs, bytes };
 }
 
 export const clusterService: ServiceMethods<"ClusterService", CallContext> = {
@@ -182,19 +182,19 @@ export const clusterService: ServiceMethods<"ClusterService", CallContext> = {
       hasQuorum: info.linearizable === true || leading || (leaderNodeId !== null && silentMs < QUORUM_SILENCE_MS),
       read: info,
       level: clusterLevel(view),
-      levelHeldBackBy: levelHeldBackBy(view),
+      outdatedNodes: levelHeldBackBy(view),
       alarms: [
         ...alarmsOf(view, context.hooks.leftOut()).map(({ text }) => text),
         ...[...certificateFindings(view, context.nowMs()), ...secretsFindings(view)].map(
           ({ where, subject, what, do: todo }) => `${where}: ${subject} ${what}: ${todo}`,
         ),
       ],
-      caEndsMs: expiresAtMs(cluster.caCertificate),
+      caExpiresAtMs: expiresAtMs(cluster.caCertificate),
       // The API shows certificates of the former CA until that is over.
       caFingerprint: fingerprint(cluster.formerCa ?? cluster.caCertificate),
       shutdown: toShutdown(view),
-      caChange: toCaChange(view),
-      backup: toBackup(view),
+      caRotation: toCaChange(view),
+      stateBackup: toBackup(view),
       hasRecoveryKey: cluster.keyring?.recovery !== undefined,
     };
   },
@@ -425,7 +425,7 @@ export const clusterService: ServiceMethods<"ClusterService", CallContext> = {
       profiles: Object.entries(SETTING_PROFILES).map(([name, { about, values }]) => {
         const rows = Object.entries(values);
         const current = rows.every(([key, value]) => settings[key as SettingKey] === value);
-        return { name, about, current, values: Object.fromEntries(rows.map(([key, value]) => [key, String(value)])) };
+        return { name, description: about, current, values: Object.fromEntries(rows.map(([key, value]) => [key, String(value)])) };
       }),
     };
   },

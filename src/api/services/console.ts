@@ -7,7 +7,7 @@ import { setTimeout } from "node:timers/promises";
 import { asRoostError, invalid, RoostError } from "../../base/errors.ts";
 import { Handover } from "../../base/handover.ts";
 import type { ServiceMethods } from "../../base/rpc/rpc.ts";
-import type { ConnectVmRequest__Output, ConnectVmResponse, VmDoor__Output } from "../../gen/roost/v1/console.ts";
+import type { ConnectVmRequest__Output, ConnectVmResponse, ConsoleTarget__Output } from "../../gen/roost/v1/console.ts";
 import { allowedTo } from "../../model/network/firewall.ts";
 import type { Node } from "../../model/node.ts";
 import { vdcOf } from "../../model/vdc.ts";
@@ -50,7 +50,7 @@ export const consoleService: ServiceMethods<"ConsoleService", CallContext> = {
     requireLogin(context, view, vm);
     noteConnection(
       context,
-      `${name} (${door.kind === "tcp" ? `port ${door.port}` : door.kind === "serial" && door.last ? "last output" : door.kind})`,
+      `${name} (${door.kind === "tcp" ? `port ${door.port}` : door.kind === "serial" && door.noFollow ? "last output" : door.kind})`,
     );
     switch (door.kind) {
       case "serial":
@@ -64,11 +64,11 @@ export const consoleService: ServiceMethods<"ConsoleService", CallContext> = {
         return yield* atNode(context, from, vm, { door, typed, signal: context.signal });
       }
       default:
-        throw invalid("door.kind", `expected serial, vnc or tcp, not ${JSON.stringify(door.kind)}`);
+        throw invalid("target.kind", `expected serial, vnc or tcp, not ${JSON.stringify(door.kind)}`);
     }
   },
 
-  async CreateConsoleTicket({ vm: name, kind, after, last }, context) {
+  async CreateConsoleTicket({ vm: name, kind, resumeAfter: after, noFollow: last }, context) {
     if (kind !== "serial" && kind !== "vnc") throw invalid("kind", `expected serial or vnc, not ${JSON.stringify(kind)}`);
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const vm = findVm(view, name);
@@ -77,9 +77,9 @@ export const consoleService: ServiceMethods<"ConsoleService", CallContext> = {
       vm: vm.id,
       kind,
       // A copy, because a part would keep the whole request in memory.
-      after: Buffer.from(after.subarray(-PLACE_BYTES)),
+      resumeAfter: Buffer.from(after.subarray(-PLACE_BYTES)),
       port: 0,
-      last,
+      noFollow: last,
       waitMs: LONG_MS,
       ticket: "",
       watcher: "",
@@ -91,32 +91,32 @@ function requireLogin({ identity }: CallContext, view: View, { definition }: Vm)
   requireRight(identity, view, { right: "operator", scope: vdcOf(definition), what: `a login to ${definition.name}` });
 }
 
-async function firstOf(typed: Typed, signal: AbortSignal): Promise<VmDoor__Output> {
-  for await (const { door } of typed.until(signal)) {
+async function firstOf(typed: Typed, signal: AbortSignal): Promise<ConsoleTarget__Output> {
+  for await (const { target: door } of typed.until(signal)) {
     if (door !== null) return door;
     break;
   }
-  throw invalid("door", "expected in the first request: which VM, and what of it");
+  throw invalid("target", "expected in the first request: which VM, and what of it");
 }
 
 interface Connection {
-  door: VmDoor__Output;
+  door: ConsoleTarget__Output;
   typed: Typed;
   /** Ends the connection. */
   signal: AbortSignal;
 }
 
 /** The serial console, wherever the VM is, until it is off. */
-async function* serial(context: CallContext, vmId: string, door: VmDoor__Output, typed: Typed): AsyncGenerator<Sent> {
+async function* serial(context: CallContext, vmId: string, door: ConsoleTarget__Output, typed: Typed): AsyncGenerator<Sent> {
   const { store, signal } = context;
-  let after = Buffer.from(door.after);
+  let after = Buffer.from(door.resumeAfter);
   while (!signal.aborted) {
     const view = store.view();
     const vm = view.vms.get(vmId);
     if (vm === undefined) return yield { status: "the VM was deleted" };
     const { name } = vm.definition;
     const nodeId = vm.claim?.nodeId ?? null;
-    const isOver = door.last || (nodeId === null && !STARTING.has(vm.state));
+    const isOver = door.noFollow || (nodeId === null && !STARTING.has(vm.state));
     if (nodeId === null && !isOver) yield { status: `${name} is ${vm.state}: waiting until it runs` };
     const from = nodeId ?? (isOver ? lastNodeOf(vm) : null);
     if (from !== null) {
@@ -125,7 +125,11 @@ async function* serial(context: CallContext, vmId: string, door: VmDoor__Output,
         if (!isOver && changedIds.has(vmId) && store.view().vms.get(vmId)?.claim?.nodeId !== from) left.abort();
       });
       try {
-        const connection = { door: { ...door, after, last: isOver }, typed, signal: AbortSignal.any([signal, left.signal]) };
+        const connection = {
+          door: { ...door, resumeAfter: after, noFollow: isOver },
+          typed,
+          signal: AbortSignal.any([signal, left.signal]),
+        };
         for await (const sent of atNode(context, nodeOf(view, from), vm, connection)) {
           const { data } = sent;
           if (data !== undefined && data !== null && data.length > 0)
@@ -140,7 +144,7 @@ async function* serial(context: CallContext, vmId: string, door: VmDoor__Output,
         stop();
       }
     }
-    if (isOver) return door.last ? undefined : yield { status: `${name} is ${vm.state}` };
+    if (isOver) return door.noFollow ? undefined : yield { status: `${name} is ${vm.state}` };
     const untilMs = context.nowMs() + (from === null ? LONG_MS : AGAIN_MS);
     await changesWhile(store, { untilMs, nowMs: context.nowMs, signal }, (now) => (now.vms.get(vmId) === vm ? null : true));
   }
@@ -166,7 +170,7 @@ async function* atNode(context: CallContext, node: Node, vm: Vm, connection: Con
   const client = hooks.nodeClient(node.id, node.apiAddress);
   const { door, typed, signal } = connection;
   try {
-    const requests = { first: { door: { ...door, vm: vm.id } }, more: typed.until(signal) };
+    const requests = { first: { target: { ...door, vm: vm.id } }, more: typed.until(signal) };
     yield* client.connect("ConsoleService", "ConnectVm", requests, { signal });
   } finally {
     client.close();
@@ -183,12 +187,12 @@ async function* onThisNode(context: CallContext, vm: Vm, { door, typed, signal }
     yield { status: `${vm.definition.name}, port ${door.port}` };
     return yield* through(port, typed, signal);
   }
-  if (!door.last) return yield* watched(watcher, printed());
+  if (!door.noFollow) return yield* watched(watcher, printed());
   yield { status: `the last output of ${where}` };
   yield* printed();
 
   async function* printed(): AsyncGenerator<Sent> {
-    const wish = { follow: !door.last, after: door.after };
+    const wish = { follow: !door.noFollow, after: door.resumeAfter };
     for await (const data of hooks.consoles.serial(vm, wish, dataOf(typed, signal), signal)) yield { data };
   }
 }
@@ -239,7 +243,7 @@ async function* running(context: CallContext, vm: Vm, waitMs: number): AsyncGene
 }
 
 /** A connection to the guest's port. While the guest boots, it is tried again as long as the caller likes. */
-async function* reached({ store, nodeId, nowMs, signal }: CallContext, vm: Vm, door: VmDoor__Output): AsyncGenerator<Sent, Duplex> {
+async function* reached({ store, nodeId, nowMs, signal }: CallContext, vm: Vm, door: ConsoleTarget__Output): AsyncGenerator<Sent, Duplex> {
   const untilMs = nowMs() + door.waitMs;
   for (let told = ""; ;) {
     try {

@@ -5,7 +5,8 @@ import { someOf } from "../../base/some-of.ts";
 import { certificateFindings } from "../../cluster/joining/renewal.ts";
 import { secretsFindings } from "../../cluster/secrets/findings.ts";
 import { unguarded } from "../../ha/unguarded.ts";
-import { problemKey } from "../../model/alert.ts";
+import type { Finding as FindingMessage } from "../../gen/roost/v1/doctor.ts";
+import { type Problem, problemKey } from "../../model/alert.ts";
 import { clockFindings, commonAheadMs, type NodeClock } from "../../model/clocks.ts";
 import { concerning, diagnose, findingKey } from "../../model/doctor.ts";
 import type { Finding, Inspection } from "../../model/doctor.ts";
@@ -29,6 +30,10 @@ interface Look {
   unasked: { node: string; why: string }[];
   /** The answering node's among them. */
   clocks: NodeClock[];
+}
+
+export function toFinding({ code, severity, where, subject, what, do: hint, about }: Problem): FindingMessage {
+  return { code, severity, location: where, subject, message: what, hint, object: about };
 }
 
 export const doctorService: ServiceMethods<"DoctorService", CallContext> = {
@@ -65,14 +70,14 @@ export const doctorService: ServiceMethods<"DoctorService", CallContext> = {
     const wrong = new Set(findings.filter(({ code }) => code === "clock").map(({ where }) => where));
     const unasked = look.unasked.map(({ node, why }) =>
       wrong.has(node) || wrong.has(name(context.nodeId))
-        ? { node, why: "nodes with different clocks do not accept each other's certificates" }
-        : { node, why },
+        ? { node, reason: "nodes with different clocks do not accept each other's certificates" }
+        : { node, reason: why },
     );
     const asked = look.inspections.map(({ nodeId }) => name(nodeId));
     return {
-      findings: findings.map((finding) => ({ ...finding, remedies: remediesOf(look.view, finding) })),
-      asked,
-      unasked,
+      findings: findings.map((finding) => ({ ...toFinding(finding), remedies: remediesOf(look.view, finding) })),
+      checkedNodes: asked,
+      unreachableNodes: unasked,
       // A node that was not asked may still have the problem.
       resolvedAlerts: unasked.length > 0 ? [] : findResolvedAlerts(look.view, findings, asked),
       revision: look.view.index,

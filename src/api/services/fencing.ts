@@ -23,7 +23,7 @@ export const fencingMethods: Pick<ServiceMethods<"NodeService", CallContext>, Me
     const device = fromMessage(request.device);
     for (const violations of [deviceFaults(device), optionFaults(device)])
       if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
-    if (!request.unchecked) await check(context, node, device);
+    if (!request.skipValidation) await check(context, node, device);
     await propose(context, { type: "fencing.set", nodeId: node.id, device: sealedDevice(view, node.id, device) }, request.requestId);
     const after = context.store.view();
     const row = after.fencing?.get(node.id);
@@ -57,7 +57,7 @@ export const fencingMethods: Pick<ServiceMethods<"NodeService", CallContext>, Me
       );
     }
     const askedFrom = view.nodes.get(context.nodeId)?.name ?? context.nodeId;
-    return { askedFrom, devices: await Promise.all(devices.map((device) => test(context, node, device))) };
+    return { testedFrom: askedFrom, devices: await Promise.all(devices.map((device) => test(context, node, device))) };
   },
 };
 
@@ -159,8 +159,8 @@ export function toFencing(view: View, { nodeId, devices, attempt }: Fencing): No
             state: attempt.state,
             auto: attempt.auto,
             actor: attempt.actor,
-            why: attempt.why,
-            beganAtMs: attempt.beganAtMs,
+            reason: attempt.why,
+            startedAtMs: attempt.beganAtMs,
             tries: attempt.tries,
             executor: nameOf(attempt.current?.executorId ?? null),
             steps: attempt.steps.map((step) => ({ atMs: step.atMs, node: nameOf(step.nodeId), text: step.text })),

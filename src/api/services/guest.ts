@@ -50,7 +50,7 @@ export const guestService: ServiceMethods<"GuestService", CallContext> = {
     return {};
   },
 
-  async QuiesceVm({ vm: name, forMs, requestId }, context) {
+  async QuiesceVm({ vm: name, durationMs: forMs, requestId }, context) {
     const place = await placeOf(context, name);
     const vmId = place.vm.id;
     if (context.identity.kind !== "node")

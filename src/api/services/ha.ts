@@ -18,7 +18,7 @@ import { forecast } from "../../placing/forecast.ts";
 import type { Forecast } from "../../placing/forecast.ts";
 import { judgeCluster } from "../../placing/verdict.ts";
 import { toleranceOf } from "../../scheduler/tolerance.ts";
-import type { HaForecast, HaImpossible, HaPool, HaVm, HaWait } from "../../gen/roost/v1/ha.ts";
+import type { HaForecast, HaUnsurvivableFailure, HaPool, HaVm, HaWait } from "../../gen/roost/v1/ha.ts";
 import { readState } from "../context.ts";
 import type { CallContext } from "../context.ts";
 import { nodeName, toFailover } from "../convert.ts";
@@ -60,7 +60,7 @@ export const haService: ServiceMethods<"HaService", CallContext> = {
           vm: vm.definition.name,
           node: nodeName(view, vm.claim?.nodeId ?? null),
           code,
-          why: reason,
+          reason,
         }));
       return {
         verdict: tolerance.verdict,
@@ -68,29 +68,29 @@ export const haService: ServiceMethods<"HaService", CallContext> = {
         zones: goal.zones,
         tolerate: set.nodes,
         tolerateZones: set.zones,
-        impossible: tolerance.impossible.map((one) => toImpossible(view, one)),
-        open: tolerance.open.map((lost) => describeLoss(view, { lost, zone: null })),
-        openCount: tolerance.openCount,
-        byArithmetic: tolerance.evidence.filter(({ kind }) => kind === "room").length,
-        byPlaces: tolerance.evidence.filter(({ kind }) => kind === "places").length,
+        unsurvivable: tolerance.impossible.map((one) => toImpossible(view, one)),
+        unproven: tolerance.open.map((lost) => describeLoss(view, { lost, zone: null })),
+        unprovenCount: tolerance.openCount,
+        provenByArithmetic: tolerance.evidence.filter(({ kind }) => kind === "room").length,
+        provenByPlacement: tolerance.evidence.filter(({ kind }) => kind === "places").length,
         checked: tolerance.verdict === "protected",
-        vmsUnderHa: underHa.length,
+        haEnabledVms: underHa.length,
         protection: { status, summary, running, protected: running - unprotected.length, unprotected: listed(unprotected) },
         unrecoverable: listed(unprotected.filter(({ code }) => code === "local-disk" || code === "image")),
         withoutExpiry: nodes
           .filter((node) => node.witness !== true && node.state !== "joining")
           .flatMap((node) => {
             const found = unguarded(view, node);
-            return found === null ? [] : [{ node: node.name, ...found }];
+            return found === null ? [] : [{ node: node.name, reason: found.why, hint: found.todo }];
           }),
         voters: quorum.voters,
-        votersSilent: quorum.silent,
+        votersUnreachable: quorum.silent,
         votersMayFail: quorum.mayFail,
         witnesses: nodes.filter((node) => node.witness === true).map(({ name }) => name),
         waits: waitsOf(now, nodes, context.nowMs()).slice(0, LISTED_MAX),
         failovers: failovers.toSorted((a, b) => (a.proofMs ?? 0) - (b.proofMs ?? 0)),
-        locked: lockedPools(view, underHa),
-        ended: notFrozen(view, underHa).slice(0, LISTED_MAX),
+        lockedPools: lockedPools(view, underHa),
+        killedOnQuorumLoss: notFrozen(view, underHa).slice(0, LISTED_MAX),
         read: info,
       };
     });
@@ -160,7 +160,7 @@ function withDisabled(view: View, nodes: readonly Node[]): View {
 function notFrozen(view: View, vms: readonly Vm[]): HaVm[] {
   return vms.flatMap((vm) => {
     const why = vm.claim?.deadline === true ? whyEnded(view, vm, vm.claim.nodeId) : null;
-    return why === null ? [] : [{ vm: vm.definition.name, node: nodeName(view, vm.claim!.nodeId), why }];
+    return why === null ? [] : [{ vm: vm.definition.name, node: nodeName(view, vm.claim!.nodeId), reason: why }];
   });
 }
 
@@ -190,9 +190,9 @@ function isRecovering(vm: Vm): boolean {
   return (vm.state === "prolog" || vm.state === "boot") && vm.failover !== null && vm.failover.runningMs === null;
 }
 
-function toImpossible(view: View, one: Impossible): HaImpossible {
+function toImpossible(view: View, one: Impossible): HaUnsurvivableFailure {
   return {
-    lost: one.lost.map((id) => nodeName(view, id)),
+    failedNodes: one.lost.map((id) => nodeName(view, id)),
     zone: one.zone ?? "",
     kind: one.kind,
     vms: one.vmIds.map((id) => view.vms.get(id)?.definition.name ?? id),
@@ -210,21 +210,21 @@ function toForecast(view: View, { lost, zone, leader, quorum, fates, startMs, bo
   const lockedMs = Math.max(0, ...fates.map((fate) => fate.lockedMs));
   const count = (fate: string): number => fates.filter((one) => one.fate === fate).length;
   return {
-    lost: lost.map((id) => nodeName(view, id)),
+    failedNodes: lost.map((id) => nodeName(view, id)),
     zone: zone ?? "",
     leader,
     quorum,
     vms: fates.map(({ vmId, from, fate, to, why, reasons }) => ({
       vm: view.vms.get(vmId)?.definition.name ?? vmId,
       from: nodeName(view, from),
-      fate,
+      outcome: fate,
       to: nodeName(view, to),
-      why,
+      reason: why,
       reasons,
     })),
-    recovers: count("recovers"),
-    waits: count("waits"),
-    staysDown: count("stays-down"),
+    recoveredCount: count("recovers"),
+    waitingCount: count("waits"),
+    downCount: count("stays-down"),
     proofMs: proved,
     budgetMs: failoverBudgetMs(settings, leader, lockedMs),
     // The measured starts may have waited for other locks, or for none.

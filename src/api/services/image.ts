@@ -175,10 +175,10 @@ export const imageService: ServiceMethods<"ImageService", CallContext> = {
     const { taskIds } = await propose(context, { type: "volume.import", volume, nodeId }, requestId);
     const now = context.store.view();
     const copies = imagesIn(now).get(name);
-    return { image: copies === undefined ? null : toImage(now, name, copies), taskId: taskIds?.[0] ?? "", trust };
+    return { image: copies === undefined ? null : toImage(now, name, copies), taskId: taskIds?.[0] ?? "", verification: trust };
   },
 
-  async CaptureImage({ name, vm, volume, pool, forAll, requestId }, context) {
+  async CaptureImage({ name, vm, volume, pool, allVdcs: forAll, requestId }, context) {
     checkName("name", name);
     if ((vm === "") === (volume === "")) throw invalid("volume", "expected either a vm or a volume");
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");

@@ -23,12 +23,17 @@ export const limitService: ServiceMethods<"LimitService", CallContext> = {
     const { view, info } = await readState(context, request.consistency);
     const task = findTask(view, request.task);
     const nowMs = context.nowMs();
-    const jobs = explainLimits(view, task, nowMs).map((job) => ({ ...job, pool: job.pool === null ? null : toPool(job.pool) }));
+    const jobs = explainLimits(view, task, nowMs).map(({ why, place, ...job }) => ({
+      ...job,
+      reason: why,
+      queuePosition: place,
+      pool: job.pool === null ? null : toPool(job.pool),
+    }));
     return { task: toTask(view, task, nowMs), jobs, read: info };
   },
 };
 
-function toPool(pool: PoolView): LimitPool {
+function toPool({ why, ...pool }: PoolView): LimitPool {
   const toHolder = ({ taskId, ...holder }: PoolView["holders"][number]) => ({ task: taskId, ...holder });
-  return { ...pool, holders: pool.holders.map(toHolder), waiting: pool.waiting.map(toHolder) };
+  return { ...pool, reason: why, holders: pool.holders.map(toHolder), waiting: pool.waiting.map(toHolder) };
 }

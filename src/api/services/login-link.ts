@@ -57,7 +57,7 @@ export const loginLinkMethods: Pick<ServiceMethods<"UserService", CallContext>, 
     const [oldest] = links.keys();
     if (links.size > MOST && oldest !== undefined) links.delete(oldest);
     const { host, port } = splitListen(view.nodes.get(context.nodeId)?.apiAddress ?? "");
-    return { url: `https://${hostPort(host, webPort(port))}/login/${code}`, endsAtMs: endsMs };
+    return { url: `https://${hostPort(host, webPort(port))}/login/${code}`, expiresAtMs: endsMs };
   },
 
   async UseLoginLink({ code }, context) {

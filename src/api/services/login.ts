@@ -55,10 +55,10 @@ export function newSession(
     endsMs = context.nowMs() + sessionMs(of),
     revision = view.index,
   }: { name: string; of: Session["of"]; endsMs?: number; revision?: number },
-): { session: string; endsAtMs: number } {
+): { session: string; expiresAtMs: number } {
   noteLogin(context, name);
   context.log.info("login", { user: name, from: context.from });
-  return { session: sessionText({ of, revision, endsMs }, sessionKey(context.vault, view)), endsAtMs: endsMs };
+  return { session: sessionText({ of, revision, endsMs }, sessionKey(context.vault, view)), expiresAtMs: endsMs };
 }
 
 export const loginMethods: Pick<ServiceMethods<"UserService", CallContext>, "Login" | "EndSession" | "EndSessions" | "SetPassword"> = {

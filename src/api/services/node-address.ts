@@ -18,8 +18,8 @@ const REACH_MS = 5_000;
 const ADDRESSES_MAX = 4;
 const AGAIN_MS = 500;
 
-export const addressMethods: Pick<ServiceMethods<"NodeService", CallContext>, "MoveNode" | "ReachNode"> = {
-  async MoveNode(request, context) {
+export const addressMethods: Pick<ServiceMethods<"NodeService", CallContext>, "SetNodeAddress" | "ReachNode"> = {
+  async SetNodeAddress(request, context) {
     const { nodeId, store } = context;
     const by = actorOf(context.identity);
     await context.hooks.move(request.address, {
@@ -43,7 +43,7 @@ export const addressMethods: Pick<ServiceMethods<"NodeService", CallContext>, "M
     const { cluster } = store.view();
     const ca = cluster === null ? "" : trustedCas(cluster);
     const there = await Promise.all(addresses.map((address) => nodeAt(address, ca, DIAL_MS)));
-    return { missed: addresses.filter((_, i) => there[i] !== identity.nodeId) };
+    return { unreachable: addresses.filter((_, i) => there[i] !== identity.nodeId) };
   },
 };
 
@@ -70,7 +70,7 @@ async function refuseUnreachable({ hooks, nodeId, signal, store }: CallContext, 
     const client = hooks.nodeClient(node.id, node.apiAddress);
     try {
       const request = { addresses: [apiAddress, peerAddress] };
-      const { missed } = await client.call("NodeService", "ReachNode", request, { timeoutMs: REACH_MS, signal });
+      const { unreachable: missed } = await client.call("NodeService", "ReachNode", request, { timeoutMs: REACH_MS, signal });
       return missed.length === 0 ? [] : [`${node.name} does not reach it at ${missed.join(" and ")}`];
     } catch {
       return [];

@@ -90,7 +90,7 @@ export const nodeService: ServiceMethods<"NodeService", CallContext> = {
     const { view, info } = await readState(context, request.consistency);
     const node = findNode(view, request.node);
     const message = toNode(view, node, usageOf(view), context.store.leadership().leaderNodeId, true);
-    return { node: { ...message, waits: waitOfNode(view, node, context.nowMs()) }, read: info };
+    return { node: { ...message, waitingFor: waitOfNode(view, node, context.nowMs()) }, read: info };
   },
 
   async *WatchNode(request, context) {
@@ -122,7 +122,7 @@ export const nodeService: ServiceMethods<"NodeService", CallContext> = {
   EnableNode: (request, context) =>
     change(context, request.node, request.requestId, (nodeId) => ({ type: "node.enable", nodeId, enabled: true })),
 
-  async EditNode(request, context) {
+  async UpdateNode(request, context) {
     const twice = request.removeLabels.find((key) => Object.hasOwn(request.setLabels, key));
     if (twice !== undefined) throw invalid("remove_labels", `${JSON.stringify(twice)} cannot be set and removed at the same time`);
     const labels = { ...request.setLabels, ...Object.fromEntries(request.removeLabels.map((key) => [key, null])) };
@@ -246,6 +246,6 @@ export const nodeService: ServiceMethods<"NodeService", CallContext> = {
       );
     const quorumEnds = whyNeeded(context.store.view().nodes.values(), context.nodeId) !== null;
     await context.hooks.stopAgent({ parkMs: parkedMs, actor: actorOf(context.identity) });
-    return { parkedMs, quorumEnds, keptVms };
+    return { parkedMs, losesQuorum: quorumEnds, haVms: keptVms };
   },
 };

@@ -114,9 +114,9 @@ async function entered(context: CallContext, view: View, { name, subject, grants
 
 export const providerMethods: Pick<
   ServiceMethods<"UserService", CallContext>,
-  "GetLoginWays" | "BeginProviderLogin" | "FinishProviderLogin" | "GetProvider" | "SetProvider" | "UnsetProvider"
+  "GetLoginMethods" | "BeginProviderLogin" | "FinishProviderLogin" | "GetProvider" | "SetProvider" | "UnsetProvider"
 > = {
-  async GetLoginWays(_request, context) {
+  async GetLoginMethods(_request, context) {
     const { view } = await readState(context, "CONSISTENCY_STALE");
     return { provider: view.provider.get("self")?.issuer ?? "" };
   },
@@ -130,10 +130,10 @@ export const providerMethods: Pick<
     return { url, ticket: signedText(checks, context.nowMs() + TICKET_MS, sessionKey(context.vault, view)) };
   },
 
-  async FinishProviderLogin({ ticket, answer }, context) {
+  async FinishProviderLogin({ ticket, callbackUrl: answer }, context) {
     const { view } = await readState(context, "CONSISTENCY_STALE");
     const url = urlOf(answer);
-    if (url === null) throw invalid("answer", "expected the URL that the browser was sent back to");
+    if (url === null) throw invalid("callback_url", "expected the URL that the browser was sent back to");
     requireVoter(context, view);
     const checks = readSigned(ticket, context.nowMs(), sessionKey(context.vault, view)) as Checks | null;
     if (checks === null)

@@ -38,7 +38,7 @@ export const schedulerService: ServiceMethods<"SchedulerService", CallContext> =
       node: nodeName(view, vm.claim?.nodeId ?? null),
       decision: toDecision(view, answer),
       verdicts: (answer.regenerated?.verdicts ?? []).map(toVerdict),
-      same: answer.same,
+      identical: answer.same,
       problem: answer.problem ?? "",
       verdictsNow: (answer.now?.verdicts ?? []).map(toVerdict),
       whyNot: request.whyNot === "" ? [] : (await runPaced(context, whyNotInSteps(state, vm.id, node))).map(toWhyNot),
@@ -53,7 +53,7 @@ export const schedulerService: ServiceMethods<"SchedulerService", CallContext> =
     if (from < 0 || to < 0) throw invalid("from_revision", "expected revisions");
     const settings = settingsFrom(request.settings);
     const plans = await runPacedOnce(context, () => replay(state, { from, to: to === 0 ? Infinity : to, settings }));
-    return { plans: plans.map((one) => toReplayed(view, one)), historyBegins: historyBegins(state), read: info };
+    return { plans: plans.map((one) => toReplayed(view, one)), oldestRevision: historyBegins(state), read: info };
   },
 
   async WhatIf(request, context) {

@@ -9,16 +9,16 @@ import type { Cluster } from "../../model/cluster.ts";
 import { type Keyring, NEXT_CA_KEY } from "../../model/keyring.ts";
 import type { View } from "../../model/view.ts";
 import type { Sent } from "../../gen/message.ts";
-import type { CaChange } from "../../gen/roost/v1/cluster.ts";
+import type { CaRotation } from "../../gen/roost/v1/cluster.ts";
 import { answeredBefore, type CallContext, propose, readState } from "../context.ts";
 import { isHostRoot } from "../identity.ts";
 
-export const secretsMethods: Pick<ServiceMethods<"ClusterService", CallContext>, "RotateCa" | "NewRecoveryKey" | "UseRecoveryKey"> = {
+export const secretsMethods: Pick<ServiceMethods<"ClusterService", CallContext>, "RotateCa" | "CreateRecoveryKey" | "UseRecoveryKey"> = {
   async RotateCa({ finish, requestId }, context) {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const { cluster } = keyringOf(view);
     const change = caChange(view);
-    if (answeredBefore(context, view, requestId) !== null) return { change: toCaChange(view) };
+    if (answeredBefore(context, view, requestId) !== null) return { rotation: toCaChange(view) };
     if (!finish) {
       if (change === null) await beginRotation(context, cluster, requestId);
     } else if (change === null) {
@@ -36,10 +36,10 @@ export const secretsMethods: Pick<ServiceMethods<"ClusterService", CallContext>,
         );
       await propose(context, { type: "ca.end", certificate: cluster.caCertificate, without }, requestId);
     }
-    return { change: toCaChange(context.store.view()) };
+    return { rotation: toCaChange(context.store.view()) };
   },
 
-  async NewRecoveryKey({ requestId, currentKey }, context) {
+  async CreateRecoveryKey({ requestId, currentKey }, context) {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     if (answeredBefore(context, view, requestId) !== null)
       throw new RoostError(
@@ -86,9 +86,9 @@ async function beginRotation(context: CallContext, cluster: Cluster, requestId: 
   await propose(context, { type: "ca.rotate", certificate: ca.certificatePem, key }, requestId);
 }
 
-export function toCaChange(view: View): Sent<CaChange> | null {
+export function toCaChange(view: View): Sent<CaRotation> | null {
   const change = caChange(view);
-  return change === null ? null : { phase: change.phase, missing: change.missing.map(({ name }) => name) };
+  return change === null ? null : { phase: change.phase, pendingNodes: change.missing.map(({ name }) => name) };
 }
 
 function keyringOf(view: View): { cluster: Cluster; keyring: Keyring } {

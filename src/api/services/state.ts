@@ -19,7 +19,10 @@ const ANSWER_MS = 200;
 /** After this silence of the leader a node says that there is no quorum, ms. Longer than the longest election. */
 export const QUORUM_SILENCE_MS = 3_000;
 
-export const stateMethods: Pick<ServiceMethods<"ClusterService", CallContext>, "VerifyCluster" | "BackupCluster" | "InspectReplica"> = {
+export const stateMethods: Pick<
+  ServiceMethods<"ClusterService", CallContext>,
+  "VerifyCluster" | "DownloadStateBackup" | "InspectReplica"
+> = {
   async VerifyCluster(request, context) {
     const untilMs = context.nowMs() + timeLeftMs(context) - ANSWER_MS;
     const { index = 0 } = await propose(context, { type: "digest.ask", why: "verify" }, request.requestId);
@@ -36,7 +39,7 @@ export const stateMethods: Pick<ServiceMethods<"ClusterService", CallContext>, "
     return toVerified(view, last);
   },
 
-  async *BackupCluster(request, context) {
+  async *DownloadStateBackup(request, context) {
     await readState(context, request.consistency);
     const view = context.store.view();
     const tables = context.hooks.freeze();
@@ -83,7 +86,7 @@ function toVerified(view: View, { asked, tables, agreeing, differing, missing }:
     ...[...new Set(differing.map(({ nodeId }) => nodeId))].map((id) => ({
       node: name(id),
       result: "differs" as const,
-      differences: differing.filter(({ nodeId }) => nodeId === id).map(({ table, first }) => ({ table, first })),
+      differences: differing.filter(({ nodeId }) => nodeId === id).map(({ table, first }) => ({ table, keyPrefix: first })),
     })),
     ...missing.map((id) => ({ node: name(id), result: "missing" as const, differences: [] })),
   ];

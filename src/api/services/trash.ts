@@ -34,7 +34,7 @@ function toTrashed(view: View, { vm, atMs, by }: TrashedVm): TrashedVmMessage {
     vdc: vdcOf(vm.definition),
     deletedAtMs: atMs,
     deletedBy: withNames(view, by),
-    keptUntilMs: atMs + settingsOf(view)["trash.keepMs"],
+    expiresAtMs: atMs + settingsOf(view)["trash.keepMs"],
     volumes: volumes.map(referenceTo),
     sizeBytes: volumes.reduce((sum, { sizeBytes }) => sum + (sizeBytes ?? 0), 0),
   };

@@ -21,19 +21,19 @@ export const usageService: ServiceMethods<"UsageService", CallContext> = {
     // Stale on purpose: nodes use as much without a quorum.
     const view = context.store.view();
     const seesNodes = seenVdcs(context.identity) === null;
-    if (request.own) return { ...ownUsage(context, view), ...(seesNodes ? {} : { nodes: [] }) };
+    if (request.localOnly) return { ...ownUsage(context, view), ...(seesNodes ? {} : { nodes: [] }) };
     const wanted = request.nodes.map((name) => findNode(view, name));
     const nodes = wanted.length > 0 ? wanted : membersOf(view);
     const answers = await askEach(context, nodes, async (client) => {
       if (client === null) return ownUsage(context, view);
-      return await client.call("UsageService", "ListUsage", { own: true }, limitsOf(context));
+      return await client.call("UsageService", "ListUsage", { localOnly: true }, limitsOf(context));
     });
     // While a VM migrates, two nodes have it.
     const isThere = (node: Node, vmId: string): boolean => view.vms.get(vmId)?.claim?.nodeId === node.id;
     return {
       nodes: seesNodes ? answers.flatMap(({ answer }) => answer?.nodes ?? []) : [],
       vms: answers.flatMap(({ node, answer }) => (answer?.vms ?? []).filter(({ vmId }) => isThere(node, vmId ?? ""))),
-      unasked: answers.flatMap(({ node, why }) => (why === "" ? [] : [{ node: node.name, why }])),
+      unreachableNodes: answers.flatMap(({ node, why }) => (why === "" ? [] : [{ node: node.name, reason: why }])),
     };
   },
 
@@ -51,12 +51,12 @@ export const usageService: ServiceMethods<"UsageService", CallContext> = {
         .since(vm?.id ?? null, context.nowMs() - windowMs)
         .map(({ atMs, ...rates }) => ({ atMs, usage: toUsage(rates) })),
     });
-    if (request.own) return own();
+    if (request.localOnly) return own();
     const nodes = vm === null ? [findNode(view, request.node)] : nodesOf(view, vm);
     const answers = await askEach(context, nodes, async (client) => {
       if (client === null) return own();
       const asked = vm === null ? { node: request.node } : { vm: vm.id };
-      return await client.call("UsageService", "GetUsageHistory", { ...asked, windowMs, own: true }, limitsOf(context));
+      return await client.call("UsageService", "GetUsageHistory", { ...asked, windowMs, localOnly: true }, limitsOf(context));
     });
     const points = answers.flatMap(({ answer }) => (answer?.points ?? []) as UsagePoint__Output[]);
     return { stepMs: stepFor(windowMs), points: points.toSorted((a, b) => a.atMs - b.atMs) };
@@ -100,7 +100,7 @@ function ownUsage({ hooks, nodeId }: CallContext, view: View): ListUsageResponse
       const memoryTotalBytes = memoryMib * 2 ** 20;
       return [{ vm: name, vmId: total.vmId, node, cpus: total.cpus, memoryTotalBytes, usage: rates && toUsage(rates) }];
     }),
-    unasked: [],
+    unreachableNodes: [],
   };
 }
 

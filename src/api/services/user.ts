@@ -93,7 +93,7 @@ function toUser(user: User): UserMessage {
     tokens: tokens.map((token) => ({
       name: token.name,
       grants: toGrants(tokenGrants(user, token)),
-      only: token.only ?? [],
+      allowedMethods: token.only ?? [],
       createdAtMs: token.createdAtMs,
       expiresAtMs: token.expiresAtMs,
       createdBy: token.createdBy,
@@ -121,7 +121,7 @@ export const userService: ServiceMethods<"UserService", CallContext> = {
       name,
       grants: toGrants(grants),
       token,
-      endsAtMs: endsMs === Infinity ? 0 : endsMs,
+      expiresAtMs: endsMs === Infinity ? 0 : endsMs,
       clusterId: view.cluster?.id ?? "",
       clusterName: view.cluster?.name ?? "",
       endpoints: endpointsOf(view, context.nodeId),
@@ -212,7 +212,7 @@ export const userService: ServiceMethods<"UserService", CallContext> = {
     return {};
   },
 
-  async CreateUserToken({ user: text, name, grants, only, ttlMs, requestId }, context) {
+  async CreateUserToken({ user: text, name, grants, allowedMethods: only, ttlMs, requestId }, context) {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const user = findUser(view, text, callerOf(context));
     requireAbout(context, view, user, `making a token of ${user.name}`);
@@ -258,7 +258,7 @@ export const userService: ServiceMethods<"UserService", CallContext> = {
       token: tokenText(user.id, secret),
       info,
       caCertificate: after.cluster?.caCertificate ?? "",
-      endpoints: endpointsOf(after, context.nodeId).filter(({ votes }) => votes),
+      endpoints: endpointsOf(after, context.nodeId).filter(({ voter: votes }) => votes),
     };
   },
 

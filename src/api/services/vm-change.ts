@@ -1,7 +1,7 @@
-/** ChangeVm: gives a VM another definition (VM-19). */
+/** UpdateVm: gives a VM another definition (VM-19). */
 import type { ReceivedDefinition } from "../../base/definition.ts";
 import { invalid, RoostError, type Violation } from "../../base/errors.ts";
-import type { ChangeVmRequest__Output, ChangeVmResponse } from "../../gen/roost/v1/vm.ts";
+import type { UpdateVmRequest__Output, UpdateVmResponse } from "../../gen/roost/v1/vm.ts";
 import { checkDefinition, isCopyOfImage } from "../../model/definition.ts";
 import { faultsInView } from "../../model/definition-view.ts";
 import { doneOnce } from "../../model/guest-context.ts";
@@ -26,7 +26,7 @@ import { requireInVdcs } from "../vdc-scope.ts";
 
 const NOTHING = "nothing was changed";
 
-export async function changeVm(request: ChangeVmRequest__Output, context: CallContext): Promise<ChangeVmResponse> {
+export async function changeVm(request: UpdateVmRequest__Output, context: CallContext): Promise<UpdateVmResponse> {
   const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
   const vm = findVm(view, request.vm);
   const before = answeredBefore(context, view, request.requestId);
@@ -44,7 +44,7 @@ export async function changeVm(request: ChangeVmRequest__Output, context: CallCo
   const command: Command<"vm.change"> = { type: "vm.change", vmId: vm.id, definition: candidate.definition, ...seen };
   const faults = await faultsOfNewDisks(context, view, vm, candidate.definition);
   // Who may not use a file must not learn whether it exists.
-  if (faults.length > 0) requireInVdcs(context.identity, view, { command, what: "ChangeVm" });
+  if (faults.length > 0) requireInVdcs(context.identity, view, { command, what: "UpdateVm" });
   if (faults.length > 0) throw new RoostError({ kind: "invalid", violations: faults }, NOTHING);
   const removed = vm.definition.disks
     .map(({ target }) => target)

@@ -300,13 +300,13 @@ async function answerPlan(
     definition: toDefinition({ ...vm.definition, disks: vm.definition.disks.map(withoutPlannedId) }, true),
     desired: request.stopped ? "off" : "on",
     hold: request.hold,
-    wantedNode: request.node,
+    requestedNode: request.node,
     node: nodeName(view, vm.claim?.nodeId ?? null),
     pendingReasons: vm.pendingReasons.map((reason) => ({ ...reason })),
     warnings: vm.warnings,
     ha: judge(vm),
   }));
-  return { vms: planned, revision: view.index, unknown, warnings: describeHaLosses(context, view, state) };
+  return { vms: planned, revision: view.index, skippedChecks: unknown, warnings: describeHaLosses(context, view, state) };
 }
 
 function parseLabels(texts: string[]): [string, string][] {
@@ -358,7 +358,7 @@ export const vmService: ServiceMethods<"VmService", CallContext> = {
       return checked.definition;
     });
     const faults = await context.hooks.checkDisks(vms, context.signal);
-    return { vms: faults.map((own) => ({ faults: own })) };
+    return { vms: faults.map((own) => ({ violations: own })) };
   },
 
   async ListVms(request, context) {
@@ -377,7 +377,7 @@ export const vmService: ServiceMethods<"VmService", CallContext> = {
   async GetVm(request, context) {
     const { view, info } = await readState(context, request.consistency);
     const vm = findVm(view, request.vm);
-    const message = { ...toVm(view, vm, context.identity), waits: waitOfVm(view, vm, context.nowMs()) };
+    const message = { ...toVm(view, vm, context.identity), waitingFor: waitOfVm(view, vm, context.nowMs()) };
     return { vm: request.withHa === true ? (await addHaVerdicts(context, view, [message]))[0]! : message, read: info };
   },
 
@@ -391,7 +391,7 @@ export const vmService: ServiceMethods<"VmService", CallContext> = {
     return { vmId: vm.id, deleted: false, history: toHistory(view, vm.history), read: info };
   },
 
-  ChangeVm: changeVm,
+  UpdateVm: changeVm,
   StartVm: (request, context) => desire(context, request.vm, "auto-start", request.requestId, { node: request.node, force: request.force }),
   MigrateVm: migrate,
   async AbortMigration(request, context) {

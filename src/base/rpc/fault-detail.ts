@@ -53,9 +53,9 @@ export function toDetail(fault: Fault, hint?: string): ErrorDetail {
     hint: hint ?? "",
     violations: fault.kind === "invalid" ? fault.violations : [],
     retryable: isRetryable(fault),
-    elsewhere: mayElsewhere(fault),
-    legalActions: fault.kind === "precondition" ? (fault.legal ?? []) : [],
-    what: "what" in fault ? fault.what : "",
+    retryElsewhere: mayElsewhere(fault),
+    allowedActions: fault.kind === "precondition" ? (fault.legal ?? []) : [],
+    objectKind: "what" in fault ? fault.what : "",
     name: "name" in fault ? fault.name : "",
     afterMs: fault.kind === "timeout" ? fault.afterMs : 0,
     setting: fault.kind === "timeout" ? (fault.setting ?? "") : "",
@@ -78,24 +78,29 @@ function faultOf(detail: ErrorDetail__Output): Fault {
     case "INVALID":
       return { kind: "invalid", violations: detail.violations.map(({ field, message }) => ({ field, message })) };
     case "NOT_FOUND":
-      return { kind: "not-found", what: detail.what, name: detail.name };
+      return { kind: "not-found", what: detail.objectKind, name: detail.name };
     case "EXISTS":
-      return { kind: "exists", what: detail.what, name: detail.name };
+      return { kind: "exists", what: detail.objectKind, name: detail.name };
     case "PRECONDITION":
       return {
         kind: "precondition",
         reason,
-        ...(detail.legalActions.length > 0 ? { legal: detail.legalActions } : {}),
-        ...(detail.elsewhere ? { elsewhere: true } : {}),
+        ...(detail.allowedActions.length > 0 ? { legal: detail.allowedActions } : {}),
+        ...(detail.retryElsewhere ? { elsewhere: true } : {}),
       };
     case "TIMEOUT":
-      return { kind: "timeout", what: detail.what, afterMs: detail.afterMs, ...(detail.setting === "" ? {} : { setting: detail.setting }) };
+      return {
+        kind: "timeout",
+        what: detail.objectKind,
+        afterMs: detail.afterMs,
+        ...(detail.setting === "" ? {} : { setting: detail.setting }),
+      };
     case "UNSUPPORTED":
-      return { kind: "unsupported", what: detail.what };
+      return { kind: "unsupported", what: detail.objectKind };
     case "EXPIRED":
-      return { kind: "expired", what: detail.what };
+      return { kind: "expired", what: detail.objectKind };
     case "DAMAGED":
-      return { kind: "damaged", what: detail.what };
+      return { kind: "damaged", what: detail.objectKind };
     case "EXHAUSTED":
       return { kind: "exhausted", reason };
     case "UNAVAILABLE":

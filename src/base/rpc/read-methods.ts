@@ -1,7 +1,6 @@
 const READ_VERBS = /^(Get|List|Watch|Download|Inspect|Describe|Explain|Export|Forecast|Lint)(?![a-z])/;
 const OTHER_READS: ReadonlySet<string> = new Set([
   "AuditRuns",
-  "BackupCluster",
   "CheckDisks",
   "Diagnose",
   "DryRun",

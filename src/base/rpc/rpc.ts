@@ -64,8 +64,8 @@ export type Response<S extends ServiceName, M extends MethodName<S>> = Sent<Mess
 export type RequestOut<S extends ServiceName, M extends MethodName<S>> = Messages<S, M>["request"];
 export type ResponseOut<S extends ServiceName, M extends MethodName<S>> = Messages<S, M>["response"];
 
-/** Methods whose answers are streams. By convention these are exactly the methods called Watch…, Backup… or Download…. */
-export type StreamMethod<S extends ServiceName> = Extract<MethodName<S>, `Watch${string}` | `Backup${string}` | `Download${string}`>;
+/** Methods whose answers are streams. By convention these are exactly the methods called Watch… or Download…. */
+export type StreamMethod<S extends ServiceName> = Extract<MethodName<S>, `Watch${string}` | `Download${string}`>;
 /** Methods to which both sides send at any time. By convention these are exactly the methods called Connect…. */
 export type DuplexMethod<S extends ServiceName> = Extract<MethodName<S>, `Connect${string}`>;
 export type UnaryMethod<S extends ServiceName> = Exclude<MethodName<S>, StreamMethod<S> | DuplexMethod<S>>;

@@ -20,14 +20,14 @@ const REPEAT = ["--repeat <duration>", "send an alert that lasts again after thi
 
 function alertColumns(io: Io): Column<Alert__Output>[] {
   return [
-    { header: "SINCE", cell: ({ beganAtMs }) => timeText(beganAtMs) },
+    { header: "SINCE", cell: ({ startedAtMs: beganAtMs }) => timeText(beganAtMs) },
     { header: "UNTIL", cell: ({ endedAtMs }) => (endedAtMs === 0 ? "-" : timeText(endedAtMs)) },
     { header: "SEVERITY", cell: ({ severity }) => paint(io, severity === "error" ? "red" : "yellow", severity) },
-    { header: "WHERE", cell: ({ where }) => where },
+    { header: "WHERE", cell: ({ location: where }) => where },
     { header: "SUBJECT", cell: ({ subject }) => subject },
-    { header: "WHAT", cell: ({ what }) => what },
-    { header: "TO DO", cell: (alert) => alert.do, wide: true },
-    { header: "TOLD", cell: ({ told }) => told.join(",") },
+    { header: "WHAT", cell: ({ message: what }) => what },
+    { header: "TO DO", cell: (alert) => alert.hint, wide: true },
+    { header: "TOLD", cell: ({ notified: told }) => told.join(",") },
   ];
 }
 

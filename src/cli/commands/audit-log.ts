@@ -23,7 +23,7 @@ const COLUMNS: Column<AuditEntry__Output>[] = [
   { header: "REVISION", cell: (row) => (row.revision === 0 ? "" : String(row.revision)), right: true, wide: true },
 ];
 
-function resultOf({ done, refused }: AuditEntry__Output): string {
+function resultOf({ result: done, error: refused }: AuditEntry__Output): string {
   return refused === "" ? done : `refused: ${refused}`;
 }
 
@@ -35,8 +35,8 @@ interface Wanted {
 
 /** What a node has that does not answer is missing, and is said to be. */
 async function entriesOf({ client, io, limits }: Session, wanted: Wanted, known: Set<string>): Promise<AuditEntry__Output[]> {
-  const { entries, silent } = await client.call("AuditService", "ListAuditEntries", wanted, limits);
-  for (const { node, problem } of silent) {
+  const { entries, unreachableNodes: silent } = await client.call("AuditService", "ListAuditEntries", wanted, limits);
+  for (const { node, reason: problem } of silent) {
     if (known.has(node)) continue;
     known.add(node);
     io.err(`${paint(io, "yellow", "warning:", "err")} the logins and refused calls of node ${node} are missing: ${problem}\n`);

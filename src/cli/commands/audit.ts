@@ -45,10 +45,10 @@ function auditText(io: Io, answer: AuditRunsResponse__Output): string {
       at(run.fromMs),
       run.toMs === 0 ? "runs" : at(run.toMs),
       `±${Math.ceil(run.boundMs)} ms`,
-      run.ended,
+      run.endReason,
     ]),
   );
-  const meetings = answer.vms.flatMap(({ vm, vmId, meetings: met }) =>
+  const meetings = answer.vms.flatMap(({ vm, vmId, overlaps: met }) =>
     met.map(({ kind, earlier, later, atLeastMs, atMostMs }) => {
       const pair = `${vm === "" ? vmId : vm}: ${named(earlier)} and ${named(later)}`;
       if (kind === "overlap") return paint(io, "red", `OVERLAP ${pair} both ran for ${seconds(atLeastMs)} or more`);
@@ -66,13 +66,13 @@ function auditText(io: Io, answer: AuditRunsResponse__Output): string {
   const verdict =
     answer.overlaps > 0
       ? paint(io, "red", `${answer.overlaps} ${answer.overlaps === 1 ? "overlap" : "overlaps"}`)
-      : `${answer.unsure === 0 && answer.unknown.length === 0 ? "no overlap" : "no overlap in the known records"}${answer.unsure === 0 ? "" : `, ${answer.unsure} unsure`}`;
+      : `${answer.uncertain === 0 && answer.warnings.length === 0 ? "no overlap" : "no overlap in the known records"}${answer.uncertain === 0 ? "" : `, ${answer.uncertain} unsure`}`;
   return [
     table(["VM", "NODE", "GENERATION", "FROM", "TO", "BOUND", "ENDED"], rows),
     ...meetings.map((line) => `${line}\n`),
     "\n",
     table(["NODE", "CLOCK", "BOUND", "RECORDS"], clocks),
-    ...answer.unknown.map((line) => `not known: ${line}\n`),
+    ...answer.warnings.map((line) => `not known: ${line}\n`),
     `\n${verdict}; times are by the clock of ${answer.node}\n`,
   ].join("");
 }

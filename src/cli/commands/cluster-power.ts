@@ -34,7 +34,7 @@ Once a majority of the voters is on, the cluster waits up to 5 minutes for the o
         const losses = [`cluster ${name}: its VMs (${vms} in all) are shut down, then the agents of its ${nodes} nodes stop`];
         await confirm(io, losses, "Shut down the whole cluster?", options.yes === true);
         const request = { limitMs: limit?.value ?? 0, requestId: io.newId() };
-        const { shutdown } = await session.client.call("ClusterService", "ShutDownCluster", request, session.limits);
+        const { shutdown } = await session.client.call("ClusterService", "ShutdownCluster", request, session.limits);
         if (!options.wait)
           return io.out("the cluster shuts down; `roost cluster show` says how far it is, `roost cluster start` cancels it\n");
         await follow(session, shutdown);
@@ -56,7 +56,7 @@ Once a majority of the voters is on, the cluster waits up to 5 minutes for the o
 /** One line; empty while the cluster is on. */
 export function shutdownText(shutdown: ClusterShutdown__Output | null): string {
   if (shutdown === null) return "";
-  const { phase, vms, running, away } = shutdown;
+  const { phase, vms, running, offlineNodes: away } = shutdown;
   if (phase === "outage")
     return `all hosts were off: ${vms} VMs wait for the nodes on which they ran${away.length === 0 ? "" : ` (not back: ${someOf(away)})`}; \`roost cluster start\` starts them elsewhere`;
   if (phase === "stopping")

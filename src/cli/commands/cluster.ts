@@ -59,18 +59,18 @@ export function addClusterCommands(program: Command, io: Io, handlers: Handlers)
             ["Generation", cluster.generation > 1 ? `${cluster.generation}: the cluster was recovered or restored` : ""],
             [
               "Level",
-              `${cluster.level}${cluster.levelHeldBackBy.length === 0 ? "" : `, held back by ${cluster.levelHeldBackBy.join(", ")}: upgrade roost there`}`,
+              `${cluster.level}${cluster.outdatedNodes.length === 0 ? "" : `, held back by ${cluster.outdatedNodes.join(", ")}: upgrade roost there`}`,
             ],
             ...cluster.alarms.map((alarm): [string, string] => ["Alarm", paint(io, "red", alarm)]),
             ["Voters", votersText(nodes)],
             ["CA fingerprint", cluster.caFingerprint],
-            ["Certificates", certificatesText(cluster.caEndsMs, nodes, io.nowMs())],
-            ["CA", caChangeText(cluster.caChange)],
+            ["Certificates", certificatesText(cluster.caExpiresAtMs, nodes, io.nowMs())],
+            ["CA", caChangeText(cluster.caRotation)],
             [
               "Backup",
-              cluster.backup === null
+              cluster.stateBackup === null
                 ? ""
-                : `${formatDuration(io.nowMs() - cluster.backup.atMs)} ago by ${cluster.backup.node} to ${cluster.backup.place}, ${formatBytes(cluster.backup.bytes)}`,
+                : `${formatDuration(io.nowMs() - cluster.stateBackup.atMs)} ago by ${cluster.stateBackup.node} to ${cluster.stateBackup.destination}, ${formatBytes(cluster.stateBackup.bytes)}`,
             ],
             ["Recovery key", cluster.hasRecoveryKey ? "" : "none: `roost cluster recovery-key new` makes one"],
             ["Nodes", String(cluster.nodes)],
@@ -310,11 +310,11 @@ function poolProblems(nodes: readonly PoolOnNode__Output[]): string {
 function certificatesText(caEndsMs: number, nodes: readonly Node__Output[], nowMs: number): string {
   const ca = caEndsMs === 0 ? [] : [`the CA ends ${endText(caEndsMs, nowMs)}`];
   const [first] = nodes
-    .filter((node) => node.certificateEndsMs !== 0 && node.state !== "removed")
-    .toSorted((a, b) => a.certificateEndsMs - b.certificateEndsMs);
+    .filter((node) => node.certificateExpiresAtMs !== 0 && node.state !== "removed")
+    .toSorted((a, b) => a.certificateExpiresAtMs - b.certificateExpiresAtMs);
   return [
     ...ca,
-    ...(first === undefined ? [] : [`of the nodes' the first, ${first.name}'s, ${endText(first.certificateEndsMs, nowMs)}`]),
+    ...(first === undefined ? [] : [`of the nodes' the first, ${first.name}'s, ${endText(first.certificateExpiresAtMs, nowMs)}`]),
   ].join(", ");
 }
 
@@ -370,7 +370,10 @@ export function addSettingsCommands(program: Command, io: Io): void {
             { header: "VDCS", cell: vdcText, wide: true },
             { header: "DEFAULT", cell: (row) => formatSetting(row.key, row.defaultValue) },
             { header: "EXPECTED", cell: (row) => row.expected, wide: true },
-            { header: "ABOUT", cell: (row) => (row.ignored === "" ? row.about : paint(io, "yellow", `without effect: ${row.ignored}`)) },
+            {
+              header: "ABOUT",
+              cell: (row) => (row.ignoredReason === "" ? row.description : paint(io, "yellow", `without effect: ${row.ignoredReason}`)),
+            },
           ],
           session.json("Setting"),
         ),
@@ -390,8 +393,8 @@ export function addSettingsCommands(program: Command, io: Io): void {
         ? formatSetting(key, setting?.value ?? "")
         : `${setting?.vdcs[wish.vdc] ?? `${setting?.value ?? ""} (the cluster's)`} in vdc ${wish.vdc}`;
     io.out(`${key}: ${now}\n`);
-    if (setting !== null && setting.ignored !== "")
-      io.err(`${paint(io, "yellow", "warning:", "err")} it has no effect: ${setting.ignored}\n`);
+    if (setting !== null && setting.ignoredReason !== "")
+      io.err(`${paint(io, "yellow", "warning:", "err")} it has no effect: ${setting.ignoredReason}\n`);
   };
   settings
     .command("set <key> <value>")
@@ -429,7 +432,7 @@ export function addSettingsCommands(program: Command, io: Io): void {
                   .map(([key, value]) => `${key}=${formatSetting(key, value)}`)
                   .join(" "),
             },
-            { header: "ABOUT", cell: (one) => one.about },
+            { header: "ABOUT", cell: (one) => one.description },
           ],
           session.json("SettingProfile"),
         );
@@ -454,13 +457,13 @@ export function addSettingsCommands(program: Command, io: Io): void {
         const form = structured(session);
         if (form !== null) return printValue(io, form, session.json("Setting")(row));
         io.out(
-          `${row.about}\n\n${facts([
+          `${row.description}\n\n${facts([
             ["Key", row.key],
             ["Value", formatSetting(row.key, row.value)],
             ["Default", formatSetting(row.key, row.defaultValue)],
             ["Expected", row.expected],
             ["VDCs", vdcText(row)],
-            ["No effect", row.ignored],
+            ["No effect", row.ignoredReason],
           ])}`,
         );
       }),

@@ -45,7 +45,7 @@ export function addContextCommands(program: Command, io: Io, listDir: (path: str
           cert: answer.certificate,
           key: keyPem,
           nodes: answer.nodeIds,
-          voters: caller.endpoints.filter(({ votes }) => votes).map(({ nodeId }) => nodeId),
+          voters: caller.endpoints.filter(({ voter: votes }) => votes).map(({ nodeId }) => nodeId),
           seenMs: io.nowMs(),
         });
         if (!caller.hasUsers)

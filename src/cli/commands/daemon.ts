@@ -122,17 +122,19 @@ export function addDaemonCommands(program: Command, io: Io, handlers: Handlers):
       return withSession(io, command, async (session) => {
         const withoutParking = options.park === false;
         const request = { parkMs: park?.value ?? 0, withoutParking, all: options.all === true };
-        const { parkedMs, quorumEnds, keptVms } = await session.client
-          .call("NodeService", "StopAgent", request, session.limits)
-          .catch(async (thrown: unknown) => {
-            const { NO_AGENT_HINT } = await import("../../base/rpc/rpc-client.ts");
-            const { fault, hint } = asRoostError(thrown);
-            const wasRefused = (fault.kind === "unavailable" && hint !== NO_AGENT_HINT) || fault.kind === "precondition";
-            const mayHelp = wasRefused && !withoutParking && options.all !== true;
-            throw mayHelp
-              ? new RoostError(fault, "`roost down --no-park` stops it nevertheless; its VMs under HA end when their claims do")
-              : thrown;
-          });
+        const {
+          parkedMs,
+          losesQuorum: quorumEnds,
+          haVms: keptVms,
+        } = await session.client.call("NodeService", "StopAgent", request, session.limits).catch(async (thrown: unknown) => {
+          const { NO_AGENT_HINT } = await import("../../base/rpc/rpc-client.ts");
+          const { fault, hint } = asRoostError(thrown);
+          const wasRefused = (fault.kind === "unavailable" && hint !== NO_AGENT_HINT) || fault.kind === "precondition";
+          const mayHelp = wasRefused && !withoutParking && options.all !== true;
+          throw mayHelp
+            ? new RoostError(fault, "`roost down --no-park` stops it nevertheless; its VMs under HA end when their claims do")
+            : thrown;
+        });
         if (quorumEnds)
           io.err(
             "warning: too few voters are left: until one is back no changes are possible, and VMs under HA on the other nodes end with their claims\n",

@@ -28,12 +28,12 @@ export function addDoctorCommand(program: Command, io: Io, handlers: Handlers): 
       if (options.host === true) return checkHost(io, handlers, options.data, command);
       return withSession(io, command, async (session) => {
         const answer = await session.client.call("DoctorService", "Diagnose", {}, { ...session.limits, timeoutMs: DOCTOR_MS });
-        const { findings, asked, unasked } = answer;
+        const { findings, checkedNodes: asked, unreachableNodes: unasked } = answer;
         if (session.format === "json" || session.format === "yaml") {
           await printValue(io, session.format, session.json("DiagnoseResponse")(answer));
         } else {
           for (const finding of findings) io.out(findingText(io, finding));
-          for (const { node, why } of unasked) io.err(`${paint(io, "yellow", "not asked:", "err")} ${node}: ${why}\n`);
+          for (const { node, reason: why } of unasked) io.err(`${paint(io, "yellow", "not asked:", "err")} ${node}: ${why}\n`);
           const count = findings.length === 0 ? "nothing found" : `${findings.length} found`;
           io.out(`${count} on ${asked.length === 0 ? "no node" : asked.join(", ")}\n`);
         }
@@ -56,7 +56,8 @@ async function isNobodyHere(io: Io, command: Command, thrown: unknown): Promise<
 async function checkHost(io: Io, handlers: Handlers, data: string | undefined, command: Command): Promise<void> {
   const findings = await handlers.checkHost(data === undefined ? {} : { data });
   const format = parseFormat(command.optsWithGlobals<GlobalOptions>().output);
-  if (format === "json" || format === "yaml") await printValue(io, format, { findings });
+  if (format === "json" || format === "yaml")
+    await printValue(io, format, { findings: findings.map(({ what, do: hint, ...rest }) => ({ ...rest, message: what, hint })) });
   else {
     for (const { severity, code, what, do: todo } of findings)
       io.out(`${markOf(io, severity)} ${code}: ${what}
@@ -68,7 +69,7 @@ async function checkHost(io: Io, handlers: Handlers, data: string | undefined, c
 }
 
 function findingText(io: Io, finding: Finding__Output): string {
-  return `${markOf(io, finding.severity)} ${finding.where}: ${finding.subject}: ${finding.what}\n  ${finding.code}; ${finding.do}\n`;
+  return `${markOf(io, finding.severity)} ${finding.location}: ${finding.subject}: ${finding.message}\n  ${finding.code}; ${finding.hint}\n`;
 }
 
 function markOf(io: Io, severity: string): string {

@@ -63,7 +63,7 @@ export function addDrainCommands(node: Command, io: Io, change: Change): void {
 }
 
 export function drainText(drain: Drain__Output, nowMs: number): string {
-  const by = `by ${drain.actor}, for ${formatDuration(Math.max(0, nowMs - drain.beganMs))}`;
+  const by = `by ${drain.actor}, for ${formatDuration(Math.max(0, nowMs - drain.startedAtMs))}`;
   const limit = drain.limitMs === 0 ? "" : ` of ${formatDuration(drain.limitMs)}`;
   const blocked = drain.blocked.map(({ vm, reasons }) => `${vm} cannot leave: ${reasons.join("; ")}`);
   return [drain.done ? `done, ${by}` : `${by}${limit}`, ...blocked].join("; ");
@@ -100,7 +100,7 @@ async function untilEmpty(session: Session, name: string): Promise<void> {
   )) {
     if (node === null) continue;
     if (node.drain === null) {
-      io.err(`${paint(io, "red", "error:", "err")} the drain of ${name} has ended: ${node.stateWhy}\n`);
+      io.err(`${paint(io, "red", "error:", "err")} the drain of ${name} has ended: ${node.stateReason}\n`);
       throw new Exit(EXIT.goal);
     }
     if (node.drain.done) return;
@@ -108,7 +108,7 @@ async function untilEmpty(session: Session, name: string): Promise<void> {
     const line = `${name}: ${node.vms} ${node.vms === 1 ? "VM" : "VMs"} left${blocked}`;
     if (line !== told) io.err(`${line}\n`);
     told = line;
-    const stay = node.drain.blocked.filter(({ stays }) => stays).map(({ vm }) => vm);
+    const stay = node.drain.blocked.filter(({ permanent: stays }) => stays).map(({ vm }) => vm);
     if (stay.length === 0 || stay.length < node.vms) continue;
     io.err(`${paint(io, "red", "error:", "err")} ${name} does not get empty by waiting: only ${name} has the disks of ${someOf(stay)}\n`);
     const todo = `move the disks as said above, or shut down: roost vm shutdown ${stay.join(" ")}; the drain continues until roost node undrain ${name}`;

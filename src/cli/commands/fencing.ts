@@ -66,7 +66,7 @@ function optionsText({ options, secretNames }: DeviceRow["device"]): string {
 function attemptText(io: Io, { attempt }: NodeFencing__Output): string {
   if (attempt === null) return "never";
   const colour = attempt.state === "done" ? "green" : attempt.state === "failed" ? "red" : "yellow";
-  return `${paint(io, colour, attempt.state)} ${timeText(attempt.beganAtMs)}`;
+  return `${paint(io, colour, attempt.state)} ${timeText(attempt.startedAtMs)}`;
 }
 
 function columns(io: Io): Column<DeviceRow>[] {
@@ -199,7 +199,7 @@ export function addFencingCommands(node: Command, io: Io): void {
           secrets: options.secretFile === undefined ? {} : await secretsOf(io, options.secretFile),
           timeoutMs: limit.value,
         };
-        const request = { node: name, device, unchecked: options.unchecked ?? false, requestId: io.newId() };
+        const request = { node: name, device, skipValidation: options.unchecked ?? false, requestId: io.newId() };
         const { fencing: row } = await session.client.call("NodeService", "SetFencing", request, session.limits);
         if (row === null) return;
         if (session.format === "json" || session.format === "yaml") return printValue(io, session.format, session.json("NodeFencing")(row));

@@ -86,7 +86,18 @@ function wholeNumber(option: string, text: string): number {
 }
 
 function statusText(io: Io, answer: GetHaResponse__Output): string {
-  const { verdict, nodes, zones, tolerate, tolerateZones, impossible, open, openCount, vmsUnderHa, protection } = answer;
+  const {
+    verdict,
+    nodes,
+    zones,
+    tolerate,
+    tolerateZones,
+    unsurvivable: impossible,
+    unproven: open,
+    unprovenCount: openCount,
+    haEnabledVms: vmsUnderHa,
+    protection,
+  } = answer;
   const goal = [...(nodes > 0 ? [`any ${nodes === 1 ? "node" : `${nodes} nodes`}`] : []), ...(zones ? ["any zone"] : [])].join(" or ");
   const kept = tolerate > 0 || tolerateZones || vmsUnderHa === 0 ? "" : "; none is reserved for failover (ha.tolerate is 0)";
   const says: Record<string, string> = {
@@ -95,10 +106,10 @@ function statusText(io: Io, answer: GetHaResponse__Output): string {
     unproven: `unproven: for ${openCount} losses it could not be shown, such as that of ${open.join("; ")}`,
   };
   const rest = answer.votersMayFail === 0 ? "if one more fails, nothing can be recovered" : `${answer.votersMayFail} more may fail`;
-  const silent = answer.votersSilent === 0 ? "" : `, ${answer.votersSilent} silent`;
+  const silent = answer.votersUnreachable === 0 ? "" : `, ${answer.votersUnreachable} silent`;
   // Printed first, however much room there is: if a node's claims do not end with time, its VMs are not recovered when it dies (HOST-4).
-  const stuck = answer.withoutExpiry.filter(({ todo }) => todo !== "");
-  const voters = vmsUnderHa > 0 && answer.votersMayFail === 0 ? votersWarning(io, answer.votersSilent) : "";
+  const stuck = answer.withoutExpiry.filter(({ hint: todo }) => todo !== "");
+  const voters = vmsUnderHa > 0 && answer.votersMayFail === 0 ? votersWarning(io, answer.votersUnreachable) : "";
   const lines = facts([
     ["HA", paint(io, COLOURS[protection?.status ?? ""] ?? "red", protection?.summary ?? "unknown: upgrade the node that answered")],
     ["Capacity", `${paint(io, COLOURS[verdict] ?? "red", says[verdict] ?? verdict)}${kept}`],
@@ -118,27 +129,27 @@ function statusText(io: Io, answer: GetHaResponse__Output): string {
   const warning = `NOT SAFE: if ${names} ${stuck.length === 1 ? "dies, its" : "die, their"} VMs are not recovered by themselves`;
   return (
     voters +
-    list(paint(io, "red", warning), stuck, ({ node, why, todo }) => `${node}: ${why}\n    ${todo}`) +
+    list(paint(io, "red", warning), stuck, ({ node, reason: why, hint: todo }) => `${node}: ${why}\n    ${todo}`) +
     lines +
     list(
       "Recovered only with the help of their power devices:",
-      answer.withoutExpiry.filter(({ todo }) => todo === ""),
-      ({ node, why }) => `${node}: ${why}`,
+      answer.withoutExpiry.filter(({ hint: todo }) => todo === ""),
+      ({ node, reason: why }) => `${node}: ${why}`,
     ) +
     list(
       "Not HA-protected:",
-      [...Map.groupBy(protection?.unprotected ?? [], ({ why }) => why)],
+      [...Map.groupBy(protection?.unprotected ?? [], ({ reason: why }) => why)],
       ([why, vms]) => `${someOf(vms.map(({ vm }) => vm))}: ${why}`,
     ) +
     list(
       "Under HA, but slow to recover (roost doctor says what to do):",
-      answer.locked,
+      answer.lockedPools,
       ({ pool, vms, lockedMs }) =>
         `pool ${pool}, ${vms} VMs: the disks of a dead node stay locked ${lockedMs === 0 ? "until it is back" : `for up to ${formatDuration(lockedMs)}`}`,
     ) +
     list(
       "Killed, and not frozen, if their node has no quorum for a short time:",
-      [...Map.groupBy(answer.ended, ({ why }) => why)],
+      [...Map.groupBy(answer.killedOnQuorumLoss, ({ reason: why }) => why)],
       ([why, vms]) => `${someOf(vms.map(({ vm }) => vm))}: ${why}`,
     ) +
     list("Waiting:", answer.waits, ({ name, text }) => `${name}: ${text}`)
@@ -160,7 +171,7 @@ function failoversText(io: Io, failovers: readonly Failover__Output[], isBelow: 
   return `${isBelow ? "\n" : ""}${failovers.map((failover) => timeline(io, failover)).join("\n")}`;
 }
 
-function lossText({ lost, zone }: HaForecast__Output): string {
+function lossText({ failedNodes: lost, zone }: HaForecast__Output): string {
   return zone === "" ? lost.join(", ") : `zone ${zone}`;
 }
 
@@ -169,11 +180,11 @@ const seconds = (ms: number): string => `${(ms / 1_000).toFixed(2)}s`;
 function overview(forecasts: readonly HaForecast__Output[]): string {
   const rows = forecasts.map((one) => [
     lossText(one),
-    String(one.recovers),
-    String(one.waits),
-    String(one.staysDown),
-    one.quorum ? (one.recovers === 0 ? "" : seconds(one.budgetMs)) : "never",
-    one.expectedMs === 0 || one.recovers === 0 ? "" : seconds(one.expectedMs),
+    String(one.recoveredCount),
+    String(one.waitingCount),
+    String(one.downCount),
+    one.quorum ? (one.recoveredCount === 0 ? "" : seconds(one.budgetMs)) : "never",
+    one.expectedMs === 0 || one.recoveredCount === 0 ? "" : seconds(one.expectedMs),
     [...(one.leader ? ["leader"] : []), ...(one.quorum ? [] : ["no quorum is left"])].join(", "),
   ]);
   return table(["DIES", "RECOVER", "WAIT", "STAY DOWN", "WITHIN", "EXPECTED", "NOTE"], rows, [
@@ -186,18 +197,19 @@ function overview(forecasts: readonly HaForecast__Output[]): string {
 }
 
 function forecastText(io: Io, one: HaForecast__Output): string {
-  const within = one.recovers === 0 ? "" : `, within ${seconds(one.budgetMs)} of the last heartbeat`;
-  const measured = one.expectedMs === 0 || one.recovers === 0 ? "" : ` (${seconds(one.expectedMs)} by ${one.measured} failovers measured)`;
+  const within = one.recoveredCount === 0 ? "" : `, within ${seconds(one.budgetMs)} of the last heartbeat`;
+  const measured =
+    one.expectedMs === 0 || one.recoveredCount === 0 ? "" : ` (${seconds(one.expectedMs)} by ${one.measured} failovers measured)`;
   const quorum = one.quorum
     ? ""
     : "no quorum is left: no VM is recovered, and VMs under HA stop on all nodes, unless their on-quorum-loss is keep\n";
-  const head = `${paint(io, "bold", `If ${lossText(one)} died`)}${one.leader ? ", the leader with it" : ""}: ${one.recovers} of ${one.vms.length} VMs recover${within}${measured}\n`;
+  const head = `${paint(io, "bold", `If ${lossText(one)} died`)}${one.leader ? ", the leader with it" : ""}: ${one.recoveredCount} of ${one.vms.length} VMs recover${within}${measured}\n`;
   const rows = one.vms.map((fate) => [
     fate.vm,
     fate.from,
-    fate.fate === "recovers" ? fate.to : "",
-    fate.fate,
-    fate.reasons.length === 0 ? fate.why : `${fate.why}: ${fate.reasons.map(({ detail }) => detail).join("; ")}`,
+    fate.outcome === "recovers" ? fate.to : "",
+    fate.outcome,
+    fate.reasons.length === 0 ? fate.reason : `${fate.reason}: ${fate.reasons.map(({ detail }) => detail).join("; ")}`,
   ]);
   return head + quorum + (rows.length === 0 ? "" : table(["VM", "FROM", "TO", "FATE", "WHY"], rows));
 }

@@ -100,7 +100,7 @@ async function captureImage(session: Session, name: string, source: string | und
   const { fromVm: vm = "", fromVolume: volume = "", forAll = false, pool = "", wait = false } = options;
   if (source !== undefined || options.checksum !== undefined || options.node !== undefined)
     throw invalid("source", "expected either --from-vm, --from-volume or another source", "the disk is copied where it is");
-  const request = { name, vm, volume, forAll, pool, requestId: io.newId() };
+  const request = { name, vm, volume, allVdcs: forAll, pool, requestId: io.newId() };
   const { taskId } = await client.call("ImageService", "CaptureImage", request, limits);
   await told(session, name, taskId, wait);
   if (vm !== "")
@@ -165,7 +165,7 @@ export function addImageCommands(program: Command, io: Io, handlers: Handlers): 
           );
         const from = await sourceOf(session, handlers, { name, source: source ?? name }, options);
         const request = { name, ...from, requestId: io.newId() };
-        const { taskId, trust } = await session.client.call("ImageService", "ImportImage", request, session.limits);
+        const { taskId, verification: trust } = await session.client.call("ImageService", "ImportImage", request, session.limits);
         if (trust !== "") io.err(`${name}: ${trust}\n`);
         await told(session, name, taskId, wait);
       }),

@@ -35,7 +35,7 @@ export function addLimitCommands(program: Command, io: Io): void {
             { header: "WAITING", cell: (pool) => String(pool.waiting.length), right: true },
             { header: "HOLDERS", cell: (pool) => names(pool.holders) },
             { header: "NEXT", cell: (pool) => names(pool.waiting) },
-            { header: "WHY", cell: (pool) => pool.why, wide: true },
+            { header: "WHY", cell: (pool) => pool.reason, wide: true },
           ],
           session.json("LimitPool"),
         );
@@ -59,17 +59,17 @@ export function addLimitCommands(program: Command, io: Io): void {
 function explainText(io: Io, { task, jobs }: ExplainLimitsResponse__Output): string {
   let text = task === null ? "" : `${task.id}  ${task.action} of ${task.objectName}: ${taskLine(io, task)}\n`;
   for (const job of jobs) {
-    text += `\n${job.job}: ${job.state}; ${job.why}\n`;
+    text += `\n${job.job}: ${job.state}; ${job.reason}\n`;
     if (job.pool === null) continue;
     const { pool } = job;
-    text += `  pool     ${poolName(pool)}: ${pool.holders.length} of ${pool.limit} slots taken (${pool.why})\n`;
-    if (job.place > 0) {
-      text += `  place    ${job.place} of ${pool.waiting.length}${job.expectedMs < 0 ? "" : `, in about ${shortTime(job.expectedMs)}`}\n`;
+    text += `  pool     ${poolName(pool)}: ${pool.holders.length} of ${pool.limit} slots taken (${pool.reason})\n`;
+    if (job.queuePosition > 0) {
+      text += `  place    ${job.queuePosition} of ${pool.waiting.length}${job.expectedMs < 0 ? "" : `, in about ${shortTime(job.expectedMs)}`}\n`;
     }
     for (const holder of pool.holders) {
       text += `  holder   ${holder.objectName} ${holder.job} (${holder.task}, vdc ${holder.vdc}) for ${shortTime(io.nowMs() - holder.sinceMs)}\n`;
     }
-    for (const before of pool.waiting.slice(0, Math.max(0, job.place - 1))) {
+    for (const before of pool.waiting.slice(0, Math.max(0, job.queuePosition - 1))) {
       text += `  before   ${before.objectName} ${before.job} (${before.task}, vdc ${before.vdc})\n`;
     }
   }

@@ -53,7 +53,7 @@ async function knownPlace(io: Io, flags: TargetFlags): Promise<Place> {
   const client = createClient({ endpoints: (await resolveTarget(io, flags)).endpoints });
   try {
     const { endpoints, caCertificate: ca } = await client.call("UserService", "GetCaller", {}, LIMITS);
-    const voters = endpoints.filter(({ votes }) => votes);
+    const voters = endpoints.filter(({ voter: votes }) => votes);
     return { endpoints: voters.map(({ address }) => address), ca, voters: voters.map(({ nodeId }) => nodeId) };
   } finally {
     client.close();
@@ -72,7 +72,7 @@ interface LoginFlags extends GlobalOptions {
   browser?: boolean;
 }
 
-type Proven = Pick<LoginResponse__Output, "session" | "endsAtMs">;
+type Proven = Pick<LoginResponse__Output, "session" | "expiresAtMs">;
 
 async function byPassword(io: Io, door: RpcClient, { user: given }: LoginFlags): Promise<Proven> {
   const user = given ?? (await io.ask?.("User: ")) ?? "";
@@ -90,19 +90,19 @@ async function byBrowser(io: Io, door: RpcClient): Promise<Proven> {
     io.err(`Open this address in a browser and log in:\n\n  ${url}\n\n`);
     const typed = io.ask?.("If the browser is on another machine, type the address that it ends at: ") ?? new Promise<string>(() => {});
     const answer = await Promise.race([browser.url, typed]);
-    return await door.call("UserService", "FinishProviderLogin", { ticket, answer }, LIMITS);
+    return await door.call("UserService", "FinishProviderLogin", { ticket, callbackUrl: answer }, LIMITS);
   } finally {
     browser.close();
   }
 }
 
 /** Keeps the session as a context, which is in use from then on. */
-async function keep(io: Io, { endpoints, ca, voters }: Place, { session: token, endsAtMs }: Proven): Promise<void> {
+async function keep(io: Io, { endpoints, ca, voters }: Place, { session: token, expiresAtMs: endsAtMs }: Proven): Promise<void> {
   const { createClient } = await import("../../base/rpc/rpc-client.ts");
   const client = createClient({ endpoints, tls: { ca }, token, ...(voters === undefined ? {} : { nodes: voters }) });
   try {
     const caller = await client.call("UserService", "GetCaller", {}, LIMITS);
-    const voting = caller.endpoints.filter(({ votes }) => votes);
+    const voting = caller.endpoints.filter(({ voter: votes }) => votes);
     const ids = voting.map(({ nodeId }) => nodeId);
     const name = `${caller.name}@${caller.clusterName === "" ? caller.clusterId : caller.clusterName}`;
     const context: ContextFile = {

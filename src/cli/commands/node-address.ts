@@ -22,7 +22,7 @@ export async function moveNode(session: Session, flags: GlobalOptions, name: str
   const isHere = read?.nodeId === node.id;
   const target = isHere ? client : await connectTo(io, flags, { client, limits }, node);
   try {
-    const answer = await target.call("NodeService", "MoveNode", { address }, { ...limits, timeoutMs: MOVE_MS });
+    const answer = await target.call("NodeService", "SetNodeAddress", { address }, { ...limits, timeoutMs: MOVE_MS });
     if (answer.node === null) return;
     if (format === "json" || format === "yaml") return await printValue(io, format, session.json("Node")(answer.node));
     io.out(`${answer.node.name}: reached at ${answer.node.apiAddress}; it also answers at ${node.apiAddress} until its agent restarts\n`);

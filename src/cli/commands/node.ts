@@ -56,7 +56,7 @@ function columns(io: Io): Column<Node__Output>[] {
       header: "STATE",
       cell: (node) =>
         [
-          node.state === "not-ready" ? paint(io, "red", `not ready: ${node.stateWhy}`) : paintState(io, node.state),
+          node.state === "not-ready" ? paint(io, "red", `not ready: ${node.stateReason}`) : paintState(io, node.state),
           ...(isParked(io, node) ? [paint(io, "yellow", `parked until ${timeText(node.parkedUntilMs)}`)] : []),
           ...(node.problems.length === 0 ? [] : [paint(io, "red", problemsInShort(node))]),
         ].join(", "),
@@ -118,14 +118,17 @@ function nodeText(io: Io, node: UsedNode): string {
     facts([
       ["Name", node.name],
       ["Id", `${node.id}, peer ${node.peerId}`],
-      ["State", `${paintState(io, node.state)} since ${timeText(node.stateSinceMs)}${node.stateWhy === "" ? "" : `: ${node.stateWhy}`}`],
+      [
+        "State",
+        `${paintState(io, node.state)} since ${timeText(node.stateSinceMs)}${node.stateReason === "" ? "" : `: ${node.stateReason}`}`,
+      ],
       [
         "Parked",
         isParked(io, node)
           ? `until ${timeText(node.parkedUntilMs)}: a planned restart; its VMs are not recovered elsewhere before that`
           : "",
       ],
-      ["Waiting", node.waits],
+      ["Waiting", node.waitingFor],
       ["Role", node.leader ? "leader" : node.role],
       ["May vote", node.nonVoter ? `no; to allow it: roost node set ${node.name} --voter` : ""],
       ["Zone", node.zone],
@@ -140,7 +143,7 @@ function nodeText(io: Io, node: UsedNode): string {
       ["Peers", node.peerAddress],
       ["Joined", timeText(node.joinedAtMs)],
       ["Version", node.version],
-      ["Certificate", node.certificateEndsMs === 0 ? "" : `ends ${endText(node.certificateEndsMs, io.nowMs())}`],
+      ["Certificate", node.certificateExpiresAtMs === 0 ? "" : `ends ${endText(node.certificateExpiresAtMs, io.nowMs())}`],
       ["Driver", node.driver === "" ? "" : `${node.driver}, ${node.hypervisor}, ${accelerated}`],
       ["CPUs", node.cpus === 0 ? "" : `${node.cpus} × ${node.cpuModel} (${node.arch}), ${node.cpusUsed} vCPUs placed`],
       ["Topology", topologyText(node)],
@@ -176,7 +179,7 @@ function nodeText(io: Io, node: UsedNode): string {
 /** Disabling or removing nodes is never refused, but then there may be too little room for HA (HA-16). */
 async function tellTolerance(session: Session): Promise<void> {
   const { client, consistency, limits, io } = session;
-  const { verdict, tolerate, tolerateZones, impossible } = await client.call("HaService", "GetHa", { consistency }, limits);
+  const { verdict, tolerate, tolerateZones, unsurvivable: impossible } = await client.call("HaService", "GetHa", { consistency }, limits);
   if (verdict === "protected" || (tolerate === 0 && !tolerateZones)) return;
   io.err(`HA is ${verdict} now${impossible[0] === undefined ? "" : `: ${impossible[0].text}`}; \`roost ha show\` says more\n`);
 }
@@ -270,7 +273,7 @@ export function addNodeCommands(program: Command, io: Io, handlers: Handlers): v
   }
   const edit = (session: Session, names: string[], wish: Edit): Promise<void> =>
     change(session, names, (id) =>
-      session.client.call("NodeService", "EditNode", { node: id, ...wish, requestId: io.newId() }, session.limits),
+      session.client.call("NodeService", "UpdateNode", { node: id, ...wish, requestId: io.newId() }, session.limits),
     );
 
   node

@@ -93,7 +93,7 @@ async function execute(session: Session, steps: readonly RebalanceStep__Output[]
   }
 }
 
-function summary({ steps, scoreBefore, scoreAfter, movedMib, stopped }: PlanRebalanceResponse__Output): string {
+function summary({ steps, scoreBefore, scoreAfter, movedMib, stopReason: stopped }: PlanRebalanceResponse__Output): string {
   return facts([
     ["Steps", steps.length === 0 ? "none" : `${steps.length}, ${movedMib} MiB to move`],
     ["Score", `${scoreBefore.toFixed(4)} → ${scoreAfter.toFixed(4)} (0 is even)`],

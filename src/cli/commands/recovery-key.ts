@@ -19,7 +19,12 @@ export function addRecoveryKeyCommands(cluster: Command, io: Io): void {
         const { name, hasRecoveryKey } = await session.client.call("ClusterService", "GetCluster", {}, session.limits);
         const losses = hasRecoveryKey ? [`cluster ${name}: the recovery key of before opens only backups that were made until now`] : [];
         await confirm(io, losses, "Replace it?", options.yes === true);
-        const answer = await session.client.call("ClusterService", "NewRecoveryKey", { currentKey, requestId: io.newId() }, session.limits);
+        const answer = await session.client.call(
+          "ClusterService",
+          "CreateRecoveryKey",
+          { currentKey, requestId: io.newId() },
+          session.limits,
+        );
         if (session.format === "json" || session.format === "yaml") return printValue(io, session.format, answer);
         io.err("Keep it on paper or in a password safe, not on the cluster's hosts. Make a new backup, too.\n");
         io.out(`${answer.recoveryKey}\n`);

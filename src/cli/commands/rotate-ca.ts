@@ -2,7 +2,7 @@
 import type { Command } from "commander";
 import { RoostError } from "../../base/errors.ts";
 import { someOf } from "../../base/some-of.ts";
-import type { CaChange__Output } from "../../gen/roost/v1/cluster.ts";
+import type { CaRotation__Output } from "../../gen/roost/v1/cluster.ts";
 import { confirm, YES } from "../confirm.ts";
 import type { Io } from "../io.ts";
 import { type Session, withSession } from "../session.ts";
@@ -32,9 +32,9 @@ After a theft type --finish at once. A node that is away then needs a join token
 }
 
 /** One line for people; empty if the CA is not being replaced. */
-export function caChangeText(change: CaChange__Output | null): string {
+export function caChangeText(change: CaRotation__Output | null): string {
   if (change === null) return "";
-  const { phase, missing } = change;
+  const { phase, pendingNodes: missing } = change;
   if (missing.length > 0)
     return `being replaced: ${someOf(missing)} ${phase === "trust" ? "must learn to trust the new one" : "must get a new certificate"}`;
   return phase === "trust" ? "being replaced" : "replaced; the one of before is trusted until `roost cluster rotate-ca --finish`";
@@ -42,12 +42,12 @@ export function caChangeText(change: CaChange__Output | null): string {
 
 async function begin(session: Session): Promise<void> {
   const { io, client, limits } = session;
-  const { change } = await client.call("ClusterService", "RotateCa", { requestId: io.newId() }, limits);
-  const last = await follow(session, change, ({ phase, missing }) => phase === "issue" && missing.length === 0);
+  const { rotation: change } = await client.call("ClusterService", "RotateCa", { requestId: io.newId() }, limits);
+  const last = await follow(session, change, ({ phase, pendingNodes: missing }) => phase === "issue" && missing.length === 0);
   if (last === null) return io.out("somebody else has ended it: only the new CA is trusted\n");
-  if (last.phase === "trust" || last.missing.length > 0)
+  if (last.phase === "trust" || last.pendingNodes.length > 0)
     return io.out(
-      `it goes on by itself when ${someOf(last.missing)} can be reached; \`roost cluster rotate-ca --finish\` goes on without\n`,
+      `it goes on by itself when ${someOf(last.pendingNodes)} can be reached; \`roost cluster rotate-ca --finish\` goes on without\n`,
     );
   io.out(
     "All nodes have certificates of the new CA. Contexts get theirs when they are used again; give users a day or more for that, then: roost cluster rotate-ca --finish\n",
@@ -56,18 +56,18 @@ async function begin(session: Session): Promise<void> {
 
 async function finish(session: Session, yes: boolean): Promise<void> {
   const { io, client, limits } = session;
-  const { name, caChange } = await client.call("ClusterService", "GetCluster", {}, limits);
-  const away = caChange?.missing ?? [];
+  const { name, caRotation: caChange } = await client.call("ClusterService", "GetCluster", {}, limits);
+  const away = caChange?.pendingNodes ?? [];
   const losses = [
     `cluster ${name}: contexts and certificates that users got before the CA was replaced stop working`,
     ...away.map((node) => `${node}: is not so far yet; if it stays away, it needs a join token to come back`),
   ];
   if (caChange !== null) await confirm(io, losses, "End the CA of before?", yes);
-  let { change } = await client.call("ClusterService", "RotateCa", { finish: true, requestId: io.newId() }, limits);
+  let { rotation: change } = await client.call("ClusterService", "RotateCa", { finish: true, requestId: io.newId() }, limits);
   // The new CA signs only now: whoever is there gets its certificate within seconds.
   if (change !== null) {
-    await follow(session, change, ({ missing }) => missing.every((node) => away.includes(node)));
-    ({ change } = await client.call("ClusterService", "RotateCa", { finish: true, requestId: io.newId() }, limits));
+    await follow(session, change, ({ pendingNodes: missing }) => missing.every((node) => away.includes(node)));
+    ({ rotation: change } = await client.call("ClusterService", "RotateCa", { finish: true, requestId: io.newId() }, limits));
   }
   if (change !== null) throw new RoostError({ kind: "conflict", reason: `the CA is ${caChangeText(change)}` }, "type it again");
   io.out("only the new CA is trusted. Make a new backup: those of before have the old key\n");
@@ -76,9 +76,9 @@ async function finish(session: Session, yes: boolean): Promise<void> {
 /** Tells how far it is until that holds, it is over, or the time is. Returns where it stands then. */
 async function follow(
   { io, client, limits, waitMs }: Session,
-  first: CaChange__Output | null,
-  holds: (change: CaChange__Output) => boolean,
-): Promise<CaChange__Output | null> {
+  first: CaRotation__Output | null,
+  holds: (change: CaRotation__Output) => boolean,
+): Promise<CaRotation__Output | null> {
   io.dryRun?.()?.skip("wait for the nodes to get new certificates");
   const endMs = io.nowMs() + waitMs;
   let told = "";
@@ -88,6 +88,6 @@ async function follow(
     if (text !== told) io.err(`${text}\n`);
     told = text;
     await new Promise((resolve) => setTimeout(resolve, LOOK_MS));
-    change = (await client.call("ClusterService", "GetCluster", {}, limits)).caChange;
+    change = (await client.call("ClusterService", "GetCluster", {}, limits)).caRotation;
   }
 }

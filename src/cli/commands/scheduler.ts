@@ -142,9 +142,9 @@ async function replayLive(session: Session, asked: { from: number; to: number; s
   const { io } = session;
   const request = { fromRevision: asked.from, toRevision: asked.to, settings: asked.settings, consistency: session.consistency };
   const answer = await session.client.call("SchedulerService", "ReplayPlans", request, session.limits);
-  const { plans, historyBegins } = answer;
+  const { plans, oldestRevision: historyBegins } = answer;
   const form = structured(session);
-  const rows = plans.map(({ placedAgain, differences, ...plan }) => ({
+  const rows = plans.map(({ placedOnReplay: placedAgain, differences, ...plan }) => ({
     ...plan,
     placedAgain: placedAgain < 0 ? null : placedAgain,
     differences: differences.map(({ vm, before, after, reasons }) => ({ vm, before: before || null, after: after || null, reasons })),
@@ -160,10 +160,10 @@ async function replayLive(session: Session, asked: { from: number; to: number; s
         String(row.vms),
         String(row.placed),
         row.placedAgain === null ? "out of retention" : String(row.placedAgain),
-        row.same ? "yes" : "no",
+        row.identical ? "yes" : "no",
         row.differences.length > 0
           ? row.differences.map(({ vm, before, after }) => `${vm}: ${before ?? "nowhere"} → ${after ?? "nowhere"}`).join(", ")
-          : row.same || row.placedAgain === null
+          : row.identical || row.placedAgain === null
             ? ""
             : "same nodes, other scores",
       ]),
@@ -273,21 +273,28 @@ function explainText(io: Io, answer: ExplainVmResponse__Output): string {
     const tried = ways.filter((way) => !way.endsWith(" -1")).join(", ");
     text += facts([
       ["Decision", `${decision.node === "" ? "no node would do" : decision.node}, ${timeText(decision.atMs)}`],
-      ["Moved", decision.moved === "" ? "" : `live, ${decision.moved}`],
-      ["Revision", `${decision.revision}, ${decision.moved === "" ? "planned on" : "decided on"} the view at ${decision.viewRevision}`],
+      ["Moved", decision.migrationReason === "" ? "" : `live, ${decision.migrationReason}`],
+      [
+        "Revision",
+        `${decision.revision}, ${decision.migrationReason === "" ? "planned on" : "decided on"} the view at ${decision.viewRevision}`,
+      ],
       [
         "Plan",
         decision.vms === 0 ? "" : `${decision.vms} ${decision.vms === 1 ? "VM" : "VMs"}; placed: ${tried}; ${decision.method} taken`,
       ],
       [
         "Proof",
-        decision.moved !== "" ? "" : decision.proven ? "proven: no plan places more of them" : "not proven: another plan may place more",
+        decision.migrationReason !== ""
+          ? ""
+          : decision.proven
+            ? "proven: no plan places more of them"
+            : "not proven: another plan may place more",
       ],
       [
         "Replay",
-        answer.verdicts.length === 0 || decision.moved !== ""
+        answer.verdicts.length === 0 || decision.migrationReason !== ""
           ? ""
-          : answer.same
+          : answer.identical
             ? "the same, byte for byte"
             : paint(io, "yellow", "differs from the recorded plan"),
       ],
@@ -339,7 +346,7 @@ function whatIfText(io: Io, answer: WhatIfResponse__Output): string {
     text += `\n${paint(io, "yellow", "Without a node at the end:")}\n`;
     text += table(
       ["VM", "STATE", "HA", "WAS ON", "WHY"],
-      answer.stranded.map((one) => [one.vm, one.state, one.underHa ? "yes" : "no", one.from, reasonsText(one.reasons)]),
+      answer.stranded.map((one) => [one.vm, one.state, one.haEnabled ? "yes" : "no", one.from, reasonsText(one.reasons)]),
     );
   }
   text += `\n${table(

@@ -26,9 +26,10 @@ interface BackupHead {
 }
 
 export function addStateCommands(cluster: Command, io: Io, handlers: Handlers): void {
+  const state = cluster.parent!.command("state").description("back up and restore the cluster state: everything but the disks of VMs");
   addVerify(cluster, io);
-  addBackup(cluster, io);
-  addRestore(cluster, io, handlers);
+  addBackup(state, io);
+  addRestore(state, io, handlers);
   addRecover(cluster, io, handlers);
   addRejoin(cluster, io, handlers);
 }
@@ -45,7 +46,9 @@ function addVerify(cluster: Command, io: Io): void {
           await printValue(io, session.format, session.json("VerifyClusterResponse")(answer));
         else {
           const what = (node: (typeof answer.nodes)[number]): string =>
-            node.differences.map(({ table: name, first }) => (first === "" ? name : `${name}, first at keys ${first}…`)).join("; ");
+            node.differences
+              .map(({ table: name, keyPrefix: first }) => (first === "" ? name : `${name}, first at keys ${first}…`))
+              .join("; ");
           io.out(
             table(
               ["NODE", "RESULT", "WHERE"],
@@ -64,10 +67,10 @@ function addVerify(cluster: Command, io: Io): void {
     );
 }
 
-function addBackup(cluster: Command, io: Io): void {
-  cluster
+function addBackup(state: Command, io: Io): void {
+  state
     .command("backup <file>")
-    .description("write the whole state at one index into a new file; its secrets are encrypted: on other hosts it needs the recovery key")
+    .description("write a state backup to a new file; restoring it on other hosts needs the recovery key")
     .action((path: string, _options: object, command: Command) =>
       withSession(io, command, async (session) => {
         const file = await io.createFile(path);
@@ -77,7 +80,7 @@ function addBackup(cluster: Command, io: Io): void {
         try {
           for await (const { data } of session.client.watch(
             "ClusterService",
-            "BackupCluster",
+            "DownloadStateBackup",
             { consistency: session.consistency },
             { signal: io.signal, timeoutMs: BACKUP_LIMIT_MS },
           )) {
@@ -106,10 +109,10 @@ function addBackup(cluster: Command, io: Io): void {
     );
 }
 
-function addRestore(cluster: Command, io: Io, handlers: Handlers): void {
-  const restore = cluster
+function addRestore(state: Command, io: Io, handlers: Handlers): void {
+  const restore = state
     .command("restore <file>")
-    .description("make a cluster with one node from a backup, in an empty data folder; without --yes it only says what it would do")
+    .description("create a one-node cluster from a state backup, in an empty data directory; without --yes, only show what would happen")
     .option("--as <node>", "continue as this node of the backup, on the same host, with its VMs there")
     .option("--recovery-key-file <file>", RECOVERY_KEY)
     .option("--off <nodes>", "nodes of the backup that you have seen powered off, separated by commas; their VMs can start elsewhere")

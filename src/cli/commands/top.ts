@@ -73,8 +73,8 @@ async function sorted({ client, limits }: Session, nodes: string[], by: (row: Us
   return { ...answer, nodes: answer.nodes.toSorted((a, b) => by(b) - by(a)), vms: answer.vms.toSorted((a, b) => by(b) - by(a)) };
 }
 
-function pageOf(io: Io, { nodes, vms, unasked }: ListUsageResponse__Output): string {
-  const silent = unasked.map(({ node, why }) => `${paint(io, "yellow", "not measured:")} ${node}: ${why}\n`);
+function pageOf(io: Io, { nodes, vms, unreachableNodes: unasked }: ListUsageResponse__Output): string {
+  const silent = unasked.map(({ node, reason: why }) => `${paint(io, "yellow", "not measured:")} ${node}: ${why}\n`);
   return `${columnsText(nodes, NODE_COLUMNS)}${silent.join("")}\n${columnsText(vms, VM_COLUMNS)}`;
 }
 

@@ -32,7 +32,7 @@ export function addTrashCommands(program: Command, io: Io): void {
           [
             { header: "VM", cell: (row) => row.name },
             { header: "DELETED", cell: (row) => timeText(row.deletedAtMs) },
-            { header: "KEPT FOR", cell: (row) => shortTime(Math.max(0, row.keptUntilMs - io.nowMs())), right: true },
+            { header: "KEPT FOR", cell: (row) => shortTime(Math.max(0, row.expiresAtMs - io.nowMs())), right: true },
             { header: "DISKS", cell: (row) => String(row.volumes.length), right: true },
             { header: "SIZE", cell: (row) => formatBytes(row.sizeBytes), right: true },
             { header: "BY", cell: (row) => row.deletedBy, wide: true },

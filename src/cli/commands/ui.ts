@@ -11,8 +11,8 @@ export function addUiCommand(program: Command, io: Io): void {
     .option("--print", "print the link only")
     .action(({ print = false }: { print?: boolean }, command: Command) =>
       withSession(io, command, async ({ client, limits, format }) => {
-        const { url, endsAtMs } = await client.call("UserService", "CreateLoginLink", {}, limits);
-        if (!isForPeople(format)) return await printValue(io, format, { url, endsAtMs });
+        const { url, expiresAtMs } = await client.call("UserService", "CreateLoginLink", {}, limits);
+        if (!isForPeople(format)) return await printValue(io, format, { url, expiresAtMs });
         if (!print) io.err("Open this link within a minute. It works once:\n");
         io.out(`${url}\n`);
       }),

@@ -47,7 +47,10 @@ const COLUMNS: Column<User__Output>[] = [
 function tokenColumns(nowMs: number): Column<UserToken__Output>[] {
   return [
     { header: "NAME", cell: (token) => token.name },
-    { header: "MAY", cell: ({ grants, only }) => grantsText(grants) + (only.length === 0 ? "" : `: only ${only.join(", ")}`) },
+    {
+      header: "MAY",
+      cell: ({ grants, allowedMethods: only }) => grantsText(grants) + (only.length === 0 ? "" : `: only ${only.join(", ")}`),
+    },
     { header: "ENDS", cell: (token) => endText(token.expiresAtMs, nowMs) },
     { header: "BY", cell: (token) => token.createdBy, wide: true },
   ];
@@ -88,7 +91,7 @@ async function showCaller(session: Session): Promise<void> {
       ["You are", caller.name],
       ["Token", caller.token],
       ["May", grantsText(caller.grants) || "nothing: no role was given"],
-      ["Until", caller.endsAtMs === 0 ? "" : endText(caller.endsAtMs, io.nowMs())],
+      ["Until", caller.expiresAtMs === 0 ? "" : endText(caller.expiresAtMs, io.nowMs())],
       ["Cluster", caller.clusterName],
       ["Note", caller.hasUsers ? "" : "the cluster has no users yet: everybody with a certificate is admin (roost user create --help)"],
     ]),
@@ -227,7 +230,13 @@ For a job that may restart the VMs of one vdc and nothing else:
         const ttl = options.ttl === undefined ? null : parseDuration(options.ttl);
         if (ttl !== null && !ttl.ok) throw invalid("--ttl", `expected ${ttl.expected}`);
         const file = options.out === undefined ? null : await io.createFile(options.out);
-        const request = { user: options.user ?? "", name, grants: grantsOf(options), only: options.only ?? [], ttlMs: ttl?.value ?? 0 };
+        const request = {
+          user: options.user ?? "",
+          name,
+          grants: grantsOf(options),
+          allowedMethods: options.only ?? [],
+          ttlMs: ttl?.value ?? 0,
+        };
         const made = await client.call("UserService", "CreateUserToken", { ...request, requestId: io.newId() }, limits);
         if (file !== null) {
           const { clusterName } = await client.call("UserService", "GetCaller", {}, limits);
@@ -248,7 +257,7 @@ For a job that may restart the VMs of one vdc and nothing else:
           return printValue(io, format, session.json("CreateUserTokenResponse")({ ...made, token: file === null ? made.token : "" }));
         const { info } = made;
         if (info !== null) {
-          const only = info.only.length === 0 ? "" : `; of what changes something, only ${info.only.join(", ")}`;
+          const only = info.allowedMethods.length === 0 ? "" : `; of what changes something, only ${info.allowedMethods.join(", ")}`;
           io.err(`Ends ${endText(info.expiresAtMs, io.nowMs())}; may: ${grantsText(info.grants)}${only}\n`);
         }
         if (file !== null) return;

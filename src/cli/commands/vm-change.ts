@@ -132,7 +132,7 @@ async function change(
   force = false,
 ): Promise<Changed> {
   const request = { vm: before.id, definition, revision: before.revision, dryRun, force, requestId: dryRun ? "" : io.newId() };
-  const { vm, warnings, task } = await client.call("VmService", "ChangeVm", request, limits);
+  const { vm, warnings, task } = await client.call("VmService", "UpdateVm", request, limits);
   return { before, after: vm ?? before, warnings, task };
 }
 
@@ -207,7 +207,7 @@ class Results {
       );
     for (const { name, text } of rows) io.out(`${name}: ${text}\n`);
     const waiting = rows
-      .filter(({ vm, text }) => vm.waitsForRestart.length > 0 && text.includes("after a restart"))
+      .filter(({ vm, text }) => vm.restartPendingFields.length > 0 && text.includes("after a restart"))
       .map(({ vm }) => vm.name);
     if (waiting.length > 0 && !this.#dryRun) io.err(`what waits for a restart takes effect after: roost vm restart ${waiting.join(" ")}\n`);
   }

@@ -24,7 +24,7 @@ export function addConsoleCommands(vm: Command, io: Io): void {
 }
 
 async function printLast({ io, client }: Session, vm: string): Promise<void> {
-  const requests = { first: { door: { vm, kind: "serial", last: true } }, more: nothing() };
+  const requests = { first: { target: { vm, kind: "serial", noFollow: true } }, more: nothing() };
   const decoder = new TextDecoder();
   for await (const { status, data } of client.connect("ConsoleService", "ConnectVm", requests, { signal: io.signal })) {
     if (status !== "") io.err(`${status}\n`);
@@ -49,7 +49,7 @@ async function attach({ io, client }: Session, vm: string): Promise<void> {
   try {
     while (!signal.aborted) {
       try {
-        const requests = { first: { door: { vm, kind: "serial", after } }, more: typed.until(signal) };
+        const requests = { first: { target: { vm, kind: "serial", resumeAfter: after } }, more: typed.until(signal) };
         for await (const { status, data } of client.connect("ConsoleService", "ConnectVm", requests, { signal })) {
           isReached = true;
           if (status !== "") io.err(`[${status}]\n`);

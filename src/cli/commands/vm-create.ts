@@ -69,7 +69,7 @@ export async function createVms(session: Session, vmName: string | undefined, op
         io.err(`${warning} ${vm.name} would wait: ${vm.pendingReasons.map(({ detail }) => detail).join("; ")}\n`);
       for (const text of listPlannedWarnings(vm)) io.err(`${warning} ${text}\n`);
     }
-    for (const text of [...answer.warnings, ...answer.unknown]) io.err(`${warning} ${text}\n`);
+    for (const text of [...answer.warnings, ...answer.skippedChecks]) io.err(`${warning} ${text}\n`);
     io.err(`${answer.vms.length === 1 ? "1 VM" : `${answer.vms.length} VMs`} would be created; nothing was\n`);
     return;
   }

@@ -46,7 +46,12 @@ export function addGuestCommands(vm: Command, io: Io): void {
       withSession(io, command, async ({ client, limits }) => {
         const time = parseDuration(options.for);
         if (!time.ok || time.value <= 0) throw invalid("--for", `expected a duration such as 30s, not ${JSON.stringify(options.for)}`);
-        const { untilMs } = await client.call("GuestService", "QuiesceVm", { vm: name, forMs: time.value, requestId: io.newId() }, limits);
+        const { untilMs } = await client.call(
+          "GuestService",
+          "QuiesceVm",
+          { vm: name, durationMs: time.value, requestId: io.newId() },
+          limits,
+        );
         io.out(`${name}: quiesced until ${timeText(untilMs)}, or until: roost vm unquiesce ${name}\n`);
       }),
     );

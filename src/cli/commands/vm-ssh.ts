@@ -46,7 +46,7 @@ async function tunnel({ io, client, waitMs }: Session, vm: string, port: string)
   const more = async function* (): AsyncGenerator<{ data: Uint8Array }> {
     for await (const data of io.raw.input()) yield { data };
   };
-  const first = { door: { vm, kind: "tcp", port: Number(port), waitMs } };
+  const first = { target: { vm, kind: "tcp", port: Number(port), waitMs } };
   for await (const { status, data } of client.connect("ConsoleService", "ConnectVm", { first, more: more() }, { signal: io.signal })) {
     if (isWaiting(status)) io.err(`${status}\n`);
     if (data.length > 0) await io.raw.write(data);
@@ -57,7 +57,7 @@ const isWaiting = (status: string): boolean => status.endsWith("waiting");
 
 /** Resolves when the guest takes connections at that port. */
 async function booted({ io, client, waitMs }: Session, vm: string, port: number): Promise<void> {
-  const requests = { first: { door: { vm, kind: "tcp", port, waitMs } }, more: nothing() };
+  const requests = { first: { target: { vm, kind: "tcp", port, waitMs } }, more: nothing() };
   for await (const { status } of client.connect("ConsoleService", "ConnectVm", requests, { signal: io.signal })) {
     if (!isWaiting(status)) return;
     io.err(`${status}\n`);
@@ -120,7 +120,7 @@ const knownHostsOf = (io: Io): string => `${contextsDir(io)}/known_hosts`;
 /** Of the serial console. */
 async function outputOf({ io, client }: Session, vm: string): Promise<string> {
   const parts: Buffer[] = [];
-  const requests = { first: { door: { vm, kind: "serial", last: true } }, more: nothing() };
+  const requests = { first: { target: { vm, kind: "serial", noFollow: true } }, more: nothing() };
   for await (const { data } of client.connect("ConsoleService", "ConnectVm", requests, { signal: io.signal })) parts.push(data);
   return Buffer.concat(parts).toString();
 }

@@ -45,7 +45,8 @@ async function showScreen(session: Session, name: string, wanted: string | undef
 /** Throws what is wrong before a viewer is opened, because that could not say it. */
 async function tryOnce({ io, client }: Session, door: { vm: string; kind: string }): Promise<void> {
   const nothing = async function* (): AsyncGenerator<never> {};
-  for await (const _ of client.connect("ConsoleService", "ConnectVm", { first: { door }, more: nothing() }, { signal: io.signal })) return;
+  for await (const _ of client.connect("ConsoleService", "ConnectVm", { first: { target: door }, more: nothing() }, { signal: io.signal }))
+    return;
 }
 
 /** Resolves when the viewer was closed. False if there is none. */

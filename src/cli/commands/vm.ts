@@ -38,7 +38,7 @@ export function paintState(io: Io, state: string): string {
 
 /** Without a quorum VMs under HA do not keep running, and nobody can write down that they stopped. */
 function mayHaveEnded(vm: SeenVm): boolean {
-  return vm.isOld === true && vm.underHa && vm.state === "running";
+  return vm.isOld === true && vm.haEnabled && vm.state === "running";
 }
 
 function stateText(io: Io, vm: SeenVm): string {
@@ -98,12 +98,14 @@ function noteOf(vm: SeenVm): string {
   if (vm.quiescedBy !== "") return `quiesced ${quiescedText(vm)}`;
   if (vm.hold) return `held: roost vm start ${vm.name}`;
   const first = vm.pendingReasons[0];
-  if (first !== undefined && vm.wantedNode !== "")
+  if (first !== undefined && vm.requestedNode !== "")
     return `${first.code}: ${first.detail}; after roost vm start ${vm.name} any node may take it`;
   if (first !== undefined) return `${first.code}: ${first.detail}`;
-  if (vm.unpinned !== "") return `not pinned: ${vm.unpinned}`;
+  if (vm.unpinnedReason !== "") return `not pinned: ${vm.unpinnedReason}`;
   if (vm.reason !== "") return vm.reason;
-  return vm.waitsForRestart.length > 0 ? `waits for a restart: ${vm.waitsForRestart.join(", ")}` : firstWords(vm.warnings[0] ?? "");
+  return vm.restartPendingFields.length > 0
+    ? `waits for a restart: ${vm.restartPendingFields.join(", ")}`
+    : firstWords(vm.warnings[0] ?? "");
 }
 
 /** Up to the first colon: a list has no room for a warning, which `vm show` prints in full. */
@@ -112,7 +114,7 @@ function firstWords(warning: string): string {
 }
 
 /** A node of an older version sends no verdict. */
-function isProtected({ ha, underHa }: Vm__Output): boolean {
+function isProtected({ ha, haEnabled: underHa }: Vm__Output): boolean {
   return ha === null ? underHa : ha.code === "protected";
 }
 
@@ -130,7 +132,7 @@ function cpuText(vm: Vm__Output): string {
   if (definition?.cpuPinning === null || definition?.cpuPinning === undefined) return cpus;
   const asked = definition.cpuPinning.numa === "one" ? "of one NUMA node" : "anywhere on the node";
   if (vm.pinnedCpus.length > 0) return `${cpus}, pinned to CPUs ${vm.pinnedCpus.join(",")}`;
-  return vm.unpinned === "" ? `${cpus}, to be pinned ${asked}` : `${cpus}, not pinned: ${vm.unpinned}`;
+  return vm.unpinnedReason === "" ? `${cpus}, to be pinned ${asked}` : `${cpus}, not pinned: ${vm.unpinnedReason}`;
 }
 
 /** With what it uses, if its node could be asked. */
@@ -144,12 +146,12 @@ function vmText(io: Io, vm: UsedVm): string {
       ["Id", vm.id],
       ["State", `${stateText(io, vm)} since ${timeText(vm.stateSinceMs)}`],
       ["Reason", mayHaveEnded(vm) ? ENDED_NOTE : vm.reason],
-      ["Waits for", vm.waits],
+      ["Waits for", vm.waitingFor],
       [
         "Wanted",
         vm.desired +
           (vm.hold ? ", held: the scheduler does not place it" : "") +
-          (vm.wantedNode === "" ? "" : `, only on ${vm.wantedNode}`),
+          (vm.requestedNode === "" ? "" : `, only on ${vm.requestedNode}`),
       ],
       ["Node", vm.node === "" ? "" : `${vm.node}, generation ${formatGeneration(vm.generation)}`],
       ["Home", vm.homeNode],
@@ -265,7 +267,7 @@ export function addVmCommands(program: Command, io: Io): void {
             },
             { header: "NODE", cell: (entry) => entry.node },
             { header: "GENERATION", cell: (entry) => formatGeneration(entry.generation), right: true, wide: true },
-            { header: "WHY", cell: (entry) => entry.why },
+            { header: "WHY", cell: (entry) => entry.reason },
           ],
           session.json("HistoryEntry"),
         );

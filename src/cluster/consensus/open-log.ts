@@ -23,7 +23,7 @@ export async function openLogFor(
       await raftLog.close();
       throw new RoostError(
         { kind: "damaged", what: `the data folder (no state, but a log from ${raftLog.firstIndex()} to ${raftLog.lastIndex()})` },
-        "no other node has this cluster's state: restore the data folder's state, or a backup (roost cluster restore)",
+        "no other node has this cluster's state: restore the data folder's state, or a backup (roost state restore)",
       );
     }
     return raftLog;

@@ -1,5 +1,5 @@
 /**
- * Lets one node go on alone from a given state, for `cluster recover` and `cluster restore`. The result is the state with a
+ * Lets one node go on alone from a given state, for `cluster recover` and `state restore`. The result is the state with a
  * `cluster.recover` applied, at a higher index and term than any before. The node's log begins anew there when it starts (openLogFor), and
  * all other nodes get the state as a checkpoint.
  */

@@ -26,7 +26,7 @@ export interface Recovered {
 export function damagedLog(path: string, detail: string, cause?: unknown): RoostError {
   return new RoostError(
     { kind: "damaged", what: `the Raft log in ${path} (${detail})` },
-    "this node's copy cannot be trusted: remove the node from the cluster and join it again with an empty data folder, or restore a backup (roost cluster restore)",
+    "this node's copy cannot be trusted: remove the node from the cluster and join it again with an empty data folder, or restore a backup (roost state restore)",
     { cause },
   );
 }

@@ -48,7 +48,7 @@ export async function keepConnected({ vm, kind, signal, after = () => "" }: Door
   async function connectOnce(): Promise<{ said: string; isOver: boolean }> {
     try {
       const path = `/vms/${encodeURIComponent(vm)}/console-tickets`;
-      const { ticket } = await send<CreateConsoleTicketResponse__Output>("POST", path, { kind, after: after() });
+      const { ticket } = await send<CreateConsoleTicketResponse__Output>("POST", path, { kind, resumeAfter: after() });
       const { code, reason } = await closed(new WebSocket(`wss://${location.host}/v1/console?ticket=${ticket}`));
       if (code === REFUSED) return { said: reason, isOver: true };
       // A serial console follows the VM by itself, so its end is that of the VM. A screen also ends when the VM moves.

@@ -4,7 +4,7 @@ import type { Setting__Output } from "../../gen/roost/v1/cluster.ts";
 import { roost } from "../shell.ts";
 import { form, type Form, question } from "./form.ts";
 
-export function changeSetting({ key, value, about, expected }: Setting__Output): Form {
+export function changeSetting({ key, value, description: about, expected }: Setting__Output): Form {
   return form({
     title: `Change ${key}`,
     about,
@@ -16,7 +16,7 @@ export function changeSetting({ key, value, about, expected }: Setting__Output):
   });
 }
 
-export function resetSetting({ key, about, defaultValue }: Setting__Output): Form {
+export function resetSetting({ key, description: about, defaultValue }: Setting__Output): Form {
   const call = { method: "PATCH", path: `/settings/${encodeURIComponent(key)}`, body: { reset: true } };
   return question(`Set ${key} back to ${formatSetting(key, defaultValue) || "its default"}`, about, call, ["settings", "reset", key]);
 }

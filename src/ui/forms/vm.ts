@@ -5,7 +5,7 @@ import { formatBytesExact } from "../../base/units.ts";
 import type { ListImagesResponse__Output } from "../../gen/roost/v1/image.ts";
 import type { ListNetworksResponse__Output } from "../../gen/roost/v1/network.ts";
 import type { ListPoolsResponse__Output } from "../../gen/roost/v1/pool.ts";
-import type { ChangeVmResponse__Output } from "../../gen/roost/v1/vm.ts";
+import type { UpdateVmResponse__Output } from "../../gen/roost/v1/vm.ts";
 import { read } from "../api.ts";
 import { definitionYaml } from "../definition.ts";
 import { roost, withInput } from "../shell.ts";
@@ -38,7 +38,7 @@ function changing(
       options(values).name === undefined
         ? { command: "roost vm apply --file -", text: definitionYaml(withOptions(wantedOf(vm), options(values))) }
         : null,
-    plan: (answer: ChangeVmResponse__Output) => [...changesOf(vm, answer.vm ?? vm), ...answer.warnings],
+    plan: (answer: UpdateVmResponse__Output) => [...changesOf(vm, answer.vm ?? vm), ...answer.warnings],
   };
 }
 

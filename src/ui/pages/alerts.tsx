@@ -26,8 +26,8 @@ export function Alerts(): JSX.Element {
           <FindingLine key={findingKey(one)} finding={one}>
             {"told" in one && (
               <span class="soft">
-                Since <When ms={one.beganAtMs} />
-                {one.told.length > 0 && `; sent to ${names(one.told)}`}
+                Since <When ms={one.startedAtMs} />
+                {one.notified.length > 0 && `; sent to ${names(one.notified)}`}
               </span>
             )}
           </FindingLine>
@@ -40,12 +40,12 @@ export function Alerts(): JSX.Element {
           rows={over}
           refusal={refusal}
           keyOf={({ id }) => id}
-          textsOf={({ where, subject, what }) => [where, subject, what]}
+          textsOf={({ location: where, subject, message: what }) => [where, subject, what]}
           columns={[
-            ["Began", ({ beganAtMs }) => <When ms={beganAtMs} />],
-            ["Where", ({ where }) => where, "lo"],
-            ["What", ({ subject, what }) => `${subject}: ${what}`, "text"],
-            ["Lasted", ({ beganAtMs, endedAtMs }) => duration(endedAtMs - beganAtMs), "n"],
+            ["Began", ({ startedAtMs: beganAtMs }) => <When ms={beganAtMs} />],
+            ["Where", ({ location: where }) => where, "lo"],
+            ["What", ({ subject, message: what }) => `${subject}: ${what}`, "text"],
+            ["Lasted", ({ startedAtMs: beganAtMs, endedAtMs }) => duration(endedAtMs - beganAtMs), "n"],
           ]}
         />
       </section>

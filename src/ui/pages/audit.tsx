@@ -28,7 +28,7 @@ export function Audit(): JSX.Element {
 
 function Entries(): JSX.Element {
   const { value, refusal } = useReading<ListAuditEntriesResponse__Output>("/audit/entries", []).value;
-  const silent = value?.silent.map(({ node }) => node) ?? [];
+  const silent = value?.unreachableNodes.map(({ node }) => node) ?? [];
   return (
     <>
       {silent.length > 0 && (
@@ -40,7 +40,14 @@ function Entries(): JSX.Element {
         rows={value?.entries.map((entry, at) => ({ ...entry, at })).toReversed()}
         refusal={refusal}
         keyOf={({ at }) => String(at)}
-        textsOf={({ actor, from, action, subject, done, refused }) => [actor, from, action, subject, done, refused && `refused ${refused}`]}
+        textsOf={({ actor, from, action, subject, result: done, error: refused }) => [
+          actor,
+          from,
+          action,
+          subject,
+          done,
+          refused && `refused ${refused}`,
+        ]}
         columns={[
           ["When", ({ atMs }) => <When ms={atMs} />],
           ["Who", ({ actor }) => actor.replace(/^user:/, "")],
@@ -53,7 +60,7 @@ function Entries(): JSX.Element {
   );
 }
 
-function whatOf({ action, subject, done, refused }: AuditEntry__Output): JSX.Element {
+function whatOf({ action, subject, result: done, error: refused }: AuditEntry__Output): JSX.Element {
   return (
     <>
       <b>{subject}</b> {refused === "" ? done === "done" ? action : done : <State shape="bad">refused: {refused}</State>}

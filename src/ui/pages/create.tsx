@@ -150,7 +150,7 @@ async function create(draft: Draft, plan: boolean): Promise<Answer> {
 function Outcome({ name, answer }: { name: string; answer: Answer }): JSX.Element {
   const plan = name === "" ? null : answer.plan;
   const vm = plan?.vms[0];
-  const notes = [...(vm?.warnings ?? []), ...(plan?.warnings ?? []), ...(plan?.unknown ?? [])];
+  const notes = [...(vm?.warnings ?? []), ...(plan?.warnings ?? []), ...(plan?.skippedChecks ?? [])];
   return (
     <div class="stack" aria-live="polite">
       <h2>What would happen</h2>

@@ -72,10 +72,10 @@ function Silence({ node }: { node: Node }): JSX.Element {
   const forecast = useForecasts(eachOf(node.name)).value?.[0];
   const fates = new Map(forecast?.vms.map((fate) => [fate.vm, fate]));
   const lanes = (vmsByNode.value.get(node.name) ?? []).toSorted(byName).map(({ name }) => {
-    const { to = "", why = "" } = fates.get(name) ?? {};
+    const { to = "", reason: why = "" } = fates.get(name) ?? {};
     return { name, runningMs: null, state: <State shape="wait">{to === "" ? why || "waits" : `would start on ${to}`}</State> };
   });
-  const atMs = node.silentSinceMs || node.stateSinceMs;
+  const atMs = node.unreachableSinceMs || node.stateSinceMs;
   return (
     <>
       <div>

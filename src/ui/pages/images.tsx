@@ -74,8 +74,8 @@ function Import(): JSX.Element {
   const pools = useReading<ListPoolsResponse__Output>("/pools", ["pool"]).value.value?.pools ?? [];
   const pool = useSignal("");
   // An import that fails leaves no image. Only its task says why.
-  const begun = useSignal({ taskId: "", trust: "" });
-  const { taskId, trust } = begun.value;
+  const begun = useSignal({ taskId: "", verification: "" });
+  const { taskId, verification: trust } = begun.value;
   const task = useReading<GetTaskResponse__Output>(taskId && `/tasks/${taskId}`, [TIME, "task", "job"]).value.value?.task;
   const body = { name: name.value.trim(), source: source.value.trim(), checksum: checksum.value.trim(), pool: pool.value };
   const { trying, refused } = useSending();
@@ -95,7 +95,7 @@ function Import(): JSX.Element {
       begun.value =
         file.value === null
           ? await send<ImportImageResponse__Output>("POST", "/images", body)
-          : { taskId: await sendFile(body.name, file.value), trust: "" };
+          : { taskId: await sendFile(body.name, file.value), verification: "" };
     });
     if (!isTaken) return;
     name.value = source.value = checksum.value = "";

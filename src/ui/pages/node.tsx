@@ -66,7 +66,7 @@ function Head({ node }: { node: Node }): JSX.Element {
           <h1>{node.name}</h1>
           <p aria-live="polite">
             <State shape={shape}>{word}</State> for <Since ms={node.stateSinceMs} />
-            {node.stateWhy !== "" && node.state !== "ready" && `: ${node.stateWhy}`}
+            {node.stateReason !== "" && node.state !== "ready" && `: ${node.stateReason}`}
             {!isGone(node) && `; ${memory(node.memoryUsedMib)} of ${memory(capacityOf(node))} in ${count(node.vms, "VM")}`}
           </p>
         </div>
@@ -110,8 +110,8 @@ function Head({ node }: { node: Node }): JSX.Element {
 
 /** The list of nodes does not have it, because it changes with the time. */
 function Waits({ node }: { node: Node }): JSX.Element | null {
-  const path = node.state === "ready" && node.parkedUntilMs === 0 ? "" : `/nodes/${node.id}?fields=node.waits`;
-  const waits = useReading<GetNodeResponse__Output>(path, [TIME, "node", "fence"]).value.value?.node?.waits ?? "";
+  const path = node.state === "ready" && node.parkedUntilMs === 0 ? "" : `/nodes/${node.id}?fields=node.waitingFor`;
+  const waits = useReading<GetNodeResponse__Output>(path, [TIME, "node", "fence"]).value.value?.node?.waitingFor ?? "";
   if (waits === "") return null;
   return (
     <p class="note">
@@ -132,12 +132,12 @@ function Death({ node }: { node: Node }): JSX.Element {
       </div>
       <Refused what="Nobody can say." refusal={refusal} />
       {value === null && refusal === null && <Ghost />}
-      <Fates all={forecast?.vms ?? []} isBad={({ fate }) => fate !== "recovers"}>
-        {({ fate, to, why }) =>
+      <Fates all={forecast?.vms ?? []} isBad={({ outcome: fate }) => fate !== "recovers"}>
+        {({ outcome: fate, to, reason: why }) =>
           fate === "recovers" ? <State shape="go">starts on {to}</State> : <State shape="wait">{why || "stays down"}</State>
         }
       </Fates>
-      {forecast !== undefined && forecast.recovers > 0 && (
+      {forecast !== undefined && forecast.recoveredCount > 0 && (
         <p class="soft">
           No VM starts elsewhere before it is certain that it does not run here any more. That takes {seconds(forecast.proofMs)}.{" "}
           <a href="/proof">The proof</a>
@@ -147,7 +147,7 @@ function Death({ node }: { node: Node }): JSX.Element {
   );
 }
 
-function deathText(node: Node, { quorum, vms: all, recovers, budgetMs }: Forecast): string {
+function deathText(node: Node, { quorum, vms: all, recoveredCount: recovers, budgetMs }: Forecast): string {
   if (!quorum) return `Without ${node.name} there is no majority, and nothing would be recovered.`;
   if (all.length === 0) return "Nothing runs here.";
   if (recovers === 0) return "Its VMs would stop, and not run again by themselves.";
@@ -341,9 +341,9 @@ function Machine({ node }: { node: Node }): JSX.Element {
       (pool) =>
         [`Pool ${pool.name}`, pool.available ? `${bytes(pool.freeBytes)} free of ${bytes(pool.totalBytes)}` : pool.problem] as const,
     ),
-    ...(node.certificateEndsMs === 0
+    ...(node.certificateExpiresAtMs === 0
       ? []
-      : [["Certificate", `${duration(node.certificateEndsMs - Date.now())} left, renews by itself`] as const]),
+      : [["Certificate", `${duration(node.certificateExpiresAtMs - Date.now())} left, renews by itself`] as const]),
   ];
   return (
     <section class="stack">

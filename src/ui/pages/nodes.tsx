@@ -114,7 +114,7 @@ export function NodeList(): JSX.Element {
 
 function fate(forecast: Forecast | undefined): JSX.Element | string {
   if (forecast === undefined) return "–";
-  const { quorum, vms, recovers, budgetMs } = forecast;
+  const { quorum, vms, recoveredCount: recovers, budgetMs } = forecast;
   if (!quorum) return <State shape="bad">no majority is left</State>;
   if (vms.length === 0) return "nothing runs there";
   const down = vms.length - recovers;

@@ -34,9 +34,9 @@ export function ProofSection(): JSX.Element {
 }
 
 function Conditions({ proof }: { proof: Proof }): JSX.Element {
-  const { voters, votersSilent, votersMayFail, vmsUnderHa, withoutExpiry } = proof;
+  const { voters, votersUnreachable: votersSilent, votersMayFail, haEnabledVms: vmsUnderHa, withoutExpiry } = proof;
   const majority = `${voters - votersSilent} of ${count(voters, "voter")} ${voters - votersSilent === 1 ? "answers" : "answer"}, and a majority is ${Math.floor(voters / 2) + 1}`;
-  const fenced = withoutExpiry.filter(({ todo }) => todo === "").map(({ node }) => node);
+  const fenced = withoutExpiry.filter(({ hint: todo }) => todo === "").map(({ node }) => node);
   return (
     <ul class="list">
       <Condition
@@ -60,7 +60,9 @@ function Conditions({ proof }: { proof: Proof }): JSX.Element {
       <Condition
         holds="A silent node is known to run nothing"
         fails="Nobody would know whether a silent node still runs its VMs"
-        faults={withoutExpiry.filter(({ todo }) => todo !== "").map(({ node, why, todo }) => `${node}: ${why}. ${todo}`)}
+        faults={withoutExpiry
+          .filter(({ hint: todo }) => todo !== "")
+          .map(({ node, reason: why, hint: todo }) => `${node}: ${why}. ${todo}`)}
       >
         A node that hears nothing from the leader stops its VMs, and its watchdog sees to that. The others wait until that time is over.
         {fenced.length > 0 && ` Switched off by a power device instead: ${names(fenced)}.`}
@@ -71,7 +73,7 @@ function Conditions({ proof }: { proof: Proof }): JSX.Element {
         faults={describeUnprotected(proof.unrecoverable)}
       >
         No running VM depends on a disk or image that only its own node has.
-        {proof.locked.map(
+        {proof.lockedPools.map(
           ({ pool, lockedMs }) =>
             ` In pool ${pool} the disks of a dead node stay locked ${lockedMs === 0 ? "until it is back" : `for up to ${duration(lockedMs)}`}.`,
         )}
@@ -80,8 +82,8 @@ function Conditions({ proof }: { proof: Proof }): JSX.Element {
         holds="There is room for every VM"
         fails={proof.verdict === "unproven" ? "It could not be shown that there is room" : "There would be no room for every VM"}
         faults={[
-          ...proof.impossible.map(({ text }) => sentence(inGib(text))),
-          ...proof.open.map((loss) => `Not shown for the loss of ${loss}.`),
+          ...proof.unsurvivable.map(({ text }) => sentence(inGib(text))),
+          ...proof.unproven.map((loss) => `Not shown for the loss of ${loss}.`),
         ]}
       >
         {vmsUnderHa === 0

@@ -14,7 +14,7 @@ export function Settings(): JSX.Element {
   const all = value?.settings ?? [];
   const changed = all.filter((setting) => setting.value !== setting.defaultValue);
   const shown = all
-    .filter(({ key, about }) => `${key} ${about}`.toLowerCase().includes(filter.value))
+    .filter(({ key, description: about }) => `${key} ${about}`.toLowerCase().includes(filter.value))
     .toSorted((a, b) => Number(b.value !== b.defaultValue) - Number(a.value !== a.defaultValue));
   return (
     <>
@@ -67,8 +67,8 @@ function One({ setting }: { setting: Setting__Output }): JSX.Element {
     <tr>
       <td>
         {isChanged ? <b>{setting.key}</b> : setting.key}
-        <div class="small">{setting.about}</div>
-        {setting.ignored !== "" && <div class="soft">{setting.ignored}</div>}
+        <div class="small">{setting.description}</div>
+        {setting.ignoredReason !== "" && <div class="soft">{setting.ignoredReason}</div>}
       </td>
       <td class="value">
         {may("admin", null) ? (

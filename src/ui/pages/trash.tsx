@@ -35,7 +35,7 @@ export function Trash(): JSX.Element {
           ["Deleted", ({ deletedAtMs }) => <When ms={deletedAtMs} />, "lo"],
           ["By", ({ deletedBy }) => deletedBy.replace(/^user:/, ""), "lo"],
           ["Disks", ({ sizeBytes }) => bytes(sizeBytes), "n lo"],
-          ["Kept for", ({ keptUntilMs }) => duration(keptUntilMs - Date.now()), "n"],
+          ["Kept for", ({ expiresAtMs: keptUntilMs }) => duration(keptUntilMs - Date.now()), "n"],
         ]}
         actions={(vm) => (
           <>

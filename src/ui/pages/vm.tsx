@@ -147,7 +147,7 @@ function Head({ vm }: { vm: Vm }): JSX.Element {
           {sentence(vm.reason)} {vm.state === "unknown" && seesCluster() && <a href="/failovers">Follow the failover</a>}
         </p>
       )}
-      {vm.waitsForRestart.length > 0 && <p class="soft">Changed from its next start on: {names(vm.waitsForRestart, 9)}.</p>}
+      {vm.restartPendingFields.length > 0 && <p class="soft">Changed from its next start on: {names(vm.restartPendingFields, 9)}.</p>}
       {refused}
     </>
   );
@@ -214,7 +214,7 @@ function Summary({ vm }: { vm: Vm }): JSX.Element {
             {definition?.nics.map((nic, i) => (
               <Pair key={i} name="Network" value={[nic.network || nic.bridge || "default", nic.ip, nic.mac].filter(Boolean).join(", ")} />
             ))}
-            {vm.underHa && <Pair name="Restart priority" value={String(definition?.ha?.priority ?? 0)} />}
+            {vm.haEnabled && <Pair name="Restart priority" value={String(definition?.ha?.priority ?? 0)} />}
             {vm.policies.length > 0 && <Pair name="Policies" value={names(vm.policies, 9)} />}
             {Object.keys(definition?.labels ?? {}).length > 0 && (
               <Pair
@@ -285,7 +285,7 @@ function History({ vm }: { vm: Vm }): JSX.Element {
           <span>
             {entry.state}
             {entry.node === "" ? "" : ` on ${entry.node}`}
-            {entry.why !== "" && <span class="soft">: {entry.why}</span>}
+            {entry.reason !== "" && <span class="soft">: {entry.reason}</span>}
           </span>
         </li>
       ))}

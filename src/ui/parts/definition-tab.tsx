@@ -2,7 +2,7 @@
 import { useSignal } from "@preact/signals";
 import type { JSX } from "preact";
 import { useEffect } from "preact/hooks";
-import type { ChangeVmResponse__Output } from "../../gen/roost/v1/vm.ts";
+import type { UpdateVmResponse__Output } from "../../gen/roost/v1/vm.ts";
 import { Refusal, send } from "../api.ts";
 import { type Vm, vdcOf } from "../store.ts";
 import { Action, Code, Ghost, Refused, State } from "./basics.tsx";
@@ -32,7 +32,7 @@ export function DefinitionTab({ vm }: { vm: Vm }): JSX.Element {
 }
 
 interface Answer {
-  plan: ChangeVmResponse__Output | null;
+  plan: UpdateVmResponse__Output | null;
   /** `memory: 1GiB → 2GiB, after a restart`, one for each value that differs. */
   changes: string[];
   refusal: Refusal | null;
@@ -51,7 +51,7 @@ function Editor({ vm, before, close }: { vm: Vm; before: string; close: () => vo
     if (violations.length > 0) return { ...NOTHING, refusal: new Refusal(400, "The text is wrong.", { violations }) };
     try {
       const body = { definition: input, revision: revision.value, dryRun: plan };
-      const answer = await send<ChangeVmResponse__Output>("PUT", `/vms/${vm.id}`, body);
+      const answer = await send<UpdateVmResponse__Output>("PUT", `/vms/${vm.id}`, body);
       return { plan: answer, changes: answer.vm === null ? [] : changesOf(vm, answer.vm), refusal: null };
     } catch (error) {
       if (!(error instanceof Refusal)) throw error;

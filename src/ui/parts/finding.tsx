@@ -3,7 +3,7 @@ import type { ReadonlySignal } from "@preact/signals";
 import type { ComponentChildren, JSX } from "preact";
 import { useRef } from "preact/hooks";
 import type { Alert__Output } from "../../gen/roost/v1/alert.ts";
-import type { About__Output } from "../../gen/roost/v1/common.ts";
+import type { ObjectRef__Output } from "../../gen/roost/v1/common.ts";
 import type { DiagnoseResponse__Output, Finding__Output } from "../../gen/roost/v1/doctor.ts";
 import { read } from "../api.ts";
 import { type Reading, TIME, useLoading } from "../store.ts";
@@ -11,23 +11,23 @@ import { State } from "./basics.tsx";
 import { RemedyButton } from "./remedy.tsx";
 
 /** Pools and networks have no page of their own. */
-function pathOf({ kind, name }: About__Output): string {
+function pathOf({ kind, name }: ObjectRef__Output): string {
   if (kind === "network") return "/networks";
   return kind === "pool" ? "/storage" : `/${kind}s/${encodeURIComponent(name)}`;
 }
 
-export function findingKey({ code, where, subject }: Finding__Output): string {
+export function findingKey({ code, location: where, subject }: Finding__Output): string {
   return `${code} ${where} ${subject}`;
 }
 
 export function FindingLine({ finding, children }: { finding: Finding__Output; children?: ComponentChildren }): JSX.Element {
-  const { severity, where, subject, what, about, remedies } = finding;
+  const { severity, location: where, subject, message: what, object: about, remedies } = finding;
   return (
     <li>
       <State shape={severity === "error" ? "bad" : "wait"}>
         {[subject.includes(where) ? "" : where, subject, what].filter(Boolean).join(": ")}
       </State>
-      <span class="soft">{finding.do}</span>
+      <span class="soft">{finding.hint}</span>
       <span class="acts">
         {remedies.map((remedy, i) => (
           <RemedyButton key={i} remedy={remedy} />

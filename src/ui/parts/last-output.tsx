@@ -8,7 +8,7 @@ import { hasQuorum, may, useLoading, vdcOf, type Vm } from "../store.ts";
 const LINES = 14;
 
 async function readOutput({ id }: Vm, left: AbortSignal): Promise<string> {
-  const wish = { kind: "serial", last: true };
+  const wish = { kind: "serial", noFollow: true };
   const { ticket } = await send<CreateConsoleTicketResponse__Output>("POST", `/vms/${id}/console-tickets`, wish, left);
   const socket = new WebSocket(`wss://${location.host}/v1/console?ticket=${ticket}`);
   // A browser complains about one that is closed before it is open.

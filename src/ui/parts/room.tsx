@@ -71,7 +71,7 @@ export function Room(): JSX.Element {
         nodes={nodes.value}
         vmsOf={vmsByNode.value}
         kept={kept}
-        loss={shown === undefined ? null : { lost: shown.lost, to: coming(shown) }}
+        loss={shown === undefined ? null : { lost: shown.failedNodes, to: coming(shown) }}
       >
         {waiting.value.slice(0, MOST_WAITING).map((vm) => (
           <WaitingRow key={vm.id} vm={vm} largest={largest} />

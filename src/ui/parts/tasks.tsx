@@ -46,7 +46,7 @@ export function taskText(task: Task__Output): string {
 function progressOf(task: Task__Output): { percent: number; what: string } | null {
   const progress = task.jobs.find(({ state }) => state === "sent")?.progress;
   if (progress === null || progress === undefined || progress.total === 0) return null;
-  return { percent: Math.round((progress.done / progress.total) * 100), what: progress.what };
+  return { percent: Math.round((progress.done / progress.total) * 100), what: progress.description };
 }
 
 /** Why an open task does not get on; empty if it does. */

@@ -20,8 +20,8 @@ interface NodeRow {
   id: string;
   name: string;
   state: string;
-  stateWhy: string;
-  certificateEndsMs: number;
+  stateReason: string;
+  certificateExpiresAtMs: number;
 }
 interface VmRow {
   name: string;
@@ -131,7 +131,9 @@ t.test("certificates of twenty seconds", async (t) => {
 
   await t.test("ended everywhere: peers find each other again, and claims are renewed", async (t) => {
     for (const block of blocks) await mkdir(join(block, "x"), { recursive: true });
-    await n1.until("ended", async () => (await nodesOf(n1)).every(({ certificateEndsMs }) => certificateEndsMs < Date.now() - 1_000));
+    await n1.until("ended", async () =>
+      (await nodesOf(n1)).every(({ certificateExpiresAtMs }) => certificateExpiresAtMs < Date.now() - 1_000),
+    );
     const found = await n1.roost("doctor");
     t.match(found.out, /n2: its certificate: ended .* ago and was not renewed/);
     t.match(await n1.must("cluster", "show"), /n3: its certificate ended/);
@@ -147,23 +149,25 @@ t.test("certificates of twenty seconds", async (t) => {
       await rmdir(join(block, "x"));
       await rmdir(block);
     }
-    await n2.until("renewed, late", async () => (await nodesOf(n2)).every(({ certificateEndsMs }) => certificateEndsMs > Date.now()));
+    await n2.until("renewed, late", async () =>
+      (await nodesOf(n2)).every(({ certificateExpiresAtMs }) => certificateExpiresAtMs > Date.now()),
+    );
   });
 
   await t.test("away past its end: back with a token, as who it was", async (t) => {
     const { id } = (await nodeOf(n1, "n3"))!;
     await n3.kill();
-    const { certificateEndsMs } = (await nodeOf(n1, "n3"))!;
-    await n1.until("over", () => Promise.resolve(Date.now() > certificateEndsMs + 500));
+    const { certificateExpiresAtMs } = (await nodeOf(n1, "n3"))!;
+    await n1.until("over", () => Promise.resolve(Date.now() > certificateExpiresAtMs + 500));
     await n3.up();
     await n1.until("back, but not in", async () => (await nodeOf(n1, "n3"))?.state === "disabled");
-    t.match(await nodeOf(n1, "n3"), { id, stateWhy: /certificate ended while it was away/ });
+    t.match(await nodeOf(n1, "n3"), { id, stateReason: /certificate ended while it was away/ });
     t.match(await n1.must("cluster", "show"), /n3: its certificate ended .*roost join, with a token/);
     t.match((await n3.roost("join", ...(await n3.tokenFlags("roost1.x")), ...n3.place)).err, /token/);
     const token = (await n1.must("token", "create")).trim();
     t.match(await n3.must("join", ...(await n3.tokenFlags(token)), ...n3.place), /n3 is back/);
     await n1.until("in", async () => (await nodeOf(n1, "n3"))?.state === "ready");
-    await n1.until("renewed", async () => ((await nodeOf(n1, "n3"))?.certificateEndsMs ?? 0) > Date.now());
+    await n1.until("renewed", async () => ((await nodeOf(n1, "n3"))?.certificateExpiresAtMs ?? 0) > Date.now());
     t.equal((await nodeOf(n1, "n3"))?.id, id);
   });
 

@@ -29,7 +29,7 @@ t.test("no secret lies in a data folder or a backup, from the first moment on", 
   const [n1, n2] = (await hosts.form(2)) as [Host, Host];
   await setPassword(n1);
   const backup = `${n1.data}.backup`;
-  await n1.must("cluster", "backup", backup);
+  await n1.must("state", "backup", backup);
   await n1.kill();
   await n2.kill();
   t.same(await filesWith(hosts.root, await caKeyOn(n1)), []);

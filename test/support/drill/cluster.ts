@@ -156,7 +156,7 @@ export class DrillCluster {
   async zones(primary: readonly LabNode[] | null): Promise<void> {
     for (const node of this.lab.nodes) {
       const zone = primary === null ? "" : primary.includes(node) ? "east" : "west";
-      await this.#client.call("NodeService", "EditNode", { node: node.name, zone }, { timeoutMs: CALL_MS });
+      await this.#client.call("NodeService", "UpdateNode", { node: node.name, zone }, { timeoutMs: CALL_MS });
     }
     for (const [name, role] of [
       ["east", "primary"],
@@ -251,9 +251,9 @@ export class DrillCluster {
   /** What `roost audit runs` says of it; pairs of runs in words. */
   async audit(): Promise<{ overlaps: string[]; unsure: string[]; unknown: string[]; runs: Map<string, number> }> {
     const limits = { timeoutMs: 15_000 };
-    const { unknown, vms } = await this.#client.call("AuditService", "AuditRuns", { vms: [], fromMs: 0, toMs: 0 }, limits);
+    const { warnings: unknown, vms } = await this.#client.call("AuditService", "AuditRuns", { vms: [], fromMs: 0, toMs: 0 }, limits);
     const pairs = (wanted: string): string[] =>
-      vms.flatMap(({ vm, meetings }) =>
+      vms.flatMap(({ vm, overlaps: meetings }) =>
         meetings
           .filter(({ kind }) => kind === wanted)
           .map(({ earlier, later }) => `roost audit runs: ${wanted} ${vm} on ${placeOf(earlier)} and ${placeOf(later)}`),

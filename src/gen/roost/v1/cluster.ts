@@ -5,13 +5,13 @@ import type { Consistency, ReadInfo__Output } from "./common.ts";
 export interface ClusterService {
   GetCluster: Rpc<GetClusterRequest__Output, GetClusterResponse__Output>;
   /** All VMs are shut down, then all agents stop; when the hosts are on again the same VMs start (HOST-8). */
-  ShutDownCluster: Rpc<ShutDownClusterRequest__Output, ShutDownClusterResponse__Output>;
+  ShutdownCluster: Rpc<ShutdownClusterRequest__Output, ShutdownClusterResponse__Output>;
   /** Starts them, whichever nodes are there; takes a shutdown back that is under way. */
   StartCluster: Rpc<StartClusterRequest__Output, StartClusterResponse__Output>;
   /** Has every replica hash its tables at one index, and compares (STA-1). */
   VerifyCluster: Rpc<VerifyClusterRequest__Output, VerifyClusterResponse__Output>;
   /** The whole state at one index, as the file of a backup in pieces (RAFT-8). It carries the CA's key: admins only. */
-  BackupCluster: Rpc<BackupClusterRequest__Output, BackupClusterResponse__Output>;
+  DownloadStateBackup: Rpc<DownloadStateBackupRequest__Output, DownloadStateBackupResponse__Output>;
   /** What the answering node's replica has, asked of nodes while there is no quorum (RAFT-6). */
   InspectReplica: Rpc<InspectReplicaRequest__Output, InspectReplicaResponse__Output>;
   /** Lets a node in: needs no client certificate, only a token. The node is not a member until ConfirmJoin. */
@@ -30,7 +30,7 @@ export interface ClusterService {
   /** Replaces the cluster's CA and its key while everything runs: begins, or ends what was begun. */
   RotateCa: Rpc<RotateCaRequest__Output, RotateCaResponse__Output>;
   /** Makes another recovery key, which opens the secrets of backups from now on. Needs root on a voter, or the current recovery key. */
-  NewRecoveryKey: Rpc<NewRecoveryKeyRequest__Output, NewRecoveryKeyResponse__Output>;
+  CreateRecoveryKey: Rpc<CreateRecoveryKeyRequest__Output, CreateRecoveryKeyResponse__Output>;
   /** Gives the voters the key of the cluster's secrets again, after all of them have lost it. */
   UseRecoveryKey: Rpc<UseRecoveryKeyRequest__Output, UseRecoveryKeyResponse__Output>;
   /** Settings that belong together, set as one; without a name, all profiles. */
@@ -63,11 +63,11 @@ export interface GetClusterResponse__Output {
   /** Feature level: what every node can apply (RAFT-7). */
   level: number;
   /** Nodes whose programs hold back a level that the answering one has. */
-  levelHeldBackBy: string[];
+  outdatedNodes: string[];
   /** What an operator must know, in words: replicas that differ, nodes left out, this node left out itself. */
   alarms: string[];
   /** Wall clock at which the cluster's CA ends, ms. */
-  caEndsMs: number;
+  caExpiresAtMs: number;
   /** Absent: the cluster is on. */
   shutdown: ClusterShutdown__Output | null;
   /** There is a key that opens a backup's secrets when all voters are lost. */
@@ -75,9 +75,9 @@ export interface GetClusterResponse__Output {
   /** SHA-256 of the CA's certificate, hex: by it people tell the cluster from one that poses as it. */
   caFingerprint: string;
   /** Absent: the CA is not being replaced. */
-  caChange: CaChange__Output | null;
+  caRotation: CaRotation__Output | null;
   /** The newest backup of the state that a node has made by schedule; absent: there is none. */
-  backup: StateBackup__Output | null;
+  stateBackup: StateBackup__Output | null;
   /** The name of the leader; empty if there is none. */
   leader: string;
 }
@@ -87,27 +87,27 @@ export interface ClusterShutdown__Output {
   /** One of: stopping, off, starting, outage. `outage`: all hosts were off without a cluster shutdown, and VMs wait for the nodes on which they ran. */
   phase: "stopping" | "off" | "starting" | "outage";
   actor: string;
-  beganMs: number;
+  startedAtMs: number;
   /** VMs that ran and are to run again; after an outage those that wait. */
   vms: number;
   /** Those of them that are not off yet, by name. */
   running: string[];
   /** Nodes whose agents have not started again. */
-  away: string[];
+  offlineNodes: string[];
 }
 export type ClusterShutdown = Sent<ClusterShutdown__Output>;
 
-export interface ShutDownClusterRequest__Output {
+export interface ShutdownClusterRequest__Output {
   /** How long the guests of one priority may take before they are ended by force; 0 takes two minutes. */
   limitMs: number;
   requestId: string;
 }
-export type ShutDownClusterRequest = Sent<ShutDownClusterRequest__Output>;
+export type ShutdownClusterRequest = Sent<ShutdownClusterRequest__Output>;
 
-export interface ShutDownClusterResponse__Output {
+export interface ShutdownClusterResponse__Output {
   shutdown: ClusterShutdown__Output | null;
 }
-export type ShutDownClusterResponse = Sent<ShutDownClusterResponse__Output>;
+export type ShutdownClusterResponse = Sent<ShutdownClusterResponse__Output>;
 
 export interface StartClusterRequest__Output {
   requestId: string;
@@ -151,19 +151,19 @@ export type VerifiedNode = Sent<VerifiedNode__Output>;
 export interface TableDifference__Output {
   table: string;
   /** First character of the first keys that differ; empty if the table differs as a whole. */
-  first: string;
+  keyPrefix: string;
 }
 export type TableDifference = Sent<TableDifference__Output>;
 
-export interface BackupClusterRequest__Output {
+export interface DownloadStateBackupRequest__Output {
   consistency: Consistency;
 }
-export type BackupClusterRequest = Sent<BackupClusterRequest__Output>;
+export type DownloadStateBackupRequest = Sent<DownloadStateBackupRequest__Output>;
 
-export interface BackupClusterResponse__Output {
+export interface DownloadStateBackupResponse__Output {
   data: Buffer;
 }
-export type BackupClusterResponse = Sent<BackupClusterResponse__Output>;
+export type DownloadStateBackupResponse = Sent<DownloadStateBackupResponse__Output>;
 
 export type InspectReplicaRequest__Output = Record<never, never>;
 export type InspectReplicaRequest = Sent<InspectReplicaRequest__Output>;
@@ -264,30 +264,30 @@ export type RotateCaRequest = Sent<RotateCaRequest__Output>;
 
 export interface RotateCaResponse__Output {
   /** Absent: it is done. */
-  change: CaChange__Output | null;
+  rotation: CaRotation__Output | null;
 }
 export type RotateCaResponse = Sent<RotateCaResponse__Output>;
 
-export interface CaChange__Output {
+export interface CaRotation__Output {
   /** One of: trust, issue. `trust`: all nodes learn to trust the next CA. `issue`: they get certificates from it, and still trust the previous CA. */
   phase: "trust" | "issue";
   /** Names of the nodes that are not so far yet. */
-  missing: string[];
+  pendingNodes: string[];
 }
-export type CaChange = Sent<CaChange__Output>;
+export type CaRotation = Sent<CaRotation__Output>;
 
-export interface NewRecoveryKeyRequest__Output {
+export interface CreateRecoveryKeyRequest__Output {
   requestId: string;
   /** The recovery key that is being replaced. Required unless the caller is root on a voter. */
   currentKey: string;
 }
-export type NewRecoveryKeyRequest = Sent<NewRecoveryKeyRequest__Output>;
+export type CreateRecoveryKeyRequest = Sent<CreateRecoveryKeyRequest__Output>;
 
-export interface NewRecoveryKeyResponse__Output {
+export interface CreateRecoveryKeyResponse__Output {
   /** Said only here. */
   recoveryKey: string;
 }
-export type NewRecoveryKeyResponse = Sent<NewRecoveryKeyResponse__Output>;
+export type CreateRecoveryKeyResponse = Sent<CreateRecoveryKeyResponse__Output>;
 
 export interface UseRecoveryKeyRequest__Output {
   recoveryKey: string;
@@ -355,7 +355,7 @@ export type RevokeTokenResponse = Sent<RevokeTokenResponse__Output>;
 
 export interface StateBackup__Output {
   node: string;
-  place: string;
+  destination: string;
   atMs: number;
   bytes: number;
 }
@@ -375,11 +375,11 @@ export interface Setting__Output {
   defaultValue: string;
   /** Range or choices, for people. */
   expected: string;
-  about: string;
+  description: string;
   /** Values of vdcs that have one of their own. */
   vdcs: { [key: string]: string };
   /** Why it is set and has no effect; empty if it has. */
-  ignored: string;
+  ignoredReason: string;
 }
 export type Setting = Sent<Setting__Output>;
 
@@ -397,7 +397,7 @@ export type ApplyProfileResponse = Sent<ApplyProfileResponse__Output>;
 
 export interface SettingProfile__Output {
   name: string;
-  about: string;
+  description: string;
   values: { [key: string]: string };
   /** All of its values are in force. */
   current: boolean;

@@ -12,15 +12,15 @@ export interface ErrorDetail__Output {
   /** True if the same call may succeed later without being changed. */
   retryable: boolean;
   /** Actions that are legal now, for PRECONDITION. */
-  legalActions: string[];
-  /** Kind and name of the object of NOT_FOUND and EXISTS; `what` also of TIMEOUT, UNSUPPORTED, DAMAGED. */
-  what: string;
+  allowedActions: string[];
+  /** Kind and name of the object of NOT_FOUND and EXISTS; `object_kind` also of TIMEOUT, UNSUPPORTED, DAMAGED. */
+  objectKind: string;
   name: string;
   /** TIMEOUT: how long was waited, and the setting that says so. */
   afterMs: number;
   setting: string;
   /** True if another node may do the same call. */
-  elsewhere: boolean;
+  retryElsewhere: boolean;
 }
 export type ErrorDetail = Sent<ErrorDetail__Output>;
 
@@ -46,13 +46,13 @@ export interface ReadInfo__Output {
 export type ReadInfo = Sent<ReadInfo__Output>;
 
 /** What a finding or an alert is about. */
-export interface About__Output {
+export interface ObjectRef__Output {
   /** vm, node, pool, network, task. */
   kind: string;
   /** Of a task: its id. */
   name: string;
 }
-export type About = Sent<About__Output>;
+export type ObjectRef = Sent<ObjectRef__Output>;
 
 /** One thing that helps, as the words of a `roost` command. Nothing does it by itself: some remedies destroy data, or need somebody who has seen the machine. What only a person can choose is left out, such as the name of a new pool. */
 export interface Remedy__Output {

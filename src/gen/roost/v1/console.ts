@@ -14,27 +14,27 @@ export interface CreateConsoleTicketRequest__Output {
   /** Required. One of: serial, vnc. */
   kind: string;
   /** Serial: the last bytes that the caller has got, if he has lost his connection. */
-  after: Buffer;
+  resumeAfter: Buffer;
   /** Serial: end with the last output that there is now. */
-  last: boolean;
+  noFollow: boolean;
 }
 export type CreateConsoleTicketRequest = Sent<CreateConsoleTicketRequest__Output>;
 
 export interface CreateConsoleTicketResponse__Output {
   ticket: string;
-  endsAtMs: number;
+  expiresAtMs: number;
 }
 export type CreateConsoleTicketResponse = Sent<CreateConsoleTicketResponse__Output>;
 
 export interface ConnectVmRequest__Output {
   /** In the first request only: what to connect to. */
-  door: VmDoor__Output | null;
+  target: ConsoleTarget__Output | null;
   /** In all others: what is typed or sent. */
   data: Buffer;
 }
 export type ConnectVmRequest = Sent<ConnectVmRequest__Output>;
 
-export interface VmDoor__Output {
+export interface ConsoleTarget__Output {
   /** Name, id or unique prefix of an id. */
   vm: string;
   /** serial: what the guest prints and what is typed; begins with the last 256 KiB. vnc: the screen, in VNC's own protocol. tcp: a port of the guest. */
@@ -42,9 +42,9 @@ export interface VmDoor__Output {
   /** Of the guest, for tcp. */
   port: number;
   /** Serial: end with the last output that there is now. */
-  last: boolean;
+  noFollow: boolean;
   /** Serial, for a caller that has lost the stream: the last bytes that he has got. What comes after them follows. */
-  after: Buffer;
+  resumeAfter: Buffer;
   /** vnc, tcp: wait so long until the VM runs, and the guest takes the connection. 0: try once. */
   waitMs: number;
   /** In place of all others: from CreateConsoleTicket. */
@@ -52,7 +52,7 @@ export interface VmDoor__Output {
   /** Between nodes only: who looks, for the others who look at the same VM. */
   watcher: string;
 }
-export type VmDoor = Sent<VmDoor__Output>;
+export type ConsoleTarget = Sent<ConsoleTarget__Output>;
 
 export interface ConnectVmResponse__Output {
   /** Where the VM is and who else looks at it, or what it waits for; for people. Comes first, and again whenever that changes. */

@@ -40,7 +40,7 @@ export type ChangeGuestKeysResponse = Sent<ChangeGuestKeysResponse__Output>;
 export interface QuiesceVmRequest__Output {
   vm: string;
   /** After this time the guest writes again by itself: 1 s to 10 minutes. 0: 30 s. */
-  forMs: number;
+  durationMs: number;
   requestId: string;
 }
 export type QuiesceVmRequest = Sent<QuiesceVmRequest__Output>;

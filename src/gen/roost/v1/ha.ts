@@ -33,22 +33,22 @@ export interface GetHaResponse__Output {
   tolerate: number;
   tolerateZones: boolean;
   /** Losses that are not survived; the first few. */
-  impossible: HaImpossible__Output[];
+  unsurvivable: HaUnsurvivableFailure__Output[];
   /** Losses that are neither shown nor disproven; the first few, and how many. */
-  open: string[];
-  openCount: number;
+  unproven: string[];
+  unprovenCount: number;
   /** How it is shown: losses covered by arithmetic (entries) and by a place for every VM (losses). */
-  byArithmetic: number;
-  byPlaces: number;
+  provenByArithmetic: number;
+  provenByPlacement: number;
   /** The proof passed the independent checker; false where there is none to check. */
   checked: boolean;
   /** VMs under HA that run, and the running VMs whose disks or images no other node has. */
-  vmsUnderHa: number;
+  haEnabledVms: number;
   unrecoverable: HaVm__Output[];
   /** Nodes where expiry is no proof, and why. */
   withoutExpiry: HaNode__Output[];
   voters: number;
-  votersSilent: number;
+  votersUnreachable: number;
   /** Voters that may yet fall silent. */
   votersMayFail: number;
   witnesses: string[];
@@ -57,9 +57,9 @@ export interface GetHaResponse__Output {
   failovers: Failover__Output[];
   read: ReadInfo__Output | null;
   /** Pools where a dead node's locks hold up its VMs for longer than the proof takes. */
-  locked: HaPool__Output[];
+  lockedPools: HaPool__Output[];
   /** VMs under HA that are ended, and not frozen, when their node has no quorum until their claims run out. */
-  ended: HaVm__Output[];
+  killedOnQuorumLoss: HaVm__Output[];
   protection: HaProtection__Output | null;
 }
 export type GetHaResponse = Sent<GetHaResponse__Output>;
@@ -85,9 +85,9 @@ export interface HaPool__Output {
 }
 export type HaPool = Sent<HaPool__Output>;
 
-export interface HaImpossible__Output {
+export interface HaUnsurvivableFailure__Output {
   /** Names of nodes that die together, and of the zone where they are a whole one. */
-  lost: string[];
+  failedNodes: string[];
   zone: string;
   /** One of: node, vm, sum, slots, search. */
   kind: "node" | "vm" | "sum" | "slots" | "search";
@@ -100,12 +100,12 @@ export interface HaImpossible__Output {
   size: number;
   text: string;
 }
-export type HaImpossible = Sent<HaImpossible__Output>;
+export type HaUnsurvivableFailure = Sent<HaUnsurvivableFailure__Output>;
 
 export interface HaVm__Output {
   vm: string;
   node: string;
-  why: string;
+  reason: string;
   /** As in HaVerdict; set in `unprotected` and `unrecoverable`. */
   code: string;
 }
@@ -113,9 +113,9 @@ export type HaVm = Sent<HaVm__Output>;
 
 export interface HaNode__Output {
   node: string;
-  why: string;
+  reason: string;
   /** What to do about it; empty where its power devices free its VMs instead. */
-  todo: string;
+  hint: string;
 }
 export type HaNode = Sent<HaNode__Output>;
 
@@ -145,17 +145,17 @@ export interface ForecastHaResponse__Output {
 export type ForecastHaResponse = Sent<ForecastHaResponse__Output>;
 
 export interface HaForecast__Output {
-  lost: string[];
+  failedNodes: string[];
   zone: string;
   /** The leader dies, too. */
   leader: boolean;
   /** What is left can go on. If not, nothing is recovered, and VMs under HA stop everywhere (unless on-quorum-loss: keep). */
   quorum: boolean;
-  vms: HaFate__Output[];
+  vms: HaVmOutcome__Output[];
   /** recovers, waits, lost: VMs of each. */
-  recovers: number;
-  waits: number;
-  staysDown: number;
+  recoveredCount: number;
+  waitingCount: number;
+  downCount: number;
   /** From the last heartbeat, by the settings: until the proof, and until all that recover are started. */
   proofMs: number;
   budgetMs: number;
@@ -168,14 +168,14 @@ export interface HaForecast__Output {
 }
 export type HaForecast = Sent<HaForecast__Output>;
 
-export interface HaFate__Output {
+export interface HaVmOutcome__Output {
   vm: string;
   from: string;
   /** One of: recovers, waits, stays-down. `recovers`: restarts elsewhere. `waits`: for a fence, an operator or capacity. `stays-down`: until its node is back. */
-  fate: "recovers" | "waits" | "stays-down";
+  outcome: "recovers" | "waits" | "stays-down";
   /** Where; empty if it does not recover. */
   to: string;
-  why: string;
+  reason: string;
   reasons: PendingReason__Output[];
 }
-export type HaFate = Sent<HaFate__Output>;
+export type HaVmOutcome = Sent<HaVmOutcome__Output>;

@@ -84,7 +84,7 @@ export interface ImportImageResponse__Output {
   image: Image__Output | null;
   taskId: string;
   /** For a well-known cloud image: where its checksum is from, and whether a signature was checked. For people. */
-  trust: string;
+  verification: string;
 }
 export type ImportImageResponse = Sent<ImportImageResponse__Output>;
 
@@ -98,7 +98,7 @@ export interface CaptureImageRequest__Output {
   /** As in ImportImageRequest. */
   pool: string;
   /** Every vdc may use it. Otherwise only the vdc that the volume belongs to, unless that is `default`, whose images are for all. */
-  forAll: boolean;
+  allVdcs: boolean;
   requestId: string;
 }
 export type CaptureImageRequest = Sent<CaptureImageRequest__Output>;

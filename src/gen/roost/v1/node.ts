@@ -24,11 +24,11 @@ export interface NodeService {
   /** Asks a node's devices for their power state, from the answering node. */
   TestFencing: Rpc<TestFencingRequest__Output, TestFencingResponse__Output>;
   /** Labels, zone, partition: from the next placement on. */
-  EditNode: Rpc<EditNodeRequest__Output, EditNodeResponse__Output>;
+  UpdateNode: Rpc<UpdateNodeRequest__Output, UpdateNodeResponse__Output>;
   /** Takes a node out for good (CLU-9); returns when it is done, or with what is in the way. */
   RemoveNode: Rpc<RemoveNodeRequest__Output, RemoveNodeResponse__Output>;
   /** The answering node is reached at another address from now on (HOST-7). It goes on listening at the old one until its agent starts anew. */
-  MoveNode: Rpc<MoveNodeRequest__Output, MoveNodeResponse__Output>;
+  SetNodeAddress: Rpc<SetNodeAddressRequest__Output, SetNodeAddressResponse__Output>;
   /** For nodes: whether the caller is reached at these addresses from the answering node. */
   ReachNode: Rpc<ReachNodeRequest__Output, ReachNodeResponse__Output>;
   /** Parks the claims of the answering node and stops its agent (HA-9); VMs keep running. */
@@ -53,7 +53,7 @@ export interface Node__Output {
   /** One of: joining, ready, not-ready, disabled, draining, maintenance, unreachable, fenced, removed. */
   state: "joining" | "ready" | "not-ready" | "disabled" | "draining" | "maintenance" | "unreachable" | "fenced" | "removed";
   stateSinceMs: number;
-  stateWhy: string;
+  stateReason: string;
   /** One of: voter, witness, learner, follower, none. A witness is a voter that runs no VMs. */
   role: "voter" | "witness" | "learner" | "follower" | "none";
   leader: boolean;
@@ -108,11 +108,11 @@ export interface Node__Output {
   /** Somebody has said that it goes for good, and it is not gone yet. */
   removing: boolean;
   /** What is waited for with it, and until when; empty if for nothing. */
-  waits: string;
+  waitingFor: string;
   /** When its certificate ends, wall clock ms; 0 where it has not said so yet. It is renewed long before. */
-  certificateEndsMs: number;
+  certificateExpiresAtMs: number;
   /** The last sign of life of a node that is unreachable, wall clock ms; 0 for all others. */
-  silentSinceMs: number;
+  unreachableSinceMs: number;
   /** Its VMs are to leave, or have left. */
   drain: Drain__Output | null;
   /** A planned restart is under way (HA-9): nobody recovers its VMs before. 0: not parked. */
@@ -133,7 +133,7 @@ export type ForeignVm = Sent<ForeignVm__Output>;
 
 export interface Drain__Output {
   actor: string;
-  beganMs: number;
+  startedAtMs: number;
   /** 0: none. */
   limitMs: number;
   allowRestart: boolean;
@@ -149,7 +149,7 @@ export interface DrainBlock__Output {
   vm: string;
   reasons: string[];
   /** Waiting does not help: it shall run, and has files in a pool that is local to the node. */
-  stays: boolean;
+  permanent: boolean;
 }
 export type DrainBlock = Sent<DrainBlock__Output>;
 
@@ -228,7 +228,7 @@ export interface WatchLogResponse__Output {
 }
 export type WatchLogResponse = Sent<WatchLogResponse__Output>;
 
-export interface EditNodeRequest__Output {
+export interface UpdateNodeRequest__Output {
   node: string;
   setLabels: { [key: string]: string };
   removeLabels: string[];
@@ -242,12 +242,12 @@ export interface EditNodeRequest__Output {
   voter?: boolean | undefined;
   _voter?: "voter" | undefined;
 }
-export type EditNodeRequest = Sent<EditNodeRequest__Output>;
+export type UpdateNodeRequest = Sent<UpdateNodeRequest__Output>;
 
-export interface EditNodeResponse__Output {
+export interface UpdateNodeResponse__Output {
   node: Node__Output | null;
 }
-export type EditNodeResponse = Sent<EditNodeResponse__Output>;
+export type UpdateNodeResponse = Sent<UpdateNodeResponse__Output>;
 
 export interface PoolStatus__Output {
   name: string;
@@ -367,8 +367,8 @@ export interface FenceAttempt__Output {
   /** By the leader itself, not by an order. */
   auto: boolean;
   actor: string;
-  why: string;
-  beganAtMs: number;
+  reason: string;
+  startedAtMs: number;
   tries: number;
   /** Node that is at it; empty between tries. */
   executor: string;
@@ -389,7 +389,7 @@ export interface SetFencingRequest__Output {
   node: string;
   device: FenceDevice__Output | null;
   /** Without asking the device, or what its agent knows of options. */
-  unchecked: boolean;
+  skipValidation: boolean;
   requestId: string;
 }
 export type SetFencingRequest = Sent<SetFencingRequest__Output>;
@@ -441,7 +441,7 @@ export type TestedFenceDevice = Sent<TestedFenceDevice__Output>;
 export interface TestFencingResponse__Output {
   devices: TestedFenceDevice__Output[];
   /** Name of the node that asked them. */
-  askedFrom: string;
+  testedFrom: string;
 }
 export type TestFencingResponse = Sent<TestFencingResponse__Output>;
 
@@ -460,16 +460,16 @@ export interface RemoveNodeResponse__Output {
 }
 export type RemoveNodeResponse = Sent<RemoveNodeResponse__Output>;
 
-export interface MoveNodeRequest__Output {
+export interface SetNodeAddressRequest__Output {
   /** host or host:port of its API; without a port it keeps its own. Other nodes use the port after it. */
   address: string;
 }
-export type MoveNodeRequest = Sent<MoveNodeRequest__Output>;
+export type SetNodeAddressRequest = Sent<SetNodeAddressRequest__Output>;
 
-export interface MoveNodeResponse__Output {
+export interface SetNodeAddressResponse__Output {
   node: Node__Output | null;
 }
-export type MoveNodeResponse = Sent<MoveNodeResponse__Output>;
+export type SetNodeAddressResponse = Sent<SetNodeAddressResponse__Output>;
 
 export interface ReachNodeRequest__Output {
   /** host:port each. */
@@ -479,7 +479,7 @@ export type ReachNodeRequest = Sent<ReachNodeRequest__Output>;
 
 export interface ReachNodeResponse__Output {
   /** Those of the addresses at which somebody else answers, or nobody. */
-  missed: string[];
+  unreachable: string[];
 }
 export type ReachNodeResponse = Sent<ReachNodeResponse__Output>;
 
@@ -497,9 +497,9 @@ export interface StopAgentResponse__Output {
   /** 0: not parked. */
   parkedMs: number;
   /** Without this node too few voters are there: until one is back nothing can be changed, and HA VMs of all nodes end with their claims. */
-  quorumEnds: boolean;
+  losesQuorum: boolean;
   /** VMs under HA that run here, by name: the keeper stays for them. */
-  keptVms: string[];
+  haVms: string[];
 }
 export type StopAgentResponse = Sent<StopAgentResponse__Output>;
 

@@ -38,7 +38,7 @@ export interface ExplainVmResponse__Output {
   /** Every node at the moment of the decision, the best first; empty where it cannot be regenerated. */
   verdicts: NodeVerdict__Output[];
   /** The plan made again is the recorded one, byte for byte. */
-  same: boolean;
+  identical: boolean;
   /** Why it cannot be regenerated, or what differs; empty if all is well. */
   problem: string;
   /** Every node as things are now; only for a VM that waits. */
@@ -73,7 +73,7 @@ export interface PlacementDecision__Output {
   seed: string;
   digest: string;
   /** It moved there live, and for what: no plan was recorded, so method, scores and numbers of VMs are empty. Empty: it was placed. */
-  moved: string;
+  migrationReason: string;
 }
 export type PlacementDecision = Sent<PlacementDecision__Output>;
 
@@ -150,7 +150,7 @@ export type ReplayPlansRequest = Sent<ReplayPlansRequest__Output>;
 export interface ReplayPlansResponse__Output {
   plans: ReplayedPlan__Output[];
   /** The oldest revision whose view can be made again. */
-  historyBegins: number;
+  oldestRevision: number;
   read: ReadInfo__Output | null;
 }
 export type ReplayPlansResponse = Sent<ReplayPlansResponse__Output>;
@@ -164,8 +164,8 @@ export interface ReplayedPlan__Output {
   vms: number;
   placed: number;
   /** VMs placed by the plan made again; -1 where its view is out of retention. */
-  placedAgain: number;
-  same: boolean;
+  placedOnReplay: number;
+  identical: boolean;
   differences: PlanDifference__Output[];
 }
 export type ReplayedPlan = Sent<ReplayedPlan__Output>;
@@ -221,7 +221,7 @@ export type WhatIfMove = Sent<WhatIfMove__Output>;
 export interface StrandedVm__Output {
   vm: string;
   state: string;
-  underHa: boolean;
+  haEnabled: boolean;
   from: string;
   reasons: PendingReason__Output[];
   memoryMib: number;
@@ -270,7 +270,7 @@ export interface PlanRebalanceResponse__Output {
   scoreAfter: number;
   movedMib: number;
   /** Why there are no more steps. One of: min-gain, max-mib, max-steps. */
-  stopped: "min-gain" | "max-mib" | "max-steps";
+  stopReason: "min-gain" | "max-mib" | "max-steps";
   /** In this order: each is proven with those before it done. */
   steps: RebalanceStep__Output[];
   read: ReadInfo__Output | null;

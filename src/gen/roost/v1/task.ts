@@ -117,7 +117,7 @@ export interface TaskStep__Output {
 export type TaskStep = Sent<TaskStep__Output>;
 
 export interface JobProgress__Output {
-  what: string;
+  description: string;
   done: number;
   /** 0: not known. */
   total: number;
@@ -136,7 +136,7 @@ export interface TaskWait__Output {
   untilMs: number;
   /** With slot: the pool, and place in its queue, from 1. */
   pool: string;
-  place: number;
+  queuePosition: number;
 }
 export type TaskWait = Sent<TaskWait__Output>;
 
@@ -229,7 +229,7 @@ export interface LimitPool__Output {
   vdc: string;
   limit: number;
   /** Which setting says so, or that the driver has no more. */
-  why: string;
+  reason: string;
   holders: LimitHolder__Output[];
   /** In the order in which they get their turn. */
   waiting: LimitHolder__Output[];
@@ -265,12 +265,12 @@ export interface LimitExplanation__Output {
   path: string;
   job: string;
   state: string;
-  /** Null: it takes no slot, or it is not known yet of which pool, `why` says. */
+  /** Null: it takes no slot, or it is not known yet of which pool, `reason` says. */
   pool: LimitPool__Output | null;
   /** From 1; 0: it does not wait for a slot. */
-  place: number;
+  queuePosition: number;
   /** How long until its turn, judged by the jobs before; -1: nothing to go by. */
   expectedMs: number;
-  why: string;
+  reason: string;
 }
 export type LimitExplanation = Sent<LimitExplanation__Output>;

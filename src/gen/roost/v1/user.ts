@@ -10,7 +10,7 @@ export interface UserService {
   CreateUser: Rpc<CreateUserRequest__Output, CreateUserResponse__Output>;
   UpdateUser: Rpc<UpdateUserRequest__Output, UpdateUserResponse__Output>;
   /** How people can log in. For the page before a login, so it needs no certificate. */
-  GetLoginWays: Rpc<GetLoginWaysRequest__Output, GetLoginWaysResponse__Output>;
+  GetLoginMethods: Rpc<GetLoginMethodsRequest__Output, GetLoginMethodsResponse__Output>;
   /** By name and password. Needs no certificate, and is asked of nodes that vote only. The session is sent like a token. */
   Login: Rpc<LoginRequest__Output, LoginResponse__Output>;
   /** Begins a login at the identity provider: the user has to open the URL in a browser. Needs no certificate. */
@@ -65,7 +65,7 @@ export interface UserToken__Output {
   /** At most these, and never more than the user has at the time of the call. */
   grants: Grants__Output | null;
   /** Of the methods that change something it may call only these, such as RestartVm. Empty: all that its grants allow. */
-  only: string[];
+  allowedMethods: string[];
   createdAtMs: number;
   expiresAtMs: number;
   createdBy: string;
@@ -82,7 +82,7 @@ export interface GetCallerResponse__Output {
   /** Name of the token that was shown; empty: another proof. */
   token: string;
   /** When the certificate, token or session ends, wall clock; 0: never. */
-  endsAtMs: number;
+  expiresAtMs: number;
   clusterId: string;
   clusterName: string;
   /** Those that vote first. */
@@ -101,7 +101,7 @@ export interface Endpoint__Output {
   /** host:port of its API. */
   address: string;
   /** Only nodes that vote take changes, and only they may be shown a token. */
-  votes: boolean;
+  voter: boolean;
 }
 export type Endpoint = Sent<Endpoint__Output>;
 
@@ -154,14 +154,14 @@ export interface UpdateUserResponse__Output {
 }
 export type UpdateUserResponse = Sent<UpdateUserResponse__Output>;
 
-export type GetLoginWaysRequest__Output = Record<never, never>;
-export type GetLoginWaysRequest = Sent<GetLoginWaysRequest__Output>;
+export type GetLoginMethodsRequest__Output = Record<never, never>;
+export type GetLoginMethodsRequest = Sent<GetLoginMethodsRequest__Output>;
 
-export interface GetLoginWaysResponse__Output {
+export interface GetLoginMethodsResponse__Output {
   /** URL of the identity provider; empty: there is none. Everybody can have a password. */
   provider: string;
 }
-export type GetLoginWaysResponse = Sent<GetLoginWaysResponse__Output>;
+export type GetLoginMethodsResponse = Sent<GetLoginMethodsResponse__Output>;
 
 export interface LoginRequest__Output {
   /** Required. */
@@ -173,7 +173,7 @@ export type LoginRequest = Sent<LoginRequest__Output>;
 
 export interface LoginResponse__Output {
   session: string;
-  endsAtMs: number;
+  expiresAtMs: number;
 }
 export type LoginResponse = Sent<LoginResponse__Output>;
 
@@ -182,7 +182,7 @@ export type CreateLoginLinkRequest = Sent<CreateLoginLinkRequest__Output>;
 
 export interface CreateLoginLinkResponse__Output {
   url: string;
-  endsAtMs: number;
+  expiresAtMs: number;
 }
 export type CreateLoginLinkResponse = Sent<CreateLoginLinkResponse__Output>;
 
@@ -194,7 +194,7 @@ export type UseLoginLinkRequest = Sent<UseLoginLinkRequest__Output>;
 
 export interface UseLoginLinkResponse__Output {
   session: string;
-  endsAtMs: number;
+  expiresAtMs: number;
 }
 export type UseLoginLinkResponse = Sent<UseLoginLinkResponse__Output>;
 
@@ -215,13 +215,13 @@ export interface FinishProviderLoginRequest__Output {
   /** Required. */
   ticket: string;
   /** Required. The whole URL that the browser was sent back to. */
-  answer: string;
+  callbackUrl: string;
 }
 export type FinishProviderLoginRequest = Sent<FinishProviderLoginRequest__Output>;
 
 export interface FinishProviderLoginResponse__Output {
   session: string;
-  endsAtMs: number;
+  expiresAtMs: number;
 }
 export type FinishProviderLoginResponse = Sent<FinishProviderLoginResponse__Output>;
 
@@ -333,7 +333,7 @@ export interface CreateUserTokenRequest__Output {
   name: string;
   /** Absent: all that the user has. */
   grants: Grants__Output | null;
-  only: string[];
+  allowedMethods: string[];
   /** 0: 90 days, or less if the caller's own certificate or token ends before. */
   ttlMs: number;
   requestId: string;

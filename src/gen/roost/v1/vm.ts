@@ -14,7 +14,7 @@ export interface VmService {
   /** Also of a VM that was deleted, as long as the task that deleted it is kept. */
   GetVmHistory: Rpc<GetVmHistoryRequest__Output, GetVmHistoryResponse__Output>;
   /** The VM gets another definition, as a whole. What a running VM cannot take at once waits until it is restarted. */
-  ChangeVm: Rpc<ChangeVmRequest__Output, ChangeVmResponse__Output>;
+  UpdateVm: Rpc<UpdateVmRequest__Output, UpdateVmResponse__Output>;
   StartVm: Rpc<StartVmRequest__Output, StartVmResponse__Output>;
   /** Live: a running VM goes on elsewhere; answered when it has begun. Cold: a stopped VM is at home on another node. */
   MigrateVm: Rpc<MigrateVmRequest__Output, MigrateVmResponse__Output>;
@@ -211,7 +211,7 @@ export interface Vm__Output {
   nodeId: string;
   node: string;
   generation: number;
-  underHa: boolean;
+  haEnabled: boolean;
   warnings: string[];
   pendingReasons: PendingReason__Output[];
   /** What the user wants. One of: on, off, deleted. */
@@ -224,21 +224,21 @@ export interface Vm__Output {
   /** Kept from the scheduler until started by hand. */
   hold: boolean;
   /** Only this node will do. */
-  wantedNode: string;
+  requestedNode: string;
   /** Logical CPUs of its node that are its alone; empty if it is not pinned. */
   pinnedCpus: number[];
   /** Why it runs without the pinning it asked for; empty if it does not. */
-  unpinned: string;
+  unpinnedReason: string;
   /** Names of the policies that are on and that it is a member of. */
   policies: string[];
   /** Its tasks that have not ended, in the order in which they run. */
   tasks: string[];
   /** What it waits for, and until when; empty if for nothing. */
-  waits: string;
+  waitingFor: string;
   /** What it will be from its next start on. Unset: that is `definition`. */
   nextDefinition: VmDefinition__Output | null;
   /** The fields in which `next_definition` differs, by the names that people write. */
-  waitsForRestart: string[];
+  restartPendingFields: string[];
   /** The machine type that it last ran with, such as pc-i440fx-7.2; empty if none has been recorded. */
   machineType: string;
   /** In the order of its network cards. */
@@ -248,7 +248,7 @@ export interface Vm__Output {
   /** Who has quiesced its file systems, and until when; empty and 0 if nobody has. */
   quiescedBy: string;
   quiescedUntilMs: number;
-  /** Set if the request has `with_ha`, and in the dry run of a create. `under_ha` only says that HA is enabled. */
+  /** Set if the request has `with_ha`, and in the dry run of a create. `ha_enabled` only says that HA is enabled. */
   ha: HaVerdict__Output | null;
 }
 export type Vm = Sent<Vm__Output>;
@@ -282,7 +282,7 @@ export interface HistoryEntry__Output {
   atMs: number;
   node: string;
   generation: number;
-  why: string;
+  reason: string;
 }
 export type HistoryEntry = Sent<HistoryEntry__Output>;
 
@@ -309,13 +309,13 @@ export interface CreateVmResponse__Output {
   /** For each VM the task that starts it; empty for one that is held or stays off. */
   tasks: string[];
   /** In a dry run: what could not be found out. */
-  unknown: string[];
+  skippedChecks: string[];
   /** What is allowed and seldom meant, such as a MAC address that another VM has, too. */
   warnings: string[];
 }
 export type CreateVmResponse = Sent<CreateVmResponse__Output>;
 
-export interface ChangeVmRequest__Output {
+export interface UpdateVmRequest__Output {
   vm: string;
   /** Required. The VM's `next_definition` if it has one, else its `definition`, with the changes. A NIC without ip and mac keeps those that it has. */
   definition: VmDefinition__Output | null;
@@ -327,16 +327,16 @@ export interface ChangeVmRequest__Output {
   /** Proceed even if QEMU holds the only current copy of a disk. */
   force: boolean;
 }
-export type ChangeVmRequest = Sent<ChangeVmRequest__Output>;
+export type UpdateVmRequest = Sent<UpdateVmRequest__Output>;
 
-export interface ChangeVmResponse__Output {
+export interface UpdateVmResponse__Output {
   vm: Vm__Output | null;
   /** What is allowed and seldom meant. */
   warnings: string[];
   /** Gives the running VM its new disks and network cards, and takes others away. Empty: there is nothing to do. */
   task: string;
 }
-export type ChangeVmResponse = Sent<ChangeVmResponse__Output>;
+export type UpdateVmResponse = Sent<UpdateVmResponse__Output>;
 
 export interface AdoptVmRequest__Output {
   node: string;
@@ -364,14 +364,14 @@ export type CheckDisksRequest = Sent<CheckDisksRequest__Output>;
 
 export interface CheckDisksResponse__Output {
   /** In the order of the request. */
-  vms: DiskFaults__Output[];
+  vms: DiskViolations__Output[];
 }
 export type CheckDisksResponse = Sent<CheckDisksResponse__Output>;
 
-export interface DiskFaults__Output {
-  faults: FieldViolation__Output[];
+export interface DiskViolations__Output {
+  violations: FieldViolation__Output[];
 }
-export type DiskFaults = Sent<DiskFaults__Output>;
+export type DiskViolations = Sent<DiskViolations__Output>;
 
 export interface ListVmsRequest__Output {
   consistency: Consistency;
@@ -538,7 +538,7 @@ export interface TrashedVm__Output {
   deletedAtMs: number;
   deletedBy: string;
   /** When its disks are deleted for good. */
-  keptUntilMs: number;
+  expiresAtMs: number;
   /** Its disks, as POOL/FILE, and their sizes together as far as they are known. */
   volumes: string[];
   sizeBytes: number;
