@@ -47,8 +47,7 @@ function definition(name: string, changes: Partial<VmDefinition> = {}): VmDefini
 }
 
 async function startCluster(worldSeed: number, level: number, keeperCannotKill = false) {
-  // Only a world for local disks starts at the oldest feature level.
-  const world = new World({ disks: "local", seed: worldSeed });
+  const world = new World({ disks: "shared", seed: worldSeed });
   world.keeperCannotKill = keeperCannotKill;
   await world.found(level);
   const wait = (ms: number): Promise<void> => during(world, world.clock.sleep(ms));
