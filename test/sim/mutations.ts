@@ -35,7 +35,7 @@ export const MUTATIONS: readonly Mutation<SimFaults>[] = [
   { name: "forget the vote in a crash", seed: 687, break: initialHardState((hard) => ({ ...hard, vote: 0 })) },
   {
     name: "forget the term in a crash",
-    seed: 89,
+    seed: 40,
     break: initialHardState((hard) => ({ ...hard, term: Math.max(0, hard.term - 1), vote: 0 })),
   },
   {
@@ -62,9 +62,9 @@ export const MUTATIONS: readonly Mutation<SimFaults>[] = [
   { name: "skip an entry of a follower's stream", seed: 2, break: replace(Follower.prototype, "onFeed", (original) => skipFed(original)) },
 
   // ---- Elections ----
-  { name: "vote for a shorter log", seed: 35, break: replace(RaftLog.prototype, "isUpToDate", () => () => true) },
+  { name: "vote for a shorter log", seed: 40, break: replace(RaftLog.prototype, "isUpToDate", () => () => true) },
   { name: "win an election with one vote", seed: 2, break: replace(Tracker.prototype, "recordVote", () => () => "won") },
-  { name: "vote again in the same term", seed: 1605, break: replace(Raft.prototype, "becomeFollower", (original) => forgetVote(original)) },
+  { name: "vote again in the same term", seed: 1821, break: replace(Raft.prototype, "becomeFollower", (original) => forgetVote(original)) },
   { name: "drop the PreVote check", seed: 65, faults: { core: (raft) => settings(raft, { preVote: false }) } },
   { name: "lead without asking whether a quorum listens", seed: 172, faults: { core: (raft) => settings(raft, { checkQuorum: false }) } },
   {
