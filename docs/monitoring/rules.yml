@@ -60,8 +60,8 @@ groups:
         labels: { severity: error }
         annotations:
           summary: The certificate of {{ $labels.instance }} ends in {{ $value | humanizeDuration }} and was not renewed
-      - alert: RoostBackupOld
+      - alert: RoostStateBackupOld
         expr: time() - roost_state_backup_timestamp_seconds > 2 * 86400
         labels: { severity: error }
         annotations:
-          summary: The newest backup of the cluster's state is {{ $value | humanizeDuration }} old
+          summary: The newest state backup is {{ $value | humanizeDuration }} old

@@ -193,7 +193,7 @@ function clusterMetrics(view: View): Metric[] {
     ]),
     gauge(
       "roost_state_backup_timestamp_seconds",
-      "When the newest scheduled backup of the cluster's state was made.",
+      "When the newest scheduled state backup was made.",
       backup === undefined ? [] : [{ value: backup.atMs / 1_000 }],
     ),
     gauge(

@@ -167,8 +167,8 @@ export const CONFIG_RULES: Record<ConfigKey, ConfigRule> = {
     initial: "",
     expected: "an absolute path, or | and a command",
     about:
-      "Where this node puts backups of the cluster's state: a folder in which a share is mounted, or `| command`, which finds the file's path in " +
-      "$ROOST_BACKUP. Only nodes that vote make backups: give it to two of them, and one will do it when the other is away.",
+      "Where this node puts state backups: a folder in which a share is mounted, or `| command`, which finds the file's path in " +
+      "$ROOST_BACKUP. Only nodes that vote make state backups: give it to two of them, and one will do it when the other is away.",
     valid: (text) => text === "" || isPlainPath(text) || /^\|\s*\S/.test(text),
   },
   raftTickMs: {

@@ -57,7 +57,7 @@ export function backupProblems(view: View, nowMs: number): Problem[] {
       where: "cluster",
       subject: "backups of its state",
       what: [age, ...why].join("; "),
-      do: "repair the place for backups (--backup-to); meanwhile: roost state backup FILE",
+      do: "repair the destination for state backups (--backup-to); meanwhile: roost state backup FILE",
     },
   ];
 }

@@ -562,8 +562,8 @@ t.test("a node named that cannot take the VM is refused at once with every reaso
   const policy = { id: "p", name: "here", enabled: true, members: [vmId], strength: "must" as const, weight: 0, target };
   await store.propose({ type: "policy.create", policy }, { actor: "test" });
   t.match(await faultOf(start("held", "n2")), refusal(/^n2 cannot take vm held now: policy here: must be on n1$/), "force passes no must");
-  t.match(await start("held", "n1"), { vm: { state: "pending", hold: false, wantedNode: "n1" } });
-  t.match(await start("held", ""), { vm: { state: "pending", wantedNode: "" } }, "the wish is taken back by asking without one");
+  t.match(await start("held", "n1"), { vm: { state: "pending", hold: false, requestedNode: "n1" } });
+  t.match(await start("held", ""), { vm: { state: "pending", requestedNode: "" } }, "the wish is taken back by asking without one");
 });
 
 t.test("whoever starts a VM on another node than it is on is told what moves it", async (t) => {

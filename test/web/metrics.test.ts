@@ -12,7 +12,7 @@ t.test("metrics and the list of nodes need a login", async (t) => {
   const own = await call("GET", "/metrics", { cookie });
   t.match(own, { status: 200, headers: { "content-type": "text/plain; version=0.0.4; charset=utf-8" }, body: /^roost_leader 1$/m });
   t.same((await call("GET", "/metrics?node=n1", { cookie })).status, 200);
-  t.match(await call("GET", "/metrics?node=n7", { cookie }), { status: 404, body: { what: "node", name: "n7" } });
+  t.match(await call("GET", "/metrics?node=n7", { cookie }), { status: 404, body: { objectKind: "node", name: "n7" } });
   t.match(await call("POST", "/metrics", { cookie }), { status: 405 });
   t.match(await call("GET", "/metrics/nodes", { cookie }), {
     status: 200,

@@ -47,7 +47,7 @@ async function entriesOf({ client, io, limits }: Session, wanted: Wanted, known:
 export function addAuditLog(audit: Command, io: Io): void {
   audit
     .command("log")
-    .description("changes, logins, issued certificates, backups and refused calls: who, from where, what, with which result")
+    .description("changes, logins, issued certificates, state backups and refused calls: who, from where, what, with which result")
     .option("--user <user>", "only what this user did, also with his tokens")
     .option("--since <time>", "only after this time: a time as tables print it, or how long ago, such as 2h")
     .option("--limit <n>", `the newest ones only (default ${SHOWN}, at most 1000)`)

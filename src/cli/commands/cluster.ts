@@ -67,7 +67,7 @@ export function addClusterCommands(program: Command, io: Io, handlers: Handlers)
             ["Certificates", certificatesText(cluster.caExpiresAtMs, nodes, io.nowMs())],
             ["CA", caChangeText(cluster.caRotation)],
             [
-              "Backup",
+              "State backup",
               cluster.stateBackup === null
                 ? ""
                 : `${formatDuration(io.nowMs() - cluster.stateBackup.atMs)} ago by ${cluster.stateBackup.node} to ${cluster.stateBackup.destination}, ${formatBytes(cluster.stateBackup.bytes)}`,

@@ -7,7 +7,9 @@ import { printValue } from "../output.ts";
 import { type Session, withSession } from "../session.ts";
 
 export function addRecoveryKeyCommands(cluster: Command, io: Io): void {
-  const recoveryKey = cluster.command("recovery-key").description("the key that opens the secrets of a backup when all voters are lost");
+  const recoveryKey = cluster
+    .command("recovery-key")
+    .description("the key that opens the secrets of a state backup when all voters are lost");
   recoveryKey
     .command("new")
     .description("make a recovery key, which is shown this once; it replaces the one of before")
@@ -17,7 +19,9 @@ export function addRecoveryKeyCommands(cluster: Command, io: Io): void {
       withVoter(io, command, async (session) => {
         const currentKey = options.currentKeyFile === undefined ? "" : await readKey(io, options.currentKeyFile);
         const { name, hasRecoveryKey } = await session.client.call("ClusterService", "GetCluster", {}, session.limits);
-        const losses = hasRecoveryKey ? [`cluster ${name}: the recovery key of before opens only backups that were made until now`] : [];
+        const losses = hasRecoveryKey
+          ? [`cluster ${name}: the recovery key of before opens only state backups that were made until now`]
+          : [];
         await confirm(io, losses, "Replace it?", options.yes === true);
         const answer = await session.client.call(
           "ClusterService",
@@ -26,7 +30,7 @@ export function addRecoveryKeyCommands(cluster: Command, io: Io): void {
           session.limits,
         );
         if (session.format === "json" || session.format === "yaml") return printValue(io, session.format, answer);
-        io.err("Keep it on paper or in a password safe, not on the cluster's hosts. Make a new backup, too.\n");
+        io.err("Keep it on paper or in a password safe, not on the cluster's hosts. Then create a new state backup.\n");
         io.out(`${answer.recoveryKey}\n`);
       }),
     );

@@ -70,7 +70,7 @@ async function finish(session: Session, yes: boolean): Promise<void> {
     ({ rotation: change } = await client.call("ClusterService", "RotateCa", { finish: true, requestId: io.newId() }, limits));
   }
   if (change !== null) throw new RoostError({ kind: "conflict", reason: `the CA is ${caChangeText(change)}` }, "type it again");
-  io.out("only the new CA is trusted. Make a new backup: those of before have the old key\n");
+  io.out("only the new CA is trusted. Create a new state backup, because older ones contain the old key\n");
 }
 
 /** Tells how far it is until that holds, it is over, or the time is. Returns where it stands then. */

@@ -10,7 +10,7 @@ export interface ClusterService {
   StartCluster: Rpc<StartClusterRequest__Output, StartClusterResponse__Output>;
   /** Has every replica hash its tables at one index, and compares (STA-1). */
   VerifyCluster: Rpc<VerifyClusterRequest__Output, VerifyClusterResponse__Output>;
-  /** The whole state at one index, as the file of a backup in pieces (RAFT-8). It carries the CA's key: admins only. */
+  /** The whole state at one index, as a state backup file in chunks (RAFT-8). It carries the CA's key: admins only. */
   DownloadStateBackup: Rpc<DownloadStateBackupRequest__Output, DownloadStateBackupResponse__Output>;
   /** What the answering node's replica has, asked of nodes while there is no quorum (RAFT-6). */
   InspectReplica: Rpc<InspectReplicaRequest__Output, InspectReplicaResponse__Output>;
@@ -29,7 +29,7 @@ export interface ClusterService {
   UpdateSetting: Rpc<UpdateSettingRequest__Output, UpdateSettingResponse__Output>;
   /** Replaces the cluster's CA and its key while everything runs: begins, or ends what was begun. */
   RotateCa: Rpc<RotateCaRequest__Output, RotateCaResponse__Output>;
-  /** Makes another recovery key, which opens the secrets of backups from now on. Needs root on a voter, or the current recovery key. */
+  /** Makes another recovery key, which opens the secrets of state backups from now on. Needs root on a voter, or the current recovery key. */
   CreateRecoveryKey: Rpc<CreateRecoveryKeyRequest__Output, CreateRecoveryKeyResponse__Output>;
   /** Gives the voters the key of the cluster's secrets again, after all of them have lost it. */
   UseRecoveryKey: Rpc<UseRecoveryKeyRequest__Output, UseRecoveryKeyResponse__Output>;
@@ -70,13 +70,13 @@ export interface GetClusterResponse__Output {
   caExpiresAtMs: number;
   /** Absent: the cluster is on. */
   shutdown: ClusterShutdown__Output | null;
-  /** There is a key that opens a backup's secrets when all voters are lost. */
+  /** There is a key that opens a state backup's secrets when all voters are lost. */
   hasRecoveryKey: boolean;
   /** SHA-256 of the CA's certificate, hex: by it people tell the cluster from one that poses as it. */
   caFingerprint: string;
   /** Absent: the CA is not being replaced. */
   caRotation: CaRotation__Output | null;
-  /** The newest backup of the state that a node has made by schedule; absent: there is none. */
+  /** The newest scheduled state backup; absent: there is none. */
   stateBackup: StateBackup__Output | null;
   /** The name of the leader; empty if there is none. */
   leader: string;
