@@ -35,12 +35,12 @@ export const MUTATIONS: readonly Mutation<SimFaults>[] = [
   { name: "forget the vote in a crash", seed: 687, break: initialHardState((hard) => ({ ...hard, vote: 0 })) },
   {
     name: "forget the term in a crash",
-    seed: 40,
+    seed: 89,
     break: initialHardState((hard) => ({ ...hard, term: Math.max(0, hard.term - 1), vote: 0 })),
   },
   {
     name: "send votes without writing them",
-    seed: 36,
+    seed: 40,
     break: replace(LevelLog.prototype, "append", (original) => withoutVotes(original)),
   },
 
