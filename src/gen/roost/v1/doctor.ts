@@ -24,8 +24,8 @@ export type DiagnoseResponse = Sent<DiagnoseResponse__Output>;
 export interface Finding__Output {
   /** orphan-domain, orphan-volume, lost-volume, lost-domain, orphan-registration, undo-fails, job-waits, sessions, pool, alarm. */
   code: string;
-  /** error, warning. */
-  severity: string;
+  /** One of: error, warning. */
+  severity: "error" | "warning";
   /** Node, pool or cluster. */
   location: string;
   /** VM, volume or task. */

@@ -27,13 +27,13 @@ export interface Task__Output {
   number: number;
   /** deploy, recover, shutdown, force-shutdown, restart, force-restart, pause, unpause, delete, migrate, move-disks, import-volume, delete-volume. */
   action: string;
-  /** vm, volume, image, network, node. */
-  objectKind: string;
+  /** One of: vm, volume, image, network, node. */
+  objectKind: "vm" | "volume" | "image" | "network" | "node";
   objectId: string;
   objectName: string;
   vdc: string;
-  /** waiting, running, rolling-back, done, failed, cancelled, unknown. */
-  state: string;
+  /** One of: waiting, running, rolling-back, done, failed, cancelled, unknown. */
+  state: "waiting" | "running" | "rolling-back" | "done" | "failed" | "cancelled" | "unknown";
   actor: string;
   /** Why it was made: `asked`, `attempt 2 of 6 after: …`. */
   cause: string;
@@ -64,8 +64,8 @@ export interface Job__Output {
   /** Place in the tree: `0`, `1`, `1.0`. */
   path: string;
   name: string;
-  /** waiting, sent, done, failed, unknown, skipped, undo-waiting, undo-sent, undone. */
-  state: string;
+  /** One of: waiting, sent, done, failed, unknown, skipped, undo-waiting, undo-sent, undone. */
+  state: "waiting" | "sent" | "done" | "failed" | "unknown" | "skipped" | "undo-waiting" | "undo-sent" | "undone";
   attempt: number;
   node: string;
   nodeId: string;
@@ -93,11 +93,11 @@ export interface Job__Output {
 export type Job = Sent<Job__Output>;
 
 export interface TaskUse__Output {
-  /** As object_kind. */
-  kind: string;
+  /** One of: vm, volume, image, network, node. */
+  kind: "vm" | "volume" | "image" | "network" | "node";
   id: string;
-  /** shared: beside tasks that only read it. exclusive. */
-  access: string;
+  /** One of: shared, exclusive. `shared`: other tasks may read it at the same time. */
+  access: "shared" | "exclusive";
 }
 export type TaskUse = Sent<TaskUse__Output>;
 
@@ -121,16 +121,16 @@ export interface JobProgress__Output {
   done: number;
   /** 0: not known. */
   total: number;
-  /** bytes, percent. */
-  unit: string;
+  /** One of: bytes, percent. */
+  unit: "bytes" | "percent";
 }
 export type JobProgress = Sent<JobProgress__Output>;
 
 export interface TaskWait__Output {
   /** Job that waits; empty: the task as a whole. */
   path: string;
-  /** turn, scheduler, slot, node, back-off, guest, worker. */
-  kind: string;
+  /** One of: turn, scheduler, slot, node, back-off, guest, worker. */
+  kind: "turn" | "scheduler" | "slot" | "node" | "back-off" | "guest" | "worker";
   text: string;
   /** Wall clock at which it is over; 0: not known. */
   untilMs: number;
@@ -221,8 +221,8 @@ export type ListLimitsResponse = Sent<ListLimitsResponse__Output>;
 
 export interface LimitPool__Output {
   key: string;
-  /** compute, device, backup. */
-  kind: string;
+  /** One of: compute, device, backup. */
+  kind: "compute" | "device" | "backup";
   /** Name of the node, or of the device or backup manager. */
   connection: string;
   /** Empty: of the connection as a whole. */

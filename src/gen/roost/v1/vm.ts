@@ -214,8 +214,8 @@ export interface Vm__Output {
   haEnabled: boolean;
   warnings: string[];
   pendingReasons: PendingReason__Output[];
-  /** What the user wants. One of: on, off, deleted. */
-  desired: "on" | "off" | "deleted";
+  /** What the user wants. One of: on, off, deleted, or empty. Empty in the response for a VM that no longer exists. */
+  desired: "on" | "off" | "deleted" | "";
   createdAtMs: number;
   revision: number;
   history: HistoryEntry__Output[];
@@ -278,7 +278,8 @@ export interface PendingReason__Output {
 export type PendingReason = Sent<PendingReason__Output>;
 
 export interface HistoryEntry__Output {
-  state: string;
+  /** One of: pending, prolog, boot, running, paused, suspended, shutdown, epilog, stopped, migrating, recovering, failed, unknown, deleted. */
+  state: "pending" | "prolog" | "boot" | "running" | "paused" | "suspended" | "shutdown" | "epilog" | "stopped" | "migrating" | "recovering" | "failed" | "unknown" | "deleted";
   atMs: number;
   node: string;
   generation: number;

@@ -21,11 +21,11 @@ export interface Volume__Output {
   node: string;
   /** What a guest sees; 0: not known yet. */
   sizeBytes: number;
-  /** raw, qcow2; empty: not known yet. */
-  format: string;
+  /** One of: raw, qcow2, or empty. Empty until it is known. */
+  format: "raw" | "qcow2" | "";
   vdc: string;
-  /** planned (made when its VM starts), making, ready, trash (its VM was deleted, or lost it), deleting. */
-  state: string;
+  /** One of: planned, making, ready, trash, deleting. `planned`: created when its VM starts. `trash`: its VM was deleted, or the disk was removed from it. */
+  state: "planned" | "making" | "ready" | "trash" | "deleting";
   /** Names of the VMs that need it. */
   usedBy: string[];
   /** What it was copied from; empty: nothing. */
