@@ -1,5 +1,6 @@
 /**
  * Generates src/gen from proto/: a JSON descriptor for run time, and for compile time one file of types for each .proto file.
+ * It first generates the standard methods of the resource kinds into proto/.
  *
  *   npm run gen            write src/gen
  *   npm run gen -- --check exit 1 and name the files when src/gen is not what proto/ says
@@ -10,6 +11,7 @@ import { existsSync, globSync, mkdirSync, mkdtempSync, readdirSync, readFileSync
 import { tmpdir } from "node:os";
 import { dirname, join, relative } from "node:path";
 import protobuf from "protobufjs";
+import { generateResourceProto, RESOURCE_PROTO } from "./gen/resource-proto.ts";
 import { typesOf } from "./gen/types.ts";
 
 const ROOT = join(import.meta.dirname, "..");
@@ -22,15 +24,30 @@ const RUNTIME_OPTIONS = "{ keepCase: false, longs: Number, enums: String, defaul
 export function generate(out: string): void {
   const files = globSync("**/*.proto", { cwd: PROTO }).toSorted();
   if (files.length === 0) throw new Error(`no .proto file under ${PROTO}`);
-  const root = new protobuf.Root();
-  root.resolvePath = (_origin, target) => (existsSync(join(PROTO, target)) ? join(PROTO, target) : target);
-  root.loadSync(files, { keepCase: false, alternateCommentMode: true });
-  root.resolveAll();
+  const root = load(files);
   const texts = new Map([["descriptor.ts", descriptorSource(root)], ...typesOf(root, PROTO)]);
   for (const [file, text] of texts) {
     mkdirSync(dirname(join(out, file)), { recursive: true });
     writeFileSync(join(out, file), text);
   }
+}
+
+function load(files: readonly string[]): protobuf.Root {
+  const root = new protobuf.Root();
+  root.resolvePath = (_origin, target) => (existsSync(join(PROTO, target)) ? join(PROTO, target) : target);
+  root.loadSync([...files], { keepCase: false, alternateCommentMode: true });
+  root.resolveAll();
+  return root;
+}
+
+/** @returns false if `check` is set and the file is out of date */
+function updateResourceProto(check: boolean): boolean {
+  const path = join(PROTO, RESOURCE_PROTO);
+  const text = generateResourceProto(load(globSync("**/*.proto", { cwd: PROTO }).filter((file) => file !== RESOURCE_PROTO)), PROTO);
+  if (existsSync(path) && readFileSync(path, "utf8") === text) return true;
+  if (check) process.stderr.write(`proto/${RESOURCE_PROTO} is out of date: run \`npm run gen\`\n`);
+  else writeFileSync(path, text);
+  return !check;
 }
 
 function descriptorSource(root: protobuf.Root): string {
@@ -84,11 +101,12 @@ function main(args: string[]): void {
   const target = join(ROOT, "src", "gen");
   const fresh = mkdtempSync(join(tmpdir(), "roost-gen-out-"));
   try {
+    const isProtoCurrent = updateResourceProto(args.includes("--check"));
     generate(fresh);
     const differences = compareFolders(fresh, target);
     if (args.includes("--check")) {
       for (const line of differences) process.stderr.write(`src/gen/${line}: run \`npm run gen\`\n`);
-      process.exitCode = differences.length === 0 ? 0 : 1;
+      process.exitCode = isProtoCurrent && differences.length === 0 ? 0 : 1;
       return;
     }
     // Files that did not change keep their times, and files of removed messages go.

@@ -21,7 +21,6 @@ export const LAYERS: readonly (readonly string[])[] = [
 export const NARROWER: Readonly<Record<string, readonly string[]>> = {
   cli: ["gen", "base", "model"],
   ui: ["gen", "base", "model"],
-  model: ["base"],
   state: ["base", "model"],
   scheduler: ["base", "model"],
 };

@@ -47,7 +47,7 @@ export function messageOf(cluster: Pick<Cluster, "name">, receiver: string, { be
   };
 }
 
-/** What `roost alert test` sends. */
+/** What `roost receiver test` sends. */
 export function testMessage(cluster: Pick<Cluster, "name">, id: string): Message {
   const text = "This is a test. Alerts of this cluster arrive here.\n";
   return { id: `${id}.test`, cluster: cluster.name, title: `[roost ${cluster.name}] test`, text, alerts: [] };

@@ -8,8 +8,7 @@ import { withoutSecrets } from "../model/guest-context.ts";
 import { type DrainBlock, foreignUse, type Node } from "../model/node.ts";
 import { nodeUsage } from "../model/placement/capacity.ts";
 import type { Usage } from "../model/placement/capacity.ts";
-import { lockLeftBy, poolMountFindings } from "../model/storage/mount.ts";
-import { type Pool, poolSettings } from "../model/storage/pool.ts";
+import { lockLeftBy } from "../model/storage/mount.ts";
 import { localPool } from "../model/placement/placement.ts";
 import { policiesOf } from "../model/placement/policy.ts";
 import type { Proof } from "../model/proof.ts";
@@ -29,7 +28,6 @@ import type {
   Token as TokenMessage,
 } from "../gen/roost/v1/cluster.ts";
 import type { Node as NodeMessage } from "../gen/roost/v1/node.ts";
-import type { Pool as PoolMessage } from "../gen/roost/v1/pool.ts";
 import type { Ha as HaMessage, HistoryEntry as HistoryEntryMessage, Vm as VmMessage } from "../gen/roost/v1/vm.ts";
 
 /** A node's name, or its id if it is no longer known. Empty for null. */
@@ -205,37 +203,6 @@ function pinnedCpus(view: View, nodeId: string): number {
   let sum = 0;
   for (const vmId of view.claimsByNode.get(nodeId) ?? []) sum += claimOn(view.vms.get(vmId) ?? { claim: null }, nodeId)?.cpus?.length ?? 0;
   return sum;
-}
-
-export function toPool(view: View, pool: Pool): PoolMessage {
-  const nodes = [...view.nodes.values()].filter(({ state }) => state !== "removed").toSorted((a, b) => a.peerId - b.peerId);
-  return {
-    id: pool.id,
-    name: pool.name,
-    kind: pool.kind,
-    path: pool.path ?? "",
-    settings: poolSettings(pool),
-    shared: pool.shared,
-    createdAtMs: pool.createdAtMs,
-    nodes: nodes.flatMap((node) => {
-      const status = node.info?.pools.find((entry) => entry.poolId === pool.id);
-      if (status === undefined) return [];
-      const { available, problem, totalBytes, freeBytes, mount, promisedBytes = 0 } = status;
-      const fileSystem = mount === undefined ? "" : `${mount.type} ${mount.source}`;
-      return [
-        {
-          node: node.name,
-          available,
-          problem,
-          totalBytes,
-          freeBytes,
-          fileSystem,
-          promisedBytes,
-        },
-      ];
-    }),
-    findings: poolMountFindings(view, pool),
-  };
 }
 
 export function toToken(token: JoinToken): TokenMessage {

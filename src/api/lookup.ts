@@ -5,6 +5,7 @@ import { suggest } from "../base/suggest.ts";
 import type { Network } from "../model/network/network.ts";
 import type { Node } from "../model/node.ts";
 import type { Policy } from "../model/placement/policy.ts";
+import { kindNoun, qualifiedName, resourceKey, type ResourceKind, type ResourceRow } from "../model/resource.ts";
 import { referenceTo, type Volume } from "../model/storage/volume.ts";
 import type { Task } from "../model/task/task.ts";
 import type { View } from "../model/view.ts";
@@ -38,10 +39,8 @@ export function findNode(view: View, text: string, purpose: Purpose = "use"): No
   return node;
 }
 
-export function findPolicy(view: View, text: string, purpose: Purpose = "use"): Policy {
-  const policy = find(view.policies, view.policyIdByName, "policy", text);
-  if (purpose === "destroy") refuseShortPrefix("policy", text, policy);
-  return policy;
+export function findPolicy(view: View, text: string): Policy {
+  return find(view.policies, view.policyIdByName, "policy", text);
 }
 
 /** Finds a volume by `POOL/FILE`. If several nodes have such a file in pools of their own, only its id identifies it. */
@@ -68,15 +67,21 @@ export function lookUpVolume(view: View, text: string): Volume | undefined {
   }
 }
 
-export function findNetwork(view: View, text: string, purpose: Purpose = "use"): Network {
-  const network = find(view.networks ?? new Map<string, Network>(), view.networkIdByName ?? new Map<string, string>(), "network", text);
-  if (purpose === "destroy") refuseShortPrefix("network", text, network);
-  return network;
+export function findNetwork(view: View, text: string): Network {
+  return find(view.networks, view.networkIdByName, "network", text);
 }
 
-type Named = "vm" | "node" | "policy" | "volume" | "network";
+/** Finds one of `rows` by its qualified name or, if the kind has ids, by its id or an id prefix. */
+export function findResource(kind: ResourceKind, rows: readonly ResourceRow[], text: string, purpose: Purpose): ResourceRow {
+  const named = rows.find((row) => qualifiedName(row) === text);
+  if (named !== undefined) return named;
+  const byId = new Map(rows.flatMap((row) => (row.id === undefined ? [] : [[row.id, row] as const])));
+  const row = find(byId, new Map(rows.map((one) => [qualifiedName(one), resourceKey(one)])), kindNoun(kind), text);
+  if (purpose === "destroy") refuseShortPrefix(kindNoun(kind), text, { id: resourceKey(row), name: row.name });
+  return row;
+}
 
-function find<T>(rows: ReadonlyMap<string, T>, idByName: ReadonlyMap<string, string>, what: Named, text: string): T {
+function find<T>(rows: ReadonlyMap<string, T>, idByName: ReadonlyMap<string, string>, what: string, text: string): T {
   if (text === "") throw invalid(what, `expected a name, an id or the beginning of an id`);
   const found = findRow(rows, idByName, text);
   switch (found.kind) {

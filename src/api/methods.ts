@@ -5,9 +5,8 @@
 import { isReadMethod } from "../base/rpc/read-methods.ts";
 import type { MethodName, ServiceName } from "../base/rpc/rpc.ts";
 import type { Role } from "../model/access/rights.ts";
-
-/** The kind of object that a method reads or changes, or all of the cluster. */
-export type Subject = "cluster" | "node" | "vm" | "pool" | "volume" | "image" | "network" | "vdc" | "policy" | "task" | "user" | "bench";
+import { apiNames, type ResourceKind } from "../model/resource.ts";
+import { RESOURCE_KINDS } from "../model/resources.ts";
 
 /**
  * The HTTP method and the path under /v1. The braces contain names of the request's fields. The other fields are in the query, or in the body of
@@ -22,7 +21,8 @@ export interface MethodRule {
    * may call it.
    */
   right: Role | "user" | "self" | null;
-  about: Subject;
+  /** The kind of object that it reads or changes, or `cluster`. */
+  about: string;
   /** The right in a single vdc is enough. Reads then return only what is in the caller's vdcs, and each change is checked (vdc-scope.ts). */
   inVdc?: true;
   /**
@@ -48,14 +48,36 @@ export interface MethodRule {
 
 const user = (rest: RestAddress): MethodRule => ({ right: "user", about: "user", rest });
 const self = (rest: RestAddress): MethodRule => ({ right: "self", about: "user", rest });
-const view = (about: Subject, rest: RestAddress): MethodRule => ({ right: "viewer", about, rest });
-const operate = (about: Subject, rest: RestAddress): MethodRule => ({ right: "operator", about, rest });
-const admin = (about: Subject, rest: RestAddress): MethodRule => ({ right: "admin", about, rest });
+const view = (about: string, rest: RestAddress): MethodRule => ({ right: "viewer", about, rest });
+const operate = (about: string, rest: RestAddress): MethodRule => ({ right: "operator", about, rest });
+const admin = (about: string, rest: RestAddress): MethodRule => ({ right: "admin", about, rest });
 const recently = (rule: MethodRule): MethodRule => ({ ...rule, proof: "recent" });
 const certified = (rule: MethodRule): MethodRule => ({ ...rule, proof: "certificate" });
 const inVdc = (rule: MethodRule): MethodRule => ({ ...rule, inVdc: true });
 const andNodes = (rule: MethodRule): MethodRule => ({ ...rule, nodes: "all" });
 const andVoters = (rule: MethodRule): MethodRule => ({ ...rule, nodes: "voters" });
+
+function listResourceRules(kind: ResourceKind): [method: string, rule: MethodRule][] {
+  const { type, typePlural } = apiNames(kind);
+  const { plural, scope, permissions } = kind;
+  const read = (rest: RestAddress): MethodRule => (scope === "cluster" ? view(kind.name, rest) : inVdc(view(kind.name, rest)));
+  const tenantsWrite = scope === "owner" || (typeof scope === "object" && permissions.write === "operator");
+  const remove = (rest: RestAddress): MethodRule => ({
+    right: permissions.write,
+    about: kind.name,
+    rest,
+    ...(tenantsWrite && { inVdc: true }),
+  });
+  const write = (rest: RestAddress): MethodRule => (permissions.recentLogin === true ? recently(remove(rest)) : remove(rest));
+  return [
+    // Commands on a node that is not a voter have only its certificate.
+    [`List${typePlural}`, scope === "shared" ? andNodes(read(`GET /${plural}`)) : read(`GET /${plural}`)],
+    [`Get${type}`, read(`GET /${plural}/{name}`)],
+    [`Create${type}`, write(`POST /${plural}`)],
+    [`Update${type}`, write(`PATCH /${plural}/{name}`)],
+    [`Delete${type}`, remove(`DELETE /${plural}/{name}`)],
+  ];
+}
 
 export const METHODS: { readonly [S in ServiceName]: { readonly [M in MethodName<S>]: MethodRule } } = {
   ClusterService: {
@@ -145,11 +167,9 @@ export const METHODS: { readonly [S in ServiceName]: { readonly [M in MethodName
     UnquiesceVm: inVdc(andVoters(operate("vm", "POST /vms/{vm}/unquiesce"))),
   },
   PoolService: {
-    ListPools: inVdc(andNodes(view("pool", "GET /pools"))),
-    ListPoolKinds: inVdc(view("pool", "GET /pool-kinds")),
-    CreatePool: recently(admin("pool", "POST /pools")),
+    GetPoolSecrets: { right: null, about: "pool", nodes: "all" },
+    ListPoolDrivers: inVdc(view("pool", "GET /pool-drivers")),
     TakeOverPool: recently(admin("pool", "POST /pools/{name}/take-over")),
-    DeletePool: admin("pool", "DELETE /pools/{name}"),
   },
   VolumeService: {
     ListVolumes: inVdc(view("volume", "GET /volumes")),
@@ -170,36 +190,12 @@ export const METHODS: { readonly [S in ServiceName]: { readonly [M in MethodName
     DeleteImage: inVdc(operate("image", "DELETE /images/{image}")),
   },
   NetworkService: {
-    ListNetworks: inVdc(view("network", "GET /networks")),
-    GetNetwork: inVdc(view("network", "GET /networks/{network}")),
     ListLeases: view("network", "GET /leases"),
-    CreateNetwork: admin("network", "POST /networks"),
-    UpdateNetwork: admin("network", "PATCH /networks/{network}"),
-    DeleteNetwork: admin("network", "DELETE /networks/{network}"),
-    ListForwards: view("network", "GET /forwards"),
-    AddForward: admin("network", "POST /networks/{network}/forwards"),
-    RemoveForward: admin("network", "DELETE /networks/{network}/forwards/{protocol}/{port}"),
-    ListFirewalls: view("network", "GET /firewalls"),
-    SetFirewall: operate("network", "PUT /firewalls"),
-    DeleteFirewall: operate("network", "DELETE /firewalls/{name}"),
   },
-  VdcService: {
-    ListVdcs: inVdc(view("vdc", "GET /vdcs")),
-    GetVdc: inVdc(view("vdc", "GET /vdcs/{name}")),
-    CreateVdc: admin("vdc", "POST /vdcs"),
-    ChangeVdc: admin("vdc", "PATCH /vdcs/{name}"),
-    DeleteVdc: admin("vdc", "DELETE /vdcs/{name}"),
-  },
+  ResourceService: Object.fromEntries(RESOURCE_KINDS.flatMap(listResourceRules)) as Record<MethodName<"ResourceService">, MethodRule>,
   PolicyService: {
-    ListPolicies: view("policy", "GET /policies"),
-    GetPolicy: view("policy", "GET /policies/{policy}"),
     LintPolicies: view("policy", "POST /policies/lint"),
     ListZones: view("policy", "GET /zones"),
-    CreatePolicy: operate("policy", "POST /policies"),
-    UpdatePolicy: operate("policy", "PUT /policies/{policy}"),
-    EnablePolicy: operate("policy", "POST /policies/{policy}/enable"),
-    DisablePolicy: operate("policy", "POST /policies/{policy}/disable"),
-    DeletePolicy: operate("policy", "DELETE /policies/{policy}"),
     SetZone: admin("node", "PUT /zones/{zone}"),
   },
   SchedulerService: {
@@ -227,17 +223,11 @@ export const METHODS: { readonly [S in ServiceName]: { readonly [M in MethodName
   },
   AlertService: {
     ListAlerts: view("cluster", "GET /alerts"),
-    ListReceivers: view("cluster", "GET /alerts/receivers"),
-    SetReceiver: admin("cluster", "PUT /alerts/receivers"),
-    TestReceiver: admin("cluster", "POST /alerts/receivers/{name}/test"),
-    PauseReceiver: admin("cluster", "POST /alerts/receivers/{name}/pause"),
-    DeleteReceiver: admin("cluster", "DELETE /alerts/receivers/{name}"),
+    TestReceiver: admin("cluster", "POST /receivers/{name}/test"),
+    PauseReceiver: admin("cluster", "POST /receivers/{name}/pause"),
   },
   SubscriptionService: {
-    ListSubscriptions: inVdc(view("user", "GET /subscriptions")),
-    CreateSubscription: inVdc(view("user", "POST /subscriptions")),
     AcknowledgeEvents: inVdc(view("user", "POST /subscriptions/{subscription}/acknowledge")),
-    DeleteSubscription: inVdc(view("user", "DELETE /subscriptions/{subscription}")),
   },
   UsageService: {
     ListUsage: inVdc(andNodes(view("vm", "GET /usage"))),

@@ -37,7 +37,7 @@ import { subscriptionService } from "./services/subscription.ts";
 import { taskService } from "./services/task.ts";
 import { usageService } from "./services/usage.ts";
 import { userService } from "./services/user.ts";
-import { vdcService } from "./services/vdc.ts";
+import { resourceService } from "./resources.ts";
 import { vmService } from "./services/vm.ts";
 import { networkService } from "./services/network.ts";
 import { volumeService } from "./services/volume.ts";
@@ -101,12 +101,12 @@ const SERVICES: { readonly [Service in ServiceName]: ServiceMethods<Service, Cal
   NodeService: nodeService,
   PolicyService: policyService,
   PoolService: poolService,
+  ResourceService: resourceService,
   SchedulerService: schedulerService,
   SubscriptionService: subscriptionService,
   TaskService: taskService,
   UsageService: usageService,
   UserService: userService,
-  VdcService: vdcService,
   VmService: vmService,
   VolumeService: volumeService,
 };

@@ -6,6 +6,9 @@ import type { Store } from "../cluster/store.ts";
 import { hasRole, vdcsWith } from "../model/access/rights.ts";
 import { isSame } from "../model/definition.ts";
 import { networkNamed } from "../model/network/network.ts";
+import { isRoot, rootOf } from "../model/access/user.ts";
+import { apiNames, listResources, resourceKey, type ResourceKind, type ResourceRow, type ResourceSpec } from "../model/resource.ts";
+import { findKind, RESOURCE_KINDS, type ResourceTable } from "../model/resources.ts";
 import { imagesIn } from "../model/storage/image.ts";
 import { isGeneratedFileName, isReservedFileName } from "../model/storage/volume-names.ts";
 import { capturedFrom, referenceTo, type Volume, withTrashed } from "../model/storage/volume.ts";
@@ -33,7 +36,7 @@ export function seenVdcs(identity: Identity): ReadonlySet<string> | null {
 export function storeFor(store: Store, identity: Identity, what: string): Store {
   if (identity.kind !== "user" || hasRole(identity.grants, "operator", null)) return store;
   const vdcs = seenVdcs(identity);
-  const seen = (view: View): View => (vdcs === null ? view : viewOf(view, vdcs));
+  const seen = (view: View): View => (vdcs === null ? view : viewOf(view, identity, vdcs));
   return {
     view: () => seen(store.view()),
     read: async (limits) => seen(await store.read(limits)),
@@ -57,23 +60,55 @@ export function storeFor(store: Store, identity: Identity, what: string): Store 
   };
 }
 
-/** Contains the VMs, volumes and tasks of these vdcs, and the images that belong to no tenant. */
-function viewOf(view: View, vdcs: ReadonlySet<string>): View {
-  const only = <T>(rows: ReadonlyMap<string, T> = new Map<string, T>(), isSeen: (row: T) => boolean): Map<string, T> =>
-    new Map([...rows].filter(([, row]) => isSeen(row)));
+/**
+ * The parts of the state that a tenant's calls can read unfiltered. Everything that is not named here or filtered in `viewOf` is empty for them,
+ * so a new table or index is hidden by default. Services use these to place and describe the tenant's own VMs; no method lists them for tenants.
+ */
+const SHARED = [
+  ...["index", "term", "cluster", "nodes", "nodeIdByName", "poolIdByName", "networkIdByName", "policies", "policyIdByName", "zoneRoles"],
+  // Capacity, addresses and task slots are shared between tenants.
+  ...["usage", "claimsByNode", "leases", "vdcUsage", "slots", "tasksByObject", "tasksByUse", "tasksByNode", "tasksDue"],
+  // Needed to authenticate the caller again and to manage a vdc's users, to answer repeated requests, and to read events by `isSeen`.
+  ...["users", "userIdByName", "callers", "events"],
+] as const satisfies readonly (keyof State)[];
+
+/** Returns the state as a tenant sees it: their VMs, volumes and tasks, the public images, and the resources that each kind's scope allows. */
+function viewOf(view: View, identity: Identity, vdcs: ReadonlySet<string>): View {
+  const only = <T>(rows: ReadonlyMap<string, T>, isShown: (row: T) => boolean): Map<string, T> =>
+    new Map([...rows].filter(([, row]) => isShown(row)));
   const vms = only(view.vms, ({ definition }) => vdcs.has(vdcOf(definition)));
   const writers = writersIn(view);
   const isShown = (volume: Volume): boolean =>
     isForAll(volume) ? (writers.get(referenceTo(volume))?.some((vdc) => vdcs.has(vdc)) ?? true) : vdcs.has(volume.vdc);
-  // Still usable as the replicated state, which is needed to find the answers to earlier requests.
-  return Object.assign(Object.create(State.prototype) as View, view, {
+  const resources = RESOURCE_KINDS.map((kind) => {
+    const table = apiNames(kind).table as ResourceTable;
+    return [table, only<ResourceRow>(view[table], (row) => isVisible(identity, kind, row))];
+  });
+  const shared = SHARED.map((part) => [part, (view as State)[part]]);
+  return Object.assign(new State(), Object.fromEntries([...resources, ...shared]) as Partial<View>, {
     vms,
     vmIdByName: new Map([...vms.values()].map(({ id, definition }) => [definition.name, id])),
     trash: only(view.trash, ({ vm }) => vdcs.has(vdcOf(vm.definition))),
     volumes: only(view.volumes, isShown),
-    vdcs: only(view.vdcs, ({ name }) => vdcs.has(name)),
     tasks: only(view.tasks, ({ vdc }) => vdcs.has(vdc)),
   });
+}
+
+/** Whether the scope of a resource kind lets the caller see this row. */
+export function isVisible(identity: Identity, { scope }: ResourceKind, row: ResourceSpec): boolean {
+  if (scope === "owner") {
+    // A token that is limited to some methods does not reach other users' resources.
+    const isAdmin = identity.kind === "user" && identity.only === undefined && hasRole(identity.grants, "admin", null);
+    return isAdmin || row.owner === resourceOwner(identity);
+  }
+  const vdcs = seenVdcs(identity);
+  return vdcs === null || scope === "shared" || (scope !== "cluster" && vdcs.has(scope.vdc(row)));
+}
+
+/** Root is the same owner on every node, so that its scripts can continue on another. */
+export function resourceOwner(identity: Identity): string {
+  if (identity.kind !== "user") return "";
+  return isRoot(identity.name) ? rootOf("") : identity.name;
 }
 
 export function isSeen(identity: Identity, event: Event): boolean {
@@ -120,14 +155,28 @@ function vdcsOf(view: View, command: Command): readonly (string | null)[] {
     }
     case "task.cancel":
       return [view.tasks.get(command.taskId)?.vdc ?? null];
-    // They belong to users, and their service checks whose they are.
-    case "subscription.create":
+    case "resource.create":
+    case "resource.update":
+    case "resource.delete":
+      return listResourceVdcs(view, command);
+    // Its service checks the owner.
     case "subscription.acknowledge":
-    case "subscription.delete":
       return [];
     default:
       return [null];
   }
+}
+
+/** An update that moves a resource to another vdc needs permission in both. */
+function listResourceVdcs(view: View, command: Command<"resource.create" | "resource.update" | "resource.delete">): (string | null)[] {
+  const kind = findKind(command.kind);
+  const scope = kind?.scope ?? "cluster";
+  // The resource service only ever names the caller's own rows.
+  if (scope === "owner") return [];
+  if (kind === undefined || typeof scope === "string") return [null];
+  const key = "key" in command ? command.key : resourceKey(command.spec);
+  const stored = listResources(kind, view).filter((row) => resourceKey(row) === key);
+  return [...stored, ...("spec" in command ? [command.spec] : [])].map(scope.vdc);
 }
 
 /**

@@ -1,11 +1,10 @@
 /**
- * VM definitions and placement policies as people write them (YAML or JSON, read into plain objects), and as the API takes them. The form follows from
+ * VM definitions as people write them (YAML or JSON, read into plain objects), and as the API takes them. The form follows from
  * the messages in proto/: `cpu_pinning` is the key `cpu-pinning`, and `memory_mib` is `memory`, with a unit in its value. So a new field needs nothing here.
  * Only the shape is checked. The server checks what the values mean (src/model/definition.ts), and calls the fields by the same names, so that all
  * faults can be shown together (VM-5).
  */
 import { descriptor } from "../gen/descriptor.ts";
-import type { Policy } from "../gen/roost/v1/policy.ts";
 import type { VmDefinition, VmDefinition__Output } from "../gen/roost/v1/vm.ts";
 import type { Violation } from "./errors.ts";
 import { boolean, bytes, integer, list, mib, object, readObject, text, textByName, texts, writeObject } from "./shape.ts";
@@ -15,9 +14,6 @@ import type { Fields, Form } from "./shape.ts";
 export type DefinitionInput = VmDefinition;
 /** The same as the server receives it: what was not said is there as empty, 0 or null. */
 export type ReceivedDefinition = VmDefinition__Output;
-
-/** What a caller says of a policy. The other fields of the message are in answers only. */
-export type PolicyInput = Omit<Policy, "id" | "revision" | "vms">;
 
 /** Stands in answers where a secret of the guest is that the caller may not see. */
 export const NOT_SHOWN = "(hidden: only operators see it)";
@@ -57,20 +53,6 @@ export function exportDefinition(definition: DefinitionInput): Record<string, un
 
 function vmFields(): Fields {
   const { noNics: _, ...fields } = fieldsOf("VmDefinition");
-  return fields;
-}
-
-export function readPolicy(plain: unknown): { input: PolicyInput; violations: Violation[] } {
-  const violations: Violation[] = [];
-  return { input: readObject(plain, policyFields(), "", violations) ?? {}, violations };
-}
-
-export function writePolicy(policy: PolicyInput): Record<string, unknown> {
-  return writeObject(policy, policyFields());
-}
-
-function policyFields(): Fields {
-  const { id: _id, revision: _revision, vms: _vms, ...fields } = fieldsOf("Policy");
   return fields;
 }
 

@@ -10,7 +10,9 @@ type Told = Pick<Network__Output, "name" | "subnet" | "gateway" | "mtu" | "hostB
 export function bootScript(network: Told): string {
   const { name, subnet, gateway, mtu, domain, fixed } = network;
   const [first = "", prefix = ""] = subnet.split("/");
-  const listed = fixed.filter(({ mac }) => mac !== "").map(({ ip, mac }) => `    ${mac}) ip=${ip} ;;\n`);
+  const listed = fixed
+    .map((address) => address.split("="))
+    .flatMap(([ip, mac]) => (mac === undefined ? [] : [`    ${mac}) ip=${ip} ;;\n`]));
   const resolver = [...nameServersOf(network).map((server) => `nameserver ${server}`), ...(domain === "" ? [] : [`search ${domain}`])];
   const more = [
     // The first network of a VM is its way out.

@@ -1,25 +1,9 @@
 /** Makes completion scripts from the program itself, so that no command or option can be missing. */
 import type { Command } from "commander";
+import { findKind } from "../model/resources.ts";
 
-/** What the last word of a command can be, in addition to subcommands and options. */
-type Names =
-  | "vms"
-  | "nodes"
-  | "pools"
-  | "settings"
-  | "tokens"
-  | "policies"
-  | "zones"
-  | "tasks"
-  | "volumes"
-  | "images"
-  | "networks"
-  | "firewalls"
-  | "vdcs"
-  | "contexts"
-  | "config"
-  | "files"
-  | "";
+/** What the last word of a command can be, in addition to subcommands and options: `vms`, `files`, or "" for nothing. */
+type Names = string;
 
 interface Spot {
   /** Words that lead here: `vm list`. */
@@ -32,25 +16,20 @@ interface Spot {
 const NAMES_OF_ARGUMENT: Record<string, Names> = {
   vm: "vms",
   node: "nodes",
-  policy: "policies",
   zone: "zones",
   task: "tasks",
   volume: "volumes",
   image: "images",
-  network: "networks",
-  firewall: "firewalls",
-  vdc: "vdcs",
 };
 
 function namesOf(command: Command, path: string[]): Names {
   const argument = command.registeredArguments[0]?.name();
   if (argument === undefined) return "";
-  if (path[0] === "pool" && path[1] === "delete") return "pools";
   if (path[0] === "token" && argument === "id") return "tokens";
   if (path[0] === "settings") return "settings";
   if (path[0] === "config") return "config";
   if (path[0] === "context") return "contexts";
-  return NAMES_OF_ARGUMENT[argument] ?? "";
+  return NAMES_OF_ARGUMENT[argument] ?? findKind(argument)?.plural ?? "";
 }
 
 function isHidden(command: Command): boolean {
@@ -66,7 +45,7 @@ export function spotsOf(program: Command): Spot[] {
     const options = [...own, ...globals].filter((option) => !option.hidden);
     const spot: Spot = {
       path,
-      subcommands: shown.map((child) => ({ name: child.name(), about: child.description() })),
+      subcommands: shown.map((child) => ({ name: child.name(), about: child.summary() || child.description() })),
       options: [
         ...options.map((option) => ({
           name: option.long ?? option.short ?? "",

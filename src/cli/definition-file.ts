@@ -1,6 +1,6 @@
-/** Files with definitions of VMs or policies: one or several YAML documents, `vms: [...]`, or a JSON array. Faults have a line and column. */
-import { readDefinition, readPolicy } from "../base/definition.ts";
-import type { DefinitionInput, PolicyInput } from "../base/definition.ts";
+/** Files with VM definitions or manifests: one or several YAML documents, `vms: [...]`, or a JSON array. Faults have a line and column. */
+import { readDefinition } from "../base/definition.ts";
+import type { DefinitionInput } from "../base/definition.ts";
 import { RoostError } from "../base/errors.ts";
 import type { Violation } from "../base/errors.ts";
 
@@ -28,15 +28,8 @@ interface FileKind<T> {
 }
 
 const VMS: FileKind<DefinitionInput> = { list: "vms", name: "VM", hint: "roost help vm-file shows one", read: readDefinition };
-const POLICIES: FileKind<PolicyInput> = {
-  list: "policies",
-  name: "policy",
-  hint: "roost help policy-file shows one",
-  read: readPolicy,
-};
 
 export const parseVmFile = (name: string, text: string): Promise<DefinitionFile<DefinitionInput>> => parseFile(name, text, VMS);
-export const parsePolicyFile = (name: string, text: string): Promise<DefinitionFile<PolicyInput>> => parseFile(name, text, POLICIES);
 
 export interface Place {
   text: string;
@@ -47,7 +40,7 @@ export interface Place {
 const MAX_BYTES = 4 * 2 ** 20;
 
 /** Throws `invalid` if the file is not YAML. All other faults are returned, together with what could be read. */
-async function parseFile<T>(name: string, text: string, kind: FileKind<T>): Promise<DefinitionFile<T>> {
+export async function parseFile<T>(name: string, text: string, kind: FileKind<T>): Promise<DefinitionFile<T>> {
   if (text.length > MAX_BYTES) throw new RoostError({ kind: "invalid", violations: [{ field: name, message: "expected at most 4 MiB" }] });
   const { isMap, isScalar, isSeq, LineCounter, parseAllDocuments } = await import("yaml");
   const { keepAsWritten } = await import("../base/yaml.ts");

@@ -16,7 +16,7 @@ import type { GlobalOptions } from "./session.ts";
 
 /** Commands that change nothing, by their last word or their full name. */
 const READ_ONLY: ReadonlySet<string> = new Set([
-  ...["list", "show", "explain", "export", "watch", "history", "tasks", "kinds", "lint", "forecast", "receivers", "boot-script"],
+  ...["list", "show", "explain", "export", "watch", "history", "tasks", "drivers", "lint", "forecast", "boot-script"],
   ...["what-if", "log", "runs", "limits", "top", "events", "doctor", "help", "version", "licenses", "completion", "__complete"],
   ...["scheduler plan", "scheduler replay", "scheduler rebalance"],
 ]);

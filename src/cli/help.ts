@@ -1,4 +1,6 @@
 /** The texts of `roost help`: examples, and topics that are not commands. */
+import { listFields } from "../model/resource-fields.ts";
+import { RESOURCE_KINDS } from "../model/resources.ts";
 
 export const EXAMPLES = `
 Begin on a new host:
@@ -31,7 +33,7 @@ From another machine:
   roost context issue --out lab.yaml        on a node: makes a file with address and certificate
   ROOST_CONTEXT=./lab.yaml roost vm list    on the other machine, with this file
 
-Topics: roost help vm-file | policy-file | exit-codes | environment
+Topics: roost help vm-file | manifest | exit-codes | environment
 `;
 
 const VM_FILE = `A VM definition, in YAML or JSON. All fields but name, cpus and memory have a default.
@@ -104,26 +106,34 @@ roost vm create -f FILE --dry-run says where the VM would run and what is wrong 
 roost vm export NAME prints the definition of an existing VM, without its data.
 `;
 
-const POLICY_FILE = `A placement policy, in YAML or JSON. docs/policies.md has more examples.
+const MANIFEST = `A manifest is a YAML or JSON file with resources and VMs. Separate documents with ---, or write a list.
 
+  kind: network
+  name: backend
+  subnet: 192.168.50.0/24
+  ---
+  kind: firewall
+  name: web
+  labels: {app: web}
+  allow: [tcp/443, tcp/22@10.0.0.0/8]
+  ---
+  kind: policy
   name: web-apart
-  rule: must                   # must, must-not, prefer, prefer-not (those with not only for nodes)
-  members: [web1, web2]        # VMs by name or id
-  member-labels: {app: web}    # and all VMs with these labels, including later ones
-  place: different-nodes       # or same-node: how the members are placed to each other
+  rule: must
+  place: different-nodes
+  member-labels: {app: web}
+  ---
+  kind: vm                     # roost help vm-file shows all keys
+  name: web1
+  cpus: 2
+  memory: 2GiB
+  labels: {app: web}
+  nics: [{network: backend}]
 
-Instead of place write either nodes or zones:
+roost apply -f FILE creates what is missing and updates what differs. It never deletes a resource.
+roost export writes a manifest of what exists. These are the keys of each kind; roost KIND create --help explains them:
 
-  nodes: [n1, n2]
-  node-labels: {disk: ssd}     # and all nodes with these labels
-  zones: [east]                # or primary, secondary
-
-  weight: 10                   # for preferences: the highest counts first, then the id; default 1
-  enabled: false               # create it, but do not switch it on
-
-For several policies write documents with --- between them, or policies: [...].
-
-roost policy lint -f FILE says what is wrong with it, also after the loss of any one node or zone. It changes nothing.
+${RESOURCE_KINDS.map((kind) => `  ${kind.name}: ${["name", ...listFields(kind).map(({ key }) => key)].join(", ")}`).join("\n")}
 `;
 
 const EXIT_CODES = `Exit codes. If you name several items, the exit code is that of the first one that failed.
@@ -162,7 +172,7 @@ NO_COLOR switches colours off. roost config explain shows the options of the age
 
 export const TOPICS: Record<string, string> = {
   "vm-file": VM_FILE,
-  "policy-file": POLICY_FILE,
+  manifest: MANIFEST,
   "exit-codes": EXIT_CODES,
   environment: ENVIRONMENT,
 };

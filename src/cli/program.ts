@@ -4,9 +4,11 @@ import { RoostError } from "../base/errors.ts";
 import { didYouMean } from "../base/suggest.ts";
 import { CONFIG_KEYS, fileKey } from "../base/config.ts";
 import { COMMIT, VERSION, versionLine } from "../base/version.ts";
-import { addAlertCommands } from "./commands/alert.ts";
+import type { ResourceKind } from "../model/resource.ts";
+import { findKind, RESOURCE_KINDS } from "../model/resources.ts";
+import { addAlertCommands, addReceiverVerbs } from "./commands/alert.ts";
 import { addAuditCommands } from "./commands/audit.ts";
-import { addClusterCommands, addPoolCommands, addSettingsCommands, addTokenCommands } from "./commands/cluster.ts";
+import { addClusterCommands, addSettingsCommands, addTokenCommands } from "./commands/cluster.ts";
 import { addContextCommands } from "./commands/context.ts";
 import { addEventCommands } from "./commands/events.ts";
 import { addLogCommand } from "./commands/log.ts";
@@ -15,19 +17,19 @@ import { addDaemonCommands } from "./commands/daemon.ts";
 import { addHaCommands } from "./commands/ha.ts";
 import { addLimitCommands } from "./commands/limits.ts";
 import { addSchedulerCommands } from "./commands/scheduler.ts";
-import { addFirewallCommands, listFirewalls } from "./commands/firewall.ts";
-import { addNetworkCommands, listNetworks } from "./commands/network.ts";
+import { addManifestCommands } from "./commands/apply.ts";
+import { addPoolVerbs } from "./commands/pool.ts";
+import { addLeaseCommands, addNetworkVerbs } from "./commands/network.ts";
 import { addLoginCommands } from "./commands/login.ts";
 import { addNodeCommands } from "./commands/node.ts";
-import { addPolicyCommands, addZoneCommands } from "./commands/policy.ts";
-import { addSubscriptionCommands } from "./commands/subscription.ts";
+import { addPolicyVerbs, addZoneCommands } from "./commands/policy.ts";
+import { addSubscriptionVerbs } from "./commands/subscription.ts";
 import { addTaskCommands } from "./commands/task.ts";
 import { addTopCommand } from "./commands/top.ts";
 import { addTrashCommands } from "./commands/trash.ts";
 import { addUiCommand } from "./commands/ui.ts";
 import { addUpgradeCommand } from "./commands/upgrade.ts";
 import { addUserCommands } from "./commands/user.ts";
-import { addVdcCommands } from "./commands/vdc.ts";
 import { listAll } from "./commands/vm-verbs.ts";
 import { addVmCommands } from "./commands/vm.ts";
 import { addImageCommands, listImages } from "./commands/image.ts";
@@ -41,6 +43,7 @@ import { EXAMPLES, TOPICS } from "./help.ts";
 import type { Io } from "./io.ts";
 import { oursFor } from "./other-words.ts";
 import { parseFormat, printValue } from "./output.ts";
+import { addResourceCommands, listResources } from "./resource.ts";
 import { type GlobalOptions, withSession } from "./session.ts";
 
 export interface ProgramOptions {
@@ -49,6 +52,15 @@ export interface ProgramOptions {
   /** Names of the files in a folder; empty if there is none. */
   listDir: (path: string) => Promise<string[]>;
 }
+
+/** Verbs of resource kinds beyond the standard ones. */
+const FURTHER_VERBS: Readonly<Record<string, (group: Command, io: Io, kind: ResourceKind) => void>> = {
+  network: addNetworkVerbs,
+  policy: addPolicyVerbs,
+  pool: addPoolVerbs,
+  receiver: addReceiverVerbs,
+  subscription: addSubscriptionVerbs,
+};
 
 export function buildProgram(options: ProgramOptions, dryRun = new DryRun(options.io, options.handlers)): Command {
   const { io, handlers } = dryRun;
@@ -77,14 +89,15 @@ export function buildProgram(options: ProgramOptions, dryRun = new DryRun(option
   addVmCommands(program, io);
   addTaskCommands(program, io);
   addLimitCommands(program, io);
-  addPoolCommands(program, io);
+  addManifestCommands(program, io);
+  for (const kind of RESOURCE_KINDS) {
+    const group = addResourceCommands(program, io, kind);
+    FURTHER_VERBS[kind.name]?.(group, io, kind);
+  }
   addVolumeCommands(program, io);
   addImageCommands(program, io, handlers);
-  addNetworkCommands(program, io);
-  addFirewallCommands(program, io);
+  addLeaseCommands(program, io);
   addTrashCommands(program, io);
-  addVdcCommands(program, io);
-  addPolicyCommands(program, io);
   addZoneCommands(program, io);
   addHaCommands(program, io);
   addAuditCommands(program, io);
@@ -92,7 +105,6 @@ export function buildProgram(options: ProgramOptions, dryRun = new DryRun(option
   addTopCommand(program, io);
   addAlertCommands(program, io);
   addEventCommands(program, io);
-  addSubscriptionCommands(program, io);
   addLogCommand(program, io);
   addDoctorCommand(program, io, handlers);
   addSettingsCommands(program, io);
@@ -194,24 +206,10 @@ async function completionNames(io: Io, kind: string, command: Command, listDir: 
       names.push(
         ...(await client.call("NodeService", "ListNodes", { consistency: "CONSISTENCY_STALE" }, limits)).nodes.map((node) => node.name),
       );
-    if (kind === "pools")
-      names.push(
-        ...(await client.call("PoolService", "ListPools", { consistency: "CONSISTENCY_STALE" }, limits)).pools.map((pool) => pool.name),
-      );
-    if (kind === "firewalls") names.push(...(await listFirewalls(quick)).map((firewall) => firewall.name));
-    if (kind === "networks") names.push(...(await listNetworks(quick)).map((network) => network.name));
+    const resourceKind = findKind(kind);
+    if (resourceKind !== undefined) names.push(...(await listResources(quick, resourceKind)).map(({ name }) => name));
     if (kind === "images") names.push(...(await listImages(quick)).map((image) => image.name));
     if (kind === "volumes") names.push(...(await listVolumes(quick)).map((volume) => volume.name));
-    if (kind === "vdcs")
-      names.push(
-        ...(await client.call("VdcService", "ListVdcs", { consistency: "CONSISTENCY_STALE" }, limits)).vdcs.map((vdc) => vdc.name),
-      );
-    if (kind === "policies")
-      names.push(
-        ...(await client.call("PolicyService", "ListPolicies", { consistency: "CONSISTENCY_STALE" }, limits)).policies.map(
-          (one) => one.name,
-        ),
-      );
     if (kind === "zones")
       names.push(
         ...(await client.call("PolicyService", "ListZones", { consistency: "CONSISTENCY_STALE" }, limits)).zones.map((one) => one.name),

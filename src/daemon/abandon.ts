@@ -83,11 +83,9 @@ const UNLISTED: ReadonlySet<TableName> = new Set(["cluster", "nodes", "tasks", "
 /** For tables whose name would not be clear to a user. */
 const LABELS: Partial<Record<TableName, string>> = {
   tokens: "join tokens",
-  zoneRoles: "zone roles",
   fencing: "power devices of nodes",
   provider: "identity provider",
   receivers: "alert receivers",
-  networks: "networks, with their port forwards",
   users: "users, with their passwords and API tokens",
 };
 
@@ -98,7 +96,7 @@ function listContents(state: State): string[] {
       const row = state.tables[table].get(key) as { name?: string; issuer?: string; deletedAtMs?: number };
       return row.deletedAtMs === undefined ? [row.name ?? row.issuer ?? state.nodes.get(key)?.name ?? key] : [];
     });
-    return { label: LABELS[table] ?? table, names };
+    return { label: LABELS[table] ?? table.replaceAll(/[A-Z]/g, (letter) => ` ${letter.toLowerCase()}`), names };
   });
   return [...rows, { label: "settings", names: listChangedSettings(state) }]
     .filter(({ names }) => names.length > 0)

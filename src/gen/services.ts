@@ -14,12 +14,12 @@ import type { NetworkService } from "./roost/v1/network.ts";
 import type { NodeService } from "./roost/v1/node.ts";
 import type { PolicyService } from "./roost/v1/policy.ts";
 import type { PoolService } from "./roost/v1/pool.ts";
+import type { ResourceService } from "./roost/v1/resource.ts";
 import type { SchedulerService } from "./roost/v1/scheduler.ts";
 import type { SubscriptionService } from "./roost/v1/subscription.ts";
 import type { TaskService } from "./roost/v1/task.ts";
 import type { UsageService } from "./roost/v1/usage.ts";
 import type { UserService } from "./roost/v1/user.ts";
-import type { VdcService } from "./roost/v1/vdc.ts";
 import type { VmService } from "./roost/v1/vm.ts";
 import type { VolumeService } from "./roost/v1/volume.ts";
 
@@ -40,12 +40,12 @@ export interface Services {
   NodeService: NodeService;
   PolicyService: PolicyService;
   PoolService: PoolService;
+  ResourceService: ResourceService;
   SchedulerService: SchedulerService;
   SubscriptionService: SubscriptionService;
   TaskService: TaskService;
   UsageService: UsageService;
   UserService: UserService;
-  VdcService: VdcService;
   VmService: VmService;
   VolumeService: VolumeService;
 }

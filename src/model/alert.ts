@@ -63,12 +63,14 @@ export type Delivery =
   /** `server`: `smtp://user@host:port`, or `smtps:` for TLS from the beginning. */
   | { kind: "mail"; server: string; from: string; to: string[] };
 
+export const deliverySchema = tagged<Delivery, "kind">("kind", {
+  webhook: { host: text },
+  mail: { server: text, from: text, to: list(text) },
+});
+
 export const receiverSchema = like<Omit<Receiver, "revision" | "problem">>({
   name: text,
-  by: tagged("kind", {
-    webhook: { host: text },
-    mail: { server: text, from: text, to: list(text) },
-  }),
+  by: deliverySchema,
   secret: optional(text),
   least: oneOf("error", "warning"),
   repeatMs: whole,
@@ -76,7 +78,6 @@ export const receiverSchema = like<Omit<Receiver, "revision" | "problem">>({
 });
 
 export const ALERT_LIMITS = {
-  receivers: 20,
   recipients: 50,
   /** Alerts that last. If more problems are found, the least important ones wait. */
   open: 500,

@@ -5,7 +5,6 @@
 import { like, optional, record, text, whole } from "../base/schema.ts";
 import type { Provider } from "./access/provider.ts";
 import type { User } from "./access/user.ts";
-import type { Receiver } from "./alert.ts";
 import type { Cluster } from "./cluster.ts";
 import type { Fencing } from "./fencing.ts";
 
@@ -88,11 +87,6 @@ export function userWith(user: User, replace: (secret: Secret) => string): User 
 
 export function receiverPlace(name: string): string {
   return `receiver/${name}`;
-}
-
-export function receiverWith(receiver: Receiver, replace: (secret: Secret) => string): Receiver {
-  const { name, secret } = receiver;
-  return secret === undefined ? receiver : { ...receiver, secret: replace({ place: receiverPlace(name), text: secret }) };
 }
 
 /** A node's power devices with each secret in them replaced. */

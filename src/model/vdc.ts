@@ -43,8 +43,6 @@ export const quotaChangesSchema: Schema<QuotaChanges> = like<QuotaChanges>({
   definitionBytes: optional(nullable(whole)),
 });
 
-export const VDC_LIMITS = { vdcs: 1_000, descriptionLength: 200 } as const;
-
 /** What people call each of them, and how they read its values. */
 export const USAGE_TEXTS: { readonly [K in keyof VdcUsage]: { name: string; text: (value: number) => string } } = {
   vms: { name: "VMs", text: String },

@@ -2,27 +2,27 @@
 import type { Provider } from "./access/provider.ts";
 import type { AuditRow } from "./access/audit.ts";
 import type { EndedSession, User } from "./access/user.ts";
-import type { Alert, Receiver } from "./alert.ts";
+import type { Alert } from "./alert.ts";
 import type { Backup } from "./backup.ts";
 import type { BenchRow } from "./bench.ts";
 import type { Usage } from "./placement/capacity.ts";
 import type { Cluster, JoinToken } from "./cluster.ts";
 import type { DigestRow } from "./digest.ts";
 import type { Fencing } from "./fencing.ts";
-import type { Firewall } from "./network/firewall.ts";
 import type { Lease } from "./network/lease.ts";
-import type { Network } from "./network/network.ts";
 import type { Node } from "./node.ts";
-import type { Policy, ZoneRole } from "./placement/policy.ts";
-import type { Pool } from "./storage/pool.ts";
+import type { ZoneRole } from "./placement/policy.ts";
+import { type ResourceRows, RESOURCES, type ResourceTable } from "./resources.ts";
 import type { TrashedVm } from "./storage/trash.ts";
 import type { Volume } from "./storage/volume.ts";
-import type { Subscription } from "./subscription.ts";
 import type { Task } from "./task/task.ts";
-import { NO_USAGE, type Vdc, type VdcUsage } from "./vdc.ts";
+import { NO_USAGE, type VdcUsage } from "./vdc.ts";
 import type { Vm } from "./vm.ts";
 
-export interface View {
+/** The tables of the declared resource kinds, by `resourceKey`. */
+type ResourceTables = { readonly [Table in ResourceTable]: ReadonlyMap<string, ResourceRows[Table]> };
+
+export interface View extends ResourceTables {
   /** Raft index of the last applied command. */
   readonly index: number;
   readonly term: number;
@@ -30,32 +30,21 @@ export interface View {
   readonly cluster: Cluster | null;
   readonly nodes: ReadonlyMap<string, Node>;
   readonly vms: ReadonlyMap<string, Vm>;
-  readonly pools: ReadonlyMap<string, Pool>;
   readonly volumes: ReadonlyMap<string, Volume>;
   /** Deleted VMs whose disks are kept, by their ids. */
   readonly trash: ReadonlyMap<string, TrashedVm>;
-  /** Virtual networks by id, and the addresses that VMs have in them, by address. */
-  readonly networks: ReadonlyMap<string, Network>;
   readonly networkIdByName: ReadonlyMap<string, string>;
+  /** By IP address. */
   readonly leases: ReadonlyMap<string, Lease>;
-  /** Who may reach which VMs, by name. */
-  readonly firewalls: ReadonlyMap<string, Firewall>;
-  /** Virtual datacenters by name, but for one named `default` that nobody has given limits; and what each takes. */
-  readonly vdcs: ReadonlyMap<string, Vdc>;
   readonly vdcUsage: (vdc: string) => VdcUsage;
-  /** Problems that last or have ended lately, and who is told of them, by name. */
+  /** Active and recently resolved alerts. */
   readonly alerts: ReadonlyMap<string, Alert>;
-  readonly receivers: ReadonlyMap<string, Receiver>;
-  /** By OWNER/NAME. */
-  readonly subscriptions: ReadonlyMap<string, Subscription>;
   /** The revisions of which events are kept. */
   readonly events: { readonly from: number; readonly newest: number };
   /** What nodes say of the backups of the state that they make, by node id. */
   readonly backups: ReadonlyMap<string, Backup>;
   /** What users changed, or were refused to change, by revision. */
   readonly audit: ReadonlyMap<string, AuditRow>;
-  /** Placement policies by id (SCH-2). */
-  readonly policies: ReadonlyMap<string, Policy>;
   readonly policyIdByName: ReadonlyMap<string, string>;
   /** Roles of zones by name. Empty if the cluster is not active-active (SCH-3). */
   readonly zoneRoles: ReadonlyMap<string, ZoneRole>;
@@ -98,16 +87,12 @@ export interface View {
 
 /** For views that are not of a running cluster, such as those of plan files and of what-if questions. */
 export const EMPTY_TABLES = {
+  ...(Object.fromEntries(Object.keys(RESOURCES).map((table) => [table, new Map()])) as unknown as ResourceTables),
   volumes: new Map<string, never>(),
   trash: new Map<string, never>(),
-  networks: new Map<string, never>(),
   networkIdByName: new Map<string, never>(),
   leases: new Map<string, never>(),
-  firewalls: new Map<string, never>(),
-  vdcs: new Map<string, never>(),
   alerts: new Map<string, never>(),
-  receivers: new Map<string, never>(),
-  subscriptions: new Map<string, never>(),
   backups: new Map<string, never>(),
   audit: new Map<string, never>(),
   fencing: new Map<string, never>(),

@@ -290,6 +290,7 @@ class Losses {
     }
     return {
       view: {
+        ...EMPTY_TABLES,
         index: view.index,
         term: view.term,
         cluster: view.cluster,
@@ -300,7 +301,6 @@ class Losses {
         policyIdByName: view.policyIdByName,
         zoneRoles: view.zoneRoles,
         tokens: view.tokens,
-        ...EMPTY_TABLES,
         claimsByNode,
         vmIdByName: view.vmIdByName,
         nodeIdByName: view.nodeIdByName,

@@ -8,13 +8,11 @@ import * as bench from "./appliers/bench.ts";
 import * as ca from "./appliers/ca.ts";
 import * as certificates from "./appliers/certificates.ts";
 import * as cluster from "./appliers/cluster.ts";
-import * as firewall from "./appliers/firewall.ts";
 import * as fencing from "./appliers/fencing.ts";
 import * as digest from "./appliers/digest.ts";
 import * as diskMove from "./appliers/disk-move.ts";
 import * as drain from "./appliers/drain.ts";
-import * as forward from "./appliers/forward.ts";
-import * as network from "./appliers/network.ts";
+import { LEVEL_4_APPLIERS } from "./appliers/level-4.ts";
 import * as node from "./appliers/node.ts";
 import * as removal from "./appliers/removal.ts";
 import * as policy from "./appliers/policy.ts";
@@ -28,7 +26,6 @@ import * as token from "./appliers/token.ts";
 import * as trash from "./appliers/trash.ts";
 import * as provider from "./appliers/provider.ts";
 import * as user from "./appliers/user.ts";
-import * as vdc from "./appliers/vdc.ts";
 import * as disks from "./appliers/vm-disks.ts";
 import * as migration from "./appliers/vm-migration.ts";
 import * as deviceReports from "./appliers/vm-device-reports.ts";
@@ -44,6 +41,7 @@ import { isKnown, requireSupportedLevel, unknownCommand, whyNotYet } from "./lev
 import { requireQuotas } from "./quotas.ts";
 import { audited } from "./audit.ts";
 import { firstAnswer, remembered, whyExpired } from "./requests.ts";
+import { createResource, deleteResource, updateResource } from "./resources.ts";
 import { whyNotTheirs } from "./rights.ts";
 import type { RowChange, State } from "./state.ts";
 import { moveBackgroundJobs } from "./tasks/background.ts";
@@ -99,30 +97,15 @@ const APPLIERS: { [T in CommandType]: Applier<T> } = {
   "node.removed": removal.removed,
   "node.edit": node.edit,
   "node.readdress": node.readdress,
-  "policy.create": policy.create,
-  "policy.update": policy.update,
   "policy.enable": policy.enable,
-  "policy.delete": policy.remove,
   "zone.set": policy.setZone,
   "token.create": token.create,
   "token.revoke": token.revoke,
-  "pool.create": pool.create,
-  "pool.delete": pool.remove,
   "pool.take-over": pool.takeOver,
   "volume.import": volume.importFile,
   "volume.delete": volume.remove,
   "image.copy": volume.copyImage,
   "image.delete": volume.removeImage,
-  "network.create": network.create,
-  "network.change": network.change,
-  "network.delete": network.remove,
-  "forward.add": forward.add,
-  "forward.remove": forward.remove,
-  "firewall.set": firewall.set,
-  "firewall.delete": firewall.remove,
-  "vdc.create": vdc.create,
-  "vdc.change": vdc.change,
-  "vdc.delete": vdc.remove,
   "vm.create": vm.create,
   "vm.desire": vm.desire,
   "vm.undelete": trash.undelete,
@@ -151,12 +134,8 @@ const APPLIERS: { [T in CommandType]: Applier<T> } = {
   "alert.change": alert.change,
   "alert.sent": alert.sent,
   "backup.report": backup.report,
-  "receiver.set": alert.setReceiver,
   "receiver.pause": alert.pause,
-  "receiver.delete": alert.removeReceiver,
-  "subscription.create": subscription.create,
   "subscription.acknowledge": subscription.acknowledge,
-  "subscription.delete": subscription.remove,
   "provider.set": provider.set,
   "provider.unset": provider.unset,
   "provider.enter": provider.enter,
@@ -171,6 +150,10 @@ const APPLIERS: { [T in CommandType]: Applier<T> } = {
   "user.add-token": user.addToken,
   "user.drop-token": user.dropToken,
   "bench.put": bench.put,
+  "resource.create": createResource,
+  "resource.update": updateResource,
+  "resource.delete": deleteResource,
+  ...LEVEL_4_APPLIERS,
 };
 
 export interface Applied {

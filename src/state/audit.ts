@@ -2,6 +2,8 @@
 import { describe } from "../base/errors.ts";
 import { someOf } from "../base/some-of.ts";
 import { AUDIT_LIMITS, type AuditRow, LOCAL_SOCKET, shortened } from "../model/access/audit.ts";
+import { listResources, resourceKey } from "../model/resource.ts";
+import { findKind } from "../model/resources.ts";
 import type { Command, Envelope } from "./commands.ts";
 import { eventKey } from "./events.ts";
 import type { Event, Outcome } from "./outcome.ts";
@@ -85,7 +87,7 @@ export function audited(
     atMs,
     actor,
     from: via,
-    action: command.type,
+    action: command.type.startsWith("resource.") && "kind" in command ? command.type.replace("resource", command.kind) : command.type,
     subject: shortened(outcome.ok && names.length > 0 ? someOf(names) : subjectOf(state, command)),
     done: outcome.ok
       ? shortened(events.length === 0 ? "nothing had to be changed" : someOf([...new Set(events.map(({ message }) => message))]))
@@ -105,6 +107,10 @@ const IDS = ["vmId", "nodeId", "userId", "volumeId", "policyId", "taskId"] as co
 /** Names of what a command is about. Of its other fields nothing is taken, because some are secrets. */
 function subjectOf(state: State, command: Command): string {
   if (command.type === "vm.create") return someOf(command.vms.map(({ definition }) => definition.name));
+  if (command.type === "resource.delete") {
+    const kind = findKind(command.kind);
+    return (kind && listResources(kind, state).find((row) => resourceKey(row) === command.key)?.name) ?? command.key;
+  }
   const fields = command as unknown as Readonly<Record<string, unknown>>;
   const nameOf = (id: string): string =>
     state.vms.get(id)?.definition.name ??
@@ -113,7 +119,7 @@ function subjectOf(state: State, command: Command): string {
     state.users.get(id)?.name ??
     id;
   const ids = IDS.flatMap((field) => (typeof fields[field] === "string" ? [nameOf(fields[field])] : []));
-  // `pool.create` has its name in `pool`.
+  // `resource.create` has its name in `spec`.
   const inner = Object.values(fields).flatMap((value) =>
     typeof value === "object" && value !== null && "name" in value ? [value.name] : [],
   );

@@ -8,7 +8,7 @@ import { BACKUP_COMMANDS } from "./commands/backup.ts";
 import { BENCH_COMMANDS } from "./commands/bench.ts";
 import { CLUSTER_COMMANDS } from "./commands/cluster.ts";
 import { FENCING_COMMANDS } from "./commands/fencing.ts";
-import { NETWORK_COMMANDS } from "./commands/network.ts";
+import { LEVEL_4_COMMANDS } from "./commands/level-4.ts";
 import { NODE_COMMANDS } from "./commands/node.ts";
 import { POLICY_COMMANDS } from "./commands/policy.ts";
 import { POOL_COMMANDS } from "./commands/pool.ts";
@@ -17,7 +17,7 @@ import { PROVIDER_COMMANDS } from "./commands/provider.ts";
 import { SUBSCRIPTION_COMMANDS } from "./commands/subscription.ts";
 import { TASK_COMMANDS } from "./commands/task.ts";
 import { USER_COMMANDS } from "./commands/user.ts";
-import { VDC_COMMANDS } from "./commands/vdc.ts";
+import { RESOURCE_COMMANDS } from "./commands/resource.ts";
 import { VM_COMMANDS } from "./commands/vm.ts";
 import { VOLUME_COMMANDS } from "./commands/volume.ts";
 
@@ -28,9 +28,8 @@ export const COMMANDS = {
   ...FENCING_COMMANDS,
   ...POOL_COMMANDS,
   ...VOLUME_COMMANDS,
-  ...NETWORK_COMMANDS,
+  ...RESOURCE_COMMANDS,
   ...POLICY_COMMANDS,
-  ...VDC_COMMANDS,
   ...VM_COMMANDS,
   ...TASK_COMMANDS,
   ...USER_COMMANDS,
@@ -39,6 +38,7 @@ export const COMMANDS = {
   ...SUBSCRIPTION_COMMANDS,
   ...BACKUP_COMMANDS,
   ...BENCH_COMMANDS,
+  ...LEVEL_4_COMMANDS,
 };
 
 export type CommandType = keyof typeof COMMANDS;

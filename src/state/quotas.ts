@@ -65,7 +65,8 @@ function requireRoomIn(vdc: Vdc | undefined, more: VdcUsage, used: VdcUsage): vo
   if (over.length === 0) return;
   throw new RoostError(
     { kind: "exhausted", reason: `vdc ${vdc.name} has no room for this (${over.join("; ")})` },
-    `delete what is not needed there (disks in the trash count until \`roost trash empty\`), or have its limits raised: roost vdc quota ${vdc.name}`,
+    // Level 4 stored this hint, although the command has since been renamed.
+    `delete what is not needed there (disks in the trash count until \`roost trash empty\`), or have its limits raised: roost vdc ${tx.hasLevel(HARDENED_LEVEL) ? "set" : "quota"} ${vdc.name}`,
   );
 }
 

@@ -4,17 +4,15 @@
  */
 import type { Provider } from "../model/access/provider.ts";
 import type { EndedSession, User } from "../model/access/user.ts";
-import type { Alert, Receiver } from "../model/alert.ts";
+import type { Alert } from "../model/alert.ts";
 import type { Backup } from "../model/backup.ts";
 import type { Cluster, JoinToken } from "../model/cluster.ts";
 import type { DigestRow } from "../model/digest.ts";
 import type { Fencing } from "../model/fencing.ts";
-import type { Firewall } from "../model/network/firewall.ts";
-import type { Network } from "../model/network/network.ts";
 import type { Node } from "../model/node.ts";
-import type { Policy, ZoneRole } from "../model/placement/policy.ts";
-import type { Pool } from "../model/storage/pool.ts";
-import type { Vdc } from "../model/vdc.ts";
+import type { ZoneRole } from "../model/placement/policy.ts";
+import { apiNames, type ResourceKind, type ResourceRow } from "../model/resource.ts";
+import { RESOURCE_KINDS, type ResourceRows, type ResourceTable } from "../model/resources.ts";
 import { AuditRows } from "./audit.ts";
 import { BenchRows } from "./bench-rows.ts";
 import { CallerAnswers } from "./caller-answers.ts";
@@ -23,7 +21,6 @@ import { HistoryRows } from "./history-rows.ts";
 import { LeaseRows } from "./lease-rows.ts";
 import { OwnAnswers } from "./requests.ts";
 import { Table, type TableRows } from "./table.ts";
-import type { Subscription } from "../model/subscription.ts";
 import { TaskRows } from "./tasks/index.ts";
 import { TrashRows } from "./trash-rows.ts";
 import { VmRows } from "./vm-rows.ts";
@@ -55,7 +52,22 @@ function table<Rows extends TableRows<unknown>>(declaration: Declaration<Rows>):
   return declaration;
 }
 
-/** Digests name the tables in this order, so a new one comes last. */
+function resourceTable({ table: { readByScheduler, ...declaration } }: ResourceKind): Declaration<Table<ResourceRow>> {
+  return {
+    ...declaration,
+    rows: () => new Table<ResourceRow>(({ name }) => name),
+    scheduler: readByScheduler === true ? "all" : "nothing",
+  };
+}
+
+const resources = Object.fromEntries(RESOURCE_KINDS.map((kind) => [apiNames(kind).table, resourceTable(kind)])) as unknown as {
+  [T in ResourceTable]: Declaration<Table<ResourceRows[T]>>;
+};
+
+/**
+ * Nodes compare their digests in this order, so a new table comes last. Resource kinds are added at the end automatically; those that are named
+ * here only keep the position that they had in level 4.
+ */
 export const TABLES = {
   /** One row, `self`. */
   cluster: table({ prefix: "10", rows: () => new Table<Cluster>(), scheduler: { only: ["settings", "vdcSettings"] } }),
@@ -121,8 +133,8 @@ export const TABLES = {
     },
   }),
   tasks: table({ prefix: "19", rows: () => new TaskRows(), scheduler: "nothing" }),
-  pools: table({ prefix: "13", rows: () => new Table<Pool>((pool) => pool.name), scheduler: "all" }),
-  policies: table({ prefix: "16", rows: () => new Table<Policy>((policy) => policy.name), scheduler: "all" }),
+  pools: resources.pools,
+  policies: resources.policies,
   /** By the zone's name. */
   zoneRoles: table({ prefix: "17", rows: () => new Table<ZoneRole>(), scheduler: "all" }),
   /** By the node's id. Has secrets. */
@@ -141,11 +153,10 @@ export const TABLES = {
   volumes: table({ prefix: "21", rows: () => new VolumeRows(), scheduler: "nothing" }),
   /** By the VM's id. */
   trash: table({ prefix: "22", rows: () => new TrashRows(), scheduler: "nothing" }),
-  networks: table({ prefix: "34", rows: () => new Table<Network>((network) => network.name), scheduler: "all" }),
+  networks: resources.networks,
   /** By the leased address. */
   leases: table({ prefix: "35", rows: () => new LeaseRows(), scheduler: "nothing" }),
-  /** By their names. */
-  firewalls: table({ prefix: "36", rows: () => new Table<Firewall>(), scheduler: "nothing" }),
+  firewalls: resources.firewalls,
   users: table({
     prefix: "23",
     rows: () =>
@@ -155,8 +166,7 @@ export const TABLES = {
       ),
     scheduler: "nothing",
   }),
-  /** By their names. */
-  vdcs: table({ prefix: "27", rows: () => new Table<Vdc>(), scheduler: "nothing" }),
+  vdcs: resources.vdcs,
   /** By session id. */
   endedSessions: table({ prefix: "57", rows: () => new Table<EndedSession>(), level: 5, scheduler: "nothing" }),
   /** One row, `self`. Has a secret. */
@@ -164,12 +174,11 @@ export const TABLES = {
   /** By revision. */
   audit: table({ prefix: "28", rows: () => new AuditRows(), bookkeeping: true, scheduler: "nothing" }),
   alerts: table({ prefix: "44", rows: () => new Table<Alert>(), scheduler: "nothing" }),
-  /** By their names. Has secrets. */
-  receivers: table({ prefix: "45", rows: () => new Table<Receiver>(), scheduler: "nothing" }),
+  receivers: resources.receivers,
   /** By the id of the node that makes them. */
   backups: table({ prefix: "46", rows: () => new Table<Backup>(), scheduler: "nothing" }),
-  /** By OWNER/NAME. */
-  subscriptions: table({ prefix: "47", rows: () => new Table<Subscription>(), scheduler: "nothing" }),
+  subscriptions: resources.subscriptions,
+  ...(resources as Omit<typeof resources, "pools" | "policies" | "networks" | "firewalls" | "vdcs" | "receivers" | "subscriptions">),
 };
 
 export type TableName = keyof typeof TABLES;

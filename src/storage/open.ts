@@ -10,22 +10,29 @@ const DEFAULT_LIMITS: PoolLimits = { fileMs: 10_000, statusMs: 3_000, toolMs: 30
 /** All kinds of pools (docs/checklists/new-pool-driver.md). */
 export const POOL_DRIVERS = new Map<string, PoolDriver>([["dir", DIR_DRIVER]]);
 
-/** Returns all faults in the settings of a new pool of this kind, by field. */
-export function poolFaults(kind: string, given: Readonly<Record<string, string>>): Violation[] {
+type Settings = Readonly<Record<string, string>>;
+
+/**
+ * Validates the settings of a pool against its driver. No error quotes a secret.
+ * @param stored the pool's current secrets, which are encrypted and were validated when they were set
+ */
+export function poolFaults(kind: string, settings: Settings, secrets: Settings = {}, stored: Settings = {}): Violation[] {
   const driver = POOL_DRIVERS.get(kind);
   if (driver === undefined)
-    return [{ field: "kind", message: `expected ${[...POOL_DRIVERS.keys()].join(" or ")}, not ${JSON.stringify(kind)}` }];
+    return [{ field: "driver", message: `expected ${[...POOL_DRIVERS.keys()].join(" or ")}, not ${JSON.stringify(kind)}` }];
   const names = Object.keys(driver.settings);
-  const faults = Object.keys(given)
+  const violations = Object.keys({ ...settings, ...secrets })
     .filter((name) => !names.includes(name))
-    .map((name) => ({ field: name, message: `a ${kind} pool has no such setting; it takes ${names.join(", ")}` }));
-  for (const [name, { isOptional, fault }] of Object.entries(driver.settings)) {
-    const value = given[name];
-    if (value === undefined && isOptional === true) continue;
-    const message = fault(value ?? "");
-    if (message !== null) faults.push({ field: name, message });
+    .map((name) => ({ field: name, message: `the ${kind} driver has no such setting; it takes ${names.join(", ")}` }));
+  for (const [name, { isOptional, isSecret = false, fault }] of Object.entries(driver.settings)) {
+    const [own, other] = isSecret ? [secrets[name], settings[name]] : [settings[name], secrets[name]];
+    if (other !== undefined) violations.push({ field: name, message: isSecret ? "is a secret: set it in the secrets" : "is not a secret" });
+    else if (own === undefined ? isOptional !== true : own !== stored[name]) {
+      const message = fault(own ?? "");
+      if (message !== null) violations.push({ field: name, message });
+    }
   }
-  return faults;
+  return violations;
 }
 
 /** Never rejects because of the storage. `status()` and every other call report such problems. */

@@ -136,6 +136,8 @@ export interface OpenOptions {
   folders?: HostFolders;
   /** The pool's files that the cluster has recorded as raw. Their content is not probed, because a guest may have written it. */
   rawFiles?: () => readonly RawFile[];
+  /** Decrypts the pool's secret settings. On a node that is not a voter this asks a voter, so it can fail; the driver should keep the result. */
+  secrets?: () => Promise<Readonly<Record<string, string>>>;
   limits?: Partial<PoolLimits>;
 }
 
@@ -168,6 +170,8 @@ export interface PoolSetting {
   /** For people, with an example. */
   about: string;
   isOptional?: true;
+  /** A password or key. It is stored encrypted, never listed, and the driver reads it with `OpenOptions.secrets`. */
+  isSecret?: true;
   /** Null if the value is good, otherwise what was expected. */
   fault: (value: string) => string | null;
 }

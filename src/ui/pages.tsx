@@ -41,11 +41,11 @@ export async function loadLaterPages(): Promise<void> {
 }
 
 function later(name: keyof typeof Later): Page["view"] {
-  return () => {
+  return (props) => {
     if (laterPages.value === null) return <Ghost />;
     if (laterPages.value === "failed") return <h1>This page did not arrive. Load it again.</h1>;
-    const View = laterPages.value[name];
-    return <View />;
+    const View: Page["view"] = laterPages.value[name];
+    return <View {...props} />;
   };
 }
 
@@ -72,6 +72,8 @@ export const PAGES: readonly Page[] = [
   { path: "/trash", name: "Trash", group: 3, view: later("Trash") },
   { path: "/policies", name: "Policies", isFor: seesCluster, group: 4, view: later("Policies") },
   { path: "/vdcs", name: "Vdcs", group: 4, view: later("Vdcs") },
+  { path: "/resources", name: "All resources", group: 4, view: later("Resources") },
+  { path: "/resources/:name", view: later("Resources") },
   { path: "/users", name: "Users", isFor: () => may("admin", null), group: 4, view: later("Users") },
   { path: "/settings", name: "Settings", isFor: seesCluster, group: 4, view: later("Settings") },
 ];

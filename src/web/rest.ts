@@ -13,6 +13,8 @@ import { encodeRequest, FIELDS, type Mask, maskOf, type MethodTypes, parseBody, 
 import { isFile, sendFile } from "./file.ts";
 import { findRoute, type FoundRoute, hasBody, PREFIX } from "./routes.ts";
 
+const CALL_OPTIONS = /^(?:name|request_?id|dry_?run|if_?revision|update_?mask)$/i;
+
 async function requestOf(exchange: Exchange, { route, fields }: FoundRoute, { request: type }: MethodTypes): Promise<Uint8Array> {
   const { request, url } = exchange;
   const query = Object.fromEntries([...new Set(url.searchParams.keys())].map((key) => [key, valuesIn(url.searchParams, key)]));
@@ -26,7 +28,10 @@ async function requestOf(exchange: Exchange, { route, fields }: FoundRoute, { re
   const once = typeof id === "string" && type.fields["requestId"] !== undefined ? { requestId: id } : {};
   const from = route.path === EVENTS_PATH ? resumedFrom(exchange) : null;
   const resumed = from === null ? {} : { fromRevision: from };
-  return encodeRequest(type, { ...once, ...given, ...fields, ...resumed }, isInBody ? "body" : "query");
+  // JSON can tell an empty field from a missing one, so the body itself says which fields an update sets.
+  const updateMask = Object.keys(given).filter((key) => !CALL_OPTIONS.test(key));
+  const mask = type.fields["updateMask"] === undefined ? {} : { updateMask };
+  return encodeRequest(type, { ...once, ...mask, ...given, ...fields, ...resumed }, isInBody ? "body" : "query");
 }
 
 function valuesIn(query: URLSearchParams, key: string): string | string[] {

@@ -111,6 +111,7 @@ export function testView(nodes: readonly Node[], vms: readonly Vm[], pools: read
     claims.set(vm.claim.nodeId, (claims.get(vm.claim.nodeId) ?? new Set()).add(vm.id));
   }
   return {
+    ...EMPTY_TABLES,
     index: 7,
     term: 1,
     cluster: {
@@ -134,7 +135,6 @@ export function testView(nodes: readonly Node[], vms: readonly Vm[], pools: read
     policyIdByName: new Map(),
     zoneRoles: new Map(),
     tokens: new Map(),
-    ...EMPTY_TABLES,
     claimsByNode: claims,
     vmIdByName: new Map(vms.map((vm) => [vm.definition.name, vm.id])),
     nodeIdByName: new Map(nodes.map((node) => [node.name, node.id])),

@@ -27,6 +27,7 @@ interface Effects {
   known: KnownPools;
   /** What the host lets the API reach. */
   folders: HostFolders;
+  readSecrets?: (pool: Pool) => Promise<Record<string, string>>;
   clock: Clock;
   log: Logger;
 }
@@ -46,6 +47,7 @@ export class OpenPools {
   readonly #nodeId: string;
   readonly #known: KnownPools;
   readonly #folders: HostFolders;
+  readonly #readSecrets: Effects["readSecrets"];
   readonly #store: Store;
   readonly #clock: Clock;
   readonly #log: Logger;
@@ -59,6 +61,7 @@ export class OpenPools {
     this.#nodeId = nodeId;
     this.#known = effects.known;
     this.#folders = effects.folders;
+    this.#readSecrets = effects.readSecrets;
     this.#store = store;
     this.#clock = effects.clock;
     this.#log = effects.log.child("pools");
@@ -145,6 +148,7 @@ export class OpenPools {
       mayInitialise: marking !== "never",
       takeOver: marking === "take-over",
       folders: this.#folders,
+      secrets: async () => (await this.#readSecrets?.(pool)) ?? {},
       rawFiles: () => listRawFiles(this.#store.view(), pool, this.#nodeId),
       nodeName: (id) => named(this.#store.view().nodes.get(id)),
       poolName: (id) => named(this.#store.view().pools.get(id)),

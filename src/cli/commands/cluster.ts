@@ -1,4 +1,4 @@
-/** roost cluster, token, pool, settings. */
+/** roost cluster, token, settings. */
 import type { Command } from "commander";
 import { invalid, RoostError } from "../../base/errors.ts";
 import { someOf } from "../../base/some-of.ts";
@@ -6,13 +6,11 @@ import { endText, formatBytes, formatDuration, formatSetting, parseDuration } fr
 import { didYouMean } from "../../base/suggest.ts";
 import type { Setting__Output } from "../../gen/roost/v1/cluster.ts";
 import type { Node__Output } from "../../gen/roost/v1/node.ts";
-import type { Pool__Output, PoolOnNode__Output } from "../../gen/roost/v1/pool.ts";
 import { paint } from "../io.ts";
 import type { Handlers } from "../handlers.ts";
 import type { Io } from "../io.ts";
 import { addStateCommands } from "./state.ts";
 import { printList, printValue } from "../output.ts";
-import { poolRow } from "../rows.ts";
 import { eachOf, findAll, withSession } from "../session.ts";
 import type { Session } from "../session.ts";
 import { facts } from "../table.ts";
@@ -22,7 +20,6 @@ import { addRecoveryKeyCommands } from "./recovery-key.ts";
 import { addRebalance } from "./rebalance.ts";
 import { addRotateCa, caChangeText } from "./rotate-ca.ts";
 import { listNodes } from "./node.ts";
-import { parsePairs } from "./policy.ts";
 
 function structured(session: Session): "json" | "yaml" | null {
   return session.format === "json" || session.format === "yaml" ? session.format : null;
@@ -180,132 +177,6 @@ export function addTokenCommands(program: Command, io: Io): void {
     );
 }
 
-export function addPoolCommands(program: Command, io: Io): void {
-  const pool = program.command("pool").description("pools: where volumes are stored");
-  pool
-    .command("create <name>")
-    .description("make a pool from a folder, or from another kind of storage")
-    .option("--kind <kind>", "kind of pool; roost pool kinds lists them, with their settings", "dir")
-    .option("--path <path>", "for kind dir: the folder, the same on each node")
-    .option("--set <key=value...>", "a setting of that kind")
-    .option("--shared", "all nodes see the same files there, so VMs in this pool can be recovered on other nodes")
-    .action((name: string, options: { kind: string; path?: string; set?: string[]; shared?: boolean }, command: Command) =>
-      withSession(io, command, async (session) => {
-        const { kind, path = "", set = [], shared = false } = options;
-        const answer = await session.client.call(
-          "PoolService",
-          "CreatePool",
-          { name, kind, path, settings: parsePairs(set, "--set"), shared, requestId: io.newId() },
-          session.limits,
-        );
-        const form = structured(session);
-        if (form !== null) return printValue(io, form, answer.pool === null ? null : poolRow(answer.pool));
-        io.out(`${name}: created, ${shared ? "shared" : "local to each node"}; roost pool list shows which nodes have it\n`);
-        const warning = paint(io, "yellow", "warning:", "err");
-        for (const text of answer.pool === null ? [] : poolWarnings(answer.pool)) io.err(`${warning} ${text}\n`);
-      }),
-    );
-  pool
-    .command("list")
-    .alias("ls")
-    .description("pools, and whether each node reaches them")
-    .action((_options: object, command: Command) =>
-      withSession(io, command, async (session) => {
-        const { pools } = await session.client.call("PoolService", "ListPools", { consistency: session.consistency }, session.limits);
-        await printList(
-          io,
-          session.format,
-          pools,
-          [
-            { header: "NAME", cell: (row) => row.name },
-            { header: "KIND", cell: (row) => row.kind },
-            { header: "SHARED", cell: (row) => (row.shared ? "yes" : "no") },
-            { header: "PATH", cell: (row) => Object.values(row.settings).join(" ") || "in the data folder" },
-            { header: "NODES", cell: (row) => `${row.nodes.filter((node) => node.available).length}/${row.nodes.length}`, right: true },
-            {
-              header: "FREE",
-              cell: (row) => freeText(row.nodes.filter((node) => node.available).map((node) => node.freeBytes)),
-              right: true,
-            },
-            { header: "USED", cell: (row) => shareText(row.nodes, (node) => node.totalBytes - node.freeBytes), right: true },
-            { header: "PROMISED", cell: (row) => shareText(row.nodes, (node) => node.promisedBytes), right: true },
-            {
-              header: "PROBLEM",
-              cell: (row) => [poolProblems(row.nodes), ...row.findings.map(({ what }) => what)].filter((text) => text !== "").join("; "),
-            },
-          ],
-          poolRow,
-        );
-      }),
-    );
-  pool
-    .command("kinds")
-    .description("kinds of pools, and the settings of each for `roost pool create`")
-    .action((_options: object, command: Command) =>
-      withSession(io, command, async (session) => {
-        const { kinds } = await session.client.call("PoolService", "ListPoolKinds", {}, session.limits);
-        const form = structured(session);
-        if (form !== null) return printValue(io, form, kinds);
-        for (const { kind, about, settings } of kinds) {
-          io.out(`${kind}: ${about}\n`);
-          for (const one of settings) {
-            const option = one.name === "path" ? "--path PATH" : `--set ${one.name}=…`;
-            io.out(`  ${option}  ${one.about}${one.optional ? " (optional)" : ""}\n`);
-          }
-        }
-      }),
-    );
-  pool
-    .command("take-over <name>")
-    .description("let a node use the pool's folder as it is: a new disk, or one from a removed node or a deleted pool")
-    .option("--node <node>", "the node with the folder; not needed for a shared pool")
-    .action((name: string, { node = "" }: { node?: string }, command: Command) =>
-      withSession(io, command, async (session) => {
-        const request = { name, node, requestId: io.newId() };
-        const answer = await session.client.call("PoolService", "TakeOverPool", request, session.limits);
-        const missing = poolProblems(answer.pool?.nodes ?? []);
-        io.out(`${name}: ${missing === "" ? "all nodes have it" : `still missing on ${missing}`}\n`);
-      }),
-    );
-  pool
-    .command("delete <name...>")
-    .alias("rm")
-    .description("delete pools that no VM uses; the files stay")
-    .action((names: string[], _options: object, command: Command) =>
-      withSession(io, command, async (session) => {
-        const { pools } = await session.client.call("PoolService", "ListPools", { consistency: session.consistency }, session.limits);
-        const find = async (text: string): Promise<Pool__Output> => {
-          const pool = pools.find(({ name }) => name === text);
-          if (pool !== undefined) return pool;
-          const near = didYouMean(
-            text,
-            pools.map(({ name }) => name),
-          );
-          throw new RoostError({ kind: "not-found", what: "pool", name: text }, `roost pool list shows them${near}`);
-        };
-        await eachOf(io, await findAll(io, names, { what: "pool", find }), async ({ name }) => {
-          await session.client.call("PoolService", "DeletePool", { name, requestId: io.newId() }, session.limits);
-          io.out(`${name}: deleted\n`);
-        });
-      }),
-    );
-}
-
-/** Why nodes cannot use the pool, and what is wrong with its file system, with what to do. */
-function poolWarnings({ nodes, findings }: Pool__Output): string[] {
-  const missing = poolProblems(nodes);
-  return [...(missing === "" ? [] : [missing]), ...findings.map((one) => `${one.nodes.join(", ")}: it ${one.what}\n  ${one.do}`)];
-}
-
-/** Each problem once, with the nodes that have it. */
-function poolProblems(nodes: readonly PoolOnNode__Output[]): string {
-  const byProblem = Map.groupBy(
-    nodes.filter((node) => !node.available),
-    ({ problem }) => problem,
-  );
-  return [...byProblem].map(([problem, rows]) => `${rows.map(({ node }) => node).join(", ")}: ${problem}`).join("; ");
-}
-
 /** When the CA ends, and the certificate of a node that ends first. Nodes renew theirs before that. */
 function certificatesText(caEndsMs: number, nodes: readonly Node__Output[], nowMs: number): string {
   const ca = caEndsMs === 0 ? [] : [`the CA ends ${endText(caEndsMs, nowMs)}`];
@@ -325,17 +196,6 @@ function votersText(nodes: readonly Node__Output[]): string {
   const spare = Math.ceil(voters.length / 2) - 1 - silent.length;
   if (silent.length === 0) return `${voters.length}: ${spare > 0 ? spare : "none"} may be lost`;
   return `${voters.length}, silent: ${someOf(silent.toSorted())}; ${spare > 0 ? spare : "none"} more may be lost`;
-}
-
-/** If nodes have folders of their own, the fullest one is shown, because it is full first. */
-/** The fullest node, in percent of the pool's space there. */
-function shareText(nodes: readonly PoolOnNode__Output[], bytes: (node: PoolOnNode__Output) => number): string {
-  const shares = nodes.filter((node) => node.available && node.totalBytes > 0).map((node) => bytes(node) / node.totalBytes);
-  return shares.length === 0 ? "" : `${Math.round(100 * Math.max(...shares))} %`;
-}
-
-function freeText(free: number[]): string {
-  return free.length === 0 ? "" : formatBytes(Math.min(...free));
 }
 
 function vdcText(row: Setting__Output): string {

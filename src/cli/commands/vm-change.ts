@@ -9,9 +9,10 @@ import { guestPathOf } from "../../base/disk-serial.ts";
 import { confirm, YES } from "../confirm.ts";
 import { type DefinitionFile, parseVmFile, splitField } from "../definition-file.ts";
 import { EXIT, Exit, printError } from "../exit.ts";
-import { type Draft, type Io, paint } from "../io.ts";
+import { type Draft, type Io } from "../io.ts";
 import { followTask } from "../follow-task.ts";
 import { printValue, yamlText } from "../output.ts";
+import { printWarnings } from "../resource.ts";
 import { eachOf, type Session, withSession } from "../session.ts";
 import { located, readInput, violationsOf } from "./vm-create.ts";
 import { diskText, getVm, isOwn, listAll, namedVms } from "./vm-verbs.ts";
@@ -20,6 +21,8 @@ import { listPlannedWarnings } from "../ha-warning.ts";
 /** How often a change of single values is repeated when somebody else was faster. */
 const TRIES = 5;
 const NOTHING = "nothing was changed; roost help vm-file shows a whole definition";
+
+export const REMOVE_DISKS_QUESTION = "Continue? Removed disks are kept for a day by default; `roost volume list` shows them.";
 
 interface Sure {
   yes?: boolean;
@@ -120,7 +123,7 @@ function lostDisks(before: Vm__Output, { disks }: DefinitionInput): string[] {
 }
 
 function confirmLosses(io: Io, losses: readonly string[], yes: boolean): Promise<void> {
-  return confirm(io, losses, "Go on? A removed disk is kept for a day by default: roost volume list shows it.", yes);
+  return confirm(io, losses, REMOVE_DISKS_QUESTION, yes);
 }
 
 /** Refused if somebody has changed the definition since `before`. */
@@ -146,15 +149,11 @@ interface Changed {
   task: string;
 }
 
-function warn(io: Io, warnings: readonly string[]): void {
-  for (const text of warnings) io.err(`${paint(io, "yellow", "warning:", "err")} ${text}\n`);
-}
-
 /** What became of each VM, printed in the order in which they were named. */
 class Results {
   readonly #session: Session;
   readonly #dryRun: boolean;
-  readonly #rows = new Map<string, { vm: Vm__Output; text: string }>();
+  readonly #rows = new Map<string, { vm: Vm__Output; result: "created" | "updated" | "unchanged"; text: string }>();
   readonly #warnings: string[] = [];
 
   constructor(session: Session, dryRun: boolean) {
@@ -184,17 +183,26 @@ class Results {
     this.#warnings.push(...warnings);
     const changes = changesOf(before, after);
     const done = this.#dryRun ? "would be changed" : "changed";
-    this.#rows.set(before.name, { vm: after, text: changes.length === 0 ? "is so already" : [done, ...changes].join("\n  ") });
+    this.#rows.set(before.name, {
+      vm: after,
+      result: changes.length === 0 ? "unchanged" : "updated",
+      text: changes.length === 0 ? "is so already" : [done, ...changes].join("\n  "),
+    });
   }
 
   created({ vms, warnings }: Created): void {
     this.#warnings.push(...warnings, ...vms.flatMap(listPlannedWarnings));
-    for (const vm of vms) this.#rows.set(vm.name, { vm, text: this.#dryRun ? "would be created" : "created" });
+    for (const vm of vms) this.#rows.set(vm.name, { vm, result: "created", text: this.#dryRun ? "would be created" : "created" });
+  }
+
+  /** For `roost apply`, which reports VMs like any other resource. The warnings of all VMs come with the last one. */
+  summarize(): { name: string; result: "created" | "updated" | "unchanged"; warnings: string[] }[] {
+    return [...this.#rows].map(([name, { result }], i) => ({ name, result, warnings: i === this.#rows.size - 1 ? this.#warnings : [] }));
   }
 
   async print(names: readonly string[]): Promise<void> {
     const { io, format, json } = this.#session;
-    warn(io, this.#warnings);
+    printWarnings(io, this.#warnings);
     const rows = names.flatMap((name) => {
       const row = this.#rows.get(name);
       return row === undefined ? [] : [{ name, ...row }];
@@ -274,7 +282,7 @@ async function tryText(
       throw withLines(file, path, error);
     });
     if (file.faults.length > 0) throw located(file, path, [], NOTHING);
-    warn(session.io, warnings);
+    printWarnings(session.io, warnings);
     return { definition, changes: changesOf(before, after) };
   } catch (error) {
     printError(session.io, error);
@@ -288,11 +296,31 @@ function withLines(file: DefinitionFile<DefinitionInput>, name: string, error: u
 }
 
 async function applyFile(session: Session, { file: path, dryRun = false, yes = false }: ApplyOptions): Promise<void> {
-  const { io, client, limits } = session;
   const { name, text } = await readInput(session, path);
   const file = await parseVmFile(name, text);
+  const plan = await planVmChanges(session, file.definitions);
+  if (plan.violations.length > 0 || file.faults.length > 0) throw located(file, name, plan.violations, NOTHING);
+  const names = file.definitions.map((definition) => definition.name ?? "");
+  if (dryRun) return await plan.results.print(names);
+  await confirmLosses(session.io, plan.losses, yes);
+  await plan.run((results) => results.print(names));
+}
+
+interface VmPlan {
+  results: Results;
+  /** Each field starts with `definitions[INDEX].`. */
+  violations: Violation[];
+  /** The disks that would be removed. */
+  losses: string[];
+  /** `report` gets what was done, even if a later VM fails. */
+  run: (report: (results: Results) => Promise<void>) => Promise<void>;
+}
+
+/** Checks with dry runs how to create the VMs that are missing and change the others. */
+export async function planVmChanges(session: Session, wanted: readonly DefinitionInput[]): Promise<VmPlan> {
+  const { io, client, limits } = session;
   const present = new Map((await listAll(session, {})).map((vm) => [vm.name, vm]));
-  const all = file.definitions.map((definition, index) => ({ definition, index, before: present.get(definition.name ?? "") }));
+  const all = wanted.map((definition, index) => ({ definition, index, before: present.get(definition.name ?? "") }));
   const missing = all.filter(({ before }) => before === undefined);
   const there = all.flatMap(({ before, ...one }) => (before === undefined ? [] : [{ ...one, before }]));
   const create = async (dryRun: boolean): Promise<Created> => {
@@ -301,7 +329,6 @@ async function applyFile(session: Session, { file: path, dryRun = false, yes = f
     return await client.call("VmService", "CreateVm", request, limits);
   };
 
-  // Everything is checked before the first VM is touched.
   const faults: Violation[] = [];
   const planned = new Results(session, true);
   const tryEach = async (indexes: readonly number[], run: () => Promise<void>): Promise<void> => {
@@ -325,21 +352,20 @@ async function applyFile(session: Session, { file: path, dryRun = false, yes = f
       planned.changed(changed);
       losses.push(...lostDisks(before, wantedOf(changed.after)));
     });
-  if (faults.length > 0 || file.faults.length > 0) throw located(file, name, faults, NOTHING);
 
-  const names = all.map(({ definition }) => definition.name ?? "");
-  if (dryRun) return await planned.print(names);
-  await confirmLosses(io, losses, yes);
-  const done = new Results(session, false);
-  try {
-    done.created(await create(false));
-    const definitions = new Map(there.map(({ before, definition }) => [before.id, definition]));
-    await eachOf(
-      io,
-      there.map(({ before }) => before),
-      async (before) => await done.change(before, definitions.get(before.id) ?? {}),
-    );
-  } finally {
-    await done.print(names);
-  }
+  const run: VmPlan["run"] = async (report) => {
+    const done = new Results(session, false);
+    try {
+      done.created(await create(false));
+      const definitions = new Map(there.map(({ before, definition }) => [before.id, definition]));
+      await eachOf(
+        io,
+        there.map(({ before }) => before),
+        async (before) => await done.change(before, definitions.get(before.id) ?? {}),
+      );
+    } finally {
+      await report(done);
+    }
+  };
+  return { results: planned, violations: faults, losses, run };
 }

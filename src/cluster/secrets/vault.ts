@@ -12,18 +12,18 @@ import {
   type KeyCopy,
   type Keyring,
   providerWith,
-  receiverWith,
   type Secret,
   sealedPart,
   sealedText,
   userWith,
 } from "../../model/keyring.ts";
+import { listResourcesWithSecrets } from "../../model/resources.ts";
 import type { View } from "../../model/view.ts";
 import type { Command } from "../../state/commands.ts";
 import type { Ca } from "../joining/certificates.ts";
 
 /** What of the state the secrets and their keys are in. */
-type Vaulted = Pick<View, "cluster" | "nodes" | "fencing" | "users" | "provider" | "receivers" | "index">;
+type Vaulted = Pick<View, "cluster" | "nodes" | "fencing" | "users" | "provider" | "index">;
 
 export class Vault {
   readonly #nodeId: string;
@@ -143,7 +143,7 @@ export function newKeyring(
  * @throws RoostError if one cannot be read
  */
 export function sealAnew(
-  view: Vaulted,
+  view: View,
   open: (secret: Secret) => string,
   holders: ReadonlyMap<string, string>,
   why: string,
@@ -161,6 +161,6 @@ export function sealAnew(
   for (const fencing of view.fencing.values()) fencingWith(fencing, seal);
   for (const user of view.users.values()) userWith(user, seal);
   for (const provider of view.provider.values()) providerWith(provider, seal);
-  for (const receiver of view.receivers.values()) receiverWith(receiver, seal);
+  for (const { mapSecrets } of listResourcesWithSecrets(view)) mapSecrets(seal);
   return { type: "secrets.seal", before: cluster.keyring?.publicKey ?? null, keyring, secrets, revision: view.index, why };
 }

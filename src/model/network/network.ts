@@ -166,7 +166,7 @@ export function nameServersOf(network: NewNetwork): string[] {
  * The nodes' own addresses, by node id. A node gets the one that its peer id counts to from the gateway down, or the next one that is free. So
  * it keeps its address when other nodes come and go. A node for which none is left is not in the answer. On a LAN nodes get none.
  */
-export function nodeAddresses(network: Network, nodes: Iterable<{ id: string; peerId: number }>): Map<string, string> {
+export function nodeAddresses(network: NewNetwork, nodes: Iterable<{ id: string; peerId: number }>): Map<string, string> {
   if (network.lan !== undefined) return new Map();
   const highest = subnetOf(network).last - 2;
   const room = Math.max(0, highest - rangeOf(network).last);

@@ -10,6 +10,8 @@ export interface Pool {
   path?: string;
   /** Other settings of its driver. Only the driver knows what they mean. Absent: none. */
   settings?: Readonly<Record<string, string>>;
+  /** Secret settings of its driver, each encrypted. Since level 5. */
+  secrets?: Readonly<Record<string, string>>;
   /** True: all nodes see the same files, so a VM with its disks there can be recovered elsewhere. */
   shared: boolean;
   /** For a shared pool: two nodes had it at the same time. From then on a folder without its marker is a missing mount, and is never marked again. */
@@ -37,6 +39,11 @@ export function usualPool({ pools }: { pools: ReadonlyMap<string, Pool> }): stri
   return all.length === 1 ? all[0]!.name : (all.find(({ name }) => name === DEFAULT_POOL)?.name ?? null);
 }
 
+/** Binds an encrypted setting to its pool and key. */
+export function poolSecretPlace(poolId: string, key: string): string {
+  return `pool/${poolId}/${key}`;
+}
+
 /** All that the pool's driver was given. */
 export function poolSettings({ path, settings }: Pick<Pool, "path" | "settings">): Record<string, string> {
   return { ...(path === undefined ? {} : { path }), ...settings };
@@ -50,7 +57,7 @@ export function placeOf({ path, settings = {} }: Pick<Pool, "path" | "settings">
 }
 
 /** A pool as it is asked for. */
-export const newPoolSchema = like<Omit<Pool, "createdAtMs" | "revision">>({
+export const newPoolSchema = like<Omit<Pool, "secrets" | "createdAtMs" | "revision">>({
   id: text,
   name: text,
   kind: text,

@@ -1,10 +1,10 @@
 /** Alerts, and who receives them (OBS-2). */
 import { RoostError } from "../../base/errors.ts";
-import { type Alert, ALERT_LIMITS, type Receiver, receiverFaults } from "../../model/alert.ts";
+import { type Alert, ALERT_LIMITS, type Receiver } from "../../model/alert.ts";
+import { HARDENED_LEVEL } from "../../model/feature-level.ts";
 import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
-import { requireSealedText } from "./secrets.ts";
 
 export function change(tx: Transaction, { begin, end }: Command<"alert.change">): CommandResult {
   for (const id of end) {
@@ -40,19 +40,6 @@ export function sent(tx: Transaction, { receiver: name, alertIds, problem }: Com
   return { ids: alertIds };
 }
 
-export function setReceiver(tx: Transaction, { receiver }: Command<"receiver.set">): CommandResult {
-  tx.needCluster();
-  const violations = receiverFaults(receiver);
-  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
-  if (receiver.secret !== undefined) requireSealedText(tx, receiver.secret);
-  const isNew = tx.get("receivers", receiver.name) === undefined;
-  if (isNew && tx.rows("receivers").length >= ALERT_LIMITS.receivers)
-    throw new RoostError({ kind: "exhausted", reason: `there are ${ALERT_LIMITS.receivers} receivers: no more are kept` });
-  tx.put("receivers", receiver.name, { ...receiver, revision: tx.index });
-  tx.emit("receiver.changed", receiver.name, receiver.name, `gets alerts by ${receiver.by.kind}`);
-  return { ids: [receiver.name] };
-}
-
 export function pause(tx: Transaction, { name, untilMs }: Command<"receiver.pause">): CommandResult {
   const { pausedUntilMs: _, ...receiver } = needReceiver(tx, name);
   tx.put("receivers", name, { ...receiver, ...(untilMs === null ? {} : { pausedUntilMs: untilMs }) });
@@ -60,21 +47,19 @@ export function pause(tx: Transaction, { name, untilMs }: Command<"receiver.paus
   return { ids: [name] };
 }
 
-export function removeReceiver(tx: Transaction, { name }: Command<"receiver.delete">): CommandResult {
-  needReceiver(tx, name);
-  tx.put("receivers", name, null);
-  // Another receiver of this name was told nothing.
+/** A new receiver with the same name must not count as notified. */
+export function forgetReceiver(tx: Transaction, { name }: Receiver): void {
   for (const alert of tx.rows("alerts", ({ told }) => Object.hasOwn(told, name))) {
     const { [name]: _, ...told } = alert.told;
     put(tx, { ...alert, told });
   }
-  tx.emit("receiver.changed", name, name, "deleted");
-  return { ids: [name] };
 }
 
 function needReceiver(tx: Transaction, name: string): Receiver {
   const receiver = tx.get("receivers", name);
-  if (receiver === undefined) throw new RoostError({ kind: "not-found", what: "receiver", name }, "roost alert receivers shows them");
+  // Level 4 stored this hint, although the command has since been renamed.
+  const hint = tx.hasLevel(HARDENED_LEVEL) ? "roost receiver list shows them" : "roost alert receivers shows them";
+  if (receiver === undefined) throw new RoostError({ kind: "not-found", what: "receiver", name }, hint);
   return receiver;
 }
 

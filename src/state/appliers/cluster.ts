@@ -18,9 +18,8 @@ import {
 import { HARDENED_LEVEL, heldBackBy } from "../levels.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
-import { add as addNetwork, requireWireguard } from "./network.ts";
 import { newNode } from "./node.ts";
-import { add as addPool } from "./pool.ts";
+import { createResource } from "../resources.ts";
 import type { Command } from "../commands.ts";
 import { reassessHa } from "./vm-moves.ts";
 import { bindLegacyDisks } from "./volume-attachments.ts";
@@ -51,8 +50,8 @@ export function init(tx: Transaction, command: Command<"cluster.init">): Command
   tx.emit("cluster.created", command.clusterId, command.name, `cluster ${command.name} created by node ${command.node.name}`);
   // The 1 is part of the event in existing logs.
   emitLevel(tx, 1, level);
-  if (command.network !== undefined) addNetwork(tx, command.network);
-  if (command.pool !== undefined) addPool(tx, command.pool);
+  if (command.network !== undefined) createResource(tx, { kind: "network", spec: command.network });
+  if (command.pool !== undefined) createResource(tx, { kind: "pool", spec: command.pool });
   return { ids: [command.clusterId], peerId: 1 };
 }
 
@@ -175,4 +174,18 @@ export function shortenClaims(tx: Transaction, command: Command<"claims.shorten"
     throw new RoostError({ kind: "conflict", reason: "ha.claimMs has changed since" });
   tx.put("cluster", "self", { ...cluster, longestClaimMs: command.claimMs });
   return { ids: [cluster.id] };
+}
+
+/** The VMs of a node without WireGuard would be cut off from the others. */
+function requireWireguard(tx: Transaction): void {
+  const connected = tx.rows(
+    "nodes",
+    ({ state, info }) => state !== "removed" && info?.networks?.some(({ mode }) => mode === "bridged") === true,
+  );
+  const without = connected.filter(({ info }) => info?.wireguardKey === undefined).map(({ name }) => name);
+  if (without.length > 0)
+    throw new RoostError(
+      { kind: "precondition", reason: `there is no WireGuard on ${someOf(without)}` },
+      "apt install wireguard-tools there; a node notices it within 30 s",
+    );
 }

@@ -1,47 +1,21 @@
 /** Placement policies and the roles of zones. Their rows name other rows, so the names are checked here, too. */
 import { invalid, RoostError } from "../../base/errors.ts";
 import { isName, NAME_RULE } from "../../model/definition.ts";
-import { POLICY_LIMITS, policyFaults } from "../../model/placement/policy-check.ts";
-import { conflictWith } from "../../model/placement/policy-conflict.ts";
+import { policyFaults } from "../../model/placement/policy-check.ts";
 import type { Policy } from "../../model/placement/policy.ts";
+import { POLICY } from "../../model/resources/policy.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
 import type { Command } from "../commands.ts";
-
-export function create(tx: Transaction, command: Command<"policy.create">): CommandResult {
-  tx.needCluster();
-  const policy: Policy = { ...command.policy, revision: tx.index };
-  if (tx.state.policies.has(policy.id)) throw new RoostError({ kind: "exists", what: "policy", name: policy.id });
-  if (tx.state.policies.size >= POLICY_LIMITS.policies)
-    throw new RoostError({ kind: "exhausted", reason: `there are ${POLICY_LIMITS.policies} policies already` }, "delete some first");
-  write(tx, policy);
-  tx.emit("policy.created", policy.id, policy.name, policy.enabled ? "created, on" : "created, off");
-  return { ids: [policy.id] };
-}
-
-export function update(tx: Transaction, command: Command<"policy.update">): CommandResult {
-  const before = needPolicy(tx, command.policy.id);
-  const policy: Policy = { ...command.policy, enabled: before.enabled, revision: tx.index };
-  write(tx, policy);
-  tx.emit("policy.changed", policy.id, policy.name, "changed");
-  return { ids: [policy.id] };
-}
 
 export function enable(tx: Transaction, command: Command<"policy.enable">): CommandResult {
   const before = needPolicy(tx, command.policyId);
   if (before.enabled === command.enabled) return { ids: [before.id] };
   const policy: Policy = { ...before, enabled: command.enabled, revision: tx.index };
   // It must always be possible to switch a policy off, even if what it names does not exist any more.
-  if (command.enabled) write(tx, policy);
+  if (command.enabled) writePolicy(tx, policy);
   else tx.put("policies", policy.id, policy);
   tx.emit("policy.changed", policy.id, policy.name, command.enabled ? "on" : "off");
-  return { ids: [policy.id] };
-}
-
-export function remove(tx: Transaction, command: Command<"policy.delete">): CommandResult {
-  const policy = needPolicy(tx, command.policyId);
-  tx.put("policies", policy.id, null);
-  tx.emit("policy.deleted", policy.id, policy.name, "deleted");
   return { ids: [policy.id] };
 }
 
@@ -76,25 +50,12 @@ export function forgetNode(tx: Transaction, nodeId: string): void {
   }
 }
 
-function write(tx: Transaction, policy: Policy): void {
-  const faults = policyFaults(policy, tx.state);
-  if (faults.length > 0) throw new RoostError({ kind: "invalid", violations: faults });
+export function writePolicy(tx: Transaction, policy: Policy): void {
+  const violations = policyFaults(policy, tx.state);
+  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
   const named = tx.state.policyIdByName.get(policy.name);
   if (named !== undefined && named !== policy.id) throw new RoostError({ kind: "exists", what: "policy", name: policy.name });
-  if (policy.enabled) {
-    const others = tx.rows("policies", (other) => other.enabled && other.id !== policy.id);
-    const conflict = conflictWith(tx.state, policy, others);
-    // A single policy may wait for nodes that are still to come. Two policies that exclude each other would wait for ever.
-    if (conflict !== null && conflict.policies.length > 1) {
-      throw new RoostError(
-        {
-          kind: "precondition",
-          reason: `policies ${conflict.policies.map((one) => one.name).join(", ")} cannot all be satisfied: ${conflict.why}`,
-        },
-        "switch off or change one of them first; `roost policy lint` shows what conflicts",
-      );
-    }
-  }
+  POLICY.checkConflicts?.(policy, tx.state, undefined);
   tx.put("policies", policy.id, policy);
 }
 

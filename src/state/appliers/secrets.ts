@@ -8,11 +8,12 @@ import {
   isSealedTo,
   type Keyring,
   providerWith,
-  receiverWith,
   type Secret,
   sealedPart,
   userWith,
 } from "../../model/keyring.ts";
+import { apiNames, resourceKey } from "../../model/resource.ts";
+import { listResourcesWithSecrets, type ResourceTable } from "../../model/resources.ts";
 import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
@@ -43,9 +44,9 @@ export function seal(tx: Transaction, command: Command<"secrets.seal">): Command
     if (provider.revision > command.revision) throw changed();
     tx.put("provider", "self", { ...providerWith(provider, sealed), revision: tx.index });
   }
-  for (const receiver of tx.rows("receivers", ({ secret }) => secret !== undefined)) {
-    if (receiver.revision > command.revision) throw changed();
-    tx.put("receivers", receiver.name, { ...receiverWith(receiver, sealed), revision: tx.index });
+  for (const { kind, row, mapSecrets } of listResourcesWithSecrets(tx.state)) {
+    if ((row.revision ?? 0) > command.revision) throw changed();
+    tx.put(apiNames(kind).table as ResourceTable, resourceKey(row), { ...mapSecrets(sealed), revision: tx.index } as never);
   }
   const row = clusterWith(cluster, sealed);
   const clearUpTo = wasClear ? tx.index : cluster.keyring?.clearUpTo;

@@ -1,6 +1,6 @@
 /** Alerts, and who receives them. */
 import { list, nullable, object, text, whole } from "../../base/schema.ts";
-import { problemSchema, receiverSchema } from "../../model/alert.ts";
+import { problemSchema } from "../../model/alert.ts";
 import { command } from "./declaration.ts";
 
 export const ALERT_COMMANDS = {
@@ -8,8 +8,6 @@ export const ALERT_COMMANDS = {
   "alert.change": command({ begin: list(object({ id: text, problem: problemSchema })), end: list(text) }, { byLeader: true }),
   /** The leader has tried to send these alerts to a receiver. `problem`: why it failed; null: it did not. */
   "alert.sent": command({ receiver: text, alertIds: list(text), problem: nullable(text) }, { byLeader: true }),
-  "receiver.set": command({ receiver: receiverSchema }),
   /** null: no pause any more. */
   "receiver.pause": command({ name: text, untilMs: nullable(whole) }),
-  "receiver.delete": command({ name: text }),
 };

@@ -3,7 +3,5 @@ import { text, whole } from "../../base/schema.ts";
 import { command } from "./declaration.ts";
 
 export const SUBSCRIPTION_COMMANDS = {
-  "subscription.create": command({ owner: text, name: text }),
   "subscription.acknowledge": command({ key: text, revision: whole }),
-  "subscription.delete": command({ key: text }),
 };

@@ -1,11 +1,8 @@
-/** Forms about users and vdcs. */
-import { invalid } from "../../base/errors.ts";
-import { formatBytesExact, parseBytes, type Parsed, parseMib } from "../../base/units.ts";
+/** Forms about users. */
 import type { CreateUserTokenResponse__Output, User__Output } from "../../gen/roost/v1/user.ts";
-import type { Vdc__Output } from "../../gen/roost/v1/vdc.ts";
 import { roost } from "../shell.ts";
 import { caller } from "../store.ts";
-import { deletion, editedPairs, form, type Form, type FormField, pairsIn, pairTexts } from "./form.ts";
+import { deletion, editedPairs, form, type Form, pairsIn, pairTexts } from "./form.ts";
 
 const ROLE = {
   label: "Role in the whole cluster",
@@ -117,55 +114,3 @@ export function deleteUser({ id, name }: User__Output): Form {
 
 const whole = (text: string): Parsed =>
   /^\d{1,9}$/.test(text) ? { ok: true, value: Number(text) } : { ok: false, expected: "a whole number" };
-
-const LIMITS = [
-  { key: "vms", flag: "vms", label: "VMs", parse: whole, text: String },
-  { key: "cpus", flag: "cpus", label: "CPUs", parse: whole, text: String },
-  {
-    key: "memoryMib",
-    flag: "memory",
-    label: "Memory, such as 64GiB",
-    parse: parseMib,
-    text: (mib: number) => formatBytesExact(mib * 2 ** 20),
-  },
-  { key: "diskBytes", flag: "disk", label: "Disks, such as 2TiB", parse: parseBytes, text: formatBytesExact },
-  { key: "ips", flag: "ips", label: "Addresses", parse: whole, text: String },
-] as const;
-
-/** @param vdc null: a new one */
-export function setVdc(vdc: Vdc__Output | null): Form {
-  const limits = LIMITS.map(({ key, label, text }): [string, FormField] => {
-    const most = vdc?.quota?.[key] ?? null;
-    return [key, { label, value: most === null ? "" : text(most), placeholder: "no limit" }];
-  });
-  const changed = (values: Record<string, string>) => LIMITS.filter(({ key }, i) => values[key] !== limits[i]?.[1].value);
-  return {
-    title: vdc === null ? "Make a vdc" : `Quota of ${vdc.name}`,
-    about: "Its VMs together get at most this. Those that are there already stay.",
-    verb: vdc === null ? "Make the vdc" : "Change the quota",
-    ...(vdc === null ? {} : { edits: true }),
-    fields: {
-      ...(vdc === null ? { name: { label: "Name", isNeeded: true } } : {}),
-      ...Object.fromEntries(limits),
-      description: { label: "Whose it is", value: vdc?.description ?? "", isWide: true },
-    },
-    call({ name, description, ...values }) {
-      const amounts = changed(values).map(({ key, parse }) => {
-        const parsed: Parsed = values[key] === "" ? { ok: true, value: -1 } : parse(values[key] ?? "");
-        if (!parsed.ok) throw invalid(key, `expected ${parsed.expected}`);
-        return [key, parsed.value] as const;
-      });
-      const body = { name, ...(description === (vdc?.description ?? "") ? {} : { description }), quota: Object.fromEntries(amounts) };
-      return vdc === null ? { method: "POST", path: "/vdcs", body } : { method: "PATCH", path: `/vdcs/${vdc.name}`, body };
-    },
-    command: ({ name = "", description, ...values }) =>
-      roost(vdc === null ? ["vdc", "create", name] : ["vdc", "quota", vdc.name], {
-        ...Object.fromEntries(changed(values).map(({ key, flag }) => [flag, values[key] || "none"])),
-        description: description !== (vdc?.description ?? "") && description,
-      }),
-  };
-}
-
-export function deleteVdc({ name }: Vdc__Output): Form {
-  return deletion(`vdc ${name}`, "It has to be empty.", `/vdcs/${name}`, ["vdc", "delete", name]);
-}

@@ -3,7 +3,7 @@ export { FormDialog } from "../parts/form-dialog.tsx";
 export * from "./access.ts";
 export * from "./alerts.ts";
 export * from "./cluster.ts";
-export * from "./network.ts";
+export * from "./resource.ts";
 export * from "./node.ts";
 export * from "./policy.ts";
 export * from "./remedy.ts";

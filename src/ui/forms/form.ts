@@ -38,6 +38,8 @@ export interface Form<Key extends string = string> {
   yaml?(values: Record<Key, string>): { command: string; text: string } | null;
   /** Each form shows the plan of its call (docs/rest.md#dry-runs). This adds what the call's own answer says, in sentences. null: its call has no plan. */
   plan?: ((answer: never) => string[]) | null;
+  /** Warnings in the response to its dry run, shown after what would happen. */
+  warnings?(response: never): string[];
   /** Its fields show something as it is now, so there is nothing to do until one is changed. */
   edits?: true;
   /** It cannot be taken back, so its button waits until the plan is shown. */

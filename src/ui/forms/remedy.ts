@@ -9,8 +9,8 @@ import type { Node, Vm } from "../store.ts";
 import { cancelTask, changeSetting } from "./cluster.ts";
 import { type Form, pairTexts } from "./form.ts";
 import { addNode, changeNode, enableNode, fenceNode, removeNode, undrainNode } from "./node.ts";
-import { disablePolicy } from "./policy.ts";
-import { createPool, deletePool } from "./storage.ts";
+import { setPolicyEnabled } from "./policy.ts";
+import { createResource, deleteResource } from "./resource.ts";
 import { emptyTrash, moveVm, startVm, stopVm, unpauseVm } from "./vm-life.ts";
 import { changeVm, moveDisks, replaceDisk } from "./vm.ts";
 
@@ -50,10 +50,10 @@ const OPENERS: Readonly<Record<RemedyCommand, Opener>> = {
     ...changeNode(node),
     typed: { labels: [...pairTexts(node.labels), options["label"]].join(", ") },
   })),
-  "pool create": createPool,
-  "pool delete": deletePool,
+  "pool create": () => createResource("pool"),
+  "pool delete": (name) => deleteResource("pool", { name }),
   "task cancel": cancelTask,
-  "policy disable": disablePolicy,
+  "policy disable": (name) => setPolicyEnabled(name, false),
   "token create": addNode,
   async "trash empty"(_first, { arguments: ids }) {
     const vms = (await read<ListTrashResponse__Output>("/trash")).vms.filter(({ id }) => ids.includes(id));

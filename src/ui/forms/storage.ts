@@ -8,25 +8,6 @@ import { nodes } from "../store.ts";
 import { bytes } from "../text.ts";
 import { choices, deletion, form, type Form } from "./form.ts";
 
-export function createPool(): Form {
-  return form({
-    title: "Make a pool",
-    about: "A folder that each host has. If all see the same files there (NFS), VMs can run again elsewhere when their node dies.",
-    verb: "Make the pool",
-    fields: {
-      name: { label: "Name", placeholder: "vms", isNeeded: true },
-      path: { label: "Folder", placeholder: "/srv/vms", isNeeded: true },
-      files: { label: "Its files", options: { shared: "are the same on all nodes", own: "are each node's own" } },
-    },
-    call: ({ name, path, files }) => ({ method: "POST", path: "/pools", body: { name, path, kind: "dir", shared: files === "shared" } }),
-    command: ({ name, path, files }) => roost(["pool", "create", name], { path, shared: files === "shared" }),
-  });
-}
-
-export function deletePool(name: string): Form {
-  return deletion(`pool ${name}`, "roost forgets it and its images. Its files stay.", `/pools/${name}`, ["pool", "delete", name]);
-}
-
 export function takeOverPool(name: string, node: string): Form {
   return form({
     title: `Let ${node} take over ${name}`,

@@ -32,8 +32,8 @@ export function Pools(): JSX.Element {
                 ? `${names(broken.map(({ name }) => name))} cannot be used everywhere.`
                 : `${count(value.pools.length, "pool")}, and ${value.pools.length === 1 ? "it" : "each"} can be used everywhere.`}
         </h1>
-        <Ask kind="main" role="admin" form={(forms) => forms.createPool()}>
-          Make a pool
+        <Ask kind="main" role="admin" form={(forms) => forms.createResource("pool")}>
+          Create pool
         </Ask>
       </div>
       <Refused what="The pools could not be read." refusal={refusal} />
@@ -66,10 +66,10 @@ function OnePool({ pool }: { pool: Pool__Output }): JSX.Element {
         <div>
           <h2>{pool.name}</h2>
           <p class="soft">
-            {pool.shared ? "The same on all nodes" : "Each node has its own"}: {pool.path || pool.kind}
+            {pool.shared ? "The same on all nodes" : "Each node has its own"}: {pool.path || pool.driver}
           </p>
         </div>
-        <Deleting what={`pool ${pool.name}`} role="admin" form={(forms) => forms.deletePool(pool.name)} />
+        <Deleting what={`pool ${pool.name}`} role="admin" form={(forms) => forms.deleteResource("pool", pool)} />
       </div>
       {pool.findings.map((finding) => (
         <p key={finding.what} class="note">

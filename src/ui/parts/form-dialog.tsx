@@ -85,10 +85,11 @@ function linesOf(form: Form, { response, effects, events }: DryRunResult): strin
     ...(form.plan?.(response as never) ?? []),
     ...some(effects.map(({ vms, action }) => `${names(vms, 6)} would ${action}${action.endsWith(".") ? "" : "."}`)),
   ];
-  if (said.length > 0) return said;
+  const warnings = (form.warnings?.(response as never) ?? []).map((warning) => `Warning: ${warning}`);
+  if (said.length > 0) return [...said, ...warnings];
   if (events.length === 0) return ["Nothing: it is like this already."];
   const told = some(events.filter(({ kind }) => !kind.startsWith("job.")).map(({ subjectName, message }) => `${subjectName}: ${message}`));
-  return events.some(({ kind }) => /^(vm|task|network\.forward)\b/.test(kind)) ? told : [...told, "No VM is changed."];
+  return [...told, ...(events.some(({ kind }) => /^(vm|task|port-forward)\b/.test(kind)) ? [] : ["No VM is changed."]), ...warnings];
 }
 
 function Filling({ form, done, close }: { form: Form; done: (answer: unknown, values: Values) => void; close: () => void }): JSX.Element {

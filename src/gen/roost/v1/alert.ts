@@ -4,14 +4,10 @@ import type { Consistency, ObjectRef__Output, ReadInfo__Output, Remedy__Output }
 
 export interface AlertService {
   ListAlerts: Rpc<ListAlertsRequest__Output, ListAlertsResponse__Output>;
-  ListReceivers: Rpc<ListReceiversRequest__Output, ListReceiversResponse__Output>;
-  /** Makes or replaces it. */
-  SetReceiver: Rpc<SetReceiverRequest__Output, SetReceiverResponse__Output>;
   /** Sends a message that says that it is a test. Fails if it was not accepted. */
   TestReceiver: Rpc<TestReceiverRequest__Output, TestReceiverResponse__Output>;
   /** Alerts that still last when the pause is over are sent then. */
   PauseReceiver: Rpc<PauseReceiverRequest__Output, PauseReceiverResponse__Output>;
-  DeleteReceiver: Rpc<DeleteReceiverRequest__Output, DeleteReceiverResponse__Output>;
 }
 
 export interface Alert__Output {
@@ -36,24 +32,31 @@ export interface Alert__Output {
 }
 export type Alert = Sent<Alert__Output>;
 
+/** A webhook or a list of email addresses that is notified of alerts. Set either `url`, or `server`, `from` and `to`. */
 export interface Receiver__Output {
   name: string;
-  /** webhook, mail. */
-  kind: string;
-  /** Host of the webhook, which has the rest of its address as a secret. */
+  /** One of: webhook, email. */
+  type: "webhook" | "email";
+  /** The host of the webhook's URL. */
   host: string;
-  /** smtp://USER@HOST:PORT, or smtps: for TLS from the beginning. */
+  /** smtp://USER@HOST:PORT, or smtps:// for implicit TLS. */
   server: string;
   from: string;
   to: string[];
-  /** error: warnings are not sent. Default: warning. */
-  least: string;
-  /** After this time an alert that lasts is sent again; 0: never. */
-  repeatMs: number;
-  /** 0: no pause. */
+  /** The least severe alerts to send: warning (the default) or error. */
+  minSeverity: string;
+  /** Active alerts are sent again after this time; 0 for never. Defaults to one day. */
+  repeatMs?: number | undefined;
+  _repeatMs?: "repeatMs" | undefined;
+  /** 0 unless it has been paused. */
   pausedUntilMs: number;
-  /** Why the last try to send failed; empty: it did not. */
+  /** Why the last notification failed, if it did. */
   problem: string;
+  /** The webhook's URL. Stored encrypted, and always empty in responses. */
+  url: string;
+  /** The password for the SMTP server. Stored encrypted, and always empty in responses. It must be set again when the server changes. */
+  password: string;
+  revision: number;
 }
 export type Receiver = Sent<Receiver__Output>;
 
@@ -70,30 +73,6 @@ export interface ListAlertsResponse__Output {
   read: ReadInfo__Output | null;
 }
 export type ListAlertsResponse = Sent<ListAlertsResponse__Output>;
-
-export interface ListReceiversRequest__Output {
-  consistency: Consistency;
-}
-export type ListReceiversRequest = Sent<ListReceiversRequest__Output>;
-
-export interface ListReceiversResponse__Output {
-  receivers: Receiver__Output[];
-  read: ReadInfo__Output | null;
-}
-export type ListReceiversResponse = Sent<ListReceiversResponse__Output>;
-
-export interface SetReceiverRequest__Output {
-  receiver: Receiver__Output | null;
-  /** The webhook's whole address, or the password at the mail server. Empty: as before, if its kind and server are the same. */
-  secret: string;
-  requestId: string;
-}
-export type SetReceiverRequest = Sent<SetReceiverRequest__Output>;
-
-export interface SetReceiverResponse__Output {
-  receiver: Receiver__Output | null;
-}
-export type SetReceiverResponse = Sent<SetReceiverResponse__Output>;
 
 export interface TestReceiverRequest__Output {
   name: string;
@@ -115,12 +94,3 @@ export interface PauseReceiverResponse__Output {
   receiver: Receiver__Output | null;
 }
 export type PauseReceiverResponse = Sent<PauseReceiverResponse__Output>;
-
-export interface DeleteReceiverRequest__Output {
-  name: string;
-  requestId: string;
-}
-export type DeleteReceiverRequest = Sent<DeleteReceiverRequest__Output>;
-
-export type DeleteReceiverResponse__Output = Record<never, never>;
-export type DeleteReceiverResponse = Sent<DeleteReceiverResponse__Output>;

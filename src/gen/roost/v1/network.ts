@@ -3,74 +3,44 @@ import type { Rpc, Sent } from "../../message.ts";
 import type { Consistency, ReadInfo__Output } from "./common.ts";
 
 export interface NetworkService {
-  ListNetworks: Rpc<ListNetworksRequest__Output, ListNetworksResponse__Output>;
-  GetNetwork: Rpc<GetNetworkRequest__Output, GetNetworkResponse__Output>;
-  /** Each node makes it within seconds. */
-  CreateNetwork: Rpc<CreateNetworkRequest__Output, CreateNetworkResponse__Output>;
-  /** Changes the addresses that VMs get, or the DNS servers. Refused if a VM would lose its address. */
-  UpdateNetwork: Rpc<UpdateNetworkRequest__Output, UpdateNetworkResponse__Output>;
-  /** Refused while a VM has an address in it. */
-  DeleteNetwork: Rpc<DeleteNetworkRequest__Output, DeleteNetworkResponse__Output>;
   ListLeases: Rpc<ListLeasesRequest__Output, ListLeasesResponse__Output>;
-  ListForwards: Rpc<ListForwardsRequest__Output, ListForwardsResponse__Output>;
-  /** Lets a port of every node lead to a port of a VM, for as long as the VM has its address. */
-  AddForward: Rpc<AddForwardRequest__Output, AddForwardResponse__Output>;
-  RemoveForward: Rpc<RemoveForwardRequest__Output, RemoveForwardResponse__Output>;
-  ListFirewalls: Rpc<ListFirewallsRequest__Output, ListFirewallsResponse__Output>;
-  /** Makes a firewall, or puts it in the place of the one with that name. */
-  SetFirewall: Rpc<SetFirewallRequest__Output, SetFirewallResponse__Output>;
-  DeleteFirewall: Rpc<DeleteFirewallRequest__Output, DeleteFirewallResponse__Output>;
 }
 
+/** A virtual network, the same on every node. */
 export interface Network__Output {
   id: string;
   name: string;
-  /** All addresses of the network: 10.200.0.0/16. */
+  /** In CIDR notation: 10.200.0.0/16. If empty on create, roost chooses an unused one. */
   subnet: string;
-  /** The first and the last address that VMs get. */
+  /** The first address for VMs. Required on a LAN; otherwise it defaults to the first of the subnet. */
   first: string;
+  /** The last address for VMs. */
   last: string;
-  /** The same on every node: router, DNS and DHCP server of the VMs. On a LAN: its router, or empty. */
+  /** On a LAN: its router, if any. Otherwise the address at which every node routes and serves DNS and DHCP; by default the last of the subnet. */
   gateway: string;
+  /** In bytes. Defaults to that of the network `default`, or 1500 on a LAN. */
   mtu: number;
-  /** How many addresses VMs can have, and how many of them are leased. */
+  /** The number of addresses for VMs. Required on a LAN; otherwise it defaults to most of the subnet. */
   size: number;
   leased: number;
-  /** Name of its bridge on the nodes. */
+  /** The name of its bridge on the nodes. */
   bridge: string;
   createdAtMs: number;
   nodes: NetworkNode__Output[];
-  /** The bridge of the hosts that leads to its LAN; empty: roost connects the nodes itself. */
+  /** An existing bridge on the hosts that connects the VMs to a LAN. If empty, roost connects the nodes with an overlay. */
   hostBridge: string;
-  /** 0: none. */
-  vlan: number;
-  /** The DNS servers that its owner has named. */
+  /** The VLAN ID on the host bridge, 1 to 4094. */
+  vlan?: number | undefined;
+  _vlan?: "vlan" | undefined;
+  /** Up to three DNS servers. On a LAN the VMs query them directly; otherwise the nodes forward to them. */
   dns: string[];
-  /** The only addresses that VMs get; empty: all from first to last. */
-  fixed: FixedAddress__Output[];
-  /** VMs find each other as NAME.DOMAIN; empty: on a LAN, whose DNS servers do not know them. */
+  /** VMs resolve each other as NAME.DOMAIN. Empty on a LAN. */
   domain: string;
+  /** Instead of a range: the only addresses for VMs, each as IP or IP=MAC. */
+  fixed: string[];
+  revision: number;
 }
 export type Network = Sent<Network__Output>;
-
-export interface FixedAddress__Output {
-  ip: string;
-  /** The VM with the address has this MAC address; empty: any. */
-  mac: string;
-}
-export type FixedAddress = Sent<FixedAddress__Output>;
-
-/** A port of every node that leads to a port of a VM. */
-export interface Forward__Output {
-  network: string;
-  /** tcp or udp. */
-  protocol: string;
-  port: number;
-  vm: string;
-  ip: string;
-  vmPort: number;
-}
-export type Forward = Sent<Forward__Output>;
 
 /** A network as one node has it. */
 export interface NetworkNode__Output {
@@ -93,96 +63,20 @@ export interface Lease__Output {
 }
 export type Lease = Sent<Lease__Output>;
 
-/** Who may begin a connection to some VMs. A VM that no firewall is for is open to all; one behind several gets what any of them allows. */
+/** Restricts inbound connections to some VMs. A VM without a firewall accepts all connections; one with several accepts what any of them allows. */
 export interface Firewall__Output {
   name: string;
-  /** It is for the VMs with these names, and for all VMs that have all these labels. */
+  /** It applies to the VMs with these names, including ones that are created later. */
   vms: string[];
+  /** It also applies to VMs that have all these labels. */
   labels: { [key: string]: string };
-  /** tcp/80, udp/5000-5010, icmp, any; for some only: tcp/22@10.0.0.0/8, or from VMs with a label: tcp/5432@app=web. Empty: nothing may come in. */
+  /** tcp/80, udp/5000-5010, icmp or any, optionally from some sources only: tcp/22@10.0.0.0/8, tcp/5432@app=web. If empty, nothing is allowed. */
   allow: string[];
+  /** The names of the VMs that it applies to now. */
+  matchedVms: string[];
+  revision: number;
 }
 export type Firewall = Sent<Firewall__Output>;
-
-export interface ListNetworksRequest__Output {
-  consistency: Consistency;
-}
-export type ListNetworksRequest = Sent<ListNetworksRequest__Output>;
-
-export interface ListNetworksResponse__Output {
-  networks: Network__Output[];
-  read: ReadInfo__Output | null;
-}
-export type ListNetworksResponse = Sent<ListNetworksResponse__Output>;
-
-export interface GetNetworkRequest__Output {
-  /** Name, id, or the beginning of one. */
-  network: string;
-  consistency: Consistency;
-}
-export type GetNetworkRequest = Sent<GetNetworkRequest__Output>;
-
-export interface GetNetworkResponse__Output {
-  network: Network__Output | null;
-  read: ReadInfo__Output | null;
-}
-export type GetNetworkResponse = Sent<GetNetworkResponse__Output>;
-
-export interface CreateNetworkRequest__Output {
-  name: string;
-  /** VMs get the addresses from the one after it on: 10.20.0.0 with size 250 gives 10.20.0.1 to 10.20.0.250. Empty takes a free range of 64000. */
-  base: string;
-  size: number;
-  /** Bits of the subnet's prefix; 0 takes the longest that has room for the range and for 254 nodes. A LAN needs its own. */
-  prefix: number;
-  /** Bytes; 0 takes that of the network `default`, or 1450; on a LAN 1500. */
-  mtu: number;
-  requestId: string;
-  /** A bridge that the hosts have: the VMs are on its LAN. Empty: roost connects the nodes itself, and routes. */
-  hostBridge: string;
-  /** The VLAN on that bridge, 1 to 4094; 0: none. */
-  vlan: number;
-  /** On a LAN: its router; empty: none. Elsewhere: the address at which the nodes route; empty takes the last of the subnet. */
-  gateway: string;
-  /** Up to three. On a LAN the VMs ask them; empty: the gateway. Elsewhere the nodes ask them for the VMs; empty: those of the host. */
-  dns: string[];
-  /** In place of base and size: the only addresses that VMs get. */
-  fixed: FixedAddress__Output[];
-}
-export type CreateNetworkRequest = Sent<CreateNetworkRequest__Output>;
-
-export interface CreateNetworkResponse__Output {
-  network: Network__Output | null;
-}
-export type CreateNetworkResponse = Sent<CreateNetworkResponse__Output>;
-
-export interface UpdateNetworkRequest__Output {
-  network: string;
-  /** Of a range: how many addresses VMs can have, within the same subnet. 0: as it is. */
-  size: number;
-  /** Of a fixed network: its whole list. Empty: as it is. */
-  fixed: FixedAddress__Output[];
-  /** As in CreateNetworkRequest. Empty: as they are. */
-  dns: string[];
-  /** Back to the gateway or to the hosts' servers, as in a network that was made without `dns`. */
-  clearDns: boolean;
-  requestId: string;
-}
-export type UpdateNetworkRequest = Sent<UpdateNetworkRequest__Output>;
-
-export interface UpdateNetworkResponse__Output {
-  network: Network__Output | null;
-}
-export type UpdateNetworkResponse = Sent<UpdateNetworkResponse__Output>;
-
-export interface DeleteNetworkRequest__Output {
-  network: string;
-  requestId: string;
-}
-export type DeleteNetworkRequest = Sent<DeleteNetworkRequest__Output>;
-
-export type DeleteNetworkResponse__Output = Record<never, never>;
-export type DeleteNetworkResponse = Sent<DeleteNetworkResponse__Output>;
 
 export interface ListLeasesRequest__Output {
   /** Empty: of all networks. */
@@ -199,77 +93,3 @@ export interface ListLeasesResponse__Output {
   read: ReadInfo__Output | null;
 }
 export type ListLeasesResponse = Sent<ListLeasesResponse__Output>;
-
-export interface ListForwardsRequest__Output {
-  /** Empty: of all networks. */
-  network: string;
-  consistency: Consistency;
-}
-export type ListForwardsRequest = Sent<ListForwardsRequest__Output>;
-
-export interface ListForwardsResponse__Output {
-  forwards: Forward__Output[];
-  read: ReadInfo__Output | null;
-}
-export type ListForwardsResponse = Sent<ListForwardsResponse__Output>;
-
-export interface AddForwardRequest__Output {
-  network: string;
-  /** tcp or udp; empty: tcp. */
-  protocol: string;
-  /** Of the nodes. */
-  port: number;
-  vm: string;
-  vmPort: number;
-  requestId: string;
-}
-export type AddForwardRequest = Sent<AddForwardRequest__Output>;
-
-export interface AddForwardResponse__Output {
-  forward: Forward__Output | null;
-}
-export type AddForwardResponse = Sent<AddForwardResponse__Output>;
-
-export interface RemoveForwardRequest__Output {
-  network: string;
-  /** tcp or udp; empty: tcp. */
-  protocol: string;
-  port: number;
-  requestId: string;
-}
-export type RemoveForwardRequest = Sent<RemoveForwardRequest__Output>;
-
-export type RemoveForwardResponse__Output = Record<never, never>;
-export type RemoveForwardResponse = Sent<RemoveForwardResponse__Output>;
-
-export interface ListFirewallsRequest__Output {
-  consistency: Consistency;
-}
-export type ListFirewallsRequest = Sent<ListFirewallsRequest__Output>;
-
-export interface ListFirewallsResponse__Output {
-  firewalls: Firewall__Output[];
-  read: ReadInfo__Output | null;
-}
-export type ListFirewallsResponse = Sent<ListFirewallsResponse__Output>;
-
-export interface SetFirewallRequest__Output {
-  firewall: Firewall__Output | null;
-  requestId: string;
-}
-export type SetFirewallRequest = Sent<SetFirewallRequest__Output>;
-
-export interface SetFirewallResponse__Output {
-  /** Names of the VMs that are behind it now. */
-  vms: string[];
-}
-export type SetFirewallResponse = Sent<SetFirewallResponse__Output>;
-
-export interface DeleteFirewallRequest__Output {
-  name: string;
-  requestId: string;
-}
-export type DeleteFirewallRequest = Sent<DeleteFirewallRequest__Output>;
-
-export type DeleteFirewallResponse__Output = Record<never, never>;
-export type DeleteFirewallResponse = Sent<DeleteFirewallResponse__Output>;

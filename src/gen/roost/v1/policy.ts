@@ -3,16 +3,6 @@ import type { Rpc, Sent } from "../../message.ts";
 import type { Consistency, ReadInfo__Output } from "./common.ts";
 
 export interface PolicyService {
-  /** Refused where it cannot be satisfied beside the policies that are on; anything else that is wrong with it comes back as findings. */
-  CreatePolicy: Rpc<CreatePolicyRequest__Output, CreatePolicyResponse__Output>;
-  ListPolicies: Rpc<ListPoliciesRequest__Output, ListPoliciesResponse__Output>;
-  GetPolicy: Rpc<GetPolicyRequest__Output, GetPolicyResponse__Output>;
-  /** Replaces everything but whether it is on. */
-  UpdatePolicy: Rpc<UpdatePolicyRequest__Output, UpdatePolicyResponse__Output>;
-  /** From the next placement on. Running VMs stay where they are; those that violate it are listed. */
-  EnablePolicy: Rpc<EnablePolicyRequest__Output, EnablePolicyResponse__Output>;
-  DisablePolicy: Rpc<DisablePolicyRequest__Output, DisablePolicyResponse__Output>;
-  DeletePolicy: Rpc<DeletePolicyRequest__Output, DeletePolicyResponse__Output>;
   /** What is wrong with policies, also under the loss of any one node or zone (SCH-5). Changes nothing. */
   LintPolicies: Rpc<LintPoliciesRequest__Output, LintPoliciesResponse__Output>;
   ListZones: Rpc<ListZonesRequest__Output, ListZonesResponse__Output>;
@@ -44,6 +34,8 @@ export interface Policy__Output {
   revision: number;
   /** In answers: the names of all VMs that are members now. */
   vms: string[];
+  /** Running members that are not where the policy wants them; at most 200. */
+  violations: PolicyViolation__Output[];
 }
 export type Policy = Sent<Policy__Output>;
 
@@ -71,93 +63,6 @@ export interface PolicyViolation__Output {
   wish: string;
 }
 export type PolicyViolation = Sent<PolicyViolation__Output>;
-
-export interface CreatePolicyRequest__Output {
-  policy: Policy__Output | null;
-  /** Check everything, create nothing. */
-  plan: boolean;
-  requestId: string;
-}
-export type CreatePolicyRequest = Sent<CreatePolicyRequest__Output>;
-
-export interface CreatePolicyResponse__Output {
-  policy: Policy__Output | null;
-  findings: PolicyFinding__Output[];
-  violations: PolicyViolation__Output[];
-}
-export type CreatePolicyResponse = Sent<CreatePolicyResponse__Output>;
-
-export interface ListPoliciesRequest__Output {
-  consistency: Consistency;
-}
-export type ListPoliciesRequest = Sent<ListPoliciesRequest__Output>;
-
-export interface ListPoliciesResponse__Output {
-  policies: Policy__Output[];
-  read: ReadInfo__Output | null;
-}
-export type ListPoliciesResponse = Sent<ListPoliciesResponse__Output>;
-
-export interface GetPolicyRequest__Output {
-  /** Name, id or unique prefix of an id. */
-  policy: string;
-  consistency: Consistency;
-}
-export type GetPolicyRequest = Sent<GetPolicyRequest__Output>;
-
-export interface GetPolicyResponse__Output {
-  policy: Policy__Output | null;
-  violations: PolicyViolation__Output[];
-  read: ReadInfo__Output | null;
-}
-export type GetPolicyResponse = Sent<GetPolicyResponse__Output>;
-
-export interface UpdatePolicyRequest__Output {
-  policy: string;
-  definition: Policy__Output | null;
-  requestId: string;
-}
-export type UpdatePolicyRequest = Sent<UpdatePolicyRequest__Output>;
-
-export interface UpdatePolicyResponse__Output {
-  policy: Policy__Output | null;
-  findings: PolicyFinding__Output[];
-  violations: PolicyViolation__Output[];
-}
-export type UpdatePolicyResponse = Sent<UpdatePolicyResponse__Output>;
-
-export interface EnablePolicyRequest__Output {
-  policy: string;
-  requestId: string;
-}
-export type EnablePolicyRequest = Sent<EnablePolicyRequest__Output>;
-
-export interface EnablePolicyResponse__Output {
-  policy: Policy__Output | null;
-  findings: PolicyFinding__Output[];
-  violations: PolicyViolation__Output[];
-}
-export type EnablePolicyResponse = Sent<EnablePolicyResponse__Output>;
-
-export interface DisablePolicyRequest__Output {
-  policy: string;
-  requestId: string;
-}
-export type DisablePolicyRequest = Sent<DisablePolicyRequest__Output>;
-
-export interface DisablePolicyResponse__Output {
-  policy: Policy__Output | null;
-}
-export type DisablePolicyResponse = Sent<DisablePolicyResponse__Output>;
-
-export interface DeletePolicyRequest__Output {
-  policy: string;
-  requestId: string;
-}
-export type DeletePolicyRequest = Sent<DeletePolicyRequest__Output>;
-
-export type DeletePolicyResponse__Output = Record<never, never>;
-export type DeletePolicyResponse = Sent<DeletePolicyResponse__Output>;
 
 export interface LintPoliciesRequest__Output {
   /** Linted as if they were on beside those of the cluster; empty lints all that are on. */

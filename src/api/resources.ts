@@ -1,0 +1,194 @@
+/** The five standard methods of every declared resource kind (src/model/resource.ts). */
+import { invalid, RoostError } from "../base/errors.ts";
+import type { ServiceMethods } from "../base/rpc/rpc.ts";
+import { didYouMean } from "../base/suggest.ts";
+import { sealedSecret } from "../cluster/secrets/vault.ts";
+import type { Consistency } from "../gen/roost/v1/common.ts";
+import { isSame } from "../model/definition.ts";
+import { HARDENED_LEVEL } from "../model/feature-level.ts";
+import { isUnset, listFields, type Values } from "../model/resource-fields.ts";
+import {
+  apiNames,
+  camelCase,
+  kindNoun,
+  kindPluralNoun,
+  listResources,
+  listSecrets,
+  qualifiedName,
+  resourceKey,
+  type ResourceKind,
+  type ResourceMessage,
+  type ResourceRow,
+  type SpecContext,
+} from "../model/resource.ts";
+import { RESOURCE_KINDS } from "../model/resources.ts";
+import type { View } from "../model/view.ts";
+import { whyBelow } from "../state/levels.ts";
+import { answeredBefore, type CallContext, propose, readState } from "./context.ts";
+import { findNetwork, findNode, findResource, findVm, pageByText, type Purpose } from "./lookup.ts";
+import { getHooks } from "./resource-hooks.ts";
+import { isVisible, resourceOwner } from "./vdc-scope.ts";
+
+interface ReadRequest {
+  name: string;
+  consistency: Consistency;
+  pageSize: number;
+  pageToken: string;
+}
+
+interface WriteRequest extends Values {
+  name: string;
+  requestId: string;
+  ifRevision?: number;
+  updateMask: string[];
+}
+
+/** scripts/gen/resource-proto.ts generates the same methods from the same declarations. */
+export const resourceService = Object.fromEntries(
+  RESOURCE_KINDS.flatMap((kind) => {
+    const { type, typePlural } = apiNames(kind);
+    const methods = {
+      [`List${typePlural}`]: list,
+      [`Get${type}`]: get,
+      [`Create${type}`]: create,
+      [`Update${type}`]: update,
+      [`Delete${type}`]: remove,
+    };
+    return Object.entries(methods).map(([name, method]) => [
+      name,
+      (request: never, context: CallContext) => method(kind, request, context),
+    ]);
+  }),
+) as unknown as ServiceMethods<"ResourceService", CallContext>;
+
+async function list(kind: ResourceKind, request: ReadRequest, context: CallContext): Promise<object> {
+  const { view, info } = await readState(context, request.consistency);
+  const { rows, nextPageToken } = pageByText(listVisible(kind, view, context), qualifiedName, request);
+  return { [apiNames(kind).table]: rows.map((row) => toMessage(kind, row, view)), nextPageToken, read: info };
+}
+
+async function get(kind: ResourceKind, { name, consistency }: ReadRequest, context: CallContext): Promise<object> {
+  const { view, info } = await readState(context, consistency);
+  return { [apiNames(kind).field]: toMessage(kind, findVisible(kind, name, view, context), view), read: info };
+}
+
+async function create(kind: ResourceKind, request: WriteRequest, context: CallContext): Promise<object> {
+  const view = await readForWrite(kind, context);
+  const repeated = answeredBefore(context, view, request.requestId);
+  if (repeated !== null) return respond(kind, repeated.ids?.[0], [], context);
+  const spec = kind.toSpec(request as unknown as ResourceMessage, newSpecContext(view, context));
+  return await write(kind, { spec, before: undefined, view }, request.requestId, context);
+}
+
+async function update(kind: ResourceKind, request: WriteRequest, context: CallContext): Promise<object> {
+  const view = await readForWrite(kind, context);
+  const repeated = answeredBefore(context, view, request.requestId);
+  if (repeated !== null) return respond(kind, repeated.ids?.[0], [], context);
+  const before = findVisible(kind, request.name, view, context);
+  const current = kind.toMessage(before, view);
+  const changes = readChanges(kind, request, current);
+  const spec = kind.toSpec(
+    { ...current, ...changes },
+    { ...newSpecContext(view, context), before, updated: new Set(Object.keys(changes)) },
+  );
+  return await write(kind, { spec, before, view, ifRevision: request.ifRevision ?? current.revision }, request.requestId, context);
+}
+
+async function remove(kind: ResourceKind, { name, ifRevision, requestId }: WriteRequest, context: CallContext): Promise<object> {
+  const view = await readForWrite(kind, context);
+  if (answeredBefore(context, view, requestId) !== null) return {};
+  const key = resourceKey(findVisible(kind, name, view, context, "destroy"));
+  await propose(context, { type: "resource.delete", kind: kind.name, key, ...(ifRevision !== undefined && { ifRevision }) }, requestId);
+  return {};
+}
+
+async function readForWrite(kind: ResourceKind, context: CallContext): Promise<View> {
+  const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
+  const tooEarly = whyBelow(view, kind.table.level ?? HARDENED_LEVEL, `changing ${kindPluralNoun(kind)}`);
+  if (tooEarly !== null) throw tooEarly;
+  return view;
+}
+
+/** Returns the fields that an update sets. Immutable fields may only repeat their value, so that an exported manifest can be applied again. */
+function readChanges(kind: ResourceKind, request: WriteRequest, current: object): Values {
+  const fields = listFields(kind);
+  const names = fields.map(({ name }) => name);
+  const mask = request.updateMask.map(camelCase);
+  const unknown = mask.find((name) => !names.includes(name));
+  if (unknown !== undefined)
+    throw invalid("update_mask", `a ${kindNoun(kind)} has no settable field ${unknown}${didYouMean(unknown, names)}`);
+  // The decoder marks each optional field that was sent, even with the value zero.
+  const isSet = (name: string): boolean => (mask.length > 0 ? mask.includes(name) : `_${name}` in request || !isUnset(request[name]));
+  const changed = fields.filter(({ name }) => isSet(name));
+  const violations = changed
+    .filter(({ name, immutable }) => immutable === true && !isSame(request[name], (current as Values)[name]))
+    .map(({ name }) => ({ field: name, message: `cannot be changed after the ${kindNoun(kind)} is created` }));
+  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
+  return Object.fromEntries(changed.map(({ name }) => [name, request[name]]));
+}
+
+interface Write {
+  spec: ResourceRow;
+  before: ResourceRow | undefined;
+  view: View;
+  ifRevision?: number;
+}
+
+async function write(
+  kind: ResourceKind,
+  { spec, before, view, ifRevision }: Write,
+  requestId: string,
+  context: CallContext,
+): Promise<object> {
+  const hooks = getHooks(kind);
+  const warnings = (await hooks.admit?.(spec, before, view, context)) ?? [];
+  // A secret that the caller did not set is carried over from the row, where it is already encrypted.
+  const stored = before === undefined ? [] : listSecrets(kind, before);
+  const sealed = kind.mapSecrets?.(spec, (secret) =>
+    stored.some((one) => isSame(one, secret)) ? secret.text : sealedSecret(view.cluster, secret),
+  );
+  const type = before === undefined ? "resource.create" : "resource.update";
+  const { ids } = await propose(
+    context,
+    { type, kind: kind.name, spec: sealed ?? spec, ...(ifRevision !== undefined && { ifRevision }) },
+    requestId,
+  );
+  if (before === undefined) await hooks.settle?.({ ...spec, ...(spec.id !== undefined && { id: ids?.[0] ?? spec.id }) }, context);
+  return respond(kind, ids?.[0], warnings, context);
+}
+
+function respond(kind: ResourceKind, key: string | undefined, warnings: string[], { store }: CallContext): object {
+  const view = store.view();
+  const row = listResources(kind, view).find((one) => resourceKey(one) === key);
+  if (row === undefined)
+    throw new RoostError({ kind: "conflict", reason: `the ${kindNoun(kind)} was saved, but someone has deleted it since` });
+  const message = toMessage(kind, row, view);
+  return { [apiNames(kind).field]: message, warnings: [...warnings, ...(kind.warnings?.(message) ?? [])] };
+}
+
+function toMessage(kind: ResourceKind, row: ResourceRow, view: View): ResourceMessage {
+  return { ...kind.toMessage(row, view), ...getHooks(kind).extend?.(row, view) };
+}
+
+function listVisible(kind: ResourceKind, view: View, { identity }: CallContext): ResourceRow[] {
+  return listResources(kind, view).filter((row) => isVisible(identity, kind, row));
+}
+
+/** Finds a resource by name, id or id prefix. A name without an owner means the caller's own. @throws RoostError `not-found` */
+export function findVisible(kind: ResourceKind, name: string, view: View, context: CallContext, purpose: Purpose = "use"): ResourceRow {
+  const qualified = kind.scope === "owner" && !name.includes("/") ? `${resourceOwner(context.identity)}/${name}` : name;
+  return findResource(kind, listVisible(kind, view, context), qualified, purpose);
+}
+
+export function newSpecContext(view: View, { identity, newId }: CallContext): SpecContext<never> {
+  return {
+    view,
+    before: undefined,
+    updated: new Set(),
+    owner: resourceOwner(identity),
+    newId,
+    findVm: (name) => findVm(view, name),
+    findNode: (name) => findNode(view, name),
+    findNetwork: (name) => findNetwork(view, name),
+  };
+}

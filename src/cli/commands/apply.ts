@@ -1,0 +1,268 @@
+/** roost apply and roost export: manifests with any mix of resource kinds and VMs (docs/manifests.md). */
+import type { Command } from "commander";
+import { type DefinitionInput, keysNotShown, readDefinition, writeDefinition } from "../../base/definition.ts";
+import { asRoostError, invalid, RoostError, type Violation } from "../../base/errors.ts";
+import { didYouMean } from "../../base/suggest.ts";
+import { findViolatedField, isUnset, listFields, readManifest, type Values, writeManifest } from "../../model/resource-fields.ts";
+import { type ResourceKind, type ResourceMessage } from "../../model/resource.ts";
+import { findKind, RESOURCE_KINDS } from "../../model/resources.ts";
+import { confirm, YES } from "../confirm.ts";
+import { type DefinitionFile, parseFile, splitField } from "../definition-file.ts";
+import { type Io, isDryRun } from "../io.ts";
+import { isForPeople, printValue, yamlText } from "../output.ts";
+import { listResources, printWarnings, writeResource } from "../resource.ts";
+import { type Session, withSession } from "../session.ts";
+import { planVmChanges, REMOVE_DISKS_QUESTION } from "./vm-change.ts";
+import { located, readInput, violationsOf } from "./vm-create.ts";
+import { listAll } from "./vm-verbs.ts";
+
+const VM = "vm";
+const KIND_NAMES = [...RESOURCE_KINDS.map(({ name }) => name), VM];
+
+/** One document of a manifest. `kind` is undefined for a VM. */
+interface Document {
+  kind: ResourceKind | undefined;
+  input: Values & { name?: string };
+}
+
+type Indexed = Document & { index: number };
+
+interface Outcome {
+  kind: string;
+  name: string;
+  /** `unchecked`: in a dry run, the document depends on another that has not been applied. */
+  result: "created" | "updated" | "unchanged" | "unchecked";
+  warnings: string[];
+}
+
+/** What a dry run says about some documents, and how to carry it out. */
+interface Plan {
+  outcomes: Outcome[];
+  /** Each field starts with `definitions[INDEX].`. */
+  violations: Violation[];
+  /** Data that would be lost, for the user to confirm. */
+  losses: string[];
+  run: (report: (outcome: Outcome) => void) => Promise<void>;
+}
+
+export function addManifestCommands(program: Command, io: Io): void {
+  program
+    .command("apply")
+    .description("create or update the resources and VMs in a manifest (roost help manifest)")
+    .requiredOption("-f, --file <file>", "YAML or JSON; - reads standard input")
+    .option("--dry-run", "show what would change, and change nothing")
+    .option(...YES)
+    .action((options: { file: string; yes?: boolean }, command: Command) =>
+      // The manifest may contain secrets.
+      withSession(io, command, (session) => apply(session, options.file, options.yes === true), { votersOnly: true }),
+    );
+  program
+    .command("export [kind...]")
+    .description("print a manifest of the cluster's resources and VMs, without secrets and disk contents")
+    .action((kinds: string[], _options: object, command: Command) => withSession(io, command, (session) => exportManifest(session, kinds)));
+}
+
+/** @param defaultKind for documents that name none */
+export function parseManifest(name: string, text: string, defaultKind = ""): Promise<DefinitionFile<Document>> {
+  const read = (plain: unknown): { input: Document; violations: Violation[] } => {
+    const { kind: given = defaultKind, ...fields } = plain as Values;
+    const kind = findKind(String(given));
+    if (kind === undefined && given !== VM) {
+      const message = `expected one of ${KIND_NAMES.join(", ")}${didYouMean(String(given), KIND_NAMES)}`;
+      return { input: { kind, input: {} }, violations: [{ field: "kind", message }] };
+    }
+    const { input, violations } = kind === undefined ? readDefinition(fields) : readManifest(kind, fields);
+    return { input: { kind, input: input as Values }, violations };
+  };
+  return parseFile(name, text, {
+    list: "items",
+    name: "resource",
+    hint: "roost help manifest shows one",
+    read: (plain) => read(plain ?? {}),
+  });
+}
+
+async function apply(session: Session, path: string, yes: boolean): Promise<void> {
+  const { io } = session;
+  const { name, text } = await readInput(session, path);
+  const file = await parseManifest(name, text);
+  const documents = file.definitions.map((document, index) => ({ ...document, index }));
+  const outcomes: Outcome[] = [];
+  const check = (violations: Violation[]): void => {
+    const hint =
+      outcomes.length === 0 ? "nothing was changed" : "the documents listed above were applied; fix the rest and apply the file again";
+    if (violations.length > 0 || file.faults.length > 0) throw located(file, name, violations, hint);
+  };
+  check(findDuplicates(documents));
+
+  const stages = splitIntoStages(documents);
+  const plans = await planAhead(session, stages);
+  check(plans.flatMap(({ violations }) => violations));
+  try {
+    if (isDryRun(io)) {
+      outcomes.push(
+        ...plans.flatMap((plan) => plan.outcomes),
+        ...stages
+          .slice(plans.length)
+          .flat()
+          .map((one) => toOutcome(one, "unchecked")),
+      );
+      return;
+    }
+    const losses = plans.flatMap((plan) => plan.losses);
+    await confirm(io, losses, REMOVE_DISKS_QUESTION, yes);
+    for (const [i, stage] of stages.entries()) {
+      const plan = plans[i] ?? (await planStage(session, stage));
+      check(plan.violations);
+      if (i >= plans.length) await confirm(io, plan.losses, REMOVE_DISKS_QUESTION, yes);
+      await plan.run((outcome) => outcomes.push(outcome));
+    }
+  } finally {
+    await printOutcomes(session, outcomes);
+  }
+}
+
+function findDuplicates(documents: readonly Indexed[]): Violation[] {
+  const byName = Map.groupBy(documents, ({ kind, input }) => `${kind?.name ?? VM} ${input.name}`);
+  return [...byName].flatMap(([subject, same]) =>
+    same.slice(1).map(({ index }) => ({ field: `definitions[${index}].name`, message: `${subject} appears more than once` })),
+  );
+}
+
+/** Firewalls and label-based policies come before the VMs, so that no VM starts without them. Documents that name VMs come after. */
+function splitIntoStages(documents: readonly Indexed[]): Indexed[][] {
+  const namesVms = ({ kind, input }: Indexed): boolean =>
+    kind !== undefined && listFields(kind).some(({ name, refersToVms }) => refersToVms === true && !isUnset(input[name]));
+  const resources = RESOURCE_KINDS.flatMap((kind) => documents.filter((document) => document.kind === kind));
+  const stages = [
+    resources.filter((one) => !namesVms(one)),
+    documents.filter(({ kind }) => kind === undefined),
+    resources.filter(namesVms),
+  ];
+  return stages.filter((stage) => stage.length > 0);
+}
+
+/** Plans the stages up to the first that changes something a later one may refer to. The rest can only be checked once that has been applied. */
+async function planAhead(session: Session, stages: readonly Indexed[][]): Promise<Plan[]> {
+  const plans: Plan[] = [];
+  for (const stage of stages) {
+    const plan = await planStage(session, stage);
+    plans.push(plan);
+    if (plan.outcomes.some(({ kind, result }) => result !== "unchanged" && findKind(kind)?.scope !== "cluster")) break;
+  }
+  return plans;
+}
+
+function planStage(session: Session, stage: readonly Indexed[]): Promise<Plan> {
+  return stage[0]?.kind === undefined ? planVms(session, stage) : planResources(session, stage);
+}
+
+async function planVms(session: Session, documents: readonly Indexed[]): Promise<Plan> {
+  const plan = await planVmChanges(
+    session,
+    documents.map(({ input }) => input as DefinitionInput),
+  );
+  const toOutcomes = (results: typeof plan.results): Outcome[] => results.summarize().map((one) => ({ kind: VM, ...one }));
+  return {
+    outcomes: toOutcomes(plan.results),
+    violations: plan.violations.map(({ field: path, message }) => {
+      const { index, field } = splitField(path);
+      return { field: `definitions[${documents[index]?.index}].${field}`, message };
+    }),
+    losses: plan.losses,
+    run: (report) => plan.run(async (results) => toOutcomes(results).forEach(report)),
+  };
+}
+
+async function planResources(session: Session, documents: readonly Indexed[]): Promise<Plan> {
+  const outcomes: Outcome[] = [];
+  const violations: Violation[] = [];
+  const writes: ((dryRun: boolean) => Promise<Outcome>)[] = [];
+  for (const [kind, ofKind] of Map.groupBy(documents, (document) => document.kind!)) {
+    const existing = await listResources(session, kind);
+    for (const document of ofKind) {
+      const before = existing.find(({ name }) => name === document.input.name);
+      const write = (dryRun: boolean): Promise<Outcome> => writeDocument(session, kind, document, before, dryRun);
+      writes.push(write);
+      await write(true).then(
+        (outcome) => outcomes.push(outcome),
+        (error: unknown) => violations.push(...toViolations(kind, document, error)),
+      );
+    }
+  }
+  async function run(report: (outcome: Outcome) => void): Promise<void> {
+    for (const write of writes) report(await write(false));
+  }
+  return { outcomes, violations, losses: [], run };
+}
+
+async function writeDocument(
+  session: Session,
+  kind: ResourceKind,
+  document: Document,
+  before: ResourceMessage | undefined,
+  dryRun: boolean,
+): Promise<Outcome> {
+  const { input } = document;
+  if (before === undefined)
+    return toOutcome(document, "created", (await writeResource(session, kind, "Create", { ...input, dryRun })).warnings);
+  // A field that the document omits is reset, unless it is a secret or cannot change.
+  const fields = listFields(kind).filter(({ name, secret, immutable }) => name in input || (secret !== true && immutable !== true));
+  const request = { ...input, updateMask: fields.map(({ name }) => name), ifRevision: before.revision, dryRun };
+  const { resource, warnings } = await writeResource(session, kind, "Update", request);
+  return resource.revision === before.revision ? toOutcome(document, "unchanged") : toOutcome(document, "updated", warnings);
+}
+
+/** Attributes a refusal to its document, so that it is reported with a line number beside the others. */
+function toViolations(kind: ResourceKind, { index }: Indexed, error: unknown): Violation[] {
+  const { fault, message: reason } = asRoostError(error);
+  if (!["invalid", "precondition", "not-found", "exists", "exhausted"].includes(fault.kind)) throw error;
+  return (violationsOf(error) ?? [{ field: "", message: reason }]).map(({ field: path, message }) => {
+    const found = findViolatedField(kind, path);
+    return { field: `definitions[${index}].${found === undefined ? path : found.field.key + found.rest}`, message };
+  });
+}
+
+function toOutcome({ kind, input }: Document, result: Outcome["result"], warnings: string[] = []): Outcome {
+  return { kind: kind?.name ?? VM, name: input.name ?? "", result, warnings };
+}
+
+async function printOutcomes({ io, format }: Session, outcomes: readonly Outcome[]): Promise<void> {
+  if (!isForPeople(format)) return await printValue(io, format, outcomes);
+  for (const { kind, name, result, warnings } of outcomes) {
+    const text = result === "unchecked" ? "not checked, because it may depend on the changes above" : result;
+    io.out(`${kind} ${name}: ${isDryRun(io) && (result === "created" || result === "updated") ? "would be " : ""}${text}\n`);
+    printWarnings(io, warnings);
+  }
+}
+
+async function exportManifest(session: Session, names: readonly string[]): Promise<void> {
+  const { io, format } = session;
+  const wanted = names.map((name) => findKind(name)?.name ?? name.replace(/^vms$/, VM));
+  const unknown = wanted.find((name) => !KIND_NAMES.includes(name));
+  if (unknown !== undefined) throw invalid("kind", `expected one of ${KIND_NAMES.join(", ")}, not ${JSON.stringify(unknown)}`);
+  const documents: Values[] = [];
+  for (const kind of RESOURCE_KINDS) {
+    // A user's own resources are not part of the cluster's configuration.
+    if (wanted.length === 0 ? kind.scope === "owner" : !wanted.includes(kind.name)) continue;
+    const resources = await listResources(session, kind).catch((error: unknown) => {
+      if (wanted.length > 0 || !(error instanceof RoostError) || error.fault.kind !== "denied") throw error;
+      printWarnings(io, [`${kind.plural} are left out, because you are not allowed to list them`]);
+      return [];
+    });
+    documents.push(...resources.map((resource) => writeManifest(kind, resource)));
+  }
+  if (wanted.length === 0 || wanted.includes(VM)) documents.push(...(await exportVms(session)));
+  if (format === "json") return await printValue(io, format, documents);
+  io.out((await Promise.all(documents.map(yamlText))).join("---\n"));
+}
+
+async function exportVms(session: Session): Promise<Values[]> {
+  return (await listAll(session, {})).flatMap((vm) => {
+    const definition = vm.nextDefinition ?? vm.definition;
+    if (definition === null) return [];
+    const hidden = keysNotShown(definition);
+    if (hidden.length > 0) printWarnings(session.io, [`${vm.name} is exported without ${hidden.join(", ")}, which only operators can see`]);
+    return [{ kind: VM, ...writeDefinition(definition) }];
+  });
+}

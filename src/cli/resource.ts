@@ -1,0 +1,204 @@
+/** The commands that every declared resource kind gets: list, show, create, set and delete (src/model/resource.ts). */
+import { type Command, Option } from "commander";
+import { invalid, RoostError } from "../base/errors.ts";
+import { allPages } from "../base/pages.ts";
+import { findViolatedField, listFields, type NamedField, parseField, type Values } from "../model/resource-fields.ts";
+import { apiNames, capitalize, kindNoun, kindPluralNoun, type ResourceKind, type ResourceMessage } from "../model/resource.ts";
+import { readInput, violationsOf } from "./commands/vm-create.ts";
+import { confirm, YES } from "./confirm.ts";
+import { type Io, paint } from "./io.ts";
+import { timeText } from "./moment.ts";
+import { type Column, isForPeople, printList, printValue } from "./output.ts";
+import { eachItem, findAll, type Session, showEach, withSession } from "./session.ts";
+import { facts } from "./table.ts";
+
+export interface Written {
+  resource: ResourceMessage;
+  warnings: string[];
+}
+
+/** The generated methods differ only in their names, so one untyped call serves all kinds. */
+async function call({ client, limits }: Session, method: string, request: object): Promise<Values> {
+  return (await client.call("ResourceService", method as never, request as never, limits)) as Values;
+}
+
+export function listResources(session: Session, kind: ResourceKind): Promise<ResourceMessage[]> {
+  const { typePlural, table } = apiNames(kind);
+  const { consistency } = session;
+  return allPages(
+    (pageToken) => call(session, `List${typePlural}`, { consistency, pageToken }) as Promise<Values & { nextPageToken: string }>,
+    (page) => page[table] as ResourceMessage[],
+  );
+}
+
+export async function getResource(session: Session, kind: ResourceKind, name: string): Promise<ResourceMessage> {
+  const { type, field } = apiNames(kind);
+  return (await call(session, `Get${type}`, { name, consistency: session.consistency }))[field] as ResourceMessage;
+}
+
+export async function writeResource(session: Session, kind: ResourceKind, verb: "Create" | "Update", request: Values): Promise<Written> {
+  const { type, field } = apiNames(kind);
+  const response = await call(session, `${verb}${type}`, { ...request, requestId: request["dryRun"] === true ? "" : session.io.newId() });
+  return { resource: response[field] as ResourceMessage, warnings: response["warnings"] as string[] };
+}
+
+/** Returns the kind's command, so that a kind with further verbs can add them. */
+export function addResourceCommands(program: Command, io: Io, kind: ResourceKind): Command {
+  const { name: argument } = kind;
+  const [noun, nouns] = [kindNoun(kind), kindPluralNoun(kind)];
+  const group = program.command(kind.name).summary(`manage ${nouns}`).description(kind.description);
+  const action =
+    <Argument, Options>(run: (session: Session, kind: ResourceKind, argument: Argument, options: Options) => Promise<void>) =>
+    (given: Argument, options: Options, command: Command) =>
+      // A node that is not a voter must never see a secret, because its owner could keep it.
+      withSession(io, command, (session) => run(session, kind, given, options), { votersOnly: givesSecret(kind, options as Values) });
+
+  group
+    .command("list")
+    .alias("ls")
+    .description(`list ${nouns}`)
+    .action((_options: object, command: Command) => withSession(io, command, (session) => list(session, kind)));
+  group.command(`show <${argument}...>`).description(`show the details of ${nouns}`).action(action(show));
+
+  const createCommand = group.command("create <name>").description(`create a ${noun}`).action(action(create));
+  for (const field of listFields(kind)) addOptions(createCommand, field);
+  createCommand.addHelpText("after", `\nExample:\n  roost ${kind.name} create ${kind.example}`);
+
+  const mutable = listFields(kind).filter(({ immutable }) => immutable !== true);
+  if (mutable.length > 0) {
+    const setCommand = group.command(`set <${argument}>`).alias("update").action(action(set));
+    setCommand.description(`change a ${noun}; options that you omit keep their values, and "" clears one`);
+    for (const field of mutable) addOptions(setCommand, field);
+    setCommand.option("--if-revision <n>", "fail unless it is at this revision");
+  }
+  group
+    .command(`delete <${argument}...>`)
+    .alias("rm")
+    .description(`delete ${nouns}`)
+    .option(...YES)
+    .action(action(remove));
+  return group;
+}
+
+const PLACEHOLDERS = {
+  text: "text",
+  integer: "n",
+  list: "value...",
+  labels: "key=value...",
+  mib: "size",
+  bytes: "size",
+  duration: "duration",
+};
+
+function addOptions(command: Command, field: NamedField): void {
+  const { flag, type, help, secret, choices, default: initial } = field;
+  if (secret === true) command.option(`${flag} <file>`, `file with the ${help}; - reads standard input`);
+  else if (type === "boolean")
+    command.option(flag, help).addOption(new Option(`--no-${field.key}`, `the opposite of ${flag}`).hideHelp(initial !== "true"));
+  else
+    command.option(
+      `${flag} <${PLACEHOLDERS[type]}>`,
+      [help, choices && `: ${choices.join(", ")}`, initial && ` (default: ${initial})`].join(""),
+    );
+}
+
+function getOption({ flag }: NamedField, options: Values): unknown {
+  return options[new Option(flag).attributeName()];
+}
+
+function givesSecret(kind: ResourceKind, options: Values): boolean {
+  return listFields(kind).some((field) => field.secret === true && getOption(field, options) !== undefined);
+}
+
+function longFlag({ flag }: NamedField): string {
+  return flag.slice(flag.indexOf("--"));
+}
+
+/** Returns the fields whose options were given. A cleared field is present, with the value undefined. */
+async function readOptions(session: Session, kind: ResourceKind, options: Values): Promise<Values> {
+  const values: Values = {};
+  for (const field of listFields(kind)) {
+    const given = getOption(field, options) as string | string[] | boolean | undefined;
+    if (given === undefined) continue;
+    const words = field.secret === true ? [(await readInput(session, String(given))).text] : [given].flat().map(String);
+    values[field.name] = parseField(field, words, longFlag(field));
+  }
+  return values;
+}
+
+function listColumns(io: Io, kind: ResourceKind): Column<ResourceMessage>[] {
+  const time = { nowMs: io.nowMs(), format: timeText };
+  return [
+    { header: "Name", cell: ({ name }) => name },
+    ...kind.columns.map(({ label, cell, numeric = false, wide = false }) => {
+      return { header: label, cell: (resource: ResourceMessage) => cell(resource, time), right: numeric, wide };
+    }),
+  ];
+}
+
+async function list(session: Session, kind: ResourceKind): Promise<void> {
+  const columns = listColumns(session.io, kind).map((column) => ({ ...column, header: column.header.toUpperCase() }));
+  await printList(session.io, session.format, await listResources(session, kind), columns, session.json(apiNames(kind).type));
+}
+
+function show(session: Session, kind: ResourceKind, names: string[]): Promise<void> {
+  const text = (resource: ResourceMessage): string =>
+    facts([
+      ...listColumns(session.io, kind).map(({ header, cell }): [string, string] => [header, cell(resource)]),
+      ...(kind.details?.(resource) ?? []),
+      ["ID", resource.id ?? ""],
+      ["Revision", String(resource.revision)],
+    ]);
+  return showEach(session, names, { find: (name) => getResource(session, kind, name), json: session.json(apiNames(kind).type), text });
+}
+
+async function create(session: Session, kind: ResourceKind, name: string, options: Values): Promise<void> {
+  await save(session, kind, "Create", { name, ...(await readOptions(session, kind, options)) });
+}
+
+async function set(session: Session, kind: ResourceKind, name: string, options: Values): Promise<void> {
+  const values = await readOptions(session, kind, options);
+  const updateMask = Object.keys(values);
+  if (updateMask.length === 0)
+    throw invalid("options", "expected at least one thing to change", `roost ${kind.name} set --help lists them`);
+  const ifRevision = parseField({ type: "integer" }, [(options["ifRevision"] as string | undefined) ?? ""], "--if-revision");
+  await save(session, kind, "Update", { name, ...values, updateMask, ifRevision });
+}
+
+/** Creates or updates a resource and prints the result. Errors name the flags that the user typed. */
+export async function save(session: Session, kind: ResourceKind, verb: "Create" | "Update", request: Values, done?: string): Promise<void> {
+  const { io, format } = session;
+  const { resource, warnings } = await writeResource(session, kind, verb, request).catch((error: unknown) => {
+    const violations = violationsOf(error)?.map(({ field: path, message }) => {
+      const found = findViolatedField(kind, path);
+      return { field: found === undefined ? path : longFlag(found.field), message };
+    });
+    throw violations === undefined ? error : new RoostError({ kind: "invalid", violations }, (error as RoostError).hint);
+  });
+  if (isForPeople(format)) io.out(`${resource.name}: ${done ?? (verb === "Create" ? "created" : "updated")}\n`);
+  else await printValue(io, format, session.json(apiNames(kind).type)(resource));
+  printWarnings(io, warnings);
+}
+
+export function printWarnings(io: Io, warnings: readonly string[]): void {
+  for (const warning of warnings) io.err(`${paint(io, "yellow", "warning:", "err")} ${warning}\n`);
+}
+
+async function remove(session: Session, kind: ResourceKind, names: string[], { yes = false }: { yes?: boolean }): Promise<void> {
+  const { io } = session;
+  const find = async (name: string): Promise<{ id: string; name: string }> => {
+    const resource = await getResource(session, kind, name);
+    return { id: resource.id ?? name, name: resource.name };
+  };
+  const found = await findAll(io, names, { what: kindNoun(kind), find, destroys: true });
+  const losses = found.map(({ name }) => `${capitalize(kindNoun(kind))} ${name}: ${kind.deleteWarning}`);
+  await confirm(io, losses, "Delete?", yes);
+  await eachItem(
+    io,
+    found.map(({ id }) => id),
+    async (id) => {
+      await call(session, `Delete${apiNames(kind).type}`, { name: id, requestId: io.newId() });
+      io.out(`${found.find((one) => one.id === id)?.name}: deleted\n`);
+    },
+  );
+}

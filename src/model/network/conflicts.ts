@@ -1,0 +1,62 @@
+/** Checks a new or changed network against the other networks, the nodes and the leases. */
+import { invalid, RoostError } from "../../base/errors.ts";
+import { someOf } from "../../base/some-of.ts";
+import { HARDENED_LEVEL } from "../feature-level.ts";
+import type { Node } from "../node.ts";
+import { sortedRows } from "../resource.ts";
+import type { View } from "../view.ts";
+import { overlap } from "./address.ts";
+import type { Lease } from "./lease.ts";
+import { type NewNetwork, nodeAddresses, subnetOf, subnetText, whyNotLeased } from "./network.ts";
+
+/** @param before the network as it is now, if this is an update @throws RoostError `invalid` or `precondition` */
+export function checkNetworkConflicts(network: NewNetwork, view: View, before: NewNetwork | undefined): void {
+  const nodes = sortedRows(view.nodes).filter(({ state }) => state !== "removed");
+  if (before === undefined) checkOverlap(network, view);
+  else if (subnetText(network) !== subnetText(before)) throw invalid("fixed", `expected addresses in ${subnetText(before)}`);
+  if (network.lan !== undefined) checkNodeAddresses(network, nodes);
+  else if (before !== undefined) checkSpaceForNodes(network, before, nodes);
+  if (before !== undefined) checkLeases(network, view);
+}
+
+function checkOverlap(network: NewNetwork, view: View): void {
+  const other = sortedRows(view.networks).find((row) => overlap(subnetOf(row), subnetOf(network)));
+  if (other === undefined) return;
+  throw new RoostError(
+    { kind: "precondition", reason: `${subnetText(network)} overlaps ${subnetText(other)}, which is network ${other.name}` },
+    (view.cluster?.level ?? 0) < HARDENED_LEVEL ? "choose another --base, or a longer --prefix" : "choose another subnet",
+  );
+}
+
+/** A VM with the address of a node would cut that node off. In a routed network, each node itself refuses a subnet that it reaches elsewhere. */
+function checkNodeAddresses(network: NewNetwork, nodes: readonly Node[]): void {
+  for (const { name, apiAddress, peerAddress } of nodes) {
+    const ip = [apiAddress, peerAddress].map((address) => address.split(":")[0] ?? "").find((host) => whyNotLeased(network, host) === null);
+    if (ip === undefined) continue;
+    throw new RoostError(
+      { kind: "precondition", reason: `a VM would get ${ip}, which is the address of node ${name}` },
+      "choose addresses that nobody else has",
+    );
+  }
+}
+
+/** The nodes take their own addresses from the part of the subnet above the VMs' range. */
+function checkSpaceForNodes(network: NewNetwork, before: NewNetwork, nodes: readonly Node[]): void {
+  const hosts = nodes.filter(({ witness }) => witness !== true);
+  const missing = nodeAddresses(before, hosts).size - nodeAddresses(network, hosts).size;
+  if (missing <= 0) return;
+  const field = network.fixed === undefined ? "size" : "fixed";
+  throw invalid(field, `expected ${missing} fewer at the end: each node needs an address in ${subnetText(network)}`);
+}
+
+function checkLeases(network: NewNetwork, view: View): void {
+  const isLost = ({ ip, mac }: Lease): boolean =>
+    whyNotLeased(network, ip) !== null || (network.fixed?.find((address) => address.ip === ip)?.mac ?? mac) !== mac;
+  const lost = sortedRows(view.leases).filter((lease) => lease.networkId === network.id && isLost(lease));
+  if (lost.length === 0) return;
+  const vms = lost.map(({ vmId, ip }) => `${view.vms.get(vmId)?.definition.name ?? vmId} (${ip})`);
+  throw new RoostError(
+    { kind: "precondition", reason: `${someOf(vms)} would lose an address in network ${network.name}` },
+    "keep these addresses with their MAC addresses, or take the NICs out first",
+  );
+}

@@ -1,0 +1,142 @@
+/** The fields of a resource as people write them: in a manifest, as a command-line flag, or in a form. */
+import { invalid, RoostError, type Violation } from "../base/errors.ts";
+import { pairOf } from "../base/pair.ts";
+import * as shape from "../base/shape.ts";
+import { formatDurationExact, parseDuration } from "../base/units.ts";
+
+export interface Field {
+  type: keyof typeof FORMS;
+  /** A noun, for forms. */
+  label: string;
+  help: string;
+  /** The command-line flag, if it differs from the manifest key: `-l, --label`. */
+  flag?: string;
+  /** As a user would type it. For help texts and forms only: `toSpec` applies it. */
+  default?: string;
+  example?: string;
+  choices?: readonly string[];
+  required?: true;
+  /** It can be set only when the resource is created. */
+  immutable?: true;
+  /** Write only: the API never returns it, and the CLI reads it from a file. */
+  secret?: true;
+  /** It names VMs that must exist, so `roost apply` creates those first. */
+  refersToVms?: true;
+}
+
+export interface NamedField extends Field {
+  /** In the API: `maxMemoryMib`. */
+  name: string;
+  /** In a manifest, where the value carries the unit: `max-memory`. */
+  key: string;
+  flag: string;
+}
+
+/** Field values by API name. */
+export type Values = Record<string, unknown>;
+
+const duration: shape.Form = {
+  read(value, field, violations) {
+    const parsed = parseDuration(value === 0 ? "0s" : typeof value === "string" ? value : "");
+    if (parsed.ok) return parsed.value;
+    violations.push({ field, message: `expected ${parsed.expected}, not ${JSON.stringify(value)}` });
+    return undefined;
+  },
+  write: (ms) => formatDurationExact(Number(ms)),
+};
+
+/** A limit of zero differs from no limit, so unlike the size of a disk it must be written out. */
+const withZero = (form: shape.Form): shape.Form => ({ ...form, write: (value) => form.write(value) ?? 0 });
+
+const FORMS = {
+  text: shape.text,
+  integer: shape.integer,
+  boolean: shape.boolean,
+  list: shape.texts,
+  labels: shape.textByName,
+  mib: withZero(shape.mib),
+  bytes: withZero(shape.bytes),
+  duration,
+};
+
+interface HasFields {
+  fields: Readonly<Record<string, Field | undefined>>;
+}
+
+export function listFields({ fields }: HasFields): NamedField[] {
+  return Object.entries(fields).flatMap(([name, field]) => {
+    const key = shape.keyOf(name.replace(/Ms$/, ""));
+    return field === undefined ? [] : [{ flag: `--${field.secret === true ? `${key}-file` : key}`, ...field, name, key }];
+  });
+}
+
+/** Returns the field that a validation error is about, and the rest of its path: `members[2]` is `members` and `[2]`. */
+export function findViolatedField(kind: HasFields, path: string): { field: NamedField; rest: string } | undefined {
+  const [head = ""] = /^\w*/.exec(path) ?? [];
+  const field = listFields(kind).find(({ name }) => name.toLowerCase() === head.replaceAll("_", "").toLowerCase());
+  return field && { field, rest: path.slice(head.length) };
+}
+
+/** Reads one document of a manifest. Only the shape is checked here; the API validates the values. */
+export function readManifest(kind: HasFields, document: unknown): { input: Values; violations: Violation[] } {
+  const fields = listFields(kind);
+  const violations: Violation[] = [];
+  const forms = { name: shape.text, ...Object.fromEntries(fields.map(({ key, type }) => [key, FORMS[type]])) };
+  const read = shape.readObject(document, forms, "", violations) ?? {};
+  const values = fields.flatMap(({ name, key }) => (key in read ? [[name, read[key]] as const] : []));
+  return { input: { name: read["name"] ?? "", ...Object.fromEntries(values) }, violations };
+}
+
+/** The inverse of `readManifest`. Empty fields and secrets are left out. */
+export function writeManifest(kind: HasFields & { name: string }, message: { name: string }): Values {
+  const values = listFields(kind).map((field) => [field.key, writeField(field, message)] as const);
+  return { kind: kind.name, name: message.name, ...Object.fromEntries(values.filter(([, value]) => value !== undefined)) };
+}
+
+function writeField({ name, type }: NamedField, message: object): unknown {
+  const value = (message as Values)[name];
+  return value === undefined || value === null ? undefined : FORMS[type].write(value);
+}
+
+/** Returns a field as a user would type it into a form. */
+export function formatField(field: NamedField, message: object): string {
+  const value = writeField(field, message) ?? "";
+  if (Array.isArray(value)) return value.join(", ");
+  return typeof value === "object" ? formatLabels(value as Record<string, string>, ", ") : `${value as string}`;
+}
+
+/**
+ * Parses the words of a flag or a form input. Returns undefined for "" and, except in text fields, for `none`: both clear the field.
+ * @param source names the flag or input in errors
+ * @throws RoostError `invalid`
+ */
+export function parseField({ type }: Pick<Field, "type">, words: readonly string[], source: string): unknown {
+  const text = words.join(",").trim();
+  if (text === "" || (text === "none" && type !== "text")) return undefined;
+  if (type === "list") return text.split(/[\s,]+/).filter((word) => word !== "");
+  // A comma that no key follows belongs to the value.
+  if (type === "labels") return Object.fromEntries(text.split(/\s*[,\n]\s*(?=[^\s,=]+=)/).map((pair) => pairOf(source, pair)));
+  if (type === "boolean") return text === "true";
+  if (type === "integer" && !/^-?\d{1,9}$/.test(text)) throw invalid(source, `expected a whole number, not ${JSON.stringify(text)}`);
+  const violations: Violation[] = [];
+  const value = FORMS[type].read(type === "integer" ? Number(text) : text, source, violations);
+  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
+  return value;
+}
+
+/** True for the values that protocol buffers cannot tell from an unset field. */
+export function isUnset(value: unknown): boolean {
+  return typeof value === "object" && value !== null ? Object.keys(value).length === 0 : !value;
+}
+
+export function formatLabels(labels: Readonly<Record<string, string>>, separator = ","): string {
+  return Object.entries(labels)
+    .map(([key, value]) => `${key}=${value}`)
+    .join(separator);
+}
+
+/** `web1,web2 or app=web` */
+export function formatSelector(names: readonly string[], labels: Readonly<Record<string, string>>): string {
+  const shown = names.length > 4 ? [...names.slice(0, 4), "…"] : names;
+  return [shown.join(","), formatLabels(labels)].filter((part) => part !== "").join(" or ");
+}

@@ -1,0 +1,170 @@
+/**
+ * A resource kind is declared once (docs/design/024-resource-kinds.md). Its table, commands, events, audit entries, API methods, tenant filter,
+ * CLI commands and web UI are all derived from the declaration. VMs, nodes and tasks have life cycles of their own and are written by hand.
+ *
+ * Three shapes describe one resource: the `Message` is its public form in proto/, the `Spec` is what a command carries through the Raft log,
+ * and the `Row` is the stored spec plus the status that the cluster maintains.
+ */
+import type { Violation } from "../base/errors.ts";
+import type { Schema } from "../base/schema.ts";
+import type { Role } from "./access/rights.ts";
+import type { Secret } from "./keyring.ts";
+import type { Field } from "./resource-fields.ts";
+import type { View } from "./view.ts";
+
+export interface ResourceSpec {
+  name: string;
+  /** Only for kinds that other rows refer to by id. */
+  id?: string;
+  /** Only for kinds with the scope `owner`. */
+  owner?: string;
+}
+
+export interface ResourceRow extends ResourceSpec {
+  /** Raft index of the last change to the spec. */
+  revision?: number;
+}
+
+export interface ResourceMessage {
+  name: string;
+  id?: string;
+  revision: number;
+}
+
+/**
+ * Who can see a resource, besides users with a role in the whole cluster. `cluster`: nobody. `shared`: every tenant. `{ vdc }`: tenants of
+ * that vdc. `owner` is stricter: only the user who created the resource, and admins.
+ */
+export type Scope<Row> = "cluster" | "shared" | "owner" | { vdc: (row: Row) => string };
+
+/** What `toSpec` needs besides the request. The `find` functions accept a name or an id, and throw `not-found`. */
+export interface SpecContext<Row> {
+  view: View;
+  /** The current row in an update, undefined in a create. */
+  before: Row | undefined;
+  /** The fields that an update sets. */
+  updated: ReadonlySet<string>;
+  /** The caller's user name. */
+  owner: string;
+  newId: () => string;
+  findVm: (name: string) => { id: string };
+  findNode: (name: string) => { id: string };
+  findNetwork: (name: string) => { id: string };
+}
+
+export interface Column<Message> {
+  label: string;
+  cell: (message: Message, time: { nowMs: number; format: (ms: number) => string }) => string;
+  numeric?: true;
+  /** Left out of narrow tables. */
+  wide?: true;
+}
+
+export interface ResourceKind<
+  Row extends ResourceRow = ResourceRow,
+  Message extends ResourceMessage = ResourceMessage,
+  Spec extends ResourceSpec = ResourceSpec,
+> {
+  /** As in the CLI and in `kind:` of a manifest: `port-forward`. */
+  name: string;
+  plural: string;
+  /** One sentence for help texts and the web UI. */
+  description: string;
+  /** `prefix` starts the table's keys on disk and is never reused. `level` is the feature level that added the table. */
+  table: { prefix: string; level?: number; readByScheduler?: true };
+  /** The most that a cluster can have, or with the scope `owner`, a user. */
+  limit: number;
+  scope: Scope<Spec>;
+  /** The role needed to create, update and delete. `recentLogin`: an old web session may delete, but not create or update. */
+  permissions: { write: Role; recentLogin?: true };
+  /** The fields of the message that callers can set, besides `name`. All others are output only. */
+  fields: { readonly [Name in keyof Message]?: Field };
+  columns: readonly Column<Message>[];
+  /** Further lines for `roost KIND show`. */
+  details?: (message: Message) => [label: string, value: string][];
+  /** Arguments of `roost KIND create`, for its help. */
+  example: string;
+  /** What a user should know before they confirm a delete. */
+  deleteWarning: string;
+
+  schema: Schema<Spec>;
+  /**
+   * Resolves names and fills in defaults. In an update, `input` is the current message with the caller's changes. Runs in the API, so it can
+   * change between versions. @throws RoostError `invalid`
+   */
+  toSpec: (input: Message, context: SpecContext<Row>) => Spec;
+  toMessage: (row: Row, view: View) => Message;
+  /** Things that the caller should know after a create or an update. */
+  warnings?: (message: Message) => string[];
+
+  // Every replica calls the rest while it applies the log, so a change in their results needs a new feature level.
+  validate?: (spec: Spec, view: View, before: Row | undefined) => Violation[];
+  /** @throws RoostError if a valid spec conflicts with other rows */
+  checkConflicts?: (spec: Spec, view: View, before: Row | undefined) => void;
+  /** The status fields of a new row. */
+  init?: (view: View, atMs: number) => Partial<Row>;
+  /** The message of the event for a create or an update. */
+  summarize?: (row: Row, view: View) => string;
+  /** What blocks a delete, such as `VM web1`. */
+  usedBy?: (row: Row, view: View) => string[];
+  /** Rows that exist even while the table does not store them. They cannot be deleted. */
+  builtIn?: (view: View) => Row[];
+  /** Returns the row with each secret replaced. Secrets are encrypted before they enter the log, and again at each key rotation. */
+  mapSecrets?: <T extends Spec>(row: T, replace: (secret: Secret) => string) => T;
+}
+
+type KindName = Pick<ResourceKind, "name" | "plural">;
+
+/** `port forward` */
+export function kindNoun({ name }: KindName): string {
+  return name.replaceAll("-", " ");
+}
+
+/** `port forwards` */
+export function kindPluralNoun({ plural }: KindName): string {
+  return plural.replaceAll("-", " ");
+}
+
+/** The names that the API derives from a kind: `PortForward` in `GetPortForward`, and the response fields `portForward` and `portForwards`. */
+export function apiNames({ name, plural }: KindName): { type: string; typePlural: string; field: string; table: string } {
+  const [field, table] = [camelCase(name), camelCase(plural)];
+  return { type: capitalize(field), typePlural: capitalize(table), field, table };
+}
+
+export function camelCase(text: string): string {
+  return text.replaceAll(/[-_]([a-z])/g, (_match, letter: string) => letter.toUpperCase());
+}
+
+export function capitalize(text: string): string {
+  return text.charAt(0).toUpperCase() + text.slice(1);
+}
+
+export function resourceKey({ id, owner, name }: ResourceSpec): string {
+  return id ?? qualifiedName({ name, ...(owner !== undefined && { owner }) });
+}
+
+/** Unique within a kind: `web`, or `alice/billing` for a resource that has an owner. */
+export function qualifiedName({ owner, name }: ResourceSpec): string {
+  return owner === undefined ? name : `${owner}/${name}`;
+}
+
+/** Returns all rows of a kind, including built-in ones, in the same order on every replica. */
+export function listResources<Row extends ResourceRow>(kind: KindName & { builtIn?: (view: View) => Row[] }, view: View): Row[] {
+  const stored = view[apiNames(kind).table as keyof View] as ReadonlyMap<string, Row>;
+  const builtIn = (kind.builtIn?.(view) ?? []).filter((row) => !stored.has(resourceKey(row)));
+  return [...builtIn, ...stored.values()].toSorted((a, b) => (resourceKey(a) < resourceKey(b) ? -1 : 1));
+}
+
+export function listSecrets(kind: ResourceKind, spec: ResourceSpec): Secret[] {
+  const secrets: Secret[] = [];
+  kind.mapSecrets?.(spec, (secret) => {
+    secrets.push(secret);
+    return secret.text;
+  });
+  return secrets;
+}
+
+/** Returns a table's rows in the order of their keys. A Map's own order differs between replicas, so no applier may depend on it. */
+export function sortedRows<Row>(table: ReadonlyMap<string, Row>): Row[] {
+  return [...table].toSorted(([a], [b]) => (a < b ? -1 : 1)).map(([, row]) => row);
+}

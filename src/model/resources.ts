@@ -1,0 +1,47 @@
+/** Every declared resource kind. To add one, see docs/checklists/new-resource.md. */
+import type { Secret } from "./keyring.ts";
+import { listResources, listSecrets, type ResourceKind, type ResourceRow } from "./resource.ts";
+import { FIREWALL } from "./resources/firewall.ts";
+import { NETWORK } from "./resources/network.ts";
+import { POLICY } from "./resources/policy.ts";
+import { POOL } from "./resources/pool.ts";
+import { RECEIVER } from "./resources/receiver.ts";
+import { SUBSCRIPTION } from "./resources/subscription.ts";
+import { VDC } from "./resources/vdc.ts";
+import type { View } from "./view.ts";
+
+/** By table name, which is the plural in camel case. `roost apply` follows this order, so a kind comes after those that it refers to. */
+export const RESOURCES = {
+  vdcs: VDC,
+  pools: POOL,
+  networks: NETWORK,
+  firewalls: FIREWALL,
+  policies: POLICY,
+  receivers: RECEIVER,
+  subscriptions: SUBSCRIPTION,
+};
+
+export type ResourceTable = keyof typeof RESOURCES;
+export type ResourceRows = { [Table in ResourceTable]: Parameters<(typeof RESOURCES)[Table]["toMessage"]>[0] };
+
+/** The kinds without their specific types, for code that treats them all alike. */
+export const RESOURCE_KINDS = Object.values(RESOURCES) as unknown as readonly ResourceKind[];
+
+export function findKind(name: string): ResourceKind | undefined {
+  return RESOURCE_KINDS.find((kind) => kind.name === name || kind.plural === name);
+}
+
+interface ResourceWithSecrets {
+  kind: ResourceKind;
+  row: ResourceRow;
+  mapSecrets: (replace: (secret: Secret) => string) => ResourceRow;
+}
+
+/** Returns the rows that a key rotation must encrypt again. */
+export function listResourcesWithSecrets(view: View): ResourceWithSecrets[] {
+  return RESOURCE_KINDS.flatMap((kind) =>
+    listResources(kind, view)
+      .filter((row) => listSecrets(kind, row).length > 0)
+      .map((row): ResourceWithSecrets => ({ kind, row, mapSecrets: (replace) => kind.mapSecrets?.(row, replace) ?? row })),
+  );
+}

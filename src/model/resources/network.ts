@@ -1,0 +1,231 @@
+/** The resource kind `network`. */
+import { invalid, RoostError, type Violation } from "../../base/errors.ts";
+import type { Network__Output, NetworkNode__Output } from "../../gen/roost/v1/network.ts";
+import { blockOf, formatIp, parseIp } from "../network/address.ts";
+import { bridgeOf } from "../network/bridge.ts";
+import { checkNetworkConflicts } from "../network/conflicts.ts";
+import { networkFaults } from "../network/faults.ts";
+import {
+  defaultNetwork,
+  defaultRange,
+  DOMAIN,
+  type FixedAddress,
+  fixedRange,
+  gatewayOf,
+  MTU,
+  type Network,
+  networkNamed,
+  type NewNetwork,
+  newNetworkSchema,
+  nodeAddresses,
+  PREFIX,
+  prefixFor,
+  rangeOf,
+  subnetOf,
+  subnetText,
+} from "../network/network.ts";
+import { listResources, type ResourceKind } from "../resource.ts";
+import type { View } from "../view.ts";
+
+export const NETWORK: ResourceKind<Network, Network__Output, NewNetwork> = {
+  name: "network",
+  plural: "networks",
+  description: "Virtual networks connect VMs across all nodes. With a host bridge, the VMs join that bridge's LAN instead.",
+  table: { prefix: "34", readByScheduler: true },
+  limit: 4_000,
+  scope: "shared",
+  permissions: { write: "admin" },
+  fields: {
+    subnet: {
+      type: "text",
+      label: "Subnet",
+      help: "in CIDR notation; by default an unused /16",
+      immutable: true,
+      example: "192.168.50.0/24",
+    },
+    first: {
+      type: "text",
+      label: "First address",
+      help: "first address for VMs; required on a LAN",
+      flag: "--first-address",
+      immutable: true,
+    },
+    size: { type: "integer", label: "Number of addresses", help: "number of addresses for VMs; required on a LAN" },
+    fixed: { type: "list", label: "Fixed addresses", help: "instead of a range: the only addresses for VMs, each as IP or IP=MAC" },
+    hostBridge: {
+      type: "text",
+      label: "Host bridge",
+      help: "attach VMs to the LAN of this existing bridge",
+      flag: "--bridge",
+      immutable: true,
+    },
+    vlan: { type: "integer", label: "VLAN", help: "VLAN ID on the host bridge", immutable: true },
+    gateway: { type: "text", label: "Gateway", help: "the LAN's router, or else the address at which the nodes route", immutable: true },
+    dns: { type: "list", label: "DNS servers", help: "up to three DNS servers; by default the gateway" },
+    mtu: { type: "integer", label: "MTU", help: "by default that of the network `default`, or 1500 on a LAN", immutable: true },
+  },
+  columns: [
+    { label: "Subnet", cell: ({ subnet }) => subnet },
+    { label: "Addresses", cell: ({ first, last, fixed }) => (fixed.length === 0 ? `${first} to ${last}` : `${fixed.length} fixed`) },
+    { label: "Leased", cell: ({ leased, size }) => `${leased} of ${size}`, numeric: true },
+    { label: "Gateway", cell: ({ gateway }) => gateway },
+    { label: "LAN", cell: ({ hostBridge, vlan }) => (vlan ? `${hostBridge}, VLAN ${vlan}` : hostBridge) },
+    { label: "DNS", cell: ({ dns, gateway }) => dns.join(", ") || gateway, wide: true },
+    { label: "MTU", cell: ({ mtu }) => String(mtu), numeric: true, wide: true },
+    { label: "Bridge", cell: ({ bridge }) => bridge, wide: true },
+    { label: "Problem", cell: summarizeProblems },
+  ],
+  details: ({ fixed, domain, nodes }) => [
+    ["Fixed", fixed.join(", ")],
+    ["Domain", domain],
+    ...nodes.map((node): [string, string] => [`Node ${node.node}`, describeNode(node)]),
+  ],
+  example: "backend --subnet 192.168.50.0/24",
+  deleteWarning: "Its bridge will be removed from all nodes.",
+
+  schema: newNetworkSchema,
+  toSpec(input, { view, before, updated, newId }) {
+    const dns = input.dns.length > 0 && { dns: input.dns };
+    if (before !== undefined) {
+      const { number: _number, createdAtMs: _createdAtMs, revision: _revision, dns: _dns, ...spec } = before;
+      return { ...spec, ...resize(input, before, updated), ...dns };
+    }
+    const { name, hostBridge: bridge, vlan = 0, gateway, mtu } = input;
+    if (vlan !== 0 && bridge === "") throw invalid("vlan", "a VLAN needs a host bridge to carry it", "add --bridge br0");
+    return {
+      id: newId(),
+      name,
+      ...readRange(input, view),
+      mtu: mtu || (bridge === "" ? overlayMtu(view) : MTU.lan),
+      ...(bridge !== "" && { lan: vlan === 0 ? { bridge } : { bridge, vlan } }),
+      ...(gateway !== "" && { gateway }),
+      ...dns,
+    };
+  },
+  toMessage(network, view) {
+    const { id, name, size, mtu, dns = [], lan, createdAtMs, revision } = network;
+    const { first, last } = rangeOf(network);
+    return {
+      ...{ id, name, size, mtu, dns, createdAtMs, revision },
+      subnet: subnetText(network),
+      first: formatIp(first),
+      last: formatIp(last),
+      gateway: gatewayOf(network) ?? "",
+      hostBridge: lan?.bridge ?? "",
+      vlan: lan?.vlan,
+      domain: lan === undefined ? DOMAIN : "",
+      fixed: (network.fixed ?? []).map(({ ip, mac }) => (mac === undefined ? ip : `${ip}=${mac}`)),
+      leased: [...view.leases.values()].filter(({ networkId }) => networkId === id).length,
+      bridge: bridgeOf(network),
+      nodes: listNetworkNodes(view, network),
+    };
+  },
+  warnings: (network) => [
+    ...(summarizeProblems(network) === "" ? [] : [`${summarizeProblems(network)} (roost network show ${network.name})`]),
+    ...(network.gateway === "" ? [`without a gateway, its VMs can only reach ${network.subnet}`] : []),
+    ...(network.hostBridge !== "" && network.leased > 0
+      ? ["its VMs keep their DNS servers until they reboot; those with cloud-init also need `roost vm set VM --rerun`"]
+      : []),
+  ],
+  validate: networkFaults,
+  checkConflicts: checkNetworkConflicts,
+  init(view) {
+    const taken = new Set(listResources(NETWORK, view).map(({ number }) => number));
+    let number = 1;
+    while (taken.has(number)) number++;
+    return { number };
+  },
+  summarize: (network) => `${network.size} addresses in ${subnetText(network)}`,
+  usedBy: ({ id }, { leases, vms }) =>
+    [...leases.values()].filter(({ networkId }) => networkId === id).map(({ vmId }) => `VM ${vms.get(vmId)?.definition.name ?? vmId}`),
+};
+
+type Range = Pick<Network, "base" | "size" | "prefix" | "fixed">;
+
+/** In a routed subnet, the top addresses go to the nodes and the gateway: an eighth of the subnet, within these bounds. */
+const RESERVED_ADDRESSES = { min: 4, max: 256 };
+
+function readRange({ subnet, first, size, fixed, hostBridge }: Network__Output, view: View): Range {
+  const list = fixed.length > 0 ? fixedRange(fixed.map(parseFixedAddress)) : null;
+  if (subnet === "") {
+    if (hostBridge !== "" || first !== "") throw invalid("subnet", "expected a subnet in CIDR notation, such as 192.168.1.0/24");
+    if (list !== null) return { ...list, prefix: prefixFor(rangeOf(list).first - 1, rangeOf(list).last - rangeOf(list).first + 1) };
+    const free = defaultRange(listResources(NETWORK, view).map(subnetOf));
+    if (free === null) throw invalid("subnet", "all default subnets are in use", "choose one, such as --subnet 10.20.0.0/24");
+    return { ...free, size: size || free.size };
+  }
+  const { prefix, block } = parseSubnet(subnet);
+  const start = list === null ? (first === "" ? block.first + 1 : parseIp(first)) : parseIp(list.fixed[0]?.ip ?? "");
+  if (start === null || start <= block.first || start >= block.last)
+    throw invalid(list === null ? "first" : "fixed", `expected an address in ${subnet}`);
+  if (list !== null) return { ...list, prefix };
+  if (hostBridge !== "") {
+    const message = "required on a LAN, where VMs must only get addresses that nothing else uses";
+    const violations: Violation[] = [
+      ...(first === "" ? [{ field: "first", message }] : []),
+      ...(size === 0 ? [{ field: "size", message }] : []),
+    ];
+    if (violations.length > 0)
+      throw new RoostError({ kind: "invalid", violations }, "for example: --first-address 192.168.1.200 --size 50");
+  }
+  const reserved = Math.min(Math.max((block.last - block.first + 1) / 8, RESERVED_ADDRESSES.min), RESERVED_ADDRESSES.max);
+  return { base: formatIp(start - 1), size: size || Math.max(1, block.last - reserved - start + 1), prefix };
+}
+
+function parseSubnet(subnet: string): { prefix: number; block: { first: number; last: number } } {
+  const [, address = "", bits] = /^(.*)\/(\d{1,2})$/.exec(subnet) ?? [];
+  const [ip, prefix] = [parseIp(address), Number(bits)];
+  if (ip === null || prefix < PREFIX.shortest || prefix > PREFIX.longest)
+    throw invalid(
+      "subnet",
+      `expected an IPv4 subnet between /8 and /30, such as 192.168.50.0/24, not ${JSON.stringify(subnet.slice(0, 80))}`,
+    );
+  const block = blockOf(ip, prefix);
+  if (block.first !== ip) throw invalid("subnet", `${subnet} has host bits set`, `did you mean ${formatIp(block.first)}/${prefix}?`);
+  return { prefix, block };
+}
+
+function parseFixedAddress(text: string): FixedAddress {
+  const [ip = "", ...mac] = text.split("=");
+  return mac.length === 0 ? { ip } : { ip, mac: mac.join("=").toLowerCase() };
+}
+
+/** A network keeps its style of addressing. An unset size or list leaves it unchanged. */
+function resize({ size, fixed }: Network__Output, before: Network, updated: ReadonlySet<string>): Partial<Range> {
+  if (before.fixed === undefined) {
+    if (fixed.length > 0) throw invalid("fixed", `network ${before.name} has an address range`, "change its size instead");
+    return { size: size || before.size };
+  }
+  if (updated.has("size") && size !== 0 && size !== fixed.length)
+    throw invalid("size", `network ${before.name} has fixed addresses`, "set the whole new list instead");
+  return fixed.length === 0 ? {} : fixedRange(fixed.map(parseFixedAddress));
+}
+
+/** The MTU of the default network was measured between the nodes when the cluster was created. */
+function overlayMtu(view: View): number {
+  const standard = networkNamed(view, defaultNetwork(view) ?? "");
+  return standard === null || standard.lan !== undefined ? MTU.usual : standard.mtu;
+}
+
+function listNetworkNodes(view: View, network: Network): NetworkNode__Output[] {
+  const nodes = [...view.nodes.values()].filter((node) => node.state !== "removed" && node.witness !== true);
+  const addresses = nodeAddresses(network, nodes);
+  return nodes
+    .toSorted((a, b) => a.peerId - b.peerId)
+    .map((node) => {
+      const status = node.info?.networks?.find(({ networkId }) => networkId === network.id);
+      const address = status?.mode === "bridged" ? (addresses.get(node.id) ?? "") : "";
+      return { node: node.name, mode: status?.mode ?? "", problem: status?.problem ?? "the node has not created it yet", address };
+    });
+}
+
+function describeNode({ mode, address, problem }: NetworkNode__Output): string {
+  if (problem !== "") return problem;
+  if (mode !== "outgoing") return `${mode} ${address}`.trim();
+  return "outbound only; for inbound connections the node needs root, a host of its own and a non-loopback address";
+}
+
+function summarizeProblems({ nodes }: Network__Output): string {
+  const affected = nodes.filter(({ problem }) => problem !== "");
+  return affected.length === 0 ? "" : `${affected.length} of ${nodes.length} nodes: ${affected[0]?.problem ?? ""}`;
+}

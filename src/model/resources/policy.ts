@@ -1,0 +1,177 @@
+/** The resource kind `policy`. The API names VMs and nodes; the row stores their ids. */
+import { RoostError, type Violation } from "../../base/errors.ts";
+import { didYouMean } from "../../base/suggest.ts";
+import type { Policy__Output } from "../../gen/roost/v1/policy.ts";
+import { POLICY_LIMITS, policyFaults } from "../placement/policy-check.ts";
+import { conflictWith } from "../placement/policy-conflict.ts";
+import { membersOf, newPolicySchema, type Policy, type PolicyTarget } from "../placement/policy.ts";
+import { formatSelector, isUnset } from "../resource-fields.ts";
+import { listResources, type ResourceKind, type SpecContext } from "../resource.ts";
+
+type Spec = Omit<Policy, "revision">;
+
+const RULES = ["must", "must-not", "prefer", "prefer-not"] as const;
+const PLACES = ["different-nodes", "same-node"] as const;
+const NO_TARGET = { nodes: [], nodeLabels: {}, zones: [], place: "" };
+
+export const POLICY: ResourceKind<Policy, Policy__Output, Spec> = {
+  name: "policy",
+  plural: "policies",
+  description: "Placement policies keep VMs together, apart, or on certain nodes. They apply whenever a VM starts or migrates.",
+  table: { prefix: "16", readByScheduler: true },
+  limit: POLICY_LIMITS.policies,
+  scope: "cluster",
+  permissions: { write: "operator" },
+  fields: {
+    members: {
+      type: "list",
+      label: "VMs",
+      help: "VMs that the policy applies to",
+      flag: "--vms",
+      refersToVms: true,
+      example: "web1, web2",
+    },
+    memberLabels: {
+      type: "labels",
+      label: "VM labels",
+      help: "also VMs that have all these labels",
+      flag: "-l, --label",
+      example: "app=web",
+    },
+    rule: { type: "text", label: "Rule", help: "how strict it is; the negative rules need nodes", choices: RULES, required: true },
+    place: { type: "text", label: "Affinity", help: "keep the VMs apart or together", choices: PLACES },
+    nodes: { type: "list", label: "Nodes", help: "instead of an affinity: nodes to use or avoid", example: "n1, n2" },
+    nodeLabels: {
+      type: "labels",
+      label: "Node labels",
+      help: "also nodes that have all these labels",
+      flag: "--node-label",
+      example: "rack=r1",
+    },
+    zones: { type: "list", label: "Zones", help: "instead of nodes: zones to use, or primary or secondary" },
+    weight: { type: "integer", label: "Weight", help: "preferences with a higher weight win", default: "1" },
+    enabled: { type: "boolean", label: "Enabled", help: "whether the scheduler follows the policy", default: "true" },
+  },
+  columns: [
+    { label: "State", cell: ({ enabled }) => (enabled === false ? "disabled" : "enabled") },
+    { label: "Rule", cell: ({ rule }) => rule },
+    { label: "Target", cell: formatTarget },
+    { label: "VMs", cell: ({ vms }) => String(vms.length), numeric: true },
+    { label: "Members", cell: ({ members, memberLabels }) => formatSelector(members, memberLabels) },
+    { label: "Weight", cell: ({ weight }) => String(weight ?? 1), numeric: true, wide: true },
+  ],
+  details: ({ vms, violations }) => [
+    ["Matched VMs", vms.join(", ")],
+    ...violations.map(({ vm, node, wish }): [string, string] => ["Violation", `${vm} is on ${node}, but ${wish}`]),
+  ],
+  example: "web-apart --rule must --place different-nodes --label app=web",
+  deleteWarning: "Its VMs will stay where they are.",
+
+  schema: newPolicySchema,
+  toSpec(input, context) {
+    const { before, updated } = context;
+    // Disabling must work even if the policy's zones or nodes no longer exist.
+    if (before !== undefined && updated.size === 1 && input.enabled === false && updated.has("enabled")) {
+      const { revision: _, ...spec } = before;
+      return { ...spec, enabled: false };
+    }
+    // A new target replaces the old one.
+    const target = Object.entries(input).filter(([name, value]) => name in NO_TARGET && updated.has(name) && !isUnset(value));
+    const { policy, violations } = readPolicy(
+      target.length > 0 ? { ...input, ...NO_TARGET, ...Object.fromEntries(target) } : input,
+      context,
+    );
+    if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
+    return policy;
+  },
+  toMessage(policy, view) {
+    const { id, name, enabled, strength: rule, weight, memberLabels = {}, target, revision } = policy;
+    const vmName = (vmId: string): string => view.vms.get(vmId)?.definition.name ?? vmId;
+    return {
+      ...{ id, name, enabled, rule, weight, memberLabels, revision },
+      members: policy.members.map(vmName),
+      nodes: target.kind === "nodes" ? target.nodeIds.map((nodeId) => view.nodes.get(nodeId)?.name ?? nodeId) : [],
+      nodeLabels: target.kind === "nodes" ? (target.labels ?? {}) : {},
+      zones: target.kind === "zones" ? target.zones : [],
+      place: target.kind === "vms" ? target.rule : "",
+      vms: membersOf(view, policy).map(vmName),
+      violations: [],
+    };
+  },
+  warnings: ({ enabled, violations }) =>
+    (enabled === false ? [] : violations).map(({ vm, node, wish }) => `${vm} is running on ${node}, but ${wish}; it was not migrated`),
+  validate: (policy, view, before) => (before !== undefined && !policy.enabled ? [] : policyFaults({ ...policy, revision: 0 }, view)),
+  checkConflicts(policy, view) {
+    if (!policy.enabled) return;
+    const others = listResources(POLICY, view).filter((other) => other.enabled && other.id !== policy.id);
+    const conflict = conflictWith(view, { ...policy, revision: view.index }, others);
+    // A single policy may wait for nodes that join later. Policies that exclude each other would wait forever.
+    if (conflict === null || conflict.policies.length < 2) return;
+    throw new RoostError(
+      {
+        kind: "precondition",
+        reason: `policies ${conflict.policies.map(({ name }) => name).join(", ")} cannot all be satisfied: ${conflict.why}`,
+      },
+      "switch off or change one of them first; `roost policy lint` shows what conflicts",
+    );
+  },
+  summarize: ({ enabled }) => (enabled ? "enabled" : "disabled"),
+};
+
+/** Converts a message to a spec and collects every validation error, so that the caller can fix them all at once. */
+export function readPolicy(input: Policy__Output, context: SpecContext<Policy>): { policy: Spec; violations: Violation[] } {
+  const violations: Violation[] = [];
+  const choose = <const T extends string>(field: string, value: string, choices: readonly [T, ...T[]]): T => {
+    const found = choices.find((choice) => choice === value);
+    const got = value === "" ? "" : `, not ${JSON.stringify(value)}${didYouMean(value, choices)}`;
+    if (found === undefined) violations.push({ field, message: `expected one of ${choices.join(", ")}${got}` });
+    return found ?? choices[0];
+  };
+  const resolve = (field: string, names: readonly string[], find: (name: string) => { id: string }): string[] => {
+    const ids = new Set<string>();
+    for (const [i, name] of names.entries()) {
+      try {
+        ids.add(find(name).id);
+      } catch (error) {
+        if (!(error instanceof RoostError)) throw error;
+        violations.push({ field: `${field}[${i}]`, message: error.hint === undefined ? error.message : `${error.message}; ${error.hint}` });
+      }
+    }
+    return [...ids];
+  };
+  const strength = choose("rule", input.rule, RULES);
+  const members = resolve("members", input.members, context.findVm);
+  const hasNodes = input.nodes.length > 0 || !isUnset(input.nodeLabels);
+  if ([hasNodes, input.zones.length > 0, input.place !== ""].filter(Boolean).length !== 1)
+    violations.push({ field: "", message: "expected exactly one target: nodes (or node-labels), zones, or place" });
+  let target: PolicyTarget = { kind: "vms", rule: "different-nodes" };
+  if (hasNodes) target = { kind: "nodes", nodeIds: resolve("nodes", input.nodes, context.findNode), labels: sortKeys(input.nodeLabels) };
+  else if (input.zones.length > 0) target = { kind: "zones", zones: [...new Set(input.zones)] };
+  else if (input.place !== "") target = { kind: "vms", rule: choose("place", input.place, PLACES) };
+
+  const { name, enabled = true, weight = 1 } = input;
+  const policy = {
+    id: context.before?.id ?? context.newId(),
+    name,
+    enabled,
+    members,
+    memberLabels: sortKeys(input.memberLabels),
+    strength,
+    weight,
+    target,
+  };
+  // Names that were not found are already reported, as the user typed them.
+  const reported = new Set(violations.map(({ field }) => field));
+  const isNew = ({ field }: Violation): boolean => !reported.has(field) && !(field === "nodes" && reported.size > 0);
+  return { policy, violations: [...violations, ...policyFaults({ ...policy, revision: 0 }, context.view).filter(isNew)] };
+}
+
+function sortKeys(labels: Readonly<Record<string, string>>): Record<string, string> {
+  return Object.fromEntries(Object.entries(labels).toSorted(([a], [b]) => (a < b ? -1 : 1)));
+}
+
+/** `different nodes`, `zone east`, `n1,n2 or disk=ssd` */
+function formatTarget({ place, zones, nodes, nodeLabels }: Policy__Output): string {
+  if (place !== "") return place.replace("-", " ");
+  return zones.length > 0 ? `zone ${zones.join(",")}` : formatSelector(nodes, nodeLabels);
+}

@@ -1,0 +1,142 @@
+/** The resource kind `pool`. Its driver validates the settings (src/api/resource-hooks.ts). */
+import { RoostError } from "../../base/errors.ts";
+import { flag, like, oneOf, optional, record, text } from "../../base/schema.ts";
+import { formatBytes } from "../../base/units.ts";
+import type { Pool__Output, PoolOnNode__Output } from "../../gen/roost/v1/pool.ts";
+import { poolsOf } from "../placement/placement.ts";
+import { formatLabels } from "../resource-fields.ts";
+import { listResources, type ResourceKind } from "../resource.ts";
+import { poolMountFindings } from "../storage/mount.ts";
+import { placeOf, type Pool, poolSecretPlace } from "../storage/pool.ts";
+import type { View } from "../view.ts";
+import { definitionsOf } from "../vm.ts";
+
+export type PoolSpec = Omit<Pool, "proven" | "takeOver" | "createdAtMs" | "revision">;
+
+export const POOL: ResourceKind<Pool, Pool__Output, PoolSpec> = {
+  name: "pool",
+  plural: "pools",
+  description: "Storage pools hold volumes. VMs in a shared pool can restart on another node when theirs fails.",
+  table: { prefix: "13", readByScheduler: true },
+  limit: 1_000,
+  scope: "shared",
+  permissions: { write: "admin", recentLogin: true },
+  fields: {
+    path: {
+      type: "text",
+      label: "Directory",
+      help: "for the dir driver: the directory, the same on each node",
+      immutable: true,
+      example: "/srv/vms",
+    },
+    shared: { type: "boolean", label: "Shared", help: "all nodes see the same files, as with NFS", immutable: true },
+    driver: { type: "text", label: "Driver", help: "storage driver; `roost pool drivers` lists them", default: "dir", immutable: true },
+    settings: { type: "labels", label: "Driver settings", help: "settings of the driver", flag: "--set", immutable: true },
+    secrets: { type: "labels", label: "Secret settings", help: "secret settings of the driver, one KEY=VALUE per line", secret: true },
+  },
+  columns: [
+    { label: "Driver", cell: ({ driver }) => driver },
+    { label: "Shared", cell: ({ shared }) => (shared ? "yes" : "no") },
+    { label: "Path", cell: ({ path, settings }) => `${path} ${formatLabels(settings)}`.trim() || "in the data directory" },
+    { label: "Nodes", cell: ({ nodes }) => `${nodes.filter(({ available }) => available).length}/${nodes.length}`, numeric: true },
+    { label: "Free", cell: formatLeastFree, numeric: true },
+    { label: "Used", cell: (pool) => formatHighestShare(pool, (node) => node.totalBytes - node.freeBytes), numeric: true },
+    { label: "Promised", cell: (pool) => formatHighestShare(pool, (node) => node.promisedBytes), numeric: true },
+    { label: "Problem", cell: (pool) => [...listPoolProblems(pool), ...pool.findings.map(({ what }) => what)].join("; ") },
+  ],
+  details: ({ secretNames }) => [["Secrets", secretNames.join(", ")]],
+  example: "vms --path /srv/vms --shared",
+  deleteWarning: "roost will forget the pool and its images. The files will not be deleted.",
+
+  schema: like<PoolSpec>({
+    id: text,
+    name: text,
+    kind: text,
+    path: optional(text),
+    settings: optional(record(text)),
+    secrets: optional(record(text)),
+    shared: flag,
+    confined: optional(oneOf(true)),
+  }),
+  toSpec({ name, driver, shared, path, settings, secrets: given }, { before, newId }) {
+    const secrets = { ...before?.secrets, ...given };
+    return {
+      id: before?.id ?? newId(),
+      name,
+      kind: driver || "dir",
+      shared,
+      ...((before === undefined || before.confined === true) && { confined: true }),
+      ...(path !== "" && { path }),
+      ...(Object.keys(settings).length > 0 && { settings }),
+      ...(Object.keys(secrets).length > 0 && { secrets }),
+    };
+  },
+  toMessage(pool, view) {
+    const { id, name, kind: driver, path = "", settings = {}, secrets = {}, shared, createdAtMs, revision } = pool;
+    const status = { nodes: listPoolNodes(view, pool), findings: poolMountFindings(view, pool) };
+    return { id, name, driver, path, settings, secrets: {}, secretNames: Object.keys(secrets), shared, createdAtMs, revision, ...status };
+  },
+  warnings: (pool) => [...listPoolProblems(pool), ...pool.findings.map((one) => `${one.nodes.join(", ")}: it ${one.what}; ${one.do}`)],
+  checkConflicts(pool, view) {
+    const others = listResources(POOL, view).filter(({ id }) => id !== pool.id);
+    const twin = others.find((other) => other.kind === pool.kind && placeOf(other) === placeOf(pool));
+    if (twin !== undefined)
+      throw new RoostError({
+        kind: "precondition",
+        reason: `${placeOf(pool)} is the ${pool.path === undefined ? "place" : "folder"} of pool ${twin.name} already`,
+      });
+    // The outer pool would list the inner pool's disks under a second name, with no owner.
+    const nested = others.find((other) => isInside(other.path, pool.path) || isInside(pool.path, other.path));
+    if (nested !== undefined)
+      throw new RoostError(
+        { kind: "precondition", reason: `${pool.path} and the folder of pool ${nested.name}, ${nested.path}, lie in each other` },
+        "give each pool a folder of its own",
+      );
+  },
+  summarize: (pool) => `${pool.kind} pool at ${placeOf(pool)}${pool.shared ? ", shared" : ""}`,
+  usedBy: ({ name }, { vms }) =>
+    [...vms.values()]
+      .filter((vm) => definitionsOf(vm).some((definition) => poolsOf(definition).includes(name)))
+      .map(({ definition }) => `VM ${definition.name}`),
+  mapSecrets(pool, replace) {
+    if (pool.secrets === undefined) return pool;
+    const secrets = Object.entries(pool.secrets).map(
+      ([key, value]) => [key, replace({ place: poolSecretPlace(pool.id, key), text: value })] as const,
+    );
+    return { ...pool, secrets: Object.fromEntries(secrets) };
+  },
+};
+
+function isInside(path: string | undefined, directory: string | undefined): boolean {
+  return path !== undefined && directory !== undefined && path.startsWith(directory.endsWith("/") ? directory : `${directory}/`);
+}
+
+function listPoolNodes(view: View, pool: Pool): PoolOnNode__Output[] {
+  const nodes = [...view.nodes.values()].filter(({ state }) => state !== "removed").toSorted((a, b) => a.peerId - b.peerId);
+  return nodes.flatMap((node) => {
+    const status = node.info?.pools.find(({ poolId }) => poolId === pool.id);
+    if (status === undefined) return [];
+    const { available, problem, totalBytes, freeBytes, mount, promisedBytes = 0 } = status;
+    const fileSystem = mount === undefined ? "" : `${mount.type} ${mount.source}`;
+    return [{ node: node.name, available, problem, totalBytes, freeBytes, fileSystem, promisedBytes }];
+  });
+}
+
+/** Returns each problem once, with the nodes that have it. */
+export function listPoolProblems({ nodes }: Pool__Output): string[] {
+  const byProblem = Map.groupBy(
+    nodes.filter(({ available }) => !available),
+    ({ problem }) => problem,
+  );
+  return [...byProblem].map(([problem, affected]) => `${affected.map(({ node }) => node).join(", ")}: ${problem}`);
+}
+
+function formatLeastFree({ nodes }: Pool__Output): string {
+  const free = nodes.filter(({ available }) => available).map(({ freeBytes }) => freeBytes);
+  return free.length === 0 ? "" : formatBytes(Math.min(...free));
+}
+
+function formatHighestShare({ nodes }: Pool__Output, bytes: (node: PoolOnNode__Output) => number): string {
+  const shares = nodes.filter((node) => node.available && node.totalBytes > 0).map((node) => bytes(node) / node.totalBytes);
+  return shares.length === 0 ? "" : `${Math.round(100 * Math.max(...shares))} %`;
+}

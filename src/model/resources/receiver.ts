@@ -1,0 +1,106 @@
+/** The resource kind `receiver`: a webhook or a list of email addresses that is notified of alerts. */
+import { invalid } from "../../base/errors.ts";
+import { like, oneOf, optional, text, whole } from "../../base/schema.ts";
+import { formatDurationExact } from "../../base/units.ts";
+import type { Receiver__Output } from "../../gen/roost/v1/alert.ts";
+import { deliverySchema, type Receiver, receiverFaults } from "../alert.ts";
+import { receiverPlace } from "../keyring.ts";
+import type { ResourceKind } from "../resource.ts";
+
+type Spec = Pick<Receiver, "name" | "by" | "secret" | "least" | "repeatMs">;
+
+const DAY_MS = 86_400_000;
+
+export const RECEIVER: ResourceKind<Receiver, Receiver__Output, Spec> = {
+  name: "receiver",
+  plural: "receivers",
+  description: "Receivers are notified of alerts, by webhook or by email.",
+  table: { prefix: "45" },
+  limit: 20,
+  scope: "cluster",
+  permissions: { write: "admin" },
+  fields: {
+    url: { type: "text", label: "Webhook URL", help: "URL to post alerts to as JSON", secret: true, example: "https://…" },
+    to: { type: "list", label: "Email recipients", help: "email addresses to notify", example: "ann@example.org" },
+    from: { type: "text", label: "Email sender", help: "sender address", example: "roost@example.org" },
+    server: {
+      type: "text",
+      label: "SMTP server",
+      help: "smtp://USER@HOST:PORT, or smtps:// for implicit TLS",
+      example: "smtp://USER@HOST:587",
+    },
+    password: { type: "text", label: "SMTP password", help: "password for the SMTP server", secret: true },
+    minSeverity: {
+      type: "text",
+      label: "Minimum severity",
+      help: "least severe alerts to send",
+      choices: ["warning", "error"],
+      default: "warning",
+    },
+    repeatMs: { type: "duration", label: "Repeat interval", help: "resend active alerts after this time; 0s for never", default: "1d" },
+  },
+  columns: [
+    { label: "Type", cell: ({ type }) => type },
+    { label: "Destination", cell: ({ host, to }) => host || to.join(",") },
+    { label: "Severity", cell: ({ minSeverity }) => minSeverity, wide: true },
+    { label: "Repeat", cell: ({ repeatMs }) => (repeatMs ? formatDurationExact(repeatMs) : "never"), wide: true },
+    {
+      label: "State",
+      cell: ({ pausedUntilMs, problem }, time) =>
+        pausedUntilMs > time.nowMs ? `paused until ${time.format(pausedUntilMs)}` : problem || "ok",
+    },
+  ],
+  example: "admins --to ann@example.org --from roost@example.org --server smtp://roost@mail.example.org:587 --password-file pw",
+  deleteWarning: "It will no longer be notified of alerts, and its URL or password will be erased.",
+
+  schema: like<Spec>({ name: text, by: deliverySchema, secret: optional(text), least: oneOf("error", "warning"), repeatMs: whole }),
+  toSpec(input, { before }) {
+    const { name, minSeverity, repeatMs = DAY_MS } = input;
+    if (!["", "warning", "error"].includes(minSeverity))
+      throw invalid("minSeverity", `expected warning or error, not ${JSON.stringify(minSeverity)}`);
+    const isEmail = input.server !== "" || input.from !== "" || input.to.length > 0;
+    if (isEmail && input.url !== "") throw invalid("url", "expected either a webhook URL or email settings, not both");
+    const delivery = isEmail ? readEmail(input, before) : readWebhook(input, before);
+    return { name, ...delivery, least: minSeverity === "error" ? "error" : "warning", repeatMs };
+  },
+  toMessage: ({ name, by, least, repeatMs, pausedUntilMs = 0, problem = "", revision }) => ({
+    name,
+    type: by.kind === "mail" ? "email" : "webhook",
+    ...(by.kind === "mail" ? { host: "", server: by.server, from: by.from, to: by.to } : { host: by.host, server: "", from: "", to: [] }),
+    url: "",
+    password: "",
+    minSeverity: least,
+    repeatMs,
+    pausedUntilMs,
+    problem,
+    revision,
+  }),
+  validate: receiverFaults,
+  summarize: ({ by }) => `notified by ${by.kind === "mail" ? "email" : "webhook"}`,
+  mapSecrets: (row, replace) =>
+    row.secret === undefined ? row : { ...row, secret: replace({ place: receiverPlace(row.name), text: row.secret }) },
+};
+
+function readWebhook({ url }: Receiver__Output, before: Receiver | undefined): Pick<Spec, "by" | "secret"> {
+  if (url === "" && before?.by.kind === "webhook" && before.secret !== undefined) return { by: before.by, secret: before.secret };
+  const parsed = URL.parse(url);
+  // The error does not quote the URL, which usually contains a token.
+  if (parsed === null || !["https:", "http:"].includes(parsed.protocol))
+    throw invalid("url", "expected a webhook URL that starts with https://, or email settings");
+  return { by: { kind: "webhook", host: parsed.host }, secret: url };
+}
+
+function readEmail({ server, from, to, password }: Receiver__Output, before: Receiver | undefined): Pick<Spec, "by" | "secret"> {
+  const parsed = URL.parse(server);
+  if (parsed === null || !["smtp:", "smtps:"].includes(parsed.protocol) || parsed.hostname === "" || parsed.password !== "")
+    throw invalid("server", "expected smtp://USER@HOST:PORT without a password, or smtps:// for implicit TLS");
+  // The stored password is never sent to a different server, which could belong to whoever changed the receiver.
+  const secret = password || (before?.by.kind === "mail" && before.by.server === server ? before.secret : undefined);
+  if ((parsed.username === "") !== (secret === undefined))
+    throw invalid(
+      "password",
+      "expected both a user and a password for the SMTP server, or neither",
+      "put the user in the server: smtp://USER@HOST",
+    );
+  return { by: { kind: "mail", server, from, to }, ...(secret !== undefined && { secret }) };
+}

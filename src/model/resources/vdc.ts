@@ -1,0 +1,92 @@
+/** The resource kind `vdc`. Quotas are enforced in src/state/quotas.ts. */
+import { like, optional, text, whole } from "../../base/schema.ts";
+import type { Vdc__Output } from "../../gen/roost/v1/vdc.ts";
+import { type Column, type ResourceKind, sortedRows } from "../resource.ts";
+import { type Quota, USAGE_KEYS, USAGE_TEXTS, type Vdc, vdcOf } from "../vdc.ts";
+import { DEFAULT_VDC } from "../vm.ts";
+
+type Spec = Pick<Vdc, "name" | "description" | "quota">;
+
+const MAX_DESCRIPTION_LENGTH = 200;
+
+/** The field of the message that holds each limit. */
+export const QUOTA_FIELDS = {
+  vms: "maxVms",
+  cpus: "maxCpus",
+  memoryMib: "maxMemoryMib",
+  diskBytes: "maxDiskBytes",
+  ips: "maxIps",
+  definitionBytes: "maxDefinitionBytes",
+} as const satisfies Record<keyof Quota, keyof Vdc__Output>;
+
+function usageColumn(label: string, key: keyof Quota): Column<Vdc__Output> {
+  const format = USAGE_TEXTS[key].text;
+  const cell = (vdc: Vdc__Output): string => {
+    const limit = vdc[QUOTA_FIELDS[key]] ?? null;
+    return `${format(vdc.used?.[key] ?? 0)}${limit === null ? "" : ` of ${format(limit)}`}`;
+  };
+  return { label, cell, numeric: true };
+}
+
+const limit = optional(whole);
+
+export const VDC: ResourceKind<Vdc, Vdc__Output, Spec> = {
+  name: "vdc",
+  plural: "vdcs",
+  description: "Virtual datacenters group VMs under their own users and quotas. Lowering a quota does not affect existing VMs.",
+  table: { prefix: "27" },
+  limit: 1_000,
+  scope: { vdc: ({ name }) => name },
+  permissions: { write: "admin" },
+  fields: {
+    maxVms: { type: "integer", label: "VM limit", help: "maximum number of VMs, including stopped ones" },
+    maxCpus: { type: "integer", label: "CPU limit", help: "maximum number of vCPUs" },
+    maxMemoryMib: { type: "mib", label: "Memory limit", help: "maximum memory of all VMs", example: "64GiB" },
+    maxDiskBytes: { type: "bytes", label: "Disk limit", help: "maximum size of all disks, including the trash", example: "2TiB" },
+    maxIps: { type: "integer", label: "IP address limit", help: "maximum number of addresses in virtual networks" },
+    maxDefinitionBytes: { type: "bytes", label: "Definition limit", help: "maximum size of all VM definitions", example: "1MiB" },
+    description: { type: "text", label: "Description", help: "who it belongs to, or what it is for" },
+  },
+  columns: [
+    usageColumn("VMs", "vms"),
+    usageColumn("CPUs", "cpus"),
+    usageColumn("Memory", "memoryMib"),
+    usageColumn("Disk", "diskBytes"),
+    usageColumn("IPs", "ips"),
+    { ...usageColumn("Definitions", "definitionBytes"), wide: true },
+    { label: "Description", cell: ({ description }) => description },
+  ],
+  example: "shop --max-vms 20 --max-cpus 40 --max-memory 128GiB --max-disk 2TiB",
+  deleteWarning: "Users will lose their roles in it.",
+
+  schema: like<Spec>({
+    name: text,
+    description: optional(text),
+    quota: like<Quota>({ vms: limit, cpus: limit, memoryMib: limit, diskBytes: limit, ips: limit, definitionBytes: limit }),
+  }),
+  toSpec(input) {
+    const limits = USAGE_KEYS.flatMap((key) => (input[QUOTA_FIELDS[key]] === undefined ? [] : [[key, input[QUOTA_FIELDS[key]]] as const]));
+    return { name: input.name, ...(input.description !== "" && { description: input.description }), quota: Object.fromEntries(limits) };
+  },
+  toMessage({ name, description = "", quota, createdAtMs, revision }, view) {
+    const limits = Object.fromEntries(USAGE_KEYS.map((key) => [QUOTA_FIELDS[key], quota[key]]));
+    return { name, description, ...limits, used: view.vdcUsage(name), createdAtMs, revision };
+  },
+  validate: ({ description = "", quota }) => [
+    ...(description.length > MAX_DESCRIPTION_LENGTH
+      ? [{ field: "description", message: `expected at most ${MAX_DESCRIPTION_LENGTH} characters` }]
+      : []),
+    ...USAGE_KEYS.filter((key) => (quota[key] ?? 0) < 0).map((key) => ({ field: QUOTA_FIELDS[key], message: "expected 0 or more" })),
+  ],
+  usedBy({ name }, { vms, trash, volumes }) {
+    const live = sortedRows(vms).filter(({ definition }) => vdcOf(definition) === name);
+    const trashed = sortedRows(trash).filter(({ vm }) => vdcOf(vm.definition) === name);
+    const loose = sortedRows(volumes).filter(({ vdc, vmId, inPlace }) => vdc === name && vmId === null && inPlace !== true);
+    return [
+      ...live.map(({ definition }) => `VM ${definition.name}`),
+      ...trashed.map(({ vm }) => `VM ${vm.definition.name} in the trash`),
+      ...loose.map(({ pool, file }) => `volume ${pool}/${file}`),
+    ];
+  },
+  builtIn: () => [{ name: DEFAULT_VDC, quota: {}, createdAtMs: 0, revision: 0 }],
+};

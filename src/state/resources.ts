@@ -1,0 +1,113 @@
+/** Applies the create, update and delete commands of every declared resource kind (src/model/resource.ts). */
+import { RoostError } from "../base/errors.ts";
+import { someOf } from "../base/some-of.ts";
+import { isName, isSame, NAME_RULE } from "../model/definition.ts";
+import {
+  apiNames,
+  kindNoun,
+  kindPluralNoun,
+  listResources,
+  listSecrets,
+  qualifiedName,
+  resourceKey,
+  type ResourceKind,
+  type ResourceRow,
+  type ResourceSpec,
+} from "../model/resource.ts";
+import { findKind, type ResourceRows, type ResourceTable } from "../model/resources.ts";
+import { forgetReceiver } from "./appliers/alert.ts";
+import { forgetPoolVolumes } from "./appliers/pool.ts";
+import { requireSealedText } from "./appliers/secrets.ts";
+import { revokeVdcRoles } from "./appliers/vdc.ts";
+import type { Command } from "./commands.ts";
+import type { CommandResult } from "./outcome.ts";
+import type { Transaction } from "./transaction.ts";
+
+/** Cleans up the rows of other tables that refer to a deleted resource. It may throw to refuse the delete. */
+const ON_DELETE: { [Table in ResourceTable]?: (tx: Transaction, row: ResourceRows[Table]) => void } = {
+  pools: forgetPoolVolumes,
+  receivers: forgetReceiver,
+  vdcs: revokeVdcRoles,
+};
+
+export function createResource(tx: Transaction, { kind: name, spec }: Pick<Command<"resource.create">, "kind" | "spec">): CommandResult {
+  const kind = requireKind(name);
+  tx.needCluster();
+  validate(tx, kind, spec, undefined);
+  const others = listResources(kind, tx.state).filter(({ owner }) => owner === spec.owner);
+  if (others.some((other) => other.name === spec.name || resourceKey(other) === resourceKey(spec)))
+    throw new RoostError({ kind: "exists", what: kindNoun(kind), name: spec.name });
+  if (others.length >= kind.limit)
+    throw new RoostError(
+      { kind: "exhausted", reason: `the limit of ${kind.limit} ${kindPluralNoun(kind)} is reached` },
+      `delete one with \`roost ${kind.name} delete NAME\``,
+    );
+  kind.checkConflicts?.(spec, tx.state, undefined);
+  const row = { ...spec, ...kind.init?.(tx.state, tx.atMs), createdAtMs: tx.atMs, revision: tx.index };
+  return write(tx, kind, row, "created");
+}
+
+/** Replaces the spec and keeps the status. An update that changes nothing keeps the revision and emits no event. */
+export function updateResource(tx: Transaction, { kind: name, spec, ifRevision }: Command<"resource.update">): CommandResult {
+  const kind = requireKind(name);
+  const before = requireRow(tx, kind, resourceKey(spec), ifRevision);
+  const specFields = kind.schema.kind === "object" ? kind.schema.fields.map(([field]) => field) : [];
+  const status = Object.entries(before).filter(([field]) => !specFields.includes(field));
+  const row = { ...Object.fromEntries(status), ...spec, name: before.name };
+  if (isSame(row, before)) return { ids: [resourceKey(row)] };
+  validate(tx, kind, spec, before);
+  kind.checkConflicts?.(spec, tx.state, before);
+  return write(tx, kind, { ...row, revision: tx.index }, "changed");
+}
+
+export function deleteResource(tx: Transaction, { kind: name, key, ifRevision }: Command<"resource.delete">): CommandResult {
+  const kind = requireKind(name);
+  const row = requireRow(tx, kind, key, ifRevision);
+  const subject = `${kindNoun(kind)} ${row.name}`;
+  if (kind.builtIn?.(tx.state).some((builtIn) => resourceKey(builtIn) === key) === true)
+    throw new RoostError({ kind: "precondition", reason: `${subject} is built in and cannot be deleted` });
+  const users = [...new Set(kind.usedBy?.(row, tx.state))].toSorted();
+  if (users.length > 0)
+    throw new RoostError({ kind: "precondition", reason: `${subject} is used by ${someOf(users)}` }, "delete those first");
+  (ON_DELETE[tableOf(kind)] as ((tx: Transaction, row: ResourceRow) => void) | undefined)?.(tx, row);
+  return write(tx, kind, row, "deleted");
+}
+
+function validate(tx: Transaction, kind: ResourceKind, spec: ResourceSpec, before: ResourceRow | undefined): void {
+  const violations = kind.validate?.(spec, tx.state, before) ?? [];
+  if (!isName(spec.name) && !violations.some(({ field }) => field === "name"))
+    violations.unshift({ field: "name", message: `expected ${NAME_RULE}` });
+  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
+  for (const { text } of listSecrets(kind, spec)) requireSealedText(tx, text);
+}
+
+function write(tx: Transaction, kind: ResourceKind, row: ResourceRow, change: "created" | "changed" | "deleted"): CommandResult {
+  const key = resourceKey(row);
+  tx.put(tableOf(kind), key, change === "deleted" ? null : (row as never));
+  const message = change === "deleted" ? change : (kind.summarize?.(row, tx.state) ?? change);
+  const event = tx.emit(`${kind.name}.${change}`, key, row.name, message);
+  if (typeof kind.scope === "object") event.vdc = kind.scope.vdc(row);
+  return { ids: [key] };
+}
+
+function requireRow(tx: Transaction, kind: ResourceKind, key: string, ifRevision: number | undefined): ResourceRow {
+  const row = listResources(kind, tx.state).find((one) => resourceKey(one) === key);
+  if (row === undefined) throw new RoostError({ kind: "not-found", what: kindNoun(kind), name: key });
+  const { revision = 0 } = row;
+  if (ifRevision === undefined || ifRevision === revision) return row;
+  throw new RoostError(
+    { kind: "conflict", reason: `${kindNoun(kind)} ${qualifiedName(row)} is at revision ${revision}, not ${ifRevision}` },
+    "someone else has changed it; read it again and retry",
+  );
+}
+
+/** The command's schema has already checked the name. */
+function requireKind(name: string): ResourceKind {
+  const kind = findKind(name);
+  if (kind === undefined) throw new TypeError(`unknown resource kind ${name}`);
+  return kind;
+}
+
+function tableOf(kind: ResourceKind): ResourceTable {
+  return apiNames(kind).table as ResourceTable;
+}

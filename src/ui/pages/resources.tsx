@@ -1,0 +1,122 @@
+/** The default table and page of every declared resource kind (src/model/resource.ts). */
+import type { ComponentChildren, JSX } from "preact";
+import { allPages } from "../../base/pages.ts";
+import { listFields } from "../../model/resource-fields.ts";
+import {
+  apiNames,
+  capitalize,
+  kindNoun,
+  kindPluralNoun,
+  resourceKey,
+  type ResourceKind,
+  type ResourceMessage,
+} from "../../model/resource.ts";
+import { findKind, RESOURCE_KINDS } from "../../model/resources.ts";
+import { read } from "../api.ts";
+import { Ask, Deleting } from "../parts/ask.tsx";
+import { Table } from "../parts/table.tsx";
+import { seesCluster, useLoading } from "../store.ts";
+import { moment } from "../text.ts";
+
+interface SectionProps<Resource> {
+  kind: string;
+  /** It is the whole page, so its heading is the page's. */
+  isPage?: true;
+  /** Kinds of events, besides its own, that change what its table shows. */
+  refreshOn?: readonly string[];
+  /** Further buttons of a row. */
+  actions?: (resource: Resource) => ComponentChildren;
+  /** Shown between the heading and the table. */
+  children?: ComponentChildren;
+}
+
+export function ResourceSection<Resource extends ResourceMessage>(props: SectionProps<Resource>): JSX.Element {
+  const { isPage, refreshOn = [], actions, children } = props;
+  const kind = findKind(props.kind)!;
+  const { value, refusal } = useLoading(kind.plural, [kind.name, ...refreshOn], (signal) => loadAll<Resource>(kind, signal)).value;
+  const Heading = isPage ? "h1" : "h2";
+  const permission = { role: kind.permissions.write, ...(kind.scope === "owner" && { reads: true }) };
+  const time = { nowMs: Date.now(), format: moment };
+  const columns = kind.columns.filter(({ wide }) => wide !== true);
+  const isEditable = listFields(kind).some(({ immutable }) => immutable !== true);
+  return (
+    <section class="stack">
+      <div class="head">
+        <div>
+          <Heading>{capitalize(kindPluralNoun(kind))}</Heading>
+          <p class="soft">{kind.description}</p>
+        </div>
+        <Ask {...permission} {...(isPage && { kind: "main" })} form={(forms) => forms.createResource(kind.name)}>
+          Create {kindNoun(kind)}
+        </Ask>
+      </div>
+      {children}
+      <Table
+        rows={value ?? undefined}
+        refusal={refusal}
+        keyOf={resourceKey}
+        {...(isPage && { textsOf: (resource: Resource) => [resource.name, ...columns.map(({ cell }) => cell(resource, time))] })}
+        columns={[
+          ["Name", ({ name }) => name, "clip"],
+          // A phone shows only the first two columns.
+          ...columns.map(({ label, cell, numeric }, i) => {
+            const classes = `${numeric ? "n" : "text"}${i === 0 ? "" : " lo"}`;
+            return [label, (resource: Resource) => cell(resource, time) || "–", classes] as const;
+          }),
+        ]}
+        actions={(resource) => (
+          <>
+            {actions?.(resource)}
+            {isEditable && (
+              <Ask {...permission} form={(forms) => forms.editResource(kind.name, resource)}>
+                Edit<span class="hear"> {`${kindNoun(kind)} ${resource.name}`}</span>
+              </Ask>
+            )}
+            <Deleting
+              {...permission}
+              what={`${kindNoun(kind)} ${resource.name}`}
+              form={(forms) => forms.deleteResource(kind.name, resource)}
+            />
+          </>
+        )}
+      />
+    </section>
+  );
+}
+
+function loadAll<Resource>(kind: ResourceKind, signal: AbortSignal): Promise<Resource[]> {
+  return allPages(
+    (pageToken) => read<Record<string, unknown> & { nextPageToken: string }>(`/${kind.plural}`, { pageToken }, signal),
+    (page) => page[apiNames(kind).table] as Resource[],
+  );
+}
+
+/** The page of one kind, or without a name, links to those of all kinds. */
+export function Resources({ name }: { name: string }): JSX.Element {
+  if (findKind(name) !== undefined) return <ResourceSection key={name} kind={name} isPage refreshOn={["vm", "node"]} />;
+  return (
+    <>
+      <h1>All resources</h1>
+      <ul class="list">
+        {RESOURCE_KINDS.filter(({ scope }) => scope !== "cluster" || seesCluster()).map((kind) => (
+          <li key={kind.name}>
+            <a href={`/resources/${kind.plural}`}>{capitalize(kindPluralNoun(kind))}</a> <span class="soft">{kind.description}</span>
+          </li>
+        ))}
+      </ul>
+    </>
+  );
+}
+
+export function Networks(): JSX.Element {
+  return (
+    <>
+      <ResourceSection kind="network" isPage refreshOn={["node", "vm"]} />
+      {seesCluster() && <ResourceSection kind="firewall" />}
+    </>
+  );
+}
+
+export function Vdcs(): JSX.Element {
+  return <ResourceSection kind="vdc" isPage refreshOn={["vm", "volume"]} />;
+}
