@@ -5,6 +5,7 @@ import { FIREWALL } from "./resources/firewall.ts";
 import { NETWORK } from "./resources/network.ts";
 import { POLICY } from "./resources/policy.ts";
 import { POOL } from "./resources/pool.ts";
+import { PORT_FORWARD } from "./resources/port-forward.ts";
 import { RECEIVER } from "./resources/receiver.ts";
 import { SUBSCRIPTION } from "./resources/subscription.ts";
 import { VDC } from "./resources/vdc.ts";
@@ -17,6 +18,7 @@ export const RESOURCES = {
   networks: NETWORK,
   firewalls: FIREWALL,
   policies: POLICY,
+  portForwards: PORT_FORWARD,
   receivers: RECEIVER,
   subscriptions: SUBSCRIPTION,
 };

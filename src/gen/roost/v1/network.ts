@@ -42,6 +42,25 @@ export interface Network__Output {
 }
 export type Network = Sent<Network__Output>;
 
+/** A port on every node that leads to a port of a VM. It is deleted when the VM releases its address. */
+export interface PortForward__Output {
+  name: string;
+  /** tcp (the default) or udp. */
+  protocol: string;
+  /** The port on the nodes. */
+  port: number;
+  /** The VM's name or id. */
+  vm: string;
+  /** Defaults to `port`. */
+  vmPort: number;
+  /** Can be omitted if the VM is in only one routed network. */
+  network: string;
+  /** The VM's address in that network. */
+  ip: string;
+  revision: number;
+}
+export type PortForward = Sent<PortForward__Output>;
+
 /** A network as one node has it. */
 export interface NetworkNode__Output {
   node: string;

@@ -2,7 +2,7 @@
 import type { Rpc, Sent } from "../../message.ts";
 import type { Receiver__Output } from "./alert.ts";
 import type { Consistency, ReadInfo__Output } from "./common.ts";
-import type { Firewall__Output, Network__Output } from "./network.ts";
+import type { Firewall__Output, Network__Output, PortForward__Output } from "./network.ts";
 import type { Policy__Output } from "./policy.ts";
 import type { Pool__Output } from "./pool.ts";
 import type { Subscription__Output } from "./subscription.ts";
@@ -59,6 +59,16 @@ export interface ResourceService {
   UpdatePolicy: Rpc<UpdatePolicyRequest__Output, UpdatePolicyResponse__Output>;
   /** Deletes a policy. Its VMs will stay where they are. */
   DeletePolicy: Rpc<DeletePolicyRequest__Output, DeletePolicyResponse__Output>;
+  /** Lists port forwards, sorted by name. */
+  ListPortForwards: Rpc<ListPortForwardsRequest__Output, ListPortForwardsResponse__Output>;
+  /** Returns one port forward. */
+  GetPortForward: Rpc<GetPortForwardRequest__Output, GetPortForwardResponse__Output>;
+  /** Creates a port forward. Port forwards pass a port on every node to a port of a VM, wherever the VM runs. */
+  CreatePortForward: Rpc<CreatePortForwardRequest__Output, CreatePortForwardResponse__Output>;
+  /** Changes some fields of a port forward. */
+  UpdatePortForward: Rpc<UpdatePortForwardRequest__Output, UpdatePortForwardResponse__Output>;
+  /** Deletes a port forward. The port will be closed. Established connections will continue. */
+  DeletePortForward: Rpc<DeletePortForwardRequest__Output, DeletePortForwardResponse__Output>;
   /** Lists receivers, sorted by name. */
   ListReceivers: Rpc<ListReceiversRequest__Output, ListReceiversResponse__Output>;
   /** Returns one receiver. */
@@ -602,6 +612,104 @@ export type DeletePolicyRequest = Sent<DeletePolicyRequest__Output>;
 
 export type DeletePolicyResponse__Output = Record<never, never>;
 export type DeletePolicyResponse = Sent<DeletePolicyResponse__Output>;
+
+export interface ListPortForwardsRequest__Output {
+  consistency: Consistency;
+  pageSize: number;
+  pageToken: string;
+}
+export type ListPortForwardsRequest = Sent<ListPortForwardsRequest__Output>;
+
+export interface ListPortForwardsResponse__Output {
+  portForwards: PortForward__Output[];
+  read: ReadInfo__Output | null;
+  nextPageToken: string;
+}
+export type ListPortForwardsResponse = Sent<ListPortForwardsResponse__Output>;
+
+export interface GetPortForwardRequest__Output {
+  name: string;
+  consistency: Consistency;
+}
+export type GetPortForwardRequest = Sent<GetPortForwardRequest__Output>;
+
+export interface GetPortForwardResponse__Output {
+  portForward: PortForward__Output | null;
+  read: ReadInfo__Output | null;
+}
+export type GetPortForwardResponse = Sent<GetPortForwardResponse__Output>;
+
+export interface CreatePortForwardRequest__Output {
+  /** Required. */
+  name: string;
+  /** The port on the nodes. */
+  port: number;
+  /** tcp (the default) or udp. */
+  protocol: string;
+  /** The VM's name or id. */
+  vm: string;
+  /** Defaults to `port`. */
+  vmPort: number;
+  /** Can be omitted if the VM is in only one routed network. */
+  network: string;
+  /** Repeating a request with the same id returns the first response. */
+  requestId: string;
+  /** Validate the request and return its response, but change nothing. */
+  dryRun: boolean;
+}
+export type CreatePortForwardRequest = Sent<CreatePortForwardRequest__Output>;
+
+export interface CreatePortForwardResponse__Output {
+  portForward: PortForward__Output | null;
+  warnings: string[];
+}
+export type CreatePortForwardResponse = Sent<CreatePortForwardResponse__Output>;
+
+export interface UpdatePortForwardRequest__Output {
+  /** Required. */
+  name: string;
+  /** The port on the nodes. */
+  port: number;
+  /** tcp (the default) or udp. */
+  protocol: string;
+  /** The VM's name or id. */
+  vm: string;
+  /** Defaults to `port`. */
+  vmPort: number;
+  /** Can be omitted if the VM is in only one routed network. */
+  network: string;
+  /** Repeating a request with the same id returns the first response. */
+  requestId: string;
+  /** Validate the request and return its response, but change nothing. */
+  dryRun: boolean;
+  /** Fail with CONFLICT unless the resource is at this revision. */
+  ifRevision?: number | undefined;
+  _ifRevision?: "ifRevision" | undefined;
+  /** The fields to set, which clears those that are empty. Defaults to the non-empty fields, or in REST to those in the body. */
+  updateMask: string[];
+}
+export type UpdatePortForwardRequest = Sent<UpdatePortForwardRequest__Output>;
+
+export interface UpdatePortForwardResponse__Output {
+  portForward: PortForward__Output | null;
+  warnings: string[];
+}
+export type UpdatePortForwardResponse = Sent<UpdatePortForwardResponse__Output>;
+
+export interface DeletePortForwardRequest__Output {
+  name: string;
+  /** Repeating a request with the same id returns the first response. */
+  requestId: string;
+  /** Validate the request and return its response, but change nothing. */
+  dryRun: boolean;
+  /** Fail with CONFLICT unless the resource is at this revision. */
+  ifRevision?: number | undefined;
+  _ifRevision?: "ifRevision" | undefined;
+}
+export type DeletePortForwardRequest = Sent<DeletePortForwardRequest__Output>;
+
+export type DeletePortForwardResponse__Output = Record<never, never>;
+export type DeletePortForwardResponse = Sent<DeletePortForwardResponse__Output>;
 
 export interface ListReceiversRequest__Output {
   consistency: Consistency;

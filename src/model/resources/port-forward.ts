@@ -1,0 +1,102 @@
+/** The resource kind `port-forward`: a port on every node that leads to a port of a VM, wherever the VM runs. */
+import { invalid, RoostError } from "../../base/errors.ts";
+import { like, oneOf, text, whole } from "../../base/schema.ts";
+import type { PortForward__Output } from "../../gen/roost/v1/network.ts";
+import { findPortConflict, type Forward, portText } from "../network/forward.ts";
+import type { Lease } from "../network/lease.ts";
+import { listResources, type ResourceKind, sortedRows, type SpecContext } from "../resource.ts";
+
+/** It is deleted with the lease of `ip`, so it never leads to the next VM that gets the address. */
+export interface PortForward extends Forward {
+  name: string;
+  ip: string;
+  vmId: string;
+  revision?: number;
+}
+
+type Spec = Omit<PortForward, "revision">;
+
+export const PORT_FORWARD: ResourceKind<PortForward, PortForward__Output, Spec> = {
+  name: "port-forward",
+  plural: "port-forwards",
+  description: "Port forwards pass a port on every node to a port of a VM, wherever the VM runs.",
+  table: { prefix: "37", level: 5 },
+  // Each one is a rule on every node.
+  limit: 1_000,
+  scope: "cluster",
+  permissions: { write: "admin" },
+  fields: {
+    port: { type: "integer", label: "Node port", help: "port on the nodes", required: true, example: "2222" },
+    protocol: { type: "text", label: "Protocol", help: "transport protocol", choices: ["tcp", "udp"], default: "tcp" },
+    vm: { type: "text", label: "VM", help: "VM to forward to", required: true, refersToVms: true, example: "web1" },
+    vmPort: { type: "integer", label: "VM port", help: "port on the VM; by default the same as on the nodes", example: "22" },
+    network: { type: "text", label: "Network", help: "needed if the VM is in more than one routed network" },
+  },
+  columns: [
+    { label: "Port", cell: portText },
+    { label: "VM", cell: ({ vm }) => vm },
+    { label: "Destination", cell: ({ ip, vmPort }) => `${ip}:${vmPort}` },
+    { label: "Network", cell: ({ network }) => network },
+  ],
+  example: "ssh-web1 --port 2222 --vm web1 --vm-port 22",
+  deleteWarning: "The port will be closed. Established connections will continue.",
+
+  schema: like<Spec>({ name: text, protocol: oneOf("tcp", "udp"), port: whole, vmPort: whole, ip: text, vmId: text }),
+  toSpec(input, context) {
+    const { name, protocol, port, vmPort } = input;
+    if (!["", "tcp", "udp"].includes(protocol)) throw invalid("protocol", "expected tcp or udp");
+    const { ip, vmId } = findLease(input, context);
+    return { name, protocol: protocol === "udp" ? "udp" : "tcp", port, vmPort: vmPort || port, ip, vmId };
+  },
+  toMessage({ name, protocol, port, vmPort, ip, vmId, revision = 0 }, { vms, leases, networks }) {
+    const network = networks.get(leases.get(ip)?.networkId ?? "")?.name ?? "";
+    return { name, protocol, port, vmPort, ip, vm: vms.get(vmId)?.definition.name ?? vmId, network, revision };
+  },
+  validate(forward, { nodes }) {
+    const outOfRange = (["port", "vmPort"] as const).filter((field) => forward[field] < 1 || forward[field] > 65_535);
+    const conflict = findPortConflict(forward, nodes.values());
+    return [
+      ...outOfRange.map((field) => ({ field, message: `expected 1 to 65535, not ${forward[field]}` })),
+      ...(conflict === null ? [] : [{ field: "port", message: `${conflict}: choose another port` }]),
+    ];
+  },
+  checkConflicts(forward, view) {
+    if (view.leases.get(forward.ip)?.vmId !== forward.vmId)
+      throw new RoostError({ kind: "conflict", reason: `the VM has just released the address ${forward.ip}` }, "try again");
+    const other = listResources(PORT_FORWARD, view).find((row) => row.name !== forward.name && portText(row) === portText(forward));
+    if (other !== undefined)
+      throw new RoostError(
+        { kind: "precondition", reason: `port forward ${other.name} already uses ${portText(forward)}` },
+        "choose another port",
+      );
+  },
+  summarize: (forward, { vms }) => `${portText(forward)} leads to port ${forward.vmPort} of VM ${vms.get(forward.vmId)?.definition.name}`,
+  // Level 4 stored port forwards in the leases, without names. The raise to level 5 moves them into the table.
+  builtIn: ({ leases }) =>
+    [...leases.values()].flatMap(({ ip, vmId, forwards = [] }) =>
+      forwards.map((forward) => ({ ...forward, name: `${forward.protocol}-${forward.port}`, ip, vmId })),
+    ),
+};
+
+function findLease({ vm, network }: PortForward__Output, { view, updated, findVm, findNetwork }: SpecContext<PortForward>): Lease {
+  const vmId = findVm(vm).id;
+  // The old VM's network says nothing about a new VM.
+  const networkId = network === "" || (updated.has("vm") && !updated.has("network")) ? null : findNetwork(network).id;
+  const leases = sortedRows(view.leases).filter((lease) => lease.vmId === vmId && (networkId === null || lease.networkId === networkId));
+  const routed = leases.filter((lease) => view.networks.get(lease.networkId)?.lan === undefined);
+  const [first] = routed;
+  if (routed.some((lease) => lease.networkId !== first?.networkId))
+    throw invalid("network", `required, because VM ${vm} is in several networks`);
+  if (first !== undefined) return first;
+  if (leases[0] === undefined)
+    throw invalid(
+      "vm",
+      `VM ${vm} has no address in ${networkId === null ? "a virtual network" : `network ${network}`}`,
+      "roost lease list shows all addresses",
+    );
+  throw invalid(
+    "vm",
+    `VM ${vm} is on a LAN, which the nodes do not route`,
+    `connect to ${leases[0].ip} directly, or forward the port on the LAN's router`,
+  );
+}
