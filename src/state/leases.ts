@@ -3,6 +3,8 @@ import { invalid, RoostError } from "../base/errors.ts";
 import { formatIp, parseIp } from "../model/network/address.ts";
 import { bridgeOf } from "../model/network/bridge.ts";
 import { ipOfMac, macOf, type Network, rangeOf, subnetOf, whyNotLeased } from "../model/network/network.ts";
+import { listResources } from "../model/resource.ts";
+import { PORT_FORWARD } from "../model/resources/port-forward.ts";
 import { vdcOf } from "../model/vdc.ts";
 import { definitionsOf, type NicDefinition, type Vm, type VmDefinition } from "../model/vm.ts";
 import type { Transaction } from "./transaction.ts";
@@ -44,8 +46,20 @@ export function withOwnLeases(tx: Transaction, vmId: string, definition: VmDefin
 /** @param kept the addresses that these name stay the VM's */
 export function releaseLeases(tx: Transaction, vm: Vm, kept: readonly VmDefinition[] = []): void {
   const named = new Set(kept.flatMap(({ nics }) => nics.map(({ ip }) => ip)));
-  for (const { ip = "" } of definitionsOf(vm).flatMap(({ nics }) => nics))
-    if (!named.has(ip) && tx.get("leases", ip)?.vmId === vm.id) tx.put("leases", ip, null);
+  for (const { ip = "" } of definitionsOf(vm).flatMap(({ nics }) => nics)) {
+    if (named.has(ip) || tx.get("leases", ip)?.vmId !== vm.id) continue;
+    tx.put("leases", ip, null);
+    for (const { name } of tx.rows("portForwards", (forward) => forward.ip === ip)) {
+      tx.put("portForwards", name, null);
+      tx.emit("port-forward.deleted", name, name, `deleted, because VM ${vm.definition.name} released ${ip}`);
+    }
+  }
+}
+
+/** Part of the raise to level 5. */
+export function moveForwardsOutOfLeases(tx: Transaction): void {
+  for (const forward of listResources(PORT_FORWARD, tx.state)) tx.put("portForwards", forward.name, { ...forward, revision: tx.index });
+  for (const { forwards: _, ...lease } of tx.rows("leases", ({ forwards }) => forwards !== undefined)) tx.put("leases", lease.ip, lease);
 }
 
 function lease(tx: Transaction, { vmId, vdc }: { vmId: string; vdc: string }, nic: NicDefinition, field: string): NicDefinition {

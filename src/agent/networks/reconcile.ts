@@ -15,6 +15,8 @@ import {
 } from "../../model/network/network.ts";
 import type { Node } from "../../model/node.ts";
 import { allSettings } from "../../model/settings.ts";
+import { listResources } from "../../model/resource.ts";
+import { PORT_FORWARD, type PortForward } from "../../model/resources/port-forward.ts";
 import type { View } from "../../model/view.ts";
 import { vdcOf } from "../../model/vdc.ts";
 import { DEFAULT_VDC, definitionsOf, type Vm } from "../../model/vm.ts";
@@ -56,13 +58,11 @@ function listRestrictedHosts(view: View): RestrictedHosts[] {
 /** Returns a warning for each network with a port forward that is ignored because the nodes need its port, by network id. */
 export function describeIgnoredForwards(view: View, nodeId: string): Map<string, string> {
   const warnings = new Map<string, string>();
-  for (const { networkId, forwards = [] } of view.leases.values()) {
-    for (const forward of forwards) {
-      const conflict = findLocalPortConflict(view, nodeId, forward);
-      if (conflict === null) continue;
-      const remove = `roost network forward remove ${view.networks.get(networkId)?.name ?? networkId} ${portText(forward)}`;
-      warnings.set(networkId, `a port forward is ignored because ${conflict}; remove it with \`${remove}\``);
-    }
+  for (const forward of listResources(PORT_FORWARD, view)) {
+    const conflict = findLocalPortConflict(view, nodeId, forward);
+    if (conflict === null) continue;
+    const warning = `a port forward is ignored because ${conflict}; delete it with \`roost port-forward delete ${forward.name}\``;
+    warnings.set(view.leases.get(forward.ip)?.networkId ?? "", warning);
   }
   return warnings;
 }
@@ -93,7 +93,8 @@ function localNetwork(
     .toSorted((a, b) => a.order - b.order)
     .map(({ lease }) => lease);
   const dns = lan === undefined ? network.dns : nameServersOf(network);
-  const forwards = sorted.flatMap((lease) => forwardsOf(view, nodeId, lease));
+  const forwardsByIp = groupForwardsByIp(view);
+  const forwards = sorted.flatMap((lease) => forwardsOf(view, nodeId, lease, forwardsByIp.get(lease.ip)));
   return {
     id,
     name,
@@ -124,14 +125,19 @@ function isSecondaryNic(view: View, vm: Vm, ip: string): boolean {
   return nics.length > 1 && findDefaultRouteNic(view, nics)?.ip !== ip;
 }
 
-function forwardsOf(view: View, nodeId: string, { ip, vmId, forwards }: Lease): LocalForward[] {
+function groupForwardsByIp(view: View): Map<string, PortForward[]> {
+  return Map.groupBy(listResources(PORT_FORWARD, view), ({ ip }) => ip);
+}
+
+function forwardsOf(view: View, nodeId: string, { ip, vmId }: Lease, forwards: readonly Forward[] | undefined): LocalForward[] {
   const vm = view.vms.get(vmId);
   if (forwards === undefined || vm === undefined) return [];
   const allow = passagesTo(view, vm);
   const usable = forwards.filter((forward) => findLocalPortConflict(view, nodeId, forward) === null);
   return usable.map((forward) => {
     const sources = allow?.filter((passage) => opens(passage, forward)).map(({ from }) => from) ?? [null];
-    return { ...forward, ip, from: sources.includes(null) ? null : [...new Set(sources.flatMap((from) => from ?? []))] };
+    const { protocol, port, vmPort } = forward;
+    return { protocol, port, vmPort, ip, from: sources.includes(null) ? null : [...new Set(sources.flatMap((from) => from ?? []))] };
   });
 }
 
@@ -145,6 +151,7 @@ function opens({ protocol, ports }: Passage, forward: Forward): boolean {
 function nicsOn(view: View, nodeId: string, networks: readonly Network[], hosts: readonly Node[]): GuestNic[] {
   const byName = new Map(networks.map((network) => [network.name, network]));
   const vms = [...(view.claimsByNode.get(nodeId) ?? [])].toSorted().map((id) => view.vms.get(id));
+  const forwardsByIp = groupForwardsByIp(view);
   const nicsOf = (vm: Vm): GuestNic[] => {
     const allow = passagesTo(view, vm);
     // Also those that it is about to get, so that they are never without rules.
@@ -153,7 +160,7 @@ function nicsOn(view: View, nodeId: string, networks: readonly Network[], hosts:
       const network = byName.get(name);
       if (network === undefined || ip === undefined) return [];
       // What is forwarded comes from a node, which has judged the real sender already.
-      const forwarded = (view.leases.get(ip)?.forwards ?? [])
+      const forwarded = (forwardsByIp.get(ip) ?? [])
         .filter((forward) => allow?.some((passage) => opens(passage, forward)) === true)
         .map(({ protocol, vmPort }): Passage => ({ protocol, ports: [vmPort, vmPort], from: [...nodeAddresses(network, hosts).values()] }));
       return [{ port: portOf(ip), number: network.number, mac, ip, allow: allow === null ? null : [...allow, ...forwarded] }];

@@ -7,6 +7,6 @@ export interface Lease {
   mac: string;
   networkId: string;
   vmId: string;
-  /** They end with the lease, so they never lead to the next VM that gets the address. Absent: none. */
+  /** Level 4 only. Later levels store port forwards in their own table. */
   forwards?: Forward[];
 }

@@ -19,6 +19,7 @@ import { HARDENED_LEVEL, heldBackBy } from "../levels.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
 import { newNode } from "./node.ts";
+import { moveForwardsOutOfLeases } from "../leases.ts";
 import { createResource } from "../resources.ts";
 import type { Command } from "../commands.ts";
 import { reassessHa } from "./vm-moves.ts";
@@ -149,7 +150,10 @@ export function raiseLevel(tx: Transaction, command: Command<"level.raise">): Co
       reason: `${someOf(behind.map(({ name }) => name))} cannot apply level ${command.level}`,
     });
   tx.put("cluster", "self", { ...cluster, level: command.level });
-  if (level < HARDENED_LEVEL && command.level >= HARDENED_LEVEL) bindLegacyDisks(tx);
+  if (level < HARDENED_LEVEL && command.level >= HARDENED_LEVEL) {
+    bindLegacyDisks(tx);
+    moveForwardsOutOfLeases(tx);
+  }
   // Older levels never gave HA back to a running VM, and counted a read-only image as a local disk.
   if (level < HARDENED_LEVEL && command.level >= HARDENED_LEVEL)
     for (const vm of tx.rows("vms")) {

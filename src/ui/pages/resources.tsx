@@ -112,6 +112,7 @@ export function Networks(): JSX.Element {
   return (
     <>
       <ResourceSection kind="network" isPage refreshOn={["node", "vm"]} />
+      {seesCluster() && <ResourceSection kind="port-forward" refreshOn={["vm"]} />}
       {seesCluster() && <ResourceSection kind="firewall" />}
     </>
   );
