@@ -4,6 +4,7 @@
  */
 import { invalid, RoostError } from "../base/errors.ts";
 import { formatBytes } from "../base/units.ts";
+import { HARDENED_LEVEL } from "../model/feature-level.ts";
 import { USAGE_KEYS, USAGE_TEXTS, UsageSums, type Vdc, vdcOf, type VdcUsage } from "../model/vdc.ts";
 import { DEFAULT_VDC, VM_LIMITS } from "../model/vm.ts";
 import { COMMANDS } from "./commands.ts";
@@ -43,7 +44,7 @@ export function requireQuotas(tx: Transaction): void {
     }
   }
   const all = more.all();
-  for (const [name, usage] of all) requireRoomIn(tx.get("vdcs", name), usage, state.vdcUsage(name));
+  for (const [name, usage] of all) requireRoomIn(tx, tx.get("vdcs", name), usage, state.vdcUsage(name));
   requireRoomForDefinitions(
     all.reduce((sum, [, { definitionBytes }]) => sum + definitionBytes, 0),
     state.definitionsBytes(),
@@ -54,7 +55,7 @@ function needVdc(tx: Transaction, name: string): void {
   if (tx.get("vdcs", name) === undefined) throw invalid("vdc", `no vdc is named ${JSON.stringify(name)}`, `roost vdc create ${name}`);
 }
 
-function requireRoomIn(vdc: Vdc | undefined, more: VdcUsage, used: VdcUsage): void {
+function requireRoomIn(tx: Transaction, vdc: Vdc | undefined, more: VdcUsage, used: VdcUsage): void {
   if (vdc === undefined) return;
   const over = USAGE_KEYS.flatMap((key) => {
     const limit = vdc.quota[key];

@@ -85,8 +85,9 @@ function write(tx: Transaction, kind: ResourceKind, row: ResourceRow, change: "c
   const key = resourceKey(row);
   tx.put(tableOf(kind), key, change === "deleted" ? null : (row as never));
   const message = change === "deleted" ? change : (kind.summarize?.(row, tx.state) ?? change);
-  const event = tx.emit(`${kind.name}.${change}`, key, row.name, message);
-  if (typeof kind.scope === "object") event.vdc = kind.scope.vdc(row);
+  tx.emit(`${kind.name}.${change}`, key, row.name, message);
+  // Tenants see only the events that name one of their vdcs.
+  if (typeof kind.scope === "object") tx.events.at(-1)!.vdc = kind.scope.vdc(row);
   return { ids: [key] };
 }
 

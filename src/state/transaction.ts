@@ -156,9 +156,9 @@ export class Transaction {
     if (node !== undefined) this.putNode({ ...node, claimRevision: this.index });
   }
 
-  emit(kind: EventKind, subjectId: string, subjectName: string, message: string, nodeId = "", objectId?: string): Event {
+  emit(kind: EventKind, subjectId: string, subjectName: string, message: string, nodeId = "", objectId?: string): void {
     const vdc = this.#vdcOf(subjectId);
-    const event = {
+    this.events.push({
       revision: this.index,
       position: this.events.length,
       atMs: this.atMs,
@@ -170,9 +170,7 @@ export class Transaction {
       actor: this.envelope.actor,
       ...(objectId === undefined ? {} : { objectId }),
       ...(vdc === undefined ? {} : { vdc }),
-    };
-    this.events.push(event);
-    return event;
+    });
   }
 
   /** Also finds rows that this command has deleted. */

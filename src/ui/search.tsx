@@ -2,8 +2,7 @@
 import { signal } from "@preact/signals";
 import { createRef, type JSX } from "preact";
 import type { ListImagesResponse__Output } from "../gen/roost/v1/image.ts";
-import type { ListNetworksResponse__Output } from "../gen/roost/v1/network.ts";
-import type { ListPoolsResponse__Output } from "../gen/roost/v1/pool.ts";
+import type { ListNetworksResponse__Output, ListPoolsResponse__Output } from "../gen/roost/v1/resource.ts";
 import type { ListTasksResponse__Output } from "../gen/roost/v1/task.ts";
 import { lookOfNode } from "./node-state.ts";
 import { ownPages } from "./pages.tsx";

@@ -33,7 +33,7 @@ t.test("logins, issued certificates and refused calls are noted with who and fro
   const { keyPem: key, requestPem: certificateRequest } = await createKeyAndRequest();
   const { certificate: cert } = await root.call("ClusterService", "IssueCertificate", { user: "ann", certificateRequest }, LIMITS);
   const refused = async (call: Promise<unknown>): Promise<void> => void (await t.rejects(call));
-  await refused(open({ endpoints, tls: { ca, cert, key } }).call("PoolService", "DeletePool", { name: "p" }, LIMITS));
+  await refused(open({ endpoints, tls: { ca, cert, key } }).call("ResourceService", "DeletePool", { name: "p" }, LIMITS));
   await refused(open({ endpoints, tls: { ca } }).call("VmService", "ListVms", {}, LIMITS));
   await refused(open({ endpoints, tls: { ca } }).call("UserService", "Login", { user: "ann", password: "a-wrong-password" }, LIMITS));
   await refused(open({ endpoints, tls: { ca } }).call("UserService", "Login", { user: "my-password", password: "my-password" }, LIMITS));

@@ -7,9 +7,8 @@ import t from "tap";
 import { problemsIn } from "../../src/api/problems.ts";
 import { clusterService } from "../../src/api/services/cluster.ts";
 import { haService } from "../../src/api/services/ha.ts";
-import { networkService } from "../../src/api/services/network.ts";
 import { nodeService } from "../../src/api/services/node.ts";
-import { poolService } from "../../src/api/services/pool.ts";
+import { resourceService } from "../../src/api/resources.ts";
 import { taskService } from "../../src/api/services/task.ts";
 import { usageService } from "../../src/api/services/usage.ts";
 import { vmService } from "../../src/api/services/vm.ts";
@@ -91,8 +90,8 @@ function listConsumers(cluster: LivingCluster): Record<string, () => unknown> {
     ["ClusterService", clusterService, "GetCluster"],
     ["VmService", vmService, "ListVms"],
     ["TaskService", taskService, "ListTasks"],
-    ["PoolService", poolService, "ListPools"],
-    ["NetworkService", networkService, "ListNetworks"],
+    ["ResourceService", resourceService, "ListPools"],
+    ["ResourceService", resourceService, "ListNetworks"],
     ["UsageService", usageService, "GetMetrics"],
     ...Object.keys(haService).map((method): [ServiceName, object, string] => ["HaService", haService, method]),
   ];

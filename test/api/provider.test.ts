@@ -116,7 +116,7 @@ t.test("a login at the identity provider", async (t) => {
     reason: /begun elsewhere/,
   });
 
-  await alice.call("VdcService", "DeleteVdc", { name: "web" }, LIMITS);
+  await alice.call("ResourceService", "DeleteVdc", { name: "web" }, LIMITS);
   t.match(
     (await alice.call("UserService", "GetProvider", {}, LIMITS)).provider?.rules,
     [{ value: "staff" }],

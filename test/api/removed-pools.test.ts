@@ -1,6 +1,6 @@
 /** What a removed node last said of its pools counts no more. */
 import t from "tap";
-import { toPool } from "../../src/api/convert.ts";
+import { POOL } from "../../src/model/resources/pool.ts";
 import type { Pool } from "../../src/model/storage/pool.ts";
 import { testNode, testView } from "../support/world.ts";
 
@@ -9,7 +9,7 @@ t.test("a pool's nodes are those of the cluster", (t) => {
   const pools = [{ poolId: "p", available: true, problem: "", totalBytes: 1, freeBytes: 1 }];
   const view = testView([testNode("n1", { pools }), { ...testNode("n2", { pools }), state: "removed" }], []);
   t.same(
-    toPool(view, pool).nodes?.map(({ node }) => node),
+    POOL.toMessage(pool, view).nodes.map(({ node }) => node),
     ["n1"],
   );
   t.end();

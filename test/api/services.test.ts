@@ -4,7 +4,6 @@ import { withDryRunField } from "../../src/api/dry-run.ts";
 import { vmService } from "../../src/api/services/vm.ts";
 import { clusterService } from "../../src/api/services/cluster.ts";
 import { nodeService } from "../../src/api/services/node.ts";
-import { poolService } from "../../src/api/services/pool.ts";
 import type { CallContext } from "../../src/api/context.ts";
 import type { DefinitionInput } from "../../src/base/definition.ts";
 import { RoostError } from "../../src/base/errors.ts";
@@ -522,18 +521,6 @@ t.test("nodes: fencing wants a device or a word, pools want a plain path, agents
     { parkMs: 600_000, actor: "user:root@n1" },
     { parkMs: 0, actor: "user:root@n1" },
   ]);
-  for (const path of ["srv", "/srv/../etc", "/srv//x", "/", "/srv/", ""]) {
-    t.match(
-      await faultOf(poolService.CreatePool({ name: "p", kind: "dir", path, shared: false, settings: {}, requestId: "" }, cluster.as())),
-      { kind: "invalid", violations: [{ field: "path" }] },
-      path,
-    );
-  }
-  const { pool } = await poolService.CreatePool(
-    { name: "p", kind: "", path: "/srv/p", shared: true, settings: {}, requestId: "" },
-    cluster.as(),
-  );
-  t.match(pool, { name: "p", kind: "dir", shared: true });
 });
 
 t.test("a node named that cannot take the VM is refused at once with every reason, and nothing waits in silence", async (t) => {

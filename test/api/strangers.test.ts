@@ -125,9 +125,9 @@ tap.test("text that hides something is refused, and a long name told by its begi
   const escape = "/srv/\u001B[2Ja";
   const hidden = { kind: "invalid", violations: [{ field: "path", message: /without control characters/ }] };
   for (const path of [escape, "/srv/a\u202Egpj", "/srv/a\u009B2J"])
-    t.match(await faultOf(alice.call("PoolService", "CreatePool", { name: "a", path }, LIMITS)), hidden);
+    t.match(await faultOf(alice.call("ResourceService", "CreatePool", { name: "a", path }, LIMITS)), hidden);
   const forged = "/srv/a\n2026-12-23 01:00:00Z  node.state  n1  removed";
-  t.match(await faultOf(alice.call("PoolService", "CreatePool", { name: "a", path: forged }, LIMITS)), {
+  t.match(await faultOf(alice.call("ResourceService", "CreatePool", { name: "a", path: forged }, LIMITS)), {
     kind: "invalid",
     violations: [{ field: "path", message: /on one line/ }],
   });

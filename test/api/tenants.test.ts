@@ -40,7 +40,7 @@ tap.test("a VM does not come back from the trash with a name that no VM may have
 
 tap.test("he takes no name out of a firewall by giving it to his VM for a moment", async (t) => {
   const { root, olga, cluster } = await withTenant(t);
-  await root.call("NetworkService", "SetFirewall", { firewall: { name: "db", vms: ["db1"], allow: ["tcp/22"] } }, LIMITS);
+  await root.call("ResourceService", "CreateFirewall", { name: "db", vms: ["db1"], allow: ["tcp/22"] }, LIMITS);
   await stopped(olga, vm("db1", "web"));
   const rename = (by: RpcClient, from: string, to: string): Promise<unknown> =>
     faultOf(by.call("VmService", "UpdateVm", { vm: from, definition: vm(to, "web") }, LIMITS));

@@ -342,7 +342,7 @@ tap.test("whoever works in one vdc only uses virtual networks, and no bridge of 
   await create(root, "alice", "admin");
   await create(root, "olga", "", { web: "operator" });
   await create(root, "vera", "viewer", { web: "operator" });
-  await root.call("NetworkService", "CreateNetwork", { name: "default", base: "10.20.0.0", size: 250 }, LIMITS);
+  await root.call("ResourceService", "CreateNetwork", { name: "default", subnet: "10.20.0.0/23", size: 250 }, LIMITS);
   const on = async (
     by: RpcClient,
     name: string,
@@ -366,8 +366,8 @@ tap.test("whoever works in one vdc only uses virtual networks, and no bridge of 
   }
   const olga = await certified("olga");
   t.match(await on(olga, "web1", "web", { mac }), refused, "she could take the address of a VM that she does not see");
-  const office = { name: "office", hostBridge: "br0", base: "192.168.1.99", size: 9, prefix: 24 };
-  await root.call("NetworkService", "CreateNetwork", office, LIMITS);
+  const office = { name: "office", hostBridge: "br0", subnet: "192.168.1.0/24", first: "192.168.1.100", size: 9 };
+  await root.call("ResourceService", "CreateNetwork", office, LIMITS);
   const onLan = olga.call("VmService", "CreateVm", { definitions: [{ ...vm("web1", "web"), nics: [{ network: "office" }] }] }, LIMITS);
   t.match(await faultOf(onLan), { kind: "denied", reason: /^a NIC on office, a LAN of the hosts/ });
   const withScript = (by: RpcClient, script: string): Promise<unknown> =>

@@ -9,7 +9,7 @@ t.test("changes, issued certificates and refusals in one list", async (t) => {
   t.teardown(() => host.close());
   const { store, server } = host.cluster;
   store.state.write({ table: "cluster", key: "self", row: { ...store.state.cluster!, level: PROGRAM_LEVEL } });
-  const text = await transcript(host, ["vdc create shop --vms 1", "vdc create shop", "context issue --user ann --out ann.yaml"]);
+  const text = await transcript(host, ["vdc create shop --max-vms 1", "vdc create shop", "context issue --user ann --out ann.yaml"]);
   server.notes.add({
     atMs: store.nowMs + 1,
     actor: "user:eve/ci",

@@ -6,7 +6,8 @@ import { readConfigFile } from "../../src/base/yaml.ts";
 import { readDefinition } from "../../src/base/definition.ts";
 import { harmless } from "../../src/cli/harmless.ts";
 import { TOPICS } from "../../src/cli/help.ts";
-import { parsePolicyFile, parseVmFile } from "../../src/cli/definition-file.ts";
+import { parseManifest } from "../../src/cli/commands/apply.ts";
+import { parseVmFile } from "../../src/cli/definition-file.ts";
 
 /** Faults as `line field`, of a file that may have none. */
 async function faultsOf(text: string): Promise<string[]> {
@@ -20,8 +21,8 @@ t.test("texts stay as they were written, whatever YAML would make of them", asyn
     const { definitions, faults } = await parseVmFile("f", text);
     t.same(faults, [], word);
     t.match(definitions[0], { name: word, vdc: word, labels: { version: word, [word]: "x" }, boot: { cmdline: word } }, word);
-    const policy = await parsePolicyFile("f", `name: ${word}\nmembers: [${word}]\nnodes: ${word}\n`);
-    t.match([policy.faults, policy.definitions[0]], [[], { name: word, members: [word], nodes: [word] }], word);
+    const policy = await parseManifest("f", `kind: policy\nname: ${word}\nmembers: [${word}]\nnodes: ${word}\n`);
+    t.match([policy.faults, policy.definitions[0]?.input], [[], { name: word, members: [word], nodes: [word] }], word);
   }
   for (const word of ["yes", "No", "on", "True", "FALSE", "y"]) {
     const { definitions } = await parseVmFile("f", `labels: {a: ${word}}\n`);

@@ -66,7 +66,7 @@ t.test("a first cluster", async (t) => {
       "cluster show",
       "node list",
       "node show n1",
-      "pool kinds",
+      "pool drivers",
       "pool create images --path /srv/images --shared",
       "pool list",
       "vm create -f - --dry-run",
@@ -136,7 +136,7 @@ t.test("errors teach", async (t) => {
         "settings profile agressive",
         "settings profile",
         "pool create Bad --path srv/../x",
-        "pool delete none",
+        "pool delete none --yes",
         "token create --uses 0",
         "token create --ttl 9d",
         "token revoke 1234",
@@ -191,18 +191,21 @@ t.test("fencing: devices without their secrets, and an attempt to its end", asyn
   golden(t, "fencing", text);
 });
 
-const POLICY = `name: db-east
+const POLICY = `kind: policy
+name: db-east
 rule: must
 members: [a]
 zones: [east]
 ---
+kind: policy
 name: web-apart
 rule: must
 member-labels: {tier: back}
 place: different-nodes
 `;
 
-const BAD_POLICY = `name: Web Apart
+const BAD_POLICY = `kind: policy
+name: Web Apart
 rule: musst
 member: [a]
 members: [a, bb]
@@ -211,7 +214,8 @@ zones: [east]
 `;
 
 /** What the file itself gets right is for the cluster to find wrong. */
-const BAD_NAMES = `name: apart
+const BAD_NAMES = `kind: policy
+name: apart
 rule: musst
 members: [a, bb]
 nodes: [n7]
@@ -368,20 +372,20 @@ t.test("policies, zones, labels, expressions", async (t) => {
       "zone list",
       "policy create apart --rule must --vms a,b --place different-nodes",
       "policy create together --rule must --vms a,b --place same-node",
-      "policy create together --rule must --vms a,b --place same-node --off",
+      "policy create together --rule must --vms a,b --place same-node --no-enabled",
       "policy enable together",
-      "policy create -f policy.yaml",
+      "apply -f policy.yaml",
       "policy create warm --rule prefer --label tier=back --node-label disk=ssd --weight 5",
-      "policy create -f bad.yaml",
-      "policy create -f names.yaml",
+      "apply -f bad.yaml",
+      "apply -f names.yaml",
       "policy create nothing --rule prefer --vms a",
       "policy list",
       "policy show apart",
-      "policy update warm --nodes n2 --weight 7",
+      "policy set warm --nodes n2 --weight 7",
       "policy lint",
       "policy lint -f policy.yaml -o json",
       "policy disable apart",
-      "policy delete apart none",
+      "policy delete apart none --yes",
       "policy list -o wide",
       "settings set scheduler.scoring consolidate --vdc web",
       "settings set ha.claimMs 5000 --vdc web",
@@ -393,7 +397,7 @@ t.test("policies, zones, labels, expressions", async (t) => {
       "vm shutdown a --wait",
       "vm migrate a --node n2 -o json",
       "vm show a",
-      "help policy-file",
+      "help manifest",
       "events --from 1",
     ]),
   );

@@ -23,7 +23,7 @@ t.test("every command of the document does what it says", async (t) => {
   t.teardown(() => host.close());
   t.teardown(playAgents(host.cluster));
   host.files.set("vms.yaml", VMS);
-  host.files.set("policies.yaml", "name: from-file\nrule: prefer\nmembers: [web1]\nnodes: [n1]\n");
+  host.files.set("policies.yaml", "kind: policy\nname: from-file\nrule: prefer\nmembers: [web1]\nnodes: [n1]\n");
   t.equal((await host.run(words("vm create -f vms.yaml --hold"))).code, 0);
   for (const node of ["n1", "n2"]) await host.run(words(`node set ${node} --label disk=ssd`));
   const lines = block.split("\n").flatMap((line) => line.replace(/\s#.*$/, "").split(";"));

@@ -15,22 +15,22 @@ t.test("limits of a vdc, from its making to its end", async (t) => {
   host.files.set("b.yaml", vm("b", "vdc: shop\n"));
   host.files.set("typo.yaml", vm("c", "vdc: shpo\n"));
   const text = await transcript(host, [
-    "vdc create shop --cpus 3 --memory 1GiB --description web-shop",
+    "vdc create shop --max-cpus 3 --max-memory 1GiB --description web-shop",
     "vm create -f a.yaml --stopped",
     "vm create -f b.yaml --stopped",
     "vm create -f typo.yaml --stopped",
     "vdc list",
-    "vdc quota shop --cpus none --vms 1 -o json",
+    "vdc set shop --max-cpus none --max-vms 1 -o json",
     "vm create -f b.yaml --stopped",
-    "vdc quota default --memory 64GiB --disk 1TiB",
+    "vdc set default --max-memory 64GiB --max-disk 1TiB",
     "vdc show shop default",
-    "vdc quota shop",
-    "vdc quota shop --memory much",
-    "vdc quota shpo --vms 1",
+    "vdc set shop",
+    "vdc set shop --max-memory much",
+    "vdc set shpo --max-vms 1",
     "vdc create Shop",
-    "vdc delete shop",
+    "vdc delete shop --yes",
     "vm delete a --now --yes",
-    "vdc delete shop default",
+    "vdc delete shop default --yes",
     "vdc list -o wide",
   ]);
   golden(t, "vdc", text);

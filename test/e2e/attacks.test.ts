@@ -97,12 +97,7 @@ await t.test("none of them succeeds", { timeout: 600_000 }, async (t) => {
   await root.call("UserService", "SetPassword", { user: "vic", password }, LIMITS);
   const { session } = await stranger.call("UserService", "Login", { user: "vic", password }, LIMITS);
   const made = await root.call("UserService", "CreateUserToken", { user: "vic", name: "ci" }, LIMITS);
-  await root.call(
-    "AlertService",
-    "SetReceiver",
-    { receiver: { name: "chat", kind: "webhook" }, secret: "http://127.0.0.1:1/hook-secret" },
-    LIMITS,
-  );
+  await root.call("ResourceService", "CreateReceiver", { name: "chat", url: "http://127.0.0.1:1/hook-secret" }, LIMITS);
   const provider = { issuer: "http://127.0.0.1:1", clientId: "c", rules: [{ claim: "a", value: "b", role: "viewer" }] };
   await root.call("UserService", "SetProvider", { provider, clientSecret: "client-secret" }, LIMITS);
   await n1.must("state", "backup", join(hosts.root, "backup"));
@@ -118,7 +113,7 @@ await t.test("none of them succeeds", { timeout: 600_000 }, async (t) => {
   await refused("5: or a password", "denied", ann.call("UserService", "SetPassword", { password }, LIMITS));
   await refused("5: a program for the hosts", "denied", ann.call("NodeService", "UpgradeNode", { sha256: "0".repeat(64) }, LIMITS));
   for (const path of ["/etc", "/srv/../etc", "/proc/self/root/etc", n1.data])
-    await refused(`5: a pool at ${path}`, "invalid", ann.call("PoolService", "CreatePool", { name: "etc", path }, LIMITS));
+    await refused(`5: a pool at ${path}`, "invalid", ann.call("ResourceService", "CreatePool", { name: "etc", path }, LIMITS));
   t.match(
     (await n1.roost("node", "fencing", "set", "n2", "--agent", "fence_ipmilan", "--option", "sudo_path=/bin/id", "--unchecked")).err,
     /sudo_path.*not one of the options/,
@@ -158,11 +153,11 @@ await t.test("none of them succeeds", { timeout: 600_000 }, async (t) => {
   await refused(
     "6: an id of the future",
     "invalid",
-    root.call("VdcService", "CreateVdc", { name: "c", requestId: `a@${Date.now() + 60_000}` }, LIMITS),
+    root.call("ResourceService", "CreateVdc", { name: "c", requestId: `a@${Date.now() + 60_000}` }, LIMITS),
   );
 
   for (const path of ["/srv/\u001B[2J", "/srv/a\nb"])
-    await refused("7: a path that forges lines", "invalid", root.call("PoolService", "CreatePool", { name: "p", path }, LIMITS));
+    await refused("7: a path that forges lines", "invalid", root.call("ResourceService", "CreatePool", { name: "p", path }, LIMITS));
   await refused("7: a name of 30 kB", "not-found", vic.call("VmService", "GetVm", { vm: "x".repeat(30_000) }, LIMITS));
   const context = join(hosts.root, "context.yaml");
   const out = openSync(context, "w", 0o644);

@@ -36,7 +36,9 @@ t.test("guests that are reached from outside of the cluster", { skip: await labR
     );
 
   await script(n1.dataDir);
-  await roost(`network create office --bridge br0 --prefix 24 --gateway ${lab.subnet}.254 --fixed ${lab.subnet}.200=52:54:00:00:02:00`);
+  await roost(
+    `network create office --bridge br0 --subnet ${lab.subnet}.0/24 --gateway ${lab.subnet}.254 --fixed ${lab.subnet}.200=52:54:00:00:02:00`,
+  );
   await cluster.must(create, definition("desk", "{network: office, script: label}"));
   await login("desk", `${lab.subnet}.200`, 22);
   t.match(await n1.must("ip link"), "desk-office", "the script ran at the start");
@@ -50,7 +52,7 @@ t.test("guests that are reached from outside of the cluster", { skip: await labR
   await roost("vm delete desk --yes --wait");
 
   await cluster.must(create, definition("web", "{network: default}"));
-  await roost("network forward add default 2222:web:22");
+  await roost("port-forward create ssh --port 2222 --vm web --vm-port 22 --network default");
   for (const { ip } of [n1, n2]) await login("web", ip, 2_222);
 
   await roost("settings set network.encryption wireguard");

@@ -1,7 +1,8 @@
 /** A second driver beside `dir`, to keep the contract honest: its volumes are no files, and its pools have no folder. */
 import t from "tap";
 import { OpenPools } from "../../src/agent/jobs/pools.ts";
-import { poolService } from "../../src/api/services/pool.ts";
+import { decryptPoolSecrets } from "../../src/cluster/secrets/pool-secrets.ts";
+import { sealAnew } from "../../src/cluster/secrets/vault.ts";
 import { systemClock } from "../../src/base/clock.ts";
 import { silentLogger } from "../../src/base/log.ts";
 import { KnownPools } from "../../src/agent/jobs/known-pools.ts";
@@ -10,17 +11,23 @@ import type { PoolDriver } from "../../src/storage/pool.ts";
 import { poolContract } from "../contract/pool.ts";
 import { storageFenceContract } from "../contract/storage-fence.ts";
 import { guestBytes, MemoryPool, Shelf } from "../faults/memory-pool.ts";
-import { nodeInfo, testCluster } from "../support/api.ts";
-import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
-import { faultOf, poolRow } from "./support.ts";
+import { faultOf, LIMITS, opened } from "../support/users.ts";
+import { poolRow } from "./support.ts";
 
 const atOnce = async <T>(_operation: string, _subject: string, change: () => T): Promise<T> => change();
 const shelf = new Shelf();
+const received: unknown[] = [];
 
 const MEMORY: PoolDriver = {
   about: "volumes in memory",
-  settings: { monitors: { about: "who knows where volumes are", fault: (text) => (text === "" ? "expected HOST,…" : null) } },
-  open: async (pool, { nodeId }) => new MemoryPool(pool, shelf, nodeId, atOnce),
+  settings: {
+    monitors: { about: "who knows where volumes are", fault: (text) => (text === "" ? "expected HOST,…" : null) },
+    key: { about: "the access key", isSecret: true, fault: () => null },
+  },
+  async open(pool, { nodeId, secrets }) {
+    received.push(await secrets?.());
+    return new MemoryPool(pool, shelf, nodeId, atOnce);
+  },
 };
 
 async function open(): Promise<{ a: MemoryPool; b: MemoryPool }> {
@@ -32,37 +39,58 @@ async function open(): Promise<{ a: MemoryPool; b: MemoryPool }> {
 await poolContract(t, { name: "memory", formats: ["raw"], open, bytes: guestBytes(shelf) });
 await storageFenceContract(t, { open, connect: async (_at, holder) => async () => shelf.mayWrite(holder) });
 
-await t.test("a new kind needs one line in the table: API, state and agents know no driver", async (t) => {
+await t.test("a new driver needs one line in the table, and its secret settings reach only the driver", async (t) => {
   POOL_DRIVERS.set("memory", MEMORY);
   t.teardown(() => POOL_DRIVERS.delete("memory"));
-  const cluster = await testCluster(1);
-  const { store, nodeIds } = cluster;
-  const [nodeId = ""] = nodeIds;
-  const create = (settings: Record<string, string>, path = ""): ReturnType<typeof poolService.CreatePool> =>
-    poolService.CreatePool({ name: "fast", kind: "memory", path, settings, shared: false, requestId: "" }, cluster.as());
+  const { root, cluster, client } = await opened(t, 2);
+  const { store, nodeIds, server } = cluster;
+  const [voter = "", follower = ""] = nodeIds;
+  const rotateKey = () => {
+    const command = sealAnew(
+      store.view(),
+      (secret) => server.vault.open(store.view(), secret),
+      new Map([[voter, server.vault.own.publicKey]]),
+      "test",
+    );
+    return store.propose(command, { actor: "test", term: store.term });
+  };
+  await rotateKey();
+  const create = (fields: object) => root.call("ResourceService", "CreatePool", { name: "fast", driver: "memory", ...fields }, LIMITS);
 
-  const node = store.state.nodes.get(nodeId)!;
-  store.state.write({ table: "nodes", key: nodeId, row: { ...node, info: nodeInfo({ level: PROGRAM_LEVEL }) } });
-  await store.propose({ type: "level.raise", level: PROGRAM_LEVEL }, { actor: "test" });
-  t.match(await faultOf(create({ monitor: "m1" }, "/srv")), {
+  t.match(await faultOf(create({ settings: { monitor: "m1", key: "hunter2" }, path: "/srv" })), {
     violations: [
-      { field: "monitor", message: "a memory pool has no such setting; it takes monitors" },
-      { field: "path" },
+      { field: "path", message: "the memory driver has no such setting; it takes monitors, key" },
+      { field: "monitor" },
       { field: "monitors", message: "expected HOST,…" },
+      { field: "key", message: /is a secret/ },
     ],
   });
-  const { pool } = await create({ monitors: "m1,m2" });
-  t.match(pool, { kind: "memory", path: "", settings: { monitors: "m1,m2" } });
-  t.match(await poolService.ListPoolKinds({}, cluster.as()), {
-    kinds: [{ kind: "dir" }, { kind: "memory", settings: [{ name: "monitors" }] }],
+  const created = await create({ settings: { monitors: "m1,m2" }, secrets: { key: "hunter2" } });
+  t.match(created.pool, { driver: "memory", path: "", settings: { monitors: "m1,m2" }, secretNames: ["key"] });
+  t.match(await root.call("PoolService", "ListPoolDrivers", {}, LIMITS), {
+    drivers: [{ name: "dir" }, { name: "memory", settings: [{ name: "monitors" }, { name: "key", secret: true }] }],
   });
+  const listed = await root.call("ResourceService", "ListPools", {}, LIMITS);
+  t.notMatch(JSON.stringify([created, listed]), /hunter2|sealed:/, "no response has the secret");
+  t.notMatch(JSON.stringify([...store.state.rows()]), /hunter2/, "nor has the state");
 
-  const folder = t.testdir();
-  const opened = new OpenPools(nodeId, store, {
-    known: await KnownPools.open(folder),
-    folders: { allowed: [], data: folder },
+  const poolId = created.pool?.id ?? "";
+  const asFollower = client(await cluster.identity({ kind: "node", nodeId: follower }));
+  const read = async () => (await asFollower.call("PoolService", "GetPoolSecrets", { poolId }, LIMITS)).secrets;
+  t.same(await read(), { key: "hunter2" });
+  t.match(await faultOf(root.call("PoolService", "GetPoolSecrets", { poolId }, LIMITS)), { kind: "denied" }, "not even an admin can");
+  await root.call("ResourceService", "UpdatePool", { name: "fast", secrets: { key: "hunter3" } }, LIMITS);
+  await rotateKey();
+  t.same(await read(), { key: "hunter3" }, "after an update and a key rotation");
+
+  const directory = t.testdir();
+  const pools = new OpenPools(voter, store, {
+    known: await KnownPools.open(directory),
+    folders: { allowed: [], data: directory },
+    readSecrets: async (pool) => decryptPoolSecrets(server.vault, store.view(), pool),
     clock: systemClock,
     log: silentLogger,
   });
-  t.match(await (await opened.opened())[0]?.status(), { available: true });
+  t.match(await (await pools.opened())[0]?.status(), { available: true });
+  t.same(received, [{ key: "hunter3" }]);
 });

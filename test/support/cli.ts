@@ -12,6 +12,7 @@ import { isSent, type Job, type Task } from "../../src/model/task/task.ts";
 import { JOBS } from "../../src/model/task/task-definitions.ts";
 import type { Command } from "../../src/state/commands.ts";
 import { orchestrate, Turns } from "../../src/tasks/orchestrate.ts";
+import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
 import { testCluster } from "./api.ts";
 import type { TestCluster } from "./api.ts";
 
@@ -48,6 +49,7 @@ export const LATER_MS = 1_000_000 + 65_000;
 /** @param foundedMs wall clock at which its CA was made, which real connections go by. */
 export async function cliHost(nodes = 1, foundedMs = 1_000_000): Promise<CliHost> {
   const cluster = await testCluster(nodes, countingIds(), foundedMs);
+  cluster.store.state.write({ table: "cluster", key: "self", row: { ...cluster.store.state.cluster!, level: PROGRAM_LEVEL } });
   const folder = await mkdtemp(join(tmpdir(), "roost-cli-"));
   const socket = join(folder, "roost.sock");
   // Waits and durations are told against the same clock that made the rows.

@@ -3,9 +3,7 @@ import type { UsageSource } from "../../src/agent/usage/meter.ts";
 import type { Rates } from "../../src/model/usage.ts";
 import type { Vm } from "../../src/model/vm.ts";
 import type { Command } from "../../src/state/commands.ts";
-import { alertService } from "../../src/api/services/alert.ts";
 import { usageService } from "../../src/api/services/usage.ts";
-import { vdcService } from "../../src/api/services/vdc.ts";
 import { vmService } from "../../src/api/services/vm.ts";
 import { definition, diskIn } from "../state/log.ts";
 import type { LivingCluster } from "./living.ts";
@@ -35,10 +33,11 @@ function madeUsage({ store }: LivingCluster): UsageSource {
 export async function furnish(cluster: LivingCluster, text = "the people of the shop"): Promise<void> {
   const { store } = cluster;
   const lead = (command: Command): Promise<unknown> => store.propose(command, { actor: "test", term: store.term });
-  await vdcService.CreateVdc({ name: "shop", description: text, quota: { vms: 20, memoryMib: 65_536 }, requestId: "" }, cluster.as());
-  const mail = { kind: "mail", host: "", server: "smtp://localhost", from: "roost@example.org", to: ["ann@example.org"] };
-  const receiver = { name: "admins", ...mail, least: "", repeatMs: 0, pausedUntilMs: 0, problem: "" };
-  await alertService.SetReceiver({ receiver, secret: "", requestId: "" }, cluster.as());
+  const shop = { name: "shop", description: text, quota: { vms: 20, memoryMib: 65_536 } };
+  await store.propose({ type: "resource.create", kind: "vdc", spec: shop }, { actor: "user:root@n1" });
+  const by = { kind: "mail", server: "smtp://localhost", from: "roost@example.org", to: ["ann@example.org"] };
+  const admins = { name: "admins", by, least: "warning", repeatMs: 0 };
+  await store.propose({ type: "resource.create", kind: "receiver", spec: admins }, { actor: "user:root@n1" });
   const vms = ["shop1", "old"].map((name) => ({
     id: cluster.server.newId(),
     definition: definition(name, { memoryMib: 128, vdc: "shop", disks: [{ ...diskIn("default"), sizeBytes: 2 ** 33 }] }),

@@ -36,9 +36,9 @@ t.test("a dry run has the call's answer and events, or its refusal", async (t) =
     response: { pool: { name: "fast" } },
     events: [{ kind: "pool.created", subjectName: "fast" }],
   });
-  t.match(await dryRun("DELETE", "/pools/default"), { status: 409, detail: /used by shop1/ });
+  t.match(await dryRun("DELETE", "/pools/default"), { status: 409, detail: /used by VM shop1/ });
   t.match(await dryRun("POST", "/vdcs", { name: "No Name" }), { status: 400, violations: [{ field: "name" }] });
-  t.match(await dryRun("POST", "/alerts/receivers/admins/test", {}), { response: null, skipped: ["send a notification"] });
+  t.match(await dryRun("POST", "/receivers/admins/test", {}), { response: null, skipped: ["send a notification"] });
 });
 
 t.test("a dry run says what follows for which VMs", async (t) => {
@@ -51,10 +51,10 @@ t.test("a dry run says what follows for which VMs", async (t) => {
   t.match(await sized("large", 1024), /^large would start on n\d$/);
   t.match(await sized("large", 8_000), /^large would still wait: /);
   const policy = { name: "away", rule: "must-not", members: ["web1"], nodes: [node] };
-  t.match(await effects("POST", "/policies", { policy }), /^web1 would .* another node .*\nweb1 would be placed by policy away$/);
+  t.match(await effects("POST", "/policies", policy), /^web1 would .* another node .*\nweb1 would be placed by policy away$/);
   const firewall = { name: "web", vms: ["web1", "shop1"], allow: ["tcp/80"] };
-  t.equal(await effects("PUT", "/firewalls", { firewall }), "shop1,web1 would let in only tcp/80");
-  await call("PUT", "/v1/firewalls", { cookie }, { firewall });
+  t.equal(await effects("POST", "/firewalls", firewall), "shop1,web1 would let in only tcp/80");
+  await call("POST", "/v1/firewalls", { cookie }, firewall);
   t.equal(await effects("DELETE", "/firewalls/web"), "shop1,web1 would be open to all");
   await store.propose({ type: "node.suspect", nodeId: nodeOf("web1").id, silentMs: 2_000 }, { actor: "test", term: store.term });
   t.match(await effects("POST", `/nodes/${node}/fence`, { confirmed: true }), /web1 would start on n\d/);

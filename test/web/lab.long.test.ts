@@ -236,11 +236,16 @@ await t.test("the command of each form is one that roost takes", async (t) => {
   const forms: [path: string, button: string, values: Record<string, string>, then: string | RegExp][] = [
     ["/vms/picky", "Change", { description: "it's <b>$(mine)", labels: "a=1, b=2" }, "it's <b>$(mine)"],
     ["/vms/picky", "Change disks and network cards", { addDisk: "2MiB" }, "2 MiB in pool"],
-    ["/vdcs", "Make a vdc", { name: "shop", memoryMib: "2GiB" }, "of 2 GiB"],
+    ["/vdcs", "Create vdc", { name: "shop", maxMemoryMib: "2GiB" }, "of 2 GiB"],
     ["/users", "Add a user", { name: "vera", vdcs: "shop=operator" }, "viewer, operator of shop"],
     ["/nodes/n2", "Zone and labels", { labels: "rack=r1" }, "rack=r1"],
-    ["/policies", "Make a policy", { name: "apart", vms: "web1, web2", rule: "prefer" }, "different nodes"],
-    ["/alerts", "Add mail", { name: "ops", to: "a@example.org", from: "b@example.org", server: "smtp://127.0.0.1:1" }, "a@example.org"],
+    ["/policies", "Create policy", { name: "apart", members: "web1, web2", rule: "prefer", place: "different-nodes" }, "different nodes"],
+    [
+      "/alerts",
+      "Create receiver",
+      { name: "ops", to: "a@example.org", from: "b@example.org", server: "smtp://127.0.0.1:1" },
+      "a@example.org",
+    ],
     ["/alerts", "Pause", {}, "paused until"],
     ["/trash?q=byform", "Bring back", { name: "back" }, /Nothing matches|The trash is empty/],
   ];

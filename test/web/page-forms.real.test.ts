@@ -197,11 +197,11 @@ const CASES: Record<string, Case> = {
     shows: "legacy",
   },
 
-  createPool: {
+  "createResource pool": {
     at: "/storage",
-    press: ["Make a pool"],
+    press: ["Create pool"],
     wrong: ["name", "default"],
-    fill: { name: "fast", path: "/srv/fast", files: "own" },
+    fill: { name: "fast", path: "/srv/fast", shared: "false" },
     would: /No VM is changed/,
     shows: "/srv/fast",
   },
@@ -221,7 +221,7 @@ const CASES: Record<string, Case> = {
     row: "n2",
     would: /n2 is to use/,
   },
-  deletePool: { at: "/storage", press: ["Delete pool fast"], would: /its files stay/, shows: "1 pool" },
+  "deleteResource pool": { at: "/storage", press: ["Delete pool fast"], would: /fast: deleted/, shows: "1 pool" },
   importVolume: {
     at: "/volumes",
     press: ["Import a volume"],
@@ -239,70 +239,68 @@ const CASES: Record<string, Case> = {
   },
   deleteImage: { at: "/images", press: ["Delete image debian-13"], would: /debian-13/ },
 
-  createNetwork: {
+  "createResource network": {
     at: "/networks",
-    press: ["Make a network"],
-    wrong: ["vlan", "many"],
-    fill: { name: "dmz", base: "192.168.20.9", size: "50", prefix: "24", bridge: "br0", vlan: "20" },
-    would: /dmz/,
-    shows: "on VLAN 20 of br0",
+    press: ["Create network"],
+    wrong: ["subnet", "192.168.20.0"],
+    fill: { name: "dmz", subnet: "192.168.20.0/24", first: "192.168.20.10", size: "50", hostBridge: "br0", vlan: "20" },
+    would: /dmz.*without a gateway/,
+    shows: "br0, VLAN 20",
   },
-  changeNetwork: {
+  "editResource network": {
     at: "/networks",
-    press: ["Change"],
-    row: "dmz",
+    press: ["Edit network dmz"],
     fill: { size: "60", dns: "192.168.20.2" },
     would: /dmz/,
     shows: "0 of 60",
   },
-  deleteNetwork: { at: "/networks", press: ["Delete network dmz"], would: /dmz/, shows: "1 network." },
-  addForward: {
+  "deleteResource network": { at: "/networks", press: ["Delete network dmz"], would: /dmz/ },
+  "createResource port-forward": {
     at: "/networks",
-    press: ["Forward a port"],
-    wrong: ["vmPort", "0"],
-    fill: { port: "5353", protocol: "udp", vm: "guest", vmPort: "53" },
+    press: ["Create port forward"],
+    wrong: ["vmPort", "70000"],
+    fill: { name: "dns", port: "5353", protocol: "udp", vm: "guest", vmPort: "53" },
     would: /5353/,
-    shows: "guest, port 53",
+    shows: "5353/udp",
   },
-  removeForward: { at: "/networks", press: ["Delete forward 5353/udp"], would: /5353/ },
-  setFirewall: {
+  "deleteResource port-forward": { at: "/resources/port-forwards", press: ["Delete port forward dns"], would: /dns/ },
+  "createResource firewall": {
     at: "/networks",
-    press: ["Make a firewall"],
+    press: ["Create firewall"],
     wrong: ["allow", "http"],
-    fill: { name: "web", vms: "guest, app=web", allow: "tcp/80, icmp" },
+    fill: { name: "web", vms: "guest", labels: "app=web", allow: "tcp/80, icmp" },
     would: /guest would let in only icmp, tcp\/80/,
   },
-  deleteFirewall: { at: "/networks", press: ["Delete firewall web"], would: /guest would be open to all/ },
+  "deleteResource firewall": { at: "/networks", press: ["Delete firewall web"], would: /guest would be open to all/ },
 
-  createPolicy: {
+  "createResource policy": {
     at: "/policies",
-    press: ["Make a policy"],
-    wrong: ["vms", "nobody"],
-    fill: { name: "away", vms: "guest", where: "off", nodes: "n3" },
+    press: ["Create policy"],
+    wrong: ["members", "nobody"],
+    fill: { name: "away", members: "guest", rule: "must-not", nodes: "n3" },
     would: /guest would be placed by policy away/,
-    shows: "must not run on n3",
+    shows: "must-not",
   },
-  changePolicy: {
+  "editResource policy": {
     at: "/policies",
-    press: ["Change"],
+    press: ["Edit policy away"],
     fill: { nodes: "n1" },
     would: /guest would go on running, but need another node/,
-    shows: "must not run on n1",
   },
-  disablePolicy: { at: "/policies", press: ["Turn off"], would: /guest would no longer be placed by policy away/ },
-  enablePolicy: { at: "/policies", press: ["Turn on"], would: /guest would be placed by policy away/ },
-  deletePolicy: { at: "/policies", press: ["Delete policy away"], would: /no longer/, shows: "VMs run wherever there is room." },
+  "setPolicyEnabled false": { at: "/policies", press: ["Disable"], would: /guest would no longer be placed by policy away/ },
+  "setPolicyEnabled true": { at: "/policies", press: ["Enable"], would: /guest would be placed by policy away/ },
+  "deleteResource policy": { at: "/policies", press: ["Delete policy away"], would: /no longer/ },
 
-  setVdc: {
+  "editResource vdc": {
     at: "/vdcs",
-    press: ["Quota"],
-    row: "shop",
-    wrong: ["vms", "few"],
-    fill: { vms: "1", memoryMib: "" },
+    press: ["Edit vdc shop"],
+    wrong: ["maxVms", "few"],
+    fill: { maxVms: "1", maxMemoryMib: "" },
     would: /shop/,
-    shows: "A quota of shop is used up.",
+    shows: "1 of 1",
   },
-  deleteVdc: { at: "/vdcs", press: ["Delete vdc web"], would: /web/ },
+  "deleteResource vdc": { at: "/vdcs", press: ["Delete vdc web"], would: /web/ },
+  "createResource subscription": { at: "/resources/subscriptions", press: ["Create subscription"], fill: { name: "feed" }, would: /feed/ },
   createUser: {
     at: "/users",
     press: ["Add a user"],
@@ -334,22 +332,22 @@ const CASES: Record<string, Case> = {
   revokeAccess: { at: "/users", press: ["Revoke"], row: "bob", would: /ci/ },
   deleteUser: { at: "/users", press: ["Delete user bob"], would: /bob/, shows: "1 user." },
 
-  addWebhook: {
+  "createResource webhook": {
     at: "/alerts",
-    press: ["Add a webhook"],
-    wrong: ["secret", "no address"],
-    fill: { name: "chat", secret: SECRET },
+    press: ["Create receiver"],
+    wrong: ["url", "no address"],
+    fill: { name: "chat", url: SECRET },
     would: /chat/,
   },
-  addMail: {
+  "createResource email": {
     at: "/alerts",
-    press: ["Add mail"],
+    press: ["Create receiver"],
     wrong: ["to", "nobody"],
     fill: { name: "ops", to: "a@example.org", from: "b@example.org", server: "smtp://localhost" },
     would: /ops/,
   },
   pauseReceiver: { at: "/alerts", press: ["Pause"], row: "chat", would: /chat/, shows: "paused until" },
-  deleteReceiver: { at: "/alerts", press: ["Delete receiver chat"], would: /chat/ },
+  "deleteResource receiver": { at: "/alerts", press: ["Delete receiver chat"], would: /chat/ },
   changeSetting: {
     at: "/settings?q=eventsKept",
     press: ["state.eventsKept=5000"],
@@ -433,7 +431,7 @@ t.test("no form is without a case", (t) => {
   const folder = join(import.meta.dirname, "../../src/ui/forms");
   const texts = readdirSync(folder).flatMap((file) => (file === "form.ts" ? [] : readFileSync(join(folder, file), "utf8")));
   const forms = [...texts.join("\n").matchAll(/^export (?:async )?function (\w+)/gm)].map(([, name]) => name!);
-  t.same(Object.keys(CASES).toSorted(), forms.toSorted());
+  t.same([...new Set(Object.keys(CASES).map((name) => name.split(" ")[0]!))].toSorted(), forms.toSorted());
   t.end();
 });
 

@@ -31,6 +31,7 @@ const PATHS = [
   "/audit",
   "/trash",
   "/vdcs",
+  "/resources",
   "/create",
   "/policies",
   "/users",

@@ -1,7 +1,7 @@
 /** What networks this node shall have, as the cluster's state says (NET-10). Pure. */
 import { parseIp } from "../../model/network/address.ts";
 import { type Allowed, allowedTo, parseAllowed, splitRules } from "../../model/network/firewall.ts";
-import { findPortConflict, type Forward, portText } from "../../model/network/forward.ts";
+import { findPortConflict, type Forward } from "../../model/network/forward.ts";
 import { ALLOW_SETTINGS, type InfrastructureGroup, listInfrastructureHosts } from "../../model/network/infrastructure.ts";
 import type { Lease } from "../../model/network/lease.ts";
 import {

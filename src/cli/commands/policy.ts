@@ -98,7 +98,8 @@ export function addZoneCommands(program: Command, io: Io): void {
     .action((name: string, role: string, _options: object, command: Command) =>
       withSession(io, command, async (session) => {
         const answer = await session.client.call("PolicyService", "SetZone", { zone: name, role, requestId: io.newId() }, session.limits);
-        if (!isForPeople(session.format)) return printValue(io, session.format, answer.zone === null ? null : session.json("Zone")(answer.zone));
+        if (!isForPeople(session.format))
+          return printValue(io, session.format, answer.zone === null ? null : session.json("Zone")(answer.zone));
         io.out(`${name}: ${answer.zone === null || answer.zone.role === "" ? "no role" : answer.zone.role}\n`);
       }),
     );

@@ -111,6 +111,3 @@ export function revokeAccess({ id, name, tokens }: User__Output): Form {
 export function deleteUser({ id, name }: User__Output): Form {
   return deletion(`user ${name}`, "The user's sessions, tokens and certificates end. VMs stay.", `/users/${id}`, ["user", "delete", name]);
 }
-
-const whole = (text: string): Parsed =>
-  /^\d{1,9}$/.test(text) ? { ok: true, value: Number(text) } : { ok: false, expected: "a whole number" };

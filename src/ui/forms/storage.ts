@@ -1,6 +1,6 @@
 /** Forms about pools, volumes and images. */
 import type { Image__Output } from "../../gen/roost/v1/image.ts";
-import type { ListPoolsResponse__Output } from "../../gen/roost/v1/pool.ts";
+import type { ListPoolsResponse__Output } from "../../gen/roost/v1/resource.ts";
 import type { Volume__Output } from "../../gen/roost/v1/volume.ts";
 import { read } from "../api.ts";
 import { roost } from "../shell.ts";

@@ -5,7 +5,7 @@ import { imageNameFrom } from "../../base/image-name.ts";
 import { KNOWN_IMAGES } from "../../base/known-images.ts";
 import { Speed } from "../../base/speed.ts";
 import type { Image__Output, ImportImageResponse__Output, ListImagesResponse__Output } from "../../gen/roost/v1/image.ts";
-import type { ListPoolsResponse__Output } from "../../gen/roost/v1/pool.ts";
+import type { ListPoolsResponse__Output } from "../../gen/roost/v1/resource.ts";
 import type { GetTaskResponse__Output } from "../../gen/roost/v1/task.ts";
 import { send } from "../api.ts";
 import { Action, SameAsCommand, State } from "../parts/basics.tsx";

@@ -1,6 +1,7 @@
 /** Pools, where the disks of VMs lie: how much room each node has in them, and what is wrong with them. */
 import type { JSX } from "preact";
-import type { ListPoolsResponse__Output, Pool__Output, PoolOnNode__Output } from "../../gen/roost/v1/pool.ts";
+import type { Pool__Output, PoolOnNode__Output } from "../../gen/roost/v1/pool.ts";
+import type { ListPoolsResponse__Output } from "../../gen/roost/v1/resource.ts";
 import { isGone } from "../node-state.ts";
 import { Ask, Deleting } from "../parts/ask.tsx";
 import { Ghost, Refused, State } from "../parts/basics.tsx";

@@ -2,9 +2,7 @@
 import { useSignal } from "@preact/signals";
 import type { JSX } from "preact";
 import { useEffect, useRef } from "preact/hooks";
-import type { ListNetworksResponse__Output } from "../../gen/roost/v1/network.ts";
-import type { ListPoolsResponse__Output } from "../../gen/roost/v1/pool.ts";
-import type { ListVdcsResponse__Output } from "../../gen/roost/v1/vdc.ts";
+import type { ListNetworksResponse__Output, ListPoolsResponse__Output, ListVdcsResponse__Output } from "../../gen/roost/v1/resource.ts";
 import type { HaVerdict__Output } from "../../gen/roost/v1/vm.ts";
 import { type Draft, forSystem, type Place, SIZES } from "../new-vm.ts";
 import { may, useReading } from "../store.ts";

@@ -61,7 +61,7 @@ t.test("an existing port forward on the web port is ignored and reported", async
   Object.assign(log.state.nodes.get("n1")!, { apiAddress: "n1:7710" });
   log.ok({ type: "forward.add", networkId: lan.id, vmId: "web", forward: { protocol: "tcp", port: 7_712, vmPort: 443 } });
   t.equal(wantedNetworks(log.state, "n1").networks[0]?.forwards, undefined);
-  t.match(describeIgnoredForwards(log.state, "n1").get(lan.id), "roost network forward remove lan 7712/tcp");
+  t.match(describeIgnoredForwards(log.state, "n1").get(lan.id), "roost port-forward delete tcp-7712");
   t.match(wantedNetworks(log.state, "n2").networks[0]?.forwards, [{ port: 7_712 }], "one node's ports do not disable it on the others");
 });
 

@@ -292,7 +292,7 @@ export class DrillCluster {
     await waitFor(
       "the pool on all nodes",
       async () => {
-        const { pools } = await this.#client.call("PoolService", "ListPools", {}, { timeoutMs: CALL_MS });
+        const { pools } = await this.#client.call("ResourceService", "ListPools", {}, { timeoutMs: CALL_MS });
         return pools.find(({ name }) => name === "shared")?.nodes.filter((node) => node.available).length === this.lab.nodes.length;
       },
       WHOLE_MS,
