@@ -72,7 +72,7 @@ t.test("layers: down is seen; sideways, up and outside are not", (t) => {
   t.equal(check("src/daemon/daemon.ts", "../main.ts").length, 1);
   t.equal(check("src/model/vm.ts", "../../scripts/gen.ts").length, 1);
   t.equal(check("src/attic/vm.ts", "./x.ts").length, 1, "an unknown folder is in no layer");
-  t.same(visibleFrom("model"), ["base"]);
+  t.same(visibleFrom("state"), ["base", "model"]);
   t.same(visibleFrom("raft"), ["gen", "base", "model"]);
   t.equal(check("src/scheduler/plan.ts", "../gen/descriptor.ts").length, 1, "generated types stop at the converters");
   t.equal(check("src/daemon/a.ts", "node:child_process").length, 1, "only base starts subprocesses");

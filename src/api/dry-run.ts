@@ -17,7 +17,7 @@ import { authorize, requirePlainText } from "./auth.ts";
 import type { CallContext } from "./context.ts";
 import { stateOf } from "./lookup.ts";
 import { supportsDryRun } from "./methods.ts";
-import { isSeen, seenVdcs, storeFor } from "./vdc-scope.ts";
+import { isSeen, seenVdcs, storeFor, unfiltered } from "./vdc-scope.ts";
 
 type Method = (request: unknown, context: CallContext) => unknown;
 type Skip = (step: string) => never;
@@ -84,9 +84,9 @@ export async function dryRun<T>(context: CallContext, name: string, run: (contex
 function scratchStore({ store, identity, nowMs }: CallContext, result: DryRunResult, skip: Skip): Store {
   let copy: State | null = null;
   const vdcs = seenVdcs(identity);
-  const read = async (limits: { timeoutMs: number }): Promise<State> => copy ?? stateOf(await store.read(limits));
+  const read = async (limits: { timeoutMs: number }): Promise<State> => copy ?? stateOf(unfiltered(await store.read(limits)));
   return {
-    view: () => copy ?? stateOf(store.view()),
+    view: () => copy ?? stateOf(unfiltered(store.view())),
     read,
     async propose(command, { actor, timeoutMs = 0 }) {
       // A linearizable read, because the real change would also fail without a quorum.

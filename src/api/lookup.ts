@@ -76,12 +76,18 @@ export function findResource(kind: ResourceKind, rows: readonly ResourceRow[], t
   const named = rows.find((row) => qualifiedName(row) === text);
   if (named !== undefined) return named;
   const byId = new Map(rows.flatMap((row) => (row.id === undefined ? [] : [[row.id, row] as const])));
-  const row = find(byId, new Map(rows.map((one) => [qualifiedName(one), resourceKey(one)])), kindNoun(kind), text);
+  const row = find(
+    byId,
+    new Map(rows.map((one) => [qualifiedName(one), resourceKey(one)])),
+    kindNoun(kind),
+    text,
+    `roost ${kind.name} list shows them`,
+  );
   if (purpose === "destroy") refuseShortPrefix(kindNoun(kind), text, { id: resourceKey(row), name: row.name });
   return row;
 }
 
-function find<T>(rows: ReadonlyMap<string, T>, idByName: ReadonlyMap<string, string>, what: string, text: string): T {
+function find<T>(rows: ReadonlyMap<string, T>, idByName: ReadonlyMap<string, string>, what: string, text: string, hint?: string): T {
   if (text === "") throw invalid(what, `expected a name, an id or the beginning of an id`);
   const found = findRow(rows, idByName, text);
   switch (found.kind) {
@@ -95,7 +101,7 @@ function find<T>(rows: ReadonlyMap<string, T>, idByName: ReadonlyMap<string, str
       );
     case "none": {
       const near = suggest(text, [...idByName.keys()]);
-      throw new RoostError({ kind: "not-found", what, name: text }, near === null ? undefined : `did you mean ${near}?`);
+      throw new RoostError({ kind: "not-found", what, name: text }, near === null ? hint : `did you mean ${near}?`);
     }
   }
 }

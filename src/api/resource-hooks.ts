@@ -1,5 +1,5 @@
 /** What a resource kind needs from the API beyond its pure declaration: drivers, the scheduler, or a wait for the nodes. */
-import { RoostError } from "../base/errors.ts";
+import { RoostError, type Violation } from "../base/errors.ts";
 import type { PolicyViolation } from "../gen/roost/v1/policy.ts";
 import type { Node } from "../model/node.ts";
 import { describePolicy, type Policy } from "../model/placement/policy.ts";
@@ -13,7 +13,9 @@ import type { CallContext } from "./context.ts";
 import { seenByNodes } from "./seen.ts";
 
 interface Hooks<Row> {
-  /** Runs before a create or an update is proposed. `spec` has no status fields, and its new secrets are not encrypted yet. Returns warnings. */
+  /** `spec` has no status fields, and its new secrets are not encrypted yet. */
+  validate?: (spec: Row, before: Row | undefined) => Violation[];
+  /** Runs before a valid create or update is proposed. Returns warnings, and throws to refuse it. */
   admit?: (spec: Row, before: Row | undefined, view: View, context: CallContext) => Promise<string[]>;
   /** Waits after a create, so that the response can report what the nodes found. */
   settle?: (spec: Row, context: CallContext) => Promise<void>;
@@ -41,11 +43,10 @@ const HOOKS: { [Table in ResourceTable]?: Hooks<ResourceRows[Table]> } = {
     extend: (policy, view) => ({ violations: listPolicyViolations(view, policy) }),
   },
   pools: {
+    // Only secrets can be updated, and the pool `default` has no settings that its driver would accept.
+    validate: (pool, before) =>
+      before !== undefined && pool.secrets === undefined ? [] : poolFaults(pool.kind, poolSettings(pool), pool.secrets, before?.secrets),
     async admit(pool, before, _view, context) {
-      // The pool `default` has no settings at all, and nothing else about it can be updated.
-      if (before !== undefined && pool.secrets === undefined) return [];
-      const violations = poolFaults(pool.kind, poolSettings(pool), pool.secrets ?? {}, before?.secrets ?? {});
-      if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
       const refusal = before === undefined && pool.path !== undefined ? await context.hooks.whyNoPool(pool.path) : null;
       if (refusal !== null) throw refusal;
       return [];

@@ -20,6 +20,7 @@ import {
   type ResourceMessage,
   type ResourceRow,
   type SpecContext,
+  validateSpec,
 } from "../model/resource.ts";
 import { RESOURCE_KINDS } from "../model/resources.ts";
 import type { View } from "../model/view.ts";
@@ -141,6 +142,9 @@ async function write(
   context: CallContext,
 ): Promise<object> {
   const hooks = getHooks(kind);
+  // The applier validates the spec again. Doing it here too keeps invalid requests out of the log.
+  const violations = [...validateSpec(kind, spec, view, before), ...(hooks.validate?.(spec, before) ?? [])];
+  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
   const warnings = (await hooks.admit?.(spec, before, view, context)) ?? [];
   // A secret that the caller did not set is carried over from the row, where it is already encrypted.
   const stored = before === undefined ? [] : listSecrets(kind, before);

@@ -85,13 +85,22 @@ function viewOf(view: View, identity: Identity, vdcs: ReadonlySet<string>): View
     return [table, only<ResourceRow>(view[table], (row) => isVisible(identity, kind, row))];
   });
   const shared = SHARED.map((part) => [part, (view as State)[part]]);
-  return Object.assign(new State(), Object.fromEntries([...resources, ...shared]) as Partial<View>, {
+  const filtered = Object.assign(new State(), Object.fromEntries([...resources, ...shared]) as Partial<View>, {
     vms,
     vmIdByName: new Map([...vms.values()].map(({ id, definition }) => [definition.name, id])),
     trash: only(view.trash, ({ vm }) => vdcs.has(vdcOf(vm.definition))),
     volumes: only(view.volumes, isShown),
     tasks: only(view.tasks, ({ vdc }) => vdcs.has(vdc)),
   });
+  sources.set(filtered, view);
+  return filtered;
+}
+
+const sources = new WeakMap<View, View>();
+
+/** Returns the whole state behind a tenant's view. Only for dry runs, which must apply commands to all of it and filter what they report. */
+export function unfiltered(view: View): View {
+  return sources.get(view) ?? view;
 }
 
 /** Whether the scope of a resource kind lets the caller see this row. */

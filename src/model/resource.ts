@@ -8,6 +8,7 @@
 import type { Violation } from "../base/errors.ts";
 import type { Schema } from "../base/schema.ts";
 import type { Role } from "./access/rights.ts";
+import { isName, NAME_RULE } from "./definition.ts";
 import type { Secret } from "./keyring.ts";
 import type { Field } from "./resource-fields.ts";
 import type { View } from "./view.ts";
@@ -167,4 +168,11 @@ export function listSecrets(kind: ResourceKind, spec: ResourceSpec): Secret[] {
 /** Returns a table's rows in the order of their keys. A Map's own order differs between replicas, so no applier may depend on it. */
 export function sortedRows<Row>(table: ReadonlyMap<string, Row>): Row[] {
   return [...table].toSorted(([a], [b]) => (a < b ? -1 : 1)).map(([, row]) => row);
+}
+
+/** Returns all validation errors of a spec. */
+export function validateSpec(kind: ResourceKind, spec: ResourceSpec, view: View, before: ResourceRow | undefined): Violation[] {
+  const violations = kind.validate?.(spec, view, before) ?? [];
+  const isNameChecked = isName(spec.name) || violations.some(({ field }) => field === "name");
+  return isNameChecked ? violations : [{ field: "name", message: `expected ${NAME_RULE}` }, ...violations];
 }

@@ -1,7 +1,7 @@
 /** Applies the create, update and delete commands of every declared resource kind (src/model/resource.ts). */
 import { RoostError } from "../base/errors.ts";
 import { someOf } from "../base/some-of.ts";
-import { isName, isSame, NAME_RULE } from "../model/definition.ts";
+import { isSame } from "../model/definition.ts";
 import {
   apiNames,
   kindNoun,
@@ -13,6 +13,7 @@ import {
   type ResourceKind,
   type ResourceRow,
   type ResourceSpec,
+  validateSpec,
 } from "../model/resource.ts";
 import { findKind, type ResourceRows, type ResourceTable } from "../model/resources.ts";
 import { forgetReceiver } from "./appliers/alert.ts";
@@ -74,9 +75,7 @@ export function deleteResource(tx: Transaction, { kind: name, key, ifRevision }:
 }
 
 function validate(tx: Transaction, kind: ResourceKind, spec: ResourceSpec, before: ResourceRow | undefined): void {
-  const violations = kind.validate?.(spec, tx.state, before) ?? [];
-  if (!isName(spec.name) && !violations.some(({ field }) => field === "name"))
-    violations.unshift({ field: "name", message: `expected ${NAME_RULE}` });
+  const violations = validateSpec(kind, spec, tx.state, before);
   if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
   for (const { text } of listSecrets(kind, spec)) requireSealedText(tx, text);
 }

@@ -426,7 +426,10 @@ t.test("a parked node says until when", async (t) => {
   const rows = async (): Promise<unknown> => JSON.parse((await host.run(["node", "list", "-o", "json"])).out);
   t.match(await rows(), [{ parkedUntilMs: 0 }, { parkedUntilMs: 1_600_000 }]);
   const { info, parkRevision } = store.view().nodes.get(nodeId)!;
-  await store.propose({ type: "node.hello", nodeId, info: info!, parkRevision, apiAddress: "a:1", peerAddress: "a:2" }, { actor: "test" });
+  await store.propose(
+    { type: "node.hello", nodeId, info: { ...info!, level: PROGRAM_LEVEL }, parkRevision, apiAddress: "a:1", peerAddress: "a:2" },
+    { actor: "test" },
+  );
   t.match(await rows(), [{ parkedUntilMs: 0 }, { parkedUntilMs: 0 }], "it is back");
 });
 

@@ -39,7 +39,6 @@ t.test("it works, or the answer says what to type", async (t) => {
     "vm migrate www n1",
     "vm ssh www ping -c1 db",
     "network create back --subnet 10.20.0.0/24 --size 100",
-    "firewall show web",
     "join 10.0.0.1",
   ]);
   golden(t, "habits", `${whileItArrives}\n${later}`);

@@ -1,6 +1,8 @@
 /** `-o json` of every list and show command prints the same objects as the REST API. */
 import t from "tap";
 import { buildProgram } from "../../src/cli/program.ts";
+import { apiNames, listResources } from "../../src/model/resource.ts";
+import { RESOURCE_KINDS } from "../../src/model/resources.ts";
 import { cliHost, listCommands, playAgents } from "../support/cli.ts";
 import { webDoor } from "../support/web.ts";
 
@@ -22,12 +24,20 @@ for (const line of [
   "image import tiny https://example.org/tiny.qcow2",
   "node fencing set n2 --agent fence_dummy",
   "node zone n2 east",
+  "firewall create one --vms web",
+  "policy create one --rule prefer --vms web --nodes n1",
+  "receiver create one --to a@example.org --from b@example.org --server smtp://example.org",
+  "subscription create one",
+  "vdc create one --max-vms 3",
 ]) {
   const { code, err } = await host.run([...line.split(" "), "--timeout", "10s"]);
   if (code !== 0) throw new Error(`${line}: ${err}`);
   await agents.quiet();
 }
 agents();
+host.files.set("nat.yaml", "name: nat\ncpus: 1\nmemory: 64MiB\n");
+for (const line of ["network create default", "vm create -f nat.yaml --stopped", "port-forward create one --port 2222 --vm nat"])
+  await host.run(line.split(" "));
 const cookie = await login();
 const [volumeId] = store.state.volumes.keys();
 
@@ -60,6 +70,13 @@ const PAIRS: readonly (readonly [string, string, string?])[] = [
   ["user show ann", "/users/ann", "user"],
   ["user token list ann", "/users/ann", "user.tokens"],
   ["user provider show", "/identity-provider", "provider"],
+  ...RESOURCE_KINDS.flatMap((kind) => {
+    const { table, field } = apiNames(kind);
+    const show = listResources(kind, store.view()).map(
+      ({ name }) => [`${kind.name} show ${name}`, `/${kind.plural}/${name}`, field] as const,
+    );
+    return [[`${kind.name} list`, `/${kind.plural}`, table] as const, ...show];
+  }),
 ];
 
 t.test("every list and show command is compared", async (t) => {
@@ -69,7 +86,7 @@ t.test("every list and show command is compared", async (t) => {
   const missing = names.filter((name) => / (list|show)$/.test(name) && !isCompared(name));
   // Contexts are local files.
   t.same(
-    missing.filter((name) => !/^(context|pool|network|firewall|vdc|policy|subscription) /.test(name)),
+    missing.filter((name) => !/^context /.test(name)),
     [],
   );
 });

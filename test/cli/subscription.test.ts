@@ -21,8 +21,9 @@ t.test("each reader gets what the one before has not acknowledged, or hears what
       (one) => one.subjectName,
     );
 
-  t.match((await run("events --subscription billing")).err, /roost subscription create/);
-  t.match((await run("subscription create billing")).out, /billing +root@ +current/);
+  t.match((await run("events --subscription billing")).err, /roost subscription list/);
+  await run("subscription create billing");
+  t.match((await run("subscription list")).out, /billing +root@ +current/);
   t.match((await run("subscription create billing")).err, /exists already/);
   await happens("a");
   await happens("b");

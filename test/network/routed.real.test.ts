@@ -19,7 +19,8 @@ t.test("a network with its own gateway and DNS", async (t) => {
   for (const name of ["web", "other"]) await hosts.ip(name, `route add default via ${GATEWAY}`);
   await site.serve(t, "web", 22);
   const forward = (port: number, vmPort: number, protocol: "tcp" | "udp" = "tcp"): Promise<string[]> => {
-    log.ok({ type: "forward.add", networkId: "inner", vmId: "web", forward: { protocol, port, vmPort } });
+    const spec = { name: `${protocol}-${port}`, protocol, port, vmPort, ip: web, vmId: "web" };
+    log.ok({ type: "resource.create", kind: "port-forward", spec });
     return site.apply();
   };
   const firewall = (...allow: string[]): Promise<string[]> => {
@@ -96,7 +97,7 @@ t.test("a network with its own gateway and DNS", async (t) => {
     await site.serve(t, "h2", 8_080);
     t.match(await forward(8_080, 22), [/^h2 inner: 8080\/tcp is not forwarded here/]);
     t.same([await site.ask("lan", "10.99.0.1", 8_080), await site.ask("lan", "10.99.0.2", 8_080)], ["web", "h2"]);
-    log.ok({ type: "forward.remove", networkId: "inner", protocol: "tcp", port: 8_080 });
+    log.ok({ type: "resource.delete", kind: "port-forward", key: "tcp-8080" });
     t.same(await site.apply(), []);
     t.match(await site.ask("lan", "10.99.0.1", 8_080), "refused", "a removed forward is closed");
   });

@@ -1,5 +1,7 @@
 /** Virtual networks, and the addresses that VMs get and give back (NET-1, NET-2). */
 import t from "tap";
+import { listResources } from "../../src/model/resource.ts";
+import { PORT_FORWARD } from "../../src/model/resources/port-forward.ts";
 import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
 import { CommandLog, definition, diskIn, joining, pool } from "./log.ts";
 
@@ -127,15 +129,19 @@ t.test("no VM gets the address of a node", async (t) => {
   });
 });
 
-t.test("a forward ends with its VM, and does not lead to the next one with the address", async (t) => {
-  const log = withLan();
-  const add = { type: "forward.add", networkId: lan.id, forward: { protocol: "tcp", port: 2_222, vmPort: 22 } } as const;
+t.test("a port forward survives the upgrade from level 4, and is deleted with its VM's address", async (t) => {
+  const log = CommandLog.withNodes(2, { level: PROGRAM_LEVEL, bridges: ["roost1"] });
+  log.ok({ type: "network.create", network: lan });
   log.create("a", { nics: [onLan] }, "off");
-  log.ok({ ...add, vmId: "a" });
+  log.ok({ type: "forward.add", networkId: lan.id, vmId: "a", forward: { protocol: "tcp", port: 2_222, vmPort: 22 } });
+  const spec = { name: "tcp-2222", protocol: "tcp", port: 2_222, vmPort: 22, ip: "10.0.0.1", vmId: "a" };
+  t.same(listResources(PORT_FORWARD, log.state), [spec], "it is listed during the upgrade");
+  log.ok({ type: "level.raise", level: PROGRAM_LEVEL });
+  t.has([...log.state.portForwards.values()], [spec]);
   remove(log, "a");
   log.create("b", { nics: [onLan] }, "off");
-  t.equal(log.state.leases.get("10.0.0.1")?.forwards, undefined);
-  log.ok({ ...add, vmId: "b" });
+  t.same(listResources(PORT_FORWARD, log.state), [], "it does not lead to the next VM with the address");
+  t.match(log.apply({ type: "resource.create", kind: "port-forward", spec }).outcome, { fault: { kind: "conflict" } });
 });
 
 t.test("a VM that has the MAC address of the next free address keeps nobody from getting one", async (t) => {

@@ -55,7 +55,6 @@ t.test("what a node shall have", async (t) => {
 
 t.test("an existing port forward on the web port is ignored and reported", async (t) => {
   const log = CommandLog.withNodes(2, { level: PROGRAM_LEVEL, bridges: ["roost1"] });
-  log.ok({ type: "level.raise", level: PROGRAM_LEVEL });
   log.ok({ type: "network.create", network: lan });
   log.running("web", "n1", { nics: [onLan] });
   Object.assign(log.state.nodes.get("n1")!, { apiAddress: "n1:7710" });
