@@ -1,6 +1,6 @@
 /** roost apply and roost export: manifests with any mix of resource kinds and VMs (docs/manifests.md). */
 import type { Command } from "commander";
-import { type DefinitionInput, keysNotShown, readDefinition, writeDefinition } from "../../base/definition.ts";
+import { type DefinitionInput, exportDefinition, keysNotShown, readDefinition } from "../../base/definition.ts";
 import { asRoostError, invalid, RoostError, type Violation } from "../../base/errors.ts";
 import { didYouMean } from "../../base/suggest.ts";
 import { findViolatedField, isUnset, listFields, readManifest, type Values, writeManifest } from "../../model/resource-fields.ts";
@@ -263,6 +263,6 @@ async function exportVms(session: Session): Promise<Values[]> {
     if (definition === null) return [];
     const hidden = keysNotShown(definition);
     if (hidden.length > 0) printWarnings(session.io, [`${vm.name} is exported without ${hidden.join(", ")}, which only operators can see`]);
-    return [{ kind: VM, ...writeDefinition(definition) }];
+    return [{ kind: VM, ...exportDefinition(definition) }];
   });
 }

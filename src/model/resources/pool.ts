@@ -42,7 +42,7 @@ export const POOL: ResourceKind<Pool, Pool__Output, PoolSpec> = {
     { label: "Free", cell: formatLeastFree, numeric: true },
     { label: "Used", cell: (pool) => formatHighestShare(pool, (node) => node.totalBytes - node.freeBytes), numeric: true },
     { label: "Promised", cell: (pool) => formatHighestShare(pool, (node) => node.promisedBytes), numeric: true },
-    { label: "Problem", cell: (pool) => [...listPoolProblems(pool), ...pool.findings.map(({ what }) => what)].join("; ") },
+    { label: "Problem", cell: (pool) => [...listPoolProblems(pool), ...pool.findings.map(({ message }) => message)].join("; ") },
   ],
   details: ({ secretNames }) => [["Secrets", secretNames.join(", ")]],
   example: "vms --path /srv/vms --shared",
@@ -73,10 +73,16 @@ export const POOL: ResourceKind<Pool, Pool__Output, PoolSpec> = {
   },
   toMessage(pool, view) {
     const { id, name, kind: driver, path = "", settings = {}, secrets = {}, shared, createdAtMs, revision } = pool;
-    const status = { nodes: listPoolNodes(view, pool), findings: poolMountFindings(view, pool) };
+    const findings = poolMountFindings(view, pool).map(({ severity, nodes, ...text }) => ({
+      severity,
+      nodes,
+      message: text.what,
+      hint: text.do,
+    }));
+    const status = { nodes: listPoolNodes(view, pool), findings };
     return { id, name, driver, path, settings, secrets: {}, secretNames: Object.keys(secrets), shared, createdAtMs, revision, ...status };
   },
-  warnings: (pool) => [...listPoolProblems(pool), ...pool.findings.map((one) => `${one.nodes.join(", ")}: it ${one.what}; ${one.do}`)],
+  warnings: (pool) => [...listPoolProblems(pool), ...pool.findings.map((one) => `${one.nodes.join(", ")}: it ${one.message}; ${one.hint}`)],
   checkConflicts(pool, view) {
     const others = listResources(POOL, view).filter(({ id }) => id !== pool.id);
     const twin = others.find((other) => other.kind === pool.kind && placeOf(other) === placeOf(pool));

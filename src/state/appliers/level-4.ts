@@ -15,6 +15,7 @@ import type { Lease } from "../../model/network/lease.ts";
 import { fixedRange, subnetText } from "../../model/network/network.ts";
 import { poolsOf } from "../../model/placement/placement.ts";
 import { type Vdc, withQuota } from "../../model/vdc.ts";
+import { POOL } from "../../model/resources/pool.ts";
 import { VDC } from "../../model/resources/vdc.ts";
 import { DEFAULT_VDC, definitionsOf } from "../../model/vm.ts";
 import type { Command } from "../commands.ts";
@@ -119,7 +120,15 @@ export const LEVEL_4_APPLIERS: { [T in keyof typeof LEVEL_4_COMMANDS]: (tx: Tran
   },
   "policy.delete": (tx, { policyId }) => done(tx, "policy.deleted", policyId, take(tx, "policies", "policy", policyId).name, "deleted"),
 
-  "pool.create": (tx, { pool }) => createResource(tx, { kind: "pool", spec: pool }),
+  "pool.create"(tx, { pool }) {
+    tx.needCluster();
+    if (tx.state.pools.has(pool.id)) throw new RoostError({ kind: "exists", what: "pool", name: pool.id });
+    if (tx.state.poolIdByName.has(pool.name)) throw new RoostError({ kind: "exists", what: "pool", name: pool.name });
+    const row = { ...pool, createdAtMs: tx.atMs, revision: tx.index };
+    POOL.checkConflicts?.(row, tx.state, undefined);
+    tx.put("pools", pool.id, row);
+    return done(tx, "pool.created", pool.id, pool.name, POOL.summarize?.(row, tx.state) ?? "");
+  },
   "pool.delete"(tx, { name }) {
     const pool = take(tx, "pools", "pool", tx.state.poolIdByName.get(name) ?? missing("pool", name));
     const vms = tx.rows("vms", (vm) => definitionsOf(vm).some((definition) => poolsOf(definition).includes(name)));

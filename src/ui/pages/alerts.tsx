@@ -25,7 +25,7 @@ export function Alerts(): JSX.Element {
       <ul class="list" hidden={all === 0}>
         {problems.map((one) => (
           <FindingLine key={findingKey(one)} finding={one}>
-            {"told" in one && (
+            {"notified" in one && (
               <span class="soft">
                 Since <When ms={one.startedAtMs} />
                 {one.notified.length > 0 && `; sent to ${names(one.notified)}`}

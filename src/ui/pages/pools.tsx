@@ -73,8 +73,8 @@ function OnePool({ pool }: { pool: Pool__Output }): JSX.Element {
         <Deleting what={`pool ${pool.name}`} role="admin" form={(forms) => forms.deleteResource("pool", pool)} />
       </div>
       {pool.findings.map((finding) => (
-        <p key={finding.what} class="note">
-          <b class="st wait">{finding.what}</b> {finding.do}
+        <p key={finding.message} class="note">
+          <b class="st wait">{finding.message}</b> {finding.hint}
         </p>
       ))}
       <table>

@@ -36,12 +36,13 @@ export interface Pool__Output {
 export type Pool = Sent<Pool__Output>;
 
 export interface PoolFinding__Output {
-  /** error, warning. */
-  severity: string;
+  /** One of: error, warning. */
+  severity: "error" | "warning";
   /** Names of the nodes that have it. */
   nodes: string[];
-  what: string;
-  do: string;
+  message: string;
+  /** What to do about it. */
+  hint: string;
 }
 export type PoolFinding = Sent<PoolFinding__Output>;
 
