@@ -16,15 +16,46 @@ import type { GlobalOptions } from "./session.ts";
 
 /** Commands that change nothing, by their last word or their full name. */
 const READ_ONLY: ReadonlySet<string> = new Set([
-  ...["list", "show", "explain", "export", "watch", "history", "tasks", "drivers", "lint", "forecast", "boot-script"],
-  ...["what-if", "log", "runs", "limits", "top", "events", "doctor", "help", "version", "licenses", "completion", "__complete"],
-  ...["scheduler plan", "scheduler replay", "scheduler rebalance"],
+  "list",
+  "show",
+  "explain",
+  "export",
+  "watch",
+  "history",
+  "tasks",
+  "drivers",
+  "lint",
+  "forecast",
+  "boot-script",
+  "what-if",
+  "log",
+  "runs",
+  "limits",
+  "top",
+  "events",
+  "doctor",
+  "help",
+  "version",
+  "licenses",
+  "completion",
+  "__complete",
+  "scheduler plan",
+  "scheduler replay",
+  "scheduler rebalance",
 ]);
 
 /** Commands without a dry run: they run a process, open an interactive session, log in, or measure. */
 export const NO_DRY_RUN: ReadonlySet<string> = new Set([
-  ...["daemon", "keeper", "upgrade-successor", "login", "ui", "cluster bench"],
-  ...["vm console", "vm ssh", "vm tunnel", "vm vnc"],
+  "daemon",
+  "keeper",
+  "upgrade-successor",
+  "login",
+  "ui",
+  "cluster bench",
+  "vm console",
+  "vm ssh",
+  "vm tunnel",
+  "vm vnc",
 ]);
 
 /** How calls of handlers are reported. A handler that is not listed here or in `guardHandlers` is reported by its name. */
