@@ -65,11 +65,31 @@ export function storeFor(store: Store, identity: Identity, what: string): Store 
  * so a new table or index is hidden by default. Services use these to place and describe the tenant's own VMs; no method lists them for tenants.
  */
 const SHARED = [
-  ...["index", "term", "cluster", "nodes", "nodeIdByName", "poolIdByName", "networkIdByName", "policies", "policyIdByName", "zoneRoles"],
+  "index",
+  "term",
+  "cluster",
+  "nodes",
+  "nodeIdByName",
+  "poolIdByName",
+  "networkIdByName",
+  "policies",
+  "policyIdByName",
+  "zoneRoles",
   // Capacity, addresses and task slots are shared between tenants.
-  ...["usage", "claimsByNode", "leases", "vdcUsage", "slots", "tasksByObject", "tasksByUse", "tasksByNode", "tasksDue"],
+  "usage",
+  "claimsByNode",
+  "leases",
+  "vdcUsage",
+  "slots",
+  "tasksByObject",
+  "tasksByUse",
+  "tasksByNode",
+  "tasksDue",
   // Needed to authenticate the caller again and to manage a vdc's users, to answer repeated requests, and to read events by `isSeen`.
-  ...["users", "userIdByName", "callers", "events"],
+  "users",
+  "userIdByName",
+  "callers",
+  "events",
 ] as const satisfies readonly (keyof State)[];
 
 /** Returns the state as a tenant sees it: their VMs, volumes and tasks, the public images, and the resources that each kind's scope allows. */

@@ -86,7 +86,7 @@ t.test("every list and show command is compared", async (t) => {
   const missing = names.filter((name) => / (list|show)$/.test(name) && !isCompared(name));
   // Contexts are local files.
   t.same(
-    missing.filter((name) => !/^context /.test(name)),
+    missing.filter((name) => !name.startsWith("context ")),
     [],
   );
 });

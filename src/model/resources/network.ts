@@ -103,10 +103,11 @@ export const NETWORK: ResourceKind<Network, Network__Output, NewNetwork> = {
     };
   },
   toMessage(network, view) {
-    const { id, name, size, mtu, dns = [], lan, createdAtMs, revision } = network;
+    const { number: _number, base: _base, prefix: _prefix, lan, ...fields } = network;
     const { first, last } = rangeOf(network);
     return {
-      ...{ id, name, size, mtu, dns, createdAtMs, revision },
+      ...fields,
+      dns: network.dns ?? [],
       subnet: subnetText(network),
       first: formatIp(first),
       last: formatIp(last),
@@ -115,7 +116,7 @@ export const NETWORK: ResourceKind<Network, Network__Output, NewNetwork> = {
       vlan: lan?.vlan,
       domain: lan === undefined ? DOMAIN : "",
       fixed: (network.fixed ?? []).map(({ ip, mac }) => (mac === undefined ? ip : `${ip}=${mac}`)),
-      leased: [...view.leases.values()].filter(({ networkId }) => networkId === id).length,
+      leased: [...view.leases.values()].filter(({ networkId }) => networkId === network.id).length,
       bridge: bridgeOf(network),
       nodes: listNetworkNodes(view, network),
     };

@@ -85,10 +85,12 @@ export const POLICY: ResourceKind<Policy, Policy__Output, Spec> = {
     return policy;
   },
   toMessage(policy, view) {
-    const { id, name, enabled, strength: rule, weight, memberLabels = {}, target, revision } = policy;
+    const { strength: rule, memberLabels = {}, target, ...fields } = policy;
     const vmName = (vmId: string): string => view.vms.get(vmId)?.definition.name ?? vmId;
     return {
-      ...{ id, name, enabled, rule, weight, memberLabels, revision },
+      ...fields,
+      rule,
+      memberLabels,
       members: policy.members.map(vmName),
       nodes: target.kind === "nodes" ? target.nodeIds.map((nodeId) => view.nodes.get(nodeId)?.name ?? nodeId) : [],
       nodeLabels: target.kind === "nodes" ? (target.labels ?? {}) : {},

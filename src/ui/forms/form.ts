@@ -88,12 +88,6 @@ export function pairsIn(field: string, text: string): Record<string, string> {
   return text === "" ? {} : Object.fromEntries(text.split(/\s*,\s*(?=[^\s,=]+=)/).map((pair) => pairOf(field, pair)));
 }
 
-/** `web1, tier=front` */
-export function chosenBy(field: string, text: string): { named: string[]; labels: Record<string, string> } {
-  const all = listIn(text);
-  return { named: all.filter((one) => !one.includes("=")), labels: pairsIn(field, all.filter((one) => one.includes("=")).join()) };
-}
-
 export function pairTexts(pairs: Readonly<Record<string, string>>): string[] {
   return Object.entries(pairs).map(([key, value]) => `${key}=${value}`);
 }
