@@ -148,7 +148,6 @@ t.test("from level 5 on, a join, a hello and a readdress need addresses that can
   const log = CommandLog.withNodes(2, { level: HARDENED_LEVEL });
   const good = { apiAddress: "[::1]:7710", peerAddress: "n2.example.org:7711" };
   const readdress = { type: "node.readdress", nodeId: "n2", by: "x", ...good } as const;
-  log.ok({ type: "level.raise", level: 4 });
   log.ok({ ...readdress, peerAddress: "127.0.0.1:99999" }, { origin: "n2" });
   log.ok({ type: "level.raise", level: HARDENED_LEVEL });
   log.ok({ type: "token.create", id: "t", secretHash: "h", ttlMs: 60_000, uses: 1 });

@@ -141,7 +141,10 @@ t.test("everybody gets an answer, and the replicas stay the same", async (t) => 
 
   for (const { id: nodeId, address: peerAddress, replica: own } of cluster.nodes) {
     const info = nodeInfo({ level: PROGRAM_LEVEL });
-    await own.propose({ type: "node.hello", nodeId, info, parkRevision: 0, apiAddress: "127.0.0.1:1", peerAddress }, { actor });
+    await own.propose(
+      { type: "node.hello", nodeId, info, parkRevision: 0, apiAddress: "127.0.0.1:1", peerAddress },
+      { actor: `node:${nodeId}` },
+    );
   }
   await propose({ type: "level.raise", level: PROGRAM_LEVEL });
   const workerId = "00000000-0000-4000-8000-000000000009";

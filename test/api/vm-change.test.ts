@@ -16,8 +16,7 @@ async function withVm(definition: DefinitionInput = {}): Promise<TestCluster> {
   const by = { actor: "test" };
   for (const nodeId of cluster.nodeIds)
     await cluster.store.propose({ type: "node.info", nodeId, info: nodeInfo({ level: PROGRAM_LEVEL, bridges: ["br0", "roost1"] }) }, by);
-  if ((cluster.store.view().cluster?.level ?? 1) < PROGRAM_LEVEL)
-    await cluster.store.propose({ type: "level.raise", level: PROGRAM_LEVEL }, by);
+  await cluster.store.propose({ type: "level.raise", level: PROGRAM_LEVEL }, by);
   const lan = { id: "lan-id", name: "lan", base: "10.0.0.0", size: 250, prefix: 23, mtu: 1_450 };
   await cluster.store.propose({ type: "network.create", network: lan }, by);
   const request = { node: "", hold: false, stopped: false, dryRun: false, force: false, requestId: "" };

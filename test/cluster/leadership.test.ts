@@ -164,8 +164,9 @@ t.test("a node that was being removed when a recover left it out does not keep t
   await store.propose({ type: "node.remove", nodeId: gone, dead: false, proof: null }, actor);
   await store.propose({ type: "cluster.recover", generation: 2, keepNodeId: first, node: null, off: [], why: "recover" }, actor);
   for (const nodeId of [second, third]) {
-    store.origin = nodeId;
+    store.origin = first;
     await store.propose({ type: "node.join-confirm", nodeId }, actor);
+    store.origin = nodeId;
     await store.propose({ type: "node.hello", nodeId, info: nodeInfo(), parkRevision: 0, apiAddress: "a", peerAddress: nodeId }, actor);
   }
   store.origin = first;

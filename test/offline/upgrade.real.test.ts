@@ -41,8 +41,8 @@ t.test("nodes upgrade one by one, no VM restarts, and the old program is refused
   const old = exportOldProgram(join(hosts.root, "old"));
   const [n1, n2, n3] = [await hosts.add("n1", old), await hosts.add("n2", old), await hosts.add("n3", old)];
   await n1.up();
-  await Promise.all([n2.join(n1), n3.join(n1)]);
-  await Promise.all([n1, n2, n3].map((host) => createVm(n1, `on-${host.name}`, host)));
+  for (const host of [n2, n3]) await host.join(n1);
+  for (const host of [n1, n2, n3]) await createVm(n1, `on-${host.name}`, host);
   await n1.must("vdc", "create", "before");
   const upgrade = async (host: Host): Promise<void> => {
     await host.kill();
@@ -52,7 +52,8 @@ t.test("nodes upgrade one by one, no VM restarts, and the old program is refused
   };
 
   await upgrade(n1);
-  await Promise.all([createVm(n1, "new-to-old", n2), createVm(n2, "old-to-new", n1)]);
+  await createVm(n1, "new-to-old", n2);
+  await createVm(n2, "old-to-new", n1);
   await n1.must("vdc", "create", "during");
   await assertReplicasAgree(n1);
 

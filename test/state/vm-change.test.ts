@@ -355,7 +355,6 @@ t.test("a VM keeps its machine type and its sockets", async (t) => {
   t.same([next({}), next({ machineType: "latest" }), next({ firmware: "uefi" })], ["pc-i440fx-7.2", "pc-i440fx-10.0", null]);
   t.equal(countSockets(vm), 1);
   const older = CommandLog.withNodes(1, { level: 4 });
-  older.ok({ type: "level.raise", level: 4 });
   older.ok(pool("shared", true));
   older.create("v", {}, "off");
   t.equal(countSockets(older.vm("v")), null);

@@ -19,8 +19,6 @@ const LOOK_MS = 5_000;
 
 /** `NAME-ID.log`, and the part before it, `NAME-ID.log.0`. */
 const FILE = /^.+-([0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12})\.log(?:\.\d+)?$/;
-/** The names that programs before level 3 used. */
-const OLD_FILE = /^(.+)\.log$/;
 
 export class SerialLogs {
   readonly #folder: string;
@@ -69,12 +67,12 @@ export class SerialLogs {
   }
 
   /** Deletes the files of VMs that do not exist any more. `view` must have all VMs that run here. */
-  async forget(view: () => Pick<View, "vms" | "vmIdByName">): Promise<void> {
+  async forget(view: () => Pick<View, "vms">): Promise<void> {
     const names = await this.#names();
     // Read the VMs after the files, because a VM exists before its file.
-    const { vms, vmIdByName } = view();
+    const { vms } = view();
     for (const name of names) {
-      const id = FILE.exec(name)?.[1] ?? vmIdByName.get(OLD_FILE.exec(name)?.[1] ?? "") ?? "";
+      const id = FILE.exec(name)?.[1] ?? "";
       const path = join(this.#folder, name);
       if (!vms.has(id)) await this.#attempt("the serial log of a deleted VM could not be deleted", path, () => unlink(path));
     }

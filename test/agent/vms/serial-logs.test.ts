@@ -58,11 +58,10 @@ t.test("logs go with their VM, by its id: a new VM of that name has its own", as
   const { folder, again } = await logsIn(t);
   const logs = await again();
   for (const path of [logs.pathOf(vm(A, "web")), `${logs.pathOf(vm(A, "web"))}.0`, logs.pathOf(vm(B, "web"))]) writeFileSync(path, "x");
-  for (const name of ["web.log", "gone.log"]) writeFileSync(join(folder, name), "by an older program");
   const log = CommandLog.withNodes(1);
   log.create(B, { name: "web" });
   await logs.forget(() => log.state);
-  t.same(readdirSync(folder).toSorted(), [`web-${B}.log`, "web.log"]);
+  t.same(readdirSync(folder).toSorted(), [`web-${B}.log`]);
 });
 
 t.test("a VM that gets another name while it runs keeps its file", async (t) => {
