@@ -68,7 +68,8 @@ t.test("another node is taken where one would break it", async (t) => {
 });
 
 t.test("the reason why a tenant's VM waits names no VM of another vdc", async (t) => {
-  const { create, run, vm } = await tolerating(2, 1);
+  const { create, run, vm, as } = await tolerating(2, 1);
+  await as("n1", { type: "vdc.create", name: "shop", quota: {} });
   await create("secret", { memoryMib: 3_072 });
   await run();
   await create("web", { memoryMib: 2_048, vdc: "shop", ha: { enabled: false, priority: 0, onQuorumLoss: "stop" } });

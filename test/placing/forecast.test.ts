@@ -53,8 +53,6 @@ t.test("why not: no room with numbers, no guardian, keep, not under HA, no quoru
   const why = () => forecast(state, ["n1"], about).fates.map(({ vmId, fate, why }) => `${vmId} ${fate}: ${why}`);
   state.write({ table: "nodes", key: "n1", row: { ...state.nodes.get("n1")!, role: "voter" } });
   t.match(why()[0], /^a waits: the cluster would lose quorum/);
-  // Its vote does not count: the quorum is elsewhere.
-  state.write({ table: "nodes", key: "n1", row: { ...state.nodes.get("n1")!, role: "follower" } });
   await as("n1", { type: "token.create", id: "t", secretHash: "h", ttlMs: 60_000, uses: 1 });
   await as("n1", {
     type: "node.join",
@@ -62,6 +60,8 @@ t.test("why not: no room with numbers, no guardian, keep, not under HA, no quoru
     secretHash: "h",
     node: { id: "n2", name: "n2", zone: "", labels: {}, apiAddress: "n2:1", peerAddress: "n2:2", level: MIN_LEVEL },
   });
+  // Its vote does not count: the quorum is elsewhere.
+  state.write({ table: "nodes", key: "n1", row: { ...state.nodes.get("n1")!, role: "follower" } });
   await hello("n2", { memoryMib: 512 });
   state.write({ table: "nodes", key: "n2", row: { ...state.nodes.get("n2")!, role: "voter" } });
   t.same(why(), [

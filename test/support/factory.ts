@@ -42,6 +42,8 @@ export interface FactoryOptions {
 
 export class Factory {
   readonly store = new MemoryStore("n1");
+  /** The first node, which is the only voter. */
+  readonly #voter: string;
   readonly spans: Span[] = [];
   nowMs = 0;
   readonly #options: FactoryOptions;
@@ -57,6 +59,7 @@ export class Factory {
     const names = Object.keys(options.nodes);
     const [first] = names;
     if (first === undefined) throw new Error("a factory needs a node");
+    this.#voter = first;
     this.do({ type: "cluster.init", level: MIN_LEVEL, clusterId: "c", name: "c", caCertificate: "", caKey: "", node: joining(first) });
     for (const name of names.slice(1)) {
       this.do({ type: "token.create", id: name, secretHash: "h", ttlMs: 60_000, uses: 1 });
@@ -69,10 +72,10 @@ export class Factory {
     for (const [key, value] of Object.entries(options.settings ?? {})) this.do({ type: "setting.update", key, value });
   }
 
-  do(command: Command, origin = "n1"): void {
+  do(command: Command, origin = this.#voter): void {
     this.store.origin = origin;
-    void this.store.propose(command, { actor: origin === "n1" ? "user:test" : `node:${origin}`, term: this.store.term });
-    this.store.origin = "n1";
+    void this.store.propose(command, { actor: origin === this.#voter ? "user:test" : `node:${origin}`, term: this.store.term });
+    this.store.origin = this.#voter;
   }
 
   /** VMs of a vdc, placed on a node; their deploys begin with the next `run`. */

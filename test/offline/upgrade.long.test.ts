@@ -45,7 +45,8 @@ t.test("nodes upgrade one by one, no VM restarts, and the old program is refused
   for (const host of [n1, n2, n3]) await createVm(n1, `on-${host.name}`, host);
   await n1.must("vdc", "create", "before");
   const upgrade = async (host: Host): Promise<void> => {
-    await host.kill();
+    await host.must("down");
+    await host.ended();
     host.program = roostCommand();
     await host.up();
     await host.until("able to commit", async () => (await host.roost("token", "create", "--timeout", "3s")).code === 0);
