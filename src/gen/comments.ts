@@ -12,7 +12,7 @@ export const comments: Readonly<Record<string, string>> = {
   "Alert.location": "Node, pool or cluster.",
   "Alert.notified": "Receivers that were told.",
   "Alert.object": "As in `Finding`. An alert that is over has no remedies.",
-  "Alert.severity": "error, warning.",
+  "Alert.severity": "One of: error, warning.",
   "AlertService.PauseReceiver": "Alerts that still last when the pause is over are sent then.",
   "AlertService.TestReceiver": "Sends a message that says that it is a test. Fails if it was not accepted.",
   "ApplyProfileRequest.profile": "Empty changes nothing.",

@@ -14,8 +14,8 @@ export interface Alert__Output {
   id: string;
   /** The kind of problem, as in `Finding`. */
   code: string;
-  /** error, warning. */
-  severity: string;
+  /** One of: error, warning. */
+  severity: "error" | "warning";
   /** Node, pool or cluster. */
   location: string;
   subject: string;
