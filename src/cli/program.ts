@@ -1,5 +1,5 @@
 /** The whole command line as one commander program. Nothing large is imported here, because help and completion must start at once. */
-import { Command, CommanderError, Option } from "commander";
+import { type Command, CommanderError, Option } from "commander";
 import { RoostError } from "../base/errors.ts";
 import { didYouMean } from "../base/suggest.ts";
 import { CONFIG_KEYS, fileKey } from "../base/config.ts";
@@ -34,6 +34,7 @@ import { listAll } from "./commands/vm-verbs.ts";
 import { addVmCommands } from "./commands/vm.ts";
 import { addImageCommands, listImages } from "./commands/image.ts";
 import { addVolumeCommands, listVolumes } from "./commands/volume.ts";
+import { RoostCommand } from "./command.ts";
 import { SHELLS } from "./completion.ts";
 import { contextsDir } from "./context.ts";
 import { DryRun } from "./dry-run.ts";
@@ -44,7 +45,7 @@ import type { Io } from "./io.ts";
 import { oursFor } from "./other-words.ts";
 import { parseFormat, printValue } from "./output.ts";
 import { addResourceCommands, listResources } from "./resource.ts";
-import { type GlobalOptions, withSession } from "./session.ts";
+import { type GlobalOptions, type Session, withSession } from "./session.ts";
 
 export interface ProgramOptions {
   io: Io;
@@ -54,7 +55,7 @@ export interface ProgramOptions {
 }
 
 /** Verbs of resource kinds beyond the standard ones. */
-const FURTHER_VERBS: Readonly<Record<string, (group: Command, io: Io, kind: ResourceKind) => void>> = {
+const FURTHER_VERBS: Readonly<Record<string, (group: RoostCommand, io: Io, kind: ResourceKind) => void>> = {
   network: addNetworkVerbs,
   policy: addPolicyVerbs,
   pool: addPoolVerbs,
@@ -65,7 +66,7 @@ const FURTHER_VERBS: Readonly<Record<string, (group: Command, io: Io, kind: Reso
 export function buildProgram(options: ProgramOptions, dryRun = new DryRun(options.io, options.handlers)): Command {
   const { io, handlers } = dryRun;
   const { listDir } = options;
-  const program = new Command("roost");
+  const program = new RoostCommand(io, "roost");
   program
     .description("Turns a handful of Linux hosts into one place to run virtual machines.")
     .version(versionLine(), "-V, --version", "version, commit and runtime")
@@ -96,7 +97,7 @@ export function buildProgram(options: ProgramOptions, dryRun = new DryRun(option
   }
   addVolumeCommands(program, io);
   addImageCommands(program, io, handlers);
-  addLeaseCommands(program, io);
+  addLeaseCommands(program);
   addTrashCommands(program, io);
   addZoneCommands(program, io);
   addHaCommands(program, io);
@@ -145,7 +146,7 @@ function addOwnCommands(program: Command, io: Io, { handlers, listDir }: Pick<Pr
     .action((words: string[]) => {
       const topic = TOPICS[words.join(" ")];
       if (topic !== undefined) return io.out(topic);
-      let at = program;
+      let at: Command = program;
       for (const word of words) {
         const next = at.commands.find((command) => command.name() === word || command.aliases().includes(word));
         if (next === undefined) {
@@ -197,34 +198,27 @@ async function completionNames(io: Io, kind: string, command: Command, listDir: 
   if (kind === "config") return CONFIG_KEYS.map(fileKey);
   if (kind === "contexts")
     return (await listDir(contextsDir(io))).filter((file) => file.endsWith(".yaml")).map((file) => file.slice(0, -5));
-  const names: string[] = [];
+  let names: string[] = [];
+  command.setOptionValue("stale", true).setOptionValue("timeout", "2s");
   await withSession(io, command, async (session) => {
-    const quick = { ...session, consistency: "CONSISTENCY_STALE" as const, limits: { ...session.limits, timeoutMs: 2_000 } };
-    const { client, limits } = quick;
-    if (kind === "vms") names.push(...(await listAll(quick, {})).map((vm) => vm.name));
-    if (kind === "nodes")
-      names.push(
-        ...(await client.call("NodeService", "ListNodes", { consistency: "CONSISTENCY_STALE" }, limits)).nodes.map((node) => node.name),
-      );
-    const resourceKind = findKind(kind);
-    if (resourceKind !== undefined) names.push(...(await listResources(quick, resourceKind)).map(({ name }) => name));
-    if (kind === "images") names.push(...(await listImages(quick)).map((image) => image.name));
-    if (kind === "volumes") names.push(...(await listVolumes(quick)).map((volume) => volume.name));
-    if (kind === "zones")
-      names.push(
-        ...(await client.call("PolicyService", "ListZones", { consistency: "CONSISTENCY_STALE" }, limits)).zones.map((one) => one.name),
-      );
-    if (kind === "tasks")
-      names.push(
-        ...(await client.call("TaskService", "ListTasks", { consistency: "CONSISTENCY_STALE", pageSize: 100 }, limits)).tasks.map(
-          (one) => one.id,
-        ),
-      );
-    if (kind === "settings")
-      names.push(...(await client.call("ClusterService", "ListSettings", {}, limits)).settings.map((row) => row.key));
-    if (kind === "tokens") names.push(...(await client.call("ClusterService", "ListTokens", {}, limits)).tokens.map((row) => row.id));
+    names = await namesInCluster(session, kind);
   });
   return names;
+}
+
+async function namesInCluster(session: Session, kind: string): Promise<string[]> {
+  const { call, consistency } = session;
+  const namesOf = (rows: readonly { name: string }[]): string[] => rows.map(({ name }) => name);
+  if (kind === "vms") return namesOf(await listAll(session, {}));
+  if (kind === "nodes") return namesOf((await call("NodeService", "ListNodes", { consistency })).nodes);
+  if (kind === "images") return namesOf(await listImages(session));
+  if (kind === "volumes") return namesOf(await listVolumes(session));
+  if (kind === "zones") return namesOf((await call("PolicyService", "ListZones", { consistency })).zones);
+  if (kind === "tasks") return (await call("TaskService", "ListTasks", { consistency, pageSize: 100 })).tasks.map(({ id }) => id);
+  if (kind === "settings") return (await call("ClusterService", "ListSettings", {})).settings.map(({ key }) => key);
+  if (kind === "tokens") return (await call("ClusterService", "ListTokens", {})).tokens.map(({ id }) => id);
+  const resourceKind = findKind(kind);
+  return resourceKind === undefined ? [] : namesOf(await listResources(session, resourceKind));
 }
 
 /** Runs one command line and answers the exit code; never throws, never ends the process. */

@@ -1,14 +1,15 @@
 /** The commands that every declared resource kind gets: list, show, create, set and delete (src/model/resource.ts). */
-import { type Command, Option } from "commander";
+import { Option } from "commander";
 import { invalid, RoostError } from "../base/errors.ts";
 import { allPages } from "../base/pages.ts";
 import { findViolatedField, listFields, type NamedField, parseField, type Values } from "../model/resource-fields.ts";
 import { apiNames, capitalize, kindNoun, kindPluralNoun, type ResourceKind, type ResourceMessage } from "../model/resource.ts";
+import type { RoostCommand } from "./command.ts";
 import { readInput, violationsOf } from "./commands/vm-create.ts";
 import { confirm, YES } from "./confirm.ts";
 import { type Io, paint } from "./io.ts";
 import { timeText } from "./moment.ts";
-import { type Column, isForPeople, printList, printValue } from "./output.ts";
+import { type Column, isForPeople, printValue } from "./output.ts";
 import { eachItem, findAll, type Session, showEach, withSession } from "./session.ts";
 import { facts } from "./table.ts";
 
@@ -43,13 +44,13 @@ export async function writeResource(session: Session, kind: ResourceKind, verb: 
 }
 
 /** Returns the kind's command, so that a kind with further verbs can add them. */
-export function addResourceCommands(program: Command, io: Io, kind: ResourceKind): Command {
+export function addResourceCommands(program: RoostCommand, io: Io, kind: ResourceKind): RoostCommand {
   const { name: argument } = kind;
   const [noun, nouns] = [kindNoun(kind), kindPluralNoun(kind)];
   const group = program.command(kind.name).summary(`manage ${nouns}`).description(kind.description);
   const action =
     <Argument, Options>(run: (session: Session, kind: ResourceKind, argument: Argument, options: Options) => Promise<void>) =>
-    (given: Argument, options: Options, command: Command) =>
+    (given: Argument, options: Options, command: RoostCommand) =>
       // A node that is not a voter must never see a secret, because its owner could keep it.
       withSession(io, command, (session) => run(session, kind, given, options), { votersOnly: givesSecret(kind, options as Values) });
 
@@ -57,7 +58,7 @@ export function addResourceCommands(program: Command, io: Io, kind: ResourceKind
     .command("list")
     .alias("ls")
     .description(`list ${nouns}`)
-    .action((_options: object, command: Command) => withSession(io, command, (session) => list(session, kind)));
+    .sessionAction((session) => list(session, kind));
   group.command(`show <${argument}...>`).description(`show the details of ${nouns}`).action(action(show));
 
   const createCommand = group.command("create <name>").description(`create a ${noun}`).action(action(create));
@@ -90,7 +91,7 @@ const PLACEHOLDERS = {
   duration: "duration",
 };
 
-function addOptions(command: Command, field: NamedField): void {
+function addOptions(command: RoostCommand, field: NamedField): void {
   const { flag, type, help, secret, choices, default: initial } = field;
   if (secret === true) command.option(`${flag} <file>`, `file with the ${help}; - reads standard input`);
   else if (type === "boolean")
@@ -138,7 +139,7 @@ function listColumns(io: Io, kind: ResourceKind): Column<ResourceMessage>[] {
 
 async function list(session: Session, kind: ResourceKind): Promise<void> {
   const columns = listColumns(session.io, kind).map((column) => ({ ...column, header: column.header.toUpperCase() }));
-  await printList(session.io, session.format, await listResources(session, kind), columns, session.json(apiNames(kind).type));
+  await session.printList(apiNames(kind).type, await listResources(session, kind), columns);
 }
 
 function show(session: Session, kind: ResourceKind, names: string[]): Promise<void> {

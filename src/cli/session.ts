@@ -4,13 +4,14 @@ import { invalid } from "../base/errors.ts";
 import { refuseShortPrefix } from "../base/ids.ts";
 import type { jsonEncoder } from "../base/rpc/json.ts";
 import type { RpcClient } from "../base/rpc/rpc-client.ts";
+import type { Request, ResponseOut, ServiceName, UnaryMethod } from "../base/rpc/rpc.ts";
 import { parseDuration } from "../base/units.ts";
 import type { Consistency } from "../gen/roost/v1/common.ts";
 import { connect, keepFresh, resolveTarget } from "./context.ts";
 import { EXIT, Exit, printError } from "./exit.ts";
 import { guardDryRun, type Io, isDryRun } from "./io.ts";
-import { parseFormat, printValue } from "./output.ts";
-import type { Format } from "./output.ts";
+import { isForPeople, parseFormat, printList, printValue } from "./output.ts";
+import type { Column, Format } from "./output.ts";
 import { clientFor } from "./plain-client.ts";
 
 export interface GlobalOptions {
@@ -28,7 +29,15 @@ export interface GlobalOptions {
 export interface Session {
   io: Io;
   client: RpcClient;
+  /** `client.call` with the session's limits. */
+  call: <S extends ServiceName, M extends UnaryMethod<S>>(service: S, method: M, request: Request<S, M>) => Promise<ResponseOut<S, M>>;
   format: Format;
+  /** Whether the format is JSON or YAML. */
+  isStructured: boolean;
+  /** Prints a value as JSON, or as YAML if that is the format. */
+  print: (value: unknown) => Promise<void>;
+  /** Prints API messages of one type, such as `Vm`: a table, or an array for programs. */
+  printList: <T extends object>(type: Parameters<typeof jsonEncoder>[0], rows: T[], columns: Column<T>[]) => Promise<void>;
   /** The encoder for `-o json` and `-o yaml` of an API message, such as `Vm`. */
   json: typeof jsonEncoder;
   consistency: Consistency;
@@ -63,14 +72,21 @@ export async function withSession(
   const target = await resolveTarget(io, options);
   const voters = votersOnly ? target.file?.context.voters : undefined;
   const client = await connect(voters === undefined ? target : { ...target, nodes: voters });
+  const guarded = clientFor(format, guardDryRun(io, client));
+  const limits = { timeoutMs: Math.min(timeoutMs ?? CALL_MS, CALL_MS), signal: io.signal };
   try {
+    const json = (await import("../base/rpc/json.ts")).jsonEncoder;
     await run({
       io,
-      client: clientFor(format, guardDryRun(io, client)),
+      client: guarded,
+      call: (service, method, request) => guarded.call(service, method, request, limits),
       format,
-      json: (await import("../base/rpc/json.ts")).jsonEncoder,
+      isStructured: !isForPeople(format),
+      print: (value) => printValue(io, format === "yaml" ? "yaml" : "json", value),
+      printList: (type, rows, columns) => printList(io, format, rows, columns, json(type)),
+      json,
       consistency: options.stale === true ? "CONSISTENCY_STALE" : "CONSISTENCY_LINEARIZABLE",
-      limits: { timeoutMs: Math.min(timeoutMs ?? CALL_MS, CALL_MS), signal: io.signal },
+      limits,
       waitMs: timeoutMs ?? WAIT_MS,
     });
     if (!isDryRun(io)) await keepFresh(io, target);

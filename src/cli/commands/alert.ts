@@ -1,12 +1,12 @@
 /** roost alert list, and the verbs of receivers beyond the standard ones. */
-import type { Command } from "commander";
 import { invalid } from "../../base/errors.ts";
 import { parseDuration } from "../../base/units.ts";
 import type { Alert__Output } from "../../gen/roost/v1/alert.ts";
+import type { RoostCommand } from "../command.ts";
 import { type Io, paint } from "../io.ts";
 import { timeText } from "../moment.ts";
-import { type Column, printList } from "../output.ts";
-import { eachItem, type Session, withSession } from "../session.ts";
+import type { Column } from "../output.ts";
+import { eachItem, type Session } from "../session.ts";
 
 function alertColumns(io: Io): Column<Alert__Output>[] {
   return [
@@ -27,53 +27,47 @@ function durationOf(flag: string, text: string): number {
   return parsed.value;
 }
 
-export function addAlertCommands(program: Command, io: Io): void {
+export function addAlertCommands(program: RoostCommand, io: Io): void {
   const alert = program.command("alert").description("list alerts; `roost receiver` sets who is notified of them");
 
   alert
     .command("list", { isDefault: true })
     .description("problems that last, the newest first")
     .option("--all", "also those that are over")
-    .action((options: { all?: boolean }, command: Command) =>
-      withSession(io, command, async ({ client, consistency, limits, format, json }) => {
-        const { alerts } = await client.call("AlertService", "ListAlerts", { all: options.all === true, consistency }, limits);
-        const columns = alertColumns(io).filter(({ header }) => header !== "UNTIL" || options.all === true);
-        await printList(io, format, alerts, columns, json("Alert"));
-      }),
-    );
+    .sessionAction(async ({ call, consistency, printList }, options: { all?: boolean }) => {
+      const { alerts } = await call("AlertService", "ListAlerts", { all: options.all === true, consistency });
+      const columns = alertColumns(io).filter(({ header }) => header !== "UNTIL" || options.all === true);
+      await printList("Alert", alerts, columns);
+    });
 }
 
-export function addReceiverVerbs(group: Command, io: Io): void {
+export function addReceiverVerbs(group: RoostCommand, io: Io): void {
   group
     .command("test <receiver...>")
     .description("send a test message now, and say whether it was accepted")
-    .action((names: string[], _options: object, command: Command) =>
-      withSession(io, command, ({ client, limits }) =>
-        eachItem(io, names, async (name) => {
-          await client.call("AlertService", "TestReceiver", { name }, limits);
-          io.out(`${name}: the test message was accepted\n`);
-        }),
-      ),
+    .sessionAction(({ call }, names: string[]) =>
+      eachItem(io, names, async (name) => {
+        await call("AlertService", "TestReceiver", { name });
+        io.out(`${name}: the test message was accepted\n`);
+      }),
     );
 
-  const pause = async ({ client, limits }: Session, names: string[], pauseMs: number): Promise<void> =>
+  const pause = async ({ call }: Session, names: string[], pauseMs: number): Promise<void> =>
     await eachItem(io, names, async (name) => {
-      const { receiver } = await client.call("AlertService", "PauseReceiver", { name, pauseMs, requestId: io.newId() }, limits);
+      const { receiver } = await call("AlertService", "PauseReceiver", { name, pauseMs, requestId: io.newId() });
       io.out(pauseMs === 0 ? `${name} gets alerts again\n` : `${name} gets no alerts until ${timeText(receiver?.pausedUntilMs ?? 0)}\n`);
     });
   group
     .command("pause <receiver...>")
     .description("send nothing for a while; alerts that still last then are sent afterwards")
     .requiredOption("--for <duration>", "how long, such as 2h")
-    .action((names: string[], options: { for: string }, command: Command) =>
-      withSession(io, command, (session) => {
-        const pauseMs = durationOf("--for", options.for);
-        if (pauseMs === 0) throw invalid("--for", "expected more than 0", "roost receiver resume ends a pause");
-        return pause(session, names, pauseMs);
-      }),
-    );
+    .sessionAction((session, names: string[], options: { for: string }) => {
+      const pauseMs = durationOf("--for", options.for);
+      if (pauseMs === 0) throw invalid("--for", "expected more than 0", "roost receiver resume ends a pause");
+      return pause(session, names, pauseMs);
+    });
   group
     .command("resume <receiver...>")
     .description("end a pause")
-    .action((names: string[], _options: object, command: Command) => withSession(io, command, (session) => pause(session, names, 0)));
+    .sessionAction((session, names: string[]) => pause(session, names, 0));
 }

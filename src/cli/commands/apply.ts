@@ -1,11 +1,11 @@
 /** roost apply and roost export: manifests with any mix of resource kinds and VMs (docs/manifests.md). */
-import type { Command } from "commander";
 import { type DefinitionInput, exportDefinition, keysNotShown, readDefinition } from "../../base/definition.ts";
 import { asRoostError, invalid, RoostError, type Violation } from "../../base/errors.ts";
 import { didYouMean } from "../../base/suggest.ts";
 import { findViolatedField, isUnset, listFields, readManifest, type Values, writeManifest } from "../../model/resource-fields.ts";
 import { type ResourceKind, type ResourceMessage } from "../../model/resource.ts";
 import { findKind, RESOURCE_KINDS } from "../../model/resources.ts";
+import type { RoostCommand } from "../command.ts";
 import { confirm, YES } from "../confirm.ts";
 import { type DefinitionFile, parseFile, splitField } from "../definition-file.ts";
 import { type Io, isDryRun } from "../io.ts";
@@ -45,21 +45,21 @@ interface Plan {
   run: (report: (outcome: Outcome) => void) => Promise<void>;
 }
 
-export function addManifestCommands(program: Command, io: Io): void {
+export function addManifestCommands(program: RoostCommand, io: Io): void {
   program
     .command("apply")
     .description("create or update the resources and VMs in a manifest (roost help manifest)")
     .requiredOption("-f, --file <file>", "YAML or JSON; - reads standard input")
     .option("--dry-run", "show what would change, and change nothing")
     .option(...YES)
-    .action((options: { file: string; yes?: boolean }, command: Command) =>
+    .action((options: { file: string; yes?: boolean }, command: RoostCommand) =>
       // The manifest may contain secrets.
       withSession(io, command, (session) => apply(session, options.file, options.yes === true), { votersOnly: true }),
     );
   program
     .command("export [kind...]")
     .description("print a manifest of the cluster's resources and VMs, without secrets and disk contents")
-    .action((kinds: string[], _options: object, command: Command) => withSession(io, command, (session) => exportManifest(session, kinds)));
+    .sessionAction((session, kinds: string[]) => exportManifest(session, kinds));
 }
 
 /** @param defaultKind for documents that name none */

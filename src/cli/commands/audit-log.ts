@@ -1,13 +1,13 @@
 /** roost audit log: who did what, and what was refused. */
 import { setTimeout as sleep } from "node:timers/promises";
-import type { Command } from "commander";
 import type { AuditEntry__Output } from "../../gen/roost/v1/audit.ts";
 import { asRoostError, invalid, isRetryable } from "../../base/errors.ts";
+import type { RoostCommand } from "../command.ts";
 import { EXIT, Exit } from "../exit.ts";
 import { type Io, paint } from "../io.ts";
 import { parseMoment, timeText } from "../moment.ts";
-import { type Column, isForPeople, printLine, printList } from "../output.ts";
-import { type Session, withSession } from "../session.ts";
+import { type Column, isForPeople, printLine } from "../output.ts";
+import type { Session } from "../session.ts";
 
 const FOLLOW_MS = 2_000;
 const SHOWN = 100;
@@ -34,8 +34,8 @@ interface Wanted {
 }
 
 /** What a node has that does not answer is missing, and is said to be. */
-async function entriesOf({ client, io, limits }: Session, wanted: Wanted, known: Set<string>): Promise<AuditEntry__Output[]> {
-  const { entries, unreachableNodes: silent } = await client.call("AuditService", "ListAuditEntries", wanted, limits);
+async function entriesOf({ call, io }: Session, wanted: Wanted, known: Set<string>): Promise<AuditEntry__Output[]> {
+  const { entries, unreachableNodes: silent } = await call("AuditService", "ListAuditEntries", wanted);
   for (const { node, reason: problem } of silent) {
     if (known.has(node)) continue;
     known.add(node);
@@ -44,7 +44,7 @@ async function entriesOf({ client, io, limits }: Session, wanted: Wanted, known:
   return entries;
 }
 
-export function addAuditLog(audit: Command, io: Io): void {
+export function addAuditLog(audit: RoostCommand, io: Io): void {
   audit
     .command("log")
     .description("changes, logins, issued certificates, state backups and refused calls: who, from where, what, with which result")
@@ -52,18 +52,16 @@ export function addAuditLog(audit: Command, io: Io): void {
     .option("--since <time>", "only after this time: a time as tables print it, or how long ago, such as 2h")
     .option("--limit <n>", `the newest ones only (default ${SHOWN}, at most 1000)`)
     .option("-f, --follow", "go on with what comes")
-    .action((options: { user?: string; since?: string; limit?: string; follow?: boolean }, command: Command) =>
-      withSession(io, command, async (session) => {
-        const limit = Number(options.limit ?? SHOWN);
-        if (!Number.isSafeInteger(limit) || limit < 1) throw invalid("--limit", "expected a number from 1 to 1000");
-        const sinceMs = options.since === undefined ? 0 : parseMoment("--since", options.since, io.nowMs());
-        const wanted = { user: options.user ?? "", sinceMs, limit };
-        const silent = new Set<string>();
-        const first = await entriesOf(session, wanted, silent);
-        if (options.follow !== true) return await printList(io, session.format, first, COLUMNS, session.json("AuditEntry"));
-        await follow(session, wanted, first, silent);
-      }),
-    );
+    .sessionAction(async (session, options: { user?: string; since?: string; limit?: string; follow?: boolean }) => {
+      const limit = Number(options.limit ?? SHOWN);
+      if (!Number.isSafeInteger(limit) || limit < 1) throw invalid("--limit", "expected a number from 1 to 1000");
+      const sinceMs = options.since === undefined ? 0 : parseMoment("--since", options.since, io.nowMs());
+      const wanted = { user: options.user ?? "", sinceMs, limit };
+      const silent = new Set<string>();
+      const first = await entriesOf(session, wanted, silent);
+      if (options.follow !== true) return await session.printList("AuditEntry", first, COLUMNS);
+      await follow(session, wanted, first, silent);
+    });
 }
 
 /** Each entry once, though two may have the same time. */

@@ -1,16 +1,14 @@
 /** roost audit … */
-import type { Command } from "commander";
 import { formatGeneration } from "../../base/units.ts";
 import type { AuditRunsResponse__Output, AuditedRun__Output } from "../../gen/roost/v1/audit.ts";
+import type { RoostCommand } from "../command.ts";
 import { EXIT, Exit } from "../exit.ts";
 import { type Io, paint } from "../io.ts";
 import { parseMoment, timeText } from "../moment.ts";
-import { printValue } from "../output.ts";
-import { withSession } from "../session.ts";
 import { table } from "../table.ts";
 import { addAuditLog } from "./audit-log.ts";
 
-export function addAuditCommands(program: Command, io: Io): void {
+export function addAuditCommands(program: RoostCommand, io: Io): void {
   const audit = program.command("audit").description("who did what, and where VMs really ran (docs/audit.md)");
   addAuditLog(audit, io);
   audit
@@ -18,17 +16,14 @@ export function addAuditCommands(program: Command, io: Io): void {
     .description("where and when each VM ran; exit code 1 if one ran in two places at the same time")
     .option("--from <time>", "only runs after this time: a time as tables print it, or how long ago, such as 2h")
     .option("--to <time>", "only runs before this time")
-    .action((vms: string[], options: { from?: string; to?: string }, command: Command) =>
-      withSession(io, command, async (session) => {
-        const fromMs = options.from === undefined ? 0 : parseMoment("--from", options.from, io.nowMs());
-        const toMs = options.to === undefined ? 0 : parseMoment("--to", options.to, io.nowMs());
-        const answer = await session.client.call("AuditService", "AuditRuns", { vms, fromMs, toMs }, session.limits);
-        if (session.format === "json" || session.format === "yaml")
-          await printValue(io, session.format, session.json("AuditRunsResponse")(answer));
-        else io.out(auditText(io, answer));
-        if (answer.overlaps > 0) throw new Exit(EXIT.failed);
-      }),
-    );
+    .sessionAction(async (session, vms: string[], options: { from?: string; to?: string }) => {
+      const fromMs = options.from === undefined ? 0 : parseMoment("--from", options.from, io.nowMs());
+      const toMs = options.to === undefined ? 0 : parseMoment("--to", options.to, io.nowMs());
+      const answer = await session.call("AuditService", "AuditRuns", { vms, fromMs, toMs });
+      if (session.isStructured) await session.print(session.json("AuditRunsResponse")(answer));
+      else io.out(auditText(io, answer));
+      if (answer.overlaps > 0) throw new Exit(EXIT.failed);
+    });
 }
 
 const seconds = (ms: number): string => `${(ms / 1_000).toFixed(3)} s`;

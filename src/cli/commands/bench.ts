@@ -1,11 +1,9 @@
 /** roost cluster bench: measures how fast this cluster confirms writes, from the user's machine. */
 import { randomBytes } from "node:crypto";
-import type { Command } from "commander";
 import { invalid } from "../../base/errors.ts";
 import { formatBytes, parseBytes } from "../../base/units.ts";
+import type { RoostCommand } from "../command.ts";
 import type { Io } from "../io.ts";
-import { printValue } from "../output.ts";
-import { withSession } from "../session.ts";
 import type { Session } from "../session.ts";
 import { facts } from "../table.ts";
 import { wholeNumber } from "../../base/whole-number.ts";
@@ -20,7 +18,7 @@ interface Plan {
   reads: boolean;
 }
 
-export function addBenchCommand(cluster: Command, io: Io): void {
+export function addBenchCommand(cluster: RoostCommand, io: Io): void {
   cluster
     .command("bench")
     .description("measure how fast the cluster confirms writes, or answers linearizable reads; needs the setting bench.enabled")
@@ -28,29 +26,27 @@ export function addBenchCommand(cluster: Command, io: Io): void {
     .option("--seconds <s>", "seconds to measure, 1 to 600", "5")
     .option("--size <size>", "size of a value, at most 1MiB; a number without a unit is bytes", "100")
     .option("--reads", "linearizable reads instead of writes")
-    .action((options: { clients: string; seconds: string; size: string; reads?: boolean }, command: Command) =>
-      withSession(io, command, async (session) => {
-        const plan: Plan = {
-          clients: wholeNumber("--clients", options.clients, 1, 1_024),
-          seconds: wholeNumber("--seconds", options.seconds, 1, 600),
-          sizeBytes: valueSize(options.size),
-          reads: options.reads === true,
-        };
-        const result = await measure(session, plan);
-        if (session.format === "json" || session.format === "yaml") return printValue(io, session.format, result);
-        io.out(
-          facts([
-            [plan.reads ? "Reads" : "Writes", `${result.perSecond.toFixed(0)} per second`],
-            ["Median", `${result.p50Ms.toFixed(2)} ms`],
-            ["99th percentile", `${result.p99Ms.toFixed(2)} ms`],
-            ["Slowest", `${result.maxMs.toFixed(2)} ms`],
-            ["Values", plan.reads ? "" : formatBytes(plan.sizeBytes)],
-            ["Callers", String(plan.clients)],
-          ]),
-        );
-        io.err("This includes the time of the client: a compiled client gets about twice as much from the same cluster.\n");
-      }),
-    );
+    .sessionAction(async (session, options: { clients: string; seconds: string; size: string; reads?: boolean }) => {
+      const plan: Plan = {
+        clients: wholeNumber("--clients", options.clients, 1, 1_024),
+        seconds: wholeNumber("--seconds", options.seconds, 1, 600),
+        sizeBytes: valueSize(options.size),
+        reads: options.reads === true,
+      };
+      const result = await measure(session, plan);
+      if (session.isStructured) return session.print(result);
+      io.out(
+        facts([
+          [plan.reads ? "Reads" : "Writes", `${result.perSecond.toFixed(0)} per second`],
+          ["Median", `${result.p50Ms.toFixed(2)} ms`],
+          ["99th percentile", `${result.p99Ms.toFixed(2)} ms`],
+          ["Slowest", `${result.maxMs.toFixed(2)} ms`],
+          ["Values", plan.reads ? "" : formatBytes(plan.sizeBytes)],
+          ["Callers", String(plan.clients)],
+        ]),
+      );
+      io.err("This includes the time of the client: a compiled client gets about twice as much from the same cluster.\n");
+    });
 }
 
 function valueSize(text: string): number {
@@ -68,12 +64,12 @@ interface Result extends Plan {
 }
 
 async function measure(session: Session, plan: Plan): Promise<Result> {
-  const { client, limits, io } = session;
+  const { call, io } = session;
   const value = randomBytes(plan.sizeBytes);
   const latenciesMs: number[] = [];
   let next = 0;
-  const put = (): Promise<unknown> => client.call("BenchService", "Put", { key: `bench/${next++ % KEYS}`, value }, limits);
-  const get = (): Promise<unknown> => client.call("BenchService", "Get", { key: `bench/${next++ % KEYS}` }, limits);
+  const put = (): Promise<unknown> => call("BenchService", "Put", { key: `bench/${next++ % KEYS}`, value });
+  const get = (): Promise<unknown> => call("BenchService", "Get", { key: `bench/${next++ % KEYS}` });
   // Writes something to read, and opens the connection before the measurement.
   for (let i = 0; i < (plan.reads ? 10 : 1); i++) await put();
   next = 0;

@@ -1,16 +1,16 @@
 /** roost cluster shutdown, start. */
-import type { Command } from "commander";
 import { asRoostError, invalid } from "../../base/errors.ts";
 import { someOf } from "../../base/some-of.ts";
 import { parseDuration } from "../../base/units.ts";
 import type { ClusterShutdown__Output } from "../../gen/roost/v1/cluster.ts";
+import type { RoostCommand } from "../command.ts";
 import { confirm, YES } from "../confirm.ts";
 import type { Io } from "../io.ts";
-import { type Session, withSession } from "../session.ts";
+import type { Session } from "../session.ts";
 
 const LOOK_MS = 1_000;
 
-export function addPowerCommands(cluster: Command, io: Io): void {
+export function addPowerCommands(cluster: RoostCommand, io: Io): void {
   cluster
     .command("shutdown")
     .description(
@@ -26,31 +26,26 @@ VMs with the lowest ha.priority are shut down first and started last. Afterwards
 Once a majority of the voters is on, the cluster waits up to 5 minutes for the other hosts, and starts what ran: roost cluster start does not wait.
 `,
     )
-    .action((options: { limit?: string; yes?: boolean; wait: boolean }, command: Command) =>
-      withSession(io, command, async (session) => {
-        const limit = options.limit === undefined ? null : parseDuration(options.limit);
-        if (limit !== null && !limit.ok) throw invalid("--limit", `expected ${limit.expected}`);
-        const { name, nodes, vms } = await session.client.call("ClusterService", "GetCluster", {}, session.limits);
-        const losses = [`cluster ${name}: its VMs (${vms} in all) are shut down, then the agents of its ${nodes} nodes stop`];
-        await confirm(io, losses, "Shut down the whole cluster?", options.yes === true);
-        const request = { limitMs: limit?.value ?? 0, requestId: io.newId() };
-        const { shutdown } = await session.client.call("ClusterService", "ShutdownCluster", request, session.limits);
-        if (!options.wait)
-          return io.out("the cluster shuts down; `roost cluster show` says how far it is, `roost cluster start` cancels it\n");
-        await follow(session, shutdown);
-      }),
-    );
+    .sessionAction(async (session, options: { limit?: string; yes?: boolean; wait: boolean }) => {
+      const limit = options.limit === undefined ? null : parseDuration(options.limit);
+      if (limit !== null && !limit.ok) throw invalid("--limit", `expected ${limit.expected}`);
+      const { name, nodes, vms } = await session.call("ClusterService", "GetCluster", {});
+      const losses = [`cluster ${name}: its VMs (${vms} in all) are shut down, then the agents of its ${nodes} nodes stop`];
+      await confirm(io, losses, "Shut down the whole cluster?", options.yes === true);
+      const { shutdown } = await session.call("ClusterService", "ShutdownCluster", { limitMs: limit?.value ?? 0, requestId: io.newId() });
+      if (!options.wait)
+        return io.out("the cluster shuts down; `roost cluster show` says how far it is, `roost cluster start` cancels it\n");
+      await follow(session, shutdown);
+    });
   cluster
     .command("start")
     .description(
       "after `roost cluster shutdown` or a power cut: start the VMs that ran, without waiting for missing nodes; also cancels a shutdown",
     )
-    .action((_options: object, command: Command) =>
-      withSession(io, command, async (session) => {
-        const { shutdown } = await session.client.call("ClusterService", "StartCluster", { requestId: io.newId() }, session.limits);
-        io.out(shutdown === null ? "the cluster is on\n" : `${shutdown.vms} VMs start, the highest priority first\n`);
-      }),
-    );
+    .sessionAction(async (session) => {
+      const { shutdown } = await session.call("ClusterService", "StartCluster", { requestId: io.newId() });
+      io.out(shutdown === null ? "the cluster is on\n" : `${shutdown.vms} VMs start, the highest priority first\n`);
+    });
 }
 
 /** One line; empty while the cluster is on. */
@@ -66,7 +61,7 @@ export function shutdownText(shutdown: ClusterShutdown__Output | null): string {
 }
 
 /** Waits until all is off. Then the agent that answers has gone, too. */
-async function follow({ io, client, limits }: Session, first: ClusterShutdown__Output | null): Promise<void> {
+async function follow({ io, call }: Session, first: ClusterShutdown__Output | null): Promise<void> {
   let told = "";
   for (let shutdown = first; shutdown !== null && !io.signal.aborted;) {
     const text = shutdownText(shutdown);
@@ -75,7 +70,7 @@ async function follow({ io, client, limits }: Session, first: ClusterShutdown__O
     told = text;
     await new Promise((resolve) => setTimeout(resolve, LOOK_MS));
     try {
-      ({ shutdown } = await client.call("ClusterService", "GetCluster", { consistency: "CONSISTENCY_STALE" }, limits));
+      ({ shutdown } = await call("ClusterService", "GetCluster", { consistency: "CONSISTENCY_STALE" }));
     } catch (thrown) {
       if (asRoostError(thrown).fault.kind !== "unavailable") throw thrown;
       break;

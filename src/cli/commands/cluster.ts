@@ -1,17 +1,16 @@
 /** roost cluster, token, settings. */
-import type { Command } from "commander";
 import { invalid, RoostError } from "../../base/errors.ts";
 import { someOf } from "../../base/some-of.ts";
 import { endText, formatBytes, formatDuration, formatSetting, parseDuration } from "../../base/units.ts";
 import { didYouMean } from "../../base/suggest.ts";
 import type { Setting__Output } from "../../gen/roost/v1/cluster.ts";
 import type { Node__Output } from "../../gen/roost/v1/node.ts";
+import type { RoostCommand } from "../command.ts";
 import { paint } from "../io.ts";
 import type { Handlers } from "../handlers.ts";
 import type { Io } from "../io.ts";
 import { addStateCommands } from "./state.ts";
-import { printList, printValue } from "../output.ts";
-import { eachOf, findAll, withSession } from "../session.ts";
+import { eachOf, findAll } from "../session.ts";
 import type { Session } from "../session.ts";
 import { facts } from "../table.ts";
 import { addBenchCommand } from "./bench.ts";
@@ -21,70 +20,63 @@ import { addRebalance } from "./rebalance.ts";
 import { addRotateCa, caChangeText } from "./rotate-ca.ts";
 import { listNodes } from "./node.ts";
 
-function structured(session: Session): "json" | "yaml" | null {
-  return session.format === "json" || session.format === "yaml" ? session.format : null;
-}
-
-export function addClusterCommands(program: Command, io: Io, handlers: Handlers): void {
+export function addClusterCommands(program: RoostCommand, io: Io, handlers: Handlers): void {
   const cluster = program.command("cluster").description("the cluster as a whole");
   addBenchCommand(cluster, io);
-  addStateCommands(cluster, io, handlers);
+  addStateCommands(program, cluster, io, handlers);
   addRebalance(cluster, io);
   addPowerCommands(cluster, io);
-  addRotateCa(cluster, io);
+  addRotateCa(cluster);
   addRecoveryKeyCommands(cluster, io);
   cluster
     .command("show")
     .description("id, leader, voters, and how many nodes and VMs there are")
-    .action((_options: object, command: Command) =>
-      withSession(io, command, async (session) => {
-        const [cluster, nodes] = await Promise.all([
-          session.client.call("ClusterService", "GetCluster", { consistency: session.consistency }, session.limits),
-          listNodes(session),
-        ]);
-        const leader = nodes.find((node) => node.id === cluster.leaderNodeId)?.name ?? cluster.leaderNodeId;
-        const form = structured(session);
-        if (form !== null) return printValue(io, form, session.json("GetClusterResponse")(cluster));
-        const read = cluster.read;
-        io.out(
-          facts([
-            ["Name", cluster.name],
-            ["Id", cluster.id],
-            ["Leader", leader === "" ? "none" : `${leader}, term ${cluster.term}`],
-            ["Quorum", cluster.hasQuorum ? "yes" : paint(io, "red", "no: no changes are possible now")],
-            ["Power", shutdownText(cluster.shutdown)],
-            ["Generation", cluster.generation > 1 ? `${cluster.generation}: the cluster was recovered or restored` : ""],
-            [
-              "Level",
-              `${cluster.level}${cluster.outdatedNodes.length === 0 ? "" : `, held back by ${cluster.outdatedNodes.join(", ")}: upgrade roost there`}`,
-            ],
-            ...cluster.alarms.map((alarm): [string, string] => ["Alarm", paint(io, "red", alarm)]),
-            ["Voters", votersText(nodes)],
-            ["CA fingerprint", cluster.caFingerprint],
-            ["Certificates", certificatesText(cluster.caExpiresAtMs, nodes, io.nowMs())],
-            ["CA", caChangeText(cluster.caRotation)],
-            [
-              "State backup",
-              cluster.stateBackup === null
-                ? ""
-                : `${formatDuration(io.nowMs() - cluster.stateBackup.atMs)} ago by ${cluster.stateBackup.node} to ${cluster.stateBackup.destination}, ${formatBytes(cluster.stateBackup.bytes)}`,
-            ],
-            ["Recovery key", cluster.hasRecoveryKey ? "" : "none: `roost cluster recovery-key new` makes one"],
-            ["Nodes", String(cluster.nodes)],
-            ["VMs", String(cluster.vms)],
-            [
-              "Revision",
-              read === null
-                ? ""
-                : `${read.revision}${read.linearizable ? "" : `, stale: ${read.ageMs < 0 ? "of an unknown age" : `as of ${formatDuration(read.ageMs)} ago`}`}`,
-            ],
-          ]),
-        );
-      }),
-    );
+    .sessionAction(async (session) => {
+      const [cluster, nodes] = await Promise.all([
+        session.call("ClusterService", "GetCluster", { consistency: session.consistency }),
+        listNodes(session),
+      ]);
+      const leader = nodes.find((node) => node.id === cluster.leaderNodeId)?.name ?? cluster.leaderNodeId;
+      if (session.isStructured) return session.print(session.json("GetClusterResponse")(cluster));
+      const read = cluster.read;
+      io.out(
+        facts([
+          ["Name", cluster.name],
+          ["Id", cluster.id],
+          ["Leader", leader === "" ? "none" : `${leader}, term ${cluster.term}`],
+          ["Quorum", cluster.hasQuorum ? "yes" : paint(io, "red", "no: no changes are possible now")],
+          ["Power", shutdownText(cluster.shutdown)],
+          ["Generation", cluster.generation > 1 ? `${cluster.generation}: the cluster was recovered or restored` : ""],
+          [
+            "Level",
+            `${cluster.level}${cluster.outdatedNodes.length === 0 ? "" : `, held back by ${cluster.outdatedNodes.join(", ")}: upgrade roost there`}`,
+          ],
+          ...cluster.alarms.map((alarm): [string, string] => ["Alarm", paint(io, "red", alarm)]),
+          ["Voters", votersText(nodes)],
+          ["CA fingerprint", cluster.caFingerprint],
+          ["Certificates", certificatesText(cluster.caExpiresAtMs, nodes, io.nowMs())],
+          ["CA", caChangeText(cluster.caRotation)],
+          [
+            "State backup",
+            cluster.stateBackup === null
+              ? ""
+              : `${formatDuration(io.nowMs() - cluster.stateBackup.atMs)} ago by ${cluster.stateBackup.node} to ${cluster.stateBackup.destination}, ${formatBytes(cluster.stateBackup.bytes)}`,
+          ],
+          ["Recovery key", cluster.hasRecoveryKey ? "" : "none: `roost cluster recovery-key new` makes one"],
+          ["Nodes", String(cluster.nodes)],
+          ["VMs", String(cluster.vms)],
+          [
+            "Revision",
+            read === null
+              ? ""
+              : `${read.revision}${read.linearizable ? "" : `, stale: ${read.ageMs < 0 ? "of an unknown age" : `as of ${formatDuration(read.ageMs)} ago`}`}`,
+          ],
+        ]),
+      );
+    });
 }
 
-export function addTokenCommands(program: Command, io: Io): void {
+export function addTokenCommands(program: RoostCommand, io: Io): void {
   const token = program.command("token").description("join tokens");
   token
     .command("create")
@@ -94,87 +86,69 @@ export function addTokenCommands(program: Command, io: Io): void {
     .option("--zone <zone>", "put the nodes that join with it into this zone")
     .option("--voter", "allow them to become voters (default: only until three nodes may vote)")
     .option("--no-voter", "never allow them to become voters")
-    .action((options: { ttl?: string; uses?: string; zone?: string; voter?: boolean }, command: Command) =>
-      withSession(io, command, async (session) => {
-        const ttl = options.ttl === undefined ? null : parseDuration(options.ttl);
-        if (ttl !== null && !ttl.ok) throw invalid("--ttl", `expected ${ttl.expected}`);
-        const uses = options.uses === undefined ? 0 : Number(options.uses);
-        // In the request 0 means the default, so the user cannot ask for it.
-        if (options.uses !== undefined && !(Number.isSafeInteger(uses) && uses > 0))
-          throw invalid("--uses", `expected a whole number from 1 on, not ${JSON.stringify(options.uses)}`);
-        const answer = await session.client.call(
-          "ClusterService",
-          "CreateToken",
-          {
-            ttlMs: ttl?.value ?? 0,
-            uses,
-            zone: options.zone ?? "",
-            ...(options.voter === undefined ? {} : { voter: options.voter }),
-            requestId: io.newId(),
-          },
-          session.limits,
+    .sessionAction(async (session, options: { ttl?: string; uses?: string; zone?: string; voter?: boolean }) => {
+      const ttl = options.ttl === undefined ? null : parseDuration(options.ttl);
+      if (ttl !== null && !ttl.ok) throw invalid("--ttl", `expected ${ttl.expected}`);
+      const uses = options.uses === undefined ? 0 : Number(options.uses);
+      // In the request 0 means the default, so the user cannot ask for it.
+      if (options.uses !== undefined && !(Number.isSafeInteger(uses) && uses > 0))
+        throw invalid("--uses", `expected a whole number from 1 on, not ${JSON.stringify(options.uses)}`);
+      const answer = await session.call("ClusterService", "CreateToken", {
+        ttlMs: ttl?.value ?? 0,
+        uses,
+        zone: options.zone ?? "",
+        ...(options.voter === undefined ? {} : { voter: options.voter }),
+        requestId: io.newId(),
+      });
+      if (session.isStructured) return session.print(session.json("CreateTokenResponse")(answer));
+      // On standard error, so that $(roost token create) is only the token.
+      const info = answer.info;
+      if (info !== null) {
+        const left = formatDuration(info.expiresAtMs - info.createdAtMs);
+        io.err(
+          `Valid for ${info.usesLeft} ${info.usesLeft === 1 ? "node" : "nodes"} within ${left}. On the new node: roost join, which asks for it\n`,
         );
-        const form = structured(session);
-        if (form !== null) return printValue(io, form, session.json("CreateTokenResponse")(answer));
-        // On standard error, so that $(roost token create) is only the token.
-        const info = answer.info;
-        if (info !== null) {
-          const left = formatDuration(info.expiresAtMs - info.createdAtMs);
-          io.err(
-            `Valid for ${info.usesLeft} ${info.usesLeft === 1 ? "node" : "nodes"} within ${left}. On the new node: roost join, which asks for it\n`,
-          );
-          if (info.voter === "no" && options.voter === undefined)
-            io.err("The cluster has enough voters, so a node that joins with this token will not vote. Use --voter to allow it.\n");
-        }
-        for (const warning of answer.warnings) io.err(`warning: ${warning}\n`);
-        if (io.isOpenToOthers(null)) io.err("warning: other users of this machine can read the file with this token, and join with it\n");
-        io.out(`${answer.token}\n`);
-      }),
-    );
+        if (info.voter === "no" && options.voter === undefined)
+          io.err("The cluster has enough voters, so a node that joins with this token will not vote. Use --voter to allow it.\n");
+      }
+      for (const warning of answer.warnings) io.err(`warning: ${warning}\n`);
+      if (io.isOpenToOthers(null)) io.err("warning: other users of this machine can read the file with this token, and join with it\n");
+      io.out(`${answer.token}\n`);
+    });
   token
     .command("list")
     .alias("ls")
     .description("tokens that can be used, or have just ended; their texts are never shown")
-    .action((_options: object, command: Command) =>
-      withSession(io, command, async (session) => {
-        const { tokens } = await session.client.call("ClusterService", "ListTokens", {}, session.limits);
-        await printList(
-          io,
-          session.format,
-          tokens,
-          [
-            { header: "ID", cell: (row) => row.id },
-            { header: "USES", cell: (row) => String(row.usesLeft), right: true },
-            {
-              header: "EXPIRES",
-              cell: (row) => (row.expiresAtMs <= io.nowMs() ? "expired" : `in ${formatDuration(row.expiresAtMs - io.nowMs())}`),
-            },
-            { header: "ZONE", cell: (row) => row.zone },
-            { header: "VOTER", cell: (row) => row.voter },
-            { header: "BY", cell: (row) => row.createdBy },
-          ],
-          session.json("Token"),
-        );
-      }),
-    );
+    .sessionAction(async (session) => {
+      const { tokens } = await session.call("ClusterService", "ListTokens", {});
+      await session.printList("Token", tokens, [
+        { header: "ID", cell: (row) => row.id },
+        { header: "USES", cell: (row) => String(row.usesLeft), right: true },
+        {
+          header: "EXPIRES",
+          cell: (row) => (row.expiresAtMs <= io.nowMs() ? "expired" : `in ${formatDuration(row.expiresAtMs - io.nowMs())}`),
+        },
+        { header: "ZONE", cell: (row) => row.zone },
+        { header: "VOTER", cell: (row) => row.voter },
+        { header: "BY", cell: (row) => row.createdBy },
+      ]);
+    });
   token
     .command("revoke <id...>")
     .description("make tokens invalid")
-    .action((ids: string[], _options: object, command: Command) =>
-      withSession(io, command, async (session) => {
-        const { tokens } = await session.client.call("ClusterService", "ListTokens", {}, session.limits);
-        const find = async (text: string): Promise<{ id: string; name: string }> => {
-          const [token, another] = tokens.filter(({ id }) => id.startsWith(text));
-          if (token === undefined) throw new RoostError({ kind: "not-found", what: "token", name: text }, "roost token list shows them");
-          if (another !== undefined) throw invalid("id", `${JSON.stringify(text)} is the beginning of several ids`, "write more of it");
-          return { id: token.id, name: token.id };
-        };
-        await eachOf(io, await findAll(io, ids, { what: "token", find, destroys: true }), async ({ id }) => {
-          await session.client.call("ClusterService", "RevokeToken", { id, requestId: io.newId() }, session.limits);
-          io.out(`${id}: revoked\n`);
-        });
-      }),
-    );
+    .sessionAction(async (session, ids: string[]) => {
+      const { tokens } = await session.call("ClusterService", "ListTokens", {});
+      const find = async (text: string): Promise<{ id: string; name: string }> => {
+        const [token, another] = tokens.filter(({ id }) => id.startsWith(text));
+        if (token === undefined) throw new RoostError({ kind: "not-found", what: "token", name: text }, "roost token list shows them");
+        if (another !== undefined) throw invalid("id", `${JSON.stringify(text)} is the beginning of several ids`, "write more of it");
+        return { id: token.id, name: token.id };
+      };
+      await eachOf(io, await findAll(io, ids, { what: "token", find, destroys: true }), async ({ id }) => {
+        await session.call("ClusterService", "RevokeToken", { id, requestId: io.newId() });
+        io.out(`${id}: revoked\n`);
+      });
+    });
 }
 
 /** When the CA ends, and the certificate of a node that ends first. Nodes renew theirs before that. */
@@ -204,50 +178,35 @@ function vdcText(row: Setting__Output): string {
     .join(", ");
 }
 
-export function addSettingsCommands(program: Command, io: Io): void {
+export function addSettingsCommands(program: RoostCommand, io: Io): void {
   const settings = program.command("settings").description("settings of the whole cluster; changes apply at once");
-  const all = async (session: Session): Promise<Setting__Output[]> =>
-    (await session.client.call("ClusterService", "ListSettings", {}, session.limits)).settings;
+  const all = async (session: Session): Promise<Setting__Output[]> => (await session.call("ClusterService", "ListSettings", {})).settings;
   settings
     .command("list")
     .alias("ls")
     .description("all settings; changed ones are marked")
-    .action((_options: object, command: Command) =>
-      withSession(io, command, async (session) =>
-        printList(
-          io,
-          session.format,
-          await all(session),
-          [
-            { header: "KEY", cell: (row) => row.key },
-            {
-              header: "VALUE",
-              cell: (row) => {
-                const value = formatSetting(row.key, row.value);
-                return row.value === row.defaultValue ? value : paint(io, "bold", `${value} *`);
-              },
-            },
-            { header: "VDCS", cell: vdcText, wide: true },
-            { header: "DEFAULT", cell: (row) => formatSetting(row.key, row.defaultValue) },
-            { header: "EXPECTED", cell: (row) => row.expected, wide: true },
-            {
-              header: "ABOUT",
-              cell: (row) => (row.ignoredReason === "" ? row.description : paint(io, "yellow", `without effect: ${row.ignoredReason}`)),
-            },
-          ],
-          session.json("Setting"),
-        ),
-      ),
+    .sessionAction(async (session) =>
+      session.printList("Setting", await all(session), [
+        { header: "KEY", cell: (row) => row.key },
+        {
+          header: "VALUE",
+          cell: (row) => {
+            const value = formatSetting(row.key, row.value);
+            return row.value === row.defaultValue ? value : paint(io, "bold", `${value} *`);
+          },
+        },
+        { header: "VDCS", cell: vdcText, wide: true },
+        { header: "DEFAULT", cell: (row) => formatSetting(row.key, row.defaultValue) },
+        { header: "EXPECTED", cell: (row) => row.expected, wide: true },
+        {
+          header: "ABOUT",
+          cell: (row) => (row.ignoredReason === "" ? row.description : paint(io, "yellow", `without effect: ${row.ignoredReason}`)),
+        },
+      ]),
     );
   const update = async (session: Session, key: string, wish: { value?: string; vdc: string; reset?: boolean }): Promise<void> => {
-    const { setting } = await session.client.call(
-      "ClusterService",
-      "UpdateSetting",
-      { key, ...wish, requestId: io.newId() },
-      session.limits,
-    );
-    const form = structured(session);
-    if (form !== null) return printValue(io, form, setting && session.json("Setting")(setting));
+    const { setting } = await session.call("ClusterService", "UpdateSetting", { key, ...wish, requestId: io.newId() });
+    if (session.isStructured) return session.print(setting && session.json("Setting")(setting));
     const now =
       wish.vdc === ""
         ? formatSetting(key, setting?.value ?? "")
@@ -260,8 +219,8 @@ export function addSettingsCommands(program: Command, io: Io): void {
     .command("set <key> <value>")
     .description("change one setting")
     .option("--vdc <vdc>", "only for VMs of this vdc")
-    .action((key: string, value: string, options: { vdc?: string }, command: Command) =>
-      withSession(io, command, (session) => update(session, key, { value, vdc: options.vdc ?? "" })),
+    .sessionAction((session, key: string, value: string, options: { vdc?: string }) =>
+      update(session, key, { value, vdc: options.vdc ?? "" }),
     );
   settings
     .command("reset <key>")
@@ -269,63 +228,53 @@ export function addSettingsCommands(program: Command, io: Io): void {
       "reset a setting to its default; with --vdc, to the cluster's value; the limit of one kind of driver, to the general limit",
     )
     .option("--vdc <vdc>", "which vdc")
-    .action((key: string, options: { vdc?: string }, command: Command) =>
-      withSession(io, command, (session) => update(session, key, { vdc: options.vdc ?? "", reset: true })),
-    );
+    .sessionAction((session, key: string, options: { vdc?: string }) => update(session, key, { vdc: options.vdc ?? "", reset: true }));
   settings
     .command("profile [name]")
     .description("set several settings that belong together: default or aggressive; without a name, list the profiles")
-    .action((name: string | undefined, _options: object, command: Command) =>
-      withSession(io, command, async (session) => {
-        const request = { profile: name ?? "", requestId: io.newId() };
-        const { profiles } = await session.client.call("ClusterService", "ApplyProfile", request, session.limits);
-        await printList(
-          io,
-          session.format,
-          profiles.filter((one) => name === undefined || one.name === name),
-          [
-            { header: "PROFILE", cell: (one) => (one.current ? paint(io, "bold", `${one.name} *`) : one.name) },
-            {
-              header: "VALUES",
-              cell: (one) =>
-                Object.entries(one.values)
-                  .map(([key, value]) => `${key}=${formatSetting(key, value)}`)
-                  .join(" "),
-            },
-            { header: "ABOUT", cell: (one) => one.description },
-          ],
-          session.json("SettingProfile"),
-        );
-      }),
-    );
+    .sessionAction(async (session, name: string | undefined) => {
+      const { profiles } = await session.call("ClusterService", "ApplyProfile", { profile: name ?? "", requestId: io.newId() });
+      await session.printList(
+        "SettingProfile",
+        profiles.filter((one) => name === undefined || one.name === name),
+        [
+          { header: "PROFILE", cell: (one) => (one.current ? paint(io, "bold", `${one.name} *`) : one.name) },
+          {
+            header: "VALUES",
+            cell: (one) =>
+              Object.entries(one.values)
+                .map(([key, value]) => `${key}=${formatSetting(key, value)}`)
+                .join(" "),
+          },
+          { header: "ABOUT", cell: (one) => one.description },
+        ],
+      );
+    });
   settings
     .command("explain <key>")
     .description("what a setting does, its allowed values, default and present value")
-    .action((key: string, _options: object, command: Command) =>
-      withSession(io, command, async (session) => {
-        const rows = await all(session);
-        const row = rows.find((setting) => setting.key === key);
-        if (row === undefined) {
-          throw new RoostError(
-            { kind: "not-found", what: "setting", name: key },
-            `roost settings list shows them${didYouMean(
-              key,
-              rows.map((setting) => setting.key),
-            )}`,
-          );
-        }
-        const form = structured(session);
-        if (form !== null) return printValue(io, form, session.json("Setting")(row));
-        io.out(
-          `${row.description}\n\n${facts([
-            ["Key", row.key],
-            ["Value", formatSetting(row.key, row.value)],
-            ["Default", formatSetting(row.key, row.defaultValue)],
-            ["Expected", row.expected],
-            ["VDCs", vdcText(row)],
-            ["No effect", row.ignoredReason],
-          ])}`,
+    .sessionAction(async (session, key: string) => {
+      const rows = await all(session);
+      const row = rows.find((setting) => setting.key === key);
+      if (row === undefined) {
+        throw new RoostError(
+          { kind: "not-found", what: "setting", name: key },
+          `roost settings list shows them${didYouMean(
+            key,
+            rows.map((setting) => setting.key),
+          )}`,
         );
-      }),
-    );
+      }
+      if (session.isStructured) return session.print(session.json("Setting")(row));
+      io.out(
+        `${row.description}\n\n${facts([
+          ["Key", row.key],
+          ["Value", formatSetting(row.key, row.value)],
+          ["Default", formatSetting(row.key, row.defaultValue)],
+          ["Expected", row.expected],
+          ["VDCs", vdcText(row)],
+          ["No effect", row.ignoredReason],
+        ])}`,
+      );
+    });
 }

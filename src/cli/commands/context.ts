@@ -1,14 +1,13 @@
 /** roost context …: which cluster is called from another machine, and as which user. */
-import type { Command } from "commander";
 import { invalid, RoostError } from "../../base/errors.ts";
 import { endText, parseDuration } from "../../base/units.ts";
+import type { RoostCommand } from "../command.ts";
 import { certificateOf, contextsDir, contextText, currentContext, readContext } from "../context.ts";
 import type { Io } from "../io.ts";
 import { parseFormat, printList } from "../output.ts";
 import type { GlobalOptions } from "../session.ts";
-import { withSession } from "../session.ts";
 
-export function addContextCommands(program: Command, io: Io, listDir: (path: string) => Promise<string[]>): void {
+export function addContextCommands(program: RoostCommand, io: Io, listDir: (path: string) => Promise<string[]>): void {
   const context = program.command("context").description("which cluster this command line calls, and as which user");
   context
     .command("issue")
@@ -17,51 +16,46 @@ export function addContextCommands(program: Command, io: Io, listDir: (path: str
     .option("--user <name>", "whom it speaks for (default: yourself; for root on a node: admin)")
     .option("--ttl <duration>", "how long the certificate is valid (default one year)")
     .option("--endpoint <host:port...>", "addresses to call, instead of those of all nodes")
-    .action((options: { out?: string; user?: string; ttl?: string; endpoint?: string[] }, command: Command) =>
-      withSession(io, command, async (session) => {
-        if (options.out === undefined && io.isOpenToOthers(null)) {
-          throw new RoostError(
-            { kind: "precondition", reason: "other users of this machine could read the file with the key" },
-            "use --out FILE: it makes a file that only you can read",
-          );
-        }
-        const file = options.out === undefined ? null : await io.createFile(options.out);
-        const ttl = options.ttl === undefined ? null : parseDuration(options.ttl);
-        if (ttl !== null && !ttl.ok) throw invalid("--ttl", `expected ${ttl.expected}`);
-        const { createKeyAndRequest } = await import("../../base/key-request.ts");
-        const { keyPem, requestPem } = await createKeyAndRequest();
-        const caller = await session.client.call("UserService", "GetCaller", {}, session.limits);
-        const user = options.user ?? (caller.name.startsWith("root@") ? "admin" : caller.name);
-        const answer = await session.client.call(
-          "ClusterService",
-          "IssueCertificate",
-          { user, certificateRequest: requestPem, ttlMs: ttl?.value ?? 0 },
-          session.limits,
+    .sessionAction(async (session, options: { out?: string; user?: string; ttl?: string; endpoint?: string[] }) => {
+      if (options.out === undefined && io.isOpenToOthers(null)) {
+        throw new RoostError(
+          { kind: "precondition", reason: "other users of this machine could read the file with the key" },
+          "use --out FILE: it makes a file that only you can read",
         );
-        const text = await contextText({
-          name: caller.clusterName === "" ? caller.clusterId : caller.clusterName,
-          endpoints: options.endpoint ?? answer.endpoints,
-          ca: answer.caCertificate,
-          cert: answer.certificate,
-          key: keyPem,
-          nodes: answer.nodeIds,
-          voters: caller.endpoints.filter(({ voter: votes }) => votes).map(({ nodeId }) => nodeId),
-          seenMs: io.nowMs(),
-        });
-        if (!caller.hasUsers)
-          io.err(
-            `note: the cluster has no users yet, so ${user} may do everything; \`roost user create --help\` says how roles are given\n`,
-          );
-        if (file === null) return io.out(text);
-        await file.write(new TextEncoder().encode(text));
-        await file.commit();
-      }),
-    );
+      }
+      const file = options.out === undefined ? null : await io.createFile(options.out);
+      const ttl = options.ttl === undefined ? null : parseDuration(options.ttl);
+      if (ttl !== null && !ttl.ok) throw invalid("--ttl", `expected ${ttl.expected}`);
+      const { createKeyAndRequest } = await import("../../base/key-request.ts");
+      const { keyPem, requestPem } = await createKeyAndRequest();
+      const caller = await session.call("UserService", "GetCaller", {});
+      const user = options.user ?? (caller.name.startsWith("root@") ? "admin" : caller.name);
+      const answer = await session.call("ClusterService", "IssueCertificate", {
+        user,
+        certificateRequest: requestPem,
+        ttlMs: ttl?.value ?? 0,
+      });
+      const text = await contextText({
+        name: caller.clusterName === "" ? caller.clusterId : caller.clusterName,
+        endpoints: options.endpoint ?? answer.endpoints,
+        ca: answer.caCertificate,
+        cert: answer.certificate,
+        key: keyPem,
+        nodes: answer.nodeIds,
+        voters: caller.endpoints.filter(({ voter: votes }) => votes).map(({ nodeId }) => nodeId),
+        seenMs: io.nowMs(),
+      });
+      if (!caller.hasUsers)
+        io.err(`note: the cluster has no users yet, so ${user} may do everything; \`roost user create --help\` says how roles are given\n`);
+      if (file === null) return io.out(text);
+      await file.write(new TextEncoder().encode(text));
+      await file.commit();
+    });
   context
     .command("list")
     .alias("ls")
     .description("contexts in the config folder")
-    .action(async (_options: object, command: Command) => {
+    .action(async (_options: object, command: RoostCommand) => {
       const current = await currentContext(io);
       const files = (await listDir(contextsDir(io))).filter((file) => file.endsWith(".yaml")).toSorted();
       const rows = await Promise.all(

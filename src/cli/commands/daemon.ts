@@ -1,5 +1,4 @@
 /** roost up, join, down, daemon, keeper, config: read here, and carried out by the handlers or the local agent. */
-import type { Command } from "commander";
 import { Option } from "commander";
 import {
   CONFIG_KEYS,
@@ -17,6 +16,7 @@ import { asRoostError, invalid, RoostError } from "../../base/errors.ts";
 import { someOf } from "../../base/some-of.ts";
 import { didYouMean } from "../../base/suggest.ts";
 import { formatDuration, parseDuration } from "../../base/units.ts";
+import type { RoostCommand } from "../command.ts";
 import { EXIT, Exit } from "../exit.ts";
 import type { DaemonOptions, Handlers } from "../handlers.ts";
 import { confirm, YES } from "../confirm.ts";
@@ -32,7 +32,7 @@ Kept in the data folder once given, and used again by later starts: ${KEPT_KEYS.
 A config file, the environment and a flag change them; \`default\` for one of these flags forgets what was kept. See: roost config explain
 `;
 
-function withConfigOptions(command: Command): Command {
+function withConfigOptions(command: RoostCommand): RoostCommand {
   command
     .option("--config <file>", "config file (default: config.yaml in the data folder, or /etc/roost/config.yaml)")
     .option("--foreground", "stay in the foreground and log to standard error");
@@ -55,7 +55,7 @@ async function end(code: Promise<number>): Promise<void> {
   if (got !== EXIT.ok) throw new Exit(got);
 }
 
-export function addDaemonCommands(program: Command, io: Io, handlers: Handlers): void {
+export function addDaemonCommands(program: RoostCommand, io: Io, handlers: Handlers): void {
   withConfigOptions(program.command("up").description("start this host's node; on a new host this creates a cluster with one node"))
     .option("--cluster-name <name>", "name of the new cluster")
     .action((options: Record<string, unknown>) => {
@@ -108,7 +108,7 @@ export function addDaemonCommands(program: Command, io: Io, handlers: Handlers):
       "stop although the cluster cannot record it, because there is no quorum or the node was removed; VMs under HA here end when their claims do",
     )
     .option("--all", "also stop the keeper; refused while VMs under HA run here, because the keeper guards them")
-    .action((options: { data?: string; park?: string | boolean; all?: boolean }, command: Command) => {
+    .action((options: { data?: string; park?: string | boolean; all?: boolean }, command: RoostCommand) => {
       const park = typeof options.park === "string" ? parseDuration(options.park) : null;
       if (park !== null && !park.ok) throw invalid("--park", `expected ${park.expected}`);
       const { context, socket, data } = command.optsWithGlobals<GlobalOptions>();
@@ -126,7 +126,7 @@ export function addDaemonCommands(program: Command, io: Io, handlers: Handlers):
           parkedMs,
           losesQuorum: quorumEnds,
           haVms: keptVms,
-        } = await session.client.call("NodeService", "StopAgent", request, session.limits).catch(async (thrown: unknown) => {
+        } = await session.call("NodeService", "StopAgent", request).catch(async (thrown: unknown) => {
           const { NO_AGENT_HINT } = await import("../../base/rpc/rpc-client.ts");
           const { fault, hint } = asRoostError(thrown);
           const wasRefused = (fault.kind === "unavailable" && hint !== NO_AGENT_HINT) || fault.kind === "precondition";
@@ -176,7 +176,7 @@ async function readFirst(io: Io, paths: readonly string[]): Promise<{ path: stri
   return { path: paths[0] ?? "", text: null };
 }
 
-function addConfigCommands(program: Command, io: Io): void {
+function addConfigCommands(program: RoostCommand, io: Io): void {
   program
     .command("config")
     .description("options of this node; the strongest first: flags, environment, config file, the last start")
@@ -184,7 +184,7 @@ function addConfigCommands(program: Command, io: Io): void {
     .description("what an option does, where it can be set, and its present value")
     .option("--config <file>", "the config file to read")
     .option("--data <dir>", "data folder of the node, as for `roost up`")
-    .action(async (key: string | undefined, options: { config?: string; data?: string }, command: Command) => {
+    .action(async (key: string | undefined, options: { config?: string; data?: string }, command: RoostCommand) => {
       const data = options.data ?? io.env["ROOST_DATA"] ?? CONFIG_RULES.data.initial;
       const { path, text } = await readFirst(io, options.config === undefined ? configPaths(data) : [options.config]);
       if (text === null && options.config !== undefined) throw new RoostError({ kind: "not-found", what: "config file", name: path });

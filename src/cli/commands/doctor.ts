@@ -1,7 +1,7 @@
 /** roost doctor: asks every node what it has, and says what is wrong or missing, and what to do. */
-import type { Command } from "commander";
 import type { Finding__Output } from "../../gen/roost/v1/doctor.ts";
 import { asRoostError } from "../../base/errors.ts";
+import type { RoostCommand } from "../command.ts";
 import { resolveTarget } from "../context.ts";
 import { EXIT, Exit } from "../exit.ts";
 import type { Handlers } from "../handlers.ts";
@@ -13,7 +13,7 @@ import { type GlobalOptions, withSession } from "../session.ts";
 /** Looking at every node twice takes longer than other calls. */
 const DOCTOR_MS = 30_000;
 
-export function addDoctorCommand(program: Command, io: Io, handlers: Handlers): void {
+export function addDoctorCommand(program: RoostCommand, io: Io, handlers: Handlers): void {
   program
     .command("doctor")
     .description(
@@ -24,13 +24,13 @@ export function addDoctorCommand(program: Command, io: Io, handlers: Handlers): 
       "check only this host: hypervisor, KVM, clock, name and address, disk space, watchdog, firewall; also works before the host has a node",
     )
     .option("--data <dir>", "with --host: data folder of the node, as for `roost up`")
-    .action((options: { host?: boolean; data?: string }, command: Command) => {
+    .action((options: { host?: boolean; data?: string }, command: RoostCommand) => {
       if (options.host === true) return checkHost(io, handlers, options.data, command);
       return withSession(io, command, async (session) => {
         const answer = await session.client.call("DoctorService", "Diagnose", {}, { ...session.limits, timeoutMs: DOCTOR_MS });
         const { findings, checkedNodes: asked, unreachableNodes: unasked } = answer;
-        if (session.format === "json" || session.format === "yaml") {
-          await printValue(io, session.format, session.json("DiagnoseResponse")(answer));
+        if (session.isStructured) {
+          await session.print(session.json("DiagnoseResponse")(answer));
         } else {
           for (const finding of findings) io.out(findingText(io, finding));
           for (const { node, reason: why } of unasked) io.err(`${paint(io, "yellow", "not asked:", "err")} ${node}: ${why}\n`);
@@ -47,13 +47,13 @@ export function addDoctorCommand(program: Command, io: Io, handlers: Handlers): 
 }
 
 /** The local socket was called, and no agent answers there. */
-async function isNobodyHere(io: Io, command: Command, thrown: unknown): Promise<boolean> {
+async function isNobodyHere(io: Io, command: RoostCommand, thrown: unknown): Promise<boolean> {
   if (thrown instanceof Exit || asRoostError(thrown).fault.kind !== "unavailable") return false;
   const { tls, endpoints } = await resolveTarget(io, command.optsWithGlobals<GlobalOptions>());
   return tls === undefined && asRoostError(thrown).message.startsWith(`${endpoints[0]}: `);
 }
 
-async function checkHost(io: Io, handlers: Handlers, data: string | undefined, command: Command): Promise<void> {
+async function checkHost(io: Io, handlers: Handlers, data: string | undefined, command: RoostCommand): Promise<void> {
   const findings = await handlers.checkHost(data === undefined ? {} : { data });
   const format = parseFormat(command.optsWithGlobals<GlobalOptions>().output);
   if (format === "json" || format === "yaml")

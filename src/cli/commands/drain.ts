@@ -1,14 +1,12 @@
 /** roost node drain, undrain: empties a node for maintenance, and ends this again. */
-import type { Command } from "commander";
 import { invalid, RoostError } from "../../base/errors.ts";
 import { someOf } from "../../base/some-of.ts";
 import { formatDuration, parseDuration } from "../../base/units.ts";
 import type { DrainStep__Output, Drain__Output, Node__Output } from "../../gen/roost/v1/node.ts";
+import type { RoostCommand } from "../command.ts";
 import { EXIT, Exit } from "../exit.ts";
 import { paint } from "../io.ts";
 import type { Io } from "../io.ts";
-import { printList, printValue } from "../output.ts";
-import { withSession } from "../session.ts";
 import type { Session } from "../session.ts";
 import { watching } from "../watching.ts";
 
@@ -24,9 +22,9 @@ interface DrainOptions {
 
 type Change = (session: Session, names: string[], call: (id: string) => Promise<{ node: Node__Output | null }>) => Promise<void>;
 
-export function addDrainCommands(node: Command, io: Io, change: Change): void {
+export function addDrainCommands(node: RoostCommand, io: Io, change: Change): void {
   const undrain = (session: Session, names: string[]): Promise<void> =>
-    change(session, names, (id) => session.client.call("NodeService", "UndrainNode", { node: id, requestId: io.newId() }, session.limits));
+    change(session, names, (id) => session.call("NodeService", "UndrainNode", { node: id, requestId: io.newId() }));
   node
     .command("drain <node>")
     .description("empty a node for maintenance: its VMs move away while they run; undrain ends this")
@@ -37,29 +35,27 @@ export function addDrainCommands(node: Command, io: Io, change: Change): void {
     .option("--abort", "the same as undrain")
     .option("-w, --wait", "wait until no VM runs there")
     .option("--watch", "as --wait, and print which VMs are left and what prevents them from moving")
-    .action((name: string, options: DrainOptions, command: Command) =>
-      withSession(io, command, async (session) => {
-        if (options.abort === true) return await undrain(session, [name]);
-        const limit = options.deadline === undefined ? null : parseDuration(options.deadline);
-        if (limit?.ok === false) throw invalid("--deadline", `expected a duration such as 10m, not ${JSON.stringify(options.deadline)}`);
-        const parallel = Number(options.parallel);
-        if (!Number.isInteger(parallel) || parallel < 1) throw invalid("--parallel", "expected a number from 1");
-        const { allowRestart = false } = options;
-        const wish = { node: name, limitMs: limit?.ok === true ? limit.value : 0, allowRestart, parallel, requestId: io.newId() };
-        const answer = await session.client.call("NodeService", "DrainNode", wish, session.limits);
-        if (options.dryRun === true) return await printSteps(session, answer.steps);
-        const waits = options.wait === true || options.watch === true;
-        if (waits) await untilEmpty(session, name);
-        const now = waits ? await getNode(session, name) : answer.node;
-        if (now === null) return;
-        if (session.format === "json" || session.format === "yaml") return await printValue(io, session.format, session.json("Node")(now));
-        io.out(`${now.name}: ${now.state}\n`);
-      }),
-    );
+    .sessionAction(async (session, name: string, options: DrainOptions) => {
+      if (options.abort === true) return await undrain(session, [name]);
+      const limit = options.deadline === undefined ? null : parseDuration(options.deadline);
+      if (limit?.ok === false) throw invalid("--deadline", `expected a duration such as 10m, not ${JSON.stringify(options.deadline)}`);
+      const parallel = Number(options.parallel);
+      if (!Number.isInteger(parallel) || parallel < 1) throw invalid("--parallel", "expected a number from 1");
+      const { allowRestart = false } = options;
+      const wish = { node: name, limitMs: limit?.ok === true ? limit.value : 0, allowRestart, parallel, requestId: io.newId() };
+      const answer = await session.call("NodeService", "DrainNode", wish);
+      if (options.dryRun === true) return await printSteps(session, answer.steps);
+      const waits = options.wait === true || options.watch === true;
+      if (waits) await untilEmpty(session, name);
+      const now = waits ? await getNode(session, name) : answer.node;
+      if (now === null) return;
+      if (session.isStructured) return await session.print(session.json("Node")(now));
+      io.out(`${now.name}: ${now.state}\n`);
+    });
   node
     .command("undrain <node...>")
     .description("end a drain, whether it was finished or not; the nodes are as they were before")
-    .action((names: string[], _options: object, command: Command) => withSession(io, command, (session) => undrain(session, names)));
+    .sessionAction((session, names: string[]) => undrain(session, names));
 }
 
 export function drainText(drain: Drain__Output, nowMs: number): string {
@@ -70,9 +66,8 @@ export function drainText(drain: Drain__Output, nowMs: number): string {
 }
 
 function printSteps(session: Session, steps: readonly DrainStep__Output[]): Promise<void> {
-  return printList(
-    session.io,
-    session.format,
+  return session.printList(
+    "DrainStep",
     [...steps],
     [
       { header: "VM", cell: (step) => step.vm },
@@ -80,12 +75,11 @@ function printSteps(session: Session, steps: readonly DrainStep__Output[]): Prom
       { header: "TO", cell: (step) => step.to },
       { header: "WHY", cell: (step) => step.reasons.join("; ") },
     ],
-    session.json("DrainStep"),
   );
 }
 
 async function getNode(session: Session, name: string): Promise<Node__Output> {
-  const { node } = await session.client.call("NodeService", "GetNode", { node: name, consistency: session.consistency }, session.limits);
+  const { node } = await session.call("NodeService", "GetNode", { node: name, consistency: session.consistency });
   if (node === null) throw new RoostError({ kind: "not-found", what: "node", name });
   return node;
 }

@@ -1,22 +1,21 @@
 /** roost events: what has happened and what happens, each event once, even if the node that reports it goes away. */
-import type { Command } from "commander";
 import { asRoostError, invalid } from "../../base/errors.ts";
 import type { Event__Output } from "../../gen/roost/v1/cluster.ts";
 import type { RpcClient } from "../../base/rpc/rpc-client.ts";
+import type { RoostCommand } from "../command.ts";
 import { connectLasting } from "../context.ts";
 import { clientFor } from "../plain-client.ts";
 import { paint } from "../io.ts";
 import type { Io } from "../io.ts";
 import { timeText } from "../moment.ts";
 import { printLine, printValue } from "../output.ts";
-import { withSession } from "../session.ts";
 import type { GlobalOptions, Session } from "../session.ts";
 
 const RETRY_MS = 500;
 /** If another node may have the answer, go on to that one. A node without a quorum may get it back. */
 const GIVE_UP_MS = 60_000;
 
-export function addEventCommands(program: Command, io: Io): void {
+export function addEventCommands(program: RoostCommand, io: Io): void {
   program
     .command("events")
     .description("what happened, oldest first")
@@ -27,15 +26,15 @@ export function addEventCommands(program: Command, io: Io): void {
     .option("--from <revision>", "begin with this revision; to continue, use the last revision that you got + 1")
     .option("--subscription <name>", "print what this subscription has not acknowledged, and acknowledge it (roost subscription)")
     .option("--no-ack", "with --subscription: leave that to `roost subscription ack`")
-    .action((options: { follow?: boolean; from?: string; subscription?: string; ack: boolean }, command: Command) =>
-      withSession(io, command, async (session) => {
+    .sessionAction(
+      async (session, options: { follow?: boolean; from?: string; subscription?: string; ack: boolean }, command: RoostCommand) => {
         const { from = "0", subscription = "", ack } = options;
         if (subscription === "" && !ack) throw invalid("--no-ack", "expected --subscription with it");
         if (subscription !== "" && from !== "0")
           throw invalid("--from", "a subscription knows where it begins", "roost subscription ack skips events");
         if (options.follow === true && subscription !== "" && session.format === "yaml")
           throw invalid("--output", "yaml is printed only at the end", "follow a subscription with -o json");
-        const structured = session.format === "json" || session.format === "yaml";
+        const structured = session.isStructured;
         // With --follow each line is one object. Otherwise everything is one array, like every list.
         const isLines = session.format === "json" && options.follow === true;
         const rows: object[] = [];
@@ -54,7 +53,7 @@ export function addEventCommands(program: Command, io: Io): void {
         else upTo = await eventsOnce(session, reader);
         if (structured && !isLines) await printValue(io, session.format === "yaml" ? "yaml" : "json", rows);
         if (upTo > 0) await printed(session.client, upTo);
-      }),
+      },
     );
 }
 

@@ -1,13 +1,13 @@
 /** roost node fence, roost node fencing … */
-import type { Command } from "commander";
 import { invalid, RoostError } from "../../base/errors.ts";
 import { parseDuration } from "../../base/units.ts";
 import type { NodeFencing__Output, TestedFenceDevice__Output, WatchNodeResponse__Output } from "../../gen/roost/v1/node.ts";
+import type { RoostCommand } from "../command.ts";
 import { EXIT, Exit } from "../exit.ts";
 import { paint, type Io } from "../io.ts";
 import { timeText } from "../moment.ts";
-import { type Column, printList, printValue } from "../output.ts";
-import { type Session, withSession } from "../session.ts";
+import { type Column, printList } from "../output.ts";
+import type { Session } from "../session.ts";
 import { watching } from "../watching.ts";
 
 interface SetOptions {
@@ -82,7 +82,7 @@ function columns(io: Io): Column<DeviceRow>[] {
 }
 
 async function listFencing(session: Session, node: string): Promise<NodeFencing__Output[]> {
-  const { nodes } = await session.client.call("NodeService", "ListFencing", { node, consistency: session.consistency }, session.limits);
+  const { nodes } = await session.call("NodeService", "ListFencing", { node, consistency: session.consistency });
   return nodes;
 }
 
@@ -119,7 +119,7 @@ async function followAttempt(session: Session, node: string, attempt: number): P
   );
 }
 
-export function addFencingCommands(node: Command, io: Io): void {
+export function addFencingCommands(node: RoostCommand, io: Io): void {
   node
     .command("fence <node>")
     .description("make sure that a node that does not answer is off, so that its VMs may start elsewhere at once")
@@ -133,43 +133,32 @@ export function addFencingCommands(node: Command, io: Io): void {
         "If the node answers and only its hypervisor does not, use --confirmed: the node then ends those VMs itself that can run elsewhere.",
       ].join("\n"),
     )
-    .action((name: string, options: { confirmed?: boolean; wait: boolean }, command: Command) =>
-      withSession(io, command, async (session) => {
-        const asked = { node: name, confirmed: options.confirmed ?? false, requestId: io.newId() };
-        const answer = await session.client.call("NodeService", "FenceNode", asked, session.limits);
-        const nodeName = answer.node?.name ?? name;
-        if (!asked.confirmed && options.wait) await followAttempt(session, nodeName, answer.attempt);
-        const { node: row } = await session.client.call(
-          "NodeService",
-          "GetNode",
-          { node: nodeName, consistency: session.consistency },
-          session.limits,
-        );
-        if (asked.confirmed && row?.state !== "fenced")
-          io.err(`${nodeName} answers: it ends its VMs itself, and each starts elsewhere as soon as it has ended\n`);
-        if (session.format === "json" || session.format === "yaml")
-          return printValue(io, session.format, session.json("FenceNodeResponse")({ ...answer, node: row }));
-        io.out(`${nodeName}: ${row?.state ?? ""}\n`);
-      }),
-    );
+    .sessionAction(async (session, name: string, options: { confirmed?: boolean; wait: boolean }) => {
+      const asked = { node: name, confirmed: options.confirmed ?? false, requestId: io.newId() };
+      const answer = await session.call("NodeService", "FenceNode", asked);
+      const nodeName = answer.node?.name ?? name;
+      if (!asked.confirmed && options.wait) await followAttempt(session, nodeName, answer.attempt);
+      const { node: row } = await session.call("NodeService", "GetNode", { node: nodeName, consistency: session.consistency });
+      if (asked.confirmed && row?.state !== "fenced")
+        io.err(`${nodeName} answers: it ends its VMs itself, and each starts elsewhere as soon as it has ended\n`);
+      if (session.isStructured) return session.print(session.json("FenceNodeResponse")({ ...answer, node: row }));
+      io.out(`${nodeName}: ${row?.state ?? ""}\n`);
+    });
 
   const fencing = node.command("fencing").description("power devices that can switch nodes off");
   fencing
     .command("list [node]")
     .alias("ls")
     .description("devices of all nodes, or of one, and the last attempts")
-    .action((name: string | undefined, _options: object, command: Command) =>
-      withSession(io, command, async (session) => {
-        const found = await listFencing(session, name ?? "");
-        if (session.format === "json" || session.format === "yaml")
-          return printValue(io, session.format, found.map(session.json("NodeFencing")));
-        const rows = found.flatMap((one) => one.devices.map((device, i): DeviceRow => ({ fencing: one, device, first: i === 0 })));
-        await printList(io, session.format, rows, columns(io), (row) => session.json("NodeFencing")(row.fencing));
-        if (name === undefined) return;
-        for (const step of found[0]?.attempt?.steps ?? [])
-          io.out(`  ${timeText(step.atMs)}  ${step.node === "" ? "" : `${step.node}: `}${step.text}\n`);
-      }),
-    );
+    .sessionAction(async (session, name: string | undefined) => {
+      const found = await listFencing(session, name ?? "");
+      if (session.isStructured) return session.print(found.map(session.json("NodeFencing")));
+      const rows = found.flatMap((one) => one.devices.map((device, i): DeviceRow => ({ fencing: one, device, first: i === 0 })));
+      await printList(io, session.format, rows, columns(io), (row) => session.json("NodeFencing")(row.fencing));
+      if (name === undefined) return;
+      for (const step of found[0]?.attempt?.steps ?? [])
+        io.out(`  ${timeText(step.atMs)}  ${step.node === "" ? "" : `${step.node}: `}${step.text}\n`);
+    });
   fencing
     .command("set <node>")
     .description("add a power device to a node; roost first asks it for its power state")
@@ -185,51 +174,44 @@ export function addFencingCommands(node: Command, io: Io): void {
       "\nExamples:\n  roost node fencing set n1 --agent redfish --option ip=10.0.0.5 username=roost fingerprint=… --secret-file FILE\n" +
         "  roost node fencing set n2 --agent fence_ipmilan --option ip=10.0.0.6 username=roost lanplus=1 --secret-file FILE",
     )
-    .action((name: string, options: SetOptions, command: Command) =>
-      withSession(io, command, async (session) => {
-        const limit = parseDuration(options.timeLimit ?? "");
-        if (!limit.ok) throw invalid("--time-limit", `expected ${limit.expected}`);
-        const level = Number(options.level);
-        if (!Number.isInteger(level)) throw invalid("--level", "expected a number from 1");
-        const device = {
-          name: options.device ?? "",
-          level,
-          agent: options.agent,
-          options: await pairs(io, options.option ?? []),
-          secrets: options.secretFile === undefined ? {} : await secretsOf(io, options.secretFile),
-          timeoutMs: limit.value,
-        };
-        const request = { node: name, device, skipValidation: options.unchecked ?? false, requestId: io.newId() };
-        const { fencing: row } = await session.client.call("NodeService", "SetFencing", request, session.limits);
-        if (row === null) return;
-        if (session.format === "json" || session.format === "yaml") return printValue(io, session.format, session.json("NodeFencing")(row));
-        io.out(`${row.node}: ${row.devices.map((one) => `${one.name} (level ${one.level})`).join(", ")}\n`);
-      }),
-    );
+    .sessionAction(async (session, name: string, options: SetOptions) => {
+      const limit = parseDuration(options.timeLimit ?? "");
+      if (!limit.ok) throw invalid("--time-limit", `expected ${limit.expected}`);
+      const level = Number(options.level);
+      if (!Number.isInteger(level)) throw invalid("--level", "expected a number from 1");
+      const device = {
+        name: options.device ?? "",
+        level,
+        agent: options.agent,
+        options: await pairs(io, options.option ?? []),
+        secrets: options.secretFile === undefined ? {} : await secretsOf(io, options.secretFile),
+        timeoutMs: limit.value,
+      };
+      const request = { node: name, device, skipValidation: options.unchecked ?? false, requestId: io.newId() };
+      const { fencing: row } = await session.call("NodeService", "SetFencing", request);
+      if (row === null) return;
+      if (session.isStructured) return session.print(session.json("NodeFencing")(row));
+      io.out(`${row.node}: ${row.devices.map((one) => `${one.name} (level ${one.level})`).join(", ")}\n`);
+    });
   fencing
     .command("unset <node> [device]")
     .description("remove a power device from a node, or all of them")
-    .action((name: string, device: string | undefined, _options: object, command: Command) =>
-      withSession(io, command, async (session) => {
-        const request = { node: name, device: device ?? "", requestId: io.newId() };
-        await session.client.call("NodeService", "UnsetFencing", request, session.limits);
-      }),
-    );
+    .sessionAction(async (session, name: string, device: string | undefined) => {
+      await session.call("NodeService", "UnsetFencing", { node: name, device: device ?? "", requestId: io.newId() });
+    });
   fencing
     .command("test <node>")
     .description("ask a node's power devices for their state; the node that answers this call asks them")
-    .action((name: string, _options: object, command: Command) =>
-      withSession(io, command, async (session) => {
-        const answer = await session.client.call("NodeService", "TestFencing", { node: name }, session.limits);
-        const shown: Column<TestedFenceDevice__Output>[] = [
-          { header: "LEVEL", cell: (one) => String(one.level), right: true },
-          { header: "DEVICE", cell: (one) => one.name },
-          { header: "AGENT", cell: (one) => one.agent },
-          { header: "POWER", cell: (one) => one.power },
-          { header: "PROBLEM", cell: (one) => (one.problem === "" ? "" : paint(io, "red", one.problem)) },
-        ];
-        await printList(io, session.format, answer.devices, shown, session.json("TestedFenceDevice"));
-        if (answer.devices.some((one) => one.problem !== "")) throw new Exit(EXIT.failed);
-      }),
-    );
+    .sessionAction(async (session, name: string) => {
+      const answer = await session.call("NodeService", "TestFencing", { node: name });
+      const shown: Column<TestedFenceDevice__Output>[] = [
+        { header: "LEVEL", cell: (one) => String(one.level), right: true },
+        { header: "DEVICE", cell: (one) => one.name },
+        { header: "AGENT", cell: (one) => one.agent },
+        { header: "POWER", cell: (one) => one.power },
+        { header: "PROBLEM", cell: (one) => (one.problem === "" ? "" : paint(io, "red", one.problem)) },
+      ];
+      await session.printList("TestedFenceDevice", answer.devices, shown);
+      if (answer.devices.some((one) => one.problem !== "")) throw new Exit(EXIT.failed);
+    });
 }

@@ -1,27 +1,25 @@
 /** roost ha … */
-import type { Command } from "commander";
 import { invalid } from "../../base/errors.ts";
 import { someOf } from "../../base/some-of.ts";
 import { formatDuration } from "../../base/units.ts";
 import type { Failover__Output } from "../../gen/roost/v1/cluster.ts";
 import type { GetHaResponse__Output, HaForecast__Output } from "../../gen/roost/v1/ha.ts";
+import type { RoostCommand } from "../command.ts";
 import { paint } from "../io.ts";
 import type { Colour, Io } from "../io.ts";
-import { printValue } from "../output.ts";
-import { withSession } from "../session.ts";
 import { facts, table } from "../table.ts";
 import { timeline } from "../timeline.ts";
 
 const COLOURS: Record<string, Colour> = { protected: "green", idle: "green", partial: "yellow", unproven: "yellow" };
 const SHOWN = 10;
 
-export function addHaCommands(program: Command, io: Io): void {
+export function addHaCommands(program: RoostCommand, io: Io): void {
   const ha = program.command("ha").description("which failures the cluster survives, and past failovers");
   addShow(ha, io);
   addForecast(ha, io);
 }
 
-function addShow(ha: Command, io: Io): void {
+function addShow(ha: RoostCommand, io: Io): void {
   ha.command("show [vm...]")
     .description("which failures the cluster survives now, what VMs and nodes wait for, and the time lines of failovers")
     .option("--tolerate <n>", "check the loss of any N nodes (default: ha.tolerate, or 1)")
@@ -31,49 +29,42 @@ function addShow(ha: Command, io: Io): void {
       "after",
       "\nExamples:\n  roost ha show\n  roost ha show web\n  roost ha show --tolerate 2\n  roost ha show --disable n3    before `roost node disable n3`\n",
     )
-    .action((names: string[], options: { tolerate?: string; zones?: boolean; disable?: string }, command: Command) =>
-      withSession(io, command, async (session) => {
-        const nodes = options.tolerate === undefined ? {} : { nodes: wholeNumber("--tolerate", options.tolerate) };
-        const zones = options.zones === undefined ? {} : { zones: options.zones };
-        const request = { ...nodes, ...zones, disabled: listOf(options.disable), consistency: session.consistency };
-        const answer = await session.client.call("HaService", "GetHa", request, session.limits);
-        const shown = answer.failovers.filter(
-          (failover) => names.length === 0 || names.includes(failover.vmName) || names.includes(failover.vmId),
-        );
-        // A name without a time line is a VM that never failed over, or no VM at all. Say which.
-        for (const name of names.filter((one) => !shown.some((failover) => failover.vmName === one || failover.vmId === one)))
-          await session.client.call("VmService", "GetVm", { vm: name, consistency: session.consistency }, session.limits);
-        if (session.format === "json" || session.format === "yaml")
-          return printValue(io, session.format, session.json("GetHaResponse")({ ...answer, failovers: shown }));
-        io.out(names.length === 0 ? statusText(io, answer) : "");
-        io.out(failoversText(io, shown, names.length === 0));
-      }),
-    );
+    .sessionAction(async (session, names: string[], options: { tolerate?: string; zones?: boolean; disable?: string }) => {
+      const nodes = options.tolerate === undefined ? {} : { nodes: wholeNumber("--tolerate", options.tolerate) };
+      const zones = options.zones === undefined ? {} : { zones: options.zones };
+      const request = { ...nodes, ...zones, disabled: listOf(options.disable), consistency: session.consistency };
+      const answer = await session.call("HaService", "GetHa", request);
+      const shown = answer.failovers.filter(
+        (failover) => names.length === 0 || names.includes(failover.vmName) || names.includes(failover.vmId),
+      );
+      // A name without a time line is a VM that never failed over, or no VM at all. Say which.
+      for (const name of names.filter((one) => !shown.some((failover) => failover.vmName === one || failover.vmId === one)))
+        await session.call("VmService", "GetVm", { vm: name, consistency: session.consistency });
+      if (session.isStructured) return session.print(session.json("GetHaResponse")({ ...answer, failovers: shown }));
+      io.out(names.length === 0 ? statusText(io, answer) : "");
+      io.out(failoversText(io, shown, names.length === 0));
+    });
 }
 
-function addForecast(ha: Command, io: Io): void {
+function addForecast(ha: RoostCommand, io: Io): void {
   ha.command("forecast [node...]")
     .description("what would happen if a node died now: which VMs recover, where and when, and which do not; changes nothing")
     .option("--kill <nodes>", "these nodes die at the same time; separated by commas")
     .option("--zone <zone>", "all nodes of this zone die")
     .addHelpText("after", "\nExamples:\n  roost ha forecast\n  roost ha forecast n1\n  roost ha forecast --kill n1,n2 -o json\n")
-    .action((names: string[], options: { kill?: string; zone?: string }, command: Command) =>
-      withSession(io, command, async (session) => {
-        const kill = listOf(options.kill);
-        if (kill.length > 0 && names.length > 0) throw invalid("--kill", "goes without other nodes");
-        const request = {
-          nodes: kill.length > 0 ? kill : names,
-          together: kill.length > 0,
-          zone: options.zone ?? "",
-          consistency: session.consistency,
-        };
-        const { forecasts } = await session.client.call("HaService", "ForecastHa", request, session.limits);
-        if (session.format === "json" || session.format === "yaml")
-          return printValue(io, session.format, forecasts.map(session.json("HaForecast")));
-        const isOverview = names.length === 0 && kill.length === 0 && options.zone === undefined && session.format !== "wide";
-        io.out(isOverview ? overview(forecasts) : forecasts.map((one) => forecastText(io, one)).join("\n"));
-      }),
-    );
+    .sessionAction(async (session, names: string[], options: { kill?: string; zone?: string }) => {
+      const kill = listOf(options.kill);
+      if (kill.length > 0 && names.length > 0) throw invalid("--kill", "goes without other nodes");
+      const { forecasts } = await session.call("HaService", "ForecastHa", {
+        nodes: kill.length > 0 ? kill : names,
+        together: kill.length > 0,
+        zone: options.zone ?? "",
+        consistency: session.consistency,
+      });
+      if (session.isStructured) return session.print(forecasts.map(session.json("HaForecast")));
+      const isOverview = names.length === 0 && kill.length === 0 && options.zone === undefined && session.format !== "wide";
+      io.out(isOverview ? overview(forecasts) : forecasts.map((one) => forecastText(io, one)).join("\n"));
+    });
 }
 
 function listOf(text: string | undefined): string[] {

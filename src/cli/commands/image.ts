@@ -1,20 +1,20 @@
 /** roost image …: what VMs are made from. */
 import { basename, resolve } from "node:path";
-import type { Command } from "commander";
 import { invalid } from "../../base/errors.ts";
 import { imageNameFrom } from "../../base/image-name.ts";
 import { KNOWN_IMAGES } from "../../base/known-images.ts";
 import { formatBytes } from "../../base/units.ts";
 import type { Image__Output } from "../../gen/roost/v1/image.ts";
+import type { RoostCommand } from "../command.ts";
 import { confirm, YES } from "../confirm.ts";
 import { downloadImage } from "../download.ts";
 import { followTask } from "../follow-task.ts";
 import type { Handlers } from "../handlers.ts";
 import type { Io } from "../io.ts";
 import { timeText } from "../moment.ts";
-import { printList, printValue } from "../output.ts";
+import { printValue } from "../output.ts";
 import type { Column } from "../output.ts";
-import { eachOf, findAll, showEach, withSession } from "../session.ts";
+import { eachOf, findAll, showEach } from "../session.ts";
 import type { Session } from "../session.ts";
 import { facts } from "../table.ts";
 import { type Uploaded, uploadFile, uploadInput } from "../upload.ts";
@@ -36,12 +36,12 @@ function placeOf({ nodes, state }: Image__Output): string {
   return nodes.length === 0 ? "all" : nodes.join(",");
 }
 
-export async function listImages({ client, consistency, limits }: Session): Promise<Image__Output[]> {
-  return (await client.call("ImageService", "ListImages", { consistency }, limits)).images;
+export async function listImages({ call, consistency }: Session): Promise<Image__Output[]> {
+  return (await call("ImageService", "ListImages", { consistency })).images;
 }
 
-export async function getImage({ client, consistency, limits }: Session, name: string): Promise<Image__Output> {
-  const { image } = await client.call("ImageService", "GetImage", { image: name, consistency }, limits);
+export async function getImage({ call, consistency }: Session, name: string): Promise<Image__Output> {
+  const { image } = await call("ImageService", "GetImage", { image: name, consistency });
   if (image === null) throw new Error("the answer has no image");
   return image;
 }
@@ -96,12 +96,11 @@ interface ImportOptions {
 }
 
 async function captureImage(session: Session, name: string, source: string | undefined, options: ImportOptions): Promise<void> {
-  const { io, client, limits } = session;
+  const { io, call } = session;
   const { fromVm: vm = "", fromVolume: volume = "", forAll = false, pool = "", wait = false } = options;
   if (source !== undefined || options.checksum !== undefined || options.node !== undefined)
     throw invalid("source", "expected either --from-vm, --from-volume or another source", "the disk is copied where it is");
-  const request = { name, vm, volume, allVdcs: forAll, pool, requestId: io.newId() };
-  const { taskId } = await client.call("ImageService", "CaptureImage", request, limits);
+  const { taskId } = await call("ImageService", "CaptureImage", { name, vm, volume, allVdcs: forAll, pool, requestId: io.newId() });
   await told(session, name, taskId, wait);
   if (vm !== "")
     io.err(
@@ -118,25 +117,21 @@ async function told(session: Session, name: string, taskId: string, wait: boolea
   io.out(`${name}: ${wait ? "imported" : `import asked (${taskId}); roost task watch ${taskId} follows it`}\n`);
 }
 
-export function addImageCommands(program: Command, io: Io, handlers: Handlers): void {
+export function addImageCommands(program: RoostCommand, io: Io, handlers: Handlers): void {
   const image = program.command("image").description("what VMs are made from (docs/images.md)");
 
   image
     .command("list")
     .alias("ls")
     .description("images, and the VMs that need them")
-    .action((_options: object, command: Command) =>
-      withSession(io, command, async (session) => printList(io, session.format, await listImages(session), COLUMNS, session.json("Image"))),
-    );
+    .sessionAction(async (session) => session.printList("Image", await listImages(session), COLUMNS));
 
   image
     .command("show <image...>")
     .alias("info")
     .description("all about images")
-    .action((names: string[], _options: object, command: Command) =>
-      withSession(io, command, (session) =>
-        showEach(session, names, { find: (name) => getImage(session, name), json: session.json("Image"), text: imageText }),
-      ),
+    .sessionAction((session, names: string[]) =>
+      showEach(session, names, { find: (name) => getImage(session, name), json: session.json("Image"), text: imageText }),
     );
 
   image
@@ -151,45 +146,37 @@ export function addImageCommands(program: Command, io: Io, handlers: Handlers): 
     .option("--pool <pool>", "where to keep it (default: the pool default, or the only one)")
     .option("--node <node>", "node that downloads it; the file is then one of that node (default: a file of this machine)")
     .option(...WAIT)
-    .action((first: string, second: string | undefined, options: ImportOptions, command: Command) =>
-      withSession(io, command, async (session) => {
-        // A file or an address alone gives the image its name, too.
-        const isSource = second === undefined && !KNOWN_IMAGES.has(first) && /\/|\.[a-z]/.test(first);
-        const [name, source] = isSource ? [imageNameFrom(basename(first)), first] : [first, second];
-        const { wait = false } = options;
-        if (options.fromVm !== undefined || options.fromVolume !== undefined) return await captureImage(session, name, source, options);
-        if (source === undefined && !KNOWN_IMAGES.has(name))
-          throw invalid(
-            "source",
-            `expected an address, a file or -; images with a known address are ${[...KNOWN_IMAGES.keys()].join(", ")}`,
-          );
-        const from = await sourceOf(session, handlers, { name, source: source ?? name }, options);
-        const request = { name, ...from, requestId: io.newId() };
-        const { taskId, verification: trust } = await session.client.call("ImageService", "ImportImage", request, session.limits);
-        if (trust !== "") io.err(`${name}: ${trust}\n`);
-        await told(session, name, taskId, wait);
-      }),
-    );
+    .sessionAction(async (session, first: string, second: string | undefined, options: ImportOptions) => {
+      // A file or an address alone gives the image its name, too.
+      const isSource = second === undefined && !KNOWN_IMAGES.has(first) && /\/|\.[a-z]/.test(first);
+      const [name, source] = isSource ? [imageNameFrom(basename(first)), first] : [first, second];
+      const { wait = false } = options;
+      if (options.fromVm !== undefined || options.fromVolume !== undefined) return await captureImage(session, name, source, options);
+      if (source === undefined && !KNOWN_IMAGES.has(name))
+        throw invalid("source", `expected an address, a file or -; images with a known address are ${[...KNOWN_IMAGES.keys()].join(", ")}`);
+      const from = await sourceOf(session, handlers, { name, source: source ?? name }, options);
+      const { taskId, verification: trust } = await session.call("ImageService", "ImportImage", { name, ...from, requestId: io.newId() });
+      if (trust !== "") io.err(`${name}: ${trust}\n`);
+      await told(session, name, taskId, wait);
+    });
 
   image
     .command("download <name> [file]")
     .description("write an image to a new file of this machine; - is standard output (default: NAME.qcow2 or NAME.raw)")
-    .action((name: string, path: string | undefined, _options: object, command: Command) =>
-      withSession(io, command, async (session) => {
-        const found = await getImage(session, name);
-        if (path === "-") return await downloadImage(session, found, (bytes) => io.raw.write(bytes));
-        const target = path ?? `${name}.${found.format || "raw"}`;
-        const file = await io.createFile(target);
-        try {
-          await downloadImage(session, found, (bytes) => file.write(bytes));
-        } catch (thrown) {
-          await file.discard();
-          throw thrown;
-        }
-        await file.commit();
-        io.out(`${name}: written to ${target}\n`);
-      }),
-    );
+    .sessionAction(async (session, name: string, path: string | undefined) => {
+      const found = await getImage(session, name);
+      if (path === "-") return await downloadImage(session, found, (bytes) => io.raw.write(bytes));
+      const target = path ?? `${name}.${found.format || "raw"}`;
+      const file = await io.createFile(target);
+      try {
+        await downloadImage(session, found, (bytes) => file.write(bytes));
+      } catch (thrown) {
+        await file.discard();
+        throw thrown;
+      }
+      await file.commit();
+      io.out(`${name}: written to ${target}\n`);
+    });
 
   image
     .command("delete <image...>")
@@ -197,22 +184,19 @@ export function addImageCommands(program: Command, io: Io, handlers: Handlers): 
     .description("delete images that no VM needs; asks before")
     .option(...YES)
     .option(...WAIT)
-    .action((names: string[], { yes = false, wait = false }: { yes?: boolean; wait?: boolean }, command: Command) =>
-      withSession(io, command, async (session) => {
-        const find = async (name: string) => ({ ...(await getImage(session, name)), id: name });
-        const images = await findAll(io, names, { what: "image", find, destroys: true });
-        await confirm(
-          io,
-          images.map((one) => `${one.name}: deleted for good; VMs that were made from it keep their disks`),
-          "Delete?",
-          yes,
-        );
-        await eachOf(io, images, async ({ name }) => {
-          const request = { image: name, requestId: io.newId() };
-          const { taskIds } = await session.client.call("ImageService", "DeleteImage", request, session.limits);
-          if (wait) for (const id of taskIds) await followTask(session, { id, name }, { onward: false });
-          io.out(`${name}: ${wait ? "deleted" : `deletion asked (${taskIds.join(", ")})`}\n`);
-        });
-      }),
-    );
+    .sessionAction(async (session, names: string[], { yes = false, wait = false }: { yes?: boolean; wait?: boolean }) => {
+      const find = async (name: string) => ({ ...(await getImage(session, name)), id: name });
+      const images = await findAll(io, names, { what: "image", find, destroys: true });
+      await confirm(
+        io,
+        images.map((one) => `${one.name}: deleted for good; VMs that were made from it keep their disks`),
+        "Delete?",
+        yes,
+      );
+      await eachOf(io, images, async ({ name }) => {
+        const { taskIds } = await session.call("ImageService", "DeleteImage", { image: name, requestId: io.newId() });
+        if (wait) for (const id of taskIds) await followTask(session, { id, name }, { onward: false });
+        io.out(`${name}: ${wait ? "deleted" : `deletion asked (${taskIds.join(", ")})`}\n`);
+      });
+    });
 }

@@ -1,10 +1,8 @@
 /** roost limits: how many jobs may run at the same time, which do now, and which wait (LIM-8). */
-import type { Command } from "commander";
 import { someOf } from "../../base/some-of.ts";
 import type { ExplainLimitsResponse__Output, LimitHolder__Output, LimitPool__Output } from "../../gen/roost/v1/task.ts";
+import type { RoostCommand } from "../command.ts";
 import type { Io } from "../io.ts";
-import { printList, printValue } from "../output.ts";
-import { withSession } from "../session.ts";
 import { shortTime, taskLine } from "../task-text.ts";
 
 function names(holders: readonly LimitHolder__Output[]): string {
@@ -15,45 +13,33 @@ export function poolName(pool: Pick<LimitPool__Output, "kind" | "connection" | "
   return `${pool.kind} of ${pool.connection}${pool.vdc === "" ? "" : `, vdc ${pool.vdc}`}`;
 }
 
-export function addLimitCommands(program: Command, io: Io): void {
+export function addLimitCommands(program: RoostCommand, io: Io): void {
   const limits = program
     .command("limits")
     .description("how many jobs may run at the same time, which do now, and which wait")
     .option("--all", "also show limits that no job uses now")
-    .action((options: { all?: boolean }, command: Command) =>
-      withSession(io, command, async (session) => {
-        const { pools } = await session.client.call("LimitService", "ListLimits", { consistency: session.consistency }, session.limits);
-        const structured = session.format === "json" || session.format === "yaml";
-        const shown = pools.filter((pool) => structured || options.all === true || pool.holders.length + pool.waiting.length > 0);
-        await printList(
-          io,
-          session.format,
-          shown,
-          [
-            { header: "POOL", cell: poolName },
-            { header: "USED", cell: (pool) => `${pool.holders.length}/${pool.limit}`, right: true },
-            { header: "WAITING", cell: (pool) => String(pool.waiting.length), right: true },
-            { header: "HOLDERS", cell: (pool) => names(pool.holders) },
-            { header: "NEXT", cell: (pool) => names(pool.waiting) },
-            { header: "WHY", cell: (pool) => pool.reason, wide: true },
-          ],
-          session.json("LimitPool"),
-        );
-        if (!structured && shown.length === 0) io.err("no slot is taken; roost limits --all shows every pool\n");
-      }),
-    );
+    .sessionAction(async (session, options: { all?: boolean }) => {
+      const { pools } = await session.call("LimitService", "ListLimits", { consistency: session.consistency });
+      const structured = session.isStructured;
+      const shown = pools.filter((pool) => structured || options.all === true || pool.holders.length + pool.waiting.length > 0);
+      await session.printList("LimitPool", shown, [
+        { header: "POOL", cell: poolName },
+        { header: "USED", cell: (pool) => `${pool.holders.length}/${pool.limit}`, right: true },
+        { header: "WAITING", cell: (pool) => String(pool.waiting.length), right: true },
+        { header: "HOLDERS", cell: (pool) => names(pool.holders) },
+        { header: "NEXT", cell: (pool) => names(pool.waiting) },
+        { header: "WHY", cell: (pool) => pool.reason, wide: true },
+      ]);
+      if (!structured && shown.length === 0) io.err("no slot is taken; roost limits --all shows every pool\n");
+    });
   limits
     .command("explain <task>")
     .description("what a task waits for: its place in the queue, the jobs before it, and how long it may take")
-    .action((task: string, _options: object, command: Command) =>
-      withSession(io, command, async (session) => {
-        const request = { task, consistency: session.consistency };
-        const answer = await session.client.call("LimitService", "ExplainLimits", request, session.limits);
-        if (session.format === "json" || session.format === "yaml")
-          return printValue(io, session.format, session.json("ExplainLimitsResponse")(answer));
-        io.out(explainText(io, answer));
-      }),
-    );
+    .sessionAction(async (session, task: string) => {
+      const answer = await session.call("LimitService", "ExplainLimits", { task, consistency: session.consistency });
+      if (session.isStructured) return session.print(session.json("ExplainLimitsResponse")(answer));
+      io.out(explainText(io, answer));
+    });
 }
 
 function explainText(io: Io, { task, jobs }: ExplainLimitsResponse__Output): string {

@@ -1,14 +1,14 @@
 /** roost log: what a node's agent and keeper say of their work, from any node. */
-import type { Command } from "commander";
 import { invalid } from "../../base/errors.ts";
 import { plain } from "../../base/plain-text.ts";
+import type { RoostCommand } from "../command.ts";
 import type { Io } from "../io.ts";
 import { paint } from "../io.ts";
 import { timeText } from "../moment.ts";
 import { printLine } from "../output.ts";
-import { type GlobalOptions, withSession } from "../session.ts";
+import type { GlobalOptions } from "../session.ts";
 
-export function addLogCommand(program: Command, io: Io): void {
+export function addLogCommand(program: RoostCommand, io: Io): void {
   program
     .command("log")
     .description("show the log of a node's agent and keeper, oldest line first")
@@ -16,25 +16,23 @@ export function addLogCommand(program: Command, io: Io): void {
     .option("-n, --lines <n>", "how many of the last lines are shown (default 200)")
     .option("-f, --follow", "print new lines until you interrupt it")
     .addHelpText("after", "\nExample:\n  roost log --node n3 -f\n")
-    .action((options: { node?: string; lines?: string; follow?: boolean }, command: Command) =>
-      withSession(io, command, async (session) => {
-        const lines = Number(options.lines ?? 0);
-        if (!Number.isInteger(lines) || lines < 0) throw invalid("--lines", `expected a number, not ${JSON.stringify(options.lines)}`);
-        const follow = options.follow === true;
-        const timeoutMs = follow || command.optsWithGlobals<GlobalOptions>().timeout === undefined ? {} : session.limits;
-        const stream = session.client.watch(
-          "NodeService",
-          "WatchLog",
-          { node: options.node ?? "", lines, follow },
-          { signal: io.signal, ...timeoutMs },
-        );
-        for await (const { timeMs, level, text } of stream) {
-          if (session.format === "json") printLine(io, { timeMs, level, text });
-          else
-            io.out(`${timeMs === 0 ? "-".padEnd(timeText(io.nowMs()).length) : timeText(timeMs)}  ${painted(io, level)}  ${plain(text)}\n`);
-        }
-      }),
-    );
+    .sessionAction(async (session, options: { node?: string; lines?: string; follow?: boolean }, command: RoostCommand) => {
+      const lines = Number(options.lines ?? 0);
+      if (!Number.isInteger(lines) || lines < 0) throw invalid("--lines", `expected a number, not ${JSON.stringify(options.lines)}`);
+      const follow = options.follow === true;
+      const timeoutMs = follow || command.optsWithGlobals<GlobalOptions>().timeout === undefined ? {} : session.limits;
+      const stream = session.client.watch(
+        "NodeService",
+        "WatchLog",
+        { node: options.node ?? "", lines, follow },
+        { signal: io.signal, ...timeoutMs },
+      );
+      for await (const { timeMs, level, text } of stream) {
+        if (session.format === "json") printLine(io, { timeMs, level, text });
+        else
+          io.out(`${timeMs === 0 ? "-".padEnd(timeText(io.nowMs()).length) : timeText(timeMs)}  ${painted(io, level)}  ${plain(text)}\n`);
+      }
+    });
 }
 
 function painted(io: Io, level: string): string {

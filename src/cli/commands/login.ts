@@ -1,15 +1,14 @@
 /** roost login, logout: a session by name and password, kept as a context. */
-import type { Command } from "commander";
 import { invalid, RoostError } from "../../base/errors.ts";
 import { parseAddress } from "../../base/host-port.ts";
 import type { RpcClient } from "../../base/rpc/rpc-client.ts";
 import { formatDuration } from "../../base/units.ts";
 import type { LoginResponse__Output } from "../../gen/roost/v1/user.ts";
+import type { RoostCommand } from "../command.ts";
 import { confirm } from "../confirm.ts";
 import { contextsDir, contextText, type ContextFile, currentContext, readContext, resolveTarget, type TargetFlags } from "../context.ts";
 import type { Io } from "../io.ts";
 import type { GlobalOptions } from "../session.ts";
-import { withSession } from "../session.ts";
 
 /** What has to be known of a cluster to show it a password. */
 type Place = Pick<ContextFile, "endpoints" | "ca" | "voters">;
@@ -135,42 +134,40 @@ async function login(io: Io, address: string | undefined, flags: LoginFlags): Pr
   }
 }
 
-export function addLoginCommands(program: Command, io: Io): void {
+export function addLoginCommands(program: RoostCommand, io: Io): void {
   program
     .command("login [address]")
     .description("log in by password or in a browser: at HOST:PORT of a node that votes, or at the cluster that is in use")
     .option("--user <name>", "who you are (asked for otherwise)")
     .option("--browser", "log in at the identity provider, in place of a password")
     .option("--fingerprint <hex>", "of the cluster's CA, as `roost cluster show` prints it; without it you are asked")
-    .action((address: string | undefined, _options: object, command: Command) => login(io, address, command.optsWithGlobals<LoginFlags>()));
+    .action((address: string | undefined, _options: object, command: RoostCommand) =>
+      login(io, address, command.optsWithGlobals<LoginFlags>()),
+    );
   program
     .command("logout")
     .description("end all your sessions, on every machine; certificates and tokens go on")
-    .action((_options: object, command: Command) =>
-      withSession(io, command, async ({ client, limits }) => {
-        await client.call("UserService", "EndSessions", {}, limits);
-        io.out("all your sessions have ended\n");
-      }),
-    );
+    .sessionAction(async ({ call }) => {
+      await call("UserService", "EndSessions", {});
+      io.out("all your sessions have ended\n");
+    });
 }
 
-export function addPasswordCommand(user: Command, io: Io): void {
+export function addPasswordCommand(user: RoostCommand, io: Io): void {
   user
     .command("password [name]")
     .description("set a user's password, or yours; a script gives it on standard input")
     .option("--remove", "take the password away")
-    .action((name: string | undefined, { remove = false }: { remove?: boolean }, command: Command) =>
-      withSession(io, command, async ({ client, limits }) => {
-        const caller = await client.call("UserService", "GetCaller", {}, limits);
-        const whose = name ?? caller.name;
-        const { user: known } = await client.call("UserService", "GetUser", { user: whose }, limits);
-        const isOwn = whose === caller.name && known?.hasPassword === true;
-        const oldPassword = isOwn ? await readPassword(io, "Your password until now: ") : "";
-        const password = remove ? "" : await readPassword(io, `New password of ${whose}: `);
-        if (!remove && io.askSecret !== null && (await io.askSecret("Once more: ")) !== password)
-          throw invalid("", "the two are not the same", "nothing was changed");
-        await client.call("UserService", "SetPassword", { user: whose, password, oldPassword }, limits);
-        io.out(`${whose}: ${remove ? "has no password any more" : "password set; roost login asks for it"}\n`);
-      }),
-    );
+    .sessionAction(async ({ call }, name: string | undefined, { remove = false }: { remove?: boolean }) => {
+      const caller = await call("UserService", "GetCaller", {});
+      const whose = name ?? caller.name;
+      const { user: known } = await call("UserService", "GetUser", { user: whose });
+      const isOwn = whose === caller.name && known?.hasPassword === true;
+      const oldPassword = isOwn ? await readPassword(io, "Your password until now: ") : "";
+      const password = remove ? "" : await readPassword(io, `New password of ${whose}: `);
+      if (!remove && io.askSecret !== null && (await io.askSecret("Once more: ")) !== password)
+        throw invalid("", "the two are not the same", "nothing was changed");
+      await call("UserService", "SetPassword", { user: whose, password, oldPassword });
+      io.out(`${whose}: ${remove ? "has no password any more" : "password set; roost login asks for it"}\n`);
+    });
 }

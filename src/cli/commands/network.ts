@@ -1,11 +1,10 @@
 /** roost network boot-script and roost lease. The standard verbs of networks come from src/cli/resource.ts. */
-import type { Command } from "commander";
 import { allPages } from "../../base/pages.ts";
 import type { Lease__Output } from "../../gen/roost/v1/network.ts";
+import type { RoostCommand } from "../command.ts";
 import { bootScript } from "../boot-script.ts";
 import type { Io } from "../io.ts";
-import { type Column, printList } from "../output.ts";
-import { withSession } from "../session.ts";
+import type { Column } from "../output.ts";
 
 const LEASE_COLUMNS: Column<Lease__Output>[] = [
   { header: "ADDRESS", cell: (row) => row.ip },
@@ -14,32 +13,28 @@ const LEASE_COLUMNS: Column<Lease__Output>[] = [
   { header: "VM", cell: (row) => row.vm },
 ];
 
-export function addNetworkVerbs(group: Command, io: Io): void {
+export function addNetworkVerbs(group: RoostCommand, io: Io): void {
   group
     .command("boot-script <network>")
     .description("print a script that configures a guest without cloud-init or DHCP from its MAC address")
-    .action((name: string, _options: object, command: Command) =>
-      withSession(io, command, async ({ client, consistency, limits }) => {
-        const { network } = await client.call("ResourceService", "GetNetwork", { name, consistency }, limits);
-        if (network !== null) io.out(bootScript(network));
-      }),
-    );
+    .sessionAction(async ({ call, consistency }, name: string) => {
+      const { network } = await call("ResourceService", "GetNetwork", { name, consistency });
+      if (network !== null) io.out(bootScript(network));
+    });
 }
 
-export function addLeaseCommands(program: Command, io: Io): void {
+export function addLeaseCommands(program: RoostCommand): void {
   program
     .command("lease")
     .description("the addresses of VMs in virtual networks")
     .command("list [network]")
     .alias("ls")
     .description("list the addresses of VMs, in all networks or in one")
-    .action((name: string | undefined, _options: object, command: Command) =>
-      withSession(io, command, async ({ client, consistency, limits, format, json }) => {
-        const leases = await allPages(
-          (pageToken) => client.call("NetworkService", "ListLeases", { network: name ?? "", consistency, pageToken }, limits),
-          (answer) => answer.leases,
-        );
-        await printList(io, format, leases, LEASE_COLUMNS, json("Lease"));
-      }),
-    );
+    .sessionAction(async ({ call, consistency, printList }, name: string | undefined) => {
+      const leases = await allPages(
+        (pageToken) => call("NetworkService", "ListLeases", { network: name ?? "", consistency, pageToken }),
+        (answer) => answer.leases,
+      );
+      await printList("Lease", leases, LEASE_COLUMNS);
+    });
 }

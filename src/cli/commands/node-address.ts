@@ -1,7 +1,7 @@
 /** roost node set --address, and roost node readdress for nodes whose agents are stopped (HOST-7). */
-import type { Command } from "commander";
 import { CONFIG_RULES } from "../../base/config.ts";
 import { asRoostError, invalid, RoostError } from "../../base/errors.ts";
+import type { RoostCommand } from "../command.ts";
 import { connectTo } from "../context.ts";
 import type { Handlers } from "../handlers.ts";
 import type { Io } from "../io.ts";
@@ -14,9 +14,9 @@ const MOVE_MS = 30_000;
 
 /** The node itself is asked, because only it can listen at the address, and report it. */
 export async function moveNode(session: Session, flags: GlobalOptions, name: string, address: string): Promise<void> {
-  const { io, client, limits, format } = session;
+  const { io, call, client, limits, format } = session;
   // The state of this node is enough, because it may be the node that nobody reaches any more.
-  const { node, read } = await client.call("NodeService", "GetNode", { node: name, consistency: "CONSISTENCY_STALE" }, limits);
+  const { node, read } = await call("NodeService", "GetNode", { node: name, consistency: "CONSISTENCY_STALE" });
   if (node === null) throw new RoostError({ kind: "not-found", what: "node", name });
   io.dryRun?.()?.skip(`change the address of ${node.name} to ${address}`);
   const isHere = read?.nodeId === node.id;
@@ -38,7 +38,7 @@ export async function moveNode(session: Session, flags: GlobalOptions, name: str
   }
 }
 
-export function addReaddress(node: Command, io: Io, handlers: Handlers): void {
+export function addReaddress(node: RoostCommand, io: Io, handlers: Handlers): void {
   node
     .command("readdress <node=address...>")
     .description(
@@ -53,7 +53,7 @@ Example: three nodes have moved together. On each of them, before \`roost up\`:
 If the agents run, move one node after the other: roost node set n1 --address 10.9.0.1
 `,
     )
-    .action(async (pairs: string[], options: { data?: string }, command: Command) => {
+    .action(async (pairs: string[], options: { data?: string }, command: RoostCommand) => {
       const addresses = new Map<string, string>();
       for (const pair of pairs) {
         const at = pair.indexOf("=");

@@ -1,19 +1,18 @@
 /** roost node … */
-import type { Command } from "commander";
 import { invalid, RoostError } from "../../base/errors.ts";
 import { refuseShortPrefix } from "../../base/ids.ts";
 import { allPages } from "../../base/pages.ts";
 import { endText, formatBytes, formatDuration, formatMib } from "../../base/units.ts";
 import type { Node__Output, PoolStatus__Output } from "../../gen/roost/v1/node.ts";
 import type { Usage__Output } from "../../gen/roost/v1/usage.ts";
+import type { RoostCommand } from "../command.ts";
 import { confirm, YES } from "../confirm.ts";
 import type { Handlers } from "../handlers.ts";
 import { paint } from "../io.ts";
 import type { Colour, Io } from "../io.ts";
 import { timeText } from "../moment.ts";
-import { printList, printValue } from "../output.ts";
 import type { Column } from "../output.ts";
-import { eachOf, findAll, showEach, withSession } from "../session.ts";
+import { eachOf, findAll, showEach } from "../session.ts";
 import type { GlobalOptions, Session } from "../session.ts";
 import { facts } from "../table.ts";
 import { usageNow, usageText } from "../usage.ts";
@@ -75,15 +74,15 @@ function columns(io: Io): Column<Node__Output>[] {
   ];
 }
 
-export async function listNodes({ client, consistency, limits }: Session): Promise<Node__Output[]> {
+export async function listNodes({ call, consistency }: Session): Promise<Node__Output[]> {
   return await allPages(
-    (pageToken) => client.call("NodeService", "ListNodes", { consistency, pageToken }, limits),
+    (pageToken) => call("NodeService", "ListNodes", { consistency, pageToken }),
     (answer) => answer.nodes,
   );
 }
 
 async function getNode(session: Session, name: string): Promise<Node__Output> {
-  const { node } = await session.client.call("NodeService", "GetNode", { node: name, consistency: session.consistency }, session.limits);
+  const { node } = await session.call("NodeService", "GetNode", { node: name, consistency: session.consistency });
   if (node === null) throw new RoostError({ kind: "not-found", what: "node", name });
   return node;
 }
@@ -178,8 +177,8 @@ function nodeText(io: Io, node: UsedNode): string {
 
 /** Disabling or removing nodes is never refused, but then there may be too little room for HA (HA-16). */
 async function tellTolerance(session: Session): Promise<void> {
-  const { client, consistency, limits, io } = session;
-  const { verdict, tolerate, tolerateZones, unsurvivable: impossible } = await client.call("HaService", "GetHa", { consistency }, limits);
+  const { call, consistency, io } = session;
+  const { verdict, tolerate, tolerateZones, unsurvivable: impossible } = await call("HaService", "GetHa", { consistency });
   if (verdict === "protected" || (tolerate === 0 && !tolerateZones)) return;
   io.err(`HA is ${verdict} now${impossible[0] === undefined ? "" : `: ${impossible[0].text}`}; \`roost ha show\` says more\n`);
 }
@@ -197,7 +196,7 @@ function labelEdit(texts: readonly string[]): { setLabels: Record<string, string
   return { setLabels, removeLabels };
 }
 
-export function addNodeCommands(program: Command, io: Io, handlers: Handlers): void {
+export function addNodeCommands(program: RoostCommand, io: Io, handlers: Handlers): void {
   const node = program.command("node").description("the machines of the cluster");
 
   node
@@ -205,29 +204,25 @@ export function addNodeCommands(program: Command, io: Io, handlers: Handlers): v
     .alias("ls")
     .description("all nodes, and how much runs on them")
     .option("--removed", "also show nodes that were removed")
-    .action((options: { removed?: boolean }, command: Command) =>
-      withSession(io, command, async (session) => {
-        const nodes = (await listNodes(session)).filter((row) => options.removed === true || row.state !== "removed");
-        await printList(io, session.format, nodes, columns(io), session.json("Node"));
-      }),
-    );
+    .sessionAction(async (session, options: { removed?: boolean }) => {
+      const nodes = (await listNodes(session)).filter((row) => options.removed === true || row.state !== "removed");
+      await session.printList("Node", nodes, columns(io));
+    });
 
   node
     .command("show <node...>")
     .alias("info")
     .description("all about nodes")
-    .action((names: string[], _options: object, command: Command) =>
-      withSession(io, command, (session) =>
-        showEach(session, names, {
-          find: async (name): Promise<UsedNode> => {
-            const found = await getNode(session, name);
-            const { nodes } = await usageNow(session, [found.id]);
-            return { ...found, usage: nodes[0]?.usage ?? null };
-          },
-          json: session.json("Node"),
-          text: (found) => nodeText(io, found),
-        }),
-      ),
+    .sessionAction((session, names: string[]) =>
+      showEach(session, names, {
+        find: async (name): Promise<UsedNode> => {
+          const found = await getNode(session, name);
+          const { nodes } = await usageNow(session, [found.id]);
+          return { ...found, usage: nodes[0]?.usage ?? null };
+        },
+        json: session.json("Node"),
+        text: (found) => nodeText(io, found),
+      }),
     );
 
   const change = async (session: Session, names: string[], call: (id: string) => Promise<{ node: Node__Output | null }>): Promise<void> => {
@@ -237,31 +232,23 @@ export function addNodeCommands(program: Command, io: Io, handlers: Handlers): v
       const answer = await call(id);
       if (answer.node === null) return;
       done.push(answer.node);
-      if (session.format === "table" || session.format === "wide") io.out(`${answer.node.name}: ${answer.node.state}\n`);
+      if (!session.isStructured) io.out(`${answer.node.name}: ${answer.node.state}\n`);
     });
-    if (session.format === "json" || session.format === "yaml") await printValue(io, session.format, done.map(session.json("Node")));
+    if (session.isStructured) await session.print(done.map(session.json("Node")));
   };
 
   node
     .command("disable <node...>")
     .description("place no new VMs on nodes; VMs that run there go on")
-    .action((names: string[], _options: object, command: Command) =>
-      withSession(io, command, async (session) => {
-        await change(session, names, (id) =>
-          session.client.call("NodeService", "DisableNode", { node: id, requestId: io.newId() }, session.limits),
-        );
-        await tellTolerance(session);
-      }),
-    );
+    .sessionAction(async (session, names: string[]) => {
+      await change(session, names, (id) => session.call("NodeService", "DisableNode", { node: id, requestId: io.newId() }));
+      await tellTolerance(session);
+    });
   node
     .command("enable <node...>")
     .description("place VMs on nodes again")
-    .action((names: string[], _options: object, command: Command) =>
-      withSession(io, command, (session) =>
-        change(session, names, (id) =>
-          session.client.call("NodeService", "EnableNode", { node: id, requestId: io.newId() }, session.limits),
-        ),
-      ),
+    .sessionAction((session, names: string[]) =>
+      change(session, names, (id) => session.call("NodeService", "EnableNode", { node: id, requestId: io.newId() })),
     );
   addDrainCommands(node, io, change);
   interface Edit {
@@ -272,9 +259,7 @@ export function addNodeCommands(program: Command, io: Io, handlers: Handlers): v
     voter?: boolean;
   }
   const edit = (session: Session, names: string[], wish: Edit): Promise<void> =>
-    change(session, names, (id) =>
-      session.client.call("NodeService", "UpdateNode", { node: id, ...wish, requestId: io.newId() }, session.limits),
-    );
+    change(session, names, (id) => session.call("NodeService", "UpdateNode", { node: id, ...wish, requestId: io.newId() }));
 
   node
     .command("set <node...>")
@@ -285,41 +270,37 @@ export function addNodeCommands(program: Command, io: Io, handlers: Handlers): v
     .option("--voter", "allow the node to become a voter")
     .option("--no-voter", "never promote the node; if it is a voter, another node replaces it")
     .option("--address <ip[:port]>", "new address for other nodes and clients; the host must have it already")
-    .action(
-      (
+    .sessionAction(
+      async (
+        session,
         names: string[],
         options: { label?: string[]; zone?: string; partition?: string; voter?: boolean; address?: string },
-        command: Command,
-      ) =>
-        withSession(io, command, async (session) => {
-          const { zone, partition, voter, address } = options;
-          if (address !== undefined && names.length > 1) throw invalid("--address", "can be given for one node only");
-          const wish = {
-            ...labelEdit(options.label ?? []),
-            ...(zone === undefined ? {} : { zone }),
-            ...(partition === undefined ? {} : { partition }),
-            ...(voter === undefined ? {} : { voter }),
-          };
-          const isEdit = options.label !== undefined || zone !== undefined || partition !== undefined || voter !== undefined;
-          if (address === undefined || isEdit) await edit(session, names, wish);
-          if (address === undefined) return;
-          await moveNode(session, command.optsWithGlobals<GlobalOptions>(), names[0] ?? "", address);
-        }),
+        command: RoostCommand,
+      ) => {
+        const { zone, partition, voter, address } = options;
+        if (address !== undefined && names.length > 1) throw invalid("--address", "can be given for one node only");
+        const wish = {
+          ...labelEdit(options.label ?? []),
+          ...(zone === undefined ? {} : { zone }),
+          ...(partition === undefined ? {} : { partition }),
+          ...(voter === undefined ? {} : { voter }),
+        };
+        const isEdit = options.label !== undefined || zone !== undefined || partition !== undefined || voter !== undefined;
+        if (address === undefined || isEdit) await edit(session, names, wish);
+        if (address === undefined) return;
+        await moveNode(session, command.optsWithGlobals<GlobalOptions>(), names[0] ?? "", address);
+      },
     );
   addReaddress(node, io, handlers);
   node
     .command("label <node> <labels...>")
     .description("set labels with key=value, remove them with key-")
-    .action((name: string, labels: string[], _options: object, command: Command) =>
-      withSession(io, command, (session) => edit(session, [name], labelEdit(labels))),
-    );
+    .sessionAction((session, name: string, labels: string[]) => edit(session, [name], labelEdit(labels)));
   for (const what of ["zone", "partition"] as const) {
     node
       .command(`${what} <node> <name>`)
       .description(`put a node into a ${what}; "" takes it out`)
-      .action((name: string, value: string, _options: object, command: Command) =>
-        withSession(io, command, (session) => edit(session, [name], { [what]: value })),
-      );
+      .sessionAction((session, name: string, value: string) => edit(session, [name], { [what]: value }));
   }
   node
     .command("remove <node>")
@@ -327,25 +308,22 @@ export function addNodeCommands(program: Command, io: Io, handlers: Handlers): v
     .option("--dead", "the node does not answer, and never will again")
     .option("--confirmed", "with --dead: you have made sure that the machine is off, so its VMs start elsewhere at once")
     .option(...YES)
-    .action((text: string, options: { dead?: boolean; confirmed?: boolean; yes?: boolean }, command: Command) =>
-      withSession(io, command, async (session) => {
-        const found = await getNode(session, text);
-        refuseShortPrefix("node", text, found);
-        const { name } = found;
-        const { dead = false, confirmed = false, yes = false } = options;
-        // An operator who has checked the machine need not confirm again.
-        const loss = `node ${name} (${found.state}, ${found.role}) is removed for good: the host can only join again as a new node, with a token`;
-        await confirm(io, [loss], "Remove it?", yes || confirmed);
-        await change(session, [found.id], async (id) => {
-          const request = { node: id, dead, confirmed, requestId: io.newId() };
-          const answer = await session.client.call("NodeService", "RemoveNode", request, session.limits);
-          if (answer.node?.removing === true)
-            io.err(
-              `${name} is being removed: Raft first needs another voter, or a majority; \`roost node show ${name}\` says how far it is\n`,
-            );
-          return answer;
-        });
-      }),
-    );
+    .sessionAction(async (session, text: string, options: { dead?: boolean; confirmed?: boolean; yes?: boolean }) => {
+      const found = await getNode(session, text);
+      refuseShortPrefix("node", text, found);
+      const { name } = found;
+      const { dead = false, confirmed = false, yes = false } = options;
+      // An operator who has checked the machine need not confirm again.
+      const loss = `node ${name} (${found.state}, ${found.role}) is removed for good: the host can only join again as a new node, with a token`;
+      await confirm(io, [loss], "Remove it?", yes || confirmed);
+      await change(session, [found.id], async (id) => {
+        const answer = await session.call("NodeService", "RemoveNode", { node: id, dead, confirmed, requestId: io.newId() });
+        if (answer.node?.removing === true)
+          io.err(
+            `${name} is being removed: Raft first needs another voter, or a majority; \`roost node show ${name}\` says how far it is\n`,
+          );
+        return answer;
+      });
+    });
   addFencingCommands(node, io);
 }

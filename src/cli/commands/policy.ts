@@ -1,45 +1,41 @@
 /** The verbs of policies beyond the standard ones, and roost zone. */
-import type { Command } from "commander";
 import { invalid } from "../../base/errors.ts";
 import type { LintPoliciesResponse__Output } from "../../gen/roost/v1/policy.ts";
 import type { ResourceKind } from "../../model/resource.ts";
+import type { RoostCommand } from "../command.ts";
 import { EXIT, Exit } from "../exit.ts";
 import { type Io, paint } from "../io.ts";
-import { isForPeople, printList, printValue } from "../output.ts";
+import { isForPeople, printValue } from "../output.ts";
 import { getResource, save } from "../resource.ts";
-import { eachOf, findAll, type Session, withSession } from "../session.ts";
+import { eachOf, findAll, type Session } from "../session.ts";
 import { parseManifest } from "./apply.ts";
 import { located, readInput, violationsOf } from "./vm-create.ts";
 
-export function addPolicyVerbs(group: Command, io: Io, kind: ResourceKind): void {
+export function addPolicyVerbs(group: RoostCommand, io: Io, kind: ResourceKind): void {
   for (const verb of ["enable", "disable"]) {
     group
       .command(`${verb} <policy...>`)
       .description(`${verb} policies; running VMs are not migrated`)
-      .action((names: string[], _options: object, command: Command) =>
-        withSession(io, command, async (session) => {
-          const find = async (name: string) => ({ id: name, ...(await getResource(session, kind, name)) });
-          await eachOf(io, await findAll(io, names, { what: "policy", find }), ({ id }) =>
-            save(session, kind, "Update", { name: id, enabled: verb === "enable" }, `${verb}d`),
-          );
-        }),
-      );
+      .sessionAction(async (session, names: string[]) => {
+        const find = async (name: string) => ({ id: name, ...(await getResource(session, kind, name)) });
+        await eachOf(io, await findAll(io, names, { what: "policy", find }), ({ id }) =>
+          save(session, kind, "Update", { name: id, enabled: verb === "enable" }, `${verb}d`),
+        );
+      });
   }
   group
     .command("lint [policy...]")
     .description("check policies, also against the failure of any one node or zone; by default all enabled ones")
     .option("-f, --file <file>", "check the policies in a manifest as if they were applied and enabled")
-    .action((names: string[], { file }: { file?: string }, command: Command) =>
-      withSession(io, command, async (session) => {
-        const report = file === undefined ? await lint(session, names, []) : await lintFile(session, names, file, kind);
-        await printReport(session, report);
-        if (report.findings.some(({ severity }) => severity === "error")) throw new Exit(EXIT.failed);
-      }),
-    );
+    .sessionAction(async (session, names: string[], { file }: { file?: string }) => {
+      const report = file === undefined ? await lint(session, names, []) : await lintFile(session, names, file, kind);
+      await printReport(session, report);
+      if (report.findings.some(({ severity }) => severity === "error")) throw new Exit(EXIT.failed);
+    });
 }
 
-function lint({ client, limits }: Session, policies: string[], drafts: object[]): Promise<LintPoliciesResponse__Output> {
-  return client.call("PolicyService", "LintPolicies", { policies, drafts }, limits);
+function lint({ call }: Session, policies: string[], drafts: object[]): Promise<LintPoliciesResponse__Output> {
+  return call("PolicyService", "LintPolicies", { policies, drafts });
 }
 
 async function lintFile(session: Session, names: string[], path: string, kind: ResourceKind): Promise<LintPoliciesResponse__Output> {
@@ -70,37 +66,26 @@ async function printReport({ io, format, json }: Session, report: LintPoliciesRe
   if (!complete) io.err("there are too many nodes and policies to try every failure; only the most likely ones were tried\n");
 }
 
-export function addZoneCommands(program: Command, io: Io): void {
+export function addZoneCommands(program: RoostCommand, io: Io): void {
   const zone = program.command("zone").description("availability zones, and which is primary in an active-active pair");
   zone
     .command("list")
     .alias("ls")
     .description("zones with their roles and nodes")
-    .action((_options: object, command: Command) =>
-      withSession(io, command, async (session) => {
-        const { zones } = await session.client.call("PolicyService", "ListZones", { consistency: session.consistency }, session.limits);
-        await printList(
-          io,
-          session.format,
-          zones,
-          [
-            { header: "NAME", cell: (row) => row.name },
-            { header: "ROLE", cell: (row) => row.role },
-            { header: "NODES", cell: (row) => row.nodes.join(",") },
-          ],
-          session.json("Zone"),
-        );
-      }),
-    );
+    .sessionAction(async (session) => {
+      const { zones } = await session.call("PolicyService", "ListZones", { consistency: session.consistency });
+      await session.printList("Zone", zones, [
+        { header: "NAME", cell: (row) => row.name },
+        { header: "ROLE", cell: (row) => row.role },
+        { header: "NODES", cell: (row) => row.nodes.join(",") },
+      ]);
+    });
   zone
     .command("set <zone> <role>")
     .description("give a zone the role primary, secondary or none; VMs go to primary zones as long as there is room")
-    .action((name: string, role: string, _options: object, command: Command) =>
-      withSession(io, command, async (session) => {
-        const answer = await session.client.call("PolicyService", "SetZone", { zone: name, role, requestId: io.newId() }, session.limits);
-        if (!isForPeople(session.format))
-          return printValue(io, session.format, answer.zone === null ? null : session.json("Zone")(answer.zone));
-        io.out(`${name}: ${answer.zone === null || answer.zone.role === "" ? "no role" : answer.zone.role}\n`);
-      }),
-    );
+    .sessionAction(async (session, name: string, role: string) => {
+      const answer = await session.call("PolicyService", "SetZone", { zone: name, role, requestId: io.newId() });
+      if (!isForPeople(session.format)) return session.print(answer.zone === null ? null : session.json("Zone")(answer.zone));
+      io.out(`${name}: ${answer.zone === null || answer.zone.role === "" ? "no role" : answer.zone.role}\n`);
+    });
 }

@@ -1,8 +1,8 @@
 /** roost cluster rebalance, and the limits that it shares with `roost scheduler rebalance`. */
-import type { Command } from "commander";
 import { parseMib } from "../../base/units.ts";
 import { invalid } from "../../base/errors.ts";
 import type { PlanRebalanceResponse__Output, RebalanceStep__Output } from "../../gen/roost/v1/scheduler.ts";
+import type { RoostCommand } from "../command.ts";
 import { EXIT, Exit } from "../exit.ts";
 import { followTask } from "../follow-task.ts";
 import type { Io } from "../io.ts";
@@ -24,7 +24,7 @@ export interface RebalanceLimits {
   minGain?: number;
 }
 
-export function addRebalanceLimits(command: Command): Command {
+export function addRebalanceLimits(command: RoostCommand): RoostCommand {
   return command
     .option("--max-mib <size>", "how much memory may be moved in total, such as 64GiB; a number without a unit is MiB")
     .option("--max-steps <n>", "largest number of migrations")
@@ -45,7 +45,7 @@ function mibOf(option: string, text: string): number {
   throw invalid(option, `expected ${parsed.expected}, not ${JSON.stringify(text)}`);
 }
 
-export function addRebalance(cluster: Command, io: Io): void {
+export function addRebalance(cluster: RoostCommand, io: Io): void {
   addRebalanceLimits(
     cluster
       .command("rebalance")
@@ -58,13 +58,12 @@ export function addRebalance(cluster: Command, io: Io): void {
       "after",
       "\nExamples:\n  roost cluster rebalance --dry-run\n  roost cluster rebalance --execute --max-steps 10\n  roost cluster rebalance --dry-run --max-mib 64GiB --max-steps 10\n  roost cluster rebalance --dry-run --explain -o json\n",
     )
-    .action(async (flags: RebalanceFlags & { dryRun?: boolean; execute?: boolean; explain?: boolean }, command: Command) => {
+    .action(async (flags: RebalanceFlags & { dryRun?: boolean; execute?: boolean; explain?: boolean }, command: RoostCommand) => {
       const limits = rebalanceLimits(flags);
       if ((flags.dryRun === true) === (flags.execute === true))
         throw invalid("--dry-run", "expected --dry-run or --execute", "to see first what would move: roost cluster rebalance --dry-run");
       await withSession(io, command, async (session) => {
-        const request = { ...limits, consistency: session.consistency };
-        const answer = await session.client.call("SchedulerService", "PlanRebalance", request, session.limits);
+        const answer = await session.call("SchedulerService", "PlanRebalance", { ...limits, consistency: session.consistency });
         if (flags.execute === true) await execute(session, answer.steps);
         const form = parseFormat(command.optsWithGlobals<GlobalOptions>().output);
         if (form === "json" || form === "yaml") return printValue(io, form, session.json("PlanRebalanceResponse")(answer));

@@ -1,15 +1,14 @@
 /** roost cluster rotate-ca. */
-import type { Command } from "commander";
 import { RoostError } from "../../base/errors.ts";
 import { someOf } from "../../base/some-of.ts";
 import type { CaRotation__Output } from "../../gen/roost/v1/cluster.ts";
+import type { RoostCommand } from "../command.ts";
 import { confirm, YES } from "../confirm.ts";
-import type { Io } from "../io.ts";
-import { type Session, withSession } from "../session.ts";
+import type { Session } from "../session.ts";
 
 const LOOK_MS = 500;
 
-export function addRotateCa(cluster: Command, io: Io): void {
+export function addRotateCa(cluster: RoostCommand): void {
   cluster
     .command("rotate-ca")
     .description("replace the cluster's CA and its key while everything runs")
@@ -24,10 +23,8 @@ the latest. Users who do not use theirs before --finish need new ones: roost con
 After a theft type --finish at once. A node that is away then needs a join token to come back: roost join on it.
 `,
     )
-    .action((options: { finish?: boolean; yes?: boolean }, command: Command) =>
-      withSession(io, command, async (session) =>
-        options.finish === true ? await finish(session, options.yes === true) : await begin(session),
-      ),
+    .sessionAction(async (session, options: { finish?: boolean; yes?: boolean }) =>
+      options.finish === true ? await finish(session, options.yes === true) : await begin(session),
     );
 }
 
@@ -41,8 +38,8 @@ export function caChangeText(change: CaRotation__Output | null): string {
 }
 
 async function begin(session: Session): Promise<void> {
-  const { io, client, limits } = session;
-  const { rotation: change } = await client.call("ClusterService", "RotateCa", { requestId: io.newId() }, limits);
+  const { io, call } = session;
+  const { rotation: change } = await call("ClusterService", "RotateCa", { requestId: io.newId() });
   const last = await follow(session, change, ({ phase, pendingNodes: missing }) => phase === "issue" && missing.length === 0);
   if (last === null) return io.out("somebody else has ended it: only the new CA is trusted\n");
   if (last.phase === "trust" || last.pendingNodes.length > 0)
@@ -55,19 +52,19 @@ async function begin(session: Session): Promise<void> {
 }
 
 async function finish(session: Session, yes: boolean): Promise<void> {
-  const { io, client, limits } = session;
-  const { name, caRotation: caChange } = await client.call("ClusterService", "GetCluster", {}, limits);
+  const { io, call } = session;
+  const { name, caRotation: caChange } = await call("ClusterService", "GetCluster", {});
   const away = caChange?.pendingNodes ?? [];
   const losses = [
     `cluster ${name}: contexts and certificates that users got before the CA was replaced stop working`,
     ...away.map((node) => `${node}: is not so far yet; if it stays away, it needs a join token to come back`),
   ];
   if (caChange !== null) await confirm(io, losses, "End the CA of before?", yes);
-  let { rotation: change } = await client.call("ClusterService", "RotateCa", { finish: true, requestId: io.newId() }, limits);
+  let { rotation: change } = await call("ClusterService", "RotateCa", { finish: true, requestId: io.newId() });
   // The new CA signs only now: whoever is there gets its certificate within seconds.
   if (change !== null) {
     await follow(session, change, ({ pendingNodes: missing }) => missing.every((node) => away.includes(node)));
-    ({ rotation: change } = await client.call("ClusterService", "RotateCa", { finish: true, requestId: io.newId() }, limits));
+    ({ rotation: change } = await call("ClusterService", "RotateCa", { finish: true, requestId: io.newId() }));
   }
   if (change !== null) throw new RoostError({ kind: "conflict", reason: `the CA is ${caChangeText(change)}` }, "type it again");
   io.out("only the new CA is trusted. Create a new state backup, because older ones contain the old key\n");
@@ -75,7 +72,7 @@ async function finish(session: Session, yes: boolean): Promise<void> {
 
 /** Tells how far it is until that holds, it is over, or the time is. Returns where it stands then. */
 async function follow(
-  { io, client, limits, waitMs }: Session,
+  { io, call, waitMs }: Session,
   first: CaRotation__Output | null,
   holds: (change: CaRotation__Output) => boolean,
 ): Promise<CaRotation__Output | null> {
@@ -88,6 +85,6 @@ async function follow(
     if (text !== told) io.err(`${text}\n`);
     told = text;
     await new Promise((resolve) => setTimeout(resolve, LOOK_MS));
-    change = (await client.call("ClusterService", "GetCluster", {}, limits)).caRotation;
+    change = (await call("ClusterService", "GetCluster", {})).caRotation;
   }
 }

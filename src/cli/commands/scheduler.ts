@@ -1,5 +1,4 @@
 /** roost explain, what-if, scheduler: asked of a cluster, or of a plan file without any. */
-import type { Command } from "commander";
 import { invalid, RoostError } from "../../base/errors.ts";
 import type {
   ExplainVmResponse__Output,
@@ -8,6 +7,7 @@ import type {
   WhyNot__Output,
 } from "../../gen/roost/v1/scheduler.ts";
 import type { PendingReason__Output } from "../../gen/roost/v1/vm.ts";
+import type { RoostCommand } from "../command.ts";
 import type { Handlers, OfflineAnswer } from "../handlers.ts";
 import { paint } from "../io.ts";
 import type { Io } from "../io.ts";
@@ -20,11 +20,7 @@ import { parseVmFile } from "../definition-file.ts";
 import { addRebalanceLimits, rebalanceLimits } from "./rebalance.ts";
 import type { RebalanceFlags } from "./rebalance.ts";
 
-function structured(session: Session): "json" | "yaml" | null {
-  return session.format === "json" || session.format === "yaml" ? session.format : null;
-}
-
-export function addSchedulerCommands(program: Command, io: Io, handlers: Handlers): void {
+export function addSchedulerCommands(program: RoostCommand, io: Io, handlers: Handlers): void {
   addExplain(program, io);
   addWhatIf(program, io);
   const scheduler = program.command("scheduler").description("make earlier plans again, and plans without a cluster (docs/planfile.md)");
@@ -32,27 +28,23 @@ export function addSchedulerCommands(program: Command, io: Io, handlers: Handler
   addOffline(scheduler, io, handlers);
 }
 
-function addExplain(program: Command, io: Io): void {
+function addExplain(program: RoostCommand, io: Io): void {
   program
     .command("explain <vm>")
     .description("why a VM is where it is: what was decided about every node, with the numbers of that time")
     .option("--why-not <node>", "the smallest change after which the VM would fit on this node; `all` for every node")
     .option("--revision <n>", "an earlier decision (default: the last)")
     .addHelpText("after", "\nExamples:\n  roost explain web\n  roost explain web --why-not n3\n  roost explain web --why-not all -o json\n")
-    .action((vm: string, options: { whyNot?: string; revision?: string }, command: Command) =>
-      withSession(io, command, async (session) => {
-        const revision = wholeNumber("--revision", options.revision ?? "0");
-        const whyNot = options.whyNot ?? "";
-        const request = { vm, revision, whyNot, consistency: session.consistency };
-        const answer = await session.client.call("SchedulerService", "ExplainVm", request, session.limits);
-        const form = structured(session);
-        if (form !== null) return printValue(io, form, session.json("ExplainVmResponse")(answer));
-        io.out(whyNot === "" ? explainText(io, answer) : whyNotText(answer.whyNot));
-      }),
-    );
+    .sessionAction(async (session, vm: string, options: { whyNot?: string; revision?: string }) => {
+      const revision = wholeNumber("--revision", options.revision ?? "0");
+      const whyNot = options.whyNot ?? "";
+      const answer = await session.call("SchedulerService", "ExplainVm", { vm, revision, whyNot, consistency: session.consistency });
+      if (session.isStructured) return session.print(session.json("ExplainVmResponse")(answer));
+      io.out(whyNot === "" ? explainText(io, answer) : whyNotText(answer.whyNot));
+    });
 }
 
-function addWhatIf(program: Command, io: Io): void {
+function addWhatIf(program: RoostCommand, io: Io): void {
   program
     .command("what-if <statements>")
     .description("try changes on a copy of the cluster's state, and say which VMs would move, wait or be lost; changes nothing")
@@ -72,32 +64,26 @@ Examples:
   roost what-if 'fail n1; add 20 web; drain n2' -o json
 `,
     )
-    .action((script: string, options: { file?: string }, command: Command) =>
-      withSession(io, command, async (session) => {
-        const definitions = options.file === undefined ? [] : await definitionsIn(io, options.file);
-        const request = { script, definitions, consistency: session.consistency };
-        const answer = await session.client.call("SchedulerService", "WhatIf", request, session.limits);
-        const form = structured(session);
-        if (form !== null) return printValue(io, form, session.json("WhatIfResponse")(answer));
-        io.out(whatIfText(io, answer));
-      }),
-    );
+    .sessionAction(async (session, script: string, options: { file?: string }) => {
+      const definitions = options.file === undefined ? [] : await definitionsIn(io, options.file);
+      const answer = await session.call("SchedulerService", "WhatIf", { script, definitions, consistency: session.consistency });
+      if (session.isStructured) return session.print(session.json("WhatIfResponse")(answer));
+      io.out(whatIfText(io, answer));
+    });
 }
 
-function addLive(scheduler: Command, io: Io, handlers: Handlers): void {
+function addLive(scheduler: RoostCommand, io: Io, handlers: Handlers): void {
   scheduler
     .command("export [file]")
     .description("write the cluster as a plan file; without a name, to standard output")
     .option("--history", "include the recorded decisions, so that the file can be replayed")
-    .action((file: string | undefined, options: { history?: boolean }, command: Command) =>
-      withSession(io, command, async (session) => {
-        const request = { history: options.history ?? false, consistency: session.consistency };
-        const { text } = await session.client.call("SchedulerService", "ExportPlanFile", request, session.limits);
-        if (file === undefined || file === "-") return io.out(text);
-        await io.writeFile(file, text);
-        io.err(`${file}: written\n`);
-      }),
-    );
+    .sessionAction(async (session, file: string | undefined, options: { history?: boolean }) => {
+      const request = { history: options.history ?? false, consistency: session.consistency };
+      const { text } = await session.call("SchedulerService", "ExportPlanFile", request);
+      if (file === undefined || file === "-") return io.out(text);
+      await io.writeFile(file, text);
+      io.err(`${file}: written\n`);
+    });
   scheduler
     .command("replay")
     .description("make recorded plans again, and say whether a VM would be placed elsewhere now")
@@ -108,7 +94,7 @@ function addLive(scheduler: Command, io: Io, handlers: Handlers): void {
     .option("--request <file>", "with --cluster: a request file, instead of the recording")
     .option("--answer <file>", "with --request: what `scheduler plan -o json` printed earlier")
     .addHelpText("after", "\nExamples:\n  roost scheduler replay\n  roost scheduler replay --set scheduler.scoring=consolidate\n")
-    .action(async (options: ReplayFlags, command: Command) => {
+    .action(async (options: ReplayFlags, command: RoostCommand) => {
       const settings = settingsOf(options.set ?? []);
       const from = wholeNumber("--from", options.from ?? "0");
       const to = options.to === undefined ? null : wholeNumber("--to", options.to);
@@ -141,15 +127,14 @@ interface ReplayFlags {
 async function replayLive(session: Session, asked: { from: number; to: number; settings: Record<string, string> }): Promise<void> {
   const { io } = session;
   const request = { fromRevision: asked.from, toRevision: asked.to, settings: asked.settings, consistency: session.consistency };
-  const answer = await session.client.call("SchedulerService", "ReplayPlans", request, session.limits);
+  const answer = await session.call("SchedulerService", "ReplayPlans", request);
   const { plans, oldestRevision: historyBegins } = answer;
-  const form = structured(session);
   const rows = plans.map(({ placedOnReplay: placedAgain, differences, ...plan }) => ({
     ...plan,
     placedAgain: placedAgain < 0 ? null : placedAgain,
     differences: differences.map(({ vm, before, after, reasons }) => ({ vm, before: before || null, after: after || null, reasons })),
   }));
-  if (form !== null) return printValue(io, form, session.json("ReplayPlansResponse")(answer));
+  if (session.isStructured) return session.print(session.json("ReplayPlansResponse")(answer));
   io.out(
     table(
       ["REVISION", "TIME", "KIND", "VMS", "PLACED", "AGAIN", "SAME", "DIFFERENCES"],
@@ -173,21 +158,23 @@ async function replayLive(session: Session, asked: { from: number; to: number; s
   if (rows.length === 0) io.err(`no plan is recorded in this range; the history begins at revision ${historyBegins}\n`);
 }
 
-function addOffline(scheduler: Command, io: Io, handlers: Handlers): void {
-  const add = (name: string, about: string): Command =>
+function addOffline(scheduler: RoostCommand, io: Io, handlers: Handlers): void {
+  const add = (name: string, about: string): RoostCommand =>
     scheduler
       .command(name)
       .description(about)
       .requiredOption("--cluster <file>", "the cluster, as a plan file; - reads standard input")
       .requiredOption("--request <file>", "the request, as a file");
-  add("plan", "plan a request on a cluster in a file").action(async (options: { cluster: string; request: string }, command: Command) => {
-    const { cluster, request } = options;
-    await printOffline(io, command, await handlers.schedulerPlan({ cluster, request }));
-  });
+  add("plan", "plan a request on a cluster in a file").action(
+    async (options: { cluster: string; request: string }, command: RoostCommand) => {
+      const { cluster, request } = options;
+      await printOffline(io, command, await handlers.schedulerPlan({ cluster, request }));
+    },
+  );
   add("explain", "why each node was taken or refused for one VM of a file")
     .requiredOption("--vm <name>", "the VM in question")
     .option("--why-not <node>", "the smallest change after which the VM would fit on this node; `all` for every node")
-    .action(async (options: { cluster: string; request: string; vm: string; whyNot?: string }, command: Command) => {
+    .action(async (options: { cluster: string; request: string; vm: string; whyNot?: string }, command: RoostCommand) => {
       const { cluster, request, vm, whyNot = null } = options;
       await printOffline(io, command, await handlers.schedulerExplain({ cluster, request }, { vm, whyNot }));
     });
@@ -196,7 +183,7 @@ function addOffline(scheduler: Command, io: Io, handlers: Handlers): void {
       .command("rebalance")
       .description("show live migrations that would spread the load of a cluster in a file more evenly")
       .requiredOption("--cluster <file>", "the cluster, as a plan file; - reads standard input"),
-  ).action(async ({ cluster, ...flags }: RebalanceFlags & { cluster: string }, command: Command) => {
+  ).action(async ({ cluster, ...flags }: RebalanceFlags & { cluster: string }, command: RoostCommand) => {
     const { maxMib = null, maxSteps = null, ...rest } = rebalanceLimits(flags);
     await printOffline(io, command, await handlers.schedulerRebalance(cluster, { maxMib, maxSteps, ...rest }));
   });
@@ -204,12 +191,12 @@ function addOffline(scheduler: Command, io: Io, handlers: Handlers): void {
     .command("what-if <statements>")
     .description("as `roost what-if`, on a cluster in a file")
     .requiredOption("--cluster <file>", "the cluster, as a plan file; - reads standard input")
-    .action(async (script: string, options: { cluster: string }, command: Command) =>
+    .action(async (script: string, options: { cluster: string }, command: RoostCommand) =>
       printOffline(io, command, await handlers.schedulerWhatIf(options.cluster, script)),
     );
 }
 
-async function printOffline(io: Io, command: Command, answer: OfflineAnswer): Promise<void> {
+async function printOffline(io: Io, command: RoostCommand, answer: OfflineAnswer): Promise<void> {
   const format = parseFormat(command.optsWithGlobals<GlobalOptions>().output);
   if (format === "json" || format === "yaml") return printValue(io, format, answer.json);
   io.out(table(answer.table.head, answer.table.rows));

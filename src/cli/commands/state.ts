@@ -1,15 +1,16 @@
 /** roost cluster verify, backup, restore, recover, rejoin: the replicated state as a whole. */
-import { type Command, Option } from "commander";
+import { Option } from "commander";
 import { CONFIG_RULES, type ConfigKey } from "../../base/config.ts";
 import { invalid } from "../../base/errors.ts";
 import { BACKUP_MAGIC, FrameReader } from "../../base/framed.ts";
 import { formatBytes } from "../../base/units.ts";
+import type { RoostCommand } from "../command.ts";
 import { EXIT, Exit } from "../exit.ts";
 import type { Handlers, RecoverAnswer, RejoinAnswer, RestoreAnswer } from "../handlers.ts";
 import { type Io, paint } from "../io.ts";
 import { timeText } from "../moment.ts";
 import { parseFormat, printValue } from "../output.ts";
-import { type GlobalOptions, withSession } from "../session.ts";
+import type { GlobalOptions } from "../session.ts";
 import { facts, table } from "../table.ts";
 
 /** A big state on a slow line. */
@@ -25,8 +26,8 @@ interface BackupHead {
   index: number;
 }
 
-export function addStateCommands(cluster: Command, io: Io, handlers: Handlers): void {
-  const state = cluster.parent!.command("state").description("back up and restore the cluster state: everything but the disks of VMs");
+export function addStateCommands(program: RoostCommand, cluster: RoostCommand, io: Io, handlers: Handlers): void {
+  const state = program.command("state").description("back up and restore the cluster state: everything but the disks of VMs");
   addVerify(cluster, io);
   addBackup(state, io);
   addRestore(state, io, handlers);
@@ -34,82 +35,76 @@ export function addStateCommands(cluster: Command, io: Io, handlers: Handlers): 
   addRejoin(cluster, io, handlers);
 }
 
-function addVerify(cluster: Command, io: Io): void {
+function addVerify(cluster: RoostCommand, io: Io): void {
   cluster
     .command("verify")
     .description("check that the state is the same on all nodes; exit code 1 if it differs on one")
-    .action((_options: object, command: Command) =>
-      withSession(io, command, async (session) => {
-        const answer = await session.client.call("ClusterService", "VerifyCluster", { requestId: io.newId() }, session.limits);
-        const differs = answer.nodes.some((node) => node.result === "differs");
-        if (session.format === "json" || session.format === "yaml")
-          await printValue(io, session.format, session.json("VerifyClusterResponse")(answer));
-        else {
-          const what = (node: (typeof answer.nodes)[number]): string =>
-            node.differences
-              .map(({ table: name, keyPrefix: first }) => (first === "" ? name : `${name}, first at keys ${first}…`))
-              .join("; ");
-          io.out(
-            table(
-              ["NODE", "RESULT", "WHERE"],
-              answer.nodes.map((node) => [node.node, node.result, what(node)]),
-            ),
-          );
-          const rows = answer.tables.reduce((sum, one) => sum + one.rows, 0);
-          io.out(
-            `\n${rows} rows in ${answer.tables.length} tables at revision ${answer.revision}: ${differs ? paint(io, "red", "not the same everywhere") : "the same on all that answered"}\n`,
-          );
-          if (differs)
-            io.err("hint: do not trust a node that differs: remove it and join it again; keep its data folder for a bug report\n");
-        }
-        if (differs) throw new Exit(EXIT.failed);
-      }),
-    );
+    .sessionAction(async (session) => {
+      const answer = await session.call("ClusterService", "VerifyCluster", { requestId: io.newId() });
+      const differs = answer.nodes.some((node) => node.result === "differs");
+      if (session.isStructured) await session.print(session.json("VerifyClusterResponse")(answer));
+      else {
+        const what = (node: (typeof answer.nodes)[number]): string =>
+          node.differences
+            .map(({ table: name, keyPrefix: first }) => (first === "" ? name : `${name}, first at keys ${first}…`))
+            .join("; ");
+        io.out(
+          table(
+            ["NODE", "RESULT", "WHERE"],
+            answer.nodes.map((node) => [node.node, node.result, what(node)]),
+          ),
+        );
+        const rows = answer.tables.reduce((sum, one) => sum + one.rows, 0);
+        io.out(
+          `\n${rows} rows in ${answer.tables.length} tables at revision ${answer.revision}: ${differs ? paint(io, "red", "not the same everywhere") : "the same on all that answered"}\n`,
+        );
+        if (differs) io.err("hint: do not trust a node that differs: remove it and join it again; keep its data folder for a bug report\n");
+      }
+      if (differs) throw new Exit(EXIT.failed);
+    });
 }
 
-function addBackup(state: Command, io: Io): void {
+function addBackup(state: RoostCommand, io: Io): void {
   state
     .command("backup <file>")
     .description("write a state backup to a new file; restoring it on other hosts needs the recovery key")
-    .action((path: string, _options: object, command: Command) =>
-      withSession(io, command, async (session) => {
-        const file = await io.createFile(path);
-        const reader = new FrameReader("the backup as it came", BACKUP_MAGIC);
-        let bytes = 0;
-        const heads: BackupHead[] = [];
-        try {
-          for await (const { data } of session.client.watch(
-            "ClusterService",
-            "DownloadStateBackup",
-            { consistency: session.consistency },
-            { signal: io.signal, timeoutMs: BACKUP_LIMIT_MS },
-          )) {
-            const [first] = reader.push(data);
-            if (heads.length === 0 && first !== undefined) heads.push(JSON.parse(new TextDecoder().decode(first)) as BackupHead);
-            await file.write(data);
-            bytes += data.length;
-          }
-          reader.finish();
-        } catch (thrown) {
-          await file.discard();
-          throw thrown;
+    .sessionAction(async (session, path: string) => {
+      const file = await io.createFile(path);
+      const reader = new FrameReader("the backup as it came", BACKUP_MAGIC);
+      let bytes = 0;
+      const heads: BackupHead[] = [];
+      try {
+        for await (const { data } of session.client.watch(
+          "ClusterService",
+          "DownloadStateBackup",
+          { consistency: session.consistency },
+          { signal: io.signal, timeoutMs: BACKUP_LIMIT_MS },
+        )) {
+          const [first] = reader.push(data);
+          if (heads.length === 0 && first !== undefined) heads.push(JSON.parse(new TextDecoder().decode(first)) as BackupHead);
+          await file.write(data);
+          bytes += data.length;
         }
-        await file.commit();
-        const [head] = heads;
-        const answer = {
-          file: path,
-          bytes,
-          clusterId: head?.clusterId ?? "",
-          generation: head?.generation ?? 0,
-          revision: head?.index ?? 0,
-        };
-        if (session.format === "json" || session.format === "yaml") return printValue(io, session.format, answer);
-        io.out(`${path}: ${formatBytes(bytes)}, cluster ${head?.name ?? ""} at revision ${answer.revision}\n`);
-      }),
-    );
+        reader.finish();
+      } catch (thrown) {
+        await file.discard();
+        throw thrown;
+      }
+      await file.commit();
+      const [head] = heads;
+      const answer = {
+        file: path,
+        bytes,
+        clusterId: head?.clusterId ?? "",
+        generation: head?.generation ?? 0,
+        revision: head?.index ?? 0,
+      };
+      if (session.isStructured) return session.print(answer);
+      io.out(`${path}: ${formatBytes(bytes)}, cluster ${head?.name ?? ""} at revision ${answer.revision}\n`);
+    });
 }
 
-function addRestore(state: Command, io: Io, handlers: Handlers): void {
+function addRestore(state: RoostCommand, io: Io, handlers: Handlers): void {
   const restore = state
     .command("restore <file>")
     .description("create a one-node cluster from a state backup, in an empty data directory; without --yes, only show what would happen")
@@ -122,7 +117,7 @@ function addRestore(state: Command, io: Io, handlers: Handlers): void {
     )
     .option("--yes", "really do it");
   for (const key of PLACE_KEYS) restore.addOption(new Option(CONFIG_RULES[key].flag, CONFIG_RULES[key].about));
-  restore.action(async (file: string, options: Record<string, unknown>, command: Command) => {
+  restore.action(async (file: string, options: Record<string, unknown>, command: RoostCommand) => {
     const flags: Partial<Record<ConfigKey, string>> = {};
     for (const key of PLACE_KEYS) {
       const value = options[key];
@@ -151,7 +146,7 @@ function fileOf(option: unknown): string | null {
   return typeof option === "string" ? option : null;
 }
 
-function addRecover(cluster: Command, io: Io, handlers: Handlers): void {
+function addRecover(cluster: RoostCommand, io: Io, handlers: Handlers): void {
   cluster
     .command("recover")
     .description("if the quorum is lost for good: continue with this node alone; without --yes it only says what would be lost")
@@ -161,7 +156,10 @@ function addRecover(cluster: Command, io: Io, handlers: Handlers): void {
     .option("--recovery-key-file <file>", RECOVERY_KEY)
     .option("--yes", "really do it")
     .action(
-      async (options: { data?: string; off?: string; yes?: boolean; acceptLoss?: boolean; recoveryKeyFile?: string }, command: Command) => {
+      async (
+        options: { data?: string; off?: string; yes?: boolean; acceptLoss?: boolean; recoveryKeyFile?: string },
+        command: RoostCommand,
+      ) => {
         const { yes = false, acceptLoss = false } = options;
         const answer = await handlers.recover({
           dataDir: dataDir(io, options.data),
@@ -175,14 +173,14 @@ function addRecover(cluster: Command, io: Io, handlers: Handlers): void {
     );
 }
 
-function addRejoin(cluster: Command, io: Io, handlers: Handlers): void {
+function addRejoin(cluster: RoostCommand, io: Io, handlers: Handlers): void {
   cluster
     .command("rejoin <address>")
     .description("bring back a node that was left out by a recover; it gets its state from the node at this address (host:port of the API)")
     .option("--data <path>", CONFIG_RULES.data.about)
     .option("--accept-loss", "continue although VMs run here that the cluster does not know; they are ended")
     .option("--yes", "really do it")
-    .action(async (address: string, options: { data?: string; yes?: boolean; acceptLoss?: boolean }, command: Command) => {
+    .action(async (address: string, options: { data?: string; yes?: boolean; acceptLoss?: boolean }, command: RoostCommand) => {
       const { yes = false, acceptLoss = false } = options;
       const answer = await handlers.rejoin({ dataDir: dataDir(io, options.data), address, yes, acceptLoss });
       await tell(io, command, answer, rejoinText(answer));
@@ -197,7 +195,7 @@ function names(text: unknown): string[] {
   return typeof text === "string" && text !== "" ? text.split(",").map((name) => name.trim()) : [];
 }
 
-async function tell(io: Io, command: Command, answer: object, text: string): Promise<void> {
+async function tell(io: Io, command: RoostCommand, answer: object, text: string): Promise<void> {
   const format = parseFormat(command.optsWithGlobals<GlobalOptions>().output);
   if (format === "json" || format === "yaml") await printValue(io, format, answer);
   else io.out(text);

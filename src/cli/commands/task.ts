@@ -1,15 +1,15 @@
 /** roost task …, roost vm tasks: what is done, what was done, and what it waits for. */
-import type { Command } from "commander";
 import { invalid } from "../../base/errors.ts";
 import { pairOf } from "../../base/pair.ts";
 import type { Task__Output } from "../../gen/roost/v1/task.ts";
 import { listParams, mapVmJobs } from "../../model/task/worker-jobs.ts";
+import type { RoostCommand } from "../command.ts";
 import { followTask } from "../follow-task.ts";
 import type { Io } from "../io.ts";
 import { timeText } from "../moment.ts";
-import { printList, printValue } from "../output.ts";
+import { printValue } from "../output.ts";
 import type { Column } from "../output.ts";
-import { eachOf, findAll, showEach, withSession } from "../session.ts";
+import { eachOf, findAll, showEach } from "../session.ts";
 import type { Session } from "../session.ts";
 import { paintTask, shortTime, taskLine, taskText, tookMs } from "../task-text.ts";
 
@@ -47,12 +47,12 @@ async function listTasks(
   const tasks: Task__Output[] = [];
   let pageToken = "";
   do {
-    const answer = await session.client.call(
-      "TaskService",
-      "ListTasks",
-      { ...filter, consistency: session.consistency, pageToken, pageSize: Math.min(1_000, most - tasks.length) },
-      session.limits,
-    );
+    const answer = await session.call("TaskService", "ListTasks", {
+      ...filter,
+      consistency: session.consistency,
+      pageToken,
+      pageSize: Math.min(1_000, most - tasks.length),
+    });
     tasks.push(...answer.tasks);
     pageToken = answer.nextPageToken;
   } while (pageToken !== "" && tasks.length < most);
@@ -73,16 +73,16 @@ async function printTasks(session: Session, options: ListOptions): Promise<void>
     throw invalid("--limit", `expected a whole number from 1 on, not ${JSON.stringify(options.limit)}`);
   const states = [...(options.state ?? []), ...(options.open === true ? ["open"] : [])];
   const tasks = await listTasks(session, { vm: options.vm ?? "", node: options.node ?? "", states }, most);
-  await printList(session.io, session.format, tasks, columns(session.io), session.json("Task"));
+  await session.printList("Task", tasks, columns(session.io));
 }
 
 async function getTask(session: Session, id: string): Promise<Task__Output> {
-  const { task } = await session.client.call("TaskService", "GetTask", { task: id, consistency: session.consistency }, session.limits);
+  const { task } = await session.call("TaskService", "GetTask", { task: id, consistency: session.consistency });
   if (task === null) throw invalid("task", "the answer has no task");
   return task;
 }
 
-export function addTaskCommands(program: Command, io: Io): void {
+export function addTaskCommands(program: RoostCommand, io: Io): void {
   const task = program.command("task").description("what roost does and has done, job by job (docs/tasks.md)");
 
   task
@@ -94,26 +94,22 @@ export function addTaskCommands(program: Command, io: Io): void {
     .option("--state <state...>", "waiting, running, rolling-back, done, failed, cancelled or unknown; open means the first three")
     .option("--open", "only tasks that have not ended")
     .option("--limit <n>", `largest number of tasks (default ${LIST_DEFAULT})`)
-    .action((options: ListOptions, command: Command) => withSession(io, command, (session) => printTasks(session, options)));
+    .sessionAction((session, options: ListOptions) => printTasks(session, options));
 
   task
     .command("show <task...>")
     .description("what happened, what was undone, what the task waits for, and what you can do")
-    .action((ids: string[], _options: object, command: Command) =>
-      withSession(io, command, (session) =>
-        showEach(session, ids, { find: (id) => getTask(session, id), json: session.json("Task"), text: (one) => taskText(io, one) }),
-      ),
+    .sessionAction((session, ids: string[]) =>
+      showEach(session, ids, { find: (id) => getTask(session, id), json: session.json("Task"), text: (one) => taskText(io, one) }),
     );
 
   task
     .command("watch <task>")
     .description("follow a task to its end; exit code 8 if it did not succeed")
-    .action((id: string, _options: object, command: Command) =>
-      withSession(io, command, async (session) => {
-        const first = await getTask(session, id);
-        await followTask(session, { id: first.id, name: first.objectName }, { onward: false });
-      }),
-    );
+    .sessionAction(async (session, id: string) => {
+      const first = await getTask(session, id);
+      await followTask(session, { id: first.id, name: first.objectName }, { onward: false });
+    });
 
   const jobs = mapVmJobs((name, job) => {
     const params = [...listParams(job)].map(([key, { kind }]) => (kind === "optional" ? ` [${key}=…]` : ` ${key}=…`));
@@ -124,55 +120,49 @@ export function addTaskCommands(program: Command, io: Io): void {
     .description("Run a background job on a VM")
     .option("-w, --wait", "wait for the job, and print its result")
     .addHelpText("after", `\nJobs:\n${Object.values(jobs).join("\n")}`)
-    .action((job: string, vm: string, pairs: string[], options: { wait?: boolean }, command: Command) =>
-      withSession(io, command, async (session) => {
-        const request = { vm, job, params: Object.fromEntries(pairs.map((pair) => pairOf("params", pair))), requestId: io.newId() };
-        let { task: started } = await session.client.call("TaskService", "StartTask", request, session.limits);
-        if (started === null) return;
-        if (options.wait === true) {
-          await followTask(session, { id: started.id, name: started.objectName }, { onward: false });
-          started = await getTask(session, started.id);
-        }
-        const result = started.jobs[0]?.resultJson ?? "";
-        if (session.format === "json" || session.format === "yaml") await printValue(io, session.format, session.json("Task")(started));
-        else if (result === "") io.out(`${started.id}: ${taskLine(io, started)}\n`);
-        else await printValue(io, "yaml", JSON.parse(result) as object);
-      }),
-    );
+    .sessionAction(async (session, job: string, vm: string, pairs: string[], options: { wait?: boolean }) => {
+      const request = { vm, job, params: Object.fromEntries(pairs.map((pair) => pairOf("params", pair))), requestId: io.newId() };
+      let { task: started } = await session.call("TaskService", "StartTask", request);
+      if (started === null) return;
+      if (options.wait === true) {
+        await followTask(session, { id: started.id, name: started.objectName }, { onward: false });
+        started = await getTask(session, started.id);
+      }
+      const result = started.jobs[0]?.resultJson ?? "";
+      if (session.isStructured) await session.print(session.json("Task")(started));
+      else if (result === "") io.out(`${started.id}: ${taskLine(io, started)}\n`);
+      else await printValue(io, "yaml", JSON.parse(result) as object);
+    });
 
   task
     .command("cancel <task...>")
     .description("cancel tasks: one that waits is removed; one that runs ends its job and undoes everything")
     .option("-w, --wait", "follow to the end, up to --timeout (default 5m)")
-    .action((ids: string[], options: { wait?: boolean }, command: Command) =>
-      withSession(io, command, async (session) => {
-        const done: Task__Output[] = [];
-        const find = async (text: string): Promise<{ id: string; name: string }> => {
-          const { id } = await getTask(session, text);
-          return { id, name: id };
-        };
-        await eachOf(io, await findAll(io, ids, { what: "task", find }), async ({ id }) => {
-          const answer = await session.client.call("TaskService", "CancelTask", { task: id, requestId: io.newId() }, session.limits);
-          let last = answer.task;
-          if (last === null) return;
-          if (options.wait === true) {
-            await followTask(session, { id: last.id, name: last.objectName }, { onward: false, goal: "cancelled" });
-            last = await getTask(session, id);
-          }
-          done.push(last);
-          if (session.format === "table" || session.format === "wide") io.out(`${last.id}: ${taskLine(io, last)}\n`);
-        });
-        if (session.format === "json" || session.format === "yaml") await printValue(io, session.format, done.map(session.json("Task")));
-      }),
-    );
+    .sessionAction(async (session, ids: string[], options: { wait?: boolean }) => {
+      const done: Task__Output[] = [];
+      const find = async (text: string): Promise<{ id: string; name: string }> => {
+        const { id } = await getTask(session, text);
+        return { id, name: id };
+      };
+      await eachOf(io, await findAll(io, ids, { what: "task", find }), async ({ id }) => {
+        const answer = await session.call("TaskService", "CancelTask", { task: id, requestId: io.newId() });
+        let last = answer.task;
+        if (last === null) return;
+        if (options.wait === true) {
+          await followTask(session, { id: last.id, name: last.objectName }, { onward: false, goal: "cancelled" });
+          last = await getTask(session, id);
+        }
+        done.push(last);
+        if (!session.isStructured) io.out(`${last.id}: ${taskLine(io, last)}\n`);
+      });
+      if (session.isStructured) await session.print(done.map(session.json("Task")));
+    });
 }
 
-export function addVmTasks(vm: Command, io: Io): void {
+export function addVmTasks(vm: RoostCommand): void {
   vm.command("tasks <vm>")
     .description("tasks of a VM, the newest first")
     .option("--open", "only tasks that have not ended")
     .option("--limit <n>", `largest number of tasks (default ${LIST_DEFAULT})`)
-    .action((name: string, options: ListOptions, command: Command) =>
-      withSession(io, command, (session) => printTasks(session, { ...options, vm: name })),
-    );
+    .sessionAction((session, name: string, options: ListOptions) => printTasks(session, { ...options, vm: name }));
 }

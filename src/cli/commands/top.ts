@@ -1,11 +1,11 @@
 /** roost top: what nodes and VMs use now, the busiest first (OBS-3). */
-import type { Command } from "commander";
 import { invalid } from "../../base/errors.ts";
 import type { ListUsageResponse__Output, NodeUsage__Output, Usage__Output, VmUsage__Output } from "../../gen/roost/v1/usage.ts";
+import type { RoostCommand } from "../command.ts";
 import { type Io, paint } from "../io.ts";
 import { timeText } from "../moment.ts";
-import { type Column, columnsText, isForPeople, printValue } from "../output.ts";
-import { type Session, withSession } from "../session.ts";
+import { type Column, columnsText, isForPeople } from "../output.ts";
+import type { Session } from "../session.ts";
 import { percentText, sizeText } from "../usage.ts";
 
 const AGAIN_MS = 5_000;
@@ -44,7 +44,7 @@ const VM_COLUMNS: Column<VmUsage__Output>[] = [
   ...COLUMNS,
 ];
 
-export function addTopCommand(program: Command, io: Io): void {
+export function addTopCommand(program: RoostCommand, io: Io): void {
   program
     .command("top")
     .description("what nodes and VMs use now, the busiest first; on a terminal it goes on until you interrupt it")
@@ -52,24 +52,22 @@ export function addTopCommand(program: Command, io: Io): void {
     .option("--sort <by>", `${Object.keys(SORTS).join(", ")}`, "cpu")
     .option("--once", "print it once, all VMs")
     .addHelpText("after", "\nExample:\n  roost top --sort disk\n  roost top -o json | jq '.vms[0]'\n")
-    .action((options: { node?: string[]; sort: string; once?: boolean }, command: Command) =>
-      withSession(io, command, async (session) => {
-        const by = Object.hasOwn(SORTS, options.sort) ? SORTS[options.sort] : undefined;
-        if (by === undefined)
-          throw invalid("--sort", `expected one of ${Object.keys(SORTS).join(", ")}, not ${JSON.stringify(options.sort)}`);
-        const look = (): Promise<ListUsageResponse__Output> => sorted(session, options.node ?? [], by);
-        if (!isForPeople(session.format)) return await printValue(io, session.format, session.json("ListUsageResponse")(await look()));
-        if (io.screen === null || options.once === true) return io.out(pageOf(io, await look()));
-        while (!io.signal.aborted) {
-          io.screen.show(`${paint(io, "bold", "roost top")}  ${timeText(io.nowMs())}  by ${options.sort}\n\n${pageOf(io, await look())}`);
-          await pause(io.signal);
-        }
-      }),
-    );
+    .sessionAction(async (session, options: { node?: string[]; sort: string; once?: boolean }) => {
+      const by = Object.hasOwn(SORTS, options.sort) ? SORTS[options.sort] : undefined;
+      if (by === undefined)
+        throw invalid("--sort", `expected one of ${Object.keys(SORTS).join(", ")}, not ${JSON.stringify(options.sort)}`);
+      const look = (): Promise<ListUsageResponse__Output> => sorted(session, options.node ?? [], by);
+      if (!isForPeople(session.format)) return await session.print(session.json("ListUsageResponse")(await look()));
+      if (io.screen === null || options.once === true) return io.out(pageOf(io, await look()));
+      while (!io.signal.aborted) {
+        io.screen.show(`${paint(io, "bold", "roost top")}  ${timeText(io.nowMs())}  by ${options.sort}\n\n${pageOf(io, await look())}`);
+        await pause(io.signal);
+      }
+    });
 }
 
-async function sorted({ client, limits }: Session, nodes: string[], by: (row: Used) => number): Promise<ListUsageResponse__Output> {
-  const answer = await client.call("UsageService", "ListUsage", { nodes }, limits);
+async function sorted({ call }: Session, nodes: string[], by: (row: Used) => number): Promise<ListUsageResponse__Output> {
+  const answer = await call("UsageService", "ListUsage", { nodes });
   return { ...answer, nodes: answer.nodes.toSorted((a, b) => by(b) - by(a)), vms: answer.vms.toSorted((a, b) => by(b) - by(a)) };
 }
 

@@ -1,13 +1,12 @@
 /** roost trash …, roost vm undelete: deleted VMs whose disks are kept. */
-import type { Command } from "commander";
 import { formatBytes } from "../../base/units.ts";
 import type { TrashedVm__Output } from "../../gen/roost/v1/vm.ts";
+import type { RoostCommand } from "../command.ts";
 import { confirm, YES } from "../confirm.ts";
 import { followTask } from "../follow-task.ts";
 import type { Io } from "../io.ts";
 import { timeText } from "../moment.ts";
-import { printList, printValue } from "../output.ts";
-import { withSession } from "../session.ts";
+import { printValue } from "../output.ts";
 import { shortTime } from "../task-text.ts";
 
 /** With several names: those that are meant; the service says which of them it does not know. */
@@ -15,67 +14,55 @@ function chosen(vms: readonly TrashedVm__Output[], names: readonly string[]): Tr
   return names.length === 0 ? [...vms] : vms.filter(({ id, name }) => names.some((text) => text === name || id.startsWith(text)));
 }
 
-export function addTrashCommands(program: Command, io: Io): void {
+export function addTrashCommands(program: RoostCommand, io: Io): void {
   const trash = program.command("trash").description("deleted VMs whose disks are kept for a while (docs/pools.md)");
 
   trash
     .command("list")
     .alias("ls")
     .description("deleted VMs that you can bring back, and for how long")
-    .action((_options: object, command: Command) =>
-      withSession(io, command, async ({ client, consistency, limits, format, json }) => {
-        const { vms } = await client.call("VmService", "ListTrash", { consistency }, limits);
-        await printList(
-          io,
-          format,
-          vms,
-          [
-            { header: "VM", cell: (row) => row.name },
-            { header: "DELETED", cell: (row) => timeText(row.deletedAtMs) },
-            { header: "KEPT FOR", cell: (row) => shortTime(Math.max(0, row.expiresAtMs - io.nowMs())), right: true },
-            { header: "DISKS", cell: (row) => String(row.volumes.length), right: true },
-            { header: "SIZE", cell: (row) => formatBytes(row.sizeBytes), right: true },
-            { header: "BY", cell: (row) => row.deletedBy, wide: true },
-            { header: "ID", cell: (row) => row.id, wide: true },
-          ],
-          json("TrashedVm"),
-        );
-      }),
-    );
+    .sessionAction(async ({ call, consistency, printList }) => {
+      const { vms } = await call("VmService", "ListTrash", { consistency });
+      await printList("TrashedVm", vms, [
+        { header: "VM", cell: (row) => row.name },
+        { header: "DELETED", cell: (row) => timeText(row.deletedAtMs) },
+        { header: "KEPT FOR", cell: (row) => shortTime(Math.max(0, row.expiresAtMs - io.nowMs())), right: true },
+        { header: "DISKS", cell: (row) => String(row.volumes.length), right: true },
+        { header: "SIZE", cell: (row) => formatBytes(row.sizeBytes), right: true },
+        { header: "BY", cell: (row) => row.deletedBy, wide: true },
+        { header: "ID", cell: (row) => row.id, wide: true },
+      ]);
+    });
 
   trash
     .command("empty [vm...]")
     .description("delete the disks of these deleted VMs now, or of all; asks before")
     .option(...YES)
     .option("-w, --wait", "follow to the end, up to --timeout (default 5m)")
-    .action((names: string[], { yes = false, wait = false }: { yes?: boolean; wait?: boolean }, command: Command) =>
-      withSession(io, command, async (session) => {
-        const { client, consistency, limits } = session;
-        const { vms } = await client.call("VmService", "ListTrash", { consistency }, limits);
-        const losses = chosen(vms, names).map(
-          (row) => `vm ${row.name}: ${row.volumes.length} ${row.volumes.length === 1 ? "disk" : "disks"}, ${formatBytes(row.sizeBytes)}`,
-        );
-        await confirm(io, losses, "Delete them? Nothing brings them back.", yes);
-        const ids = names.length === 0 ? vms.map(({ id }) => id) : names;
-        if (ids.length === 0) return io.out("the trash is empty\n");
-        const { tasks } = await client.call("VmService", "EmptyTrash", { vms: ids, requestId: io.newId() }, limits);
-        for (const id of wait ? tasks : []) await followTask(session, { id, name: "trash" }, { onward: false });
-        io.out(`${tasks.length} ${tasks.length === 1 ? "VM" : "VMs"} ${wait ? "deleted" : `to be deleted: ${tasks.join(", ")}`}\n`);
-      }),
-    );
+    .sessionAction(async (session, names: string[], { yes = false, wait = false }: { yes?: boolean; wait?: boolean }) => {
+      const { call, consistency } = session;
+      const { vms } = await call("VmService", "ListTrash", { consistency });
+      const losses = chosen(vms, names).map(
+        (row) => `vm ${row.name}: ${row.volumes.length} ${row.volumes.length === 1 ? "disk" : "disks"}, ${formatBytes(row.sizeBytes)}`,
+      );
+      await confirm(io, losses, "Delete them? Nothing brings them back.", yes);
+      const ids = names.length === 0 ? vms.map(({ id }) => id) : names;
+      if (ids.length === 0) return io.out("the trash is empty\n");
+      const { tasks } = await call("VmService", "EmptyTrash", { vms: ids, requestId: io.newId() });
+      for (const id of wait ? tasks : []) await followTask(session, { id, name: "trash" }, { onward: false });
+      io.out(`${tasks.length} ${tasks.length === 1 ? "VM" : "VMs"} ${wait ? "deleted" : `to be deleted: ${tasks.join(", ")}`}\n`);
+    });
 }
 
-export function addUndelete(vm: Command, io: Io): void {
+export function addUndelete(vm: RoostCommand, io: Io): void {
   vm.command("undelete <vm>")
     .description("bring a deleted VM back, off, with its definition, disks and addresses")
     .option("--name <name>", "new name, if another VM has the old one now")
-    .action((text: string, { name = "" }: { name?: string }, command: Command) =>
-      withSession(io, command, async ({ client, limits, format, json }) => {
-        const answer = await client.call("VmService", "UndeleteVm", { vm: text, name, requestId: io.newId() }, limits);
-        const row = answer.vm;
-        if (row === null) return;
-        if (format === "json" || format === "yaml") return printValue(io, format, json("Vm")(row));
-        io.out(`${row.name}: is back, ${row.state}; roost vm start ${row.name} starts it\n`);
-      }),
-    );
+    .sessionAction(async ({ call, format, json }, text: string, { name = "" }: { name?: string }) => {
+      const answer = await call("VmService", "UndeleteVm", { vm: text, name, requestId: io.newId() });
+      const row = answer.vm;
+      if (row === null) return;
+      if (format === "json" || format === "yaml") return printValue(io, format, json("Vm")(row));
+      io.out(`${row.name}: is back, ${row.state}; roost vm start ${row.name} starts it\n`);
+    });
 }

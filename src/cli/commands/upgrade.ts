@@ -1,5 +1,4 @@
 /** roost upgrade: another version on this host, or on all nodes, one after the other (HOST-9). */
-import type { Command } from "commander";
 import { CONFIG_RULES } from "../../base/config.ts";
 import { asRoostError, RoostError } from "../../base/errors.ts";
 import { allPages } from "../../base/pages.ts";
@@ -8,6 +7,7 @@ import type { RpcClient } from "../../base/rpc/rpc-client.ts";
 import { someOf } from "../../base/some-of.ts";
 import { formatBytes } from "../../base/units.ts";
 import type { Node__Output, Upgrade__Output } from "../../gen/roost/v1/node.ts";
+import type { RoostCommand } from "../command.ts";
 import { connectLasting, connectTo } from "../context.ts";
 import type { FileAnswer, Handlers } from "../handlers.ts";
 import type { Io } from "../io.ts";
@@ -24,7 +24,7 @@ const LOOK_MS = 500;
 const UPGRADE_MS = 15 * 60_000;
 const WHOLE_MS = 120_000;
 
-export function addUpgradeCommand(program: Command, io: Io, handlers: Handlers): void {
+export function addUpgradeCommand(program: RoostCommand, io: Io, handlers: Handlers): void {
   addSuccessorCommand(program, handlers);
   program
     .command("upgrade <file>")
@@ -41,7 +41,7 @@ If a node does not get ready with the new version, it gets its earlier one back,
 New features are there when all nodes have the new version. Until then every node can go back: roost upgrade OLD-FILE
 `,
     )
-    .action(async (file: string, options: { all?: boolean; data?: string }, command: Command) => {
+    .action(async (file: string, options: { all?: boolean; data?: string }, command: RoostCommand) => {
       const path = file.startsWith("/") ? file : `${io.env["PWD"] ?? process.cwd()}/${file}`;
       if (options.all === true) return await withSession(io, command, (session) => upgradeAll(session, command, handlers, path));
       const format = parseFormat(command.optsWithGlobals<GlobalOptions>().output);
@@ -51,7 +51,7 @@ New features are there when all nodes have the new version. Until then every nod
 }
 
 /** For the upgrade itself, which starts this process. */
-function addSuccessorCommand(program: Command, handlers: Handlers): void {
+function addSuccessorCommand(program: RoostCommand, handlers: Handlers): void {
   program
     .command("upgrade-successor <pid>", { hidden: true })
     .requiredOption("--data <dir>")
@@ -88,12 +88,12 @@ interface Target {
   planned: Upgrade__Output;
 }
 
-async function upgradeAll(session: Session, command: Command, handlers: Handlers, path: string): Promise<void> {
+async function upgradeAll(session: Session, command: RoostCommand, handlers: Handlers, path: string): Promise<void> {
   const { io, format } = session;
   const flags = command.optsWithGlobals<GlobalOptions>();
   const nodes = (await nodesOf(session.client, session)).filter(({ state }) => state !== "removed");
   const away = nodes.filter(isAway);
-  await session.client.call("NodeService", "GetUpgrade", {}, session.limits).catch((thrown: unknown) => {
+  await session.call("NodeService", "GetUpgrade", {}).catch((thrown: unknown) => {
     throw asRoostError(thrown).fault.kind === "unsupported" ? tooOld("the node that answers") : thrown;
   });
   io.dryRun?.()?.skip(

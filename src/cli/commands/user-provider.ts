@@ -1,10 +1,10 @@
 /** roost user provider …: the identity provider at which users may log in. */
-import type { Command } from "commander";
 import { invalid } from "../../base/errors.ts";
 import type { Provider__Output } from "../../gen/roost/v1/user.ts";
+import type { RoostCommand } from "../command.ts";
 import type { Io } from "../io.ts";
 import { printValue } from "../output.ts";
-import { type Session, withSession } from "../session.ts";
+import type { Session } from "../session.ts";
 import { facts } from "../table.ts";
 
 interface SetFlags {
@@ -45,16 +45,12 @@ async function show({ io, format, json }: Session, provider: Provider__Output | 
   );
 }
 
-export function addProviderCommands(user: Command, io: Io): void {
+export function addProviderCommands(user: RoostCommand, io: Io): void {
   const provider = user.command("provider").description("the identity provider (OpenID Connect) at which users may log in");
   provider
     .command("show")
     .description("the provider, and which claims give which role")
-    .action((_options: object, command: Command) =>
-      withSession(io, command, async (session) =>
-        show(session, (await session.client.call("UserService", "GetProvider", {}, session.limits)).provider),
-      ),
-    );
+    .sessionAction(async (session) => show(session, (await session.call("UserService", "GetProvider", {})).provider));
   provider
     .command("set")
     .description("let users log in at this provider, with the roles that their claims give")
@@ -74,22 +70,18 @@ At the provider, register http://127.0.0.1/done as an address to return to, with
   roost login --browser
 `,
     )
-    .action((flags: SetFlags, command: Command) =>
-      withSession(io, command, async (session) => {
-        const { issuer, clientId, secretFile, scope = "", nameClaim = "", grant } = flags;
-        const secret = secretFile === undefined ? "" : secretFile === "-" ? await io.readStdin() : await io.readFile(secretFile);
-        const provider = { issuer, clientId, scope, nameClaim, rules: grant.map(readRule) };
-        const request = { provider, clientSecret: secret.trim(), requestId: io.newId() };
-        await show(session, (await session.client.call("UserService", "SetProvider", request, session.limits)).provider);
-      }),
-    );
+    .sessionAction(async (session, flags: SetFlags) => {
+      const { issuer, clientId, secretFile, scope = "", nameClaim = "", grant } = flags;
+      const secret = secretFile === undefined ? "" : secretFile === "-" ? await io.readStdin() : await io.readFile(secretFile);
+      const provider = { issuer, clientId, scope, nameClaim, rules: grant.map(readRule) };
+      const request = { provider, clientSecret: secret.trim(), requestId: io.newId() };
+      await show(session, (await session.call("UserService", "SetProvider", request)).provider);
+    });
   provider
     .command("unset")
     .description("nobody logs in there any more; sessions go on until they end, and the users stay")
-    .action((_options: object, command: Command) =>
-      withSession(io, command, async ({ client, limits }) => {
-        await client.call("UserService", "UnsetProvider", { requestId: io.newId() }, limits);
-        io.out("no identity provider is set any more\n");
-      }),
-    );
+    .sessionAction(async ({ call }) => {
+      await call("UserService", "UnsetProvider", { requestId: io.newId() });
+      io.out("no identity provider is set any more\n");
+    });
 }

@@ -1,15 +1,15 @@
 /** roost user …: who may do what, and with which tokens. */
-import type { Command } from "commander";
 import { invalid } from "../../base/errors.ts";
 import { endText, parseDuration } from "../../base/units.ts";
 import type { Grants__Output, User__Output, UserToken__Output } from "../../gen/roost/v1/user.ts";
+import type { RoostCommand } from "../command.ts";
 import { contextText } from "../context.ts";
 import type { Io } from "../io.ts";
 import { timeText } from "../moment.ts";
-import { type Column, printList, printValue } from "../output.ts";
+import { type Column, printValue } from "../output.ts";
 import { addProviderCommands } from "./user-provider.ts";
 import { addPasswordCommand } from "./login.ts";
-import { eachItem, type Session, withSession } from "../session.ts";
+import { eachItem, type Session } from "../session.ts";
 import { facts, table } from "../table.ts";
 
 interface RoleFlags {
@@ -56,8 +56,8 @@ function tokenColumns(nowMs: number): Column<UserToken__Output>[] {
   ];
 }
 
-async function getUser({ client, limits }: Session, name: string): Promise<User__Output> {
-  const { user } = await client.call("UserService", "GetUser", { user: name }, limits);
+async function getUser({ call }: Session, name: string): Promise<User__Output> {
+  const { user } = await call("UserService", "GetUser", { user: name });
   if (user === null) throw new Error("the answer has no user");
   return user;
 }
@@ -83,8 +83,8 @@ function userText(user: User__Output, nowMs: number): string {
 
 /** Who calls, also where he is no user: root on a node, or anybody before there are users. */
 async function showCaller(session: Session): Promise<void> {
-  const { io, client, limits, format } = session;
-  const caller = await client.call("UserService", "GetCaller", {}, limits);
+  const { io, call, format } = session;
+  const caller = await call("UserService", "GetCaller", {});
   if (format === "json" || format === "yaml") return printValue(io, format, session.json("GetCallerResponse")(caller));
   io.out(
     facts([
@@ -98,29 +98,25 @@ async function showCaller(session: Session): Promise<void> {
   );
 }
 
-export function addUserCommands(program: Command, io: Io): void {
+export function addUserCommands(program: RoostCommand, io: Io): void {
   const user = program.command("user").description("who may do what, and with which tokens");
   user
     .command("list")
     .alias("ls")
     .description("users and their roles")
-    .action((_options: object, command: Command) =>
-      withSession(io, command, async ({ client, limits, format, json }) => {
-        const { users } = await client.call("UserService", "ListUsers", {}, limits);
-        await printList(io, format, users, COLUMNS, json("User"));
-      }),
-    );
+    .sessionAction(async ({ call, printList }) => {
+      const { users } = await call("UserService", "ListUsers", {});
+      await printList("User", users, COLUMNS);
+    });
   user
     .command("show [name]")
     .description("a user with all tokens; without a name: who you are to the cluster, and what you may do")
-    .action((name: string | undefined, _options: object, command: Command) =>
-      withSession(io, command, async (session) => {
-        if (name === undefined) return showCaller(session);
-        const found = await getUser(session, name);
-        if (session.format === "json" || session.format === "yaml") return printValue(io, session.format, session.json("User")(found));
-        io.out(userText(found, io.nowMs()));
-      }),
-    );
+    .sessionAction(async (session, name: string | undefined) => {
+      if (name === undefined) return showCaller(session);
+      const found = await getUser(session, name);
+      if (session.isStructured) return session.print(session.json("User")(found));
+      io.out(userText(found, io.nowMs()));
+    });
   user
     .command("create <name>")
     .description("make a user; the first one has to be an admin")
@@ -137,74 +133,63 @@ viewer looks; operator also works with VMs; admin also changes nodes, pools, set
   roost context issue --user olga --out olga.yaml     what she calls the cluster with
 `,
     )
-    .action((name: string, options: RoleFlags & { description?: string }, command: Command) =>
-      withSession(io, command, async ({ client, limits, format, json }) => {
-        const request = { name, description: options.description ?? "", grants: grantsOf(options), requestId: io.newId() };
-        const { user: made } = await client.call("UserService", "CreateUser", request, limits);
-        if (made === null) return;
-        if (format === "json" || format === "yaml") return printValue(io, format, json("User")(made));
-        io.out(
-          `${name}: made, ${grantsText(made.grants) || "without a role"}; roost context issue --user ${name} --out FILE gives access\n`,
-        );
-      }),
-    );
+    .sessionAction(async ({ call, format, json }, name: string, options: RoleFlags & { description?: string }) => {
+      const request = { name, description: options.description ?? "", grants: grantsOf(options), requestId: io.newId() };
+      const { user: made } = await call("UserService", "CreateUser", request);
+      if (made === null) return;
+      if (format === "json" || format === "yaml") return printValue(io, format, json("User")(made));
+      io.out(`${name}: made, ${grantsText(made.grants) || "without a role"}; roost context issue --user ${name} --out FILE gives access\n`);
+    });
   user
     .command("set <name>")
     .description("change roles; what is not named stays as it is")
     .option(`${ROLE[0]}`, `${ROLE[1]}; none takes it away`)
     .option(`${VDC[0]}`, `${VDC[1]}; NAME=none takes it away`)
     .option("--description <text>", "who that is")
-    .action((name: string, options: RoleFlags & { description?: string }, command: Command) =>
-      withSession(io, command, async ({ client, limits, format, json }) => {
-        const { description } = options;
-        if (options.role === undefined && options.vdc === undefined && description === undefined)
-          throw invalid("", "expected --role, --vdc or --description");
-        const request = {
-          user: name,
-          grants: grantsOf(options),
-          requestId: io.newId(),
-          ...(description === undefined ? {} : { description }),
-        };
-        const { user: after } = await client.call("UserService", "UpdateUser", request, limits);
-        if (after === null) return;
-        if (format === "json" || format === "yaml") return printValue(io, format, json("User")(after));
-        io.out(`${name}: ${grantsText(after.grants) || "no role"}\n`);
-      }),
-    );
+    .sessionAction(async ({ call, format, json }, name: string, options: RoleFlags & { description?: string }) => {
+      const { description } = options;
+      if (options.role === undefined && options.vdc === undefined && description === undefined)
+        throw invalid("", "expected --role, --vdc or --description");
+      const { user: after } = await call("UserService", "UpdateUser", {
+        user: name,
+        grants: grantsOf(options),
+        requestId: io.newId(),
+        ...(description === undefined ? {} : { description }),
+      });
+      if (after === null) return;
+      if (format === "json" || format === "yaml") return printValue(io, format, json("User")(after));
+      io.out(`${name}: ${grantsText(after.grants) || "no role"}\n`);
+    });
   user
     .command("revoke <name...>")
     .description("end what a user calls with, at once, on all nodes: certificates, tokens, sessions, password")
     .option("--serial <hex>", "only the certificate with this serial number, which roost audit log shows")
-    .action((names: string[], { serial = "" }: { serial?: string }, command: Command) =>
-      withSession(io, command, async ({ client, limits }) => {
-        await eachItem(io, names, async (name) => {
-          await client.call("UserService", "RevokeUser", { user: name, serial, requestId: io.newId() }, limits);
-          if (serial !== "")
-            return io.out(`${name}: a certificate with this serial is refused from now on; what was issued with it stays good\n`);
-          io.out(
-            `${name}: certificates, tokens, sessions and password are refused from now on; roost context issue --user ${name} gives access again\n`,
-          );
-        });
-      }),
-    );
+    .sessionAction(async ({ call }, names: string[], { serial = "" }: { serial?: string }) => {
+      await eachItem(io, names, async (name) => {
+        await call("UserService", "RevokeUser", { user: name, serial, requestId: io.newId() });
+        if (serial !== "")
+          return io.out(`${name}: a certificate with this serial is refused from now on; what was issued with it stays good\n`);
+        io.out(
+          `${name}: certificates, tokens, sessions and password are refused from now on; roost context issue --user ${name} gives access again\n`,
+        );
+      });
+    });
   user
     .command("delete <name...>")
     .alias("rm")
     .description("a user is none any more: all certificates, tokens and sessions end at once")
-    .action((names: string[], _options: object, command: Command) =>
-      withSession(io, command, async ({ client, limits }) => {
-        await eachItem(io, names, async (name) => {
-          await client.call("UserService", "DeleteUser", { user: name, requestId: io.newId() }, limits);
-          io.out(`${name}: deleted\n`);
-        });
-      }),
-    );
+    .sessionAction(async ({ call }, names: string[]) => {
+      await eachItem(io, names, async (name) => {
+        await call("UserService", "DeleteUser", { user: name, requestId: io.newId() });
+        io.out(`${name}: deleted\n`);
+      });
+    });
   addPasswordCommand(user, io);
   addProviderCommands(user, io);
   addUserTokenCommands(user, io);
 }
 
-function addUserTokenCommands(user: Command, io: Io): void {
+function addUserTokenCommands(user: RoostCommand, io: Io): void {
   const token = user.command("token").description("API tokens, for programs");
   token
     .command("create <name>")
@@ -224,68 +209,61 @@ For a job that may restart the VMs of one vdc and nothing else:
   ROOST_CONTEXT=./nightly.yaml roost vm restart shop
 `,
     )
-    .action((name: string, options: RoleFlags & { user?: string; only?: string[]; ttl?: string; out?: string }, command: Command) =>
-      withSession(io, command, async (session) => {
-        const { client, limits, format } = session;
-        const ttl = options.ttl === undefined ? null : parseDuration(options.ttl);
-        if (ttl !== null && !ttl.ok) throw invalid("--ttl", `expected ${ttl.expected}`);
-        const file = options.out === undefined ? null : await io.createFile(options.out);
-        const request = {
-          user: options.user ?? "",
-          name,
-          grants: grantsOf(options),
-          allowedMethods: options.only ?? [],
-          ttlMs: ttl?.value ?? 0,
-        };
-        const made = await client.call("UserService", "CreateUserToken", { ...request, requestId: io.newId() }, limits);
-        if (file !== null) {
-          const { clusterName } = await client.call("UserService", "GetCaller", {}, limits);
-          const ids = made.endpoints.map(({ nodeId }) => nodeId);
-          const text = await contextText({
-            name: clusterName,
-            endpoints: made.endpoints.map(({ address }) => address),
-            ca: made.caCertificate,
-            token: made.token,
-            nodes: ids,
-            voters: ids,
-            seenMs: io.nowMs(),
-          });
-          await file.write(new TextEncoder().encode(text));
-          await file.commit();
-        }
-        if (format === "json" || format === "yaml")
-          return printValue(io, format, session.json("CreateUserTokenResponse")({ ...made, token: file === null ? made.token : "" }));
-        const { info } = made;
-        if (info !== null) {
-          const only = info.allowedMethods.length === 0 ? "" : `; of what changes something, only ${info.allowedMethods.join(", ")}`;
-          io.err(`Ends ${endText(info.expiresAtMs, io.nowMs())}; may: ${grantsText(info.grants)}${only}\n`);
-        }
-        if (file !== null) return;
-        if (io.isOpenToOthers(null))
-          io.err("warning: others on this machine can read the file that this is written to, and use the token\n");
-        io.out(`${made.token}\n`);
-      }),
-    );
+    .sessionAction(async (session, name: string, options: RoleFlags & { user?: string; only?: string[]; ttl?: string; out?: string }) => {
+      const { call, format } = session;
+      const ttl = options.ttl === undefined ? null : parseDuration(options.ttl);
+      if (ttl !== null && !ttl.ok) throw invalid("--ttl", `expected ${ttl.expected}`);
+      const file = options.out === undefined ? null : await io.createFile(options.out);
+      const request = {
+        user: options.user ?? "",
+        name,
+        grants: grantsOf(options),
+        allowedMethods: options.only ?? [],
+        ttlMs: ttl?.value ?? 0,
+      };
+      const made = await call("UserService", "CreateUserToken", { ...request, requestId: io.newId() });
+      if (file !== null) {
+        const { clusterName } = await call("UserService", "GetCaller", {});
+        const ids = made.endpoints.map(({ nodeId }) => nodeId);
+        const text = await contextText({
+          name: clusterName,
+          endpoints: made.endpoints.map(({ address }) => address),
+          ca: made.caCertificate,
+          token: made.token,
+          nodes: ids,
+          voters: ids,
+          seenMs: io.nowMs(),
+        });
+        await file.write(new TextEncoder().encode(text));
+        await file.commit();
+      }
+      if (format === "json" || format === "yaml")
+        return printValue(io, format, session.json("CreateUserTokenResponse")({ ...made, token: file === null ? made.token : "" }));
+      const { info } = made;
+      if (info !== null) {
+        const only = info.allowedMethods.length === 0 ? "" : `; of what changes something, only ${info.allowedMethods.join(", ")}`;
+        io.err(`Ends ${endText(info.expiresAtMs, io.nowMs())}; may: ${grantsText(info.grants)}${only}\n`);
+      }
+      if (file !== null) return;
+      if (io.isOpenToOthers(null)) io.err("warning: others on this machine can read the file that this is written to, and use the token\n");
+      io.out(`${made.token}\n`);
+    });
   token
     .command("list [user]")
     .alias("ls")
     .description("the tokens of a user, or yours; never their texts")
-    .action((name: string | undefined, _options: object, command: Command) =>
-      withSession(io, command, async (session) => {
-        const { tokens } = await getUser(session, name ?? "");
-        await printList(io, session.format, tokens, tokenColumns(io.nowMs()), session.json("UserToken"));
-      }),
-    );
+    .sessionAction(async (session, name: string | undefined) => {
+      const { tokens } = await getUser(session, name ?? "");
+      await session.printList("UserToken", tokens, tokenColumns(io.nowMs()));
+    });
   token
     .command("revoke <name...>")
     .description("end tokens at once")
     .option("--user <name>", "whose they are (default: yours)")
-    .action((names: string[], options: { user?: string }, command: Command) =>
-      withSession(io, command, async ({ client, limits }) => {
-        await eachItem(io, names, async (name) => {
-          await client.call("UserService", "RevokeUserToken", { user: options.user ?? "", name, requestId: io.newId() }, limits);
-          io.out(`${name}: revoked\n`);
-        });
-      }),
-    );
+    .sessionAction(async ({ call }, names: string[], options: { user?: string }) => {
+      await eachItem(io, names, async (name) => {
+        await call("UserService", "RevokeUserToken", { user: options.user ?? "", name, requestId: io.newId() });
+        io.out(`${name}: revoked\n`);
+      });
+    });
 }

@@ -1,12 +1,12 @@
 /** roost vm adopt, and vm list --foreign: VMs that libvirt has and roost did not make (CLU-6). */
-import type { Command } from "commander";
 import { invalid, RoostError } from "../../base/errors.ts";
 import { allPages } from "../../base/pages.ts";
 import { formatMib } from "../../base/units.ts";
+import type { RoostCommand } from "../command.ts";
 import { confirm, YES } from "../confirm.ts";
 import type { Io } from "../io.ts";
 import { printList, printValue } from "../output.ts";
-import { type Session, withSession } from "../session.ts";
+import type { Session } from "../session.ts";
 
 interface ForeignRow {
   name: string;
@@ -35,9 +35,9 @@ export async function listForeign(session: Session, node: string): Promise<void>
   );
 }
 
-async function foreignVms({ client, consistency, limits }: Session, only: string): Promise<ForeignRow[]> {
+async function foreignVms({ call, consistency }: Session, only: string): Promise<ForeignRow[]> {
   const nodes = await allPages(
-    (pageToken) => client.call("NodeService", "ListNodes", { consistency, pageToken }, limits),
+    (pageToken) => call("NodeService", "ListNodes", { consistency, pageToken }),
     (page) => page.nodes,
   );
   if (only !== "" && !nodes.some(({ name, id }) => name === only || id === only))
@@ -49,7 +49,7 @@ async function foreignVms({ client, consistency, limits }: Session, only: string
     );
 }
 
-export function addAdopt(vm: Command, io: Io): void {
+export function addAdopt(vm: RoostCommand, io: Io): void {
   vm.command("adopt <domain>")
     .description("make a VM of the cluster of one that libvirt has already on a node (roost vm list --foreign); it must be off")
     .option("--node <node>", "where it is, if several nodes have one of that name")
@@ -63,24 +63,22 @@ Its disks stay where they are, and it keeps its machine: firmware, network addre
 libvirt's own definition goes away when roost starts the VM for the first time. Until then nothing of it has changed.
 `,
     )
-    .action((domain: string, options: { node?: string; name?: string; dryRun?: boolean; yes?: boolean }, command: Command) =>
-      withSession(io, command, async (session) => {
-        const { client, limits, format } = session;
-        const node = options.node ?? (await nodeOf(session, domain));
-        const request = { node, domain, name: options.name ?? "" };
-        const planned = await client.call("VmService", "AdoptVm", { ...request, dryRun: true }, limits);
-        const name = planned.vm?.name ?? domain;
-        if (options.dryRun === true) {
-          for (const note of planned.notes) io.err(`${name}: ${note}\n`);
-          return io.out(`${name}: can be adopted from ${node}\n`);
-        }
-        const losses = planned.notes.map((note) => `${name}: ${note}`);
-        await confirm(io, losses, `Adopt ${name}?`, options.yes === true);
-        const { vm: made } = await client.call("VmService", "AdoptVm", { ...request, requestId: io.newId() }, limits);
-        if (made !== null && (format === "json" || format === "yaml")) return await printValue(io, format, session.json("Vm")(made));
-        io.out(`${name}: adopted from ${node}; roost vm start ${name} starts it\n`);
-      }),
-    );
+    .sessionAction(async (session, domain: string, options: { node?: string; name?: string; dryRun?: boolean; yes?: boolean }) => {
+      const { call, format } = session;
+      const node = options.node ?? (await nodeOf(session, domain));
+      const request = { node, domain, name: options.name ?? "" };
+      const planned = await call("VmService", "AdoptVm", { ...request, dryRun: true });
+      const name = planned.vm?.name ?? domain;
+      if (options.dryRun === true) {
+        for (const note of planned.notes) io.err(`${name}: ${note}\n`);
+        return io.out(`${name}: can be adopted from ${node}\n`);
+      }
+      const losses = planned.notes.map((note) => `${name}: ${note}`);
+      await confirm(io, losses, `Adopt ${name}?`, options.yes === true);
+      const { vm: made } = await call("VmService", "AdoptVm", { ...request, requestId: io.newId() });
+      if (made !== null && (format === "json" || format === "yaml")) return await printValue(io, format, session.json("Vm")(made));
+      io.out(`${name}: adopted from ${node}; roost vm start ${name} starts it\n`);
+    });
 }
 
 async function nodeOf(session: Session, domain: string): Promise<string> {

@@ -1,11 +1,11 @@
 /** roost vm set, edit and apply: three ways to give VMs another definition (docs/change.md). */
-import type { Command } from "commander";
 import { type DefinitionInput, writeDefinition } from "../../base/definition.ts";
 import { asRoostError, invalid, RoostError, type Violation } from "../../base/errors.ts";
 import type { CreateVmResponse__Output, Vm__Output } from "../../gen/roost/v1/vm.ts";
 import { changesOf, wantedOf } from "../../base/definition-changes.ts";
 import { type SetOptions, withOptions } from "../../base/definition-options.ts";
 import { guestPathOf } from "../../base/disk-serial.ts";
+import type { RoostCommand } from "../command.ts";
 import { confirm, YES } from "../confirm.ts";
 import { type DefinitionFile, parseVmFile, splitField } from "../definition-file.ts";
 import { EXIT, Exit, printError } from "../exit.ts";
@@ -13,7 +13,7 @@ import { type Draft, type Io } from "../io.ts";
 import { followTask } from "../follow-task.ts";
 import { printValue, yamlText } from "../output.ts";
 import { printWarnings } from "../resource.ts";
-import { eachOf, type Session, withSession } from "../session.ts";
+import { eachOf, type Session } from "../session.ts";
 import { located, readInput, violationsOf } from "./vm-create.ts";
 import { diskText, getVm, isOwn, listAll, namedVms } from "./vm-verbs.ts";
 import { listPlannedWarnings } from "../ha-warning.ts";
@@ -34,7 +34,7 @@ interface ApplyOptions extends Sure {
   file: string;
 }
 
-export function addVmChanges(vm: Command, io: Io): void {
+export function addVmChanges(vm: RoostCommand): void {
   vm.command("set <vm...>")
     .description("change VMs; what a running VM cannot take at once waits for `roost vm restart`")
     .option("--memory <size>", "such as 2GiB")
@@ -60,26 +60,22 @@ export function addVmChanges(vm: Command, io: Io): void {
     .option("--force", "remove a disk even if QEMU holds its only copy")
     .option("--dry-run", "show what would change, and change nothing")
     .option(...YES)
-    .action((names: string[], options: SetOptions & Sure, command: Command) =>
-      withSession(io, command, (session) => setVms(session, names, options)),
-    );
+    .sessionAction((session, names: string[], options: SetOptions & Sure) => setVms(session, names, options));
 
   vm.command("rename <vm> <name>")
     .description("give a VM another name; the same as roost vm set VM --name NAME")
-    .action((before: string, name: string, _options: object, command: Command) =>
-      withSession(io, command, (session) => setVms(session, [before], { name })),
-    );
+    .sessionAction((session, before: string, name: string) => setVms(session, [before], { name }));
 
   vm.command("edit <vm>")
     .description("change the definition of a VM in your editor ($VISUAL, $EDITOR or vi); shows the changes before it makes them")
-    .action((name: string, _options: object, command: Command) => withSession(io, command, (session) => editVm(session, name)));
+    .sessionAction((session, name: string) => editVm(session, name));
 
   vm.command("apply")
     .description("make the VMs of a file as the file says: creates what is missing, and changes what differs")
     .requiredOption("-f, --file <file>", "YAML or JSON (roost help vm-file); - reads standard input")
     .option("--dry-run", "show what would change, and change nothing")
     .option(...YES)
-    .action((options: ApplyOptions, command: Command) => withSession(io, command, (session) => applyFile(session, options)));
+    .sessionAction((session, options: ApplyOptions) => applyFile(session, options));
 }
 
 async function setVms(session: Session, names: string[], options: SetOptions & Sure): Promise<void> {
@@ -128,14 +124,14 @@ function confirmLosses(io: Io, losses: readonly string[], yes: boolean): Promise
 
 /** Refused if somebody has changed the definition since `before`. */
 async function change(
-  { io, client, limits }: Session,
+  { io, call }: Session,
   before: Vm__Output,
   definition: DefinitionInput,
   dryRun: boolean,
   force = false,
 ): Promise<Changed> {
   const request = { vm: before.id, definition, revision: before.revision, dryRun, force, requestId: dryRun ? "" : io.newId() };
-  const { vm, warnings, task } = await client.call("VmService", "UpdateVm", request, limits);
+  const { vm, warnings, task } = await call("VmService", "UpdateVm", request);
   return { before, after: vm ?? before, warnings, task };
 }
 
@@ -318,7 +314,7 @@ interface VmPlan {
 
 /** Checks with dry runs how to create the VMs that are missing and change the others. */
 export async function planVmChanges(session: Session, wanted: readonly DefinitionInput[]): Promise<VmPlan> {
-  const { io, client, limits } = session;
+  const { io, call } = session;
   const present = new Map((await listAll(session, {})).map((vm) => [vm.name, vm]));
   const all = wanted.map((definition, index) => ({ definition, index, before: present.get(definition.name ?? "") }));
   const missing = all.filter(({ before }) => before === undefined);
@@ -326,7 +322,7 @@ export async function planVmChanges(session: Session, wanted: readonly Definitio
   const create = async (dryRun: boolean): Promise<Created> => {
     if (missing.length === 0) return { vms: [], warnings: [] };
     const request = { definitions: missing.map(({ definition }) => definition), dryRun, requestId: dryRun ? "" : io.newId() };
-    return await client.call("VmService", "CreateVm", request, limits);
+    return await call("VmService", "CreateVm", request);
   };
 
   const faults: Violation[] = [];

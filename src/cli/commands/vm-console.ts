@@ -1,10 +1,10 @@
 /** roost vm console: the serial console of a VM, as if this terminal were plugged into it. */
 import { setTimeout } from "node:timers/promises";
-import type { Command } from "commander";
 import { asRoostError } from "../../base/errors.ts";
 import { Handover } from "../../base/handover.ts";
+import type { RoostCommand } from "../command.ts";
 import type { Io } from "../io.ts";
-import { type Session, withSession } from "../session.ts";
+import type { Session } from "../session.ts";
 
 /** Ctrl-], as in telnet and virsh. */
 const LEAVE = 0x1d;
@@ -14,12 +14,12 @@ const PLACE_BYTES = 256;
 /** What programs of the guest may have left: another screen, colours, a hidden cursor, marks around what is pasted. */
 const RESTORE = "\u001b[?1049l\u001b[0m\u001b[?25h\u001b[?2004l";
 
-export function addConsoleCommands(vm: Command, io: Io): void {
+export function addConsoleCommands(vm: RoostCommand): void {
   vm.command("console <vm>")
     .description("the serial console of a VM, wherever it runs; begins with its last output; Ctrl-] leaves")
     .option("--last", "print its last output, and end")
-    .action((name: string, { last = false }: { last?: boolean }, command: Command) =>
-      withSession(io, command, (session) => (last ? printLast(session, name) : attach(session, name))),
+    .sessionAction((session, name: string, { last = false }: { last?: boolean }) =>
+      last ? printLast(session, name) : attach(session, name),
     );
 }
 

@@ -33,7 +33,7 @@ const HINT = "nothing was created; roost help vm-file shows a whole definition";
 
 /** @param vmName of the VM that the options describe; undefined: a file has all definitions */
 export async function createVms(session: Session, vmName: string | undefined, options: CreateOptions): Promise<void> {
-  const { io, client, limits } = session;
+  const { io, call, client } = session;
   const { name, file } = vmName === undefined ? await definitionsIn(session, options) : await fromOptions(session, vmName, options);
   const keys = await readKeys(session, options.sshKey ?? []);
   const request = {
@@ -45,7 +45,7 @@ export async function createVms(session: Session, vmName: string | undefined, op
     requestId: io.newId(),
   };
   const create = (dryRun: boolean): ReturnType<typeof client.call<"VmService", "CreateVm">> =>
-    client.call("VmService", "CreateVm", { ...request, dryRun }, limits);
+    call("VmService", "CreateVm", { ...request, dryRun });
 
   if (file.faults.length > 0) {
     // What could be read is checked by the cluster too, so that one look at the file is enough.
@@ -95,7 +95,7 @@ export async function createVms(session: Session, vmName: string | undefined, op
         },
       );
   } finally {
-    if (waits) vms = await Promise.all(vms.map(async (vm) => (await client.call("VmService", "GetVm", { vm: vm.id }, limits)).vm ?? vm));
+    if (waits) vms = await Promise.all(vms.map(async (vm) => (await call("VmService", "GetVm", { vm: vm.id })).vm ?? vm));
     if (structured !== null) await printValue(io, structured, vms.map(session.json("Vm")));
     else if (waits) for (const vm of vms) io.out(`${vm.name}: ${stateLine(vm)}\n`);
   }

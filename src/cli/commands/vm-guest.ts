@@ -1,69 +1,56 @@
 /** What the guest agent of a running VM does: passwords, keys, and file systems that stand still (docs/guests.md). */
-import type { Command } from "commander";
 import { invalid } from "../../base/errors.ts";
 import { parseDuration } from "../../base/units.ts";
+import type { RoostCommand } from "../command.ts";
 import type { Io } from "../io.ts";
 import { timeText } from "../moment.ts";
-import { type Session, withSession } from "../session.ts";
+import type { Session } from "../session.ts";
 import { readPassword } from "./login.ts";
 import { readKeys } from "./vm-create.ts";
 import { usualAccount } from "./vm-ssh.ts";
 
 const LOGIN = ["-l, --login <user>", "account in the guest (default: that of `roost vm ssh`)"] as const;
 
-export function addGuestCommands(vm: Command, io: Io): void {
+export function addGuestCommands(vm: RoostCommand, io: Io): void {
   vm.command("password <vm>")
     .description("set a password in a VM, by its guest agent; a script gives it on standard input")
     .option(...LOGIN)
-    .action((name: string, { login }: { login?: string }, command: Command) =>
-      withSession(io, command, async (session) => {
-        const user = login ?? (await accountOf(session, name));
-        const password = await readPassword(io, `New password of ${user} in ${name}: `);
-        if (io.askSecret !== null && (await io.askSecret("Once more: ")) !== password)
-          throw invalid("", "the two are not the same", "nothing was changed");
-        await session.client.call("GuestService", "SetGuestPassword", { vm: name, user, password }, session.limits);
-        io.out(`${name}: password of ${user} set\n`);
-      }),
-    );
+    .sessionAction(async (session, name: string, { login }: { login?: string }) => {
+      const user = login ?? (await accountOf(session, name));
+      const password = await readPassword(io, `New password of ${user} in ${name}: `);
+      if (io.askSecret !== null && (await io.askSecret("Once more: ")) !== password)
+        throw invalid("", "the two are not the same", "nothing was changed");
+      await session.call("GuestService", "SetGuestPassword", { vm: name, user, password });
+      io.out(`${name}: password of ${user} set\n`);
+    });
 
   vm.command("keys <vm> <file...>")
     .description("add public SSH keys to an account in a VM, by its guest agent")
     .option(...LOGIN)
     .option("--remove", "take these keys away")
-    .action((name: string, files: string[], { login, remove = false }: { login?: string; remove?: boolean }, command: Command) =>
-      withSession(io, command, async (session) => {
-        const sshKeys = await readKeys(session, files);
-        const user = login ?? (await accountOf(session, name));
-        await session.client.call("GuestService", "ChangeGuestKeys", { vm: name, user, sshKeys, remove }, session.limits);
-        io.out(`${name}: ${sshKeys.length === 1 ? "key" : "keys"} ${remove ? "removed from" : "added to"} ${user}\n`);
-      }),
-    );
+    .sessionAction(async (session, name: string, files: string[], { login, remove = false }: { login?: string; remove?: boolean }) => {
+      const sshKeys = await readKeys(session, files);
+      const user = login ?? (await accountOf(session, name));
+      await session.call("GuestService", "ChangeGuestKeys", { vm: name, user, sshKeys, remove });
+      io.out(`${name}: ${sshKeys.length === 1 ? "key" : "keys"} ${remove ? "removed from" : "added to"} ${user}\n`);
+    });
 
   vm.command("quiesce <vm>")
     .description("let the file systems of a VM stand still while your storage takes a snapshot, by its guest agent")
     .option("--for <duration>", "after this time they go on by themselves; at most 10m", "30s")
-    .action((name: string, options: { for: string }, command: Command) =>
-      withSession(io, command, async ({ client, limits }) => {
-        const time = parseDuration(options.for);
-        if (!time.ok || time.value <= 0) throw invalid("--for", `expected a duration such as 30s, not ${JSON.stringify(options.for)}`);
-        const { untilMs } = await client.call(
-          "GuestService",
-          "QuiesceVm",
-          { vm: name, durationMs: time.value, requestId: io.newId() },
-          limits,
-        );
-        io.out(`${name}: quiesced until ${timeText(untilMs)}, or until: roost vm unquiesce ${name}\n`);
-      }),
-    );
+    .sessionAction(async ({ call }, name: string, options: { for: string }) => {
+      const time = parseDuration(options.for);
+      if (!time.ok || time.value <= 0) throw invalid("--for", `expected a duration such as 30s, not ${JSON.stringify(options.for)}`);
+      const { untilMs } = await call("GuestService", "QuiesceVm", { vm: name, durationMs: time.value, requestId: io.newId() });
+      io.out(`${name}: quiesced until ${timeText(untilMs)}, or until: roost vm unquiesce ${name}\n`);
+    });
 
   vm.command("unquiesce <vm>")
     .description("let the file systems of a VM go on; fails if they have not stood still until now")
-    .action((name: string, _options: object, command: Command) =>
-      withSession(io, command, async ({ client, limits }) => {
-        await client.call("GuestService", "UnquiesceVm", { vm: name }, limits);
-        io.out(`${name}: its file systems go on\n`);
-      }),
-    );
+    .sessionAction(async ({ call }, name: string) => {
+      await call("GuestService", "UnquiesceVm", { vm: name });
+      io.out(`${name}: its file systems go on\n`);
+    });
 }
 
 async function accountOf(session: Session, name: string): Promise<string> {

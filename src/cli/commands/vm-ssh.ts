@@ -1,13 +1,13 @@
 /** roost vm ssh and roost vm tunnel: connections to a guest's ports, through the cluster's API (NET-9). */
 import { setTimeout } from "node:timers/promises";
-import type { Command } from "commander";
 import { invalid, RoostError } from "../../base/errors.ts";
 import type { Vm__Output } from "../../gen/roost/v1/vm.ts";
+import type { RoostCommand } from "../command.ts";
 import { contextsDir } from "../context.ts";
 import { EXIT, Exit } from "../exit.ts";
 import { type GuestLogin, isBeingSetUp, loginAfterRerun, loginIn, loginOf, withLogin } from "../guest-login.ts";
 import type { Io } from "../io.ts";
-import { type GlobalOptions, type Session, withSession } from "../session.ts";
+import type { GlobalOptions, Session } from "../session.ts";
 import { getVm } from "./vm-verbs.ts";
 
 const SSH_PORT = 22;
@@ -19,26 +19,22 @@ interface SshOptions {
   now?: true;
 }
 
-export function addSshCommands(vm: Command, io: Io): void {
+export function addSshCommands(vm: RoostCommand): void {
   vm.command("ssh <vm> [command...]")
     .description("log in to a VM, or run a command there: roost vm ssh web -- uptime; waits while it boots")
     .option("-l, --login <user>", "account in the guest (default: the one that has your key)")
     .option("-i, --identity <file>", "private key (default: as ssh does)")
     .option("--now", "do not wait until cloud-init has finished")
-    .action((target: string, words: string[], given: SshOptions, command: Command) =>
-      withSession(io, command, async (session) => {
-        const [, login = given.login, name = target] = /^(.+)@(.+)$/.exec(target) ?? [];
-        const options = login === undefined ? given : { ...given, login };
-        const code = await ssh(session, command.optsWithGlobals<GlobalOptions>(), { name, words, options });
-        if (code !== 0) throw new Exit(code);
-      }),
-    );
+    .sessionAction(async (session, target: string, words: string[], given: SshOptions, command: RoostCommand) => {
+      const [, login = given.login, name = target] = /^(.+)@(.+)$/.exec(target) ?? [];
+      const options = login === undefined ? given : { ...given, login };
+      const code = await ssh(session, command.optsWithGlobals<GlobalOptions>(), { name, words, options });
+      if (code !== 0) throw new Exit(code);
+    });
 
   vm.command("tunnel <vm> <port>")
     .description("connect standard input and output to a port of a VM, for ssh, rsync and others")
-    .action((name: string, port: string, _options: object, command: Command) =>
-      withSession(io, command, (session) => tunnel(session, name, port)),
-    );
+    .sessionAction((session, name: string, port: string) => tunnel(session, name, port));
 }
 
 async function tunnel({ io, client, waitMs }: Session, vm: string, port: string): Promise<void> {

@@ -1,17 +1,17 @@
 /** Commands for existing VMs, one or several at a time. All names are looked up before anything is done to the first (VM-20). */
-import type { Command } from "commander";
 import { asRoostError, invalid, RoostError } from "../../base/errors.ts";
 import { refuseShortPrefix } from "../../base/ids.ts";
 import { allPages } from "../../base/pages.ts";
 import { formatBytes } from "../../base/units.ts";
 import type { ReadInfo__Output } from "../../gen/roost/v1/common.ts";
 import type { Disk__Output, Vm__Output } from "../../gen/roost/v1/vm.ts";
+import type { RoostCommand } from "../command.ts";
 import { addUndelete } from "./trash.ts";
 import { confirm, YES } from "../confirm.ts";
 import { followTask } from "../follow-task.ts";
 import type { Io } from "../io.ts";
 import { printValue } from "../output.ts";
-import { eachOf, findAll, withSession } from "../session.ts";
+import { eachOf, findAll } from "../session.ts";
 import type { Session } from "../session.ts";
 import { stateLine } from "../state-line.ts";
 
@@ -48,16 +48,15 @@ interface Answer {
 }
 
 export async function getVm(session: Session, name: string, withHa = false): Promise<SeenVm> {
-  const request = { vm: name, withHa, consistency: session.consistency };
-  const { vm, read } = await session.client.call("VmService", "GetVm", request, session.limits);
+  const { vm, read } = await session.call("VmService", "GetVm", { vm: name, withHa, consistency: session.consistency });
   if (vm === null) throw invalid("vm", "the answer has no VM");
   return seen(vm, read);
 }
 
 export async function listAll(session: Session, filter: { labels?: string[]; node?: string; withHa?: boolean }): Promise<SeenVm[]> {
-  const { client, consistency, limits } = session;
+  const { call, consistency } = session;
   return await allPages(
-    (pageToken) => client.call("VmService", "ListVms", { ...filter, consistency, pageToken }, limits),
+    (pageToken) => call("VmService", "ListVms", { ...filter, consistency, pageToken }),
     ({ vms, read }) => vms.map((vm) => seen(vm, read)),
   );
 }
@@ -105,21 +104,19 @@ async function doToEach(
   }
 }
 
-export function addVmVerbs(vm: Command, io: Io): void {
+export function addVmVerbs(vm: RoostCommand, io: Io): void {
   vm.command("start <vm...>")
     .alias("deploy")
     .description("start VMs that are stopped or held")
     .option("--node <node>", "run only on this node")
     .option("--force", "with --node: use the node although a policy prefers others; a must policy still applies")
     .option(...WAIT)
-    .action((names: string[], options: VerbOptions, command: Command) =>
-      withSession(io, command, async (session) => {
-        const { node = "", force = false } = options;
-        await doToEach(session, await namedVms(session, names), options, (id) =>
-          session.client.call("VmService", "StartVm", { vm: id, node, force, requestId: io.newId() }, session.limits),
-        );
-      }),
-    );
+    .sessionAction(async (session, names: string[], options: VerbOptions) => {
+      const { node = "", force = false } = options;
+      await doToEach(session, await namedVms(session, names), options, (id) =>
+        session.call("VmService", "StartVm", { vm: id, node, force, requestId: io.newId() }),
+      );
+    });
 
   vm.command("migrate <vm...>")
     .alias("move")
@@ -130,25 +127,22 @@ export function addVmVerbs(vm: Command, io: Io): void {
     .option("--force", "override preferred policies; also migrate if QEMU holds the only copy of a disk, which loses it")
     .option("--abort", "cancel the migration; the VM stays where it is")
     .option(...WAIT)
-    .action((names: string[], options: MigrateOptions, command: Command) =>
-      withSession(io, command, async (session) => {
-        const { node = "", force = false, live = false, cold = false, abort = false } = options;
-        if (live && cold) throw invalid("--cold", "goes without --live");
-        const mode = live ? "live" : cold ? "cold" : "";
-        // Proxmox VE and virsh take the node as the second word.
-        if (names.length === 2 && node === "" && (await findVm(session, names[1] ?? "")) === null)
-          throw new RoostError(
-            { kind: "not-found", what: "vm", name: names[1] ?? "" },
-            `if that is the node: roost vm migrate ${names.join(" --node ")}`,
-          );
-        const vms = await namedVms(session, names);
-        await doToEach(session, vms, abort ? {} : options, async (id) => {
-          if (abort) return await session.client.call("VmService", "AbortMigration", { vm: id, requestId: io.newId() }, session.limits);
-          const request = { vm: id, node, force, mode, requestId: io.newId() };
-          return await session.client.call("VmService", "MigrateVm", request, session.limits);
-        });
-      }),
-    );
+    .sessionAction(async (session, names: string[], options: MigrateOptions) => {
+      const { node = "", force = false, live = false, cold = false, abort = false } = options;
+      if (live && cold) throw invalid("--cold", "goes without --live");
+      const mode = live ? "live" : cold ? "cold" : "";
+      // Proxmox VE and virsh take the node as the second word.
+      if (names.length === 2 && node === "" && (await findVm(session, names[1] ?? "")) === null)
+        throw new RoostError(
+          { kind: "not-found", what: "vm", name: names[1] ?? "" },
+          `if that is the node: roost vm migrate ${names.join(" --node ")}`,
+        );
+      const vms = await namedVms(session, names);
+      await doToEach(session, vms, abort ? {} : options, async (id) => {
+        if (abort) return await session.call("VmService", "AbortMigration", { vm: id, requestId: io.newId() });
+        return await session.call("VmService", "MigrateVm", { vm: id, node, force, mode, requestId: io.newId() });
+      });
+    });
 
   // The second is the word of Proxmox VE. As an alias it would make the help's first column too wide.
   for (const verb of ["move-disks", "move-disk"])
@@ -156,37 +150,28 @@ export function addVmVerbs(vm: Command, io: Io): void {
       .description("move the disks of VMs that are off to another pool; the old files go into the trash")
       .requiredOption("--pool <pool>", "where to; in a shared pool a VM can migrate, and HA protects it")
       .option(...WAIT)
-      .action((names: string[], options: VerbOptions & { pool: string }, command: Command) =>
-        withSession(io, command, async (session) => {
-          const { pool } = options;
-          await doToEach(
-            session,
-            await namedVms(session, names),
-            options,
-            (id) => session.client.call("VmService", "MoveDisks", { vm: id, pool, requestId: io.newId() }, session.limits),
-            (moved) => movedText(moved, pool),
-          );
-        }),
-      );
+      .sessionAction(async (session, names: string[], options: VerbOptions & { pool: string }) => {
+        const { pool } = options;
+        await doToEach(
+          session,
+          await namedVms(session, names),
+          options,
+          (id) => session.call("VmService", "MoveDisks", { vm: id, pool, requestId: io.newId() }),
+          (moved) => movedText(moved, pool),
+        );
+      });
 
   for (const { verb, alias, method, force, about } of PLAIN) {
     const command = vm.command(`${verb} <vm...>`).description(about);
     if (alias !== null) command.alias(alias);
     if (force === false) command.option("--force", `the same as force-${verb}`);
-    command.option(...WAIT).action((names: string[], options: VerbOptions, command: Command) =>
-      withSession(io, command, async (session) => {
-        const forces = force === undefined ? undefined : force || options.force === true;
-        const vms = await namedVms(session, names, forces === true);
-        await doToEach(session, vms, options, (id) =>
-          session.client.call(
-            "VmService",
-            method,
-            { vm: id, ...(forces === undefined ? {} : { force: forces }), requestId: io.newId() },
-            session.limits,
-          ),
-        );
-      }),
-    );
+    command.option(...WAIT).sessionAction(async (session, names: string[], options: VerbOptions) => {
+      const forces = force === undefined ? undefined : force || options.force === true;
+      const vms = await namedVms(session, names, forces === true);
+      await doToEach(session, vms, options, (id) =>
+        session.call("VmService", method, { vm: id, ...(forces === undefined ? {} : { force: forces }), requestId: io.newId() }),
+      );
+    });
   }
 
   addReplaceDisk(vm, io);
@@ -196,17 +181,15 @@ export function addVmVerbs(vm: Command, io: Io): void {
   for (const protects of [true, false]) {
     vm.command(protects ? "protect <vm...>" : "unprotect <vm...>")
       .description(protects ? "forbid that VMs are deleted" : "let protected VMs be deleted")
-      .action((names: string[], _options: object, command: Command) =>
-        withSession(io, command, async (session) => {
-          await doToEach(
-            session,
-            await namedVms(session, names),
-            {},
-            (id) => session.client.call("VmService", "ProtectVm", { vm: id, protected: protects, requestId: io.newId() }, session.limits),
-            () => (protects ? "protected: it cannot be deleted" : "not protected any more"),
-          );
-        }),
-      );
+      .sessionAction(async (session, names: string[]) => {
+        await doToEach(
+          session,
+          await namedVms(session, names),
+          {},
+          (id) => session.call("VmService", "ProtectVm", { vm: id, protected: protects, requestId: io.newId() }),
+          () => (protects ? "protected: it cannot be deleted" : "not protected any more"),
+        );
+      });
   }
 }
 
@@ -225,7 +208,7 @@ const PLAIN = [
   { verb: "force-restart", alias: null, method: "RestartVm", force: true, about: "reset VMs at once, as their reset button would" },
 ] as const;
 
-function addDelete(vm: Command, io: Io): void {
+function addDelete(vm: RoostCommand, io: Io): void {
   vm.command("delete <vm...>")
     .alias("rm")
     .description("delete VMs; asks before if a VM runs or has data. The disks are kept for a while (roost trash list)")
@@ -234,36 +217,29 @@ function addDelete(vm: Command, io: Io): void {
     .option("--force", "delete even if QEMU holds the only copy of a disk")
     .option(...YES)
     .option(...WAIT)
-    .action((names: string[], options: VerbOptions & { yes?: boolean; now?: boolean; keepVolumes?: boolean }, command: Command) =>
-      withSession(io, command, async (session) => {
-        const { now = false, keepVolumes = false } = options;
-        const vms = await namedVms(session, names, true);
-        const guarded = vms.filter((one) => one.definition?.protected === true).map(({ name }) => name);
-        if (guarded.length > 0) {
-          throw new RoostError(
-            { kind: "precondition", reason: `protected: ${guarded.join(", ")}; nothing was deleted` },
-            `roost vm unprotect ${guarded.join(" ")} lets them be deleted`,
-          );
-        }
-        const losses = vms.flatMap((one) => lossOf(one) ?? []);
-        const kept = now ? [] : vms.filter((one) => lossOf(one) !== null && (one.definition?.disks ?? []).some(isOwn));
-        const question = losses.length === 1 ? "Delete it?" : `Delete these ${losses.length} VMs?`;
-        await confirm(
-          io,
-          losses,
-          `${question} ${keepVolumes ? "The volumes are kept." : afterwards(losses.length, kept.length)}`,
-          options.yes === true,
+    .sessionAction(async (session, names: string[], options: VerbOptions & { yes?: boolean; now?: boolean; keepVolumes?: boolean }) => {
+      const { now = false, keepVolumes = false } = options;
+      const vms = await namedVms(session, names, true);
+      const guarded = vms.filter((one) => one.definition?.protected === true).map(({ name }) => name);
+      if (guarded.length > 0) {
+        throw new RoostError(
+          { kind: "precondition", reason: `protected: ${guarded.join(", ")}; nothing was deleted` },
+          `roost vm unprotect ${guarded.join(" ")} lets them be deleted`,
         );
-        await doToEach(session, vms, options, (id) =>
-          session.client.call(
-            "VmService",
-            "DeleteVm",
-            { vm: id, now, keepVolumes, force: options.force === true, requestId: io.newId() },
-            session.limits,
-          ),
-        );
-      }),
-    );
+      }
+      const losses = vms.flatMap((one) => lossOf(one) ?? []);
+      const kept = now ? [] : vms.filter((one) => lossOf(one) !== null && (one.definition?.disks ?? []).some(isOwn));
+      const question = losses.length === 1 ? "Delete it?" : `Delete these ${losses.length} VMs?`;
+      await confirm(
+        io,
+        losses,
+        `${question} ${keepVolumes ? "The volumes are kept." : afterwards(losses.length, kept.length)}`,
+        options.yes === true,
+      );
+      await doToEach(session, vms, options, (id) =>
+        session.call("VmService", "DeleteVm", { vm: id, now, keepVolumes, force: options.force === true, requestId: io.newId() }),
+      );
+    });
 }
 
 /**
@@ -276,23 +252,20 @@ function afterwards(all: number, kept: number): string {
   return `roost vm undelete brings ${kept === all ? it : "those with disks of their own"} back, for a while.`;
 }
 
-function addReplaceDisk(vm: Command, io: Io): void {
+function addReplaceDisk(vm: RoostCommand, io: Io): void {
   vm.command("replace-disk <vm> <disk>")
     .description("give up the data of a lost disk: the next start makes a new disk, empty or from its source")
     .option(...YES)
-    .action((text: string, disk: string, options: { yes?: boolean }, command: Command) =>
-      withSession(io, command, async (session) => {
-        const found = await getVm(session, text);
-        refuseShortPrefix("vm", text, found);
-        const { id, name } = found;
-        const loss = `this gives up all data that vm ${name} has written to ${disk}; if you can restore the file, do that instead`;
-        await confirm(io, [loss], "Make a new disk?", options.yes === true);
-        const request = { vm: id, disks: [disk], requestId: io.newId() };
-        const { vm: row } = await session.client.call("VmService", "ReplaceDisks", request, session.limits);
-        const next = row?.desired === "on" ? "it is tried now" : `roost vm start ${name}`;
-        io.out(`${name}: if ${disk} is still missing at the next start, a new one is made: ${next}\n`);
-      }),
-    );
+    .sessionAction(async (session, text: string, disk: string, options: { yes?: boolean }) => {
+      const found = await getVm(session, text);
+      refuseShortPrefix("vm", text, found);
+      const { id, name } = found;
+      const loss = `this gives up all data that vm ${name} has written to ${disk}; if you can restore the file, do that instead`;
+      await confirm(io, [loss], "Make a new disk?", options.yes === true);
+      const { vm: row } = await session.call("VmService", "ReplaceDisks", { vm: id, disks: [disk], requestId: io.newId() });
+      const next = row?.desired === "on" ? "it is tried now" : `roost vm start ${name}`;
+      io.out(`${name}: if ${disk} is still missing at the next start, a new one is made: ${next}\n`);
+    });
 }
 
 /** What would be lost with a VM; null if it does not run and never had a disk of its own. */

@@ -1,10 +1,10 @@
 /** roost vm vnc: the screen of a VM in a VNC viewer of this machine. */
-import type { Command } from "commander";
 import { invalid } from "../../base/errors.ts";
+import type { RoostCommand } from "../command.ts";
 import { printError } from "../exit.ts";
 import type { Io } from "../io.ts";
 import { openLocalPort } from "../local-port.ts";
-import { type Session, withSession } from "../session.ts";
+import type { Session } from "../session.ts";
 import { getVm } from "./vm-verbs.ts";
 
 /** The first one that is installed is opened. */
@@ -14,13 +14,11 @@ const VIEWERS: ((port: number) => [string, ...string[]])[] = [
   (port) => ["vinagre", `vnc://127.0.0.1:${port}`],
 ];
 
-export function addVncCommand(vm: Command, io: Io): void {
+export function addVncCommand(vm: RoostCommand): void {
   vm.command("vnc <vm>")
     .description("open the screen of a VM in a VNC viewer, or say at which local address it is")
     .option("--port <port>", "local port (default: a free one); then no viewer is opened")
-    .action((name: string, { port }: { port?: string }, command: Command) =>
-      withSession(io, command, (session) => showScreen(session, name, port)),
-    );
+    .sessionAction((session, name: string, { port }: { port?: string }) => showScreen(session, name, port));
 }
 
 async function showScreen(session: Session, name: string, wanted: string | undefined): Promise<void> {

@@ -1,17 +1,17 @@
 /** roost vm … */
-import type { Command } from "commander";
 import { asRoostError } from "../../base/errors.ts";
 import { formatBytes, formatDuration, formatGeneration, formatMib } from "../../base/units.ts";
 import type { Usage__Output } from "../../gen/roost/v1/usage.ts";
 import type { Nic__Output, Vm__Output } from "../../gen/roost/v1/vm.ts";
 import { changesOf } from "../../base/definition-changes.ts";
+import type { RoostCommand } from "../command.ts";
 import { stateLine } from "../state-line.ts";
 import { paint } from "../io.ts";
 import type { Colour, Io } from "../io.ts";
 import { timeText } from "../moment.ts";
-import { printLine, printList } from "../output.ts";
+import { printLine } from "../output.ts";
 import type { Column } from "../output.ts";
-import { showEach, withSession } from "../session.ts";
+import { showEach } from "../session.ts";
 import type { Session } from "../session.ts";
 import { facts } from "../table.ts";
 import { percentText, sizeText, usageNow, usageText } from "../usage.ts";
@@ -188,7 +188,7 @@ function vmText(io: Io, vm: UsedVm): string {
   ].join("");
 }
 
-export function addVmCommands(program: Command, io: Io): void {
+export function addVmCommands(program: RoostCommand, io: Io): void {
   const vm = program.command("vm").description("virtual machines");
 
   const create = vm
@@ -202,9 +202,7 @@ export function addVmCommands(program: Command, io: Io): void {
     .option("--stopped", "create it, but do not start it")
     .option("--dry-run", "say where it would run, or why it would wait, and what is wrong with it and its disks; create nothing")
     .option(...WAIT)
-    .action((name: string | undefined, options: CreateOptions, command: Command) =>
-      withSession(io, command, (session) => createVms(session, name, options)),
-    );
+    .sessionAction((session, name: string | undefined, options: CreateOptions) => createVms(session, name, options));
   for (const [flags, about] of NEW_VM_OPTIONS) create.option(flags, about);
 
   vm.command("list")
@@ -213,76 +211,63 @@ export function addVmCommands(program: Command, io: Io): void {
     .option("--node <node>", "only VMs on this node")
     .option("-l, --label <key=value...>", "only VMs with all these labels")
     .option("--foreign", "VMs that libvirt has on the nodes and roost did not make: roost vm adopt takes them over")
-    .action((options: { node?: string; label?: string[]; foreign?: boolean }, command: Command) =>
-      withSession(io, command, async (session) => {
-        if (options.foreign === true) return await listForeign(session, options.node ?? "");
-        const vms = await listAll(session, { labels: options.label ?? [], node: options.node ?? "", withHa: true });
-        const shown = session.format === "wide" ? await withUsage(session, vms, []) : vms;
-        await printList(io, session.format, shown, columns(io), session.json("Vm"));
-      }),
-    );
+    .sessionAction(async (session, options: { node?: string; label?: string[]; foreign?: boolean }) => {
+      if (options.foreign === true) return await listForeign(session, options.node ?? "");
+      const vms = await listAll(session, { labels: options.label ?? [], node: options.node ?? "", withHa: true });
+      const shown = session.format === "wide" ? await withUsage(session, vms, []) : vms;
+      await session.printList("Vm", shown, columns(io));
+    });
 
   vm.command("show <vm...>")
     .alias("info")
     .description("all about VMs: definition, state, warnings, why pending")
-    .action((names: string[], _options: object, command: Command) =>
-      withSession(io, command, (session) =>
-        showEach(session, names, {
-          find: async (name) => {
-            const vm = await getVm(session, name, true);
-            return vm.node === "" ? vm : (await withUsage(session, [vm], [vm.nodeId]))[0]!;
-          },
-          json: session.json("Vm"),
-          text: (found) => vmText(io, found),
-        }),
-      ),
-    );
-
-  addVmChanges(vm, io);
-  addVmVerbs(vm, io);
-  addAdopt(vm, io);
-  addConsoleCommands(vm, io);
-  addSshCommands(vm, io);
-  addGuestCommands(vm, io);
-  addVncCommand(vm, io);
-
-  vm.command("history <vm>")
-    .description("all states of a VM, with time, node and reason; also of a deleted VM, as long as its tasks are kept")
-    .action((name: string, _options: object, command: Command) =>
-      withSession(io, command, async (session) => {
-        const request = { vm: name, consistency: session.consistency };
-        const { history, deleted, vmId } = await session.client.call("VmService", "GetVmHistory", request, session.limits);
-        if (deleted) io.err(`${name} was deleted; its id was ${vmId}\n`);
-        await printList(
-          io,
-          session.format,
-          history,
-          [
-            { header: "TIME", cell: (entry) => timeText(entry.atMs) },
-            { header: "STATE", cell: (entry) => paintState(io, entry.state) },
-            {
-              header: "FOR",
-              cell: (entry) => formatDuration((history[history.indexOf(entry) + 1]?.atMs ?? io.nowMs()) - entry.atMs),
-              right: true,
-            },
-            { header: "NODE", cell: (entry) => entry.node },
-            { header: "GENERATION", cell: (entry) => formatGeneration(entry.generation), right: true, wide: true },
-            { header: "WHY", cell: (entry) => entry.reason },
-          ],
-          session.json("HistoryEntry"),
-        );
+    .sessionAction((session, names: string[]) =>
+      showEach(session, names, {
+        find: async (name) => {
+          const vm = await getVm(session, name, true);
+          return vm.node === "" ? vm : (await withUsage(session, [vm], [vm.nodeId]))[0]!;
+        },
+        json: session.json("Vm"),
+        text: (found) => vmText(io, found),
       }),
     );
 
-  addVmTasks(vm, io);
+  addVmChanges(vm);
+  addVmVerbs(vm, io);
+  addAdopt(vm, io);
+  addConsoleCommands(vm);
+  addSshCommands(vm);
+  addGuestCommands(vm, io);
+  addVncCommand(vm);
+
+  vm.command("history <vm>")
+    .description("all states of a VM, with time, node and reason; also of a deleted VM, as long as its tasks are kept")
+    .sessionAction(async (session, name: string) => {
+      const { history, deleted, vmId } = await session.call("VmService", "GetVmHistory", { vm: name, consistency: session.consistency });
+      if (deleted) io.err(`${name} was deleted; its id was ${vmId}\n`);
+      await session.printList("HistoryEntry", history, [
+        { header: "TIME", cell: (entry) => timeText(entry.atMs) },
+        { header: "STATE", cell: (entry) => paintState(io, entry.state) },
+        {
+          header: "FOR",
+          cell: (entry) => formatDuration((history[history.indexOf(entry) + 1]?.atMs ?? io.nowMs()) - entry.atMs),
+          right: true,
+        },
+        { header: "NODE", cell: (entry) => entry.node },
+        { header: "GENERATION", cell: (entry) => formatGeneration(entry.generation), right: true, wide: true },
+        { header: "WHY", cell: (entry) => entry.reason },
+      ]);
+    });
+
+  addVmTasks(vm);
 
   vm.command("export <vm...>")
     .description("print the definitions of VMs, without their data; `roost vm create` can make new VMs from them")
-    .action((names: string[], _options: object, command: Command) => withSession(io, command, (session) => exportVms(session, names)));
+    .sessionAction((session, names: string[]) => exportVms(session, names));
 
   vm.command("watch <vm...>")
     .description("print each change of VMs, until they are deleted or you interrupt it")
-    .action((names: string[], _options: object, command: Command) => withSession(io, command, (session) => watchVms(session, names)));
+    .sessionAction((session, names: string[]) => watchVms(session, names));
 }
 
 async function withUsage(session: Session, vms: SeenVm[], nodes: string[]): Promise<UsedVm[]> {

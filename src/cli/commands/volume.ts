@@ -1,15 +1,14 @@
 /** roost volume …: the disks of VMs, and images for them. */
 import { resolve } from "node:path";
-import type { Command } from "commander";
 import { formatBytes } from "../../base/units.ts";
 import type { Volume__Output } from "../../gen/roost/v1/volume.ts";
+import type { RoostCommand } from "../command.ts";
 import { confirm, YES } from "../confirm.ts";
 import { followTask } from "../follow-task.ts";
 import type { Io } from "../io.ts";
 import { timeText } from "../moment.ts";
-import { printList, printValue } from "../output.ts";
 import type { Column } from "../output.ts";
-import { eachOf, findAll, showEach, withSession } from "../session.ts";
+import { eachOf, findAll, showEach } from "../session.ts";
 import type { Session } from "../session.ts";
 import { facts } from "../table.ts";
 
@@ -26,19 +25,19 @@ const COLUMNS: Column<Volume__Output>[] = [
   { header: "ID", cell: (row) => row.id },
 ];
 
-export async function listVolumes({ client, consistency, limits }: Session): Promise<Volume__Output[]> {
+export async function listVolumes({ call, consistency }: Session): Promise<Volume__Output[]> {
   const volumes: Volume__Output[] = [];
   let pageToken = "";
   do {
-    const answer = await client.call("VolumeService", "ListVolumes", { consistency, pageToken }, limits);
+    const answer = await call("VolumeService", "ListVolumes", { consistency, pageToken });
     volumes.push(...answer.volumes);
     pageToken = answer.nextPageToken;
   } while (pageToken !== "");
   return volumes;
 }
 
-async function getVolume({ client, consistency, limits }: Session, text: string): Promise<Volume__Output> {
-  const { volume } = await client.call("VolumeService", "GetVolume", { volume: text, consistency }, limits);
+async function getVolume({ call, consistency }: Session, text: string): Promise<Volume__Output> {
+  const { volume } = await call("VolumeService", "GetVolume", { volume: text, consistency });
   if (volume === null) throw new Error("the answer has no volume");
   return volume;
 }
@@ -61,26 +60,20 @@ function volumeText(volume: Volume__Output): string {
   ]);
 }
 
-export function addVolumeCommands(program: Command, io: Io): void {
+export function addVolumeCommands(program: RoostCommand, io: Io): void {
   const volume = program.command("volume").description("the disks of VMs, and images for them (docs/pools.md)");
 
   volume
     .command("list")
     .alias("ls")
     .description("volumes, and the VMs that need them")
-    .action((_options: object, command: Command) =>
-      withSession(io, command, async (session) =>
-        printList(io, session.format, await listVolumes(session), COLUMNS, session.json("Volume")),
-      ),
-    );
+    .sessionAction(async (session) => session.printList("Volume", await listVolumes(session), COLUMNS));
 
   volume
     .command("show <volume...>")
     .description("all about volumes")
-    .action((names: string[], _options: object, command: Command) =>
-      withSession(io, command, (session) =>
-        showEach(session, names, { find: (name) => getVolume(session, name), json: session.json("Volume"), text: volumeText }),
-      ),
+    .sessionAction((session, names: string[]) =>
+      showEach(session, names, { find: (name) => getVolume(session, name), json: session.json("Volume"), text: volumeText }),
     );
 
   volume
@@ -91,20 +84,17 @@ export function addVolumeCommands(program: Command, io: Io): void {
     .option("--node <node>", "node that has the file, or downloads it (default: the node that answers)")
     .option("--checksum <hex>", "sha256 or sha512 that a download must have")
     .option(...WAIT)
-    .action((name: string, source: string, options: { node?: string; checksum?: string; wait?: boolean }, command: Command) =>
-      withSession(io, command, async (session) => {
-        const { node = "", checksum = "", wait = false } = options;
-        const path = source.includes("://") ? source : resolve(source);
-        const request = { name, path, node, checksum, requestId: io.newId() };
-        const answer = await session.client.call("VolumeService", "ImportVolume", request, session.limits);
-        if (wait) await followTask(session, { id: answer.taskId, name }, { onward: false });
-        if (session.format === "json" || session.format === "yaml") {
-          const row = await getVolume(session, answer.volume?.id ?? name);
-          return printValue(io, session.format, session.json("ImportVolumeResponse")({ ...answer, volume: row }));
-        }
-        io.out(`${name}: ${wait ? "imported" : `import asked (${answer.taskId}); roost task watch ${answer.taskId} follows it`}\n`);
-      }),
-    );
+    .sessionAction(async (session, name: string, source: string, options: { node?: string; checksum?: string; wait?: boolean }) => {
+      const { node = "", checksum = "", wait = false } = options;
+      const path = source.includes("://") ? source : resolve(source);
+      const answer = await session.call("VolumeService", "ImportVolume", { name, path, node, checksum, requestId: io.newId() });
+      if (wait) await followTask(session, { id: answer.taskId, name }, { onward: false });
+      if (session.isStructured) {
+        const row = await getVolume(session, answer.volume?.id ?? name);
+        return session.print(session.json("ImportVolumeResponse")({ ...answer, volume: row }));
+      }
+      io.out(`${name}: ${wait ? "imported" : `import asked (${answer.taskId}); roost task watch ${answer.taskId} follows it`}\n`);
+    });
 
   volume
     .command("delete <volume...>")
@@ -112,25 +102,18 @@ export function addVolumeCommands(program: Command, io: Io): void {
     .description("delete the data of volumes that no VM needs; asks before")
     .option(...YES)
     .option(...WAIT)
-    .action((names: string[], { yes = false, wait = false }: { yes?: boolean; wait?: boolean }, command: Command) =>
-      withSession(io, command, async (session) => {
-        const volumes = await findAll(io, names, { what: "volume", find: (name) => getVolume(session, name), destroys: true });
-        await confirm(
-          io,
-          volumes.map((one) => `${one.name}: its data are deleted for good`),
-          "Delete?",
-          yes,
-        );
-        await eachOf(io, volumes, async ({ id, name }) => {
-          const { taskId } = await session.client.call(
-            "VolumeService",
-            "DeleteVolume",
-            { volume: id, requestId: io.newId() },
-            session.limits,
-          );
-          if (wait) await followTask(session, { id: taskId, name }, { onward: false });
-          io.out(`${name}: ${wait ? "deleted" : `deletion asked (${taskId})`}\n`);
-        });
-      }),
-    );
+    .sessionAction(async (session, names: string[], { yes = false, wait = false }: { yes?: boolean; wait?: boolean }) => {
+      const volumes = await findAll(io, names, { what: "volume", find: (name) => getVolume(session, name), destroys: true });
+      await confirm(
+        io,
+        volumes.map((one) => `${one.name}: its data are deleted for good`),
+        "Delete?",
+        yes,
+      );
+      await eachOf(io, volumes, async ({ id, name }) => {
+        const { taskId } = await session.call("VolumeService", "DeleteVolume", { volume: id, requestId: io.newId() });
+        if (wait) await followTask(session, { id: taskId, name }, { onward: false });
+        io.out(`${name}: ${wait ? "deleted" : `deletion asked (${taskId})`}\n`);
+      });
+    });
 }
