@@ -105,9 +105,9 @@ export class Agent {
   readonly #upkeep: KeeperUpkeep;
   readonly #confiner: Confiner;
   readonly #devices: DeviceWatcher;
-  #resolveReady: () => void = () => {};
+  readonly #ready = Promise.withResolvers<void>();
   /** Resolves when the node has said hello for the first time since `start`. */
-  readonly ready: Promise<void>;
+  readonly ready = this.#ready.promise;
 
   constructor(options: AgentOptions, deps: AgentDeps) {
     this.#options = options;
@@ -136,9 +136,6 @@ export class Agent {
     this.#confiner = new Confiner({ nodeId, hypervisor: this.#hypervisor, log: this.#log });
     const watching = { view: () => store.view(), propose: this.#propose, checkIn: (delayMs: number) => void this.#lookIn(delayMs) };
     this.#devices = new DeviceWatcher({ nodeId, hypervisor: this.#hypervisor, clock, log: this.#log, ...watching });
-    this.ready = new Promise((resolve) => {
-      this.#resolveReady = resolve;
-    });
   }
 
   get hypervisor(): Pick<Hypervisor, "inSession"> {
@@ -413,7 +410,7 @@ export class Agent {
       this.#lookIn(RETRY_MS);
       return;
     }
-    this.#resolveReady();
+    this.#ready.resolve();
     this.look();
   }
 

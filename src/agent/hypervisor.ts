@@ -4,7 +4,7 @@
  */
 import type { Clock } from "../base/clock.ts";
 import { asRoostError, RoostError } from "../base/errors.ts";
-import { within } from "../base/time-limit.ts";
+import { within, abortable } from "../base/time-limit.ts";
 import type { DomainStatus, Driver, Session } from "../hypervisor/driver.ts";
 import type { NotReady } from "../model/node.ts";
 
@@ -93,7 +93,7 @@ export class Hypervisor {
     const coming = driver.login(isDirect ? "direct" : undefined);
     const inTime = within(coming, CALL_LIMIT_MS, "logging in to the hypervisor", clock);
     try {
-      return isDirect ? await inTime : unless(signal, await before(signal, inTime));
+      return isDirect ? await inTime : unless(signal, await abortable(inTime, signal));
     } catch (error) {
       coming.then((late) => late.logout()).catch(() => {}); // it never came
       throw error;
@@ -174,22 +174,7 @@ function unless(signal: AbortSignal, session: Session): Session {
       const value: unknown = Reflect.get(target, key);
       if (typeof value !== "function") return value;
       const call = (...args: unknown[]): Promise<unknown> => (value as (...args: unknown[]) => Promise<unknown>).apply(target, args);
-      return key === "logout" ? call : (...args: unknown[]) => before(signal, call(...args));
+      return key === "logout" ? call : (...args: unknown[]) => abortable(call(...args), signal);
     },
   });
-}
-
-/** Returns the result of the work, unless the signal is given first. */
-async function before<T>(signal: AbortSignal, work: Promise<T>): Promise<T> {
-  let onAbort = (): void => {};
-  const given = new Promise<never>((_, reject) => {
-    onAbort = (): void => reject(signal.reason as RoostError);
-    if (signal.aborted) onAbort();
-    else signal.addEventListener("abort", onAbort, { once: true });
-  });
-  try {
-    return await Promise.race([given, work]);
-  } finally {
-    signal.removeEventListener("abort", onAbort);
-  }
 }

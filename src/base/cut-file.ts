@@ -15,11 +15,7 @@ export async function cutFile(path: string, maxBytes: number): Promise<void> {
 }
 
 async function readFrom(path: string, offset: number, bytes: number): Promise<Buffer> {
-  const file = await open(path, "r");
-  try {
-    const { bytesRead, buffer } = await file.read(Buffer.alloc(bytes), 0, bytes, offset);
-    return buffer.subarray(0, bytesRead);
-  } finally {
-    await file.close();
-  }
+  await using file = await open(path, "r");
+  const { bytesRead, buffer } = await file.read(Buffer.alloc(bytes), 0, bytes, offset);
+  return buffer.subarray(0, bytesRead);
 }

@@ -1,28 +1,18 @@
 /** Writes small files so that after a power cut they have either the old content or the new one. */
-import { open, rename, rm } from "node:fs/promises";
+import { open, rename, rm, writeFile } from "node:fs/promises";
 import { dirname } from "node:path";
 
 /** Writes a file that only its owner can read. Resolves when it is on the disk under its name. */
 export async function writeDurably(path: string, text: string): Promise<void> {
   // A file left by an earlier attempt may be readable by others, and would stay so.
   await rm(`${path}.new`, { force: true });
-  const file = await open(`${path}.new`, "wx", 0o600);
-  try {
-    await file.writeFile(text);
-    await file.sync();
-  } finally {
-    await file.close();
-  }
+  await writeFile(`${path}.new`, text, { flag: "wx", mode: 0o600, flush: true });
   await rename(`${path}.new`, path);
   await syncFolder(dirname(path));
 }
 
 /** After this, file names that were added to the folder or removed from it survive a power cut. */
 export async function syncFolder(path: string): Promise<void> {
-  const folder = await open(path, "r");
-  try {
-    await folder.sync();
-  } finally {
-    await folder.close();
-  }
+  await using folder = await open(path, "r");
+  await folder.sync();
 }

@@ -91,3 +91,11 @@ export function asRoostError(thrown: unknown): RoostError {
   const reason = thrown instanceof Error ? thrown.message : String(thrown);
   return new RoostError({ kind: "internal", reason }, undefined, { cause: thrown });
 }
+
+/** Resolves to null if the file that the operation needs does not exist. */
+export function nullIfMissing<T>(operation: Promise<T>): Promise<T | null> {
+  return operation.catch((error: NodeJS.ErrnoException) => {
+    if (error.code === "ENOENT") return null;
+    throw error;
+  });
+}

@@ -14,3 +14,16 @@ export async function within<T>(work: Promise<T>, afterMs: number, what: string,
     cancel();
   }
 }
+
+/** Returns the work's outcome, or throws the signal's reason as soon as it is aborted. The work itself goes on after that. */
+export async function abortable<T>(work: Promise<T>, signal: AbortSignal): Promise<T> {
+  const aborted = Promise.withResolvers<never>();
+  const onAbort = (): void => aborted.reject(signal.reason);
+  if (signal.aborted) onAbort();
+  else signal.addEventListener("abort", onAbort, { once: true });
+  try {
+    return await Promise.race([aborted.promise, work]);
+  } finally {
+    signal.removeEventListener("abort", onAbort);
+  }
+}

@@ -92,13 +92,8 @@ export class Replica implements Store {
   #beats: NodeBeat[] = [];
   #grantingMs = 0;
   #peers: PeersHeard | null = null;
-  #started: () => void = () => {};
-  #startFailed: (error: RoostError) => void = () => {};
   /** The thread may be ready long before `start` is called. */
-  readonly #serving = new Promise<void>((resolve, reject) => {
-    this.#started = resolve;
-    this.#startFailed = reject;
-  });
+  readonly #serving = Promise.withResolvers<void>();
   #stopped: () => void = () => {};
   #cancelSweep: () => void = () => {};
   #sweeping = false;
@@ -131,14 +126,14 @@ export class Replica implements Store {
     this.#digests = new DigestReports(nodeId, { store: this, clock: effects.clock, log: effects.log });
     this.#status = { ...NOBODY_LEADS, membership: loaded.position.membership };
     // `start` may be called later, and reports the failure then. Without this line it would be an unhandled rejection until then.
-    this.#serving.catch(() => {});
+    this.#serving.promise.catch(() => {});
     effects.worker.on("message", (message: FromConsensus) => this.#onMessage(message));
   }
 
   /** Resolves when the consensus thread serves. */
   async start(): Promise<void> {
     this.#postClaims();
-    await this.#serving;
+    await this.#serving.promise;
   }
 
   async stop(): Promise<void> {
@@ -318,7 +313,7 @@ export class Replica implements Store {
     switch (message.kind) {
       case "started":
         this.#availability.started(message.electionMs, message.leaderHeard);
-        return this.#started();
+        return this.#serving.resolve();
       case "removed":
         if (this.#availability.removedBy(message.by)) this.#effects.log.error(REMOVED_TEXT, { by: message.by });
         return;
@@ -370,7 +365,7 @@ export class Replica implements Store {
         void this.#sendDurable().catch((thrown: unknown) => this.#effects.fatal(thrown));
         return;
       case "failed":
-        return this.#startFailed(new RoostError({ kind: "precondition", reason: message.message }, message.hint || undefined));
+        return this.#serving.reject(new RoostError({ kind: "precondition", reason: message.message }, message.hint || undefined));
       case "stopped":
         return this.#stopped();
       // The daemon listens for these.

@@ -3,8 +3,9 @@
  * The keeper runs this in a small process of its own, so this file imports only node's fs and the plain libvirt connection.
  */
 import { readFile, unlink } from "node:fs/promises";
-import { RoostError, asRoostError } from "../base/errors.ts";
+import { RoostError, asRoostError, nullIfMissing } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
+import { within } from "../base/time-limit.ts";
 import type { DomainRef, KillRecipe } from "./driver.ts";
 import { Connection } from "./libvirt/connection.ts";
 import { hasLibvirtCode } from "./libvirt/errors.ts";
@@ -166,21 +167,12 @@ async function destroyThroughLibvirt(recipe: KillRecipe & { kind: "libvirt" }, t
     await connection.call("DOMAIN_DESTROY", { dom });
     return true;
   });
-  let timer: NodeJS.Timeout | undefined;
-  const limit = new Promise<never>((_, reject) => {
-    timer = setTimeout(
-      () => reject(new RoostError({ kind: "timeout", what: "destroying through libvirt", afterMs: timeoutMs })),
-      timeoutMs,
-    );
-  });
   try {
-    return await Promise.race([work, limit]);
+    return await within(work, timeoutMs, "destroying through libvirt");
   } catch (error) {
     if (hasLibvirtCode(error, constants.VIR_ERR_NO_DOMAIN)) return false;
     throw error;
   } finally {
-    clearTimeout(timer);
-    work.catch(() => {}); // its failure was reported by the race, or the limit was
     connecting.then((connection) => connection.close()).catch(() => {}); // never opened: nothing to close
   }
 }
@@ -200,31 +192,16 @@ function signal(pid: number, name: "SIGKILL" | "SIGSTOP" | "SIGCONT"): boolean {
 /** A simulated domain is its file. */
 async function removeFile(recipe: KillRecipe & { kind: "file" }): Promise<boolean> {
   if ((await readGeneration(recipe.path)) !== recipe.generation) return false;
-  try {
-    await unlink(recipe.path);
-    return true;
-  } catch (error) {
-    if (isMissing(error)) return false;
-    throw error;
-  }
+  return (await nullIfMissing(unlink(recipe.path))) !== null;
 }
 
 async function readGeneration(path: string): Promise<number | null> {
-  let text: string;
-  try {
-    text = await readFile(path, "utf8");
-  } catch (error) {
-    if (isMissing(error)) return null;
-    throw error;
-  }
+  const text = await nullIfMissing(readFile(path, "utf8"));
+  if (text === null) return null;
   try {
     const record = JSON.parse(text) as { generation?: unknown };
     return typeof record.generation === "number" ? record.generation : null;
   } catch (error) {
     throw new RoostError({ kind: "damaged", what: `simulated domain file ${path}` }, "delete the file to end the domain", { cause: error });
   }
-}
-
-function isMissing(error: unknown): boolean {
-  return error instanceof Error && "code" in error && error.code === "ENOENT";
 }

@@ -90,7 +90,7 @@ export class FileDomainStore implements DomainStore {
 
   update(domain: StoredDomain): Promise<boolean> {
     return settled(() => {
-      const file = this.openToChange(domain.vmId);
+      const file = unlessMissing(() => openSync(this.pathOf(domain.vmId), "r+"));
       if (file === null) return false;
       try {
         writeSync(file, serialise(domain), 0, FILE_BYTES, 0);
@@ -103,15 +103,7 @@ export class FileDomainStore implements DomainStore {
   }
 
   remove(vmId: string): Promise<boolean> {
-    return settled(() => {
-      try {
-        unlinkSync(this.pathOf(vmId));
-        return true;
-      } catch (error) {
-        if (hasCode(error, "ENOENT")) return false;
-        throw error;
-      }
-    });
+    return settled(() => unlessMissing(() => unlinkSync(this.pathOf(vmId))) !== null);
   }
 
   watch(changed: () => void): () => void {
@@ -129,15 +121,6 @@ export class FileDomainStore implements DomainStore {
     return join(this.folder, `${vmId}${SUFFIX}`);
   }
 
-  private openToChange(vmId: string): number | null {
-    try {
-      return openSync(this.pathOf(vmId), "r+");
-    } catch (error) {
-      if (hasCode(error, "ENOENT")) return null;
-      throw error;
-    }
-  }
-
   /** Null if there is no such file. Callers must not change the domain. */
   private read(path: string): StoredDomain | null {
     const before = statSync(path, { throwIfNoEntry: false });
@@ -145,7 +128,7 @@ export class FileDomainStore implements DomainStore {
     const known = this.known.get(path);
     if (known?.ino === before.ino && known.ctimeMs === before.ctimeMs) return known.domain;
     const atMs = this.nowMs();
-    const text = textOf(path);
+    const text = unlessMissing(() => readFileSync(path, "utf8"));
     if (text === null) return null;
     const domain = parse(path, text);
     if (atMs - before.ctimeMs > SETTLED_MS) this.known.set(path, { ino: before.ino, ctimeMs: before.ctimeMs, domain });
@@ -163,9 +146,9 @@ function parse(path: string, text: string): StoredDomain {
   }
 }
 
-function textOf(path: string): string | null {
+function unlessMissing<T>(operation: () => T): T | null {
   try {
-    return readFileSync(path, "utf8");
+    return operation();
   } catch (error) {
     if (hasCode(error, "ENOENT")) return null;
     throw error;

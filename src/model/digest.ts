@@ -83,11 +83,7 @@ export function verdict(view: View): Verdict | null {
   const reports = [...view.digests.values()].filter(
     (row): row is DigestReported => row.kind === "reported" && row.revision === asked.revision,
   );
-  const groups = new Map<string, DigestReported[]>();
-  for (const report of reports) {
-    const mark = report.tables.map(({ table, rows, hash }) => `${table} ${rows} ${hash}`).join();
-    groups.set(mark, [...(groups.get(mark) ?? []), report]);
-  }
+  const groups = Map.groupBy(reports, ({ tables }) => tables.map(({ table, rows, hash }) => `${table} ${rows} ${hash}`).join());
   const [most = [], ...others] = [...groups.values()].toSorted(
     (a, b) => b.length - a.length || ((a[0]?.nodeId ?? "") < (b[0]?.nodeId ?? "") ? -1 : 1),
   );

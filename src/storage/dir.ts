@@ -5,7 +5,7 @@
 import { access, constants, lstat, mkdir, readdir, realpath, stat, statfs, truncate } from "node:fs/promises";
 import { isAbsolute, join, sep } from "node:path";
 import { assert } from "../base/assert.ts";
-import { invalid, RoostError } from "../base/errors.ts";
+import { invalid, RoostError, nullIfMissing } from "../base/errors.ts";
 import { isPlainPath } from "../base/plain-text.ts";
 import { runProgram } from "../base/process/run.ts";
 import { formatBytes } from "../base/units.ts";
@@ -518,11 +518,5 @@ async function stampOf(path: string): Promise<string> {
 
 /** The name is taken, even if only by a link that leads nowhere. */
 async function isThere(path: string): Promise<boolean> {
-  try {
-    await lstat(path);
-    return true;
-  } catch (error) {
-    if (errorCode(error) === "ENOENT") return false;
-    throw error;
-  }
+  return (await nullIfMissing(lstat(path))) !== null;
 }

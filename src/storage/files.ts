@@ -1,7 +1,8 @@
 /** Writes files so that a crash at any point leaves either the complete file or none, and never replaces another file. */
-import { link, open, readdir, stat, unlink } from "node:fs/promises";
+import { link, open, readdir, stat, unlink, writeFile } from "node:fs/promises";
 import { randomBytes } from "node:crypto";
 import { join } from "node:path";
+import { nullIfMissing } from "../base/errors.ts";
 import { errorCode } from "./faults.ts";
 import type { FilePart } from "./pool.ts";
 
@@ -59,24 +60,15 @@ export async function publish(temp: string, path: string, folder: string): Promi
 
 /** Makes the bytes of a file, or the names in a folder, durable. */
 export async function syncPath(path: string): Promise<void> {
-  const handle = await open(path, "r");
-  try {
-    await handle.sync();
-  } finally {
-    await handle.close();
-  }
+  await using handle = await open(path, "r");
+  await handle.sync();
 }
 
 /** Writes a small new file, completely or not at all. Returns false if there is one with that name. */
 export async function writeNew(folder: string, name: string, text: string, nodeId: string): Promise<boolean> {
   const temp = await makeTemp(folder, nodeId);
   try {
-    const handle = await open(temp, "r+");
-    try {
-      await handle.writeFile(text);
-    } finally {
-      await handle.close();
-    }
+    await writeFile(temp, text, { flag: "r+" });
     return await publish(temp, join(folder, name), folder);
   } finally {
     await dropTemp(temp);
@@ -87,27 +79,17 @@ const PART_BYTES = 2 ** 20;
 
 /** The bytes of a file from a position on. */
 export async function* readParts(path: string, from: number, signal: AbortSignal): AsyncGenerator<FilePart> {
-  const handle = await open(path, "r");
-  try {
-    const { size: totalBytes } = await handle.stat();
-    for (let at = from; at < totalBytes && !signal.aborted;) {
-      const { buffer, bytesRead } = await handle.read(Buffer.allocUnsafe(PART_BYTES), 0, PART_BYTES, at);
-      if (bytesRead === 0) return;
-      at += bytesRead;
-      yield { data: buffer.subarray(0, bytesRead), totalBytes };
-    }
-  } finally {
-    await handle.close();
+  await using handle = await open(path, "r");
+  const { size: totalBytes } = await handle.stat();
+  for (let at = from; at < totalBytes && !signal.aborted;) {
+    const { buffer, bytesRead } = await handle.read(Buffer.allocUnsafe(PART_BYTES), 0, PART_BYTES, at);
+    if (bytesRead === 0) return;
+    at += bytesRead;
+    yield { data: buffer.subarray(0, bytesRead), totalBytes };
   }
 }
 
 /** False if it was not there. */
 export async function unlinkIfThere(path: string): Promise<boolean> {
-  try {
-    await unlink(path);
-    return true;
-  } catch (error) {
-    if (errorCode(error) === "ENOENT") return false;
-    throw error;
-  }
+  return (await nullIfMissing(unlink(path))) !== null;
 }

@@ -42,20 +42,16 @@ export async function readImageHeader(file: FileHandle, fileBytes: number): Prom
 
 /** The backing file that the header of a qcow2 image names. Null if there is none, or if the file is not a qcow2 image. */
 export async function readBackingName(path: string): Promise<string | null> {
-  const file = await open(path, "r");
-  try {
-    const header = Buffer.alloc(20);
-    const { bytesRead } = await file.read(header, 0, header.length, 0);
-    if (bytesRead < header.length || header.toString("latin1", 0, 4) !== "QFI\xfb") return null;
-    // The format allows no longer one.
-    const name = Buffer.alloc(Math.min(header.readUInt32BE(16), 1023));
-    const at = Number(header.readBigUInt64BE(8));
-    if (at === 0 || !Number.isSafeInteger(at) || name.length === 0) return null;
-    const read = await file.read(name, 0, name.length, at);
-    return name.toString("utf8", 0, read.bytesRead);
-  } finally {
-    await file.close();
-  }
+  await using file = await open(path, "r");
+  const header = Buffer.alloc(20);
+  const { bytesRead } = await file.read(header, 0, header.length, 0);
+  if (bytesRead < header.length || header.toString("latin1", 0, 4) !== "QFI\xfb") return null;
+  // The format allows no longer one.
+  const name = Buffer.alloc(Math.min(header.readUInt32BE(16), 1023));
+  const at = Number(header.readBigUInt64BE(8));
+  if (at === 0 || !Number.isSafeInteger(at) || name.length === 0) return null;
+  const read = await file.read(name, 0, name.length, at);
+  return name.toString("utf8", 0, read.bytesRead);
 }
 
 /** The file is the disk. */
@@ -165,17 +161,13 @@ export function usableAs(name: string, header: ImageHeader, format: VolumeFormat
 
 /** Finds out what an image file is. Throws `invalid`, with `name` for people, if it is clearly no disk, or one that roost cannot use. */
 export async function lookAtImage(path: string, name: string): Promise<VolumeLocation> {
-  const file = await open(path, "r");
-  try {
-    const { size } = await file.stat();
-    // The owner of the file says so by its name.
-    const isRaw = path.endsWith(".raw");
-    const { buffer, bytesRead } = await file.read(Buffer.alloc(512), 0, 512, 0);
-    if (size === 0) throw invalid("file", `${name} is empty`);
-    if (!isRaw) refuseOtherFileType(name, buffer.subarray(0, bytesRead));
-    const { format } = usableAs(name, isRaw ? rawHeader(size) : await readImageHeader(file, size), null);
-    return { kind: "file", path: await realpath(path), format };
-  } finally {
-    await file.close();
-  }
+  await using file = await open(path, "r");
+  const { size } = await file.stat();
+  // The owner of the file says so by its name.
+  const isRaw = path.endsWith(".raw");
+  const { buffer, bytesRead } = await file.read(Buffer.alloc(512), 0, 512, 0);
+  if (size === 0) throw invalid("file", `${name} is empty`);
+  if (!isRaw) refuseOtherFileType(name, buffer.subarray(0, bytesRead));
+  const { format } = usableAs(name, isRaw ? rawHeader(size) : await readImageHeader(file, size), null);
+  return { kind: "file", path: await realpath(path), format };
 }

@@ -3,11 +3,10 @@
  * needed. Each node first adds its own mark, and then looks. If two nodes do this at the same time, at least the one with the lower generation sees
  * the higher one, and gives up.
  */
-import { open, readdir, readFile, rename } from "node:fs/promises";
+import { readdir, readFile, rename, writeFile } from "node:fs/promises";
 import { join } from "node:path";
-import { RoostError } from "../base/errors.ts";
+import { RoostError, nullIfMissing } from "../base/errors.ts";
 import { dropTemp, makeTemp, syncPath, unlinkIfThere, writeNew } from "./files.ts";
-import { errorCode } from "./faults.ts";
 import type { GenerationMarks, Mark, VolumeRecord } from "./generation-marks.ts";
 import { checkVolumeName } from "./names.ts";
 
@@ -99,13 +98,7 @@ async function recordVolumes(at: MarkFolder, owner: string, generation: number, 
   if (now !== null && markText(now) === next) return;
   const temp = await makeTemp(at.folder, at.nodeId);
   try {
-    const handle = await open(temp, "r+");
-    try {
-      await handle.writeFile(next);
-      await handle.sync();
-    } finally {
-      await handle.close();
-    }
+    await writeFile(temp, next, { flag: "r+", flush: true });
     await rename(temp, join(at.folder, markName(owner, generation)));
     await syncPath(at.folder);
   } finally {
@@ -144,13 +137,8 @@ async function generations(at: MarkFolder, owner: string): Promise<number[]> {
 
 async function readMark(at: MarkFolder, owner: string, generation: number): Promise<MarkFile | null> {
   const path = join(at.folder, markName(owner, generation));
-  let text: string;
-  try {
-    text = await readFile(path, "utf8");
-  } catch (error) {
-    if (errorCode(error) === "ENOENT") return null;
-    throw error;
-  }
+  const text = await nullIfMissing(readFile(path, "utf8"));
+  if (text === null) return null;
   const parsed = parseMark(text);
   if (parsed === null)
     throw new RoostError({ kind: "damaged", what: `the generation mark ${path}` }, "look who runs the VM; then remove the file by hand");

@@ -4,11 +4,10 @@
 import { createHash } from "node:crypto";
 import { appendFile, readdir, stat } from "node:fs/promises";
 import { join } from "node:path";
-import { RoostError } from "../base/errors.ts";
+import { RoostError, nullIfMissing } from "../base/errors.ts";
 import { formatBytes } from "../base/units.ts";
 import { check } from "./checksum.ts";
 import type { Folder } from "./downloads.ts";
-import { errorCode } from "./faults.ts";
 import { unlinkIfThere } from "./files.ts";
 import { lookAtImage, unlessDamaged } from "./image.ts";
 import type { CallOptions, Uploads, VolumeLocation } from "./pool.ts";
@@ -106,20 +105,10 @@ export class FolderUploads implements Uploads {
 
 /** 0 if nothing has arrived. */
 async function sizeOf(path: string): Promise<number> {
-  try {
-    return (await stat(path)).size;
-  } catch (error) {
-    if (errorCode(error) !== "ENOENT") throw error;
-    return 0;
-  }
+  return (await nullIfMissing(stat(path)))?.size ?? 0;
 }
 
 /** Of a file that has just disappeared it is now. */
 async function changedMs(path: string): Promise<number> {
-  try {
-    return (await stat(path)).mtimeMs;
-  } catch (error) {
-    if (errorCode(error) !== "ENOENT") throw error;
-    return Date.now();
-  }
+  return (await nullIfMissing(stat(path)))?.mtimeMs ?? Date.now();
 }

@@ -4,7 +4,7 @@
  */
 import { open, realpath } from "node:fs/promises";
 import { join } from "node:path";
-import { invalid, RoostError } from "../base/errors.ts";
+import { invalid, RoostError, nullIfMissing } from "../base/errors.ts";
 import { errorCode } from "./faults.ts";
 import { type ImageHeader, rawHeader, readImageHeader } from "./image.ts";
 import type { VolumeInfo } from "./pool.ts";
@@ -31,20 +31,11 @@ export async function resolveFiles(directory: string, files: readonly { name: st
 
 /** @param name for messages */
 export async function inspect(path: string, name: string, isRaw: boolean): Promise<Found> {
-  let handle;
-  try {
-    handle = await open(path, "r");
-  } catch (error) {
-    if (errorCode(error) === "ENOENT") throw new RoostError({ kind: "not-found", what: "file", name }, undefined, { cause: error });
-    throw error;
-  }
-  try {
-    const { blocks, size } = await handle.stat();
-    const header = isRaw || path.endsWith(".raw") ? rawHeader(size) : await readImageHeader(handle, size);
-    return { path, header, allocatedBytes: blocks * 512 };
-  } finally {
-    await handle.close();
-  }
+  await using handle = await nullIfMissing(open(path, "r"));
+  if (handle === null) throw new RoostError({ kind: "not-found", what: "file", name });
+  const { blocks, size } = await handle.stat();
+  const header = isRaw || path.endsWith(".raw") ? rawHeader(size) : await readImageHeader(handle, size);
+  return { path, header, allocatedBytes: blocks * 512 };
 }
 
 export function infoOf(name: string, found: Found): VolumeInfo {

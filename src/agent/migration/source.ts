@@ -4,6 +4,7 @@ import type { IncomingHttpHeaders } from "node:http2";
 import { RoostError, asRoostError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import type { TlsIdentity } from "../../base/rpc/rpc.ts";
+import { within } from "../../base/time-limit.ts";
 import type { DomainRef, PushProgress, Session } from "../../hypervisor/driver.ts";
 import { settingsOf } from "../../model/placement/placement.ts";
 import { migrationOf } from "../../model/task/task-flow.ts";
@@ -148,20 +149,11 @@ async function connect(
     setTimeout(() => session.destroy(), 2_000).unref();
   };
   try {
-    await new Promise<void>((resolve, reject) => {
-      const limit = setTimeout(
-        () => reject(new RoostError({ kind: "timeout", what: `connecting to ${target.address}`, afterMs: CONNECT_MS })),
-        CONNECT_MS,
-      );
-      session.once("connect", () => {
-        clearTimeout(limit);
-        resolve();
-      });
-      session.on("error", (error: Error) => {
-        clearTimeout(limit);
-        reject(new RoostError({ kind: "unavailable", reason: `${target.address}: ${error.message}` }));
-      });
+    const connected = new Promise((resolve, reject) => {
+      session.once("connect", resolve);
+      session.on("error", (error: Error) => reject(new RoostError({ kind: "unavailable", reason: `${target.address}: ${error.message}` })));
     });
+    await within(connected, CONNECT_MS, `connecting to ${target.address}`);
   } catch (error) {
     clearInterval(pings);
     session.destroy();

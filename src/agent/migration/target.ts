@@ -1,11 +1,13 @@
 /**
  * The target's part of a live migration. A call of the source's agent begins it, and it goes on as long as the cluster's state names this migration.
  */
+import { once } from "node:events";
 import { appendFile } from "node:fs/promises";
 import { pipeline } from "node:stream/promises";
 import type { Duplex } from "node:stream";
 import { RoostError, asRoostError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
+import { abortable } from "../../base/time-limit.ts";
 import type { Attachments, DomainRef, DomainSpec, Session } from "../../hypervisor/driver.ts";
 import { settingsOf } from "../../model/placement/placement.ts";
 import type { View } from "../../model/view.ts";
@@ -72,7 +74,7 @@ export async function immigrate(deps: TargetDeps, caller: string, stream: Duplex
             pipeline(wire.body, immigration.stream, { end: true, signal: ended }),
             pipeline(immigration.stream, wire.body, { end: false, signal: ended }),
           ]);
-          const { receipt, printed = "" } = await unless(ended, wire.hear("receipt", timeoutMs));
+          const { receipt, printed = "" } = await abortable(wire.hear("receipt", timeoutMs), ended);
           // Before the guest prints here, so that a console goes on where it was.
           if (spec.serialLogPath !== null) {
             const before = Buffer.concat([Buffer.from(printed, "base64"), ARRIVED]);
@@ -84,10 +86,7 @@ export async function immigrate(deps: TargetDeps, caller: string, stream: Duplex
           wire.say({ say: "complete" });
           log.info("the guest has arrived, and waits for the hand-over");
           // The VM's row says which node has it, and this ends the wait. If the source has gone, the next look finds out.
-          await new Promise<void>((resolve) => {
-            if (ended.aborted) resolve();
-            else ended.addEventListener("abort", () => resolve(), { once: true });
-          });
+          if (!ended.aborted) await once(ended, "abort");
           await carried;
         } finally {
           await immigration.close();
@@ -103,20 +102,5 @@ export async function immigrate(deps: TargetDeps, caller: string, stream: Duplex
   } catch (error) {
     deps.log.warn("a migration was refused", { from: caller, reason: asRoostError(error).message });
     fail(error);
-  }
-}
-
-async function unless<T>(signal: AbortSignal, work: Promise<T>): Promise<T> {
-  let onAbort = (): void => {};
-  const aborted = new Promise<never>((_, reject) => {
-    onAbort = (): void => reject(asRoostError(signal.reason));
-    if (signal.aborted) onAbort();
-    else signal.addEventListener("abort", onAbort, { once: true });
-  });
-  try {
-    return await Promise.race([work, aborted]);
-  } finally {
-    signal.removeEventListener("abort", onAbort);
-    work.catch(() => {}); // its end is the connection's
   }
 }

@@ -4,7 +4,7 @@
  */
 import { type FileHandle, mkdir, open, readFile, rename } from "node:fs/promises";
 import { dirname } from "node:path";
-import { asRoostError } from "../../base/errors.ts";
+import { asRoostError, nullIfMissing } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import { within } from "../../base/time-limit.ts";
 import { parseRecord, type RunRecord } from "./records.ts";
@@ -122,10 +122,7 @@ export class RunLog {
 export async function readRecords(path: string): Promise<RunRecord[]> {
   const records: RunRecord[] = [];
   for (const file of [`${path}.1`, path]) {
-    const text = await readFile(file, "utf8").catch((thrown: NodeJS.ErrnoException) => {
-      if (thrown.code === "ENOENT") return "";
-      throw thrown;
-    });
+    const text = (await nullIfMissing(readFile(file, "utf8"))) ?? "";
     for (const line of text.split("\n")) {
       const record = line === "" ? null : parseRecord(line);
       if (record !== null) records.push(record);

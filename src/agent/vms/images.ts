@@ -1,5 +1,6 @@
 /** Waits for images that another node has. */
 import { RoostError } from "../../base/errors.ts";
+import { abortable } from "../../base/time-limit.ts";
 import type { Store } from "../../cluster/store.ts";
 import { imagesFor, imagesIn } from "../../model/storage/image.ts";
 import type { Vm } from "../../model/vm.ts";
@@ -22,25 +23,13 @@ export async function imagesArrived(store: Pick<Store, "view" | "subscribe">, no
     return missing.length === 0;
   };
   if (look()) return;
-  let stop = (): void => {};
-  try {
-    await new Promise<void>((resolve, reject) => {
-      const abort = (): void => reject(signal?.reason as Error);
-      signal?.addEventListener("abort", abort, { once: true });
-      const unsubscribe = store.subscribe(() => {
-        try {
-          if (look()) resolve();
-        } catch (thrown) {
-          reject(thrown as Error);
-        }
-      });
-      stop = () => {
-        unsubscribe();
-        signal?.removeEventListener("abort", abort);
-      };
-      if (signal?.aborted === true) abort();
-    });
-  } finally {
-    stop();
-  }
+  const arrived = Promise.withResolvers<void>();
+  const unsubscribe = store.subscribe(() => {
+    try {
+      if (look()) arrived.resolve();
+    } catch (thrown) {
+      arrived.reject(thrown);
+    }
+  });
+  await (signal === undefined ? arrived.promise : abortable(arrived.promise, signal)).finally(unsubscribe);
 }

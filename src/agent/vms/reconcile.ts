@@ -162,12 +162,7 @@ export function reconcile(input: ReconcileInput): Plan[] {
     if (domain.state !== "defined" || !domains.has(domain.vmId)) domains.set(domain.vmId, domain);
   }
   const vmIds = new Set([...input.vms.keys(), ...domains.keys(), ...input.registered.keys()]);
-  const plans: Plan[] = [];
-  for (const vmId of vmIds) {
-    const plan = planVm(vmId, domains.get(vmId) ?? null, input);
-    if (plan !== null) plans.push(plan);
-  }
-  return plans;
+  return [...vmIds].flatMap((vmId) => planVm(vmId, domains.get(vmId) ?? null, input) ?? []);
 }
 
 /** The job that is being worked on although its task was told to end. Null if the work may go on. */

@@ -6,7 +6,7 @@ import { watch } from "node:fs";
 import { type FileHandle, open, stat } from "node:fs/promises";
 import { basename, dirname } from "node:path";
 import { Bell } from "../../base/bell.ts";
-import { RoostError } from "../../base/errors.ts";
+import { RoostError, nullIfMissing } from "../../base/errors.ts";
 
 /** What a reader gets of the past (CON-3). */
 export const BACKLOG_BYTES = 256 * 1024;
@@ -28,7 +28,7 @@ export async function* serialOutput(path: string, { follow, after }: OutputWish,
   const watcher = follow ? watchFolder(path, () => bell.ring()) : null;
   let file: FileHandle | null = null;
   try {
-    file = await opened(path);
+    file = await nullIfMissing(open(path, "r"));
     const size = (await file?.stat())?.size ?? 0;
     yield* pieces(newOf(await outputUpTo(size, file, path), after));
     let position = size;
@@ -41,7 +41,7 @@ export async function* serialOutput(path: string, { follow, after }: OutputWish,
         // The guest may have printed to the old file after the last look at it.
         yield* restOf(file, position);
         await file?.close();
-        file = await opened(path);
+        file = await nullIfMissing(open(path, "r"));
         position = 0;
       } else await bell.rung();
     }
@@ -63,15 +63,6 @@ function watchFolder(path: string, changed: () => void): { close(): void } {
       "the host's limit for watched files is reached: raise fs.inotify.max_user_instances and max_user_watches (see: man 7 inotify)",
       { cause },
     );
-  }
-}
-
-async function opened(path: string): Promise<FileHandle | null> {
-  try {
-    return await open(path, "r");
-  } catch (thrown) {
-    if ((thrown as NodeJS.ErrnoException).code === "ENOENT") return null;
-    throw thrown;
   }
 }
 
@@ -97,7 +88,7 @@ async function* restOf(file: FileHandle | null, from: number): AsyncGenerator<Bu
 
 /** The last 256 KiB that the guest has printed here; empty if there is nothing. */
 export async function lastOutput(path: string): Promise<Buffer> {
-  const file = await opened(path);
+  const file = await nullIfMissing(open(path, "r"));
   try {
     return await outputUpTo((await file?.stat())?.size ?? 0, file, path);
   } finally {
@@ -110,7 +101,7 @@ async function outputUpTo(size: number, file: FileHandle | null, path: string): 
   const end = await readAt(file, Math.max(0, size - BACKLOG_BYTES), Math.min(size, BACKLOG_BYTES));
   const missing = BACKLOG_BYTES - end.length;
   if (missing === 0) return fromLine(end);
-  const before = await opened(`${path}.0`);
+  const before = await nullIfMissing(open(`${path}.0`, "r"));
   try {
     const length = (await before?.stat())?.size ?? 0;
     const part = await readAt(before, Math.max(0, length - missing), Math.min(length, missing));

@@ -2,6 +2,7 @@
  * Messages of the API as JSON: the names of proto/ in camelCase, numbers as numbers, bytes in base64. Answers have every field. Messages and optional
  * fields that are not there are null. Requests are checked strictly, because a field that is ignored does something else than its author meant.
  */
+import { isObject } from "../shape.ts";
 import protobuf from "protobufjs";
 import { invalid, RoostError, type Violation } from "../errors.ts";
 import { requireFewParts } from "./request-parts.ts";
@@ -179,10 +180,6 @@ function parsed(text: string): unknown {
   if (text === "true" || text === "false") return text === "true";
   const number = Number(text);
   return Number.isFinite(number) ? number : text;
-}
-
-function isObject(value: unknown): value is Record<string, unknown> {
-  return typeof value === "object" && value !== null && !Array.isArray(value);
 }
 
 function shown(value: unknown): string {

@@ -82,16 +82,11 @@ export async function listenUnix(listener: Server, path: string): Promise<() => 
   }
   const folder = await mkdtemp(join(dirname(path), ".socket-"));
   const born = join(folder, "s");
-  await new Promise<void>((resolve, reject) => {
-    listener.once("error", (error) =>
-      reject(
-        new RoostError(
-          { kind: "precondition", reason: `cannot listen on ${path}: ${error.message}` },
-          "a socket's path may have at most 107 bytes",
-        ),
-      ),
+  await once(listener.listen(born), "listening").catch((error: Error) => {
+    throw new RoostError(
+      { kind: "precondition", reason: `cannot listen on ${path}: ${error.message}` },
+      "a socket's path may have at most 107 bytes",
     );
-    listener.listen(born, resolve);
   });
   await chmod(born, 0o600);
   await rename(born, path);

@@ -1,4 +1,5 @@
 /** Gives a data folder its identity: founds a cluster of one node, or joins one with a token. */
+import { once } from "node:events";
 import { createServer } from "node:net";
 import { hostname, networkInterfaces } from "node:os";
 import { DEFAULT_API_PORT, isWildcard, type NodeConfig, splitListen } from "../../base/config.ts";
@@ -26,11 +27,9 @@ export async function requireFree(config: NodeConfig): Promise<void> {
   const { apiListen, peerListen } = placeOf(config);
   for (const listen of [apiListen, peerListen]) {
     const server = createServer();
-    const listening = new Promise<void>((resolve, reject) => {
-      server.once("error", (error) => reject(cannotListen(listen, error)));
-      server.listen(splitListen(listen), resolve);
+    await once(server.listen(splitListen(listen)), "listening").catch((error: Error) => {
+      throw cannotListen(listen, error);
     });
-    await listening;
     await new Promise((resolve) => server.close(resolve));
   }
 }

@@ -117,13 +117,9 @@ async function unsettledBytes(folder: string): Promise<number> {
  */
 async function syncJournals(folder: string): Promise<void> {
   for (const name of journalsOf(await readdir(folder))) {
-    const file = await open(join(folder, name), "r").catch(() => null);
+    await using file = await open(join(folder, name), "r").catch(() => null);
     // The journal is gone: its rows are in a table, which LevelDB has synced.
     if (file === null) continue;
-    try {
-      await file.datasync();
-    } finally {
-      await file.close();
-    }
+    await file.datasync();
   }
 }

@@ -26,12 +26,8 @@ function devicesOf(xml: string): Devices {
 export async function openSerial(xml: string): Promise<Duplex> {
   const path = devicesOf(xml).serial?.find((line) => line["@_type"] === "pty")?.source?.["@_path"];
   if (path === undefined) throw new RoostError({ kind: "precondition", reason: "the VM has no serial console" });
-  const file = await open(path, constants.O_RDWR | constants.O_NOCTTY | constants.O_NONBLOCK);
-  try {
-    return new ReadStream(file.fd);
-  } finally {
-    await file.close();
-  }
+  await using file = await open(path, constants.O_RDWR | constants.O_NOCTTY | constants.O_NONBLOCK);
+  return new ReadStream(file.fd);
 }
 
 /** The screen's unix socket. */

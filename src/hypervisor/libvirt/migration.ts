@@ -11,6 +11,7 @@
  * CONFIRM, the fifth step, is made only to take a finished migration back: it starts the source again. If the program that controls the migration
  * goes away (we, or the daemon), a finished migration stays paused (qemuMigrationAnyConnectionClosed, qemuProcessRecoverMigrationOut, libvirt 9.0).
  */
+import { once } from "node:events";
 import { randomBytes } from "node:crypto";
 import { chmod, chown, mkdir, rm } from "node:fs/promises";
 import { createConnection, createServer } from "node:net";
@@ -211,10 +212,7 @@ async function makePlace(context: LibvirtDriverContext, owner: { uid: number; gi
 async function listen(path: string, taken: (socket: Socket) => void): Promise<Server> {
   const server = createServer(taken);
   server.maxConnections = 1;
-  await new Promise<void>((resolve, reject) => {
-    server.once("error", reject);
-    server.listen(path, resolve);
-  });
+  await once(server.listen(path), "listening");
   server.on("error", () => {}); // nobody connects: PERFORM says so
   await chmod(path, 0o600);
   return server;
@@ -224,14 +222,11 @@ async function connect(path: string): Promise<Socket> {
   const deadlineMs = performance.now() + CONNECT_LIMIT_MS;
   for (;;) {
     const socket = createConnection({ path });
-    const error = await new Promise<Error | null>((resolve) => {
-      socket.once("connect", () => resolve(null));
-      socket.once("error", resolve);
-    });
-    if (error === null) {
-      socket.removeAllListeners("error");
-      return socket;
-    }
+    const error = await once(socket, "connect").then(
+      () => null,
+      (thrown: Error) => thrown,
+    );
+    if (error === null) return socket;
     if (performance.now() > deadlineMs)
       throw new RoostError({ kind: "unavailable", reason: `QEMU does not listen at ${path}: ${error.message}` });
     await new Promise((resolve) => setTimeout(resolve, 20));

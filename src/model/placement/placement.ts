@@ -397,7 +397,7 @@ export function poolOfReference(reference: string): string {
   return slash === -1 ? reference : reference.slice(0, slash);
 }
 
-function nodeName(view: View, nodeId: string): string {
+export function nodeName(view: View, nodeId: string): string {
   return view.nodes.get(nodeId)?.name ?? nodeId;
 }
 

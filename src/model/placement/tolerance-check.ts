@@ -7,7 +7,7 @@ import type { Usage } from "./capacity.ts";
 import type { Node } from "../node.ts";
 import { awaitedHome } from "../outage.ts";
 import { isPinned } from "./pinning.ts";
-import { PLACEMENT_CHECKS, checkPlacement, localPool, poolsOf, settingsOf } from "./placement.ts";
+import { PLACEMENT_CHECKS, checkPlacement, localPool, poolsOf, settingsOf, nodeName } from "./placement.ts";
 import { isBetweenVms, isMust, policiesOf } from "./policy.ts";
 import { homelessVms, mortalNodes, mortalZones, smallerLossesCount, vmsAtRiskOn } from "./tolerance.ts";
 import type { Evidence, Losses, ToleranceProof } from "./tolerance.ts";
@@ -194,8 +194,4 @@ function top(values: readonly number[], count: number): number {
 
 function named(view: View, ids: readonly string[]): string {
   return ids.map((id) => nodeName(view, id)).join(", ");
-}
-
-function nodeName(view: View, id: string): string {
-  return view.nodes.get(id)?.name ?? id;
 }

@@ -104,12 +104,8 @@ export function vmsAtRiskOn(view: Pick<View, "cluster" | "vms" | "claimsByNode" 
 
 /** Zone name → its mortal nodes. Only named zones that have more of them than the goal allows to die anyway. */
 export function mortalZones(view: Pick<View, "nodes">, mortal: readonly string[], { nodes }: ToleranceGoal): Map<string, string[]> {
-  const zones = new Map<string, string[]>();
-  for (const id of mortal) {
-    const zone = view.nodes.get(id)?.zone ?? "";
-    if (zone !== "") zones.set(zone, [...(zones.get(zone) ?? []), id]);
-  }
-  return new Map([...zones].filter(([, ids]) => ids.length > nodes));
+  const zones = Map.groupBy(mortal, (id) => view.nodes.get(id)?.zone ?? "");
+  return new Map([...zones].filter(([zone, ids]) => zone !== "" && ids.length > nodes));
 }
 
 /**

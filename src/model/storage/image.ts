@@ -13,14 +13,8 @@ import { needsSource, nodesWith, referenceTo, type Volume } from "./volume.ts";
 
 /** The copies of each image, by its name. They have the same `POOL/FILE`. */
 export function imagesIn({ volumes }: Pick<View, "volumes">): Map<string, Volume[]> {
-  const images = new Map<string, Volume[]>();
-  for (const volume of volumes?.values() ?? []) {
-    if (volume.image === undefined) continue;
-    const copies = images.get(volume.image);
-    if (copies === undefined) images.set(volume.image, [volume]);
-    else copies.push(volume);
-  }
-  return images;
+  const copies = [...volumes.values()].filter(({ image }) => image !== undefined);
+  return Map.groupBy(copies, ({ image }) => image!);
 }
 
 /** @throws RoostError `exists` if there is an image of that name */

@@ -1,4 +1,5 @@
 /** What happened after a node died: each VM's way back, against the time that the settings promise. It draws itself while it happens. */
+import { Table } from "../parts/table.tsx";
 import type { JSX } from "preact";
 import type { ListFailoversResponse__Output } from "../../gen/roost/v1/cluster.ts";
 import { doneAfter, type Failover, type Loss, lossesOf, lossText, runningAfter, stepsOf } from "../failovers.ts";
@@ -188,39 +189,23 @@ function laneOf(vm: Failover): Lane {
 
 function Earlier({ losses }: { losses: readonly Loss[] }): JSX.Element | null {
   if (losses.length === 0) return null;
+  const whatOf = ({ node, vms: [first] }: Loss): string =>
+    first?.proofKind === "release" ? `${first.vmName} ended on ${node}` : `${node} died`;
+  const tookOf = (ms: number | null): string => (ms === null ? "–" : seconds(ms));
   return (
     <section class="stack">
       <h2>Others</h2>
-      <table>
-        <thead>
-          <tr>
-            <th>When</th>
-            <th>What</th>
-            <th class="lo">Proof</th>
-            <th class="n">VMs</th>
-            <th class="n">All running after</th>
-          </tr>
-        </thead>
-        <tbody>
-          {losses.map((loss) => {
-            const [first] = loss.vms;
-            const done = doneAfter(loss);
-            return (
-              <tr key={loss.key}>
-                <td>{moment(loss.atMs)}</td>
-                <td class="clip">
-                  <a href={`/failovers/${encodeURIComponent(loss.key)}`}>
-                    {first?.proofKind === "release" ? `${first.vmName} ended on ${loss.node}` : `${loss.node} died`}
-                  </a>
-                </td>
-                <td class="lo">{PROOFS[first?.proofKind ?? ""]}</td>
-                <td class="n">{loss.vms.length}</td>
-                <td class="n">{done === null ? "–" : seconds(done)}</td>
-              </tr>
-            );
-          })}
-        </tbody>
-      </table>
+      <Table
+        rows={losses}
+        keyOf={(loss) => loss.key}
+        columns={[
+          ["When", (loss) => moment(loss.atMs)],
+          ["What", (loss) => <a href={`/failovers/${encodeURIComponent(loss.key)}`}>{whatOf(loss)}</a>, "text"],
+          ["Proof", (loss) => PROOFS[loss.vms[0]?.proofKind ?? ""], "lo text"],
+          ["VMs", (loss) => loss.vms.length, "n"],
+          ["All running after", (loss) => tookOf(doneAfter(loss)), "n"],
+        ]}
+      />
     </section>
   );
 }

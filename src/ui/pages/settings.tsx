@@ -1,11 +1,12 @@
 /** The cluster's settings, each with its default and its meaning. */
+import { Filter } from "../parts/filter.tsx";
 import { useComputed, useSignal } from "@preact/signals";
 import type { JSX } from "preact";
 import { formatSetting } from "../../base/units.ts";
 import type { ListSettingsResponse__Output, Setting__Output } from "../../gen/roost/v1/cluster.ts";
 import { Ask, ask } from "../parts/ask.tsx";
 import { Action, Ghost, Refused } from "../parts/basics.tsx";
-import { query, refine } from "../place.ts";
+import { query } from "../place.ts";
 import { may, useReading } from "../store.ts";
 
 export function Settings(): JSX.Element {
@@ -28,14 +29,7 @@ export function Settings(): JSX.Element {
       <Refused what="The settings could not be read." refusal={refusal} />
       {value === null && refusal === null && <Ghost />}
       <div class="stack">
-        <input
-          class="filter"
-          type="search"
-          aria-label="Filter"
-          placeholder="Filter: ha, a word"
-          value={filter.value}
-          onInput={(event) => refine({ q: event.currentTarget.value })}
-        />
+        <Filter by="ha, a word" />
         <table class="settings">
           <tbody>
             {shown.map((setting) => (

@@ -13,7 +13,7 @@ const FILTERED_FROM = 10;
 interface TableProps<Row> {
   /** undefined: not read yet. */
   rows: readonly Row[] | undefined;
-  refusal: Refusal | null;
+  refusal?: Refusal | null;
   keyOf: (row: Row) => string;
   /** `kind` has classes: `n` for numbers, `lo` for what a phone leaves out, `text` for what may have several lines. */
   columns: readonly (readonly [head: string, cell: (row: Row) => ComponentChildren, kind?: string])[];
@@ -22,7 +22,7 @@ interface TableProps<Row> {
   textsOf?: (row: Row) => readonly string[];
 }
 
-export function Table<Row>({ rows, refusal, keyOf, columns, actions, textsOf }: TableProps<Row>): JSX.Element | null {
+export function Table<Row>({ rows, refusal = null, keyOf, columns, actions, textsOf }: TableProps<Row>): JSX.Element | null {
   const most = useSignal(ROWS);
   if (rows === undefined) return refusal === null ? <Ghost /> : <Refused what="The list could not be read." refusal={refusal} />;
   if (rows.length === 0) return null;

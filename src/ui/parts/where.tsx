@@ -1,4 +1,5 @@
 /** A VM drawn into every node: where it fits, where it sticks out and by how much, why it is where it is, and the smallest change that would do. */
+import { Table } from "./table.tsx";
 import type { JSX } from "preact";
 import type { ExplainVmResponse__Output, NodeVerdict__Output, WhyNot__Output } from "../../gen/roost/v1/scheduler.ts";
 import { lookOfNode } from "../node-state.ts";
@@ -137,6 +138,10 @@ function Decision({
 }): JSX.Element {
   const fitted = verdicts.filter((verdict) => verdict.refusals.length === 0).length;
   const hasScores = verdicts.some((verdict) => typeof verdict.score === "number" && verdict.refusals.length === 0);
+  type Verdict = (typeof verdicts)[number];
+  const verdictOf = ({ chosen, refusals, node }: Verdict): JSX.Element | string =>
+    chosen ? <b>chosen</b> : refusals.map(({ detail }) => withoutNode(detail, node)).join("; ") || "fitted";
+  const score = ["Score", (verdict: Verdict) => (verdict.refusals.length === 0 ? verdict.score?.toFixed(2) : "–"), "n"] as const;
   return (
     <section class="stack">
       <div>
@@ -147,32 +152,11 @@ function Decision({
           {isWaiting(vm) || answer.decision === null ? "" : `, ${moment(answer.decision.atMs)}`}.
         </p>
       </div>
-      <table>
-        <thead>
-          <tr>
-            <th>Node</th>
-            <th>Verdict</th>
-            {hasScores && <th class="n">Score</th>}
-          </tr>
-        </thead>
-        <tbody>
-          {verdicts.slice(0, MOST_NODES).map((verdict) => (
-            <tr key={verdict.nodeId}>
-              <td class="clip">{verdict.node}</td>
-              <td>
-                {verdict.chosen ? (
-                  <b>chosen</b>
-                ) : verdict.refusals.length === 0 ? (
-                  "fitted"
-                ) : (
-                  verdict.refusals.map(({ detail }) => withoutNode(detail, verdict.node)).join("; ")
-                )}
-              </td>
-              {hasScores && <td class="n">{verdict.refusals.length === 0 ? verdict.score?.toFixed(2) : "–"}</td>}
-            </tr>
-          ))}
-        </tbody>
-      </table>
+      <Table
+        rows={verdicts.slice(0, MOST_NODES)}
+        keyOf={(verdict) => verdict.nodeId}
+        columns={[["Node", (verdict) => verdict.node], ["Verdict", verdictOf, "text"], ...(hasScores ? [score] : [])]}
+      />
     </section>
   );
 }
