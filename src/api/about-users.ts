@@ -1,5 +1,5 @@
 /** Finds the user that a request means, checks who may change him, and limits how long something that he gets may last. */
-import { RoostError, invalid } from "../base/errors.ts";
+import { denied, invalid, notFound, RoostError } from "../base/errors.ts";
 import { didYouMean } from "../base/suggest.ts";
 import { formatDuration } from "../base/units.ts";
 import { hasRole } from "../model/access/rights.ts";
@@ -11,7 +11,7 @@ import { hasUsers, unitOf, type UserIdentity } from "./identity.ts";
 
 export function callerOf({ identity }: CallContext): UserIdentity {
   if (identity.kind === "user") return identity;
-  throw new RoostError({ kind: "denied", reason: "only users do this" });
+  throw denied("only users do this");
 }
 
 /** Finds a user by name or id. With an empty `text` it is the caller himself. */
@@ -21,7 +21,7 @@ export function findUser(view: View, text: string, caller: UserIdentity): User {
   if (user !== undefined && isActive(user)) return user;
   const names = [...view.users.values()].filter((one) => isActive(one) && administers(caller, one)).map(({ name }) => name);
   const hint = text === "" ? "say which user is meant" : "roost user list shows them";
-  throw new RoostError({ kind: "not-found", what: "user", name: wanted }, `${hint}${didYouMean(wanted, names)}`);
+  throw notFound("user", wanted, `${hint}${didYouMean(wanted, names)}`);
 }
 
 /** True for an admin of the cluster, or of every vdc in which the user has a role. If the user has no role, only an admin of the cluster counts. */
@@ -47,11 +47,8 @@ export function endOf(context: CallContext, askedMs: number, usualMs: number): n
   const nowMs = context.nowMs();
   if (askedMs === 0) return Math.min(nowMs + usualMs, endsMs);
   if (nowMs + askedMs <= endsMs) return nowMs + askedMs;
-  throw new RoostError(
-    {
-      kind: "denied",
-      reason: `what ${name} has shown ends in ${formatDuration(endsMs - nowMs)}, and nothing that this user issues lasts longer`,
-    },
+  throw denied(
+    `what ${name} has shown ends in ${formatDuration(endsMs - nowMs)}, and nothing that this user issues lasts longer`,
     "ask for less time, or an admin whose own context lasts longer",
   );
 }
@@ -67,8 +64,8 @@ export function isBrief(context: CallContext): boolean {
 /** For ways to log in that have no end. Throws `denied` if the caller's own access ends within a day. */
 export function requireLasting(context: CallContext, what: string): void {
   if (!isBrief(context)) return;
-  throw new RoostError(
-    { kind: "denied", reason: `${what} gives access without an end, and what ${callerOf(context).name} has shown ends within a day` },
+  throw denied(
+    `${what} gives access without an end, and what ${callerOf(context).name} has shown ends within a day`,
     "ask an admin whose context lasts longer, or run the command on a node as root",
   );
 }

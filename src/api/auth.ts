@@ -1,6 +1,6 @@
 /** What callers may do (USR-1, SEC-3). methods.ts says what each method needs. */
 import { IMMIGRATE_METHOD } from "../agent/migration/wire.ts";
-import { invalid, RoostError } from "../base/errors.ts";
+import { denied, invalid, RoostError } from "../base/errors.ts";
 import { hiddenIn } from "../base/plain-text.ts";
 import { someOf } from "../base/some-of.ts";
 import { formatDuration } from "../base/units.ts";
@@ -27,7 +27,7 @@ export function authorize(identity: Identity, path: string, view: View): void {
     case "node":
       return authorizeNode(identity.nodeId, path, view);
     case "anonymous":
-      throw new RoostError({ kind: "denied", reason: `${path} needs a certificate of this cluster, or a token` }, PROOF_HINT);
+      throw denied(`${path} needs a certificate of this cluster, or a token`, PROOF_HINT);
   }
 }
 
@@ -35,13 +35,11 @@ const PROOF_HINT = "use the socket on the node as root, or a context made by `ro
 
 function authorizeNode(nodeId: string, path: string, view: View): void {
   const node = view.nodes.get(nodeId);
-  if (node?.state === "removed")
-    throw new RoostError({ kind: "denied", reason: `node ${nodeId} was removed from the cluster` }, "join it again with a new token");
+  if (node?.state === "removed") throw denied(`node ${nodeId} was removed from the cluster`, "join it again with a new token");
   const who = NODE_PATHS.has(path) ? "all" : ruleOf(path)?.nodes;
   if (who === "all" || (who === "voters" && node?.role === "voter")) return;
-  if (who === "voters")
-    throw new RoostError({ kind: "denied", reason: `node ${node?.name ?? nodeId} does not vote, and may not call ${path}` }, PROOF_HINT);
-  throw new RoostError({ kind: "denied", reason: `a node's certificate may not call ${path}: this needs a user's` }, PROOF_HINT);
+  if (who === "voters") throw denied(`node ${node?.name ?? nodeId} does not vote, and may not call ${path}`, PROOF_HINT);
+  throw denied(`a node's certificate may not call ${path}: this needs a user's`, PROOF_HINT);
 }
 
 /** Stored tokens may list a method under the name that it had at feature level 4. */
@@ -62,16 +60,16 @@ function authorizeUser(identity: UserIdentity, path: string, view: View): void {
   const right = rule.right ?? "admin";
   const { only, grants, token } = identity;
   if (right === "self" && token !== undefined) {
-    throw new RoostError(
-      { kind: "denied", reason: `${method} is not done with a token, and this is token ${token} of ${identity.name}` },
+    throw denied(
+      `${method} is not done with a token, and this is token ${token} of ${identity.name}`,
       "use a context with a certificate, or the socket on a node as root",
     );
   }
   if (rule.proof !== undefined) requireProof(identity, method, rule.proof);
   if (right === "user" || right === "self") return;
   if (only !== undefined && right !== "viewer" && !only.includes(method) && !only.includes(FORMER_NAMES[method] ?? method)) {
-    throw new RoostError(
-      { kind: "denied", reason: `token ${token} of ${identity.name} may call ${only.join(", ")}, and not ${method}` },
+    throw denied(
+      `token ${token} of ${identity.name} may call ${only.join(", ")}, and not ${method}`,
       "`roost user token create` with another --only makes one that may",
     );
   }
@@ -87,15 +85,12 @@ function authorizeUser(identity: UserIdentity, path: string, view: View): void {
 export function requireProof({ session, name }: UserIdentity, what: string, proof: "recent" | "certificate"): void {
   if (session === undefined || (proof === "recent" && session === "recent")) return;
   if (proof === "certificate")
-    throw new RoostError(
-      { kind: "denied", reason: `${what} needs a certificate or the socket on a node, and this is a session of ${name}` },
+    throw denied(
+      `${what} needs a certificate or the socket on a node, and this is a session of ${name}`,
       "run the command in a terminal on a node that votes, as root",
     );
-  throw new RoostError(
-    {
-      kind: "denied",
-      reason: `${what} needs a login that is at most ${formatDuration(RECENT_MS)} old, so that a stolen session is not enough`,
-    },
+  throw denied(
+    `${what} needs a login that is at most ${formatDuration(RECENT_MS)} old, so that a stolen session is not enough`,
     "log in again and repeat it; or run the command on a node as root",
   );
 }
@@ -106,8 +101,8 @@ export function requireProof({ session, name }: UserIdentity, what: string, proo
  */
 export function refuseApiToken(identity: Identity, what: string, alternative = ""): void {
   if (identity.kind !== "user" || identity.token === undefined) return;
-  throw new RoostError(
-    { kind: "denied", reason: `an API token cannot ${what}` },
+  throw denied(
+    `an API token cannot ${what}`,
     `log in with \`roost login\`, use a context with a certificate, or run the command as root on a voter${alternative}`,
   );
 }
@@ -123,20 +118,20 @@ export function requireRight(identity: Identity, view: View, needed: { right: Ro
 
 /** The refusal. It says which right is missing, and who can give it. */
 function missing(identity: Identity, view: View, { right, scope, what }: { right: Role; scope: Scope; what: string }): RoostError {
-  if (identity.kind !== "user") return new RoostError({ kind: "denied", reason: `${what} needs a user who is ${right}` });
+  if (identity.kind !== "user") return denied(`${what} needs a user who is ${right}`);
   const { name, token, grants } = identity;
   const place = scopeText(scope);
   const user = userNamed(view, name);
   if (token !== undefined && user !== undefined && hasRole(user.grants, right, scope)) {
-    return new RoostError(
-      { kind: "denied", reason: `${what} needs ${right} in ${place}; token ${token} of ${name} gives ${grantsText(grants)}` },
+    return denied(
+      `${what} needs ${right} in ${place}; token ${token} of ${name} gives ${grantsText(grants)}`,
       `${name} has that right: a token made with it, or without --role and --vdc, has it too`,
     );
   }
   const who = someOf(adminsIn(view.users.values(), scope));
   const flags = scope === null ? `--role ${right}` : `--vdc ${scope}=${right}`;
-  return new RoostError(
-    { kind: "denied", reason: `${what} needs ${right} in ${place}; ${name} has ${grantsText(grants)}` },
+  return denied(
+    `${what} needs ${right} in ${place}; ${name} has ${grantsText(grants)}`,
     `${who === "" ? "root on a node that votes" : who} can give it: roost user set ${name} ${flags}`,
   );
 }

@@ -1,7 +1,7 @@
 /**
  * Tickets for consoles in a browser (CON-2). Each is for one use by one user. Only the node that made a ticket knows it, so nobody can use it twice.
  */
-import { RoostError } from "../base/errors.ts";
+import { denied } from "../base/errors.ts";
 import type { ConsoleTarget__Output } from "../gen/roost/v1/console.ts";
 
 const TICKET_MS = 30_000;
@@ -42,8 +42,5 @@ export function useTicket({ nowMs }: Effects, actor: string, text: string): Cons
   const ticket = tickets.get(text);
   tickets.delete(text);
   if (ticket !== undefined && ticket.actor === actor && ticket.endsMs > nowMs()) return ticket.door;
-  throw new RoostError(
-    { kind: "denied", reason: "this ticket was used already, is older than 30 s, or is another user's" },
-    "ask the same node for another one",
-  );
+  throw denied("this ticket was used already, is older than 30 s, or is another user's", "ask the same node for another one");
 }

@@ -2,7 +2,7 @@
  * Dry runs (docs/design/029-dry-runs.md). A method runs with all its checks, but its proposals are applied to a copy of the state, and it stops at
  * its first other side effect. So methods need no dry-run code of their own.
  */
-import { invalid, RoostError } from "../base/errors.ts";
+import { invalid, precondition, RoostError } from "../base/errors.ts";
 import { isReadMethod } from "../base/rpc/read-methods.ts";
 import { countingParts } from "../base/rpc/request-parts.ts";
 import { serviceDefinition, type ServiceMethods, type ServiceName } from "../base/rpc/rpc.ts";
@@ -60,7 +60,7 @@ export async function dryRun<T>(context: CallContext, name: string, run: (contex
   const result: DryRunResult<Awaited<T>> = { response: null, effects: [], events: [], skipped: [] };
   const skip: Skip = (step) => {
     if (!result.skipped.includes(step)) result.skipped.push(step);
-    throw new RoostError({ kind: "precondition", reason: `a dry run does not ${step}` });
+    throw precondition(`a dry run does not ${step}`);
   };
   const hooks = { ...context.hooks, nodeClient: (id: string, at: string) => readOnlyClient(context.hooks.nodeClient(id, at), skip) };
   try {

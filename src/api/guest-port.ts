@@ -1,6 +1,6 @@
 /** Connections from this node to a port of a guest (NET-9). */
 import { connect, type Socket } from "node:net";
-import { invalid, RoostError } from "../base/errors.ts";
+import { invalid, precondition, RoostError } from "../base/errors.ts";
 import { networkNamed } from "../model/network/network.ts";
 import type { View } from "../model/view.ts";
 import type { Vm } from "../model/vm.ts";
@@ -33,7 +33,7 @@ async function dialSaid(vm: Vm, port: number): Promise<Socket> {
     if ((await whyNotAt(ip, nic).catch(String)) === null) return socket;
     socket.destroy();
   }
-  throw new RoostError({ kind: "precondition", reason }, `docs/guests.md says what this needs; or use: roost vm console ${name}`);
+  throw precondition(reason, `docs/guests.md says what this needs; or use: roost vm console ${name}`);
 }
 
 /** The guest's address, if this node can reach it. Throws `precondition` with the reason if not. */
@@ -41,8 +41,8 @@ function addressOf(view: View, nodeId: string, { definition: { name, nics } }: V
   const nic = nics.find(({ ip }) => ip !== undefined);
   const network = nic?.network === undefined ? null : networkNamed(view, nic.network);
   if (nic?.ip === undefined || network === null) {
-    throw new RoostError(
-      { kind: "precondition", reason: `${name} has no address that roost knows` },
+    throw precondition(
+      `${name} has no address that roost knows`,
       `put it on a virtual network (roost network list), or use its serial console: roost vm console ${name}`,
     );
   }
@@ -65,8 +65,8 @@ function dial({ definition: { name } }: Vm, host: string, port: number): Promise
     const fail = (why: string): void => {
       socket.destroy();
       reject(
-        new RoostError(
-          { kind: "precondition", reason: `${name} takes no connections at ${host}, port ${port}: ${why}` },
+        precondition(
+          `${name} takes no connections at ${host}, port ${port}: ${why}`,
           `has it booted, and does a program listen there? \`roost vm console ${name}\` shows what it prints`,
         ),
       );

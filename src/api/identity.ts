@@ -1,6 +1,6 @@
 /** Finds out who calls, from the certificate that TLS has verified, or from a token (USR-1, SEC-3). */
 import { createHash } from "node:crypto";
-import { RoostError } from "../base/errors.ts";
+import { denied, RoostError } from "../base/errors.ts";
 import type { CallInfo, ClientCertificate } from "../base/rpc/grpc-call.ts";
 import { parseCommonName } from "../cluster/joining/certificates.ts";
 import type { Vault } from "../cluster/secrets/vault.ts";
@@ -78,27 +78,18 @@ export interface At {
 
 function ofCertificate({ name, unit, endsMs, serial = "" }: ClientCertificate, view: View, { nowMs }: At): Identity {
   const subject = parseCommonName(name);
-  if (subject === null) throw new RoostError({ kind: "denied", reason: "the certificate names neither a user nor a node of this cluster" });
+  if (subject === null) throw denied("the certificate names neither a user nor a node of this cluster");
   if (subject.kind === "node") return subject;
   // TLS looks at the end only when a connection begins, and a connection can stay for ever.
-  if (endsMs <= nowMs)
-    throw new RoostError({ kind: "denied", reason: `this certificate of ${subject.name} has ended` }, "roost context issue makes another");
+  if (endsMs <= nowMs) throw denied(`this certificate of ${subject.name} has ended`, "roost context issue makes another");
   const made = readUnit(unit);
   if (made.nodeId !== null) return rootElsewhere(view, made.nodeId, endsMs);
   if (!hasUsers(view)) return { kind: "user", name: subject.name, grants: { role: "admin" }, endsMs };
   const user = userNamed(view, subject.name);
-  if (user === undefined) {
-    throw new RoostError(
-      { kind: "denied", reason: `the cluster has no user ${subject.name}` },
-      `an admin makes one: roost user create ${subject.name} --role ROLE`,
-    );
-  }
-  if (made.revision < user.credentialsSince || user.revokedSerials?.includes(serial) === true) {
-    throw new RoostError(
-      { kind: "denied", reason: `this certificate of ${user.name} was revoked` },
-      `an admin issues another: roost context issue --user ${user.name}`,
-    );
-  }
+  if (user === undefined)
+    throw denied(`the cluster has no user ${subject.name}`, `an admin makes one: roost user create ${subject.name} --role ROLE`);
+  if (made.revision < user.credentialsSince || user.revokedSerials?.includes(serial) === true)
+    throw denied(`this certificate of ${user.name} was revoked`, `an admin issues another: roost context issue --user ${user.name}`);
   return { kind: "user", name: user.name, grants: user.grants, endsMs };
 }
 
@@ -115,10 +106,7 @@ function readUnit(unit: string): { revision: number; nodeId: string | null } {
 function rootElsewhere(view: View, nodeId: string, endsMs: number): UserIdentity {
   const node = view.nodes.get(nodeId);
   if (node === undefined || node.state === "removed" || node.role !== "voter")
-    throw new RoostError({
-      kind: "denied",
-      reason: `this certificate or session is of root on ${node?.name ?? nodeId}, which does not vote any more`,
-    });
+    throw denied(`this certificate or session is of root on ${node?.name ?? nodeId}, which does not vote any more`);
   return { ...rootOn(view, nodeId), endsMs };
 }
 
@@ -150,12 +138,8 @@ function userOfToken(text: string, view: View, at: At): UserIdentity {
   const hash = secretHash(secret);
   const token = user !== undefined && isActive(user) ? user.tokens.find((one) => one.secretHash === hash) : undefined;
   // The same answer for tokens that never existed, were revoked, or have ended.
-  if (user === undefined || token === undefined || token.expiresAtMs <= nowMs) {
-    throw new RoostError(
-      { kind: "denied", reason: "this token is not known to the cluster, was revoked, or has ended" },
-      "roost user token create makes another",
-    );
-  }
+  if (user === undefined || token === undefined || token.expiresAtMs <= nowMs)
+    throw denied("this token is not known to the cluster, was revoked, or has ended", "roost user token create makes another");
   const { name, expiresAtMs: endsMs, only } = token;
   return { kind: "user", name: user.name, grants: tokenGrants(user, token), endsMs, token: name, ...(only === undefined ? {} : { only }) };
 }
@@ -165,7 +149,7 @@ export const RECENT_MS = 15 * 60_000;
 
 function userOfSession(text: string, view: View, { nowMs, vault }: At): UserIdentity {
   const session = readSession(text, sessionKey(vault, view));
-  const over = (): RoostError => new RoostError({ kind: "denied", reason: "this session has ended" }, "roost login begins another");
+  const over = (): RoostError => denied("this session has ended", "roost login begins another");
   if (session === null || session.endsMs <= nowMs) throw over();
   const { of, endsMs } = session;
   const sessionId = identifySession(session);

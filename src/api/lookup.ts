@@ -1,5 +1,5 @@
 /** Finds rows by what people write, and divides lists into pages. */
-import { invalid, RoostError } from "../base/errors.ts";
+import { invalid, notFound, RoostError } from "../base/errors.ts";
 import { findRow, refuseShortPrefix } from "../base/ids.ts";
 import { suggest } from "../base/suggest.ts";
 import type { Network } from "../model/network/network.ts";
@@ -17,7 +17,7 @@ export type Purpose = "use" | "destroy";
 
 export function findVm(view: View, text: string, purpose: Purpose = "use"): Vm {
   const vm = find(view.vms, view.vmIdByName, "vm", text);
-  if (vm.state === "deleted") throw new RoostError({ kind: "not-found", what: "vm", name: text });
+  if (vm.state === "deleted") throw notFound("vm", text);
   if (purpose === "destroy") refuseShortPrefix("vm", text, { id: vm.id, name: vm.definition.name });
   return vm;
 }
@@ -45,14 +45,13 @@ export function findPolicy(view: View, text: string): Policy {
 
 /** Finds a volume by `POOL/FILE`. If several nodes have such a file in pools of their own, only its id identifies it. */
 export function findVolume(view: View, text: string, purpose: Purpose = "use"): Volume {
-  const volumes = view.volumes ?? new Map<string, Volume>();
-  const named = [...volumes.values()].filter((volume) => referenceTo(volume) === text);
+  const named = [...view.volumes.values()].filter((volume) => referenceTo(volume) === text);
   if (named.length > 1) {
     const where = named.map(({ id, nodeId }) => `${id} on ${view.nodes.get(nodeId ?? "")?.name ?? "all nodes"}`);
     throw invalid("volume", `${named.length} nodes have a volume ${text}`, `give the id: ${where.join(", ")}`);
   }
-  const idByName = new Map([...volumes.values()].map((volume) => [referenceTo(volume), volume.id]));
-  const volume = find(volumes, idByName, "volume", text);
+  const idByName = new Map([...view.volumes.values()].map((volume) => [referenceTo(volume), volume.id]));
+  const volume = find(view.volumes, idByName, "volume", text);
   if (purpose === "destroy") refuseShortPrefix("volume", text, { id: volume.id, name: referenceTo(volume) });
   return volume;
 }
@@ -101,7 +100,7 @@ function find<T>(rows: ReadonlyMap<string, T>, idByName: ReadonlyMap<string, str
       );
     case "none": {
       const near = suggest(text, [...idByName.keys()]);
-      throw new RoostError({ kind: "not-found", what, name: text }, near === null ? hint : `did you mean ${near}?`);
+      throw notFound(what, text, near === null ? hint : `did you mean ${near}?`);
     }
   }
 }

@@ -3,8 +3,9 @@
  * as the slice took, so all callers together get at most a quarter of it.
  */
 import { setImmediate, setTimeout } from "node:timers/promises";
-import { RoostError } from "../base/errors.ts";
+import { unavailable } from "../base/errors.ts";
 import type { Steps } from "../base/steps.ts";
+import { SerialQueue } from "../base/serial-queue.ts";
 import type { CallContext } from "./context.ts";
 
 const SLICE_MS = 10;
@@ -12,27 +13,22 @@ const REST_FACTOR = 3;
 
 /** Resolves when the next slice may begin. There is one main thread, so there is one queue. */
 let nextSlice: Promise<unknown> = Promise.resolve();
-/** The last call of each user. A calculation may hold a copy of the state, so each user runs one at a time. */
-const lastCalls = new Map<string, Promise<unknown>>();
+/** The calls of each user. A calculation may hold a copy of the state, so each user runs one at a time. */
+const queues = new Map<string, SerialQueue>();
 
 export async function runPaced<T>(
   { identity, signal }: Pick<CallContext, "identity" | "signal">,
   steps: Pick<Steps<T>, "next">,
 ): Promise<T> {
   const user = identity.kind === "user" ? identity.name : "";
-  const call = (lastCalls.get(user) ?? Promise.resolve()).then(async () => {
+  const queue = queues.get(user) ?? new SerialQueue();
+  queues.set(user, queue);
+  return await queue.run(async () => {
     for (;;) {
       const step = await runSlice(steps, signal);
       if (step.done === true) return step.value;
     }
   });
-  const settled = call.catch(() => {});
-  lastCalls.set(user, settled);
-  try {
-    return await call;
-  } finally {
-    if (lastCalls.get(user) === settled) lastCalls.delete(user);
-  }
 }
 
 /** For a calculation that cannot be interrupted, because it reads the live state. It must limit its own work. */
@@ -43,7 +39,7 @@ export function runPacedOnce<T>(context: Pick<CallContext, "identity" | "signal"
 function runSlice<T>(steps: Pick<Steps<T>, "next">, signal: AbortSignal): Promise<IteratorResult<void, T>> {
   let tookMs = 0;
   const slice = nextSlice.then(() => {
-    if (signal.aborted) throw new RoostError({ kind: "unavailable", reason: "the call was cancelled while it waited for CPU time" });
+    if (signal.aborted) throw unavailable("the call was cancelled while it waited for CPU time");
     const startMs = performance.now();
     try {
       let step = steps.next();

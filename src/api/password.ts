@@ -2,6 +2,7 @@
 import { argon2, randomBytes, timingSafeEqual } from "node:crypto";
 import { promisify } from "node:util";
 import { RoostError } from "../base/errors.ts";
+import { SerialQueue } from "../base/serial-queue.ts";
 
 /** The values of OWASP's Password Storage Cheat Sheet: 19 MiB and two passes. This takes 20 to 50 ms. */
 const COST = { memory: 19_456, passes: 2, parallelism: 1 };
@@ -12,7 +13,7 @@ const HASH_BYTES = 32;
 const WAITING_MOST = 64;
 
 const derive = promisify(argon2);
-let last: Promise<unknown> = Promise.resolve();
+const queue = new SerialQueue();
 let waiting = 0;
 
 type Cost = typeof COST;
@@ -26,10 +27,8 @@ export async function inTurn<T>(work: () => Promise<T>): Promise<T> {
   if (waiting >= WAITING_MOST)
     throw new RoostError({ kind: "exhausted", reason: "too many passwords are being checked" }, "try again in a moment");
   waiting += 1;
-  const made = last.then(work);
-  last = made.catch(() => {});
   try {
-    return await made;
+    return await queue.run(work);
   } finally {
     waiting -= 1;
   }

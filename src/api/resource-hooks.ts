@@ -1,5 +1,5 @@
 /** What a resource kind needs from the API beyond its pure declaration: drivers, the scheduler, or a wait for the nodes. */
-import { RoostError, type Violation } from "../base/errors.ts";
+import { precondition, type Violation } from "../base/errors.ts";
 import type { PolicyViolation } from "../gen/roost/v1/policy.ts";
 import type { Node } from "../model/node.ts";
 import { describePolicy, type Policy } from "../model/placement/policy.ts";
@@ -35,8 +35,8 @@ const HOOKS: { [Table in ResourceTable]?: Hooks<ResourceRows[Table]> } = {
       const findings = policy.enabled ? lint(view, [policy]).findings : [];
       const error = findings.find(({ severity }) => severity === "error");
       if (error === undefined) return findings.map(({ code, message }) => `${code}: ${message}`);
-      throw new RoostError(
-        { kind: "precondition", reason: `policies ${error.policies.map(({ name }) => name).join(", ")} ${error.message}` },
+      throw precondition(
+        `policies ${error.policies.map(({ name }) => name).join(", ")} ${error.message}`,
         "disable or change any one of them",
       );
     },

@@ -1,6 +1,6 @@
 /** The API on the network: one set of services behind the local socket, behind the TLS port, and behind other doors such as REST. */
 import { IMMIGRATE_METHOD } from "../agent/migration/wire.ts";
-import { asRoostError, RoostError } from "../base/errors.ts";
+import { asRoostError, denied, RoostError } from "../base/errors.ts";
 import { grantsText, hasRole } from "../model/access/rights.ts";
 import { serviceDefinition } from "../base/rpc/rpc.ts";
 import type { ServiceMethods, ServiceName, TlsIdentity } from "../base/rpc/rpc.ts";
@@ -191,7 +191,7 @@ function serverOf(adapter: Adapter<CallContext>, health: Health, callers: Parame
   // A live migration has its own protocol, and uses the HTTP/2 stream directly.
   server.route(IMMIGRATE_METHOD, SHARE.pipe, (stream, info) => {
     const { identity, hooks } = adapter.contextOf(info, null);
-    if (identity.kind !== "node") throw new RoostError({ kind: "denied", reason: "only a node's agent sends VMs" });
+    if (identity.kind !== "node") throw denied("only a node's agent sends VMs");
     hooks.immigrate(identity.nodeId, stream);
     beginResponse(stream, () => null);
   });
@@ -231,7 +231,7 @@ function adapterOf(context: ServerContext, identify: (info: CallInfo) => Identit
       authorize(identity, info.path, context.store.view());
       if (identity.kind !== "user" || before.identity.kind !== "user") return;
       if (grantsText(identity.grants) === grantsText(before.identity.grants)) return;
-      throw new RoostError({ kind: "denied", reason: `the roles of ${identity.name} have changed` }, "call again");
+      throw denied(`the roles of ${identity.name} have changed`, "call again");
     },
     statusOf(error: RoostError, info) {
       noteFault(context, error, info, identify);

@@ -3,7 +3,7 @@
  * a login writes nothing, and every voter can check the session.
  */
 import { createHmac, hkdfSync, timingSafeEqual } from "node:crypto";
-import { RoostError } from "../base/errors.ts";
+import { unavailable } from "../base/errors.ts";
 import type { Vault } from "../cluster/secrets/vault.ts";
 import type { View } from "../model/view.ts";
 
@@ -104,7 +104,7 @@ let made: { caKey: string; key: Buffer } | null = null;
  */
 export function sessionKey(vault: Vault, view: View): Buffer {
   const { cluster } = view;
-  if (cluster === null) throw new RoostError({ kind: "unavailable", reason: "the cluster's state is not here yet" });
+  if (cluster === null) throw unavailable("the cluster's state is not here yet");
   if (made?.caKey !== cluster.caKey) {
     const { keyPem } = vault.ca(view, cluster);
     made = { caKey: cluster.caKey, key: Buffer.from(hkdfSync("sha256", keyPem, "", "roost sessions", 32)) };

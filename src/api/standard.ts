@@ -5,7 +5,7 @@
 import type grpc from "@grpc/grpc-js";
 import { fromJSON } from "@grpc/proto-loader";
 import { ReflectionV1Implementation } from "@grpc/reflection/build/src/implementations/reflection-v1.js";
-import { RoostError } from "../base/errors.ts";
+import { notFound } from "../base/errors.ts";
 import { serve } from "../base/rpc/rpc-serve.ts";
 import type { Adapter } from "../base/rpc/rpc-serve.ts";
 import type { GrpcServer } from "../base/rpc/grpc-server.ts";
@@ -128,7 +128,7 @@ export function serveHealth(server: GrpcServer, health: Health, adapter: Adapter
   const methods = {
     Check: async (request: { service: string }): Promise<{ status: string }> => {
       const status = health.get(request.service);
-      if (status === null) throw new RoostError({ kind: "not-found", what: "service", name: request.service });
+      if (status === null) throw notFound("service", request.service);
       return { status };
     },
     Watch: async function* (request: { service: string }, context: { signal: AbortSignal }): AsyncGenerator<{ status: string }> {

@@ -2,7 +2,7 @@
  * Lets the calls of each user begin a few at a time (SEC-4). Without it the main thread answers all that one user has sent before it reads the next
  * request of anybody else. Nothing is refused here: shares.ts limits how many calls a user can have waiting.
  */
-import { RoostError } from "../base/errors.ts";
+import { unavailable } from "../base/errors.ts";
 
 /** Calls of one user that are under way at the same time. */
 export const AT_ONCE = 4;
@@ -50,7 +50,7 @@ function turnIn({ waiting }: Line, signal: AbortSignal): Promise<void> {
   return new Promise((resolve, reject) => {
     const leave = (): void => {
       waiting.delete(begin);
-      reject(new RoostError({ kind: "unavailable", reason: "the call ended while it waited behind other calls of the same user" }));
+      reject(unavailable("the call ended while it waited behind other calls of the same user"));
     };
     const begin = (): void => {
       waiting.delete(begin);

@@ -82,6 +82,23 @@ export function invalid(field: string, message: string, hint?: string): RoostErr
   return new RoostError({ kind: "invalid", violations: [{ field, message }] }, hint);
 }
 
+/** The error for a request that the current state does not allow. */
+export function precondition(reason: string, hint?: string): RoostError {
+  return new RoostError({ kind: "precondition", reason }, hint);
+}
+
+export function denied(reason: string, hint?: string): RoostError {
+  return new RoostError({ kind: "denied", reason }, hint);
+}
+
+export function unavailable(reason: string, hint?: string): RoostError {
+  return new RoostError({ kind: "unavailable", reason }, hint);
+}
+
+export function notFound(what: string, name: string, hint?: string): RoostError {
+  return new RoostError({ kind: "not-found", what, name }, hint);
+}
+
 /** Anything thrown, as a RoostError; unknown things become `internal` with the original as cause. */
 export function asRoostError(thrown: unknown): RoostError {
   if (thrown instanceof RoostError) return thrown;

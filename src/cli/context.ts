@@ -1,5 +1,5 @@
 /** Which cluster is called, and as which user: from a context file, or by the local socket (IF-12). */
-import { invalid, RoostError } from "../base/errors.ts";
+import { denied, invalid, RoostError } from "../base/errors.ts";
 import type { CallLimits, RpcClient } from "../base/rpc/rpc-client.ts";
 import { CONFIG_RULES, socketPath } from "../base/config.ts";
 import { formatDuration } from "../base/units.ts";
@@ -167,8 +167,8 @@ async function mindItsEnd(io: Io, context: ContextFile, path: string): Promise<v
   const leftMs = endsMs - io.nowMs();
   const issue = `roost context issue --user ${user}`;
   if (leftMs <= 0) {
-    throw new RoostError(
-      { kind: "denied", reason: `the certificate in ${path} ended ${formatDuration(-leftMs)} ago by this machine's clock` },
+    throw denied(
+      `the certificate in ${path} ended ${formatDuration(-leftMs)} ago by this machine's clock`,
       `\`${issue}\`, run as root on a node or with a valid context, makes a new one`,
     );
   }

@@ -1,5 +1,5 @@
 /** Tells a context that trusts another CA than the cluster's from a cluster that is down. To gRPC both are a failed connection. */
-import { asRoostError, RoostError } from "../base/errors.ts";
+import { asRoostError, denied } from "../base/errors.ts";
 import type { RpcClient } from "../base/rpc/rpc-client.ts";
 
 const LOOK_MS = 1_000;
@@ -12,8 +12,8 @@ export function tellingDistrust(client: RpcClient, endpoints: readonly string[],
     const answers = await Promise.all(endpoints.map((endpoint) => isDistrusted(endpoint, ca, LOOK_MS)));
     const strange = endpoints.filter((_, i) => answers[i] === true);
     if (strange.length === 0) return thrown;
-    return new RoostError(
-      { kind: "denied", reason: `the certificate of ${strange.join(", ")} is not from the CA that this context trusts` },
+    return denied(
+      `the certificate of ${strange.join(", ")} is not from the CA that this context trusts`,
       "if the cluster has got a new CA (roost cluster rotate-ca), this context has ended: get a new one from an admin, or log in with roost login HOST:PORT; if it has not, somebody else answers there",
     );
   };

@@ -1,11 +1,11 @@
 /** Gets an image from the cluster. After a break it goes on, at whichever node answers: all copies have the same bytes. */
 import { createHash } from "node:crypto";
-import { asRoostError, isRetryable, RoostError } from "../base/errors.ts";
+import { asRoostError, isRetryable, RoostError, unavailable } from "../base/errors.ts";
+import { sleep } from "../base/sleep.ts";
 import type { Image__Output } from "../gen/roost/v1/image.ts";
 import { EXIT, Exit } from "./exit.ts";
 import type { Session } from "./session.ts";
 import { AGAIN_MS, PATIENCE_MS, TransferText } from "./transfer.ts";
-import { pause } from "./watching.ts";
 
 /** @throws RoostError `damaged` if the bytes do not have the image's checksum. They have been written by then. */
 export async function downloadImage(
@@ -32,11 +32,11 @@ export async function downloadImage(
         heardMs = io.nowMs();
         text.tell(received, total);
       }
-      if (received < total) throw new RoostError({ kind: "unavailable", reason: "the image ended too early" });
+      if (received < total) throw unavailable("the image ended too early");
     } catch (thrown) {
       if (io.signal.aborted) throw new Exit(EXIT.interrupted);
       if (received === 0 || !isRetryable(asRoostError(thrown).fault) || io.nowMs() - heardMs > PATIENCE_MS) throw thrown;
-      await pause(io.signal, AGAIN_MS);
+      await sleep(AGAIN_MS, io.signal);
     }
   }
   if (checksum !== "" && hash.digest("hex") !== checksum)

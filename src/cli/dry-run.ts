@@ -3,7 +3,7 @@
  * runs, and it cannot write files or start programs. A report replaces its output, unless it declares `--dry-run` itself to print its own preview.
  */
 import { type Command, Option } from "commander";
-import { asRoostError, RoostError } from "../base/errors.ts";
+import { asRoostError, precondition } from "../base/errors.ts";
 import { plain } from "../base/plain-text.ts";
 import { isReadMethod } from "../base/rpc/read-methods.ts";
 import type { RpcClient } from "../base/rpc/rpc-client.ts";
@@ -189,8 +189,5 @@ export class DryRun implements ActiveDryRun {
 
 function explainOldNode(error: unknown): never {
   if (asRoostError(error).fault.kind !== "unsupported") throw error;
-  throw new RoostError(
-    { kind: "precondition", reason: "this node's version of roost has no dry runs" },
-    "nothing was changed; upgrade the node",
-  );
+  throw precondition("this node's version of roost has no dry runs", "nothing was changed; upgrade the node");
 }

@@ -1,5 +1,6 @@
 /** Functions of higher layers that the command line calls. src/main.ts provides them, and they are loaded only when they are called. */
 import type { ConfigKey } from "../base/config.ts";
+import type { ReaddressReport, RecoverOptions, RecoverReport, RejoinReport, RestoreReport } from "../base/offline-reports.ts";
 
 /** Flags as the user wrote them. The daemon combines them with the environment and the config file (resolveConfig). */
 export interface DaemonOptions {
@@ -36,18 +37,12 @@ export interface Handlers {
   /** The feature level of this program. */
   level: () => Promise<number>;
   /** For a stopped agent, on its data folder. Without `yes` nothing is changed. */
-  recover: (options: {
-    dataDir: string;
-    off: readonly string[];
-    yes: boolean;
-    acceptLoss: boolean;
-    recoveryKeyFile: string | null;
-  }) => Promise<RecoverAnswer>;
-  rejoin: (options: { dataDir: string; address: string; yes: boolean; acceptLoss: boolean }) => Promise<RejoinAnswer>;
+  recover: (options: RecoverOptions) => Promise<RecoverReport>;
+  rejoin: (options: { dataDir: string; address: string; yes: boolean; acceptLoss: boolean }) => Promise<RejoinReport>;
   /** Problems that prevent this host from being a good node. Needs no agent. */
   checkHost: (flags: DaemonOptions["flags"]) => Promise<HostFindingAnswer[]>;
   /** For a stopped agent. `addresses`: by the names of the nodes. */
-  readdress: (options: { dataDir: string; addresses: ReadonlyMap<string, string> }) => Promise<ReaddressAnswer>;
+  readdress: (options: { dataDir: string; addresses: ReadonlyMap<string, string> }) => Promise<ReaddressReport>;
   restore: (options: {
     file: string;
     flags: DaemonOptions["flags"];
@@ -56,7 +51,7 @@ export interface Handlers {
     recoveryKeyFile: string | null;
     generation: number | null;
     yes: boolean;
-  }) => Promise<RestoreAnswer>;
+  }) => Promise<RestoreReport>;
   /** Paths of files, `-` for standard input. */
   schedulerPlan: (files: { cluster: string; request: string }) => Promise<OfflineAnswer>;
   schedulerExplain: (
@@ -107,60 +102,9 @@ export interface OfflineAnswer {
   table: { head: string[]; rows: string[][] };
 }
 
-export interface RecoverAnswer {
-  done: boolean;
-  node: string;
-  clusterId: string;
-  generation: number;
-  lastTerm: number;
-  lastIndex: number;
-  /** Entries that this node keeps, although it did not know whether they were committed. */
-  uncertain: number;
-  /** It can read the cluster's secrets. */
-  hasSecrets: boolean;
-  nodes: {
-    name: string;
-    fate: "goes on" | "survives" | "off" | "unknown";
-    lastTerm: number | null;
-    lastIndex: number | null;
-    vms: number;
-  }[];
-}
-
-export interface RejoinAnswer {
-  done: boolean;
-  node: string;
-  from: number;
-  generation: number;
-  /** Suffix of the folders put aside. */
-  aside: string;
-  /** VMs that run here and that the cluster does not know. */
-  unknown: string[];
-}
-
 export interface HostFindingAnswer {
   code: string;
   severity: "error" | "warning";
   what: string;
   do: string;
-}
-
-export interface ReaddressAnswer {
-  node: string;
-  nodes: { name: string; from: string; to: string }[];
-}
-
-export interface RestoreAnswer {
-  done: boolean;
-  node: string;
-  clusterId: string;
-  clusterName: string;
-  /** Null before it is done, because each restore gets another one. */
-  generation: number | null;
-  revision: number;
-  createdAtMs: number;
-  vms: number;
-  /** This host can read the backup's secrets. */
-  hasSecrets: boolean;
-  nodes: { name: string; off: boolean; vms: number }[];
 }

@@ -1,6 +1,6 @@
 /** A port of this machine that leads to a VM, for programs that can only connect to an address. */
 import { createServer, type Socket } from "node:net";
-import { asRoostError, RoostError } from "../base/errors.ts";
+import { asRoostError, precondition, RoostError } from "../base/errors.ts";
 import type { RpcClient } from "../base/rpc/rpc-client.ts";
 import type { ConsoleTarget } from "../gen/roost/v1/console.ts";
 
@@ -27,7 +27,7 @@ export async function openLocalPort(
     carry(client, door, socket, signal).catch((thrown: unknown) => failed(asRoostError(thrown)));
   });
   await new Promise<void>((resolve, reject) => {
-    server.once("error", (error) => reject(new RoostError({ kind: "precondition", reason: `port ${port}: ${error.message}` })));
+    server.once("error", (error) => reject(precondition(`port ${port}: ${error.message}`)));
     // No other machine may come this way, because nobody asks who it is.
     server.listen(port, "127.0.0.1", resolve);
   });

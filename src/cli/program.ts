@@ -1,6 +1,6 @@
 /** The whole command line as one commander program. Nothing large is imported here, because help and completion must start at once. */
 import { type Command, CommanderError, Option } from "commander";
-import { RoostError } from "../base/errors.ts";
+import { notFound, RoostError } from "../base/errors.ts";
 import { didYouMean } from "../base/suggest.ts";
 import { CONFIG_KEYS, fileKey } from "../base/config.ts";
 import { COMMIT, VERSION, versionLine } from "../base/version.ts";
@@ -151,8 +151,9 @@ function addOwnCommands(program: Command, io: Io, { handlers, listDir }: Pick<Pr
         const next = at.commands.find((command) => command.name() === word || command.aliases().includes(word));
         if (next === undefined) {
           const known = [...at.commands.map((command) => command.name()), ...(at === program ? Object.keys(TOPICS) : [])];
-          throw new RoostError(
-            { kind: "not-found", what: "command or topic", name: words.join(" ") },
+          throw notFound(
+            "command or topic",
+            words.join(" "),
             didYouMean(word, known)
               .trim()
               .replace(/^\(|\)$/g, "") || "roost help lists them",

@@ -1,13 +1,13 @@
 /** Sends an image to a node, in pieces. After a break it goes on with what the node does not have yet. */
 import { createHash } from "node:crypto";
-import { asRoostError, invalid, isRetryable, RoostError } from "../base/errors.ts";
+import { asRoostError, invalid, isRetryable, RoostError, unavailable } from "../base/errors.ts";
 import { formatBytes } from "../base/units.ts";
+import { sleep } from "../base/sleep.ts";
 import type { UploadImageResponse__Output } from "../gen/roost/v1/image.ts";
 import { EXIT, Exit } from "./exit.ts";
 import type { FileAnswer } from "./handlers.ts";
 import type { Session } from "./session.ts";
 import { AGAIN_MS, PATIENCE_MS, TransferText } from "./transfer.ts";
-import { pause } from "./watching.ts";
 
 const PIECE_BYTES = 2 ** 20;
 /** A slow line needs this long for a piece. */
@@ -48,7 +48,7 @@ export async function uploadInput(session: Session, place: Place): Promise<Uploa
     for (const end = sent + piece.length; sent < end;) {
       const received = await sender.send(sent, piece.subarray(piece.length - (end - sent)));
       // What was read from a pipe cannot be read again.
-      if (received < sent) throw new RoostError({ kind: "unavailable", reason: "the node has lost a part of the image" }, "begin again");
+      if (received < sent) throw unavailable("the node has lost a part of the image", "begin again");
       sent = received;
     }
   }
@@ -105,7 +105,7 @@ class Sender {
         // If not even the first call is answered, nothing was begun that is worth waiting for.
         if (!isRetryable(fault) || this.#at.node === "" || io.nowMs() - beganMs > PATIENCE_MS) throw thrown;
         if (isFirst) io.err(`${this.#image}: ${message}; trying again\n`);
-        await pause(io.signal, AGAIN_MS);
+        await sleep(AGAIN_MS, io.signal);
       }
     }
   }

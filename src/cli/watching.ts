@@ -1,5 +1,6 @@
 /** Follows streams for as long as the user waits, even if nodes go away or the leader changes. */
 import { asRoostError } from "../base/errors.ts";
+import { sleep } from "../base/sleep.ts";
 import { EXIT, Exit } from "./exit.ts";
 import type { Session } from "./session.ts";
 
@@ -18,16 +19,8 @@ export async function* watching<T>(
       const { fault } = asRoostError(error);
       if (fault.kind !== "timeout" && fault.kind !== "unavailable") throw error;
       // The node that answered has gone, or there is no leader for a moment. Try again.
-      if (fault.kind === "unavailable") await pause(io.signal, Math.min(RETRY_MS, Math.max(0, deadlineMs - io.nowMs())));
+      if (fault.kind === "unavailable") await sleep(Math.min(RETRY_MS, Math.max(0, deadlineMs - io.nowMs())), io.signal);
     }
     if (io.signal.aborted) throw new Exit(EXIT.interrupted);
   }
-}
-
-/** Resolves earlier if the signal is given. */
-export function pause(signal: AbortSignal, delayMs: number): Promise<void> {
-  return new Promise((resolve) => {
-    const timer = setTimeout(resolve, delayMs);
-    signal.addEventListener("abort", () => (clearTimeout(timer), resolve()), { once: true });
-  });
 }

@@ -2,7 +2,7 @@
 import { mkdtemp, rm, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { type NodeConfig, socketPath } from "../base/config.ts";
-import { RoostError } from "../base/errors.ts";
+import { precondition, RoostError } from "../base/errors.ts";
 import { createClient, type RpcClient } from "../base/rpc/rpc-client.ts";
 import { someOf } from "../base/some-of.ts";
 import type { Identity } from "../cluster/joining/identity.ts";
@@ -19,8 +19,8 @@ const LIMITS = { timeoutMs: 15_000 };
 export type ConfirmAbandon = (losses: readonly string[]) => Promise<void>;
 
 export function ofOtherCluster({ name, clusterName }: Identity): RoostError {
-  return new RoostError(
-    { kind: "precondition", reason: `this host is node ${name} of cluster ${clusterName}, and the token is of another cluster` },
+  return precondition(
+    `this host is node ${name} of cluster ${clusterName}, and the token is of another cluster`,
     "if `roost up` was typed here by mistake: roost join --abandon, with the same token. It gives up this host's cluster, if that has no VMs, disks or other nodes",
   );
 }
@@ -36,10 +36,7 @@ export async function stopIfEmpty(config: NodeConfig, { nodeId, clusterName }: I
     const { nodes } = await client.call("NodeService", "ListNodes", { consistency: "CONSISTENCY_STALE" }, LIMITS);
     const refuse = (what: string, names: readonly string[], hint: string): void => {
       if (names.length === 0) return;
-      throw new RoostError(
-        { kind: "precondition", reason: `cluster ${clusterName} has ${what}: ${someOf(names)}` },
-        `nothing was changed; ${hint}`,
-      );
+      throw precondition(`cluster ${clusterName} has ${what}: ${someOf(names)}`, `nothing was changed; ${hint}`);
     };
     const others = nodes.filter(({ id, state }) => id !== nodeId && state !== "removed").map(({ name }) => name);
     refuse("other nodes", others, "take this host out of it first: roost node drain, roost node remove");

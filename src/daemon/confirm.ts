@@ -1,5 +1,5 @@
 /** The last step of a join: the node serves, and tells the cluster so. The daemon does this itself, so it is done even after a crash in between. */
-import { asRoostError, RoostError } from "../base/errors.ts";
+import { asRoostError, precondition } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
 import { confirmJoin } from "../cluster/joining/join.ts";
 import type { Identity } from "../cluster/joining/identity.ts";
@@ -19,8 +19,8 @@ export async function confirmUntilTaken(identity: Identity, endpoints: string[],
     } catch (thrown) {
       const error = asRoostError(thrown);
       if (error.fault.kind === "not-found") {
-        throw new RoostError(
-          { kind: "precondition", reason: "the cluster has undone this join, because it was not confirmed within a minute" },
+        throw precondition(
+          "the cluster has undone this join, because it was not confirmed within a minute",
           "join again with a new token (roost token create)",
         );
       }

@@ -4,7 +4,7 @@
 import { mkdir, readFile, stat } from "node:fs/promises";
 import { join } from "node:path";
 import { flagsOf, type KeptOptions, type NodeConfig, socketPath } from "../base/config.ts";
-import { asRoostError, RoostError } from "../base/errors.ts";
+import { asRoostError, RoostError, unavailable } from "../base/errors.ts";
 import { startDetached } from "../base/process/detached.ts";
 import { environmentForLong } from "../base/process/environment.ts";
 import { createClient } from "../base/rpc/rpc-client.ts";
@@ -66,7 +66,7 @@ function endedError(ended: string, said: string, log: string): RoostError {
   const [, why = ""] = /^error: (.*)$/m.exec(said) ?? [];
   const [, hint = ""] = /^hint: (.*)$/m.exec(said) ?? [];
   const reason = `the agent ${ended}${why === "" ? "" : `: ${why}`}`;
-  return new RoostError({ kind: "unavailable", reason }, `${hint === "" ? "" : `${hint}; `}its log: ${log}`);
+  return unavailable(reason, `${hint === "" ? "" : `${hint}; `}its log: ${log}`);
 }
 
 async function detach(program: readonly [string, ...string[]], config: NodeConfig, configFile: string | null): Promise<void> {

@@ -5,7 +5,7 @@
 import { mkdir, readFile, realpath } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { writeDurably } from "../base/durable-file.ts";
-import { asRoostError, RoostError } from "../base/errors.ts";
+import { asRoostError, precondition, RoostError } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
 import type { Identity } from "../cluster/joining/identity.ts";
 
@@ -51,7 +51,7 @@ export async function refuseMissing(data: string, env: Environment, { anew }: { 
   const path = pathOf(data, env);
   const text = await readFile(path, "utf8").catch((error: NodeJS.ErrnoException) => {
     if (error.code === "ENOENT") return null;
-    throw new RoostError({ kind: "precondition", reason: `cannot read ${path}: ${error.message}` });
+    throw precondition(`cannot read ${path}: ${error.message}`);
   });
   if (text === null) return;
   let mark: HostMark;
@@ -67,16 +67,14 @@ export async function refuseMissing(data: string, env: Environment, { anew }: { 
   if (isMounted && anew) return;
   const expected = `there is no node in ${data}, but node ${mark.node} of cluster ${mark.clusterId} was there`;
   const gone = `if that node is gone for good, \`rm ${path}\` and run the same command again`;
-  if (mark.mountPoint === "/") {
-    throw new RoostError({ kind: "precondition", reason: expected }, `restore the folder, or give its new place with --data; ${gone}`);
-  }
+  if (mark.mountPoint === "/") throw precondition(expected, `restore the folder, or give its new place with --data; ${gone}`);
   throw isMounted
-    ? new RoostError(
-        { kind: "precondition", reason: `${expected}: is the right disk mounted at ${mark.mountPoint}?` },
+    ? precondition(
+        `${expected}: is the right disk mounted at ${mark.mountPoint}?`,
         `findmnt ${mark.mountPoint} shows which one is; ${gone}`,
       )
-    : new RoostError(
-        { kind: "precondition", reason: `${expected}, and nothing is mounted at ${mark.mountPoint}` },
+    : precondition(
+        `${expected}, and nothing is mounted at ${mark.mountPoint}`,
         `mount its disk (mount ${mark.mountPoint}) and run the same command again; ${gone}`,
       );
 }

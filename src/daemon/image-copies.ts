@@ -1,5 +1,5 @@
 /** Reads an image from another node that has it. */
-import { RoostError } from "../base/errors.ts";
+import { unavailable } from "../base/errors.ts";
 import { createClient } from "../base/rpc/rpc-client.ts";
 import type { TlsIdentity } from "../base/rpc/rpc.ts";
 import { isAnswering } from "../model/node.ts";
@@ -27,5 +27,5 @@ export async function* readImage(
       client.close();
     }
   }
-  throw new RoostError({ kind: "unavailable", reason: `no node that has image ${image} answers now` });
+  throw unavailable(`no node that has image ${image} answers now`);
 }

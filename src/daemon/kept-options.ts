@@ -2,7 +2,7 @@
 import { readFile } from "node:fs/promises";
 import { type KeptOptions, keptPath } from "../base/config.ts";
 import { writeDurably } from "../base/durable-file.ts";
-import { RoostError } from "../base/errors.ts";
+import { precondition, RoostError } from "../base/errors.ts";
 
 export async function keptOptions(data: string): Promise<Record<string, unknown>> {
   const path = keptPath(data);
@@ -11,7 +11,7 @@ export async function keptOptions(data: string): Promise<Record<string, unknown>
     text = await readFile(path, "utf8");
   } catch (thrown) {
     if ((thrown as NodeJS.ErrnoException).code === "ENOENT") return {};
-    throw new RoostError({ kind: "precondition", reason: `cannot read ${path}: ${(thrown as Error).message}` });
+    throw precondition(`cannot read ${path}: ${(thrown as Error).message}`);
   }
   try {
     const value: unknown = JSON.parse(text);

@@ -1,5 +1,6 @@
 /** This node's part of getting another address while its agent runs (HOST-7). */
 import type { Logger } from "../base/log.ts";
+import { SerialQueue } from "../base/serial-queue.ts";
 import { type Addresses, movedTo } from "../cluster/joining/addresses.ts";
 import type { LinkPlace } from "../raft/transport/links.ts";
 
@@ -20,7 +21,7 @@ export class Mover {
   /** Earlier addresses at which the node also listens until its agent restarts. */
   #former: Addresses[] = [];
   readonly #effects: MoverEffects;
-  #last: Promise<unknown> = Promise.resolve();
+  readonly #moves = new SerialQueue();
 
   constructor(now: Addresses, effects: MoverEffects) {
     this.#now = now;
@@ -33,9 +34,7 @@ export class Mover {
    * @throws the reason if the move fails; then nothing has changed
    */
   move(text: string, steps: { check: Step; commit: Step }): Promise<void> {
-    const moved = this.#last.then(() => this.#move(text, steps));
-    this.#last = moved.catch(() => {});
-    return moved;
+    return this.#moves.run(() => this.#move(text, steps));
   }
 
   async #move(text: string, { check, commit }: { check: Step; commit: Step }): Promise<void> {

@@ -1,6 +1,6 @@
 /** `roost join` on a node that was away past the end of its certificate: the same node comes back (CLU-4). */
 import { type NodeConfig, socketPath } from "../base/config.ts";
-import { asRoostError, RoostError } from "../base/errors.ts";
+import { asRoostError, denied, precondition } from "../base/errors.ts";
 import { createClient } from "../base/rpc/rpc-client.ts";
 import type { TlsIdentity } from "../base/rpc/rpc.ts";
 import { chainOf, createKeyAndRequest, expiresAtMs, fingerprints, issuerOf } from "../cluster/joining/certificates.ts";
@@ -21,8 +21,8 @@ export function tokenToComeBack(config: NodeConfig, { name, clusterId, tls }: Id
   const isGood = expiresAtMs(tls.cert) > nowMs;
   // Also if the text is no token: then this is not what is wrong with it.
   if (isGood && !(isToken(text) && isOfOtherCa(tls, parseToken(text)))) {
-    throw new RoostError(
-      { kind: "precondition", reason: `${config.data} is the data folder of node ${name} of cluster ${clusterId} already` },
+    throw precondition(
+      `${config.data} is the data folder of node ${name} of cluster ${clusterId} already`,
       "`roost up` starts it; another --data folder joins anew",
     );
   }
@@ -47,7 +47,7 @@ export async function certifiedAnew({ nodeId, name }: Identity, token: TokenText
     const request = { nodeId, certificateRequest: requestPem, tokenId: token.id, tokenSecret: token.secret };
     const { certificate, caCertificate } = await client.call("ClusterService", "RenewCertificate", request, { timeoutMs: LIMIT_MS });
     if (!fingerprints(caCertificate).includes(token.caFingerprint))
-      throw new RoostError({ kind: "denied", reason: `${pinned.address} answered ${name} with another CA than the token names` });
+      throw denied(`${pinned.address} answered ${name} with another CA than the token names`);
     return { ca: caCertificate, cert: chainOf(certificate, caCertificate), key: keyPem };
   } finally {
     client.close();

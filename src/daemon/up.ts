@@ -16,7 +16,7 @@ import {
   resolveConfig,
   socketPath,
 } from "../base/config.ts";
-import { asRoostError, RoostError } from "../base/errors.ts";
+import { asRoostError, precondition, RoostError } from "../base/errors.ts";
 import { nameProcess } from "../base/process/name.ts";
 import { keepSmall } from "../base/process/keep-small.ts";
 import type { Logger, LogLevel } from "../base/log.ts";
@@ -128,9 +128,9 @@ async function runsAlready(config: NodeConfig, known: Identity, { flags, foregro
   const who = `the agent of node ${known.name}${running === null ? "" : ` (process ${running.pid})`}`;
   if (!answers) {
     const reason = `${who} is already running, but does not answer`;
-    throw new RoostError({ kind: "precondition", reason }, `its log: ${logOf(config)}`);
+    throw precondition(reason, `its log: ${logOf(config)}`);
   }
-  if (foreground) throw new RoostError({ kind: "precondition", reason: `${who} runs already` }, "`roost down` stops it");
+  if (foreground) throw precondition(`${who} runs already`, "`roost down` stops it");
   print(`${who} is already running: nothing was started\n`);
   return true;
 }
@@ -215,8 +215,8 @@ async function comeBackToNewCa(
   token: TokenText,
 ): Promise<number> {
   if ((await settledAgent(config)).answers) {
-    throw new RoostError(
-      { kind: "precondition", reason: `the agent of node ${known.name} runs with a certificate that the cluster does not accept any more` },
+    throw precondition(
+      `the agent of node ${known.name} runs with a certificate that the cluster does not accept any more`,
       "`roost down --no-park` stops it, its VMs keep running; then type the same again",
     );
   }
@@ -244,12 +244,7 @@ async function runForeground(config: NodeConfig, kept: KeptOptions | null, how: 
   nameProcess("roost");
   const log = ownLog(config.logLevel as LogLevel);
   const identity = await loadIdentity(config.data);
-  if (identity === null) {
-    throw new RoostError(
-      { kind: "precondition", reason: `there is no node in ${config.data}` },
-      "`roost up` starts a cluster, `roost join` joins one",
-    );
-  }
+  if (identity === null) throw precondition(`there is no node in ${config.data}`, "`roost up` starts a cluster, `roost join` joins one");
   if (identity.removed === true) throw removedRefusal(identity.name, "as other nodes told it");
   // Delete only what this very start has made. The cluster may have accepted the node, and rely on its log.
   const isBegun = existsSync(join(config.data, "raft"));
@@ -352,8 +347,8 @@ function refuseUnknownToService(config: NodeConfig, { flags, configFile, foregro
 function refuseLeftovers(dataDir: string): void {
   for (const name of ["state", "raft"]) {
     if (existsSync(join(dataDir, name))) {
-      throw new RoostError(
-        { kind: "precondition", reason: `${join(dataDir, name)} exists, but no identity.json beside it` },
+      throw precondition(
+        `${join(dataDir, name)} exists, but no identity.json beside it`,
         "restore identity.json, or use an empty --data folder",
       );
     }

@@ -4,26 +4,19 @@
  * runs.
  */
 import { join } from "node:path";
-import { RoostError } from "../base/errors.ts";
+import { notFound, precondition } from "../base/errors.ts";
+import type { ReaddressReport } from "../base/offline-reports.ts";
 import { type Addresses, movedTo } from "../cluster/joining/addresses.ts";
 import { refuseCopy } from "../cluster/joining/copied.ts";
 import { changeIdentity, loadIdentity } from "../cluster/joining/identity.ts";
 import { StateDb } from "../cluster/persistence/state-db.ts";
 import type { Node } from "../model/node.ts";
 
-interface ReaddressReport {
-  /** On which it was noted. */
-  node: string;
-  /** API addresses, host:port. */
-  nodes: { name: string; from: string; to: string }[];
-}
-
 /** @param options.addresses host or host:port of each node's API, by name */
 export async function readdress(options: { dataDir: string; addresses: ReadonlyMap<string, string> }): Promise<ReaddressReport> {
   const { dataDir, addresses } = options;
   const identity = await loadIdentity(dataDir);
-  if (identity === null)
-    throw new RoostError({ kind: "precondition", reason: `there is no node in ${dataDir}` }, "name its folder with --data");
+  if (identity === null) throw precondition(`there is no node in ${dataDir}`, "name its folder with --data");
   const nodes = await nodesOf(dataDir);
   await refuseCopy(identity, dataDir);
   const report: ReaddressReport = { node: identity.name, nodes: [] };
@@ -38,7 +31,7 @@ export async function readdress(options: { dataDir: string; addresses: ReadonlyM
     const node = nodes.find((one) => one.name === name);
     if (node === undefined) {
       const known = [identity.name, ...nodes.map((one) => one.name)].toSorted().join(", ");
-      throw new RoostError({ kind: "not-found", what: "node", name }, `${identity.name} knows ${known}`);
+      throw notFound("node", name, `${identity.name} knows ${known}`);
     }
     const { apiAddress, peerAddress } = node;
     const to = movedTo({ apiAddress, peerAddress, apiListen: apiAddress, peerListen: peerAddress }, text);

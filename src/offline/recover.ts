@@ -4,7 +4,7 @@
  * was or recovered, and the command can be repeated.
  */
 import { join } from "node:path";
-import { asRoostError, RoostError } from "../base/errors.ts";
+import { asRoostError, notFound, precondition, RoostError } from "../base/errors.ts";
 import { newSecret } from "../base/ids.ts";
 import type { TlsIdentity } from "../base/rpc/rpc.ts";
 import { createClient } from "../base/rpc/rpc-client.ts";
@@ -12,6 +12,7 @@ import { loadIdentity, saveIdentity } from "../cluster/joining/identity.ts";
 import { rebuild } from "../cluster/persistence/rebuild.ts";
 import { newIdentity } from "../cluster/joining/signing.ts";
 import { nodeAt } from "../base/rpc/shown-certificates.ts";
+import type { RecoverNode, RecoverOptions, RecoverReport } from "../base/offline-reports.ts";
 import { StateDb } from "../cluster/persistence/state-db.ts";
 import { nextGeneration } from "../model/cluster.ts";
 import type { Node } from "../model/node.ts";
@@ -26,61 +27,20 @@ import { unlock } from "./unlock.ts";
 const INSPECT_LIMIT_MS = 10_000;
 const SHOW_LIMIT_MS = 3_000;
 
-interface RecoverOptions {
-  dataDir: string;
-  /** Names of nodes that the operator has seen off. */
-  off: readonly string[];
-  /** False: only say what would happen. */
-  yes: boolean;
-  /** Continue although another remaining node has newer data, or although this node cannot read the cluster's secrets. */
-  acceptLoss: boolean;
-  /** For a node that did not vote, and so cannot read the cluster's secrets. */
-  recoveryKeyFile: string | null;
-}
-
-interface RecoverReport {
-  done: boolean;
-  node: string;
-  clusterId: string;
-  generation: number;
-  lastTerm: number;
-  lastIndex: number;
-  /** Entries of the log that are kept, although this node did not know whether they were committed. */
-  uncertain: number;
-  /** The node can read the cluster's secrets, which is needed to let nodes join, and for power devices. */
-  hasSecrets: boolean;
-  nodes: RecoverNode[];
-}
-
-interface RecoverNode {
-  name: string;
-  /** `goes on`, `survives` (it answers), `off` (the operator said so), `unknown`. */
-  fate: "goes on" | "survives" | "off" | "unknown";
-  lastTerm: number | null;
-  lastIndex: number | null;
-  /** VMs whose claims it holds. */
-  vms: number;
-}
-
 export async function recover(options: RecoverOptions): Promise<RecoverReport> {
   const { dataDir, acceptLoss, off, yes } = options;
   const identity = await loadIdentity(dataDir);
-  if (identity === null)
-    throw new RoostError({ kind: "precondition", reason: `there is no node in ${dataDir}` }, "name its folder with --data");
+  if (identity === null) throw precondition(`there is no node in ${dataDir}`, "name its folder with --data");
   const db = await StateDb.open(join(dataDir, "state"));
   try {
     const { state } = await db.load();
     const { cluster } = state;
     const me = state.nodes.get(identity.nodeId);
-    if (cluster === null || me === undefined) {
-      throw new RoostError(
-        { kind: "precondition", reason: `node ${identity.name} has no state of its cluster` },
-        "recover on a node that has",
-      );
-    }
+    if (cluster === null || me === undefined)
+      throw precondition(`node ${identity.name} has no state of its cluster`, "recover on a node that has");
     const log = await replay(dataDir, state);
     const offIds = off.map((name) => nodeNamed(state, name).id);
-    if (offIds.includes(me.id)) throw new RoostError({ kind: "precondition", reason: `${me.name} continues, so it cannot be off` });
+    if (offIds.includes(me.id)) throw precondition(`${me.name} continues, so it cannot be off`);
     const others = [...state.nodes.values()]
       .filter((node) => node.id !== me.id && node.state !== "removed")
       .toSorted((a, b) => (a.name < b.name ? -1 : 1));
@@ -102,7 +62,7 @@ export async function recover(options: RecoverOptions): Promise<RecoverReport> {
     });
     for (const node of others) {
       if (offIds.includes(node.id) && seen.get(node.id) !== null)
-        throw new RoostError({ kind: "precondition", reason: `${node.name} answers: it is not off` }, "leave it out of --off");
+        throw precondition(`${node.name} answers: it is not off`, "leave it out of --off");
     }
     const report: RecoverReport = {
       done: yes,
@@ -134,7 +94,7 @@ function cannotProve(name: string): RoostError {
   const reason = `${name} cannot read the cluster's secrets, so it cannot prove to the voters of before that the cluster went on. When a majority of them comes back, it would start VMs that run here by then`;
   const hint =
     "--recovery-key-file FILE names the file with the cluster's recovery key. If that is lost, --accept-loss continues without the secrets: first make sure that no voter of before starts again with its data folder";
-  return new RoostError({ kind: "precondition", reason }, hint);
+  return precondition(reason, hint);
 }
 
 interface Replayed {
@@ -186,8 +146,8 @@ async function inspect(tls: TlsIdentity, clusterId: string, node: Node): Promise
     if (kind !== "unavailable" && kind !== "timeout" && kind !== "internal") throw thrown;
     // A node that runs but cannot be asked may have newer data than this one, or a leader.
     if ((await nodeAt(node.apiAddress, tls.ca, SHOW_LIMIT_MS)) !== node.id) return null;
-    throw new RoostError(
-      { kind: "precondition", reason: `${node.name} answers, but does not say what it has: ${asRoostError(thrown).message}` },
+    throw precondition(
+      `${node.name} answers, but does not say what it has: ${asRoostError(thrown).message}`,
       `look at its agent's log (has its certificate ended?); or stop the agent, and \`roost cluster recover\` there says how far its log goes`,
     );
   } finally {
@@ -197,7 +157,6 @@ async function inspect(tls: TlsIdentity, clusterId: string, node: Node): Promise
 
 function nodeNamed(state: State, name: string): Node {
   const node = state.nodes.get(state.nodeIdByName.get(name) ?? name);
-  if (node === undefined)
-    throw new RoostError({ kind: "not-found", what: "node", name }, `nodes: ${[...state.nodeIdByName.keys()].join(", ")}`);
+  if (node === undefined) throw notFound("node", name, `nodes: ${[...state.nodeIdByName.keys()].join(", ")}`);
   return node;
 }

@@ -5,13 +5,14 @@
 import { existsSync } from "node:fs";
 import { rename } from "node:fs/promises";
 import { join } from "node:path";
-import { RoostError } from "../base/errors.ts";
+import { precondition } from "../base/errors.ts";
 import { syncFolder } from "../base/durable-file.ts";
 import { newSecret } from "../base/ids.ts";
 import { allPages } from "../base/pages.ts";
 import { someOf } from "../base/some-of.ts";
 import type { TlsIdentity } from "../base/rpc/rpc.ts";
 import { createClient, type RpcClient } from "../base/rpc/rpc-client.ts";
+import type { RejoinReport } from "../base/offline-reports.ts";
 import { type Identity, loadIdentity, saveIdentity } from "../cluster/joining/identity.ts";
 import { newIdentity } from "../cluster/joining/signing.ts";
 import { StateDb } from "../cluster/persistence/state-db.ts";
@@ -21,31 +22,16 @@ const CALL_LIMIT_MS = 10_000;
 /** The files that belong to a generation. The state comes last, because a repeated run sees by it that the work is not finished. */
 const PARTS = ["raft", "raft.acked", "state"];
 
-interface RejoinReport {
-  done: boolean;
-  node: string;
-  from: number;
-  generation: number;
-  /** Suffix of what is put aside; empty if the node was not left out, and goes on with what it has. */
-  aside: string;
-  /** Names of VMs that run here and that the cluster does not know. They are ended when the node is back. */
-  unknown: string[];
-}
-
 export async function rejoin(options: { dataDir: string; address: string; yes: boolean; acceptLoss: boolean }): Promise<RejoinReport> {
   const { dataDir, address, yes, acceptLoss } = options;
   const identity = await loadIdentity(dataDir);
-  if (identity === null)
-    throw new RoostError({ kind: "precondition", reason: `there is no node in ${dataDir}` }, "name its folder with --data");
+  if (identity === null) throw precondition(`there is no node in ${dataDir}`, "name its folder with --data");
   const { from, tls, vms } = await knownTo(identity, dataDir);
   const client = createClient({ endpoints: [address], tls });
   try {
     const there = await client.call("ClusterService", "InspectReplica", {}, { timeoutMs: CALL_LIMIT_MS });
     if (there.clusterId !== identity.clusterId)
-      throw new RoostError({
-        kind: "precondition",
-        reason: `${address} is of cluster ${there.clusterId}, this node of ${identity.clusterId}`,
-      });
+      throw precondition(`${address} is of cluster ${there.clusterId}, this node of ${identity.clusterId}`);
     // It had heard something wrong. A leader in its own generation shows this, and the node keeps its log, because it may still be a voter there.
     if (identity.leftOut !== undefined && there.generation === from && there.hasQuorum) {
       const { leftOut: _, ...own } = identity;
@@ -53,8 +39,8 @@ export async function rejoin(options: { dataDir: string; address: string; yes: b
       return { done: yes, node: identity.name, from, generation: from, aside: "", unknown: [] };
     }
     if (there.generation <= from) {
-      throw new RoostError(
-        { kind: "precondition", reason: `${address} is of generation ${there.generation}, this node of ${from}: it was not left out` },
+      throw precondition(
+        `${address} is of generation ${there.generation}, this node of ${from}: it was not left out`,
         identity.leftOut === undefined
           ? "start it (roost up)"
           : "to undo that it stays out, name a node that has a leader; if none has, `roost cluster recover` continues with one of them",
@@ -66,17 +52,11 @@ export async function rejoin(options: { dataDir: string; address: string; yes: b
     );
     const me = nodes.find((node) => node.id === identity.nodeId);
     if (me === undefined || me.state === "removed")
-      throw new RoostError(
-        { kind: "precondition", reason: `node ${identity.name} was removed` },
-        "join anew with a token, in an empty data folder",
-      );
+      throw precondition(`node ${identity.name} was removed`, "join anew with a token, in an empty data folder");
     const unknown = await unknownTo(client, vms);
     if (yes && unknown.length > 0 && !acceptLoss) {
-      throw new RoostError(
-        {
-          kind: "precondition",
-          reason: `the cluster does not know ${someOf(unknown)}, which run on ${identity.name}: they are ended when it is back`,
-        },
+      throw precondition(
+        `the cluster does not know ${someOf(unknown)}, which run on ${identity.name}: they are ended when it is back`,
         `to create them again there, first start this node once more and keep what \`roost --stale vm show ${unknown[0]} -o yaml\` says; then rejoin with --accept-loss`,
       );
     }

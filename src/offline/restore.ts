@@ -6,9 +6,10 @@ import { existsSync } from "node:fs";
 import { chmod, mkdir, rm } from "node:fs/promises";
 import { join } from "node:path";
 import { type NodeConfig, splitListen } from "../base/config.ts";
-import { asRoostError, RoostError } from "../base/errors.ts";
+import { asRoostError, notFound, precondition, RoostError } from "../base/errors.ts";
 import { newId, newSecret } from "../base/ids.ts";
 import { someOf } from "../base/some-of.ts";
+import type { RestoreReport } from "../base/offline-reports.ts";
 import { readBackup } from "../cluster/persistence/backup.ts";
 import { chainOf, createKeyAndRequest, issue, NODE_TTL_MS } from "../cluster/joining/certificates.ts";
 import { placeOf } from "../cluster/joining/found.ts";
@@ -31,22 +32,6 @@ interface RestoreOptions {
   yes: boolean;
 }
 
-interface RestoreReport {
-  done: boolean;
-  node: string;
-  clusterId: string;
-  clusterName: string;
-  /** Null before it is done, because each restore gets another one. */
-  generation: number | null;
-  revision: number;
-  createdAtMs: number;
-  vms: number;
-  /** This host can read the backup's secrets; false: the recovery key is needed. */
-  hasSecrets: boolean;
-  /** Nodes of the backup. `off`: the operator said so. The others must be accounted for before anything starts. */
-  nodes: { name: string; off: boolean; vms: number }[];
-}
-
 export async function restore(options: RestoreOptions): Promise<RestoreReport> {
   const { config, file, off, yes } = options;
   const { head, state } = await readBackup(file);
@@ -54,8 +39,7 @@ export async function restore(options: RestoreOptions): Promise<RestoreReport> {
   if (cluster === null) throw new RoostError({ kind: "damaged", what: `backup ${file} (it has no cluster)` });
   const named = (name: string): string => {
     const id = state.nodeIdByName.get(name) ?? (state.nodes.has(name) ? name : undefined);
-    if (id === undefined)
-      throw new RoostError({ kind: "not-found", what: "node", name }, `nodes in the backup: ${someOf([...state.nodeIdByName.keys()], 20)}`);
+    if (id === undefined) throw notFound("node", name, `nodes in the backup: ${someOf([...state.nodeIdByName.keys()], 20)}`);
     return id;
   };
   const offIds = off.map(named);
@@ -136,9 +120,5 @@ export async function restore(options: RestoreOptions): Promise<RestoreReport> {
 
 async function refuseUsed(dataDir: string): Promise<void> {
   const used = (await loadIdentity(dataDir)) !== null || existsSync(join(dataDir, "state")) || existsSync(join(dataDir, "raft"));
-  if (used)
-    throw new RoostError(
-      { kind: "precondition", reason: `there is already a node in ${dataDir}` },
-      "move it away, or name an empty folder with --data",
-    );
+  if (used) throw precondition(`there is already a node in ${dataDir}`, "move it away, or name an empty folder with --data");
 }

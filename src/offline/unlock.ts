@@ -1,6 +1,6 @@
 /** Reads the secrets of a state beside a stopped agent: with the node's own key, or with the recovery key (SEC-9). */
 import { readFile } from "node:fs/promises";
-import { asRoostError, invalid, RoostError } from "../base/errors.ts";
+import { asRoostError, invalid, precondition, RoostError } from "../base/errors.ts";
 import { newKeyPair } from "../base/sealed.ts";
 import { knownNodeKey, nodeKey } from "../cluster/secrets/node-key.ts";
 import { openRecovery } from "../cluster/secrets/recovery-key.ts";
@@ -32,8 +32,8 @@ async function textOf(path: string): Promise<string> {
 }
 
 export function needsRecoveryKey(what: string): RoostError {
-  return new RoostError(
-    { kind: "precondition", reason: `the secrets of ${what} are encrypted, and this host has no key for them` },
+  return precondition(
+    `the secrets of ${what} are encrypted, and this host has no key for them`,
     "--recovery-key-file FILE names the file with the cluster's recovery key; - reads standard input",
   );
 }

@@ -2,7 +2,7 @@
 import type { IncomingMessage, ServerResponse } from "node:http";
 import { gzip } from "node:zlib";
 import type { Calls } from "../api/server.ts";
-import { invalid, RoostError } from "../base/errors.ts";
+import { invalid, RoostError, unavailable } from "../base/errors.ts";
 import { type CallInfo, MAX_REQUEST_BYTES } from "../base/rpc/grpc-call.ts";
 import type { RequestMemory } from "../base/rpc/request-memory.ts";
 import { UNAUTHENTICATED } from "../base/rpc/connection-limits.ts";
@@ -79,7 +79,7 @@ export async function* readPieces(exchange: Exchange, pieceBytes: number): Async
       yield Buffer.concat(parts.splice(0));
     }
   } catch {
-    throw new RoostError({ kind: "unavailable", reason: "the request broke off" });
+    throw unavailable("the request broke off");
   } finally {
     clearTimeout(late);
     request.resume();
@@ -94,7 +94,7 @@ function tooLarge(most: number): RoostError {
 /** Resolves when there is room. It is free again when the answer has ended. */
 async function memoryFor({ response, token, from, memory, signal }: Exchange, bytes: number): Promise<void> {
   // Its answer has ended already, so nothing would free the room.
-  if (signal.aborted) throw new RoostError({ kind: "unavailable", reason: "the request broke off" });
+  if (signal.aborted) throw unavailable("the request broke off");
   await new Promise<void>((read, refuse) => {
     const request = { caller: token ?? from, bytes, aheadBytes: SMALL_BYTES, read };
     if (memory.take(request)) response.once("close", () => memory.free(request));

@@ -1,7 +1,7 @@
 /** What Prometheus reads (OBS-1). Each node is a target of its own. Tokens are shown only to voters, so one of them answers for a node that does not vote. */
 import type { Calls } from "../api/server.ts";
 import { hostPort, splitListen, webPort } from "../base/config.ts";
-import { RoostError } from "../base/errors.ts";
+import { notFound } from "../base/errors.ts";
 import type { Node__Output } from "../gen/roost/v1/node.ts";
 import { callMethod, type Exchange, sendJson } from "./exchange.ts";
 import { WrongVerb } from "./problem.ts";
@@ -22,7 +22,7 @@ export async function answerMetrics(calls: Calls, exchange: Exchange): Promise<v
     });
     return sendJson(exchange, 200, targetsOf(nodes));
   }
-  if (pathname !== METRICS) throw new RoostError({ kind: "not-found", what: "page", name: pathname }, `${METRICS} and ${TARGETS} exist`);
+  if (pathname !== METRICS) throw notFound("page", pathname, `${METRICS} and ${TARGETS} exist`);
   const request = { node: searchParams.get("node") ?? "" };
   const { text } = await callMethod<{ text: string }>(calls, exchange, "/roost.v1.UsageService/GetMetrics", request);
   exchange.response.writeHead(200, { "content-type": "text/plain; version=0.0.4; charset=utf-8" }).end(text);

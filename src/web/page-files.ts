@@ -4,7 +4,7 @@ import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { getAsset } from "node:sea";
 import { gunzipSync } from "node:zlib";
-import { RoostError } from "../base/errors.ts";
+import { notFound } from "../base/errors.ts";
 import type { Exchange } from "./exchange.ts";
 import { WrongVerb } from "./problem.ts";
 
@@ -59,7 +59,7 @@ export function pageFile(path: string): PageFile {
 export function licenses(): string {
   const file = typeof __ROOST_VERSION__ === "undefined" ? undefined : files().get(LICENSES);
   if (file !== undefined) return gunzipSync(file.body).toString("utf8");
-  throw new RoostError({ kind: "not-found", what: "file", name: LICENSES }, "only the built program has it: npm run build");
+  throw notFound("file", LICENSES, "only the built program has it: npm run build");
 }
 
 /** Answers with a file of the page. The browser keeps it, and asks each time whether it is still the same. */
@@ -86,6 +86,6 @@ function packed(): string {
   try {
     return readFileSync(join(import.meta.dirname, "../../dist", PAGE_ASSET), "utf8");
   } catch {
-    throw new RoostError({ kind: "not-found", what: "file", name: `dist/${PAGE_ASSET}` }, "build the page: node scripts/ui.ts");
+    throw notFound("file", `dist/${PAGE_ASSET}`, "build the page: node scripts/ui.ts");
   }
 }

@@ -3,7 +3,7 @@
  * checks and answers are those of gRPC, because the same functions answer.
  */
 import type { Calls } from "../api/server.ts";
-import { invalid, RoostError } from "../base/errors.ts";
+import { denied, invalid } from "../base/errors.ts";
 import type { Method } from "../base/rpc/grpc-server.ts";
 import type { DryRunRequest__Output, DryRunResponse__Output } from "../gen/roost/v1/dry_run.ts";
 import type { DryRunResult } from "../base/dry-run-result.ts";
@@ -55,7 +55,7 @@ const OPENAPI = `${PREFIX}/openapi.json`;
 export async function answerRest(calls: Calls, exchange: Exchange): Promise<void> {
   if (exchange.url.pathname === OPENAPI) {
     // Strangers could keep this process busy with it.
-    if (!exchange.isKnown) throw new RoostError({ kind: "denied", reason: "the description of the API is for users" }, "send a token");
+    if (!exchange.isKnown) throw denied("the description of the API is for users", "send a token");
     return sendJson(exchange, 200, (await import("./openapi.ts")).openApi());
   }
   const { pathname } = exchange.url;

@@ -1,6 +1,6 @@
 /** The addresses of the REST API, from the table of methods. */
 import { type MethodRule, METHODS } from "../api/methods.ts";
-import { invalid, RoostError } from "../base/errors.ts";
+import { invalid, notFound } from "../base/errors.ts";
 import { WrongVerb } from "./problem.ts";
 
 export const PREFIX = "/v1";
@@ -42,7 +42,7 @@ export function findRoute(verb: string, pathname: string): FoundRoute {
   if (found !== undefined) return found;
   const others = here.map(({ route }) => route.verb).join(", ");
   if (others !== "") throw new WrongVerb(verb, pathname, others);
-  throw new RoostError({ kind: "not-found", what: "address", name: pathname }, `${PREFIX}/openapi.json lists all`);
+  throw notFound("address", pathname, `${PREFIX}/openapi.json lists all`);
 }
 
 function fieldsIn({ segments }: Route, given: readonly string[]): Record<string, string> | null {

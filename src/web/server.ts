@@ -7,7 +7,7 @@ import type { IncomingMessage, ServerResponse } from "node:http";
 import type { Socket } from "node:net";
 import type { Calls } from "../api/server.ts";
 import { systemClock } from "../base/clock.ts";
-import { asRoostError, RoostError } from "../base/errors.ts";
+import { asRoostError, denied, notFound, RoostError } from "../base/errors.ts";
 import { RequestMemory } from "../base/rpc/request-memory.ts";
 import { TcpListeners } from "../base/rpc/rpc-listen.ts";
 import type { TlsIdentity } from "../base/rpc/rpc.ts";
@@ -158,7 +158,7 @@ async function serve(calls: Calls, request: IncomingMessage, response: ServerRes
   const origin = `https://${String(request.headers[":authority"] ?? request.headers.host)}`;
   try {
     if (isKnown && !isAdmitted) throw shareUsed();
-    if (!URL.canParse(request.url ?? "", origin)) throw new RoostError({ kind: "not-found", what: "address", name: request.url ?? "" });
+    if (!URL.canParse(request.url ?? "", origin)) throw notFound("address", request.url ?? "");
     const url = new URL(request.url ?? "", origin);
     const exchange: Exchange = { request, response, url, from, isKnown, token, signal: gone.signal, memory: shared.memory, share };
     await answer(calls, exchange, shared);
@@ -209,11 +209,11 @@ async function upgrade(
 ): Promise<void> {
   const url = new URL(request.url ?? "", `https://${request.headers.host}`);
   refuseOthers({ request, url });
-  if (url.pathname !== CONSOLE) throw new RoostError({ kind: "not-found", what: "address", name: url.pathname });
+  if (url.pathname !== CONSOLE) throw notFound("address", url.pathname);
   const token = tokenIn(request.headers);
   const info = infoOf({ token, from: socket.remoteAddress ?? "", signal: new AbortController().signal }, "");
   const user = calls.userOf(info);
-  if (user === null) throw new RoostError({ kind: "denied", reason: "log in first" });
+  if (user === null) throw denied("log in first");
   if (!shares.of(user).hold(socket, SHARE.pipe)) throw shareUsed();
   limits.authenticated(socket);
   await serveConsole(calls, request, { socket, head, token, ticket: url.searchParams.get("ticket") ?? "" });
@@ -267,5 +267,5 @@ async function answer(calls: Calls, exchange: Exchange, { running, ca }: Shared)
 function refuseOthers({ request: { headers }, url }: Pick<Exchange, "request" | "url">): void {
   const { origin, "sec-fetch-site": site = "none" } = headers;
   if ((origin === undefined || origin === url.origin) && (site === "none" || site === "same-origin")) return;
-  throw new RoostError({ kind: "denied", reason: `pages of ${origin ?? "other sites"} may not call this cluster` });
+  throw denied(`pages of ${origin ?? "other sites"} may not call this cluster`);
 }

@@ -5,7 +5,7 @@
  */
 import type { Calls } from "../api/server.ts";
 import { checksumFaults } from "../api/volume-source.ts";
-import { asRoostError, invalid, RoostError } from "../base/errors.ts";
+import { asRoostError, invalid, notFound, RoostError } from "../base/errors.ts";
 import { imageNameFrom } from "../base/image-name.ts";
 import { newId } from "../base/ids.ts";
 import type { GetImageResponse__Output, ImportImageResponse__Output, UploadImageResponse__Output } from "../gen/roost/v1/image.ts";
@@ -137,7 +137,6 @@ function addressOf({ upload, image, bytes, checksum, pool, node }: Upload): stri
 function uploadAt(pathname: string): Upload {
   const text = Buffer.from(pathname.slice(UPLOADS.length + 1), "base64url").toString("utf8");
   const [upload = "", image = "", bytes = "", checksum = "", pool = "", node] = text.split(" ");
-  if (upload === "" || node === undefined || !BYTES.test(bytes))
-    throw new RoostError({ kind: "not-found", what: "upload", name: pathname }, `POST ${UPLOADS} begins one`);
+  if (upload === "" || node === undefined || !BYTES.test(bytes)) throw notFound("upload", pathname, `POST ${UPLOADS} begins one`);
   return { upload, image, bytes: Number(bytes), checksum, pool, node };
 }

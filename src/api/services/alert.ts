@@ -1,6 +1,6 @@
 /** Alerts, and who receives them. Secrets of receivers are in no answer. */
 import { testMessage } from "../../alerts/message.ts";
-import { invalid, RoostError } from "../../base/errors.ts";
+import { invalid, notFound } from "../../base/errors.ts";
 import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import type { Alert as AlertMessage } from "../../gen/roost/v1/alert.ts";
 import type { Alert, Receiver } from "../../model/alert.ts";
@@ -41,7 +41,7 @@ export const alertService: ServiceMethods<"AlertService", CallContext> = {
 
 function needReceiver(view: View, name: string): Receiver {
   const receiver = view.receivers.get(name);
-  if (receiver === undefined) throw new RoostError({ kind: "not-found", what: "receiver", name }, "roost receiver list shows them");
+  if (receiver === undefined) throw notFound("receiver", name, "roost receiver list shows them");
   return receiver;
 }
 

@@ -1,5 +1,5 @@
 /** A key-value store in the replicated state, for measurements and consistency tests. It is off until an admin switches it on. */
-import { RoostError } from "../../base/errors.ts";
+import { precondition, RoostError } from "../../base/errors.ts";
 import type { Violation } from "../../base/errors.ts";
 import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { BENCH_LIMITS } from "../../model/bench.ts";
@@ -12,7 +12,7 @@ function isEnabled(view: View): boolean {
 }
 
 function refuse(): never {
-  throw new RoostError({ kind: "precondition", reason: "roost.v1.BenchService is switched off" }, "roost settings set bench.enabled true");
+  throw precondition("roost.v1.BenchService is switched off", "roost settings set bench.enabled true");
 }
 
 function check(key: string, value: Uint8Array): void {

@@ -1,5 +1,5 @@
 /** The cluster as a whole: joining, tokens, settings, certificates, events, failovers. */
-import { invalid, RoostError } from "../../base/errors.ts";
+import { denied, invalid, notFound, precondition, RoostError, unavailable } from "../../base/errors.ts";
 import type { Violation } from "../../base/errors.ts";
 import { parseAddress } from "../../base/host-port.ts";
 import type { ServiceMethods } from "../../base/rpc/rpc.ts";
@@ -65,8 +65,7 @@ const MIN_TOKEN_MS = 1_000;
 const MAX_USES = 1_000;
 
 function clusterOf(view: View): Cluster {
-  if (view.cluster === null)
-    throw new RoostError({ kind: "unavailable", reason: "the cluster's state is not here yet" }, "try again in a moment");
+  if (view.cluster === null) throw unavailable("the cluster's state is not here yet", "try again in a moment");
   return view.cluster;
 }
 
@@ -85,18 +84,15 @@ function checkJoin(request: JoinRequest__Output): void {
 /** A token from before the upgrade to level 5 would let its holder choose a zone and become a voter. */
 function requireScoped(view: View, { scope }: JoinToken): void {
   if (scope === undefined && clusterLevel(view) >= HARDENED_LEVEL)
-    throw new RoostError(
-      { kind: "denied", reason: "this join token was created before the cluster was upgraded" },
-      "create a new one with `roost token create`",
-    );
+    throw denied("this join token was created before the cluster was upgraded", "create a new one with `roost token create`");
 }
 
 /** A join token gives the place of a node only if its own certificate opens nothing any more. Otherwise its thief could be a voter at once. */
 function requireShutOut({ name, lapsed, info }: Node, cluster: Cluster): void {
   const own = info?.cas?.own;
   if (lapsed !== undefined || (own !== undefined && !fingerprints(trustedCas(cluster)).includes(own))) return;
-  throw new RoostError(
-    { kind: "denied", reason: `node ${name} has a certificate of the present CA, and gets no other for a token` },
+  throw denied(
+    `node ${name} has a certificate of the present CA, and gets no other for a token`,
     `if it has lost it: roost node remove ${name} --dead, then join with an empty data folder`,
   );
 }
@@ -137,8 +133,8 @@ function requireTolerable(view: View, settings: Settings, key: SettingKey): void
   if (settings[key] <= clusterOf(view).settings[key]) return;
   const [impossible] = toleranceOf(view, goalOf(settings), { first: true }).impossible;
   if (impossible === undefined) return;
-  throw new RoostError(
-    { kind: "precondition", reason: `${key} ${settings[key]} is not possible: ${describeImpossible(view, impossible)}` },
+  throw precondition(
+    `${key} ${settings[key]} is not possible: ${describeImpossible(view, impossible)}`,
     "make room first; `roost ha show --tolerate N` says what prevents it",
   );
 }
@@ -149,7 +145,7 @@ function requireLongClaims(view: View, settings: Settings): void {
   const fault =
     (electionRoomMs(settings) < electionRoomMs(before) ? electionFault(view, settings) : null) ??
     (watchdogRoomMs(settings) < watchdogRoomMs(before) ? watchdogFault(view, settings) : null);
-  if (fault !== null) throw new RoostError({ kind: "precondition", reason: fault.reason }, fault.todo);
+  if (fault !== null) throw precondition(fault.reason, fault.todo);
 }
 
 function toBackup(view: View): StateBackup | null {
@@ -251,9 +247,8 @@ export const clusterService: ServiceMethods<"ClusterService", CallContext> = {
 
   async ConfirmJoin(request, context) {
     const { identity } = context;
-    if (identity.kind !== "node" || identity.nodeId !== request.nodeId) {
-      throw new RoostError({ kind: "denied", reason: `only node ${request.nodeId} itself may confirm its join, not ${actorOf(identity)}` });
-    }
+    if (identity.kind !== "node" || identity.nodeId !== request.nodeId)
+      throw denied(`only node ${request.nodeId} itself may confirm its join, not ${actorOf(identity)}`);
     await propose(context, { type: "node.join-confirm", nodeId: request.nodeId }, "");
     return {};
   },
@@ -278,7 +273,7 @@ export const clusterService: ServiceMethods<"ClusterService", CallContext> = {
     const shown = { tokenId, secretHash: hashSecret(tokenSecret) };
     requireScoped(view, requireUsable(view.tokens.get(tokenId), shown, context.nowMs()));
     const node = view.nodes.get(nodeId);
-    if (node === undefined) throw new RoostError({ kind: "denied", reason: `this cluster has no node ${nodeId}` });
+    if (node === undefined) throw denied(`this cluster has no node ${nodeId}`);
     requireShutOut(node, state.cluster);
     // Signed before the token is used up, and handed out only after it.
     const signed = await signFor(node, request.certificateRequest, state, stamp);
@@ -350,7 +345,7 @@ export const clusterService: ServiceMethods<"ClusterService", CallContext> = {
       (id) => id === request.id || (request.id.length >= MIN_DESTROYED_PREFIX && id.startsWith(request.id)),
     );
     const [id] = matches;
-    if (id === undefined) throw new RoostError({ kind: "not-found", what: "token", name: request.id }, "roost token list shows them");
+    if (id === undefined) throw notFound("token", request.id, "roost token list shows them");
     if (matches.length > 1) throw invalid("id", `${JSON.stringify(request.id)} is the beginning of ${matches.length} ids`);
     await propose(context, { type: "token.revoke", id }, request.requestId);
     return {};
@@ -391,7 +386,7 @@ export const clusterService: ServiceMethods<"ClusterService", CallContext> = {
     const tooEarly = whyBelow(view, SETTING_RULES[parsed.key].level ?? 0, `the setting ${parsed.key}`);
     if (tooEarly !== null) throw tooEarly;
     const conflict = vdc === "" ? settingsConflict({ ...clusterOf(view).settings, [parsed.key]: parsed.value }) : null;
-    if (conflict !== null) throw new RoostError({ kind: "precondition", reason: conflict }, "change the other setting first");
+    if (conflict !== null) throw precondition(conflict, "change the other setting first");
     requireTolerable(view, { ...clusterOf(view).settings, [parsed.key]: parsed.value }, parsed.key);
     if (vdc === "") requireLongClaims(view, { ...clusterOf(view).settings, [parsed.key]: parsed.value });
     // Of the older settings the cluster always has a value. Their reset stores the default of today.

@@ -4,7 +4,7 @@
  */
 import type { Duplex } from "node:stream";
 import { setTimeout } from "node:timers/promises";
-import { asRoostError, invalid, RoostError } from "../../base/errors.ts";
+import { asRoostError, invalid, precondition, RoostError, unavailable } from "../../base/errors.ts";
 import { Handover } from "../../base/handover.ts";
 import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import type { ConnectVmRequest__Output, ConnectVmResponse, ConsoleTarget__Output } from "../../gen/roost/v1/console.ts";
@@ -219,7 +219,7 @@ async function* through(socket: Duplex, typed: Typed, signal: AbortSignal): Asyn
     // The caller has sent something wrong.
     if (thrown instanceof RoostError) throw thrown;
     // The guest's side has reset the connection, as a program does that was ended.
-    if (!signal.aborted) throw new RoostError({ kind: "unavailable", reason: `the VM ended the connection: ${(thrown as Error).message}` });
+    if (!signal.aborted) throw unavailable(`the VM ended the connection: ${(thrown as Error).message}`);
   } finally {
     signal.removeEventListener("abort", end);
     end();
@@ -260,5 +260,5 @@ async function* reached({ store, nodeId, nowMs, signal }: CallContext, vm: Vm, d
 }
 
 function notRunning({ definition: { name }, state }: Vm): RoostError {
-  return new RoostError({ kind: "precondition", reason: `${name} is ${state}` }, `roost vm start ${name}`);
+  return precondition(`${name} is ${state}`, `roost vm start ${name}`);
 }

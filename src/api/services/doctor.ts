@@ -2,6 +2,7 @@
 import { asRoostError } from "../../base/errors.ts";
 import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { someOf } from "../../base/some-of.ts";
+import { sleep } from "../../base/sleep.ts";
 import { certificateFindings } from "../../cluster/joining/renewal.ts";
 import { secretsFindings } from "../../cluster/secrets/findings.ts";
 import { unguarded } from "../../ha/unguarded.ts";
@@ -53,10 +54,7 @@ export const doctorService: ServiceMethods<"DoctorService", CallContext> = {
     let findings = findingsOf(look);
     // Only what both looks show is wrong, because nodes and state are not read at the same moment.
     for (let i = 1; i < LOOKS && findings.length > 0; i++) {
-      await new Promise<void>((resolve) => {
-        const timer = setTimeout(resolve, AGAIN_MS);
-        context.signal.addEventListener("abort", () => (clearTimeout(timer), resolve()), { once: true });
-      });
+      await sleep(AGAIN_MS, context.signal);
       if (context.signal.aborted) break;
       look = await lookAtAll(context);
       const before = new Set(findings.map(findingKey));

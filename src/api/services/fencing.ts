@@ -1,5 +1,5 @@
 /** Power devices of nodes: add, remove, list without their secrets, and test. */
-import { asRoostError, RoostError } from "../../base/errors.ts";
+import { asRoostError, precondition, RoostError } from "../../base/errors.ts";
 import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { within } from "../../base/time-limit.ts";
 import { sealedDevice } from "../../cluster/secrets/vault.ts";
@@ -26,7 +26,7 @@ export const fencingMethods: Pick<ServiceMethods<"NodeService", CallContext>, Me
     if (!request.skipValidation) await check(context, node, device);
     await propose(context, { type: "fencing.set", nodeId: node.id, device: sealedDevice(view, node.id, device) }, request.requestId);
     const after = context.store.view();
-    const row = after.fencing?.get(node.id);
+    const row = after.fencing.get(node.id);
     return { fencing: row === undefined ? null : toFencing(after, row) };
   },
 
@@ -50,12 +50,7 @@ export const fencingMethods: Pick<ServiceMethods<"NodeService", CallContext>, Me
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const node = findNode(view, request.node);
     const devices = (view.fencing.get(node.id)?.devices ?? []).map((device) => context.vault.openDevice(view, node.id, device));
-    if (devices.length === 0) {
-      throw new RoostError(
-        { kind: "precondition", reason: `node ${node.name} has no fence device` },
-        "`roost node fencing set` configures one",
-      );
-    }
+    if (devices.length === 0) throw precondition(`node ${node.name} has no fence device`, "`roost node fencing set` configures one");
     const askedFrom = view.nodes.get(context.nodeId)?.name ?? context.nodeId;
     return { testedFrom: askedFrom, devices: await Promise.all(devices.map((device) => test(context, node, device))) };
   },
@@ -104,7 +99,7 @@ async function check(context: CallContext, node: Node, device: FenceDevice): Pro
     );
   }
   const wrong = wrongMachine(node, power);
-  if (wrong !== null) throw new RoostError({ kind: "precondition", reason: wrong }, "check the address, the outlet and the system");
+  if (wrong !== null) throw precondition(wrong, "check the address, the outlet and the system");
 }
 
 /** If the device belongs to another machine, its proof would let VMs run twice. */

@@ -1,7 +1,7 @@
 /** Calls for the guest agent of a VM (NET-11). The node that the user calls checks his right, and repeats the call at the node that has the VM. */
 import { findDriver } from "../../hypervisor/drivers.ts";
 import type { Guest } from "../../agent/guests/guest.ts";
-import { invalid, RoostError } from "../../base/errors.ts";
+import { invalid, precondition, RoostError } from "../../base/errors.ts";
 import { isPlain } from "../../base/plain-text.ts";
 import type { RpcClient } from "../../base/rpc/rpc-client.ts";
 import type { ServiceMethods } from "../../base/rpc/rpc.ts";
@@ -68,8 +68,8 @@ export const guestService: ServiceMethods<"GuestService", CallContext> = {
     const { name } = place.vm.definition;
     const owner = place.vm.guest?.quiesced?.owner;
     if (context.identity.kind !== "node" && owner !== undefined && owner !== actorOf(context.identity))
-      throw new RoostError(
-        { kind: "precondition", reason: `${name} was quiesced by ${owner}, who may be copying its disks` },
+      throw precondition(
+        `${name} was quiesced by ${owner}, who may be copying its disks`,
         `it goes on by itself; roost vm show ${name} says when`,
       );
     const done = atGuest(context, place, {
@@ -95,18 +95,14 @@ async function placeOf(context: CallContext, asked: string): Promise<Place> {
   if (context.identity.kind !== "node") requireRight(context.identity, view, { right: "operator", scope: vdcOf(vm.definition), what });
   const node = view.nodes.get(vm.claim?.nodeId ?? "");
   if (node === undefined || !["running", "migrating", "shutdown"].includes(vm.state))
-    throw new RoostError({ kind: "precondition", reason: `${name} is ${vm.state}` }, "its guest agent answers only while it runs");
+    throw precondition(`${name} is ${vm.state}`, "its guest agent answers only while it runs");
   if (findDriver(node.info?.driver ?? "")?.hasGuestAgents === false) throw noAgents(node);
   return { vm, node };
 }
 
 function requireAccount({ definition: { name }, guest }: Vm, user: string): void {
   if (!ACCOUNT.test(user)) throw invalid("user", "expected the name of an account in the guest, such as debian or Administrator");
-  if (guest?.quiesced !== undefined)
-    throw new RoostError(
-      { kind: "precondition", reason: `${name} is quiesced, and writes nothing` },
-      `roost vm show ${name} says until when`,
-    );
+  if (guest?.quiesced !== undefined) throw precondition(`${name} is quiesced, and writes nothing`, `roost vm show ${name} says until when`);
 }
 
 interface Call {
@@ -131,5 +127,5 @@ async function atGuest(context: CallContext, { vm, node }: Place, { here, there 
 }
 
 function noAgents({ name }: Node): RoostError {
-  return new RoostError({ kind: "precondition", reason: `the hypervisor of ${name} has no guest agents` });
+  return precondition(`the hypervisor of ${name} has no guest agents`);
 }

@@ -1,5 +1,5 @@
 /** What a failure would do, and what is being done after past ones. Changes nothing. */
-import { invalid, RoostError } from "../../base/errors.ts";
+import { invalid, notFound, RoostError } from "../../base/errors.ts";
 import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { failoverBudgetMs, proofMs } from "../../ha/budget.ts";
 import { whyNoExpiry } from "../../model/proof.ts";
@@ -129,7 +129,7 @@ function lossesOf(view: View, zone: string, named: readonly Node[], together: bo
   const nodes = living.toSorted((a, b) => a.peerId - b.peerId);
   if (zone !== "") {
     const lost = nodes.filter((node) => node.zone === zone);
-    if (lost.length === 0) throw new RoostError({ kind: "not-found", what: "zone", name: zone }, "`roost zone list` shows them");
+    if (lost.length === 0) throw notFound("zone", zone, "`roost zone list` shows them");
     return [{ lost, zone }];
   }
   if (together) return [{ lost: [...named], zone: null }];

@@ -1,5 +1,5 @@
 /** Images: import, list and delete them. Each is one or several volumes (src/model/storage/image.ts). */
-import { invalid, RoostError } from "../../base/errors.ts";
+import { denied, invalid, notFound, precondition, unavailable } from "../../base/errors.ts";
 import { KNOWN_IMAGES } from "../../base/known-images.ts";
 import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { didYouMean } from "../../base/suggest.ts";
@@ -60,7 +60,7 @@ function findImage(view: View, name: string): Volume[] {
   const hint = KNOWN_IMAGES.has(name)
     ? `roost image import ${name} gets it`
     : `roost image list shows them${didYouMean(name, [...images.keys()])}`;
-  throw new RoostError({ kind: "not-found", what: "image", name }, hint);
+  throw notFound("image", name, hint);
 }
 
 /** The pool for an image whose importer names none. */
@@ -91,10 +91,7 @@ function placeForCopy(view: View, from: Volume, pool: string, ownId: string): { 
   const able = nodesReaching(view, from.pool).filter((id) => here.includes(id) && (home === null || id === home));
   const nodeId = able.includes(ownId) ? ownId : able[0];
   if (nodeId !== undefined) return { pool: name, nodeId };
-  throw new RoostError(
-    { kind: "precondition", reason: `no node reaches ${referenceTo(from)} and pool ${name} now` },
-    "roost pool list says why; --pool names another",
-  );
+  throw precondition(`no node reaches ${referenceTo(from)} and pool ${name} now`, "roost pool list says why; --pool names another");
 }
 
 function nodesReaching(view: View, pool: string): string[] {
@@ -109,7 +106,7 @@ function firstDiskOf(view: View, name: string): Volume {
   const isSource = (volume: Volume): boolean => referenceTo(volume) === disk?.source;
   const volume = disk && (findAttachedVolume(view, id, disk) ?? [...view.volumes.values()].find(isSource));
   if (volume !== undefined) return volume;
-  throw new RoostError({ kind: "precondition", reason: `vm ${definition.name} has no disk` });
+  throw precondition(`vm ${definition.name} has no disk`);
 }
 
 /** For people, also when the VM is no more. */
@@ -145,10 +142,7 @@ function requireReader(context: CallContext, view: View, { image = "", vdc }: Vo
   if (identity.kind !== "node") {
     if (vdc !== DEFAULT_VDC) requireRight(identity, view, { right: "operator", scope: vdc, what: `a download of image ${image}` });
   } else if (isWorker(context) && !findImage(view, image).some(({ nodeId }) => nodeId === identity.nodeId))
-    throw new RoostError({
-      kind: "denied",
-      reason: `node ${nodeName(view, identity.nodeId)} does not vote, and is to keep no copy of image ${image}`,
-    });
+    throw denied(`node ${nodeName(view, identity.nodeId)} does not vote, and is to keep no copy of image ${image}`);
 }
 
 export const imageService: ServiceMethods<"ImageService", CallContext> = {
@@ -228,12 +222,9 @@ export const imageService: ServiceMethods<"ImageService", CallContext> = {
     if (here !== undefined) return yield* context.hooks.readFile({ pool: here.volume.pool, file: here.volume.file, from }, context.signal);
     const there = found.find(({ node }) => isAnswering(node));
     // A node that was asked for its own copy asks no other one.
-    if (image === "") throw new RoostError({ kind: "not-found", what: "copy of an image on this node", name: id });
+    if (image === "") throw notFound("copy of an image on this node", id);
     if (there === undefined)
-      throw new RoostError(
-        { kind: "unavailable", reason: `no node that answers has a whole copy of image ${image}` },
-        "roost image list shows where it is",
-      );
+      throw unavailable(`no node that answers has a whole copy of image ${image}`, "roost image list shows where it is");
     if (view.nodes.get(context.nodeId)?.role !== "voter") throw needsVoter(view, context.nodeId, "it sends only images that it has itself");
     const client = context.hooks.nodeClient(there.node.id, there.node.apiAddress);
     try {

@@ -2,7 +2,7 @@
  * Links that log a browser in (WEB-2). Somebody who can call the API from his terminal gets one, and needs no password in the browser. Only the node
  * that made a link knows it. So a link needs no quorum, and nobody can use it twice.
  */
-import { invalid, RoostError } from "../../base/errors.ts";
+import { denied, invalid } from "../../base/errors.ts";
 import { hostPort, splitListen, webPort } from "../../base/config.ts";
 import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { isActive, rootOf, userNamed } from "../../model/access/user.ts";
@@ -67,7 +67,7 @@ export const loginLinkMethods: Pick<ServiceMethods<"UserService", CallContext>, 
     const link = links.get(code);
     links.delete(code);
     if (link === undefined || link.endsMs <= context.nowMs())
-      throw new RoostError({ kind: "denied", reason: "this link was used already, or is older than a minute" }, "roost ui makes another");
+      throw denied("this link was used already, or is older than a minute", "roost ui makes another");
     return newSession(context, view, { ...link, endsMs: link.sessionEndsMs });
   },
 };

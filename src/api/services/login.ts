@@ -1,5 +1,5 @@
 /** Login with a password (USR-2), for the command line and the web page. */
-import { invalid, RoostError } from "../../base/errors.ts";
+import { denied, invalid, precondition, RoostError } from "../../base/errors.ts";
 import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { networkOf } from "../../base/rpc/connection-limits.ts";
 import { sealedSecret } from "../../cluster/secrets/vault.ts";
@@ -70,7 +70,7 @@ export const loginMethods: Pick<ServiceMethods<"UserService", CallContext>, "Log
     const user = userNamed(view, name);
     if (!(await knows(context, view, { name, password })) || user === undefined) {
       context.log.warn("wrong name or password", { from: context.from });
-      throw new RoostError({ kind: "denied", reason: "wrong name or password" });
+      throw denied("wrong name or password");
     }
     return newSession(context, view, { name, of: { userId: user.id } });
   },
@@ -78,8 +78,8 @@ export const loginMethods: Pick<ServiceMethods<"UserService", CallContext>, "Log
   async EndSession(_request, context) {
     const { sessionId: id, endsMs } = callerOf(context);
     if (id === undefined)
-      throw new RoostError(
-        { kind: "precondition", reason: "this call was made with a certificate or an API token, so there is no session to end" },
+      throw precondition(
+        "this call was made with a certificate or an API token, so there is no session to end",
         "to revoke a token, run `roost user token revoke NAME`",
       );
     await propose(context, { type: "session.end", id, endsMs }, "");
@@ -108,18 +108,14 @@ export const loginMethods: Pick<ServiceMethods<"UserService", CallContext>, "Log
       user.passwordHash !== undefined &&
       !(await knows(context, view, { name: user.name, password: oldPassword }))
     )
-      throw new RoostError({ kind: "denied", reason: "the old password is wrong" }, "an admin, or root on a node, can set another");
-    if (user.subject !== undefined)
-      throw new RoostError({
-        kind: "precondition",
-        reason: `user ${user.name} logs in at the identity provider, and has no password here`,
-      });
+      throw denied("the old password is wrong", "an admin, or root on a node, can set another");
+    if (user.subject !== undefined) throw precondition(`user ${user.name} logs in at the identity provider, and has no password here`);
     if (password !== "" && (user.name !== caller.name || user.passwordHash === undefined)) {
       requireLasting(context, "a password");
       // Otherwise everybody could outlast the certificate that he was given.
       if (user.name === caller.name && !hasRole(caller.grants, "admin", null))
-        throw new RoostError(
-          { kind: "denied", reason: `the first password of ${user.name} is set by an admin, because a password has no end` },
+        throw denied(
+          `the first password of ${user.name} is set by an admin, because a password has no end`,
           `an admin types: roost user password ${user.name}; then you can change it`,
         );
     }

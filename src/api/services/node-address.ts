@@ -1,5 +1,5 @@
 /** Gives a node another address while its VMs run (HOST-7). */
-import { asRoostError, invalid, RoostError } from "../../base/errors.ts";
+import { asRoostError, denied, invalid, precondition, unavailable } from "../../base/errors.ts";
 import { parseAddress } from "../../base/host-port.ts";
 import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { someOf } from "../../base/some-of.ts";
@@ -31,13 +31,13 @@ export const addressMethods: Pick<ServiceMethods<"NodeService", CallContext>, "S
     });
     const view = store.view();
     const node = view.nodes.get(nodeId);
-    if (node === undefined) throw new RoostError({ kind: "unavailable", reason: "this node has no state of its cluster yet" });
+    if (node === undefined) throw unavailable("this node has no state of its cluster yet");
     return { node: toNode(view, node, usageOf(view), store.leadership().leaderNodeId) };
   },
 
   async ReachNode({ addresses }, context) {
     const { identity, store } = context;
-    if (identity.kind !== "node") throw new RoostError({ kind: "denied", reason: "only nodes may ask this" });
+    if (identity.kind !== "node") throw denied("only nodes may ask this");
     if (addresses.length > ADDRESSES_MAX || addresses.some((address) => parseAddress(address) === null))
       throw invalid("addresses", `expected up to ${ADDRESSES_MAX}, each as host:port`);
     const { cluster } = store.view();
@@ -80,8 +80,8 @@ async function refuseUnreachable({ hooks, nodeId, signal, store }: CallContext, 
   });
   const problems = (await Promise.all(asked)).flat();
   if (problems.length > 0)
-    throw new RoostError(
-      { kind: "precondition", reason: `the other nodes could not reach this one any more: ${someOf(problems)}` },
+    throw precondition(
+      `the other nodes could not reach this one any more: ${someOf(problems)}`,
       "nothing was changed; check the address, and firewalls and routes between the nodes",
     );
 }

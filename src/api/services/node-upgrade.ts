@@ -1,5 +1,5 @@
 /** Gives nodes another version of roost from afar (HOST-9). */
-import { invalid, RoostError } from "../../base/errors.ts";
+import { denied, invalid } from "../../base/errors.ts";
 import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import type { CallContext } from "../context.ts";
 import { isHostRoot } from "../identity.ts";
@@ -35,8 +35,5 @@ function requireHash(sha256: string): void {
  */
 function requireRoot({ identity }: CallContext): void {
   if (isHostRoot(identity)) return;
-  throw new RoostError(
-    { kind: "denied", reason: "a program for the hosts is accepted only from root on a node that votes" },
-    "run `roost upgrade` there, without a context",
-  );
+  throw denied("a program for the hosts is accepted only from root on a node that votes", "run `roost upgrade` there, without a context");
 }

@@ -1,7 +1,7 @@
 /** Nodes: show, disable, enable and fence them, and stop the agent of this node. */
 import { clusterLevel, HARDENED_LEVEL, whyBelow } from "../../state/levels.ts";
 import { PARK_MAX_MS, PARK_MS, whyNeeded } from "../../model/node.ts";
-import { invalid, RoostError } from "../../base/errors.ts";
+import { invalid, precondition } from "../../base/errors.ts";
 import { someOf } from "../../base/some-of.ts";
 import { within } from "../../base/time-limit.ts";
 import type { Change } from "../../cluster/store.ts";
@@ -51,13 +51,9 @@ async function untilRemoved(context: CallContext, nodeId: string): Promise<void>
   const { store, isDryRun } = context;
   if (isDryRun) return;
   const isOver = (): boolean => store.view().nodes.get(nodeId)?.state === "removed";
-  let unsubscribe = (): void => {};
-  const over = new Promise<void>((resolve) => {
-    unsubscribe = store.subscribe(() => {
-      if (isOver()) resolve();
-    });
-    if (isOver()) resolve();
-  });
+  if (isOver()) return;
+  const { promise: over, resolve } = Promise.withResolvers<void>();
+  const unsubscribe = store.subscribe(() => isOver() && resolve());
   // This is not an error, because the leader continues with the removal.
   await within(over, REMOVAL_WAIT_MS, "Raft to let the node go").catch(() => {});
   unsubscribe();
@@ -108,7 +104,7 @@ export const nodeService: ServiceMethods<"NodeService", CallContext> = {
       if (node === undefined) return;
       there = new Set([...now.vms.values()].filter((vm) => vm.claim?.nodeId === id).map((vm) => vm.id));
       const message = toNode(now, node, usageOf(now), context.store.leadership().leaderNodeId, true);
-      const fencing = now.fencing?.get(id);
+      const fencing = now.fencing.get(id);
       const told = { node: message, fencing: fencing === undefined ? null : toFencing(now, fencing) };
       const text = JSON.stringify(told);
       if (text !== last) yield told;
@@ -240,8 +236,8 @@ export const nodeService: ServiceMethods<"NodeService", CallContext> = {
     const parkedMs = request.withoutParking ? 0 : parkMs;
     const keptVms = withDeadline(context.store.view(), context.nodeId);
     if (request.all && keptVms.length > 0)
-      throw new RoostError(
-        { kind: "precondition", reason: `the keeper must stay because of the VMs under HA that run here: ${someOf(keptVms)}` },
+      throw precondition(
+        `the keeper must stay because of the VMs under HA that run here: ${someOf(keptVms)}`,
         "`roost node drain` moves them away; without --all the keeper stays as long as they need it",
       );
     const quorumEnds = whyNeeded(context.store.view().nodes.values(), context.nodeId) !== null;

@@ -1,5 +1,5 @@
 /** Lints placement policies, and manages the roles of zones. */
-import { invalid, RoostError, type Violation } from "../../base/errors.ts";
+import { invalid, notFound, RoostError, type Violation } from "../../base/errors.ts";
 import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { didYouMean } from "../../base/suggest.ts";
 import type { PolicyFinding, Zone } from "../../gen/roost/v1/policy.ts";
@@ -64,8 +64,9 @@ export const policyService: ServiceMethods<"PolicyService", CallContext> = {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const names = [...zonesOf(view)].toSorted();
     if (!names.includes(request.zone))
-      throw new RoostError(
-        { kind: "not-found", what: "zone", name: request.zone },
+      throw notFound(
+        "zone",
+        request.zone,
         `no node is in it${didYouMean(request.zone, names)}; there are ${names.length === 0 ? "none" : names.join(", ")}; \`roost node set NODE --zone ${request.zone}\` puts a node into it`,
       );
     await propose(context, { type: "zone.set", zone: request.zone, role }, request.requestId);

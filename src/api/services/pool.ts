@@ -1,5 +1,5 @@
 /** The methods of pools beyond the standard ones. */
-import { invalid, RoostError } from "../../base/errors.ts";
+import { denied, invalid, notFound } from "../../base/errors.ts";
 import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { decryptPoolSecrets } from "../../cluster/secrets/pool-secrets.ts";
 import { isAnswering } from "../../model/node.ts";
@@ -15,9 +15,9 @@ export const poolService: ServiceMethods<"PoolService", CallContext> = {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const node = context.identity.kind === "node" ? view.nodes.get(context.identity.nodeId) : undefined;
     if (node === undefined || node.state === "removed" || node.witness === true)
-      throw new RoostError({ kind: "denied", reason: "only nodes that run VMs can read the secrets of a pool" });
+      throw denied("only nodes that run VMs can read the secrets of a pool");
     const pool = view.pools.get(poolId);
-    if (pool === undefined) throw new RoostError({ kind: "not-found", what: "pool", name: poolId });
+    if (pool === undefined) throw notFound("pool", poolId);
     return { secrets: decryptPoolSecrets(context.vault, view, pool) };
   },
 

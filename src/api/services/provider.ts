@@ -1,5 +1,5 @@
 /** Logging in at an identity provider, and its settings (USR-2). The command line and the web page call the same methods. */
-import { invalid, RoostError, type Violation } from "../../base/errors.ts";
+import { denied, invalid, precondition, RoostError, type Violation } from "../../base/errors.ts";
 import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { sealedSecret } from "../../cluster/secrets/vault.ts";
 import type { Provider as ProviderMessage, Provider__Output } from "../../gen/roost/v1/user.ts";
@@ -22,8 +22,7 @@ const MOST_RULES = 500;
 
 function providerOf(context: CallContext, view: View): { provider: Provider; secret: string | undefined } {
   const provider = view.provider.get("self");
-  if (provider === undefined)
-    throw new RoostError({ kind: "precondition", reason: "the cluster has no identity provider" }, "roost user provider set");
+  if (provider === undefined) throw precondition("the cluster has no identity provider", "roost user provider set");
   const { secret: text } = provider;
   return { provider, secret: text === undefined ? undefined : context.vault.open(view, { place: PROVIDER_SECRET, text }) };
 }
@@ -77,22 +76,16 @@ function readClaims(
   const [name = ""] = valuesOf(claims, nameClaim);
   if (!isUserName(name)) {
     const reason = name === "" ? `gives you no ${nameClaim}` : `calls you ${JSON.stringify(name)}, which cannot be the name of a user`;
-    throw new RoostError(
-      { kind: "denied", reason: `${issuer} ${reason}` },
-      "an admin can choose another claim: roost user provider set --name-claim",
-    );
+    throw denied(`${issuer} ${reason}`, "an admin can choose another claim: roost user provider set --name-claim");
   }
   if (nameClaim === "email" && !isEmailVerified(claims))
-    throw new RoostError(
-      { kind: "denied", reason: `${issuer} has not verified the email address ${name}` },
+    throw denied(
+      `${issuer} has not verified the email address ${name}`,
       "verify it at the identity provider, which must then send the claim email_verified",
     );
   const grants = grantsByClaims(claims, rules);
   if (grantsText(grants) === grantsText({}))
-    throw new RoostError(
-      { kind: "denied", reason: `none of the claims of ${name} gives a role in this cluster` },
-      "`roost user provider show` on a node shows which do",
-    );
+    throw denied(`none of the claims of ${name} gives a role in this cluster`, "`roost user provider show` on a node shows which do");
   return { name, subject: `${issuer} ${claims.sub}`, grants };
 }
 
@@ -100,10 +93,9 @@ function readClaims(
 async function entered(context: CallContext, view: View, { name, subject, grants }: ReturnType<typeof readClaims>): Promise<User> {
   const known = [...view.users.values()].find((user) => isActive(user) && user.subject === subject);
   if (known !== undefined && grantsText(known.grants) === grantsText(grants)) return known;
-  if (!hasUsers(view))
-    throw new RoostError({ kind: "precondition", reason: "the cluster has no admin yet" }, "roost user create NAME --role admin");
+  if (!hasUsers(view)) throw precondition("the cluster has no admin yet", "roost user create NAME --role admin");
   if (known === undefined && userNamed(view, name) !== undefined)
-    throw new RoostError({ kind: "denied", reason: `the cluster has another user ${name}, who does not log in at the identity provider` });
+    throw denied(`the cluster has another user ${name}, who does not log in at the identity provider`);
   // The caller has proven who he is, though not by a certificate.
   const proven: CallContext = { ...context, identity: { kind: "user", name, grants, endsMs: context.nowMs() } };
   const { ids } = await propose(proven, { type: "provider.enter", id: context.newId(), name, subject, grants }, "");
@@ -136,8 +128,7 @@ export const providerMethods: Pick<
     if (url === null) throw invalid("callback_url", "expected the URL that the browser was sent back to");
     requireVoter(context, view);
     const checks = readSigned(ticket, context.nowMs(), sessionKey(context.vault, view)) as Checks | null;
-    if (checks === null)
-      throw new RoostError({ kind: "denied", reason: "this login took too long, or was begun elsewhere" }, "begin again");
+    if (checks === null) throw denied("this login took too long, or was begun elsewhere", "begin again");
     const { provider, secret } = providerOf(context, view);
     const user = await entered(context, view, readClaims(provider, await claimsFrom(provider, secret, url, checks)));
     return newSession(context, context.store.view(), { name: user.name, of: { userId: user.id } });

@@ -1,5 +1,5 @@
 /** The cluster's keys: another CA, and the recovery key (SEC-9). */
-import { RoostError } from "../../base/errors.ts";
+import { denied, precondition, RoostError, unavailable } from "../../base/errors.ts";
 import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { createCa } from "../../cluster/joining/certificates.ts";
 import { caChange, issueByNext } from "../../cluster/secrets/ca-service.ts";
@@ -22,7 +22,7 @@ export const secretsMethods: Pick<ServiceMethods<"ClusterService", CallContext>,
     if (!finish) {
       if (change === null) await beginRotation(context, cluster, requestId);
     } else if (change === null) {
-      throw new RoostError({ kind: "precondition", reason: "the CA is not being replaced" }, "`roost cluster rotate-ca` begins");
+      throw precondition("the CA is not being replaced", "`roost cluster rotate-ca` begins");
     } else if (change.phase === "trust") {
       const command = issueByNext(view, context.vault);
       if (command !== null) await propose(context, command, requestId);
@@ -30,10 +30,7 @@ export const secretsMethods: Pick<ServiceMethods<"ClusterService", CallContext>,
       const without = change.missing.map(({ id }) => id);
       // Whoever asks here would be cut off from its own cluster.
       if (without.includes(context.nodeId))
-        throw new RoostError(
-          { kind: "unavailable", reason: "the answering node has no certificate of the new CA yet" },
-          "try again in a moment",
-        );
+        throw unavailable("the answering node has no certificate of the new CA yet", "try again in a moment");
       await propose(context, { type: "ca.end", certificate: cluster.caCertificate, without }, requestId);
     }
     return { rotation: toCaChange(context.store.view()) };
@@ -70,11 +67,10 @@ export const secretsMethods: Pick<ServiceMethods<"ClusterService", CallContext>,
 function authorizeReplacement({ identity }: CallContext, cluster: Cluster, currentKey: string): void {
   if (isHostRoot(identity)) return;
   const asRoot = "run `roost cluster recovery-key new` as root on a voter";
-  if (cluster.keyring?.recovery === undefined)
-    throw new RoostError({ kind: "denied", reason: "only root on a voter can create the first recovery key" }, asRoot);
+  if (cluster.keyring?.recovery === undefined) throw denied("only root on a voter can create the first recovery key", asRoot);
   if (currentKey === "")
-    throw new RoostError(
-      { kind: "denied", reason: "replacing the recovery key needs the current recovery key, or root on a voter" },
+    throw denied(
+      "replacing the recovery key needs the current recovery key, or root on a voter",
       `pass the current key with --current-key-file FILE, or ${asRoot}`,
     );
   openRecovery(cluster, currentKey);
@@ -94,8 +90,5 @@ export function toCaChange(view: View): Sent<CaRotation> | null {
 function keyringOf(view: View): { cluster: Cluster; keyring: Keyring } {
   const { cluster } = view;
   if (cluster?.keyring !== undefined) return { cluster, keyring: cluster.keyring };
-  throw new RoostError(
-    { kind: "unavailable", reason: "the cluster's secrets are not encrypted yet" },
-    "they are within seconds; try again",
-  );
+  throw unavailable("the cluster's secrets are not encrypted yet", "they are within seconds; try again");
 }

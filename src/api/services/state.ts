@@ -2,7 +2,7 @@
 import { VERSION } from "../../base/version.ts";
 import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { backupOf } from "../../cluster/persistence/backup.ts";
-import { RoostError } from "../../base/errors.ts";
+import { RoostError, unavailable } from "../../base/errors.ts";
 import { someOf } from "../../base/some-of.ts";
 import { type Verdict, verdict } from "../../model/digest.ts";
 import { electionFault } from "../../model/elections.ts";
@@ -44,8 +44,7 @@ export const stateMethods: Pick<
     const view = context.store.view();
     const tables = context.hooks.freeze();
     const { cluster } = view;
-    if (cluster === null)
-      throw new RoostError({ kind: "unavailable", reason: "the cluster's state is not here yet" }, "try again in a moment");
+    if (cluster === null) throw unavailable("the cluster's state is not here yet", "try again in a moment");
     const head = {
       clusterId: cluster.id,
       name: cluster.name,

@@ -1,5 +1,5 @@
 /** Reads and advances subscriptions. */
-import { invalid, RoostError } from "../../base/errors.ts";
+import { invalid, precondition } from "../../base/errors.ts";
 import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { resourceKey, type ResourceKind } from "../../model/resource.ts";
 import { SUBSCRIPTION, type Subscription, subscriptionState } from "../../model/resources/subscription.ts";
@@ -27,11 +27,8 @@ export function nextRevisionOf(context: CallContext, view: View, name: string): 
   const subscription = find(context, view, name);
   if (subscriptionState(view, subscription) !== "overrun") return subscription.acknowledged + 1;
   const lost = view.events.from - 1;
-  throw new RoostError(
-    {
-      kind: "precondition",
-      reason: `subscription ${name} has missed events: revisions ${subscription.acknowledged + 1} to ${lost} are no longer kept`,
-    },
+  throw precondition(
+    `subscription ${name} has missed events: revisions ${subscription.acknowledged + 1} to ${lost} are no longer kept`,
     `go on without them: roost subscription ack ${name} ${view.index}, and list the objects once to know their state; the setting state.eventsKept keeps more`,
   );
 }

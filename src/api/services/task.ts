@@ -1,5 +1,5 @@
 /** Tasks: list, show, follow and cancel them. */
-import { invalid, RoostError } from "../../base/errors.ts";
+import { invalid, notFound } from "../../base/errors.ts";
 import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { faultOf } from "../../base/schema.ts";
 import { isVmJob, listParams, VM_JOBS } from "../../model/task/worker-jobs.ts";
@@ -20,7 +20,7 @@ export function findTask(view: View, text: string): Task {
   const task = view.tasks.get(id);
   if (task !== undefined) return task;
   if (!isTaskId(id)) throw invalid("task", `expected a task's id such as t12, not ${JSON.stringify(text)}`, "roost task list shows them");
-  throw new RoostError({ kind: "not-found", what: "task", name: text }, "roost task list shows those that are kept (setting tasks.kept)");
+  throw notFound("task", text, "roost task list shows those that are kept (setting tasks.kept)");
 }
 
 function statesOf(texts: readonly string[]): ReadonlySet<TaskState> | null {

@@ -1,5 +1,5 @@
 /** The trash: deleted VMs that can be brought back (VM-20). */
-import { invalid, RoostError } from "../../base/errors.ts";
+import { invalid, notFound } from "../../base/errors.ts";
 import { MIN_DESTROYED_PREFIX } from "../../base/ids.ts";
 import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import type { TrashedVm as TrashedVmMessage } from "../../gen/roost/v1/vm.ts";
@@ -19,8 +19,7 @@ function findTrashed(view: View, text: string): TrashedVm {
   const named = all.filter(({ vm }) => vm.definition.name === text || vm.id === text);
   const found = named.length > 0 || text.length < MIN_DESTROYED_PREFIX ? named : all.filter(({ vm }) => vm.id.startsWith(text));
   const [first] = found;
-  if (first === undefined)
-    throw new RoostError({ kind: "not-found", what: "deleted vm", name: text }, "roost trash list shows those that can be brought back");
+  if (first === undefined) throw notFound("deleted vm", text, "roost trash list shows those that can be brought back");
   if (found.length === 1) return first;
   const which = found.toSorted((a, b) => b.atMs - a.atMs).map(({ vm, atMs }) => `${vm.id} (deleted ${new Date(atMs).toISOString()})`);
   throw invalid("vm", `${found.length} deleted VMs were called ${text}`, `give the id: ${which.join(", ")}`);

@@ -1,5 +1,5 @@
 /** Users, their roles and their tokens (USR-1). Nobody can give more rights than he has, or for a longer time. */
-import { invalid, RoostError, type Violation } from "../../base/errors.ts";
+import { invalid, precondition, RoostError, type Violation } from "../../base/errors.ts";
 import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { didYouMean } from "../../base/suggest.ts";
 import { formatDuration } from "../../base/units.ts";
@@ -67,8 +67,8 @@ function requireGiving(context: CallContext, view: View, changes: GrantChanges, 
 /** When the first user is made, roles begin to count, also for the caller who makes him. */
 function requireNotShutOut(caller: UserIdentity, view: View, name: string): void {
   if (hasUsers(view) || isRoot(caller.name) || name === caller.name) return;
-  throw new RoostError(
-    { kind: "precondition", reason: `with the first user only users get in, and you are ${caller.name}, who is none yet` },
+  throw precondition(
+    `with the first user only users get in, and you are ${caller.name}, who is none yet`,
     `make yourself first: roost user create ${caller.name} --role admin`,
   );
 }
@@ -167,8 +167,8 @@ export const userService: ServiceMethods<"UserService", CallContext> = {
     const user = findUser(view, text, callerOf(context));
     requireGiving(context, view, changes, user.name);
     if (user.subject !== undefined && scopesOf(changes).length > 0) {
-      throw new RoostError(
-        { kind: "precondition", reason: `the roles of ${user.name} follow from claims of the identity provider` },
+      throw precondition(
+        `the roles of ${user.name} follow from claims of the identity provider`,
         "change them there, or the rules: roost user provider show",
       );
     }
@@ -248,7 +248,7 @@ export const userService: ServiceMethods<"UserService", CallContext> = {
     await propose(context, { type: "user.add-token", userId: user.id, token }, requestId);
     const after = context.store.view();
     const info = latest(context, user.id)?.tokens?.find((one) => one.name === name) ?? null;
-    if (after.users?.get(user.id)?.tokens.some((one) => one.secretHash === token.secretHash) !== true) {
+    if (after.users.get(user.id)?.tokens.some((one) => one.secretHash === token.secretHash) !== true) {
       throw new RoostError(
         { kind: "conflict", reason: `this request made token ${name} already, and a token's text is shown only once` },
         `roost user token revoke ${name} --user ${user.name}, then create another`,

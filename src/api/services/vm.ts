@@ -1,5 +1,5 @@
 /** Virtual machines. Definitions are checked completely before anything is proposed. */
-import { invalid, RoostError } from "../../base/errors.ts";
+import { invalid, precondition, RoostError } from "../../base/errors.ts";
 import type { Violation } from "../../base/errors.ts";
 import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { checkDefinition } from "../../model/definition.ts";
@@ -104,8 +104,8 @@ function checkAll(request: CreateVmRequest__Output, view: View, only: Node | nul
 function requireUnforced(view: View, vm: Vm, node: Node | null, force: boolean): void {
   const reasons = node === null || force ? [] : passedOver(view, vm, node.id);
   if (reasons.length === 0 || node === null) return;
-  throw new RoostError(
-    { kind: "precondition", reason: `${node.name} is not a node that vm ${vm.definition.name} prefers: ${reasons.join("; ")}` },
+  throw precondition(
+    `${node.name} is not a node that vm ${vm.definition.name} prefers: ${reasons.join("; ")}`,
     "--force uses the node nevertheless; a must policy always applies",
   );
 }
@@ -116,8 +116,8 @@ function requireTaken(view: View, vm: Vm, node: Node | null, force: boolean): vo
   const reasons = node === null ? [] : refusedBy(view, vm, node);
   const isTied = vm.homeNodeId !== null && vm.homeNodeId !== node?.id && localPool(view, vm.definition) !== null;
   if (node !== null && reasons.length > 0)
-    throw new RoostError(
-      { kind: "precondition", reason: `${node.name} cannot take vm ${name} now: ${reasons.join("; ")}` },
+    throw precondition(
+      `${node.name} cannot take vm ${name} now: ${reasons.join("; ")}`,
       isTied
         ? wayOut(view, vm.definition, vm.desired.power === "on")
         : "remove the reason, name another node, or leave out --node; --force does not help here",
@@ -156,8 +156,8 @@ async function migrate(request: MigrateVmRequest__Output, context: CallContext):
   if (mode !== "" && mode !== "live" && mode !== "cold") throw invalid("mode", `expected live or cold, not ${JSON.stringify(mode)}`);
   if (mode === "live" || (mode === "" && vm.claim !== null)) return await migrateLive(request, vm, view, context);
   if (vm.claim !== null) {
-    throw new RoostError(
-      { kind: "precondition", reason: `vm ${vm.definition.name} is ${vm.state}: only a stopped VM can be moved with --cold` },
+    throw precondition(
+      `vm ${vm.definition.name} is ${vm.state}: only a stopped VM can be moved with --cold`,
       `without --cold it moves while it runs; or shut it down first: roost vm shutdown ${vm.definition.name} --wait`,
     );
   }
@@ -183,8 +183,8 @@ async function migrateLive(
   const [move] = moves;
   const why = blocked[0]?.reasons.join("; ") ?? "";
   if (!isThere && move === undefined)
-    throw new RoostError(
-      { kind: "precondition", reason: `vm ${vm.definition.name} cannot migrate: ${why === "" ? "no node takes it" : why}` },
+    throw precondition(
+      `vm ${vm.definition.name} cannot migrate: ${why === "" ? "no node takes it" : why}`,
       localPool(view, vm.definition) === null ? undefined : wayOut(view, vm.definition, vm.desired.power === "on"),
     );
   if (!isThere && !request.force) await requireDisksInPlace(context, view, vm);
@@ -221,10 +221,7 @@ async function desire(
   else if (node !== null) requireThere(view, vm, vm.claim.nodeId, node);
   if (!force && (action === "shutdown" || action === "restart" || action === "delete")) await requireDisksInPlace(context, view, vm);
   if (action === "unpause" && isStoppedBySignal(vm))
-    throw new RoostError(
-      { kind: "precondition", reason: `vm ${vm.definition.name}: ${vm.reason ?? ""}` },
-      "roost doctor shows the command",
-    );
+    throw precondition(`vm ${vm.definition.name}: ${vm.reason ?? ""}`, "roost doctor shows the command");
   // A held VM is `pending` already. The start releases it to the scheduler (SCH-16). A VM that waits for a node can be started again, to name another
   // node or to remove the wish for one.
   const asksAnew = vm.desired.hold || (vm.state === "pending" && nodeId !== vm.desired.nodeId);
@@ -242,8 +239,8 @@ async function desire(
 function requireThere(view: View, vm: Vm, hereId: string, wanted: Node): void {
   if (hereId === wanted.id) return;
   const { name } = vm.definition;
-  throw new RoostError(
-    { kind: "precondition", reason: `vm ${name} is on ${view.nodes.get(hereId)?.name ?? hereId} already` },
+  throw precondition(
+    `vm ${name} is on ${view.nodes.get(hereId)?.name ?? hereId} already`,
     `roost vm migrate ${name} --node ${wanted.name} moves it`,
   );
 }

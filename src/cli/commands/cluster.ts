@@ -1,5 +1,5 @@
 /** roost cluster, token, settings. */
-import { invalid, RoostError } from "../../base/errors.ts";
+import { invalid, notFound } from "../../base/errors.ts";
 import { someOf } from "../../base/some-of.ts";
 import { endText, formatBytes, formatDuration, formatSetting, parseDuration } from "../../base/units.ts";
 import { didYouMean } from "../../base/suggest.ts";
@@ -140,7 +140,7 @@ export function addTokenCommands(program: RoostCommand, io: Io): void {
       const { tokens } = await session.call("ClusterService", "ListTokens", {});
       const find = async (text: string): Promise<{ id: string; name: string }> => {
         const [token, another] = tokens.filter(({ id }) => id.startsWith(text));
-        if (token === undefined) throw new RoostError({ kind: "not-found", what: "token", name: text }, "roost token list shows them");
+        if (token === undefined) throw notFound("token", text, "roost token list shows them");
         if (another !== undefined) throw invalid("id", `${JSON.stringify(text)} is the beginning of several ids`, "write more of it");
         return { id: token.id, name: token.id };
       };
@@ -257,8 +257,9 @@ export function addSettingsCommands(program: RoostCommand, io: Io): void {
       const rows = await all(session);
       const row = rows.find((setting) => setting.key === key);
       if (row === undefined) {
-        throw new RoostError(
-          { kind: "not-found", what: "setting", name: key },
+        throw notFound(
+          "setting",
+          key,
           `roost settings list shows them${didYouMean(
             key,
             rows.map((setting) => setting.key),

@@ -1,5 +1,5 @@
 /** roost context …: which cluster is called from another machine, and as which user. */
-import { invalid, RoostError } from "../../base/errors.ts";
+import { invalid, notFound, precondition } from "../../base/errors.ts";
 import { endText, parseDuration } from "../../base/units.ts";
 import type { RoostCommand } from "../command.ts";
 import { certificateOf, contextsDir, contextText, currentContext, readContext } from "../context.ts";
@@ -18,8 +18,8 @@ export function addContextCommands(program: RoostCommand, io: Io, listDir: (path
     .option("--endpoint <host:port...>", "addresses to call, instead of those of all nodes")
     .sessionAction(async (session, options: { out?: string; user?: string; ttl?: string; endpoint?: string[] }) => {
       if (options.out === undefined && io.isOpenToOthers(null)) {
-        throw new RoostError(
-          { kind: "precondition", reason: "other users of this machine could read the file with the key" },
+        throw precondition(
+          "other users of this machine could read the file with the key",
           "use --out FILE: it makes a file that only you can read",
         );
       }
@@ -84,12 +84,8 @@ export function addContextCommands(program: RoostCommand, io: Io, listDir: (path
     .description("use this context from now on; `-` means the local socket again")
     .action(async (name: string) => {
       const dir = contextsDir(io);
-      if (name !== "-" && !(await listDir(dir)).includes(`${name}.yaml`)) {
-        throw new RoostError(
-          { kind: "not-found", what: "context", name },
-          `put its file at ${dir}/${name}.yaml: roost context issue --out FILE makes one`,
-        );
-      }
+      if (name !== "-" && !(await listDir(dir)).includes(`${name}.yaml`))
+        throw notFound("context", name, `put its file at ${dir}/${name}.yaml: roost context issue --out FILE makes one`);
       await io.writeFile(`${dir}/current`, name === "-" ? "" : `${name}\n`);
       io.out(name === "-" ? "using the local socket\n" : `using ${name}\n`);
     });

@@ -12,7 +12,7 @@ import {
   resolveConfig,
 } from "../../base/config.ts";
 import type { ConfigKey } from "../../base/config.ts";
-import { asRoostError, invalid, RoostError } from "../../base/errors.ts";
+import { asRoostError, invalid, notFound, precondition, RoostError } from "../../base/errors.ts";
 import { someOf } from "../../base/some-of.ts";
 import { didYouMean } from "../../base/suggest.ts";
 import { formatDuration, parseDuration } from "../../base/units.ts";
@@ -114,8 +114,8 @@ export function addDaemonCommands(program: RoostCommand, io: Io, handlers: Handl
       const { context, socket, data } = command.optsWithGlobals<GlobalOptions>();
       if (socket === undefined && data === undefined && (context !== undefined || (io.env["ROOST_CONTEXT"] ?? "") !== "")) {
         // Over the network, "this node" would be whichever node answers first.
-        throw new RoostError(
-          { kind: "precondition", reason: "roost down stops the agent of this host, but the context is for another machine" },
+        throw precondition(
+          "roost down stops the agent of this host, but the context is for another machine",
           "run it on the node, without a context",
         );
       }
@@ -187,7 +187,7 @@ function addConfigCommands(program: RoostCommand, io: Io): void {
     .action(async (key: string | undefined, options: { config?: string; data?: string }, command: RoostCommand) => {
       const data = options.data ?? io.env["ROOST_DATA"] ?? CONFIG_RULES.data.initial;
       const { path, text } = await readFirst(io, options.config === undefined ? configPaths(data) : [options.config]);
-      if (text === null && options.config !== undefined) throw new RoostError({ kind: "not-found", what: "config file", name: path });
+      if (text === null && options.config !== undefined) throw notFound("config file", path);
       const { readConfigFile } = await import("../../base/yaml.ts");
       const file = readConfigFile(path, text ?? "");
       const kept = JSON.parse(await io.readFile(keptPath(data)).catch(() => "{}")) as Record<string, unknown>;
@@ -196,12 +196,8 @@ function addConfigCommands(program: RoostCommand, io: Io): void {
       const own = JSON.parse(await io.readFile(`${data}/identity.json`).catch(() => "{}")) as Record<string, unknown>;
       const fixed: Partial<Record<ConfigKey, unknown>> = { name: own["name"], listen: own["apiListen"], advertise: own["apiAddress"] };
       const wanted = key === undefined ? null : configKeyOf(key);
-      if (key !== undefined && wanted === null) {
-        throw new RoostError(
-          { kind: "not-found", what: "option", name: key },
-          `roost config explain lists them${didYouMean(key, CONFIG_KEYS.map(fileKey))}`,
-        );
-      }
+      if (key !== undefined && wanted === null)
+        throw notFound("option", key, `roost config explain lists them${didYouMean(key, CONFIG_KEYS.map(fileKey))}`);
       const rows = CONFIG_KEYS.filter((candidate) => wanted === null || candidate === wanted).map((name) => {
         const { env, flag, initial, expected, about } = CONFIG_RULES[name];
         const [value, source] = typeof fixed[name] === "string" ? [fixed[name], "identity"] : [values[name], sources[name]];

@@ -1,5 +1,5 @@
 /** roost node drain, undrain: empties a node for maintenance, and ends this again. */
-import { invalid, RoostError } from "../../base/errors.ts";
+import { invalid, notFound } from "../../base/errors.ts";
 import { someOf } from "../../base/some-of.ts";
 import { formatDuration, parseDuration } from "../../base/units.ts";
 import type { DrainStep__Output, Drain__Output, Node__Output } from "../../gen/roost/v1/node.ts";
@@ -80,7 +80,7 @@ function printSteps(session: Session, steps: readonly DrainStep__Output[]): Prom
 
 async function getNode(session: Session, name: string): Promise<Node__Output> {
   const { node } = await session.call("NodeService", "GetNode", { node: name, consistency: session.consistency });
-  if (node === null) throw new RoostError({ kind: "not-found", what: "node", name });
+  if (node === null) throw notFound("node", name);
   return node;
 }
 

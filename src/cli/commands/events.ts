@@ -2,6 +2,7 @@
 import { asRoostError, invalid } from "../../base/errors.ts";
 import type { Event__Output } from "../../gen/roost/v1/cluster.ts";
 import type { RpcClient } from "../../base/rpc/rpc-client.ts";
+import { sleep } from "../../base/sleep.ts";
 import type { RoostCommand } from "../command.ts";
 import { connectLasting } from "../context.ts";
 import { clientFor } from "../plain-client.ts";
@@ -119,10 +120,7 @@ async function followEvents(session: Session, flags: GlobalOptions, { fromRevisi
       if (io.nowMs() - cutMs > GIVE_UP_MS) throw thrown;
     }
     if (io.nowMs() - cutMs > GIVE_UP_MS) break;
-    await new Promise<void>((resolve) => {
-      const timer = setTimeout(resolve, RETRY_MS);
-      io.signal.addEventListener("abort", () => (clearTimeout(timer), resolve()), { once: true });
-    });
+    await sleep(RETRY_MS, io.signal);
   }
   lasting?.close();
 }

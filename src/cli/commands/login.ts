@@ -1,5 +1,5 @@
 /** roost login, logout: a session by name and password, kept as a context. */
-import { invalid, RoostError } from "../../base/errors.ts";
+import { denied, invalid, unavailable } from "../../base/errors.ts";
 import { parseAddress } from "../../base/host-port.ts";
 import type { RpcClient } from "../../base/rpc/rpc-client.ts";
 import { formatDuration } from "../../base/units.ts";
@@ -22,16 +22,13 @@ async function firstSight(io: Io, address: string, expected: string | undefined)
   const { X509Certificate } = await import("node:crypto");
   const { shownCertificates } = await import("../../base/rpc/shown-certificates.ts");
   const shown = await shownCertificates(address, LIMITS.timeoutMs).catch((error: Error) => {
-    throw new RoostError({ kind: "unavailable", reason: `${address}: ${error.message}` });
+    throw unavailable(`${address}: ${error.message}`);
   });
   const ca = shown.map((der) => new X509Certificate(der)).find((certificate) => certificate.ca);
-  if (ca === undefined) throw new RoostError({ kind: "denied", reason: `who answers at ${address} is no node of a roost cluster` });
+  if (ca === undefined) throw denied(`who answers at ${address} is no node of a roost cluster`);
   const fingerprint = ca.fingerprint256.replaceAll(":", "").toLowerCase();
   if (expected !== undefined && expected.replaceAll(":", "").toLowerCase() !== fingerprint)
-    throw new RoostError(
-      { kind: "denied", reason: `the CA of ${address} has the fingerprint ${fingerprint}` },
-      "somebody may pose as the cluster",
-    );
+    throw denied(`the CA of ${address} has the fingerprint ${fingerprint}`, "somebody may pose as the cluster");
   if (expected === undefined && io.ask === null)
     throw invalid(
       "--fingerprint",

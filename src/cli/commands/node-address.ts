@@ -1,6 +1,6 @@
 /** roost node set --address, and roost node readdress for nodes whose agents are stopped (HOST-7). */
 import { CONFIG_RULES } from "../../base/config.ts";
-import { asRoostError, invalid, RoostError } from "../../base/errors.ts";
+import { asRoostError, invalid, notFound, unavailable } from "../../base/errors.ts";
 import type { RoostCommand } from "../command.ts";
 import { connectTo } from "../context.ts";
 import type { Handlers } from "../handlers.ts";
@@ -17,7 +17,7 @@ export async function moveNode(session: Session, flags: GlobalOptions, name: str
   const { io, call, client, limits, format } = session;
   // The state of this node is enough, because it may be the node that nobody reaches any more.
   const { node, read } = await call("NodeService", "GetNode", { node: name, consistency: "CONSISTENCY_STALE" });
-  if (node === null) throw new RoostError({ kind: "not-found", what: "node", name });
+  if (node === null) throw notFound("node", name);
   io.dryRun?.()?.skip(`change the address of ${node.name} to ${address}`);
   const isHere = read?.nodeId === node.id;
   const target = isHere ? client : await connectTo(io, flags, { client, limits }, node);
@@ -29,8 +29,8 @@ export async function moveNode(session: Session, flags: GlobalOptions, name: str
   } catch (thrown) {
     const error = asRoostError(thrown);
     if (isHere || error.fault.kind !== "unavailable") throw thrown;
-    throw new RoostError(
-      { kind: "unavailable", reason: `${node.name} does not answer at ${node.apiAddress}: ${error.message}` },
+    throw unavailable(
+      `${node.name} does not answer at ${node.apiAddress}: ${error.message}`,
       `run the same command on ${node.name} itself; if its agent is stopped: roost node readdress ${node.name}=${address}`,
     );
   } finally {

@@ -1,5 +1,5 @@
 /** roost node … */
-import { invalid, RoostError } from "../../base/errors.ts";
+import { invalid, notFound } from "../../base/errors.ts";
 import { refuseShortPrefix } from "../../base/ids.ts";
 import { allPages } from "../../base/pages.ts";
 import { endText, formatBytes, formatDuration, formatMib } from "../../base/units.ts";
@@ -83,7 +83,7 @@ export async function listNodes({ call, consistency }: Session): Promise<Node__O
 
 async function getNode(session: Session, name: string): Promise<Node__Output> {
   const { node } = await session.call("NodeService", "GetNode", { node: name, consistency: session.consistency });
-  if (node === null) throw new RoostError({ kind: "not-found", what: "node", name });
+  if (node === null) throw notFound("node", name);
   return node;
 }
 

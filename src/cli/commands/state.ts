@@ -4,9 +4,10 @@ import { CONFIG_RULES, type ConfigKey } from "../../base/config.ts";
 import { invalid } from "../../base/errors.ts";
 import { BACKUP_MAGIC, FrameReader } from "../../base/framed.ts";
 import { formatBytes } from "../../base/units.ts";
+import type { RecoverReport, RejoinReport, RestoreReport } from "../../base/offline-reports.ts";
 import type { RoostCommand } from "../command.ts";
 import { EXIT, Exit } from "../exit.ts";
-import type { Handlers, RecoverAnswer, RejoinAnswer, RestoreAnswer } from "../handlers.ts";
+import type { Handlers } from "../handlers.ts";
 import { type Io, paint } from "../io.ts";
 import { timeText } from "../moment.ts";
 import { parseFormat, printValue } from "../output.ts";
@@ -201,7 +202,7 @@ async function tell(io: Io, command: RoostCommand, answer: object, text: string)
   else io.out(text);
 }
 
-function recoverText(answer: RecoverAnswer): string {
+function recoverText(answer: RecoverReport): string {
   const place = (term: number | null, index: number | null): string => (index === null ? "no answer" : `${index} of term ${term ?? 0}`);
   const rows = answer.nodes.map((node) => [node.name, node.fate, place(node.lastTerm, node.lastIndex), String(node.vms)]);
   const unknown = answer.nodes.filter(({ fate }) => fate === "unknown").map(({ name }) => name);
@@ -235,7 +236,7 @@ function recoverText(answer: RecoverAnswer): string {
   return lines.join("");
 }
 
-function rejoinText(answer: RejoinAnswer): string {
+function rejoinText(answer: RejoinReport): string {
   const { unknown } = answer;
   if (answer.generation === answer.from)
     return answer.done
@@ -250,7 +251,7 @@ function rejoinText(answer: RejoinAnswer): string {
     : `With --yes ${answer.node} goes from generation ${answer.from} to ${answer.generation} and begins with an empty log and state; the old ones are kept beside them. ${vms}\n`;
 }
 
-function restoreText(answer: RestoreAnswer): string {
+function restoreText(answer: RestoreReport): string {
   const unknown = answer.nodes.filter(({ off }) => !off).map(({ name }) => name);
   const lines = [
     facts([

@@ -1,5 +1,6 @@
 /** roost top: what nodes and VMs use now, the busiest first (OBS-3). */
 import { invalid } from "../../base/errors.ts";
+import { sleep } from "../../base/sleep.ts";
 import type { ListUsageResponse__Output, NodeUsage__Output, Usage__Output, VmUsage__Output } from "../../gen/roost/v1/usage.ts";
 import type { RoostCommand } from "../command.ts";
 import { type Io, paint } from "../io.ts";
@@ -61,7 +62,7 @@ export function addTopCommand(program: RoostCommand, io: Io): void {
       if (io.screen === null || options.once === true) return io.out(pageOf(io, await look()));
       while (!io.signal.aborted) {
         io.screen.show(`${paint(io, "bold", "roost top")}  ${timeText(io.nowMs())}  by ${options.sort}\n\n${pageOf(io, await look())}`);
-        await pause(io.signal);
+        await sleep(AGAIN_MS, io.signal);
       }
     });
 }
@@ -74,11 +75,4 @@ async function sorted({ call }: Session, nodes: string[], by: (row: Used) => num
 function pageOf(io: Io, { nodes, vms, unreachableNodes: unasked }: ListUsageResponse__Output): string {
   const silent = unasked.map(({ node, reason: why }) => `${paint(io, "yellow", "not measured:")} ${node}: ${why}\n`);
   return `${columnsText(nodes, NODE_COLUMNS)}${silent.join("")}\n${columnsText(vms, VM_COLUMNS)}`;
-}
-
-async function pause(signal: AbortSignal): Promise<void> {
-  await new Promise<void>((resolve) => {
-    const timer = setTimeout(resolve, AGAIN_MS);
-    signal.addEventListener("abort", () => (clearTimeout(timer), resolve()), { once: true });
-  });
 }

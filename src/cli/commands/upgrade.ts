@@ -1,6 +1,6 @@
 /** roost upgrade: another version on this host, or on all nodes, one after the other (HOST-9). */
 import { CONFIG_RULES } from "../../base/config.ts";
-import { asRoostError, RoostError } from "../../base/errors.ts";
+import { asRoostError, precondition, RoostError, unavailable } from "../../base/errors.ts";
 import { allPages } from "../../base/pages.ts";
 import { CHECKSUMS_FILE, type ReleaseSignature, SIGNATURE_FILE } from "../../base/release.ts";
 import type { RpcClient } from "../../base/rpc/rpc-client.ts";
@@ -190,16 +190,13 @@ async function send(
   } catch (thrown) {
     const { fault, message, hint } = asRoostError(thrown);
     if (fault.kind === "unsupported") throw tooOld(node.name);
-    throw new RoostError(
-      { kind: "precondition", reason: `${node.name}: ${message}` },
-      `nothing was changed${hint === undefined ? "" : `; ${hint}`}`,
-    );
+    throw precondition(`${node.name}: ${message}`, `nothing was changed${hint === undefined ? "" : `; ${hint}`}`);
   }
 }
 
 function tooOld(who: string): RoostError {
-  return new RoostError(
-    { kind: "precondition", reason: `${who} runs a version of roost that takes no upgrade from another node` },
+  return precondition(
+    `${who} runs a version of roost that takes no upgrade from another node`,
     "nothing was changed; this one time copy the file to each node, one after the other, and type there: ./roost upgrade FILE",
   );
 }
@@ -212,11 +209,8 @@ async function untilWhole(session: Session, client: RpcClient, away: readonly No
     const missing = nodes?.filter((node) => isAway(node) && !away.some(({ id }) => id === node.id)).map(({ name }) => name);
     if (missing?.length === 0) return;
     if (io.nowMs() > endMs || io.signal.aborted)
-      throw new RoostError(
-        {
-          kind: "unavailable",
-          reason: missing === undefined ? "the cluster does not answer" : `${someOf(missing)} cannot be reached any more`,
-        },
+      throw unavailable(
+        missing === undefined ? "the cluster does not answer" : `${someOf(missing)} cannot be reached any more`,
         "the upgrade has stopped; when all nodes are ready again, type the same again: it goes on where it stopped",
       );
     await new Promise((resolve) => setTimeout(resolve, LOOK_MS));
@@ -229,9 +223,9 @@ async function upgradeOne({ io }: Session, { client, release, planned: { sha256 
     // Meanwhile no agent answers there.
     const { upgrade } = await client.call("NodeService", "GetUpgrade", {}, { timeoutMs: PART_MS }).catch(() => ({ upgrade: null }));
     if (upgrade?.phase === "done") return;
-    if (upgrade?.phase === "failed") throw new RoostError({ kind: "unavailable", reason: upgrade.reason }, upgrade.hint);
+    if (upgrade?.phase === "failed") throw unavailable(upgrade.reason, upgrade.hint);
     if (io.nowMs() > endMs) throw new RoostError({ kind: "timeout", what: "the upgrade", afterMs: UPGRADE_MS });
-    if (io.signal.aborted) throw new RoostError({ kind: "unavailable", reason: "interrupted; the upgrade of this node goes on by itself" });
+    if (io.signal.aborted) throw unavailable("interrupted; the upgrade of this node goes on by itself");
     await new Promise((resolve) => setTimeout(resolve, LOOK_MS));
   }
 }
@@ -239,8 +233,8 @@ async function upgradeOne({ io }: Session, { client, release, planned: { sha256 
 /** @param left nodes that do not have the new version */
 function stopped(thrown: unknown, name: string, left: readonly string[]): RoostError {
   const { message, hint = "" } = asRoostError(thrown);
-  return new RoostError(
-    { kind: "unavailable", reason: `the upgrade has stopped at ${name}: ${message}` },
+  return unavailable(
+    `the upgrade has stopped at ${name}: ${message}`,
     `${hint === "" ? "" : `${hint}; `}not upgraded: ${someOf(left)}. To go on, type the same again; to go back, run \`roost upgrade FILE\` with the earlier file on each upgraded host`,
   );
 }

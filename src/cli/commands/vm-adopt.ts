@@ -1,5 +1,5 @@
 /** roost vm adopt, and vm list --foreign: VMs that libvirt has and roost did not make (CLU-6). */
-import { invalid, RoostError } from "../../base/errors.ts";
+import { invalid, notFound } from "../../base/errors.ts";
 import { allPages } from "../../base/pages.ts";
 import { formatMib } from "../../base/units.ts";
 import type { RoostCommand } from "../command.ts";
@@ -40,8 +40,7 @@ async function foreignVms({ call, consistency }: Session, only: string): Promise
     (pageToken) => call("NodeService", "ListNodes", { consistency, pageToken }),
     (page) => page.nodes,
   );
-  if (only !== "" && !nodes.some(({ name, id }) => name === only || id === only))
-    throw new RoostError({ kind: "not-found", what: "node", name: only });
+  if (only !== "" && !nodes.some(({ name, id }) => name === only || id === only)) throw notFound("node", only);
   return nodes
     .filter(({ name, id, state }) => state !== "removed" && (only === "" || only === name || only === id))
     .flatMap(({ name: node, foreign }) =>
@@ -85,8 +84,9 @@ async function nodeOf(session: Session, domain: string): Promise<string> {
   const found = (await foreignVms(session, "")).filter(({ name, id }) => name === domain || id === domain);
   const [only] = found;
   if (only === undefined)
-    throw new RoostError(
-      { kind: "not-found", what: "VM of libvirt", name: domain },
+    throw notFound(
+      "VM of libvirt",
+      domain,
       "roost vm list --foreign lists them; a new one is seen within 30 seconds, or at once with --node",
     );
   if (found.length > 1) throw invalid("--node", `is needed: ${found.map(({ node }) => node).join(" and ")} have a VM named ${domain}`);

@@ -1,6 +1,6 @@
 /** roost vm set, edit and apply: three ways to give VMs another definition (docs/change.md). */
 import { type DefinitionInput, writeDefinition } from "../../base/definition.ts";
-import { asRoostError, invalid, RoostError, type Violation } from "../../base/errors.ts";
+import { asRoostError, invalid, precondition, type Violation } from "../../base/errors.ts";
 import type { CreateVmResponse__Output, Vm__Output } from "../../gen/roost/v1/vm.ts";
 import { changesOf, wantedOf } from "../../base/definition-changes.ts";
 import { type SetOptions, withOptions } from "../../base/definition-options.ts";
@@ -225,8 +225,8 @@ async function editVm(session: Session, name: string): Promise<void> {
   const { io } = session;
   const before = await getVm(session, name);
   if (io.ask === null || io.openDraft === null)
-    throw new RoostError(
-      { kind: "precondition", reason: "there is no terminal for an editor" },
+    throw precondition(
+      "there is no terminal for an editor",
       `roost vm export ${before.name} > FILE, change the file, then: roost vm apply -f FILE`,
     );
   const draft = await io.openDraft(`${before.name}.yaml`, HEAD + (await yamlText(writeDefinition(wantedOf(before)))));

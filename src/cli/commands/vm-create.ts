@@ -1,6 +1,6 @@
 /** roost vm create: shows every fault of a file with its line, both those of the file itself and those that the cluster finds. */
 import { type DefinitionInput, readDefinition } from "../../base/definition.ts";
-import { invalid, RoostError } from "../../base/errors.ts";
+import { invalid, notFound, RoostError } from "../../base/errors.ts";
 import { keyLines } from "../../base/key-lines.ts";
 import type { Violation } from "../../base/errors.ts";
 import { formatMib } from "../../base/units.ts";
@@ -174,7 +174,7 @@ export async function readInput(
     return { name: path, text: await session.io.readFile(path) };
   } catch (error) {
     const code = (error as NodeJS.ErrnoException).code;
-    if (code === "ENOENT") throw new RoostError({ kind: "not-found", what: "file", name: path }, ifMissing);
+    if (code === "ENOENT") throw notFound("file", path, ifMissing);
     throw new RoostError({ kind: "internal", reason: `cannot read ${path}: ${code ?? String(error)}` });
   }
 }

@@ -1,5 +1,5 @@
 /** Commands for existing VMs, one or several at a time. All names are looked up before anything is done to the first (VM-20). */
-import { asRoostError, invalid, RoostError } from "../../base/errors.ts";
+import { asRoostError, invalid, notFound, precondition } from "../../base/errors.ts";
 import { refuseShortPrefix } from "../../base/ids.ts";
 import { allPages } from "../../base/pages.ts";
 import { formatBytes } from "../../base/units.ts";
@@ -133,10 +133,7 @@ export function addVmVerbs(vm: RoostCommand, io: Io): void {
       const mode = live ? "live" : cold ? "cold" : "";
       // Proxmox VE and virsh take the node as the second word.
       if (names.length === 2 && node === "" && (await findVm(session, names[1] ?? "")) === null)
-        throw new RoostError(
-          { kind: "not-found", what: "vm", name: names[1] ?? "" },
-          `if that is the node: roost vm migrate ${names.join(" --node ")}`,
-        );
+        throw notFound("vm", names[1] ?? "", `if that is the node: roost vm migrate ${names.join(" --node ")}`);
       const vms = await namedVms(session, names);
       await doToEach(session, vms, abort ? {} : options, async (id) => {
         if (abort) return await session.call("VmService", "AbortMigration", { vm: id, requestId: io.newId() });
@@ -222,8 +219,8 @@ function addDelete(vm: RoostCommand, io: Io): void {
       const vms = await namedVms(session, names, true);
       const guarded = vms.filter((one) => one.definition?.protected === true).map(({ name }) => name);
       if (guarded.length > 0) {
-        throw new RoostError(
-          { kind: "precondition", reason: `protected: ${guarded.join(", ")}; nothing was deleted` },
+        throw precondition(
+          `protected: ${guarded.join(", ")}; nothing was deleted`,
           `roost vm unprotect ${guarded.join(" ")} lets them be deleted`,
         );
       }

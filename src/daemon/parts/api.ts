@@ -12,7 +12,7 @@ import { startApi } from "../../api/server.ts";
 import { socketPath } from "../../base/config.ts";
 import { newId, newSecret } from "../../base/ids.ts";
 import { clockOf } from "../../base/rpc/clock-of.ts";
-import { RoostError } from "../../base/errors.ts";
+import { notFound } from "../../base/errors.ts";
 import { createClient } from "../../base/rpc/rpc-client.ts";
 import { changeIdentity } from "../../cluster/joining/identity.ts";
 import { readParts } from "../../storage/files.ts";
@@ -148,12 +148,12 @@ function hooksOf(
     }),
     async *readFile({ pool: name, file, from }, signal) {
       const pool = (await pools.current()).get(name);
-      if (pool === undefined) throw new RoostError({ kind: "not-found", what: "pool", name });
+      if (pool === undefined) throw notFound("pool", name);
       yield* readParts(await pool.file(file), from, signal);
     },
     async upload({ pool: name, ...piece }) {
       const pool = (await pools.current()).get(name);
-      if (pool === undefined) throw new RoostError({ kind: "not-found", what: "pool", name });
+      if (pool === undefined) throw notFound("pool", name);
       if (pool.uploads === undefined) throw unsupported(pool.pool, "an upload");
       return await pool.uploads.add(piece.name, piece);
     },

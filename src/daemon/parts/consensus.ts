@@ -2,7 +2,7 @@
 import { rm } from "node:fs/promises";
 import { join } from "node:path";
 import { commitDuration, fsyncDuration } from "../../api/latency.ts";
-import { RoostError } from "../../base/errors.ts";
+import { precondition } from "../../base/errors.ts";
 import { newId, newSecret } from "../../base/ids.ts";
 import { startWorker } from "../../base/process/worker.ts";
 import { consensusPort } from "../../cluster/consensus/port.ts";
@@ -92,7 +92,7 @@ export async function openConsensus(context: PartContext, loaded: LoadedState, b
     },
     async placeLinks(place) {
       const problem = await placings.ask((id) => port.postMessage({ kind: "place", id, place }));
-      if (problem !== null) throw new RoostError({ kind: "precondition", reason: problem });
+      if (problem !== null) throw precondition(problem);
     },
     tidy: () => port.postMessage({ kind: "tidy" }),
   };

@@ -1,7 +1,7 @@
 /** The replicated state on this node's disk. It is checked against the node's identity before anything else uses it. */
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
-import { RoostError } from "../../base/errors.ts";
+import { precondition, RoostError } from "../../base/errors.ts";
 import { StateDb } from "../../cluster/persistence/state-db.ts";
 import { firstMembership } from "../../model/membership.ts";
 import type { Position, State } from "../../state/state.ts";
@@ -38,11 +38,8 @@ export async function loadState({ config, identity }: PartContext): Promise<Load
   // Only a rejoin writes a generation there before the state has it. So a rejoin was not finished, and the node would continue in the old generation.
   const { generation = 1 } = identity;
   if (cluster !== null && generation > cluster.generation) {
-    throw new RoostError(
-      {
-        kind: "precondition",
-        reason: `node ${identity.name} began to rejoin generation ${generation} of the cluster, but did not finish`,
-      },
+    throw precondition(
+      `node ${identity.name} began to rejoin generation ${generation} of the cluster, but did not finish`,
       `run \`roost cluster rejoin ${identity.joining?.endpoints[0] ?? "ADDRESS"} --yes\` again`,
     );
   }

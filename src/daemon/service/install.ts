@@ -2,7 +2,7 @@
 import { chmod, copyFile, mkdir, readFile, rename, rm, rmdir, writeFile } from "node:fs/promises";
 import { existsSync } from "node:fs";
 import { dirname, join } from "node:path";
-import { RoostError } from "../../base/errors.ts";
+import { denied, notFound, precondition, RoostError } from "../../base/errors.ts";
 import { IS_BINARY } from "../../base/version.ts";
 import { loadIdentity } from "../../cluster/joining/identity.ts";
 import { removeLeftNetworks } from "../../network/leftovers.ts";
@@ -22,13 +22,9 @@ const ETC = "/etc/roost";
 export async function install(): Promise<string[]> {
   requireRoot();
   requireSystemd();
-  if (!IS_BINARY)
-    throw new RoostError({ kind: "precondition", reason: "these are roost's sources, not its binary" }, "npm run build makes dist/roost");
+  if (!IS_BINARY) throw precondition("these are roost's sources, not its binary", "npm run build makes dist/roost");
   if (existsSync(PACKAGED_AT))
-    throw new RoostError(
-      { kind: "precondition", reason: `the package roost is installed (${PACKAGED_AT})` },
-      "apt upgrade, or apt remove roost first",
-    );
+    throw precondition(`the package roost is installed (${PACKAGED_AT})`, "apt upgrade, or apt remove roost first");
   const told: string[] = [];
   if (process.execPath !== INSTALLED_AT) {
     await mkdir(dirname(INSTALLED_AT), { recursive: true });
@@ -65,13 +61,13 @@ export async function uninstall({ onlyNetworks }: { onlyNetworks: boolean }): Pr
   requireSystemd();
   const unit = await readFile(AGENT_UNIT_AT, "utf8").catch(() => "");
   if (!unit.includes(`ExecStart=${INSTALLED_AT} `))
-    throw new RoostError(
-      { kind: "not-found", what: "installation by `roost install`", name: AGENT_UNIT_AT },
+    throw notFound(
+      "installation by `roost install`",
+      AGENT_UNIT_AT,
       existsSync(PACKAGED_AT) ? "the package roost is installed: apt remove roost" : undefined,
     );
   await systemctl("stop", AGENT_UNIT);
-  if ((await runningAgent(SERVICE_DATA)) !== null)
-    throw new RoostError({ kind: "precondition", reason: "an agent runs that was started in a shell" }, "`roost down` stops it");
+  if ((await runningAgent(SERVICE_DATA)) !== null) throw precondition("an agent runs that was started in a shell", "`roost down` stops it");
   await systemctl("disable", AGENT_UNIT);
   await systemctl("stop", WATCHDOG_UNIT);
   const told = await removeLeftNetworks();
@@ -105,7 +101,7 @@ async function whatStays(): Promise<string[]> {
 }
 
 function requireRoot(): void {
-  if (process.getuid?.() !== 0) throw new RoostError({ kind: "denied", reason: "only root can do this" }, "type the same with sudo");
+  if (process.getuid?.() !== 0) throw denied("only root can do this", "type the same with sudo");
 }
 
 function requireSystemd(): void {

@@ -2,9 +2,10 @@
 import { mkdir, open, readdir, rename, rm, stat } from "node:fs/promises";
 import { join } from "node:path";
 import type { UpgradesHook } from "../../api/context.ts";
-import { RoostError } from "../../base/errors.ts";
+import { notFound, RoostError } from "../../base/errors.ts";
 import { startDetached } from "../../base/process/detached.ts";
 import { ownProgram } from "../../base/process/own-program.ts";
+import { SerialQueue } from "../../base/serial-queue.ts";
 import { lastUpgrade, noteUpgrade } from "./note.ts";
 import { sha256Of } from "./program-file.ts";
 import { planUpgrade, upgradeFolder } from "./upgrade.ts";
@@ -17,16 +18,11 @@ export function receivedUpgrades(data: string, keyDirectory: string): UpgradesHo
   const upgrades = unserializedUpgrades(data, keyDirectory);
   // Concurrent uploads could swap or extend a file between its checksum and its rename. With one call at a time a file's name is always its
   // checksum, so the bytes that were verified are the bytes that run, also in the process that performs the upgrade.
-  let previous: Promise<unknown> = Promise.resolve();
-  const serialize = <T>(work: () => Promise<T>): Promise<T> => {
-    const result = previous.then(work);
-    previous = result.catch(() => {});
-    return result;
-  };
+  const queue = new SerialQueue();
   return {
-    receive: (part) => serialize(() => upgrades.receive(part)),
-    plan: (sha256, release) => serialize(() => upgrades.plan(sha256, release)),
-    begin: (sha256, release) => serialize(() => upgrades.begin(sha256, release)),
+    receive: (part) => queue.run(() => upgrades.receive(part)),
+    plan: (sha256, release) => queue.run(() => upgrades.plan(sha256, release)),
+    begin: (sha256, release) => queue.run(() => upgrades.begin(sha256, release)),
     last: upgrades.last,
   };
 }
@@ -35,7 +31,7 @@ function unserializedUpgrades(data: string, keyDirectory: string): UpgradesHook 
   const folder = upgradeFolder(data);
   const pathOf = (sha256: string): string => join(folder, sha256);
   const plan: UpgradesHook["plan"] = async (sha256, release) => {
-    if ((await sizeOf(pathOf(sha256))) === 0) throw new RoostError({ kind: "not-found", what: "program", name: sha256 }, "send it first");
+    if ((await sizeOf(pathOf(sha256))) === 0) throw notFound("program", sha256, "send it first");
     // Planning already runs the file, to ask for its version.
     await verifyRelease(sha256, release, keyDirectory);
     await requireChecksum(pathOf(sha256), sha256);

@@ -3,7 +3,7 @@ import { chmod, copyFile, mkdir, readlink, rename } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import type { UpgradeState } from "../../api/context.ts";
 import { type NodeConfig, resolveConfig, socketPath } from "../../base/config.ts";
-import { asRoostError, RoostError } from "../../base/errors.ts";
+import { asRoostError, precondition, RoostError, unavailable } from "../../base/errors.ts";
 import { allPages } from "../../base/pages.ts";
 import { startDetached } from "../../base/process/detached.ts";
 import { ownProgram } from "../../base/process/own-program.ts";
@@ -122,17 +122,14 @@ export async function orGoBack({ from, to }: Pick<Upgrade, "from" | "to">, job: 
     await startAgain(program, config)
       .then(() => untilReady(job))
       .catch((again: unknown) => {
-        throw new RoostError(
-          { kind: "unavailable", reason: `${failed}; and the earlier program, which is back in its place, does not either` },
+        throw unavailable(
+          `${failed}; and the earlier program, which is back in its place, does not either`,
           `${asRoostError(again).message}; its log: ${logOf(config)}`,
         );
       });
     const listed =
       program === PACKAGED_AT ? [`dpkg on ${node} may list the new version until you install the earlier package or a later one`] : [];
-    throw new RoostError(
-      { kind: "unavailable", reason: `${failed}; the earlier program (${from}) runs again` },
-      [hint ?? [], listed].flat().join("; ") || undefined,
-    );
+    throw unavailable(`${failed}; the earlier program (${from}) runs again`, [hint ?? [], listed].flat().join("; ") || undefined);
   }
 }
 
@@ -146,12 +143,8 @@ interface Prepared extends AsyncDisposable {
 
 async function prepare(file: string, data: string): Promise<Prepared> {
   const agent = await runningAgent(data);
-  if (agent === null)
-    throw new RoostError(
-      { kind: "precondition", reason: `no agent runs on ${data}` },
-      "an upgrade needs the cluster: start the agent first",
-    );
-  if (await isUnderWay(data)) throw new RoostError({ kind: "precondition", reason: "this node is being upgraded already" });
+  if (agent === null) throw precondition(`no agent runs on ${data}`, "an upgrade needs the cluster: start the agent first");
+  if (await isUnderWay(data)) throw precondition("this node is being upgraded already");
   const program = (await readlink(exeOf(agent))).replace(/ \(deleted\)$/, "");
   const present = await versionOf(exeOf(agent)).catch(() => {
     throw new RoostError({ kind: "unsupported", what: "an upgrade of an agent that runs from its sources" });
@@ -161,8 +154,8 @@ async function prepare(file: string, data: string): Promise<Prepared> {
   const client = createClient({ endpoints: [socketPath(data)] });
   try {
     if (program === PACKAGED_AT && next.package === null)
-      throw new RoostError(
-        { kind: "precondition", reason: `this host has the Debian package of roost, and ${file} is the bare program` },
+      throw precondition(
+        `this host has the Debian package of roost, and ${file} is the bare program`,
         "upgrade with the package: roost_VERSION_ARCHITECTURE.deb",
       );
     const isSame = (await sha256Of(next.program)) === (await sha256Of(exeOf(agent)));
@@ -195,14 +188,12 @@ async function whyNot(client: RpcClient, next: ProgramFile, isSame: boolean): Pr
     },
   );
   const own = nodes.find(({ id }) => id === ownId);
-  if (own === undefined) throw new RoostError({ kind: "unavailable", reason: "the agent does not know its own node yet" }, "try again");
+  if (own === undefined) throw unavailable("the agent does not know its own node yet", "try again");
   if (isSame) return own.name;
   const unfit = whyUnfit(next.level, level);
-  if (unfit !== null)
-    throw new RoostError({ kind: "precondition", reason: `roost ${next.text} does not fit: ${unfit.reason}` }, unfit.hint);
+  if (unfit !== null) throw precondition(`roost ${next.text} does not fit: ${unfit.reason}`, unfit.hint);
   const needed = whyNeeded(nodes, own.id);
-  if (needed !== null)
-    throw new RoostError({ kind: "precondition", reason: needed }, "nothing was changed; bring the missing nodes back first");
+  if (needed !== null) throw precondition(needed, "nothing was changed; bring the missing nodes back first");
   return own.name;
 }
 

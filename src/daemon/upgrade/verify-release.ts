@@ -2,7 +2,7 @@
 import { createPublicKey, type KeyObject, verify } from "node:crypto";
 import { readdir, readFile, stat } from "node:fs/promises";
 import { join } from "node:path";
-import { asRoostError, RoostError } from "../../base/errors.ts";
+import { asRoostError, denied, precondition, RoostError } from "../../base/errors.ts";
 import { whyNotTrusted } from "../../base/process/trusted.ts";
 import { CHECKSUMS_FILE, type ReleaseSignature, SIGNATURE_FILE } from "../../base/release.ts";
 
@@ -21,15 +21,12 @@ export function releaseKeyDirectory(env: NodeJS.ProcessEnv): string {
 export async function verifyRelease(sha256: string, { checksums, signature }: ReleaseSignature, keyDirectory: string): Promise<void> {
   const keys = await readKeys(keyDirectory);
   if (keys.length === 0)
-    throw new RoostError(
-      { kind: "precondition", reason: "this host has no release key, so it accepts no upgrade through the API" },
+    throw precondition(
+      "this host has no release key, so it accepts no upgrade through the API",
       `as root on each host, copy the public key that signs your releases to ${join(keyDirectory, "NAME.pem")}; or ${LOCAL_UPGRADE}`,
     );
   const refuse = (reason: string): RoostError =>
-    new RoostError(
-      { kind: "denied", reason },
-      `put the release's ${CHECKSUMS_FILE} and ${SIGNATURE_FILE} in the same directory as the file; or ${LOCAL_UPGRADE}`,
-    );
+    denied(reason, `put the release's ${CHECKSUMS_FILE} and ${SIGNATURE_FILE} in the same directory as the file; or ${LOCAL_UPGRADE}`);
   if (signature.length === 0) throw refuse("the release is not signed");
   if (!keys.some((key) => verify(null, checksums, key, signature)))
     throw refuse(`the release's signature matches no key in ${keyDirectory}`);
@@ -51,8 +48,8 @@ export function refuseDowngrade({ from, to }: { from: string; to: string }): voi
     Number(offered.prerelease === "") - Number(running.prerelease === "") ||
     compare(offered.prerelease, running.prerelease);
   if (order >= 0) return;
-  throw new RoostError(
-    { kind: "denied", reason: `roost ${to} is older than the running ${from}, and downgrades are not accepted through the API` },
+  throw denied(
+    `roost ${to} is older than the running ${from}, and downgrades are not accepted through the API`,
     `to downgrade, ${LOCAL_UPGRADE}`,
   );
 }
@@ -78,8 +75,8 @@ async function readKey(directory: string, path: string): Promise<KeyObject> {
     if (key.asymmetricKeyType !== "ed25519") throw new Error(`its type is ${key.asymmetricKeyType}`);
     return key;
   } catch (thrown) {
-    throw new RoostError(
-      { kind: "precondition", reason: `cannot use the release key ${path}: ${asRoostError(thrown).message}` },
+    throw precondition(
+      `cannot use the release key ${path}: ${asRoostError(thrown).message}`,
       "it must be an Ed25519 public key in PEM format, and only root may write to it and its directory",
     );
   }
