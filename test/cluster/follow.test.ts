@@ -1,10 +1,16 @@
 /** Seven real replicas, five of which vote: the others follow, take the place of the dead, and give it back to nobody. */
 import t from "tap";
 import type { RoostError } from "../../src/base/errors.ts";
+import type { View } from "../../src/model/view.ts";
 import { TestCluster, type TestNode, until } from "../support/replicas.ts";
 
 const actor = "test";
-const token = (id: string) => ({ type: "token.create", id, secretHash: "x", ttlMs: 60_000, uses: 1 }) as const;
+/** A node that does not vote may only propose reports about itself. */
+function report(node: TestNode, version: string, timeoutMs = 20_000): Promise<unknown> {
+  const info = { ...node.replica.view().nodes.get(node.id)!.info!, version };
+  return node.replica.propose({ type: "node.info", nodeId: node.id, info }, { actor: `node:${node.id}`, timeoutMs });
+}
+const hasReport = (view: View, version: string): boolean => [...view.nodes.values()].some(({ info }) => info?.version === version);
 
 // Seven nodes on a busy machine.
 t.setTimeout(120_000);
@@ -30,8 +36,8 @@ t.test("five vote, two follow; all apply, propose and read linearizably", async 
     [n1, n6],
   ] as const) {
     const id = `by-${writer.name}`;
-    t.strictSame(await writer.replica.propose(token(id), { actor }), { ids: [id] });
-    t.ok((await reader.replica.read({ timeoutMs: 5_000 })).tokens.has(id));
+    await report(writer, id);
+    t.ok(hasReport(await reader.replica.read({ timeoutMs: 5_000 }), id));
   }
   t.same(n6.replica.membership().learners, []);
 });
@@ -44,12 +50,12 @@ t.test("a voter that is dead for long is replaced, and follows when it is back",
   await until(n7.replica, () => !n7.replica.membership().voters.includes(gone.peerId) && n7.replica.membership().outgoing.length === 0);
   t.same(n7.replica.membership().voters.length, 5);
   await until(n7.replica, () => n7.replica.view().nodes.get(gone.id)?.role === "follower");
-  await n7.replica.propose(token("while-it-was-off"), { actor });
+  await report(n7, "while-it-was-off");
 
   const back = await cluster.restart(gone);
-  await until(back.replica, () => back.replica.view().tokens.has("while-it-was-off"));
+  await until(back.replica, () => hasReport(back.replica.view(), "while-it-was-off"));
   await until(back.replica, () => !back.replica.membership().voters.includes(gone.peerId));
-  t.strictSame(await back.replica.propose(token("by-the-returned"), { actor }), { ids: ["by-the-returned"] });
+  await t.resolves(report(back, "by-the-returned"));
 });
 
 t.test("the leader's death: followers go on with the next one", async (t) => {
@@ -60,10 +66,8 @@ t.test("the leader's death: followers go on with the next one", async (t) => {
   t.ok(followers.length > 0);
   for (const node of followers) {
     const id = `after-by-${node.name}`;
-    t.strictSame(await patiently(() => node.replica.propose(token(id), { actor, requestId: `${id}@000001000000`, timeoutMs: 20_000 })), {
-      ids: [id],
-    });
-    t.ok((await patiently(() => node.replica.read({ timeoutMs: 10_000 }))).tokens.has(id));
+    await patiently(() => report(node, id));
+    t.ok(hasReport(await patiently(() => node.replica.read({ timeoutMs: 10_000 })), id));
   }
 });
 
@@ -83,7 +87,7 @@ t.test("removed for good: Raft lets it go first, then no door opens to it (CLU-9
   const living = cluster.nodes.filter((node) => !dead.has(node));
   await until(living[0]!.replica, () => living.some((node) => node.replica.leadership().leading));
   const old = leader();
-  const other = living.find((node) => node !== old)!;
+  const other = living.find((node) => node !== old && old.replica.view().nodes.get(node.id)?.role === "voter")!;
   // The hardest of all: the leader itself.
   await patiently(() => other.replica.propose({ type: "node.remove", nodeId: old.id, dead: false, proof: null }, { actor }));
   await until(other.replica, () => other.replica.view().nodes.get(old.id)?.state === "removed");
@@ -95,7 +99,7 @@ t.test("removed for good: Raft lets it go first, then no door opens to it (CLU-9
   const told = await refusalOf(old, "from-the-removed");
   t.match(told.fault, { reason: /was removed from the cluster/ });
   t.match(told.hint, /roost join/);
-  t.notOk((await other.replica.read({ timeoutMs: 10_000 })).tokens.has("from-the-removed"));
+  t.notOk(hasReport(await other.replica.read({ timeoutMs: 10_000 }), "from-the-removed"));
 
   // Nor after a restart.
   await old.kill();
@@ -106,7 +110,7 @@ t.test("removed for good: Raft lets it go first, then no door opens to it (CLU-9
 /** Asks until the node knows that it is out. */
 async function refusalOf(node: TestNode, id: string): Promise<RoostError> {
   for (let tries = 0; tries < 200; tries++) {
-    const error = (await node.replica.propose(token(id), { actor, timeoutMs: 1_000 }).catch((thrown: unknown) => thrown)) as RoostError;
+    const error = (await report(node, id, 1_000).catch((thrown: unknown) => thrown)) as RoostError;
     if (error.fault.kind === "precondition") return error;
     await new Promise((resolve) => setTimeout(resolve, 50));
   }

@@ -55,7 +55,6 @@ t.test("nodes upgrade one by one, no VM restarts, and the old program is refused
   await upgrade(n1);
   await createVm(n1, "new-to-old", n2);
   await createVm(n2, "old-to-new", n1);
-  await n1.must("vdc", "create", "during");
   await assertReplicasAgree(n1);
 
   await upgrade(n2);

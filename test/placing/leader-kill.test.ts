@@ -32,8 +32,8 @@ t.test("the leader dies in between", async (t) => {
   t.teardown(() => {
     for (const stop of stops.values()) stop();
   });
-  const first = cluster.nodes[0]!;
-  await until(first.replica, () => [...first.replica.view().nodes.values()].every((node) => node.role === "voter"));
+  for (const { replica } of cluster.nodes)
+    await until(replica, () => [...replica.view().nodes.values()].every((node) => node.role === "voter"));
   const leader = (): TestNode | undefined => cluster.nodes.find((node) => node.replica.leadership().leading);
 
   let given = 0;
