@@ -83,20 +83,20 @@ export function invalid(field: string, message: string, hint?: string): RoostErr
 }
 
 /** The error for a request that the current state does not allow. */
-export function precondition(reason: string, hint?: string): RoostError {
-  return new RoostError({ kind: "precondition", reason }, hint);
+export function precondition(reason: string, hint?: string, options?: ErrorOptions): RoostError {
+  return new RoostError({ kind: "precondition", reason }, hint, options);
 }
 
-export function denied(reason: string, hint?: string): RoostError {
-  return new RoostError({ kind: "denied", reason }, hint);
+export function denied(reason: string, hint?: string, options?: ErrorOptions): RoostError {
+  return new RoostError({ kind: "denied", reason }, hint, options);
 }
 
-export function unavailable(reason: string, hint?: string): RoostError {
-  return new RoostError({ kind: "unavailable", reason }, hint);
+export function unavailable(reason: string, hint?: string, options?: ErrorOptions): RoostError {
+  return new RoostError({ kind: "unavailable", reason }, hint, options);
 }
 
-export function notFound(what: string, name: string, hint?: string): RoostError {
-  return new RoostError({ kind: "not-found", what, name }, hint);
+export function notFound(what: string, name: string, hint?: string, options?: ErrorOptions): RoostError {
+  return new RoostError({ kind: "not-found", what, name }, hint, options);
 }
 
 /** Anything thrown, as a RoostError; unknown things become `internal` with the original as cause. */

@@ -2,6 +2,7 @@
 import { Duplex } from "node:stream";
 import type { Clock } from "../base/clock.ts";
 import { asRoostError, RoostError } from "../base/errors.ts";
+import { parseJsonFields } from "../base/shape.ts";
 import type { DomainRef, PushOptions } from "./driver.ts";
 
 const STEPS = 16;
@@ -102,12 +103,8 @@ export function encodeWords(words: Words): Uint8Array {
 }
 
 export function decodeWords(bytes: Uint8Array): Words {
-  try {
-    const { simulated, vmId, generation, totalBytes } = JSON.parse(new TextDecoder().decode(bytes)) as Record<string, unknown>;
-    if (simulated === 1 && typeof vmId === "string" && typeof generation === "number" && typeof totalBytes === "number")
-      return { vmId, generation, totalBytes };
-  } catch {
-    // below
-  }
+  const { simulated, vmId, generation, totalBytes } = parseJsonFields(new TextDecoder().decode(bytes));
+  if (simulated === 1 && typeof vmId === "string" && typeof generation === "number" && typeof totalBytes === "number")
+    return { vmId, generation, totalBytes };
   throw new RoostError({ kind: "unsupported", what: "migration between a simulated and another hypervisor" });
 }

@@ -105,9 +105,7 @@ export function drainService(store: Store, effects: { clock: Clock; nodeId: stri
     for (const id of ids) {
       const vm = store.view().vms.get(id);
       if (vm === undefined || vm.desired.deleted || vm.desired.power === "on") continue;
-      if (vm.state === "stopped") {
-        if ((await propose({ type: "vm.desire", vmId: id, action: "start", nodeId: null })) !== null) left.push(id);
-      } else left.push(id);
+      if (vm.state !== "stopped" || (await propose({ type: "vm.desire", vmId: id, action: "start", nodeId: null })) !== null) left.push(id);
     }
     return left;
   };

@@ -5,6 +5,7 @@
 import { readFile } from "node:fs/promises";
 import { join } from "node:path";
 import { writeDurably } from "../base/durable-file.ts";
+import { parseJsonFields } from "../base/shape.ts";
 import type { Pool } from "../model/storage/pool.ts";
 import type { OpenOptions } from "./pool.ts";
 import { errorCode } from "./faults.ts";
@@ -91,14 +92,7 @@ function markerText(pool: FolderPool, nodeId: string): string {
 }
 
 function parseMarker(text: string): Marker | null {
-  let value: unknown;
-  try {
-    value = JSON.parse(text);
-  } catch {
-    return null;
-  }
-  if (typeof value !== "object" || value === null || !("poolId" in value) || !("shared" in value)) return null;
-  if (typeof value.poolId !== "string" || typeof value.shared !== "boolean") return null;
-  const nodeId = "nodeId" in value && typeof value.nodeId === "string" ? { nodeId: value.nodeId } : {};
-  return { poolId: value.poolId, shared: value.shared, ...nodeId };
+  const { poolId, shared, nodeId } = parseJsonFields(text);
+  if (typeof poolId !== "string" || typeof shared !== "boolean") return null;
+  return typeof nodeId === "string" ? { poolId, shared, nodeId } : { poolId, shared };
 }

@@ -6,6 +6,7 @@
 import { readdir, readFile, rename, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { RoostError, nullIfMissing } from "../base/errors.ts";
+import { parseJsonFields } from "../base/shape.ts";
 import { dropTemp, makeTemp, syncPath, unlinkIfThere, writeNew } from "./files.ts";
 import type { GenerationMarks, Mark, VolumeRecord } from "./generation-marks.ts";
 import { checkVolumeName } from "./names.ts";
@@ -151,16 +152,9 @@ function markText({ nodeId, volumes, making }: MarkFile): string {
 }
 
 function parseMark(text: string): MarkFile | null {
-  let value: unknown;
-  try {
-    value = JSON.parse(text);
-  } catch {
-    return null;
-  }
-  if (typeof value !== "object" || value === null || !("nodeId" in value) || !("volumes" in value) || !("making" in value)) return null;
-  const { nodeId, volumes, making } = value;
+  const { nodeId, volumes, making, stamps: stored } = parseJsonFields(text);
   if (typeof nodeId !== "string" || !areNames(volumes) || !areNames(making)) return null;
-  const stamps = "stamps" in value && areNames(value.stamps) ? value.stamps : [];
+  const stamps = areNames(stored) ? stored : [];
   // Without its stamp it is not known whether a volume is still the one that was made. So it is never deleted by an undo.
   return { nodeId, volumes, making: Object.fromEntries(making.map((name, i) => [name, stamps[i] ?? ""])) };
 }

@@ -173,9 +173,7 @@ function readVms(ids: readonly string[]): Promise<{ rows: VmRow[]; revision: num
 
 /** Sorting is quick when nearly all are in order already. */
 function keepVms(rows: VmRow[]): void {
-  const sorted = new Map<string, VmRow>();
-  for (const vm of rows.sort(byName)) sorted.set(vm.id, vm);
-  vms.value = sorted;
+  vms.value = new Map(rows.sort(byName).map((vm) => [vm.id, vm]));
 }
 
 interface Page {

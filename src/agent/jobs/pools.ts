@@ -184,7 +184,7 @@ export class OpenPools {
     if (pool.proven === true) return false;
     if (!this.#isFirst()) return false;
     const { vms, volumes } = this.#store.view();
-    if ([...(volumes?.values() ?? [])].some((one) => one.pool === pool.name && one.state === "ready" && one.inPlace !== true)) return false;
+    if ([...volumes.values()].some((one) => one.pool === pool.name && one.state === "ready" && one.inPlace !== true)) return false;
     return ![...vms.values()].some((vm) => vm.homeNodeId !== null && poolsOf(vm.definition).includes(pool.name));
   }
 }

@@ -121,7 +121,7 @@ export class Networks {
   bridges(): string[] {
     const { networks } = this.#deps.store.view();
     return this.#statuses.flatMap(({ networkId }) => {
-      const network = networks?.get(networkId);
+      const network = networks.get(networkId);
       return network === undefined || !this.#usable.has(networkId) ? [] : [bridgeOf(network)];
     });
   }
@@ -130,7 +130,7 @@ export class Networks {
   problems(): string[] {
     const { networks } = this.#deps.store.view();
     return this.#statuses.flatMap(({ networkId, problem }) =>
-      problem === "" ? [] : [`network ${networks?.get(networkId)?.name ?? networkId}: ${problem}`],
+      problem === "" ? [] : [`network ${networks.get(networkId)?.name ?? networkId}: ${problem}`],
     );
   }
 

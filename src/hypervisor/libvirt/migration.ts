@@ -19,6 +19,7 @@ import type { Server, Socket } from "node:net";
 import { join } from "node:path";
 import type { Duplex } from "node:stream";
 import { RoostError, asRoostError } from "../../base/errors.ts";
+import { parseJsonFields } from "../../base/shape.ts";
 import type { DomainRef, DomainSpec, Emigration, Immigration, PushOptions } from "../driver.ts";
 import { noSuchDomain, refKey } from "../refs.ts";
 import { endTpm, startTpm } from "../tpm.ts";
@@ -331,11 +332,7 @@ function encodeWords({ xml, cookie }: Words): Uint8Array {
 }
 
 function decodeWords(bytes: Uint8Array): Words {
-  try {
-    const { libvirt, xml, cookie } = JSON.parse(new TextDecoder().decode(bytes)) as Record<string, unknown>;
-    if (libvirt === 1 && typeof xml === "string" && typeof cookie === "string") return { xml, cookie: Buffer.from(cookie, "base64") };
-  } catch {
-    // below
-  }
+  const { libvirt, xml, cookie } = parseJsonFields(new TextDecoder().decode(bytes));
+  if (libvirt === 1 && typeof xml === "string" && typeof cookie === "string") return { xml, cookie: Buffer.from(cookie, "base64") };
   throw new RoostError({ kind: "unsupported", what: "migration between libvirt and another hypervisor driver" });
 }

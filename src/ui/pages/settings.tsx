@@ -1,21 +1,19 @@
 /** The cluster's settings, each with its default and its meaning. */
-import { Filter } from "../parts/filter.tsx";
-import { useComputed, useSignal } from "@preact/signals";
+import { Filter, filter } from "../parts/filter.tsx";
+import { useSignal } from "@preact/signals";
 import type { JSX } from "preact";
 import { formatSetting } from "../../base/units.ts";
 import type { ListSettingsResponse__Output, Setting__Output } from "../../gen/roost/v1/cluster.ts";
 import { Ask, ask } from "../parts/ask.tsx";
 import { Action, Ghost, Refused } from "../parts/basics.tsx";
-import { query } from "../place.ts";
 import { may, useReading } from "../store.ts";
 
 export function Settings(): JSX.Element {
   const { value, refusal } = useReading<ListSettingsResponse__Output>("/settings", ["cluster.setting"]).value;
-  const filter = useComputed(() => (query.value.get("q") ?? "").toLowerCase());
   const all = value?.settings ?? [];
   const changed = all.filter((setting) => setting.value !== setting.defaultValue);
   const shown = all
-    .filter(({ key, description: about }) => `${key} ${about}`.toLowerCase().includes(filter.value))
+    .filter(({ key, description: about }) => `${key} ${about}`.toLowerCase().includes(filter.value.toLowerCase()))
     .toSorted((a, b) => Number(b.value !== b.defaultValue) - Number(a.value !== a.defaultValue));
   return (
     <>
