@@ -1,7 +1,7 @@
 /** Both parts of a simulated live migration. Its stream carries one KiB for each MiB of the guest, so that tests can see that the stream is used. */
 import { Duplex } from "node:stream";
 import type { Clock } from "../base/clock.ts";
-import { asRoostError, RoostError } from "../base/errors.ts";
+import { asRoostError, RoostError, unavailable } from "../base/errors.ts";
 import { parseJsonFields } from "../base/shape.ts";
 import type { DomainRef, PushOptions } from "./driver.ts";
 
@@ -27,7 +27,7 @@ export async function pushBytes(
     stop(broken);
   };
   const onAbort = (): void => fail(asRoostError(signal.reason));
-  const onClose = (): void => fail(new RoostError({ kind: "unavailable", reason: "the migration's stream was closed" }));
+  const onClose = (): void => fail(unavailable("the migration's stream was closed"));
   stream.on("error", fail);
   stream.on("close", onClose);
   stream.resume(); // the other side has nothing to say
@@ -88,8 +88,7 @@ export class Intake extends Duplex {
         };
       });
     }
-    if (this.#bytes !== totalBytes)
-      throw new RoostError({ kind: "unavailable", reason: `${this.#bytes} of ${totalBytes} bytes of the guest's memory came` });
+    if (this.#bytes !== totalBytes) throw unavailable(`${this.#bytes} of ${totalBytes} bytes of the guest's memory came`);
   }
 }
 

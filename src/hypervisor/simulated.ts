@@ -4,7 +4,7 @@
  */
 import type { Duplex } from "node:stream";
 import type { Clock } from "../base/clock.ts";
-import { RoostError, asRoostError } from "../base/errors.ts";
+import { RoostError, asRoostError, precondition, unavailable, invalid } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
 import type { NotReady } from "../model/node.ts";
 import type { DiskTrouble } from "../model/storage/disk-trouble.ts";
@@ -192,7 +192,7 @@ export class SimulatedDriver implements Driver {
     let open = true;
     /** Runs an operation with its ordered faults. Throws after logout. */
     const run = async <T>(operation: Operation, ref: DomainRef | null, action: DriverAction | null, body: () => Promise<T>): Promise<T> => {
-      if (!open) throw new RoostError({ kind: "precondition", reason: "this hypervisor session is logged out" });
+      if (!open) throw precondition("this hypervisor session is logged out");
       if (action !== null && !(this.options.actions ?? ALL_ACTIONS).includes(action)) {
         throw new RoostError({ kind: "unsupported", what: `${action} by this simulated hypervisor` });
       }
@@ -306,8 +306,8 @@ export class SimulatedDriver implements Driver {
   }
 
   private requireDaemon(): void {
-    if (this.closed) throw new RoostError({ kind: "unavailable", reason: "the simulated hypervisor driver is closed" });
-    if (!this.connected) throw new RoostError({ kind: "unavailable", reason: "the simulated hypervisor is disconnected" });
+    if (this.closed) throw unavailable("the simulated hypervisor driver is closed");
+    if (!this.connected) throw unavailable("the simulated hypervisor is disconnected");
   }
 
   private async list(): Promise<DomainStatus[]> {
@@ -322,7 +322,7 @@ export class SimulatedDriver implements Driver {
     if (spec === undefined) throw noSuchDomain(ref);
     const other = await this.store.get(ref.vmId);
     if (other !== null) {
-      throw new RoostError({ kind: "precondition", reason: `domain ${refKey(other)} of this VM runs already` });
+      throw precondition(`domain ${refKey(other)} of this VM runs already`);
     }
     const { vmId, generation } = spec;
     const domain = storedDomain(spec, paused ? "paused" : "running", this.clock.wallMs());
@@ -334,14 +334,13 @@ export class SimulatedDriver implements Driver {
 
   private async emigrate(ref: DomainRef): Promise<Emigration> {
     const { vmId, generation, memoryMib, state } = await this.require(ref);
-    if (state !== "running" && state !== "paused")
-      throw new RoostError({ kind: "precondition", reason: `domain ${refKey(ref)} is ${state}, not running` });
+    if (state !== "running" && state !== "paused") throw precondition(`domain ${refKey(ref)} is ${state}, not running`);
     const words = { vmId, generation, totalBytes: memoryMib * PUSHED_PER_MIB };
     let over = false;
     return {
       offer: encodeWords(words),
       push: async (ticket: Uint8Array, stream: Duplex, options: PushOptions) => {
-        if (over) throw new RoostError({ kind: "precondition", reason: "this migration was given up" });
+        if (over) throw precondition("this migration was given up");
         decodeWords(ticket);
         await this.suffer("push", ref);
         await pushBytes(stream, words.totalBytes, this.options.pushStepMs ?? 5, this.clock, options);
@@ -359,9 +358,9 @@ export class SimulatedDriver implements Driver {
     requireGoodSpec(spec, this.options.clusterId);
     const { vmId, generation } = spec;
     const words = decodeWords(offer);
-    if (words.vmId !== vmId) throw new RoostError({ kind: "invalid", violations: [{ field: "vmId", message: `${words.vmId} comes` }] });
+    if (words.vmId !== vmId) throw invalid("vmId", `${words.vmId} comes`);
     const other = await this.store.get(vmId);
-    if (other !== null) throw new RoostError({ kind: "precondition", reason: `domain ${refKey(other)} of this VM runs already` });
+    if (other !== null) throw precondition(`domain ${refKey(other)} of this VM runs already`);
     const domain = storedDomain(spec, "paused", this.clock.wallMs());
     await this.store.create({ ...domain, incoming: true });
     this.seen.set(vmId, domain);
@@ -379,7 +378,7 @@ export class SimulatedDriver implements Driver {
       });
     };
     const complete = async (receipt: Uint8Array): Promise<void> => {
-      if (stage !== "incoming") throw new RoostError({ kind: "precondition", reason: "this migration was given up" });
+      if (stage !== "incoming") throw precondition("this migration was given up");
       try {
         await this.suffer("complete", spec);
         if ((await this.find(spec)) === null) throw noSuchDomain(spec);
@@ -427,7 +426,7 @@ export class SimulatedDriver implements Driver {
   /** False if it is so already. */
   private async change(ref: DomainRef, state: StoredDomain["state"], by?: DomainStatus["stoppedBy"]): Promise<boolean> {
     const domain = await this.require(ref);
-    if (domain.incoming === true) throw new RoostError({ kind: "precondition", reason: `domain ${refKey(ref)} is still arriving` });
+    if (domain.incoming === true) throw precondition(`domain ${refKey(ref)} is still arriving`);
     if (domain.state === state || (domain.state === "shutting-down" && state === "running")) return false;
     const { stoppedBy: _, ...rest } = domain;
     const changed: StoredDomain = { ...rest, state, ...(by === undefined ? {} : { stoppedBy: by }) };

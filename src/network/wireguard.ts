@@ -2,7 +2,7 @@
 import { createPrivateKey, generateKeyPairSync } from "node:crypto";
 import { mkdir, readFile, rename, writeFile } from "node:fs/promises";
 import { dirname } from "node:path";
-import { RoostError } from "../base/errors.ts";
+import { RoostError, precondition } from "../base/errors.ts";
 import { formatIp } from "../model/network/address.ts";
 import { WIREGUARD_PORT } from "../model/network/forward.ts";
 import { VXLAN_BYTES } from "../model/network/network.ts";
@@ -86,8 +86,5 @@ export class Wireguard {
 }
 
 function missing(name: string): RoostError {
-  return new RoostError(
-    { kind: "precondition", reason: "this node has no WireGuard, so its VMs reach no other node" },
-    `apt install ${name}`,
-  );
+  return precondition("this node has no WireGuard, so its VMs reach no other node", `apt install ${name}`);
 }

@@ -1,5 +1,5 @@
 /** The words of `roost what-if`: statements with their place in the text, checked for form here and for names where they run. Pure. */
-import { RoostError } from "../base/errors.ts";
+import { RoostError, invalid } from "../base/errors.ts";
 import type { Violation } from "../base/errors.ts";
 import { didYouMean } from "../base/suggest.ts";
 import { parseMib } from "../base/units.ts";
@@ -32,11 +32,7 @@ const FORMS: Readonly<Record<string, string>> = {
 
 /** Statements divided by `;` or lines. @throws RoostError `invalid` with every fault and its column. */
 export function parseWhatIf(text: string): Statement[] {
-  if (text.length > WHAT_IF_LIMITS.text)
-    throw new RoostError({
-      kind: "invalid",
-      violations: [{ field: "script", message: `expected at most ${WHAT_IF_LIMITS.text} characters` }],
-    });
+  if (text.length > WHAT_IF_LIMITS.text) throw invalid("script", `expected at most ${WHAT_IF_LIMITS.text} characters`);
   const faults: Violation[] = [];
   const statements: Statement[] = [];
   let column = 1;

@@ -7,7 +7,7 @@ import { appendFile, readFile, stat, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { writeDurably } from "../base/durable-file.ts";
-import { asRoostError, isRetryable, RoostError } from "../base/errors.ts";
+import { asRoostError, isRetryable, RoostError, precondition, unavailable } from "../base/errors.ts";
 import { ProgramError } from "../base/process/run.ts";
 import { check } from "./checksum.ts";
 import { curl, curlSaid } from "./curl.ts";
@@ -137,8 +137,8 @@ export class FolderDownloads implements Downloads {
         if (thrown.isOther) await this.#clear(path, work);
         // Each restart brings bytes again, so it would count as progress forever.
         if (thrown.isOther && ++restarts > MAX_RESTARTS)
-          throw new RoostError(
-            { kind: "precondition", reason: `${work}: the connection broke ${restarts} times, and the server cannot resume the download` },
+          throw precondition(
+            `${work}: the connection broke ${restarts} times, and the server cannot resume the download`,
             "use another mirror, or download the image yourself and upload it: roost image import NAME FILE",
           );
         const { bytes } = await this.#folder.within(work, () => soFar(path));
@@ -195,12 +195,8 @@ export class FolderDownloads implements Downloads {
       const isOther = thrown.exit === CURL.cannotResume || answer.status === NO_MORE;
       const reason = `${work}: ${curlSaid(thrown)}`;
       if (isPassing || isOther) throw new Broken(reason, isOther);
-      if (thrown.exit === CURL.cannotWrite)
-        throw new RoostError({ kind: "unavailable", reason }, "roost pool list says what is wrong there");
-      throw new RoostError(
-        { kind: "precondition", reason },
-        "check the address: curl -LI ADDRESS, typed on the node, shows what the server says",
-      );
+      if (thrown.exit === CURL.cannotWrite) throw unavailable(reason, "roost pool list says what is wrong there");
+      throw precondition(reason, "check the address: curl -LI ADDRESS, typed on the node, shows what the server says");
     } finally {
       stopLooking();
       await keeping;
@@ -211,11 +207,8 @@ export class FolderDownloads implements Downloads {
     if (!answer.endsOnClose || checksum !== null || size % 512 === 0) return;
     // qcow2 files may have any length, and qemu-img checks them.
     if ((await this.#folder.within(work, () => lookAtImage(path, url))).format === "raw")
-      throw new RoostError(
-        {
-          kind: "precondition",
-          reason: `${work}: it is cut short or not a disk image: the server sent no length, and stopped mid-sector after ${size} bytes`,
-        },
+      throw precondition(
+        `${work}: it is cut short or not a disk image: the server sent no length, and stopped mid-sector after ${size} bytes`,
         "try again, or give the image's checksum with --checksum",
       );
   }

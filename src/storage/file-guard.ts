@@ -2,7 +2,7 @@
  * Does work on a pool's files with a time limit. If an NFS server is dead, file calls hang for ever, and each of them takes one of the few threads
  * that all file calls of the process share.
  */
-import { RoostError } from "../base/errors.ts";
+import { RoostError, unavailable } from "../base/errors.ts";
 
 /** If this many calls hang in a folder, further ones are refused at once. */
 const STUCK_LIMIT = 1;
@@ -27,14 +27,11 @@ export class FileGuard {
   /** `work` must release what it has opened. After a time-out nobody else receives its result. */
   async run<T>(what: string, work: () => Promise<T>, limitMs = this.#limitMs): Promise<T> {
     if ((stuck.get(this.#path) ?? 0) >= STUCK_LIMIT) {
-      throw new RoostError(
-        { kind: "unavailable", reason: `${this.#where} does not answer: an earlier file operation still hangs` },
-        "check the storage server and the mount",
-      );
+      throw unavailable(`${this.#where} does not answer: an earlier file operation still hangs`, "check the storage server and the mount");
     }
     if ([...stuck.values()].reduce((sum, count) => sum + count, 0) >= allStuckLimit()) {
-      throw new RoostError(
-        { kind: "unavailable", reason: `${this.#where} is not looked at: file operations hang in ${[...stuck.keys()].join(", ")}` },
+      throw unavailable(
+        `${this.#where} is not looked at: file operations hang in ${[...stuck.keys()].join(", ")}`,
         "check the storage servers and the mounts there",
       );
     }

@@ -5,7 +5,7 @@
  */
 import { readdir, realpath, stat } from "node:fs/promises";
 import { dirname, isAbsolute, join } from "node:path";
-import { RoostError } from "../base/errors.ts";
+import { precondition } from "../base/errors.ts";
 import { errorCode } from "./faults.ts";
 import { readBackingName } from "./image.ts";
 import type { VolumeFormat } from "./pool.ts";
@@ -25,11 +25,8 @@ export async function refuseIfOverlaid(
 ): Promise<void> {
   const overlay = await newerOverlay(path, rawPaths);
   if (overlay === null) return;
-  throw new RoostError(
-    {
-      kind: "precondition",
-      reason: `${work}: the newest data are not in ${path}, but in ${overlay}, a snapshot that something else than roost made`,
-    },
+  throw precondition(
+    `${work}: the newest data are not in ${path}, but in ${overlay}, a snapshot that something else than roost made`,
     `if you took that snapshot, flatten it into a new file (qemu-img convert -f qcow2 -O ${format} ${overlay} NEW_FILE), move both old files out of the pool, and give the new file the volume's name. If you did not, it may be another guest's disk with a forged header: do not merge it, and move it out of this directory`,
   );
 }

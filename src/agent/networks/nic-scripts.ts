@@ -1,7 +1,7 @@
 /** Runs a NIC's script when the NIC comes up on this node (NET-3). A definition only chooses among the programs of the host's owner (SEC-10). */
 import { stat } from "node:fs/promises";
 import { join } from "node:path";
-import { asRoostError, RoostError } from "../../base/errors.ts";
+import { asRoostError, RoostError, precondition } from "../../base/errors.ts";
 import { cleanEnvironment, runProgram } from "../../base/process/run.ts";
 import { whyNotTrusted } from "../../base/process/trusted.ts";
 import type { DomainDevices } from "../../hypervisor/driver.ts";
@@ -21,8 +21,7 @@ export function scriptsIn(folder: string): NicsUp {
     for (const { script, mac, ip = "", network = "" } of nics) {
       if (script === undefined) continue;
       const path = join(folder, script);
-      const refusal = (why: string): RoostError =>
-        new RoostError({ kind: "precondition", reason: `the script of NIC ${mac}: ${why}` }, `check ${path} on the node`);
+      const refusal = (why: string): RoostError => precondition(`the script of NIC ${mac}: ${why}`, `check ${path} on the node`);
       const file = isScriptName(script) ? await stat(path).catch(() => null) : null;
       const why = file === null ? "there is no such file" : whyNotTrusted(file);
       if (why !== null) throw refusal(`${path}: ${why}`);

@@ -4,7 +4,7 @@
  * (HA-6).
  */
 import type { Clock } from "../../base/clock.ts";
-import { invalid, RoostError, type Violation } from "../../base/errors.ts";
+import { invalid, RoostError, type Violation, precondition } from "../../base/errors.ts";
 import { formatBytes, formatGeneration } from "../../base/units.ts";
 import type { Attachments, DirectBoot, DiskAttachment } from "../../hypervisor/driver.ts";
 import { FIRMWARE_FILES } from "../../hypervisor/firmware.ts";
@@ -74,11 +74,7 @@ interface Plan {
  */
 export async function prepare(view: Rows, vm: Vm, pools: Pools, options?: PrepareOptions): Promise<Attachments> {
   const generation = generationOf(vm);
-  if (vm.claim === null)
-    throw new RoostError({
-      kind: "precondition",
-      reason: `VM ${vm.definition.name} has no claim on this node, so its disks are not prepared here`,
-    });
+  if (vm.claim === null) throw precondition(`VM ${vm.definition.name} has no claim on this node, so its disks are not prepared here`);
   const { definition } = vm;
   const only = options?.only;
   const { firmware: _firmware, tpm: _tpm, ...others } = definition;

@@ -1,5 +1,5 @@
 /** Waits for images that another node has. */
-import { RoostError } from "../../base/errors.ts";
+import { unavailable } from "../../base/errors.ts";
 import { abortable } from "../../base/time-limit.ts";
 import type { Store } from "../../cluster/store.ts";
 import { imagesFor, imagesIn } from "../../model/storage/image.ts";
@@ -17,8 +17,7 @@ export async function imagesArrived(store: Pick<Store, "view" | "subscribe">, no
     const missing = imagesFor(view, imagesIn(view), vm, nodeId).filter(({ here }) => here?.state !== "ready");
     for (const { name, here } of missing) {
       if (here !== undefined) coming.add(name);
-      else if (coming.has(name))
-        throw new RoostError({ kind: "unavailable", reason: `image ${name} could not be copied to this node` }, "roost task list says why");
+      else if (coming.has(name)) throw unavailable(`image ${name} could not be copied to this node`, "roost task list says why");
     }
     return missing.length === 0;
   };

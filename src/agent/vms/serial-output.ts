@@ -88,12 +88,8 @@ async function* restOf(file: FileHandle | null, from: number): AsyncGenerator<Bu
 
 /** The last 256 KiB that the guest has printed here; empty if there is nothing. */
 export async function lastOutput(path: string): Promise<Buffer> {
-  const file = await nullIfMissing(open(path, "r"));
-  try {
-    return await outputUpTo((await file?.stat())?.size ?? 0, file, path);
-  } finally {
-    await file?.close();
-  }
+  await using file = await nullIfMissing(open(path, "r"));
+  return await outputUpTo((await file?.stat())?.size ?? 0, file, path);
 }
 
 /** The last lines before this place in the file, with those of the older file if they are needed. */
@@ -101,14 +97,10 @@ async function outputUpTo(size: number, file: FileHandle | null, path: string): 
   const end = await readAt(file, Math.max(0, size - BACKLOG_BYTES), Math.min(size, BACKLOG_BYTES));
   const missing = BACKLOG_BYTES - end.length;
   if (missing === 0) return fromLine(end);
-  const before = await nullIfMissing(open(`${path}.0`, "r"));
-  try {
-    const length = (await before?.stat())?.size ?? 0;
-    const part = await readAt(before, Math.max(0, length - missing), Math.min(length, missing));
-    return Buffer.concat([part.length < length ? fromLine(part) : part, end]);
-  } finally {
-    await before?.close();
-  }
+  await using before = await nullIfMissing(open(`${path}.0`, "r"));
+  const length = (await before?.stat())?.size ?? 0;
+  const part = await readAt(before, Math.max(0, length - missing), Math.min(length, missing));
+  return Buffer.concat([part.length < length ? fromLine(part) : part, end]);
 }
 
 /** Without the beginning of a line that was cut, because half of a terminal's control sequence would garble the rest. */

@@ -1,6 +1,6 @@
 /** Programs that a person uses at the terminal of this process, such as an editor. */
 import { spawn } from "node:child_process";
-import { RoostError } from "../errors.ts";
+import { precondition } from "../errors.ts";
 
 /** Runs a program until the person leaves it. Returns its exit code, or as a shell does 128 and more if a signal ended it. */
 export async function onTerminal([program, ...args]: readonly [string, ...string[]]): Promise<number> {
@@ -23,8 +23,5 @@ const ENDED_BY_SIGNAL = 128;
 export async function runOnTerminal(command: string, argument: string): Promise<void> {
   const code = await onTerminal(["/bin/sh", "-c", `${command} "$1"`, "sh", argument]);
   if (code === 0) return;
-  throw new RoostError({
-    kind: "precondition",
-    reason: `${command} ended with ${code === ENDED_BY_SIGNAL ? "a signal" : `exit code ${code}`}`,
-  });
+  throw precondition(`${command} ended with ${code === ENDED_BY_SIGNAL ? "a signal" : `exit code ${code}`}`);
 }

@@ -4,7 +4,7 @@ import { chmod, mkdtemp, rename, rm, rmdir } from "node:fs/promises";
 import { connect, createServer, type Server, type Socket } from "node:net";
 import { dirname, join } from "node:path";
 import { splitListen } from "../config.ts";
-import { RoostError } from "../errors.ts";
+import { RoostError, precondition } from "../errors.ts";
 
 /** After this idle time the kernel checks whether the client is still there. */
 const KEEPALIVE_MS = 60_000;
@@ -61,8 +61,8 @@ export class TcpListeners {
 }
 
 export function cannotListen(address: string, error: Error & { code?: string }): RoostError {
-  return new RoostError(
-    { kind: "precondition", reason: `cannot listen on ${address}: ${error.message}` },
+  return precondition(
+    `cannot listen on ${address}: ${error.message}`,
     error.code === "EADDRNOTAVAIL"
       ? "this host does not have that address (see: ip address); if the node has a new one: roost node readdress NODE=ADDRESS"
       : "stop the program that listens there (see: ss -ltnp), or give a new node another address with --listen",
@@ -75,18 +75,12 @@ export function cannotListen(address: string, error: Error & { code?: string }):
  */
 export async function listenUnix(listener: Server, path: string): Promise<() => Promise<void>> {
   if (await answers(path)) {
-    throw new RoostError(
-      { kind: "precondition", reason: `another roost agent uses ${path}` },
-      "stop it first (roost down), or use another --data folder",
-    );
+    throw precondition(`another roost agent uses ${path}`, "stop it first (roost down), or use another --data folder");
   }
   const folder = await mkdtemp(join(dirname(path), ".socket-"));
   const born = join(folder, "s");
   await once(listener.listen(born), "listening").catch((error: Error) => {
-    throw new RoostError(
-      { kind: "precondition", reason: `cannot listen on ${path}: ${error.message}` },
-      "a socket's path may have at most 107 bytes",
-    );
+    throw precondition(`cannot listen on ${path}: ${error.message}`, "a socket's path may have at most 107 bytes");
   });
   await chmod(born, 0o600);
   await rename(born, path);

@@ -3,7 +3,7 @@ import { once } from "node:events";
 import { createServer } from "node:net";
 import { hostname, networkInterfaces } from "node:os";
 import { DEFAULT_API_PORT, isWildcard, type NodeConfig, splitListen } from "../../base/config.ts";
-import { RoostError } from "../../base/errors.ts";
+import { invalid } from "../../base/errors.ts";
 import { cannotListen } from "../../base/rpc/rpc-listen.ts";
 import type { KeyPair } from "../../base/sealed.ts";
 import { newId, newSecret } from "../../base/ids.ts";
@@ -131,13 +131,7 @@ function mainAddress(): string {
 function hostNameLabel(): string {
   const label = (hostname().split(".")[0] ?? "").toLowerCase();
   if (!/^[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?$/.test(label)) {
-    throw new RoostError(
-      {
-        kind: "invalid",
-        violations: [{ field: "--name", message: `the host's name ${JSON.stringify(hostname())} cannot be a node's name` }],
-      },
-      "give one with --name",
-    );
+    throw invalid("--name", `the host's name ${JSON.stringify(hostname())} cannot be a node's name`, "give one with --name");
   }
   return label;
 }

@@ -2,7 +2,7 @@
 import { chmod, mkdir, readFile, rm } from "node:fs/promises";
 import { join } from "node:path";
 import { writeDurably } from "../../base/durable-file.ts";
-import { RoostError } from "../../base/errors.ts";
+import { RoostError, precondition } from "../../base/errors.ts";
 import type { TlsIdentity } from "../../base/rpc/rpc.ts";
 import type { Keyring } from "../../model/keyring.ts";
 import type { Peer } from "../../raft/transport/links.ts";
@@ -57,10 +57,7 @@ export async function loadIdentity(dataDir: string): Promise<Identity | null> {
     text = await readFile(path, "utf8");
   } catch (thrown) {
     if ((thrown as NodeJS.ErrnoException).code === "ENOENT") return null;
-    throw new RoostError(
-      { kind: "precondition", reason: `cannot read ${path}: ${(thrown as Error).message}` },
-      "run as the user that owns the data folder",
-    );
+    throw precondition(`cannot read ${path}: ${(thrown as Error).message}`, "run as the user that owns the data folder");
   }
   let cause: unknown;
   try {
@@ -97,7 +94,7 @@ let changing: Promise<unknown> = Promise.resolve();
 export function changeIdentity(dataDir: string, changes: Partial<Identity>): Promise<void> {
   const changed = changing.then(async () => {
     const known = await loadIdentity(dataDir);
-    if (known === null) throw new RoostError({ kind: "precondition", reason: `${dataDir} no longer has a node` });
+    if (known === null) throw precondition(`${dataDir} no longer has a node`);
     await writeIdentity(dataDir, { ...known, ...changes });
   });
   changing = changed.catch(() => {});

@@ -3,7 +3,7 @@
  * not from memory: there the rows are bytes already, and a chunk costs the main thread about a millisecond.
  */
 import { crc32 } from "node:zlib";
-import { RoostError } from "../../base/errors.ts";
+import { RoostError, unavailable, invalid } from "../../base/errors.ts";
 import { levelCode, levelReason } from "../../base/level.ts";
 import { decodeValue } from "../../base/values.ts";
 import { encodeCheckpointHead, RowsWriter } from "../../state/codec.ts";
@@ -38,7 +38,7 @@ export class FrozenState {
     const one = async (key: string): Promise<unknown> => {
       for await (const [found, value] of snapshot.iterator({ gte: key, lt: `${key}\0` }))
         return decodeValue(unseal(found.slice(-2), value));
-      throw new RoostError({ kind: "unavailable", reason: `there is no state in ${path} yet` }, "ask another node");
+      throw unavailable(`there is no state in ${path} yet`, "ask another node");
     };
     try {
       const half = (await one(HALF_KEY)) as Half;
@@ -64,11 +64,10 @@ export class FrozenState {
    *   nodes.
    */
   async chunk(number: number): Promise<CheckpointChunk | null> {
-    if (this.#closed) throw new RoostError({ kind: "unavailable", reason: "the checkpoint is not held any more" }, "ask for a fresh one");
+    if (this.#closed) throw unavailable("the checkpoint is not held any more", "ask for a fresh one");
     if (number === 0) return this.#made(0, `${this.#half}!${POSITION_KEY}`, encodeCheckpointHead(this.position), { rows: 0, sum: 0 });
     const before = this.#marks[number - 1];
-    if (before === undefined)
-      throw new RoostError({ kind: "invalid", violations: [{ field: "chunk", message: `${number} before ${number - 1}` }] });
+    if (before === undefined) throw invalid("chunk", `${number} before ${number - 1}`);
     const rows = new RowsWriter();
     let last = before.key;
     let { digest } = before;

@@ -5,7 +5,7 @@
 import { chmod, mkdir, open, readFile } from "node:fs/promises";
 import { join } from "node:path";
 import { writeDurably } from "../../base/durable-file.ts";
-import { asRoostError, RoostError } from "../../base/errors.ts";
+import { asRoostError, RoostError, precondition, unavailable } from "../../base/errors.ts";
 import { type KeyPair, keyPairOf, newKeyPair } from "../../base/sealed.ts";
 import { HOST_TPM, isSealedByTpm, type Tpm } from "./tpm.ts";
 
@@ -29,7 +29,7 @@ export async function knownNodeKey(nodeId: string, env: Environment, tpm: Tpm = 
     text = (await readFile(path, "utf8")).trim();
   } catch (thrown) {
     if ((thrown as NodeJS.ErrnoException).code === "ENOENT") return null;
-    throw new RoostError({ kind: "precondition", reason: `cannot read the node's key ${path}: ${asRoostError(thrown).message}` });
+    throw precondition(`cannot read the node's key ${path}: ${asRoostError(thrown).message}`);
   }
   if (isSealedByTpm(text)) text = await opened(nodeId, path, text, tpm);
   try {
@@ -46,7 +46,7 @@ async function opened(nodeId: string, path: string, sealed: string, tpm: Tpm): P
   } catch (thrown) {
     const reason = `the host's TPM does not open the node's key ${path}: ${asRoostError(thrown).message}`;
     const hint = `if the TPM was replaced or cleared, move the file away and start the agent again: the node gets a new key, and other voters give it the secrets. If there are none, type \`roost cluster recovery-key use\` then`;
-    throw new RoostError({ kind: "precondition", reason }, hint, { cause: thrown });
+    throw precondition(reason, hint, { cause: thrown });
   }
 }
 
@@ -59,18 +59,13 @@ export async function sealNodeKey(nodeId: string, env: Environment, tpm: Tpm): P
   const text = (await readFile(path, "utf8")).trim();
   if (isSealedByTpm(text)) return false;
   const sealed = await tpm.seal(text);
-  if ((await tpm.open(sealed)) !== text)
-    throw new RoostError({ kind: "unavailable", reason: "the host's TPM gave back another key than it got" });
+  if ((await tpm.open(sealed)) !== text) throw unavailable("the host's TPM gave back another key than it got");
   await tpm.keepOpened(nodeId, sealed, text);
-  const before = await open(path, "r+");
-  try {
-    await writeDurably(path, `${sealed}\n`);
-    // The file of before has no name any more, but its blocks would still have the key.
-    await before.write(Buffer.alloc((await before.stat()).size), { position: 0 });
-    await before.sync();
-  } finally {
-    await before.close();
-  }
+  await using before = await open(path, "r+");
+  await writeDurably(path, `${sealed}\n`);
+  // The file of before has no name any more, but its blocks would still have the key.
+  await before.write(Buffer.alloc((await before.stat()).size), { position: 0 });
+  await before.sync();
   return true;
 }
 
@@ -84,8 +79,8 @@ export async function newNodeKey(nodeId: string, env: Environment, tpm: Tpm = HO
     await writeDurably(join(folder, nodeId), `${pair.privateKey}\n`);
     await tpm.forgetOpened(nodeId);
   } catch (thrown) {
-    throw new RoostError(
-      { kind: "precondition", reason: `cannot keep the node's key in ${folder}: ${asRoostError(thrown).message}` },
+    throw precondition(
+      `cannot keep the node's key in ${folder}: ${asRoostError(thrown).message}`,
       "a user who may not write to /etc names another folder with ROOST_ETC, outside the data folder",
     );
   }

@@ -2,7 +2,7 @@
  * A libvirt connection that reconnects by itself (VM-17). It registers for life-cycle events. When the daemon goes away, it tells its listeners
  * `disconnected` and tries again, with longer and longer pauses. When events arrive again, it tells them `connected`.
  */
-import { RoostError, asRoostError } from "../../base/errors.ts";
+import { RoostError, asRoostError, unavailable } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import { Connection } from "./connection.ts";
 import { constants } from "./protocol.gen.ts";
@@ -77,7 +77,7 @@ export class LibvirtClient {
 
   /** Waits for the connection: joins the present attempt, or begins one. Throws RoostError unavailable, timeout, denied. */
   connect(): Promise<Connection> {
-    if (this.closed) return Promise.reject(new RoostError({ kind: "unavailable", reason: "the libvirt client is closed" }));
+    if (this.closed) return Promise.reject(unavailable("the libvirt client is closed"));
     if (this.connection !== null) return Promise.resolve(this.connection);
     if (this.attempt !== null) return this.attempt;
     if (this.retry !== null) clearTimeout(this.retry);
@@ -95,12 +95,7 @@ export class LibvirtClient {
   call<K extends keyof Calls>(name: K, args: Calls[K]["args"], limit: { timeoutMs?: number } = {}): Promise<Calls[K]["ret"]> {
     if (this.connection !== null) return this.connection.call(name, args, limit);
     if (this.attempt !== null) return this.attempt.then((connection) => connection.call(name, args, limit));
-    return Promise.reject(
-      new RoostError(
-        { kind: "unavailable", reason: `not connected to libvirt at ${this.socketPath}` },
-        "is libvirtd running on this node?",
-      ),
-    );
+    return Promise.reject(unavailable(`not connected to libvirt at ${this.socketPath}`, "is libvirtd running on this node?"));
   }
 
   async close(): Promise<void> {
@@ -126,7 +121,7 @@ export class LibvirtClient {
         if (last === null || !isMissingSocket(found)) last = found;
       }
     }
-    throw last ?? new RoostError({ kind: "unavailable", reason: "no libvirt socket is configured" });
+    throw last ?? unavailable("no libvirt socket is configured");
   }
 
   private async openAt(socketPath: string): Promise<Connection> {
@@ -173,7 +168,7 @@ export class LibvirtClient {
   private opened(connection: Connection): void {
     this.attempt = null;
     if (this.closed) return;
-    if (!connection.isOpen) return this.failed(new RoostError({ kind: "unavailable", reason: "libvirt went away while connecting" }));
+    if (!connection.isOpen) return this.failed(unavailable("libvirt went away while connecting"));
     this.connection = connection;
     this.failures = 0;
     this.log.info("connected to libvirt", { socketPath: this.socketPath, uri: this.options.uri });

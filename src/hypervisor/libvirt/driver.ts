@@ -2,7 +2,7 @@
  * The driver for QEMU through libvirt. Domains are transient: `define` stores the spec in memory, and `start` gives libvirt the XML and runs it in
  * one call. So libvirt never has anything that it could start by itself (HA-7).
  */
-import { asRoostError, RoostError } from "../../base/errors.ts";
+import { asRoostError, unavailable } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import type { NotReady } from "../../model/node.ts";
 import { directSession } from "../partial-session.ts";
@@ -193,17 +193,11 @@ export class LibvirtDriver implements Driver {
   private async listDirectly(): Promise<DomainStatus[]> {
     const { clusterId, client } = this.context;
     if (!client.options.uri.startsWith("qemu"))
-      throw new RoostError({
-        kind: "unavailable",
-        reason: `libvirt does not answer, and only it knows the domains of ${client.options.uri}`,
-      });
+      throw unavailable(`libvirt does not answer, and only it knows the domains of ${client.options.uri}`);
     const found = await listProcesses();
     this.seesProcesses ||= found.length > 0;
     if (!this.seesProcesses && this.context.inventory.hasKnown())
-      throw new RoostError({
-        kind: "unavailable",
-        reason: "libvirt does not answer, and the processes of its domains cannot be seen from here",
-      });
+      throw unavailable("libvirt does not answer, and the processes of its domains cannot be seen from here");
     return found.map((domain) => ({ ...domain, clusterId, state: "unseen" }));
   }
 

@@ -4,7 +4,7 @@
  * refused (arrived-parts.ts).
  */
 import { basename } from "node:path";
-import { RoostError } from "../../base/errors.ts";
+import { RoostError, precondition, invalid } from "../../base/errors.ts";
 import type { DomainSpec } from "../driver.ts";
 import { someOf } from "../../base/some-of.ts";
 import { adoptedXml } from "./adopted-xml.ts";
@@ -110,18 +110,12 @@ function macOf(card: Element): string {
 /** If the guest writes to a snapshot on top of its volume, it would suddenly find an older disk here. */
 function refuseOtherFile(target: string, there: string | undefined, here: string | undefined): void {
   if (there === undefined || here === undefined || basename(there) === basename(here)) return;
-  throw new RoostError(
-    {
-      kind: "precondition",
-      reason: `disk ${target} is ${there} now, a snapshot that another tool than roost made of ${basename(here)}`,
-    },
+  throw precondition(
+    `disk ${target} is ${there} now, a snapshot that another tool than roost made of ${basename(here)}`,
     `merge it on the VM's node: virsh blockcommit DOMAIN ${target} --active --pivot --wait; then migrate`,
   );
 }
 
 function mismatch(field: string, message: string): RoostError {
-  return new RoostError(
-    { kind: "invalid", violations: [{ field, message }] },
-    "the VM was changed after its start: restart it, then migrate",
-  );
+  return invalid(field, message, "the VM was changed after its start: restart it, then migrate");
 }

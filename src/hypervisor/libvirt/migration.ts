@@ -18,7 +18,7 @@ import { createConnection, createServer } from "node:net";
 import type { Server, Socket } from "node:net";
 import { join } from "node:path";
 import type { Duplex } from "node:stream";
-import { RoostError, asRoostError } from "../../base/errors.ts";
+import { RoostError, asRoostError, unavailable, precondition, invalid } from "../../base/errors.ts";
 import { parseJsonFields } from "../../base/shape.ts";
 import type { DomainRef, DomainSpec, Emigration, Immigration, PushOptions } from "../driver.ts";
 import { noSuchDomain, refKey } from "../refs.ts";
@@ -62,7 +62,7 @@ export async function emigrate(context: LibvirtDriverContext, ref: DomainRef): P
   return {
     offer,
     push: async (ticket, stream, options) => {
-      if (over) throw new RoostError({ kind: "precondition", reason: "this migration was given up" });
+      if (over) throw precondition("this migration was given up");
       return await push(context, ref, dom, decodeWords(ticket).cookie, stream, options);
     },
     close: () => {
@@ -133,7 +133,7 @@ export async function takeBack(context: LibvirtDriverContext, ref: DomainRef): P
 export async function immigrate(context: LibvirtDriverContext, spec: DomainSpec, offer: Uint8Array): Promise<Immigration> {
   const { client, inventory, arriving, startTimeoutMs, migrationFolder } = context;
   const other = await inventory.lookup(spec.vmId);
-  if (other !== null) throw new RoostError({ kind: "precondition", reason: `domain ${other.name} of this VM runs already` });
+  if (other !== null) throw precondition(`domain ${other.name} of this VM runs already`);
   const { xml, cookie } = decodeWords(offer);
   const host = await prepareHost(context, spec);
   const dom_xml = migratedXml(xml, spec, host);
@@ -163,8 +163,7 @@ export async function immigrate(context: LibvirtDriverContext, spec: DomainSpec,
   };
   let stream: Socket | null = null;
   try {
-    if (path.length > UNIX_PATH_MAX)
-      throw new RoostError({ kind: "invalid", violations: [{ field: "migrationFolder", message: `${path} is too long for a socket` }] });
+    if (path.length > UNIX_PATH_MAX) throw invalid("migrationFolder", `${path} is too long for a socket`);
     inventory.expect(mark);
     arriving.add(refKey(spec));
     const params = [text("destination_name", name), text("destination_xml", dom_xml), text("migrate_uri", `unix://${path}`)];
@@ -176,7 +175,7 @@ export async function immigrate(context: LibvirtDriverContext, spec: DomainSpec,
       ticket: encodeWords({ xml: "", cookie: prepared.cookie_out }),
       stream,
       complete: async (receipt) => {
-        if (stage !== "incoming") throw new RoostError({ kind: "precondition", reason: "this migration was given up" });
+        if (stage !== "incoming") throw precondition("this migration was given up");
         try {
           await finish(decodeWords(receipt).cookie, 0);
           stage = "complete";
@@ -228,8 +227,7 @@ async function connect(path: string): Promise<Socket> {
       (thrown: Error) => thrown,
     );
     if (error === null) return socket;
-    if (performance.now() > deadlineMs)
-      throw new RoostError({ kind: "unavailable", reason: `QEMU does not listen at ${path}: ${error.message}` });
+    if (performance.now() > deadlineMs) throw unavailable(`QEMU does not listen at ${path}: ${error.message}`);
     await new Promise((resolve) => setTimeout(resolve, 20));
   }
 }

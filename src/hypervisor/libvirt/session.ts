@@ -2,7 +2,7 @@
 import { access, constants as fsConstants } from "node:fs/promises";
 import { dirname } from "node:path";
 import type { Duplex } from "node:stream";
-import { RoostError } from "../../base/errors.ts";
+import { RoostError, precondition } from "../../base/errors.ts";
 import type { Violation } from "../../base/errors.ts";
 import type { MachineLayout } from "../../model/machine.ts";
 import type { Counters } from "../../model/usage.ts";
@@ -84,7 +84,7 @@ export class LibvirtSession implements Session {
     const spec = defined.get(refKey(ref));
     if (spec === undefined) throw noSuchDomain(ref);
     const other = await inventory.lookup(ref.vmId);
-    if (other !== null) throw new RoostError({ kind: "precondition", reason: `domain ${other.name} of this VM runs already` });
+    if (other !== null) throw precondition(`domain ${other.name} of this VM runs already`);
     const host = await prepareHost(this.context, spec);
     const xml = applyLayout(spec.hardware === undefined ? buildDomainXml(spec, host) : adoptedXml(spec.hardware, spec, host), spec);
     const giveBack = spec.hardware === undefined ? null : await retire(client, ref);
@@ -167,8 +167,7 @@ export class LibvirtSession implements Session {
   async resume(ref: DomainRef): Promise<void> {
     const dom = await this.require(ref);
     // libvirt would let the call wait, and then start the guest as soon as it has arrived.
-    if (this.context.arriving.has(refKey(ref)))
-      throw new RoostError({ kind: "precondition", reason: `domain ${refKey(ref)} is still arriving` });
+    if (this.context.arriving.has(refKey(ref))) throw precondition(`domain ${refKey(ref)} is still arriving`);
     if (await takeBack(this.context, ref)) {
       if ((await this.context.inventory.status(dom))?.state === "running") return;
     }
@@ -269,7 +268,7 @@ export class LibvirtSession implements Session {
   }
 
   private requireOpen(): void {
-    if (!this.open) throw new RoostError({ kind: "precondition", reason: "this hypervisor session is logged out" });
+    if (!this.open) throw precondition("this hypervisor session is logged out");
   }
 
   /** The XML of the running domain. */

@@ -1,5 +1,5 @@
 /** Checks a new or changed network against the other networks, the nodes and the leases. */
-import { invalid, RoostError } from "../../base/errors.ts";
+import { invalid, precondition } from "../../base/errors.ts";
 import { someOf } from "../../base/some-of.ts";
 import { HARDENED_LEVEL } from "../feature-level.ts";
 import type { Node } from "../node.ts";
@@ -22,8 +22,8 @@ export function checkNetworkConflicts(network: NewNetwork, view: View, before: N
 function checkOverlap(network: NewNetwork, view: View): void {
   const other = sortedRows(view.networks).find((row) => overlap(subnetOf(row), subnetOf(network)));
   if (other === undefined) return;
-  throw new RoostError(
-    { kind: "precondition", reason: `${subnetText(network)} overlaps ${subnetText(other)}, which is network ${other.name}` },
+  throw precondition(
+    `${subnetText(network)} overlaps ${subnetText(other)}, which is network ${other.name}`,
     (view.cluster?.level ?? 0) < HARDENED_LEVEL ? "choose another --base, or a longer --prefix" : "choose another subnet",
   );
 }
@@ -33,10 +33,7 @@ function checkNodeAddresses(network: NewNetwork, nodes: readonly Node[]): void {
   for (const { name, apiAddress, peerAddress } of nodes) {
     const ip = [apiAddress, peerAddress].map((address) => address.split(":")[0] ?? "").find((host) => whyNotLeased(network, host) === null);
     if (ip === undefined) continue;
-    throw new RoostError(
-      { kind: "precondition", reason: `a VM would get ${ip}, which is the address of node ${name}` },
-      "choose addresses that nobody else has",
-    );
+    throw precondition(`a VM would get ${ip}, which is the address of node ${name}`, "choose addresses that nobody else has");
   }
 }
 
@@ -55,8 +52,8 @@ function checkLeases(network: NewNetwork, view: View): void {
   const lost = sortedRows(view.leases).filter((lease) => lease.networkId === network.id && isLost(lease));
   if (lost.length === 0) return;
   const vms = lost.map(({ vmId, ip }) => `${view.vms.get(vmId)?.definition.name ?? vmId} (${ip})`);
-  throw new RoostError(
-    { kind: "precondition", reason: `${someOf(vms)} would lose an address in network ${network.name}` },
+  throw precondition(
+    `${someOf(vms)} would lose an address in network ${network.name}`,
     "keep these addresses with their MAC addresses, or take the NICs out first",
   );
 }

@@ -1,5 +1,5 @@
 /** The resource kind `policy`. The API names VMs and nodes; the row stores their ids. */
-import { RoostError, type Violation } from "../../base/errors.ts";
+import { RoostError, type Violation, precondition } from "../../base/errors.ts";
 import { didYouMean } from "../../base/suggest.ts";
 import type { Policy__Output } from "../../gen/roost/v1/policy.ts";
 import { POLICY_LIMITS, policyFaults } from "../placement/policy-check.ts";
@@ -109,11 +109,8 @@ export const POLICY: ResourceKind<Policy, Policy__Output, Spec> = {
     const conflict = conflictWith(view, { ...policy, revision: view.index }, others);
     // A single policy may wait for nodes that join later. Policies that exclude each other would wait forever.
     if (conflict === null || conflict.policies.length < 2) return;
-    throw new RoostError(
-      {
-        kind: "precondition",
-        reason: `policies ${conflict.policies.map(({ name }) => name).join(", ")} cannot all be satisfied: ${conflict.why}`,
-      },
+    throw precondition(
+      `policies ${conflict.policies.map(({ name }) => name).join(", ")} cannot all be satisfied: ${conflict.why}`,
       "switch off or change one of them first; `roost policy lint` shows what conflicts",
     );
   },

@@ -1,5 +1,5 @@
 /** The resource kind `pool`. Its driver validates the settings (src/api/resource-hooks.ts). */
-import { RoostError } from "../../base/errors.ts";
+import { precondition } from "../../base/errors.ts";
 import { flag, like, oneOf, optional, record, text } from "../../base/schema.ts";
 import { formatBytes } from "../../base/units.ts";
 import type { Pool__Output, PoolOnNode__Output } from "../../gen/roost/v1/pool.ts";
@@ -87,15 +87,12 @@ export const POOL: ResourceKind<Pool, Pool__Output, PoolSpec> = {
     const others = listResources(POOL, view).filter(({ id }) => id !== pool.id);
     const twin = others.find((other) => other.kind === pool.kind && placeOf(other) === placeOf(pool));
     if (twin !== undefined)
-      throw new RoostError({
-        kind: "precondition",
-        reason: `${placeOf(pool)} is the ${pool.path === undefined ? "place" : "folder"} of pool ${twin.name} already`,
-      });
+      throw precondition(`${placeOf(pool)} is the ${pool.path === undefined ? "place" : "folder"} of pool ${twin.name} already`);
     // The outer pool would list the inner pool's disks under a second name, with no owner.
     const nested = others.find((other) => isInside(other.path, pool.path) || isInside(pool.path, other.path));
     if (nested !== undefined)
-      throw new RoostError(
-        { kind: "precondition", reason: `${pool.path} and the folder of pool ${nested.name}, ${nested.path}, lie in each other` },
+      throw precondition(
+        `${pool.path} and the folder of pool ${nested.name}, ${nested.path}, lie in each other`,
         "give each pool a folder of its own",
       );
   },

@@ -1,5 +1,5 @@
 /** The resource kind `port-forward`: a port on every node that leads to a port of a VM, wherever the VM runs. */
-import { invalid, RoostError } from "../../base/errors.ts";
+import { invalid, RoostError, precondition } from "../../base/errors.ts";
 import { like, oneOf, text, whole } from "../../base/schema.ts";
 import type { PortForward__Output } from "../../gen/roost/v1/network.ts";
 import { findPortConflict, type Forward, portText } from "../network/forward.ts";
@@ -64,11 +64,7 @@ export const PORT_FORWARD: ResourceKind<PortForward, PortForward__Output, Spec> 
     if (view.leases.get(forward.ip)?.vmId !== forward.vmId)
       throw new RoostError({ kind: "conflict", reason: `the VM has just released the address ${forward.ip}` }, "try again");
     const other = listResources(PORT_FORWARD, view).find((row) => row.name !== forward.name && portText(row) === portText(forward));
-    if (other !== undefined)
-      throw new RoostError(
-        { kind: "precondition", reason: `port forward ${other.name} already uses ${portText(forward)}` },
-        "choose another port",
-      );
+    if (other !== undefined) throw precondition(`port forward ${other.name} already uses ${portText(forward)}`, "choose another port");
   },
   summarize: (forward, { vms }) => `${portText(forward)} leads to port ${forward.vmPort} of VM ${vms.get(forward.vmId)?.definition.name}`,
   // Level 4 stored port forwards in the leases, without names. The raise to level 5 moves them into the table.
