@@ -5,7 +5,7 @@
 import { access, constants, lstat, mkdir, readdir, realpath, stat, statfs, truncate } from "node:fs/promises";
 import { isAbsolute, join, sep } from "node:path";
 import { assert } from "../base/assert.ts";
-import { invalid, RoostError, nullIfMissing } from "../base/errors.ts";
+import { invalid, RoostError, nullIfMissing, denied, unavailable } from "../base/errors.ts";
 import { isPlainPath } from "../base/plain-text.ts";
 import { runProgram } from "../base/process/run.ts";
 import { formatBytes } from "../base/units.ts";
@@ -218,7 +218,7 @@ export class DirPool implements StoragePool {
         work,
         async () => {
           const problem = await this.#problem();
-          if (problem !== null) throw new RoostError({ kind: "unavailable", reason: `${work}: ${problem}` });
+          if (problem !== null) throw unavailable(`${work}: ${problem}`);
           return await act();
         },
         limitMs,
@@ -478,10 +478,7 @@ export class DirPool implements StoragePool {
       throw error;
     }
     if (!path.startsWith(root.endsWith(sep) ? root : root + sep)) {
-      throw new RoostError(
-        { kind: "denied", reason: `${name} is a link that leads out of pool ${JSON.stringify(this.pool.name)}` },
-        "copy the file into the pool",
-      );
+      throw denied(`${name} is a link that leads out of pool ${JSON.stringify(this.pool.name)}`, "copy the file into the pool");
     }
     if (!(await stat(path)).isFile()) throw invalid("name", `${name} in pool ${JSON.stringify(this.pool.name)} is no regular file`);
     return path;

@@ -3,7 +3,7 @@
  * backing or data file anywhere on the node. A copy would then contain that file (SEC-4). Source of the layout: QEMU docs/interop/qcow2.txt.
  */
 import { type FileHandle, open, realpath, stat } from "node:fs/promises";
-import { invalid, RoostError } from "../base/errors.ts";
+import { invalid, notFound } from "../base/errors.ts";
 import { lastWords, runProgram } from "../base/process/run.ts";
 import { MAX_DISK_BYTES } from "../model/definition.ts";
 import { errorCode } from "./faults.ts";
@@ -85,10 +85,7 @@ export async function imageAt(path: string, folders: HostFolders): Promise<Volum
     info = await stat(path);
   } catch (error) {
     if (!["ENOENT", "ENOTDIR"].includes(errorCode(error))) throw error;
-    throw new RoostError(
-      { kind: "not-found", what: "file", name: path },
-      "the path is one of the node that copies it; --node names another",
-    );
+    throw notFound("file", path, "the path is one of the node that copies it; --node names another");
   }
   // Opening a pipe would wait until somebody writes to it.
   if (!info.isFile()) throw invalid("file", `${path} is no regular file`);

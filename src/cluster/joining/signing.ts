@@ -3,7 +3,7 @@
  * node asks a voter, and shows who it is by the key of its present certificate. So an ended certificate can be renewed as well.
  */
 import { createSign, createVerify, X509Certificate } from "node:crypto";
-import { invalid, RoostError } from "../../base/errors.ts";
+import { invalid, denied } from "../../base/errors.ts";
 import { nodeOfCertificate } from "../../base/rpc/node-certificate.ts";
 import { createClient } from "../../base/rpc/rpc-client.ts";
 import { parseAddress } from "../../base/host-port.ts";
@@ -103,12 +103,9 @@ export async function signForOther(
   const nodeId = nodeOfCertificate(shown, trustedCas(state.cluster));
   const isItsKey = createVerify("sha256").update(certificateRequest).verify(shown.publicKey, signature);
   const node = nodeId === null || !isItsKey ? undefined : state.view.nodes.get(nodeId);
-  if (node === undefined) throw new RoostError({ kind: "denied", reason: "this is not asked by a node of the cluster" });
+  if (node === undefined) throw denied("this is not asked by a node of the cluster");
   // One that was away past the end of its certificate has to show a token first. Until it was heard, nobody can tell.
   if (!isAnswering(node) || node.lapsed !== undefined)
-    throw new RoostError({
-      kind: "denied",
-      reason: `node ${node.name} is ${node.lapsed === undefined ? node.state : "lapsed"}: no certificate for it`,
-    });
+    throw denied(`node ${node.name} is ${node.lapsed === undefined ? node.state : "lapsed"}: no certificate for it`);
   return await signFor(node, certificateRequest, state, stamp);
 }
