@@ -102,6 +102,8 @@ export class Operator {
     const { index, term } = log.at(-1) as LogEntry;
     const consensus = new Consensus(world, log);
     const { state } = consensus.applyTo(new Peer(peer.id, consensus), log.length);
+    // `cluster.recover` is refused on a node that was removed.
+    if (state.nodes.get(peer.nodeId)?.state === "removed") return false;
     const others = hosts.filter((other) => other !== host && state.nodes.get(other.peer.nodeId)?.state !== "removed");
     const seen = new Map(others.map((other) => [other.peer.nodeId, this.#inspect(host, other)]));
     try {
