@@ -179,6 +179,18 @@ export function timeLeftMs(context: CallContext): number {
   return Math.min(left, MAX_WAIT_MS);
 }
 
+/** Calls another node as this one. Each call has a connection of its own. */
+export function nodeCaller(hooks: Hooks, node: { id: string; apiAddress: string }): RpcClient["call"] {
+  return async (service, method, request, limits) => {
+    const client = hooks.nodeClient(node.id, node.apiAddress);
+    try {
+      return await client.call(service, method, request, limits);
+    } finally {
+      client.close();
+    }
+  };
+}
+
 export interface Read {
   view: View;
   info: ReadInfo;

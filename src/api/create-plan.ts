@@ -7,7 +7,7 @@ import { referenceTo, type Volume } from "../model/storage/volume.ts";
 import type { View } from "../model/view.ts";
 import type { Vm, VmDefinition } from "../model/vm.ts";
 import type { State } from "../state/state.ts";
-import { timeLeftMs } from "./context.ts";
+import { nodeCaller, timeLeftMs } from "./context.ts";
 import type { CallContext } from "./context.ts";
 import type { Command } from "../state/commands.ts";
 
@@ -65,14 +65,9 @@ function withoutImagesToCome(view: View, nodeId: string, { disks }: VmDefinition
 /** What that node sees of the disks of such VMs. */
 export async function askNode(context: CallContext, node: Node, definitions: readonly VmDefinition[]): Promise<Violation[][]> {
   if (node.id === context.nodeId) return await context.hooks.checkDisks(definitions, context.signal);
-  const client = context.hooks.nodeClient(node.id, node.apiAddress);
-  try {
-    const limits = { timeoutMs: Math.min(NODE_LIMIT_MS, timeLeftMs(context)), signal: context.signal };
-    const answer = await client.call("VmService", "CheckDisks", { definitions: [...definitions] }, limits);
-    return answer.vms.map(({ violations: faults }) => faults);
-  } finally {
-    client.close();
-  }
+  const limits = { timeoutMs: Math.min(NODE_LIMIT_MS, timeLeftMs(context)), signal: context.signal };
+  const answer = await nodeCaller(context.hooks, node)("VmService", "CheckDisks", { definitions: [...definitions] }, limits);
+  return answer.vms.map(({ violations: faults }) => faults);
 }
 
 /** The creation of VMs does not wait longer for a slow pool. What is wrong with a disk then shows when the VM starts. */

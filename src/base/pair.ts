@@ -7,3 +7,9 @@ export function pairOf(option: string, text: string): [key: string, value: strin
   if (at < 1) throw invalid(option, `expected KEY=VALUE, not ${JSON.stringify(text)}`);
   return [text.slice(0, at), text.slice(at + 1)];
 }
+
+export function formatPairs(pairs: Readonly<Record<string, string | number>>, separator = ","): string {
+  return Object.entries(pairs)
+    .map(([key, value]) => `${key}=${value}`)
+    .join(separator);
+}

@@ -1,7 +1,8 @@
 /** Commander's `Command`, extended with actions that call the cluster. */
 import { Command } from "commander";
 import type { Io } from "./io.ts";
-import { type Session, withSession } from "./session.ts";
+import { type Format, parseFormat } from "./output.ts";
+import { type GlobalOptions, type Session, withSession } from "./session.ts";
 
 export class RoostCommand extends Command {
   readonly #io: Io;
@@ -13,6 +14,11 @@ export class RoostCommand extends Command {
 
   override createCommand(name?: string): RoostCommand {
     return new RoostCommand(this.#io, name);
+  }
+
+  /** The format that `-o` asks for. */
+  outputFormat(): Format {
+    return parseFormat(this.optsWithGlobals<GlobalOptions>().output);
   }
 
   /** Like `action`, but `run` gets an open session before the arguments, the options and the command. */

@@ -117,8 +117,9 @@ export async function resolveTarget(io: Io, flags: TargetFlags): Promise<Target>
   const current = await currentContext(io);
   if (current !== null) return fromFile(io, { chosen: current, token, from: "roost context use" });
   if (token !== null) {
-    throw new RoostError(
-      { kind: "invalid", violations: [{ field: "", message: "an API token was given, and no context says where the cluster is" }] },
+    throw invalid(
+      "",
+      "an API token was given, and no context says where the cluster is",
       "`roost user token create --out FILE` writes both into one file, for --context FILE or ROOST_CONTEXT",
     );
   }

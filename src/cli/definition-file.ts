@@ -1,7 +1,7 @@
 /** Files with VM definitions or manifests: one or several YAML documents, `vms: [...]`, or a JSON array. Faults have a line and column. */
 import { readDefinition } from "../base/definition.ts";
 import type { DefinitionInput } from "../base/definition.ts";
-import { RoostError } from "../base/errors.ts";
+import { invalid, RoostError } from "../base/errors.ts";
 import type { Violation } from "../base/errors.ts";
 
 export interface DefinitionFile<T> {
@@ -41,7 +41,7 @@ const MAX_BYTES = 4 * 2 ** 20;
 
 /** Throws `invalid` if the file is not YAML. All other faults are returned, together with what could be read. */
 export async function parseFile<T>(name: string, text: string, kind: FileKind<T>): Promise<DefinitionFile<T>> {
-  if (text.length > MAX_BYTES) throw new RoostError({ kind: "invalid", violations: [{ field: name, message: "expected at most 4 MiB" }] });
+  if (text.length > MAX_BYTES) throw invalid(name, "expected at most 4 MiB");
   const { isMap, isScalar, isSeq, LineCounter, parseAllDocuments } = await import("yaml");
   const { keepAsWritten } = await import("../base/yaml.ts");
   const lines = new LineCounter();
@@ -72,12 +72,7 @@ export async function parseFile<T>(name: string, text: string, kind: FileKind<T>
       roots.push({ node, plain });
     }
   }
-  if (roots.length === 0) {
-    throw new RoostError(
-      { kind: "invalid", violations: [{ field: name, message: `expected at least one ${kind.name} definition, found none` }] },
-      kind.hint,
-    );
-  }
+  if (roots.length === 0) throw invalid(name, `expected at least one ${kind.name} definition, found none`, kind.hint);
 
   const definitions: T[] = [];
   const faults: FileFault[] = [];

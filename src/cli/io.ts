@@ -89,3 +89,8 @@ export function paint(io: Io, colour: Colour, text: string, where: "out" | "err"
   const on = (where === "out" ? io.isTerminal : io.isErrTerminal) && (io.env["NO_COLOR"] ?? "") === "" && io.env["TERM"] !== "dumb";
   return on ? `\u001b[${CODES[colour]}m${text}\u001b[0m` : text;
 }
+
+/** Returns a function that paints each state in its colour, and leaves other states plain. */
+export function statePainter(colours: Readonly<Record<string, Colour>>): (io: Io, state: string) => string {
+  return (io, state) => (colours[state] === undefined ? state : paint(io, colours[state], state));
+}

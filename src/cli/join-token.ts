@@ -1,5 +1,5 @@
 /** Where `roost join` gets its token from. Never from the command line, because every user of the host can read it with `ps` (SEC-8). */
-import { invalid, RoostError } from "../base/errors.ts";
+import { invalid } from "../base/errors.ts";
 import type { Io } from "./io.ts";
 
 const VARIABLE = "ROOST_TOKEN";
@@ -18,8 +18,9 @@ export async function readToken(io: Io, { file, argument }: { file: string | und
       "`roost token create` on a node of the cluster prints a token, which has the addresses; `roost join` asks for it",
     );
   if (argument !== undefined) {
-    throw new RoostError(
-      { kind: "invalid", violations: [{ field: "", message: "every user of this host can read a token on the command line" }] },
+    throw invalid(
+      "",
+      "every user of this host can read a token on the command line",
       "run `roost join` without it; the command asks for the token, or reads it from --token-file FILE or standard input. Somebody may have seen this token: revoke it with `roost token revoke`, and make another",
     );
   }
@@ -28,8 +29,5 @@ export async function readToken(io: Io, { file, argument }: { file: string | und
   delete io.env[VARIABLE];
   const text = given ?? (io.askSecret === null ? await io.readStdin() : await io.askSecret("Join token: "));
   if (text.trim() !== "") return text.trim();
-  throw new RoostError(
-    { kind: "invalid", violations: [{ field: "", message: "no join token was given" }] },
-    "`roost token create` on a node of the cluster prints one",
-  );
+  throw invalid("", "no join token was given", "`roost token create` on a node of the cluster prints one");
 }

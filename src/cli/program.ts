@@ -1,6 +1,6 @@
 /** The whole command line as one commander program. Nothing large is imported here, because help and completion must start at once. */
 import { type Command, CommanderError, Option } from "commander";
-import { notFound, RoostError } from "../base/errors.ts";
+import { invalid, notFound } from "../base/errors.ts";
 import { didYouMean } from "../base/suggest.ts";
 import { CONFIG_KEYS, fileKey } from "../base/config.ts";
 import { COMMIT, VERSION, versionLine } from "../base/version.ts";
@@ -180,12 +180,7 @@ function addOwnCommands(program: Command, io: Io, { handlers, listDir }: Pick<Pr
     .description("print a completion script for bash, zsh or fish")
     .action((shell: string) => {
       const script = Object.hasOwn(SHELLS, shell) ? SHELLS[shell as keyof typeof SHELLS] : undefined;
-      if (script === undefined) {
-        throw new RoostError({
-          kind: "invalid",
-          violations: [{ field: "shell", message: `expected bash, zsh or fish, not ${JSON.stringify(shell)}` }],
-        });
-      }
+      if (script === undefined) throw invalid("shell", `expected bash, zsh or fish, not ${JSON.stringify(shell)}`);
       io.out(script(program));
     });
   // Names for completion scripts. Silent about errors: a shell that completes is no place for them.
@@ -266,7 +261,7 @@ function usageError(io: Io, program: Command, argv: readonly string[], error: Co
   const line = ["roost", ...pathOf(at)].join(" ");
   const isOfGuest = error.code === "commander.unknownOption" && at.registeredArguments.some((argument) => argument.name() === "command");
   const hint = isOfGuest ? `put -- before the guest's command: ${line} VM -- ping -c1 web2` : `${line} --help`;
-  return printError(io, new RoostError({ kind: "invalid", violations: [{ field: "", message: `${message}${meant}` }] }, hint));
+  return printError(io, invalid("", `${message}${meant}`, hint));
 }
 
 function pathOf(command: Command): string[] {

@@ -2,12 +2,12 @@
 import type { Speed } from "../base/speed.ts";
 import { formatBytes, formatDuration } from "../base/units.ts";
 import type { Job__Output, Task__Output } from "../gen/roost/v1/task.ts";
-import { paint } from "./io.ts";
-import type { Colour, Io } from "./io.ts";
+import { paint, statePainter } from "./io.ts";
+import type { Io } from "./io.ts";
 import { timeText } from "./moment.ts";
 import { facts, table } from "./table.ts";
 
-const COLOURS: Record<string, Colour> = {
+export const paintTask = statePainter({
   done: "green",
   failed: "red",
   unknown: "red",
@@ -16,12 +16,7 @@ const COLOURS: Record<string, Colour> = {
   "undo-waiting": "yellow",
   "undo-sent": "yellow",
   undone: "yellow",
-};
-
-export function paintTask(io: Io, state: string): string {
-  const colour = COLOURS[state];
-  return colour === undefined ? state : paint(io, colour, state);
-}
+});
 
 /** Duration in ms; until now if it is still going on, null if it has not begun. */
 export function tookMs(io: Io, beganMs: number, endedMs: number): number | null {

@@ -5,7 +5,7 @@ import { runKeeper } from "../agent/keeper/main.ts";
 import { nameProcess } from "../base/process/name.ts";
 import { goFirst } from "../base/process/priority.ts";
 import { collectAll } from "../base/process/collect.ts";
-import { asRoostError, RoostError } from "../base/errors.ts";
+import { asRoostError, invalid } from "../base/errors.ts";
 import { ownLog } from "../base/process/own-log.ts";
 
 const KILL_LEAD_MS = 500;
@@ -17,12 +17,7 @@ export async function keeper(words: readonly string[]): Promise<number> {
   };
   const dataDir = value("--data");
   const guardian = parseGuardian(value("--guardian") ?? "none");
-  if (dataDir === null || guardian === null) {
-    throw new RoostError({
-      kind: "invalid",
-      violations: [{ field: "keeper", message: "expected --data DIR --guardian file|watchdog[:DEVICE]|none" }],
-    });
-  }
+  if (dataDir === null || guardian === null) throw invalid("keeper", "expected --data DIR --guardian file|watchdog[:DEVICE]|none");
   const log = ownLog("info", "keeper");
   const killLeadMs = Number(value("--kill-lead") ?? KILL_LEAD_MS);
   const claimMs = value("--claim");

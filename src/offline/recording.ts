@@ -1,13 +1,11 @@
 /** `roost scheduler replay --cluster FILE`: makes the plans that are recorded in an exported file again, with this version (SCH-19). */
-import { invalid, RoostError } from "../base/errors.ts";
-import type { Violation } from "../base/errors.ts";
-import { parseSetting } from "../model/settings.ts";
-import type { Settings } from "../model/settings.ts";
+import { invalid } from "../base/errors.ts";
 import type { Recording } from "../placing/export.ts";
 import { replay } from "../placing/replay.ts";
 import { State } from "../state/state.ts";
 import type { Printed } from "./planfile-run.ts";
 import { parseJson } from "./planfile-text.ts";
+import { parseSettings } from "../model/parse-settings.ts";
 
 interface RecordingAnswer {
   plans: {
@@ -29,7 +27,7 @@ export function runRecordingReplay(
 ): Printed<RecordingAnswer> {
   const state = stateFrom(text);
   const nameOf = (id: string | null): string | null => (id === null ? null : (state.nodes.get(id)?.name ?? id));
-  const plans = replay(state, { from: options.from, to: options.to, settings: settingsFrom(options.settings) }).map((one) => ({
+  const plans = replay(state, { from: options.from, to: options.to, settings: parseSettings(options.settings, "--set ") }).map((one) => ({
     revision: one.index,
     viewRevision: one.viewIndex,
     kind: one.certificate.kind,
@@ -71,16 +69,4 @@ function stateFrom(text: string): State {
   state.index = recording.index;
   state.term = recording.term;
   return state;
-}
-
-function settingsFrom(wanted: Record<string, string>): Partial<Settings> {
-  const faults: Violation[] = [];
-  const settings: Record<string, string | number> = {};
-  for (const [key, value] of Object.entries(wanted)) {
-    const parsed = parseSetting(key, value);
-    if (parsed.ok) settings[parsed.key] = parsed.value;
-    else faults.push({ field: `--set ${key}`, message: `expected ${parsed.expected}, not ${JSON.stringify(value)}` });
-  }
-  if (faults.length > 0) throw new RoostError({ kind: "invalid", violations: faults });
-  return settings;
 }

@@ -5,7 +5,7 @@
 import { once } from "node:events";
 import type protobuf from "protobufjs";
 import type { Calls } from "../api/server.ts";
-import { RoostError } from "../base/errors.ts";
+import { invalid } from "../base/errors.ts";
 import type { Event__Output, WatchEventsResponse } from "../gen/roost/v1/cluster.ts";
 import { type Exchange, infoOf } from "./exchange.ts";
 import { toJson } from "../base/rpc/json.ts";
@@ -111,7 +111,6 @@ async function drained({ response, signal }: Exchange): Promise<boolean> {
 export function resumedFrom({ request }: Pick<Exchange, "request">): number | null {
   const id = request.headers["last-event-id"];
   if (typeof id !== "string" || id === "") return null;
-  if (!/^\d{1,15}$/.test(id))
-    throw new RoostError({ kind: "invalid", violations: [{ field: "Last-Event-ID", message: "expected a revision" }] });
+  if (!/^\d{1,15}$/.test(id)) throw invalid("Last-Event-ID", "expected a revision");
   return Number(id) + 1;
 }

@@ -5,7 +5,7 @@ import type { AuditEntry as EntryMessage } from "../../gen/roost/v1/audit.ts";
 import type { AuditEntry } from "../../model/access/audit.ts";
 import type { Node } from "../../model/node.ts";
 import { needsVoter } from "../../state/rights.ts";
-import { type CallContext, timeLeftMs } from "../context.ts";
+import { type CallContext, nodeCaller, timeLeftMs } from "../context.ts";
 import { withNames } from "../convert.ts";
 
 const MOST = 1_000;
@@ -44,13 +44,8 @@ async function notesOf(context: CallContext, wanted: Wanted): Promise<EntryMessa
 }
 
 async function askOther(context: CallContext, node: Node, wanted: Wanted): Promise<EntryMessage[]> {
-  const client = context.hooks.nodeClient(node.id, node.apiAddress);
-  try {
-    const limits = { timeoutMs: Math.min(NODE_LIMIT_MS, timeLeftMs(context)), signal: context.signal };
-    return (await client.call("AuditService", "GetAuditNotes", wanted, limits)).entries;
-  } finally {
-    client.close();
-  }
+  const limits = { timeoutMs: Math.min(NODE_LIMIT_MS, timeLeftMs(context)), signal: context.signal };
+  return (await nodeCaller(context.hooks, node)("AuditService", "GetAuditNotes", wanted, limits)).entries;
 }
 
 export const auditLogMethods: Pick<ServiceMethods<"AuditService", CallContext>, "ListAuditEntries" | "GetAuditNotes"> = {

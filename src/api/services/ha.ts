@@ -9,7 +9,7 @@ import type { Node } from "../../model/node.ts";
 import { settingsOf } from "../../model/placement/placement.ts";
 import { faultsOfProof } from "../../model/placement/tolerance-check.ts";
 import { describeImpossible, describeLoss } from "../../model/placement/tolerance-text.ts";
-import { goalOf } from "../../model/placement/tolerance.ts";
+import { goalOf, isAway } from "../../model/placement/tolerance.ts";
 import type { Impossible, ToleranceGoal } from "../../model/placement/tolerance.ts";
 import { lockLeftBy } from "../../model/storage/mount.ts";
 import type { View } from "../../model/view.ts";
@@ -125,7 +125,7 @@ interface Loss {
 }
 
 function lossesOf(view: View, zone: string, named: readonly Node[], together: boolean): Loss[] {
-  const living = [...view.nodes.values()].filter((node) => node.state !== "removed" && node.state !== "joining" && !isSilent(node));
+  const living = [...view.nodes.values()].filter((node) => node.state !== "removed" && node.state !== "joining" && !isAway(node));
   const nodes = living.toSorted((a, b) => a.peerId - b.peerId);
   if (zone !== "") {
     const lost = nodes.filter((node) => node.zone === zone);
@@ -142,12 +142,8 @@ function lossesOf(view: View, zone: string, named: readonly Node[], together: bo
 /** How many nodes vote, how many of them are silent, and how many more may fail before there is no quorum. */
 export function quorumOf(view: View): { voters: number; silent: number; mayFail: number } {
   const voters = [...view.nodes.values()].filter((node) => node.role === "voter" && node.state !== "removed");
-  const silent = voters.filter(isSilent).length;
+  const silent = voters.filter(isAway).length;
   return { voters: voters.length, silent, mayFail: Math.max(0, voters.length - silent - (Math.floor(voters.length / 2) + 1)) };
-}
-
-function isSilent(node: Node): boolean {
-  return node.state === "unreachable" || node.state === "fenced";
 }
 
 function withDisabled(view: View, nodes: readonly Node[]): View {

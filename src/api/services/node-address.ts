@@ -9,7 +9,7 @@ import { nodeAt } from "../../base/rpc/shown-certificates.ts";
 import { isAnswering } from "../../model/node.ts";
 import { usageOf } from "../../model/placement/capacity.ts";
 import { actorOf } from "../identity.ts";
-import { type CallContext, timeLeftMs } from "../context.ts";
+import { type CallContext, nodeCaller, timeLeftMs } from "../context.ts";
 import { toNode } from "../convert.ts";
 
 const DIAL_MS = 2_000;
@@ -67,15 +67,12 @@ async function onceHeard(context: CallContext, run: (timeoutMs: number) => Promi
 async function refuseUnreachable({ hooks, nodeId, signal, store }: CallContext, { apiAddress, peerAddress }: Addresses): Promise<void> {
   const voters = [...store.view().nodes.values()].filter((node) => node.id !== nodeId && node.role === "voter" && isAnswering(node));
   const asked = voters.map(async (node) => {
-    const client = hooks.nodeClient(node.id, node.apiAddress);
     try {
       const request = { addresses: [apiAddress, peerAddress] };
-      const { unreachable: missed } = await client.call("NodeService", "ReachNode", request, { timeoutMs: REACH_MS, signal });
+      const { unreachable: missed } = await nodeCaller(hooks, node)("NodeService", "ReachNode", request, { timeoutMs: REACH_MS, signal });
       return missed.length === 0 ? [] : [`${node.name} does not reach it at ${missed.join(" and ")}`];
     } catch {
       return [];
-    } finally {
-      client.close();
     }
   });
   const problems = (await Promise.all(asked)).flat();

@@ -34,8 +34,7 @@ const REMOVAL_WAIT_MS = 8_000;
 /** Finds the node, proposes the command, and returns the node as it is then. */
 async function change(
   context: CallContext,
-  name: string,
-  requestId: string,
+  { node: name, requestId }: { node: string; requestId: string },
   command: (nodeId: string) => Command,
   purpose: Purpose = "use",
 ): Promise<{ node: NodeMessage }> {
@@ -113,10 +112,8 @@ export const nodeService: ServiceMethods<"NodeService", CallContext> = {
     }
   },
 
-  DisableNode: (request, context) =>
-    change(context, request.node, request.requestId, (nodeId) => ({ type: "node.enable", nodeId, enabled: false })),
-  EnableNode: (request, context) =>
-    change(context, request.node, request.requestId, (nodeId) => ({ type: "node.enable", nodeId, enabled: true })),
+  DisableNode: (request, context) => change(context, request, (nodeId) => ({ type: "node.enable", nodeId, enabled: false })),
+  EnableNode: (request, context) => change(context, request, (nodeId) => ({ type: "node.enable", nodeId, enabled: true })),
 
   async UpdateNode(request, context) {
     const twice = request.removeLabels.find((key) => Object.hasOwn(request.setLabels, key));
@@ -134,7 +131,7 @@ export const nodeService: ServiceMethods<"NodeService", CallContext> = {
       requireProof(callerOf(context), "allowing a node to vote", "recent");
     }
     const edit = { labels, zone, partition, ...(voter === null ? {} : { voter }) };
-    return await change(context, request.node, request.requestId, (nodeId) => ({ type: "node.edit", nodeId, ...edit }));
+    return await change(context, request, (nodeId) => ({ type: "node.edit", nodeId, ...edit }));
   },
 
   async DrainNode(request, context) {
@@ -148,7 +145,7 @@ export const nodeService: ServiceMethods<"NodeService", CallContext> = {
       reasons,
     }));
     const parallel = request.parallel === 0 ? DEFAULT_DRAIN_PARALLEL : request.parallel;
-    const answer = await change(context, request.node, request.requestId, (nodeId) => ({
+    const answer = await change(context, request, (nodeId) => ({
       type: "node.drain",
       nodeId,
       limitMs,
@@ -158,7 +155,7 @@ export const nodeService: ServiceMethods<"NodeService", CallContext> = {
     return { ...answer, steps };
   },
   UndrainNode: (request, context) =>
-    change(context, request.node, request.requestId, (nodeId) => ({
+    change(context, request, (nodeId) => ({
       type: "node.undrain",
       nodeId,
       why: `ended by ${actorOf(context.identity)}`,
@@ -169,8 +166,7 @@ export const nodeService: ServiceMethods<"NodeService", CallContext> = {
     if (request.confirmed) {
       const { node } = await change(
         context,
-        request.node,
-        request.requestId,
+        request,
         (nodeId) => ({ type: "node.fence", nodeId, proof: { kind: "operator", nodeId, user } }),
         "destroy",
       );
@@ -178,8 +174,7 @@ export const nodeService: ServiceMethods<"NodeService", CallContext> = {
     }
     const { node } = await change(
       context,
-      request.node,
-      request.requestId,
+      request,
       (nodeId) => ({ type: "fence.begin", nodeId, why: `ordered by ${user}`, auto: false }),
       "destroy",
     );
@@ -197,8 +192,7 @@ export const nodeService: ServiceMethods<"NodeService", CallContext> = {
     const user = actorOf(context.identity);
     const answer = await change(
       context,
-      request.node,
-      request.requestId,
+      request,
       (nodeId) => ({
         type: "node.remove",
         nodeId,

@@ -6,8 +6,6 @@ import { checkDefinition } from "../../model/definition.ts";
 import { defaultNetwork, withBridges } from "../../model/network/network.ts";
 import { imageSources } from "../../model/storage/image.ts";
 import { usualPool } from "../../model/storage/pool.ts";
-import { parseSetting } from "../../model/settings.ts";
-import type { Settings } from "../../model/settings.ts";
 import { explainVm } from "../../placing/explain.ts";
 import { exportPlanFile } from "../../placing/export.ts";
 import { replay } from "../../placing/replay.ts";
@@ -22,6 +20,7 @@ import { toDecision, toRebalance, toReplayed, toVerdict, toWhatIf, toWhyNot } fr
 import { nodeName } from "../convert.ts";
 import { findNode, findVm, stateOf } from "../lookup.ts";
 import { runPaced, runPacedOnce } from "../pacer.ts";
+import { parseSettings } from "../../model/parse-settings.ts";
 
 export const schedulerService: ServiceMethods<"SchedulerService", CallContext> = {
   async ExplainVm(request, context) {
@@ -51,7 +50,7 @@ export const schedulerService: ServiceMethods<"SchedulerService", CallContext> =
     const state = stateOf(view);
     const { fromRevision: from, toRevision: to } = request;
     if (from < 0 || to < 0) throw invalid("from_revision", "expected revisions");
-    const settings = settingsFrom(request.settings);
+    const settings = parseSettings(request.settings, "settings.");
     const plans = await runPacedOnce(context, () => replay(state, { from, to: to === 0 ? Infinity : to, settings }));
     return { plans: plans.map((one) => toReplayed(view, one)), oldestRevision: historyBegins(state), read: info };
   },
@@ -93,15 +92,3 @@ export const schedulerService: ServiceMethods<"SchedulerService", CallContext> =
     return { text: await runPacedOnce(context, () => exportPlanFile(stateOf(view), { history: request.history })), read: info };
   },
 };
-
-function settingsFrom(wanted: Record<string, string>): Partial<Settings> {
-  const faults: Violation[] = [];
-  const settings: Record<string, string | number> = {};
-  for (const [key, value] of Object.entries(wanted)) {
-    const parsed = parseSetting(key, value);
-    if (parsed.ok) settings[parsed.key] = parsed.value;
-    else faults.push({ field: `settings.${key}`, message: `expected ${parsed.expected}, not ${JSON.stringify(value)}` });
-  }
-  if (faults.length > 0) throw new RoostError({ kind: "invalid", violations: faults });
-  return settings;
-}

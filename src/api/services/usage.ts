@@ -8,7 +8,7 @@ import { type Rates, stepFor, USAGE_KEPT_MS } from "../../model/usage.ts";
 import type { View } from "../../model/view.ts";
 import type { Vm } from "../../model/vm.ts";
 import { requireRight } from "../auth.ts";
-import { type CallContext, timeLeftMs } from "../context.ts";
+import { type CallContext, nodeCaller, timeLeftMs } from "../context.ts";
 import { renderMetrics } from "../metrics.ts";
 import { findNode, findVm } from "../lookup.ts";
 import { seenVdcs } from "../vdc-scope.ts";
@@ -65,14 +65,7 @@ export const usageService: ServiceMethods<"UsageService", CallContext> = {
   async GetMetrics(request, context) {
     const { store, nodeId, hooks } = context;
     const node = request.node === "" ? null : findNode(store.view(), request.node);
-    if (node !== null && node.id !== nodeId) {
-      const client = hooks.nodeClient(node.id, node.apiAddress);
-      try {
-        return await client.call("UsageService", "GetMetrics", {}, limitsOf(context));
-      } finally {
-        client.close();
-      }
-    }
+    if (node !== null && node.id !== nodeId) return await nodeCaller(hooks, node)("UsageService", "GetMetrics", {}, limitsOf(context));
     const { user, system } = process.cpuUsage();
     const own = {
       cpuSeconds: (user + system) / 1e6,

@@ -9,7 +9,7 @@ import type { Node } from "../../model/node.ts";
 import type { View } from "../../model/view.ts";
 import { type DiskDefinition, VM_LIMITS, type VmDefinition } from "../../model/vm.ts";
 import { checkMacs } from "../candidates.ts";
-import { answeredBefore, type CallContext, propose, readState, timeLeftMs } from "../context.ts";
+import { answeredBefore, type CallContext, nodeCaller, propose, readState, timeLeftMs } from "../context.ts";
 import { toVm } from "../convert.ts";
 import { askNode } from "../create-plan.ts";
 import { findNode } from "../lookup.ts";
@@ -49,19 +49,10 @@ function adopted({ store, identity }: CallContext, id: string): ReturnType<typeo
 
 async function describe(context: CallContext, node: Node, name: string): Promise<ForeignDefinition> {
   if (node.id === context.nodeId) return await context.hooks.describeForeign(name);
-  const client = context.hooks.nodeClient(node.id, node.apiAddress);
-  try {
-    const answer = await client.call(
-      "NodeService",
-      "DescribeForeign",
-      { name },
-      { timeoutMs: timeLeftMs(context), signal: context.signal },
-    );
-    // The node is of this version or a newer one, and has the words from its own driver.
-    return answer as ForeignDefinition;
-  } finally {
-    client.close();
-  }
+  const limits = { timeoutMs: timeLeftMs(context), signal: context.signal };
+  const answer = await nodeCaller(context.hooks, node)("NodeService", "DescribeForeign", { name }, limits);
+  // The node is of this version or a newer one, and has the words from its own driver.
+  return answer as ForeignDefinition;
 }
 
 function definitionOf(view: View, node: Node, found: ForeignDefinition, name: string): VmDefinition {

@@ -165,8 +165,7 @@ async function migrate(request: MigrateVmRequest__Output, context: CallContext):
   const node = findNode(view, request.node);
   requireUnforced(view, vm, node, request.force);
   await propose(context, { type: "vm.rehome", vmId: vm.id, nodeId: node.id }, request.requestId);
-  const after = context.store.view();
-  return { vm: toVm(after, after.vms.get(vm.id) ?? gone(vm), context.identity), task: "" };
+  return { vm: currentVm(context, vm), task: "" };
 }
 
 async function migrateLive(
@@ -191,8 +190,7 @@ async function migrateLive(
   const force = request.force && clusterLevel(view) >= HARDENED_LEVEL ? { force: true as const } : {};
   const chosen = move ?? { nodeId: node?.id ?? "", generation: vm.claim?.generation ?? 0 };
   const { taskIds } = await propose(context, { type: "vm.migrate", vmId: vm.id, ...chosen, ...force, why: "" }, request.requestId);
-  const after = context.store.view();
-  return { vm: toVm(after, after.vms.get(vm.id) ?? gone(vm), context.identity), task: taskIds?.[0] ?? "" };
+  return { vm: currentVm(context, vm), task: taskIds?.[0] ?? "" };
 }
 
 /** The guest loses its memory, or the whole VM is deleted. */
@@ -231,8 +229,7 @@ async function desire(
   const wish = { ...(revision === 0 ? {} : { revision }), ...(keepDisks ? { keepDisks } : {}), ...(keepVolumes ? { keepVolumes } : {}) };
   const command = { type: "vm.desire", vmId: vm.id, action: resolved, nodeId, ...wish } as const;
   const { taskIds } = await propose(context, command, requestId);
-  const after = context.store.view();
-  return { vm: toVm(after, after.vms.get(vm.id) ?? gone(vm), context.identity), task: taskIds?.[0] ?? "" };
+  return { vm: currentVm(context, vm), task: taskIds?.[0] ?? "" };
 }
 
 /** A start does not move a VM. If the user names another node than that of the VM, the answer says how to move it. */
@@ -254,6 +251,12 @@ function asBefore(
   const [id = ""] = ids;
   const vm = view.vms.get(id);
   return { vm: vm === undefined ? { id, name, state: "deleted" } : toVm(view, vm, identity), task: taskIds[0] ?? "" };
+}
+
+/** The VM as it is after a command. */
+function currentVm({ store, identity }: CallContext, vm: Vm): VmMessage {
+  const view = store.view();
+  return toVm(view, view.vms.get(vm.id) ?? gone(vm), identity);
 }
 
 /** A VM that was deleted at once has no row any more. */
@@ -395,8 +398,7 @@ export const vmService: ServiceMethods<"VmService", CallContext> = {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const vm = findVm(view, request.vm);
     await propose(context, { type: "vm.migrate-abort", vmId: vm.id, why: `by ${actorOf(context.identity)}` }, request.requestId);
-    const after = context.store.view();
-    return { vm: toVm(after, after.vms.get(vm.id) ?? gone(vm), context.identity) };
+    return { vm: currentVm(context, vm) };
   },
   ShutdownVm: (request, context) => desire(context, request.vm, request.force ? "force-shutdown" : "shutdown", request.requestId),
   DeleteVm: ({ vm, requestId, revision, now, force, keepVolumes }, context) =>
@@ -408,8 +410,7 @@ export const vmService: ServiceMethods<"VmService", CallContext> = {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const vm = findVm(view, request.vm);
     await propose(context, { type: "vm.protect", vmId: vm.id, protected: request.protected }, request.requestId);
-    const after = context.store.view();
-    return { vm: toVm(after, after.vms.get(vm.id) ?? gone(vm), context.identity) };
+    return { vm: currentVm(context, vm) };
   },
   PauseVm: (request, context) => desire(context, request.vm, "pause", request.requestId),
   UnpauseVm: (request, context) => desire(context, request.vm, "unpause", request.requestId),
@@ -420,8 +421,7 @@ export const vmService: ServiceMethods<"VmService", CallContext> = {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const vm = findVm(view, request.vm);
     await propose(context, { type: "vm.replace-disks", vmId: vm.id, targets: request.disks }, request.requestId);
-    const after = context.store.view();
-    return { vm: toVm(after, after.vms.get(vm.id) ?? gone(vm), context.identity) };
+    return { vm: currentVm(context, vm) };
   },
 
   async MoveDisks({ vm: name, pool, requestId }, context) {
@@ -429,8 +429,7 @@ export const vmService: ServiceMethods<"VmService", CallContext> = {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const vm = findVm(view, name);
     const { taskIds } = await propose(context, { type: "vm.move-disks", vmId: vm.id, pool }, requestId);
-    const after = context.store.view();
-    return { vm: toVm(after, after.vms.get(vm.id) ?? gone(vm), context.identity), task: taskIds?.[0] ?? "" };
+    return { vm: currentVm(context, vm), task: taskIds?.[0] ?? "" };
   },
 
   async *WatchVm(request, context) {

@@ -256,7 +256,7 @@ export function addSettingsCommands(program: RoostCommand, io: Io): void {
     .sessionAction(async (session, key: string) => {
       const rows = await all(session);
       const row = rows.find((setting) => setting.key === key);
-      if (row === undefined) {
+      if (row === undefined)
         throw notFound(
           "setting",
           key,
@@ -265,7 +265,6 @@ export function addSettingsCommands(program: RoostCommand, io: Io): void {
             rows.map((setting) => setting.key),
           )}`,
         );
-      }
       if (session.isStructured) return session.print(session.json("Setting")(row));
       io.out(
         `${row.description}\n\n${facts([

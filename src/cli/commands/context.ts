@@ -4,8 +4,7 @@ import { endText, parseDuration } from "../../base/units.ts";
 import type { RoostCommand } from "../command.ts";
 import { certificateOf, contextsDir, contextText, currentContext, readContext } from "../context.ts";
 import type { Io } from "../io.ts";
-import { parseFormat, printList } from "../output.ts";
-import type { GlobalOptions } from "../session.ts";
+import { printList } from "../output.ts";
 
 export function addContextCommands(program: RoostCommand, io: Io, listDir: (path: string) => Promise<string[]>): void {
   const context = program.command("context").description("which cluster this command line calls, and as which user");
@@ -68,7 +67,7 @@ export function addContextCommands(program: RoostCommand, io: Io, listDir: (path
       );
       await printList(
         io,
-        parseFormat(command.optsWithGlobals<GlobalOptions>().output),
+        command.outputFormat(),
         rows,
         [
           { header: "NAME", cell: (row) => row.name },

@@ -22,7 +22,7 @@ import type { DaemonOptions, Handlers } from "../handlers.ts";
 import { confirm, YES } from "../confirm.ts";
 import type { Io } from "../io.ts";
 import { readToken, TOKEN_HELP } from "../join-token.ts";
-import { parseFormat, printList, printValue } from "../output.ts";
+import { printList, printValue } from "../output.ts";
 import type { GlobalOptions } from "../session.ts";
 import { withSession } from "../session.ts";
 import { facts } from "../table.ts";
@@ -203,7 +203,7 @@ function addConfigCommands(program: RoostCommand, io: Io): void {
         const [value, source] = typeof fixed[name] === "string" ? [fixed[name], "identity"] : [values[name], sources[name]];
         return { key: name, value, source, default: initial, environment: env, flag, expected, about };
       });
-      const format = parseFormat(command.optsWithGlobals<GlobalOptions>().output);
+      const format = command.outputFormat();
       const [only] = rows;
       if (key === undefined || only === undefined) {
         return printList(

@@ -7,7 +7,7 @@ import { EXIT, Exit } from "../exit.ts";
 import type { Handlers } from "../handlers.ts";
 import { paint } from "../io.ts";
 import type { Io } from "../io.ts";
-import { parseFormat, printValue } from "../output.ts";
+import { printValue } from "../output.ts";
 import { type GlobalOptions, withSession } from "../session.ts";
 
 /** Looking at every node twice takes longer than other calls. */
@@ -55,7 +55,7 @@ async function isNobodyHere(io: Io, command: RoostCommand, thrown: unknown): Pro
 
 async function checkHost(io: Io, handlers: Handlers, data: string | undefined, command: RoostCommand): Promise<void> {
   const findings = await handlers.checkHost(data === undefined ? {} : { data });
-  const format = parseFormat(command.optsWithGlobals<GlobalOptions>().output);
+  const format = command.outputFormat();
   if (format === "json" || format === "yaml")
     await printValue(io, format, { findings: findings.map(({ what, do: hint, ...rest }) => ({ ...rest, message: what, hint })) });
   else {

@@ -78,7 +78,7 @@ function printSteps(session: Session, steps: readonly DrainStep__Output[]): Prom
   );
 }
 
-async function getNode(session: Session, name: string): Promise<Node__Output> {
+export async function getNode(session: Session, name: string): Promise<Node__Output> {
   const { node } = await session.call("NodeService", "GetNode", { node: name, consistency: session.consistency });
   if (node === null) throw notFound("node", name);
   return node;

@@ -12,7 +12,6 @@ import { followTask } from "../follow-task.ts";
 import type { Handlers } from "../handlers.ts";
 import type { Io } from "../io.ts";
 import { timeText } from "../moment.ts";
-import { printValue } from "../output.ts";
 import type { Column } from "../output.ts";
 import { eachOf, findAll, showEach } from "../session.ts";
 import type { Session } from "../session.ts";
@@ -110,10 +109,10 @@ async function captureImage(session: Session, name: string, source: string | und
 
 /** Says what became of an import. */
 async function told(session: Session, name: string, taskId: string, wait: boolean): Promise<void> {
-  const { io, format } = session;
+  const { io } = session;
   if (wait) await followTask(session, { id: taskId, name }, { onward: false });
-  if (format === "json" || format === "yaml")
-    return await printValue(io, format, session.json("ImportImageResponse")({ image: await getImage(session, name), taskId }));
+  if (session.isStructured)
+    return await session.print(session.json("ImportImageResponse")({ image: await getImage(session, name), taskId }));
   io.out(`${name}: ${wait ? "imported" : `import asked (${taskId}); roost task watch ${taskId} follows it`}\n`);
 }
 

@@ -5,7 +5,7 @@ import type { RoostCommand } from "../command.ts";
 import { connectTo } from "../context.ts";
 import type { Handlers } from "../handlers.ts";
 import type { Io } from "../io.ts";
-import { parseFormat, printValue } from "../output.ts";
+import { printValue } from "../output.ts";
 import type { GlobalOptions, Session } from "../session.ts";
 import { table } from "../table.ts";
 
@@ -14,7 +14,7 @@ const MOVE_MS = 30_000;
 
 /** The node itself is asked, because only it can listen at the address, and report it. */
 export async function moveNode(session: Session, flags: GlobalOptions, name: string, address: string): Promise<void> {
-  const { io, call, client, limits, format } = session;
+  const { io, call, client, limits } = session;
   // The state of this node is enough, because it may be the node that nobody reaches any more.
   const { node, read } = await call("NodeService", "GetNode", { node: name, consistency: "CONSISTENCY_STALE" });
   if (node === null) throw notFound("node", name);
@@ -24,7 +24,7 @@ export async function moveNode(session: Session, flags: GlobalOptions, name: str
   try {
     const answer = await target.call("NodeService", "SetNodeAddress", { address }, { ...limits, timeoutMs: MOVE_MS });
     if (answer.node === null) return;
-    if (format === "json" || format === "yaml") return await printValue(io, format, session.json("Node")(answer.node));
+    if (session.isStructured) return await session.print(session.json("Node")(answer.node));
     io.out(`${answer.node.name}: reached at ${answer.node.apiAddress}; it also answers at ${node.apiAddress} until its agent restarts\n`);
   } catch (thrown) {
     const error = asRoostError(thrown);
@@ -63,7 +63,7 @@ If the agents run, move one node after the other: roost node set n1 --address 10
       }
       const dataDir = options.data ?? io.env["ROOST_DATA"] ?? CONFIG_RULES.data.initial;
       const answer = await handlers.readdress({ dataDir, addresses });
-      const format = parseFormat(command.optsWithGlobals<GlobalOptions>().output);
+      const format = command.outputFormat();
       if (format === "json" || format === "yaml") return printValue(io, format, answer);
       const rows = answer.nodes.map(({ name, from, to }) => [name, from, to]);
       io.out(

@@ -1,5 +1,5 @@
 /** roost node … */
-import { invalid, notFound } from "../../base/errors.ts";
+import { invalid } from "../../base/errors.ts";
 import { refuseShortPrefix } from "../../base/ids.ts";
 import { allPages } from "../../base/pages.ts";
 import { endText, formatBytes, formatDuration, formatMib } from "../../base/units.ts";
@@ -8,19 +8,20 @@ import type { Usage__Output } from "../../gen/roost/v1/usage.ts";
 import type { RoostCommand } from "../command.ts";
 import { confirm, YES } from "../confirm.ts";
 import type { Handlers } from "../handlers.ts";
-import { paint } from "../io.ts";
-import type { Colour, Io } from "../io.ts";
+import { paint, statePainter } from "../io.ts";
+import type { Io } from "../io.ts";
 import { timeText } from "../moment.ts";
 import type { Column } from "../output.ts";
 import { eachOf, findAll, showEach } from "../session.ts";
 import type { GlobalOptions, Session } from "../session.ts";
 import { facts } from "../table.ts";
 import { usageNow, usageText } from "../usage.ts";
-import { addDrainCommands, drainText } from "./drain.ts";
+import { addDrainCommands, drainText, getNode } from "./drain.ts";
 import { addFencingCommands } from "./fencing.ts";
 import { addReaddress, moveNode } from "./node-address.ts";
+import { formatPairs } from "../../base/pair.ts";
 
-const COLOURS: Record<string, Colour> = {
+const paintState = statePainter({
   ready: "green",
   "not-ready": "red",
   unreachable: "red",
@@ -29,12 +30,7 @@ const COLOURS: Record<string, Colour> = {
   disabled: "yellow",
   draining: "yellow",
   joining: "yellow",
-};
-
-function paintState(io: Io, state: string): string {
-  const colour = COLOURS[state];
-  return colour === undefined ? state : paint(io, colour, state);
-}
+});
 
 function isParked(io: Io, node: Node__Output): boolean {
   return node.parkedUntilMs > io.nowMs();
@@ -79,12 +75,6 @@ export async function listNodes({ call, consistency }: Session): Promise<Node__O
     (pageToken) => call("NodeService", "ListNodes", { consistency, pageToken }),
     (answer) => answer.nodes,
   );
-}
-
-async function getNode(session: Session, name: string): Promise<Node__Output> {
-  const { node } = await session.call("NodeService", "GetNode", { node: name, consistency: session.consistency });
-  if (node === null) throw notFound("node", name);
-  return node;
 }
 
 function topologyText(node: Node__Output): string {
@@ -132,12 +122,7 @@ function nodeText(io: Io, node: UsedNode): string {
       ["May vote", node.nonVoter ? `no; to allow it: roost node set ${node.name} --voter` : ""],
       ["Zone", node.zone],
       ["Partition", node.partition],
-      [
-        "Labels",
-        Object.entries(node.labels)
-          .map(([key, value]) => `${key}=${value}`)
-          .join(","),
-      ],
+      ["Labels", formatPairs(node.labels)],
       ["API", node.apiAddress],
       ["Peers", node.peerAddress],
       ["Joined", timeText(node.joinedAtMs)],
@@ -147,12 +132,7 @@ function nodeText(io: Io, node: UsedNode): string {
       ["CPUs", node.cpus === 0 ? "" : `${node.cpus} × ${node.cpuModel} (${node.arch}), ${node.cpusUsed} vCPUs placed`],
       ["Topology", topologyText(node)],
       ["Load", usageText(node.usage) || loadText(node)],
-      [
-        "Values",
-        Object.entries(node.values)
-          .map(([key, value]) => `${key}=${value}`)
-          .join(", "),
-      ],
+      ["Values", formatPairs(node.values, ", ")],
       [
         "Memory",
         node.memoryMib === 0

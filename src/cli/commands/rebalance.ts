@@ -6,8 +6,8 @@ import type { RoostCommand } from "../command.ts";
 import { EXIT, Exit } from "../exit.ts";
 import { followTask } from "../follow-task.ts";
 import type { Io } from "../io.ts";
-import { parseFormat, printValue } from "../output.ts";
-import type { GlobalOptions, Session } from "../session.ts";
+import { printValue } from "../output.ts";
+import type { Session } from "../session.ts";
 import { withSession } from "../session.ts";
 import { facts, table } from "../table.ts";
 
@@ -65,7 +65,7 @@ export function addRebalance(cluster: RoostCommand, io: Io): void {
       await withSession(io, command, async (session) => {
         const answer = await session.call("SchedulerService", "PlanRebalance", { ...limits, consistency: session.consistency });
         if (flags.execute === true) await execute(session, answer.steps);
-        const form = parseFormat(command.optsWithGlobals<GlobalOptions>().output);
+        const form = command.outputFormat();
         if (form === "json" || form === "yaml") return printValue(io, form, session.json("PlanRebalanceResponse")(answer));
         io.out(
           summary(answer) + (answer.steps.length === 0 ? "" : `\n${flags.explain === true ? proofs(answer) : stepTable(answer.steps)}`),

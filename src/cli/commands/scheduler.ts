@@ -12,8 +12,8 @@ import type { Handlers, OfflineAnswer } from "../handlers.ts";
 import { paint } from "../io.ts";
 import type { Io } from "../io.ts";
 import { timeText } from "../moment.ts";
-import { parseFormat, printValue } from "../output.ts";
-import type { GlobalOptions, Session } from "../session.ts";
+import { printValue } from "../output.ts";
+import type { Session } from "../session.ts";
 import { withSession } from "../session.ts";
 import { facts, table } from "../table.ts";
 import { parseVmFile } from "../definition-file.ts";
@@ -197,7 +197,7 @@ function addOffline(scheduler: RoostCommand, io: Io, handlers: Handlers): void {
 }
 
 async function printOffline(io: Io, command: RoostCommand, answer: OfflineAnswer): Promise<void> {
-  const format = parseFormat(command.optsWithGlobals<GlobalOptions>().output);
+  const format = command.outputFormat();
   if (format === "json" || format === "yaml") return printValue(io, format, answer.json);
   io.out(table(answer.table.head, answer.table.rows));
 }

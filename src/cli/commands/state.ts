@@ -10,8 +10,7 @@ import { EXIT, Exit } from "../exit.ts";
 import type { Handlers } from "../handlers.ts";
 import { type Io, paint } from "../io.ts";
 import { timeText } from "../moment.ts";
-import { parseFormat, printValue } from "../output.ts";
-import type { GlobalOptions } from "../session.ts";
+import { printValue } from "../output.ts";
 import { facts, table } from "../table.ts";
 
 /** A big state on a slow line. */
@@ -197,7 +196,7 @@ function names(text: unknown): string[] {
 }
 
 async function tell(io: Io, command: RoostCommand, answer: object, text: string): Promise<void> {
-  const format = parseFormat(command.optsWithGlobals<GlobalOptions>().output);
+  const format = command.outputFormat();
   if (format === "json" || format === "yaml") await printValue(io, format, answer);
   else io.out(text);
 }

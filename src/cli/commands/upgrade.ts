@@ -11,7 +11,7 @@ import type { RoostCommand } from "../command.ts";
 import { connectLasting, connectTo } from "../context.ts";
 import type { FileAnswer, Handlers } from "../handlers.ts";
 import type { Io } from "../io.ts";
-import { parseFormat, printList } from "../output.ts";
+import { printList } from "../output.ts";
 import { type GlobalOptions, type Session, withSession } from "../session.ts";
 
 /** Half of what a call may carry. */
@@ -44,7 +44,7 @@ New features are there when all nodes have the new version. Until then every nod
     .action(async (file: string, options: { all?: boolean; data?: string }, command: RoostCommand) => {
       const path = file.startsWith("/") ? file : `${io.env["PWD"] ?? process.cwd()}/${file}`;
       if (options.all === true) return await withSession(io, command, (session) => upgradeAll(session, command, handlers, path));
-      const format = parseFormat(command.optsWithGlobals<GlobalOptions>().output);
+      const format = command.outputFormat();
       const answer = await handlers.upgrade(path, options.data ?? io.env["ROOST_DATA"] ?? CONFIG_RULES.data.initial);
       await print(io, format, [{ node: answer.node, from: answer.from, to: answer.to, result: answer.isSame ? "same" : "done" }]);
     });

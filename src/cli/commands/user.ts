@@ -83,9 +83,9 @@ function userText(user: User__Output, nowMs: number): string {
 
 /** Who calls, also where he is no user: root on a node, or anybody before there are users. */
 async function showCaller(session: Session): Promise<void> {
-  const { io, call, format } = session;
+  const { io, call } = session;
   const caller = await call("UserService", "GetCaller", {});
-  if (format === "json" || format === "yaml") return printValue(io, format, session.json("GetCallerResponse")(caller));
+  if (session.isStructured) return session.print(session.json("GetCallerResponse")(caller));
   io.out(
     facts([
       ["You are", caller.name],
@@ -210,7 +210,7 @@ For a job that may restart the VMs of one vdc and nothing else:
 `,
     )
     .sessionAction(async (session, name: string, options: RoleFlags & { user?: string; only?: string[]; ttl?: string; out?: string }) => {
-      const { call, format } = session;
+      const { call } = session;
       const ttl = options.ttl === undefined ? null : parseDuration(options.ttl);
       if (ttl !== null && !ttl.ok) throw invalid("--ttl", `expected ${ttl.expected}`);
       const file = options.out === undefined ? null : await io.createFile(options.out);
@@ -237,8 +237,8 @@ For a job that may restart the VMs of one vdc and nothing else:
         await file.write(new TextEncoder().encode(text));
         await file.commit();
       }
-      if (format === "json" || format === "yaml")
-        return printValue(io, format, session.json("CreateUserTokenResponse")({ ...made, token: file === null ? made.token : "" }));
+      if (session.isStructured)
+        return session.print(session.json("CreateUserTokenResponse")({ ...made, token: file === null ? made.token : "" }));
       const { info } = made;
       if (info !== null) {
         const only = info.allowedMethods.length === 0 ? "" : `; of what changes something, only ${info.allowedMethods.join(", ")}`;

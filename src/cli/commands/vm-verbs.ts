@@ -10,7 +10,6 @@ import { addUndelete } from "./trash.ts";
 import { confirm, YES } from "../confirm.ts";
 import { followTask } from "../follow-task.ts";
 import type { Io } from "../io.ts";
-import { printValue } from "../output.ts";
 import { eachOf, findAll } from "../session.ts";
 import type { Session } from "../session.ts";
 import { stateLine } from "../state-line.ts";
@@ -82,7 +81,7 @@ async function doToEach(
   call: (id: string) => Promise<Answer>,
   says: (vm: Vm__Output) => string = stateLine,
 ): Promise<void> {
-  const { io, format } = session;
+  const { io } = session;
   const done = new Map<string, Vm__Output>();
   try {
     await eachOf(io, vms, async ({ id, name }) => {
@@ -95,7 +94,7 @@ async function doToEach(
   } finally {
     // In the order in which they were named, not in that of the answers.
     const rows = vms.flatMap(({ name }) => done.get(name) ?? []);
-    if (format === "json" || format === "yaml") await printValue(io, format, rows.map(session.json("Vm")));
+    if (session.isStructured) await session.print(rows.map(session.json("Vm")));
     else for (const vm of rows) io.out(`${vm.name}: ${says(vm)}${vm.tasks.length === 0 ? "" : ` (${vm.tasks.join(", ")})`}\n`);
     // A person could take the state from before the task for a refusal.
     const [open] = rows.flatMap(({ tasks }) => tasks);

@@ -6,8 +6,8 @@ import type { Nic__Output, Vm__Output } from "../../gen/roost/v1/vm.ts";
 import { changesOf } from "../../base/definition-changes.ts";
 import type { RoostCommand } from "../command.ts";
 import { stateLine } from "../state-line.ts";
-import { paint } from "../io.ts";
-import type { Colour, Io } from "../io.ts";
+import { paint, statePainter } from "../io.ts";
+import type { Io } from "../io.ts";
 import { timeText } from "../moment.ts";
 import { printLine } from "../output.ts";
 import type { Column } from "../output.ts";
@@ -28,13 +28,9 @@ import { addSshCommands } from "./vm-ssh.ts";
 import { addVncCommand } from "./vm-vnc.ts";
 import { addVmVerbs, getVm, listAll, WAIT } from "./vm-verbs.ts";
 import type { SeenVm } from "./vm-verbs.ts";
+import { formatPairs } from "../../base/pair.ts";
 
-const STATE_COLOURS: Record<string, Colour> = { running: "green", failed: "red", unknown: "red", recovering: "yellow", pending: "yellow" };
-
-export function paintState(io: Io, state: string): string {
-  const colour = STATE_COLOURS[state];
-  return colour === undefined ? state : paint(io, colour, state);
-}
+export const paintState = statePainter({ running: "green", failed: "red", unknown: "red", recovering: "yellow", pending: "yellow" });
 
 /** Without a quorum VMs under HA do not keep running, and nobody can write down that they stopped. */
 function mayHaveEnded(vm: SeenVm): boolean {
@@ -60,7 +56,7 @@ function columns(io: Io): Column<UsedVm>[] {
     { header: "HA", cell: (vm) => (isProtected(vm) ? "yes" : vm.ha?.code === "not-running" ? "" : "no") },
     { header: "GENERATION", cell: (vm) => formatGeneration(vm.generation), right: true, wide: true },
     { header: "ID", cell: (vm) => vm.id, wide: true },
-    { header: "LABELS", cell: (vm) => labelText(vm.definition?.labels ?? {}), wide: true },
+    { header: "LABELS", cell: (vm) => formatPairs(vm.definition?.labels ?? {}), wide: true },
     { header: "AGE", cell: (vm) => formatDuration(io.nowMs() - vm.createdAtMs), right: true },
     { header: "NOTE", cell: noteOf },
   ];
@@ -83,12 +79,6 @@ function quiescedText({ quiescedBy, quiescedUntilMs }: Vm__Output): string {
 
 function nicText({ mac, bridge, network, ip }: Nic__Output): string {
   return network === "" ? `Nic ${mac}: bridge ${bridge}\n` : `Nic ${mac}: network ${network}, ${ip}\n`;
-}
-
-function labelText(labels: Record<string, string>): string {
-  return Object.entries(labels)
-    .map(([key, value]) => `${key}=${value}`)
-    .join(",");
 }
 
 /** The most important information: why the VM is not in the wanted state, otherwise its first warning. */
@@ -171,7 +161,7 @@ function vmText(io: Io, vm: UsedVm): string {
       ["TPM", definition?.tpm === true ? "yes" : ""],
       ["System", definition?.os ?? ""],
       ["Uses", usageText(vm.usage)],
-      ["Labels", labelText(definition?.labels ?? {})],
+      ["Labels", formatPairs(definition?.labels ?? {})],
       ["Failures", vm.failures === 0 ? "" : String(vm.failures)],
       ["Tasks", vm.tasks.length === 0 ? "" : `${vm.tasks.join(", ")} (roost task show ${vm.tasks[0] ?? ""})`],
       ["Protected", definition?.protected === true ? "yes: it cannot be deleted" : ""],

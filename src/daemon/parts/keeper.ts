@@ -2,7 +2,7 @@
 import { KeeperClient } from "../../agent/keeper/client.ts";
 import { parseGuardian } from "../../agent/keeper/guardian.ts";
 import { type AsService, ensureKeeper } from "../../agent/keeper/process.ts";
-import { asRoostError, RoostError } from "../../base/errors.ts";
+import { asRoostError, invalid } from "../../base/errors.ts";
 import type { View } from "../../model/view.ts";
 import { guardianWord } from "../host-check.ts";
 import { ownProgram } from "../../base/process/own-program.ts";
@@ -23,8 +23,7 @@ export interface KeeperPart {
 /** @param view the state as the agent before left it */
 export async function startKeeper({ config, stopping, log }: PartContext, { cluster }: View): Promise<KeeperPart> {
   const guardian = guardianWord(config);
-  if (parseGuardian(guardian) === null)
-    throw new RoostError({ kind: "invalid", violations: [{ field: "--guardian", message: `unknown guardian ${guardian}` }] });
+  if (parseGuardian(guardian) === null) throw invalid("--guardian", `unknown guardian ${guardian}`);
   const client = new KeeperClient({ dataDir: config.data });
   const command: [string, ...string[]] = [
     ...ownProgram(),
