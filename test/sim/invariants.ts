@@ -11,7 +11,6 @@ import { CALLERS_KEPT } from "../../src/state/caller-answers.ts";
 import { isReport } from "../../src/state/rights.ts";
 import type { State } from "../../src/state/state.ts";
 import { Checks, Violation } from "./checks.ts";
-import { peerOf } from "./founding.ts";
 import type { SimNode } from "./node.ts";
 
 /** What a register was from an index on. */
@@ -30,8 +29,9 @@ export class Invariants {
   /** By request id: index of the first entry with it, which is the one that counts. */
   readonly #first = new Map<string, number>();
   readonly #removed = new Set<string>();
-  /** Node ids, as of the newest committed entry. */
-  #voters = new Set<string>();
+  /** Peer ids, as of the newest committed entry. */
+  #voters: readonly number[] = [];
+  readonly #nodes: () => readonly SimNode[];
   readonly #versions = new Map<string, Version[]>();
   /** All rows by index, at some of them. */
   readonly #tables = new Map<number, { rows: string[]; peerId: number }>();
@@ -44,13 +44,17 @@ export class Invariants {
   readonly #votes = new Map<string, number>();
   readonly terms = new Set<number>();
 
+  constructor(nodes: () => readonly SimNode[]) {
+    this.#nodes = nodes;
+  }
+
   /** Highest index that any main thread was given. */
   get highest(): number {
     return this.#checks.highest;
   }
 
   setVoters(peerIds: readonly number[]): void {
-    this.#voters = new Set(peerIds.map((peerId) => peerOf(peerId).nodeId));
+    this.#voters = peerIds;
   }
 
   leads(node: SimNode, raft: Raft): void {
@@ -85,7 +89,8 @@ export class Invariants {
     const { requestId, origin, command } = decodeEnvelope(data);
     if (this.#first.has(requestId) || this.#removed.has(origin)) return;
     // A node that does not vote may only report about itself.
-    if (!this.#voters.has(origin) && !isReport(command.type)) return;
+    const votes = this.#nodes().some(({ peer }) => peer.nodeId === origin && this.#voters.includes(peer.peerId));
+    if (!votes && !isReport(command.type)) return;
     this.#first.set(requestId, index);
     if (command.type === "node.removed") this.#removed.add(command.nodeId);
     const change = this.#effect(command);

@@ -55,7 +55,7 @@ class RaftSimulation implements NodeWorld, ClientWorld, OperatorWorld {
   readonly queue = new EventQueue();
   readonly random: Random;
   readonly trace: Trace;
-  readonly invariants = new Invariants();
+  readonly invariants: Invariants = new Invariants(() => this.nodes);
   readonly network: SimNetwork;
   readonly signsProofs: boolean;
   readonly #hostile: boolean;
