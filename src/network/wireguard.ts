@@ -2,7 +2,7 @@
 import { createPrivateKey, generateKeyPairSync } from "node:crypto";
 import { mkdir, readFile, rename, writeFile } from "node:fs/promises";
 import { dirname } from "node:path";
-import { RoostError, precondition } from "../base/errors.ts";
+import { type RoostError, precondition } from "../base/errors.ts";
 import { formatIp } from "../model/network/address.ts";
 import { WIREGUARD_PORT } from "../model/network/forward.ts";
 import { VXLAN_BYTES } from "../model/network/network.ts";

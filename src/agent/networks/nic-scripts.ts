@@ -1,7 +1,7 @@
 /** Runs a NIC's script when the NIC comes up on this node (NET-3). A definition only chooses among the programs of the host's owner (SEC-10). */
 import { stat } from "node:fs/promises";
 import { join } from "node:path";
-import { asRoostError, RoostError, precondition } from "../../base/errors.ts";
+import { asRoostError, type RoostError, precondition } from "../../base/errors.ts";
 import { cleanEnvironment, runProgram } from "../../base/process/run.ts";
 import { whyNotTrusted } from "../../base/process/trusted.ts";
 import type { DomainDevices } from "../../hypervisor/driver.ts";

@@ -4,7 +4,7 @@ import { chmod, mkdtemp, rename, rm, rmdir } from "node:fs/promises";
 import { connect, createServer, type Server, type Socket } from "node:net";
 import { dirname, join } from "node:path";
 import { splitListen } from "../config.ts";
-import { RoostError, precondition } from "../errors.ts";
+import { type RoostError, precondition } from "../errors.ts";
 
 /** After this idle time the kernel checks whether the client is still there. */
 const KEEPALIVE_MS = 60_000;

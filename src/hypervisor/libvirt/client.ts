@@ -2,7 +2,7 @@
  * A libvirt connection that reconnects by itself (VM-17). It registers for life-cycle events. When the daemon goes away, it tells its listeners
  * `disconnected` and tries again, with longer and longer pauses. When events arrive again, it tells them `connected`.
  */
-import { RoostError, asRoostError, unavailable } from "../../base/errors.ts";
+import { type RoostError, asRoostError, unavailable } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import { Connection } from "./connection.ts";
 import { constants } from "./protocol.gen.ts";

@@ -4,7 +4,7 @@
  * refused (arrived-parts.ts).
  */
 import { basename } from "node:path";
-import { RoostError, precondition, invalid } from "../../base/errors.ts";
+import { type RoostError, precondition, invalid } from "../../base/errors.ts";
 import type { DomainSpec } from "../driver.ts";
 import { someOf } from "../../base/some-of.ts";
 import { adoptedXml } from "./adopted-xml.ts";
