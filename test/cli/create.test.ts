@@ -33,6 +33,6 @@ t.test("the list has a warning's first words, and the VM's own page all of them"
   await cli.run(["pool", "create", "fast", "--path", "/srv/fast"]);
   cli.files.set("-", "name: a\ncpus: 1\nmemory: 64MiB\ndisks: [{pool: fast, size: 1GiB}]\n");
   await cli.run(["vm", "create", "-f", "-", "--stopped"]);
-  t.match((await cli.run(["vm", "list"])).out, /pool fast is local to a node\n$/);
-  t.match((await cli.run(["vm", "show", "a"])).out, /Warning: pool fast is local to a node: if that node dies/);
+  t.match((await cli.run(["vm", "list"])).out, /  not protected\n$/);
+  t.match((await cli.run(["vm", "show", "a"])).out, /Warning: not protected: pool fast is local to a node, so/);
 });

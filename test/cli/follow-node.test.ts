@@ -47,7 +47,7 @@ t.test("a drain, until nothing is left", async (t) => {
   const ended = await told(host, ["node", "drain", "n2", "--watch"], [["0 VMs left\n", () => host.run(["node", "undrain", "n2"])]]);
   t.equal(ended.code, 8);
   t.match(ended.err, /the drain of n2 has ended/);
-  const late = await told(host, ["node", "drain", "n2", "--watch", "--timeout", "100ms"], []);
+  const late = await told(host, ["node", "drain", "n2", "--watch", "--timeout", "1s"], []);
   t.equal(late.code, 8);
   t.match(late.err, /n2 is not empty yet; the drain continues/);
 });
