@@ -1,6 +1,6 @@
 /** What callers may do (USR-1, SEC-3). methods.ts says what each method needs. */
 import { IMMIGRATE_METHOD } from "../agent/migration/wire.ts";
-import { denied, invalid, RoostError } from "../base/errors.ts";
+import { denied, invalid, type RoostError } from "../base/errors.ts";
 import { hiddenIn } from "../base/plain-text.ts";
 import { someOf } from "../base/some-of.ts";
 import { formatDuration } from "../base/units.ts";

@@ -1,6 +1,6 @@
 /** The API on the network: one set of services behind the local socket, behind the TLS port, and behind other doors such as REST. */
 import { IMMIGRATE_METHOD } from "../agent/migration/wire.ts";
-import { asRoostError, denied, RoostError } from "../base/errors.ts";
+import { asRoostError, denied, type RoostError } from "../base/errors.ts";
 import { grantsText, hasRole } from "../model/access/rights.ts";
 import { serviceDefinition } from "../base/rpc/rpc.ts";
 import type { ServiceMethods, ServiceName, TlsIdentity } from "../base/rpc/rpc.ts";

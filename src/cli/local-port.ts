@@ -1,6 +1,6 @@
 /** A port of this machine that leads to a VM, for programs that can only connect to an address. */
 import { createServer, type Socket } from "node:net";
-import { asRoostError, precondition, RoostError } from "../base/errors.ts";
+import { asRoostError, precondition, type RoostError } from "../base/errors.ts";
 import type { RpcClient } from "../base/rpc/rpc-client.ts";
 import type { ConsoleTarget } from "../gen/roost/v1/console.ts";
 

@@ -2,7 +2,7 @@
 import { mkdtemp, rm, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { type NodeConfig, socketPath } from "../base/config.ts";
-import { precondition, RoostError } from "../base/errors.ts";
+import { precondition, type RoostError } from "../base/errors.ts";
 import { createClient, type RpcClient } from "../base/rpc/rpc-client.ts";
 import { someOf } from "../base/some-of.ts";
 import type { Identity } from "../cluster/joining/identity.ts";

@@ -1,6 +1,6 @@
 /** Reads the secrets of a state beside a stopped agent: with the node's own key, or with the recovery key (SEC-9). */
 import { readFile } from "node:fs/promises";
-import { asRoostError, invalid, precondition, RoostError } from "../base/errors.ts";
+import { asRoostError, invalid, precondition, type RoostError } from "../base/errors.ts";
 import { newKeyPair } from "../base/sealed.ts";
 import { knownNodeKey, nodeKey } from "../cluster/secrets/node-key.ts";
 import { openRecovery } from "../cluster/secrets/recovery-key.ts";

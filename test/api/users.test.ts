@@ -441,7 +441,8 @@ tap.test("only operators see what a guest is told in secret", async (t) => {
   });
   const told: string[] = [];
   const io = { out: () => {}, err: (text: string) => void told.push(text), env: {} };
-  await exportVms({ client: vic, io, format: "yaml", limits: LIMITS } as unknown as Session, ["web1"]);
+  const call: Session["call"] = (service, method, request) => vic.call(service, method, request, LIMITS);
+  await exportVms({ call, io, format: "yaml" } as unknown as Session, ["web1"]);
   t.match(told.join(""), /web1 is left without context.password, .*: only operators of vdc web see that/);
 });
 

@@ -2,7 +2,7 @@
 import { createPublicKey, type KeyObject, verify } from "node:crypto";
 import { readdir, readFile, stat } from "node:fs/promises";
 import { join } from "node:path";
-import { asRoostError, denied, precondition, RoostError } from "../../base/errors.ts";
+import { asRoostError, denied, precondition, type RoostError } from "../../base/errors.ts";
 import { whyNotTrusted } from "../../base/process/trusted.ts";
 import { CHECKSUMS_FILE, type ReleaseSignature, SIGNATURE_FILE } from "../../base/release.ts";
 
