@@ -43,7 +43,7 @@ export function newVm(
     generation: by.cluster.generation * GENERATIONS_PER_CLUSTER_GENERATION,
     // An adopted one has its disks already.
     homeNodeId: hardware === undefined ? null : nodeId,
-    ...protectionOf(definition, localPools, by.cluster.level),
+    ...protectionOf(definition, localPools),
     failures: 0,
     retryAtMs: 0,
     history: [{ state, atMs: by.atMs, nodeId: null, generation: 0, why: `created by ${by.actor}` }],
@@ -54,22 +54,19 @@ export function newVm(
 /**
  * Whether HA recovers a VM with this definition.
  * @param localPools as for a new VM
- * @param level of the cluster, because all replicas must write the same row
  */
-export function protectionOf(definition: VmDefinition, localPools: readonly string[], level: number): Pick<Vm, "underHa" | "warnings"> {
+export function protectionOf(definition: VmDefinition, localPools: readonly string[]): Pick<Vm, "underHa" | "warnings"> {
   const { ha } = definition;
   return {
     underHa: ha.enabled ?? localPools.length === 0,
-    warnings: localPools.length > 0 && ha.enabled !== false ? [whyUnprotected(definition, localPools, level)] : [],
+    warnings: localPools.length > 0 && ha.enabled !== false ? [whyUnprotected(definition, localPools)] : [],
   };
 }
 
-function whyUnprotected({ name, disks }: VmDefinition, localPools: readonly string[], level: number): string {
+function whyUnprotected({ name, disks }: VmDefinition, localPools: readonly string[]): string {
   const pools = localPools.join(", ");
   const help = disks.some((disk) => isOwnDisk(disk) && localPools.includes(disk.pool))
     ? `roost vm move-disks ${name} --pool POOL moves its disks to a shared pool`
     : "it uses a file there in place, and a copy in a shared pool would help";
-  return level < 4
-    ? `pool ${pools} is local to a node: if that node dies the VM cannot be recovered elsewhere`
-    : `not protected: pool ${pools} is local to a node, so the VM is off for as long as that node is; ${help} (docs/pools.md)`;
+  return `not protected: pool ${pools} is local to a node, so the VM is off for as long as that node is; ${help} (docs/pools.md)`;
 }

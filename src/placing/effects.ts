@@ -6,7 +6,6 @@ import { policiesOf } from "../model/placement/policy.ts";
 import { moveAmong, withDisksIn } from "../model/storage/disk-move.ts";
 import type { Effect } from "../base/dry-run-result.ts";
 import type { Vm } from "../model/vm.ts";
-import { clusterLevel } from "../state/levels.ts";
 import type { State } from "../state/state.ts";
 import { definitionObstacle } from "./forecast.ts";
 import { findHaLosses } from "./verdict.ts";
@@ -81,7 +80,7 @@ function withDisksMoved(was: Side, is: Side): { would: string; after: Side } | n
   const { state, vm } = is;
   const definition = withDisksIn(vm.definition, task.targetPool);
   const local = localPool(state, definition);
-  const { underHa } = protectionOf(definition, local === null ? [] : [local], clusterLevel(state));
+  const { underHa } = protectionOf(definition, local === null ? [] : [local]);
   const node = state.nodes.get(task.targetNodeId ?? "")?.name ?? "";
   const would = `stay off while ${node} copies the disks to pool ${task.targetPool}; the old files then go into the trash`;
   return { would, after: { state, vm: { ...vm, definition, underHa } } };

@@ -158,7 +158,7 @@ export function redefined(tx: Transaction, vm: Vm, shape: Shape): Vm {
  * loses HA only when the claim ends, because a deadline is never disarmed.
  */
 export function reassessHa(tx: Transaction, vm: Vm): Vm {
-  const { underHa, warnings } = protectionOf(vm.definition, localPools(tx, vm), tx.needCluster().level);
+  const { underHa, warnings } = protectionOf(vm.definition, localPools(tx, vm));
   if (vm.claim === null) return { ...vm, warnings, underHa };
   return { ...vm, warnings, underHa: vm.underHa || (underHa && tx.hasLevel(HARDENED_LEVEL)) };
 }
