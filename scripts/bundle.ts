@@ -15,10 +15,10 @@ import { parseArgs } from "node:util";
 import { build as esbuild } from "esbuild";
 import { WORKERS, workerAsset } from "../src/base/process/worker.ts";
 import { VERSION } from "../src/base/version.ts";
-import { LICENSES, PAGE_ASSET } from "../src/web/page-files.ts";
-import { licensesOf } from "./bundle/licenses.ts";
+import { LICENSES_PATH, UI_BUNDLE } from "../src/web/page-files.ts";
+import { collectLicenses } from "./bundle/licenses.ts";
 import { embeddedAddon, embeddedProtos } from "./bundle/plugins.ts";
-import { buildPage, writePage } from "./ui.ts";
+import { buildUi, writeUiBundle } from "./ui.ts";
 
 const ROOT = join(import.meta.dirname, "..");
 
@@ -65,9 +65,9 @@ export async function buildBinary(options: BuildOptions): Promise<void> {
     assets[asset] = join(work, asset);
     inputs.push(...(await bundle(entry, assets[asset], options)));
   }
-  const page = await buildPage();
-  page.files.set(LICENSES, Buffer.from(licensesOf(ROOT, [...inputs, ...page.inputs])));
-  assets[PAGE_ASSET] = await writePage(work, page);
+  const page = await buildUi();
+  page.files.set(LICENSES_PATH, Buffer.from(collectLicenses(ROOT, [...inputs, ...page.inputs])));
+  assets[UI_BUNDLE] = await writeUiBundle(work, page);
 
   const node = baseNode(target, work);
   // pkg's types describe its command line only.

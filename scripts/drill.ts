@@ -10,7 +10,7 @@ import { spawn } from "node:child_process";
 import { availableParallelism, cpus, loadavg, release } from "node:os";
 import { join } from "node:path";
 import { parseArgs } from "node:util";
-import { atRandom, runBlips, stepByStep } from "../test/support/drill/blips.ts";
+import { randomSchedule, runBlips, sweepSchedule } from "../test/support/drill/blips.ts";
 import { DrillCluster } from "../test/support/drill/cluster.ts";
 import { type DrillOptions, runDrill, runSoak } from "../test/support/drill/drill.ts";
 import { type Kind, KINDS } from "../test/support/drill/faults.ts";
@@ -19,8 +19,8 @@ import { type DrillResult, percentile } from "../test/support/drill/judge.ts";
 import { runStorage } from "../test/support/drill/storage.ts";
 import { runZones } from "../test/support/drill/zones.ts";
 import { Lab } from "./lab/lab.ts";
-import { namespacesRefused } from "./lab/namespaces.ts";
-import { qemuOf } from "./lab/other-qemu.ts";
+import { checkNamespaces } from "./lab/namespaces.ts";
+import { ensureQemu } from "./lab/other-qemu.ts";
 
 const { values } = parseArgs({
   options: {
@@ -65,7 +65,7 @@ async function main(): Promise<number> {
   if (trials * kinds.length > MAX_TRIALS) throw new Error(`--trials: ${MAX_TRIALS} on one cluster at most, over all kinds`);
   const minutes = whole("minutes", 1, 10_000);
   const seed = whole("seed", 0, 2 ** 31);
-  const refused = await namespacesRefused();
+  const refused = await checkNamespaces();
   if (refused !== null) throw new Error(refused);
   say(`seed ${seed}; ${availableParallelism()} × ${cpus()[0]?.model ?? "?"}, Linux ${release()}, load ${loadavg()[0]!.toFixed(1)}`);
   const base = join("/tmp", `roost-drill-${process.pid}`);
@@ -86,15 +86,15 @@ async function main(): Promise<number> {
   process.on("SIGINT", () => void onSignal());
   process.on("SIGTERM", () => void onSignal());
   const { profile, set: settings } = values;
-  const qemu = values.qemu === "" || values.qemu.includes("/") ? values.qemu : await qemuOf(values.qemu, say);
+  const qemu = values.qemu === "" || values.qemu.includes("/") ? values.qemu : await ensureQemu(values.qemu, say);
   const [smallDisks, ownStorage] = [kinds.includes("disk-full"), kinds.includes("storage")];
-  cluster = await DrillCluster.up({ base, nodes, vmsPerNode, smallDisks, ownStorage, settings, profile, qemu, say });
+  cluster = await DrillCluster.up({ base, nodes, vmsPerNode, smallDisks, ownStorage, settings, profile, qemu, log: say });
   try {
     const results: [string, DrillResult][] = [];
     for (const [i, kind] of kinds.entries()) {
       if (stop.signal.aborted) break;
       if (kinds.length > 1) say(`${kind}, seed ${seed + i}`);
-      const result = await trialsOf(cluster, kind, { seed: seed + i, say, signal: stop.signal, trials, minutes });
+      const result = await trialsOf(cluster, kind, { seed: seed + i, log: say, signal: stop.signal, trials, minutes });
       results.push([kind, result]);
       report(kind, result, kinds.length > 1);
     }
@@ -113,8 +113,8 @@ type Options = Omit<DrillOptions, "kind"> & { minutes: number };
 
 function trialsOf(cluster: DrillCluster, kind: Kind | Other, options: Options): Promise<DrillResult> {
   if (kind === "soak") return busy(runSoak(cluster, options));
-  if (kind === "blip") return runBlips(cluster, atRandom, options);
-  if (kind === "deadline") return runBlips(cluster, stepByStep, options);
+  if (kind === "blip") return runBlips(cluster, randomSchedule, options);
+  if (kind === "deadline") return runBlips(cluster, sweepSchedule, options);
   if (kind === "storage") return runStorage(cluster, options);
   if (kind === "migrate") return runMigrations(cluster, options);
   return kind === "zone" ? runZones(cluster, options) : runDrill(cluster, { ...options, kind });

@@ -12,7 +12,7 @@ import { tmpdir } from "node:os";
 import { dirname, join, relative } from "node:path";
 import protobuf from "protobufjs";
 import { generateResourceProto, RESOURCE_PROTO } from "./gen/resource-proto.ts";
-import { typesOf } from "./gen/types.ts";
+import { generateTypes } from "./gen/types.ts";
 
 const ROOT = join(import.meta.dirname, "..");
 const PROTO = join(ROOT, "proto");
@@ -25,7 +25,7 @@ export function generate(out: string): void {
   const files = globSync("**/*.proto", { cwd: PROTO }).toSorted();
   if (files.length === 0) throw new Error(`no .proto file under ${PROTO}`);
   const root = load(files);
-  const texts = new Map([["descriptor.ts", descriptorSource(root)], ...typesOf(root, PROTO)]);
+  const texts = new Map([["descriptor.ts", descriptorSource(root)], ...generateTypes(root, PROTO)]);
   for (const [file, text] of texts) {
     mkdirSync(dirname(join(out, file)), { recursive: true });
     writeFileSync(join(out, file), text);
@@ -86,7 +86,7 @@ function listFiles(folder: string): string[] {
 }
 
 /** Paths that differ between two folders, with what is wrong with each. */
-export function compareFolders(expected: string, actual: string): string[] {
+export function compareDirs(expected: string, actual: string): string[] {
   const want = new Set(listFiles(expected));
   const have = new Set(listFiles(actual));
   const missing = [...want].filter((file) => !have.has(file)).map((file) => `${file} is missing`);
@@ -103,7 +103,7 @@ function main(args: string[]): void {
   try {
     const isProtoCurrent = updateResourceProto(args.includes("--check"));
     generate(fresh);
-    const differences = compareFolders(fresh, target);
+    const differences = compareDirs(fresh, target);
     if (args.includes("--check")) {
       for (const line of differences) process.stderr.write(`src/gen/${line}: run \`npm run gen\`\n`);
       process.exitCode = isProtoCurrent && differences.length === 0 ? 0 : 1;

@@ -13,8 +13,8 @@
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { lockedForMs, type PoolMount } from "../src/model/storage/mount.ts";
-import { type Images, makeImages } from "./nfs/images.ts";
+import { lockTimeoutMs, type PoolMount } from "../src/model/storage/mount.ts";
+import { type Images, buildImages } from "./nfs/images.ts";
 import { Machine } from "./machine/machine.ts";
 
 const LEASE_S = 10;
@@ -77,7 +77,7 @@ async function trials(server: Machine, client: Machine): Promise<void> {
   await kill(client);
   await takeOver(server);
   const tookMs = performance.now() - cutMs;
-  check(tookMs <= lockedForMs(mount), `the next owner has the lock ${(tookMs / 1_000).toFixed(0)} s after the cut`);
+  check(tookMs <= lockTimeoutMs(mount), `the next owner has the lock ${(tookMs / 1_000).toFixed(0)} s after the cut`);
   check(await isNextOwners(server), "the disk is the next owner's");
   await client.run("ip link set eth0 up; sleep 15");
   check(!(await isNextOwners(server)), "the cable is back, and what the next owner wrote is overwritten");
@@ -86,7 +86,7 @@ async function trials(server: Machine, client: Machine): Promise<void> {
   await write(client);
   client.stop();
   await takeOver(server);
-  client.goOn();
+  client.resume();
   await server.run("sleep 15");
   check(await isNextOwners(server), "its lock is lost, and nothing of the next owner's is overwritten");
   await kill(client);
@@ -123,7 +123,7 @@ async function main(): Promise<void> {
   };
   try {
     say("making the machines' file systems");
-    const images = await makeImages(work);
+    const images = await buildImages(work);
     say("booting");
     const both = [boot(images, "server"), boot(images, "client")] as const;
     // If one fails, the other is waited for, to be ended with the rest.

@@ -15,9 +15,9 @@ import { ensureGuest } from "./guest.ts";
 import { writeBootSectorDisk } from "./guest/boot-sector.ts";
 import { cloudImage } from "./guest/cloud-image.ts";
 import { ensureDebianGuest } from "./guest/debian.ts";
-import { answering, formCluster } from "./lab/cluster.ts";
+import { waitForAgent, formCluster } from "./lab/cluster.ts";
 import { DEFAULT_BASE, Lab, waitFor, type LabNode } from "./lab/lab.ts";
-import { BINARY, built } from "./lab/built.ts";
+import { BINARY, binaryStatus } from "./lab/built.ts";
 import { CHECKOUT, NODE } from "./lab/places.ts";
 import { createSteps, type Steps } from "./lab/progress.ts";
 import { run } from "./lab/run.ts";
@@ -90,7 +90,7 @@ async function quickstart(steps: Steps): Promise<void> {
   );
   await steps.step(`powering ${home.name} on again`, async () => {
     await home.powerOn();
-    await answering(home);
+    await waitForAgent(home);
   });
 
   say("What happened when, and whether another node may die now:");
@@ -135,7 +135,7 @@ async function hasKvm(lab: Lab): Promise<boolean> {
 
 /** Builds dist/roost unless it is newer than all that it is made of. */
 async function build(steps: Steps): Promise<void> {
-  if (built() === "fresh") return steps.line("dist/roost: kept, nothing it is made of has changed");
+  if (binaryStatus() === "fresh") return steps.line("dist/roost: kept, nothing it is made of has changed");
   await steps.step("building dist/roost", () => run([NODE, join(CHECKOUT, "scripts", "bundle.ts")], { cwd: CHECKOUT, timeoutMs: 240_000 }));
 }
 

@@ -11,8 +11,8 @@
 import "../test/support/own-network.ts";
 import { mkdirSync } from "node:fs";
 import { join } from "node:path";
-import { site } from "../test/support/browser.ts";
-import { nodeOfVm, SCENES } from "../test/support/scenes.ts";
+import { serveSite } from "../test/support/browser.ts";
+import { vmNodeId, SCENES } from "../test/support/scenes.ts";
 
 /** Some parts appear when they are read, and nothing says before that they will. */
 const DRAWN_MS = 300;
@@ -57,12 +57,12 @@ const ends: (() => unknown)[] = [];
 const scene = (Object.keys(SCENES) as (keyof typeof SCENES)[]).find((name) => words.includes(`--${name}`)) ?? "usual";
 const cluster = await SCENES[scene]();
 let hasDied = false;
-const web = await site({ teardown: (end) => void ends.unshift(end as () => unknown) }, cluster);
+const web = await serveSite({ teardown: (end) => void ends.unshift(end as () => unknown) }, cluster);
 for (const look of looks) {
   const { page, complaints } = await web.open(look);
   for (const path of asked.length > 0 ? asked : PAGES) {
     // The other pages show a cluster that is whole.
-    if (path === "/failovers" && !hasDied && scene === "usual") await cluster.die(nodeOfVm(cluster, "wiki"));
+    if (path === "/failovers" && !hasDied && scene === "usual") await cluster.failNode(vmNodeId(cluster, "wiki"));
     hasDied ||= path === "/failovers";
     await page.goto(web.origin + path);
     await page.waitForSelector("main h1");

@@ -10,7 +10,7 @@ import { simulateCore } from "../test/sim/core.ts";
 import { runHaSeed } from "../test/sim/ha.ts";
 import { runFencingSeed } from "../test/sim/ha-fencing.ts";
 import { runRecoverSeed } from "../test/sim/ha-recover.ts";
-import { MUTATIONS, runBroken } from "../test/sim/mutations.ts";
+import { MUTATIONS, runMutation } from "../test/sim/mutations.ts";
 import { SimFailure, simulateRaft } from "../test/sim/raft.ts";
 
 interface Run {
@@ -101,7 +101,7 @@ async function findMutations(name: string, first: number, patience: number): Pro
   for (const mutation of wanted) {
     let found: string | null = null;
     let seed = first;
-    for (; seed < first + patience && found === null; seed++) found = await runBroken(mutation, seed);
+    for (; seed < first + patience && found === null; seed++) found = await runMutation(mutation, seed);
     if (found === null) missed++;
     console.log(`${mutation.name}: ${found === null ? `not found in ${patience} seeds` : `after ${seed - first} seeds: ${found}`}`);
   }

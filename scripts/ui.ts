@@ -11,20 +11,20 @@ import { request } from "node:https";
 import { join } from "node:path";
 import { gzipSync } from "node:zlib";
 import { build } from "esbuild";
-import { PAGE_ASSET, typeOf } from "../src/web/page-files.ts";
+import { UI_BUNDLE, contentType } from "../src/web/page-files.ts";
 
 const ROOT = join(import.meta.dirname, "..");
 const SOURCE = join(ROOT, "src", "ui");
 const PORT = 7780;
 
-export interface Page {
+export interface UiBundle {
   /** By path, not compressed. What is imported by `import()` is a file of its own, which is loaded when it is needed. */
   files: Map<string, Buffer>;
   /** Paths of the sources, from the root of the source tree. */
   inputs: string[];
 }
 
-export async function buildPage(): Promise<Page> {
+export async function buildUi(): Promise<UiBundle> {
   const result = await build({
     entryPoints: ["app.tsx", "app.css", "console.tsx", "console.css"].map((name) => join(SOURCE, name)),
     outdir: "/",
@@ -46,12 +46,12 @@ export async function buildPage(): Promise<Page> {
 }
 
 /** Writes all files as one asset into `folder`, and returns its path. */
-export async function writePage(folder: string, page?: Page): Promise<string> {
-  const files = [...(page ?? (await buildPage())).files].map(([path, contents]) => [
+export async function writeUiBundle(folder: string, page?: UiBundle): Promise<string> {
+  const files = [...(page ?? (await buildUi())).files].map(([path, contents]) => [
     path,
     gzipSync(contents, { level: 9 }).toString("base64"),
   ]);
-  const path = join(folder, PAGE_ASSET);
+  const path = join(folder, UI_BUNDLE);
   mkdirSync(folder, { recursive: true });
   // Renamed in one step: a test may read it while another one builds it.
   writeFileSync(`${path}.${process.pid}`, JSON.stringify(Object.fromEntries(files)));
@@ -61,16 +61,16 @@ export async function writePage(folder: string, page?: Page): Promise<string> {
 
 /** Answers with the sources, and passes everything else on to the node that the link is of. */
 function serve(link: URL): void {
-  let page = buildPage();
+  let page = buildUi();
   createServer((asked, answer) => {
     const path = asked.url?.split("?")[0] ?? "/";
     if (/^\/(v1|session|login|metrics)\b/.test(path)) return passOn(link, asked, answer);
     const isPlace = !/\.(js|css|svg)$/.test(path);
-    if (isPlace) page = buildPage();
+    if (isPlace) page = buildUi();
     page.then(
       ({ files }) => {
         const name = files.has(path) ? path : "/index.html";
-        answer.setHeader("content-type", typeOf(name)).end(files.get(name));
+        answer.setHeader("content-type", contentType(name)).end(files.get(name));
       },
       (error: unknown) => answer.writeHead(500).end(String(error)),
     );
@@ -93,8 +93,8 @@ if (import.meta.main) {
   const [link] = process.argv.slice(2);
   if (link !== undefined) serve(new URL(link));
   else {
-    for (const [path, contents] of (await buildPage()).files)
+    for (const [path, contents] of (await buildUi()).files)
       process.stdout.write(`${path.padEnd(24)} ${(gzipSync(contents, { level: 9 }).length / 1024).toFixed(1).padStart(6)} KiB\n`);
-    process.stdout.write(`${await writePage(join(ROOT, "dist"))}\n`);
+    process.stdout.write(`${await writeUiBundle(join(ROOT, "dist"))}\n`);
   }
 }

@@ -16,7 +16,16 @@ import { join, relative } from "node:path";
 import { parseArgs } from "node:util";
 import { type Outcome, runCommand } from "./tests/command.ts";
 import { atIdlePriority, type Job, parseLane, runJobs } from "./tests/schedule.ts";
-import { closingLine, failedAssertions, type Judgement, judgeTest, type Tally, type Tier, tierOf, worthReading } from "./tests/tally.ts";
+import {
+  summaryLine,
+  failedAssertions,
+  type TestVerdict,
+  judgeTest,
+  type Tally,
+  type Tier,
+  getTier,
+  filterFailureOutput,
+} from "./tests/tally.ts";
 
 const ROOT = join(import.meta.dirname, "..");
 const LOG_DIR = join(ROOT, ".lab", "test-logs");
@@ -62,7 +71,7 @@ const failures: Failure[] = [];
 const skips: string[] = [];
 const tally: Tally = { passed: 0, failed: 0 };
 
-function report(name: string, outcome: Outcome, { tally: counted, skipped, reason }: Judgement): void {
+function report(name: string, outcome: Outcome, { tally: counted, skipped, reason }: TestVerdict): void {
   tally.passed += counted.passed;
   tally.failed += counted.failed;
   skips.push(...skipped.map((skip) => `${name}: ${skip}`));
@@ -73,7 +82,7 @@ function report(name: string, outcome: Outcome, { tally: counted, skipped, reaso
   const log = join(LOG_DIR, `${name.replaceAll(/[^\w.-]/g, "_")}.log`);
   mkdirSync(LOG_DIR, { recursive: true });
   writeFileSync(log, `${outcome.stdout}\n${outcome.stderr}\n${outcome.ending}\n`);
-  const text = `${reason ?? ""}\n${worthReading(outcome.stdout)}\n${outcome.stderr}`.trim();
+  const text = `${reason ?? ""}\n${filterFailureOutput(outcome.stdout)}\n${outcome.stderr}`.trim();
   failures.push({ name, text, assertions: [...failedAssertions(outcome.stdout), `full output: ${relative(ROOT, log)}`] });
 }
 
@@ -95,7 +104,7 @@ function checkJob({ name, command }: Check): Job {
 }
 
 function testJob(file: string): Job {
-  const isLong = tierOf(file) === "long";
+  const isLong = getTier(file) === "long";
   return {
     lane: isLong ? "exclusive" : parseLane(readFileSync(join(ROOT, file), "utf8")),
     async run(priority) {
@@ -140,7 +149,7 @@ async function main(args: string[]): Promise<void> {
   rmSync(LOG_DIR, { recursive: true, force: true });
   const wanted = (name: string): boolean => values.only === undefined || name.includes(values.only);
   const files = globSync("test/**/*.test.ts", { cwd: ROOT }).filter(wanted).toSorted();
-  const inTier = (tier: Tier): string[] => files.filter((file) => tierOf(file) === tier);
+  const inTier = (tier: Tier): string[] => files.filter((file) => getTier(file) === tier);
 
   // Real tests come before fast ones, because they take longer.
   const jobs: Job[] = [];
@@ -158,7 +167,7 @@ async function main(args: string[]): Promise<void> {
     process.stdout.write("nothing ran: no check or test has such a name\n");
   }
   process.stdout.write(`\n${((performance.now() - startedMs) / 1000).toFixed(0)} s\n`);
-  process.stdout.write(`${[`${skips.length} skipped`, ...skips.toSorted()].join("\n  ")}\n${closingLine(tally)}\n`);
+  process.stdout.write(`${[`${skips.length} skipped`, ...skips.toSorted()].join("\n  ")}\n${summaryLine(tally)}\n`);
   process.exitCode = tally.failed === 0 ? 0 : 1;
 }
 

@@ -8,11 +8,11 @@ import {
   deadFindings,
   eagerPackages,
   layerFindings,
-  importsOf,
+  listImports,
   linkFindings,
   purityFindings,
   sizeFindings,
-  withoutTexts,
+  stripLiterals,
   wordFindings,
 } from "../scripts/tidy/checks.ts";
 import { LAYERS, isPure, visibleFrom } from "../scripts/tidy/layers.ts";
@@ -47,7 +47,7 @@ t.test("imports are found in every form", (t) => {
     'const f = await import("./f.ts");',
     'const text = "from nowhere";',
   ].join("\n");
-  t.same(importsOf(source), [
+  t.same(listImports(source), [
     { specifier: "./a.ts", typeOnly: true, lazy: false },
     { specifier: "../b.ts", typeOnly: false, lazy: false },
     { specifier: "./c.ts", typeOnly: false, lazy: false },
@@ -111,10 +111,10 @@ t.test("purity: no time, chance, effects, async or node: modules, not even throu
 });
 
 t.test("texts are blanked out, code and line numbers are not", (t) => {
-  t.equal(withoutTexts("a // b\nc"), "a     \nc");
-  t.equal(withoutTexts("a /* b\n */ c"), "a     \n    c");
-  t.equal(withoutTexts('a("b\\"c") + d'), "a(      ) + d");
-  t.equal(withoutTexts("`a${b + { c: 1 }.c}d` + e"), "    b + { c: 1 }.c    + e");
+  t.equal(stripLiterals("a // b\nc"), "a     \nc");
+  t.equal(stripLiterals("a /* b\n */ c"), "a     \n    c");
+  t.equal(stripLiterals('a("b\\"c") + d'), "a(      ) + d");
+  t.equal(stripLiterals("`a${b + { c: 1 }.c}d` + e"), "    b + { c: 1 }.c    + e");
   t.end();
 });
 

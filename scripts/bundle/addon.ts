@@ -17,7 +17,7 @@ const FOLDER_KEY = "roost.addons";
  * The functions of an addon, which is opened when the first of them is used. At the import the agent does not know its data folder yet, and the
  * temporary folder may be mounted noexec.
  */
-export function addonAtFirstUse(name: string): object {
+export function lazyAddon(name: string): object {
   const opener = new Proxy({}, { get: (_, key) => Reflect.get(Object.setPrototypeOf(addon, loadAddon(name)) as object, key) as unknown });
   const addon = Object.create(opener) as object;
   return addon;
@@ -25,7 +25,7 @@ export function addonAtFirstUse(name: string): object {
 
 /** Opens the addon embedded as asset `name`; works on the main thread and in workers. */
 function loadAddon(name: string): object {
-  const folder = (getEnvironmentData(FOLDER_KEY) as string | undefined) ?? addonFolder(process.env);
+  const folder = (getEnvironmentData(FOLDER_KEY) as string | undefined) ?? addonDir(process.env);
   setEnvironmentData(FOLDER_KEY, folder);
   const path = extractAddon(name, new Uint8Array(getAsset(name)), folder);
   const module: { exports: object } = { exports: {} };
@@ -38,7 +38,7 @@ function loadAddon(name: string): object {
 }
 
 /** Where addons are written: in the data folder when ROOST_DATA names it (the daemon sets it), else per user under the temporary folder. */
-export function addonFolder(env: { readonly ROOST_DATA?: string | undefined }): string {
+export function addonDir(env: { readonly ROOST_DATA?: string | undefined }): string {
   if (env.ROOST_DATA !== undefined && env.ROOST_DATA !== "") return join(env.ROOST_DATA, "addons");
   return join(tmpdir(), `roost-addons-${userId()}`);
 }

@@ -12,7 +12,7 @@ const RULE = "=".repeat(80);
  * @param inputs paths of bundled files, from the root of the source tree
  * @throws if a package does not say its licence: then nobody may be given the binary
  */
-export function licensesOf(root: string, inputs: Iterable<string>): string {
+export function collectLicenses(root: string, inputs: Iterable<string>): string {
   const bundled = [...inputs].flatMap((path) => /^(?:.*\/)?node_modules\/(?:@[^/]+\/)?[^/]+/.exec(path) ?? []);
   const packages = [...new Set([...ALWAYS, ...bundled])]
     .map((folder) => packageIn(join(root, folder)))

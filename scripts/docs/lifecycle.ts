@@ -1,5 +1,5 @@
 /** docs/lifecycle.md as text, drawn from the one table in src/model/lifecycle.ts (VM-7). */
-import { legalActions, TRANSITIONS } from "../../src/model/lifecycle.ts";
+import { allowedActions, TRANSITIONS } from "../../src/model/lifecycle.ts";
 import type { VmState } from "../../src/model/vm.ts";
 
 const MEANINGS: Record<VmState, string> = {
@@ -22,7 +22,9 @@ const MEANINGS: Record<VmState, string> = {
 const STATES = Object.keys(TRANSITIONS) as VmState[];
 
 export function lifecyclePage(): string {
-  const rows = STATES.map((state) => `| \`${state}\` | ${MEANINGS[state]} | ${list(TRANSITIONS[state])} | ${list(legalActions(state))} |`);
+  const rows = STATES.map(
+    (state) => `| \`${state}\` | ${MEANINGS[state]} | ${list(TRANSITIONS[state])} | ${list(allowedActions(state))} |`,
+  );
   return `<!-- Made by scripts/docs.ts from src/model/lifecycle.ts; change that and run it. -->
 
 # The life cycle of a VM

@@ -8,7 +8,7 @@ import { parse } from "yaml";
 import { createClient, type RpcClient } from "../../src/base/rpc/rpc-client.ts";
 import { seededRandom } from "../../src/base/random.ts";
 import type { Random } from "../../src/base/random.ts";
-import { DEFINITIONS, jobsOf } from "../../src/model/task/task-definitions.ts";
+import { TASK_DEFINITIONS, flattenJobs } from "../../src/model/task/task-definitions.ts";
 import type { TaskAction } from "../../src/model/task/task.ts";
 import type { Task__Output } from "../../src/gen/roost/v1/task.ts";
 import type { Vm__Output } from "../../src/gen/roost/v1/vm.ts";
@@ -61,7 +61,7 @@ export async function runSamples(options: { seed: number; samples: number; tell:
   const test = { teardown: (end: () => Promise<void>) => void ends.push(end), comment: tell, passing: () => !failed, ok: () => undefined };
   try {
     const cluster = await clusterForTest(test, "faults");
-    await cluster.layButtonImage();
+    await cluster.writeButtonImage();
     const lab = await openLab(cluster);
     for (const [i, point] of points.entries()) {
       const text = pointText(point);
@@ -95,7 +95,7 @@ function pointsOf(random: Random, samples: number): Point[] {
   const order = [...ACTIONS].map((action) => ({ action, at: random.unit() })).toSorted((a, b) => a.at - b.at);
   return Array.from({ length: samples }, (_, i) => {
     const action = (order[i % order.length]?.action ?? "deploy") as Action;
-    const job = pick(jobsOf(DEFINITIONS[action])).name;
+    const job = pick(flattenJobs(TASK_DEFINITIONS[action])).name;
     return { action, job, when: pick(WHENS), fault: pick(FAULTS), delayMs: Math.floor(random.unit() * 150) };
   });
 }

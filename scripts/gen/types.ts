@@ -23,7 +23,7 @@ export type Sent<T> = T extends Buffer
 `;
 
 /** Texts by path under src/gen: one file for each .proto file, and the helper types that they share. */
-export function typesOf(root: protobuf.Root, protoFolder: string): Map<string, string> {
+export function generateTypes(root: protobuf.Root, protoFolder: string): Map<string, string> {
   const byFile = new Map<string, protobuf.ReflectionObject[]>();
   const collect = (space: protobuf.NamespaceBase): void => {
     for (const part of space.nestedArray) {

@@ -1,11 +1,11 @@
 /** How the agent of a lab's node is started and asked: the one place that knows roost's command lines. */
 import { dirname, join } from "node:path";
-import { environmentForLong } from "../../src/base/process/environment.ts";
-import { BINARY, built } from "./built.ts";
+import { daemonEnvironment } from "../../src/base/process/environment.ts";
+import { BINARY, binaryStatus } from "./built.ts";
 import { CHECKOUT, NODE } from "./places.ts";
 
 /** What a command line needs to know of a node. */
-export interface NodePlace {
+export interface NodeLocation {
   name: string;
   /** Address that the agent listens on. */
   ip: string;
@@ -29,7 +29,7 @@ export interface AgentCommand {
 let looked: string[] | null = null;
 
 /** Where the agent and all commands on the node find what is the node's. What a host notes of its node goes with the lab, its key as well. */
-export function foldersOf({ dataDir }: { dataDir: string }): { ROOST_DATA: string; ROOST_ETC: string } {
+export function nodeDirsEnv({ dataDir }: { dataDir: string }): { ROOST_DATA: string; ROOST_ETC: string } {
   return { ROOST_DATA: dataDir, ROOST_ETC: join(dirname(dataDir), "etc") };
 }
 
@@ -38,11 +38,11 @@ export function foldersOf({ dataDir }: { dataDir: string }): { ROOST_DATA: strin
  * Looked for once. @throws Error if dist/roost is older than its sources: what it did would be taken for what they do.
  */
 export function roostCommand(): string[] {
-  looked ??= whichRoost(process.env["ROOST_LAB_AGENT"], built);
+  looked ??= whichRoost(process.env["ROOST_LAB_AGENT"], binaryStatus);
   return looked;
 }
 
-export function whichRoost(wish: string | undefined, state: () => ReturnType<typeof built>): string[] {
+export function whichRoost(wish: string | undefined, state: () => ReturnType<typeof binaryStatus>): string[] {
   // The binary's own options (pkg.config.json), and no warnings.
   const flags = ["--disable-warning=ExperimentalWarning", "--max-semi-space-size=8", "--no-parallel-scavenge"];
   const source = [NODE, ...flags, join(CHECKOUT, "src", "main.ts")];
@@ -56,7 +56,7 @@ export function whichRoost(wish: string | undefined, state: () => ReturnType<typ
 }
 
 export function agentCommand(
-  node: NodePlace,
+  node: NodeLocation,
   start: AgentStart,
   extra: { args?: string[]; env?: Record<string, string> } = {},
 ): AgentCommand {
@@ -74,8 +74,8 @@ export function agentCommand(
     argv: [...roostCommand(), ...words, "--foreground", ...(extra.args ?? [])],
     env: {
       // The service's malloc settings, so that an agent in a lab uses as much memory as a real one.
-      ...environmentForLong<string>({}),
-      ...foldersOf(node),
+      ...daemonEnvironment<string>({}),
+      ...nodeDirsEnv(node),
       // The lab's shared folder, and what a node in namespaces has of its own.
       ROOST_POOL_FOLDERS: `${dirname(dirname(node.dataDir))},/var/lib/libvirt`,
       ...(start.kind === "join" ? { ROOST_TOKEN: start.token } : {}),
@@ -89,11 +89,11 @@ export function agentCommand(
  * A node in namespaces has a libvirtd, which may start a moment after the agent and so must not be looked for, and an init
  * that is its guardian. A node on loopback has neither.
  */
-function settings(node: NodePlace): Record<string, string> {
+function settings(node: NodeLocation): Record<string, string> {
   return node.port === null ? { ROOST_DRIVER: "libvirt", ROOST_GUARDIAN: "file" } : { ROOST_DRIVER: "simulated", ROOST_GUARDIAN: "none" };
 }
 
 /** Unix socket on which the node's agent answers its own host's CLI. */
-export function agentSocket(node: NodePlace): string {
+export function agentSocket(node: NodeLocation): string {
   return join(node.dataDir, "roost.sock");
 }

@@ -19,7 +19,7 @@ export async function formCluster(lab: Lab, progress: Progress = () => {}, witne
   const [first, ...others] = lab.nodes;
   if (first === undefined) throw new Error("a lab without nodes");
   await first.startAgent({ kind: "found" });
-  await answering(first);
+  await waitForAgent(first);
   await first.agentHasJoined();
   progress(`cluster: founded on ${first.name}`);
   // Plain tokens give a vote to the first three nodes only.
@@ -29,7 +29,7 @@ export async function formCluster(lab: Lab, progress: Progress = () => {}, witne
     others.map(async (node) => {
       const token = (await roostOn(first, ["token", "create", ...voter])).trim().split("\n").at(-1) ?? "";
       await node.startAgent({ kind: "join", token, witness: witnesses.includes(node.name) });
-      await answering(node);
+      await waitForAgent(node);
       await node.agentHasJoined();
       progress(`cluster: ${node.name} has joined`);
     }),
@@ -39,7 +39,7 @@ export async function formCluster(lab: Lab, progress: Progress = () => {}, witne
 }
 
 /** Until the node's agent answers, and the cluster calls the node ready. */
-export async function answering(node: LabNode): Promise<void> {
+export async function waitForAgent(node: LabNode): Promise<void> {
   await waitFor(
     `an answer of the agent on ${node.name} (its log: ${node.agentLogPath})`,
     async (saw) => {

@@ -7,11 +7,11 @@ import { createHash } from "node:crypto";
 import { closeSync, existsSync, openSync, readFileSync } from "node:fs";
 import { copyFile, mkdir, readFile, rename, rm, writeFile } from "node:fs/promises";
 import { join } from "node:path";
-import { freeSubnet, makePort, makeSwitch, networkNames, type NetworkNames, removeNetwork } from "./network.ts";
+import { freeSubnet, createPort, createSwitch, networkNames, type NetworkNames, removeNetwork } from "./network.ts";
 import { CHECKOUT, type Progress } from "./places.ts";
 import { readProcess } from "./processes.ts";
 import { run, type RunOptions, type RunResult, tryRun } from "./run.ts";
-import { Hopeless, waitFor } from "./wait.ts";
+import { AbortWaitError, waitFor } from "./wait.ts";
 
 const INIT = join(import.meta.dirname, "debian-init.sh");
 const CACHE = join(CHECKOUT, ".lab", "debian");
@@ -58,11 +58,11 @@ export class DebianHosts {
     const names = networkNames(base);
     const subnet = freeSubnet(base);
     await mkdir(join(base, "shared"), { recursive: true });
-    await makeSwitch(names, subnet);
+    await createSwitch(names, subnet);
     const hosts: DebianHost[] = [];
     for (let i = 1; i <= count; i++) {
       const host = new DebianHost({ name: `h${i}`, ip: `${subnet}.${i}`, root, folder: join(base, `h${i}`), netns: names.nodeNs(`h${i}`) });
-      await makePort(names, host.name, host.ip);
+      await createPort(names, host.name, host.ip);
       hosts.push(host);
     }
     return new DebianHosts(base, names, hosts);
@@ -112,7 +112,7 @@ export class DebianHost {
       `systemd of ${name}`,
       (saw) => {
         const said = readFileSync(join(folder, "init.log"), "utf8");
-        if (outer.exitCode !== null) throw new Hopeless(said);
+        if (outer.exitCode !== null) throw new AbortWaitError(said);
         saw(said);
         const [child] =
           outer.pid === undefined || !existsSync(`/proc/${outer.pid}`)

@@ -1,9 +1,9 @@
 /** What the lab stands on: namespaces of this machine, or plain processes on loopback where those are refused. */
-import type { NodePlace } from "./agent.ts";
+import type { NodeLocation } from "./agent.ts";
 import type { LabProcess } from "./processes.ts";
 
 /** A node's folders and addresses. */
-export interface LabPlace extends NodePlace {
+export interface LabNodeConfig extends NodeLocation {
   /** 1, 2, … */
   index: number;
   /** The node's own folder; `data`, `log` and `host` lie in it. */
@@ -19,23 +19,23 @@ export interface NetworkState {
 
 export type CutDirection = "in" | "out" | "both";
 
-export interface Ground {
+export interface LabBackend {
   readonly kind: "namespaces" | "loopback";
   /** Networks and folders that all nodes share; called once, before any powerOn. */
-  lay(places: readonly LabPlace[]): Promise<void>;
+  setUp(places: readonly LabNodeConfig[]): Promise<void>;
   /** Starts the node's init (and with it libvirtd, and the agent if the node has an agent.argv). Ends when it can be used. */
-  powerOn(place: LabPlace): Promise<void>;
+  powerOn(place: LabNodeConfig): Promise<void>;
   /** kill -9 of everything at once; ends when nothing of it is left. */
-  powerOff(place: LabPlace): Promise<void>;
-  isOn(place: LabPlace): boolean;
-  processes(place: LabPlace): LabProcess[];
+  powerOff(place: LabNodeConfig): Promise<void>;
+  isOn(place: LabNodeConfig): boolean;
+  processes(place: LabNodeConfig): LabProcess[];
   /** The command line that runs `argv` inside the node. */
-  inside(place: LabPlace, argv: readonly string[]): string[];
+  inside(place: LabNodeConfig, argv: readonly string[]): string[];
   /** Starts the agent from the node's agent.argv, or libvirtd, unless it runs. */
-  start(place: LabPlace, what: "agent" | "libvirtd"): Promise<void>;
-  cut(place: LabPlace, direction: CutDirection): Promise<void>;
-  heal(place: LabPlace): Promise<void>;
-  network(place: LabPlace): Promise<NetworkState>;
+  start(place: LabNodeConfig, what: "agent" | "libvirtd"): Promise<void>;
+  cut(place: LabNodeConfig, direction: CutDirection): Promise<void>;
+  heal(place: LabNodeConfig): Promise<void>;
+  network(place: LabNodeConfig): Promise<NetworkState>;
   /** Ends everything and takes away all but the base folder. Must also work on what a broken-off lab left. */
-  raze(places: readonly LabPlace[]): Promise<void>;
+  tearDown(places: readonly LabNodeConfig[]): Promise<void>;
 }

@@ -6,9 +6,9 @@ import { existsSync } from "node:fs";
 import { mkdir, readdir, readFile, rm, writeFile } from "node:fs/promises";
 import { join, resolve } from "node:path";
 import { RoostError } from "../../src/base/errors.ts";
-import type { Ground, LabPlace } from "./ground.ts";
-import { LoopbackGround } from "./loopback.ts";
-import { NamespaceGround, namespacesRefused } from "./namespaces.ts";
+import type { LabBackend, LabNodeConfig } from "./ground.ts";
+import { LoopbackBackend } from "./loopback.ts";
+import { NamespaceBackend, checkNamespaces } from "./namespaces.ts";
 import { freeSubnet } from "./network.ts";
 import { LabNode, type QemuProcess } from "./node.ts";
 import type { Progress } from "./places.ts";
@@ -37,7 +37,7 @@ interface LabRecord {
   ground: "namespaces" | "loopback";
   subnet: string;
   agentArgs: string[];
-  places: LabPlace[];
+  places: LabNodeConfig[];
 }
 
 export const DEFAULT_BASE = "/tmp/roost-lab";
@@ -48,13 +48,13 @@ const BASE_MAX_BYTES = 70;
 export class Lab {
   readonly base: string;
   readonly nodes: readonly LabNode[];
-  readonly #ground: Ground;
+  readonly #ground: LabBackend;
   readonly #record: LabRecord;
 
   private constructor(base: string, record: LabRecord) {
     this.base = base;
     this.#record = record;
-    this.#ground = record.ground === "namespaces" ? new NamespaceGround(base, record.subnet) : new LoopbackGround();
+    this.#ground = record.ground === "namespaces" ? new NamespaceBackend(base, record.subnet) : new LoopbackBackend();
     this.nodes = record.places.map((place) => new LabNode(place, this.#ground, record.agentArgs));
   }
 
@@ -88,13 +88,13 @@ export class Lab {
       );
     }
 
-    const refused = options.ground === "loopback" ? "asked for" : await namespacesRefused();
+    const refused = options.ground === "loopback" ? "asked for" : await checkNamespaces();
     if (refused !== null && options.ground === "namespaces")
       throw new RoostError({ kind: "precondition", reason: `no namespaces for a lab: ${refused}` });
     if (refused !== null) progress(`lab: on loopback with simulated VMs, without guardian and without networks to cut (${refused})`);
     const ground = refused === null ? "namespaces" : "loopback";
     const subnet = options.subnet ?? freeSubnet(base);
-    const places: LabPlace[] = [];
+    const places: LabNodeConfig[] = [];
     for (let index = 1; index <= count; index += 1) {
       const dir = join(base, `n${index}`);
       const address =
@@ -110,7 +110,7 @@ export class Lab {
     await writeFile(join(base, "lab.json"), `${JSON.stringify(record, null, 2)}\n`);
     const lab = new Lab(base, record);
     try {
-      await lab.#ground.lay(places);
+      await lab.#ground.setUp(places);
       // The first alone: it may have to find out about this machine's QEMU, which the others then know from it.
       const [first, ...others] = lab.nodes;
       await first?.powerOn();
@@ -176,7 +176,7 @@ export class Lab {
 
   /** Ends everything and removes it: processes, namespaces, networks, files. */
   async down(): Promise<void> {
-    await this.#ground.raze(this.#record.places);
+    await this.#ground.tearDown(this.#record.places);
     await rm(this.base, { recursive: true, force: true, maxRetries: 3 });
   }
 }

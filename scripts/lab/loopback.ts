@@ -7,21 +7,21 @@ import { closeSync, existsSync, openSync, readFileSync } from "node:fs";
 import { rm, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { RoostError } from "../../src/base/errors.ts";
-import type { Ground, LabPlace, NetworkState } from "./ground.ts";
-import { processesOfFolder, type LabProcess } from "./processes.ts";
-import { Hopeless, waitFor } from "./wait.ts";
+import type { LabBackend, LabNodeConfig, NetworkState } from "./ground.ts";
+import { listDirProcesses, type LabProcess } from "./processes.ts";
+import { AbortWaitError, waitFor } from "./wait.ts";
 
-export class LoopbackGround implements Ground {
+export class LoopbackBackend implements LabBackend {
   readonly kind = "loopback";
 
-  async lay(): Promise<void> {}
+  async setUp(): Promise<void> {}
 
-  async powerOn(place: LabPlace): Promise<void> {
+  async powerOn(place: LabNodeConfig): Promise<void> {
     await writeFile(join(place.dir, "on"), "");
     if (existsSync(join(place.dir, "agent.argv"))) await this.start(place, "agent");
   }
 
-  async powerOff(place: LabPlace): Promise<void> {
+  async powerOff(place: LabNodeConfig): Promise<void> {
     await rm(join(place.dir, "on"), { force: true });
     await waitFor(
       `the end of ${place.name}'s processes`,
@@ -42,19 +42,19 @@ export class LoopbackGround implements Ground {
     );
   }
 
-  isOn(place: LabPlace): boolean {
+  isOn(place: LabNodeConfig): boolean {
     return existsSync(join(place.dir, "on"));
   }
 
-  processes(place: LabPlace): LabProcess[] {
-    return processesOfFolder(place.dataDir);
+  processes(place: LabNodeConfig): LabProcess[] {
+    return listDirProcesses(place.dataDir);
   }
 
-  inside(_place: LabPlace, argv: readonly string[]): string[] {
+  inside(_place: LabNodeConfig, argv: readonly string[]): string[] {
     return [...argv];
   }
 
-  async start(place: LabPlace, what: "agent" | "libvirtd"): Promise<void> {
+  async start(place: LabNodeConfig, what: "agent" | "libvirtd"): Promise<void> {
     if (what === "libvirtd") throw unsupported("a libvirtd of the node's own");
     if (this.processes(place).some((one) => one.kind === "agent")) return;
     const [environment, words] = readFileSync(join(place.dir, "agent.argv"), "utf8").split(/^\n/m, 2);
@@ -72,8 +72,9 @@ export class LoopbackGround implements Ground {
     await waitFor(
       `the agent of ${place.name}`,
       () => {
-        if (failed !== undefined) throw new Hopeless(failed.message);
-        if (agent.exitCode !== null) throw new Hopeless(`it ended with code ${agent.exitCode}; see ${join(place.dir, "log", "agent.log")}`);
+        if (failed !== undefined) throw new AbortWaitError(failed.message);
+        if (agent.exitCode !== null)
+          throw new AbortWaitError(`it ended with code ${agent.exitCode}; see ${join(place.dir, "log", "agent.log")}`);
         return this.processes(place).some((one) => one.kind === "agent");
       },
       10_000,
@@ -92,7 +93,7 @@ export class LoopbackGround implements Ground {
     return Promise.resolve({ in: true, out: true });
   }
 
-  async raze(places: readonly LabPlace[]): Promise<void> {
+  async tearDown(places: readonly LabNodeConfig[]): Promise<void> {
     for (const place of places) await this.powerOff(place);
   }
 }

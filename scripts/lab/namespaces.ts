@@ -3,20 +3,20 @@ import { spawn } from "node:child_process";
 import { existsSync, openSync, closeSync, readFileSync } from "node:fs";
 import { cp, mkdir, readdir, rename, rm, writeFile } from "node:fs/promises";
 import { join } from "node:path";
-import type { CutDirection, Ground, LabPlace, NetworkState } from "./ground.ts";
+import type { CutDirection, LabBackend, LabNodeConfig, NetworkState } from "./ground.ts";
 import { libvirtdConf, openToQemu, qemuConf } from "./libvirt-config.ts";
 import * as network from "./network.ts";
 import { CHECKOUT } from "./places.ts";
-import { isAlive, processesOfNamespace, readProcess, type LabProcess } from "./processes.ts";
+import { isAlive, listNamespaceProcesses, readProcess, type LabProcess } from "./processes.ts";
 import { tryRun } from "./run.ts";
-import { Hopeless, waitFor } from "./wait.ts";
+import { AbortWaitError, waitFor } from "./wait.ts";
 
 /** What libvirtd found out about this machine's QEMU: with it a node is ready in half a second, without in five. */
 const WARM_CACHE = join(CHECKOUT, ".lab", "libvirt-cache");
 
 const INIT = join(import.meta.dirname, "init.pl");
 
-export class NamespaceGround implements Ground {
+export class NamespaceBackend implements LabBackend {
   readonly kind = "namespaces";
   readonly #base: string;
   readonly #names: network.NetworkNames;
@@ -28,11 +28,11 @@ export class NamespaceGround implements Ground {
     this.#subnet = subnet;
   }
 
-  async lay(places: readonly LabPlace[]): Promise<void> {
+  async setUp(places: readonly LabNodeConfig[]): Promise<void> {
     await openToQemu(this.#base);
-    await network.makeSwitch(this.#names, this.#subnet);
+    await network.createSwitch(this.#names, this.#subnet);
     for (const place of places) {
-      await network.makePort(this.#names, place.name, place.ip);
+      await network.createPort(this.#names, place.name, place.ip);
       const host = join(place.dir, "host");
       for (const folder of ["etc", "lib", "log", "cache"]) await mkdir(join(host, folder), { recursive: true });
       await writeFile(join(host, "etc", "libvirtd.conf"), libvirtdConf(place.index));
@@ -40,7 +40,7 @@ export class NamespaceGround implements Ground {
     }
   }
 
-  async powerOn(place: LabPlace): Promise<void> {
+  async powerOn(place: LabNodeConfig): Promise<void> {
     const cache = join(place.dir, "host", "cache");
     const isWarm = existsSync(WARM_CACHE);
     if (isWarm) await cp(WARM_CACHE, cache, { recursive: true });
@@ -63,9 +63,9 @@ export class NamespaceGround implements Ground {
     const init = await waitFor(
       `${place.name}'s init`,
       (saw) => {
-        if (failed !== undefined) throw new Hopeless(failed.message);
+        if (failed !== undefined) throw new AbortWaitError(failed.message);
         if (outer.exitCode !== null)
-          throw new Hopeless(`it ended with code ${outer.exitCode}:\n${tail(join(place.dir, "log", "init.log"))}`);
+          throw new AbortWaitError(`it ended with code ${outer.exitCode}:\n${tail(join(place.dir, "log", "init.log"))}`);
         const child = outer.pid === undefined ? null : onlyChild(outer.pid);
         saw(`the launcher ${outer.pid} ${child === null ? "without a child" : `with child ${child.argv.join(" ")}`}`);
         return existsSync(bootFile) ? child : null;
@@ -77,7 +77,7 @@ export class NamespaceGround implements Ground {
     if (!isWarm) await keepWarm(cache);
   }
 
-  async #libvirtReady(place: LabPlace, timeoutMs: number): Promise<void> {
+  async #libvirtReady(place: LabNodeConfig, timeoutMs: number): Promise<void> {
     let seenMs = performance.now();
     await waitFor(
       `libvirtd on ${place.name}`,
@@ -91,7 +91,7 @@ export class NamespaceGround implements Ground {
             join(place.dir, "log", "libvirtd.out"),
             join(place.dir, "host", "log", "libvirtd.log"),
           ];
-          throw new Hopeless(`it has ended\n${logs.map(tail).join("\n")}`);
+          throw new AbortWaitError(`it has ended\n${logs.map(tail).join("\n")}`);
         }
         const answer = await tryRun(this.inside(place, ["virsh", "-c", "qemu:///system", "version"]), { timeoutMs: 40_000 });
         saw(`${answer.stderr.trim()}\n${tail(join(place.dir, "log", "libvirtd.out"))}`);
@@ -102,10 +102,10 @@ export class NamespaceGround implements Ground {
     );
   }
 
-  async powerOff(place: LabPlace): Promise<void> {
+  async powerOff(place: LabNodeConfig): Promise<void> {
     const init = initOf(place);
     if (init === null) return;
-    const all = processesOfNamespace(init.pid);
+    const all = listNamespaceProcesses(init.pid);
     kill(init.pid);
     await waitFor(
       `the end of ${place.name}'s processes`,
@@ -120,22 +120,22 @@ export class NamespaceGround implements Ground {
     await writeFile(join(place.dir, "power"), "off: by command\n");
   }
 
-  isOn(place: LabPlace): boolean {
+  isOn(place: LabNodeConfig): boolean {
     return initOf(place) !== null;
   }
 
-  processes(place: LabPlace): LabProcess[] {
+  processes(place: LabNodeConfig): LabProcess[] {
     const init = initOf(place);
-    return init === null ? [] : processesOfNamespace(init.pid);
+    return init === null ? [] : listNamespaceProcesses(init.pid);
   }
 
-  inside(place: LabPlace, argv: readonly string[]): string[] {
+  inside(place: LabNodeConfig, argv: readonly string[]): string[] {
     const init = initOf(place);
     if (init === null) throw new Error(`${place.name} is off (${powerNote(place)}); \`lab start ${place.name}\` powers it on`);
     return ["nsenter", "-t", String(init.pid), "-m", "-u", "-i", "-n", "-p", "--", ...argv];
   }
 
-  async start(place: LabPlace, what: "agent" | "libvirtd"): Promise<void> {
+  async start(place: LabNodeConfig, what: "agent" | "libvirtd"): Promise<void> {
     const init = initOf(place);
     if (init === null) throw new Error(`${place.name} is off (${powerNote(place)})`);
     process.kill(init.pid, what === "agent" ? "SIGUSR1" : "SIGUSR2");
@@ -143,19 +143,19 @@ export class NamespaceGround implements Ground {
     if (what === "libvirtd") await this.#libvirtReady(place, 30_000);
   }
 
-  cut(place: LabPlace, direction: CutDirection): Promise<void> {
+  cut(place: LabNodeConfig, direction: CutDirection): Promise<void> {
     return network.cutPort(this.#names, place.name, direction);
   }
 
-  heal(place: LabPlace): Promise<void> {
+  heal(place: LabNodeConfig): Promise<void> {
     return network.healPort(this.#names, place.name);
   }
 
-  network(place: LabPlace): Promise<NetworkState> {
+  network(place: LabNodeConfig): Promise<NetworkState> {
     return network.portState(this.#names, place.name);
   }
 
-  async raze(places: readonly LabPlace[]): Promise<void> {
+  async tearDown(places: readonly LabNodeConfig[]): Promise<void> {
     for (const place of places) if (this.isOn(place)) await this.powerOff(place);
     // Whatever else lives on the lab's network: commands still running inside, the init of a lab without records.
     await waitFor(
@@ -174,7 +174,7 @@ export class NamespaceGround implements Ground {
 }
 
 /** True if this process may make namespaces and networks; else why not. */
-export async function namespacesRefused(): Promise<string | null> {
+export async function checkNamespaces(): Promise<string | null> {
   if (process.getuid?.() !== 0) return "this is not root";
   for (const tool of ["ip", "unshare", "nsenter", "perl", "virsh", "/usr/sbin/libvirtd"]) {
     const found = await tryRun(["sh", "-c", `command -v ${tool}`]);
@@ -185,7 +185,7 @@ export async function namespacesRefused(): Promise<string | null> {
 }
 
 /** The node's init as recorded at power-on, if it still lives. */
-function initOf(place: LabPlace): { pid: number; startTicks: number } | null {
+function initOf(place: LabNodeConfig): { pid: number; startTicks: number } | null {
   let text: string;
   try {
     text = readFileSync(join(place.dir, "init.pid"), "utf8");
@@ -204,7 +204,7 @@ function onlyChild(parentPid: number): LabProcess | null {
 }
 
 /** Why the node is off, for people. */
-export function powerNote(place: LabPlace): string {
+export function powerNote(place: LabNodeConfig): string {
   try {
     return readFileSync(join(place.dir, "power"), "utf8").trim();
   } catch {

@@ -38,7 +38,7 @@ export function freeSubnet(base: string): string {
 }
 
 /** Makes the switch, with this machine on it as SUBNET.254. */
-export async function makeSwitch(names: NetworkNames, subnet: string): Promise<void> {
+export async function createSwitch(names: NetworkNames, subnet: string): Promise<void> {
   await run(["ip", "netns", "add", names.switchNs]);
   await ip(names.switchNs, "link set lo up");
   await ip(names.switchNs, "link add br0 type bridge stp_state 0 forward_delay 0");
@@ -50,7 +50,7 @@ export async function makeSwitch(names: NetworkNames, subnet: string): Promise<v
 }
 
 /** Makes a node's namespace with its port plugged in. */
-export async function makePort(names: NetworkNames, node: string, address: string): Promise<void> {
+export async function createPort(names: NetworkNames, node: string, address: string): Promise<void> {
   const ns = names.nodeNs(node);
   await run(["ip", "netns", "add", ns]);
   await ip(names.switchNs, `link add ${node} type veth peer name eth0 netns ${ns}`);

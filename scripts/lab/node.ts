@@ -2,8 +2,8 @@
 import { readdirSync, statSync } from "node:fs";
 import { readFile, rm, writeFile } from "node:fs/promises";
 import { join } from "node:path";
-import { agentCommand, agentSocket, foldersOf, type AgentCommand, type AgentStart } from "./agent.ts";
-import type { CutDirection, Ground, LabPlace, NetworkState } from "./ground.ts";
+import { agentCommand, agentSocket, nodeDirsEnv, type AgentCommand, type AgentStart } from "./agent.ts";
+import type { CutDirection, LabBackend, LabNodeConfig, NetworkState } from "./ground.ts";
 import { powerNote } from "./namespaces.ts";
 import { isAlive, type LabProcess, type ProcessKind } from "./processes.ts";
 import { CommandError, tryRun, type RunResult } from "./run.ts";
@@ -22,11 +22,11 @@ export interface QemuProcess extends LabProcess {
 }
 
 export class LabNode {
-  readonly place: LabPlace;
-  readonly #ground: Ground;
+  readonly place: LabNodeConfig;
+  readonly #ground: LabBackend;
   readonly #agentArgs: string[];
 
-  constructor(place: LabPlace, ground: Ground, agentArgs: string[]) {
+  constructor(place: LabNodeConfig, ground: LabBackend, agentArgs: string[]) {
     this.place = place;
     this.#ground = ground;
     this.#agentArgs = agentArgs;
@@ -177,7 +177,7 @@ export class LabNode {
 
   /** The command line that, run on this machine, runs `argv` inside the node. */
   inside(argv: readonly string[]): string[] {
-    const folders = Object.entries(foldersOf(this)).map(([name, value]) => `${name}=${value}`);
+    const folders = Object.entries(nodeDirsEnv(this)).map(([name, value]) => `${name}=${value}`);
     return this.#ground.inside(this.place, ["env", "-u", "ROOST_CONTEXT", "-u", "ROOST_SOCKET", ...folders, ...argv]);
   }
 

@@ -10,7 +10,7 @@ import { run } from "./run.ts";
  * QEMU's user must be able to reach the checkout.
  * @param release such as `trixie`
  */
-export async function qemuOf(release: string, progress: Progress): Promise<string> {
+export async function ensureQemu(release: string, progress: Progress): Promise<string> {
   if (!/^[a-z]+$/.test(release)) throw new Error(`${release} is not the name of a Debian release, such as trixie`);
   const root = join(CHECKOUT, ".lab", `qemu-${release}`);
   const starter = join(root, "qemu-system-x86_64");

@@ -36,7 +36,7 @@ function scan(belongs: (pid: number) => boolean): LabProcess[] {
 }
 
 /** All processes in the pid namespace that `initPid` is the first process of. */
-export function processesOfNamespace(initPid: number): LabProcess[] {
+export function listNamespaceProcesses(initPid: number): LabProcess[] {
   let namespace: string;
   try {
     namespace = readlinkSync(`/proc/${initPid}/ns/pid`);
@@ -47,7 +47,7 @@ export function processesOfNamespace(initPid: number): LabProcess[] {
 }
 
 /** All processes that name `folder` on their command line or in ROOST_DATA: a node without namespaces. */
-export function processesOfFolder(folder: string): LabProcess[] {
+export function listDirProcesses(folder: string): LabProcess[] {
   return scan((pid) => {
     if (pid === process.pid) return false;
     const argv = readFileSync(`/proc/${pid}/cmdline`, "utf8").split("\0");

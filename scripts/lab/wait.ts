@@ -7,7 +7,7 @@ export interface WaitOptions {
 }
 
 /** Thrown by a condition that can no longer come true: waitFor gives up at once. */
-export class Hopeless extends Error {
+export class AbortWaitError extends Error {
   override readonly name = "Hopeless";
 }
 
@@ -33,7 +33,7 @@ export async function waitFor<T>(
     try {
       answer = await withLimit(condition(saw), endMs - performance.now());
     } catch (error) {
-      if (error instanceof Hopeless) throw new Error(`${what} will not come: ${error.message}`, { cause: error });
+      if (error instanceof AbortWaitError) throw new Error(`${what} will not come: ${error.message}`, { cause: error });
       seen = error;
     }
     if (answer) return answer;

@@ -7,7 +7,7 @@ import { run } from "../lab/run.ts";
 
 const LIBRARIES = "lib/x86_64-linux-gnu";
 
-export async function kernelIn(tree: string): Promise<string> {
+export async function findKernel(tree: string): Promise<string> {
   const files = await readdir(join(tree, "boot"));
   return join(tree, "boot", files.find((file) => file.startsWith("vmlinuz-")) ?? "vmlinuz");
 }

@@ -80,7 +80,7 @@ export class Machine {
     this.#process.kill("SIGSTOP");
   }
 
-  goOn(): void {
+  resume(): void {
     this.#process.kill("SIGCONT");
   }
 

@@ -1,11 +1,11 @@
 /** Runs in the client of scripts/nfs.ts: `node ask.ts mount FOLDER`, `node ask.ts writes FILE`, answered by the product's own code. */
-import { writesEnded } from "../../src/base/writes-ended.ts";
+import { waitForWrites } from "../../src/base/writes-ended.ts";
 import { readMount } from "../../src/storage/mount.ts";
 
 const [, , what, path = ""] = process.argv;
 if (what === "mount") console.log(JSON.stringify(await readMount(path)));
 else {
   console.log("asked");
-  await writesEnded(path);
+  await waitForWrites(path);
   console.log("ended");
 }

@@ -5,7 +5,7 @@ import { unpackKernel, unpackPackages } from "../guest.ts";
 import { cpioArchive, type CpioEntry } from "../guest/cpio.ts";
 import { CHECKOUT } from "../lab/places.ts";
 import { run } from "../lab/run.ts";
-import { baseSystem, fileEntry, kernelIn, withLibraries } from "../machine/files.ts";
+import { baseSystem, fileEntry, findKernel, withLibraries } from "../machine/files.ts";
 
 export interface Images {
   kernelPath: string;
@@ -18,13 +18,13 @@ const TOOLS = ["exportfs", "rpc.nfsd", "rpc.mountd", "nfsdcld", "mount.nfs"];
 /** What the client asks by the product's own code. */
 const SOURCES = ["scripts/nfs/ask.ts", "src/base/writes-ended.ts", "src/storage/mount.ts"];
 
-export async function makeImages(work: string): Promise<Images> {
+export async function buildImages(work: string): Promise<Images> {
   const tree = await unpackKernel(work);
   const depends = await run(["apt-cache", "depends", "nfs-kernel-server", "nfs-common"], { timeoutMs: 60_000 });
   // The C library must be the one of the loader, which is this host's.
   const libraries = [...depends.matchAll(/Depends: (lib(?!c6)\S+)/g)].map((found) => found[1] ?? "");
   await unpackPackages(work, ["nfs-kernel-server", "nfs-common", "libtirpc-common", ...new Set(libraries)]);
-  const kernelPath = await kernelIn(tree);
+  const kernelPath = await findKernel(tree);
 
   const common = [...(await baseSystem(tree, DRIVERS)), ...system(), ...(await programs(tree))];
   const serverPath = join(work, "server.cpio");

@@ -6,7 +6,7 @@ export interface Tally {
   failed: number;
 }
 
-export interface Judgement {
+export interface TestVerdict {
   tally: Tally;
   /** `name (reason)` of each test that did not run. */
   skipped: string[];
@@ -17,7 +17,7 @@ export interface Judgement {
 export type Tier = "fast" | "real" | "long";
 
 /** The tier that a test file belongs to: by folder, or by name where it lies beside others. */
-export function tierOf(file: string): Tier {
+export function getTier(file: string): Tier {
   if (file.endsWith(".long.test.ts")) return "long";
   return /^test\/(e2e|lab)\//.test(file) || file.endsWith(".real.test.ts") ? "real" : "fast";
 }
@@ -26,7 +26,7 @@ export function tierOf(file: string): Tier {
  * Counts the subtests of one file at every depth, not their assertions. A file without subtests is one test. A file that ends badly, or without
  * tap's totals, or with nothing asserted counts as failed even if all it printed was "ok": it did not get to run the rest.
  */
-export function judgeTest({ stdout, ending }: Outcome): Judgement {
+export function judgeTest({ stdout, ending }: Outcome): TestVerdict {
   // tap adds a time to the result line of a subtest, but not to that of an assertion.
   const results = [...stdout.matchAll(/^ *(ok|not ok) \d+ - .* # time=[\d.]+m?s$/gm)].map(([, result]) => result);
   const passed = results.filter((result) => result === "ok").length;
@@ -37,7 +37,7 @@ export function judgeTest({ stdout, ending }: Outcome): Judgement {
     return { tally: { passed, failed }, skipped, reason };
   }
   const assertions = totalsOf(stdout);
-  const fail = (reason: string): Judgement => ({ tally: { passed, failed: 1 }, skipped, reason });
+  const fail = (reason: string): TestVerdict => ({ tally: { passed, failed: 1 }, skipped, reason });
   if (assertions !== undefined && assertions.failed > 0) return fail("an assertion failed");
   if (ending !== "exit 0") return fail(ending);
   if (assertions === undefined) return fail("ended without totals");
@@ -60,7 +60,7 @@ function totalsOf(stdout: string): Tally | undefined {
 }
 
 /** A failed test's output without its passed assertions. */
-export function worthReading(stdout: string): string {
+export function filterFailureOutput(stdout: string): string {
   return stdout
     .split("\n")
     .filter((line) => !/^\s*ok \d+/.test(line) && !/^\s*1\.\.\d+/.test(line))
@@ -81,6 +81,6 @@ export function failedAssertions(stdout: string): string[] {
 }
 
 /** What CI looks for on the last line. */
-export function closingLine(tally: Tally): string {
+export function summaryLine(tally: Tally): string {
   return `${tally.passed} passed, ${tally.failed} failed`;
 }

@@ -20,7 +20,7 @@ export interface Import {
 export const MAX_LINES = 600;
 
 /** Every module a source names, by static and dynamic imports and re-exports. */
-export function importsOf(source: string): Import[] {
+export function listImports(source: string): Import[] {
   const found: Import[] = [];
   for (const match of source.matchAll(/^\s*(?:import|export)\s+(type\s+)?(?:[^"'`;()]*?\sfrom\s+)?["']([^"'\n]+)["']/gm)) {
     found.push({ specifier: match[2] ?? "", typeOnly: match[1] !== undefined, lazy: false });
@@ -46,7 +46,7 @@ export function layerFindings(files: Files): string[] {
       findings.push(`${path}: src/${folder} is in no layer (scripts/tidy/layers.ts)`);
       continue;
     }
-    for (const { specifier } of importsOf(source)) {
+    for (const { specifier } of listImports(source)) {
       if (/^(node:)?child_process$/.test(specifier) && folder !== "base") findings.push(`${path}: only src/base may import ${specifier}`);
       const target = resolveImport(path, specifier);
       if (target === undefined) continue;
@@ -75,7 +75,7 @@ export function purityFindings(files: Files): string[] {
   const findings: string[] = [];
   for (const [path, source] of files) {
     if (!path.startsWith("src/") || !isPure(path.slice("src/".length))) continue;
-    const code = withoutTexts(source).split("\n");
+    const code = stripLiterals(source).split("\n");
     for (const [index, line] of code.entries()) {
       const word = ASYNC.exec(line)?.[0] ?? IMPURE_WORDS.exec(line)?.[1] ?? /\bMath\.random\b/.exec(line)?.[0];
       if (word !== undefined) findings.push(`${path}:${index + 1}: ${word} in a pure module`);
@@ -90,7 +90,7 @@ function nodeModulesReached(files: Files, entry: string): string[] {
   const reached: string[] = [];
   const seen = new Set([entry]);
   for (const path of seen) {
-    for (const { specifier, typeOnly } of importsOf(files.get(path) ?? "")) {
+    for (const { specifier, typeOnly } of listImports(files.get(path) ?? "")) {
       if (typeOnly) continue;
       if (specifier.startsWith("node:")) reached.push(path === entry ? specifier : `${specifier} (by ${path})`);
       const target = resolveImport(path, specifier);
@@ -105,7 +105,7 @@ export function eagerPackages(files: Files, entry: string): string[] {
   const found: string[] = [];
   const seen = new Set([entry]);
   for (const path of seen) {
-    for (const { specifier, typeOnly, lazy } of importsOf(files.get(path) ?? "")) {
+    for (const { specifier, typeOnly, lazy } of listImports(files.get(path) ?? "")) {
       if (typeOnly || lazy || specifier.startsWith("node:")) continue;
       const target = resolveImport(path, specifier);
       if (target === undefined) found.push(`${specifier} (by ${path})`);
@@ -116,7 +116,7 @@ export function eagerPackages(files: Files, entry: string): string[] {
 }
 
 /** The code with comments and literal texts blanked out, line numbers kept; code inside `${}` stays. */
-export function withoutTexts(source: string): string {
+export function stripLiterals(source: string): string {
   let out = "";
   let at = 0;
   /** Open `${` of templates, each with its count of open braces. */
@@ -224,7 +224,7 @@ export function deadFindings(files: Files, entries: readonly string[]): string[]
   const missing = entries.filter((entry) => !files.has(entry)).map((entry) => `${entry}: an entry that does not exist`);
   const seen = new Set(entries);
   for (const path of seen) {
-    for (const { specifier } of importsOf(files.get(path) ?? "")) {
+    for (const { specifier } of listImports(files.get(path) ?? "")) {
       const target = resolveImport(path, specifier);
       if (target !== undefined) seen.add(target);
     }

@@ -10,31 +10,31 @@ import type { Logger } from "../base/log.ts";
 import type { TlsIdentity } from "../base/rpc/rpc.ts";
 import type { Change, Store } from "../cluster/store.ts";
 import type { DomainEvent, DomainStatus, Driver } from "../hypervisor/driver.ts";
-import { claimOn, isOfNeighbour } from "../model/claims.ts";
-import { localPool, settingsOf } from "../model/placement/placement.ts";
-import type { Node, NodeInfo, NotReady } from "../model/node.ts";
+import { findClaim, isClaimedByOtherNode } from "../model/claims.ts";
+import { findLocalPool, getSettings } from "../model/placement/placement.ts";
+import type { Node, NodeInfo, NotReadyReason } from "../model/node.ts";
 import type { View } from "../model/view.ts";
 import type { Vm } from "../model/vm.ts";
 import { isTaskId } from "../model/task/task.ts";
-import type { NicsUp } from "./networks/nic-scripts.ts";
-import { Confiner } from "./vms/confiner.ts";
+import type { NicUpHook } from "./networks/nic-scripts.ts";
+import { CpuConfiner } from "./vms/confiner.ts";
 import { DeviceWatcher } from "./vms/device-watcher.ts";
 import { Executor } from "./vms/executor.ts";
 import { Hypervisor } from "./hypervisor.ts";
-import { Hello } from "./node/hello.ts";
+import { NodeReporter } from "./node/hello.ts";
 import type { Keeper } from "./keeper/client.ts";
 import type { KeeperStatus } from "./keeper/protocol.ts";
-import { KeeperUpkeep } from "./keeper/upkeep.ts";
-import { helped } from "./vms/helped.ts";
-import { Memory } from "./vms/memory.ts";
-import { push } from "./migration/source.ts";
-import { immigrate } from "./migration/target.ts";
-import { specOf } from "./vms/operations.ts";
-import type { Volumes } from "./vms/operations.ts";
-import { isStillWanted, isUnguarded, jobId, planCancel, reconcile, SHUTDOWN_AGAIN_MS } from "./vms/reconcile.ts";
-import type { Plan, SentJob } from "./vms/reconcile.ts";
-import { sentJobs } from "./vms/sent-jobs.ts";
-import { tellingBy } from "./vms/telling.ts";
+import { KeeperSupervisor } from "./keeper/upkeep.ts";
+import { findResumableVms } from "./vms/helped.ts";
+import { ReconcileCache } from "./vms/memory.ts";
+import { sendMigration } from "./migration/source.ts";
+import { receiveMigration } from "./migration/target.ts";
+import { buildDomainSpec } from "./vms/operations.ts";
+import type { VmVolumes } from "./vms/operations.ts";
+import { isStillWanted, isUnguarded, jobId, planCancel, reconcile, SHUTDOWN_RETRY_MS } from "./vms/reconcile.ts";
+import type { Plan, DispatchedJob } from "./vms/reconcile.ts";
+import { listDispatchedJobs } from "./vms/sent-jobs.ts";
+import { createStatusReporter } from "./vms/telling.ts";
 import type { Propose } from "./vms/telling.ts";
 
 export interface AgentOptions {
@@ -55,14 +55,14 @@ export interface AgentDeps {
   keeper: Keeper;
   /** Starts the keeper's process, or replaces it. Resolves when the keeper answers. */
   ensureKeeper: () => Promise<void>;
-  volumes: Volumes;
+  volumes: VmVolumes;
   /** @param notReady why the hypervisor does not answer, if it does not; then it is not asked */
-  nodeInfo: (notReady: NotReady | null) => Promise<NodeInfo>;
+  nodeInfo: (notReady: NotReadyReason | null) => Promise<NodeInfo>;
   serialLogPath(vm: Vm): string | null;
   /** Absent: the scripts of NICs are not run. */
-  nicsUp?: NicsUp;
+  nicsUp?: NicUpHook;
   /** Called when the host has ended a VM: returns whether the host is shutting down. */
-  isHostEnding: () => Promise<boolean>;
+  isHostShuttingDown: () => Promise<boolean>;
   /** This node's certificate, for calls to other agents. */
   identity: () => TlsIdentity;
   clock: Clock;
@@ -72,11 +72,11 @@ export interface AgentDeps {
 const POLL_MS = 30_000;
 const KEEPER_CHECK_MS = 500;
 const RETRY_MS = 500;
-const READ_LIMIT_MS = 5_000;
+const READ_TIMEOUT_MS = 5_000;
 /** If a domain disappears without an event, the agent waits this long for the event, because it says why the domain ended. */
 const EVENT_GRACE_MS = 300;
 /** While the hypervisor's daemon does not answer, no event says that a VM has ended. So the agent looks this often. */
-const BLIND_LOOK_MS = 2_000;
+const DEGRADED_POLL_MS = 2_000;
 
 export class Agent {
   readonly #options: AgentOptions;
@@ -88,22 +88,22 @@ export class Agent {
   /** The claims were read linearizably since this agent's start (HA-7). */
   #fresh = false;
   /** VMs that this agent ends because their host is shutting down. */
-  readonly #endedForHost = new Set<string>();
+  readonly #stoppedForShutdown = new Set<string>();
   /** Set when the node was removed. Called when none of its VMs runs here any more. */
   #retired: (() => void) | null = null;
   /** A look is needed. `#looking` is set while one is under way. */
-  #wanted = false;
-  #looking: Promise<void> | null = null;
+  #dirty = false;
+  #reconciling: Promise<void> | null = null;
   /** VMs whose plan ended during the present look. What this look saw of them may be old. */
-  readonly #endedMeanwhile = new Set<string>();
+  readonly #finishedDuringPass = new Set<string>();
   readonly #missingSince = new Map<string, number>();
-  readonly #memory: Memory;
+  readonly #cache: ReconcileCache;
   readonly #cancels = new Set<() => void>();
   #cancelDue = (): void => {};
   readonly #propose: Propose;
-  readonly #hello: Hello;
-  readonly #upkeep: KeeperUpkeep;
-  readonly #confiner: Confiner;
+  readonly #hello: NodeReporter;
+  readonly #keeperSupervisor: KeeperSupervisor;
+  readonly #confiner: CpuConfiner;
   readonly #devices: DeviceWatcher;
   readonly #ready = Promise.withResolvers<void>();
   /** Resolves when the node has said hello for the first time since `start`. */
@@ -113,37 +113,41 @@ export class Agent {
     this.#options = options;
     this.#deps = deps;
     this.#log = deps.log.child("agent");
-    this.#memory = new Memory(deps.clock);
+    this.#cache = new ReconcileCache(deps.clock);
     const { nodeId, run, apiAddress, peerAddress } = options;
     const { store, driver, keeper, clock } = deps;
     this.#propose = (command) => store.propose(command, { actor: `node:${nodeId}` });
-    this.#hypervisor = new Hypervisor({ driver, clock, changed: () => this.#onReadiness() });
+    this.#hypervisor = new Hypervisor({ driver, clock, onChange: () => this.#onReadiness() });
     const nodeInfo = async (): Promise<NodeInfo> => {
       const { notReady } = this.#hypervisor;
       return { ...(await deps.nodeInfo(notReady)), ...(notReady === null ? {} : { notReady }) };
     };
-    this.#hello = new Hello({ nodeId, run, apiAddress, peerAddress }, { keeper, nodeInfo, propose: this.#propose, log: this.#log });
-    this.#upkeep = new KeeperUpkeep({
+    this.#hello = new NodeReporter({ nodeId, run, apiAddress, peerAddress }, { keeper, nodeInfo, propose: this.#propose, log: this.#log });
+    this.#keeperSupervisor = new KeeperSupervisor({
       nodeId,
       keeper,
       ensureKeeper: deps.ensureKeeper,
       hypervisor: this.#hypervisor,
       view: () => store.view(),
-      look: () => this.look(),
+      requestReconcile: () => this.requestReconcile(),
       clock,
       log: this.#log,
     });
-    this.#confiner = new Confiner({ nodeId, hypervisor: this.#hypervisor, log: this.#log });
-    const watching = { view: () => store.view(), propose: this.#propose, checkIn: (delayMs: number) => void this.#lookIn(delayMs) };
+    this.#confiner = new CpuConfiner({ nodeId, hypervisor: this.#hypervisor, log: this.#log });
+    const watching = {
+      view: () => store.view(),
+      propose: this.#propose,
+      scheduleCheck: (delayMs: number) => void this.#reconcileAfter(delayMs),
+    };
     this.#devices = new DeviceWatcher({ nodeId, hypervisor: this.#hypervisor, clock, log: this.#log, ...watching });
   }
 
-  get hypervisor(): Pick<Hypervisor, "inSession"> {
+  get hypervisor(): Pick<Hypervisor, "withSession"> {
     return this.#hypervisor;
   }
 
   /** Why the hypervisor cannot be asked now; null: it answers. */
-  get silence(): string | null {
+  get hypervisorError(): string | null {
     const { notReady } = this.#hypervisor;
     return notReady?.blind === true ? notReady.why : null;
   }
@@ -157,7 +161,7 @@ export class Agent {
     this.#cancels.add(driver.watch((event) => this.#onEvent(event)));
     this.#hypervisor.start();
     this.#every(this.#options.pollMs ?? POLL_MS, () => {
-      this.look();
+      this.requestReconcile();
       this.#background("reporting the node's information", () => this.reportInfo());
     });
     this.#every(KEEPER_CHECK_MS, () => this.#background("looking after the keeper", () => this.#checkKeeper()));
@@ -171,7 +175,7 @@ export class Agent {
     for (const cancel of this.#cancels) cancel();
     this.#cancels.clear();
     await this.#hypervisor.stop();
-    await this.#looking;
+    await this.#reconciling;
     await this.#executor?.stop();
   }
 
@@ -180,7 +184,7 @@ export class Agent {
     try {
       await this.#hello.park(durationMs);
     } catch (error) {
-      this.look(); // another hello may be due
+      this.requestReconcile(); // another hello may be due
       throw error;
     }
   }
@@ -194,20 +198,20 @@ export class Agent {
       this.#retired = resolve;
     });
     this.#fresh = true;
-    this.look();
+    this.requestReconcile();
     return ended;
   }
 
   /** Other nodes reach this node at a new address. Its next hello contains it. */
-  isAt(addresses: Pick<AgentOptions, "apiAddress" | "peerAddress">): void {
-    this.#hello.isAt(addresses);
+  setAddresses(addresses: Pick<AgentOptions, "apiAddress" | "peerAddress">): void {
+    this.#hello.setAddresses(addresses);
   }
 
   /** Finds out whether the host is shutting down. If it is, tells the cluster to start no more VMs here. */
-  async hostEnds(): Promise<boolean> {
-    const ends = await this.#deps.isHostEnding();
+  async checkHostShutdown(): Promise<boolean> {
+    const ends = await this.#deps.isHostShuttingDown();
     const view = this.#deps.store.view();
-    if (ends) this.#hypervisor.hostEnds(settingsOf(view)["host.onShutdown"] === "migrate");
+    if (ends) this.#hypervisor.markHostShutdown(getSettings(view)["host.onShutdown"] === "migrate");
     return ends;
   }
 
@@ -215,10 +219,10 @@ export class Agent {
    * Asks the guests on this node to power off, or ends them at once. The cluster hears that the host did this, and starts them again. Returns how
    * many there were.
    */
-  async endForHost(how: "shutdown" | "destroy"): Promise<number> {
+  async stopGuestsForShutdown(how: "shutdown" | "destroy"): Promise<number> {
     const domains = (await this.#hypervisor.list()).filter(({ state }) => state === "running" || state === "paused");
-    for (const { vmId } of domains) this.#endedForHost.add(vmId);
-    await this.#hypervisor.inSession((call) =>
+    for (const { vmId } of domains) this.#stoppedForShutdown.add(vmId);
+    await this.#hypervisor.withSession((call) =>
       Promise.allSettled(domains.map((domain) => call("ending a VM, because the host shuts down", (session) => session[how](domain)))),
     );
     return domains.length;
@@ -230,22 +234,24 @@ export class Agent {
   }
 
   /** Receives a VM that another node's agent sends, if the cluster's state names this migration. */
-  immigrate(from: string, stream: Duplex): void {
+  receiveMigration(from: string, stream: Duplex): void {
     const executor = this.#executor;
     const { store, volumes } = this.#deps;
     const { nodeId } = this.#options;
     const clusterId = store.view().cluster?.id ?? "";
     const place = { nodeId, clusterId, view: () => store.view(), serialLogPath: (vm: Vm) => this.#deps.serialLogPath(vm) };
-    void immigrate(
+    void receiveMigration(
       {
         nodeId,
-        read: () => store.read({ timeoutMs: READ_LIMIT_MS }),
+        read: () => store.read({ timeoutMs: READ_TIMEOUT_MS }),
         // Before its hello the node does not know what earlier runs have left here.
-        occupy: (ref, run) =>
-          this.#running && !this.#hello.isDue && executor?.occupy({ ...ref, goal: "immigrate", job: null, actions: [] }, run) === true,
-        arriving: (vm, signal) => volumes.arriving(vm, signal),
+        runExclusive: (ref, run) =>
+          this.#running &&
+          !this.#hello.isDue &&
+          executor?.runExclusive({ ...ref, goal: "immigrate", job: null, actions: [] }, run) === true,
+        prepareIncoming: (vm, signal) => volumes.prepareIncoming(vm, signal),
         nicsUp: this.#deps.nicsUp,
-        spec: (vm, ref, attachments) => specOf(vm, ref, attachments, place),
+        spec: (vm, ref, attachments) => buildDomainSpec(vm, ref, attachments, place),
         log: this.#log,
       },
       from,
@@ -254,63 +260,63 @@ export class Agent {
   }
 
   /** Asks for a look at everything. Many calls cause one look. */
-  look(): void {
-    this.#wanted = true;
-    if (this.#looking !== null || !this.#running) return;
-    this.#looking = this.#lookWhileWanted().finally(() => {
-      this.#looking = null;
-      if (this.#wanted && this.#running) this.look();
+  requestReconcile(): void {
+    this.#dirty = true;
+    if (this.#reconciling !== null || !this.#running) return;
+    this.#reconciling = this.#reconcileLoop().finally(() => {
+      this.#reconciling = null;
+      if (this.#dirty && this.#running) this.requestReconcile();
     });
   }
 
-  async #lookWhileWanted(): Promise<void> {
-    while (this.#wanted && this.#running) {
-      this.#wanted = false;
+  async #reconcileLoop(): Promise<void> {
+    while (this.#dirty && this.#running) {
+      this.#dirty = false;
       try {
-        await this.#lookOnce();
+        await this.#reconcileOnce();
       } catch (error) {
         this.#log.warn("the node could not be looked at; trying again", { reason: asRoostError(error).message });
-        this.#lookIn(RETRY_MS);
+        this.#reconcileAfter(RETRY_MS);
         return;
       }
     }
   }
 
-  async #lookOnce(): Promise<void> {
+  async #reconcileOnce(): Promise<void> {
     const { store, clock } = this.#deps;
     const cluster = store.view().cluster;
     if (cluster === null) return; // the state is not here yet; its arrival is a change
     const executor = (this.#executor ??= this.#newExecutor(cluster.id));
-    this.#endedMeanwhile.clear();
+    this.#finishedDuringPass.clear();
     const busyBefore = executor.busy;
     const isBlind = this.#hypervisor.notReady?.blind === true;
     const listed = await this.#hypervisor.list();
-    const status = await this.#upkeep.status();
+    const status = await this.#keeperSupervisor.status();
     // Tell the cluster first. Otherwise it would place the VMs that are given back on this node again.
     const isRetired = this.#retired !== null;
     if (this.#hypervisor.notReady !== null && !isRetired) await this.#hello.report();
     const { nodeId, run } = this.#options;
-    const { vms: goOn, againMs } = await helped(store.view(), nodeId, clock.wallMs(), this.#deps.volumes);
+    const { vms: goOn, againMs } = await findResumableVms(store.view(), nodeId, clock.wallMs(), this.#deps.volumes);
     const view = store.view();
     const domains = listed.filter((domain) => {
       const vm = view.vms.get(domain.vmId);
       // A process does not show to which cluster its VM belongs. So only VMs that the state knows on this node count.
-      return vm === undefined ? !isBlind : !isOfNeighbour(vm, domain.generation, nodeId);
+      return vm === undefined ? !isBlind : !isClaimedByOtherNode(vm, domain.generation, nodeId);
     });
     const nowMs = clock.monotonicMs();
     const registered = new Map(status.vms.map((vm) => [vm.vmId, vm]));
     // A removed node has no claims and no work, whatever the state said last.
-    const vms = isRetired ? new Map<string, Vm>() : this.#relevant(view, domains, registered);
-    const jobs = isRetired ? new Map<string, SentJob>() : this.#noteJobs(view, executor);
-    const memory = this.#memory;
+    const vms = isRetired ? new Map<string, Vm>() : this.#relevantVms(view, domains, registered);
+    const jobs = isRetired ? new Map<string, DispatchedJob>() : this.#trackJobs(view, executor);
+    const memory = this.#cache;
     const notReady = this.#hypervisor.notReady?.why ?? null;
-    const givenUp = isBlind && view.nodes.get(nodeId)?.givesUp === true ? movableVms(view, nodeId) : new Set<string>();
+    const givenUp = isBlind && view.nodes.get(nodeId)?.givesUp === true ? listMigratableVms(view, nodeId) : new Set<string>();
     const here = { vms, jobs, domains, registered, givenUp, memory: memory.vms, helped: goOn };
     const keeperCannotKill = this.#deps.driver.killRecipe === undefined;
     const plans = reconcile({ clusterId: cluster.id, nodeId, run, fresh: this.#fresh, notReady, keeperCannotKill, nowMs, ...here });
     const known = (domain: DomainStatus): boolean => {
       const vm = vms.get(domain.vmId);
-      const held = vm === undefined ? null : claimOn(vm, nodeId);
+      const held = vm === undefined ? null : findClaim(vm, nodeId);
       const kept = registered.get(domain.vmId);
       // A registration from a stale view can lack a deadline that the claim has gained since.
       return held?.generation === domain.generation && kept?.generation === domain.generation && (kept.deadline || !held.deadline);
@@ -323,20 +329,20 @@ export class Agent {
     const clean = !starting && !unguarded && domains.every((domain) => domain.clusterId !== cluster.id || known(domain));
     if (this.#fresh) executor.interrupt((plan) => !isStillWanted(view.vms.get(plan.vmId) ?? null, nodeId, plan));
     for (const plan of plans) {
-      if (busyBefore.has(plan.vmId) || this.#endedMeanwhile.has(plan.vmId) || memory.isResting(plan.vmId)) continue;
-      if (!this.#waitsForEvent(plan, vms, nowMs)) executor.submit(plan);
+      if (busyBefore.has(plan.vmId) || this.#finishedDuringPass.has(plan.vmId) || memory.isBackingOff(plan.vmId)) continue;
+      if (!this.#isAwaitingEvent(plan, vms, nowMs)) executor.submit(plan);
     }
     // Nobody tells of a process that goes on after a signal has stopped it.
     const isUntold = isBlind || domains.some(({ stoppedBy }) => stoppedBy === "signal");
-    this.#lookWhenDue(jobs, nowMs, nowMs + Math.min(isUntold ? BLIND_LOOK_MS : Infinity, againMs));
-    if (!isBlind) this.#confiner.follow(view);
+    this.#scheduleJobDeadline(jobs, nowMs, nowMs + Math.min(isUntold ? DEGRADED_POLL_MS : Infinity, againMs));
+    if (!isBlind) this.#confiner.update(view);
     // Only a guest on this host has a PCI bus, and can release a device by itself.
     if (!isBlind && this.#fresh && runsOnHost(this.#deps.driver.kind)) this.#devices.check();
     const present = new Set([...domains.map((domain) => domain.vmId), ...registered.keys()]);
-    memory.forget((vmId, generation) => {
+    memory.prune((vmId, generation) => {
       const vm = view.vms.get(vmId);
       return (
-        (vm !== undefined && claimOn(vm, nodeId)?.generation === generation) ||
+        (vm !== undefined && findClaim(vm, nodeId)?.generation === generation) ||
         jobs.get(vmId)?.generation === generation ||
         present.has(vmId) ||
         executor.busy.has(vmId)
@@ -344,24 +350,24 @@ export class Agent {
     });
     for (const vmId of this.#missingSince.keys()) if (!vms.has(vmId)) this.#missingSince.delete(vmId);
     if (isRetired && domains.length + registered.size + executor.busy.size === 0) this.#retired?.();
-    else if (clean && this.#endedMeanwhile.size === 0) await this.#whenClean(status, view.nodes.get(nodeId));
-    else if (this.#endedMeanwhile.size > 0) this.#wanted = true;
+    else if (clean && this.#finishedDuringPass.size === 0) await this.#registerIfClean(status, view.nodes.get(nodeId));
+    else if (this.#finishedDuringPass.size > 0) this.#dirty = true;
   }
 
   /** Looks at the jobs. It counts the time of those that wait for a guest, ends cancelled ones, and ends plans whose claim has gone. */
-  #noteJobs(view: View, executor: Executor): Map<string, SentJob> {
+  #trackJobs(view: View, executor: Executor): Map<string, DispatchedJob> {
     const { nodeId } = this.#options;
-    const jobs = sentJobs(view, nodeId);
+    const jobs = listDispatchedJobs(view, nodeId);
     if (!this.#fresh) return jobs;
     for (const [vmId, job] of jobs) {
       const ref = { vmId, generation: job.generation };
       // Their time runs even if nothing can be done for them.
-      if (job.name === "wait-for-power-off" || this.#hypervisor.notReady?.blind === true) this.#memory.job(ref, job);
+      if (job.name === "wait-for-power-off" || this.#hypervisor.notReady?.blind === true) this.#cache.trackJob(ref, job);
     }
     for (const [vmId, plan] of executor.busy) {
       const job = jobs.get(vmId);
       const mine = plan.job !== null && job !== undefined && jobId(job.key) === jobId(plan.job.key);
-      const remembered = this.#memory.vms.get(vmId);
+      const remembered = this.#cache.vms.get(vmId);
       // If the guest may run by now, the start is not cancelled. It is reported when it has ended, and then undone.
       const ran = job?.name === "power-on" && remembered?.generation === plan.generation && remembered.resumed;
       const cancel = mine && plan.goal === "job" && !ran ? planCancel(vmId, job) : null;
@@ -374,17 +380,17 @@ export class Agent {
   }
 
   /** No event says that time has passed. */
-  #lookWhenDue(jobs: ReadonlyMap<string, SentJob>, nowMs: number, latestMs: number): void {
+  #scheduleJobDeadline(jobs: ReadonlyMap<string, DispatchedJob>, nowMs: number, latestMs: number): void {
     let dueMs = latestMs;
-    for (const [vmId, memory] of this.#memory.vms) {
+    for (const [vmId, memory] of this.#cache.vms) {
       if (memory.notBeforeMs > nowMs) dueMs = Math.min(dueMs, memory.notBeforeMs);
       const job = jobs.get(vmId);
       if (job === undefined || memory.job?.id !== jobId(job.key)) continue;
       dueMs = Math.min(dueMs, memory.job.sinceMs + job.limitMs);
-      if (job.name === "wait-for-power-off") dueMs = Math.min(dueMs, (memory.shutdownAskedMs ?? nowMs) + SHUTDOWN_AGAIN_MS);
+      if (job.name === "wait-for-power-off") dueMs = Math.min(dueMs, (memory.shutdownAskedMs ?? nowMs) + SHUTDOWN_RETRY_MS);
     }
     this.#cancelDue();
-    this.#cancelDue = dueMs === Infinity ? () => {} : this.#lookIn(dueMs - nowMs + 5);
+    this.#cancelDue = dueMs === Infinity ? () => {} : this.#reconcileAfter(dueMs - nowMs + 5);
   }
 
   /** Tells the cluster that VMs can no longer be started here, or can be again. */
@@ -393,31 +399,31 @@ export class Agent {
     if (notReady === null) this.#log.info("VMs can be started again");
     else this.#log.error("no VM can be started here", { reason: notReady.why });
     // Work that has failed may succeed now.
-    this.#memory.retryNow();
+    this.#cache.retryNow();
     if (notReady?.blind === true) this.#executor?.interrupt(({ goal }) => goal === "emigrate" || goal === "immigrate");
     this.#background("reporting the node's information", () => this.reportInfo());
-    this.look();
+    this.requestReconcile();
   }
 
   /** Everything that runs here is registered with the keeper, and nothing from an earlier time is left. */
-  async #whenClean(status: KeeperStatus, node: Node | undefined): Promise<void> {
+  async #registerIfClean(status: KeeperStatus, node: Node | undefined): Promise<void> {
     if (!this.#fresh || this.#retired !== null) return;
     if (!status.settled) await this.#deps.keeper.settled();
     // The cluster has ended its claims while the node was away. The node must show again that none of these VMs is left here.
-    if (node?.state === "fenced") this.#hello.again();
+    if (node?.state === "fenced") this.#hello.invalidate();
     if (!this.#hello.isDue || node === undefined) return;
-    if (!(await this.#hello.say(node))) {
-      this.#lookIn(RETRY_MS);
+    if (!(await this.#hello.sendHello(node))) {
+      this.#reconcileAfter(RETRY_MS);
       return;
     }
     this.#ready.resolve();
-    this.look();
+    this.requestReconcile();
   }
 
   /** True if a missing domain gets some time, until the event comes that says why it ended. */
-  #waitsForEvent(plan: Plan, vms: ReadonlyMap<string, Vm>, nowMs: number): boolean {
+  #isAwaitingEvent(plan: Plan, vms: ReadonlyMap<string, Vm>, nowMs: number): boolean {
     const state = vms.get(plan.vmId)?.state;
-    const memory = this.#memory.vms.get(plan.vmId);
+    const memory = this.#cache.vms.get(plan.vmId);
     const crashed = plan.actions.some(
       (action) => action.op === "report" && action.observed.kind === "gone" && action.observed.cause === "crashed",
     );
@@ -428,11 +434,11 @@ export class Agent {
     const since = this.#missingSince.get(plan.vmId) ?? nowMs;
     this.#missingSince.set(plan.vmId, since);
     if (nowMs - since >= EVENT_GRACE_MS) return false;
-    this.#lookIn(EVENT_GRACE_MS - (nowMs - since) + 5);
+    this.#reconcileAfter(EVENT_GRACE_MS - (nowMs - since) + 5);
     return true;
   }
 
-  #relevant(view: View, domains: readonly DomainStatus[], registered: ReadonlyMap<string, unknown>): Map<string, Vm> {
+  #relevantVms(view: View, domains: readonly DomainStatus[], registered: ReadonlyMap<string, unknown>): Map<string, Vm> {
     const { nodeId } = this.#options;
     const vms = new Map<string, Vm>();
     const add = (vmId: string): void => {
@@ -461,19 +467,19 @@ export class Agent {
         volumes,
         push: (session, vm, ref, signal) => {
           const { identity } = this.#deps;
-          const source = { nodeId, view: () => store.view(), identity, serialLogPath, tell: this.#propose, log: this.#log };
-          return push(source, session, vm, ref, signal);
+          const source = { nodeId, view: () => store.view(), identity, serialLogPath, propose: this.#propose, log: this.#log };
+          return sendMigration(source, session, vm, ref, signal);
         },
-        memory: this.#memory,
-        tell: tellingBy(this.#options, () => store.view().nodes.get(nodeId)?.run ?? null, this.#propose, this.#log),
+        cache: this.#cache,
+        reporter: createStatusReporter(this.#options, () => store.view().nodes.get(nodeId)?.run ?? null, this.#propose, this.#log),
         serialLogPath,
         nicsUp: this.#deps.nicsUp,
         clock,
         log: this.#log,
         view: () => store.view(),
-        ended: (vmId) => {
-          this.#endedMeanwhile.add(vmId);
-          this.look();
+        onPlanDone: (vmId) => {
+          this.#finishedDuringPass.add(vmId);
+          this.requestReconcile();
         },
       },
     );
@@ -481,26 +487,26 @@ export class Agent {
 
   #onChange(change: Change): void {
     const { nodeId } = this.#options;
-    if (change.changedIds.has(nodeId)) return this.look();
+    if (change.changedIds.has(nodeId)) return this.requestReconcile();
     for (const id of change.changedIds) {
       const task = isTaskId(id) ? change.view.tasks.get(id) : undefined;
-      if (task?.jobs.some((job) => job.nodeId === nodeId) === true) return this.look();
+      if (task?.jobs.some((job) => job.nodeId === nodeId) === true) return this.requestReconcile();
       const vm = change.view.vms.get(id);
-      if (vm === undefined || claimOn(vm, nodeId) !== null || vm.homeNodeId === nodeId) return this.look();
+      if (vm === undefined || findClaim(vm, nodeId) !== null || vm.homeNodeId === nodeId) return this.requestReconcile();
     }
   }
 
   #onEvent(event: DomainEvent): void {
-    this.#devices.notice(event);
+    this.#devices.onEvent(event);
     if (event.kind === "gone") {
       const { vmId, generation, detail } = event;
-      const isForHost = event.cause === "host" || this.#endedForHost.has(vmId);
+      const isForHost = event.cause === "host" || this.#stoppedForShutdown.has(vmId);
       const cause = isForHost ? "host" : event.cause === "unknown" ? "crashed" : event.cause;
-      this.#memory.gone({ vmId, generation }, { kind: "gone", cause, detail });
-      if (event.cause === "host") this.#background("asking whether the host shuts down", async () => void (await this.hostEnds()));
+      this.#cache.recordGone({ vmId, generation }, { kind: "gone", cause, detail });
+      if (event.cause === "host") this.#background("asking whether the host shuts down", async () => void (await this.checkHostShutdown()));
     }
     if (event.kind === "disconnected") this.#log.warn("the hypervisor is not reachable", { reason: event.reason });
-    else this.look();
+    else this.requestReconcile();
   }
 
   /** Reads the claims linearizably, before anything is destroyed or started (HA-7). */
@@ -508,7 +514,7 @@ export class Agent {
     let told = "";
     while (this.#running && !this.#fresh) {
       try {
-        await this.#deps.store.read({ timeoutMs: READ_LIMIT_MS });
+        await this.#deps.store.read({ timeoutMs: READ_TIMEOUT_MS });
         this.#fresh = true;
       } catch (error) {
         const reason = asRoostError(error).message;
@@ -516,15 +522,15 @@ export class Agent {
         const kind = reason.replaceAll(/\d+/g, "");
         if (kind !== told) this.#log.info("waiting until the cluster can say which VMs this node may run", { reason });
         told = kind;
-        this.look(); // what matches the claims as last known is registered meanwhile
+        this.requestReconcile(); // what matches the claims as last known is registered meanwhile
         await new Promise<void>((resolve) => this.#deps.clock.after(RETRY_MS, resolve));
       }
     }
-    this.look();
+    this.requestReconcile();
   }
 
   async #checkKeeper(): Promise<void> {
-    const status = await this.#upkeep.check();
+    const status = await this.#keeperSupervisor.check();
     if (status !== null) this.#background("reporting the node's information", () => this.#hello.reportKeeper(status));
   }
 
@@ -535,11 +541,11 @@ export class Agent {
   }
 
   /** Returns the way to call it off. */
-  #lookIn(delayMs: number): () => void {
+  #reconcileAfter(delayMs: number): () => void {
     if (!this.#running) return () => {};
     const cancel = this.#deps.clock.after(Math.max(1, delayMs), () => {
       this.#cancels.delete(cancel);
-      this.look();
+      this.requestReconcile();
     });
     this.#cancels.add(cancel);
     return () => {
@@ -562,7 +568,7 @@ export class Agent {
 }
 
 /** VMs whose disks other nodes have as well, so that they can run there. */
-function movableVms(view: View, nodeId: string): Set<string> {
+function listMigratableVms(view: View, nodeId: string): Set<string> {
   const ids = [...(view.claimsByNode.get(nodeId) ?? [])];
-  return new Set(ids.filter((id) => localPool(view, view.vms.get(id)!.definition) === null));
+  return new Set(ids.filter((id) => findLocalPool(view, view.vms.get(id)!.definition) === null));
 }

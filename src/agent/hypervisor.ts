@@ -4,83 +4,83 @@
  */
 import type { Clock } from "../base/clock.ts";
 import { asRoostError, RoostError } from "../base/errors.ts";
-import { within, abortable } from "../base/time-limit.ts";
+import { withTimeout, abortable } from "../base/time-limit.ts";
 import type { DomainStatus, Driver, Session } from "../hypervisor/driver.ts";
-import type { NotReady } from "../model/node.ts";
+import type { NotReadyReason } from "../model/node.ts";
 
-const ASK_MS = 1_000;
-const SESSION_LIMIT_MS = 2_000;
+const PROBE_INTERVAL_MS = 1_000;
+const SESSION_TIMEOUT_MS = 2_000;
 /** Least time between two trial starts, because each takes resources of the host. */
-const TRY_START_MS = 10_000;
+const TEST_START_INTERVAL_MS = 10_000;
 /** The daemon must fail to answer this many times in a row before it counts as down. A daemon that is only restarted answers again before that. */
-const PATIENCE = 2;
+const FAILURE_THRESHOLD = 2;
 /** For a look at all domains, too. */
-const CALL_LIMIT_MS = 15_000;
+const CALL_TIMEOUT_MS = 15_000;
 
 export interface HypervisorDeps {
   driver: Pick<Driver, "login" | "check">;
   clock: Clock;
   /** `notReady` is another. */
-  changed: () => void;
+  onChange: () => void;
 }
 
 /** Makes one call of the session. `what` is for the error if it takes too long. */
-type Limited = <T>(what: string, call: (session: Session) => Promise<T>) => Promise<T>;
+type TimedCall = <T>(what: string, call: (session: Session) => Promise<T>) => Promise<T>;
 
 export class Hypervisor {
   readonly #deps: HypervisorDeps;
-  #notReady: NotReady | null = null;
+  #notReady: NotReadyReason | null = null;
   /** The host is shutting down. This stays, whatever the daemon says later. */
-  #hostEnds: NotReady | null = null;
+  #hostShutdown: NotReadyReason | null = null;
   /** Aborted when the daemon stops answering. */
-  #answers = new AbortController();
-  #refusals = 0;
+  #reachable = new AbortController();
+  #failures = 0;
   /** The daemon has answered since this agent's start. */
-  #isKnown = false;
+  #hasResponded = false;
   /** The last session through the daemon was refused, or got no answer. */
-  #isRefused = false;
+  #sessionFailed = false;
   /** A start has failed. The next check finds out whether any VM can be started. */
-  #isDoubted = false;
+  #startFailed = false;
   #running = false;
   #cancel = (): void => {};
-  #asking: Promise<void> = Promise.resolve();
+  #probing: Promise<void> = Promise.resolve();
 
   constructor(deps: HypervisorDeps) {
     this.#deps = deps;
   }
 
   /** Why no VM can be started here now; null: VMs can be started, as far as is known. */
-  get notReady(): NotReady | null {
-    return this.#notReady ?? this.#hostEnds;
+  get notReady(): NotReadyReason | null {
+    return this.#notReady ?? this.#hostShutdown;
   }
 
   /**
    * From now on no VM is started here. VMs that run may go on until the host ends them.
    * @param leaving the cluster shall move VMs away that can move while they run
    */
-  hostEnds(leaving: boolean): void {
-    if (this.#hostEnds !== null) return;
-    this.#hostEnds = { why: "the host is shutting down", blind: false, ...(leaving ? { leaving } : {}) };
-    this.#deps.changed();
+  markHostShutdown(leaving: boolean): void {
+    if (this.#hostShutdown !== null) return;
+    this.#hostShutdown = { why: "the host is shutting down", blind: false, ...(leaving ? { leaving } : {}) };
+    this.#deps.onChange();
   }
 
   start(): void {
     this.#running = true;
-    this.#asking = this.#ask();
+    this.#probing = this.#probe();
   }
 
   /** Resolves when no check is under way any more. */
   async stop(): Promise<void> {
     this.#running = false;
     this.#cancel();
-    await this.#asking;
+    await this.#probing;
   }
 
   /** A start has failed. If no other VM can be started either, the host is the cause. */
-  doubt(): void {
-    if (this.#isDoubted || !this.#running) return;
-    this.#isDoubted = true;
-    this.#askIn(1);
+  reportStartFailure(): void {
+    if (this.#startFailed || !this.#running) return;
+    this.#startFailed = true;
+    this.#scheduleProbe(1);
   }
 
   /**
@@ -89,11 +89,11 @@ export class Hypervisor {
   async login(how?: "direct"): Promise<Session> {
     const { driver, clock } = this.#deps;
     const isDirect = how === "direct" || this.#notReady?.blind === true;
-    const { signal } = this.#answers;
+    const { signal } = this.#reachable;
     const coming = driver.login(isDirect ? "direct" : undefined);
-    const inTime = within(coming, CALL_LIMIT_MS, "logging in to the hypervisor", clock);
+    const inTime = withTimeout(coming, CALL_TIMEOUT_MS, "logging in to the hypervisor", clock);
     try {
-      return isDirect ? await inTime : unless(signal, await abortable(inTime, signal));
+      return isDirect ? await inTime : abortableSession(signal, await abortable(inTime, signal));
     } catch (error) {
       coming.then((late) => late.logout()).catch(() => {}); // it never came
       throw error;
@@ -101,74 +101,74 @@ export class Hypervisor {
   }
 
   /** Opens a session for a few quick calls that belong to no plan. Each has a time limit. The session is logged out in any case. */
-  async inSession<T>(run: (call: Limited) => Promise<T>): Promise<T> {
+  async withSession<T>(run: (call: TimedCall) => Promise<T>): Promise<T> {
     const { clock } = this.#deps;
     const session = await this.login();
     try {
-      return await run((what, call) => within(call(session), CALL_LIMIT_MS, what, clock));
+      return await run((what, call) => withTimeout(call(session), CALL_TIMEOUT_MS, what, clock));
     } finally {
-      await within(session.logout(), CALL_LIMIT_MS, "logging out of the hypervisor", clock);
+      await withTimeout(session.logout(), CALL_TIMEOUT_MS, "logging out of the hypervisor", clock);
     }
   }
 
   async list(): Promise<DomainStatus[]> {
     try {
-      return await this.inSession((call) => call("listing domains", (session) => session.list()));
+      return await this.withSession((call) => call("listing domains", (session) => session.list()));
     } catch (error) {
-      this.#isRefused = true;
+      this.#sessionFailed = true;
       throw error;
     }
   }
 
-  async #ask(): Promise<void> {
-    const how = this.#isDoubted ? "start" : "ask";
-    const found = (await this.#deps.driver.check(how)) ?? (this.#isRefused ? await this.#whyNoSession() : null);
+  async #probe(): Promise<void> {
+    const how = this.#startFailed ? "start" : "ask";
+    const found = (await this.#deps.driver.check(how)) ?? (this.#sessionFailed ? await this.#checkSession() : null);
     if (!this.#running) return;
     if (found === null) {
-      this.#refusals = 0;
-      this.#isKnown = true;
-      if (how === "start") this.#isDoubted = false;
-      this.#become(null);
+      this.#failures = 0;
+      this.#hasResponded = true;
+      if (how === "start") this.#startFailed = false;
+      this.#setNotReady(null);
     } else {
-      this.#refusals++;
+      this.#failures++;
       // If the call itself failed, or something does not exist, the daemon need not be checked.
-      if (how === "start" || !this.#isKnown || this.#refusals >= PATIENCE) this.#become(found);
+      if (how === "start" || !this.#hasResponded || this.#failures >= FAILURE_THRESHOLD) this.#setNotReady(found);
     }
-    this.#askIn(how === "start" && found?.blind === false ? TRY_START_MS : ASK_MS);
+    this.#scheduleProbe(how === "start" && found?.blind === false ? TEST_START_INTERVAL_MS : PROBE_INTERVAL_MS);
   }
 
   /** The daemon may answer questions and still have no session for this agent. */
-  async #whyNoSession(): Promise<NotReady | null> {
+  async #checkSession(): Promise<NotReadyReason | null> {
     const { driver, clock } = this.#deps;
     const coming = driver.login().then((session) => session.logout());
     try {
-      await within(coming, SESSION_LIMIT_MS, "logging in to the hypervisor", clock);
-      this.#isRefused = false;
+      await withTimeout(coming, SESSION_TIMEOUT_MS, "logging in to the hypervisor", clock);
+      this.#sessionFailed = false;
       return null;
     } catch (error) {
       return { why: `the hypervisor has no session for the agent: ${asRoostError(error).message}`, blind: true };
     }
   }
 
-  #askIn(delayMs: number): void {
+  #scheduleProbe(delayMs: number): void {
     this.#cancel();
     if (!this.#running) return;
     this.#cancel = this.#deps.clock.after(delayMs, () => {
-      this.#asking = this.#ask();
+      this.#probing = this.#probe();
     });
   }
 
-  #become(now: NotReady | null): void {
+  #setNotReady(now: NotReadyReason | null): void {
     const before = this.#notReady;
     if (before?.why === now?.why && before?.blind === now?.blind) return;
     this.#notReady = now;
-    if (now?.blind === true) this.#answers.abort(new RoostError({ kind: "unavailable", reason: now.why }));
-    else if (before?.blind === true) this.#answers = new AbortController();
-    this.#deps.changed();
+    if (now?.blind === true) this.#reachable.abort(new RoostError({ kind: "unavailable", reason: now.why }));
+    else if (before?.blind === true) this.#reachable = new AbortController();
+    this.#deps.onChange();
   }
 }
 
-function unless(signal: AbortSignal, session: Session): Session {
+function abortableSession(signal: AbortSignal, session: Session): Session {
   return new Proxy(session, {
     get(target, key) {
       const value: unknown = Reflect.get(target, key);

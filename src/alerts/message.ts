@@ -1,19 +1,19 @@
 /** What receivers of alerts read: a text for people, and the same as data for programs. */
 import { createHash } from "node:crypto";
-import type { Alert, News } from "../model/alert.ts";
+import type { Alert, PendingNotifications } from "../model/alert.ts";
 import type { Cluster } from "../model/cluster.ts";
 
-export interface Message {
+export interface AlertNotification {
   /** The same if the message is sent again because nobody knows whether it arrived. */
   id: string;
   cluster: string;
   /** One line. */
   title: string;
   text: string;
-  alerts: MessageAlert[];
+  alerts: NotifiedAlert[];
 }
 
-export interface MessageAlert extends Pick<Alert, "id" | "code" | "severity" | "subject"> {
+export interface NotifiedAlert extends Pick<Alert, "id" | "code" | "severity" | "subject"> {
   location: string;
   message: string;
   hint: string;
@@ -22,11 +22,15 @@ export interface MessageAlert extends Pick<Alert, "id" | "code" | "severity" | "
   endedAtMs: number | null;
 }
 
-export function messageOf(cluster: Pick<Cluster, "name">, receiver: string, { began, lasting, ended }: News): Message {
+export function buildNotification(
+  cluster: Pick<Cluster, "name">,
+  receiver: string,
+  { began, lasting, ended }: PendingNotifications,
+): AlertNotification {
   const alerts = [
-    ...began.map((alert) => toMessage(alert, "began")),
-    ...lasting.map((alert) => toMessage(alert, "lasts")),
-    ...ended.map((alert) => toMessage(alert, "ended")),
+    ...began.map((alert) => toNotifiedAlert(alert, "began")),
+    ...lasting.map((alert) => toNotifiedAlert(alert, "lasts")),
+    ...ended.map((alert) => toNotifiedAlert(alert, "ended")),
   ];
   const [first] = alerts;
   const said = [
@@ -36,27 +40,27 @@ export function messageOf(cluster: Pick<Cluster, "name">, receiver: string, { be
     ...ended.map(({ id }) => `${id}.ended`),
   ];
   const counts = [`${began.length} new`, `${lasting.length} last`, `${ended.length} over`].filter((count) => !count.startsWith("0 "));
-  const title = alerts.length === 1 && first !== undefined ? lineOf(first) : counts.join(", ");
+  const title = alerts.length === 1 && first !== undefined ? formatSummary(first) : counts.join(", ");
   return {
     // Receivers drop a second message with the same id. So it must be another one if a further alert is in it.
     id: said.length === 1 ? said.join() : createHash("sha256").update(said.join()).digest("hex").slice(0, 32),
     cluster: cluster.name,
     title: `[roost ${cluster.name}] ${title}`,
-    text: alerts.map(textOf).join("\n"),
+    text: alerts.map(formatDetails).join("\n"),
     alerts,
   };
 }
 
 /** What `roost receiver test` sends. */
-export function testMessage(cluster: Pick<Cluster, "name">, id: string): Message {
+export function testNotification(cluster: Pick<Cluster, "name">, id: string): AlertNotification {
   const text = "This is a test. Alerts of this cluster arrive here.\n";
   return { id: `${id}.test`, cluster: cluster.name, title: `[roost ${cluster.name}] test`, text, alerts: [] };
 }
 
-function toMessage(
+function toNotifiedAlert(
   { id, code, severity, where, subject, what, do: todo, beganAtMs, endedAtMs }: Alert,
-  state: MessageAlert["state"],
-): MessageAlert {
+  state: NotifiedAlert["state"],
+): NotifiedAlert {
   return {
     state,
     id,
@@ -71,13 +75,13 @@ function toMessage(
   };
 }
 
-function lineOf({ state, severity, location, subject, message }: MessageAlert): string {
+function formatSummary({ state, severity, location, subject, message }: NotifiedAlert): string {
   const sign = state === "ended" ? "over" : state === "lasts" ? `still ${severity}` : severity;
   return `${sign}: ${location}: ${subject}: ${message}`;
 }
 
-function textOf(alert: MessageAlert): string {
+function formatDetails(alert: NotifiedAlert): string {
   const since = new Date(alert.startedAtMs).toISOString();
-  if (alert.endedAtMs !== null) return `${lineOf(alert)}\n  from ${since} to ${new Date(alert.endedAtMs).toISOString()}\n`;
-  return `${lineOf(alert)}\n  since ${since}; to do: ${alert.hint}\n`;
+  if (alert.endedAtMs !== null) return `${formatSummary(alert)}\n  from ${since} to ${new Date(alert.endedAtMs).toISOString()}\n`;
+  return `${formatSummary(alert)}\n  since ${since}; to do: ${alert.hint}\n`;
 }

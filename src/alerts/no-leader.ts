@@ -2,26 +2,26 @@
  * Without a quorum there is no leader that could send alerts. Then each voter that is left says so itself. It cannot write down that it did, and cannot
  * ask the others. So a receiver may hear it from two nodes.
  */
-import { type Clock, every } from "../base/clock.ts";
+import { type Clock, runEvery } from "../base/clock.ts";
 import { asRoostError } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
 import type { Vault } from "../cluster/secrets/vault.ts";
 import type { Store } from "../cluster/store.ts";
-import type { Alert, News, Receiver } from "../model/alert.ts";
-import { receiverPlace } from "../model/keyring.ts";
+import type { Alert, PendingNotifications, Receiver } from "../model/alert.ts";
+import { receiverSecretPath } from "../model/keyring.ts";
 import type { View } from "../model/view.ts";
-import { messageOf } from "./message.ts";
-import type { Send } from "./send.ts";
+import { buildNotification } from "./message.ts";
+import type { SendNotification } from "./send.ts";
 
-const LOOK_MS = 15_000;
+const CHECK_INTERVAL_MS = 15_000;
 /** Much longer than an election. */
-const SILENT_MS = 60_000;
+const NO_LEADER_MS = 60_000;
 
 export interface NoLeaderDeps {
   nodeId: string;
   store: Pick<Store, "view" | "leadership">;
   vault: Vault;
-  send: Send;
+  send: SendNotification;
   clock: Clock;
   log: Logger;
 }
@@ -39,27 +39,27 @@ export function watchForLeader(deps: NoLeaderDeps): () => void {
     // Infinity: none since this agent's start.
     const silentForMs = Math.min(silentMs, clock.monotonicMs() - sinceMs);
     const isOff = view.cluster?.shutdown !== undefined;
-    if (silentForMs >= SILENT_MS && view.nodes.get(nodeId)?.role === "voter" && !isOff) {
-      alert ??= alertOf(view, { nodeId, term, beganAtMs: Math.round(clock.wallMs() - silentForMs) });
+    if (silentForMs >= NO_LEADER_MS && view.nodes.get(nodeId)?.role === "voter" && !isOff) {
+      alert ??= noLeaderAlert(view, { nodeId, term, beganAtMs: Math.round(clock.wallMs() - silentForMs) });
       const began = { began: [alert], lasting: [], ended: [] };
       for (const receiver of view.receivers.values())
-        if (!told.has(receiver.name) && (await tell(deps, view, receiver, began))) told.add(receiver.name);
-    } else if (alert !== null && silentMs < LOOK_MS) {
+        if (!told.has(receiver.name) && (await notify(deps, view, receiver, began))) told.add(receiver.name);
+    } else if (alert !== null && silentMs < CHECK_INTERVAL_MS) {
       const ended = { began: [], lasting: [], ended: [{ ...alert, endedAtMs: clock.wallMs() }] };
       const knowing = told;
       [alert, told] = [null, new Set()];
-      for (const receiver of view.receivers.values()) if (knowing.has(receiver.name)) await tell(deps, view, receiver, ended);
+      for (const receiver of view.receivers.values()) if (knowing.has(receiver.name)) await notify(deps, view, receiver, ended);
     }
   };
   let isLooking = false;
-  return every(clock, { rhythmMs: 0, periodMs: () => LOOK_MS }, () => {
+  return runEvery(clock, { rhythmMs: 0, periodMs: () => CHECK_INTERVAL_MS }, () => {
     if (isLooking) return;
     isLooking = true;
     void look().finally(() => (isLooking = false));
   });
 }
 
-function alertOf(view: View, { nodeId, term, beganAtMs }: { nodeId: string; term: number; beganAtMs: number }): Alert {
+function noLeaderAlert(view: View, { nodeId, term, beganAtMs }: { nodeId: string; term: number; beganAtMs: number }): Alert {
   const name = view.nodes.get(nodeId)?.name ?? nodeId;
   return {
     // The same on each node, so that programs can tell that it is one alert.
@@ -77,12 +77,17 @@ function alertOf(view: View, { nodeId, term, beganAtMs }: { nodeId: string; term
 }
 
 /** True if there is nothing left to do. */
-async function tell({ vault, send, clock, log }: NoLeaderDeps, view: View, receiver: Receiver, news: News): Promise<boolean> {
+async function notify(
+  { vault, send, clock, log }: NoLeaderDeps,
+  view: View,
+  receiver: Receiver,
+  news: PendingNotifications,
+): Promise<boolean> {
   const { name, secret: text, pausedUntilMs = 0 } = receiver;
   if (view.cluster === null || pausedUntilMs > clock.wallMs()) return false;
   try {
-    const secret = text === undefined ? null : vault.open(view, { place: receiverPlace(name), text });
-    await send(receiver, secret, messageOf(view.cluster, name, news));
+    const secret = text === undefined ? null : vault.open(view, { place: receiverSecretPath(name), text });
+    await send(receiver, secret, buildNotification(view.cluster, name, news));
     return true;
   } catch (thrown) {
     log.warn("an alert could not be sent", { receiver: name, reason: asRoostError(thrown).message });

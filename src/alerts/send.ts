@@ -1,22 +1,22 @@
 /** Sends alerts by webhook and by mail. */
 import { RoostError } from "../base/errors.ts";
 import type { Delivery, Receiver } from "../model/alert.ts";
-import type { Message } from "./message.ts";
+import type { AlertNotification } from "./message.ts";
 
-const LIMIT_MS = 10_000;
+const TIMEOUT_MS = 10_000;
 
 /**
  * @param secret the webhook's address, or the password at the mail server; null: there is none
  * @throws RoostError if the other side has not accepted the message
  */
-export type Send = (receiver: Pick<Receiver, "by">, secret: string | null, message: Message) => Promise<void>;
+export type SendNotification = (receiver: Pick<Receiver, "by">, secret: string | null, message: AlertNotification) => Promise<void>;
 
-export const send: Send = async ({ by }, secret, message) => {
+export const sendNotification: SendNotification = async ({ by }, secret, message) => {
   if (by.kind === "mail") return await sendMail(by, secret, message);
   return await callWebhook(secret ?? "", message);
 };
 
-async function callWebhook(url: string, message: Message): Promise<void> {
+async function callWebhook(url: string, message: AlertNotification): Promise<void> {
   const host = new URL(url).host;
   let response: Response;
   try {
@@ -26,31 +26,31 @@ async function callWebhook(url: string, message: Message): Promise<void> {
       body: JSON.stringify({ ...message, text: `${message.title}\n${message.text}` }),
       // It could lead to somewhere that nobody meant to be told.
       redirect: "error",
-      signal: AbortSignal.timeout(LIMIT_MS),
+      signal: AbortSignal.timeout(TIMEOUT_MS),
     });
   } catch (thrown) {
     // Neither the address nor a part of it may get into logs and state.
-    throw new RoostError({ kind: "unavailable", reason: `${host} does not answer: ${causeOf(thrown)}` });
+    throw new RoostError({ kind: "unavailable", reason: `${host} does not answer: ${describeCause(thrown)}` });
   }
   await response.body?.cancel();
   if (!response.ok)
     throw new RoostError({ kind: "unavailable", reason: `${host} answered ${response.status} ${response.statusText}`.trim() });
 }
 
-function causeOf(thrown: unknown): string {
+function describeCause(thrown: unknown): string {
   if (!(thrown instanceof Error)) return "unknown error";
   const cause = thrown.cause as { code?: unknown } | undefined;
   return typeof cause?.code === "string"
     ? cause.code
     : thrown.name === "TimeoutError"
-      ? `nothing within ${LIMIT_MS / 1_000} s`
+      ? `nothing within ${TIMEOUT_MS / 1_000} s`
       : thrown.name;
 }
 
 async function sendMail(
   { server, from, to }: Extract<Delivery, { kind: "mail" }>,
   password: string | null,
-  message: Message,
+  message: AlertNotification,
 ): Promise<void> {
   const url = new URL(server);
   const isTls = url.protocol === "smtps:";
@@ -65,9 +65,9 @@ async function sendMail(
     // Without a password TLS is used if the server has it. A server like that often has a certificate of its own making.
     tls: { rejectUnauthorized: isTls || password !== null },
     ...(password === null ? {} : { auth: { user: decodeURIComponent(url.username), pass: password } }),
-    connectionTimeout: LIMIT_MS,
-    greetingTimeout: LIMIT_MS,
-    socketTimeout: LIMIT_MS,
+    connectionTimeout: TIMEOUT_MS,
+    greetingTimeout: TIMEOUT_MS,
+    socketTimeout: TIMEOUT_MS,
     disableFileAccess: true,
     disableUrlAccess: true,
   });

@@ -8,15 +8,23 @@ import type { Logger } from "../base/log.ts";
 import type { LeaderService } from "../cluster/leadership.ts";
 import type { Vault } from "../cluster/secrets/vault.ts";
 import type { Store } from "../cluster/store.ts";
-import { type Alert, ALERT_LIMITS, isNews, newsFor, type Problem, problemKey, type Receiver } from "../model/alert.ts";
-import { receiverPlace } from "../model/keyring.ts";
+import {
+  type Alert,
+  ALERT_LIMITS,
+  hasNotifications,
+  getPendingNotifications,
+  type Problem,
+  problemKey,
+  type Receiver,
+} from "../model/alert.ts";
+import { receiverSecretPath } from "../model/keyring.ts";
 import type { View } from "../model/view.ts";
-import { messageOf } from "./message.ts";
-import type { Send } from "./send.ts";
+import { buildNotification } from "./message.ts";
+import type { SendNotification } from "./send.ts";
 
-const LOOK_MS = 15_000;
+const CHECK_INTERVAL_MS = 15_000;
 /** A problem is an alert, or is over, when so many looks in a row say so. */
-const LOOKS = 2;
+const DEBOUNCE_CHECKS = 2;
 /** How often all nodes are asked what is there, as `roost doctor` does. */
 const INSPECT_MS = 300_000;
 const REINSPECT_MS = 30_000;
@@ -27,17 +35,17 @@ export interface AlertDeps {
   store: Store;
   vault: Vault;
   /** What the state alone shows. */
-  problemsIn: (view: View) => Problem[];
+  listProblems: (view: View) => Problem[];
   /** What shows only if all nodes are asked. Takes seconds. */
   inspect: () => Promise<Problem[]>;
-  send: Send;
+  send: SendNotification;
   newId: () => string;
   clock: Clock;
   log: Logger;
 }
 
 export function alertsService(deps: AlertDeps): LeaderService {
-  const { store, vault, problemsIn, inspect, send, newId, clock, log } = deps;
+  const { store, vault, listProblems, inspect, send, newId, clock, log } = deps;
   let ownTerm = -1;
   /** How many looks in a row have found the problem, by its key; negative: have not found it. */
   let looks = new Map<string, number>();
@@ -58,16 +66,16 @@ export function alertsService(deps: AlertDeps): LeaderService {
 
   const change = async (view: View, term: number): Promise<void> => {
     // What the state shows now is newer than the nodes' answers.
-    const problems = new Map([...(inspected ?? []), ...problemsIn(view)].map((problem) => [problemKey(problem), problem]));
-    const open = new Map(openAlerts(view).map((alert) => [problemKey(alert), alert]));
+    const problems = new Map([...(inspected ?? []), ...listProblems(view)].map((problem) => [problemKey(problem), problem]));
+    const open = new Map(listOpenAlerts(view).map((alert) => [problemKey(alert), alert]));
     const before = looks;
     looks = new Map();
     for (const key of problems.keys()) looks.set(key, Math.max(0, before.get(key) ?? 0) + 1);
     for (const key of open.keys()) if (!problems.has(key)) looks.set(key, Math.min(0, before.get(key) ?? 0) - 1);
-    const end = inspected === null ? [] : [...open].filter(([key]) => (looks.get(key) ?? 0) <= -LOOKS).map(([, { id }]) => id);
+    const end = inspected === null ? [] : [...open].filter(([key]) => (looks.get(key) ?? 0) <= -DEBOUNCE_CHECKS).map(([, { id }]) => id);
     const room = Math.max(0, ALERT_LIMITS.open - open.size + end.length);
     const begin = [...problems]
-      .filter(([key]) => !open.has(key) && (looks.get(key) ?? 0) >= LOOKS)
+      .filter(([key]) => !open.has(key) && (looks.get(key) ?? 0) >= DEBOUNCE_CHECKS)
       .map(([, problem]) => problem)
       .toSorted((a, b) => (a.severity === b.severity ? 0 : a.severity === "error" ? -1 : 1))
       .slice(0, room)
@@ -80,19 +88,19 @@ export function alertsService(deps: AlertDeps): LeaderService {
 
   const tell = async (receiver: Receiver, term: number): Promise<void> => {
     const view = store.view();
-    const news = newsFor(receiver, view.alerts.values(), clock.wallMs());
+    const news = getPendingNotifications(receiver, view.alerts.values(), clock.wallMs());
     const retry = retries.get(receiver.name);
-    if (!isNews(news) || view.cluster === null || (retry !== undefined && clock.monotonicMs() < retry.atMs)) return;
+    if (!hasNotifications(news) || view.cluster === null || (retry !== undefined && clock.monotonicMs() < retry.atMs)) return;
     const alertIds = [...news.began, ...news.lasting, ...news.ended].map(({ id }) => id);
     let problem: string | null = null;
     try {
       const secret =
-        receiver.secret === undefined ? null : vault.open(view, { place: receiverPlace(receiver.name), text: receiver.secret });
-      await send(receiver, secret, messageOf(view.cluster, receiver.name, news));
+        receiver.secret === undefined ? null : vault.open(view, { place: receiverSecretPath(receiver.name), text: receiver.secret });
+      await send(receiver, secret, buildNotification(view.cluster, receiver.name, news));
       retries.delete(receiver.name);
     } catch (thrown) {
       problem = asRoostError(thrown).message;
-      const pauseMs = Math.min(RETRY_MAX_MS, (retry?.pauseMs ?? LOOK_MS / 2) * 2);
+      const pauseMs = Math.min(RETRY_MAX_MS, (retry?.pauseMs ?? CHECK_INTERVAL_MS / 2) * 2);
       retries.set(receiver.name, { atMs: clock.monotonicMs() + pauseMs, pauseMs });
       log.warn("an alert could not be sent; trying again", { receiver: receiver.name, reason: problem });
     }
@@ -102,7 +110,7 @@ export function alertsService(deps: AlertDeps): LeaderService {
 
   return {
     name: "alerts",
-    everyMs: LOOK_MS,
+    intervalMs: CHECK_INTERVAL_MS,
     onChange: false,
     async run(term) {
       const view = store.view();
@@ -112,10 +120,10 @@ export function alertsService(deps: AlertDeps): LeaderService {
         looks = new Map();
         inspected = null;
         // By then a node that died with the last leader is known to be silent.
-        inspectAtMs = clock.monotonicMs() + LOOK_MS;
+        inspectAtMs = clock.monotonicMs() + CHECK_INTERVAL_MS;
       }
       // While an alert is open that only the nodes can confirm, ask them sooner, so that it is resolved soon after the fix.
-      const isOpen = inspected !== null && inspected.length > 0 && openAlerts(view).length > 0;
+      const isOpen = inspected !== null && inspected.length > 0 && listOpenAlerts(view).length > 0;
       if (clock.monotonicMs() >= inspectAtMs - (isOpen ? INSPECT_MS - REINSPECT_MS : 0)) startInspection(term);
       await change(view, term);
       await Promise.all([...store.view().receivers.values()].map((receiver) => tell(receiver, term)));
@@ -123,6 +131,6 @@ export function alertsService(deps: AlertDeps): LeaderService {
   };
 }
 
-function openAlerts(view: View): Alert[] {
+function listOpenAlerts(view: View): Alert[] {
   return [...view.alerts.values()].filter(({ endedAtMs }) => endedAtMs === undefined);
 }

@@ -5,25 +5,25 @@ import { createHash } from "node:crypto";
  * Of these fields only the name is hashed, not the value. The hash is in the log, and somebody who reads the log could find a short password by
  * trying.
  */
-const SECRET = /secret|password/i;
+const SECRET_FIELD_PATTERN = /secret|password/i;
 
 /** @param request the decoded request. Clients may write the entries of a map in any order, also when they repeat a request. */
-export function askedHash(actor: string, path: string, request: unknown): string {
+export function requestFingerprint(actor: string, path: string, request: unknown): string {
   return createHash("sha256")
-    .update(JSON.stringify([actor, path, inOrder(request)]))
+    .update(JSON.stringify([actor, path, canonicalize(request)]))
     .digest("base64url")
     .slice(0, 22);
 }
 
-function inOrder(value: unknown): unknown {
+function canonicalize(value: unknown): unknown {
   if (typeof value !== "object" || value === null) return value;
   if (value instanceof Uint8Array) return Buffer.from(value.buffer, value.byteOffset, value.length).toString("base64");
-  if (Array.isArray(value)) return value.map(inOrder);
+  if (Array.isArray(value)) return value.map(canonicalize);
   return Object.entries(value)
     .toSorted(([a], [b]) => (a < b ? -1 : 1))
-    .map(([key, one]) => [key, SECRET.test(key) ? namesIn(one) : inOrder(one)]);
+    .map(([key, one]) => [key, SECRET_FIELD_PATTERN.test(key) ? redactValues(one) : canonicalize(one)]);
 }
 
-function namesIn(secret: unknown): unknown {
+function redactValues(secret: unknown): unknown {
   return typeof secret === "object" && secret !== null ? Object.keys(secret).toSorted() : null;
 }

@@ -1,45 +1,45 @@
 /** What callers may do (USR-1, SEC-3). methods.ts says what each method needs. */
-import { IMMIGRATE_METHOD } from "../agent/migration/wire.ts";
+import { MIGRATION_METHOD } from "../agent/migration/wire.ts";
 import { denied, invalid, type RoostError } from "../base/errors.ts";
-import { hiddenIn } from "../base/plain-text.ts";
-import { someOf } from "../base/some-of.ts";
+import { findInvisibleChars } from "../base/plain-text.ts";
+import { formatList } from "../base/some-of.ts";
 import { formatDuration } from "../base/units.ts";
-import { grantsText, hasRole, type Role, type Scope, scopeText, vdcsWith } from "../model/access/rights.ts";
-import { adminsIn, userNamed } from "../model/access/user.ts";
+import { formatGrants, hasRole, type Role, type Scope, formatScope, listVdcsWithRole } from "../model/access/rights.ts";
+import { listAdmins, findUserByName } from "../model/access/user.ts";
 import type { View } from "../model/view.ts";
-import { type Identity, RECENT_MS, type UserIdentity } from "./identity.ts";
-import { ruleOf } from "./methods.ts";
+import { type Identity, RECENT_LOGIN_MS, type UserIdentity } from "./identity.ts";
+import { findMethodRule } from "./methods.ts";
 
 /** What an agent may call as itself, in addition to the API's own methods. */
-const NODE_PATHS = new Set([IMMIGRATE_METHOD, "/grpc.health.v1.Health/Check", "/grpc.health.v1.Health/Watch"]);
+const NODE_PATHS = new Set([MIGRATION_METHOD, "/grpc.health.v1.Health/Check", "/grpc.health.v1.Health/Watch"]);
 
 /** True for calls that need no certificate and no token. */
-export function isOpen(path: string): boolean {
-  return ruleOf(path)?.open === true;
+export function isPublicMethod(path: string): boolean {
+  return findMethodRule(path)?.open === true;
 }
 
 /** Throws `denied` with the right that is missing. `path` is the gRPC method, `/roost.v1.VmService/CreateVm`. */
 export function authorize(identity: Identity, path: string, view: View): void {
-  if (isOpen(path)) return;
+  if (isPublicMethod(path)) return;
   switch (identity.kind) {
     case "user":
       return authorizeUser(identity, path, view);
     case "node":
       return authorizeNode(identity.nodeId, path, view);
     case "anonymous":
-      throw denied(`${path} needs a certificate of this cluster, or a token`, PROOF_HINT);
+      throw denied(`${path} needs a certificate of this cluster, or a token`, STRONG_AUTH_HINT);
   }
 }
 
-const PROOF_HINT = "use the socket on the node as root, or a context made by `roost context issue`";
+const STRONG_AUTH_HINT = "use the socket on the node as root, or a context made by `roost context issue`";
 
 function authorizeNode(nodeId: string, path: string, view: View): void {
   const node = view.nodes.get(nodeId);
   if (node?.state === "removed") throw denied(`node ${nodeId} was removed from the cluster`, "join it again with a new token");
-  const who = NODE_PATHS.has(path) ? "all" : ruleOf(path)?.nodes;
+  const who = NODE_PATHS.has(path) ? "all" : findMethodRule(path)?.nodes;
   if (who === "all" || (who === "voters" && node?.role === "voter")) return;
-  if (who === "voters") throw denied(`node ${node?.name ?? nodeId} does not vote, and may not call ${path}`, PROOF_HINT);
-  throw denied(`a node's certificate may not call ${path}: this needs a user's`, PROOF_HINT);
+  if (who === "voters") throw denied(`node ${node?.name ?? nodeId} does not vote, and may not call ${path}`, STRONG_AUTH_HINT);
+  throw denied(`a node's certificate may not call ${path}: this needs a user's`, STRONG_AUTH_HINT);
 }
 
 /** Stored tokens may list a method under the name that it had at feature level 4. */
@@ -53,7 +53,7 @@ const FORMER_NAMES: Readonly<Record<string, string>> = {
 };
 
 function authorizeUser(identity: UserIdentity, path: string, view: View): void {
-  const rule = ruleOf(path);
+  const rule = findMethodRule(path);
   // Health checks and reflection.
   if (rule === undefined) return;
   const method = path.split("/")[2] ?? "";
@@ -65,7 +65,7 @@ function authorizeUser(identity: UserIdentity, path: string, view: View): void {
       "use a context with a certificate, or the socket on a node as root",
     );
   }
-  if (rule.proof !== undefined) requireProof(identity, method, rule.proof);
+  if (rule.proof !== undefined) requireStrongAuth(identity, method, rule.proof);
   if (right === "user" || right === "self") return;
   if (only !== undefined && right !== "viewer" && !only.includes(method) && !only.includes(FORMER_NAMES[method] ?? method)) {
     throw denied(
@@ -74,15 +74,15 @@ function authorizeUser(identity: UserIdentity, path: string, view: View): void {
     );
   }
   if (hasRole(grants, right, null)) return;
-  if (rule.inVdc === true && vdcsWith(grants, right).length > 0) return;
-  throw missing(identity, view, { right, scope: null, what: method });
+  if (rule.inVdc === true && listVdcsWithRole(grants, right).length > 0) return;
+  throw permissionError(identity, view, { right, scope: null, what: method });
 }
 
 /**
  * @param what for the message
  * @throws RoostError `denied` if the caller only has a session, and the method wants more (methods.ts)
  */
-export function requireProof({ session, name }: UserIdentity, what: string, proof: "recent" | "certificate"): void {
+export function requireStrongAuth({ session, name }: UserIdentity, what: string, proof: "recent" | "certificate"): void {
   if (session === undefined || (proof === "recent" && session === "recent")) return;
   if (proof === "certificate")
     throw denied(
@@ -90,7 +90,7 @@ export function requireProof({ session, name }: UserIdentity, what: string, proo
       "run the command in a terminal on a node that votes, as root",
     );
   throw denied(
-    `${what} needs a login that is at most ${formatDuration(RECENT_MS)} old, so that a stolen session is not enough`,
+    `${what} needs a login that is at most ${formatDuration(RECENT_LOGIN_MS)} old, so that a stolen session is not enough`,
     "log in again and repeat it; or run the command on a node as root",
   );
 }
@@ -99,7 +99,7 @@ export function requireProof({ session, name }: UserIdentity, what: string, proo
  * For changes that lead to the cluster's secrets. API tokens are stored in scripts and CI systems, where they leak most easily.
  * @throws RoostError `denied` if the caller uses an API token
  */
-export function refuseApiToken(identity: Identity, what: string, alternative = ""): void {
+export function rejectApiToken(identity: Identity, what: string, alternative = ""): void {
   if (identity.kind !== "user" || identity.token === undefined) return;
   throw denied(
     `an API token cannot ${what}`,
@@ -111,33 +111,33 @@ export function refuseApiToken(identity: Identity, what: string, alternative = "
  * @param needed `what` is what the caller wants to do, for the message
  * @throws RoostError `denied` unless the caller has the right there
  */
-export function requireRight(identity: Identity, view: View, needed: { right: Role; scope: Scope; what: string }): void {
+export function requireRole(identity: Identity, view: View, needed: { right: Role; scope: Scope; what: string }): void {
   if (identity.kind === "user" && hasRole(identity.grants, needed.right, needed.scope)) return;
-  throw missing(identity, view, needed);
+  throw permissionError(identity, view, needed);
 }
 
 /** The refusal. It says which right is missing, and who can give it. */
-function missing(identity: Identity, view: View, { right, scope, what }: { right: Role; scope: Scope; what: string }): RoostError {
+function permissionError(identity: Identity, view: View, { right, scope, what }: { right: Role; scope: Scope; what: string }): RoostError {
   if (identity.kind !== "user") return denied(`${what} needs a user who is ${right}`);
   const { name, token, grants } = identity;
-  const place = scopeText(scope);
-  const user = userNamed(view, name);
+  const place = formatScope(scope);
+  const user = findUserByName(view, name);
   if (token !== undefined && user !== undefined && hasRole(user.grants, right, scope)) {
     return denied(
-      `${what} needs ${right} in ${place}; token ${token} of ${name} gives ${grantsText(grants)}`,
+      `${what} needs ${right} in ${place}; token ${token} of ${name} gives ${formatGrants(grants)}`,
       `${name} has that right: a token made with it, or without --role and --vdc, has it too`,
     );
   }
-  const who = someOf(adminsIn(view.users.values(), scope));
+  const who = formatList(listAdmins(view.users.values(), scope));
   const flags = scope === null ? `--role ${right}` : `--vdc ${scope}=${right}`;
   return denied(
-    `${what} needs ${right} in ${place}; ${name} has ${grantsText(grants)}`,
+    `${what} needs ${right} in ${place}; ${name} has ${formatGrants(grants)}`,
     `${who === "" ? "root on a node that votes" : who} can give it: roost user set ${name} ${flags}`,
   );
 }
 
 /** Control characters would stay in the state forever, and could spoof the output on other users' terminals. */
 export function requirePlainText(request: unknown): void {
-  const field = hiddenIn(request);
+  const field = findInvisibleChars(request);
   if (field !== null) throw invalid(field, "expected text without control characters and without marks that change the direction of text");
 }

@@ -1,23 +1,23 @@
 /** Checks of definitions that VMs are to get, beside what the definitions alone show (src/model/definition.ts). */
 import { RoostError } from "../base/errors.ts";
 import type { Violation } from "../base/errors.ts";
-import { laterFields } from "../model/definition.ts";
-import { cardsByMac } from "../model/mac.ts";
+import { listGatedFields } from "../model/definition.ts";
+import { groupNicsByMac } from "../model/mac.ts";
 import type { View } from "../model/view.ts";
 import type { VmDefinition } from "../model/vm.ts";
-import { whyBelow } from "../state/levels.ts";
+import { checkFeatureLevel } from "../state/levels.ts";
 
 /** A VM that is to be created, or changed. */
-export interface Candidate {
+export interface VmCandidate {
   id: string;
   definition: VmDefinition;
 }
 
 /** Refuses fields that some node's program does not know yet. */
-export function requireLevels(view: View, candidates: readonly Candidate[]): void {
+export function requireLevels(view: View, candidates: readonly VmCandidate[]): void {
   for (const { definition } of candidates)
-    for (const { key, level } of laterFields(definition)) {
-      const notYet = whyBelow(view, level, key);
+    for (const { key, level } of listGatedFields(definition)) {
+      const notYet = checkFeatureLevel(view, level, key);
       if (notYet !== null) throw notYet;
     }
 }
@@ -27,12 +27,12 @@ export function requireLevels(view: View, candidates: readonly Candidate[]): voi
  * @param done what has become of the request if they have
  * @returns warnings
  */
-export function checkMacs(view: View, candidates: readonly Candidate[], done: string): string[] {
+export function checkMacs(view: View, candidates: readonly VmCandidate[], done: string): string[] {
   const faults: Violation[] = [];
   const warnings: string[] = [];
   const ids = new Set(candidates.map(({ id }) => id));
   const present = [...view.vms.values()].filter((vm) => !vm.desired.deleted && !ids.has(vm.id)).map((vm) => vm.definition);
-  const cards = cardsByMac([...present, ...candidates.map(({ definition }) => definition)]);
+  const cards = groupNicsByMac([...present, ...candidates.map(({ definition }) => definition)]);
   candidates.forEach(({ definition }, i) => {
     definition.nics.forEach(({ mac, bridge }, index) => {
       const others = (cards.get(mac) ?? []).filter((card) => card.vm !== definition.name);
@@ -49,7 +49,7 @@ export function checkMacs(view: View, candidates: readonly Candidate[], done: st
 }
 
 /** If the name of a bridge is wrong, the VM waits for ever. If the bridge is made later, it does not. So this is a warning. */
-export function unknownBridges(view: View, candidates: readonly Candidate[]): string[] {
+export function warnUnknownBridges(view: View, candidates: readonly VmCandidate[]): string[] {
   const known = new Set([...view.nodes.values()].flatMap((node) => (node.state === "removed" ? [] : (node.info?.bridges ?? []))));
   const there = known.size === 0 ? "no node has any" : `there are ${[...known].toSorted().join(", ")}`;
   return candidates.flatMap(({ definition: { name, nics } }) =>

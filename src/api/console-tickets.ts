@@ -4,10 +4,10 @@
 import { denied } from "../base/errors.ts";
 import type { ConsoleTarget__Output } from "../gen/roost/v1/console.ts";
 
-const TICKET_MS = 30_000;
+const TICKET_TTL_MS = 30_000;
 const TICKET_BYTES = 32;
 /** Limit for what callers can make this process remember. */
-const MOST = 1_000;
+const MAX_TICKETS = 1_000;
 
 interface Ticket {
   /** Who may use it. */
@@ -24,21 +24,21 @@ interface Effects {
   newSecret: (bytes: number) => Uint8Array;
 }
 
-export function newTicket(
+export function issueTicket(
   { nowMs, newSecret }: Effects,
   actor: string,
   door: ConsoleTarget__Output,
 ): { ticket: string; expiresAtMs: number } {
   const ticket = Buffer.from(newSecret(TICKET_BYTES)).toString("base64url");
-  const expiresAtMs = nowMs() + TICKET_MS;
+  const expiresAtMs = nowMs() + TICKET_TTL_MS;
   tickets.set(ticket, { actor, door, endsMs: expiresAtMs });
   const [oldest] = tickets.keys();
-  if (tickets.size > MOST && oldest !== undefined) tickets.delete(oldest);
+  if (tickets.size > MAX_TICKETS && oldest !== undefined) tickets.delete(oldest);
   return { ticket, expiresAtMs };
 }
 
 /** What the ticket is for. It is used up, whoever shows it. Throws `denied` if it is not good. */
-export function useTicket({ nowMs }: Effects, actor: string, text: string): ConsoleTarget__Output {
+export function redeemTicket({ nowMs }: Effects, actor: string, text: string): ConsoleTarget__Output {
   const ticket = tickets.get(text);
   tickets.delete(text);
   if (ticket !== undefined && ticket.actor === actor && ticket.endsMs > nowMs()) return ticket.door;

@@ -1,26 +1,26 @@
 /** Who looks at the consoles of this node's VMs, so that people who type into the same one know of each other (CON-3). */
 import type { ConnectVmResponse } from "../gen/roost/v1/console.ts";
 
-interface Watcher {
+interface Viewer {
   name: string;
   /** Given when somebody has come or gone. */
   news: PromiseWithResolvers<null>;
 }
 
 /** By VM. */
-const watchers = new Map<string, Set<Watcher>>();
+const viewersByVm = new Map<string, Set<Viewer>>();
 
 /**
  * What is `sent` of a VM's console to somebody called `name`, and between that where the VM is and who else looks at it: first, and whenever that changes.
  * @param where `web1 on n2`
  */
-export async function* watched(
+export async function* withViewerUpdates(
   { vmId, name, where }: { vmId: string; name: string; where: string },
   sent: AsyncGenerator<ConnectVmResponse>,
 ): AsyncGenerator<ConnectVmResponse> {
-  const all = watchers.get(vmId) ?? new Set<Watcher>();
-  watchers.set(vmId, all);
-  const self: Watcher = { name, news: Promise.withResolvers() };
+  const all = viewersByVm.get(vmId) ?? new Set<Viewer>();
+  viewersByVm.set(vmId, all);
+  const self: Viewer = { name, news: Promise.withResolvers() };
   const tell = (): void => all.forEach(({ news }) => news.resolve(null));
   all.add(self);
   tell();
@@ -44,7 +44,7 @@ export async function* watched(
     }
   } finally {
     all.delete(self);
-    if (all.size === 0) watchers.delete(vmId);
+    if (all.size === 0) viewersByVm.delete(vmId);
     tell();
     // It ends with the caller's signal, so nobody waits for it here.
     void sent.return(undefined);

@@ -1,20 +1,20 @@
 /** What services get in addition to the request. Everything with an effect is passed in here, so that tests can run services without a network. */
 import { createHash } from "node:crypto";
 import type { Duplex } from "node:stream";
-import type { Guests } from "../agent/guests/guests.ts";
+import type { GuestManager } from "../agent/guests/guests.ts";
 import type { Consoles } from "../agent/vms/consoles.ts";
 import { invalid, RoostError, type Violation } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
 import type { ReleaseSignature } from "../base/release.ts";
 import type { LogLine } from "../base/log-line.ts";
 import type { RpcClient } from "../base/rpc/rpc-client.ts";
-import type { FrozenTable } from "../cluster/persistence/digest.ts";
+import type { TableSnapshot } from "../cluster/persistence/digest.ts";
 import type { Addresses } from "../cluster/joining/addresses.ts";
 import type { Vault } from "../cluster/secrets/vault.ts";
 import type { Store } from "../cluster/store.ts";
-import type { Send } from "../alerts/send.ts";
+import type { SendNotification } from "../alerts/send.ts";
 import type { UsageSource } from "../agent/usage/meter.ts";
-import type { ForeignDefinition } from "../hypervisor/driver.ts";
+import type { UnmanagedDefinition } from "../hypervisor/driver.ts";
 import type { Inspection } from "../model/doctor.ts";
 import type { FenceDevice } from "../model/fencing.ts";
 import type { NodeRuns } from "../model/run.ts";
@@ -24,14 +24,14 @@ import type { VmDefinition } from "../model/vm.ts";
 import type { Command } from "../state/commands.ts";
 import type { FilePart } from "../storage/pool.ts";
 import type { findPublished } from "../storage/published.ts";
-import { clusterLevel, HARDENED_LEVEL } from "../state/levels.ts";
-import { firstAnswer, requestTime } from "../state/requests.ts";
+import { clusterLevel, LEVEL_5 } from "../state/levels.ts";
+import { findCachedOutcome, requestTime } from "../state/requests.ts";
 import type { CommandResult } from "../state/outcome.ts";
 import type { Consistency, ReadInfo } from "../gen/roost/v1/common.ts";
 import type { InspectNodeResponse__Output } from "../gen/roost/v1/node.ts";
-import { stateOf } from "./lookup.ts";
-import type { AuditNotes } from "./audit-notes.ts";
-import { actorOf, type Identity } from "./identity.ts";
+import { asState } from "./lookup.ts";
+import type { LocalAuditLog } from "./audit-notes.ts";
+import { actorName, type Identity } from "./identity.ts";
 
 /** What the daemon gives the API. */
 export interface ServerContext {
@@ -48,7 +48,7 @@ export interface ServerContext {
   vault: Vault;
   log: Logger;
   /** For the audit log. */
-  notes: AuditNotes;
+  localAudit: LocalAuditLog;
   hooks: Hooks;
 }
 
@@ -56,32 +56,32 @@ export interface Hooks {
   /** Of the answering node's Raft log. */
   lastEntry: () => Promise<{ lastIndex: number; lastTerm: number }>;
   /** The cluster generation that left the answering node out; null if none did. */
-  leftOut: () => number | null;
+  excludedInGeneration: () => number | null;
   /** All tables at one index. If it is called right after `view`, both show the same index. */
-  freeze: () => FrozenTable[];
+  snapshotTables: () => TableSnapshot[];
   /** What is on the answering node. */
   inspect: (onlyVmId?: string) => Promise<Inspection>;
   /** Asks another node for the same information, as this node. */
-  inspectOther: (
+  inspectRemote: (
     apiAddress: string,
     limits: { timeoutMs: number; signal: AbortSignal },
     onlyVmId?: string,
   ) => Promise<InspectNodeResponse__Output>;
   /** The wall clock of another node, ms, accurate to half a second. */
-  clockOf: (apiAddress: string, limits: { timeoutMs: number; signal: AbortSignal }) => Promise<number>;
+  readRemoteClock: (apiAddress: string, limits: { timeoutMs: number; signal: AbortSignal }) => Promise<number>;
   /** Why the answering node refuses a pool in that folder; null if it accepts it. */
-  whyNoPool: (path: string) => Promise<RoostError | null>;
+  checkPoolPath: (path: string) => Promise<RoostError | null>;
   /** Reads the list of checksums of a well-known cloud image, by the answering node's way to the internet. */
   findPublished: typeof findPublished;
   fencing: FencingHook;
   /** Returns for each VM which problems the preparation of its disks on the answering node would have. Makes nothing. */
   checkDisks: (definitions: readonly VmDefinition[], signal: AbortSignal) => Promise<Violation[][]>;
   /** What the answering node's hypervisor says of a VM that no roost has made. */
-  describeForeign: (name: string) => Promise<ForeignDefinition>;
+  describeUnmanaged: (name: string) => Promise<UnmanagedDefinition>;
   /** The last lines of this node's own log, oldest first; followed, further ones as they are written. */
   readLog: (wish: { lines: number; follow: boolean }, signal: AbortSignal) => AsyncIterable<LogLine>;
   /** For tests of receivers. The leader sends the real ones. */
-  sendAlert: Send;
+  sendAlert: SendNotification;
   /** What the answering node and its VMs use. */
   usage: UsageSource;
   /** This node's own records of runs. */
@@ -92,17 +92,17 @@ export interface Hooks {
    * Gives the answering node another address. `check` is called when the node listens there as well, and `commit` then makes the change. If one of
    * them throws, nothing has changed.
    */
-  move: (address: string, steps: { check: MoveStep; commit: MoveStep }) => Promise<void>;
+  readdress: (address: string, steps: { check: ReaddressStep; commit: ReaddressStep }) => Promise<void>;
   /** Of this node's VMs. */
   consoles: Pick<Consoles, "serial" | "screen">;
   /** Of this node's VMs. null: its hypervisor reaches no guest agents. */
-  guests: Pick<Guests, "of"> | null;
+  guests: Pick<GuestManager, "get"> | null;
   /** The bytes of a file in a pool of the answering node, from a position on. */
   readFile: (at: { pool: string; file: string; from: number }, signal: AbortSignal) => AsyncIterable<FilePart>;
   /** Keeps a piece of an upload in a pool of the answering node. Returns how many bytes are there. */
   upload: (piece: { pool: string; name: string; offset: number; data: Uint8Array }) => Promise<number>;
   /** Receives a VM from another node's agent (HA-8). */
-  immigrate: (from: string, stream: Duplex) => void;
+  receiveMigration: (from: string, stream: Duplex) => void;
   /**
    * Parks the claims of this node for `parkMs` (0: not at all), and stops the agent when the call is answered. Resolves when the park is committed.
    */
@@ -135,12 +135,12 @@ export interface UpgradeState {
   endedMs: number;
 }
 
-export type MoveStep = (to: Addresses) => Promise<void>;
+export type ReaddressStep = (to: Addresses) => Promise<void>;
 
 /** Access to power devices from the answering node. */
 export interface FencingHook {
   /** What is wrong with the options, as far as the device's agent knows them. Throws if that agent is not installed here. */
-  faults(device: FenceDevice, signal: AbortSignal): Promise<Violation[]>;
+  validate(device: FenceDevice, signal: AbortSignal): Promise<Violation[]>;
   power(device: FenceDevice, signal: AbortSignal): Promise<"on" | "off">;
 }
 
@@ -149,7 +149,7 @@ export interface CallContext extends ServerContext {
   /** The caller's IP address; empty if it uses the local socket. */
   from: string;
   /** A hash of caller, method and request (src/api/asked.ts). */
-  asked: () => string;
+  fingerprint: () => string;
   /** Wall clock at which the caller gives up, ms; Infinity if it does not say. */
   deadlineMs: number;
   signal: AbortSignal;
@@ -165,16 +165,16 @@ const DEFAULT_WAIT_MS = 10_000;
  * A tenth of the remaining time is kept for sending the answer, within these limits. Otherwise the caller would see a time-out instead of the refusal
  * with its reason.
  */
-const ANSWER_MIN_MS = 50;
+const REPLY_MARGIN_MIN_MS = 50;
 /** If less time than this is left, a larger part of it is used. */
-const ANSWER_MAX_PART = 0.5;
-const ANSWER_MAX_MS = 500;
+const REPLY_MARGIN_MAX_RATIO = 0.5;
+const REPLY_MARGIN_MAX_MS = 500;
 
 /** How long the call may still take, without the time for sending the answer. Throws `timeout` if no time is left. */
 export function timeLeftMs(context: CallContext): number {
   if (context.deadlineMs === Infinity) return DEFAULT_WAIT_MS;
   const all = context.deadlineMs - context.nowMs();
-  const left = all - Math.min(ANSWER_MAX_MS, all * ANSWER_MAX_PART, Math.max(ANSWER_MIN_MS, all / 10));
+  const left = all - Math.min(REPLY_MARGIN_MAX_MS, all * REPLY_MARGIN_MAX_RATIO, Math.max(REPLY_MARGIN_MIN_MS, all / 10));
   if (left <= 0) throw new RoostError({ kind: "timeout", what: "the call", afterMs: 0 }, "give it a longer --timeout");
   return Math.min(left, MAX_WAIT_MS);
 }
@@ -191,13 +191,13 @@ export function nodeCaller(hooks: Hooks, node: { id: string; apiAddress: string 
   };
 }
 
-export interface Read {
+export interface ReadResult {
   view: View;
   info: ReadInfo;
 }
 
 /** Reads linearizably, unless the request asks for a stale read (RAFT-5). */
-export async function readState(context: CallContext, consistency: Consistency): Promise<Read> {
+export async function readState(context: CallContext, consistency: Consistency): Promise<ReadResult> {
   if (consistency === "CONSISTENCY_STALE") {
     const view = context.store.view();
     const { ageMs } = context.store.leadership();
@@ -218,24 +218,24 @@ export async function readState(context: CallContext, consistency: Consistency):
  * changed since the first time, and a client that lost the answer asks the next node.
  * @throws RoostError the refusal, if the first answer was one
  */
-export function answeredBefore(context: CallContext, view: View, requestId: string): CommandResult | null {
+export function findCachedResult(context: CallContext, view: View, requestId: string): CommandResult | null {
   if (requestId === "") return null;
-  const outcome = firstAnswer(stateOf(view), { requestId: scopeRequestId(context, view, requestId), asked: context.asked() });
+  const outcome = findCachedOutcome(asState(view), { requestId: scopeRequestId(context, view, requestId), asked: context.fingerprint() });
   if (outcome === undefined) return null;
   if (!outcome.ok) throw new RoostError(outcome.fault, outcome.hint);
   return outcome.result;
 }
 
 /** How far a caller's clock may be ahead of that of the answering node. */
-const AHEAD_MS = 10_000;
+const MAX_CLOCK_SKEW_MS = 10_000;
 
 /** Proposes a command in the name of the caller. `requestId` comes from the request. If it is empty, a new one is made, which no other call has. */
 export function propose(context: CallContext, command: Command, requestId: string): Promise<CommandResult> {
   const isNamed = requestId !== "" && context.identity.kind !== "anonymous";
   if (isNamed) checkRequestId(requestId, context.nowMs());
   return context.store.propose(command, {
-    actor: actorOf(context.identity),
-    ...(isNamed ? { requestId: scopeRequestId(context, context.store.view(), requestId), asked: context.asked() } : {}),
+    actor: actorName(context.identity),
+    ...(isNamed ? { requestId: scopeRequestId(context, context.store.view(), requestId), asked: context.fingerprint() } : {}),
     ...(context.from === "" ? {} : { via: context.from }),
     timeoutMs: timeLeftMs(context),
   });
@@ -244,10 +244,9 @@ export function propose(context: CallContext, command: Command, requestId: strin
 /** The id under which the log records a caller's request. Each caller has their own ids, so nobody can use up the id of someone else's next request. */
 function scopeRequestId({ identity }: CallContext, view: View, requestId: string): string {
   const time = requestTime(requestId);
-  const actor = actorOf(identity);
+  const actor = actorName(identity);
   // Older nodes record the id as it is, and the retry of a request may arrive after the upgrade has finished.
-  if (time?.kind !== "caller" || clusterLevel(view) < HARDENED_LEVEL || stateOf(view).callers.get(requestId)?.by === actor)
-    return requestId;
+  if (time?.kind !== "caller" || clusterLevel(view) < LEVEL_5 || asState(view).callers.get(requestId)?.by === actor) return requestId;
   const hash = createHash("sha256").update(`${actor}\n${requestId}`).digest("base64url").slice(0, 22);
   return `${hash}@${String(time.madeMs).padStart(12, "0")}`;
 }
@@ -264,7 +263,7 @@ function checkRequestId(requestId: string, nowMs: number): void {
     );
   }
   const aheadMs = time.madeMs - nowMs;
-  if (aheadMs <= AHEAD_MS) return;
+  if (aheadMs <= MAX_CLOCK_SKEW_MS) return;
   throw invalid(
     "request_id",
     `was made ${formatDuration(Math.round(aheadMs / 1_000) * 1_000)} in the future by this node's clock (${new Date(nowMs).toISOString()})`,

@@ -1,9 +1,9 @@
 /** Turns the scheduler's answers into messages, with names instead of ids, and absent fields instead of null. */
 import type { View } from "../model/view.ts";
 import type { VmExplanation } from "../placing/explain.ts";
-import type { Replayed } from "../placing/replay.ts";
+import type { ReplayResult } from "../placing/replay.ts";
 import type { Balance, WhatIf } from "../placing/what-if.ts";
-import type { Change, WhyNot } from "../placing/why-not.ts";
+import type { SuggestedChange, WhyNot } from "../placing/why-not.ts";
 import type { RebalancePlan } from "../scheduler/rebalance.ts";
 import type { Verdict } from "../scheduler/explain.ts";
 import type {
@@ -54,11 +54,11 @@ export function toVerdict(verdict: Verdict): VerdictMessage {
 }
 
 export function toWhyNot({ nodeName: node, fits, possible, changes, alternatives, exact }: WhyNot): WhyNotMessage {
-  const said = (set: readonly Change[]): PlacementChange[] => set.map(({ kind, text, remedy = null }) => ({ kind, text, remedy }));
+  const said = (set: readonly SuggestedChange[]): PlacementChange[] => set.map(({ kind, text, remedy = null }) => ({ kind, text, remedy }));
   return { node, fits, possible, changes: said(changes), alternatives: alternatives.map((set) => ({ changes: said(set) })), exact };
 }
 
-export function toReplayed(view: View, { index, viewIndex, atMs, certificate, plan, same, differences }: Replayed): ReplayedPlan {
+export function toReplayedPlan(view: View, { index, viewIndex, atMs, certificate, plan, same, differences }: ReplayResult): ReplayedPlan {
   return {
     revision: index,
     viewRevision: viewIndex,

@@ -1,14 +1,14 @@
 /** Rows of tasks as messages. */
-import { settingsOf } from "../model/placement/placement.ts";
+import { getSettings } from "../model/placement/placement.ts";
 import type { Job, Task, TaskError } from "../model/task/task.ts";
 import { JOBS } from "../model/task/task-definitions.ts";
 import type { View } from "../model/view.ts";
 import type { JobProgress, Job as JobMessage, Task as TaskMessage } from "../gen/roost/v1/task.ts";
-import { nodeName, withNames } from "./convert.ts";
-import { tell } from "./task-view.ts";
+import { nodeName, resolveNodeNames } from "./convert.ts";
+import { describeTask } from "./task-view.ts";
 
 export function toTask(view: View, task: Task, nowMs: number): TaskMessage {
-  const { waits, summary, advice, followedBy } = tell(view, task, nowMs);
+  const { waits, summary, advice, followedBy } = describeTask(view, task, nowMs);
   return {
     id: task.id,
     number: task.number,
@@ -18,14 +18,14 @@ export function toTask(view: View, task: Task, nowMs: number): TaskMessage {
     objectName: task.object.name,
     vdc: task.vdc,
     state: task.state,
-    actor: withNames(view, task.actor),
+    actor: resolveNodeNames(view, task.actor),
     cause: task.cause,
     createdAtMs: task.createdAtMs,
     startedAtMs: task.startedAtMs ?? 0,
     endedAtMs: task.endedAtMs ?? 0,
     targetNode: nodeName(view, task.targetNodeId),
     jobs: task.jobs.map((job) => toJob(view, job)),
-    cancelledBy: task.cancel === null ? "" : withNames(view, task.cancel.by),
+    cancelledBy: task.cancel === null ? "" : resolveNodeNames(view, task.cancel.by),
     cancelledAtMs: task.cancel?.atMs ?? 0,
     error: toError(task.error),
     waits: waits.map(({ place, ...wait }) => ({ ...wait, queuePosition: place })),
@@ -57,7 +57,7 @@ function toJob(view: View, job: Job): JobMessage {
     resultJson: job.result === undefined ? "" : JSON.stringify(job.result),
     undo: rule.undo ?? "",
     limitSetting: rule.limit ?? "",
-    limitMs: rule.limit === null ? 0 : Number(settingsOf(view)[rule.limit]),
+    limitMs: rule.limit === null ? 0 : Number(getSettings(view)[rule.limit]),
   };
 }
 

@@ -1,21 +1,21 @@
 /** Turns rows into messages. Only this file and its neighbours know the types of the protocol. */
 import { failoverBudgetMs } from "../ha/budget.ts";
-import { quiescedUntilMs, shownAddresses } from "../model/guest.ts";
+import { quiescedUntilMs, listDisplayAddresses } from "../model/guest.ts";
 import { hasRole } from "../model/access/rights.ts";
 import type { JoinToken } from "../model/cluster.ts";
-import { differences } from "../model/definition.ts";
-import { withoutSecrets } from "../model/guest-context.ts";
-import { type DrainBlock, foreignUse, type Node } from "../model/node.ts";
+import { diffDefinitions } from "../model/definition.ts";
+import { redactContext } from "../model/guest-context.ts";
+import { type DrainBlock, unmanagedUsage, type Node } from "../model/node.ts";
 import { nodeUsage } from "../model/placement/capacity.ts";
 import type { Usage } from "../model/placement/capacity.ts";
-import { lockLeftBy } from "../model/storage/mount.ts";
-import { localPool } from "../model/placement/placement.ts";
-import { policiesOf } from "../model/placement/policy.ts";
+import { findStaleLock } from "../model/storage/mount.ts";
+import { findLocalPool } from "../model/placement/placement.ts";
+import { listVmPolicies } from "../model/placement/policy.ts";
 import type { Proof } from "../model/proof.ts";
-import { ignoredLimits, limitKey } from "../model/task/limit-settings.ts";
-import { defaultSettings, expectedOf, SETTING_RULES } from "../model/settings.ts";
+import { ignoredLimits, parseLimitKey } from "../model/task/limit-settings.ts";
+import { defaultSettings, describeAllowedValues, SETTING_RULES } from "../model/settings.ts";
 import type { SettingKey, Settings, VdcSettings } from "../model/settings.ts";
-import { claimOn } from "../model/claims.ts";
+import { findClaim } from "../model/claims.ts";
 import type { View } from "../model/view.ts";
 import { DEFAULT_VDC } from "../model/vm.ts";
 import type { HaDefinition, HistoryEntry, NicDefinition, Vm, VmDefinition } from "../model/vm.ts";
@@ -36,7 +36,7 @@ export function nodeName(view: View, nodeId: string | null): string {
 }
 
 /** Replaces the ids of nodes in texts of rows: `by node:00000003-…` becomes `by node:n2`. */
-export function withNames(view: View, text: string): string {
+export function resolveNodeNames(view: View, text: string): string {
   return text.replace(
     /\b((?:node|leader)[: ])([0-9a-f]{8}-[0-9a-f-]{27})\b/g,
     (_all, what: string, id: string) => what + nodeName(view, id),
@@ -49,7 +49,7 @@ export function toHistory(view: View, entries: readonly HistoryEntry[]): History
     atMs,
     node: nodeName(view, nodeId),
     generation,
-    reason: withNames(view, why),
+    reason: resolveNodeNames(view, why),
   }));
 }
 
@@ -67,7 +67,7 @@ export function toDefinition(definition: VmDefinition, withSecrets: boolean): No
   const { context, ha, nics } = definition;
   return {
     ...definition,
-    ...(context === undefined || withSecrets ? {} : { context: withoutSecrets(context) }),
+    ...(context === undefined || withSecrets ? {} : { context: redactContext(context) }),
     ha: toHa(ha),
     nics: nics.map(toNic),
     noNics: nics.length === 0,
@@ -75,10 +75,10 @@ export function toDefinition(definition: VmDefinition, withSecrets: boolean): No
 }
 
 /** Without the devices that the VM is about to get or lose. */
-function waitsForRestart(view: View, { id, definition, nextDefinition }: Vm): string[] {
+function listRestartPending(view: View, { id, definition, nextDefinition }: Vm): string[] {
   if (nextDefinition === undefined) return [];
   const isPlugging = (view.tasksByObject.get(id) ?? []).some((taskId) => view.tasks.get(taskId)?.action === "reconfigure");
-  return differences(definition, nextDefinition).filter((field) => !isPlugging || (field !== "disks" && field !== "nics"));
+  return diffDefinitions(definition, nextDefinition).filter((field) => !isPlugging || (field !== "disks" && field !== "nics"));
 }
 
 function deviceWarnings({ definition: { name }, detachedDevices = [], pendingUnplugs = [] }: Vm): string[] {
@@ -101,10 +101,10 @@ export function toVm(view: View, vm: Vm, reader: Identity): VmMessage {
     name: vm.definition.name,
     state: vm.state,
     stateSinceMs: vm.stateSinceMs,
-    reason: withNames(view, vm.reason ?? ""),
+    reason: resolveNodeNames(view, vm.reason ?? ""),
     definition: toDefinition(vm.definition, isOperator),
     nextDefinition: vm.nextDefinition === undefined ? null : toDefinition(vm.nextDefinition, isOperator),
-    restartPendingFields: waitsForRestart(view, vm),
+    restartPendingFields: listRestartPending(view, vm),
     nodeId: vm.claim?.nodeId ?? "",
     node: nodeName(view, vm.claim?.nodeId ?? null),
     generation: vm.generation,
@@ -122,9 +122,9 @@ export function toVm(view: View, vm: Vm, reader: Identity): VmMessage {
     requestedNode: nodeName(view, vm.desired.nodeId),
     pinnedCpus: vm.claim?.cpus ?? [],
     unpinnedReason: vm.claim?.unpinned ?? "",
-    policies: policiesOf(view, vm.id).map((policy) => policy.name),
+    policies: listVmPolicies(view, vm.id).map((policy) => policy.name),
     tasks: [...(view.tasksByObject.get(vm.id) ?? [])],
-    addresses: shownAddresses(vm.definition.nics, vm.guest),
+    addresses: listDisplayAddresses(vm.definition.nics, vm.guest),
     hasGuestAgent: vm.guest?.addresses !== undefined,
     quiescedBy: vm.guest?.quiesced?.owner ?? "",
     quiescedUntilMs: quiescedUntilMs(vm.guest),
@@ -139,14 +139,14 @@ export function toVm(view: View, vm: Vm, reader: Identity): VmMessage {
 export function toNode(view: View, node: Node, usage: Usage, leaderId: string | null, whole = false): NodeMessage {
   const used = nodeUsage(usage, node.id);
   const info = node.info;
-  const foreign = foreignUse(info);
+  const foreign = unmanagedUsage(info);
   return {
     id: node.id,
     peerId: node.peerId,
     name: node.name,
     state: node.state,
     stateSinceMs: node.stateSinceMs,
-    stateReason: withNames(view, node.stateWhy),
+    stateReason: resolveNodeNames(view, node.stateWhy),
     unreachableSinceMs: node.state === "unreachable" ? (node.silence?.sinceMs ?? 0) : 0,
     role: node.witness === true && node.role === "voter" ? "witness" : node.role,
     witness: node.witness === true,
@@ -195,13 +195,14 @@ export function toNode(view: View, node: Node, usage: Usage, leaderId: string | 
     problems: [...(info?.notReady === undefined || node.state === "not-ready" ? [] : [info.notReady.why]), ...(info?.problems ?? [])],
     ...(info?.freeMemoryMib === undefined ? {} : { freeMemoryMib: info.freeMemoryMib }),
     ...(info?.cpuUsedPercent === undefined ? {} : { cpuUsedPercent: info.cpuUsedPercent }),
-    pinnedCpus: pinnedCpus(view, node.id),
+    pinnedCpus: countPinnedCpus(view, node.id),
   };
 }
 
-function pinnedCpus(view: View, nodeId: string): number {
+function countPinnedCpus(view: View, nodeId: string): number {
   let sum = 0;
-  for (const vmId of view.claimsByNode.get(nodeId) ?? []) sum += claimOn(view.vms.get(vmId) ?? { claim: null }, nodeId)?.cpus?.length ?? 0;
+  for (const vmId of view.claimsByNode.get(nodeId) ?? [])
+    sum += findClaim(view.vms.get(vmId) ?? { claim: null }, nodeId)?.cpus?.length ?? 0;
   return sum;
 }
 
@@ -219,7 +220,7 @@ export function toSetting(key: SettingKey, settings: Settings, byVdc: Readonly<R
     key,
     value: String(settings[key]),
     defaultValue: String(rule.initial),
-    expected: expectedOf(key),
+    expected: describeAllowedValues(key),
     description: rule.about,
     vdcs: Object.fromEntries(own),
   };
@@ -227,7 +228,7 @@ export function toSetting(key: SettingKey, settings: Settings, byVdc: Readonly<R
 
 /** The limit for one kind of driver. If it is reset, the general limit applies. Null: there is no such key. */
 export function toLimit(view: View, key: string): SettingMessage | null {
-  const known = limitKey(key);
+  const known = parseLimitKey(key);
   if (known === null) return null;
   const settings = view.cluster?.settings ?? defaultSettings();
   const platform = toSetting(known.base, settings);
@@ -243,14 +244,19 @@ export function toLimit(view: View, key: string): SettingMessage | null {
 }
 
 export function toEvent(view: View, event: Event): EventMessage {
-  return { ...event, actor: withNames(view, event.actor), message: withNames(view, event.message), objectId: event.objectId ?? "" };
+  return {
+    ...event,
+    actor: resolveNodeNames(view, event.actor),
+    message: resolveNodeNames(view, event.message),
+    objectId: event.objectId ?? "",
+  };
 }
 
 export function toFailover(view: View, vm: Vm, settings: Settings): FailoverMessage | null {
   const failover = vm.failover;
   if (failover === null) return null;
   // A node that has released the VM holds no locks of its disks.
-  const locked = failover.proof.kind === "release" ? null : lockLeftBy(view, vm.definition, failover.fromNodeId);
+  const locked = failover.proof.kind === "release" ? null : findStaleLock(view, vm.definition, failover.fromNodeId);
   // Infinity: the disks stay locked until the node is back. No time limit can include that.
   const lockedMs = locked === null || locked.ms === Infinity ? 0 : locked.ms;
   return {
@@ -265,13 +271,13 @@ export function toFailover(view: View, vm: Vm, settings: Settings): FailoverMess
     startedMs: failover.startedMs ?? 0,
     runningMs: failover.runningMs ?? 0,
     proofKind: failover.proof.kind,
-    proof: proofText(view, failover.proof),
+    proof: describeProof(view, failover.proof),
     budgetMs: failover.proof.kind === "operator" ? 0 : failoverBudgetMs(settings, failover.leaderChanged, lockedMs),
   };
 }
 
 /** Describes a proof in words, with its numbers. */
-export function proofText(view: View, proof: Proof): string {
+export function describeProof(view: View, proof: Proof): string {
   const node = nodeName(view, proof.nodeId);
   switch (proof.kind) {
     case "release":
@@ -288,12 +294,12 @@ export function proofText(view: View, proof: Proof): string {
 }
 
 function toDrain(view: View, { beganMs, blocked, ...drain }: NonNullable<Node["drain"]>): NonNullable<NodeMessage["drain"]> {
-  return { ...drain, startedAtMs: beganMs, blocked: blocked.map((block) => toBlock(view, block)) };
+  return { ...drain, startedAtMs: beganMs, blocked: blocked.map((block) => toDrainBlock(view, block)) };
 }
 
-function toBlock(view: View, { vmId, name, reasons }: DrainBlock): { vm: string; reasons: string[]; permanent: boolean } {
+function toDrainBlock(view: View, { vmId, name, reasons }: DrainBlock): { vm: string; reasons: string[]; permanent: boolean } {
   const vm = view.vms.get(vmId);
   // The leader's report may be older than a shutdown of the VM.
-  const stays = vm !== undefined && vm.claim !== null && vm.desired.power === "on" && localPool(view, vm.definition) !== null;
+  const stays = vm !== undefined && vm.claim !== null && vm.desired.power === "on" && findLocalPool(view, vm.definition) !== null;
   return { vm: name, reasons, permanent: stays };
 }

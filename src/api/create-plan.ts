@@ -2,8 +2,8 @@
 import { asRoostError } from "../base/errors.ts";
 import type { Violation } from "../base/errors.ts";
 import type { Node } from "../model/node.ts";
-import { imagesIn } from "../model/storage/image.ts";
-import { referenceTo, type Volume } from "../model/storage/volume.ts";
+import { groupImageCopies } from "../model/storage/image.ts";
+import { volumeReference, type Volume } from "../model/storage/volume.ts";
 import type { View } from "../model/view.ts";
 import type { Vm, VmDefinition } from "../model/vm.ts";
 import type { State } from "../state/state.ts";
@@ -12,7 +12,7 @@ import type { CallContext } from "./context.ts";
 import type { Command } from "../state/commands.ts";
 
 /** If a node does not answer, the results of the others must still be shown. */
-const NODE_LIMIT_MS = 5_000;
+const NODE_TIMEOUT_MS = 5_000;
 
 export interface CreatePlan {
   /** As they would be right after the scheduler's first plan: with a claim, or with the reasons why they wait. */
@@ -40,12 +40,12 @@ export async function planCreate(context: CallContext, state: State, command: Co
       const node = state.nodes.get(nodeId);
       if (node === undefined || node.witness === true) return;
       try {
-        const found = await askNode(
+        const found = await checkDisksOnNode(
           context,
           node,
           asked.map(({ vm }) => vm.definition),
         );
-        asked.forEach(({ vm, i }, at) => faults[i]?.push(...withoutImagesToCome(state, nodeId, vm.definition, found[at])));
+        asked.forEach(({ vm, i }, at) => faults[i]?.push(...ignorePendingImages(state, nodeId, vm.definition, found[at])));
       } catch (thrown) {
         const names = asked.map(({ vm }) => vm.definition.name).join(", ");
         unknown.push(`${node.name} could not look at the disks of ${names}: ${asRoostError(thrown).message}`);
@@ -56,30 +56,30 @@ export async function planCreate(context: CallContext, state: State, command: Co
 }
 
 /** A node lacks an image that still arrives, or that only other nodes have. That is no fault, because the VM's start waits for it. */
-function withoutImagesToCome(view: View, nodeId: string, { disks }: VmDefinition, faults: readonly Violation[] = []): Violation[] {
+function ignorePendingImages(view: View, nodeId: string, { disks }: VmDefinition, faults: readonly Violation[] = []): Violation[] {
   const isHere = (copy: Volume): boolean => copy.state === "ready" && (copy.nodeId ?? nodeId) === nodeId;
-  const toCome = [...imagesIn(view).values()].flatMap((copies) => (copies.some(isHere) ? [] : copies.map(referenceTo)));
+  const toCome = [...groupImageCopies(view).values()].flatMap((copies) => (copies.some(isHere) ? [] : copies.map(volumeReference)));
   return faults.filter(({ field }) => !disks.some(({ source }, i) => field === `disks[${i}].source` && toCome.includes(source ?? "")));
 }
 
 /** What that node sees of the disks of such VMs. */
-export async function askNode(context: CallContext, node: Node, definitions: readonly VmDefinition[]): Promise<Violation[][]> {
+export async function checkDisksOnNode(context: CallContext, node: Node, definitions: readonly VmDefinition[]): Promise<Violation[][]> {
   if (node.id === context.nodeId) return await context.hooks.checkDisks(definitions, context.signal);
-  const limits = { timeoutMs: Math.min(NODE_LIMIT_MS, timeLeftMs(context)), signal: context.signal };
+  const limits = { timeoutMs: Math.min(NODE_TIMEOUT_MS, timeLeftMs(context)), signal: context.signal };
   const answer = await nodeCaller(context.hooks, node)("VmService", "CheckDisks", { definitions: [...definitions] }, limits);
   return answer.vms.map(({ violations: faults }) => faults);
 }
 
 /** The creation of VMs does not wait longer for a slow pool. What is wrong with a disk then shows when the VM starts. */
-const LOOK_MS = 3_000;
+const PRECHECK_TIMEOUT_MS = 3_000;
 /** VMs of one request are mostly alike. */
-const LOOKED_MOST = 16;
+const MAX_PRECHECKED = 16;
 
 /**
  * What the answering node sees at once of disks that could be prepared nowhere: a source that does not exist, or a disk smaller than its source.
  * Returns faults for each definition, in their order. Only pools count that this node sees as every other one does.
  */
-export async function faultsAtOnce(
+export async function precheckDisks(
   context: CallContext,
   view: View,
   definitions: readonly VmDefinition[],
@@ -93,18 +93,18 @@ export async function faultsAtOnce(
   const alike = Map.groupBy(definitions, ({ boot, disks }) => JSON.stringify([boot, disks]));
   const asked = [...alike.values()]
     .flatMap(([first]) => first ?? [])
-    .filter((definition) => poolsIn(definition).every(isSeen))
-    .slice(0, LOOKED_MOST);
+    .filter((definition) => listDiskPools(definition).every(isSeen))
+    .slice(0, MAX_PRECHECKED);
   if (asked.length === 0) return definitions.map(() => []);
-  const signal = AbortSignal.any([context.signal, AbortSignal.timeout(LOOK_MS)]);
+  const signal = AbortSignal.any([context.signal, AbortSignal.timeout(PRECHECK_TIMEOUT_MS)]);
   const found = await context.hooks.checkDisks(asked, signal).catch(() => []);
   const faults = new Map(
-    asked.map((one, i) => [JSON.stringify([one.boot, one.disks]), withoutImagesToCome(view, context.nodeId, one, found[i])]),
+    asked.map((one, i) => [JSON.stringify([one.boot, one.disks]), ignorePendingImages(view, context.nodeId, one, found[i])]),
   );
   return definitions.map(({ boot, disks }) => faults.get(JSON.stringify([boot, disks])) ?? []);
 }
 
-function poolsIn({ boot, disks }: VmDefinition): string[] {
+function listDiskPools({ boot, disks }: VmDefinition): string[] {
   const references = [boot?.kernel, boot?.initrd, ...disks.map(({ source }) => source)].filter((one) => typeof one === "string");
   return [...disks.map(({ pool }) => pool), ...references.map((reference) => reference.split("/")[0] ?? "")];
 }

@@ -1,6 +1,6 @@
 /** Refuses requests that would close the only current copy of a disk. */
-import { isAnswering } from "../model/node.ts";
-import { refuseIfDetached } from "../model/storage/detached.ts";
+import { isResponsive } from "../model/node.ts";
+import { requireNoDetached } from "../model/storage/detached.ts";
 import type { View } from "../model/view.ts";
 import type { Vm } from "../model/vm.ts";
 import type { CallContext } from "./context.ts";
@@ -13,11 +13,11 @@ const TIMEOUT_MS = 5_000;
  */
 export async function requireDisksInPlace(context: CallContext, view: View, vm: Vm, targets?: readonly string[]): Promise<void> {
   const node = view.nodes.get(vm.claim?.nodeId ?? "");
-  if (node === undefined || !isAnswering(node) || targets?.length === 0) return;
+  if (node === undefined || !isResponsive(node) || targets?.length === 0) return;
   const { hooks, signal } = context;
   const asked =
-    node.id === context.nodeId ? hooks.inspect(vm.id) : hooks.inspectOther(node.apiAddress, { timeoutMs: TIMEOUT_MS, signal }, vm.id);
+    node.id === context.nodeId ? hooks.inspect(vm.id) : hooks.inspectRemote(node.apiAddress, { timeoutMs: TIMEOUT_MS, signal }, vm.id);
   const found = await asked.catch(() => null);
   const disks = (found?.detachedDisks ?? []).filter(({ vmId, target }) => vmId === vm.id && (targets?.includes(target) ?? true));
-  refuseIfDetached(vm.definition.name, disks);
+  requireNoDetached(vm.definition.name, disks);
 }

@@ -4,20 +4,20 @@
  */
 import { invalid, precondition, RoostError } from "../base/errors.ts";
 import { isReadMethod } from "../base/rpc/read-methods.ts";
-import { countingParts } from "../base/rpc/request-parts.ts";
+import { withPartLimit } from "../base/rpc/request-parts.ts";
 import { serviceDefinition, type ServiceMethods, type ServiceName } from "../base/rpc/rpc.ts";
 import type { RpcClient } from "../base/rpc/rpc-client.ts";
 import type { Store } from "../cluster/store.ts";
 import type { DryRunResult } from "../base/dry-run-result.ts";
-import { vdcOf } from "../model/vdc.ts";
-import { effectsOnVms } from "../placing/effects.ts";
-import { whatIfDone } from "../placing/what-if.ts";
+import { getVdcName } from "../model/vdc.ts";
+import { diffVmEffects } from "../placing/effects.ts";
+import { simulateCommand } from "../placing/what-if.ts";
 import type { State } from "../state/state.ts";
 import { authorize, requirePlainText } from "./auth.ts";
 import type { CallContext } from "./context.ts";
-import { stateOf } from "./lookup.ts";
+import { asState } from "./lookup.ts";
 import { supportsDryRun } from "./methods.ts";
-import { isSeen, seenVdcs, storeFor, unfiltered } from "./vdc-scope.ts";
+import { isEventVisible, visibleVdcs, scopeStore, unfiltered } from "./vdc-scope.ts";
 
 type Method = (request: unknown, context: CallContext) => unknown;
 type Skip = (step: string) => never;
@@ -67,10 +67,10 @@ export async function dryRun<T>(context: CallContext, name: string, run: (contex
     const response = await run({
       ...context,
       isDryRun: true,
-      store: storeFor(scratchStore(context, result, skip), context.identity, name),
+      store: scopeStore(scratchStore(context, result, skip), context.identity, name),
       hooks: guard(hooks, skip),
       vault: guard(context.vault, skip),
-      notes: { add: () => {}, read: () => context.notes.read() },
+      localAudit: { add: () => {}, read: () => context.localAudit.read() },
     });
     // A method may catch the error and report it in its response.
     if (result.skipped.length === 0) result.response = response;
@@ -83,17 +83,17 @@ export async function dryRun<T>(context: CallContext, name: string, run: (contex
 /** A store that applies proposals to a copy of the state, and records in `result` what the caller may see of them. */
 function scratchStore({ store, identity, nowMs }: CallContext, result: DryRunResult, skip: Skip): Store {
   let copy: State | null = null;
-  const vdcs = seenVdcs(identity);
-  const read = async (limits: { timeoutMs: number }): Promise<State> => copy ?? stateOf(unfiltered(await store.read(limits)));
+  const vdcs = visibleVdcs(identity);
+  const read = async (limits: { timeoutMs: number }): Promise<State> => copy ?? asState(unfiltered(await store.read(limits)));
   return {
-    view: () => copy ?? stateOf(unfiltered(store.view())),
+    view: () => copy ?? asState(unfiltered(store.view())),
     read,
     async propose(command, { actor, timeoutMs = 0 }) {
       // A linearizable read, because the real change would also fail without a quorum.
       const before = await read({ timeoutMs });
-      const done = whatIfDone(before, command, { actor, atMs: nowMs() });
-      result.effects.push(...effectsOnVms(before, done.state, ({ definition }) => vdcs?.has(vdcOf(definition)) ?? true));
-      const events = done.events.filter((event) => isSeen(identity, event));
+      const done = simulateCommand(before, command, { actor, atMs: nowMs() });
+      result.effects.push(...diffVmEffects(before, done.state, ({ definition }) => vdcs?.has(getVdcName(definition)) ?? true));
+      const events = done.events.filter((event) => isEventVisible(identity, event));
       result.events.push(...events.map(({ kind, subjectName, message }) => ({ kind, subjectName, message })));
       copy = done.state;
       return done.result;
@@ -146,8 +146,8 @@ export function createDryRunService(findService: (name: ServiceName) => object):
       const codec = supportsDryRun(path) ? serviceDefinition(`roost.v1.${service as ServiceName}`)[name] : undefined;
       if (codec === undefined || codec.requestStream || codec.responseStream)
         throw invalid("method", `${name} has no dry run`, "methods that only read, stream data or issue a login have none");
-      authorize(context.identity, path, stateOf(context.store.view()));
-      const request = decodeRequest(countingParts<unknown>(codec.requestDeserialize), bytes);
+      authorize(context.identity, path, asState(context.store.view()));
+      const request = decodeRequest(withPartLimit<unknown>(codec.requestDeserialize), bytes);
       requirePlainText(request);
       const method = (findService(service as ServiceName) as Record<string, Method>)[name]!;
       const { response, ...result } = await dryRun(context, name, (scratch) => method(request, scratch));

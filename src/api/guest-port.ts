@@ -1,45 +1,45 @@
 /** Connections from this node to a port of a guest (NET-9). */
 import { connect, type Socket } from "node:net";
 import { invalid, precondition, RoostError } from "../base/errors.ts";
-import { networkNamed } from "../model/network/network.ts";
+import { findNetworkByName } from "../model/network/network.ts";
 import type { View } from "../model/view.ts";
 import type { Vm } from "../model/vm.ts";
-import { whyNotAt } from "../network/neighbour.ts";
+import { checkNeighbor } from "../network/neighbour.ts";
 
-const REACH_MS = 5_000;
+const DIAL_TIMEOUT_MS = 5_000;
 
 /** True if only the guest knows its address. Then only the VM's own node can check it. */
-export function isUnleased({ definition: { nics } }: Vm): boolean {
+export function hasNoLease({ definition: { nics } }: Vm): boolean {
   return nics.length > 0 && nics.every(({ ip }) => ip === undefined);
 }
 
 /** Throws `precondition` with the reason if this node does not reach the guest's port. */
-export async function connectTo(view: View, nodeId: string, vm: Vm, port: number): Promise<Socket> {
-  return await (isUnleased(vm) ? dialSaid(vm, port) : dial(vm, addressOf(view, nodeId, vm), port));
+export async function connectToGuest(view: View, nodeId: string, vm: Vm, port: number): Promise<Socket> {
+  return await (hasNoLease(vm) ? dialReportedAddress(vm, port) : dial(vm, getGuestAddress(view, nodeId, vm), port));
 }
 
 /** A guest could name the address of a node, or of any other machine. So an address counts only if it leads to the VM's own network card. */
-async function dialSaid(vm: Vm, port: number): Promise<Socket> {
+async function dialReportedAddress(vm: Vm, port: number): Promise<Socket> {
   const { name, nics } = vm.definition;
   let reason = `${name} is on a bridge of its host, and no guest agent has told its address`;
   for (const { ip, mac } of vm.guest?.addresses ?? []) {
     const nic = nics.find((one) => one.mac === mac);
     if (nic === undefined) continue;
-    const before = await whyNotAt(ip, nic);
+    const before = await checkNeighbor(ip, nic);
     reason = `${name} says that it has ${ip}, but ${before ?? "another machine has it"}`;
     if (before !== null) continue;
     const socket = await dial(vm, ip, port);
     // What the kernel knew may have been old.
-    if ((await whyNotAt(ip, nic).catch(String)) === null) return socket;
+    if ((await checkNeighbor(ip, nic).catch(String)) === null) return socket;
     socket.destroy();
   }
   throw precondition(reason, `docs/guests.md says what this needs; or use: roost vm console ${name}`);
 }
 
 /** The guest's address, if this node can reach it. Throws `precondition` with the reason if not. */
-function addressOf(view: View, nodeId: string, { definition: { name, nics } }: Vm): string {
+function getGuestAddress(view: View, nodeId: string, { definition: { name, nics } }: Vm): string {
   const nic = nics.find(({ ip }) => ip !== undefined);
-  const network = nic?.network === undefined ? null : networkNamed(view, nic.network);
+  const network = nic?.network === undefined ? null : findNetworkByName(view, nic.network);
   if (nic?.ip === undefined || network === null) {
     throw precondition(
       `${name} has no address that roost knows`,
@@ -61,7 +61,7 @@ function addressOf(view: View, nodeId: string, { definition: { name, nics } }: V
 function dial({ definition: { name } }: Vm, host: string, port: number): Promise<Socket> {
   if (port < 1 || port > 65_535) throw invalid("door.port", `expected 1 to 65535, not ${port}`);
   return new Promise((resolve, reject) => {
-    const socket = connect({ host, port, noDelay: true, timeout: REACH_MS });
+    const socket = connect({ host, port, noDelay: true, timeout: DIAL_TIMEOUT_MS });
     const fail = (why: string): void => {
       socket.destroy();
       reject(

@@ -1,16 +1,16 @@
 /** Puts the HA verdict into responses about VMs. */
-import { someOf } from "../base/some-of.ts";
+import { formatList } from "../base/some-of.ts";
 import type { Vm as VmMessage } from "../gen/roost/v1/vm.ts";
-import { vdcOf } from "../model/vdc.ts";
+import { getVdcName } from "../model/vdc.ts";
 import type { View } from "../model/view.ts";
-import { createHaJudge, findHaLosses } from "../placing/verdict.ts";
+import { createHaEvaluator, findHaRegressions } from "../placing/verdict.ts";
 import type { CallContext } from "./context.ts";
 import { runPacedOnce } from "./pacer.ts";
-import { seenVdcs } from "./vdc-scope.ts";
+import { visibleVdcs } from "./vdc-scope.ts";
 
 export function addHaVerdicts(context: CallContext, view: View, messages: readonly VmMessage[]): Promise<VmMessage[]> {
   return runPacedOnce(context, () => {
-    const judge = createHaJudge(view);
+    const judge = createHaEvaluator(view);
     return messages.map((message) => {
       const vm = view.vms.get(message.id ?? "");
       return vm === undefined ? message : { ...message, ha: judge(vm) };
@@ -19,10 +19,10 @@ export function addHaVerdicts(context: CallContext, view: View, messages: readon
 }
 
 /** Returns a warning for each reason why a change would cost VMs their HA protection. It names only VMs that the caller may see. */
-export function describeHaLosses({ identity }: CallContext, before: View, after: View): string[] {
-  const vdcs = seenVdcs(identity);
-  const losses = findHaLosses(before, after).filter(({ vm }) => vdcs?.has(vdcOf(vm.definition)) ?? true);
+export function describeHaRegressions({ identity }: CallContext, before: View, after: View): string[] {
+  const vdcs = visibleVdcs(identity);
+  const losses = findHaRegressions(before, after).filter(({ vm }) => vdcs?.has(getVdcName(vm.definition)) ?? true);
   return [...Map.groupBy(losses, ({ reason }) => reason)].map(
-    ([reason, group]) => `${someOf(group.map(({ vm }) => vm.definition.name))}: no longer HA-protected after this change: ${reason}`,
+    ([reason, group]) => `${formatList(group.map(({ vm }) => vm.definition.name))}: no longer HA-protected after this change: ${reason}`,
   );
 }

@@ -5,9 +5,9 @@ import type { CallInfo, ClientCertificate } from "../base/rpc/grpc-call.ts";
 import { parseCommonName } from "../cluster/joining/certificates.ts";
 import type { Vault } from "../cluster/secrets/vault.ts";
 import type { Grants } from "../model/access/rights.ts";
-import { isActive, isRoot, rootOf, tokenGrants, type User, userNamed } from "../model/access/user.ts";
+import { isActive, isRoot, rootUserName, tokenGrants, type User, findUserByName } from "../model/access/user.ts";
 import type { View } from "../model/view.ts";
-import { beganMs, identifySession, isSession, readSession, sessionKey } from "./session.ts";
+import { sessionStartMs, identifySession, isSessionToken, decodeSession, sessionKey } from "./session.ts";
 
 export type Identity = UserIdentity | { kind: "node"; nodeId: string } | { kind: "anonymous" };
 
@@ -32,7 +32,7 @@ export interface UserIdentity {
 }
 
 /** The name of the caller in commands, events and the audit trail. With a token it includes the token's name: `user:alice/ci`. */
-export function actorOf(identity: Identity): string {
+export function actorName(identity: Identity): string {
   switch (identity.kind) {
     case "user":
       return `user:${identity.name}${identity.token === undefined ? "" : `/${identity.token}`}`;
@@ -44,8 +44,8 @@ export function actorOf(identity: Identity): string {
 }
 
 /** Whoever can open the socket of a node also owns its data folder. So he is an admin. */
-export function rootOn(view: View, nodeId: string): UserIdentity {
-  const name = rootOf(view.nodes.get(nodeId)?.name ?? nodeId);
+export function localRootIdentity(view: View, nodeId: string): UserIdentity {
+  const name = rootUserName(view.nodes.get(nodeId)?.name ?? nodeId);
   return { kind: "user", name, grants: { role: "admin" }, endsMs: Infinity };
 }
 
@@ -63,29 +63,29 @@ export function hasUsers({ users }: View): boolean {
  * @param at the node that answers, and its wall clock
  * @throws RoostError `denied` if certificate or token are not valid, or not any more
  */
-export function identityOf({ certificate, token }: Pick<CallInfo, "certificate" | "token">, view: View, at: At): Identity {
+export function authenticate({ certificate, token }: Pick<CallInfo, "certificate" | "token">, view: View, at: AuthContext): Identity {
   // If a caller sends both, the token counts, because he sends it on purpose.
-  if (token !== null) return userOfToken(token, view, at);
-  return certificate === null ? { kind: "anonymous" } : ofCertificate(certificate, view, at);
+  if (token !== null) return authenticateToken(token, view, at);
+  return certificate === null ? { kind: "anonymous" } : authenticateCertificate(certificate, view, at);
 }
 
-export interface At {
+export interface AuthContext {
   nodeId: string;
   nowMs: number;
   /** Reads the key of the sessions, if this node may. */
   vault: Vault;
 }
 
-function ofCertificate({ name, unit, endsMs, serial = "" }: ClientCertificate, view: View, { nowMs }: At): Identity {
+function authenticateCertificate({ name, unit, endsMs, serial = "" }: ClientCertificate, view: View, { nowMs }: AuthContext): Identity {
   const subject = parseCommonName(name);
   if (subject === null) throw denied("the certificate names neither a user nor a node of this cluster");
   if (subject.kind === "node") return subject;
   // TLS looks at the end only when a connection begins, and a connection can stay for ever.
   if (endsMs <= nowMs) throw denied(`this certificate of ${subject.name} has ended`, "roost context issue makes another");
-  const made = readUnit(unit);
-  if (made.nodeId !== null) return rootElsewhere(view, made.nodeId, endsMs);
+  const made = parseCertificateUnit(unit);
+  if (made.nodeId !== null) return remoteRootIdentity(view, made.nodeId, endsMs);
   if (!hasUsers(view)) return { kind: "user", name: subject.name, grants: { role: "admin" }, endsMs };
-  const user = userNamed(view, subject.name);
+  const user = findUserByName(view, subject.name);
   if (user === undefined)
     throw denied(`the cluster has no user ${subject.name}`, `an admin makes one: roost user create ${subject.name} --role ROLE`);
   if (made.revision < user.credentialsSince || user.revokedSerials?.includes(serial) === true)
@@ -94,35 +94,35 @@ function ofCertificate({ name, unit, endsMs, serial = "" }: ClientCertificate, v
 }
 
 /** What a user's certificate contains in addition to his name: the revision at which it was made. For root of a node it is the node's id. */
-export function unitOf(made: number | { nodeId: string }): string {
+export function formatCertificateUnit(made: number | { nodeId: string }): string {
   return typeof made === "number" ? `revision ${made}` : `root of ${made.nodeId}`;
 }
 
-function readUnit(unit: string): { revision: number; nodeId: string | null } {
+function parseCertificateUnit(unit: string): { revision: number; nodeId: string | null } {
   const [, revision = "0"] = /^revision (\d{1,16})$/.exec(unit) ?? [];
   return { revision: Number(revision), nodeId: /^root of ([0-9a-f-]{36})$/.exec(unit)?.[1] ?? null };
 }
 
-function rootElsewhere(view: View, nodeId: string, endsMs: number): UserIdentity {
+function remoteRootIdentity(view: View, nodeId: string, endsMs: number): UserIdentity {
   const node = view.nodes.get(nodeId);
   if (node === undefined || node.state === "removed" || node.role !== "voter")
     throw denied(`this certificate or session is of root on ${node?.name ?? nodeId}, which does not vote any more`);
-  return { ...rootOn(view, nodeId), endsMs };
+  return { ...localRootIdentity(view, nodeId), endsMs };
 }
 
-const TOKEN = /^roost_([0-9a-f]{32})_([A-Za-z0-9_-]{43})$/;
+const TOKEN_PATTERN = /^roost_([0-9a-f]{32})_([A-Za-z0-9_-]{43})$/;
 
 /** The text of an API token. `secret`: 32 random bytes as base64url. */
-export function tokenText(userId: string, secret: string): string {
+export function formatApiToken(userId: string, secret: string): string {
   return `roost_${userId.replaceAll("-", "")}_${secret}`;
 }
 
 /** A plain hash is enough, because the secret has 256 random bits. */
-export function secretHash(secret: string): string {
+export function hashTokenSecret(secret: string): string {
   return createHash("sha256").update(secret).digest("hex");
 }
 
-function userOfToken(text: string, view: View, at: At): UserIdentity {
+function authenticateToken(text: string, view: View, at: AuthContext): UserIdentity {
   const { nodeId, nowMs } = at;
   const answering = view.nodes.get(nodeId);
   if (answering?.role !== "voter") {
@@ -131,11 +131,11 @@ function userOfToken(text: string, view: View, at: At): UserIdentity {
       "show a token only to nodes that vote: whoever owns another node could keep it",
     );
   }
-  if (isSession(text)) return userOfSession(text, view, at);
-  const [, id = "", secret = ""] = TOKEN.exec(text) ?? [];
+  if (isSessionToken(text)) return authenticateSession(text, view, at);
+  const [, id = "", secret = ""] = TOKEN_PATTERN.exec(text) ?? [];
   const userId = id.replace(/^(.{8})(.{4})(.{4})(.{4})/, "$1-$2-$3-$4-");
   const user: User | undefined = view.users.get(userId);
-  const hash = secretHash(secret);
+  const hash = hashTokenSecret(secret);
   const token = user !== undefined && isActive(user) ? user.tokens.find((one) => one.secretHash === hash) : undefined;
   // The same answer for tokens that never existed, were revoked, or have ended.
   if (user === undefined || token === undefined || token.expiresAtMs <= nowMs)
@@ -145,19 +145,19 @@ function userOfToken(text: string, view: View, at: At): UserIdentity {
 }
 
 /** How long after a login its session may do what changes who has access (`proof` in methods.ts). */
-export const RECENT_MS = 15 * 60_000;
+export const RECENT_LOGIN_MS = 15 * 60_000;
 
-function userOfSession(text: string, view: View, { nowMs, vault }: At): UserIdentity {
-  const session = readSession(text, sessionKey(vault, view));
+function authenticateSession(text: string, view: View, { nowMs, vault }: AuthContext): UserIdentity {
+  const session = decodeSession(text, sessionKey(vault, view));
   const over = (): RoostError => denied("this session has ended", "roost login begins another");
   if (session === null || session.endsMs <= nowMs) throw over();
   const { of, endsMs } = session;
   const sessionId = identifySession(session);
   if (view.endedSessions.has(sessionId)) throw over();
-  const shown = { endsMs, sessionId, session: nowMs - beganMs(session) <= RECENT_MS ? "recent" : "old" } as const;
-  if ("rootOf" in of) return { ...rootElsewhere(view, of.rootOf, endsMs), ...shown };
+  const shown = { endsMs, sessionId, session: nowMs - sessionStartMs(session) <= RECENT_LOGIN_MS ? "recent" : "old" } as const;
+  if ("rootOf" in of) return { ...remoteRootIdentity(view, of.rootOf, endsMs), ...shown };
   if ("name" in of && !hasUsers(view)) return { kind: "user", name: of.name, grants: { role: "admin" }, ...shown };
-  const user = "name" in of ? userNamed(view, of.name) : view.users.get(of.userId);
+  const user = "name" in of ? findUserByName(view, of.name) : view.users.get(of.userId);
   if (user === undefined || session.revision < Math.max(user.credentialsSince, user.sessionsSince ?? 0)) throw over();
   // With a link it would be enough to have his certificate for a moment.
   const hasPassword = "userId" in of && of.byLink !== true && user.passwordHash !== undefined;

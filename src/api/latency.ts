@@ -2,7 +2,7 @@
 import grpc from "@grpc/grpc-js";
 import { Histogram, Registry } from "prom-client";
 import { asRoostError } from "../base/errors.ts";
-import { STATUS } from "./status.ts";
+import { GRPC_STATUS } from "./status.ts";
 
 export const latencyRegistry = new Registry();
 
@@ -36,7 +36,7 @@ export async function measureCall<T>({ path }: { path: string }, run: () => Prom
   try {
     return await run();
   } catch (thrown) {
-    code = STATUS[asRoostError(thrown).fault.kind];
+    code = GRPC_STATUS[asRoostError(thrown).fault.kind];
     throw thrown;
   } finally {
     const method = path.slice(path.lastIndexOf(".") + 1);

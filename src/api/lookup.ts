@@ -1,12 +1,12 @@
 /** Finds rows by what people write, and divides lists into pages. */
 import { invalid, notFound, RoostError } from "../base/errors.ts";
-import { findRow, refuseShortPrefix } from "../base/ids.ts";
+import { findRow, rejectShortPrefix } from "../base/ids.ts";
 import { suggest } from "../base/suggest.ts";
 import type { Network } from "../model/network/network.ts";
 import type { Node } from "../model/node.ts";
 import type { Policy } from "../model/placement/policy.ts";
 import { kindNoun, qualifiedName, resourceKey, type ResourceKind, type ResourceRow } from "../model/resource.ts";
-import { referenceTo, type Volume } from "../model/storage/volume.ts";
+import { volumeReference, type Volume } from "../model/storage/volume.ts";
 import type { Task } from "../model/task/task.ts";
 import type { View } from "../model/view.ts";
 import type { Vm } from "../model/vm.ts";
@@ -18,7 +18,7 @@ export type Purpose = "use" | "destroy";
 export function findVm(view: View, text: string, purpose: Purpose = "use"): Vm {
   const vm = find(view.vms, view.vmIdByName, "vm", text);
   if (vm.state === "deleted") throw notFound("vm", text);
-  if (purpose === "destroy") refuseShortPrefix("vm", text, { id: vm.id, name: vm.definition.name });
+  if (purpose === "destroy") rejectShortPrefix("vm", text, { id: vm.id, name: vm.definition.name });
   return vm;
 }
 
@@ -35,7 +35,7 @@ export function findDeletion(view: View, text: string): (Task & Required<Pick<Ta
 
 export function findNode(view: View, text: string, purpose: Purpose = "use"): Node {
   const node = find(view.nodes, view.nodeIdByName, "node", text);
-  if (purpose === "destroy") refuseShortPrefix("node", text, node);
+  if (purpose === "destroy") rejectShortPrefix("node", text, node);
   return node;
 }
 
@@ -45,19 +45,19 @@ export function findPolicy(view: View, text: string): Policy {
 
 /** Finds a volume by `POOL/FILE`. If several nodes have such a file in pools of their own, only its id identifies it. */
 export function findVolume(view: View, text: string, purpose: Purpose = "use"): Volume {
-  const named = [...view.volumes.values()].filter((volume) => referenceTo(volume) === text);
+  const named = [...view.volumes.values()].filter((volume) => volumeReference(volume) === text);
   if (named.length > 1) {
     const where = named.map(({ id, nodeId }) => `${id} on ${view.nodes.get(nodeId ?? "")?.name ?? "all nodes"}`);
     throw invalid("volume", `${named.length} nodes have a volume ${text}`, `give the id: ${where.join(", ")}`);
   }
-  const idByName = new Map([...view.volumes.values()].map((volume) => [referenceTo(volume), volume.id]));
+  const idByName = new Map([...view.volumes.values()].map((volume) => [volumeReference(volume), volume.id]));
   const volume = find(view.volumes, idByName, "volume", text);
-  if (purpose === "destroy") refuseShortPrefix("volume", text, { id: volume.id, name: referenceTo(volume) });
+  if (purpose === "destroy") rejectShortPrefix("volume", text, { id: volume.id, name: volumeReference(volume) });
   return volume;
 }
 
 /** Like `findVolume`, but returns nothing for an unknown volume, so that all errors of a definition can be reported together. */
-export function lookUpVolume(view: View, text: string): Volume | undefined {
+export function tryFindVolume(view: View, text: string): Volume | undefined {
   try {
     return view.volumes.get(text) ?? findVolume(view, text);
   } catch (error) {
@@ -82,7 +82,7 @@ export function findResource(kind: ResourceKind, rows: readonly ResourceRow[], t
     text,
     `roost ${kind.name} list shows them`,
   );
-  if (purpose === "destroy") refuseShortPrefix(kindNoun(kind), text, { id: resourceKey(row), name: row.name });
+  if (purpose === "destroy") rejectShortPrefix(kindNoun(kind), text, { id: resourceKey(row), name: row.name });
   return row;
 }
 
@@ -105,16 +105,16 @@ function find<T>(rows: ReadonlyMap<string, T>, idByName: ReadonlyMap<string, str
   }
 }
 
-export const MAX_PAGE = 1_000;
+export const MAX_PAGE_SIZE = 1_000;
 
 /** Returns one page of rows, sorted by a number that never changes. So the pages stay correct while rows are added and deleted. */
-export function page<T>(
+export function paginate<T>(
   rows: T[],
   numberOf: (row: T) => number,
   request: { pageSize: number; pageToken: string },
 ): { rows: T[]; nextPageToken: string } {
-  if (request.pageSize < 0) throw invalid("page_size", `expected 0 to ${MAX_PAGE}`);
-  const size = request.pageSize === 0 ? MAX_PAGE : Math.min(request.pageSize, MAX_PAGE);
+  if (request.pageSize < 0) throw invalid("page_size", `expected 0 to ${MAX_PAGE_SIZE}`);
+  const size = request.pageSize === 0 ? MAX_PAGE_SIZE : Math.min(request.pageSize, MAX_PAGE_SIZE);
   const after = parsePageToken(request.pageToken);
   const sorted = rows.toSorted((a, b) => numberOf(a) - numberOf(b));
   const begin = sorted.findIndex((row) => numberOf(row) > after);
@@ -124,16 +124,16 @@ export function page<T>(
   return { rows: shown, nextPageToken: more ? Buffer.from(`1:${numberOf(last)}`).toString("base64url") : "" };
 }
 
-/** The same as `page`, for rows without a number. They are sorted by a text that is different for each row. */
-export function pageByText<T>(
+/** The same as `paginate`, for rows without a number. They are sorted by a text that is different for each row. */
+export function paginateByKey<T>(
   rows: readonly T[],
   textOf: (row: T) => string,
   { pageSize, pageToken }: { pageSize: number; pageToken: string },
 ): { rows: T[]; nextPageToken: string } {
-  if (pageSize < 0) throw invalid("page_size", `expected 0 to ${MAX_PAGE}`);
+  if (pageSize < 0) throw invalid("page_size", `expected 0 to ${MAX_PAGE_SIZE}`);
   const after = Buffer.from(pageToken, "base64url").toString("utf8");
   const left = rows.filter((row) => textOf(row) > after).toSorted((a, b) => (textOf(a) < textOf(b) ? -1 : 1));
-  const shown = left.slice(0, Math.min(pageSize === 0 ? MAX_PAGE : pageSize, MAX_PAGE));
+  const shown = left.slice(0, Math.min(pageSize === 0 ? MAX_PAGE_SIZE : pageSize, MAX_PAGE_SIZE));
   const last = shown.at(-1);
   return {
     rows: shown,
@@ -149,7 +149,7 @@ function parsePageToken(token: string): number {
 }
 
 /** Only the replicated state and copies of it have the history. */
-export function stateOf(view: View): State {
+export function asState(view: View): State {
   if (view instanceof State) return view;
   throw new RoostError({ kind: "internal", reason: "the view is not the replicated state" });
 }

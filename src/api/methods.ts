@@ -12,7 +12,7 @@ import { RESOURCE_KINDS } from "../model/resources.ts";
  * The HTTP method and the path under /v1. The braces contain names of the request's fields. The other fields are in the query, or in the body of
  * POST, PUT and PATCH. null: the method is not in the REST API, because it is for nodes, or because it only concerns the node that answers.
  */
-export type RestAddress = `${"GET" | "POST" | "PUT" | "PATCH" | "DELETE"} /${string}` | null;
+export type RestRoute = `${"GET" | "POST" | "PUT" | "PATCH" | "DELETE"} /${string}` | null;
 
 export interface MethodRule {
   /**
@@ -41,37 +41,37 @@ export interface MethodRule {
   /** Its response grants access without any change to the state. It has no dry run, because that would leave no audit entry. */
   issuesLogin?: true;
   /** Absent: the same as null. */
-  rest?: RestAddress;
+  rest?: RestRoute;
   /** More addresses of the same method, each by its name in OpenAPI. */
-  alsoAt?: Readonly<Record<string, NonNullable<RestAddress>>>;
+  alsoAt?: Readonly<Record<string, NonNullable<RestRoute>>>;
 }
 
-const user = (rest: RestAddress): MethodRule => ({ right: "user", about: "user", rest });
-const self = (rest: RestAddress): MethodRule => ({ right: "self", about: "user", rest });
-const view = (about: string, rest: RestAddress): MethodRule => ({ right: "viewer", about, rest });
-const operate = (about: string, rest: RestAddress): MethodRule => ({ right: "operator", about, rest });
-const admin = (about: string, rest: RestAddress): MethodRule => ({ right: "admin", about, rest });
-const recently = (rule: MethodRule): MethodRule => ({ ...rule, proof: "recent" });
-const certified = (rule: MethodRule): MethodRule => ({ ...rule, proof: "certificate" });
+const user = (rest: RestRoute): MethodRule => ({ right: "user", about: "user", rest });
+const self = (rest: RestRoute): MethodRule => ({ right: "self", about: "user", rest });
+const view = (about: string, rest: RestRoute): MethodRule => ({ right: "viewer", about, rest });
+const operate = (about: string, rest: RestRoute): MethodRule => ({ right: "operator", about, rest });
+const admin = (about: string, rest: RestRoute): MethodRule => ({ right: "admin", about, rest });
+const needsRecentLogin = (rule: MethodRule): MethodRule => ({ ...rule, proof: "recent" });
+const needsCertificate = (rule: MethodRule): MethodRule => ({ ...rule, proof: "certificate" });
 const inVdc = (rule: MethodRule): MethodRule => ({ ...rule, inVdc: true });
-const andNodes = (rule: MethodRule): MethodRule => ({ ...rule, nodes: "all" });
-const andVoters = (rule: MethodRule): MethodRule => ({ ...rule, nodes: "voters" });
+const allowNodes = (rule: MethodRule): MethodRule => ({ ...rule, nodes: "all" });
+const allowVoters = (rule: MethodRule): MethodRule => ({ ...rule, nodes: "voters" });
 
 function listResourceRules(kind: ResourceKind): [method: string, rule: MethodRule][] {
   const { type, typePlural } = apiNames(kind);
   const { plural, scope, permissions } = kind;
-  const read = (rest: RestAddress): MethodRule => (scope === "cluster" ? view(kind.name, rest) : inVdc(view(kind.name, rest)));
+  const read = (rest: RestRoute): MethodRule => (scope === "cluster" ? view(kind.name, rest) : inVdc(view(kind.name, rest)));
   const tenantsWrite = scope === "owner" || (typeof scope === "object" && permissions.write === "operator");
-  const remove = (rest: RestAddress): MethodRule => ({
+  const remove = (rest: RestRoute): MethodRule => ({
     right: permissions.write,
     about: kind.name,
     rest,
     ...(tenantsWrite && { inVdc: true }),
   });
-  const write = (rest: RestAddress): MethodRule => (permissions.recentLogin === true ? recently(remove(rest)) : remove(rest));
+  const write = (rest: RestRoute): MethodRule => (permissions.recentLogin === true ? needsRecentLogin(remove(rest)) : remove(rest));
   return [
     // Commands on a node that is not a voter have only its certificate.
-    [`List${typePlural}`, scope === "shared" ? andNodes(read(`GET /${plural}`)) : read(`GET /${plural}`)],
+    [`List${typePlural}`, scope === "shared" ? allowNodes(read(`GET /${plural}`)) : read(`GET /${plural}`)],
     [`Get${type}`, read(`GET /${plural}/{name}`)],
     [`Create${type}`, write(`POST /${plural}`)],
     [`Update${type}`, write(`PATCH /${plural}/{name}`)],
@@ -86,32 +86,32 @@ export const METHODS: { readonly [S in ServiceName]: { readonly [M in MethodName
     Readmit: admin("node", null),
     // The node's certificate may have ended. The request contains a token instead.
     RenewCertificate: { right: null, about: "node", open: true },
-    GetCluster: andNodes(view("cluster", "GET /cluster")),
-    InspectReplica: andNodes(view("cluster", "GET /cluster/replica")),
+    GetCluster: allowNodes(view("cluster", "GET /cluster")),
+    InspectReplica: allowNodes(view("cluster", "GET /cluster/replica")),
     // It writes to the log.
     VerifyCluster: operate("cluster", "POST /cluster/verify"),
     WatchEvents: inVdc(view("cluster", "GET /events")),
     ListFailovers: view("cluster", "GET /failovers"),
-    ListSettings: andNodes(view("cluster", "GET /settings")),
+    ListSettings: allowNodes(view("cluster", "GET /settings")),
     UpdateSetting: admin("cluster", "PATCH /settings/{key}"),
     ApplyProfile: admin("cluster", "POST /settings/profile"),
-    CreateToken: recently(admin("cluster", "POST /join-tokens")),
+    CreateToken: needsRecentLogin(admin("cluster", "POST /join-tokens")),
     ListTokens: admin("cluster", "GET /join-tokens"),
     RevokeToken: admin("cluster", "DELETE /join-tokens/{id}"),
-    IssueCertificate: recently(self("POST /certificates")),
-    RotateCa: recently(admin("cluster", "POST /cluster/rotate-ca")),
-    CreateRecoveryKey: recently(admin("cluster", "POST /cluster/recovery-key")),
-    UseRecoveryKey: recently(admin("cluster", "POST /cluster/recovery-key/use")),
+    IssueCertificate: needsRecentLogin(self("POST /certificates")),
+    RotateCa: needsRecentLogin(admin("cluster", "POST /cluster/rotate-ca")),
+    CreateRecoveryKey: needsRecentLogin(admin("cluster", "POST /cluster/recovery-key")),
+    UseRecoveryKey: needsRecentLogin(admin("cluster", "POST /cluster/recovery-key/use")),
     DownloadStateBackup: admin("cluster", "GET /cluster/state-backup"),
     ShutdownCluster: admin("cluster", "POST /cluster/shut-down"),
     StartCluster: admin("cluster", "POST /cluster/start"),
   },
   NodeService: {
-    ListNodes: andNodes(view("node", "GET /nodes")),
-    GetNode: andNodes(view("node", "GET /nodes/{node}")),
+    ListNodes: allowNodes(view("node", "GET /nodes")),
+    GetNode: allowNodes(view("node", "GET /nodes/{node}")),
     WatchNode: view("node", "GET /nodes/{node}/watch"),
-    InspectNode: andNodes(view("node", null)),
-    WatchLog: andVoters(admin("node", "GET /nodes/{node}/log")),
+    InspectNode: allowNodes(view("node", null)),
+    WatchLog: allowVoters(admin("node", "GET /nodes/{node}/log")),
     ReachNode: { right: null, about: "node", nodes: "all" },
     UpdateNode: admin("node", "PATCH /nodes/{node}"),
     SetNodeAddress: admin("node", null),
@@ -122,18 +122,18 @@ export const METHODS: { readonly [S in ServiceName]: { readonly [M in MethodName
     RemoveNode: admin("node", "DELETE /nodes/{node}"),
     FenceNode: admin("node", "POST /nodes/{node}/fence"),
     ListFencing: admin("node", "GET /fencing"),
-    SetFencing: recently(admin("node", "PUT /nodes/{node}/fencing")),
+    SetFencing: needsRecentLogin(admin("node", "PUT /nodes/{node}/fencing")),
     TestFencing: admin("node", "POST /nodes/{node}/fencing/test"),
-    UnsetFencing: recently(admin("node", "DELETE /nodes/{node}/fencing")),
+    UnsetFencing: needsRecentLogin(admin("node", "DELETE /nodes/{node}/fencing")),
     StopAgent: admin("node", null),
-    DescribeForeign: andVoters(admin("node", null)),
-    SendProgram: certified(admin("node", null)),
-    UpgradeNode: certified(admin("node", null)),
+    DescribeForeign: allowVoters(admin("node", null)),
+    SendProgram: needsCertificate(admin("node", null)),
+    UpgradeNode: needsCertificate(admin("node", null)),
     GetUpgrade: admin("node", null),
   },
   VmService: {
-    ListVms: inVdc(andNodes(view("vm", "GET /vms"))),
-    GetVm: inVdc(andNodes(view("vm", "GET /vms/{vm}"))),
+    ListVms: inVdc(allowNodes(view("vm", "GET /vms"))),
+    GetVm: inVdc(allowNodes(view("vm", "GET /vms/{vm}"))),
     GetVmHistory: inVdc(view("vm", "GET /vms/{vm}/history")),
     WatchVm: inVdc(view("vm", "GET /vms/{vm}/watch")),
     AdoptVm: admin("vm", "POST /nodes/{node}/adopt"),
@@ -157,19 +157,19 @@ export const METHODS: { readonly [S in ServiceName]: { readonly [M in MethodName
   },
   // A login to the guest. Voters ask the node that has the VM.
   ConsoleService: {
-    ConnectVm: inVdc(andVoters(operate("vm", null))),
+    ConnectVm: inVdc(allowVoters(operate("vm", null))),
     CreateConsoleTicket: { ...inVdc(operate("vm", "POST /vms/{vm}/console-tickets")), issuesLogin: true },
   },
   GuestService: {
-    SetGuestPassword: inVdc(andVoters(recently(operate("vm", "POST /vms/{vm}/password")))),
-    ChangeGuestKeys: inVdc(andVoters(recently(operate("vm", "POST /vms/{vm}/keys")))),
-    QuiesceVm: inVdc(andVoters(operate("vm", "POST /vms/{vm}/quiesce"))),
-    UnquiesceVm: inVdc(andVoters(operate("vm", "POST /vms/{vm}/unquiesce"))),
+    SetGuestPassword: inVdc(allowVoters(needsRecentLogin(operate("vm", "POST /vms/{vm}/password")))),
+    ChangeGuestKeys: inVdc(allowVoters(needsRecentLogin(operate("vm", "POST /vms/{vm}/keys")))),
+    QuiesceVm: inVdc(allowVoters(operate("vm", "POST /vms/{vm}/quiesce"))),
+    UnquiesceVm: inVdc(allowVoters(operate("vm", "POST /vms/{vm}/unquiesce"))),
   },
   PoolService: {
     GetPoolSecrets: { right: null, about: "pool", nodes: "all" },
     ListPoolDrivers: inVdc(view("pool", "GET /pool-drivers")),
-    TakeOverPool: recently(admin("pool", "POST /pools/{name}/take-over")),
+    TakeOverPool: needsRecentLogin(admin("pool", "POST /pools/{name}/take-over")),
   },
   VolumeService: {
     ListVolumes: inVdc(view("volume", "GET /volumes")),
@@ -185,8 +185,8 @@ export const METHODS: { readonly [S in ServiceName]: { readonly [M in MethodName
     ImportImage: admin("image", "POST /images"),
     CaptureImage: inVdc(operate("image", "POST /images/capture")),
     // Over HTTP it is called by the tus protocol (src/web/tus.ts).
-    UploadImage: andVoters(admin("image", null)),
-    DownloadImage: inVdc(andNodes(operate("image", null))),
+    UploadImage: allowVoters(admin("image", null)),
+    DownloadImage: inVdc(allowNodes(operate("image", null))),
     DeleteImage: inVdc(operate("image", "DELETE /images/{image}")),
   },
   NetworkService: {
@@ -217,9 +217,9 @@ export const METHODS: { readonly [S in ServiceName]: { readonly [M in MethodName
   HaService: { GetHa: view("cluster", "GET /ha"), ForecastHa: view("cluster", "GET /ha/forecast") },
   AuditService: {
     AuditRuns: view("vm", "GET /audit/runs"),
-    GetRunRecords: andNodes(view("vm", null)),
+    GetRunRecords: allowNodes(view("vm", null)),
     ListAuditEntries: admin("cluster", "GET /audit/entries"),
-    GetAuditNotes: andVoters(admin("cluster", null)),
+    GetAuditNotes: allowVoters(admin("cluster", null)),
   },
   AlertService: {
     ListAlerts: view("cluster", "GET /alerts"),
@@ -230,16 +230,16 @@ export const METHODS: { readonly [S in ServiceName]: { readonly [M in MethodName
     AcknowledgeEvents: inVdc(view("user", "POST /subscriptions/{subscription}/acknowledge")),
   },
   UsageService: {
-    ListUsage: inVdc(andNodes(view("vm", "GET /usage"))),
-    GetUsageHistory: inVdc(andNodes(view("vm", "GET /usage/history"))),
+    ListUsage: inVdc(allowNodes(view("vm", "GET /usage"))),
+    GetUsageHistory: inVdc(allowNodes(view("vm", "GET /usage/history"))),
     // Its text is at /metrics (src/web/metrics.ts).
-    GetMetrics: andVoters(view("cluster", null)),
+    GetMetrics: allowVoters(view("cluster", null)),
   },
   UserService: {
     GetCaller: user("GET /caller"),
     ListUsers: inVdc(admin("user", "GET /users")),
     CreateUser: inVdc(admin("user", "POST /users")),
-    UpdateUser: recently(inVdc(admin("user", "PATCH /users/{user}"))),
+    UpdateUser: needsRecentLogin(inVdc(admin("user", "PATCH /users/{user}"))),
     DeleteUser: inVdc(admin("user", "DELETE /users/{user}")),
     GetUser: user("GET /users/{user}"),
     GetLoginMethods: { right: null, about: "user", open: true, rest: "GET /login" },
@@ -249,13 +249,13 @@ export const METHODS: { readonly [S in ServiceName]: { readonly [M in MethodName
     UseLoginLink: { right: null, about: "user", open: true, rest: "POST /login/link" },
     FinishProviderLogin: { right: null, about: "user", open: true, rest: "POST /login/provider/finish" },
     GetProvider: admin("user", "GET /identity-provider"),
-    SetProvider: recently(admin("user", "PUT /identity-provider")),
-    UnsetProvider: recently(admin("user", "DELETE /identity-provider")),
+    SetProvider: needsRecentLogin(admin("user", "PUT /identity-provider")),
+    UnsetProvider: needsRecentLogin(admin("user", "DELETE /identity-provider")),
     EndSession: self("POST /logout/current"),
     EndSessions: self("POST /logout"),
     SetPassword: self("PUT /users/{user}/password"),
     RevokeUser: self("POST /users/{user}/revoke"),
-    CreateUserToken: recently(self("POST /users/{user}/tokens")),
+    CreateUserToken: needsRecentLogin(self("POST /users/{user}/tokens")),
     RevokeUserToken: self("DELETE /users/{user}/tokens/{name}"),
   },
   // The rule of the method that it runs applies as well. REST has it under /v1/dry-run.
@@ -264,17 +264,17 @@ export const METHODS: { readonly [S in ServiceName]: { readonly [M in MethodName
 };
 
 /** The rule of a gRPC path, `/roost.v1.VmService/CreateVm`; undefined for paths outside of the API, such as health checks. */
-export function ruleOf(path: string): MethodRule | undefined {
-  return BY_PATH.get(path);
+export function findMethodRule(path: string): MethodRule | undefined {
+  return RULES_BY_PATH.get(path);
 }
 
 /** True for every method with which a user changes something. */
 export function supportsDryRun(path: string): boolean {
-  const rule = ruleOf(path);
+  const rule = findMethodRule(path);
   return rule !== undefined && rule.right !== null && rule.issuesLogin !== true && !isReadMethod(path.split("/")[2] ?? "");
 }
 
-const BY_PATH: ReadonlyMap<string, MethodRule> = new Map(
+const RULES_BY_PATH: ReadonlyMap<string, MethodRule> = new Map(
   Object.entries(METHODS).flatMap(([service, methods]) =>
     Object.entries<MethodRule>(methods).map(([method, rule]) => [`/roost.v1.${service}/${method}`, rule] as [string, MethodRule]),
   ),

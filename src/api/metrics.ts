@@ -5,14 +5,14 @@
 import { Counter, Gauge, Registry } from "prom-client";
 import { VERSION } from "../base/version.ts";
 import type { Leadership } from "../cluster/store.ts";
-import { newestBackup } from "../model/backup.ts";
+import { latestStateBackup } from "../model/backup.ts";
 import type { Counters } from "../model/usage.ts";
-import { foreignUse, isAnswering, type Node } from "../model/node.ts";
-import { nodeUsage, usageOf } from "../model/placement/capacity.ts";
-import { settingsOf } from "../model/placement/placement.ts";
-import { vdcOf } from "../model/vdc.ts";
+import { unmanagedUsage, isResponsive, type Node } from "../model/node.ts";
+import { nodeUsage, computeUsage } from "../model/placement/capacity.ts";
+import { getSettings } from "../model/placement/placement.ts";
+import { getVdcName } from "../model/vdc.ts";
 import type { View } from "../model/view.ts";
-import { judgeCluster, VERDICT_CODES } from "../placing/verdict.ts";
+import { evaluateClusterHa, VERDICT_CODES } from "../placing/verdict.ts";
 import type { UsageSource } from "../agent/usage/meter.ts";
 import { latencyRegistry } from "./latency.ts";
 
@@ -24,7 +24,7 @@ interface Sample {
 /** Null for a metric without samples, which prom-client would report as 0. */
 type Metric = Gauge | Counter | null;
 
-export interface Measured {
+export interface MetricsInput {
   view: View;
   /** The node that tells. */
   nodeId: string;
@@ -35,13 +35,13 @@ export interface Measured {
 }
 
 /** Returns all metrics in Prometheus's text format. Gauges and counters are created for each scrape, so deleted objects leave no series. */
-export function renderMetrics(measured: Measured): Promise<string> {
+export function renderMetrics(measured: MetricsInput): Promise<string> {
   const registry = Registry.merge([latencyRegistry]);
-  for (const metric of metricsOf(measured)) if (metric !== null) registry.registerMetric(metric);
+  for (const metric of collectMetrics(measured)) if (metric !== null) registry.registerMetric(metric);
   return registry.metrics();
 }
 
-function metricsOf(measured: Measured): Metric[] {
+function collectMetrics(measured: MetricsInput): Metric[] {
   const { view, nodeId, leadership, process } = measured;
   const node = view.nodes.get(nodeId);
   const one = (value: number, labels?: Record<string, string>): Sample[] => [labels === undefined ? { value } : { labels, value }];
@@ -110,13 +110,13 @@ function poolMetrics(view: View, nodeId: string): Metric[] {
   ];
 }
 
-interface Counted {
+interface CounterSource {
   labels?: Record<string, string>;
   total: Counters;
 }
 
 /** @param of `node` or `vm` */
-function counters(of: string, whose: string, counted: readonly Counted[]): Metric[] {
+function usageCounters(of: string, whose: string, counted: readonly CounterSource[]): Metric[] {
   const samples = (value: (total: Counters) => number): Sample[] =>
     counted.map(({ labels, total }) => ({ ...(labels === undefined ? {} : { labels }), value: value(total) }));
   return [
@@ -162,34 +162,34 @@ function nodeMetrics(usage: UsageSource): Metric[] {
   const used = usage.node();
   if (used === null) return [];
   const size = gauge("roost_node_memory_size_bytes", "Memory of this node.", [{ value: used.total.memoryTotalBytes }]);
-  return [...counters("node", "this node", [used]), size];
+  return [...usageCounters("node", "this node", [used]), size];
 }
 
 function vmMetrics(view: View, usage: UsageSource): Metric[] {
   const here = usage.vms().flatMap(({ total }) => {
     const definition = view.vms.get(total.vmId)?.definition;
-    return definition === undefined ? [] : [{ labels: { vm: definition.name, vdc: vdcOf(definition) }, total, definition }];
+    return definition === undefined ? [] : [{ labels: { vm: definition.name, vdc: getVdcName(definition) }, total, definition }];
   });
   const sizes = here.map(({ labels, definition }) => ({ labels, value: definition.memoryMib * 2 ** 20 }));
-  return [...counters("vm", "the VM", here), gauge("roost_vm_memory_size_bytes", "Memory that the VM's guest sees.", sizes)];
+  return [...usageCounters("vm", "the VM", here), gauge("roost_vm_memory_size_bytes", "Memory that the VM's guest sees.", sizes)];
 }
 
 function clusterMetrics(view: View): Metric[] {
   const nodes = [...view.nodes.values()].filter(({ state }) => state !== "removed" && state !== "joining");
   const voters = nodes.filter(({ role }) => role === "voter");
-  const backup = newestBackup(view)?.last;
+  const backup = latestStateBackup(view)?.last;
   const alerts = [...view.alerts.values()].filter(({ endedAtMs }) => endedAtMs === undefined);
   const tasks = [...view.tasks.values()];
   return [
     gauge(
       "roost_cluster_node_up",
       "1 if the leader hears the node.",
-      nodes.map((node) => ({ labels: { node: node.name }, value: isAnswering(node) ? 1 : 0 })),
+      nodes.map((node) => ({ labels: { node: node.name }, value: isResponsive(node) ? 1 : 0 })),
     ),
     gauge("roost_cluster_voters", "Nodes that vote.", [{ value: voters.length }]),
-    gauge("roost_cluster_voters_up", "Voters that the leader hears.", [{ value: voters.filter(isAnswering).length }]),
+    gauge("roost_cluster_voters_up", "Voters that the leader hears.", [{ value: voters.filter(isResponsive).length }]),
     gauge("roost_cluster_nodes_tolerated", "How many nodes may fail at the same time by ha.tolerate.", [
-      { value: settingsOf(view)["ha.tolerate"] },
+      { value: getSettings(view)["ha.tolerate"] },
     ]),
     gauge(
       "roost_state_backup_timestamp_seconds",
@@ -224,7 +224,7 @@ function clusterMetrics(view: View): Metric[] {
 }
 
 function haMetrics(view: View): Metric[] {
-  const { running, unprotected } = judgeCluster(view);
+  const { running, unprotected } = evaluateClusterHa(view);
   const count = (code: string): number =>
     code === "protected" ? running - unprotected.length : unprotected.filter((one) => one.code === code).length;
   return [
@@ -238,7 +238,7 @@ function haMetrics(view: View): Metric[] {
 
 function schedulerMetrics(view: View): Metric[] {
   const hosts = [...view.nodes.values()].filter(({ state, witness }) => state !== "removed" && witness !== true);
-  const usage = usageOf(view);
+  const usage = computeUsage(view);
   const ofHosts = (mibOf: (node: Node) => number): Sample[] =>
     hosts.map((node) => ({ labels: { node: node.name }, value: mibOf(node) * 2 ** 20 }));
   const refused = [...view.vms.values()].flatMap(({ pendingReasons }) => pendingReasons);
@@ -246,7 +246,7 @@ function schedulerMetrics(view: View): Metric[] {
     gauge(
       "roost_cluster_node_memory_promised_bytes",
       "Memory of the VMs that are placed on the node, and of those that others have made there.",
-      ofHosts(({ id, info }) => nodeUsage(usage, id).memoryMib + foreignUse(info).memoryMib),
+      ofHosts(({ id, info }) => nodeUsage(usage, id).memoryMib + unmanagedUsage(info).memoryMib),
     ),
     gauge(
       "roost_cluster_node_memory_for_vms_bytes",

@@ -2,35 +2,35 @@
 import { getCACertificates, setDefaultCACertificates } from "node:tls";
 import type { Configuration } from "openid-client";
 import { RoostError } from "../base/errors.ts";
-import type { Claims, Provider } from "../model/access/provider.ts";
+import type { OidcClaims, Provider } from "../model/access/provider.ts";
 
-/** What must be the same at the end of a login as at its beginning. The caller keeps it between `beginAt` and `claimsFrom`. */
-export interface Checks {
+/** What must be the same at the end of a login as at its beginning. The caller keeps it between `beginOidcLogin` and `exchangeCode`. */
+export interface OidcChecks {
   state: string;
   nonce: string;
   verifier: string;
   redirectUri: string;
 }
 
-const LIMIT_S = 10;
-const FRESH_MS = 3_600_000;
+const TIMEOUT_S = 10;
+const DISCOVERY_TTL_MS = 3_600_000;
 /** Strangers can cause calls to the provider. So only this many run at the same time. */
-const MOST_AT_ONCE = 8;
+const MAX_CONCURRENT = 8;
 
 /** The last answer to a discovery. */
-let known: { of: string; atMs: number; configuration: Promise<Configuration> } | null = null;
-let calls = 0;
+let cachedDiscovery: { of: string; atMs: number; configuration: Promise<Configuration> } | null = null;
+let activeCalls = 0;
 let trustsHost = false;
 
 /** Returns the URL that the user must open in a browser. @param secret of the client; absent: it is a public client */
-export async function beginAt(
+export async function beginOidcLogin(
   provider: Provider,
   secret: string | undefined,
   redirectUri: string,
-): Promise<{ url: string; checks: Checks }> {
-  return await asking(provider, async () => {
+): Promise<{ url: string; checks: OidcChecks }> {
+  return await callProvider(provider, async () => {
     const client = await import("openid-client");
-    const configuration = await configurationOf(provider, secret);
+    const configuration = await discover(provider, secret);
     const checks = { state: client.randomState(), nonce: client.randomNonce(), verifier: client.randomPKCECodeVerifier(), redirectUri };
     const url = client.buildAuthorizationUrl(configuration, {
       redirect_uri: redirectUri,
@@ -49,15 +49,15 @@ export async function beginAt(
  * @param answer the whole URL to which the provider sent the browser back
  * @throws RoostError `denied` if the answer does not belong to these checks
  */
-export async function claimsFrom(
+export async function exchangeCode(
   provider: Provider,
   secret: string | undefined,
   answer: URL,
-  checks: Checks,
-): Promise<Claims & { sub: string }> {
-  return await asking(provider, async () => {
+  checks: OidcChecks,
+): Promise<OidcClaims & { sub: string }> {
+  return await callProvider(provider, async () => {
     const client = await import("openid-client");
-    const configuration = await configurationOf(provider, secret);
+    const configuration = await discover(provider, secret);
     const tokens = await client.authorizationCodeGrant(configuration, answer, {
       pkceCodeVerifier: checks.verifier,
       expectedState: checks.state,
@@ -73,34 +73,35 @@ export async function claimsFrom(
   });
 }
 
-async function configurationOf(provider: Provider, secret: string | undefined): Promise<Configuration> {
+async function discover(provider: Provider, secret: string | undefined): Promise<Configuration> {
   const of = JSON.stringify([provider.issuer, provider.clientId, secret]);
-  if (known === null || known.of !== of || Date.now() - known.atMs > FRESH_MS) {
+  if (cachedDiscovery === null || cachedDiscovery.of !== of || Date.now() - cachedDiscovery.atMs > DISCOVERY_TTL_MS) {
     const client = await import("openid-client");
     const issuer = new URL(provider.issuer);
     // Without TLS somebody on the network could pose as the provider. On one machine, for tests, there is no network.
-    const execute = issuer.protocol === "http:" && isThisHost(issuer) ? [client.allowInsecureRequests] : [];
+    const execute = issuer.protocol === "http:" && isLoopbackUrl(issuer) ? [client.allowInsecureRequests] : [];
     const authentication = secret === undefined ? client.None() : client.ClientSecretPost(secret);
-    const configuration = client.discovery(issuer, provider.clientId, undefined, authentication, { execute, timeout: LIMIT_S });
+    const configuration = client.discovery(issuer, provider.clientId, undefined, authentication, { execute, timeout: TIMEOUT_S });
     const asked = { of, atMs: Date.now(), configuration };
-    known = asked;
+    cachedDiscovery = asked;
     configuration.catch(() => {
-      if (known === asked) known = null;
+      if (cachedDiscovery === asked) cachedDiscovery = null;
     });
   }
-  return await known.configuration;
+  return await cachedDiscovery.configuration;
 }
 
-export function isThisHost({ hostname }: URL): boolean {
+export function isLoopbackUrl({ hostname }: URL): boolean {
   return hostname === "127.0.0.1" || hostname === "localhost" || hostname === "[::1]";
 }
 
-async function asking<T>(provider: Provider, ask: () => Promise<T>): Promise<T> {
-  if (calls >= MOST_AT_ONCE) throw new RoostError({ kind: "exhausted", reason: "too many people are logging in" }, "try again in a moment");
+async function callProvider<T>(provider: Provider, ask: () => Promise<T>): Promise<T> {
+  if (activeCalls >= MAX_CONCURRENT)
+    throw new RoostError({ kind: "exhausted", reason: "too many people are logging in" }, "try again in a moment");
   // Many companies have a CA of their own for the provider's certificate. The host knows it, Node does not.
   if (!trustsHost) setDefaultCACertificates([...getCACertificates("default"), ...getCACertificates("system")]);
   trustsHost = true;
-  calls += 1;
+  activeCalls += 1;
   try {
     return await ask();
   } catch (thrown) {
@@ -110,6 +111,6 @@ async function asking<T>(provider: Provider, ask: () => Promise<T>): Promise<T> 
       cause: thrown,
     });
   } finally {
-    calls -= 1;
+    activeCalls -= 1;
   }
 }

@@ -7,10 +7,10 @@ import { apiNames, type ResourceKind, type ResourceRow } from "../model/resource
 import type { ResourceRows, ResourceTable } from "../model/resources.ts";
 import { poolSettings } from "../model/storage/pool.ts";
 import type { View } from "../model/view.ts";
-import { lint, violationsOf } from "../scheduler/lint.ts";
-import { poolFaults } from "../storage/open.ts";
+import { lint, findPolicyViolations } from "../scheduler/lint.ts";
+import { validatePoolSettings } from "../storage/open.ts";
 import type { CallContext } from "./context.ts";
-import { seenByNodes } from "./seen.ts";
+import { waitForNodes } from "./seen.ts";
 
 interface Hooks<Row> {
   /** `spec` has no status fields, and its new secrets are not encrypted yet. */
@@ -28,7 +28,7 @@ const MAX_VIOLATIONS = 200;
 
 const HOOKS: { [Table in ResourceTable]?: Hooks<ResourceRows[Table]> } = {
   networks: {
-    settle: ({ id }, context) => seenByNodes(context, ({ info }) => info?.networks?.some(({ networkId }) => networkId === id) === true),
+    settle: ({ id }, context) => waitForNodes(context, ({ info }) => info?.networks?.some(({ networkId }) => networkId === id) === true),
   },
   policies: {
     async admit(policy, _before, view) {
@@ -45,14 +45,16 @@ const HOOKS: { [Table in ResourceTable]?: Hooks<ResourceRows[Table]> } = {
   pools: {
     // Only secrets can be updated, and the pool `default` has no settings that its driver would accept.
     validate: (pool, before) =>
-      before !== undefined && pool.secrets === undefined ? [] : poolFaults(pool.kind, poolSettings(pool), pool.secrets, before?.secrets),
+      before !== undefined && pool.secrets === undefined
+        ? []
+        : validatePoolSettings(pool.kind, poolSettings(pool), pool.secrets, before?.secrets),
     async admit(pool, before, _view, context) {
-      const refusal = before === undefined && pool.path !== undefined ? await context.hooks.whyNoPool(pool.path) : null;
+      const refusal = before === undefined && pool.path !== undefined ? await context.hooks.checkPoolPath(pool.path) : null;
       if (refusal !== null) throw refusal;
       return [];
     },
     async settle({ id, shared }, context) {
-      if (shared) await seenByNodes(context, (node) => hasPool(node, id));
+      if (shared) await waitForNodes(context, (node) => hasPool(node, id));
     },
   },
 };
@@ -67,7 +69,7 @@ export function hasPool({ info }: Node, poolId: string): boolean {
 
 export function listPolicyViolations(view: View, policy: Policy): PolicyViolation[] {
   const wish = describePolicy(view, policy).replace(`policy ${policy.name}: `, "");
-  return violationsOf(view, policy)
+  return findPolicyViolations(view, policy)
     .slice(0, MAX_VIOLATIONS)
     .map(({ vm, node }) => ({ policy: policy.name, vm: vm.definition.name, node: node.name, wish }));
 }

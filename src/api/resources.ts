@@ -2,10 +2,10 @@
 import { invalid, RoostError } from "../base/errors.ts";
 import type { ServiceMethods } from "../base/rpc/rpc.ts";
 import { didYouMean } from "../base/suggest.ts";
-import { sealedSecret } from "../cluster/secrets/vault.ts";
+import { sealSecret } from "../cluster/secrets/vault.ts";
 import type { Consistency } from "../gen/roost/v1/common.ts";
-import { isSame } from "../model/definition.ts";
-import { HARDENED_LEVEL } from "../model/feature-level.ts";
+import { isDeepEqual } from "../model/definition.ts";
+import { LEVEL_5 } from "../model/feature-level.ts";
 import { isUnset, listFields, type Values } from "../model/resource-fields.ts";
 import {
   apiNames,
@@ -24,9 +24,9 @@ import {
 } from "../model/resource.ts";
 import { RESOURCE_KINDS } from "../model/resources.ts";
 import type { View } from "../model/view.ts";
-import { whyBelow } from "../state/levels.ts";
-import { answeredBefore, type CallContext, propose, readState } from "./context.ts";
-import { findNetwork, findNode, findResource, findVm, pageByText, type Purpose } from "./lookup.ts";
+import { checkFeatureLevel } from "../state/levels.ts";
+import { findCachedResult, type CallContext, propose, readState } from "./context.ts";
+import { findNetwork, findNode, findResource, findVm, paginateByKey, type Purpose } from "./lookup.ts";
 import { getHooks } from "./resource-hooks.ts";
 import { isVisible, resourceOwner } from "./vdc-scope.ts";
 
@@ -64,7 +64,7 @@ export const resourceService = Object.fromEntries(
 
 async function list(kind: ResourceKind, request: ReadRequest, context: CallContext): Promise<object> {
   const { view, info } = await readState(context, request.consistency);
-  const { rows, nextPageToken } = pageByText(listVisible(kind, view, context), qualifiedName, request);
+  const { rows, nextPageToken } = paginateByKey(listVisible(kind, view, context), qualifiedName, request);
   return { [apiNames(kind).table]: rows.map((row) => toMessage(kind, row, view)), nextPageToken, read: info };
 }
 
@@ -75,7 +75,7 @@ async function get(kind: ResourceKind, { name, consistency }: ReadRequest, conte
 
 async function create(kind: ResourceKind, request: WriteRequest, context: CallContext): Promise<object> {
   const view = await readForWrite(kind, context);
-  const repeated = answeredBefore(context, view, request.requestId);
+  const repeated = findCachedResult(context, view, request.requestId);
   if (repeated !== null) return respond(kind, repeated.ids?.[0], [], context);
   const spec = kind.toSpec(request as unknown as ResourceMessage, newSpecContext(view, context));
   return await write(kind, { spec, before: undefined, view }, request.requestId, context);
@@ -83,7 +83,7 @@ async function create(kind: ResourceKind, request: WriteRequest, context: CallCo
 
 async function update(kind: ResourceKind, request: WriteRequest, context: CallContext): Promise<object> {
   const view = await readForWrite(kind, context);
-  const repeated = answeredBefore(context, view, request.requestId);
+  const repeated = findCachedResult(context, view, request.requestId);
   if (repeated !== null) return respond(kind, repeated.ids?.[0], [], context);
   const before = findVisible(kind, request.name, view, context);
   const current = kind.toMessage(before, view);
@@ -97,7 +97,7 @@ async function update(kind: ResourceKind, request: WriteRequest, context: CallCo
 
 async function remove(kind: ResourceKind, { name, ifRevision, requestId }: WriteRequest, context: CallContext): Promise<object> {
   const view = await readForWrite(kind, context);
-  if (answeredBefore(context, view, requestId) !== null) return {};
+  if (findCachedResult(context, view, requestId) !== null) return {};
   const key = resourceKey(findVisible(kind, name, view, context, "destroy"));
   await propose(context, { type: "resource.delete", kind: kind.name, key, ...(ifRevision !== undefined && { ifRevision }) }, requestId);
   return {};
@@ -105,7 +105,7 @@ async function remove(kind: ResourceKind, { name, ifRevision, requestId }: Write
 
 async function readForWrite(kind: ResourceKind, context: CallContext): Promise<View> {
   const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
-  const tooEarly = whyBelow(view, kind.table.level ?? HARDENED_LEVEL, `changing ${kindPluralNoun(kind)}`);
+  const tooEarly = checkFeatureLevel(view, kind.table.level ?? LEVEL_5, `changing ${kindPluralNoun(kind)}`);
   if (tooEarly !== null) throw tooEarly;
   return view;
 }
@@ -122,7 +122,7 @@ function readChanges(kind: ResourceKind, request: WriteRequest, current: object)
   const isSet = (name: string): boolean => (mask.length > 0 ? mask.includes(name) : `_${name}` in request || !isUnset(request[name]));
   const changed = fields.filter(({ name }) => isSet(name));
   const violations = changed
-    .filter(({ name, immutable }) => immutable === true && !isSame(request[name], (current as Values)[name]))
+    .filter(({ name, immutable }) => immutable === true && !isDeepEqual(request[name], (current as Values)[name]))
     .map(({ name }) => ({ field: name, message: `cannot be changed after the ${kindNoun(kind)} is created` }));
   if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
   return Object.fromEntries(changed.map(({ name }) => [name, request[name]]));
@@ -149,7 +149,7 @@ async function write(
   // A secret that the caller did not set is carried over from the row, where it is already encrypted.
   const stored = before === undefined ? [] : listSecrets(kind, before);
   const sealed = kind.mapSecrets?.(spec, (secret) =>
-    stored.some((one) => isSame(one, secret)) ? secret.text : sealedSecret(view.cluster, secret),
+    stored.some((one) => isDeepEqual(one, secret)) ? secret.text : sealSecret(view.cluster, secret),
   );
   const type = before === undefined ? "resource.create" : "resource.update";
   const { ids } = await propose(

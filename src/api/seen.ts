@@ -1,12 +1,12 @@
 /** Waits until the nodes have looked at something new, because the answer should contain what they find. */
 import type { Node } from "../model/node.ts";
-import { isAnswering } from "../model/node.ts";
+import { isResponsive } from "../model/node.ts";
 import type { CallContext } from "./context.ts";
 
-const SEEN_LIMIT_MS = 3_000;
+const TIMEOUT_MS = 3_000;
 
 /** Resolves when `isSeen` is true for all nodes that answer and run VMs, or only for `nodeId` if it is given. Resolves after 3 s in any case. */
-export async function seenByNodes(
+export async function waitForNodes(
   { store, signal, isDryRun }: CallContext,
   isSeen: (node: Node) => boolean,
   nodeId: string | null = null,
@@ -14,7 +14,7 @@ export async function seenByNodes(
   if (isDryRun) return;
   const isDone = (): boolean =>
     [...store.view().nodes.values()]
-      .filter((node) => isAnswering(node) && node.witness !== true && (nodeId === null || node.id === nodeId))
+      .filter((node) => isResponsive(node) && node.witness !== true && (nodeId === null || node.id === nodeId))
       .every(isSeen);
   await new Promise<void>((resolve) => {
     const end = (): void => {
@@ -22,7 +22,7 @@ export async function seenByNodes(
       unsubscribe();
       resolve();
     };
-    const timer = setTimeout(end, SEEN_LIMIT_MS);
+    const timer = setTimeout(end, TIMEOUT_MS);
     const unsubscribe = store.subscribe(() => isDone() && end());
     signal.addEventListener("abort", end, { once: true });
     if (isDone()) end();

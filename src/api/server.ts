@@ -1,7 +1,7 @@
 /** The API on the network: one set of services behind the local socket, behind the TLS port, and behind other doors such as REST. */
-import { IMMIGRATE_METHOD } from "../agent/migration/wire.ts";
+import { MIGRATION_METHOD } from "../agent/migration/wire.ts";
 import { asRoostError, denied, type RoostError } from "../base/errors.ts";
-import { grantsText, hasRole } from "../model/access/rights.ts";
+import { formatGrants, hasRole } from "../model/access/rights.ts";
 import { serviceDefinition } from "../base/rpc/rpc.ts";
 import type { ServiceMethods, ServiceName, TlsIdentity } from "../base/rpc/rpc.ts";
 import { beginResponse, type CallInfo, CODE, type Status } from "../base/rpc/grpc-call.ts";
@@ -9,16 +9,16 @@ import type { GrpcServer, Method } from "../base/rpc/grpc-server.ts";
 import { splitHostPort } from "../base/host-port.ts";
 import { createServer, serve } from "../base/rpc/rpc-serve.ts";
 import type { Adapter } from "../base/rpc/rpc-serve.ts";
-import { SHARE } from "../base/rpc/shares.ts";
-import { askedHash } from "./asked.ts";
+import { CALLER_QUOTA } from "../base/rpc/shares.ts";
+import { requestFingerprint } from "./asked.ts";
 import type { View } from "../model/view.ts";
-import { authorize, isOpen, requirePlainText } from "./auth.ts";
+import { authorize, isPublicMethod, requirePlainText } from "./auth.ts";
 import type { CallContext, ServerContext } from "./context.ts";
-import { noteRefusal, withNotes } from "./audit-notes.ts";
+import { auditDenial, withAudit } from "./audit-notes.ts";
 import { createDryRunService, withDryRunField } from "./dry-run.ts";
-import { actorOf, type Identity, identityOf, rootOn } from "./identity.ts";
+import { actorName, type Identity, authenticate, localRootIdentity } from "./identity.ts";
 import { measureCall } from "./latency.ts";
-import { ruleOf } from "./methods.ts";
+import { findMethodRule } from "./methods.ts";
 import { alertService } from "./services/alert.ts";
 import { auditService } from "./services/audit.ts";
 import { benchService } from "./services/bench.ts";
@@ -42,9 +42,9 @@ import { vmService } from "./services/vm.ts";
 import { networkService } from "./services/network.ts";
 import { volumeService } from "./services/volume.ts";
 import { Health, serveHealth, serveReflection } from "./standard.ts";
-import { statusOf } from "./status.ts";
-import { Turns } from "./turns.ts";
-import { storeFor } from "./vdc-scope.ts";
+import { toGrpcStatus } from "./status.ts";
+import { UserConcurrencyLimiter } from "./turns.ts";
+import { scopeStore } from "./vdc-scope.ts";
 
 export interface ApiOptions {
   /** Path of the local socket, mode 0600: whoever can open it is an admin. null for none. */
@@ -57,7 +57,7 @@ export interface ApiServer {
   /** Port of the TLS listener; 0 without one. */
   port: number;
   health: Health;
-  calls: Calls;
+  calls: ApiDispatcher;
   /** New connections use the renewed certificate. */
   updateIdentity(identity: TlsIdentity): void;
   /**
@@ -73,13 +73,13 @@ export interface ApiServer {
  * The methods of the API for a door that is not gRPC. Its callers have tokens and no certificates. Their rights are the same as over gRPC, and what they
  * are refused is in the audit log, too.
  */
-export interface Calls {
+export interface ApiDispatcher {
   /** By gRPC path, `/roost.v1.VmService/ListVms`. */
   methods: ReadonlyMap<string, Method>;
   /** Whose token or session the caller has shown; null: none that is valid now. */
-  userOf(info: CallInfo): string | null;
+  identifyUser(info: CallInfo): string | null;
   /** What to tell the caller when a method has thrown something. To be called once for each failed call. */
-  faultOf(thrown: unknown, info: CallInfo): RoostError;
+  toCallerError(thrown: unknown, info: CallInfo): RoostError;
   /** How old the state of this node may be, ms; Infinity if that is not known. */
   ageMs(): number;
 }
@@ -122,8 +122,8 @@ export async function startApi(context: ServerContext, options: ApiOptions): Pro
   };
   try {
     if (options.socketPath !== null) {
-      const server = serverOf(
-        adapterOf(context, () => rootOn(context.store.view(), context.nodeId)),
+      const server = createGrpcServer(
+        createAdapter(context, () => localRootIdentity(context.store.view(), context.nodeId)),
         health,
       );
       await server.listenUnix(options.socketPath);
@@ -133,16 +133,16 @@ export async function startApi(context: ServerContext, options: ApiOptions): Pro
     let secure: GrpcServer | null = null;
     let { identity } = options.tls ?? { identity: { ca: "", cert: "", key: "" } };
     const identify = (info: CallInfo): Identity =>
-      identityOf(info, context.store.view(), { nodeId: context.nodeId, nowMs: context.nowMs(), vault: context.vault });
+      authenticate(info, context.store.view(), { nodeId: context.nodeId, nowMs: context.nowMs(), vault: context.vault });
     if (options.tls !== null) {
-      const server = (secure = serverOf(adapterOf(context, identify), health, {
+      const server = (secure = createGrpcServer(createAdapter(context, identify), health, {
         admit(info) {
-          const status = whyNotServed(info, identify);
-          if (status !== null) noteRefusal(context, info, new Error(status.details), identify);
+          const status = checkAuthenticated(info, identify);
+          if (status !== null) auditDenial(context, info, new Error(status.details), identify);
           return status;
         },
-        callerOf: (info) => callerOf(context, info, identify),
-        isMember: (address) => isMember(context.store.view(), address),
+        quotaKey: (info) => quotaKey(context, info, identify),
+        isMember: (address) => isMemberAddress(context.store.view(), address),
       }));
       port = await server.listenTls(options.tls.listen, identity);
       closers.push((drainMs) => server.close(drainMs));
@@ -150,7 +150,7 @@ export async function startApi(context: ServerContext, options: ApiOptions): Pro
     return {
       port,
       health,
-      calls: callsOf(context, identify),
+      calls: createDispatcher(context, identify),
       updateIdentity(renewed) {
         identity = renewed;
         secure?.updateIdentity(renewed);
@@ -164,35 +164,35 @@ export async function startApi(context: ServerContext, options: ApiOptions): Pro
   }
 }
 
-function callsOf(context: ServerContext, identify: (info: CallInfo) => Identity): Calls {
+function createDispatcher(context: ServerContext, identify: (info: CallInfo) => Identity): ApiDispatcher {
   const methods = new Map<string, Method>();
-  serveAll({ add: (path, method) => void methods.set(path, method) }, adapterOf(context, identify));
+  registerServices({ add: (path, method) => void methods.set(path, method) }, createAdapter(context, identify));
   return {
     methods,
-    userOf: (info) => callerOf(context, info, identify) ?? null,
-    faultOf(thrown, info) {
+    identifyUser: (info) => quotaKey(context, info, identify) ?? null,
+    toCallerError(thrown, info) {
       const error = asRoostError(thrown);
-      noteFault(context, error, info, identify);
+      logCallError(context, error, info, identify);
       return error;
     },
     ageMs: () => context.store.leadership().ageMs,
   };
 }
 
-function serveAll(server: Pick<GrpcServer, "add">, adapter: Adapter<CallContext>): void {
+function registerServices(server: Pick<GrpcServer, "add">, adapter: Adapter<CallContext>): void {
   for (const [service, methods] of Object.entries(SERVICES)) {
-    serve(server, serviceDefinition(`roost.v1.${service as ServiceName}`), withDryRunField(withNotes(methods)), adapter);
+    serve(server, serviceDefinition(`roost.v1.${service as ServiceName}`), withDryRunField(withAudit(methods)), adapter);
   }
 }
 
-function serverOf(adapter: Adapter<CallContext>, health: Health, callers: Parameters<typeof createServer>[1] = {}): GrpcServer {
+function createGrpcServer(adapter: Adapter<CallContext>, health: Health, callers: Parameters<typeof createServer>[1] = {}): GrpcServer {
   const server = createServer(adapter, callers);
-  serveAll(server, adapter);
+  registerServices(server, adapter);
   // A live migration has its own protocol, and uses the HTTP/2 stream directly.
-  server.route(IMMIGRATE_METHOD, SHARE.pipe, (stream, info) => {
-    const { identity, hooks } = adapter.contextOf(info, null);
+  server.route(MIGRATION_METHOD, CALLER_QUOTA.pipe, (stream, info) => {
+    const { identity, hooks } = adapter.createContext(info, null);
     if (identity.kind !== "node") throw denied("only a node's agent sends VMs");
-    hooks.immigrate(identity.nodeId, stream);
+    hooks.receiveMigration(identity.nodeId, stream);
     beginResponse(stream, () => null);
   });
   serveHealth(server, health, adapter);
@@ -200,24 +200,24 @@ function serverOf(adapter: Adapter<CallContext>, health: Health, callers: Parame
   return server;
 }
 
-function adapterOf(context: ServerContext, identify: (info: CallInfo) => Identity): Adapter<CallContext> {
-  const turns = new Turns();
+function createAdapter(context: ServerContext, identify: (info: CallInfo) => Identity): Adapter<CallContext> {
+  const turns = new UserConcurrencyLimiter();
   return {
     measure: measureCall,
-    inTurn({ identity }, info, begin) {
+    throttle({ identity }, info, begin) {
       // An admin could stop the node anyway, and benchmarks measure many calls at once.
-      const waits = identity.kind === "user" && !hasRole(identity.grants, "admin", null) && ruleOf(info.path)?.about !== "bench";
+      const waits = identity.kind === "user" && !hasRole(identity.grants, "admin", null) && findMethodRule(info.path)?.about !== "bench";
       return waits ? turns.run(identity.name, info, begin) : begin();
     },
-    contextOf(info, request) {
+    createContext(info, request) {
       const identity = identify(info);
       authorize(identity, info.path, context.store.view());
       requirePlainText(request);
       return {
         ...context,
-        store: storeFor(context.store, identity, info.path.split("/")[2] ?? ""),
+        store: scopeStore(context.store, identity, info.path.split("/")[2] ?? ""),
         identity,
-        asked: () => askedHash(actorOf(identity), info.path, request),
+        fingerprint: () => requestFingerprint(actorName(identity), info.path, request),
         from: info.from,
         deadlineMs: info.deadlineMs,
         // Made only when it is used, because few calls need it.
@@ -230,18 +230,18 @@ function adapterOf(context: ServerContext, identify: (info: CallInfo) => Identit
       const identity = identify(info);
       authorize(identity, info.path, context.store.view());
       if (identity.kind !== "user" || before.identity.kind !== "user") return;
-      if (grantsText(identity.grants) === grantsText(before.identity.grants)) return;
+      if (formatGrants(identity.grants) === formatGrants(before.identity.grants)) return;
       throw denied(`the roles of ${identity.name} have changed`, "call again");
     },
-    statusOf(error: RoostError, info) {
-      noteFault(context, error, info, identify);
-      return statusOf(error);
+    toStatus(error: RoostError, info) {
+      logCallError(context, error, info, identify);
+      return toGrpcStatus(error);
     },
   };
 }
 
-function noteFault(context: ServerContext, error: RoostError, info: CallInfo, identify: (info: CallInfo) => Identity): void {
-  if (error.fault.kind === "denied") noteRefusal(context, info, error, identify);
+function logCallError(context: ServerContext, error: RoostError, info: CallInfo, identify: (info: CallInfo) => Identity): void {
+  if (error.fault.kind === "denied") auditDenial(context, info, error, identify);
   if (error.fault.kind !== "internal") return;
   const cause = error.cause instanceof Error ? error.cause : error;
   context.log.error("a call failed because of a bug", { path: info.path, reason: error.message, stack: cause.stack ?? "" });
@@ -251,26 +251,26 @@ function noteFault(context: ServerContext, error: RoostError, info: CallInfo, id
  * Refuses a call if the caller has neither a verified certificate nor a valid token, unless the method is open. This happens before any service sees
  * the call. So a new service is closed until somebody opens it on purpose. `authorize` decides the rest.
  */
-function whyNotServed(info: CallInfo, identify: (info: CallInfo) => Identity): Status | null {
-  if (isOpen(info.path) || identify(info).kind !== "anonymous") return null;
+function checkAuthenticated(info: CallInfo, identify: (info: CallInfo) => Identity): Status | null {
+  if (isPublicMethod(info.path) || identify(info).kind !== "anonymous") return null;
   return {
     code: CODE.unauthenticated,
     details: `${info.path} needs a certificate of this cluster that is good now, or a token: \`roost context issue\` prints one`,
   };
 }
 
-function isMember({ nodes }: View, address: string): boolean {
+function isMemberAddress({ nodes }: View, address: string): boolean {
   return [...nodes.values()].some(({ state, apiAddress }) => state !== "removed" && splitHostPort(apiAddress).host === address);
 }
 
 /** Whose share a connection takes (shares.ts). Voters call for all users, so they have no limit. What was revoked or removed is a stranger's. */
-function callerOf({ store }: ServerContext, info: CallInfo, identify: (info: CallInfo) => Identity): string | null | undefined {
+function quotaKey({ store }: ServerContext, info: CallInfo, identify: (info: CallInfo) => Identity): string | null | undefined {
   try {
     const identity = identify(info);
     if (identity.kind !== "node") return identity.kind === "user" ? `user:${identity.name}` : undefined;
     const node = store.view().nodes.get(identity.nodeId);
     if (node?.state === "removed") return undefined;
-    return node?.role === "voter" ? null : actorOf(identity);
+    return node?.role === "voter" ? null : actorName(identity);
   } catch {
     return undefined;
   }

@@ -12,11 +12,11 @@ import type { GrpcServer } from "../base/rpc/grpc-server.ts";
 import { descriptor, loaderOptions } from "../gen/descriptor.ts";
 import { buildReflectionPackage } from "./reflection-descriptors.ts";
 
-const text = (id: number): object => ({ type: "string", id });
+const stringField = (id: number): object => ({ type: "string", id });
 
 /** https://github.com/grpc/grpc/blob/master/doc/health-checking.md */
 const HEALTH = {
-  HealthCheckRequest: { fields: { service: text(1) } },
+  HealthCheckRequest: { fields: { service: stringField(1) } },
   HealthCheckResponse: {
     fields: { status: { type: "ServingStatus", id: 1 } },
     nested: { ServingStatus: { values: { UNKNOWN: 0, SERVING: 1, NOT_SERVING: 2, SERVICE_UNKNOWN: 3 } } },
@@ -48,21 +48,21 @@ const REFLECTION = {
       },
     },
     fields: {
-      host: text(1),
-      fileByFilename: text(3),
-      fileContainingSymbol: text(4),
+      host: stringField(1),
+      fileByFilename: stringField(3),
+      fileContainingSymbol: stringField(4),
       fileContainingExtension: { type: "ExtensionRequest", id: 5 },
-      allExtensionNumbersOfType: text(6),
-      listServices: text(7),
+      allExtensionNumbersOfType: stringField(6),
+      listServices: stringField(7),
     },
   },
-  ExtensionRequest: { fields: { containingType: text(1), extensionNumber: { type: "int32", id: 2 } } },
+  ExtensionRequest: { fields: { containingType: stringField(1), extensionNumber: { type: "int32", id: 2 } } },
   ServerReflectionResponse: {
     oneofs: {
       messageResponse: { oneof: ["fileDescriptorResponse", "allExtensionNumbersResponse", "listServicesResponse", "errorResponse"] },
     },
     fields: {
-      validHost: text(1),
+      validHost: stringField(1),
       originalRequest: { type: "ServerReflectionRequest", id: 2 },
       fileDescriptorResponse: { type: "FileDescriptorResponse", id: 4 },
       allExtensionNumbersResponse: { type: "ExtensionNumberResponse", id: 5 },
@@ -71,21 +71,21 @@ const REFLECTION = {
     },
   },
   FileDescriptorResponse: { fields: { fileDescriptorProto: { rule: "repeated", type: "bytes", id: 1 } } },
-  ExtensionNumberResponse: { fields: { baseTypeName: text(1), extensionNumber: { rule: "repeated", type: "int32", id: 2 } } },
+  ExtensionNumberResponse: { fields: { baseTypeName: stringField(1), extensionNumber: { rule: "repeated", type: "int32", id: 2 } } },
   ListServiceResponse: { fields: { service: { rule: "repeated", type: "ServiceResponse", id: 1 } } },
-  ServiceResponse: { fields: { name: text(1) } },
-  ErrorResponse: { fields: { errorCode: { type: "int32", id: 1 }, errorMessage: text(2) } },
+  ServiceResponse: { fields: { name: stringField(1) } },
+  ErrorResponse: { fields: { errorCode: { type: "int32", id: 1 }, errorMessage: stringField(2) } },
 };
 
 type Json = Parameters<typeof fromJSON>[0];
 
-function load(packageName: string, nested: object): ReturnType<typeof fromJSON> {
+function loadPackage(packageName: string, nested: object): ReturnType<typeof fromJSON> {
   const root = packageName.split(".").reduceRight<object>((inner, name) => ({ [name]: { nested: inner } }), nested);
   // protobufjs's types require comments and options, which its own JSON leaves out.
   return fromJSON({ nested: root } as unknown as Json, { keepCase: false, longs: Number, enums: String, defaults: true, oneofs: true });
 }
 
-const healthPackage = load("grpc.health.v1", HEALTH);
+const healthPackage = loadPackage("grpc.health.v1", HEALTH);
 
 export const healthDefinition = healthPackage["grpc.health.v1.Health"] as unknown as grpc.ServiceDefinition;
 
@@ -155,7 +155,7 @@ async function* reflectEach(requests: AsyncIterable<ReflectionRequest>): AsyncGe
 /** Reflection of the public API only, without the protocol between agents. In both versions that tools use. */
 export function serveReflection(server: GrpcServer): void {
   for (const version of ["v1", "v1alpha"]) {
-    const definition = load(`grpc.reflection.${version}`, REFLECTION)[`grpc.reflection.${version}.ServerReflection`];
+    const definition = loadPackage(`grpc.reflection.${version}`, REFLECTION)[`grpc.reflection.${version}.ServerReflection`];
     for (const method of Object.values(definition as unknown as grpc.ServiceDefinition)) {
       server.add(method.path, {
         kind: "duplex",

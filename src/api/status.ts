@@ -1,10 +1,10 @@
 /** The table that maps each fault to a gRPC status. */
 import grpc from "@grpc/grpc-js";
-import { describe } from "../base/errors.ts";
-import type { Fault, RoostError, Violation } from "../base/errors.ts";
-import { faultTrailers } from "../base/rpc/fault-detail.ts";
+import { describeError } from "../base/errors.ts";
+import type { ErrorInfo, RoostError, Violation } from "../base/errors.ts";
+import { errorTrailers } from "../base/rpc/fault-detail.ts";
 
-export const STATUS: Record<Fault["kind"], grpc.status> = {
+export const GRPC_STATUS: Record<ErrorInfo["kind"], grpc.status> = {
   invalid: grpc.status.INVALID_ARGUMENT,
   "not-found": grpc.status.NOT_FOUND,
   exists: grpc.status.ALREADY_EXISTS,
@@ -23,12 +23,12 @@ export const STATUS: Record<Fault["kind"], grpc.status> = {
 /** gRPC sends the message as a header, and headers are often limited to 8 KiB. The trailers have the full text. */
 const MAX_DETAILS = 1_024;
 
-export function statusOf(error: RoostError): { code: grpc.status; details: string; metadata: grpc.Metadata } {
-  const code = STATUS[error.fault.kind];
+export function toGrpcStatus(error: RoostError): { code: grpc.status; details: string; metadata: grpc.Metadata } {
+  const code = GRPC_STATUS[error.fault.kind];
   return {
     code,
-    details: cut(describe(error.fault), MAX_DETAILS),
-    metadata: faultTrailers(limited(error.fault), error.hint, code),
+    details: truncate(describeError(error.fault), MAX_DETAILS),
+    metadata: errorTrailers(truncateDetail(error.fault), error.hint, code),
   };
 }
 
@@ -39,23 +39,23 @@ const MAX_REASON = 2_000;
 /** A name appears twice, and each of its characters may take six in quotes. */
 const MAX_NAME = 400;
 
-function cut(text: string, length: number): string {
+function truncate(text: string, length: number): string {
   return text.length > length ? `${text.slice(0, length)}…` : text;
 }
 
 /** A name of 30 kB is cut. For a file with thousands of faults the first ones are shown, with the number of the others. */
-function limited(fault: Fault): Fault {
+function truncateDetail(fault: ErrorInfo): ErrorInfo {
   if (fault.kind !== "invalid") {
     const short = Object.entries(fault).map(([key, value]) => [
       key,
-      typeof value === "string" ? cut(value, key === "reason" ? MAX_REASON : MAX_NAME) : value,
+      typeof value === "string" ? truncate(value, key === "reason" ? MAX_REASON : MAX_NAME) : value,
     ]);
-    return Object.fromEntries(short) as Fault;
+    return Object.fromEntries(short) as ErrorInfo;
   }
   const shown: Violation[] = [];
   let size = 0;
   for (const { field, message } of fault.violations) {
-    const short = { field: field.slice(0, 200), message: cut(message, MAX_MESSAGE) };
+    const short = { field: field.slice(0, 200), message: truncate(message, MAX_MESSAGE) };
     size += Buffer.byteLength(short.field) + Buffer.byteLength(short.message);
     if (size > MAX_TEXT) break;
     shown.push(short);

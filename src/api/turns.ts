@@ -5,32 +5,32 @@
 import { unavailable } from "../base/errors.ts";
 
 /** Calls of one user that are under way at the same time. */
-export const AT_ONCE = 4;
+export const MAX_CALLS_PER_USER = 4;
 /** A call that takes longer waits for a quorum or for another node. That costs the main thread nothing, so the user's next call may begin. */
-const TURN_MS = 10;
+const SLOT_TIMEOUT_MS = 10;
 
-interface Line {
+interface UserQueue {
   running: number;
   /** The oldest first. */
   waiting: Set<() => void>;
 }
 
-export class Turns {
-  readonly #lines = new Map<string, Line>();
+export class UserConcurrencyLimiter {
+  readonly #queues = new Map<string, UserQueue>();
 
   /** @param call its signal is aborted when the caller is gone; then the work is left out */
   async run<T>(user: string, call: { readonly signal: AbortSignal }, work: () => Promise<T>): Promise<T> {
-    const line = this.#lines.get(user) ?? { running: 0, waiting: new Set() };
-    this.#lines.set(user, line);
-    if (line.running < AT_ONCE) line.running += 1;
-    else await turnIn(line, call.signal);
+    const line = this.#queues.get(user) ?? { running: 0, waiting: new Set() };
+    this.#queues.set(user, line);
+    if (line.running < MAX_CALLS_PER_USER) line.running += 1;
+    else await waitForSlot(line, call.signal);
     let isOver = false;
     const end = (): void => {
       // Before the next call begins, the main thread reads what others have sent.
-      if (!isOver) setImmediate(() => this.#passOn(user, line));
+      if (!isOver) setImmediate(() => this.#release(user, line));
       isOver = true;
     };
-    const late = setTimeout(end, TURN_MS);
+    const late = setTimeout(end, SLOT_TIMEOUT_MS);
     try {
       return await work();
     } finally {
@@ -39,14 +39,14 @@ export class Turns {
     }
   }
 
-  #passOn(user: string, line: Line): void {
+  #release(user: string, line: UserQueue): void {
     const [next] = line.waiting;
     if (next !== undefined) next();
-    else if (--line.running === 0) this.#lines.delete(user);
+    else if (--line.running === 0) this.#queues.delete(user);
   }
 }
 
-function turnIn({ waiting }: Line, signal: AbortSignal): Promise<void> {
+function waitForSlot({ waiting }: UserQueue, signal: AbortSignal): Promise<void> {
   return new Promise((resolve, reject) => {
     const leave = (): void => {
       waiting.delete(begin);

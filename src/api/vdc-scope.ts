@@ -3,40 +3,40 @@
  * nothing else, and each change is checked by the vdcs that it concerns.
  */
 import type { Store } from "../cluster/store.ts";
-import { hasRole, vdcsWith } from "../model/access/rights.ts";
-import { isSame } from "../model/definition.ts";
-import { networkNamed } from "../model/network/network.ts";
-import { isRoot, rootOf } from "../model/access/user.ts";
+import { hasRole, listVdcsWithRole } from "../model/access/rights.ts";
+import { isDeepEqual } from "../model/definition.ts";
+import { findNetworkByName } from "../model/network/network.ts";
+import { isRoot, rootUserName } from "../model/access/user.ts";
 import { apiNames, listResources, resourceKey, type ResourceKind, type ResourceRow, type ResourceSpec } from "../model/resource.ts";
 import { findKind, RESOURCE_KINDS, type ResourceTable } from "../model/resources.ts";
-import { imagesIn } from "../model/storage/image.ts";
+import { groupImageCopies } from "../model/storage/image.ts";
 import { isGeneratedFileName, isReservedFileName } from "../model/storage/volume-names.ts";
-import { capturedFrom, referenceTo, type Volume, withTrashed } from "../model/storage/volume.ts";
+import { parseCaptureSource, volumeReference, type Volume, listVmsWithTrashed } from "../model/storage/volume.ts";
 import { isOwnDisk } from "../model/storage/written.ts";
-import { vdcOf } from "../model/vdc.ts";
+import { getVdcName } from "../model/vdc.ts";
 import type { View } from "../model/view.ts";
-import { DEFAULT_VDC, definitionsOf, type VmDefinition } from "../model/vm.ts";
+import { DEFAULT_VDC, listDefinitions, type VmDefinition } from "../model/vm.ts";
 import type { Command } from "../state/commands.ts";
 import type { Event } from "../state/outcome.ts";
 import { State } from "../state/state.ts";
-import { requireRight } from "./auth.ts";
+import { requireRole } from "./auth.ts";
 import type { Identity, UserIdentity } from "./identity.ts";
 
 /** Null: the caller sees all vdcs. */
-export function seenVdcs(identity: Identity): ReadonlySet<string> | null {
+export function visibleVdcs(identity: Identity): ReadonlySet<string> | null {
   // Methods for nodes and strangers always concern the whole cluster.
   if (identity.kind !== "user" || hasRole(identity.grants, "viewer", null)) return null;
-  return new Set(vdcsWith(identity.grants, "viewer"));
+  return new Set(listVdcsWithRole(identity.grants, "viewer"));
 }
 
 /**
  * The store as the caller sees it. `propose` throws `denied` for a change that he may not make.
  * @param what what the caller does, for the message
  */
-export function storeFor(store: Store, identity: Identity, what: string): Store {
+export function scopeStore(store: Store, identity: Identity, what: string): Store {
   if (identity.kind !== "user" || hasRole(identity.grants, "operator", null)) return store;
-  const vdcs = seenVdcs(identity);
-  const seen = (view: View): View => (vdcs === null ? view : viewOf(view, identity, vdcs));
+  const vdcs = visibleVdcs(identity);
+  const seen = (view: View): View => (vdcs === null ? view : scopeView(view, identity, vdcs));
   return {
     view: () => seen(store.view()),
     read: async (limits) => seen(await store.read(limits)),
@@ -61,7 +61,7 @@ export function storeFor(store: Store, identity: Identity, what: string): Store 
 }
 
 /**
- * The parts of the state that a tenant's calls can read unfiltered. Everything that is not named here or filtered in `viewOf` is empty for them,
+ * The parts of the state that a tenant's calls can read unfiltered. Everything that is not named here or filtered in `scopeView` is empty for them,
  * so a new table or index is hidden by default. Services use these to place and describe the tenant's own VMs; no method lists them for tenants.
  */
 const SHARED = [
@@ -85,7 +85,7 @@ const SHARED = [
   "tasksByUse",
   "tasksByNode",
   "tasksDue",
-  // Needed to authenticate the caller again and to manage a vdc's users, to answer repeated requests, and to read events by `isSeen`.
+  // Needed to authenticate the caller again and to manage a vdc's users, to answer repeated requests, and to read events by `isEventVisible`.
   "users",
   "userIdByName",
   "callers",
@@ -93,13 +93,13 @@ const SHARED = [
 ] as const satisfies readonly (keyof State)[];
 
 /** Returns the state as a tenant sees it: their VMs, volumes and tasks, the public images, and the resources that each kind's scope allows. */
-function viewOf(view: View, identity: Identity, vdcs: ReadonlySet<string>): View {
+function scopeView(view: View, identity: Identity, vdcs: ReadonlySet<string>): View {
   const only = <T>(rows: ReadonlyMap<string, T>, isShown: (row: T) => boolean): Map<string, T> =>
     new Map([...rows].filter(([, row]) => isShown(row)));
-  const vms = only(view.vms, ({ definition }) => vdcs.has(vdcOf(definition)));
-  const writers = writersIn(view);
+  const vms = only(view.vms, ({ definition }) => vdcs.has(getVdcName(definition)));
+  const writers = indexWriters(view);
   const isShown = (volume: Volume): boolean =>
-    isForAll(volume) ? (writers.get(referenceTo(volume))?.some((vdc) => vdcs.has(vdc)) ?? true) : vdcs.has(volume.vdc);
+    isPublicImage(volume) ? (writers.get(volumeReference(volume))?.some((vdc) => vdcs.has(vdc)) ?? true) : vdcs.has(volume.vdc);
   const resources = RESOURCE_KINDS.map((kind) => {
     const table = apiNames(kind).table as ResourceTable;
     return [table, only<ResourceRow>(view[table], (row) => isVisible(identity, kind, row))];
@@ -108,7 +108,7 @@ function viewOf(view: View, identity: Identity, vdcs: ReadonlySet<string>): View
   const filtered = Object.assign(new State(), Object.fromEntries([...resources, ...shared]) as Partial<View>, {
     vms,
     vmIdByName: new Map([...vms.values()].map(({ id, definition }) => [definition.name, id])),
-    trash: only(view.trash, ({ vm }) => vdcs.has(vdcOf(vm.definition))),
+    trash: only(view.trash, ({ vm }) => vdcs.has(getVdcName(vm.definition))),
     volumes: only(view.volumes, isShown),
     tasks: only(view.tasks, ({ vdc }) => vdcs.has(vdc)),
   });
@@ -130,30 +130,30 @@ export function isVisible(identity: Identity, { scope }: ResourceKind, row: Reso
     const isAdmin = identity.kind === "user" && identity.only === undefined && hasRole(identity.grants, "admin", null);
     return isAdmin || row.owner === resourceOwner(identity);
   }
-  const vdcs = seenVdcs(identity);
+  const vdcs = visibleVdcs(identity);
   return vdcs === null || scope === "shared" || (scope !== "cluster" && vdcs.has(scope.vdc(row)));
 }
 
 /** Root is the same owner on every node, so that its scripts can continue on another. */
 export function resourceOwner(identity: Identity): string {
   if (identity.kind !== "user") return "";
-  return isRoot(identity.name) ? rootOf("") : identity.name;
+  return isRoot(identity.name) ? rootUserName("") : identity.name;
 }
 
-export function isSeen(identity: Identity, event: Event): boolean {
-  const vdcs = seenVdcs(identity);
+export function isEventVisible(identity: Identity, event: Event): boolean {
+  const vdcs = visibleVdcs(identity);
   return vdcs === null || (event.vdc !== undefined && vdcs.has(event.vdc));
 }
 
 /** The vdcs that a command changes; null: it concerns the whole cluster. */
-function vdcsOf(view: View, command: Command): readonly (string | null)[] {
+function affectedVdcs(view: View, command: Command): readonly (string | null)[] {
   const ofVm = (id: string): string | null => {
     const definition = (view.vms.get(id) ?? view.trash.get(id)?.vm)?.definition;
-    return definition === undefined ? null : vdcOf(definition);
+    return definition === undefined ? null : getVdcName(definition);
   };
   switch (command.type) {
     case "vm.create":
-      return command.vms.map(({ definition }) => vdcOf(definition));
+      return command.vms.map(({ definition }) => getVdcName(definition));
     case "guest.quiesce":
     case "task.start":
     case "vm.change":
@@ -167,20 +167,20 @@ function vdcsOf(view: View, command: Command): readonly (string | null)[] {
       return command.vmIds.map(ofVm);
     case "volume.import": {
       const { source, vdc } = command.volume;
-      const from = capturedFrom(source);
+      const from = parseCaptureSource(source);
       // Any other source may be a file of a host. Images of the vdc `default` are for all.
       if (from === null) return [null];
       return [
-        ...volumesAt(view, from.reference).map((volume) => volume.vdc),
-        ...(writersIn(view).get(from.reference) ?? []),
+        ...findVolumes(view, from.reference).map((volume) => volume.vdc),
+        ...(indexWriters(view).get(from.reference) ?? []),
         vdc === DEFAULT_VDC ? null : vdc,
       ];
     }
     case "image.delete":
-      return (imagesIn(view).get(command.name) ?? []).map((volume) => (isForAll(volume) ? null : volume.vdc));
+      return (groupImageCopies(view).get(command.name) ?? []).map((volume) => (isPublicImage(volume) ? null : volume.vdc));
     case "volume.delete": {
       const volume = view.volumes.get(command.volumeId);
-      return [volume === undefined || (volume.image !== undefined && isForAll(volume)) ? null : volume.vdc];
+      return [volume === undefined || (volume.image !== undefined && isPublicImage(volume)) ? null : volume.vdc];
     }
     case "task.cancel":
       return [view.tasks.get(command.taskId)?.vdc ?? null];
@@ -214,10 +214,10 @@ function listResourceVdcs(view: View, command: Command<"resource.create" | "reso
  */
 export function requireInVdcs(identity: Identity, view: View, { command, what }: { command: Command; what: string }): void {
   if (identity.kind !== "user" || hasRole(identity.grants, "operator", null) || /^(?:user|session)\./.test(command.type)) return;
-  for (const vdc of new Set(vdcsOf(view, command))) requireRight(identity, view, { right: "operator", scope: vdc, what });
+  for (const vdc of new Set(affectedVdcs(view, command))) requireRole(identity, view, { right: "operator", scope: vdc, what });
   if (command.type === "vm.change") requireFirewallsKept(identity, view, command);
-  const writers = writersIn(view);
-  for (const definition of askedBy(view, command)) {
+  const writers = indexWriters(view);
+  for (const definition of requestedDefinitions(view, command)) {
     requirePriority(identity, view, definition);
     requireNetworks(identity, view, definition);
     requireSources(identity, view, definition, writers);
@@ -229,11 +229,11 @@ function requireFirewallsKept(identity: UserIdentity, view: View, { vmId, defini
   const before = view.vms.get(vmId)?.definition.name ?? definition.name;
   if (before === definition.name) return;
   if ([...view.firewalls.values()].some(({ vms }) => vms.includes(before) || vms.includes(definition.name)))
-    requireRight(identity, view, { right: "operator", scope: null, what: "a rename from or to a name that a firewall has" });
+    requireRole(identity, view, { right: "operator", scope: null, what: "a rename from or to a name that a firewall has" });
 }
 
 /** What VMs would get by the command. */
-function askedBy(view: View, command: Command): VmDefinition[] {
+function requestedDefinitions(view: View, command: Command): VmDefinition[] {
   if (command.type === "vm.create") return command.vms.map(({ definition }) => definition);
   if (command.type === "vm.replace-disks") {
     // They are copied anew, and the name of their source may be another tenant's by now.
@@ -250,25 +250,25 @@ function askedBy(view: View, command: Command): VmDefinition[] {
           },
         ];
   }
-  return command.type === "vm.change" ? [added(view, command)] : [];
+  return command.type === "vm.change" ? [addedByChange(view, command)] : [];
 }
 
 /** What the change gives to the VM. What it has already was allowed to whoever gave it that. */
-function added(view: View, { vmId, definition }: Command<"vm.change">): VmDefinition {
+function addedByChange(view: View, { vmId, definition }: Command<"vm.change">): VmDefinition {
   const vm = view.vms.get(vmId);
-  const present = vm === undefined ? [] : definitionsOf(vm);
+  const present = vm === undefined ? [] : listDefinitions(vm);
   return {
     ...definition,
     ha: present.some(({ ha }) => ha.priority >= definition.ha.priority) ? { ...definition.ha, priority: 0 } : definition.ha,
-    boot: present.some(({ boot }) => isSame(boot, definition.boot)) ? null : definition.boot,
-    disks: definition.disks.filter((disk) => !present.some(({ disks }) => disks.some((has) => isSame(has, disk)))),
-    nics: definition.nics.filter((nic) => !present.some(({ nics }) => nics.some((has) => isSame(has, nic)))),
+    boot: present.some(({ boot }) => isDeepEqual(boot, definition.boot)) ? null : definition.boot,
+    disks: definition.disks.filter((disk) => !present.some(({ disks }) => disks.some((has) => isDeepEqual(has, disk)))),
+    nics: definition.nics.filter((nic) => !present.some(({ nics }) => nics.some((has) => isDeepEqual(has, nic)))),
   };
 }
 
 /** When a failover cannot restart every VM, the priority decides between the VMs of all tenants. */
 function requirePriority(identity: UserIdentity, view: View, { ha }: VmDefinition): void {
-  if (ha.priority > 0) requireRight(identity, view, { right: "operator", scope: null, what: "raising ha.priority" });
+  if (ha.priority > 0) requireRole(identity, view, { right: "operator", scope: null, what: "raising ha.priority" });
 }
 
 /**
@@ -278,10 +278,10 @@ function requirePriority(identity: UserIdentity, view: View, { ha }: VmDefinitio
 function requireNetworks(identity: UserIdentity, view: View, { nics }: VmDefinition): void {
   for (const { network, bridge, script } of nics) {
     if (script !== undefined)
-      requireRight(identity, view, { right: "operator", scope: null, what: "a NIC's script, which runs on the hosts," });
-    if (network !== undefined && networkNamed(view, network)?.lan === undefined) continue;
+      requireRole(identity, view, { right: "operator", scope: null, what: "a NIC's script, which runs on the hosts," });
+    if (network !== undefined && findNetworkByName(view, network)?.lan === undefined) continue;
     const what = network === undefined ? `a NIC on ${bridge}, a bridge of the hosts,` : `a NIC on ${network}, a LAN of the hosts,`;
-    requireRight(identity, view, { right: "operator", scope: null, what });
+    requireRole(identity, view, { right: "operator", scope: null, what });
   }
 }
 
@@ -293,47 +293,47 @@ function requireSources(identity: UserIdentity, view: View, { boot, disks }: VmD
   const named = [boot?.kernel, boot?.initrd, ...disks.map(({ source }) => source)];
   for (const reference of named) {
     if (reference === null || reference === undefined) continue;
-    const volumes = volumesAt(view, reference);
+    const volumes = findVolumes(view, reference);
     // A file without a row is an image that somebody has put into the pool, unless it has a name that roost gives. Then it is what a VM has left
     // behind, or what another tenant may make later.
     const isStray = volumes.every(({ inPlace }) => inPlace === true) && isReservedFileName(reference.slice(reference.lastIndexOf("/") + 1));
-    const owners = [...volumes.filter((volume) => !isForAll(volume)).map(({ vdc }) => vdc), ...(writers.get(reference) ?? [])];
+    const owners = [...volumes.filter((volume) => !isPublicImage(volume)).map(({ vdc }) => vdc), ...(writers.get(reference) ?? [])];
     for (const scope of isStray && owners.length === 0 ? [null] : owners)
-      requireRight(identity, view, { right: "operator", scope, what: `a disk from ${reference}` });
+      requireRole(identity, view, { right: "operator", scope, what: `a disk from ${reference}` });
   }
   for (const disk of disks) {
     // The applier checks that the volume is in the VM's vdc. Attaching a shared one would take it away from all other tenants.
     const attached = view.volumes.get(disk.volumeId ?? "");
-    if (attached !== undefined && isForAll(attached))
-      requireRight(identity, view, { right: "operator", scope: null, what: `attaching ${referenceTo(attached)}` });
+    if (attached !== undefined && isPublicImage(attached))
+      requireRole(identity, view, { right: "operator", scope: null, what: `attaching ${volumeReference(attached)}` });
     if (disk.source === null || isOwnDisk(disk) || disk.readonly) continue;
-    const volumes = volumesAt(view, disk.source);
+    const volumes = findVolumes(view, disk.source);
     // The first bytes of an image say its format. A guest could make them a qcow2 header that names any file of the host.
     const scopes =
-      volumes.length === 0 ? [null] : volumes.map((volume) => (isForAll(volume) || volume.image !== undefined ? null : volume.vdc));
+      volumes.length === 0 ? [null] : volumes.map((volume) => (isPublicImage(volume) || volume.image !== undefined ? null : volume.vdc));
     const what = `writing to ${disk.source} itself (clone: false without readonly: true)`;
-    for (const scope of scopes) requireRight(identity, view, { right: "operator", scope, what });
+    for (const scope of scopes) requireRole(identity, view, { right: "operator", scope, what });
   }
 }
 
 /** By `POOL/FILE`, the vdcs whose VMs write to a file in place, as adopted VMs do. Such a file has their data, and is no image for all. */
 type Writers = ReadonlyMap<string, readonly string[]>;
 
-function writersIn(view: View): Writers {
+function indexWriters(view: View): Writers {
   const writers = new Map<string, string[]>();
-  for (const vm of withTrashed(view))
-    for (const definition of definitionsOf(vm))
+  for (const vm of listVmsWithTrashed(view))
+    for (const definition of listDefinitions(vm))
       for (const disk of definition.disks)
         if (disk.source !== null && !isOwnDisk(disk) && !disk.readonly)
-          writers.set(disk.source, [...(writers.get(disk.source) ?? []), vdcOf(definition)]);
+          writers.set(disk.source, [...(writers.get(disk.source) ?? []), getVdcName(definition)]);
   return writers;
 }
 
-function volumesAt(view: View, reference: string): Volume[] {
-  return [...view.volumes.values()].filter((volume) => referenceTo(volume) === reference);
+function findVolumes(view: View, reference: string): Volume[] {
+  return [...view.volumes.values()].filter((volume) => volumeReference(volume) === reference);
 }
 
 /** True for an image that was made neither with a VM nor for a tenant's vdc. */
-function isForAll({ vdc, vmId, lastVmId, inPlace, file }: Volume): boolean {
+function isPublicImage({ vdc, vmId, lastVmId, inPlace, file }: Volume): boolean {
   return vmId === null && lastVmId === undefined && !isGeneratedFileName(file) && (vdc === DEFAULT_VDC || inPlace === true);
 }

@@ -1,5 +1,5 @@
 /** Follows the store for a stream: the newest view of an object, or every event. Each needs only limited memory. */
-import { Bell } from "../base/bell.ts";
+import { Notifier } from "../base/bell.ts";
 import type { Change, Store } from "../cluster/store.ts";
 import type { View } from "../model/view.ts";
 import type { Event } from "../state/outcome.ts";
@@ -8,37 +8,37 @@ import type { Event } from "../state/outcome.ts";
  * Returns the present view, and then a new one after each change that `concerns` (or that changes one of these rows), until the signal. A slow reader
  * misses views in between, but never the newest. So there is no queue that could become too long, and the rows contain their own history.
  */
-export async function* changesOf(
+export async function* watchChanges(
   store: Store,
   concerns: readonly string[] | ((change: Change) => boolean),
   signal: AbortSignal,
 ): AsyncGenerator<View> {
-  const bell = new Bell(signal);
+  const bell = new Notifier(signal);
   const stop = store.subscribe((change) => {
-    if (typeof concerns === "function" ? concerns(change) : concerns.some((id) => change.changedIds.has(id))) bell.ring();
+    if (typeof concerns === "function" ? concerns(change) : concerns.some((id) => change.changedIds.has(id))) bell.notify();
   });
   try {
     yield store.view();
-    while (await bell.rung()) yield store.view();
+    while (await bell.wait()) yield store.view();
   } finally {
     stop();
   }
 }
 
 /** Tries again after each change, and returns the first answer that is not null. Returns null when the time is over or the signal is given. */
-export async function changesWhile<T>(
+export async function waitForChange<T>(
   store: Store,
   limits: { untilMs: number; nowMs: () => number; signal: AbortSignal },
   look: (view: View) => T | null,
 ): Promise<T | null> {
   const over = AbortSignal.any([limits.signal, AbortSignal.timeout(Math.max(0, Math.round(limits.untilMs - limits.nowMs())))]);
-  const bell = new Bell(over);
-  const stop = store.subscribe(() => bell.ring());
+  const bell = new Notifier(over);
+  const stop = store.subscribe(() => bell.notify());
   try {
     do {
       const found = look(store.view());
       if (found !== null) return found;
-    } while (await bell.rung());
+    } while (await bell.wait());
     return null;
   } finally {
     stop();
@@ -46,37 +46,37 @@ export async function changesWhile<T>(
 }
 
 /** How many events are taken from the store at once. A stream holds no more in memory for a slow reader. */
-const PAGE_EVENTS = 500;
+const EVENT_BATCH_SIZE = 500;
 /** Without events, a reader still learns after this many revisions how far the stream is. */
-const MARK_EVERY = 1_000;
+const BOOKMARK_INTERVAL = 1_000;
 
 /** An event, or the revision up to which everything has been sent. */
-export type Told = { event: Event } | { upTo: number };
+export type EventOrBookmark = { event: Event } | { upTo: number };
 
 /**
  * Returns the events from a revision on (0: from now on), in order and without a gap, also after a checkpoint was installed. The next page is read
  * from the state when the reader has taken the one before, so a slow reader costs only its page. If the next revision is no longer kept, it gets an
  * error. Without `follow` the stream ends with the newest event.
  */
-export async function* eventsFrom(store: Store, revision: number, follow: boolean, signal: AbortSignal): AsyncGenerator<Told> {
-  const bell = new Bell(signal);
-  const stop = store.subscribe(() => bell.ring());
+export async function* watchEvents(store: Store, revision: number, follow: boolean, signal: AbortSignal): AsyncGenerator<EventOrBookmark> {
+  const bell = new Notifier(signal);
+  const stop = store.subscribe(() => bell.notify());
   let next = revision === 0 && follow ? store.view().index + 1 : revision;
   let marked = -1;
   try {
     for (;;) {
       const now = store.view().index;
-      const page = store.eventsSince(next, PAGE_EVENTS);
+      const page = store.eventsSince(next, EVENT_BATCH_SIZE);
       for (const event of page) yield { event };
-      const isWhole = page.length < PAGE_EVENTS;
+      const isWhole = page.length < EVENT_BATCH_SIZE;
       const upTo = isWhole ? now : (page.at(-1)?.revision ?? now);
-      if (marked < 0 || page.length > 0 || upTo >= marked + MARK_EVERY) {
+      if (marked < 0 || page.length > 0 || upTo >= marked + BOOKMARK_INTERVAL) {
         marked = upTo;
         yield { upTo };
       }
       next = Math.max(next, upTo + 1);
       if (isWhole && !follow) return;
-      if (isWhole && !(await bell.rung())) return;
+      if (isWhole && !(await bell.wait())) return;
       if (signal.aborted) return;
     }
   } finally {

@@ -1,21 +1,21 @@
 /** Wakes one waiter. If nobody waits, several calls count as one for the next. */
-export class Bell {
+export class Notifier {
   private pending = false;
   private wake: (() => void) | null = null;
   private readonly signal: AbortSignal;
 
   constructor(signal: AbortSignal) {
     this.signal = signal;
-    signal.addEventListener("abort", () => this.ring(), { once: true });
+    signal.addEventListener("abort", () => this.notify(), { once: true });
   }
 
-  ring(): void {
+  notify(): void {
     this.pending = true;
     this.wake?.();
   }
 
   /** False once the signal is given. */
-  async rung(): Promise<boolean> {
+  async wait(): Promise<boolean> {
     if (!this.pending && !this.signal.aborted) await new Promise<void>((resolve) => (this.wake = resolve));
     this.wake = null;
     this.pending = false;

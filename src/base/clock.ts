@@ -26,7 +26,7 @@ const ROUNDING_MS = 0.01;
  * idle thread wakes up only once. `periodMs` is asked again each time. A run that comes late does not delay the
  * next one, and missed runs are not made up for. Returns a function that stops it.
  */
-export function every(
+export function runEvery(
   clock: Pick<Clock, "monotonicMs" | "after">,
   { rhythmMs, periodMs }: { rhythmMs: number; periodMs: () => number },
   run: () => void,

@@ -5,7 +5,7 @@
 import { RoostError } from "./errors.ts";
 import { splitHostPort } from "./host-port.ts";
 import type { Violation } from "./errors.ts";
-import { isPlainPath } from "./plain-text.ts";
+import { isCanonicalPath } from "./plain-text.ts";
 import { didYouMean } from "./suggest.ts";
 import { parseMib } from "./units.ts";
 
@@ -41,15 +41,15 @@ export interface ConfigRule {
   valid: (text: string) => boolean;
 }
 
-const label = (text: string): boolean => /^[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?$/.test(text);
+const isLabel = (text: string): boolean => /^[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?$/.test(text);
 const oneOf =
   (...choices: string[]) =>
   (text: string): boolean =>
     choices.includes(text);
-const host = (text: string): boolean => /^(?:\[[0-9A-Fa-f:.]+\]|[A-Za-z0-9.-]+)(?::\d{1,5})?$/.test(text);
+const isHost = (text: string): boolean => /^(?:\[[0-9A-Fa-f:.]+\]|[A-Za-z0-9.-]+)(?::\d{1,5})?$/.test(text);
 
 /** MiB of the option `memory`; null if it is absent or 0. */
-export function memoryOption(text: string): number | null {
+export function parseMemoryOption(text: string): number | null {
   const parsed = parseMib(text);
   return parsed.ok && parsed.value > 0 ? parsed.value : null;
 }
@@ -71,7 +71,7 @@ export const CONFIG_RULES: Record<ConfigKey, ConfigRule> = {
     initial: "",
     expected: "lower-case letters, digits and dashes",
     about: "Name of the node; the host's name if not given. It cannot be changed later.",
-    valid: label,
+    valid: isLabel,
   },
   listen: {
     flag: "--listen <ip[:port]>",
@@ -79,7 +79,7 @@ export const CONFIG_RULES: Record<ConfigKey, ConfigRule> = {
     initial: `0.0.0.0:${DEFAULT_API_PORT}`,
     expected: "an address, with or without a port",
     about: `Address of the API (TLS); other nodes use the port after it. Default port ${DEFAULT_API_PORT}.`,
-    valid: host,
+    valid: isHost,
   },
   advertise: {
     flag: "--advertise <ip[:port]>",
@@ -87,7 +87,7 @@ export const CONFIG_RULES: Record<ConfigKey, ConfigRule> = {
     initial: "",
     expected: "an address, with or without a port",
     about: "Address under which other nodes reach this one; that of listen if not given, or the host's main address if that is 0.0.0.0.",
-    valid: host,
+    valid: isHost,
   },
   zone: {
     flag: "--zone <zone>",
@@ -95,7 +95,7 @@ export const CONFIG_RULES: Record<ConfigKey, ConfigRule> = {
     initial: "",
     expected: "lower-case letters, digits and dashes",
     about: "Availability zone of the first node. A joining node gets its zone from the join token.",
-    valid: (text) => text === "" || label(text),
+    valid: (text) => text === "" || isLabel(text),
   },
   labels: {
     flag: "--labels <k=v,...>",
@@ -139,7 +139,7 @@ export const CONFIG_RULES: Record<ConfigKey, ConfigRule> = {
     initial: "",
     expected: "a size such as 16GiB, or a number of MiB",
     about: "Memory for VMs on this node, instead of all that the host has, such as 16GiB; a number without a unit is MiB.",
-    valid: (text) => text === "" || memoryOption(text) !== null,
+    valid: (text) => text === "" || parseMemoryOption(text) !== null,
   },
   poolFolders: {
     flag: "--pool-folders <dir,...>",
@@ -149,7 +149,7 @@ export const CONFIG_RULES: Record<ConfigKey, ConfigRule> = {
     about:
       "Folders of this host in which pools may be, and from which images may be imported. Users of the API reach no file elsewhere. " +
       "Inside the data folder only `volumes` is for pools.",
-    valid: (text) => text.split(",").every((path) => isPlainPath(path)),
+    valid: (text) => text.split(",").every((path) => isCanonicalPath(path)),
   },
   webCertificate: {
     flag: "--web-certificate <file>",
@@ -169,7 +169,7 @@ export const CONFIG_RULES: Record<ConfigKey, ConfigRule> = {
     about:
       "Where this node puts state backups: a folder in which a share is mounted, or `| command`, which finds the file's path in " +
       "$ROOST_BACKUP. Only nodes that vote make state backups: give it to two of them, and one will do it when the other is away.",
-    valid: (text) => text === "" || isPlainPath(text) || /^\|\s*\S/.test(text),
+    valid: (text) => text === "" || isCanonicalPath(text) || /^\|\s*\S/.test(text),
   },
   raftTickMs: {
     flag: "--raft-tick-ms <ms>",
@@ -220,20 +220,20 @@ export function flagName(key: ConfigKey): string {
 }
 
 /** Finds the option that people call `simulated-cpus` or `simulatedCpus`; null if there is none. */
-export function configKeyOf(written: string): ConfigKey | null {
+export function findConfigKey(written: string): ConfigKey | null {
   return CONFIG_KEYS.find((key) => key === written || fileKey(key) === written) ?? null;
 }
 
 /** Options that become part of a node's identity when it is made. */
-export const OWN_KEYS = ["name", "listen", "advertise", "zone", "labels"] as const satisfies ConfigKey[];
-export type OwnKey = (typeof OWN_KEYS)[number];
-export const isOwn = (key: ConfigKey): key is OwnKey => OWN_KEYS.some((one) => one === key);
+export const IDENTITY_KEYS = ["name", "listen", "advertise", "zone", "labels"] as const satisfies ConfigKey[];
+export type IdentityKey = (typeof IDENTITY_KEYS)[number];
+export const isIdentityKey = (key: ConfigKey): key is IdentityKey => IDENTITY_KEYS.some((one) => one === key);
 
 /**
  * Options that `roost up` and `roost join` store in the data folder when they are given, and use again
  * later. The log level is not among them, because it changes from day to day.
  */
-export const KEPT_KEYS = [
+export const SAVED_KEYS = [
   "driver",
   "libvirtUri",
   "guardian",
@@ -243,12 +243,12 @@ export const KEPT_KEYS = [
   "simulatedCpus",
   "raftTickMs",
 ] as const satisfies ConfigKey[];
-type KeptKey = (typeof KEPT_KEYS)[number];
-export type KeptOptions = Partial<Record<KeptKey, string>>;
+type SavedKey = (typeof SAVED_KEYS)[number];
+export type SavedOptions = Partial<Record<SavedKey, string>>;
 
 /** As the value of a flag it makes roost forget the stored value. */
-export const FORGET = "default";
-const isKept = (key: ConfigKey): key is KeptKey => KEPT_KEYS.some((one) => one === key);
+export const RESET_VALUE = "default";
+const isSavedKey = (key: ConfigKey): key is SavedKey => SAVED_KEYS.some((one) => one === key);
 
 /** Where a node's config file may be, the first one that exists counts. The second is the host's own, which the Debian package brings. */
 export function configPaths(data: string): string[] {
@@ -265,22 +265,22 @@ export function configTemplate(): string {
   return ["# Options of this host's node. Flags of `roost up` and variables such as ROOST_MEMORY go before them.\n", ...options].join("\n");
 }
 
-const KEPT_FILE = "options.json";
+const SAVED_OPTIONS_FILE = "options.json";
 
-export function keptPath(data: string): string {
-  return `${data}/${KEPT_FILE}`;
+export function savedOptionsPath(data: string): string {
+  return `${data}/${SAVED_OPTIONS_FILE}`;
 }
 
-export interface Resolved {
+export interface ResolvedConfig {
   values: NodeConfig;
   /** Where each value comes from, for `roost config explain`. */
   sources: Record<ConfigKey, "default" | "kept" | "file" | "environment" | "flag">;
   /** The options to store from now on. */
-  kept: KeptOptions;
+  kept: SavedOptions;
 }
 
 /**
- * The sources, weakest first. `file` is the parsed config file, with keys that `configKeyOf` knows. `kept` is the parsed file of stored options.
+ * The sources, weakest first. `file` is the parsed config file, with keys that `findConfigKey` knows. `kept` is the parsed file of stored options.
  */
 export interface ConfigSources {
   kept?: Record<string, unknown>;
@@ -293,11 +293,11 @@ export interface ConfigSources {
  * Merges the sources.
  * @throws `invalid` with every fault: unknown keys of the file, and values that are not allowed
  */
-export function resolveConfig({ kept = {}, file = {}, env, flags }: ConfigSources): Resolved {
+export function resolveConfig({ kept = {}, file = {}, env, flags }: ConfigSources): ResolvedConfig {
   const violations: Violation[] = [];
   const inFile: Partial<Record<ConfigKey, unknown>> = {};
   for (const [written, value] of Object.entries(file)) {
-    const key = configKeyOf(written);
+    const key = findConfigKey(written);
     const known = CONFIG_KEYS.map(fileKey);
     const field = `config file: ${written}`;
     if (key === null) violations.push({ field, message: `unknown key${didYouMean(written, known)}; known: ${known.join(", ")}` });
@@ -305,42 +305,42 @@ export function resolveConfig({ kept = {}, file = {}, env, flags }: ConfigSource
     else inFile[key] = value;
   }
   const values: Partial<NodeConfig> = {};
-  const sources: Partial<Resolved["sources"]> = {};
-  const keep: KeptOptions = {};
+  const sources: Partial<ResolvedConfig["sources"]> = {};
+  const keep: SavedOptions = {};
   for (const key of CONFIG_KEYS) {
     const rule = CONFIG_RULES[key];
     values[key] = rule.initial;
     sources[key] = "default";
-    const take = (text: unknown, source: Resolved["sources"][ConfigKey], field: string): void => {
+    const take = (text: unknown, source: ResolvedConfig["sources"][ConfigKey], field: string): void => {
       if (text === undefined || text === null || text === "") return;
       const value = typeof text === "string" ? text : JSON.stringify(text);
       if (!rule.valid(value)) violations.push({ field, message: `expected ${rule.expected}, not ${JSON.stringify(value)}` });
       values[key] = value;
       sources[key] = source;
     };
-    const forgets = isKept(key) && flags[key] === FORGET;
-    if (isKept(key) && !forgets) take(Object.hasOwn(kept, key) ? kept[key] : undefined, "kept", `${KEPT_FILE}: ${key}`);
+    const forgets = isSavedKey(key) && flags[key] === RESET_VALUE;
+    if (isSavedKey(key) && !forgets) take(Object.hasOwn(kept, key) ? kept[key] : undefined, "kept", `${SAVED_OPTIONS_FILE}: ${key}`);
     const known = values[key];
     take(inFile[key], "file", `config file: ${fileKey(key)}`);
     take(env[rule.env], "environment", rule.env);
     if (!forgets) take(flags[key], "flag", flagName(key));
-    if (!isKept(key)) continue;
+    if (!isSavedKey(key)) continue;
     const source: string = sources[key];
     const given = source === "flag" || source === "environment" ? values[key] : forgets ? rule.initial : known;
     if (given !== rule.initial) keep[key] = given;
   }
   if (violations.length > 0) throw new RoostError({ kind: "invalid", violations }, "roost config explain lists all options");
-  return { values: values as NodeConfig, sources: sources as Resolved["sources"], kept: keep };
+  return { values: values as NodeConfig, sources: sources as ResolvedConfig["sources"], kept: keep };
 }
 
 /**
  * The flags that give another process of this program the same options, whatever its environment says. Options of the node's identity are left out.
  */
-export function flagsOf(values: NodeConfig): string[] {
-  return CONFIG_KEYS.filter((key) => !isOwn(key)).flatMap((key) => {
+export function toFlags(values: NodeConfig): string[] {
+  return CONFIG_KEYS.filter((key) => !isIdentityKey(key)).flatMap((key) => {
     const value = values[key];
     // A flag cannot have an empty value, but it can make roost forget the stored one.
-    if (value === "") return isKept(key) ? [flagName(key), FORGET] : [];
+    if (value === "") return isSavedKey(key) ? [flagName(key), RESET_VALUE] : [];
     return [flagName(key), value];
   });
 }
@@ -362,7 +362,7 @@ export function webPort(apiPort: number): number {
 }
 
 /** Makes `host:port`, with brackets around an IPv6 address. */
-export function hostPort(host: string, port: number): string {
+export function joinHostPort(host: string, port: number): string {
   return host.includes(":") ? `[${host}]:${port}` : `${host}:${port}`;
 }
 

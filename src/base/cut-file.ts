@@ -5,7 +5,7 @@ import { open, stat, truncate, writeFile } from "node:fs/promises";
  * A file of more than `maxBytes` begins anew; its end is kept beside it, as `.0`. Who has it open for appending goes on at the beginning. The few
  * bytes that come while the end is read are lost.
  */
-export async function cutFile(path: string, maxBytes: number): Promise<void> {
+export async function rotateFile(path: string, maxBytes: number): Promise<void> {
   const { size } = await stat(path);
   if (size <= maxBytes) return;
   const end = await readFrom(path, size - maxBytes, maxBytes);

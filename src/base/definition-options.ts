@@ -1,9 +1,9 @@
 /** Single values of a definition, as `roost vm set` and the page's form change them. */
 import { type DefinitionInput, readDefinition, writeDefinition } from "./definition.ts";
 import { invalid, RoostError } from "./errors.ts";
-import { pairOf } from "./pair.ts";
+import { parseKeyValue } from "./pair.ts";
 import { formatBytesExact, parseBytes } from "./units.ts";
-import { wholeNumber } from "./whole-number.ts";
+import { parseIntOption } from "./whole-number.ts";
 
 export interface SetOptions {
   name?: string;
@@ -30,23 +30,23 @@ export interface SetOptions {
 }
 
 /** The options as a file would say them, so that they are read and checked in the same way. */
-export function withOptions(definition: DefinitionInput, options: SetOptions): DefinitionInput {
+export function applySetOptions(definition: DefinitionInput, options: SetOptions): DefinitionInput {
   const { name, cpus, memory, description, diskSize = [], label = [], removeLabel = [], ha, priority, restart } = options;
   const plain = writeDefinition(definition);
   if (name !== undefined) plain["name"] = name;
-  if (cpus !== undefined) plain["cpus"] = wholeNumber("--cpus", cpus, 1, 512);
-  if (options.sockets !== undefined) plain["sockets"] = wholeNumber("--sockets", options.sockets, 1, 512);
+  if (cpus !== undefined) plain["cpus"] = parseIntOption("--cpus", cpus, 1, 512);
+  if (options.sockets !== undefined) plain["sockets"] = parseIntOption("--sockets", options.sockets, 1, 512);
   if (options.machineType !== undefined) plain["machine-type"] = options.machineType === "keep" ? "" : options.machineType;
   if (memory !== undefined) plain["memory"] = memory;
   if (description !== undefined) plain["description"] = description;
   if (restart !== undefined) plain["restart"] = restart;
   if (options.bootOrder !== undefined) plain["boot-order"] = options.bootOrder === "default" ? [] : options.bootOrder.split(",");
   for (const text of diskSize) {
-    const [target, size] = pairOf("--disk-size", text);
+    const [target, size] = parseKeyValue("--disk-size", text);
     const disk = ((plain["disks"] ?? []) as Record<string, unknown>[]).find((one) => one["target"] === target);
     if (disk === undefined)
       throw invalid("--disk-size", `there is no disk ${target}`, "`roost vm show` lists the disks; `roost vm edit` adds one");
-    disk["size"] = size.startsWith("+") ? grown(disk["size"], size.slice(1)) : diskSizeIn("--disk-size", size);
+    disk["size"] = size.startsWith("+") ? growSize(disk["size"], size.slice(1)) : parseDiskSize("--disk-size", size);
   }
   if (options.rerun === true) {
     if (plain["context"] === undefined) throw invalid("--rerun", "the VM has no context, so cloud-init is told nothing");
@@ -55,13 +55,13 @@ export function withOptions(definition: DefinitionInput, options: SetOptions): D
   changeDevices(plain, options);
   const gone = new Set(removeLabel);
   const labels = Object.entries((plain["labels"] ?? {}) as Record<string, string>).filter(([key]) => !gone.has(key));
-  plain["labels"] = Object.fromEntries([...labels, ...label.map((text) => pairOf("--label", text))]);
+  plain["labels"] = Object.fromEntries([...labels, ...label.map((text) => parseKeyValue("--label", text))]);
   const { enabled, ...others } = (plain["ha"] ?? {}) as Record<string, unknown>;
-  const isOn = ha === undefined ? enabled : haOf(ha);
+  const isOn = ha === undefined ? enabled : parseHaOption(ha);
   plain["ha"] = {
     ...others,
     ...(isOn === undefined ? {} : { enabled: isOn }),
-    ...(priority === undefined ? {} : { priority: wholeNumber("--priority", priority, 0, 1_000) }),
+    ...(priority === undefined ? {} : { priority: parseIntOption("--priority", priority, 0, 1_000) }),
   };
   const { input, violations } = readDefinition(plain);
   if (violations.length > 0) throw new RoostError({ kind: "invalid", violations }, "nothing was changed");
@@ -69,13 +69,13 @@ export function withOptions(definition: DefinitionInput, options: SetOptions): D
 }
 
 /** In a file a bare number is MiB. Somebody who types one for a disk means GiB, if he comes from Proxmox VE. */
-export function diskSizeIn(option: string, text: string): string {
+export function parseDiskSize(option: string, text: string): string {
   if (/^[\d.]+$/.test(text)) throw invalid(option, `expected a size with its unit, such as ${text}GiB`);
   return text;
 }
 
-function grown(size: unknown, more: string): string {
-  const [was, added] = [parseBytes(typeof size === "string" ? size : ""), parseBytes(diskSizeIn("--disk-size", more))];
+function growSize(size: unknown, more: string): string {
+  const [was, added] = [parseBytes(typeof size === "string" ? size : ""), parseBytes(parseDiskSize("--disk-size", more))];
   if (!added.ok) throw invalid("--disk-size", `expected ${added.expected}`);
   if (!was.ok)
     throw invalid("--disk-size", "expected the whole size, because the disk is as large as its source", "roost volume list shows it");
@@ -108,11 +108,11 @@ function changeDevices(plain: Plain, options: SetOptions): void {
     if (cdrom !== "none") disks.push({ ...same, device: "cdrom", ...medium });
   }
   // Without a target a new disk would get that of a removed one, and so be the old one with all its data.
-  const newTarget = (): Plain => (removeDisk.length === 0 ? {} : { target: targetAfter([...listOf("disks"), ...disks]) });
+  const newTarget = (): Plain => (removeDisk.length === 0 ? {} : { target: nextTarget([...listOf("disks"), ...disks]) });
   for (const text of addDisk) {
     const [size = "", pool = disks[0]?.["pool"]] = text.split("/").toReversed();
     if (pool === undefined) throw invalid("--add-disk", `expected POOL/${size}, because the VM has no disk yet`);
-    disks.push({ pool, size: diskSizeIn("--add-disk", size), ...newTarget() });
+    disks.push({ pool, size: parseDiskSize("--add-disk", size), ...newTarget() });
   }
   for (const volume of attachVolume) disks.push({ "volume-id": volume, ...newTarget() });
   const nics = without("--remove-nic", listOf("nics"), removeNic, ["ip", "mac", "network"]);
@@ -120,12 +120,12 @@ function changeDevices(plain: Plain, options: SetOptions): void {
   plain["nics"] = [...nics, ...addNic.map((network) => ({ network }))];
 }
 
-function targetAfter(disks: readonly Plain[]): string {
+function nextTarget(disks: readonly Plain[]): string {
   const letters = disks.flatMap(({ target }) => (typeof target === "string" ? target.charCodeAt(2) : []));
   return `vd${String.fromCharCode(Math.max(...letters) + 1)}`;
 }
 
-function haOf(text: string): boolean | undefined {
+function parseHaOption(text: string): boolean | undefined {
   if (text !== "on" && text !== "off" && text !== "auto") throw invalid("--ha", `expected on, off or auto, not ${JSON.stringify(text)}`);
   return text === "auto" ? undefined : text === "on";
 }

@@ -7,8 +7,8 @@
 import { descriptor } from "../gen/descriptor.ts";
 import type { VmDefinition, VmDefinition__Output } from "../gen/roost/v1/vm.ts";
 import type { Violation } from "./errors.ts";
-import { boolean, bytes, integer, list, mib, object, readObject, text, textByName, texts, writeObject } from "./shape.ts";
-import type { Fields, Form } from "./shape.ts";
+import { boolean, bytes, integer, list, mib, object, readObject, text, stringMap, stringList, writeObject } from "./shape.ts";
+import type { Fields, FieldCodec } from "./shape.ts";
 
 /** What a caller says of a VM. Absent, null, empty and 0 all mean that nothing was said. */
 export type DefinitionInput = VmDefinition;
@@ -16,7 +16,7 @@ export type DefinitionInput = VmDefinition;
 export type ReceivedDefinition = VmDefinition__Output;
 
 /** Stands in answers where a secret of the guest is that the caller may not see. */
-export const NOT_SHOWN = "(hidden: only operators see it)";
+export const REDACTED = "(hidden: only operators see it)";
 
 /** Stands above what `roost vm export` prints. */
 export const EXPORT_NOTE = `# This is the definition, without the data: \`roost vm create\` makes a VM with new disks, copied from their sources.
@@ -24,11 +24,11 @@ export const EXPORT_NOTE = `# This is the definition, without the data: \`roost 
 `;
 
 /** Keys of what the caller was not shown: `context.password`, `context.files./etc/key`. */
-export function keysNotShown({ context }: Pick<ReceivedDefinition, "context">): string[] {
+export function listRedactedKeys({ context }: Pick<ReceivedDefinition, "context">): string[] {
   if (context === null) return [];
   const files = Object.entries(context.files).map(([path, content]) => [`files.${path}`, content]);
   const texts = [["password", context.password], ["user-data", context.userData], ...files];
-  return texts.flatMap(([key, value]) => (value === NOT_SHOWN ? [`context.${key}`] : []));
+  return texts.flatMap(([key, value]) => (value === REDACTED ? [`context.${key}`] : []));
 }
 
 /** Reads one definition. If it has faults, the parts that could be read are returned too, so that they can be checked as well. */
@@ -52,7 +52,7 @@ export function exportDefinition(definition: DefinitionInput): Record<string, un
 }
 
 function vmFields(): Fields {
-  const { noNics: _, ...fields } = fieldsOf("VmDefinition");
+  const { noNics: _, ...fields } = messageFields("VmDefinition");
   return fields;
 }
 
@@ -65,23 +65,23 @@ interface MessageField {
 }
 
 /** The fields of a message in their order in the .proto file, with the way to write each. */
-function fieldsOf(message: string): Fields {
+function messageFields(message: string): Fields {
   const { nested } = descriptor as {
     nested: { roost: { nested: { v1: { nested: Record<string, { fields: Record<string, MessageField> }> } } } };
   };
   const fields = Object.entries(nested.roost.nested.v1.nested[message]?.fields ?? {});
-  return Object.fromEntries(fields.map(([name, field]) => [name, formOf(name, field)]));
+  return Object.fromEntries(fields.map(([name, field]) => [name, fieldCodec(name, field)]));
 }
 
-const SCALARS: Readonly<Record<string, Form>> = { string: text, bool: boolean, int32: integer, int64: integer };
+const SCALARS: Readonly<Record<string, FieldCodec>> = { string: text, bool: boolean, int32: integer, int64: integer };
 
-function formOf(name: string, { type, rule, keyType }: MessageField): Form {
-  if (keyType !== undefined) return textByName;
+function fieldCodec(name: string, { type, rule, keyType }: MessageField): FieldCodec {
+  if (keyType !== undefined) return stringMap;
   if (name.endsWith("Mib")) return mib;
   if (name.endsWith("Bytes")) return bytes;
   // Few VMs have either, and 0 means unset.
   if (name === "reruns" || name === "sockets") return { ...integer, write: (count) => (count === 0 ? undefined : count) };
-  if (rule === "repeated" && type === "string") return texts;
-  const form = SCALARS[type] ?? object(fieldsOf(type));
+  if (rule === "repeated" && type === "string") return stringList;
+  const form = SCALARS[type] ?? object(messageFields(type));
   return rule === "repeated" ? list(form) : form;
 }

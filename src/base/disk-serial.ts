@@ -1,11 +1,11 @@
 /** How a guest tells its virtio disks apart. It names them vda, vdb and so on by the order in which it finds them, so its vdb may be roost's vdc. */
 
 /** @param target the disk's name in roost: `vdb` */
-export function serialOf(target: string): string {
+export function diskSerial(target: string): string {
   return `roost-${target}`;
 }
 
 /** The link that udev makes of the serial number in a Linux guest. */
-export function guestPathOf(target: string): string {
-  return `/dev/disk/by-id/virtio-${serialOf(target)}`;
+export function guestDiskPath(target: string): string {
+  return `/dev/disk/by-id/virtio-${diskSerial(target)}`;
 }

@@ -3,7 +3,7 @@
 export interface DryRunResult<Response = unknown> {
   /** What the call would return; null if it stopped at a step in `skipped`. */
   response: Response | null;
-  effects: Effect[];
+  effects: DryRunEffect[];
   /** The events that the change itself would emit. */
   events: { kind: string; subjectName: string; message: string }[];
   /** Steps outside the cluster state that the call would take next, worded to follow "would": `send a notification`. */
@@ -11,7 +11,7 @@ export interface DryRunResult<Response = unknown> {
 }
 
 /** A consequence for some VMs. */
-export interface Effect {
+export interface DryRunEffect {
   /** VM names. */
   vms: string[];
   /** Worded to follow "would": `start on n2`. */

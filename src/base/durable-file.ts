@@ -8,11 +8,11 @@ export async function writeDurably(path: string, text: string): Promise<void> {
   await rm(`${path}.new`, { force: true });
   await writeFile(`${path}.new`, text, { flag: "wx", mode: 0o600, flush: true });
   await rename(`${path}.new`, path);
-  await syncFolder(dirname(path));
+  await syncDir(dirname(path));
 }
 
 /** After this, file names that were added to the folder or removed from it survive a power cut. */
-export async function syncFolder(path: string): Promise<void> {
+export async function syncDir(path: string): Promise<void> {
   await using folder = await open(path, "r");
   await folder.sync();
 }

@@ -2,7 +2,7 @@
  * The one error class, with a fault that has a kind. The kind alone decides the gRPC status
  * (src/api/status.ts) and whether a retry makes sense. So callers never parse texts.
  */
-export type Fault =
+export type ErrorInfo =
   | { kind: "invalid"; violations: Violation[] }
   | { kind: "not-found"; what: string; name: string }
   | { kind: "exists"; what: string; name: string }
@@ -27,12 +27,12 @@ export interface Violation {
 }
 
 export class RoostError extends Error {
-  readonly fault: Fault;
+  readonly fault: ErrorInfo;
   /** What the reader can do about it. The CLI prints it on a line of its own. */
   readonly hint: string | undefined;
 
-  constructor(fault: Fault, hint?: string, options?: ErrorOptions) {
-    super(describe(fault), options);
+  constructor(fault: ErrorInfo, hint?: string, options?: ErrorOptions) {
+    super(describeError(fault), options);
     this.name = "RoostError";
     this.fault = fault;
     this.hint = hint;
@@ -40,17 +40,17 @@ export class RoostError extends Error {
 }
 
 /** True if the same call may succeed later without being changed. */
-export function isRetryable(fault: Fault): boolean {
+export function isRetryable(fault: ErrorInfo): boolean {
   return fault.kind === "unavailable" || fault.kind === "timeout" || fault.kind === "conflict";
 }
 
 /** True if another node may be able to serve the same call. */
-export function mayElsewhere(fault: Fault): boolean {
+export function canTryOtherNode(fault: ErrorInfo): boolean {
   return fault.kind === "unavailable" || (fault.kind === "precondition" && fault.elsewhere === true);
 }
 
 /** One line for people. */
-export function describe(fault: Fault): string {
+export function describeError(fault: ErrorInfo): string {
   switch (fault.kind) {
     case "invalid":
       return fault.violations.map((v) => (v.field === "" ? v.message : `${v.field}: ${v.message}`)).join("; ");
@@ -104,7 +104,7 @@ export function asRoostError(thrown: unknown): RoostError {
   if (thrown instanceof RoostError) return thrown;
   // A RoostError from another thread arrives as a plain Error, without its class.
   if (thrown instanceof Error && thrown.name === "RoostError" && "fault" in thrown)
-    return new RoostError(thrown.fault as Fault, "hint" in thrown ? (thrown.hint as string) : undefined, { cause: thrown });
+    return new RoostError(thrown.fault as ErrorInfo, "hint" in thrown ? (thrown.hint as string) : undefined, { cause: thrown });
   const reason = thrown instanceof Error ? thrown.message : String(thrown);
   return new RoostError({ kind: "internal", reason }, undefined, { cause: thrown });
 }

@@ -7,26 +7,26 @@ import { createHash } from "node:crypto";
 import { crc32 } from "node:zlib";
 import { RoostError } from "./errors.ts";
 
-const HEAD_BYTES = 8;
+const HEADER_BYTES = 8;
 const HASH_BYTES = 32;
 /** A frame that claims to be longer is damaged. Without this limit it could use up the memory. */
-const FRAME_MAX_BYTES = 16 * 2 ** 20;
+const MAX_FRAME_BYTES = 16 * 2 ** 20;
 
 export class FrameWriter {
   readonly #hash = createHash("sha256");
   #crc = 0;
 
   begin(magic: string): Uint8Array {
-    return this.#counted(Buffer.from(`${magic}\n`));
+    return this.#addToHash(Buffer.from(`${magic}\n`));
   }
 
   frame(payload: Uint8Array): Uint8Array {
     this.#crc = crc32(payload, this.#crc);
-    const out = Buffer.alloc(HEAD_BYTES + payload.length);
+    const out = Buffer.alloc(HEADER_BYTES + payload.length);
     out.writeUInt32BE(payload.length, 0);
     out.writeUInt32BE(this.#crc, 4);
-    out.set(payload, HEAD_BYTES);
-    return this.#counted(out);
+    out.set(payload, HEADER_BYTES);
+    return this.#addToHash(out);
   }
 
   end(): Uint8Array {
@@ -34,7 +34,7 @@ export class FrameWriter {
     return Buffer.concat([last, this.#hash.digest()]);
   }
 
-  #counted(bytes: Buffer): Buffer {
+  #addToHash(bytes: Buffer): Buffer {
     this.#hash.update(bytes);
     return bytes;
   }
@@ -67,27 +67,27 @@ export class FrameReader {
     if (!this.#begun) {
       if (this.#rest.length < this.#magic.length) return payloads;
       const head = this.#take(this.#magic.length, true);
-      if (!head.equals(this.#magic)) throw this.#damaged(0, "its beginning is wrong");
+      if (!head.equals(this.#magic)) throw this.#corruptionError(0, "its beginning is wrong");
       this.#begun = true;
     }
-    while (!this.#ending && this.#rest.length >= HEAD_BYTES) {
+    while (!this.#ending && this.#rest.length >= HEADER_BYTES) {
       const length = this.#rest.readUInt32BE(0);
-      if (length > FRAME_MAX_BYTES) throw this.#damaged(this.#offset, `a part has the impossible length of ${length} bytes`);
-      if (this.#rest.length < HEAD_BYTES + length) break;
+      if (length > MAX_FRAME_BYTES) throw this.#corruptionError(this.#offset, `a part has the impossible length of ${length} bytes`);
+      if (this.#rest.length < HEADER_BYTES + length) break;
       const at = this.#offset;
-      const frame = this.#take(HEAD_BYTES + length, true);
-      const payload = frame.subarray(HEAD_BYTES);
+      const frame = this.#take(HEADER_BYTES + length, true);
+      const payload = frame.subarray(HEADER_BYTES);
       this.#crc = crc32(payload, this.#crc);
-      if (frame.readUInt32BE(4) !== this.#crc) throw this.#damaged(at, `the checksum of the ${length} bytes there is wrong`);
+      if (frame.readUInt32BE(4) !== this.#crc) throw this.#corruptionError(at, `the checksum of the ${length} bytes there is wrong`);
       if (length === 0) this.#ending = true;
       else payloads.push(payload);
     }
     if (this.#ending && !this.#ended && this.#rest.length >= HASH_BYTES) {
       const at = this.#offset;
-      if (!this.#take(HASH_BYTES, false).equals(this.#hash.digest())) throw this.#damaged(at, "the hash of the whole is wrong");
+      if (!this.#take(HASH_BYTES, false).equals(this.#hash.digest())) throw this.#corruptionError(at, "the hash of the whole is wrong");
       this.#ended = true;
     }
-    if (this.#ended && this.#rest.length > 0) throw this.#damaged(this.#offset, "there are bytes after its end");
+    if (this.#ended && this.#rest.length > 0) throw this.#corruptionError(this.#offset, "there are bytes after its end");
     return payloads;
   }
 
@@ -97,8 +97,8 @@ export class FrameReader {
    */
   finish(): void {
     const isShort = !this.#begun && !this.#magic.subarray(0, this.#rest.length).equals(this.#rest);
-    if (isShort) throw this.#damaged(0, "its beginning is wrong");
-    if (!this.#ended) throw this.#damaged(this.#offset + this.#rest.length, "it is cut off");
+    if (isShort) throw this.#corruptionError(0, "its beginning is wrong");
+    if (!this.#ended) throw this.#corruptionError(this.#offset + this.#rest.length, "it is cut off");
   }
 
   #take(length: number, counted: boolean): Buffer {
@@ -109,10 +109,10 @@ export class FrameReader {
     return taken;
   }
 
-  #damaged(offset: number, why: string): RoostError {
+  #corruptionError(offset: number, why: string): RoostError {
     return new RoostError({ kind: "damaged", what: `${this.#what}, at byte ${offset}: ${why}; it` }, "use another copy of it");
   }
 }
 
 /** First line of a backup (`roost state backup`). */
-export const BACKUP_MAGIC = "roost backup 1";
+export const STATE_BACKUP_MAGIC = "roost backup 1";

@@ -1,22 +1,22 @@
 /** What one sender sends, for several readers after one another: each takes over where the one before was stopped, and nothing is lost between. */
-export class Handover<T> {
-  readonly #sent: AsyncIterator<T>;
+export class SharedIterator<T> {
+  readonly #source: AsyncIterator<T>;
   /** Asked for by a reader that was stopped meanwhile. */
-  #coming: Promise<IteratorResult<T>> | null = null;
+  #pending: Promise<IteratorResult<T>> | null = null;
 
   constructor(sent: AsyncIterable<T>) {
-    this.#sent = sent[Symbol.asyncIterator]();
+    this.#source = sent[Symbol.asyncIterator]();
   }
 
   /** Ends when the sender has ended, or the signal is given. */
-  async *until(signal: AbortSignal): AsyncGenerator<T> {
+  async *readUntil(signal: AbortSignal): AsyncGenerator<T> {
     while (!signal.aborted) {
-      this.#coming ??= this.#sent.next();
-      const next = await unless(signal, this.#coming);
+      this.#pending ??= this.#source.next();
+      const next = await raceAbort(signal, this.#pending);
       if (next === null) return;
-      this.#coming = null;
+      this.#pending = null;
       if (next.done === true) {
-        this.#coming = Promise.resolve(next);
+        this.#pending = Promise.resolve(next);
         return;
       }
       yield next.value;
@@ -25,7 +25,7 @@ export class Handover<T> {
 }
 
 /** Null if the signal is given first. */
-async function unless<T>(signal: AbortSignal, work: Promise<T>): Promise<T | null> {
+async function raceAbort<T>(signal: AbortSignal, work: Promise<T>): Promise<T | null> {
   let stop = (): void => {};
   const stopped = new Promise<null>((resolve) => {
     stop = () => resolve(null);

@@ -22,24 +22,24 @@ export function newSecret(bytes: number): Uint8Array {
 export const MIN_ID_PREFIX = 4;
 
 /** Shortest id prefix for commands that destroy something: four characters could also be a misspelt name. */
-export const MIN_DESTROYED_PREFIX = 8;
+export const MIN_DESTRUCTIVE_PREFIX = 8;
 
 /** Refuses to destroy something that was named only by a few characters of its id (VM-20). */
-export function refuseShortPrefix(what: string, text: string, { id, name }: { id: string; name: string }): void {
-  if (text === name || text === id || text.length >= MIN_DESTROYED_PREFIX) return;
+export function rejectShortPrefix(what: string, text: string, { id, name }: { id: string; name: string }): void {
+  if (text === name || text === id || text.length >= MIN_DESTRUCTIVE_PREFIX) return;
   throw new RoostError(
     { kind: "not-found", what, name: text },
-    `this is the beginning of the id of ${what} ${name}; for this command write its name, or at least ${MIN_DESTROYED_PREFIX} characters of its id`,
+    `this is the beginning of the id of ${what} ${name}; for this command write its name, or at least ${MIN_DESTRUCTIVE_PREFIX} characters of its id`,
   );
 }
 
-export type Found<T> = { kind: "one"; row: T } | { kind: "none" } | { kind: "many"; ids: string[] };
+export type LookupResult<T> = { kind: "one"; row: T } | { kind: "none" } | { kind: "many"; ids: string[] };
 
 /**
  * Finds a row by its exact name, its id, or a unique prefix of its id, in that order. So if a
  * VM's name looks like the prefix of another VM's id, the named one is meant.
  */
-export function findRow<T>(rows: ReadonlyMap<string, T>, idByName: ReadonlyMap<string, string>, text: string): Found<T> {
+export function findRow<T>(rows: ReadonlyMap<string, T>, idByName: ReadonlyMap<string, string>, text: string): LookupResult<T> {
   const named = idByName.get(text);
   const exact = rows.get(named ?? text);
   if (exact !== undefined) return { kind: "one", row: exact };

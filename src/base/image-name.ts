@@ -4,7 +4,7 @@
 export const IMAGE_PREFIX = "image-";
 
 /** Of an upload whose sender says no name: `Debian 13.qcow2` becomes `debian-13`. */
-export function imageNameFrom(file: string): string {
+export function deriveImageName(file: string): string {
   const plain = file.replace(/\.\w+$/, "").toLowerCase();
   return plain
     .replaceAll(/[^a-z0-9]+/g, "-")
@@ -13,7 +13,7 @@ export function imageNameFrom(file: string): string {
 }
 
 /** The name of the image whose file a `POOL/FILE` is; null if it is no image's. */
-export function imageOf(reference: string): string | null {
+export function parseImageName(reference: string): string | null {
   const [, file = ""] = reference.split("/");
   return file.startsWith(IMAGE_PREFIX) ? file.slice(IMAGE_PREFIX.length) : null;
 }

@@ -8,7 +8,7 @@
  *                then the files
  */
 
-const SECTOR = 2_048;
+const SECTOR_BYTES = 2_048;
 
 /** The two descriptions of the same files: names in capital letters, and names as they are. */
 const TREES = [
@@ -34,25 +34,25 @@ interface Extent {
  * @param files by name; a few, for the folder takes one sector
  * @param path the folder of the files, from the root down
  */
-export function isoImage(label: string, files: ReadonlyMap<string, Uint8Array>, timeMs: number, path: readonly string[] = []): Buffer {
+export function buildIsoImage(label: string, files: ReadonlyMap<string, Uint8Array>, timeMs: number, path: readonly string[] = []): Buffer {
   const time = new Date(timeMs);
   const extents = new Map<string, Extent>();
-  let next = folderAt(TREES[0], path.length + 1).sector;
+  let next = dirExtent(TREES[0], path.length + 1).sector;
   for (const [name, content] of [...files].toSorted(([a], [b]) => (a < b ? -1 : 1))) {
     extents.set(name, { sector: next, bytes: content.length });
-    next += Math.max(1, Math.ceil(content.length / SECTOR));
+    next += Math.max(1, Math.ceil(content.length / SECTOR_BYTES));
   }
-  const image = Buffer.alloc(next * SECTOR);
-  const put = (part: Uint8Array, sector: number): void => image.set(part, sector * SECTOR);
+  const image = Buffer.alloc(next * SECTOR_BYTES);
+  const put = (part: Uint8Array, sector: number): void => image.set(part, sector * SECTOR_BYTES);
   for (const tree of TREES) {
-    put(descriptorOf(tree, { label, path, sectors: next }, time), tree.descriptor);
-    put(pathTableOf(tree, path, "little"), tree.pathTable);
-    put(pathTableOf(tree, path, "big"), tree.pathTable + 1);
+    put(volumeDescriptor(tree, { label, path, sectors: next }, time), tree.descriptor);
+    put(buildPathTable(tree, path, "little"), tree.pathTable);
+    put(buildPathTable(tree, path, "big"), tree.pathTable + 1);
     const levels = [
-      ...path.map((name, depth) => [record(tree.nameOf(name), folderAt(tree, depth + 1), time, true)]),
-      [...extents].map(([name, extent]) => record(tree.nameOf(name + tree.version), extent, time, false)),
+      ...path.map((name, depth) => [dirRecord(tree.nameOf(name), dirExtent(tree, depth + 1), time, true)]),
+      [...extents].map(([name, extent]) => dirRecord(tree.nameOf(name + tree.version), extent, time, false)),
     ];
-    for (const [depth, entries] of levels.entries()) put(folderOf(tree, depth, entries, time), folderAt(tree, depth).sector);
+    for (const [depth, entries] of levels.entries()) put(buildDirectory(tree, depth, entries, time), dirExtent(tree, depth).sector);
   }
   put(Buffer.from("\xffCD001\x01", "latin1"), 18);
   for (const [name, { sector }] of extents) put(files.get(name) ?? new Uint8Array(), sector);
@@ -60,12 +60,12 @@ export function isoImage(label: string, files: ReadonlyMap<string, Uint8Array>, 
 }
 
 /** ECMA-119, 8.4 and 8.5. */
-function descriptorOf(
+function volumeDescriptor(
   tree: Tree,
   { label, path, sectors }: { label: string; path: readonly string[]; sectors: number },
   time: Date,
 ): Buffer {
-  const block = Buffer.alloc(SECTOR);
+  const block = Buffer.alloc(SECTOR_BYTES);
   const isJoliet = tree.kind === 2;
   block.writeUInt8(tree.kind, 0);
   block.write("CD001\x01", 1, "latin1");
@@ -78,18 +78,18 @@ function descriptorOf(
     else block.fill(" ", from, to);
   }
   (isJoliet ? utf16(label) : Buffer.from(label, "latin1")).copy(block, 40);
-  both32(block, 80, sectors);
+  writeBothEndian32(block, 80, sectors);
   if (isJoliet) block.write("%/E", 88, "latin1");
   for (const [at, value] of [
     [120, 1],
     [124, 1],
-    [128, SECTOR],
+    [128, SECTOR_BYTES],
   ] as const)
-    both16(block, at, value);
-  both32(block, 132, pathTableOf(tree, path, "little").length);
+    writeBothEndian16(block, at, value);
+  writeBothEndian32(block, 132, buildPathTable(tree, path, "little").length);
   block.writeUInt32LE(tree.pathTable, 140);
   block.writeUInt32BE(tree.pathTable + 1, 148);
-  record("\0", { sector: tree.folder, bytes: SECTOR }, time, true).copy(block, 156);
+  dirRecord("\0", { sector: tree.folder, bytes: SECTOR_BYTES }, time, true).copy(block, 156);
   const stamp = `${time
     .toISOString()
     .replaceAll(/[-:T.Z]/g, "")
@@ -100,16 +100,16 @@ function descriptorOf(
   return block;
 }
 
-function folderAt({ folder }: Tree, depth: number): Extent {
-  return { sector: folder + depth * TREES.length, bytes: SECTOR };
+function dirExtent({ folder }: Tree, depth: number): Extent {
+  return { sector: folder + depth * TREES.length, bytes: SECTOR_BYTES };
 }
 
 /** ECMA-119, 9.4. Each row names its parent by the number of its row, from 1. */
-function pathTableOf(tree: Tree, path: readonly string[], order: "little" | "big"): Buffer {
+function buildPathTable(tree: Tree, path: readonly string[], order: "little" | "big"): Buffer {
   const rows = [Buffer.alloc(1), ...path.map(tree.nameOf)].map((id, depth) => {
     const row = Buffer.alloc((8 + id.length + 1) & ~1);
     row.writeUInt8(id.length, 0);
-    row[order === "little" ? "writeUInt32LE" : "writeUInt32BE"](folderAt(tree, depth).sector, 2);
+    row[order === "little" ? "writeUInt32LE" : "writeUInt32BE"](dirExtent(tree, depth).sector, 2);
     row[order === "little" ? "writeUInt16LE" : "writeUInt16BE"](Math.max(1, depth), 6);
     id.copy(row, 8);
     return row;
@@ -117,28 +117,28 @@ function pathTableOf(tree: Tree, path: readonly string[], order: "little" | "big
   return Buffer.concat(rows);
 }
 
-function folderOf(tree: Tree, depth: number, entries: readonly Buffer[], time: Date): Buffer {
+function buildDirectory(tree: Tree, depth: number, entries: readonly Buffer[], time: Date): Buffer {
   const folder = Buffer.concat([
     // The folder itself, and the one above it, which for the root is the same.
-    record("\0", folderAt(tree, depth), time, true),
-    record("\x01", folderAt(tree, Math.max(0, depth - 1)), time, true),
+    dirRecord("\0", dirExtent(tree, depth), time, true),
+    dirRecord("\x01", dirExtent(tree, Math.max(0, depth - 1)), time, true),
     ...entries,
   ]);
-  if (folder.length > SECTOR) throw new RangeError(`an image of ${entries.length} files is not supported`);
+  if (folder.length > SECTOR_BYTES) throw new RangeError(`an image of ${entries.length} files is not supported`);
   return folder;
 }
 
 /** ECMA-119, 9.1. */
-function record(name: string | Buffer, { sector, bytes }: Extent, time: Date, isFolder: boolean): Buffer {
+function dirRecord(name: string | Buffer, { sector, bytes }: Extent, time: Date, isFolder: boolean): Buffer {
   const id = typeof name === "string" ? Buffer.from(name, "latin1") : name;
   const row = Buffer.alloc((33 + id.length + 1) & ~1);
   row.writeUInt8(row.length, 0);
-  both32(row, 2, sector);
-  both32(row, 10, bytes);
+  writeBothEndian32(row, 2, sector);
+  writeBothEndian32(row, 10, bytes);
   const day = [time.getUTCFullYear() - 1900, time.getUTCMonth() + 1, time.getUTCDate()];
   row.set([...day, time.getUTCHours(), time.getUTCMinutes(), time.getUTCSeconds()], 18);
   row.writeUInt8(isFolder ? 2 : 0, 25);
-  both16(row, 28, 1);
+  writeBothEndian16(row, 28, 1);
   row.writeUInt8(id.length, 32);
   id.copy(row, 33);
   return row;
@@ -149,12 +149,12 @@ function utf16(text: string): Buffer {
 }
 
 /** Numbers stand there in both orders of bytes. */
-function both16(block: Buffer, at: number, value: number): void {
+function writeBothEndian16(block: Buffer, at: number, value: number): void {
   block.writeUInt16LE(value, at);
   block.writeUInt16BE(value, at + 2);
 }
 
-function both32(block: Buffer, at: number, value: number): void {
+function writeBothEndian32(block: Buffer, at: number, value: number): void {
   block.writeUInt32LE(value, at);
   block.writeUInt32BE(value, at + 4);
 }

@@ -1,5 +1,5 @@
 /** The keys in a text such as authorized_keys: one in each line, without comments and empty lines. */
-export function keyLines(text: string): string[] {
+export function parseKeyLines(text: string): string[] {
   return text
     .split("\n")
     .map((line) => line.trim())

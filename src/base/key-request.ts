@@ -19,16 +19,16 @@ export async function generateKeys(): Promise<KeyPair> {
 /** PKCS#8 PEM. */
 export async function exportKey(keys: KeyPair): Promise<string> {
   const der = await webcrypto.subtle.exportKey("pkcs8", keys.privateKey as unknown as webcrypto.CryptoKey);
-  return pemText(x509.PemConverter.encode(der, "PRIVATE KEY"));
+  return normalizePem(x509.PemConverter.encode(der, "PRIVATE KEY"));
 }
 
 /** Makes a new key pair and a request to certify it. The CA ignores the subject in the request. */
 export async function createKeyAndRequest(): Promise<{ keyPem: string; requestPem: string }> {
   const keys = await generateKeys();
   const request = await x509.Pkcs10CertificateRequestGenerator.create({ name: [{ CN: ["roost"] }], keys, signingAlgorithm: KEY_ALGORITHM });
-  return { keyPem: await exportKey(keys), requestPem: pemText(request.toString("pem")) };
+  return { keyPem: await exportKey(keys), requestPem: normalizePem(request.toString("pem")) };
 }
 
-export function pemText(pem: string): string {
+export function normalizePem(pem: string): string {
   return `${pem.trim()}\n`;
 }

@@ -3,12 +3,12 @@
  * keeps such a text in as many bytes, on its heap and without a separate buffer.
  */
 
-export function lettersOf(bytes: Uint8Array): string {
+export function decodeLatin1(bytes: Uint8Array): string {
   return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString("latin1");
 }
 
-/** @param letters made by `lettersOf` */
-export function bytesOf(letters: string): Uint8Array {
+/** @param letters made by `decodeLatin1` */
+export function encodeLatin1(letters: string): Uint8Array {
   const bytes = new Uint8Array(letters.length);
   for (let i = 0; i < bytes.length; i++) bytes[i] = letters.charCodeAt(i);
   return bytes;

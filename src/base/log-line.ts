@@ -20,7 +20,7 @@ export interface LogLine {
 const PRIORITY: Record<LogLevel, number> = { error: 3, warn: 4, info: 6, debug: 7 };
 
 /** For people: `agent: no VM can be started here (reason: libvirtd does not answer)`. */
-export function recordText({ time: _time, level: _level, component, message, ...fields }: LogRecord): string {
+export function formatRecord({ time: _time, level: _level, component, message, ...fields }: LogRecord): string {
   const more = Object.entries(fields).flatMap(([key, value]) =>
     value === undefined || value === null ? [] : [`${key}: ${String(value)}`],
   );
@@ -28,25 +28,25 @@ export function recordText({ time: _time, level: _level, component, message, ...
 }
 
 /** What systemd makes an entry of the journal of. The journal has the time itself. */
-export function journalLine(record: LogRecord): string {
-  return `<${PRIORITY[record.level]}>${recordText(record)}`;
+export function formatJournalLine(record: LogRecord): string {
+  return `<${PRIORITY[record.level]}>${formatRecord(record)}`;
 }
 
 /** Reads a line of a log file, or of `journalctl -o json`. What is neither was printed by something else, and is shown as it is. */
-export function readLogLine(line: string): LogLine {
-  const found = parsed(line);
+export function parseLogLine(line: string): LogLine {
+  const found = tryParseJson(line);
   const { MESSAGE: message, PRIORITY: priority, __REALTIME_TIMESTAMP: microseconds } = found ?? {};
   if (typeof message === "string") {
-    const inner = parsed(message) === null ? { text: message } : readLogLine(message);
+    const inner = tryParseJson(message) === null ? { text: message } : parseLogLine(message);
     const level = (Object.keys(PRIORITY) as LogLevel[]).find((one) => Number(priority) <= PRIORITY[one]) ?? "debug";
     return { level, ...inner, timeMs: Math.floor(Number(microseconds) / 1_000) };
   }
   if (found === null || typeof found["message"] !== "string") return { timeMs: 0, level: "info", text: line };
   const record = found as unknown as LogRecord;
-  return { timeMs: Date.parse(record.time), level: record.level, text: recordText(record) };
+  return { timeMs: Date.parse(record.time), level: record.level, text: formatRecord(record) };
 }
 
-function parsed(line: string): Record<string, unknown> | null {
+function tryParseJson(line: string): Record<string, unknown> | null {
   if (!line.startsWith("{")) return null;
   try {
     return JSON.parse(line) as Record<string, unknown>;

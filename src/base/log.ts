@@ -1,6 +1,6 @@
 /** Structured log: one JSON object in each line. Never put secrets into fields (SEC-5). */
-import { journalLine } from "./log-line.ts";
-import { plain, plainJson } from "./plain-text.ts";
+import { formatJournalLine } from "./log-line.ts";
+import { sanitize, sanitizeJson } from "./plain-text.ts";
 
 export type LogLevel = "debug" | "info" | "warn" | "error";
 export type LogFields = Record<string, string | number | boolean | null | undefined>;
@@ -14,7 +14,7 @@ export interface Logger {
   child(component: string, fields?: LogFields): Logger;
 }
 
-const ORDER: Record<LogLevel, number> = { debug: 0, info: 1, warn: 2, error: 3 };
+const LEVEL_ORDER: Record<LogLevel, number> = { debug: 0, info: 1, warn: 2, error: 3 };
 
 export interface LogOptions {
   level: LogLevel;
@@ -27,53 +27,53 @@ export interface LogOptions {
 }
 
 /** Most lines of one kind that are written in one period. Further ones are only counted. The next line of the kind gives their number. */
-const KIND_LINES = 20;
-const KIND_PERIOD_MS = 10_000;
+const RATE_LIMIT_LINES = 20;
+const RATE_LIMIT_PERIOD_MS = 10_000;
 /** Most kinds that are told apart. Messages are constant texts, so there are fewer kinds than this. */
-const KINDS_MAX = 2_000;
+const MAX_BUCKETS = 2_000;
 
-interface Kind {
+interface RateBucket {
   sinceMs: number;
   lines: number;
   left: number;
 }
 
 export function createLogger(options: LogOptions, component = "roost", base: LogFields = {}): Logger {
-  return loggerOf(options, component, base, new Map());
+  return buildLogger(options, component, base, new Map());
 }
 
-function loggerOf(options: LogOptions, component: string, base: LogFields, kinds: Map<string, Kind>): Logger {
+function buildLogger(options: LogOptions, component: string, base: LogFields, kinds: Map<string, RateBucket>): Logger {
   const emit = (level: LogLevel, message: string, fields: LogFields | undefined): void => {
-    if (ORDER[level] < ORDER[options.level]) return;
+    if (LEVEL_ORDER[level] < LEVEL_ORDER[options.level]) return;
     const nowMs = options.nowMs();
-    const left = level === "debug" ? 0 : leftOut(kinds, `${component} ${message}`, nowMs);
+    const left = level === "debug" ? 0 : countSuppressed(kinds, `${component} ${message}`, nowMs);
     if (left === null) return;
     const more = left === 0 ? {} : { leftOut: left };
     const record = { time: new Date(nowMs).toISOString(), level, component, message, ...base, ...fields, ...more };
-    options.write(options.format === "journal" ? plain(journalLine(record)) : plainJson(JSON.stringify(record)));
+    options.write(options.format === "journal" ? sanitize(formatJournalLine(record)) : sanitizeJson(JSON.stringify(record)));
   };
   return {
     debug: (message, fields) => emit("debug", message, fields),
     info: (message, fields) => emit("info", message, fields),
     warn: (message, fields) => emit("warn", message, fields),
     error: (message, fields) => emit("error", message, fields),
-    child: (name, fields) => loggerOf(options, name, { ...base, ...fields }, kinds),
+    child: (name, fields) => buildLogger(options, name, { ...base, ...fields }, kinds),
   };
 }
 
 /** How many lines of this kind were left out before this one; null if this one is left out too. */
-function leftOut(kinds: Map<string, Kind>, key: string, nowMs: number): number | null {
+function countSuppressed(kinds: Map<string, RateBucket>, key: string, nowMs: number): number | null {
   const known = kinds.get(key);
   // The wall clock may have been set back.
-  if (known !== undefined && Math.abs(nowMs - known.sinceMs) < KIND_PERIOD_MS) {
-    if (known.lines < KIND_LINES) {
+  if (known !== undefined && Math.abs(nowMs - known.sinceMs) < RATE_LIMIT_PERIOD_MS) {
+    if (known.lines < RATE_LIMIT_LINES) {
       known.lines++;
       return 0;
     }
     known.left++;
     return null;
   }
-  if (kinds.size >= KINDS_MAX) kinds.clear();
+  if (kinds.size >= MAX_BUCKETS) kinds.clear();
   kinds.set(key, { sinceMs: nowMs, lines: 1, left: 0 });
   return known?.left ?? 0;
 }

@@ -1,7 +1,7 @@
 /** Limits the speed at which bytes are sent. */
 import type { Clock } from "./clock.ts";
 
-export class Pace {
+export class BandwidthLimiter {
   readonly #clock: Pick<Clock, "monotonicMs">;
   #freeMs = -Infinity;
 

@@ -1,7 +1,7 @@
 /** Reads lists that the API returns in pages. */
 
 /** Returns all rows, page after page. `ask` gets the token of the page; it is empty for the first. */
-export async function allPages<Answer extends { nextPageToken: string }, Row>(
+export async function fetchAllPages<Answer extends { nextPageToken: string }, Row>(
   ask: (pageToken: string) => Promise<Answer>,
   rowsOf: (answer: Answer) => readonly Row[],
 ): Promise<Row[]> {

@@ -2,7 +2,7 @@
 import { invalid } from "./errors.ts";
 
 /** @throws RoostError `invalid` */
-export function pairOf(option: string, text: string): [key: string, value: string] {
+export function parseKeyValue(option: string, text: string): [key: string, value: string] {
   const at = text.indexOf("=");
   if (at < 1) throw invalid(option, `expected KEY=VALUE, not ${JSON.stringify(text)}`);
   return [text.slice(0, at), text.slice(at + 1)];

@@ -1,5 +1,5 @@
 /** The Map is replaced after at least this many new entries. */
-const LEAST = 128;
+const MIN_INSERTS = 128;
 
 /**
  * A Map for entries that come and go all the time, such as running calls. When V8's Map has no room left, it moves to a new table. The old table
@@ -7,9 +7,9 @@ const LEAST = 128;
  * later tables and everything that was ever in them, until the next full collection (docs/design/008-speed.md). So this class replaces the whole
  * Map now and then with one to which nothing old points.
  */
-export class PassingMap<Key, Value> {
+export class ChurnMap<Key, Value> {
   #map = new Map<Key, Value>();
-  #room = LEAST;
+  #insertsLeft = MIN_INSERTS;
 
   get size(): number {
     return this.#map.size;
@@ -20,9 +20,9 @@ export class PassingMap<Key, Value> {
   }
 
   set(key: Key, value: Value): void {
-    if (--this.#room < 0) {
+    if (--this.#insertsLeft < 0) {
       this.#map = new Map(this.#map);
-      this.#room = Math.max(LEAST, this.#map.size);
+      this.#insertsLeft = Math.max(MIN_INSERTS, this.#map.size);
     }
     this.#map.set(key, value);
   }

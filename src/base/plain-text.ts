@@ -3,56 +3,56 @@
  * text after them (https://www.unicode.org/reports/tr9/).
  */
 // oxlint-disable-next-line no-control-regex -- control characters are what it looks for
-const NOT_PLAIN = /[\u0000-\u001F\u007F-\u009F\u061C\u200E\u200F\u2028-\u202E\u2066-\u2069]/u;
-const ALL_NOT_PLAIN = new RegExp(NOT_PLAIN, "gu");
+const UNSAFE_CHAR = /[\u0000-\u001F\u007F-\u009F\u061C\u200E\u200F\u2028-\u202E\u2066-\u2069]/u;
+const UNSAFE_CHARS = new RegExp(UNSAFE_CHAR, "gu");
 const LINE_ENDS = /[\t\r\n]+/g;
 /** The same set without line ends and tabs. */
 // oxlint-disable-next-line no-control-regex -- control characters are what it looks for
-const HIDDEN = /[\u0000-\u0008\u000B\u000C\u000E-\u001F\u007F-\u009F\u061C\u200E\u200F\u2028-\u202E\u2066-\u2069]/u;
+const INVISIBLE_CHAR = /[\u0000-\u0008\u000B\u000C\u000E-\u001F\u007F-\u009F\u061C\u200E\u200F\u2028-\u202E\u2066-\u2069]/u;
 
-export function isPlain(text: string): boolean {
-  return !NOT_PLAIN.test(text);
+export function isPrintable(text: string): boolean {
+  return !UNSAFE_CHAR.test(text);
 }
 
 /** An absolute path in its plain form: no empty, `.` or `..` part, and not the root. */
-export function isPlainPath(path: string): boolean {
+export function isCanonicalPath(path: string): boolean {
   const parts = path.slice(1).split("/");
   return (
-    path.startsWith("/") && path.length <= 4_096 && parts.every((part) => part !== "" && part !== "." && part !== "..") && isPlain(path)
+    path.startsWith("/") && path.length <= 4_096 && parts.every((part) => part !== "" && part !== "." && part !== "..") && isPrintable(path)
   );
 }
 
 /** Finds the field of a request whose text has invisible characters; null if there is none. Line ends are allowed. */
-export function hiddenIn(value: unknown, path = ""): string | null {
-  if (typeof value === "string") return HIDDEN.test(value) ? path : null;
+export function findInvisibleChars(value: unknown, path = ""): string | null {
+  if (typeof value === "string") return INVISIBLE_CHAR.test(value) ? path : null;
   if (typeof value !== "object" || value === null || value instanceof Uint8Array) return null;
   for (const [key, one] of Object.entries(value)) {
     const field = Array.isArray(value) ? `${path}[${key}]` : path === "" ? key : `${path}.${key}`;
-    const found = HIDDEN.test(key) ? path : hiddenIn(one, field);
+    const found = INVISIBLE_CHAR.test(key) ? path : findInvisibleChars(one, field);
     if (found !== null) return found;
   }
   return null;
 }
 
 /** Puts the text on one line, with a visible sign for each character that is not plain: ␛ for an escape. */
-export function plain(text: string): string {
-  return NOT_PLAIN.test(text) ? signs(text.replaceAll(LINE_ENDS, " ")) : text;
+export function sanitize(text: string): string {
+  return UNSAFE_CHAR.test(text) ? replaceUnsafe(text.replaceAll(LINE_ENDS, " ")) : text;
 }
 
 /** The same for text that may have several lines. */
-export function plainLines(text: string): string {
-  return NOT_PLAIN.test(text) ? text.split("\n").map(signs).join("\n") : text;
+export function sanitizeLines(text: string): string {
+  return UNSAFE_CHAR.test(text) ? text.split("\n").map(replaceUnsafe).join("\n") : text;
 }
 
 /** For JSON text: writes the characters that JSON leaves as they are, but that are not plain, as escapes. The meaning stays the same. */
-export function plainJson(text: string): string {
-  return text.replaceAll(ALL_NOT_PLAIN, (character) =>
+export function sanitizeJson(text: string): string {
+  return text.replaceAll(UNSAFE_CHARS, (character) =>
     character === "\n" ? character : `\\u${character.charCodeAt(0).toString(16).padStart(4, "0")}`,
   );
 }
 
-function signs(text: string): string {
-  return text.replaceAll(ALL_NOT_PLAIN, (character) => {
+function replaceUnsafe(text: string): string {
+  return text.replaceAll(UNSAFE_CHARS, (character) => {
     const code = character.charCodeAt(0);
     if (code < 0x20) return String.fromCharCode(0x2400 + code);
     return code === 0x7f ? "\u2421" : "\uFFFD";

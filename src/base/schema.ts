@@ -1,22 +1,22 @@
 /**
  * Schemas are types that are also checked while the program runs, for values that another machine may have made. Either the compiler derives the
- * type from the schema (`TypeOf`), or it checks the schema against an existing interface (`like`, `tagged`).
+ * type from the schema (`Infer`), or it checks the schema against an existing interface (`objectSchema`, `tagged`).
  *
  * Fields that a schema does not name are accepted, because a newer program may have added them.
  */
 
 /** Describes as data which values are allowed. */
-export type Form =
+export type SchemaNode =
   | { kind: "text" | "number" | "whole" | "flag" | "bytes" }
   | { kind: "value"; among: readonly unknown[] }
-  | { kind: "nullable" | "optional" | "list" | "record"; of: Form }
-  | { kind: "tuple" | "either"; of: readonly Form[] }
-  | { kind: "object"; fields: readonly (readonly [name: string, form: Form])[] }
+  | { kind: "nullable" | "optional" | "list" | "record"; of: SchemaNode }
+  | { kind: "tuple" | "either"; of: readonly SchemaNode[] }
+  | { kind: "object"; fields: readonly (readonly [name: string, form: SchemaNode])[] }
   /** The object's field `tag` says which of the members it is. */
-  | { kind: "tagged"; tag: string; members: ReadonlyMap<unknown, Form> };
+  | { kind: "tagged"; tag: string; members: ReadonlyMap<unknown, SchemaNode> };
 
 /** The form that describes a T. */
-export type Schema<T> = Form & {
+export type Schema<T> = SchemaNode & {
   /** Never present at run time. It keeps the compiler from accepting the schema of a wider or narrower type. */
   readonly exactly?: (value: T) => T;
 };
@@ -24,27 +24,27 @@ export type Schema<T> = Form & {
 /** The schema of a field that may be absent. */
 export type Optional<T> = Schema<T> & { kind: "optional" };
 
-export type TypeOf<S> = S extends { readonly exactly?: (value: infer T) => unknown } ? T : never;
+export type Infer<S> = S extends { readonly exactly?: (value: infer T) => unknown } ? T : never;
 
-export type Fields = Readonly<Record<string, Form>>;
+export type Fields = Readonly<Record<string, SchemaNode>>;
 
 type AbsentKeys<F> = { [K in keyof F]: F[K] extends { kind: "optional" } ? K : never }[keyof F];
 
 /** The type of an object with these fields. `Pick` lets editors go from a field to its line in the schema. */
-export type ObjectOf<F> = Flat<
-  { -readonly [K in keyof Pick<F, Exclude<keyof F, AbsentKeys<F>>>]: TypeOf<F[K]> } & {
-    -readonly [K in keyof Pick<F, AbsentKeys<F>>]?: TypeOf<F[K]>;
+export type InferObject<F> = Flat<
+  { -readonly [K in keyof Pick<F, Exclude<keyof F, AbsentKeys<F>>>]: Infer<F[K]> } & {
+    -readonly [K in keyof Pick<F, AbsentKeys<F>>]?: Infer<F[K]>;
   }
 >;
 
 type Flat<T> = { [K in keyof T]: T[K] };
 
 /** Exactly one schema for each field of an interface. */
-export type FieldsOf<T> = { readonly [K in keyof T]-?: {} extends Pick<T, K> ? Optional<Required<T>[K]> : Schema<T[K]> };
+export type FieldSchemas<T> = { readonly [K in keyof T]-?: {} extends Pick<T, K> ? Optional<Required<T>[K]> : Schema<T[K]> };
 
 export const text: Schema<string> = { kind: "text" };
 export const number: Schema<number> = { kind: "number" };
-export const whole: Schema<number> = { kind: "whole" };
+export const wholeNumber: Schema<number> = { kind: "whole" };
 export const flag: Schema<boolean> = { kind: "flag" };
 export const bytes: Schema<Uint8Array> = { kind: "bytes" };
 
@@ -69,7 +69,7 @@ export function readonlyList<T>(of: Schema<T>): Schema<readonly T[]> {
 }
 
 /** A list of fixed length with a schema for each place. */
-export function tuple<const S extends readonly Form[]>(...of: S): Schema<{ readonly [K in keyof S]: TypeOf<S[K]> }> {
+export function tuple<const S extends readonly SchemaNode[]>(...of: S): Schema<{ readonly [K in keyof S]: Infer<S[K]> }> {
   return { kind: "tuple", of };
 }
 
@@ -78,30 +78,30 @@ export function record<T>(of: Schema<T>): Schema<Record<string, T>> {
 }
 
 /** The schema of an object. Its type follows from the fields. */
-export function object<const F extends Fields>(fields: F): Schema<ObjectOf<F>> {
+export function object<const F extends Fields>(fields: F): Schema<InferObject<F>> {
   return { kind: "object", fields: Object.entries(fields) };
 }
 
 /** The schema of an existing interface. The compiler complains if a field is missing here or has another type. */
-export function like<T extends object>(fields: FieldsOf<T>): Schema<T> {
+export function objectSchema<T extends object>(fields: FieldSchemas<T>): Schema<T> {
   return { kind: "object", fields: Object.entries(fields) };
 }
 
 /** The schema of a union of objects that differ by one field. `members` has the other fields of each object. */
 export function tagged<T extends object, Tag extends keyof T>(
   tag: Tag & string,
-  members: { readonly [K in T[Tag] & string]: FieldsOf<Omit<Extract<T, Record<Tag, K>>, Tag>> },
+  members: { readonly [K in T[Tag] & string]: FieldSchemas<Omit<Extract<T, Record<Tag, K>>, Tag>> },
 ): Schema<T> {
   return { kind: "tagged", tag, members: new Map(Object.entries(members).map(([name, fields]) => [name, object(fields as Fields)])) };
 }
 
 /** Accepts a value that fits any of these schemas. */
-export function either<const S extends readonly Form[]>(...of: S): Schema<TypeOf<S[number]>> {
+export function either<const S extends readonly SchemaNode[]>(...of: S): Schema<Infer<S[number]>> {
   return { kind: "either", of };
 }
 
 /** Null if the value fits the form. Otherwise the place that does not fit, and what was expected there: `.disks[0].pool: expected a text`. */
-export function faultOf(form: Form, value: unknown): string | null {
+export function validateSchema(form: SchemaNode, value: unknown): string | null {
   switch (form.kind) {
     case "text":
       // A lone half of a surrogate pair would come back from a database key as another character.
@@ -117,50 +117,52 @@ export function faultOf(form: Form, value: unknown): string | null {
     case "value":
       return form.among.includes(value) ? null : `: expected one of ${form.among.join(", ")}`;
     case "nullable":
-      return value === null ? null : faultOf(form.of, value);
+      return value === null ? null : validateSchema(form.of, value);
     case "optional":
-      return value === undefined ? null : faultOf(form.of, value);
+      return value === undefined ? null : validateSchema(form.of, value);
     case "list":
-      return listFault(value, Array.isArray(value) ? value.length : 0, () => form.of);
+      return validateList(value, Array.isArray(value) ? value.length : 0, () => form.of);
     case "tuple":
-      return listFault(value, form.of.length, (i) => form.of[i] as Form);
+      return validateList(value, form.of.length, (i) => form.of[i] as SchemaNode);
     case "record":
       return isObject(value)
-        ? fieldFault(
+        ? validateFields(
             value,
             Object.keys(value).map((name) => [name, form.of]),
           )
-        : NO_OBJECT;
+        : NOT_AN_OBJECT;
     case "object":
-      return isObject(value) ? fieldFault(value, form.fields) : NO_OBJECT;
+      return isObject(value) ? validateFields(value, form.fields) : NOT_AN_OBJECT;
     case "tagged": {
       const member = isObject(value) ? form.members.get(value[form.tag]) : undefined;
-      return member === undefined ? `.${form.tag}: expected one of ${[...form.members.keys()].join(", ")}` : faultOf(member, value);
+      return member === undefined ? `.${form.tag}: expected one of ${[...form.members.keys()].join(", ")}` : validateSchema(member, value);
     }
     case "either": {
-      const faults = form.of.map((one) => faultOf(one, value));
+      const faults = form.of.map((one) => validateSchema(one, value));
       return faults.includes(null) ? null : (faults[0] ?? null);
     }
   }
 }
 
-const NO_OBJECT = ": expected an object";
+const NOT_AN_OBJECT = ": expected an object";
 
-function listFault(value: unknown, length: number, formAt: (i: number) => Form): string | null {
+function validateList(value: unknown, length: number, formAt: (i: number) => SchemaNode): string | null {
   if (!Array.isArray(value)) return ": expected a list";
   for (let i = 0; i < length; i++) {
-    const fault = faultOf(formAt(i), value[i]);
+    const fault = validateSchema(formAt(i), value[i]);
     if (fault !== null) return `[${i}]${fault}`;
   }
   return null;
 }
 
-function fieldFault(value: Record<string, unknown>, fields: readonly (readonly [string, Form])[]): string | null {
+function validateFields(value: Record<string, unknown>, fields: readonly (readonly [string, SchemaNode])[]): string | null {
   // Use an index: this runs for each command, and an iterator for each object would cost more than the check.
   for (let i = 0; i < fields.length; i++) {
     const [name, form] = fields[i] as (typeof fields)[number];
     // Read only the object's own fields, not inherited ones.
-    const fault = name.isWellFormed() ? faultOf(form, Object.hasOwn(value, name) ? value[name] : undefined) : ": expected another name";
+    const fault = name.isWellFormed()
+      ? validateSchema(form, Object.hasOwn(value, name) ? value[name] : undefined)
+      : ": expected another name";
     if (fault !== null) return `.${name}${fault}`;
   }
   return null;

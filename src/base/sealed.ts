@@ -24,22 +24,22 @@ export function newKeyPair(): KeyPair {
 }
 
 /** @throws Error if this is no X25519 key. */
-export function keyPairOf(privateKey: string): KeyPair {
+export function deriveKeyPair(privateKey: string): KeyPair {
   return { privateKey, publicKey: createPublicKey(privateKeyObject(privateKey)).export({ format: "jwk" }).x ?? "" };
 }
 
 /** What a text is for, and where it belongs. It cannot be opened as anything else. */
-export interface About {
+export interface SealContext {
   use: string;
   place: string;
 }
 
-export function sealTo(publicKey: string, text: string, about: About): string {
+export function sealTo(publicKey: string, text: string, about: SealContext): string {
   const sender = generateKeyPairSync("x25519");
   const encapsulated = Buffer.from(sender.publicKey.export({ format: "jwk" }).x ?? "", "base64url");
   const receiver = Buffer.from(publicKey, "base64url");
   const shared = diffieHellman({ privateKey: sender.privateKey, publicKey: publicKeyObject(publicKey) });
-  const { key, nonce } = schedule(shared, encapsulated, receiver, about.use);
+  const { key, nonce } = keySchedule(shared, encapsulated, receiver, about.use);
   const cipher = createCipheriv(AEAD, key, nonce, { authTagLength: TAG_BYTES }).setAAD(Buffer.from(about.place), {
     plaintextLength: Buffer.byteLength(text),
   });
@@ -47,12 +47,12 @@ export function sealTo(publicKey: string, text: string, about: About): string {
 }
 
 /** @throws Error if it was sealed to another key, about something else, or was changed. */
-export function openSealed({ publicKey, privateKey }: KeyPair, sealed: string, about: About): string {
+export function openSealed({ publicKey, privateKey }: KeyPair, sealed: string, about: SealContext): string {
   const bytes = Buffer.from(sealed, "base64url");
   const encapsulated = bytes.subarray(0, KEY_BYTES);
   const sender = publicKeyObject(encapsulated.toString("base64url"));
   const shared = diffieHellman({ privateKey: privateKeyObject(privateKey), publicKey: sender });
-  const { key, nonce } = schedule(shared, encapsulated, Buffer.from(publicKey, "base64url"), about.use);
+  const { key, nonce } = keySchedule(shared, encapsulated, Buffer.from(publicKey, "base64url"), about.use);
   const decipher = createDecipheriv(AEAD, key, nonce, { authTagLength: TAG_BYTES }).setAAD(Buffer.from(about.place), {
     plaintextLength: bytes.length - KEY_BYTES - TAG_BYTES,
   });
@@ -69,10 +69,10 @@ const KEM_SUITE = Buffer.from("KEM\x00\x20", "latin1");
 const SUITE = Buffer.from("HPKE\x00\x20\x00\x01\x00\x03", "latin1");
 const EMPTY = Buffer.alloc(0);
 /** The first byte of a PKCS#8 X25519 key up to its 32 bytes. */
-const PKCS8_HEAD = Buffer.from("302e020100300506032b656e04220420", "hex");
+const PKCS8_PREFIX = Buffer.from("302e020100300506032b656e04220420", "hex");
 
 /** RFC 9180, 4.1 and 5.1, for one message: its nonce is the base nonce. */
-function schedule(shared: Uint8Array, encapsulated: Uint8Array, receiver: Uint8Array, info: string): { key: Buffer; nonce: Buffer } {
+function keySchedule(shared: Uint8Array, encapsulated: Uint8Array, receiver: Uint8Array, info: string): { key: Buffer; nonce: Buffer } {
   const eaePrk = extract(KEM_SUITE, EMPTY, "eae_prk", shared);
   const secret = expand(KEM_SUITE, eaePrk, "shared_secret", Buffer.concat([encapsulated, receiver]), KEY_BYTES);
   const context = Buffer.concat([
@@ -104,7 +104,7 @@ function expand(suite: Uint8Array, prk: Uint8Array, label: string, info: Uint8Ar
 }
 
 function privateKeyObject(privateKey: string): KeyObject {
-  return createPrivateKey({ key: Buffer.concat([PKCS8_HEAD, Buffer.from(privateKey, "base64url")]), format: "der", type: "pkcs8" });
+  return createPrivateKey({ key: Buffer.concat([PKCS8_PREFIX, Buffer.from(privateKey, "base64url")]), format: "der", type: "pkcs8" });
 }
 
 function publicKeyObject(publicKey: string): KeyObject {

@@ -4,10 +4,10 @@
  */
 import type { Violation } from "./errors.ts";
 import { didYouMean } from "./suggest.ts";
-import { formatBytesExact, formatMib, type Parsed, parseBytes, parseMib } from "./units.ts";
+import { formatBytesExact, formatMib, type ParsedQuantity, parseBytes, parseMib } from "./units.ts";
 
 /** How people write one kind of value. */
-export interface Form {
+export interface FieldCodec {
   /** The value for the API; undefined after a fault. */
   read: (written: unknown, field: string, faults: Violation[]) => unknown;
   /** As people write it; undefined if it says nothing and may be left out. */
@@ -15,48 +15,48 @@ export interface Form {
 }
 
 /** The fields of an API message and how each is written. */
-export type Fields = Readonly<Record<string, Form>>;
+export type Fields = Readonly<Record<string, FieldCodec>>;
 
-export const text: Form = {
+export const text: FieldCodec = {
   read(value, field, faults) {
     if (typeof value === "string") return value;
     // YAML reads `name: 42` as a number, but people mean the text. A number that
     // would be printed differently arrives here as text already (base/yaml.ts).
     if (typeof value === "number" || typeof value === "boolean") return String(value);
     const empty = value === null ? '; "" is an empty one' : "";
-    faults.push({ field, message: `expected a text, not ${kindOf(value)}${empty}` });
+    faults.push({ field, message: `expected a text, not ${describeType(value)}${empty}` });
     return undefined;
   },
   write: (value) => (value === "" ? undefined : value),
 };
 
-export const integer: Form = {
+export const integer: FieldCodec = {
   read(value, field, faults) {
     if (typeof value === "number" && Number.isSafeInteger(value)) return value;
-    faults.push({ field, message: `expected a whole number, not ${kindOf(value)}` });
+    faults.push({ field, message: `expected a whole number, not ${describeType(value)}` });
     return undefined;
   },
   write: (value) => value,
 };
 
-export const boolean: Form = {
+export const boolean: FieldCodec = {
   read(value, field, faults) {
     if (typeof value === "boolean") return value;
     // YAML's other spellings, which arrive as they were written.
     if (value === "True" || value === "TRUE") return true;
     if (value === "False" || value === "FALSE") return false;
-    faults.push({ field, message: `expected true or false, not ${kindOf(value)}` });
+    faults.push({ field, message: `expected true or false, not ${describeType(value)}` });
     return undefined;
   },
   write: (value) => value,
 };
 
-function size(parse: (text: string) => Parsed, format: (size: number) => string): Form {
+function size(parse: (text: string) => ParsedQuantity, format: (size: number) => string): FieldCodec {
   return {
     read(value, field, faults) {
       const parsed = parse(typeof value === "number" ? String(value) : typeof value === "string" ? value : "");
       if (parsed.ok) return parsed.value;
-      faults.push({ field, message: `expected ${parsed.expected}, not ${kindOf(value)}` });
+      faults.push({ field, message: `expected ${parsed.expected}, not ${describeType(value)}` });
       return undefined;
     },
     write: (value) => (value === 0 ? undefined : format(Number(value))),
@@ -67,10 +67,10 @@ export const mib = size(parseMib, formatMib);
 export const bytes = size(parseBytes, formatBytesExact);
 
 /** Texts by name, such as labels. */
-export const textByName: Form = {
+export const stringMap: FieldCodec = {
   read(value, field, faults) {
     if (!isObject(value)) {
-      faults.push({ field, message: `expected key: value pairs, not ${kindOf(value)}` });
+      faults.push({ field, message: `expected key: value pairs, not ${describeType(value)}` });
       return undefined;
     }
     return Object.fromEntries(Object.entries(value).map(([key, entry]) => [key, text.read(entry, `${field}.${key}`, faults) ?? ""]));
@@ -79,21 +79,21 @@ export const textByName: Form = {
 };
 
 /** A list of texts. A single text counts as a list of one. */
-export const texts: Form = {
+export const stringList: FieldCodec = {
   read(value, field, faults) {
     if (typeof value === "string" || typeof value === "number") return [String(value)];
     if (Array.isArray(value)) return value.map((entry, i) => text.read(entry, `${field}[${i}]`, faults) ?? "");
-    faults.push({ field, message: `expected a list of texts, not ${kindOf(value)}` });
+    faults.push({ field, message: `expected a list of texts, not ${describeType(value)}` });
     return undefined;
   },
   write: (value) => ((value as unknown[]).length === 0 ? undefined : value),
 };
 
-export function list(form: Form): Form {
+export function list(form: FieldCodec): FieldCodec {
   return {
     read(value, field, faults) {
       if (Array.isArray(value)) return value.map((entry, i) => form.read(entry, `${field}[${i}]`, faults) ?? {});
-      faults.push({ field, message: `expected a list, not ${kindOf(value)}` });
+      faults.push({ field, message: `expected a list, not ${describeType(value)}` });
       return undefined;
     },
     write: (value) => ((value as unknown[]).length === 0 ? undefined : (value as unknown[]).map(form.write)),
@@ -101,7 +101,7 @@ export function list(form: Form): Form {
 }
 
 /** An object with these fields. One that is empty is written too, because its presence may mean something. */
-export function object(fields: Fields): Form {
+export function object(fields: Fields): FieldCodec {
   return {
     read: (value, field, faults) => readObject(value, fields, field, faults),
     write: (value) => writeObject(value as object, fields),
@@ -112,18 +112,18 @@ export function object(fields: Fields): Form {
 export const SIZE_UNIT = /(?:Mib|Bytes)$/;
 
 /** The key that people write for a field of the API: `cpu-pinning` for `cpuPinning`, `memory` for `memoryMib`. */
-export function keyOf(field: string): string {
-  return separated(field.replace(SIZE_UNIT, ""), "-");
+export function toYamlKey(field: string): string {
+  return splitCamelCase(field.replace(SIZE_UNIT, ""), "-");
 }
 
-function separated(field: string, mark: "-" | "_"): string {
+function splitCamelCase(field: string, mark: "-" | "_"): string {
   return field.replaceAll(/[A-Z]/g, (letter) => mark + letter.toLowerCase());
 }
 
 export function readObject(value: unknown, fields: Fields, field: string, faults: Violation[]): Record<string, unknown> | undefined {
-  const keys = Object.keys(fields).map(keyOf);
+  const keys = Object.keys(fields).map(toYamlKey);
   if (!isObject(value)) {
-    faults.push({ field, message: `expected ${keys.slice(0, 3).join(", ")}, … as key: value pairs, not ${kindOf(value)}` });
+    faults.push({ field, message: `expected ${keys.slice(0, 3).join(", ")}, … as key: value pairs, not ${describeType(value)}` });
     return undefined;
   }
   const out: Record<string, unknown> = {};
@@ -151,17 +151,17 @@ export function writeObject(value: object, fields: Fields): Record<string, unkno
   return Object.fromEntries(
     Object.entries(fields).flatMap(([name, form]) => {
       const written = said[name] === undefined || said[name] === null ? undefined : form.write(said[name]);
-      return written === undefined ? [] : [[keyOf(name), written]];
+      return written === undefined ? [] : [[toYamlKey(name), written]];
     }),
   );
 }
 
 /** Finds the field that a key means. The API's own names, `memoryMib` and `memory_mib`, are accepted too, with a number in that unit. */
-function findField(fields: Fields, written: string): { name: string; key: string; form: Form } | null {
+function findField(fields: Fields, written: string): { name: string; key: string; form: FieldCodec } | null {
   for (const [name, form] of Object.entries(fields)) {
-    const key = keyOf(name);
+    const key = toYamlKey(name);
     if (written === key) return { name, key, form };
-    if (written === name || written === separated(name, "_")) return { name, key, form: SIZE_UNIT.test(name) ? integer : form };
+    if (written === name || written === splitCamelCase(name, "_")) return { name, key, form: SIZE_UNIT.test(name) ? integer : form };
   }
   return null;
 }
@@ -180,7 +180,7 @@ export function parseJsonFields(json: string): Record<string, unknown> {
   }
 }
 
-function kindOf(value: unknown): string {
+function describeType(value: unknown): string {
   if (value === null || value === undefined) return "nothing";
   if (Array.isArray(value)) return "a list";
   if (typeof value === "object") return "key: value pairs";

@@ -3,7 +3,7 @@ import { type Clock, systemClock } from "./clock.ts";
 import { RoostError } from "./errors.ts";
 
 /** Returns the work's outcome, or throws a `timeout` fault that names it. The work itself goes on after that. To stop it, pass it a signal. */
-export async function within<T>(work: Promise<T>, afterMs: number, what: string, clock: Clock = systemClock): Promise<T> {
+export async function withTimeout<T>(work: Promise<T>, afterMs: number, what: string, clock: Clock = systemClock): Promise<T> {
   let cancel = (): void => {};
   const limit = new Promise<never>((_, reject) => {
     cancel = clock.after(afterMs, () => reject(new RoostError({ kind: "timeout", what, afterMs })));

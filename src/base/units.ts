@@ -2,7 +2,7 @@
  * Sizes and durations as people write them. Binary units are powers of 1024. So are `M` and `G`, as in QEMU, libvirt and LVM.
  */
 
-export type Parsed = { ok: true; value: number } | { ok: false; expected: string };
+export type ParsedQuantity = { ok: true; value: number } | { ok: false; expected: string };
 
 const SIZE_UNITS: Record<string, number> = {
   B: 1,
@@ -17,7 +17,7 @@ const SIZE_UNITS: Record<string, number> = {
 };
 
 /** Bytes of `10GiB`, `1.5 GiB`, `500MB`, in flags, files and settings alike. A bare number means MiB, or bytes if `bare` says so. */
-export function parseBytes(text: string, bare: "MiB" | "B" = "MiB"): Parsed {
+export function parseBytes(text: string, bare: "MiB" | "B" = "MiB"): ParsedQuantity {
   const expected = `a size such as 512MiB or 10GiB (a bare number is ${bare === "B" ? "bytes" : bare})`;
   const match = /^\s*(\d+(?:\.\d+)?)\s*([A-Za-z]*)\s*$/.exec(text);
   if (match === null) return { ok: false, expected };
@@ -29,7 +29,7 @@ export function parseBytes(text: string, bare: "MiB" | "B" = "MiB"): Parsed {
 }
 
 /** The same in MiB. A size that is not a whole number of MiB is refused. */
-export function parseMib(text: string): Parsed {
+export function parseMib(text: string): ParsedQuantity {
   const bytes = parseBytes(text);
   if (!bytes.ok) return bytes;
   const mib = bytes.value / 2 ** 20;
@@ -70,7 +70,7 @@ const DURATION_UNITS: Record<string, number> = { ms: 1, s: 1e3, m: 6e4, h: 3.6e6
 const DURATION_PART = /(\d+(?:\.\d+)?) ?(ms|s|m|h|d|years?)/g;
 
 /** Milliseconds of `500ms`, `30s`, `5m`, `1h30m`, `2d`, `1 year`. A bare number is refused. */
-export function parseDuration(text: string): Parsed {
+export function parseDuration(text: string): ParsedQuantity {
   const trimmed = text.trim();
   const parts = [...trimmed.matchAll(DURATION_PART)];
   if (parts.length === 0 || parts.map(([all]) => all).join("") !== trimmed)
@@ -131,6 +131,6 @@ export function formatDuration(ms: number): string {
 }
 
 /** Says when something ends or has ended: `in 12d4h`, `3d ago`. */
-export function endText(endsMs: number, nowMs: number): string {
+export function formatExpiry(endsMs: number, nowMs: number): string {
   return endsMs > nowMs ? `in ${formatDuration(endsMs - nowMs)}` : `${formatDuration(nowMs - endsMs)} ago`;
 }

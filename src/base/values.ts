@@ -10,18 +10,18 @@
  */
 
 /** The first byte of a value with arrays. No JSON text begins with it. */
-const ATTACHED = 1;
+const ATTACHMENTS_TAG = 1;
 const LENGTH_BYTES = 4;
 /** Most bytes of UTF-8 that one unit of UTF-16 can take. */
-const UTF8_MOST = 3;
+const MAX_UTF8_PER_UNIT = 3;
 /** Encoded values share blocks of this size, because many small allocations burden the garbage collector most. */
 const SLAB_BYTES = 64 * 1024;
 /** A value that may be longer than this gets memory of its own. */
-const ALONE_BYTES = SLAB_BYTES / 2;
+const MAX_POOLED_BYTES = SLAB_BYTES / 2;
 /** Decoded arrays up to this size share a block. Longer ones do not. */
 const SMALL_BYTES = 256;
 const SMALL_SLAB_BYTES = 4 * 1024;
-const NOTHING = new Uint8Array(0);
+const EMPTY_BYTES = new Uint8Array(0);
 
 const encoder = new TextEncoder();
 const decoder = new TextDecoder("utf-8", { fatal: true });
@@ -32,7 +32,7 @@ let slab = new Uint8Array(0);
 let smallSlab = new Uint8Array(0);
 
 /** The path from the outermost object inwards, then the array's length. */
-type Place = (string | number)[];
+type AttachmentPath = (string | number)[];
 
 /**
  * Encodes a value. Equal values with their fields in the same order give equal bytes.
@@ -42,19 +42,19 @@ type Place = (string | number)[];
  */
 export function encodeValue(value: unknown, room = 0): Uint8Array {
   const arrays: Uint8Array[] = [];
-  const places: Place[] = [];
-  const plain = detached(value, [], arrays, places);
+  const places: AttachmentPath[] = [];
+  const plain = detachArrays(value, [], arrays, places);
   const text = JSON.stringify(arrays.length === 0 ? plain : [plain, ...places]);
   const head = room + (arrays.length === 0 ? 0 : 1 + LENGTH_BYTES);
   let rest = 0;
   for (const array of arrays) rest += array.length;
 
-  const most = head + text.length * UTF8_MOST + rest;
-  const alone = most > ALONE_BYTES;
-  const bytes = alone ? new Uint8Array(most) : freeOf(most);
+  const most = head + text.length * MAX_UTF8_PER_UNIT + rest;
+  const alone = most > MAX_POOLED_BYTES;
+  const bytes = alone ? new Uint8Array(most) : reserveSlab(most);
   const { written } = encoder.encodeInto(text, bytes.subarray(head));
   if (head > room) {
-    bytes[room] = ATTACHED;
+    bytes[room] = ATTACHMENTS_TAG;
     for (let i = 0; i < LENGTH_BYTES; i++) bytes[room + 1 + i] = written >>> (24 - 8 * i);
   }
   let at = head + written;
@@ -68,7 +68,7 @@ export function encodeValue(value: unknown, room = 0): Uint8Array {
 }
 
 /** The rest of the present block if it has so many bytes, or else a new block. */
-function freeOf(bytes: number): Uint8Array {
+function reserveSlab(bytes: number): Uint8Array {
   if (slab.length < bytes) slab = new Uint8Array(SLAB_BYTES);
   return slab;
 }
@@ -79,8 +79,8 @@ function freeOf(bytes: number): Uint8Array {
  * @throws Error for bytes that `encodeValue` cannot have made
  */
 export function decodeValue(bytes: Uint8Array): unknown {
-  if (bytes[0] !== ATTACHED) return JSON.parse(decoder.decode(bytes));
-  const textLength = textLengthOf(bytes);
+  if (bytes[0] !== ATTACHMENTS_TAG) return JSON.parse(decoder.decode(bytes));
+  const textLength = readJsonLength(bytes);
   const begin = 1 + LENGTH_BYTES;
   let at = begin + textLength;
   if (at > bytes.length) throw new Error(`a text of ${textLength} bytes in ${bytes.length}`);
@@ -92,7 +92,7 @@ export function decodeValue(bytes: Uint8Array): unknown {
     if (!Array.isArray(place) || !Number.isSafeInteger(length) || (length as number) < 0) throw new Error(`place ${i} is none`);
     const end = at + (length as number);
     if (end > bytes.length) throw new Error(`place ${i} ends at ${end} of ${bytes.length} bytes`);
-    attach(root, place as Place, copied(bytes, at, end));
+    attach(root, place as AttachmentPath, copyBytes(bytes, at, end));
     at = end;
   }
   if (at !== bytes.length) throw new Error(`${bytes.length - at} bytes belong to no place`);
@@ -103,23 +103,23 @@ export function decodeValue(bytes: Uint8Array): unknown {
  * True if lists and objects are nested deeper than `limit`. JSON can be read at any depth. But code
  * that later walks through the value needs a stack, and so does encoding it.
  */
-export function isDeeper(value: unknown, limit: number): boolean {
+export function exceedsDepth(value: unknown, limit: number): boolean {
   if (typeof value !== "object" || value === null || value instanceof Uint8Array) return false;
   if (limit === 0) return true;
-  if (Array.isArray(value)) return value.some((item) => isDeeper(item, limit - 1));
+  if (Array.isArray(value)) return value.some((item) => exceedsDepth(item, limit - 1));
   // Do not make an array of the fields: every node calls this for each command.
-  for (const name in value) if (isDeeper((value as Record<string, unknown>)[name], limit - 1)) return true;
+  for (const name in value) if (exceedsDepth((value as Record<string, unknown>)[name], limit - 1)) return true;
   return false;
 }
 
-function textLengthOf(bytes: Uint8Array): number {
+function readJsonLength(bytes: Uint8Array): number {
   let length = 0;
   for (let i = 0; i < LENGTH_BYTES; i++) length = length * 256 + (bytes[1 + i] ?? 0);
   return length;
 }
 
 /** The value with null in place of its arrays. Returns the same object if it has none. */
-function detached(value: unknown, way: Place, arrays: Uint8Array[], places: Place[]): unknown {
+function detachArrays(value: unknown, way: AttachmentPath, arrays: Uint8Array[], places: AttachmentPath[]): unknown {
   if (typeof value !== "object" || value === null) return value;
   if (value instanceof Uint8Array) {
     arrays.push(value);
@@ -136,7 +136,7 @@ function detached(value: unknown, way: Place, arrays: Uint8Array[], places: Plac
     const field = fields[name];
     if (typeof field !== "object" || field === null) continue;
     way.push(name);
-    const plain = detached(field, way, arrays, places);
+    const plain = detachArrays(field, way, arrays, places);
     way.pop();
     if (plain === field) continue;
     copy ??= (Array.isArray(value) ? [...(value as unknown[])] : { ...value }) as Record<string | number, unknown>;
@@ -146,7 +146,7 @@ function detached(value: unknown, way: Place, arrays: Uint8Array[], places: Plac
 }
 
 /** Puts an array in its place, but only where the value has null. A path that leads elsewhere is damage, and must never reach a prototype. */
-function attach(root: unknown[], place: Place, array: Uint8Array): void {
+function attach(root: unknown[], place: AttachmentPath, array: Uint8Array): void {
   let holder: unknown = root;
   let step: string | number = 0;
   for (let i = 0; i < place.length; i++) {
@@ -160,9 +160,9 @@ function attach(root: unknown[], place: Place, array: Uint8Array): void {
   (holder as Record<string | number, unknown>)[step] = array;
 }
 
-function copied(bytes: Uint8Array, begin: number, end: number): Uint8Array {
+function copyBytes(bytes: Uint8Array, begin: number, end: number): Uint8Array {
   const length = end - begin;
-  if (length === 0) return NOTHING;
+  if (length === 0) return EMPTY_BYTES;
   // Do not use `slice`: for a Buffer it returns a view.
   const part = bytes.subarray(begin, end);
   if (length > SMALL_BYTES) return new Uint8Array(part);

@@ -4,16 +4,16 @@
  */
 import type { Network__Output } from "../gen/roost/v1/network.ts";
 
-type Told = Pick<Network__Output, "name" | "subnet" | "gateway" | "mtu" | "hostBridge" | "dns" | "domain" | "fixed">;
+type NetworkInfo = Pick<Network__Output, "name" | "subnet" | "gateway" | "mtu" | "hostBridge" | "dns" | "domain" | "fixed">;
 
 /** For a POSIX shell and the `ip` of iproute2 or BusyBox. */
-export function bootScript(network: Told): string {
+export function bootScript(network: NetworkInfo): string {
   const { name, subnet, gateway, mtu, domain, fixed } = network;
   const [first = "", prefix = ""] = subnet.split("/");
   const listed = fixed
     .map((address) => address.split("="))
     .flatMap(([ip, mac]) => (mac === undefined ? [] : [`    ${mac}) ip=${ip} ;;\n`]));
-  const resolver = [...nameServersOf(network).map((server) => `nameserver ${server}`), ...(domain === "" ? [] : [`search ${domain}`])];
+  const resolver = [...listNameServers(network).map((server) => `nameserver ${server}`), ...(domain === "" ? [] : [`search ${domain}`])];
   const more = [
     // The first network of a VM is its way out.
     ...(gateway === "" ? [] : [`ip route | grep -q '^default' || ip route add default via ${gateway} dev "$nic"`]),
@@ -38,7 +38,7 @@ ${more.map((line) => `  ${line}\n`).join("")}done
 }
 
 /** On a LAN the VMs ask the network's servers themselves. Elsewhere the gateway does it for them. */
-function nameServersOf({ hostBridge, gateway, dns }: Told): readonly string[] {
+function listNameServers({ hostBridge, gateway, dns }: NetworkInfo): readonly string[] {
   if (hostBridge !== "" && dns.length > 0) return dns;
   return gateway === "" ? [] : [gateway];
 }

@@ -2,7 +2,7 @@
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
 
-export interface BrowserAnswer {
+export interface OAuthCallback {
   /** Where the provider has to send the browser. */
   redirectUri: string;
   /** The whole URL that the browser came with. */
@@ -10,7 +10,7 @@ export interface BrowserAnswer {
   close: () => void;
 }
 
-export async function awaitBrowser(): Promise<BrowserAnswer> {
+export async function listenForCallback(): Promise<OAuthCallback> {
   const server = createServer();
   await new Promise<void>((resolve, reject) => {
     server.once("error", reject);

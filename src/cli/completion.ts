@@ -3,17 +3,17 @@ import type { Command } from "commander";
 import { findKind } from "../model/resources.ts";
 
 /** What the last word of a command can be, in addition to subcommands and options: `vms`, `files`, or "" for nothing. */
-type Names = string;
+type CompletionKind = string;
 
-interface Spot {
+interface CompletionSpec {
   /** Words that lead here: `vm list`. */
   path: string[];
   subcommands: { name: string; about: string }[];
   options: { name: string; about: string; takesValue: boolean }[];
-  names: Names;
+  names: CompletionKind;
 }
 
-const NAMES_OF_ARGUMENT: Record<string, Names> = {
+const ARGUMENT_KINDS: Record<string, CompletionKind> = {
   vm: "vms",
   node: "nodes",
   zone: "zones",
@@ -22,14 +22,14 @@ const NAMES_OF_ARGUMENT: Record<string, Names> = {
   image: "images",
 };
 
-function namesOf(command: Command, path: string[]): Names {
+function completionKind(command: Command, path: string[]): CompletionKind {
   const argument = command.registeredArguments[0]?.name();
   if (argument === undefined) return "";
   if (path[0] === "token" && argument === "id") return "tokens";
   if (path[0] === "settings") return "settings";
   if (path[0] === "config") return "config";
   if (path[0] === "context") return "contexts";
-  return NAMES_OF_ARGUMENT[argument] ?? findKind(argument)?.plural ?? "";
+  return ARGUMENT_KINDS[argument] ?? findKind(argument)?.plural ?? "";
 }
 
 function isHidden(command: Command): boolean {
@@ -37,13 +37,13 @@ function isHidden(command: Command): boolean {
 }
 
 /** Every command that people see, the program itself first. */
-export function spotsOf(program: Command): Spot[] {
+export function listCompletionSpecs(program: Command): CompletionSpec[] {
   const globals = program.options.filter((option) => option.long !== "--version");
-  const visit = (command: Command, path: string[]): Spot[] => {
+  const visit = (command: Command, path: string[]): CompletionSpec[] => {
     const shown = command.commands.filter((child) => !isHidden(child));
     const own = command === program ? [] : command.options;
     const options = [...own, ...globals].filter((option) => !option.hidden);
-    const spot: Spot = {
+    const spot: CompletionSpec = {
       path,
       subcommands: shown.map((child) => ({ name: child.name(), about: child.summary() || child.description() })),
       options: [
@@ -54,7 +54,7 @@ export function spotsOf(program: Command): Spot[] {
         })),
         { name: "--help", about: "help", takesValue: false },
       ],
-      names: namesOf(command, path),
+      names: completionKind(command, path),
     };
     return [spot, ...shown.flatMap((child) => [child.name(), ...child.aliases()].flatMap((name) => visit(child, [...path, name])))];
   };
@@ -62,7 +62,7 @@ export function spotsOf(program: Command): Spot[] {
 }
 
 /** Options whose value is a name or a file, wherever they are. */
-const VALUES: Record<string, Names> = {
+const OPTION_KINDS: Record<string, CompletionKind> = {
   "--node": "nodes",
   "--vm": "vms",
   "--file": "files",
@@ -79,7 +79,7 @@ function quote(text: string): string {
 }
 
 export function bashScript(program: Command): string {
-  const spots = spotsOf(program);
+  const spots = listCompletionSpecs(program);
   const withValue = [
     ...new Set(spots.flatMap((spot) => spot.options.filter((option) => option.takesValue).map((option) => option.name))),
   ].toSorted();
@@ -112,7 +112,7 @@ _roost() {
   done
   case "$prev" in
     -o|--output) COMPREPLY=($(compgen -W "table wide json yaml" -- "$cur")); return ;;
-${Object.entries(VALUES)
+${Object.entries(OPTION_KINDS)
   .map(([option, names]) =>
     names === "files"
       ? `    ${option}${option === "--file" ? "|-f" : ""}) COMPREPLY=($(compgen -f -- "$cur")); return ;;`
@@ -148,7 +148,7 @@ ${bashScript(program)}`;
 }
 
 export function fishScript(program: Command): string {
-  const lines = spotsOf(program).flatMap((spot) => {
+  const lines = listCompletionSpecs(program).flatMap((spot) => {
     const here = spot.path.length === 0 ? "__fish_use_subcommand" : `__roost_at ${spot.path.join(" ")}`;
     const head = `complete -c roost -f -n ${quote(here)}`;
     return [

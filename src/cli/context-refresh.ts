@@ -6,12 +6,12 @@ import type { RpcClient } from "../base/rpc/rpc-client.ts";
 import type { ContextFile } from "./context.ts";
 
 /** After this time a context is out of date. */
-const FRESH_MS = 3_600_000;
+const REFRESH_INTERVAL_MS = 3_600_000;
 /** Nodes that take longer to answer are not asked. */
-const ASK_MS = 1_000;
+const QUERY_TIMEOUT_MS = 1_000;
 /** Enough for a majority, without asking too many. */
-const ASKED_MOST = 5;
-const ENDPOINTS_MOST = 16;
+const MAX_QUERIED = 5;
+const MAX_ENDPOINTS = 16;
 
 export interface Member {
   id: string;
@@ -20,20 +20,20 @@ export interface Member {
 }
 
 export function isFresh({ seenMs = 0 }: ContextFile, nowMs: number): boolean {
-  return nowMs - seenMs < FRESH_MS;
+  return nowMs - seenMs < REFRESH_INTERVAL_MS;
 }
 
 /**
  * Returns the updated context, or the old one if too few nodes answer.
  * @param open makes a client of one endpoint, as the context's user
  */
-export async function refreshed(context: ContextFile, nowMs: number, open: (endpoint: string) => RpcClient): Promise<ContextFile> {
-  const asked = context.endpoints.slice(0, ASKED_MOST);
+export async function refreshContext(context: ContextFile, nowMs: number, open: (endpoint: string) => RpcClient): Promise<ContextFile> {
+  const asked = context.endpoints.slice(0, MAX_QUERIED);
   const answers = await Promise.all(
     asked.map(async (endpoint) => {
       const client = open(endpoint);
       try {
-        return await askAt(client);
+        return await queryMembers(client);
       } catch {
         return null;
       } finally {
@@ -41,11 +41,11 @@ export async function refreshed(context: ContextFile, nowMs: number, open: (endp
       }
     }),
   );
-  const members = agreed(answers.map((answer) => answer?.members ?? null));
+  const members = majorityMembers(answers.map((answer) => answer?.members ?? null));
   if (members.length === 0) return { ...context, seenMs: nowMs };
   // Addresses that somebody has chosen, as behind a router, are kept as long as a node answers there.
   const working = asked.filter((_, i) => members.some(({ id }) => id === answers[i]?.nodeId));
-  const endpoints = [...new Set([...working, ...members.map(({ address }) => address)])].slice(0, ENDPOINTS_MOST);
+  const endpoints = [...new Set([...working, ...members.map(({ address }) => address)])].slice(0, MAX_ENDPOINTS);
   const voters = members.filter(({ votes }) => votes).map(({ id }) => id);
   return { ...context, endpoints, nodes: members.map(({ id }) => id), voters, seenMs: nowMs };
 }
@@ -55,17 +55,17 @@ export async function refreshed(context: ContextFile, nowMs: number, open: (endp
  * file on another machine does the same for itself.
  * @param client calls nodes that vote, as the context's user
  */
-export async function ofPresentCa(context: ContextFile, client: RpcClient): Promise<ContextFile> {
+export async function renewForCurrentCa(context: ContextFile, client: RpcClient): Promise<ContextFile> {
   const { ca, cert } = context;
   if (cert === undefined) return context;
-  const limits = { timeoutMs: ASK_MS };
+  const limits = { timeoutMs: QUERY_TIMEOUT_MS };
   const { caCertificate, name: user } = await client.call("UserService", "GetCaller", {}, limits);
-  const [{ X509Certificate }, { certificatesIn, isSignedBy }] = await Promise.all([
+  const [{ X509Certificate }, { splitPem, isSignedBy }] = await Promise.all([
     import("node:crypto"),
     import("../base/rpc/node-certificate.ts"),
   ]);
   // The CA of before is trusted until the change is finished, and not for ever.
-  if (certificatesIn(ca).length === 1 && isSignedBy(new X509Certificate(cert), caCertificate)) return context;
+  if (splitPem(ca).length === 1 && isSignedBy(new X509Certificate(cert), caCertificate)) return context;
   const { createKeyAndRequest } = await import("../base/key-request.ts");
   const { keyPem: key, requestPem: certificateRequest } = await createKeyAndRequest();
   const request = { user, certificateRequest };
@@ -74,7 +74,7 @@ export async function ofPresentCa(context: ContextFile, client: RpcClient): Prom
 }
 
 /** The nodes that more than half of the answers name. Null: no answer. Empty if less than half of the nodes answered. */
-export function agreed(asked: readonly (readonly Member[] | null)[]): Member[] {
+export function majorityMembers(asked: readonly (readonly Member[] | null)[]): Member[] {
   const answers = asked.filter((answer) => answer !== null);
   if (2 * answers.length < asked.length) return [];
   const isMost = (some: readonly Member[]): boolean => 2 * some.length > answers.length;
@@ -87,7 +87,7 @@ export function agreed(asked: readonly (readonly Member[] | null)[]): Member[] {
 }
 
 /** The node that answers, and the nodes that it knows. Nodes that vote come first, because they accept every call. */
-async function askAt(client: RpcClient): Promise<{ nodeId: string; members: Member[] }> {
-  const { endpoints, nodeId } = await client.call("UserService", "GetCaller", {}, { timeoutMs: ASK_MS });
+async function queryMembers(client: RpcClient): Promise<{ nodeId: string; members: Member[] }> {
+  const { endpoints, nodeId } = await client.call("UserService", "GetCaller", {}, { timeoutMs: QUERY_TIMEOUT_MS });
   return { nodeId, members: endpoints.map(({ nodeId: id, address, voter: votes }) => ({ id, address, votes })) };
 }

@@ -3,10 +3,10 @@ import { denied, invalid, RoostError } from "../base/errors.ts";
 import type { CallLimits, RpcClient } from "../base/rpc/rpc-client.ts";
 import { CONFIG_RULES, socketPath } from "../base/config.ts";
 import { formatDuration } from "../base/units.ts";
-import { isFresh, ofPresentCa, refreshed } from "./context-refresh.ts";
+import { isFresh, renewForCurrentCa, refreshContext } from "./context-refresh.ts";
 import { guardDryRun, type Io } from "./io.ts";
-import { tellingDistrust } from "./distrust.ts";
-import { yamlText } from "./output.ts";
+import { withCaMismatchHint } from "./distrust.ts";
+import { toYaml } from "./output.ts";
 
 /** A cluster, and a user of it. `roost context issue` and `roost user token create --out` write such files. */
 export interface ContextFile {
@@ -59,8 +59,8 @@ export async function readContext(io: Io, path: string): Promise<ContextFile> {
   };
 }
 
-export async function contextText(context: ContextFile): Promise<string> {
-  return yamlText(context);
+export async function serializeContext(context: ContextFile): Promise<string> {
+  return toYaml(context);
 }
 
 /** The context that was chosen with `roost context use`; null for the local socket. */
@@ -92,7 +92,7 @@ export interface TargetFlags {
 const TOKEN_VARIABLE = "ROOST_API_TOKEN";
 
 /** The API token that is used instead of the context's own; null: none was given. */
-async function givenToken(io: Io, { tokenFile }: TargetFlags): Promise<string | null> {
+async function readApiToken(io: Io, { tokenFile }: TargetFlags): Promise<string | null> {
   const file = tokenFile ?? io.env[`${TOKEN_VARIABLE}_FILE`];
   const text = file === undefined || file === "" ? io.env[TOKEN_VARIABLE] : file === "-" ? await io.readStdin() : await io.readFile(file);
   return text === undefined || text.trim() === "" ? null : text.trim();
@@ -107,7 +107,7 @@ export async function resolveTarget(io: Io, flags: TargetFlags): Promise<Target>
   if (flags.data !== undefined) return { endpoints: [absolute(socketPath(flags.data))], from: "--data" };
   const flag = flags.context;
   const chosen = flag ?? io.env["ROOST_CONTEXT"];
-  const token = await givenToken(io, flags);
+  const token = await readApiToken(io, flags);
   if (chosen !== undefined && chosen !== "")
     return fromFile(io, { chosen, token, from: flag === undefined ? "ROOST_CONTEXT" : "--context" });
   const socket = io.env["ROOST_SOCKET"];
@@ -129,12 +129,12 @@ export async function resolveTarget(io: Io, flags: TargetFlags): Promise<Target>
 async function fromFile(io: Io, { chosen, token: given, from }: { chosen: string; token: string | null; from: string }): Promise<Target> {
   const path = chosen.includes("/") ? chosen : `${contextsDir(io)}/${chosen}.yaml`;
   const context = await readContext(io, path);
-  if (io.isOpenToOthers(path)) io.err(`warning: other users of this machine can read the key in ${path}: chmod 600 ${path}\n`);
+  if (io.isWorldReadable(path)) io.err(`warning: other users of this machine can read the key in ${path}: chmod 600 ${path}\n`);
   const { endpoints, ca, cert, key, voters } = context;
   const token = given ?? context.token;
   if (token === undefined && (cert === undefined || key === undefined))
     throw invalid(path, "has neither a certificate with its key nor a token", CONTEXT_HINT);
-  if (token === undefined) await mindItsEnd(io, context, path);
+  if (token === undefined) await warnIfExpiring(io, context, path);
   const nodes = token === undefined ? context.nodes : (voters ?? context.nodes);
   return {
     endpoints,
@@ -147,7 +147,7 @@ async function fromFile(io: Io, { chosen, token: given, from }: { chosen: string
 }
 
 /** When the context's certificate ends, wall clock ms, and its user. Null if it cannot be read; then TLS reports what is wrong. */
-export async function certificateOf({ cert }: Pick<ContextFile, "cert">): Promise<{ user: string; endsMs: number } | null> {
+export async function readContextCertificate({ cert }: Pick<ContextFile, "cert">): Promise<{ user: string; endsMs: number } | null> {
   if (cert === undefined) return null;
   const { X509Certificate } = await import("node:crypto");
   try {
@@ -158,11 +158,11 @@ export async function certificateOf({ cert }: Pick<ContextFile, "cert">): Promis
   }
 }
 
-const WARNING_MS = 30 * 86_400_000;
+const EXPIRY_WARNING_MS = 30 * 86_400_000;
 
 /** Users' certificates are not renewed automatically, because their owners decide where the keys are. */
-async function mindItsEnd(io: Io, context: ContextFile, path: string): Promise<void> {
-  const certificate = await certificateOf(context);
+async function warnIfExpiring(io: Io, context: ContextFile, path: string): Promise<void> {
+  const certificate = await readContextCertificate(context);
   if (certificate === null) return;
   const { user, endsMs } = certificate;
   const leftMs = endsMs - io.nowMs();
@@ -173,7 +173,7 @@ async function mindItsEnd(io: Io, context: ContextFile, path: string): Promise<v
       `\`${issue}\`, run as root on a node or with a valid context, makes a new one`,
     );
   }
-  if (leftMs > WARNING_MS) return;
+  if (leftMs > EXPIRY_WARNING_MS) return;
   io.err(
     `warning: the certificate in ${path} ends in ${formatDuration(leftMs)}; until then you can use it for \`${issue}\`, which makes a new one\n`,
   );
@@ -187,44 +187,44 @@ function absolute(path: string): string {
 export async function connect({ endpoints, tls, token, nodes }: Target): Promise<RpcClient> {
   const { createClient } = await import("../base/rpc/rpc-client.ts");
   const client = createClient({ endpoints, tls, ...(token === undefined ? {} : { token }), ...(nodes === undefined ? {} : { nodes }) });
-  return tls === undefined ? client : tellingDistrust(client, endpoints, tls.ca);
+  return tls === undefined ? client : withCaMismatchHint(client, endpoints, tls.ca);
 }
 
 /** Asks the nodes for the members of the cluster, if the last time is long ago. The user notices nothing of this. */
-export async function keepFresh(io: Io, { file, ...target }: Target): Promise<void> {
+export async function refreshIfStale(io: Io, { file, ...target }: Target): Promise<void> {
   if (file === undefined || isFresh(file.context, io.nowMs())) return;
   const { createClient } = await import("../base/rpc/rpc-client.ts");
-  const known = await refreshed(file.context, io.nowMs(), (endpoint) => createClient({ ...target, endpoints: [endpoint] }));
-  const context = await withPresentCa(known, target);
+  const known = await refreshContext(file.context, io.nowMs(), (endpoint) => createClient({ ...target, endpoints: [endpoint] }));
+  const context = await withCurrentCa(known, target);
   // The file may be in a folder that this user cannot write.
-  await io.writeFile(file.path, await contextText(context)).catch(() => {});
+  await io.writeFile(file.path, await serializeContext(context)).catch(() => {});
 }
 
 /** The same context, if the nodes that vote do not answer. It is tried again at the next refresh. */
-async function withPresentCa(context: ContextFile, target: Omit<Target, "file">): Promise<ContextFile> {
+async function withCurrentCa(context: ContextFile, target: Omit<Target, "file">): Promise<ContextFile> {
   const { voters = [], endpoints } = context;
   if (target.token !== undefined || voters.length === 0) return context;
   const { createClient } = await import("../base/rpc/rpc-client.ts");
   const client = createClient({ ...target, endpoints, nodes: voters });
-  return await ofPresentCa(context, client)
+  return await renewForCurrentCa(context, client)
     .catch(() => context)
     .finally(() => client.close());
 }
 
 /** The id of a key that only this process has. */
-const LASTING_MS = 30 * 24 * 3_600_000;
+const FAILOVER_CERT_TTL_MS = 30 * 24 * 3_600_000;
 
 /**
  * A client that continues if the called node goes away. Over a socket it gets a certificate of its own, with which it can call the other nodes. A
  * context already names several. The caller must close it.
  */
-export async function connectLasting(
+export async function connectWithFailover(
   io: Io,
   flags: TargetFlags,
   { client, limits }: { client: RpcClient; limits: CallLimits },
 ): Promise<RpcClient> {
   const { createClient } = await import("../base/rpc/rpc-client.ts");
-  const target = await lastingTarget(io, flags, { client, limits }).catch(async (thrown: unknown) => {
+  const target = await failoverTarget(io, flags, { client, limits }).catch(async (thrown: unknown) => {
     // A node that does not vote gives out no certificates. Its own socket is all that root has there.
     if (thrown instanceof RoostError && thrown.fault.kind === "precondition") return await resolveTarget(io, flags);
     throw thrown;
@@ -233,17 +233,20 @@ export async function connectLasting(
 }
 
 /** A client of exactly one node, even if a context names several. The caller must close it. */
-export async function connectTo(
+export async function connectToNode(
   io: Io,
   flags: TargetFlags,
   session: { client: RpcClient; limits: CallLimits },
   node: { id: string; apiAddress: string },
 ): Promise<RpcClient> {
   const { createClient } = await import("../base/rpc/rpc-client.ts");
-  return guardDryRun(io, createClient({ ...(await lastingTarget(io, flags, session)), endpoints: [node.apiAddress], serverName: node.id }));
+  return guardDryRun(
+    io,
+    createClient({ ...(await failoverTarget(io, flags, session)), endpoints: [node.apiAddress], serverName: node.id }),
+  );
 }
 
-async function lastingTarget(
+async function failoverTarget(
   io: Io,
   flags: TargetFlags,
   { client, limits }: { client: RpcClient; limits: CallLimits },
@@ -253,7 +256,7 @@ async function lastingTarget(
   const { createKeyAndRequest } = await import("../base/key-request.ts");
   const { keyPem: key, requestPem: certificateRequest } = await createKeyAndRequest();
   // The certificate is for the caller: root of this node.
-  const request = { user: "", certificateRequest, ttlMs: LASTING_MS };
+  const request = { user: "", certificateRequest, ttlMs: FAILOVER_CERT_TTL_MS };
   const { endpoints, caCertificate: ca, certificate: cert } = await client.call("ClusterService", "IssueCertificate", request, limits);
   return { endpoints: [...target.endpoints, ...endpoints], tls: { ca, cert, key } };
 }

@@ -7,12 +7,12 @@ import type { Violation } from "../base/errors.ts";
 export interface DefinitionFile<T> {
   definitions: T[];
   /** Faults in the form of the file, with the index of their definition. There may be several at one place. */
-  faults: FileFault[];
+  faults: FileViolation[];
   /** The place of a field in the file, such as `vm.yaml:4:9`. If the field is missing, the place of the nearest part around it. */
-  locate: (index: number, field: string) => Place;
+  locate: (index: number, field: string) => FilePosition;
 }
 
-interface FileFault {
+interface FileViolation {
   index: number;
   field: string;
   message: string;
@@ -31,7 +31,7 @@ const VMS: FileKind<DefinitionInput> = { list: "vms", name: "VM", hint: "roost h
 
 export const parseVmFile = (name: string, text: string): Promise<DefinitionFile<DefinitionInput>> => parseFile(name, text, VMS);
 
-export interface Place {
+export interface FilePosition {
   text: string;
   line: number;
   column: number;
@@ -47,7 +47,7 @@ export async function parseFile<T>(name: string, text: string, kind: FileKind<T>
   const lines = new LineCounter();
   const parsed = parseAllDocuments(text, { lineCounter: lines, prettyErrors: false });
   const documents = Array.isArray(parsed) ? parsed : [];
-  const place = (offset: number): Place => {
+  const place = (offset: number): FilePosition => {
     const { line, col } = lines.linePos(offset);
     return { text: `${name}:${line}:${col}`, line, column: col };
   };
@@ -75,27 +75,27 @@ export async function parseFile<T>(name: string, text: string, kind: FileKind<T>
   if (roots.length === 0) throw invalid(name, `expected at least one ${kind.name} definition, found none`, kind.hint);
 
   const definitions: T[] = [];
-  const faults: FileFault[] = [];
+  const faults: FileViolation[] = [];
   roots.forEach(({ plain }, index) => {
     const { input, violations } = kind.read(plain);
     definitions.push(input);
     for (const { field, message } of violations) faults.push({ index, field, message });
   });
 
-  const locate = (index: number, field: string): Place => {
+  const locate = (index: number, field: string): FilePosition => {
     let at: unknown = roots[index]?.node;
-    let offset = offsetOf(at) ?? 0;
+    let offset = nodeOffset(at) ?? 0;
     for (const part of field.matchAll(/[^.[\]]+/g)) {
       let next: unknown;
       if (isMap(at)) {
         const pair = at.items.find((item) => isScalar(item.key) && String(item.key.value) === part[0]);
         next = pair?.value;
         // Use the place of the key, because the value may be on another line, or missing.
-        offset = offsetOf(pair?.key) ?? offset;
+        offset = nodeOffset(pair?.key) ?? offset;
         if (pair === undefined) break;
       } else if (isSeq(at)) {
         next = at.items[Number(part[0])];
-        offset = offsetOf(next) ?? offset;
+        offset = nodeOffset(next) ?? offset;
       }
       if (next === undefined || next === null) break;
       at = next;
@@ -105,7 +105,7 @@ export async function parseFile<T>(name: string, text: string, kind: FileKind<T>
   return { definitions, faults, locate };
 }
 
-function offsetOf(node: unknown): number | null {
+function nodeOffset(node: unknown): number | null {
   const range = typeof node === "object" && node !== null && "range" in node ? node.range : null;
   return Array.isArray(range) && typeof range[0] === "number" ? range[0] : null;
 }

@@ -2,14 +2,14 @@
 import { asRoostError, denied } from "../base/errors.ts";
 import type { RpcClient } from "../base/rpc/rpc-client.ts";
 
-const LOOK_MS = 1_000;
+const PROBE_TIMEOUT_MS = 1_000;
 
 /** The same client. If no node can be called, it looks whether their certificates are the reason, and says so. */
-export function tellingDistrust(client: RpcClient, endpoints: readonly string[], ca: string): RpcClient {
+export function withCaMismatchHint(client: RpcClient, endpoints: readonly string[], ca: string): RpcClient {
   const explained = async (thrown: unknown): Promise<unknown> => {
     if (asRoostError(thrown).fault.kind !== "unavailable") return thrown;
-    const { isDistrusted } = await import("../base/rpc/shown-certificates.ts");
-    const answers = await Promise.all(endpoints.map((endpoint) => isDistrusted(endpoint, ca, LOOK_MS)));
+    const { hasCaMismatch } = await import("../base/rpc/shown-certificates.ts");
+    const answers = await Promise.all(endpoints.map((endpoint) => hasCaMismatch(endpoint, ca, PROBE_TIMEOUT_MS)));
     const strange = endpoints.filter((_, i) => answers[i] === true);
     if (strange.length === 0) return thrown;
     return denied(

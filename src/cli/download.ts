@@ -5,7 +5,7 @@ import { sleep } from "../base/sleep.ts";
 import type { Image__Output } from "../gen/roost/v1/image.ts";
 import { EXIT, Exit } from "./exit.ts";
 import type { Session } from "./session.ts";
-import { AGAIN_MS, PATIENCE_MS, TransferText } from "./transfer.ts";
+import { TRANSFER_RETRY_MS, TRANSFER_TIMEOUT_MS, TransferProgress } from "./transfer.ts";
 
 /** @throws RoostError `damaged` if the bytes do not have the image's checksum. They have been written by then. */
 export async function downloadImage(
@@ -14,7 +14,7 @@ export async function downloadImage(
   write: (bytes: Uint8Array) => Promise<void>,
 ): Promise<void> {
   const hash = createHash(checksum.length === 128 ? "sha512" : "sha256");
-  const text = new TransferText(io, name, "received");
+  const text = new TransferProgress(io, name, "received");
   let received = 0;
   let total = Infinity;
   for (let heardMs = io.nowMs(); received < total;) {
@@ -30,13 +30,13 @@ export async function downloadImage(
         received += data.length;
         total = totalBytes;
         heardMs = io.nowMs();
-        text.tell(received, total);
+        text.report(received, total);
       }
       if (received < total) throw unavailable("the image ended too early");
     } catch (thrown) {
       if (io.signal.aborted) throw new Exit(EXIT.interrupted);
-      if (received === 0 || !isRetryable(asRoostError(thrown).fault) || io.nowMs() - heardMs > PATIENCE_MS) throw thrown;
-      await sleep(AGAIN_MS, io.signal);
+      if (received === 0 || !isRetryable(asRoostError(thrown).fault) || io.nowMs() - heardMs > TRANSFER_TIMEOUT_MS) throw thrown;
+      await sleep(TRANSFER_RETRY_MS, io.signal);
     }
   }
   if (checksum !== "" && hash.digest("hex") !== checksum)

@@ -4,14 +4,14 @@
  */
 import { type Command, Option } from "commander";
 import { asRoostError, precondition } from "../base/errors.ts";
-import { plain } from "../base/plain-text.ts";
+import { sanitize } from "../base/plain-text.ts";
 import { isReadMethod } from "../base/rpc/read-methods.ts";
 import type { RpcClient } from "../base/rpc/rpc-client.ts";
 import type { DryRunResult } from "../base/dry-run-result.ts";
 import { EXIT, Exit } from "./exit.ts";
 import type { Handlers } from "./handlers.ts";
 import type { ActiveDryRun, Io } from "./io.ts";
-import { isForPeople, parseFormat, printValue } from "./output.ts";
+import { isHumanFormat, parseFormat, printValue } from "./output.ts";
 import type { GlobalOptions } from "./session.ts";
 
 /** Commands that change nothing, by their last word or their full name. */
@@ -117,13 +117,13 @@ export class DryRun implements ActiveDryRun {
         const path = `/roost.v1.${service}/${method}`;
         if (isReadMethod(method)) return await client.call(service, method, request, limits);
         const { serviceDefinition } = await import("../base/rpc/rpc.ts");
-        const { toJson, typesOf } = await import("../base/rpc/json.ts");
+        const { toJson, getMethodTypes } = await import("../base/rpc/json.ts");
         const codec = serviceDefinition(`roost.v1.${service}`)[method]!;
         const { response, effects, events, skipped } = await client
           .call("DryRunService", "DryRun", { method: path, request: codec.requestSerialize(request) }, limits)
           .catch(explainOldNode);
         const decoded = response === undefined ? null : (codec.responseDeserialize(Buffer.from(response)) as object);
-        this.#results.push({ response: decoded && toJson(typesOf(path).response, decoded), effects, events, skipped });
+        this.#results.push({ response: decoded && toJson(getMethodTypes(path).response, decoded), effects, events, skipped });
         if (decoded === null) throw new Exit(EXIT.ok);
         return decoded as never;
       },
@@ -137,7 +137,7 @@ export class DryRun implements ActiveDryRun {
   async report(exitCode: number): Promise<void> {
     if (this.#active === null || this.#active.hasOwnPreview || (exitCode !== EXIT.ok && this.#results.length === 0)) return;
     const { format } = this.#active;
-    if (!isForPeople(format)) return await printValue(this.#realIo, format, this.#results);
+    if (!isHumanFormat(format)) return await printValue(this.#realIo, format, this.#results);
     const lines = this.#results.flatMap(({ events, effects, skipped }) => [
       ...events
         .filter(({ kind }) => !kind.startsWith("job."))
@@ -145,7 +145,7 @@ export class DryRun implements ActiveDryRun {
       ...effects.map(({ vms, action }) => `${vms.join(", ")} would ${action}`),
       ...skipped.map((step) => `Would ${step}`),
     ]);
-    this.#realIo.out((lines.length === 0 ? ["No changes"] : lines).map((line) => `${plain(line)}\n`).join(""));
+    this.#realIo.out((lines.length === 0 ? ["No changes"] : lines).map((line) => `${sanitize(line)}\n`).join(""));
     this.#realIo.err("Dry run: nothing was changed.\n");
   }
 

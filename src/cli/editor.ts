@@ -2,7 +2,7 @@
 import { mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { runOnTerminal } from "../base/process/on-terminal.ts";
+import { runInteractiveWith } from "../base/process/on-terminal.ts";
 import type { Draft } from "./io.ts";
 
 /** Makes a file that only this user can read. It stays until it is discarded, so that nothing is lost if something goes wrong. */
@@ -13,7 +13,7 @@ export async function openDraft(name: string, text: string): Promise<Draft> {
   return {
     path,
     async edit() {
-      await runOnTerminal(process.env["VISUAL"] || process.env["EDITOR"] || "vi", path);
+      await runInteractiveWith(process.env["VISUAL"] || process.env["EDITOR"] || "vi", path);
       return await readFile(path, "utf8");
     },
     discard: () => rm(folder, { recursive: true, force: true }),

@@ -1,8 +1,8 @@
 /** Exit codes (docs/cli-json.md), and how errors are printed. */
-import { asRoostError, describe } from "../base/errors.ts";
-import type { Fault, RoostError } from "../base/errors.ts";
-import { plainLines } from "../base/plain-text.ts";
-import { paint } from "./io.ts";
+import { asRoostError, describeError } from "../base/errors.ts";
+import type { ErrorInfo, RoostError } from "../base/errors.ts";
+import { sanitizeLines } from "../base/plain-text.ts";
+import { colorize } from "./io.ts";
 import type { Io } from "./io.ts";
 
 export const EXIT = {
@@ -19,7 +19,7 @@ export const EXIT = {
   interrupted: 130,
 } as const;
 
-const CODE: Record<Fault["kind"], number> = {
+const EXIT_BY_KIND: Record<ErrorInfo["kind"], number> = {
   invalid: EXIT.usage,
   "not-found": EXIT.notFound,
   exists: EXIT.precondition,
@@ -45,22 +45,22 @@ export class Exit extends Error {
   }
 }
 
-export function exitCodeOf(error: RoostError): number {
-  return CODE[error.fault.kind];
+export function toExitCode(error: RoostError): number {
+  return EXIT_BY_KIND[error.fault.kind];
 }
 
 /** Prints what is wrong, where, and what to do. `subject` is the item that failed, if there are several. */
 export function printError(io: Io, thrown: unknown, subject?: string): number {
   const error = asRoostError(thrown);
-  const head = paint(io, "red", "error:", "err");
+  const head = colorize(io, "red", "error:", "err");
   const who = subject === undefined ? "" : ` ${subject}:`;
   const { fault } = error;
   if (fault.kind === "invalid" && fault.violations.length > 1) {
     io.err(`${head}${who} ${fault.violations.length} faults\n`);
-    for (const { field, message } of fault.violations) io.err(`  ${plainLines(field === "" ? message : `${field}: ${message}`)}\n`);
+    for (const { field, message } of fault.violations) io.err(`  ${sanitizeLines(field === "" ? message : `${field}: ${message}`)}\n`);
   } else {
-    io.err(`${head}${who} ${plainLines(describe(fault))}\n`);
+    io.err(`${head}${who} ${sanitizeLines(describeError(fault))}\n`);
   }
-  if (error.hint !== undefined) io.err(`${paint(io, "cyan", "hint:", "err")} ${plainLines(error.hint)}\n`);
-  return exitCodeOf(error);
+  if (error.hint !== undefined) io.err(`${colorize(io, "cyan", "hint:", "err")} ${sanitizeLines(error.hint)}\n`);
+  return toExitCode(error);
 }

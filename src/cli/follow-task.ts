@@ -1,13 +1,13 @@
 /** `--wait`: follows a task to its end, job by job. If the task fails and another one continues, it follows that one. */
 import { RoostError } from "../base/errors.ts";
-import { Speed } from "../base/speed.ts";
+import { TransferRate } from "../base/speed.ts";
 import { formatDuration } from "../base/units.ts";
 import type { Task__Output } from "../gen/roost/v1/task.ts";
 import { EXIT, Exit } from "./exit.ts";
-import { isDryRun, paint } from "./io.ts";
+import { isDryRun, colorize } from "./io.ts";
 import type { Session } from "./session.ts";
-import { speedText, taskLine } from "./task-text.ts";
-import { watching } from "./watching.ts";
+import { formatSpeed, formatTaskLine } from "./task-text.ts";
+import { watchWithRetry } from "./watching.ts";
 
 export interface FollowOptions {
   /** If another task continues this one (the next attempt of a start, the start of a restart), this is not the end. */
@@ -25,23 +25,23 @@ export async function followTask(session: Session, task: { id: string; name: str
   const goal = options.goal ?? "done";
   let { id } = task;
   let told = "";
-  const speed = new Speed();
+  const speed = new TransferRate();
   for (;;) {
     let ended: Task__Output | null = null;
     const follow = { task: id };
-    for await (const { task: now } of watching(session, deadlineMs, (limits) =>
+    for await (const { task: now } of watchWithRetry(session, deadlineMs, (limits) =>
       session.client.watch("TaskService", "WatchTask", follow, limits),
     )) {
       if (now === null) continue;
-      const doing = taskLine(io, now);
+      const doing = formatTaskLine(io, now);
       const line = `${now.id} ${now.action}: ${doing}`;
       const bytes =
         now.endedAtMs === 0 ? now.jobs.find(({ state, progress }) => state === "sent" && progress?.unit === "bytes")?.progress : null;
-      const pace = speedText(bytes === null || bytes === undefined ? null : speed.of(bytes, io.nowMs()));
+      const pace = formatSpeed(bytes === null || bytes === undefined ? null : speed.estimate(bytes, io.nowMs()));
       const isBetweenJobs = told !== "" && now.endedAtMs === 0 && doing === now.state;
       if (line !== told && !isBetweenJobs) {
         told = line;
-        const at = paint(io, "dim", `+${((io.nowMs() - startMs) / 1000).toFixed(1)}s`, "err");
+        const at = colorize(io, "dim", `+${((io.nowMs() - startMs) / 1000).toFixed(1)}s`, "err");
         io.err(`${at} ${task.name}: ${line}${pace}\n`);
       }
       if (now.endedAtMs === 0) continue;
@@ -56,10 +56,10 @@ export async function followTask(session: Session, task: { id: string; name: str
     if (ended.state === goal) return;
     const how = ended.state === "failed" ? "failed" : `is ${ended.state}`;
     io.err(
-      `${paint(io, "red", "error:", "err")} ${ended.action} of ${task.name} ${how}${ended.error === null ? "" : `: ${ended.error.message}`}\n`,
+      `${colorize(io, "red", "error:", "err")} ${ended.action} of ${task.name} ${how}${ended.error === null ? "" : `: ${ended.error.message}`}\n`,
     );
     const todo = ended.error === null || ended.error.hint === "" ? "" : `${ended.error.hint}; `;
-    io.err(`${paint(io, "cyan", "hint:", "err")} ${todo}roost task show ${ended.id}\n`);
+    io.err(`${colorize(io, "cyan", "hint:", "err")} ${todo}roost task show ${ended.id}\n`);
     throw new Exit(EXIT.goal);
   }
   throw new RoostError(

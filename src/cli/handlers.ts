@@ -28,10 +28,10 @@ export interface Handlers {
   install: () => Promise<string[]>;
   uninstall: (options: { onlyNetworks: boolean }) => Promise<string[]>;
   /** Gives this host's node another version of roost. Throws if the earlier one had to be restored. */
-  upgrade: (file: string, dataDir: string) => Promise<UpgradeAnswer>;
+  upgrade: (file: string, dataDir: string) => Promise<UpgradeResult>;
   /** Waits for the end of the process that upgrades the node, and finishes the upgrade if that process has not. */
-  succeedUpgrade: (dataDir: string, pid: number) => Promise<void>;
-  openToSend: (path: string) => Promise<FileAnswer>;
+  superviseUpgrade: (dataDir: string, pid: number) => Promise<void>;
+  openToSend: (path: string) => Promise<UploadSource>;
   /** The packages in this program, with their licences. */
   licenses: () => Promise<string>;
   /** The feature level of this program. */
@@ -40,7 +40,7 @@ export interface Handlers {
   recover: (options: RecoverOptions) => Promise<RecoverReport>;
   rejoin: (options: { dataDir: string; address: string; yes: boolean; acceptLoss: boolean }) => Promise<RejoinReport>;
   /** Problems that prevent this host from being a good node. Needs no agent. */
-  checkHost: (flags: DaemonOptions["flags"]) => Promise<HostFindingAnswer[]>;
+  checkHost: (flags: DaemonOptions["flags"]) => Promise<HostFindingResult[]>;
   /** For a stopped agent. `addresses`: by the names of the nodes. */
   readdress: (options: { dataDir: string; addresses: ReadonlyMap<string, string> }) => Promise<ReaddressReport>;
   restore: (options: {
@@ -53,22 +53,22 @@ export interface Handlers {
     yes: boolean;
   }) => Promise<RestoreReport>;
   /** Paths of files, `-` for standard input. */
-  schedulerPlan: (files: { cluster: string; request: string }) => Promise<OfflineAnswer>;
+  schedulerPlan: (files: { cluster: string; request: string }) => Promise<OfflineResult>;
   schedulerExplain: (
     files: { cluster: string; request: string },
     question: { vm: string; whyNot: string | null },
-  ) => Promise<OfflineAnswer>;
+  ) => Promise<OfflineResult>;
   /** Makes the plan of a request again, and compares it with an earlier answer. Without a request, uses the recording in the cluster's file. */
-  schedulerReplay: (files: { cluster: string; request: string | null }, options: ReplayOptions) => Promise<OfflineAnswer>;
+  schedulerReplay: (files: { cluster: string; request: string | null }, options: ReplayOptions) => Promise<OfflineResult>;
   /** Migrations that spread the load of a cluster in a file. Null: no limit; `minGain` absent: the default. */
   schedulerRebalance: (
     cluster: string,
     options: { maxMib: number | null; maxSteps: number | null; minGain?: number },
-  ) => Promise<OfflineAnswer>;
-  schedulerWhatIf: (cluster: string, script: string) => Promise<OfflineAnswer>;
+  ) => Promise<OfflineResult>;
+  schedulerWhatIf: (cluster: string, script: string) => Promise<OfflineResult>;
 }
 
-export interface UpgradeAnswer {
+export interface UpgradeResult {
   node: string;
   /** For people: `0.1.0 (abcdef0)`. */
   from: string;
@@ -78,7 +78,7 @@ export interface UpgradeAnswer {
 }
 
 /** A file that is sent in parts. */
-export interface FileAnswer {
+export interface UploadSource {
   /** In hex. */
   sha256: string;
   size: number;
@@ -97,12 +97,12 @@ export interface ReplayOptions {
 }
 
 /** The answer of a command without a cluster: data for programs, a table for people. */
-export interface OfflineAnswer {
+export interface OfflineResult {
   json: unknown;
   table: { head: string[]; rows: string[][] };
 }
 
-export interface HostFindingAnswer {
+export interface HostFindingResult {
   code: string;
   severity: "error" | "warning";
   what: string;

@@ -2,8 +2,8 @@
  * Writes control characters, and characters that change the direction of text, as `\u001b`. Labels, file names and errors of other programs come from
  * people who must not control the user's terminal. Colours and the meaning of JSON stay.
  */
-export function harmless(text: string): string {
-  return text.replace(OBEYED, (found) => {
+export function escapeControl(text: string): string {
+  return text.replace(CONTROL_PATTERN, (found) => {
     const code = found.charCodeAt(0);
     const isColour = code === ESCAPE && found.length > 1;
     return isColour ? found : `\\u${code.toString(16).padStart(4, "0")}${found.slice(1)}`;
@@ -12,4 +12,4 @@ export function harmless(text: string): string {
 
 const ESCAPE = 0x1b;
 /** Matches a colour; or any control character except tab and line feed; or a character that changes the direction of text or ends a line. */
-const OBEYED = /\p{Cc}\[\d*m|[^\P{Cc}\t\n]|[\p{Bidi_Control}\p{Zl}\p{Zp}]/gu;
+const CONTROL_PATTERN = /\p{Cc}\[\d*m|[^\P{Cc}\t\n]|[\p{Bidi_Control}\p{Zl}\p{Zp}]/gu;

@@ -22,7 +22,7 @@ export interface RawIo {
   /** Resolves when the bytes are taken. */
   write: (bytes: Uint8Array) => Promise<void>;
   /** From now on each key comes as it is pressed, Ctrl-C too. Returns how to end that; null if standard input is no terminal. */
-  takeKeys: () => (() => void) | null;
+  enterRawMode: () => (() => void) | null;
 }
 
 export interface ActiveDryRun {
@@ -49,7 +49,7 @@ export interface Io {
   readFile: (path: string) => Promise<string>;
   writeFile: (path: string, text: string) => Promise<void>;
   /** Whether other users of this machine can read that file; null: the target of standard output. Nobody else can read a pipe or a terminal. */
-  isOpenToOthers: (path: string | null) => boolean;
+  isWorldReadable: (path: string | null) => boolean;
   /** Writes a file completely or not at all, readable only by its owner. Refuses if it exists already. */
   createFile: (path: string) => Promise<NewFile>;
   readStdin: () => Promise<string>;
@@ -81,16 +81,16 @@ export function guardDryRun(io: Io, client: RpcClient): RpcClient {
   return io.dryRun?.()?.wrap(client) ?? client;
 }
 
-const CODES = { bold: 1, dim: 2, red: 31, green: 32, yellow: 33, cyan: 36 } as const;
-export type Colour = keyof typeof CODES;
+const ANSI_CODES = { bold: 1, dim: 2, red: 31, green: 32, yellow: 33, cyan: 36 } as const;
+export type Color = keyof typeof ANSI_CODES;
 
 /** Colours only on a terminal; https://no-color.org */
-export function paint(io: Io, colour: Colour, text: string, where: "out" | "err" = "out"): string {
+export function colorize(io: Io, colour: Color, text: string, where: "out" | "err" = "out"): string {
   const on = (where === "out" ? io.isTerminal : io.isErrTerminal) && (io.env["NO_COLOR"] ?? "") === "" && io.env["TERM"] !== "dumb";
-  return on ? `\u001b[${CODES[colour]}m${text}\u001b[0m` : text;
+  return on ? `\u001b[${ANSI_CODES[colour]}m${text}\u001b[0m` : text;
 }
 
 /** Returns a function that paints each state in its colour, and leaves other states plain. */
-export function statePainter(colours: Readonly<Record<string, Colour>>): (io: Io, state: string) => string {
-  return (io, state) => (colours[state] === undefined ? state : paint(io, colours[state], state));
+export function statePainter(colours: Readonly<Record<string, Color>>): (io: Io, state: string) => string {
+  return (io, state) => (colours[state] === undefined ? state : colorize(io, colours[state], state));
 }

@@ -2,10 +2,10 @@
 import { invalid } from "../base/errors.ts";
 import type { Io } from "./io.ts";
 
-const VARIABLE = "ROOST_TOKEN";
+const TOKEN_VARIABLE = "ROOST_TOKEN";
 
 export const TOKEN_HELP = `
-The command asks for the token of \`roost token create\`. A script can give it in --token-file FILE, on standard input, or in ${VARIABLE}, but not as an argument:
+The command asks for the token of \`roost token create\`. A script can give it in --token-file FILE, on standard input, or in ${TOKEN_VARIABLE}, but not as an argument:
 every user of this host could read it there, and join before this node does.
 `;
 
@@ -24,9 +24,9 @@ export async function readToken(io: Io, { file, argument }: { file: string | und
       "run `roost join` without it; the command asks for the token, or reads it from --token-file FILE or standard input. Somebody may have seen this token: revoke it with `roost token revoke`, and make another",
     );
   }
-  const given = file === undefined ? io.env[VARIABLE] : file === "-" ? await io.readStdin() : await io.readFile(file);
+  const given = file === undefined ? io.env[TOKEN_VARIABLE] : file === "-" ? await io.readStdin() : await io.readFile(file);
   // Processes that this one starts do not need it.
-  delete io.env[VARIABLE];
+  delete io.env[TOKEN_VARIABLE];
   const text = given ?? (io.askSecret === null ? await io.readStdin() : await io.askSecret("Join token: "));
   if (text.trim() !== "") return text.trim();
   throw invalid("", "no join token was given", "`roost token create` on a node of the cluster prints one");

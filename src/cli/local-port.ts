@@ -24,7 +24,7 @@ export async function openLocalPort(
     sockets.add(socket);
     socket.on("error", () => {}); // it closes, too
     socket.once("close", () => sockets.delete(socket));
-    carry(client, door, socket, signal).catch((thrown: unknown) => failed(asRoostError(thrown)));
+    relay(client, door, socket, signal).catch((thrown: unknown) => failed(asRoostError(thrown)));
   });
   await new Promise<void>((resolve, reject) => {
     server.once("error", (error) => reject(precondition(`port ${port}: ${error.message}`)));
@@ -40,7 +40,7 @@ export async function openLocalPort(
   };
 }
 
-async function carry(client: RpcClient, door: Partial<ConsoleTarget>, socket: Socket, signal: AbortSignal): Promise<void> {
+async function relay(client: RpcClient, door: Partial<ConsoleTarget>, socket: Socket, signal: AbortSignal): Promise<void> {
   const gone = new AbortController();
   socket.once("close", () => gone.abort());
   const more = async function* (): AsyncGenerator<{ data: Uint8Array }> {

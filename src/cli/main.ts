@@ -4,15 +4,15 @@ import { mkdir, readdir, readFile, realpath, rename, writeFile } from "node:fs/p
 import { homedir } from "node:os";
 import { dirname } from "node:path";
 import { newRequestId } from "../base/ids.ts";
-import { onTerminal } from "../base/process/on-terminal.ts";
-import { ownProgram } from "../base/process/own-program.ts";
+import { runInteractive } from "../base/process/on-terminal.ts";
+import { selfCommand } from "../base/process/own-program.ts";
 import { openDraft } from "./editor.ts";
 import type { Handlers } from "./handlers.ts";
-import { harmless } from "./harmless.ts";
+import { escapeControl } from "./harmless.ts";
 import type { Io } from "./io.ts";
 import { createFile } from "./new-file.ts";
 import { rawIo } from "./raw-io.ts";
-import { askLine, askSecret } from "./typed-input.ts";
+import { promptLine, promptSecret } from "./typed-input.ts";
 import { runProgram } from "./program.ts";
 
 /** Runs `roost ARGV`, and returns the exit code. If a client command is interrupted, it is 130. Daemons handle interrupts themselves. */
@@ -30,12 +30,12 @@ export async function runCli(argv: readonly string[], handlers: Handlers): Promi
   const isDaemon = ["up", "join", "daemon", "keeper"].includes(argv[0] ?? "");
   if (!isDaemon) process.on("SIGINT", interrupt).on("SIGTERM", interrupt);
   const io: Io = {
-    out: (text) => void process.stdout.write(process.stdout.isTTY ? harmless(text) : text),
-    err: (text) => void process.stderr.write(process.stderr.isTTY ? harmless(text) : text),
+    out: (text) => void process.stdout.write(process.stdout.isTTY ? escapeControl(text) : text),
+    err: (text) => void process.stderr.write(process.stderr.isTTY ? escapeControl(text) : text),
     env: process.env,
     isTerminal: process.stdout.isTTY,
     isErrTerminal: process.stderr.isTTY,
-    screen: process.stdout.isTTY && process.env["TERM"] !== "dumb" ? { show: showOnScreen } : null,
+    screen: process.stdout.isTTY && process.env["TERM"] !== "dumb" ? { show: redrawScreen } : null,
     nowMs: () => Date.now(),
     newId: () => newRequestId(Date.now()),
     readFile: (path) => readFile(path, "utf8"),
@@ -46,14 +46,14 @@ export async function runCli(argv: readonly string[], handlers: Handlers): Promi
       await writeFile(`${place}.partial`, text, { mode: 0o600 });
       await rename(`${place}.partial`, place);
     },
-    isOpenToOthers,
+    isWorldReadable,
     createFile,
     readStdin,
     raw: rawIo,
-    run: onTerminal,
-    ownProgram: ownProgram(),
-    askSecret: process.stdin.isTTY ? askSecret : null,
-    ask: process.stdin.isTTY && process.stderr.isTTY ? (question) => askLine(question, abort.signal) : null,
+    run: runInteractive,
+    ownProgram: selfCommand(),
+    askSecret: process.stdin.isTTY ? promptSecret : null,
+    ask: process.stdin.isTTY && process.stderr.isTTY ? (question) => promptLine(question, abort.signal) : null,
     openDraft: process.stdin.isTTY && process.stdout.isTTY ? openDraft : null,
     homeDir: homedir(),
     signal: abort.signal,
@@ -67,7 +67,7 @@ export async function runCli(argv: readonly string[], handlers: Handlers): Promi
     }
   };
   try {
-    return await leave(await runProgram(argv, { io, handlers, listDir }));
+    return await flushAndExit(await runProgram(argv, { io, handlers, listDir }));
   } finally {
     process.off("SIGINT", interrupt).off("SIGTERM", interrupt);
   }
@@ -78,20 +78,20 @@ export async function runCli(argv: readonly string[], handlers: Handlers): Promi
  * at all, a finished command would hang until the kernel gives up, for two minutes. An agent that could not start would also continue, with the
  * threads that it has started.
  */
-async function leave(code: number): Promise<never> {
+async function flushAndExit(code: number): Promise<never> {
   for (const stream of [process.stdout, process.stderr]) await new Promise<void>((resolve) => stream.write("", () => resolve()));
   process.exit(code);
 }
 
 /** Writes over what is there, line by line, so that nothing flickers. What does not fit is left out. */
-function showOnScreen(text: string): void {
-  const lines = harmless(text)
+function redrawScreen(text: string): void {
+  const lines = escapeControl(text)
     .split("\n")
     .slice(0, Math.max(1, process.stdout.rows - 1));
   process.stdout.write(`\u001b[H${lines.map((line) => `${line}\u001b[K\n`).join("")}\u001b[J`);
 }
 
-function isOpenToOthers(path: string | null): boolean {
+function isWorldReadable(path: string | null): boolean {
   try {
     const stats = path === null ? fstatSync(1) : statSync(path);
     return stats.isFile() && (stats.mode & 0o077) !== 0;

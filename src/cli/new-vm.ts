@@ -1,12 +1,12 @@
 /** One VM as the options of `roost vm create` say it, without a file. */
-import { diskSizeIn } from "../base/definition-options.ts";
+import { parseDiskSize } from "../base/definition-options.ts";
 import { invalid } from "../base/errors.ts";
 import { formatBytesExact } from "../base/units.ts";
-import { WINDOWS } from "../base/windows.ts";
+import { WINDOWS_PRESET } from "../base/windows.ts";
 import { getImage } from "./commands/image.ts";
-import { pairOf } from "../base/pair.ts";
+import { parseKeyValue } from "../base/pair.ts";
 import type { Session } from "./session.ts";
-import { wholeNumber } from "../base/whole-number.ts";
+import { parseIntOption } from "../base/whole-number.ts";
 
 /** Flags and help. */
 export const NEW_VM_OPTIONS: readonly (readonly [flags: string, about: string])[] = [
@@ -48,10 +48,10 @@ export interface NewVmOptions {
   vdc?: string;
 }
 
-const USUAL = { cpus: 2, memoryMib: 2_048, diskBytes: 20 * 2 ** 30 };
+const DEFAULTS = { cpus: 2, memoryMib: 2_048, diskBytes: 20 * 2 ** 30 };
 
 /** The definition as a file would say it. */
-export async function newVm(session: Session, name: string, options: NewVmOptions): Promise<Record<string, unknown>> {
+export async function definitionFromFlags(session: Session, name: string, options: NewVmOptions): Promise<Record<string, unknown>> {
   const { image, cdrom = [], os, cpus, memory, disk, pool, network = [], tpm, user, label = [], vdc } = options;
   if (image === undefined && cdrom.length === 0 && disk === undefined)
     throw invalid(
@@ -60,34 +60,36 @@ export async function newVm(session: Session, name: string, options: NewVmOption
       "roost image list shows them; --cdrom installs from a CD; -f FILE makes other VMs",
     );
   const isWindows = os === "windows";
-  const least = isWindows ? { ...USUAL, ...WINDOWS.least } : USUAL;
+  const least = isWindows ? { ...DEFAULTS, ...WINDOWS_PRESET.least } : DEFAULTS;
   const imageBytes = image === undefined ? 0 : (await getImage(session, image)).sizeBytes;
-  const firmware = firmwareOf(options);
+  const firmware = chooseFirmware(options);
   const first = {
     ...(image === undefined ? {} : { image }),
     ...(pool === undefined ? {} : { pool }),
-    size: disk === undefined ? formatBytesExact(Math.max(least.diskBytes, imageBytes)) : diskSizeIn("--disk", disk),
-    ...(isWindows ? WINDOWS.disk : {}),
+    size: disk === undefined ? formatBytesExact(Math.max(least.diskBytes, imageBytes)) : parseDiskSize("--disk", disk),
+    ...(isWindows ? WINDOWS_PRESET.disk : {}),
   };
   const cds = cdrom.map((one) => ({ ...(one.includes("/") ? { source: one } : { image: one }), device: "cdrom" }));
   const cards = network.length === 0 && isWindows ? [{}] : network.filter((one) => one !== "none").map((one) => ({ network: one }));
   return {
     name,
-    cpus: cpus === undefined ? least.cpus : wholeNumber("cpus", cpus, 1, 10_000),
-    ...(options.sockets === undefined ? {} : { sockets: wholeNumber("sockets", options.sockets, 1, 10_000) }),
+    cpus: cpus === undefined ? least.cpus : parseIntOption("cpus", cpus, 1, 10_000),
+    ...(options.sockets === undefined ? {} : { sockets: parseIntOption("sockets", options.sockets, 1, 10_000) }),
     memory: memory ?? least.memoryMib,
     disks: [first, ...cds],
-    ...(cards.length > 0 || network.length > 0 ? { nics: cards.map((card) => ({ ...card, ...(isWindows ? WINDOWS.nic : {}) })) } : {}),
-    ...(isWindows ? WINDOWS.machine : os === undefined ? {} : { os }),
+    ...(cards.length > 0 || network.length > 0
+      ? { nics: cards.map((card) => ({ ...card, ...(isWindows ? WINDOWS_PRESET.nic : {}) })) }
+      : {}),
+    ...(isWindows ? WINDOWS_PRESET.machine : os === undefined ? {} : { os }),
     ...(firmware === undefined ? {} : { firmware }),
     ...(tpm === undefined ? {} : { tpm }),
     ...(user === undefined ? {} : { context: { user } }),
-    ...(label.length === 0 ? {} : { labels: Object.fromEntries(label.map((text) => pairOf("--label", text))) }),
+    ...(label.length === 0 ? {} : { labels: Object.fromEntries(label.map((text) => parseKeyValue("--label", text))) }),
     ...(vdc === undefined ? {} : { vdc }),
   };
 }
 
-function firmwareOf({ firmware, secureBoot }: NewVmOptions): string | undefined {
+function chooseFirmware({ firmware, secureBoot }: NewVmOptions): string | undefined {
   if (secureBoot !== true) return firmware;
   if (firmware === "bios") throw invalid("--secure-boot", "needs UEFI, and --firmware says bios");
   return "uefi-secure";

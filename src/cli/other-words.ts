@@ -2,7 +2,7 @@
 import type { Command } from "commander";
 
 /** What roost calls it. A group has some of these commands, or none. */
-const OURS: Readonly<Record<string, readonly string[]>> = {
+const ALIASES: Readonly<Record<string, readonly string[]>> = {
   add: ["create", "import"],
   clone: ["create"],
   config: ["set"],
@@ -29,14 +29,14 @@ const OURS: Readonly<Record<string, readonly string[]>> = {
 };
 
 /** What `roost WORD` may mean where the word belongs to no VM. */
-const TOP: Readonly<Record<string, string>> = { bridge: "network", status: "cluster show", storage: "pool" };
+const TOP_LEVEL_ALIASES: Readonly<Record<string, string>> = { bridge: "network", status: "cluster show", storage: "pool" };
 
 /** Commands that the unknown word may mean, as they are typed after those of the group. */
-export function oursFor(word: string, group: Command): string[] {
+export function suggestCommands(word: string, group: Command): string[] {
   const has = (at: Command, name: string): boolean => at.commands.some((one) => one.name() === name || one.aliases().includes(name));
-  const within = (at: Command): string[] => (Object.hasOwn(OURS, word) ? (OURS[word] ?? []).filter((name) => has(at, name)) : []);
+  const within = (at: Command): string[] => (Object.hasOwn(ALIASES, word) ? (ALIASES[word] ?? []).filter((name) => has(at, name)) : []);
   if (group.parent !== null) return within(group);
-  if (Object.hasOwn(TOP, word)) return [TOP[word] ?? ""];
+  if (Object.hasOwn(TOP_LEVEL_ALIASES, word)) return [TOP_LEVEL_ALIASES[word] ?? ""];
   // `roost start web1`
   const vm = group.commands.find((one) => one.name() === "vm");
   if (vm === undefined) return [];

@@ -1,8 +1,8 @@
 /** The four forms of an answer. Tables are for people and may change. Scripts can rely on json and yaml (docs/cli-json.md). */
 import { invalid } from "../base/errors.ts";
-import { plainJson, plainLines } from "../base/plain-text.ts";
+import { sanitizeJson, sanitizeLines } from "../base/plain-text.ts";
 import type { Io } from "./io.ts";
-import { table } from "./table.ts";
+import { formatTable } from "./table.ts";
 
 export type Format = "table" | "wide" | "json" | "yaml";
 export const FORMATS: readonly Format[] = ["table", "wide", "json", "yaml"];
@@ -14,7 +14,7 @@ export function parseFormat(text: string): Format {
 }
 
 /** Programs get each text as it is. */
-export function isForPeople(format: Format): format is "table" | "wide" {
+export function isHumanFormat(format: Format): format is "table" | "wide" {
   return format === "table" || format === "wide";
 }
 
@@ -30,7 +30,7 @@ export interface Column<T> {
 export async function printList<T>(io: Io, format: Format, rows: T[], columns: Column<T>[], json: (row: T) => object): Promise<void> {
   if (format === "json" || format === "yaml") return printValue(io, format, rows.map(json));
   io.out(
-    columnsText(
+    formatColumns(
       rows,
       columns.filter((column) => column.wide !== true || format === "wide"),
     ),
@@ -38,8 +38,8 @@ export async function printList<T>(io: Io, format: Format, rows: T[], columns: C
 }
 
 /** The rows as a table with all these columns. */
-export function columnsText<T>(rows: readonly T[], columns: readonly Column<T>[]): string {
-  return table(
+export function formatColumns<T>(rows: readonly T[], columns: readonly Column<T>[]): string {
+  return formatTable(
     columns.map(({ header }) => header),
     rows.map((row) => columns.map(({ cell }) => cell(row))),
     columns.filter(({ right }) => right === true).map(({ header }) => header),
@@ -47,16 +47,16 @@ export function columnsText<T>(rows: readonly T[], columns: readonly Column<T>[]
 }
 
 export async function printValue(io: Io, format: "json" | "yaml", value: unknown): Promise<void> {
-  io.out(format === "json" ? `${plainJson(JSON.stringify(value, null, 2))}\n` : await yamlText(value));
+  io.out(format === "json" ? `${sanitizeJson(JSON.stringify(value, null, 2))}\n` : await toYaml(value));
 }
 
-export async function yamlText(value: unknown): Promise<string> {
+export async function toYaml(value: unknown): Promise<string> {
   const { stringify } = await import("yaml");
   // A tab may be part of a script for the guest.
-  return stringify(value, { lineWidth: 0, aliasDuplicateObjects: false }).replaceAll(/[^\t]+/g, plainLines);
+  return stringify(value, { lineWidth: 0, aliasDuplicateObjects: false }).replaceAll(/[^\t]+/g, sanitizeLines);
 }
 
 /** One object of a stream. */
 export function printLine(io: Io, value: object): void {
-  io.out(`${plainJson(JSON.stringify(value))}\n`);
+  io.out(`${sanitizeJson(JSON.stringify(value))}\n`);
 }

@@ -30,7 +30,7 @@ import { addTrashCommands } from "./commands/trash.ts";
 import { addUiCommand } from "./commands/ui.ts";
 import { addUpgradeCommand } from "./commands/upgrade.ts";
 import { addUserCommands } from "./commands/user.ts";
-import { listAll } from "./commands/vm-verbs.ts";
+import { listAllVms } from "./commands/vm-verbs.ts";
 import { addVmCommands } from "./commands/vm.ts";
 import { addImageCommands, listImages } from "./commands/image.ts";
 import { addVolumeCommands, listVolumes } from "./commands/volume.ts";
@@ -42,7 +42,7 @@ import { EXIT, Exit, printError } from "./exit.ts";
 import type { Handlers } from "./handlers.ts";
 import { EXAMPLES, TOPICS } from "./help.ts";
 import type { Io } from "./io.ts";
-import { oursFor } from "./other-words.ts";
+import { suggestCommands } from "./other-words.ts";
 import { parseFormat, printValue } from "./output.ts";
 import { addResourceCommands, listResources } from "./resource.ts";
 import { type GlobalOptions, type Session, withSession } from "./session.ts";
@@ -55,7 +55,7 @@ export interface ProgramOptions {
 }
 
 /** Verbs of resource kinds beyond the standard ones. */
-const FURTHER_VERBS: Readonly<Record<string, (group: RoostCommand, io: Io, kind: ResourceKind) => void>> = {
+const EXTRA_VERBS: Readonly<Record<string, (group: RoostCommand, io: Io, kind: ResourceKind) => void>> = {
   network: addNetworkVerbs,
   policy: addPolicyVerbs,
   pool: addPoolVerbs,
@@ -93,7 +93,7 @@ export function buildProgram(options: ProgramOptions, dryRun = new DryRun(option
   addManifestCommands(program, io);
   for (const kind of RESOURCE_KINDS) {
     const group = addResourceCommands(program, io, kind);
-    FURTHER_VERBS[kind.name]?.(group, io, kind);
+    EXTRA_VERBS[kind.name]?.(group, io, kind);
   }
   addVolumeCommands(program, io);
   addImageCommands(program, io, handlers);
@@ -113,10 +113,10 @@ export function buildProgram(options: ProgramOptions, dryRun = new DryRun(option
   addLoginCommands(program, io);
   addUiCommand(program, io);
   addContextCommands(program, io, listDir);
-  addOwnCommands(program, io, { handlers, listDir });
+  addBuiltinCommands(program, io, { handlers, listDir });
   for (const command of allCommands(program)) {
     command.exitOverride().configureOutput({ writeOut: io.out, writeErr: io.err, outputError: () => {} });
-    dryRun.addTo(command, pathOf(command).join(" "));
+    dryRun.addTo(command, commandPath(command).join(" "));
     // Whatever is asked of an agent of this host can name it by its data folder, as `roost up` does.
     const hasOwn = (flag: string): boolean => command.options.some(({ long }) => long === flag);
     if (command.commands.length === 0 && !hasOwn("--data"))
@@ -139,7 +139,7 @@ function allCommands(command: Command): Command[] {
   return [command, ...command.commands.flatMap(allCommands)];
 }
 
-function addOwnCommands(program: Command, io: Io, { handlers, listDir }: Pick<ProgramOptions, "handlers" | "listDir">): void {
+function addBuiltinCommands(program: Command, io: Io, { handlers, listDir }: Pick<ProgramOptions, "handlers" | "listDir">): void {
   program
     .command("help [words...]")
     .description("help on a command or a topic")
@@ -205,7 +205,7 @@ async function completionNames(io: Io, kind: string, command: Command, listDir: 
 async function namesInCluster(session: Session, kind: string): Promise<string[]> {
   const { call, consistency } = session;
   const namesOf = (rows: readonly { name: string }[]): string[] => rows.map(({ name }) => name);
-  if (kind === "vms") return namesOf(await listAll(session, {}));
+  if (kind === "vms") return namesOf(await listAllVms(session, {}));
   if (kind === "nodes") return namesOf((await call("NodeService", "ListNodes", { consistency })).nodes);
   if (kind === "images") return namesOf(await listImages(session));
   if (kind === "volumes") return namesOf(await listVolumes(session));
@@ -254,16 +254,16 @@ function usageError(io: Io, program: Command, argv: readonly string[], error: Co
   const known = wrong.startsWith("-")
     ? [...at.options, ...program.options].map((option) => option.long ?? "")
     : at.commands.map((command) => command.name());
-  const ours = error.code === "commander.unknownCommand" ? oursFor(wrong, at) : [];
+  const ours = error.code === "commander.unknownCommand" ? suggestCommands(wrong, at) : [];
   const meant =
     ours.length === 0 ? didYouMean(wrong, known) : ` (did you mean ${ours.map((words) => JSON.stringify(words)).join(" or ")}?)`;
   const message = error.message.replace(/^error: /, "").split("\n")[0] ?? "";
-  const line = ["roost", ...pathOf(at)].join(" ");
+  const line = ["roost", ...commandPath(at)].join(" ");
   const isOfGuest = error.code === "commander.unknownOption" && at.registeredArguments.some((argument) => argument.name() === "command");
   const hint = isOfGuest ? `put -- before the guest's command: ${line} VM -- ping -c1 web2` : `${line} --help`;
   return printError(io, invalid("", `${message}${meant}`, hint));
 }
 
-function pathOf(command: Command): string[] {
-  return command.parent === null ? [] : [...pathOf(command.parent), command.name()];
+function commandPath(command: Command): string[] {
+  return command.parent === null ? [] : [...commandPath(command.parent), command.name()];
 }

@@ -4,7 +4,7 @@ import type { RawIo } from "./io.ts";
 export const rawIo: RawIo = {
   input: () => process.stdin,
   write: (bytes) => new Promise((resolve) => void process.stdout.write(bytes, () => resolve())),
-  takeKeys() {
+  enterRawMode() {
     const { stdin } = process;
     if (!stdin.isTTY) return null;
     stdin.setRawMode(true);

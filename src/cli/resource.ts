@@ -1,19 +1,19 @@
 /** The commands that every declared resource kind gets: list, show, create, set and delete (src/model/resource.ts). */
 import { Option } from "commander";
 import { invalid, RoostError } from "../base/errors.ts";
-import { allPages } from "../base/pages.ts";
+import { fetchAllPages } from "../base/pages.ts";
 import { findViolatedField, listFields, type NamedField, parseField, type Values } from "../model/resource-fields.ts";
 import { apiNames, capitalize, kindNoun, kindPluralNoun, type ResourceKind, type ResourceMessage } from "../model/resource.ts";
 import type { RoostCommand } from "./command.ts";
-import { readInput, violationsOf } from "./commands/vm-create.ts";
+import { readInput, getViolations } from "./commands/vm-create.ts";
 import { confirm, YES } from "./confirm.ts";
-import { type Io, paint } from "./io.ts";
-import { timeText } from "./moment.ts";
-import { type Column, isForPeople, printValue } from "./output.ts";
-import { eachItem, findAll, type Session, showEach, withSession } from "./session.ts";
-import { facts } from "./table.ts";
+import { type Io, colorize } from "./io.ts";
+import { formatTime } from "./moment.ts";
+import { type Column, isHumanFormat, printValue } from "./output.ts";
+import { forEachItem, findAll, type Session, showEach, withSession } from "./session.ts";
+import { formatFields } from "./table.ts";
 
-export interface Written {
+export interface WriteResult {
   resource: ResourceMessage;
   warnings: string[];
 }
@@ -26,7 +26,7 @@ async function call({ client, limits }: Session, method: string, request: object
 export function listResources(session: Session, kind: ResourceKind): Promise<ResourceMessage[]> {
   const { typePlural, table } = apiNames(kind);
   const { consistency } = session;
-  return allPages(
+  return fetchAllPages(
     (pageToken) => call(session, `List${typePlural}`, { consistency, pageToken }) as Promise<Values & { nextPageToken: string }>,
     (page) => page[table] as ResourceMessage[],
   );
@@ -37,7 +37,12 @@ export async function getResource(session: Session, kind: ResourceKind, name: st
   return (await call(session, `Get${type}`, { name, consistency: session.consistency }))[field] as ResourceMessage;
 }
 
-export async function writeResource(session: Session, kind: ResourceKind, verb: "Create" | "Update", request: Values): Promise<Written> {
+export async function writeResource(
+  session: Session,
+  kind: ResourceKind,
+  verb: "Create" | "Update",
+  request: Values,
+): Promise<WriteResult> {
   const { type, field } = apiNames(kind);
   const response = await call(session, `${verb}${type}`, { ...request, requestId: request["dryRun"] === true ? "" : session.io.newId() });
   return { resource: response[field] as ResourceMessage, warnings: response["warnings"] as string[] };
@@ -128,7 +133,7 @@ async function readOptions(session: Session, kind: ResourceKind, options: Values
 }
 
 function listColumns(io: Io, kind: ResourceKind): Column<ResourceMessage>[] {
-  const time = { nowMs: io.nowMs(), format: timeText };
+  const time = { nowMs: io.nowMs(), format: formatTime };
   return [
     { header: "Name", cell: ({ name }) => name },
     ...kind.columns.map(({ label, cell, numeric = false, wide = false }) => {
@@ -144,7 +149,7 @@ async function list(session: Session, kind: ResourceKind): Promise<void> {
 
 function show(session: Session, kind: ResourceKind, names: string[]): Promise<void> {
   const text = (resource: ResourceMessage): string =>
-    facts([
+    formatFields([
       ...listColumns(session.io, kind).map(({ header, cell }): [string, string] => [header, cell(resource)]),
       ...(kind.details?.(resource) ?? []),
       ["ID", resource.id ?? ""],
@@ -170,19 +175,19 @@ async function set(session: Session, kind: ResourceKind, name: string, options: 
 export async function save(session: Session, kind: ResourceKind, verb: "Create" | "Update", request: Values, done?: string): Promise<void> {
   const { io, format } = session;
   const { resource, warnings } = await writeResource(session, kind, verb, request).catch((error: unknown) => {
-    const violations = violationsOf(error)?.map(({ field: path, message }) => {
+    const violations = getViolations(error)?.map(({ field: path, message }) => {
       const found = findViolatedField(kind, path);
       return { field: found === undefined ? path : longFlag(found.field), message };
     });
     throw violations === undefined ? error : new RoostError({ kind: "invalid", violations }, (error as RoostError).hint);
   });
-  if (isForPeople(format)) io.out(`${resource.name}: ${done ?? (verb === "Create" ? "created" : "updated")}\n`);
+  if (isHumanFormat(format)) io.out(`${resource.name}: ${done ?? (verb === "Create" ? "created" : "updated")}\n`);
   else await printValue(io, format, session.json(apiNames(kind).type)(resource));
   printWarnings(io, warnings);
 }
 
 export function printWarnings(io: Io, warnings: readonly string[]): void {
-  for (const warning of warnings) io.err(`${paint(io, "yellow", "warning:", "err")} ${warning}\n`);
+  for (const warning of warnings) io.err(`${colorize(io, "yellow", "warning:", "err")} ${warning}\n`);
 }
 
 async function remove(session: Session, kind: ResourceKind, names: string[], { yes = false }: { yes?: boolean }): Promise<void> {
@@ -194,7 +199,7 @@ async function remove(session: Session, kind: ResourceKind, names: string[], { y
   const found = await findAll(io, names, { what: kindNoun(kind), find, destroys: true });
   const losses = found.map(({ name }) => `${capitalize(kindNoun(kind))} ${name}: ${kind.deleteWarning}`);
   await confirm(io, losses, "Delete?", yes);
-  await eachItem(
+  await forEachItem(
     io,
     found.map(({ id }) => id),
     async (id) => {

@@ -1,18 +1,18 @@
 /** What every client command needs: its options, a client that is closed afterwards, and a result for each of several items. */
 import type { Command } from "commander";
 import { invalid } from "../base/errors.ts";
-import { refuseShortPrefix } from "../base/ids.ts";
+import { rejectShortPrefix } from "../base/ids.ts";
 import type { jsonEncoder } from "../base/rpc/json.ts";
 import type { RpcClient } from "../base/rpc/rpc-client.ts";
 import type { Request, ResponseOut, ServiceName, UnaryMethod } from "../base/rpc/rpc.ts";
 import { parseDuration } from "../base/units.ts";
 import type { Consistency } from "../gen/roost/v1/common.ts";
-import { connect, keepFresh, resolveTarget } from "./context.ts";
+import { connect, refreshIfStale, resolveTarget } from "./context.ts";
 import { EXIT, Exit, printError } from "./exit.ts";
 import { guardDryRun, type Io, isDryRun } from "./io.ts";
-import { isForPeople, parseFormat, printList, printValue } from "./output.ts";
+import { isHumanFormat, parseFormat, printList, printValue } from "./output.ts";
 import type { Column, Format } from "./output.ts";
-import { clientFor } from "./plain-client.ts";
+import { sanitizingClient } from "./plain-client.ts";
 
 export interface GlobalOptions {
   output: string;
@@ -47,8 +47,8 @@ export interface Session {
   waitMs: number;
 }
 
-const CALL_MS = 15_000;
-const WAIT_MS = 300_000;
+const CALL_TIMEOUT_MS = 15_000;
+const WAIT_TIMEOUT_MS = 300_000;
 
 /**
  * Runs a client command, and closes the connection in any case.
@@ -72,8 +72,8 @@ export async function withSession(
   const target = await resolveTarget(io, options);
   const voters = votersOnly ? target.file?.context.voters : undefined;
   const client = await connect(voters === undefined ? target : { ...target, nodes: voters });
-  const guarded = clientFor(format, guardDryRun(io, client));
-  const limits = { timeoutMs: Math.min(timeoutMs ?? CALL_MS, CALL_MS), signal: io.signal };
+  const guarded = sanitizingClient(format, guardDryRun(io, client));
+  const limits = { timeoutMs: Math.min(timeoutMs ?? CALL_TIMEOUT_MS, CALL_TIMEOUT_MS), signal: io.signal };
   try {
     const json = (await import("../base/rpc/json.ts")).jsonEncoder;
     await run({
@@ -81,21 +81,21 @@ export async function withSession(
       client: guarded,
       call: (service, method, request) => guarded.call(service, method, request, limits),
       format,
-      isStructured: !isForPeople(format),
+      isStructured: !isHumanFormat(format),
       print: (value) => printValue(io, format === "yaml" ? "yaml" : "json", value),
       printList: (type, rows, columns) => printList(io, format, rows, columns, json(type)),
       json,
       consistency: options.stale === true ? "CONSISTENCY_STALE" : "CONSISTENCY_LINEARIZABLE",
       limits,
-      waitMs: timeoutMs ?? WAIT_MS,
+      waitMs: timeoutMs ?? WAIT_TIMEOUT_MS,
     });
-    if (!isDryRun(io)) await keepFresh(io, target);
+    if (!isDryRun(io)) await refreshIfStale(io, target);
   } finally {
     client.close();
   }
 }
 
-const AT_ONCE = 16;
+const CONCURRENCY = 16;
 
 /**
  * Shows all named objects, in the order of the names. Missing ones are reported and set the exit code, and the others are still printed. Programs get
@@ -108,7 +108,7 @@ export async function showEach<T>(
 ): Promise<void> {
   const found = new Map<string, T>();
   try {
-    await eachItem(io, names, async (name) => void found.set(name, await find(name)));
+    await forEachItem(io, names, async (name) => void found.set(name, await find(name)));
   } finally {
     const rows = [...new Set(names)].flatMap((name) => found.get(name) ?? []);
     const [only] = rows;
@@ -136,9 +136,9 @@ export async function findAll<T extends { id: string; name: string }>(
 ): Promise<T[]> {
   const found = new Map<string, T>();
   try {
-    await eachItem(io, names, async (name) => {
+    await forEachItem(io, names, async (name) => {
       const row = await find(name);
-      if (destroys) refuseShortPrefix(what, name, row);
+      if (destroys) rejectShortPrefix(what, name, row);
       found.set(name, row);
     });
   } catch (thrown) {
@@ -153,7 +153,7 @@ export async function findAll<T extends { id: string; name: string }>(
  * Does something for each item, several at a time. A failure is printed with its item, and the others continue. The exit code is that of the first
  * failure.
  */
-export async function eachItem(io: Io, items: string[], act: (item: string) => Promise<void>): Promise<void> {
+export async function forEachItem(io: Io, items: string[], act: (item: string) => Promise<void>): Promise<void> {
   const unique = [...new Set(items)];
   const codes: number[] = unique.map(() => EXIT.ok);
   let next = 0;
@@ -168,15 +168,15 @@ export async function eachItem(io: Io, items: string[], act: (item: string) => P
       }
     }
   };
-  await Promise.all(Array.from({ length: Math.min(AT_ONCE, unique.length) }, worker));
+  await Promise.all(Array.from({ length: Math.min(CONCURRENCY, unique.length) }, worker));
   const failed = codes.find((code) => code !== EXIT.ok);
   if (failed !== undefined) throw new Exit(failed);
 }
 
-/** The same as eachItem, for the objects that findAll has found. */
-export async function eachOf<T extends { name: string }>(io: Io, rows: readonly T[], act: (row: T) => Promise<void>): Promise<void> {
+/** The same as forEachItem, for the objects that findAll has found. */
+export async function forEachRow<T extends { name: string }>(io: Io, rows: readonly T[], act: (row: T) => Promise<void>): Promise<void> {
   const byName = new Map(rows.map((row) => [row.name, row]));
-  await eachItem(io, [...byName.keys()], async (name) => {
+  await forEachItem(io, [...byName.keys()], async (name) => {
     const row = byName.get(name);
     if (row !== undefined) await act(row);
   });

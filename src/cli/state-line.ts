@@ -1,7 +1,7 @@
 import type { Vm__Output } from "../gen/roost/v1/vm.ts";
 
 /** The VM's state for people, with the reason if it is not the wanted one. */
-export function stateLine(vm: Vm__Output): string {
+export function formatVmStatus(vm: Vm__Output): string {
   if (vm.state === "deleted") return vm.state;
   const where = vm.node === "" ? "" : ` on ${vm.node}`;
   const reasons = vm.pendingReasons.map(

@@ -2,7 +2,7 @@
 import stringWidth from "string-width";
 
 /** `alignRight`: the headers of columns with numbers. Without rows only the header is printed. */
-export function table(headers: string[], rows: string[][], alignRight: readonly string[] = []): string {
+export function formatTable(headers: string[], rows: string[][], alignRight: readonly string[] = []): string {
   // Errors of other programs may have several lines, but a row has only one.
   const lines = [headers, ...rows.map((cells) => headers.map((_, i) => cells[i]?.replaceAll("\n", " ") || "-"))];
   const widths = lines.map((cells) => cells.map((cell) => stringWidth(cell)));
@@ -23,7 +23,7 @@ export function table(headers: string[], rows: string[][], alignRight: readonly 
 }
 
 /** `key: value` lines with the values in one column; empty values are left out. */
-export function facts(rows: [string, string][]): string {
+export function formatFields(rows: [string, string][]): string {
   const shown = rows.filter(([, value]) => value !== "");
   const most = shown.reduce((longest, [key]) => Math.max(longest, key.length), 0);
   return shown.map(([key, value]) => `${`${key}:`.padEnd(most + 2)}${value}\n`).join("");

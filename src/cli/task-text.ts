@@ -1,13 +1,13 @@
 /** Describes a task for people: what happened, what was undone, what it waits for, and what to do. */
-import type { Speed } from "../base/speed.ts";
+import type { TransferRate } from "../base/speed.ts";
 import { formatBytes, formatDuration } from "../base/units.ts";
 import type { Job__Output, Task__Output } from "../gen/roost/v1/task.ts";
-import { paint, statePainter } from "./io.ts";
+import { colorize, statePainter } from "./io.ts";
 import type { Io } from "./io.ts";
-import { timeText } from "./moment.ts";
-import { facts, table } from "./table.ts";
+import { formatTime } from "./moment.ts";
+import { formatFields, formatTable } from "./table.ts";
 
-export const paintTask = statePainter({
+export const colorTaskState = statePainter({
   done: "green",
   failed: "red",
   unknown: "red",
@@ -19,17 +19,17 @@ export const paintTask = statePainter({
 });
 
 /** Duration in ms; until now if it is still going on, null if it has not begun. */
-export function tookMs(io: Io, beganMs: number, endedMs: number): number | null {
+export function elapsedMs(io: Io, beganMs: number, endedMs: number): number | null {
   return beganMs === 0 ? null : (endedMs === 0 ? io.nowMs() : endedMs) - beganMs;
 }
 
 /** `850ms`, `12.4s`, and from a minute on like other durations. */
-export function shortTime(ms: number): string {
+export function formatElapsed(ms: number): string {
   if (ms < 1_000) return `${Math.max(0, Math.round(ms))}ms`;
   return ms < 60_000 ? `${(ms / 1_000).toFixed(1)}s` : formatDuration(ms);
 }
 
-export function progressText({ progress }: Pick<Job__Output, "progress">): string {
+export function formatProgress({ progress }: Pick<Job__Output, "progress">): string {
   if (progress === null) return "";
   const amount = (value: number): string => (progress.unit === "bytes" ? formatBytes(value) : `${value} %`);
   const share = progress.total > 0 && progress.unit === "bytes" ? `, ${Math.floor((progress.done / progress.total) * 100)} %` : "";
@@ -37,56 +37,56 @@ export function progressText({ progress }: Pick<Job__Output, "progress">): strin
 }
 
 /** `, 12.5MiB/s, 1m20s left`; empty if it is not known. */
-export function speedText(speed: ReturnType<Speed["of"]>): string {
+export function formatSpeed(speed: ReturnType<TransferRate["estimate"]>): string {
   if (speed === null) return "";
   const left = speed.leftMs === 0 ? "" : `, ${formatDuration(Math.max(1_000, speed.leftMs))} left`;
   return `, ${formatBytes(speed.bytesPerSecond)}/s${left}`;
 }
 
-function noteOf(job: Job__Output): string {
-  const progress = job.state === "sent" || job.state === "undo-sent" ? progressText(job) : "";
+function jobNote(job: Job__Output): string {
+  const progress = job.state === "sent" || job.state === "undo-sent" ? formatProgress(job) : "";
   if (progress !== "") return progress;
   if (job.error !== null) return job.error.message;
   return job.state === "undone" ? job.undo : "";
 }
 
 /** The name of a job, indented by its depth in the tree. */
-function treeName({ path, name }: Job__Output): string {
+function indentedName({ path, name }: Job__Output): string {
   return `${"  ".repeat(path.split(".").length - 1)}${name}`;
 }
 
 function jobTable(io: Io, task: Task__Output): string {
   const beginMs = task.createdAtMs;
-  return table(
+  return formatTable(
     ["JOB", "STATE", "NODE", "TRY", "BEGAN", "TOOK", "NOTE"],
     task.jobs.map((job) => {
-      const took = tookMs(io, job.sentAtMs, job.endedAtMs);
+      const took = elapsedMs(io, job.sentAtMs, job.endedAtMs);
       return [
-        treeName(job),
-        paintTask(io, job.state),
+        indentedName(job),
+        colorTaskState(io, job.state),
         job.node,
         job.attempt === 0 ? "" : String(job.attempt),
-        job.sentAtMs === 0 ? "" : `+${shortTime(job.sentAtMs - beginMs)}`,
-        took === null ? "" : shortTime(took),
-        noteOf(job),
+        job.sentAtMs === 0 ? "" : `+${formatElapsed(job.sentAtMs - beginMs)}`,
+        took === null ? "" : formatElapsed(took),
+        jobNote(job),
       ];
     }),
     ["TRY", "BEGAN", "TOOK"],
   );
 }
 
-export function taskText(io: Io, task: Task__Output): string {
-  const took = tookMs(io, task.startedAtMs, task.endedAtMs);
-  const waited = task.startedAtMs === 0 ? tookMs(io, task.createdAtMs, task.endedAtMs) : task.startedAtMs - task.createdAtMs;
-  const head = `${paint(io, "bold", task.id)}  ${task.action} of ${task.objectKind} ${task.objectName}: ${paintTask(io, task.state)}\n`;
+export function formatTask(io: Io, task: Task__Output): string {
+  const took = elapsedMs(io, task.startedAtMs, task.endedAtMs);
+  const waited = task.startedAtMs === 0 ? elapsedMs(io, task.createdAtMs, task.endedAtMs) : task.startedAtMs - task.createdAtMs;
+  const head = `${colorize(io, "bold", task.id)}  ${task.action} of ${task.objectKind} ${task.objectName}: ${colorTaskState(io, task.state)}\n`;
   let text = head;
-  text += facts([
+  text += formatFields([
     ["Asked by", `${task.actor}${task.cause === "" || task.cause === "asked" ? "" : `: ${task.cause}`}`],
     ["VDC", task.vdc],
-    ["Created", timeText(task.createdAtMs)],
-    ["Waited", waited === null || waited < 1_000 ? "" : shortTime(waited)],
-    [task.endedAtMs === 0 ? "Runs for" : "Took", took === null ? "" : shortTime(took)],
-    ["Cancelled", task.cancelledBy === "" ? "" : `by ${task.cancelledBy}, ${timeText(task.cancelledAtMs)}`],
+    ["Created", formatTime(task.createdAtMs)],
+    ["Waited", waited === null || waited < 1_000 ? "" : formatElapsed(waited)],
+    [task.endedAtMs === 0 ? "Runs for" : "Took", took === null ? "" : formatElapsed(took)],
+    ["Cancelled", task.cancelledBy === "" ? "" : `by ${task.cancelledBy}, ${formatTime(task.cancelledAtMs)}`],
     ["To node", task.targetNode],
   ]);
   if (task.summary !== "") text += `\n${task.summary}\n`;
@@ -96,35 +96,35 @@ export function taskText(io: Io, task: Task__Output): string {
   if (steps.length > 0) {
     text += "\nSteps:\n";
     for (const { job, step } of steps) {
-      const at = `+${shortTime(step.atMs - task.createdAtMs)}`.padStart(8);
+      const at = `+${formatElapsed(step.atMs - task.createdAtMs)}`.padStart(8);
       text += `  ${at}  ${job.name}: ${step.name}${step.detail === "" ? "" : `, ${step.detail}`}\n`;
     }
   }
   if (task.waits.length > 0) {
     text += "\nWaits:\n";
-    for (const wait of task.waits) text += `  ${waitText(io, task, wait)}\n`;
+    for (const wait of task.waits) text += `  ${formatWait(io, task, wait)}\n`;
   }
   if (task.advice.length > 0) text += `\nWhat to do:\n${task.advice.map((line) => `  ${line}\n`).join("")}`;
   return text;
 }
 
-export function waitText(io: Io, task: Task__Output, wait: Task__Output["waits"][number]): string {
+export function formatWait(io: Io, task: Task__Output, wait: Task__Output["waits"][number]): string {
   const name = task.jobs.find((job) => job.path === wait.path)?.name;
   const left = wait.untilMs - io.nowMs();
-  const until = wait.untilMs > 0 && left > 0 ? `, for ${shortTime(left)} yet` : "";
+  const until = wait.untilMs > 0 && left > 0 ? `, for ${formatElapsed(left)} yet` : "";
   return `${name === undefined ? "" : `${name}: `}${wait.text}${until}`;
 }
 
 /** How far the task is, in one line: for lists, and for `--wait`. */
-export function taskLine(io: Io, task: Task__Output): string {
+export function formatTaskLine(io: Io, task: Task__Output): string {
   const open = task.jobs.filter((job) => job.state === "sent" || job.state === "undo-sent");
   if (task.endedAtMs !== 0) return task.summary === "" ? task.state : `${task.state}: ${firstSentence(task.summary)}`;
   const doing = open.map((job) => {
-    const progress = progressText(job);
+    const progress = formatProgress(job);
     const verb = job.state === "undo-sent" ? `undoing ${job.name}` : job.name;
     return `${verb}${job.node === "" ? "" : ` on ${job.node}`}${progress === "" ? "" : ` (${progress})`}`;
   });
-  const waits = task.waits.filter((wait) => wait.kind !== "worker").map((wait) => waitText(io, task, wait));
+  const waits = task.waits.filter((wait) => wait.kind !== "worker").map((wait) => formatWait(io, task, wait));
   return `${task.state}${[...doing, ...waits].length === 0 ? "" : `: ${[...doing, ...waits].join("; ")}`}`;
 }
 

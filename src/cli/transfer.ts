@@ -1,34 +1,34 @@
 /** Says now and then how far a long transfer of bytes is. */
-import { Speed } from "../base/speed.ts";
+import { TransferRate } from "../base/speed.ts";
 import { formatBytes } from "../base/units.ts";
 import type { Io } from "./io.ts";
-import { speedText } from "./task-text.ts";
+import { formatSpeed } from "./task-text.ts";
 
 /** How long a transfer waits for a node that does not answer. One that is restarted, or a line that is down, is back by then. */
-export const PATIENCE_MS = 300_000;
-export const AGAIN_MS = 1_000;
-const TELL_MS = 5_000;
+export const TRANSFER_TIMEOUT_MS = 300_000;
+export const TRANSFER_RETRY_MS = 1_000;
+const PROGRESS_INTERVAL_MS = 5_000;
 
-export class TransferText {
+export class TransferProgress {
   readonly #io: Io;
   readonly #name: string;
   readonly #verb: "sent" | "received";
-  readonly #speed = new Speed();
-  #toldMs: number;
+  readonly #speed = new TransferRate();
+  #reportedMs: number;
 
   constructor(io: Io, name: string, verb: "sent" | "received") {
     this.#io = io;
     this.#name = name;
     this.#verb = verb;
-    this.#toldMs = io.nowMs();
+    this.#reportedMs = io.nowMs();
   }
 
   /** @param total null: not known */
-  tell(done: number, total: number | null): void {
+  report(done: number, total: number | null): void {
     const nowMs = this.#io.nowMs();
-    const speed = speedText(this.#speed.of({ done, total: total ?? done }, nowMs));
-    if (nowMs - this.#toldMs < TELL_MS) return;
-    this.#toldMs = nowMs;
+    const speed = formatSpeed(this.#speed.estimate({ done, total: total ?? done }, nowMs));
+    if (nowMs - this.#reportedMs < PROGRESS_INTERVAL_MS) return;
+    this.#reportedMs = nowMs;
     const share = total === null ? "" : ` of ${formatBytes(total)}, ${Math.floor((done / total) * 100)} %`;
     this.#io.err(`${this.#name}: ${formatBytes(done)}${share} ${this.#verb}${speed}\n`);
   }

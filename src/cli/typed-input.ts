@@ -7,7 +7,7 @@ import { EXIT, Exit } from "./exit.ts";
  * Reads a line from the terminal, without showing what is typed.
  * @throws Exit if the user interrupts
  */
-export function askSecret(question: string): Promise<string> {
+export function promptSecret(question: string): Promise<string> {
   const nowhere = new Writable({ write: (_chunk, _encoding, done) => done() });
   const lines = createInterface({ input: process.stdin, output: nowhere, terminal: true });
   // Until here the terminal shows what is typed.
@@ -24,7 +24,7 @@ export function askSecret(question: string): Promise<string> {
 }
 
 /** Reads a line, shown as it is typed; empty if there is none. */
-export async function askLine(question: string, signal: AbortSignal): Promise<string> {
+export async function promptLine(question: string, signal: AbortSignal): Promise<string> {
   process.stderr.write(question);
   // Without terminal mode an interrupt stays a signal, and the terminal itself shows and corrects the line.
   const lines = createInterface({ input: process.stdin, terminal: false, signal });

@@ -4,24 +4,24 @@ import type { ListUsageResponse__Output, Usage__Output } from "../gen/roost/v1/u
 import type { Session } from "./session.ts";
 
 /** Nobody waits longer for something that is shown beside other things. */
-const LIMIT_MS = 3_500;
+const TIMEOUT_MS = 3_500;
 
 /** @param nodes only these and their VMs; empty: all. What cannot be found out is missing in the answer */
-export async function usageNow({ client, io }: Session, nodes: string[]): Promise<ListUsageResponse__Output> {
+export async function fetchUsage({ client, io }: Session, nodes: string[]): Promise<ListUsageResponse__Output> {
   try {
-    return await client.call("UsageService", "ListUsage", { nodes }, { timeoutMs: LIMIT_MS, signal: io.signal });
+    return await client.call("UsageService", "ListUsage", { nodes }, { timeoutMs: TIMEOUT_MS, signal: io.signal });
   } catch {
     return { nodes: [], vms: [], unreachableNodes: [] };
   }
 }
 
 /** `12%`; `-` if it is not known. */
-export function percentText(usage: Usage__Output | null | undefined): string {
+export function formatPercent(usage: Usage__Output | null | undefined): string {
   return usage === null || usage === undefined ? "-" : `${Math.round(usage.cpuPercent)}%`;
 }
 
 /** Short enough for a column: `96MiB`, `1.3GiB`. */
-export function sizeText(bytes: number): string {
+export function formatShortSize(bytes: number): string {
   const exact = formatBytes(bytes);
   const [, count = "", unit = ""] = /^([\d.]+)(\D+)$/.exec(exact) ?? [];
   const short = Number(count) >= 10 ? Math.round(Number(count)) : Math.round(Number(count) * 10) / 10;
@@ -29,11 +29,11 @@ export function sizeText(bytes: number): string {
 }
 
 /** In words; empty if it is not known. */
-export function usageText(usage: Usage__Output | null | undefined): string {
+export function formatUsage(usage: Usage__Output | null | undefined): string {
   if (usage === null || usage === undefined) return "";
   const { memoryBytes, diskReadRate, diskWriteRate, netRxRate, netTxRate } = usage;
   return (
-    `CPUs ${percentText(usage)} busy, ${sizeText(memoryBytes)} of memory, disks read ${sizeText(diskReadRate)}/s and write ` +
-    `${sizeText(diskWriteRate)}/s, network in ${sizeText(netRxRate)}/s and out ${sizeText(netTxRate)}/s`
+    `CPUs ${formatPercent(usage)} busy, ${formatShortSize(memoryBytes)} of memory, disks read ${formatShortSize(diskReadRate)}/s and write ` +
+    `${formatShortSize(diskWriteRate)}/s, network in ${formatShortSize(netRxRate)}/s and out ${formatShortSize(netTxRate)}/s`
   );
 }

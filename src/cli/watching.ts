@@ -7,7 +7,7 @@ import type { Session } from "./session.ts";
 const RETRY_MS = 500;
 
 /** Returns what the streams of `open` contain, one after the other, until `deadlineMs` (`io.nowMs()`). Throws Exit if it is interrupted. */
-export async function* watching<T>(
+export async function* watchWithRetry<T>(
   { io }: Session,
   deadlineMs: number,
   open: (limits: { signal: AbortSignal; timeoutMs: number }) => AsyncIterable<T>,

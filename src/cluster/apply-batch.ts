@@ -1,13 +1,13 @@
 /** Applies the committed entries of one batch to the state, in order. */
 import { assert } from "../base/assert.ts";
 import type { Logger } from "../base/log.ts";
-import { apply, applyMembership, applyNothing } from "../state/apply.ts";
+import { apply, applyMembership, applyNoOp } from "../state/apply.ts";
 import { decodeEnvelope } from "../state/codec.ts";
 import type { Envelope } from "../state/commands.ts";
 import type { Event, Outcome } from "../state/outcome.ts";
 import type { Position, RowChange, State } from "../state/state.ts";
 import type { CommittedEntry } from "./consensus/protocol.ts";
-import { FAILED_TEXT } from "./refusals.ts";
+import { APPLY_FAILED_MESSAGE } from "./refusals.ts";
 
 export interface AppliedBatch {
   /** Of the last entry. */
@@ -22,7 +22,7 @@ export interface AppliedBatch {
 
 export interface ApplyEffects {
   /** Called between two entries: somebody asked for the digest of the state as it is at this index. */
-  digestAsked: (index: number) => void;
+  onDigestRequest: (index: number) => void;
   log: Logger;
 }
 
@@ -31,14 +31,14 @@ export function applyBatch(
   state: State,
   before: Position,
   entries: readonly CommittedEntry[],
-  { digestAsked, log }: ApplyEffects,
+  { onDigestRequest, log }: ApplyEffects,
 ): AppliedBatch {
   const batch: AppliedBatch = { position: before, changes: [], events: [], outcomes: [], bytes: 0 };
   for (const entry of entries) {
     assert(entry.index === batch.position.index + 1, `entry ${entry.index} after ${batch.position.index}`);
     batch.position = { index: entry.index, term: entry.term, membership: entry.membership ?? batch.position.membership };
     if (entry.data === null && entry.membership === null) {
-      applyNothing(state, entry);
+      applyNoOp(state, entry);
       continue;
     }
     if (entry.data === null) {
@@ -50,12 +50,12 @@ export function applyBatch(
     const envelope = decodeEnvelope(entry.data);
     const { changes, events, outcome, repeated, failure } = apply(state, envelope, entry);
     if (failure !== undefined)
-      log.error(FAILED_TEXT, { index: entry.index, origin: envelope.origin, reason: failure.stack ?? failure.message });
+      log.error(APPLY_FAILED_MESSAGE, { index: entry.index, origin: envelope.origin, reason: failure.stack ?? failure.message });
     batch.changes.push(...changes);
     batch.events.push(...events);
     batch.outcomes.push([envelope, outcome]);
     batch.bytes += entry.data.length;
-    if (envelope.command.type === "digest.ask" && outcome.ok && !repeated) digestAsked(entry.index);
+    if (envelope.command.type === "digest.ask" && outcome.ok && !repeated) onDigestRequest(entry.index);
   }
   return batch;
 }

@@ -5,13 +5,13 @@
 import type { Clock } from "../base/clock.ts";
 import { RoostError } from "../base/errors.ts";
 import type { Membership } from "../model/membership.ts";
-import { type Node, removedRefusal } from "../model/node.ts";
+import { type Node, nodeRemovedError } from "../model/node.ts";
 
 /**
  * Callers are refused after this many election times without a leader. An election takes one to two of them after the old leader was
  * missed, and a second round as long again.
  */
-const ELECTIONS = 4;
+const MAX_LEADERLESS_ELECTIONS = 4;
 
 export class Availability {
   readonly #clock: Clock;
@@ -31,7 +31,7 @@ export class Availability {
   }
 
   /** @param leaderHeard as the consensus thread keeps it up to date (protocol.ts). */
-  started(electionMs: number, leaderHeard: SharedArrayBuffer): void {
+  onStarted(electionMs: number, leaderHeard: SharedArrayBuffer): void {
     this.#electionMs = electionMs;
     this.#leaderHeard = new Float64Array(leaderHeard);
     this.#leaderlessSinceMs = this.#clock.monotonicMs();
@@ -47,41 +47,41 @@ export class Availability {
     return { silentMs, ageMs };
   }
 
-  leaderIs(known: boolean): void {
+  setLeaderKnown(known: boolean): void {
     if (known) {
       this.#leaderlessSinceMs = null;
       this.#removedBy = null;
     } else this.#leaderlessSinceMs ??= this.#clock.monotonicMs();
   }
 
-  heard(reachable: readonly number[]): void {
+  setReachable(reachable: readonly number[]): void {
     this.#reachable = reachable;
   }
 
   /** Another node says that this one was removed. Returns true if that is news. */
-  removedBy(nodeId: string): boolean {
+  markRemoved(nodeId: string): boolean {
     const isNews = this.#removedBy === null;
     this.#removedBy = nodeId;
     return isNews;
   }
 
   /** Why no call can succeed now; null: callers may wait. */
-  refusal(nodes: ReadonlyMap<string, Node>, membership: Membership): RoostError | null {
+  checkAvailable(nodes: ReadonlyMap<string, Node>, membership: Membership): RoostError | null {
     const own = nodes.get(this.#nodeId);
     if (this.#removedBy !== null || own?.state === "removed") {
-      return removedRefusal(own?.name ?? this.#nodeId, own?.state === "removed" ? own.stateWhy : "another node says so");
+      return nodeRemovedError(own?.name ?? this.#nodeId, own?.state === "removed" ? own.stateWhy : "another node says so");
     }
     const silentMs = this.#leaderlessSinceMs === null ? 0 : this.#clock.monotonicMs() - this.#leaderlessSinceMs;
-    if (silentMs <= ELECTIONS * this.#electionMs) return null;
-    if (this.leftOut !== null) return this.unavailable("nothing was changed", nodes, membership);
+    if (silentMs <= MAX_LEADERLESS_ELECTIONS * this.#electionMs) return null;
+    if (this.leftOut !== null) return this.unavailableError("nothing was changed", nodes, membership);
     return new RoostError(
       { kind: "unavailable", reason: `no leader for ${Math.round(silentMs / 1_000)} s: nothing was changed` },
-      this.#whoIsMissed(nodes, membership),
+      this.#describeMissingNodes(nodes, membership),
     );
   }
 
   /** The error for a call that needed other nodes and ran out of time. */
-  unavailable(what: string, nodes: ReadonlyMap<string, Node>, membership: Membership): RoostError {
+  unavailableError(what: string, nodes: ReadonlyMap<string, Node>, membership: Membership): RoostError {
     if (this.leftOut !== null) {
       return new RoostError(
         { kind: "unavailable", reason: `the cluster was recovered without this node (generation ${this.leftOut}): ${what}` },
@@ -89,10 +89,10 @@ export class Availability {
       );
     }
     const reason = this.#leaderlessSinceMs === null ? what : `no leader: ${what}`;
-    return new RoostError({ kind: "unavailable", reason }, this.#whoIsMissed(nodes, membership));
+    return new RoostError({ kind: "unavailable", reason }, this.#describeMissingNodes(nodes, membership));
   }
 
-  #whoIsMissed(nodes: ReadonlyMap<string, Node>, { voters, outgoing }: Membership): string {
+  #describeMissingNodes(nodes: ReadonlyMap<string, Node>, { voters, outgoing }: Membership): string {
     const rows = [...nodes.values()].filter((node) => voters.includes(node.peerId) || outgoing.includes(node.peerId));
     const reached = (node: Node): boolean => node.id === this.#nodeId || this.#reachable.includes(node.peerId);
     const list = (some: Node[]): string =>

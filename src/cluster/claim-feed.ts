@@ -1,6 +1,6 @@
 /** Finds what the consensus thread must know of the state and has not been told yet: claim sets, settings, peers. */
-import { claimOn } from "../model/claims.ts";
-import { leftOutNodes } from "../model/node.ts";
+import { findClaim } from "../model/claims.ts";
+import { listExcludedNodes } from "../model/node.ts";
 import { defaultSettings } from "../model/settings.ts";
 import type { View } from "../model/view.ts";
 import type { Peer } from "../raft/transport/links.ts";
@@ -22,7 +22,7 @@ export class ClaimFeed {
     for (const node of view.nodes.values()) {
       if (this.#sent.get(node.id) === node.claimRevision) continue;
       this.#sent.set(node.id, node.claimRevision);
-      sets.push({ nodeId: node.id, set: claimSet(view, node.id, node.claimRevision) });
+      sets.push({ nodeId: node.id, set: buildClaimSet(view, node.id, node.claimRevision) });
     }
     const settings = beatSettings(view);
     const settingsChanged = !this.#settingsSent || JSON.stringify(settings) !== JSON.stringify(this.settings);
@@ -41,10 +41,10 @@ export class ClaimFeed {
   }
 }
 
-function claimSet(view: View, nodeId: string, revision: number): ClaimSet {
+function buildClaimSet(view: View, nodeId: string, revision: number): ClaimSet {
   const items = [...(view.claimsByNode.get(nodeId) ?? [])].map((vmId) => ({
     vmId,
-    generation: claimOn(view.vms.get(vmId) ?? { claim: null }, nodeId)?.generation ?? 0,
+    generation: findClaim(view.vms.get(vmId) ?? { claim: null }, nodeId)?.generation ?? 0,
   }));
   return { revision, items };
 }
@@ -53,7 +53,7 @@ function beatSettings(view: View | null): BeatSettings {
   const settings = view?.cluster?.settings ?? defaultSettings();
   // Nodes that were left out by a recover may still be a majority behind a network cut. They may end the claims of nodes here and start
   // their VMs. So grant no time until they are accounted for (never-twice.md, rule 13).
-  const isContested = view !== null && leftOutNodes(view).length > 0;
+  const isContested = view !== null && listExcludedNodes(view).length > 0;
   return {
     heartbeatMs: settings["ha.heartbeatMs"],
     claimMs: isContested ? 0 : settings["ha.claimMs"],

@@ -4,10 +4,10 @@
  */
 import type { Clock } from "../base/clock.ts";
 import type { ToConsensus } from "./consensus/protocol.ts";
-import { portions } from "./portions.ts";
+import { splitProposals } from "./portions.ts";
 
 /** The consensus thread hears of applied batches with the next proposals, or after this time. */
-const APPLIED_MS = 20;
+const APPLIED_DELAY_MS = 20;
 
 export interface OutboxEffects {
   clock: Clock;
@@ -15,9 +15,9 @@ export interface OutboxEffects {
   /** Runs something at the end of this turn of the event loop; absent: at once. */
   soon: ((run: () => void) => void) | undefined;
   /** How many callers wait for an answer. */
-  waiting: () => number;
+  pendingCount: () => number;
   /** Called after the proposals of each flush. */
-  flushed: () => void;
+  onFlush: () => void;
 }
 
 export class ConsensusOutbox {
@@ -25,10 +25,10 @@ export class ConsensusOutbox {
   #proposals: Uint8Array[] = [];
   #flushing = false;
   /** Several callers waited at the last flush. */
-  #company = false;
+  #hasConcurrency = false;
   /** The newest applied batch that the consensus thread has not heard of; 0: none. */
-  #untold = 0;
-  #telling = false;
+  #unreportedBatch = 0;
+  #appliedTimer = false;
   #closed = false;
 
   constructor(effects: OutboxEffects) {
@@ -43,21 +43,21 @@ export class ConsensusOutbox {
   flushSoon(): void {
     if (this.#flushing) return;
     this.#flushing = true;
-    const { soon, waiting } = this.#effects;
+    const { soon, pendingCount } = this.#effects;
     // One caller waiting: send at once. Several now or at the last flush: gather until this turn of the event loop ends.
-    if (soon === undefined || (waiting() <= 1 && !this.#company)) this.#flush();
+    if (soon === undefined || (pendingCount() <= 1 && !this.#hasConcurrency)) this.#flush();
     else soon(() => this.#flush());
   }
 
   /** A batch of entries is applied. */
   applied(batch: number, atOnce: boolean): void {
-    this.#untold = Math.max(this.#untold, batch);
-    if (atOnce) return this.#tellApplied();
-    if (this.#telling) return;
-    this.#telling = true;
-    this.#effects.clock.after(APPLIED_MS, () => {
-      this.#telling = false;
-      this.#tellApplied();
+    this.#unreportedBatch = Math.max(this.#unreportedBatch, batch);
+    if (atOnce) return this.#reportApplied();
+    if (this.#appliedTimer) return;
+    this.#appliedTimer = true;
+    this.#effects.clock.after(APPLIED_DELAY_MS, () => {
+      this.#appliedTimer = false;
+      this.#reportApplied();
     });
   }
 
@@ -70,18 +70,18 @@ export class ConsensusOutbox {
     this.#flushing = false;
     const proposals = this.#proposals;
     this.#proposals = [];
-    this.#company = this.#effects.waiting() > 1;
+    this.#hasConcurrency = this.#effects.pendingCount() > 1;
     if (this.#closed) return;
-    for (const data of portions(proposals)) {
-      this.#effects.post({ kind: "propose", data, applied: this.#untold });
-      this.#untold = 0;
+    for (const data of splitProposals(proposals)) {
+      this.#effects.post({ kind: "propose", data, applied: this.#unreportedBatch });
+      this.#unreportedBatch = 0;
     }
-    this.#effects.flushed();
+    this.#effects.onFlush();
   }
 
-  #tellApplied(): void {
-    if (this.#untold === 0 || this.#closed) return;
-    this.#effects.post({ kind: "applied", batch: this.#untold });
-    this.#untold = 0;
+  #reportApplied(): void {
+    if (this.#unreportedBatch === 0 || this.#closed) return;
+    this.#effects.post({ kind: "applied", batch: this.#unreportedBatch });
+    this.#unreportedBatch = 0;
   }
 }

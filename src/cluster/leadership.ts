@@ -8,13 +8,13 @@ import type { Store } from "./store.ts";
  * A new leader first answers the callers that waited for one. Its services begin after this time, because their start takes the main thread
  * some 10 ms.
  */
-const BEGIN_MS = 50;
+const START_DELAY_MS = 50;
 
 export interface LeaderService {
   readonly name: string;
-  /** Called about every `everyMs` while this node leads, never twice at once. Must not throw for faults that pass by themselves. */
+  /** Called about every `intervalMs` while this node leads, never twice at once. Must not throw for faults that pass by themselves. */
   run(term: number): Promise<void>;
-  readonly everyMs: number;
+  readonly intervalMs: number;
   /** Whether to run at once after a change of the state. */
   readonly onChange: boolean;
 }
@@ -60,7 +60,7 @@ function runService(store: Store, service: LeaderService, { clock, log }: { cloc
   const tick = (): void => {
     ticking = !stopped && store.leadership().leading;
     if (!ticking) return;
-    cancel = clock.after(service.everyMs, tick);
+    cancel = clock.after(service.intervalMs, tick);
     void runNow();
   };
   tick();
@@ -69,7 +69,7 @@ function runService(store: Store, service: LeaderService, { clock, log }: { cloc
     if (ticking && service.onChange) setImmediate(() => void runNow());
     if (!ticking && !beginning && store.leadership().leading) {
       beginning = true;
-      cancel = clock.after(BEGIN_MS, () => {
+      cancel = clock.after(START_DELAY_MS, () => {
         beginning = false;
         tick();
       });

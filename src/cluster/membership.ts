@@ -29,42 +29,42 @@ export type MembershipStep = { kind: "none" } | { kind: "change"; changes: Membe
 /** A voter that is silent for longer does not count as alive when a change needs its vote. */
 const ALIVE_MS = 3_000;
 
-const NOTHING: MembershipStep = { kind: "none" };
+const NO_STEP: MembershipStep = { kind: "none" };
 
 export function nextMembershipStep(input: MembershipInput): MembershipStep {
   const { membership, caughtUp, self } = input;
-  if (membership.outgoing.length > 0) return NOTHING;
+  if (membership.outgoing.length > 0) return NO_STEP;
   const wanted = desiredVoters(input);
   const newcomers = wanted.filter((id) => !membership.voters.includes(id));
   const leaving = membership.voters.filter((id) => !wanted.includes(id));
 
   const stray = membership.learners.filter((id) => !newcomers.includes(id));
-  if (stray.length > 0) return change(stray.map((peerId) => ({ kind: "remove", peerId })));
+  if (stray.length > 0) return changeStep(stray.map((peerId) => ({ kind: "remove", peerId })));
   const unknown = newcomers.filter((id) => !membership.learners.includes(id));
-  if (unknown.length > 0) return change(unknown.map((peerId) => ({ kind: "learner", peerId })));
+  if (unknown.length > 0) return changeStep(unknown.map((peerId) => ({ kind: "learner", peerId })));
 
   let ready = newcomers.filter((id) => caughtUp.includes(id));
   if (ready.length < newcomers.length) {
     // A learner that lags does not hold up the others, as long as the number of voters stays odd and no voter leaves.
-    if (leaving.length > 0) return NOTHING;
+    if (leaving.length > 0) return NO_STEP;
     const { length } = membership.voters;
     ready = ready.slice(0, Math.max(0, largestOdd(length + ready.length) - length));
   }
-  if (ready.length === 0 && leaving.length === 0) return NOTHING;
-  if (!mostAlive(input, membership.voters) || !mostAlive(input, wanted)) return NOTHING;
+  if (ready.length === 0 && leaving.length === 0) return NO_STEP;
+  if (!hasLiveQuorum(input, membership.voters) || !hasLiveQuorum(input, wanted)) return NO_STEP;
   if (leaving.includes(self)) {
     const to = membership.voters.filter((id) => wanted.includes(id) && isAlive(input, id));
     // No present voter stays: the new ones must vote before this leader goes.
     if (to.length > 0) return { kind: "hand-over", to };
-    return ready.length === 0 ? NOTHING : change(ready.map((peerId) => ({ kind: "voter", peerId })));
+    return ready.length === 0 ? NO_STEP : changeStep(ready.map((peerId) => ({ kind: "voter", peerId })));
   }
-  return change([
+  return changeStep([
     ...ready.map((peerId): MembershipChange => ({ kind: "voter", peerId })),
     ...leaving.map((peerId): MembershipChange => ({ kind: "remove", peerId })),
   ]);
 }
 
-function change(changes: MembershipChange[]): MembershipStep {
+function changeStep(changes: MembershipChange[]): MembershipStep {
   return { kind: "change", changes };
 }
 
@@ -88,14 +88,14 @@ function desiredVoters(input: MembershipInput): number[] {
   const alive = present.filter((node) => !dead(node));
   const missing = present.filter(dead).slice(0, Math.max(0, target - alive.length - others.length));
   const keep = [...alive, ...missing];
-  const least = choose(keep, others, target, { votes, healthy });
-  if (!keep.every(healthy)) return ids(least);
-  const best = choose([], [...keep, ...others], target, { votes, healthy });
-  return ids(unevenness(best) < unevenness(least) ? best : least);
+  const least = selectVoters(keep, others, target, { votes, healthy });
+  if (!keep.every(healthy)) return peerIds(least);
+  const best = selectVoters([], [...keep, ...others], target, { votes, healthy });
+  return peerIds(zoneImbalance(best) < zoneImbalance(least) ? best : least);
 }
 
 /** Cuts `kept` down to `target` nodes, or fills it up from `others`. Each next node is of the zone that has fewest so far. */
-function choose(
+function selectVoters(
   kept: readonly Candidate[],
   others: readonly Candidate[],
   target: number,
@@ -109,7 +109,7 @@ function choose(
         (a, b) =>
           // If there are too many voters, drop a silent one first: it could not agree to the change.
           Number(healthy(b)) - Number(healthy(a)) ||
-          inZone(chosen, a) - inZone(chosen, b) ||
+          countInZone(chosen, a) - countInZone(chosen, b) ||
           Number(b.witness === true) - Number(a.witness === true) ||
           Number(votes(b)) - Number(votes(a)) ||
           a.peerId - b.peerId,
@@ -123,16 +123,16 @@ function choose(
   return chosen;
 }
 
-function inZone(nodes: readonly Candidate[], node: Candidate): number {
+function countInZone(nodes: readonly Candidate[], node: Candidate): number {
   return nodes.filter((other) => other.zone === node.zone).length;
 }
 
 /** Sum of squares of the voters per zone. It is smaller if they are spread more evenly and over more zones. */
-function unevenness(nodes: readonly Candidate[]): number {
-  return nodes.reduce((sum, node) => sum + inZone(nodes, node), 0);
+function zoneImbalance(nodes: readonly Candidate[]): number {
+  return nodes.reduce((sum, node) => sum + countInZone(nodes, node), 0);
 }
 
-function ids(nodes: readonly Candidate[]): number[] {
+function peerIds(nodes: readonly Candidate[]): number[] {
   return nodes.map((node) => node.peerId).toSorted((a, b) => a - b);
 }
 
@@ -140,7 +140,7 @@ function isAlive({ silentMs }: MembershipInput, peerId: number): boolean {
   return (silentMs.get(peerId) ?? 0) <= ALIVE_MS;
 }
 
-function mostAlive(input: MembershipInput, peers: readonly number[]): boolean {
+function hasLiveQuorum(input: MembershipInput, peers: readonly number[]): boolean {
   return peers.filter((id) => isAlive(input, id)).length * 2 > peers.length;
 }
 

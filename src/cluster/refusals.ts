@@ -6,17 +6,17 @@ import type { CommandResult, Outcome } from "../state/outcome.ts";
  * For a caller that waits while a much newer checkpoint is installed. The checkpoint may no longer have the answer to its request, and
  * proposing it again under another id could do it twice.
  */
-export const LOST_TRACK: Outcome = {
+export const OUTCOME_LOST: Outcome = {
   ok: false,
   fault: { kind: "unavailable", reason: "this node fell far behind meanwhile, and whether the change took effect is not known here" },
   hint: "look whether the change was made; if not, ask again",
 };
 
-export function stopping(): RoostError {
+export function stoppingError(): RoostError {
   return new RoostError({ kind: "unavailable", reason: "this node's agent is stopping" }, "ask another node");
 }
 
-export function tooMany(limit: number, what: string): RoostError {
+export function overloadedError(limit: number, what: string): RoostError {
   return new RoostError(
     { kind: "exhausted", reason: `${limit} ${what} are waiting on this node` },
     "try again in a moment, or ask another node",
@@ -24,10 +24,10 @@ export function tooMany(limit: number, what: string): RoostError {
 }
 
 /** Logged with an error's stack. The simulator fails when it sees this text. */
-export const FAILED_TEXT = "a command could not be applied";
-export const REMOVED_TEXT = "this node was removed from the cluster: `roost join` makes this host a new node";
+export const APPLY_FAILED_MESSAGE = "a command could not be applied";
+export const REMOVED_MESSAGE = "this node was removed from the cluster: `roost join` makes this host a new node";
 
 /** Answers a request that was applied before. */
-export function answered(outcome: Outcome): Promise<CommandResult> {
+export function replayOutcome(outcome: Outcome): Promise<CommandResult> {
   return outcome.ok ? Promise.resolve(outcome.result) : Promise.reject(new RoostError(outcome.fault, outcome.hint));
 }

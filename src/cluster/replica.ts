@@ -7,12 +7,12 @@ import type { Clock } from "../base/clock.ts";
 import { RoostError } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
 import type { View } from "../model/view.ts";
-import { decodeCheckpointHead } from "../state/codec.ts";
+import { decodeCheckpointHeader } from "../state/codec.ts";
 import type { Command, Envelope } from "../state/commands.ts";
 import type { CommandResult, Event } from "../state/outcome.ts";
-import { whyNotYet } from "../state/levels.ts";
-import { firstAnswer, markOf, whyExpired } from "../state/requests.ts";
-import { whyNotTheirs } from "../state/rights.ts";
+import { checkCommandLevel } from "../state/levels.ts";
+import { findCachedOutcome, nodeIdSuffix, checkRequestAge } from "../state/requests.ts";
+import { authorizeProposal } from "../state/rights.ts";
 import { changedObjects, State, type Position } from "../state/state.ts";
 import {
   type AckingStopped,
@@ -21,27 +21,27 @@ import {
   type FromConsensus,
   type MembershipChange,
   type NodeBeat,
-  type PeersHeard,
+  type PeerContact,
   type ToConsensus,
-  NOBODY_LEADS,
+  NO_LEADER_STATUS,
 } from "./consensus/protocol.ts";
 import type { ConsensusPort } from "./consensus/port.ts";
 import { applyBatch } from "./apply-batch.ts";
 import { ClaimFeed } from "./claim-feed.ts";
 import { ConsensusOutbox } from "./consensus-outbox.ts";
-import { WaitingProposals } from "./waiting-proposals.ts";
-import { WaitingReads } from "./waiting-reads.ts";
+import { PendingProposals } from "./waiting-proposals.ts";
+import { PendingReads } from "./waiting-reads.ts";
 import { Availability } from "./availability.ts";
-import { DigestReports, freeze, type FrozenTable } from "./persistence/digest.ts";
-import { HeldCheckpoints } from "./persistence/held-checkpoints.ts";
-import { Questions } from "./questions.ts";
-import { answered, LOST_TRACK, REMOVED_TEXT, stopping, tooMany } from "./refusals.ts";
+import { DigestReporter, snapshotTables, type TableSnapshot } from "./persistence/digest.ts";
+import { CheckpointRegistry } from "./persistence/held-checkpoints.ts";
+import { PendingRequests } from "./questions.ts";
+import { replayOutcome, OUTCOME_LOST, REMOVED_MESSAGE, stoppingError, overloadedError } from "./refusals.ts";
 import type { StateDb } from "./persistence/state-db.ts";
 import type { Change, Leadership, ProposeOptions, Store } from "./store.ts";
-import { rowsTakenOver } from "./persistence/taking-over.ts";
+import { loadCheckpointRows } from "./persistence/taking-over.ts";
 
 /** Limit of proposals, and of reads, that wait at once. Beyond it callers are refused. */
-const WAITING_MAX = 20_000;
+const MAX_PENDING = 20_000;
 
 const RETRY_MS = 50;
 /** Larger batches are reported at once: Raft hands out nothing more while 4 MiB are not reported as applied. */
@@ -73,16 +73,16 @@ export class Replica implements Store {
   readonly nodeId: string;
   readonly #effects: ReplicaEffects;
   readonly #listeners = new Set<(change: Change) => void>();
-  readonly #proposals: WaitingProposals;
-  readonly #reads = new WaitingReads((id) => this.#post({ kind: "read", id }));
+  readonly #proposals: PendingProposals;
+  readonly #reads = new PendingReads((id) => this.#post({ kind: "read", id }));
   readonly #outbox: ConsensusOutbox;
-  readonly #stopsAcking = new Questions<AckingStopped>();
-  readonly #purges = new Questions<{ done: boolean }>();
-  readonly #inspections = new Questions<{ lastIndex: number; lastTerm: number }>();
-  readonly #digests: DigestReports;
+  readonly #stopAckRequests = new PendingRequests<AckingStopped>();
+  readonly #purges = new PendingRequests<{ done: boolean }>();
+  readonly #inspections = new PendingRequests<{ lastIndex: number; lastTerm: number }>();
+  readonly #digests: DigestReporter;
   readonly #claimFeed = new ClaimFeed();
   readonly #availability: Availability;
-  readonly #checkpoints = new HeldCheckpoints();
+  readonly #checkpoints = new CheckpointRegistry();
   /** Index of the last checkpoint that was installed; 0: none. */
   #installedIndex = 0;
   #diskStuck = false;
@@ -91,7 +91,7 @@ export class Replica implements Store {
   #status: ConsensusStatus;
   #beats: NodeBeat[] = [];
   #grantingMs = 0;
-  #peers: PeersHeard | null = null;
+  #peers: PeerContact | null = null;
   /** The thread may be ready long before `start` is called. */
   readonly #serving = Promise.withResolvers<void>();
   #stopped: () => void = () => {};
@@ -109,13 +109,13 @@ export class Replica implements Store {
       clock: effects.clock,
       post: (message) => this.#post(message),
       soon: effects.soon,
-      waiting: () => this.#waiting,
-      flushed: () => this.#reads.ask(),
+      pendingCount: () => this.#pendingCount,
+      onFlush: () => this.#reads.flush(),
     });
-    this.#proposals = new WaitingProposals({
+    this.#proposals = new PendingProposals({
       clock: effects.clock,
       // Random, to tell apart this node's processes that propose at one revision. Short, because the key of each kept answer contains it.
-      session: `${markOf(nodeId)}${effects.newId().slice(-6)}`,
+      session: `${nodeIdSuffix(nodeId)}${effects.newId().slice(-6)}`,
       revision: () => this.#state.index,
       onCommit: effects.onCommit,
       send: (data) => {
@@ -123,8 +123,8 @@ export class Replica implements Store {
         this.#flushSoon();
       },
     });
-    this.#digests = new DigestReports(nodeId, { store: this, clock: effects.clock, log: effects.log });
-    this.#status = { ...NOBODY_LEADS, membership: loaded.position.membership };
+    this.#digests = new DigestReporter(nodeId, { store: this, clock: effects.clock, log: effects.log });
+    this.#status = { ...NO_LEADER_STATUS, membership: loaded.position.membership };
     // `start` may be called later, and reports the failure then. Without this line it would be an unhandled rejection until then.
     this.#serving.promise.catch(() => {});
     effects.worker.on("message", (message: FromConsensus) => this.#onMessage(message));
@@ -152,7 +152,7 @@ export class Replica implements Store {
     this.#outbox.close();
     this.#digests.stop();
     this.#cancelSweep();
-    const gone = stopping();
+    const gone = stoppingError();
     this.#proposals.fail(gone);
     this.#reads.fail(gone);
   }
@@ -164,9 +164,9 @@ export class Replica implements Store {
   }
 
   read(limits: { timeoutMs: number }): Promise<View> {
-    if (this.#halted) return Promise.reject(stopping());
-    if (this.#reads.size >= WAITING_MAX) return Promise.reject(tooMany(WAITING_MAX, "reads"));
-    const refusal = this.#refusal();
+    if (this.#halted) return Promise.reject(stoppingError());
+    if (this.#reads.size >= MAX_PENDING) return Promise.reject(overloadedError(MAX_PENDING, "reads"));
+    const refusal = this.#checkAvailable();
     if (refusal !== null) return Promise.reject(refusal);
     const read = this.#reads.join(this.#effects.clock.monotonicMs() + limits.timeoutMs);
     this.#flushSoon();
@@ -174,11 +174,11 @@ export class Replica implements Store {
   }
 
   propose(command: Command, options: ProposeOptions): Promise<CommandResult> {
-    if (this.#halted) return Promise.reject(stopping());
-    if (this.#proposals.size >= WAITING_MAX) return Promise.reject(tooMany(WAITING_MAX, "proposals"));
+    if (this.#halted) return Promise.reject(stoppingError());
+    if (this.#proposals.size >= MAX_PENDING) return Promise.reject(overloadedError(MAX_PENDING, "proposals"));
     const { requestId, asked, via } = options;
     const envelope: Envelope = {
-      requestId: requestId ?? this.#proposals.ownRequestId(),
+      requestId: requestId ?? this.#proposals.newRequestId(),
       ...(asked === undefined ? {} : { asked }),
       ...(via === undefined ? {} : { via }),
       origin: this.nodeId,
@@ -187,11 +187,11 @@ export class Replica implements Store {
       term: options.term ?? 0,
       command,
     };
-    const notYet = whyNotYet(this.#state, command.type);
+    const notYet = checkCommandLevel(this.#state, command.type);
     if (notYet !== null) return Promise.reject(notYet);
-    const known = requestId === undefined ? undefined : firstAnswer(this.#state, envelope);
-    if (known !== undefined) return answered(known);
-    const refusal = whyNotTheirs(this.#state, envelope) ?? this.#refusal();
+    const known = requestId === undefined ? undefined : findCachedOutcome(this.#state, envelope);
+    if (known !== undefined) return replayOutcome(known);
+    const refusal = authorizeProposal(this.#state, envelope) ?? this.#checkAvailable();
     if (refusal !== null) return Promise.reject(refusal);
     return this.#proposals.propose(envelope, options.timeoutMs ?? DEFAULT_TIMEOUT_MS);
   }
@@ -241,21 +241,21 @@ export class Replica implements Store {
   }
 
   /** What the leader knows of its peers; null elsewhere. */
-  peersHeard(): PeersHeard | null {
+  peerContact(): PeerContact | null {
     return this.#peers;
   }
 
   /** The generation of the cluster that went on without this node; null until a node of it was met. */
-  leftOut(): number | null {
+  excludedInGeneration(): number | null {
     return this.#availability.leftOut;
   }
 
   lastEntry(): Promise<{ lastIndex: number; lastTerm: number }> {
-    return this.#inspections.ask((id) => this.#post({ kind: "inspect", id }));
+    return this.#inspections.send((id) => this.#post({ kind: "inspect", id }));
   }
 
-  freeze(): FrozenTable[] {
-    return freeze(this.#state);
+  snapshotTables(): TableSnapshot[] {
+    return snapshotTables(this.#state);
   }
 
   /**
@@ -264,7 +264,7 @@ export class Replica implements Store {
   async purge(before: number): Promise<boolean> {
     const position = this.#position;
     await this.#effects.db.sync(position);
-    const { done } = await this.#purges.ask((id) => this.#post({ kind: "purge", id, before, position }));
+    const { done } = await this.#purges.send((id) => this.#post({ kind: "purge", id, before, position }));
     if (done) await this.#effects.db.purge();
     return done;
   }
@@ -280,7 +280,7 @@ export class Replica implements Store {
 
   /** Resolves when no acknowledgement to the node can leave any more in this term (HA-4). */
   stopAcking(nodeId: string, term: number): Promise<AckingStopped> {
-    return this.#stopsAcking.ask((id) => this.#post({ kind: "stop-acking", id, nodeId, term }));
+    return this.#stopAckRequests.send((id) => this.#post({ kind: "stop-acking", id, nodeId, term }));
   }
 
   resumeAcking(nodeId: string): void {
@@ -301,7 +301,7 @@ export class Replica implements Store {
    * This machine was off since its last hello. Somebody may have vouched for that, so its VMs may run elsewhere by now. Together with other
    * nodes from before it could be a majority again, and start them a second time (docs/never-twice.md, rule 20).
    */
-  #stayOutIfBack(generation: number): void {
+  #checkExclusion(generation: number): void {
     const { boot } = this.#effects;
     const own = this.#state.nodes.get(this.nodeId);
     if (boot === undefined || own === undefined || own.info?.bootId === boot.id) return;
@@ -312,10 +312,10 @@ export class Replica implements Store {
   #handle(message: FromConsensus): void {
     switch (message.kind) {
       case "started":
-        this.#availability.started(message.electionMs, message.leaderHeard);
+        this.#availability.onStarted(message.electionMs, message.leaderHeard);
         return this.#serving.resolve();
       case "removed":
-        if (this.#availability.removedBy(message.by)) this.#effects.log.error(REMOVED_TEXT, { by: message.by });
+        if (this.#availability.markRemoved(message.by)) this.#effects.log.error(REMOVED_MESSAGE, { by: message.by });
         return;
       case "apply":
         return this.#apply(message.batch, message.entries);
@@ -326,12 +326,12 @@ export class Replica implements Store {
         });
         return;
       case "read-ready":
-        this.#reads.ready(message.id, message.index);
+        this.#reads.onReadIndex(message.id, message.index);
         return this.#reads.wake(this.#state);
       case "status":
         return this.#setStatus(message.status);
       case "reachable":
-        return this.#availability.heard(message.ids);
+        return this.#availability.setReachable(message.ids);
       case "beats":
         if (message.term !== this.#status.term) return;
         this.#beats = message.beats;
@@ -339,21 +339,21 @@ export class Replica implements Store {
         this.#peers = message.peers;
         return;
       case "purged":
-        return this.#purges.answer(message.id, message);
+        return this.#purges.resolve(message.id, message);
       case "inspected":
-        return this.#inspections.answer(message.id, message);
+        return this.#inspections.resolve(message.id, message);
       case "left-out":
         if (this.#availability.leftOut !== null) return;
         this.#effects.log.error("this node was left out of a recovered cluster", { generation: message.generation });
         this.#availability.leftOut = message.generation;
-        return this.#stayOutIfBack(message.generation);
+        return this.#checkExclusion(message.generation);
       case "acking-stopped":
-        return this.#stopsAcking.answer(message.id, message.stopped);
+        return this.#stopAckRequests.resolve(message.id, message.stopped);
       case "disk":
         this.#diskStuck = message.stuck;
         return this.#notify([], new Set());
       case "need-checkpoint":
-        void this.#makeCheckpoint().catch((thrown: unknown) => this.#effects.fatal(thrown));
+        void this.#createCheckpoint().catch((thrown: unknown) => this.#effects.fatal(thrown));
         return;
       case "read-checkpoint":
         void this.#readCheckpoint(message.readId, message.id, message.chunk).catch((thrown: unknown) => this.#effects.fatal(thrown));
@@ -383,23 +383,23 @@ export class Replica implements Store {
       this.#peers = null;
     }
     this.#status = status;
-    this.#availability.leaderIs(status.leaderPeerId !== 0);
-    if (status.leaderPeerId !== leaderPeerId || (status.leaderPeerId !== 0 && status.term !== term)) this.#leaderIs(status);
+    this.#availability.setLeaderKnown(status.leaderPeerId !== 0);
+    if (status.leaderPeerId !== leaderPeerId || (status.leaderPeerId !== 0 && status.term !== term)) this.#onLeaderChange(status);
     this.#notify([], new Set());
   }
 
-  #leaderIs({ leaderPeerId, term }: ConsensusStatus): void {
+  #onLeaderChange({ leaderPeerId, term }: ConsensusStatus): void {
     if (leaderPeerId === 0) return this.#effects.log.info("no leader is known", { term });
     const leader = [...this.#state.nodes.values()].find(({ peerId }) => peerId === leaderPeerId)?.name ?? leaderPeerId;
     this.#effects.log.info("a leader is known", { leader, term });
-    this.#proposals.proposeAgain();
+    this.#proposals.retryAll();
   }
 
   #apply(batch: number, entries: readonly CommittedEntry[]): void {
     // The installed checkpoint contains what came before it.
     const following = entries.filter(({ index }) => index > this.#installedIndex);
     const { position, changes, events, outcomes, bytes } = applyBatch(this.#state, this.#position, following, {
-      digestAsked: (index) => this.#digests.report(this.#state, index),
+      onDigestRequest: (index) => this.#digests.report(this.#state, index),
       log: this.#effects.log,
     });
     this.#position = position;
@@ -409,12 +409,12 @@ export class Replica implements Store {
     // Claims first, then the batch's acknowledgement: a leader must not acknowledge heartbeats with claims from before its term (HA-2).
     if (changes.some(({ table }) => table === "nodes" || table === "vms" || table === "cluster")) this.#postClaims();
     // If the disk does not keep up, report the batch later: Raft hands out only so much that is not reported as applied.
-    const room = db.room();
+    const room = db.waitForCapacity();
     // A leader's first entry, or a change of membership: Raft waits until it is applied.
     const isTurn = entries.some(({ data }) => data === null);
     if (room === null) this.#outbox.applied(batch, isTurn || bytes >= APPLIED_BYTES);
     else void room.then(() => this.#outbox.applied(batch, true));
-    for (const [envelope, outcome] of outcomes) this.#proposals.answer(envelope, outcome);
+    for (const [envelope, outcome] of outcomes) this.#proposals.resolve(envelope, outcome);
     this.#reads.wake(this.#state);
     const changed = changedObjects(changes);
     // Skip the listeners if only bookkeeping rows changed. But a leader's first entry always calls them: its services begin with it.
@@ -429,21 +429,21 @@ export class Replica implements Store {
     const chunks = this.#effects.readCheckpoint(path)[Symbol.asyncIterator]();
     const head = await chunks.next();
     if (head.done === true) throw new RoostError({ kind: "damaged", what: `the checkpoint ${path}` });
-    const position = decodeCheckpointHead(head.value);
+    const position = decodeCheckpointHeader(head.value);
     assert(position.index === index, `a checkpoint at ${position.index} was offered as one at ${index}`);
     const state = new State();
     let before = this.#state;
-    await this.#effects.db.replace(position, rowsTakenOver(chunks, state, this.#effects.clock), () => {
+    await this.#effects.db.replace(position, loadCheckpointRows(chunks, state, this.#effects.clock), () => {
       before = this.#state;
-      state.moveTo(position);
+      state.setPosition(position);
       this.#state = state;
       this.#position = position;
       this.#installedIndex = position.index;
     });
     for (const envelope of this.#proposals.envelopes()) {
-      const isExpired = whyExpired(state, { ...envelope, atMs: Infinity }) !== null;
-      const known = firstAnswer(state, envelope) ?? (isExpired ? LOST_TRACK : undefined);
-      if (known !== undefined) this.#proposals.answer(envelope, known);
+      const isExpired = checkRequestAge(state, { ...envelope, atMs: Infinity }) !== null;
+      const known = findCachedOutcome(state, envelope) ?? (isExpired ? OUTCOME_LOST : undefined);
+      if (known !== undefined) this.#proposals.resolve(envelope, known);
     }
     this.#postClaims();
     this.#post({ kind: "installed", index: position.index });
@@ -453,11 +453,11 @@ export class Replica implements Store {
   }
 
   /** Freezes the present state for other nodes. The consensus thread says when it is not needed any more. */
-  async #makeCheckpoint(): Promise<void> {
-    const state = await this.#effects.db.freeze();
+  async #createCheckpoint(): Promise<void> {
+    const state = await this.#effects.db.snapshot();
     const { index, term, membership } = state.position;
     const id = this.#effects.newId();
-    this.#checkpoints.hold(id, state);
+    this.#checkpoints.add(id, state);
     this.#post({ kind: "checkpoint", id, index, term, membership });
   }
 
@@ -477,21 +477,21 @@ export class Replica implements Store {
 
   /** Proposes again what may be lost, and fails callers that have waited too long. */
   #sweep(): void {
-    const inVain = this.#refusal() !== null;
+    const inVain = this.#checkAvailable() !== null;
     this.#proposals.sweep({ inVain, leaderless: this.#status.leaderPeerId === 0 }, () =>
-      this.#unavailable("the change was not confirmed in time; it may still take effect"),
+      this.#unavailableError("the change was not confirmed in time; it may still take effect"),
     );
     const nowMs = inVain ? Infinity : this.#effects.clock.monotonicMs();
-    this.#reads.sweep(nowMs, () => this.#unavailable("no quorum confirmed that this node's state is current"));
+    this.#reads.sweep(nowMs, () => this.#unavailableError("no quorum confirmed that this node's state is current"));
   }
 
-  #unavailable(what: string): RoostError {
-    return this.#availability.unavailable(what, this.#state.nodes, this.#position.membership);
+  #unavailableError(what: string): RoostError {
+    return this.#availability.unavailableError(what, this.#state.nodes, this.#position.membership);
   }
 
   /** Why no call can succeed now, as far as this node knows; null: callers may wait. */
-  #refusal(): RoostError | null {
-    return this.#availability.refusal(this.#state.nodes, this.#position.membership);
+  #checkAvailable(): RoostError | null {
+    return this.#availability.checkAvailable(this.#state.nodes, this.#position.membership);
   }
 
   // ---- Telling others --------------------------------------------------------------------------------------------
@@ -516,7 +516,7 @@ export class Replica implements Store {
   }
 
   /** Calls that wait for an answer. */
-  get #waiting(): number {
+  get #pendingCount(): number {
     return this.#proposals.size + this.#reads.size;
   }
 
@@ -536,7 +536,7 @@ export class Replica implements Store {
     this.#cancelSweep = this.#effects.clock.after(RETRY_MS, () => {
       this.#sweeping = false;
       this.#sweep();
-      if (this.#waiting > 0) this.#sweepSoon();
+      if (this.#pendingCount > 0) this.#sweepSoon();
     });
   }
 }

@@ -1,22 +1,22 @@
 /** The leader's service for the state as a whole: raises the cluster's level (RAFT-7), and has the replicas compared (STA-1). */
 import type { Clock } from "../base/clock.ts";
 import { defaultSettings } from "../model/settings.ts";
-import { clusterLevel, heldBackBy, PROGRAM_LEVEL } from "../state/levels.ts";
+import { clusterLevel, listNodesBelowLevel, PROGRAM_LEVEL } from "../state/levels.ts";
 import type { LeaderService } from "./leadership.ts";
 import type { Store } from "./store.ts";
 
-export function upkeepService(store: Store, clock: Clock): LeaderService {
+export function maintenanceService(store: Store, clock: Clock): LeaderService {
   /** When this process last had the replicas compared, or when it started; monotonic ms. */
   let comparedMs = clock.monotonicMs();
   return {
     name: "upkeep",
-    everyMs: 500,
+    intervalMs: 500,
     onChange: false,
     async run(term) {
       const view = store.view();
       if (view.cluster === null) return;
       const level = clusterLevel(view) + 1;
-      if (level <= PROGRAM_LEVEL && heldBackBy(view, level).length === 0)
+      if (level <= PROGRAM_LEVEL && listNodesBelowLevel(view, level).length === 0)
         await store.propose({ type: "level.raise", level }, { actor: "leader", term });
 
       const everyMs = (view.cluster?.settings ?? defaultSettings())["state.verifyMs"];

@@ -1,21 +1,21 @@
 /** Proposals whose callers wait at this node. They are proposed again while nobody applies them, and answered by their request ids. */
 import type { Clock } from "../base/clock.ts";
 import { RoostError } from "../base/errors.ts";
-import { PassingMap } from "../base/passing-map.ts";
+import { ChurnMap } from "../base/passing-map.ts";
 import { encodeEnvelope } from "../state/codec.ts";
 import type { Envelope } from "../state/commands.ts";
 import type { CommandResult, Outcome } from "../state/outcome.ts";
-import { type Asked, ownRequestId } from "../state/requests.ts";
+import { type RequestKey, nodeRequestId } from "../state/requests.ts";
 
 /**
  * A proposal that may be lost on its way to a leader is proposed again after this long, then after twice as long each time. One that only
  * waits for its turn is not: copies of everything that waits would keep a busy cluster from ever catching up.
  */
-const AGAIN_MS = 1_000;
+const RETRY_MS = 1_000;
 /** The same while no leader is known. */
-const AGAIN_LEADERLESS_MS = 200;
+const LEADERLESS_RETRY_MS = 200;
 
-interface Waiting {
+interface PendingProposal {
   envelope: Envelope;
   data: Uint8Array;
   startedMs: number;
@@ -40,18 +40,18 @@ export interface ProposalEffects {
   onCommit?: ((seconds: number) => void) | undefined;
 }
 
-export class WaitingProposals {
+export class PendingProposals {
   readonly #effects: ProposalEffects;
   /** By request id. A caller may ask again before its first call ends, so several may wait for one request. */
-  readonly #waiting = new PassingMap<string, Waiting[]>();
+  readonly #pending = new ChurnMap<string, PendingProposal[]>();
   #size = 0;
   #next = 0;
   #order = 0;
   /** The highest `order` that was answered. */
-  #answeredOrder = 0;
-  /** `#answeredOrder` at the last sweep, and when it last changed, monotonic ms. */
+  #resolvedOrder = 0;
+  /** `#resolvedOrder` at the last sweep, and when it last changed, monotonic ms. */
   #sweptOrder = 0;
-  #movedMs = 0;
+  #progressMs = 0;
 
   constructor(effects: ProposalEffects) {
     this.#effects = effects;
@@ -62,13 +62,13 @@ export class WaitingProposals {
   }
 
   envelopes(): Envelope[] {
-    return [...this.#waiting.values()].flatMap((same) => same.map(({ envelope }) => envelope));
+    return [...this.#pending.values()].flatMap((same) => same.map(({ envelope }) => envelope));
   }
 
   /** A request id for a new proposal. */
-  ownRequestId(): string {
+  newRequestId(): string {
     const { revision, session } = this.#effects;
-    return ownRequestId(revision(), `${session}.${++this.#next}`);
+    return nodeRequestId(revision(), `${session}.${++this.#next}`);
   }
 
   propose(envelope: Envelope, timeoutMs: number): Promise<CommandResult> {
@@ -82,12 +82,12 @@ export class WaitingProposals {
         deadlineMs: nowMs + timeoutMs,
         proposedMs: nowMs,
         order: ++this.#order,
-        againMs: AGAIN_MS,
+        againMs: RETRY_MS,
         resolve,
         reject,
       };
-      const same = this.#waiting.get(envelope.requestId);
-      if (same === undefined) this.#waiting.set(envelope.requestId, [waiting]);
+      const same = this.#pending.get(envelope.requestId);
+      if (same === undefined) this.#pending.set(envelope.requestId, [waiting]);
       else same.push(waiting);
       this.#size += 1;
       this.#effects.send(data);
@@ -98,15 +98,15 @@ export class WaitingProposals {
    * A request was applied: answers the callers that asked the same thing. A caller that only used the same request id gets its own answer
    * (SEC-7).
    */
-  answer({ requestId, asked }: Asked, outcome: Outcome): void {
-    const waiting = this.#waiting.get(requestId) ?? [];
+  resolve({ requestId, asked }: RequestKey, outcome: Outcome): void {
+    const waiting = this.#pending.get(requestId) ?? [];
     const same = waiting.filter(({ envelope }) => envelope.asked === asked);
     if (same.length === 0) return;
     const others = waiting.filter(({ envelope }) => envelope.asked !== asked);
-    if (others.length === 0) this.#waiting.delete(requestId);
-    else this.#waiting.set(requestId, others);
-    this.#answeredOrder = Math.max(this.#answeredOrder, same[0]!.order);
-    if (!outcome.ok && outcome.fault.kind === "expired" && requestId.includes(this.#effects.session)) return this.#mintAgain(same);
+    if (others.length === 0) this.#pending.delete(requestId);
+    else this.#pending.set(requestId, others);
+    this.#resolvedOrder = Math.max(this.#resolvedOrder, same[0]!.order);
+    if (!outcome.ok && outcome.fault.kind === "expired" && requestId.includes(this.#effects.session)) return this.#renewRequestId(same);
     this.#size -= same.length;
     for (const waiting of same) {
       this.#effects.onCommit?.((this.#effects.clock.monotonicMs() - waiting.startedMs) / 1_000);
@@ -119,41 +119,41 @@ export class WaitingProposals {
    * To be called when there is a new leader. What the old one did not commit is probably lost. If it is not, its request id keeps it from
    * being applied twice.
    */
-  proposeAgain(): void {
-    for (const same of this.#waiting.values()) for (const waiting of same) this.#again(waiting, AGAIN_MS);
+  retryAll(): void {
+    for (const same of this.#pending.values()) for (const waiting of same) this.#retry(waiting, RETRY_MS);
   }
 
   /** Proposes again what may be lost, and fails callers that have waited too long; all callers if `inVain`. */
   sweep(how: { inVain: boolean; leaderless: boolean }, tooLate: () => RoostError): void {
     const nowMs = this.#effects.clock.monotonicMs();
-    const isOver = ({ deadlineMs }: Waiting): boolean => how.inVain || nowMs >= deadlineMs;
-    if (this.#answeredOrder !== this.#sweptOrder) this.#movedMs = nowMs;
-    this.#sweptOrder = this.#answeredOrder;
-    const isStill = nowMs - this.#movedMs >= AGAIN_MS;
-    const isLost = ({ againMs, order, proposedMs }: Waiting): boolean =>
+    const isOver = ({ deadlineMs }: PendingProposal): boolean => how.inVain || nowMs >= deadlineMs;
+    if (this.#resolvedOrder !== this.#sweptOrder) this.#progressMs = nowMs;
+    this.#sweptOrder = this.#resolvedOrder;
+    const isStill = nowMs - this.#progressMs >= RETRY_MS;
+    const isLost = ({ againMs, order, proposedMs }: PendingProposal): boolean =>
       how.leaderless
-        ? nowMs - proposedMs >= AGAIN_LEADERLESS_MS
-        : nowMs - proposedMs >= againMs && (isStill || order < this.#answeredOrder);
-    for (const [requestId, same] of this.#waiting) {
+        ? nowMs - proposedMs >= LEADERLESS_RETRY_MS
+        : nowMs - proposedMs >= againMs && (isStill || order < this.#resolvedOrder);
+    for (const [requestId, same] of this.#pending) {
       for (const waiting of same) {
         if (isOver(waiting)) waiting.reject(tooLate());
-        else if (isLost(waiting)) this.#again(waiting, how.leaderless ? AGAIN_MS : 2 * waiting.againMs);
+        else if (isLost(waiting)) this.#retry(waiting, how.leaderless ? RETRY_MS : 2 * waiting.againMs);
       }
       if (!same.some(isOver)) continue;
       const left = same.filter((waiting) => !isOver(waiting));
       this.#size -= same.length - left.length;
-      if (left.length === 0) this.#waiting.delete(requestId);
-      else this.#waiting.set(requestId, left);
+      if (left.length === 0) this.#pending.delete(requestId);
+      else this.#pending.set(requestId, left);
     }
   }
 
   fail(error: RoostError): void {
-    for (const same of this.#waiting.values()) for (const waiting of same) waiting.reject(error);
-    this.#waiting.clear();
+    for (const same of this.#pending.values()) for (const waiting of same) waiting.reject(error);
+    this.#pending.clear();
     this.#size = 0;
   }
 
-  #again(waiting: Waiting, againMs: number): void {
+  #retry(waiting: PendingProposal, againMs: number): void {
     waiting.proposedMs = this.#effects.clock.monotonicMs();
     waiting.order = ++this.#order;
     waiting.againMs = againMs;
@@ -164,11 +164,11 @@ export class WaitingProposals {
    * This node's state was so far behind that its new request id looked too old. If the request had been applied, its answer would have come
    * first. So it never was and never will be, and may be proposed under a new id.
    */
-  #mintAgain(same: readonly Waiting[]): void {
+  #renewRequestId(same: readonly PendingProposal[]): void {
     for (const waiting of same) {
-      waiting.envelope = { ...waiting.envelope, requestId: this.ownRequestId() };
+      waiting.envelope = { ...waiting.envelope, requestId: this.newRequestId() };
       waiting.data = encodeEnvelope(waiting.envelope);
-      this.#waiting.set(waiting.envelope.requestId, [waiting]);
+      this.#pending.set(waiting.envelope.requestId, [waiting]);
       this.#effects.send(waiting.data);
     }
   }

@@ -1,9 +1,9 @@
 /** Linearizable reads that wait. Those of one turn of the event loop share one question to the quorum. */
 import type { RoostError } from "../base/errors.ts";
-import { PassingMap } from "../base/passing-map.ts";
+import { ChurnMap } from "../base/passing-map.ts";
 import type { View } from "../model/view.ts";
 
-interface Waiting {
+interface PendingRead {
   deadlineMs: number;
   resolve(view: View): void;
   reject(error: RoostError): void;
@@ -12,12 +12,12 @@ interface Waiting {
 interface Round {
   /** Index that the state must reach; null until a quorum has answered. */
   index: number | null;
-  waiting: Waiting[];
+  waiting: PendingRead[];
 }
 
-export class WaitingReads {
-  readonly #ask: (round: number) => void;
-  readonly #rounds = new PassingMap<number, Round>();
+export class PendingReads {
+  readonly #requestIndex: (round: number) => void;
+  readonly #rounds = new ChurnMap<number, Round>();
   /** The round that was not asked yet. New reads join it. */
   #open: Round | null = null;
   #last = 0;
@@ -25,7 +25,7 @@ export class WaitingReads {
 
   /** @param ask asks the consensus thread for a round's index. */
   constructor(ask: (round: number) => void) {
-    this.#ask = ask;
+    this.#requestIndex = ask;
   }
 
   join(deadlineMs: number): Promise<View> {
@@ -36,16 +36,16 @@ export class WaitingReads {
   }
 
   /** Closes the open round and asks the quorum. */
-  ask(): void {
+  flush(): void {
     if (this.#open === null) return;
     const id = ++this.#last;
     this.#rounds.set(id, this.#open);
     this.#open = null;
-    this.#ask(id);
+    this.#requestIndex(id);
   }
 
   /** A quorum has answered: the round's reads must see `index`. */
-  ready(id: number, index: number): void {
+  onReadIndex(id: number, index: number): void {
     const round = this.#rounds.get(id);
     if (round !== undefined) round.index = index;
   }

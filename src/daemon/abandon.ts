@@ -4,13 +4,13 @@ import { join } from "node:path";
 import { type NodeConfig, socketPath } from "../base/config.ts";
 import { precondition, type RoostError } from "../base/errors.ts";
 import { createClient, type RpcClient } from "../base/rpc/rpc-client.ts";
-import { someOf } from "../base/some-of.ts";
+import { formatList } from "../base/some-of.ts";
 import type { Identity } from "../cluster/joining/identity.ts";
-import { readBackup } from "../cluster/persistence/backup.ts";
-import { allSettings } from "../model/settings.ts";
+import { readStateBackup } from "../cluster/persistence/backup.ts";
+import { resolveSettings } from "../model/settings.ts";
 import type { State } from "../state/state.ts";
 import { TABLE_NAMES, type TableName, TABLES } from "../state/tables.ts";
-import { ownPoolOf } from "../storage/folders.ts";
+import { defaultPoolPath } from "../storage/folders.ts";
 import { MARKER_NAME } from "../storage/marker.ts";
 
 const LIMITS = { timeoutMs: 15_000 };
@@ -18,7 +18,7 @@ const LIMITS = { timeoutMs: 15_000 };
 /** Shows what would be deleted, one line for each kind, and throws unless the user agrees. */
 export type ConfirmAbandon = (losses: readonly string[]) => Promise<void>;
 
-export function ofOtherCluster({ name, clusterName }: Identity): RoostError {
+export function otherClusterError({ name, clusterName }: Identity): RoostError {
   return precondition(
     `this host is node ${name} of cluster ${clusterName}, and the token is of another cluster`,
     "if `roost up` was typed here by mistake: roost join --abandon, with the same token. It gives up this host's cluster, if that has no VMs, disks or other nodes",
@@ -36,7 +36,7 @@ export async function stopIfEmpty(config: NodeConfig, { nodeId, clusterName }: I
     const { nodes } = await client.call("NodeService", "ListNodes", { consistency: "CONSISTENCY_STALE" }, LIMITS);
     const refuse = (what: string, names: readonly string[], hint: string): void => {
       if (names.length === 0) return;
-      throw precondition(`cluster ${clusterName} has ${what}: ${someOf(names)}`, `nothing was changed; ${hint}`);
+      throw precondition(`cluster ${clusterName} has ${what}: ${formatList(names)}`, `nothing was changed; ${hint}`);
     };
     const others = nodes.filter(({ id, state }) => id !== nodeId && state !== "removed").map(({ name }) => name);
     refuse("other nodes", others, "take this host out of it first: roost node drain, roost node remove");
@@ -69,14 +69,14 @@ async function fetchState(client: RpcClient, data: string): Promise<State> {
     const parts: Uint8Array[] = [];
     for await (const part of client.watch("ClusterService", "DownloadStateBackup", {}, LIMITS)) parts.push(part.data);
     await writeFile(path, parts);
-    return (await readBackup(path)).state;
+    return (await readStateBackup(path)).state;
   } finally {
     await rm(directory, { recursive: true, force: true });
   }
 }
 
 /** Tables that roost fills by itself, and the cluster's own row. */
-const UNLISTED: ReadonlySet<TableName> = new Set(["cluster", "nodes", "tasks", "history", "leases", "alerts", "backups"]);
+const INTERNAL_TABLES: ReadonlySet<TableName> = new Set(["cluster", "nodes", "tasks", "history", "leases", "alerts", "backups"]);
 /** For tables whose name would not be clear to a user. */
 const LABELS: Partial<Record<TableName, string>> = {
   tokens: "join tokens",
@@ -87,7 +87,7 @@ const LABELS: Partial<Record<TableName, string>> = {
 };
 
 function listContents(state: State): string[] {
-  const tables = TABLE_NAMES.filter((table) => !UNLISTED.has(table) && TABLES[table].bookkeeping !== true);
+  const tables = TABLE_NAMES.filter((table) => !INTERNAL_TABLES.has(table) && TABLES[table].bookkeeping !== true);
   const rows = tables.map((table) => {
     const names = [...state.tables[table].keys()].flatMap((key) => {
       const row = state.tables[table].get(key) as { name?: string; issuer?: string; deletedAtMs?: number };
@@ -102,7 +102,7 @@ function listContents(state: State): string[] {
 
 function listChangedSettings({ cluster }: State): string[] {
   if (cluster === null) return [];
-  const defaults: Record<string, unknown> = { ...allSettings(null) };
+  const defaults: Record<string, unknown> = { ...resolveSettings(null) };
   return [
     ...Object.entries({ ...cluster.settings, ...cluster.limits }).flatMap(([key, value]) => (value === defaults[key] ? [] : [key])),
     ...Object.entries(cluster.vdcSettings ?? {}).flatMap(([vdc, settings]) => Object.keys(settings).map((key) => `${key} (vdc ${vdc})`)),
@@ -110,6 +110,6 @@ function listChangedSettings({ cluster }: State): string[] {
 }
 
 /** The other cluster has a pool `default` of its own, and would not take a folder that is marked as this one's. */
-export async function unmarkOwnPool({ data }: NodeConfig): Promise<void> {
-  await rm(join(ownPoolOf({ data }), MARKER_NAME), { force: true });
+export async function unmarkDefaultPool({ data }: NodeConfig): Promise<void> {
+  await rm(join(defaultPoolPath({ data }), MARKER_NAME), { force: true });
 }

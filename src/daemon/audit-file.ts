@@ -12,19 +12,19 @@ import type { AuditEntry } from "../model/access/audit.ts";
 /** Of each half: some 20,000 notes. */
 const MAX_BYTES = 4 * 2 ** 20;
 /** The same refusal is written once in this time: a program that calls again and again would push out all others. */
-const SAME_MS = 60_000;
-const SAME_MAX = 1_000;
+const DEDUPE_WINDOW_MS = 60_000;
+const MAX_DEDUPE_KEYS = 1_000;
 /** Lines that wait for the disk; more are not kept. */
-const WAITING_MAX = 1_000;
-const REFUSED = ".refused";
+const MAX_QUEUED = 1_000;
+const DENIED_SUFFIX = ".refused";
 
 export class AuditFile {
   readonly #path: string;
   readonly #log: Logger;
   readonly #maxBytes: number;
   /** When each refusal was last written, by its text. */
-  readonly #refused = new Map<string, number>();
-  #waiting: AuditEntry[] = [];
+  readonly #lastDeniedMs = new Map<string, number>();
+  #queue: AuditEntry[] = [];
   #writing: Promise<void> = Promise.resolve();
 
   constructor(path: string, { log, maxBytes = MAX_BYTES }: { log: Logger; maxBytes?: number }) {
@@ -34,35 +34,35 @@ export class AuditFile {
   }
 
   add(entry: AuditEntry): void {
-    if (entry.refused !== "" && this.#wasSaid(entry)) return;
-    if (this.#waiting.length >= (entry.refused === "" ? WAITING_MAX : WAITING_MAX / 2)) return;
-    this.#waiting.push(entry);
-    if (this.#waiting.length === 1) this.#writing = this.#writing.then(() => this.#write());
+    if (entry.refused !== "" && this.#isDuplicate(entry)) return;
+    if (this.#queue.length >= (entry.refused === "" ? MAX_QUEUED : MAX_QUEUED / 2)) return;
+    this.#queue.push(entry);
+    if (this.#queue.length === 1) this.#writing = this.#writing.then(() => this.#write());
   }
 
   /** Oldest first. */
   async read(): Promise<AuditEntry[]> {
     await this.#writing;
-    const paths = [this.#path + REFUSED, this.#path].flatMap((path) => [`${path}.1`, path]);
+    const paths = [this.#path + DENIED_SUFFIX, this.#path].flatMap((path) => [`${path}.1`, path]);
     const halves = await Promise.all(paths.map((path) => readFile(path, "utf8").catch(() => "")));
     return halves
       .join("\n")
       .split("\n")
-      .flatMap(parsed)
+      .flatMap(parseEntry)
       .toSorted((a, b) => a.atMs - b.atMs);
   }
 
-  #wasSaid({ actor, from, action, refused, atMs }: AuditEntry): boolean {
+  #isDuplicate({ actor, from, action, refused, atMs }: AuditEntry): boolean {
     const key = `${actor} ${from} ${action} ${refused}`;
-    if (atMs - (this.#refused.get(key) ?? -Infinity) < SAME_MS) return true;
-    if (this.#refused.size >= SAME_MAX) this.#refused.clear();
-    this.#refused.set(key, atMs);
+    if (atMs - (this.#lastDeniedMs.get(key) ?? -Infinity) < DEDUPE_WINDOW_MS) return true;
+    if (this.#lastDeniedMs.size >= MAX_DEDUPE_KEYS) this.#lastDeniedMs.clear();
+    this.#lastDeniedMs.set(key, atMs);
     return false;
   }
 
   async #write(): Promise<void> {
-    const byPath = Map.groupBy(this.#waiting, ({ refused }) => (refused === "" ? this.#path : this.#path + REFUSED));
-    this.#waiting = [];
+    const byPath = Map.groupBy(this.#queue, ({ refused }) => (refused === "" ? this.#path : this.#path + DENIED_SUFFIX));
+    this.#queue = [];
     for (const [path, entries] of byPath) await this.#append(path, entries.map((entry) => `${JSON.stringify(entry)}\n`).join(""));
   }
 
@@ -80,7 +80,7 @@ export class AuditFile {
 }
 
 /** A crash may have cut a line off. */
-function parsed(line: string): AuditEntry[] {
+function parseEntry(line: string): AuditEntry[] {
   try {
     return [JSON.parse(line) as AuditEntry];
   } catch {

@@ -4,17 +4,17 @@ import type { Logger } from "../base/log.ts";
 import { confirmJoin } from "../cluster/joining/join.ts";
 import type { Identity } from "../cluster/joining/identity.ts";
 
-const CALL_LIMIT_MS = 10_000;
+const CALL_TIMEOUT_MS = 10_000;
 const RETRY_MS = 500;
 
 /**
  * Confirms until the cluster has the confirmation. Throws `precondition` if the cluster has undone the join meanwhile. Then this node was never a
  * part of it.
  */
-export async function confirmUntilTaken(identity: Identity, endpoints: string[], log: Logger): Promise<void> {
+export async function confirmJoinWithRetry(identity: Identity, endpoints: string[], log: Logger): Promise<void> {
   for (;;) {
     try {
-      await confirmJoin({ ...identity, generation: identity.generation ?? 1, endpoints, peers: [] }, { timeoutMs: CALL_LIMIT_MS });
+      await confirmJoin({ ...identity, generation: identity.generation ?? 1, endpoints, peers: [] }, { timeoutMs: CALL_TIMEOUT_MS });
       return;
     } catch (thrown) {
       const error = asRoostError(thrown);

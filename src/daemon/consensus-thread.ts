@@ -8,14 +8,14 @@ import { KeeperClient } from "../agent/keeper/client.ts";
 import { assert } from "../base/assert.ts";
 import { systemClock } from "../base/clock.ts";
 import { asRoostError, RoostError } from "../base/errors.ts";
-import { collectAll } from "../base/process/collect.ts";
-import { compileLater } from "../base/process/compilers.ts";
-import { ownLog } from "../base/process/own-log.ts";
-import { goFirst } from "../base/process/priority.ts";
+import { collectGarbage } from "../base/process/collect.ts";
+import { deferOptimization } from "../base/process/compilers.ts";
+import { createProcessLogger } from "../base/process/own-log.ts";
+import { raiseThreadPriority } from "../base/process/priority.ts";
 import { seededRandom } from "../base/random.ts";
 import { ConsensusDriver } from "../cluster/consensus/driver.ts";
 import type { KeeperLink } from "../cluster/consensus/effects.ts";
-import { openLogFor } from "../cluster/consensus/open-log.ts";
+import { openRaftLog } from "../cluster/consensus/open-log.ts";
 import { mainPort } from "../cluster/consensus/port.ts";
 import type { ConsensusConfig, FromConsensus } from "../cluster/consensus/protocol.ts";
 import { LevelLog } from "../raft/storage/level.ts";
@@ -27,24 +27,24 @@ import { openGrpcLinks } from "../raft/transport/grpc.ts";
  * Collecting this small heap takes 50 to 90 ms if V8's helper threads find free cores, and took up to 900 ms if they do not. Heartbeats and the
  * answers of followers must not wait that long. So nothing is collected with short elections, with a larger heap, or on a busy host.
  */
-const MAY_PAUSE_ELECTION_MS = 1_000;
-const MAY_PAUSE_HEAP_BYTES = 64 * 2 ** 20;
+const GC_MIN_ELECTION_MS = 1_000;
+const GC_MAX_HEAP_BYTES = 64 * 2 ** 20;
 
 /**
  * After a leader's death the election and the first writes take about 100 ms. An agent that started a short while ago would compile most of this code
  * just then. On a busy host this would double the time.
  */
-const HURRY_MS = 500;
+const FAILOVER_BOOST_MS = 500;
 
 /** The histogram is in the main thread. Durations are sent in batches, because each message wakes that thread. */
 const FSYNC_REPORT_MS = 1_000;
 
 async function run(config: ConsensusConfig, port: MessagePort): Promise<void> {
   const main = mainPort(port);
-  const log = ownLog(config.logLevel, "consensus", { node: config.nodeId });
+  const log = createProcessLogger(config.logLevel, "consensus", { node: config.nodeId });
   try {
     // Heartbeats wait for nobody.
-    goFirst();
+    raiseThreadPriority();
   } catch (thrown) {
     log.debug("no right to a higher priority: this thread shares its cores with all others", { error: asRoostError(thrown).message });
   }
@@ -59,7 +59,7 @@ async function run(config: ConsensusConfig, port: MessagePort): Promise<void> {
   const onSync = (seconds: number): void => {
     if (fsyncs.push(seconds) === 1) setTimeout(() => main.post({ kind: "fsyncs", seconds: fsyncs.splice(0) }), FSYNC_REPORT_MS).unref();
   };
-  const raftLog = await openLogFor(config, (options) => LevelLog.open(config.logPath, { ...options, owner: config.nodeId, onSync }));
+  const raftLog = await openRaftLog(config, (options) => LevelLog.open(config.logPath, { ...options, owner: config.nodeId, onSync }));
   const random = seededRandom(config.seed);
   const driver = new ConsensusDriver(config, {
     log,
@@ -73,10 +73,10 @@ async function run(config: ConsensusConfig, port: MessagePort): Promise<void> {
     post: (message) => main.post(message),
     // HTTP/2 first sends what it was given in this turn of the event loop.
     soon: (run) => void setImmediate(run),
-    hurry: () => compileLater(systemClock, HURRY_MS),
+    onLeaderLost: () => deferOptimization(systemClock, FAILOVER_BOOST_MS),
     collectGarbage() {
-      const mayPause = config.electionTicks * config.tickMs >= MAY_PAUSE_ELECTION_MS;
-      if (mayPause && getHeapStatistics().used_heap_size <= MAY_PAUSE_HEAP_BYTES) collectAll();
+      const mayPause = config.electionTicks * config.tickMs >= GC_MIN_ELECTION_MS;
+      if (mayPause && getHeapStatistics().used_heap_size <= GC_MAX_HEAP_BYTES) collectGarbage();
     },
     fatal,
   });

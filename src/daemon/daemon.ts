@@ -8,18 +8,18 @@ import { systemClock } from "../base/clock.ts";
 import type { NodeConfig } from "../base/config.ts";
 import { asRoostError } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
-import { changeIdentity, type Identity } from "../cluster/joining/identity.ts";
-import { OwnCertificate } from "../cluster/joining/own-certificate.ts";
-import { bootsOf } from "../model/outage.ts";
-import { openWayToPools } from "./data-folder.ts";
-import { endAtSignal, endWhenRemoved, endWithCluster } from "./ending.ts";
-import { followOwnRow } from "./own-row.ts";
+import { updateIdentity, type Identity } from "../cluster/joining/identity.ts";
+import { NodeCertificate } from "../cluster/joining/own-certificate.ts";
+import { getBootIds } from "../model/outage.ts";
+import { setDataDirPermissions } from "./data-folder.ts";
+import { handleStopSignal, stopOnRemoval, stopOnClusterShutdown } from "./ending.ts";
+import { syncIdentity } from "./own-row.ts";
 import { startAlerts } from "./parts/alerts.ts";
 import { openAgent } from "./parts/agent.ts";
 import { serveApi } from "./parts/api.ts";
-import { renewCertificate } from "./parts/certificate.ts";
+import { startCertificateRenewal } from "./parts/certificate.ts";
 import { openConsensus } from "./parts/consensus.ts";
-import { keepBackups } from "./parts/backups.ts";
+import { startStateBackups } from "./parts/backups.ts";
 import type { PartContext } from "./parts/context.ts";
 import { startFencing } from "./parts/fencing.ts";
 import { startGuests } from "./parts/guests.ts";
@@ -27,20 +27,20 @@ import { openHypervisor } from "./parts/hypervisor.ts";
 import { startKeeper } from "./parts/keeper.ts";
 import { startLeaderServices } from "./parts/leader.ts";
 import { startNetworks } from "./parts/networks.ts";
-import { keepOwnKey, openVault, purgeClearText } from "./parts/secrets.ts";
-import { keepSerialLogs, openSerialLogs } from "./parts/serial-logs.ts";
+import { maintainNodeKey, openVault, purgeClearText } from "./parts/secrets.ts";
+import { maintainSerialLogs, openSerialLogs } from "./parts/serial-logs.ts";
 import { loadState } from "./parts/state.ts";
-import { Stopping } from "./parts/stopping.ts";
-import { measureUsage } from "./parts/usage.ts";
-import { keepLogsShort } from "./service/own-logs.ts";
-import { noteAgent } from "./running.ts";
+import { Lifecycle } from "./parts/stopping.ts";
+import { startUsageMeter } from "./parts/usage.ts";
+import { startLogRotation } from "./service/own-logs.ts";
+import { recordAgent } from "./running.ts";
 
 export interface DaemonEffects {
   log: Logger;
   /** The process must end now: a promise was broken, and the agent cannot repair this. */
   fatal(error: unknown): void;
   /** Resolves when the agent has begun to stop, by a call or by `stop`. */
-  stopping(): void;
+  onStopping(): void;
 }
 
 export interface Daemon {
@@ -50,20 +50,20 @@ export interface Daemon {
   stopped: Promise<void>;
   stop(): Promise<void>;
   /** The same as `stop`, for a signal. First it does what its VMs need (ending.ts). */
-  end(): Promise<void>;
+  stopOnSignal(): Promise<void>;
   /** The agent has time now, so the consensus thread collects its garbage. */
-  tidy(): void;
+  collectGarbage(): void;
 }
 
 export async function startDaemon(config: NodeConfig, identity: Identity, { log, ...effects }: DaemonEffects): Promise<Daemon> {
   const clock = systemClock;
   const fatal = (error: unknown): void => effects.fatal(error);
-  const stopping = new Stopping(config, { begins: () => effects.stopping(), clock, log, fatal });
-  const certificate = new OwnCertificate(config.data, identity);
+  const stopping = new Lifecycle(config, { onStopping: () => effects.onStopping(), clock, log, fatal });
+  const certificate = new NodeCertificate(config.data, identity);
   const vault = await openVault(identity.nodeId);
   const context: PartContext = { config, identity, certificate, vault, stopping, clock, log, fatal };
   await mkdir(config.data, { recursive: true, mode: 0o700 });
-  await noteAgent(config, "running");
+  await recordAgent(config, "running");
   const serialLogs = await openSerialLogs(context);
 
   // The replicated state. The keeper starts before this node takes part in the cluster, because it holds the deadlines that the heartbeats renew.
@@ -71,24 +71,24 @@ export async function startDaemon(config: NodeConfig, identity: Identity, { log,
   const bootClock = openBootClock();
   const consensus = await openConsensus(context, state, bootClock.bootId);
   const { replica } = consensus;
-  const boots = { nodeId: identity.nodeId, bootId: bootClock.bootId, before: bootsOf(replica.view()) };
+  const boots = { nodeId: identity.nodeId, bootId: bootClock.bootId, before: getBootIds(replica.view()) };
   const keeper = await startKeeper(context, replica.view());
   await consensus.start();
 
   // This node's own work. The API serves before the agent starts, because other nodes may call this one as soon as it is ready.
   const hypervisor = await openHypervisor(context, replica, bootClock);
-  await openWayToPools(config.data).catch((error: unknown) =>
+  await setDataDirPermissions(config.data).catch((error: unknown) =>
     log.error("QEMU may not reach the pools in the data folder", { reason: asRoostError(error).message }),
   );
   const networks = await startNetworks(context, replica, consensus.removed);
   const agent = await openAgent(context, { replica, keeper, hypervisor, serialLogs, networks, bootId: bootClock.bootId });
   const { ready } = agent.agent;
-  const usage = measureUsage(context, replica, hypervisor.driver);
+  const usage = startUsageMeter(context, replica, hypervisor.driver);
   const guests = startGuests(context, replica, hypervisor.driver);
   const api = await serveApi(context, { consensus, keeper, hypervisor, serialLogs, agent, usage, guests });
   agent.start();
-  keepSerialLogs(context, serialLogs, replica, ready);
-  keepLogsShort(context);
+  maintainSerialLogs(context, serialLogs, replica, ready);
+  startLogRotation(context);
   startFencing(context, replica);
 
   // The cluster's work, which only the leader does.
@@ -96,19 +96,19 @@ export async function startDaemon(config: NodeConfig, identity: Identity, { log,
   startAlerts(context, api);
 
   // Reactions to what the cluster decides about this node.
-  renewCertificate(context, replica, ready);
-  keepBackups(context, replica, ready);
+  startCertificateRenewal(context, replica, ready);
+  startStateBackups(context, replica, ready);
   purgeClearText(context, replica);
-  keepOwnKey(context, replica, () => void agent.report("the node's key"));
-  stopping.atEnd(followOwnRow(replica, identity, (changes) => void changeIdentity(config.data, changes).catch(fatal)));
-  endWithCluster(context, replica, agent.run);
-  endWhenRemoved(context, consensus.removed, agent.agent).catch(fatal);
+  maintainNodeKey(context, replica, () => void agent.report("the node's key"));
+  stopping.onStop(syncIdentity(replica, identity, (changes) => void updateIdentity(config.data, changes).catch(fatal)));
+  stopOnClusterShutdown(context, replica, agent.run);
+  stopOnRemoval(context, consensus.removed, agent.agent).catch(fatal);
 
   return {
     ready,
     stopped: stopping.stopped,
     stop: () => stopping.stop(),
-    end: () => endAtSignal(context, replica, agent.agent),
-    tidy: () => consensus.tidy(),
+    stopOnSignal: () => handleStopSignal(context, replica, agent.agent),
+    collectGarbage: () => consensus.collectGarbage(),
   };
 }

@@ -2,16 +2,16 @@
 import { chmod, readdir, stat } from "node:fs/promises";
 import { join } from "node:path";
 import { errorCode } from "../storage/faults.ts";
-import { POOL_FOLDERS } from "../storage/folders.ts";
+import { POOL_DIRS } from "../storage/folders.ts";
 
 /**
  * Closes all but the pools to other users, and then lets them pass the folder. Call it when the databases are open, because LevelDB makes its
  * folders readable to all. Whatever is made here later must be private by its own mode.
  * @throws if something cannot be closed; the folder's own mode is then unchanged
  */
-export async function openWayToPools(data: string): Promise<void> {
+export async function setDataDirPermissions(data: string): Promise<void> {
   for (const entry of await readdir(data, { withFileTypes: true })) {
-    if (POOL_FOLDERS.includes(entry.name) || entry.isSymbolicLink()) continue;
+    if (POOL_DIRS.includes(entry.name) || entry.isSymbolicLink()) continue;
     const path = join(data, entry.name);
     try {
       await chmod(path, (await stat(path)).mode & 0o700);

@@ -3,15 +3,15 @@ import { accessSync, constants, existsSync } from "node:fs";
 import { statfs } from "node:fs/promises";
 import { networkInterfaces } from "node:os";
 import { dirname } from "node:path";
-import { runsOnHost, whyNoVms } from "../hypervisor/drivers.ts";
+import { runsOnHost, checkHypervisor } from "../hypervisor/drivers.ts";
 import { type NodeConfig, splitListen } from "../base/config.ts";
 import { runProgram } from "../base/process/run.ts";
 import { asRoostError } from "../base/errors.ts";
 import { formatBytes } from "../base/units.ts";
-import { placeOf, requireFree } from "../cluster/joining/found.ts";
+import { resolveNodeAttributes, requirePortsFree } from "../cluster/joining/found.ts";
 import { type Identity, loadIdentity } from "../cluster/joining/identity.ts";
-import { type ClosedFirewall, closedFirewalls } from "../network/host-firewalls.ts";
-import { isOurs } from "../network/names.ts";
+import { type BlockingFirewall, findBlockingFirewalls } from "../network/host-firewalls.ts";
+import { isManagedInterface } from "../network/names.ts";
 import { missingPackages } from "../network/programs.ts";
 
 export interface HostFinding {
@@ -23,8 +23,8 @@ export interface HostFinding {
 }
 
 /** What was seen of the host. */
-export interface HostFacts {
-  /** As `whyNoVms` says it. */
+export interface HostInspection {
+  /** As `checkHypervisor` says it. */
   hypervisor: string | null;
   kvm: "usable" | "denied" | "missing";
   /** null: nothing on this host knows. */
@@ -42,15 +42,15 @@ export interface HostFacts {
   hasVirtlogd: boolean;
   /** Packages without which there are no virtual networks here. */
   missingForNetworks: string[];
-  closedFirewalls: ClosedFirewall[];
+  closedFirewalls: BlockingFirewall[];
 }
 
 const SPACE_ERROR_BYTES = 2 ** 30;
 const SPACE_WARNING_BYTES = 5 * 2 ** 30;
-const ASK_MS = 3_000;
-const RULES_BYTES = 64 * 2 ** 20;
+const PROBE_TIMEOUT_MS = 3_000;
+const MAX_RULESET_BYTES = 64 * 2 ** 20;
 
-export function hostFindings(facts: HostFacts): HostFinding[] {
+export function hostFindings(facts: HostInspection): HostFinding[] {
   const found: HostFinding[] = [];
   const add = (code: HostFinding["code"], severity: HostFinding["severity"], what: string, todo: string): void =>
     void found.push({ code, severity, what, do: todo });
@@ -120,74 +120,74 @@ export function hostFindings(facts: HostFacts): HostFinding[] {
   return found;
 }
 
-export async function lookAtHost(config: NodeConfig): Promise<HostFacts> {
+export async function inspectHost(config: NodeConfig): Promise<HostInspection> {
   const known = await loadIdentity(config.data);
-  const addresses = ownAddresses();
-  const place = known === null ? await newPlace(config) : { nameProblem: null, addressProblem: null };
+  const addresses = listHostIps();
+  const place = known === null ? await checkNameAndAddress(config) : { nameProblem: null, addressProblem: null };
   return {
     ...place,
-    hypervisor: await whyNoVms(config),
+    hypervisor: await checkHypervisor(config),
     kvm: runsOnHost(config.driver) ? kvmState() : "usable",
     clockSynchronized: await clockState(),
-    formerAddress: known === null ? null : formerAddress(known, addresses),
+    formerAddress: known === null ? null : findStaleAddress(known, addresses),
     addresses,
     freeBytes: await freeBytes(config.data),
-    hasGuardian: guardianWord(config) !== "none",
+    hasGuardian: resolveGuardian(config) !== "none",
     hasVirtlogd: !runsOnHost(config.driver) || !existsSync("/run/libvirt") || existsSync("/run/libvirt/virtlogd-sock"),
     missingForNetworks: runsOnHost(config.driver) ? missingPackages() : [],
-    closedFirewalls: await hostFirewalls(config),
+    closedFirewalls: await inspectHostFirewalls(config),
   };
 }
 
 /** What `auto` means on this host. */
-export function guardianWord({ guardian }: Pick<NodeConfig, "guardian">): string {
+export function resolveGuardian({ guardian }: Pick<NodeConfig, "guardian">): string {
   return guardian === "auto" ? (existsSync("/dev/watchdog") ? "watchdog" : "none") : guardian;
 }
 
 /** If it is a name instead of an address, it may lead anywhere. */
-export function formerAddress(
+export function findStaleAddress(
   { name, apiAddress }: Pick<Identity, "name" | "apiAddress">,
   own: readonly string[],
-): HostFacts["formerAddress"] {
+): HostInspection["formerAddress"] {
   const { host } = splitListen(apiAddress);
   const isAddress = /^[\d.]+$/.test(host) || host.includes(":");
   return !isAddress || host.startsWith("127.") || own.includes(host) ? null : { name, host };
 }
 
 /** Notices when the host loses the address at which its node is known. If the host never had that address, it is translated to this host (NAT). */
-export class AddressWatch {
-  #had = "";
+export class AddressMonitor {
+  #wasAssigned = "";
 
   /** The lost address; null: the host has it, or never had it. */
-  lost(apiAddress: string, own: readonly string[] = ownAddresses()): string | null {
-    const former = formerAddress({ name: "", apiAddress }, own);
-    if (former === null) this.#had = apiAddress;
-    return former !== null && this.#had === apiAddress ? former.host : null;
+  findLost(apiAddress: string, own: readonly string[] = listHostIps()): string | null {
+    const former = findStaleAddress({ name: "", apiAddress }, own);
+    if (former === null) this.#wasAssigned = apiAddress;
+    return former !== null && this.#wasAssigned === apiAddress ? former.host : null;
   }
 }
 
 /** The host's addresses, without loopback and link-local ones, and without those in virtual networks. */
-function ownAddresses(): string[] {
-  const all = Object.entries(networkInterfaces()).flatMap(([name, found]) => (isOurs(name) ? [] : (found ?? [])));
+function listHostIps(): string[] {
+  const all = Object.entries(networkInterfaces()).flatMap(([name, found]) => (isManagedInterface(name) ? [] : (found ?? [])));
   return all.filter(({ address, internal }) => !internal && !address.startsWith("fe80:")).map(({ address }) => address);
 }
 
-async function newPlace(config: NodeConfig): Promise<Pick<HostFacts, "nameProblem" | "addressProblem">> {
+async function checkNameAndAddress(config: NodeConfig): Promise<Pick<HostInspection, "nameProblem" | "addressProblem">> {
   try {
-    const { host } = splitListen(placeOf(config).apiAddress);
+    const { host } = splitListen(resolveNodeAttributes(config).apiAddress);
     const isAlone = host.startsWith("127.") && config.listen === "" && config.advertise === "";
     if (isAlone) return { nameProblem: null, addressProblem: "this host has no address but its loopback: no other node can join" };
   } catch (thrown) {
     return { nameProblem: asRoostError(thrown).message, addressProblem: null };
   }
-  const problem = await requireFree(config).then(
+  const problem = await requirePortsFree(config).then(
     () => null,
     (thrown: unknown) => asRoostError(thrown).message,
   );
   return { nameProblem: null, addressProblem: problem };
 }
 
-function kvmState(): HostFacts["kvm"] {
+function kvmState(): HostInspection["kvm"] {
   if (!existsSync("/dev/kvm")) return "missing";
   try {
     accessSync("/dev/kvm", constants.R_OK | constants.W_OK);
@@ -199,17 +199,17 @@ function kvmState(): HostFacts["kvm"] {
 
 /** The kernel's own flag, which systemd-timesyncd, chrony and ntpd set. */
 async function clockState(): Promise<boolean | null> {
-  const asked = runProgram("timedatectl", ["show", "--property=NTPSynchronized", "--value"], { timeoutMs: ASK_MS });
+  const asked = runProgram("timedatectl", ["show", "--property=NTPSynchronized", "--value"], { timeoutMs: PROBE_TIMEOUT_MS });
   const word = await asked.then(({ stdout }) => stdout.trim()).catch(() => "");
   return word === "yes" ? true : word === "no" ? false : null;
 }
 
 /** None if nft is missing, or if this is not root. */
-export async function hostFirewalls({ driver }: Pick<NodeConfig, "driver">): Promise<ClosedFirewall[]> {
+export async function inspectHostFirewalls({ driver }: Pick<NodeConfig, "driver">): Promise<BlockingFirewall[]> {
   if (!runsOnHost(driver)) return [];
   const nft = async (...words: string[]): Promise<string> =>
-    (await runProgram("nft", words, { timeoutMs: ASK_MS, maxBytes: RULES_BYTES })).stdout;
-  return await closedFirewalls(nft).catch(() => []);
+    (await runProgram("nft", words, { timeoutMs: PROBE_TIMEOUT_MS, maxBytes: MAX_RULESET_BYTES })).stdout;
+  return await findBlockingFirewalls(nft).catch(() => []);
 }
 
 async function freeBytes(path: string): Promise<number> {

@@ -20,15 +20,15 @@ interface HostMark {
 type Environment = Readonly<Record<string, string | undefined>>;
 
 /** `ROOST_ETC`: another folder than /etc/roost, for users who cannot write there. */
-function pathOf(data: string, env: Environment): string {
+function markPath(data: string, env: Environment): string {
   return join(env["ROOST_ETC"] ?? "/etc/roost", "nodes", `${encodeURIComponent(data)}.json`);
 }
 
 /** If it cannot be written, the node runs nevertheless. */
 export async function markHost(data: string, { name, clusterId }: Identity, env: Environment, log: Logger): Promise<void> {
-  const path = pathOf(data, env);
+  const path = markPath(data, env);
   try {
-    const mountPoint = mountPointOf(await realpath(data), await mountPoints());
+    const mountPoint = findMountPoint(await realpath(data), await listMountPoints());
     const text = `${JSON.stringify({ data, mountPoint, node: name, clusterId } satisfies HostMark)}\n`;
     if ((await readFile(path, "utf8").catch(() => "")) === text) return;
     await mkdir(dirname(path), { recursive: true });
@@ -47,8 +47,8 @@ export async function markHost(data: string, { name, clusterId }: Identity, env:
  * @param anew the user clearly wants a new node, so only a missing disk is a reason to refuse
  * @throws RoostError `precondition` if the folder should have a node
  */
-export async function refuseMissing(data: string, env: Environment, { anew }: { anew: boolean }): Promise<void> {
-  const path = pathOf(data, env);
+export async function requireDataDirPresent(data: string, env: Environment, { anew }: { anew: boolean }): Promise<void> {
+  const path = markPath(data, env);
   const text = await readFile(path, "utf8").catch((error: NodeJS.ErrnoException) => {
     if (error.code === "ENOENT") return null;
     throw precondition(`cannot read ${path}: ${error.message}`);
@@ -63,7 +63,7 @@ export async function refuseMissing(data: string, env: Environment, { anew }: { 
       `this file says which node was in ${data}; if that node is gone for good, delete the file`,
     );
   }
-  const isMounted = (await mountPoints()).includes(mark.mountPoint);
+  const isMounted = (await listMountPoints()).includes(mark.mountPoint);
   if (isMounted && anew) return;
   const expected = `there is no node in ${data}, but node ${mark.node} of cluster ${mark.clusterId} was there`;
   const gone = `if that node is gone for good, \`rm ${path}\` and run the same command again`;
@@ -80,13 +80,13 @@ export async function refuseMissing(data: string, env: Environment, { anew }: { 
 }
 
 /** Returns the mount point among `mounted` that contains the path. */
-export function mountPointOf(path: string, mounted: readonly string[]): string {
+export function findMountPoint(path: string, mounted: readonly string[]): string {
   const above = mounted.filter((point) => point === "/" || path === point || path.startsWith(`${point}/`));
   return above.toSorted((a, b) => b.length - a.length)[0] ?? "/";
 }
 
 /** All mount points that this process sees (proc_pid_mountinfo(5)). */
-async function mountPoints(): Promise<string[]> {
+async function listMountPoints(): Promise<string[]> {
   const text = await readFile("/proc/self/mountinfo", "utf8");
   return text
     .split("\n")

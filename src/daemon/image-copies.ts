@@ -2,8 +2,8 @@
 import { unavailable } from "../base/errors.ts";
 import { createClient } from "../base/rpc/rpc-client.ts";
 import type { TlsIdentity } from "../base/rpc/rpc.ts";
-import { isAnswering } from "../model/node.ts";
-import { imagesIn } from "../model/storage/image.ts";
+import { isResponsive } from "../model/node.ts";
+import { groupImageCopies } from "../model/storage/image.ts";
 import type { Volume } from "../model/storage/volume.ts";
 import type { View } from "../model/view.ts";
 import type { FilePart } from "../storage/pool.ts";
@@ -16,9 +16,9 @@ export async function* readImage(
   from: number,
   signal: AbortSignal | undefined,
 ): AsyncGenerator<FilePart> {
-  for (const { id, state, nodeId } of imagesIn(view).get(image) ?? []) {
+  for (const { id, state, nodeId } of groupImageCopies(view).get(image) ?? []) {
     const node = view.nodes.get(nodeId ?? "");
-    if (state !== "ready" || node === undefined || !isAnswering(node)) continue;
+    if (state !== "ready" || node === undefined || !isResponsive(node)) continue;
     const client = createClient({ endpoints: [node.apiAddress], tls, serverName: node.id });
     try {
       yield* client.watch("ImageService", "DownloadImage", { volume: id, from }, signal === undefined ? {} : { signal });

@@ -2,15 +2,15 @@
 import { setFlagsFromString } from "node:v8";
 import { parseGuardian } from "../agent/keeper/guardian.ts";
 import { runKeeper } from "../agent/keeper/main.ts";
-import { nameProcess } from "../base/process/name.ts";
-import { goFirst } from "../base/process/priority.ts";
-import { collectAll } from "../base/process/collect.ts";
+import { setProcessName } from "../base/process/name.ts";
+import { raiseThreadPriority } from "../base/process/priority.ts";
+import { collectGarbage } from "../base/process/collect.ts";
 import { asRoostError, invalid } from "../base/errors.ts";
-import { ownLog } from "../base/process/own-log.ts";
+import { createProcessLogger } from "../base/process/own-log.ts";
 
 const KILL_LEAD_MS = 500;
 
-export async function keeper(words: readonly string[]): Promise<number> {
+export async function keeperMain(words: readonly string[]): Promise<number> {
   const value = (flag: string): string | null => {
     const at = words.indexOf(flag);
     return at === -1 ? null : (words[at + 1] ?? null);
@@ -18,19 +18,19 @@ export async function keeper(words: readonly string[]): Promise<number> {
   const dataDir = value("--data");
   const guardian = parseGuardian(value("--guardian") ?? "none");
   if (dataDir === null || guardian === null) throw invalid("keeper", "expected --data DIR --guardian file|watchdog[:DEVICE]|none");
-  const log = ownLog("info", "keeper");
+  const log = createProcessLogger("info", "keeper");
   const killLeadMs = Number(value("--kill-lead") ?? KILL_LEAD_MS);
   const claimMs = value("--claim");
-  nameProcess("roost-keeper");
+  setProcessName("roost-keeper");
   try {
     // On a busy host, too, it has only half a second to freeze VMs, and as long to end them.
-    goFirst();
+    raiseThreadPriority();
   } catch (error) {
     log.info("the keeper has no priority over other processes", { reason: asRoostError(error).message });
   }
   const running = await runKeeper({ dataDir, guardian, killLeadMs, ...(claimMs === null ? {} : { claimMs: Number(claimMs) }) }, { log });
-  process.on("SIGTERM", () => running.leave()).on("SIGINT", () => running.leave());
-  staySmall();
+  process.on("SIGTERM", () => running.shutdown()).on("SIGINT", () => running.shutdown());
+  limitMemory();
   await running.done;
   return 0;
 }
@@ -39,7 +39,7 @@ export async function keeper(words: readonly string[]): Promise<number> {
  * The keeper does little, for months, on every host. Compiled code would take more memory than it saves time, and after the start the young
  * generation can be small. Measured by `npm run bench -- binary`.
  */
-function staySmall(): void {
+function limitMemory(): void {
   for (const flag of ["--no-opt", "--no-maglev", "--no-sparkplug", "--semi-space-growth-factor=1"]) setFlagsFromString(flag);
-  collectAll();
+  collectGarbage();
 }

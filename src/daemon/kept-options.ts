@@ -1,11 +1,11 @@
-/** Options that were once given to `roost up` or `roost join`. They are stored in the data folder and used again (KEPT_KEYS). */
+/** Options that were once given to `roost up` or `roost join`. They are stored in the data folder and used again (SAVED_KEYS). */
 import { readFile } from "node:fs/promises";
-import { type KeptOptions, keptPath } from "../base/config.ts";
+import { type SavedOptions, savedOptionsPath } from "../base/config.ts";
 import { writeDurably } from "../base/durable-file.ts";
 import { precondition, RoostError } from "../base/errors.ts";
 
-export async function keptOptions(data: string): Promise<Record<string, unknown>> {
-  const path = keptPath(data);
+export async function loadSavedOptions(data: string): Promise<Record<string, unknown>> {
+  const path = savedOptionsPath(data);
   let text: string;
   try {
     text = await readFile(path, "utf8");
@@ -22,7 +22,7 @@ export async function keptOptions(data: string): Promise<Record<string, unknown>
   throw new RoostError({ kind: "damaged", what: path }, "delete it, and give the options of this node again");
 }
 
-export async function keepOptions(data: string, kept: KeptOptions): Promise<void> {
-  if (JSON.stringify(await keptOptions(data)) === JSON.stringify(kept)) return;
-  await writeDurably(keptPath(data), `${JSON.stringify(kept, null, 2)}\n`);
+export async function saveOptions(data: string, kept: SavedOptions): Promise<void> {
+  if (JSON.stringify(await loadSavedOptions(data)) === JSON.stringify(kept)) return;
+  await writeDurably(savedOptionsPath(data), `${JSON.stringify(kept, null, 2)}\n`);
 }

@@ -1,30 +1,30 @@
 /** This node's part of getting another address while its agent runs (HOST-7). */
 import type { Logger } from "../base/log.ts";
 import { SerialQueue } from "../base/serial-queue.ts";
-import { type Addresses, movedTo } from "../cluster/joining/addresses.ts";
-import type { LinkPlace } from "../raft/transport/links.ts";
+import { type Addresses, withNewAddress } from "../cluster/joining/addresses.ts";
+import type { LinkAddresses } from "../raft/transport/links.ts";
 
-interface MoverEffects {
+interface ReaddressEffects {
   /** Makes the API listen at these addresses and at no others. */
   listenApi: (addresses: readonly string[]) => Promise<void>;
   /** Listens for other nodes there, and tells them the address. */
-  placeLinks: (place: LinkPlace) => Promise<void>;
+  listenPeers: (place: LinkAddresses) => Promise<void>;
   /** Stores the addresses on the disk, and for everything that uses them later. */
-  keep: (addresses: Addresses) => Promise<void>;
+  save: (addresses: Addresses) => Promise<void>;
   log: Logger;
 }
 
 type Step = (to: Addresses) => Promise<void>;
 
-export class Mover {
-  #now: Addresses;
+export class Readdresser {
+  #current: Addresses;
   /** Earlier addresses at which the node also listens until its agent restarts. */
-  #former: Addresses[] = [];
-  readonly #effects: MoverEffects;
+  #previous: Addresses[] = [];
+  readonly #effects: ReaddressEffects;
   readonly #moves = new SerialQueue();
 
-  constructor(now: Addresses, effects: MoverEffects) {
-    this.#now = now;
+  constructor(now: Addresses, effects: ReaddressEffects) {
+    this.#current = now;
     this.#effects = effects;
   }
 
@@ -33,32 +33,32 @@ export class Mover {
    * hear about the commit.
    * @throws the reason if the move fails; then nothing has changed
    */
-  move(text: string, steps: { check: Step; commit: Step }): Promise<void> {
-    return this.#moves.run(() => this.#move(text, steps));
+  readdress(text: string, steps: { check: Step; commit: Step }): Promise<void> {
+    return this.#moves.run(() => this.#run(text, steps));
   }
 
-  async #move(text: string, { check, commit }: { check: Step; commit: Step }): Promise<void> {
-    const from = this.#now;
-    const to = movedTo(from, text);
-    const { log, keep } = this.#effects;
-    const all = [from, ...this.#former, to];
+  async #run(text: string, { check, commit }: { check: Step; commit: Step }): Promise<void> {
+    const from = this.#current;
+    const to = withNewAddress(from, text);
+    const { log, save } = this.#effects;
+    const all = [from, ...this.#previous, to];
     try {
       await this.#listen(all, from);
       await check(to);
       await this.#listen(all, to);
       await commit(to);
     } catch (thrown) {
-      await this.#listen([from, ...this.#former], from);
+      await this.#listen([from, ...this.#previous], from);
       throw thrown;
     }
-    this.#now = to;
-    this.#former = all.filter((addresses) => addresses !== to);
-    await keep(to);
+    this.#current = to;
+    this.#previous = all.filter((addresses) => addresses !== to);
+    await save(to);
     log.info("moved", { from: from.apiAddress, to: to.apiAddress });
   }
 
   async #listen(places: readonly Addresses[], at: Addresses): Promise<void> {
     await this.#effects.listenApi([...new Set(places.map(({ apiListen }) => apiListen))]);
-    await this.#effects.placeLinks({ listen: [...new Set(places.map(({ peerListen }) => peerListen))], address: at.peerAddress });
+    await this.#effects.listenPeers({ listen: [...new Set(places.map(({ peerListen }) => peerListen))], address: at.peerAddress });
   }
 }

@@ -4,27 +4,27 @@ import { runsOnHost } from "../hypervisor/drivers.ts";
 import type { LoadMeter } from "../agent/node/load.ts";
 import type { KeeperStatus } from "../agent/keeper/protocol.ts";
 import { type NodeProbe, probeNode } from "../agent/node/probe.ts";
-import type { Probes } from "../agent/node/probes.ts";
-import type { Networks } from "../agent/networks/networks.ts";
-import { memoryOption, type NodeConfig } from "../base/config.ts";
+import type { ProbeRunner } from "../agent/node/probes.ts";
+import type { NetworkReconciler } from "../agent/networks/networks.ts";
+import { parseMemoryOption, type NodeConfig } from "../base/config.ts";
 import { VERSION } from "../base/version.ts";
 import type { Capabilities, Driver } from "../hypervisor/driver.ts";
 import { installedFirmwares } from "../hypervisor/firmware.ts";
-import { hasTpms } from "../hypervisor/tpm.ts";
-import { longestElectionMs } from "../model/elections.ts";
+import { hasSwtpm } from "../hypervisor/tpm.ts";
+import { maxElectionMs } from "../model/elections.ts";
 import { MAX_NODE_ADDRESSES } from "../model/network/infrastructure.ts";
-import { LOST_ADDRESS } from "../model/node.ts";
-import type { ForeignVm, NodeConnection, NodeInfo, NotReady } from "../model/node.ts";
-import { isOurs } from "../network/names.ts";
+import { ADDRESS_LOST_PREFIX } from "../model/node.ts";
+import type { UnmanagedVm, NodeConnection, NodeInfo, NotReadyReason } from "../model/node.ts";
+import { isManagedInterface } from "../network/names.ts";
 import { PROGRAM_LEVEL } from "../state/levels.ts";
-import type { OpenPools } from "../agent/jobs/pools.ts";
+import type { PoolManager } from "../agent/jobs/pools.ts";
 
-export interface Informants {
+export interface NodeInfoSources {
   config: NodeConfig;
   driver: Driver;
-  pools: OpenPools;
-  probes: Probes;
-  networks: Networks;
+  pools: PoolManager;
+  probes: ProbeRunner;
+  networks: NetworkReconciler;
   load: LoadMeter;
   bootId: string;
   certificateEndsMs: number;
@@ -38,10 +38,10 @@ export interface Informants {
   wantedGuardian: string;
   diskStuck: boolean;
   /** What is wrong with other parts of the agent. */
-  troubles: Iterable<string>;
+  problems: Iterable<string>;
   /** The address at which others look for this node, if the host does not have it any more; null: it has. */
   lostAddress: string | null;
-  notReady: NotReady | null;
+  notReady: NotReadyReason | null;
   /** The last report about this node; null: none yet. */
   before: NodeInfo | null;
   resetFor: readonly string[];
@@ -50,7 +50,7 @@ export interface Informants {
 }
 
 /** Fields that need the hypervisor. */
-const ITS_WORDS = [
+const HYPERVISOR_FIELDS = [
   "hypervisor",
   "maxSessions",
   "vdcs",
@@ -66,31 +66,31 @@ const ITS_WORDS = [
 ] as const satisfies (keyof NodeInfo)[];
 
 /** What not every driver can do, and others want to know, sorted. */
-const ACTIONS_TOLD = ["freeze", "migrate", "snapshot", "suspend"] as const;
+const REPORTED_ACTIONS = ["freeze", "migrate", "snapshot", "suspend"] as const;
 
-type ItsWords = Pick<NodeInfo, (typeof ITS_WORDS)[number]>;
+type HypervisorInfo = Pick<NodeInfo, (typeof HYPERVISOR_FIELDS)[number]>;
 
-export async function nodeInfo(informants: Informants): Promise<NodeInfo> {
+export async function collectNodeInfo(informants: NodeInfoSources): Promise<NodeInfo> {
   const { config, driver, pools, probes, load, bootId, connections, wantedGuardian } = informants;
   // If the hypervisor does not answer, its earlier information is kept.
   const capabilities = informants.notReady?.blind === true ? null : await driver.capabilities();
-  const memoryMib = memoryOption(config.memory);
+  const memoryMib = parseMemoryOption(config.memory);
   const probed = await probeNode({ memoryMib, reserveMib: memoryMib === null ? null : 0 });
   const { values, problems } = probes.current;
   const { guardian, watchdogMs, freezes } = await informants.keeper();
   const { lostAddress, networks } = informants;
   const wrong = [
-    ...(lostAddress === null ? [] : [`${LOST_ADDRESS} ${lostAddress}`]),
+    ...(lostAddress === null ? [] : [`${ADDRESS_LOST_PREFIX} ${lostAddress}`]),
     ...(informants.diskStuck ? ["disk stuck"] : []),
     ...networks.problems(),
-    ...informants.troubles,
+    ...informants.problems,
     ...(guardian === null && wantedGuardian !== "none" ? [`no guardian: ${wantedGuardian} does not act`] : []),
   ];
   const { resetFor } = informants;
-  const foreign = capabilities === null ? (informants.before?.foreign ?? []) : await foreignVms(informants);
+  const foreign = capabilities === null ? (informants.before?.foreign ?? []) : await listUnmanagedVms(informants);
   const firmwares = runsOnHost(driver.kind) ? installedFirmwares() : [];
   // VMs can use a bridge that roost made only if its network is complete.
-  const bridges = [...probed.bridges.filter((name) => !isOurs(name)), ...networks.bridges()].toSorted();
+  const bridges = [...probed.bridges.filter((name) => !isManagedInterface(name)), ...networks.bridges()].toSorted();
   return {
     ...probed,
     bridges,
@@ -100,7 +100,7 @@ export async function nodeInfo(informants: Informants): Promise<NodeInfo> {
     addresses: listHostAddresses(),
     pools: await pools.statuses(),
     ...(firmwares.length === 0 ? {} : { firmwares }),
-    ...(runsOnHost(driver.kind) && hasTpms() ? { tpm: true as const } : {}),
+    ...(runsOnHost(driver.kind) && hasSwtpm() ? { tpm: true as const } : {}),
     bootId,
     certificateEndsMs: informants.certificateEndsMs,
     cas: informants.cas,
@@ -109,40 +109,42 @@ export async function nodeInfo(informants: Informants): Promise<NodeInfo> {
     version: VERSION,
     driver: driver.kind,
     ...(driver.killRecipe === undefined ? { keeperCannotKill: true as const } : {}),
-    ...(capabilities === null ? asBefore(informants.before, probed) : told(capabilities, driver, probed, freezes === true)),
+    ...(capabilities === null
+      ? previousHypervisorInfo(informants.before, probed)
+      : toHypervisorInfo(capabilities, driver, probed, freezes === true)),
     ...(connections.length === 0 ? {} : { connections: [...connections] }),
     ...(Object.keys(values).length === 0 ? {} : { values }),
     ...(problems.length === 0 ? {} : { probeProblems: problems }),
     ...(await load.sample(probed.memoryMib)),
     guardian,
     ...(watchdogMs === undefined ? {} : { watchdogMs }),
-    electionMs: longestElectionMs(Number(config.raftTickMs)),
+    electionMs: maxElectionMs(Number(config.raftTickMs)),
     ...(wrong.length === 0 ? {} : { problems: wrong }),
     ...(resetFor.length === 0 ? {} : { resetFor: [...resetFor] }),
   };
 }
 
 function listHostAddresses(): string[] {
-  const all = Object.entries(networkInterfaces()).flatMap(([name, addresses = []]) => (isOurs(name) ? [] : addresses));
+  const all = Object.entries(networkInterfaces()).flatMap(([name, addresses = []]) => (isManagedInterface(name) ? [] : addresses));
   const ips = all.filter(({ family, address }) => family === "IPv4" && !address.startsWith("127.")).map(({ address }) => address);
   return [...new Set(ips)].toSorted().slice(0, MAX_NODE_ADDRESSES);
 }
 
 /** More than these are not told: the whole list is sent with each report. */
-const FOREIGN_MOST = 500;
+const MAX_UNMANAGED_VMS = 500;
 
-async function foreignVms({ driver, isAdopted }: Informants): Promise<ForeignVm[]> {
+async function listUnmanagedVms({ driver, isAdopted }: NodeInfoSources): Promise<UnmanagedVm[]> {
   const session = await driver.login();
   try {
-    const found = await session.foreign();
-    return found.filter(({ id, isRunning }) => isRunning || !isAdopted(id)).slice(0, FOREIGN_MOST);
+    const found = await session.listUnmanaged();
+    return found.filter(({ id, isRunning }) => isRunning || !isAdopted(id)).slice(0, MAX_UNMANAGED_VMS);
   } finally {
     await session.logout();
   }
 }
 
 /** @param freezes a keeper of an older version cannot, whatever the driver can */
-function told(capabilities: Capabilities, { kind }: Driver, host: NodeProbe, freezes: boolean): ItsWords {
+function toHypervisorInfo(capabilities: Capabilities, { kind }: Driver, host: NodeProbe, freezes: boolean): HypervisorInfo {
   const { cpuTopology, cpuModels, cpuFeatures } = capabilities;
   return {
     hypervisor: `${capabilities.hypervisor} ${capabilities.version}`.trim(),
@@ -157,11 +159,11 @@ function told(capabilities: Capabilities, { kind }: Driver, host: NodeProbe, fre
     ...(cpuModels === null ? {} : { cpuModels }),
     ...(cpuFeatures === null ? {} : { cpuFeatures }),
     ...(capabilities.machineTypes === undefined ? {} : { machineTypes: capabilities.machineTypes }),
-    actions: ACTIONS_TOLD.filter((action) => capabilities.actions.includes(action) && (action !== "freeze" || freezes)),
+    actions: REPORTED_ACTIONS.filter((action) => capabilities.actions.includes(action) && (action !== "freeze" || freezes)),
   };
 }
 
-function asBefore(before: NodeInfo | null, { arch, cpus }: NodeProbe): ItsWords {
-  const known = ITS_WORDS.flatMap((key) => (before?.[key] === undefined ? [] : [[key, before[key]] as const]));
-  return { hypervisor: "", hardwareAccelerated: false, arch, cpus, ...(Object.fromEntries(known) as Partial<ItsWords>) };
+function previousHypervisorInfo(before: NodeInfo | null, { arch, cpus }: NodeProbe): HypervisorInfo {
+  const known = HYPERVISOR_FIELDS.flatMap((key) => (before?.[key] === undefined ? [] : [[key, before[key]] as const]));
+  return { hypervisor: "", hardwareAccelerated: false, arch, cpus, ...(Object.fromEntries(known) as Partial<HypervisorInfo>) };
 }

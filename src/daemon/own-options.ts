@@ -3,47 +3,47 @@ import {
   CONFIG_KEYS,
   CONFIG_RULES,
   flagName,
-  FORGET,
-  hostPort,
-  isOwn,
+  RESET_VALUE,
+  joinHostPort,
+  isIdentityKey,
   isWildcard,
   type NodeConfig,
-  type OwnKey,
+  type IdentityKey,
   splitListen,
 } from "../base/config.ts";
 import type { Violation } from "../base/errors.ts";
 import type { Identity } from "../cluster/joining/identity.ts";
 
 /** `runs`: its agent runs, so it can be told to move. */
-function howToChange(key: OwnKey, given: string, { name, apiAddress }: Identity, runs: boolean): string {
+function changeHint(key: IdentityKey, given: string, { name, apiAddress }: Identity, runs: boolean): string {
   if (key === "name") return `the node is ${name} for good`;
   if (key === "zone") return `a start does not change this; \`roost node zone ${name} ${given}\` does`;
   if (key === "labels") return `a start does not change this; \`roost node label ${name} ${given.replaceAll(",", " ")}\` does`;
   const { host, port } = splitListen(given);
-  const address = hostPort(isWildcard(host) ? splitListen(apiAddress).host : host, port);
+  const address = joinHostPort(isWildcard(host) ? splitListen(apiAddress).host : host, port);
   const command = runs ? `roost node set ${name} --address ${address}` : `roost node readdress ${name}=${address}`;
   return `a start does not change the address of ${name}; \`${command}\` does`;
 }
 
 /** Returns a line for each flag that an existing node does not take. A flag with the present value is left out. */
-export function flagsWithoutEffect(identity: Identity, flags: Partial<NodeConfig>, runs: boolean): Violation[] {
+export function listIgnoredFlags(identity: Identity, flags: Partial<NodeConfig>, runs: boolean): Violation[] {
   const isAt = (given: string, own: string): boolean => {
     const [one, other] = [splitListen(given), splitListen(own)];
     return one.host === other.host && one.port === other.port;
   };
   const labels = Object.entries(identity.labels).map(([key, value]) => `${key}=${value}`);
-  const isSame: Record<OwnKey, (given: string) => boolean> = {
+  const isSame: Record<IdentityKey, (given: string) => boolean> = {
     name: (given) => given === identity.name,
     listen: (given) => isAt(given, identity.apiListen),
     advertise: (given) => isAt(given, identity.apiAddress),
     zone: (given) => given === identity.zone,
     labels: (given) => given.split(",").toSorted().join() === labels.toSorted().join(),
   };
-  return CONFIG_KEYS.filter(isOwn).flatMap((key) => {
+  return CONFIG_KEYS.filter(isIdentityKey).flatMap((key) => {
     const given = flags[key];
     return given === undefined || given === "" || isSame[key](given)
       ? []
-      : [{ field: `${flagName(key)} ${given}`, message: howToChange(key, given, identity, runs) }];
+      : [{ field: `${flagName(key)} ${given}`, message: changeHint(key, given, identity, runs) }];
   });
 }
 
@@ -51,10 +51,10 @@ export function flagsWithoutEffect(identity: Identity, flags: Partial<NodeConfig
  * Returns a line for each flag that needs a restart of the running agent.
  * @param running the options with which it runs; null: not known
  */
-export function flagsForNextStart(running: NodeConfig | null, flags: Partial<NodeConfig>): Violation[] {
-  return CONFIG_KEYS.filter((key) => key !== "data" && !isOwn(key)).flatMap((key) => {
+export function listRestartFlags(running: NodeConfig | null, flags: Partial<NodeConfig>): Violation[] {
+  return CONFIG_KEYS.filter((key) => key !== "data" && !isIdentityKey(key)).flatMap((key) => {
     const given = flags[key];
-    if (given === undefined || (given === FORGET ? CONFIG_RULES[key].initial : given) === running?.[key]) return [];
+    if (given === undefined || (given === RESET_VALUE ? CONFIG_RULES[key].initial : given) === running?.[key]) return [];
     return [
       {
         field: `${flagName(key)} ${given}`,

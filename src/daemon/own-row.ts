@@ -3,10 +3,10 @@ import type { Store } from "../cluster/store.ts";
 import type { Identity } from "../cluster/joining/identity.ts";
 import type { View } from "../model/view.ts";
 
-type Followed = Pick<Identity, "zone" | "labels" | "moved">;
+type SyncedFields = Pick<Identity, "zone" | "labels" | "moved">;
 
 /** What must be changed in the identity; null: nothing. */
-export function newerThan(identity: Followed, view: View, nodeId: string): Partial<Followed> | null {
+export function diffIdentity(identity: SyncedFields, view: View, nodeId: string): Partial<SyncedFields> | null {
   const me = view.nodes.get(nodeId);
   if (me === undefined) return null;
   const { zone, labels } = me;
@@ -18,12 +18,12 @@ export function newerThan(identity: Followed, view: View, nodeId: string): Parti
 }
 
 /** Returns the way to stop. */
-export function followOwnRow(store: Store, identity: Identity, change: (changes: Partial<Identity>) => void): () => void {
+export function syncIdentity(store: Store, identity: Identity, change: (changes: Partial<Identity>) => void): () => void {
   const { nodeId } = identity;
-  let known: Followed = identity;
+  let known: SyncedFields = identity;
   return store.subscribe(({ view, changedIds }) => {
     if (!changedIds.has(nodeId) && !(known.moved ?? []).some((one) => changedIds.has(one.nodeId))) return;
-    const changes = newerThan(known, view, nodeId);
+    const changes = diffIdentity(known, view, nodeId);
     if (changes === null) return;
     known = { ...known, ...changes };
     change(changes);

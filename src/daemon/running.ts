@@ -2,7 +2,7 @@
 import { mkdir, readFile, writeFile } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import type { NodeConfig } from "../base/config.ts";
-import { startTicks } from "../base/process/start-ticks.ts";
+import { readStartTicks } from "../base/process/start-ticks.ts";
 
 export interface RunningAgent {
   pid: number;
@@ -13,24 +13,24 @@ export interface RunningAgent {
   options: NodeConfig;
 }
 
-const pathOf = (data: string): string => join(data, "run", "agent.json");
+const agentFilePath = (data: string): string => join(data, "run", "agent.json");
 
 /** Records that this process is the agent of the data folder. */
-export async function noteAgent(options: NodeConfig, phase: RunningAgent["phase"]): Promise<void> {
-  const path = pathOf(options.data);
+export async function recordAgent(options: NodeConfig, phase: RunningAgent["phase"]): Promise<void> {
+  const path = agentFilePath(options.data);
   await mkdir(dirname(path), { recursive: true, mode: 0o700 });
   const { pid } = process;
-  await writeFile(path, JSON.stringify({ pid, startTicks: startTicks(pid), phase, options } satisfies RunningAgent), { mode: 0o600 });
+  await writeFile(path, JSON.stringify({ pid, startTicks: readStartTicks(pid), phase, options } satisfies RunningAgent), { mode: 0o600 });
 }
 
 /** null if none runs. */
-export async function runningAgent(data: string): Promise<RunningAgent | null> {
-  const text = await readFile(pathOf(data), "utf8").catch(() => "null");
+export async function findRunningAgent(data: string): Promise<RunningAgent | null> {
+  const text = await readFile(agentFilePath(data), "utf8").catch(() => "null");
   let noted: RunningAgent | null;
   try {
     noted = JSON.parse(text) as RunningAgent | null;
   } catch {
     return null; // cut short by a crash of the host: that agent has ended
   }
-  return noted !== null && noted.startTicks !== null && startTicks(noted.pid) === noted.startTicks ? noted : null;
+  return noted !== null && noted.startTicks !== null && readStartTicks(noted.pid) === noted.startTicks ? noted : null;
 }

@@ -21,12 +21,12 @@ export interface PowerFence {
 }
 
 /** The proof that all devices were off when each was asked last. Only this file makes it. */
-export interface SeenOff {
+export interface PowerOffProof {
   readonly off: true;
   readonly devices: readonly string[];
 }
 
-export interface SwitchOffStep {
+export interface PowerOffStep {
   fence: PowerFence;
   /** Time from the order until the device reported off, ms. */
   timeoutMs: number;
@@ -44,29 +44,29 @@ const STATUS_MIN_MS = 2_000;
  * @param confirm called right before each order; if it throws, everything stops. Its time does not count for a device.
  * @throws RoostError `unavailable` or `timeout` with what each device said
  */
-export async function switchOff(
-  steps: readonly SwitchOffStep[],
+export async function powerOff(
+  steps: readonly PowerOffStep[],
   { clock, signal, confirm }: { clock: Clock; signal: AbortSignal; confirm: () => Promise<void> },
-): Promise<SeenOff> {
+): Promise<PowerOffProof> {
   if (steps.length === 0) throw new RoostError({ kind: "precondition", reason: "there is no device to switch off" });
   for (const step of steps) {
     await confirm();
-    await untilOff(step, clock, signal);
+    await waitForOff(step, clock, signal);
   }
   if (steps.length > 1) {
     for (const { fence, timeoutMs } of steps) {
-      const state = await limited(clock, Math.min(timeoutMs, STATUS_MAX_MS), fence.name, signal, (inner) => fence.status(inner));
+      const state = await withAbortTimeout(clock, Math.min(timeoutMs, STATUS_MAX_MS), fence.name, signal, (inner) => fence.status(inner));
       if (state !== "off") throw new RoostError({ kind: "unavailable", reason: `${fence.name} was off, but is on again` });
     }
   }
   return { off: true, devices: steps.map(({ fence }) => fence.name) };
 }
 
-async function untilOff({ fence, timeoutMs }: SwitchOffStep, clock: Clock, signal: AbortSignal): Promise<void> {
+async function waitForOff({ fence, timeoutMs }: PowerOffStep, clock: Clock, signal: AbortSignal): Promise<void> {
   const endMs = clock.monotonicMs() + timeoutMs;
   let complaint = "";
   try {
-    await limited(clock, timeoutMs, fence.name, signal, (inner) => fence.off(inner));
+    await withAbortTimeout(clock, timeoutMs, fence.name, signal, (inner) => fence.off(inner));
   } catch (error) {
     if (signal.aborted) throw error;
     // The device may be off nevertheless. Some refuse the order then, and some stop answering.
@@ -79,7 +79,7 @@ async function untilOff({ fence, timeoutMs }: SwitchOffStep, clock: Clock, signa
     // The device is asked at least once, even if the order took all the time, and always has enough time to answer.
     const askMs = Math.max(STATUS_MIN_MS, Math.min(leftMs, STATUS_MAX_MS));
     try {
-      if ((await limited(clock, askMs, fence.name, signal, (inner) => fence.status(inner))) === "off") return;
+      if ((await withAbortTimeout(clock, askMs, fence.name, signal, (inner) => fence.status(inner))) === "off") return;
       last = "says on";
     } catch (error) {
       if (signal.aborted) throw error;
@@ -94,7 +94,7 @@ async function untilOff({ fence, timeoutMs }: SwitchOffStep, clock: Clock, signa
 }
 
 /** Does the work with a time limit, which also ends the work. */
-async function limited<T>(
+async function withAbortTimeout<T>(
   clock: Clock,
   afterMs: number,
   what: string,

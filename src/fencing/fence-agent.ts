@@ -6,7 +6,7 @@ import { access, constants, stat } from "node:fs/promises";
 import { join } from "node:path";
 import { XMLParser } from "fast-xml-parser";
 import { RoostError, type Violation } from "../base/errors.ts";
-import { type Finished, type RunOptions, runProgram } from "../base/process/run.ts";
+import { type RunResult, type RunOptions, runProgram } from "../base/process/run.ts";
 import { suggest } from "../base/suggest.ts";
 import type { PowerFence, PowerState } from "./driver.ts";
 
@@ -57,7 +57,7 @@ export function agentFence(program: AgentProgram, options: Readonly<Record<strin
     },
     async status(signal): Promise<PowerState> {
       const answers = [STATUS_ON, STATUS_OFF];
-      const { code } = await runAgent(program, { ...options, action: "status" }, { signal, secrets: hidden, answers });
+      const { code } = await runAgent(program, { ...options, action: "status" }, { signal, secrets: hidden, okExitCodes: answers });
       return code === STATUS_OFF ? "off" : "on";
     },
   };
@@ -72,12 +72,12 @@ export async function readMetadata(program: AgentProgram, signal: AbortSignal): 
   return parseMetadata((await runAgent(program, { action: "metadata" }, { signal })).stdout);
 }
 
-const LISTS = new Set(["parameter", "action"]);
+const ARRAY_ELEMENTS = new Set(["parameter", "action"]);
 const parser = new XMLParser({
   ignoreAttributes: false,
   parseTagValue: false,
   parseAttributeValue: false,
-  isArray: (name) => LISTS.has(name),
+  isArray: (name) => ARRAY_ELEMENTS.has(name),
 });
 
 type Element = Record<string, unknown>;
@@ -98,7 +98,7 @@ export function parseMetadata(xml: string): AgentMetadata {
 }
 
 /** Returns unknown options and missing required ones together. */
-export function metadataFaults(metadata: AgentMetadata, options: readonly string[]): Violation[] {
+export function validateAgentOptions(metadata: AgentMetadata, options: readonly string[]): Violation[] {
   const known = metadata.parameters.map(({ name }) => name);
   const faults: Violation[] = [];
   for (const option of options) {
@@ -116,8 +116,8 @@ export function metadataFaults(metadata: AgentMetadata, options: readonly string
 function runAgent(
   { path, name }: AgentProgram,
   options: Readonly<Record<string, string>> & { action: string },
-  how: Pick<RunOptions, "secrets" | "answers"> & { signal: AbortSignal },
-): Promise<Finished> {
+  how: Pick<RunOptions, "secrets" | "okExitCodes"> & { signal: AbortSignal },
+): Promise<RunResult> {
   const input = Object.entries(options).map(([key, value]) => `${key}=${value}\n`);
   return runProgram(path, [], { ...how, what: `${name} ${options.action}`, input: input.join(""), graceMs: GRACE_MS });
 }

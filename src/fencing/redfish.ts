@@ -9,7 +9,7 @@ import { RoostError, type Violation } from "../base/errors.ts";
 import { parseAddress } from "../base/host-port.ts";
 import type { PowerFence, PowerState } from "./driver.ts";
 
-const ANSWER_MAX_BYTES = 1024 * 1024;
+const MAX_RESPONSE_BYTES = 1024 * 1024;
 const REDFISH_PORT = 443;
 
 /** All that the driver takes. */
@@ -26,7 +26,7 @@ const OPTIONS: Record<string, { required: boolean }> = {
 };
 const SECRETS = new Set(["password"]);
 
-export function redfishFaults(options: Readonly<Record<string, string>>, secrets: readonly string[]): Violation[] {
+export function validateRedfishOptions(options: Readonly<Record<string, string>>, secrets: readonly string[]): Violation[] {
   const faults: Violation[] = [];
   const field = (name: string): string => `options.${name}`;
   for (const name of Object.keys(options)) {
@@ -39,23 +39,23 @@ export function redfishFaults(options: Readonly<Record<string, string>>, secrets
   }
   if (!secrets.includes("password")) faults.push({ field: field("password"), message: "is needed, by --secret-file" });
   const { ip, ca, fingerprint } = options;
-  if (ip !== undefined && addressOf(ip) === null) faults.push({ field: field("ip"), message: "expected HOST or HOST:PORT" });
+  if (ip !== undefined && parseHost(ip) === null) faults.push({ field: field("ip"), message: "expected HOST or HOST:PORT" });
   if (ca !== undefined && fingerprint !== undefined)
     faults.push({ field: field("ca"), message: "cannot be combined with fingerprint: use one of them to say which certificate is right" });
   if (ca !== undefined && !ca.includes("-----BEGIN CERTIFICATE-----")) faults.push({ field: field("ca"), message: "expected a PEM text" });
-  if (fingerprint !== undefined && !/^[0-9a-f]{64}$/.test(plainHex(fingerprint)))
+  if (fingerprint !== undefined && !/^[0-9a-f]{64}$/.test(normalizeHex(fingerprint)))
     faults.push({ field: field("fingerprint"), message: "expected the SHA-256 of the certificate: 64 hex digits" });
   return faults;
 }
 
 export function redfishFence(options: Readonly<Record<string, string>>, secrets: Readonly<Record<string, string>>): PowerFence {
-  const address = addressOf(options["ip"] ?? "");
+  const address = parseHost(options["ip"] ?? "");
   if (address === null)
     throw new RoostError({ kind: "invalid", violations: [{ field: "options.ip", message: "expected HOST or HOST:PORT" }] });
   const session: Session = {
     ...address,
     ca: options["ca"] ?? null,
-    fingerprint: options["fingerprint"] === undefined ? null : plainHex(options["fingerprint"]),
+    fingerprint: options["fingerprint"] === undefined ? null : normalizeHex(options["fingerprint"]),
     authorization: `Basic ${Buffer.from(`${options["username"] ?? ""}:${secrets["password"] ?? ""}`).toString("base64")}`,
     name: `redfish ${options["ip"] ?? ""}`,
   };
@@ -64,12 +64,12 @@ export function redfishFence(options: Readonly<Record<string, string>>, secrets:
     name: wanted === "" ? session.name : `${session.name} ${wanted}`,
     async off(signal) {
       const { system } = await findSystem(session, wanted, signal);
-      const reset = fields(fields(system["Actions"])["#ComputerSystem.Reset"]);
+      const reset = asRecord(asRecord(system["Actions"])["#ComputerSystem.Reset"]);
       const kinds = reset["ResetType@Redfish.AllowableValues"];
       if (Array.isArray(kinds) && !kinds.includes("ForceOff"))
         throw new RoostError({ kind: "unsupported", what: `ForceOff at ${session.name} (it knows ${kinds.join(", ")})` });
-      const { status } = await call(session, "POST", pathOf(session, reset["target"]), { ResetType: "ForceOff" }, signal);
-      if (status < 200 || status > 299) throw refused(session, status);
+      const { status } = await call(session, "POST", requireDevicePath(session, reset["target"]), { ResetType: "ForceOff" }, signal);
+      if (status < 200 || status > 299) throw httpError(session, status);
     },
     async status(signal): Promise<PowerState> {
       const { system } = await findSystem(session, wanted, signal);
@@ -93,24 +93,24 @@ interface Session {
 
 type Fields = Record<string, unknown>;
 
-function fields(value: unknown): Fields {
+function asRecord(value: unknown): Fields {
   return typeof value === "object" && value !== null && !Array.isArray(value) ? (value as Fields) : {};
 }
 
-function addressOf(text: string): { host: string; port: number } | null {
+function parseHost(text: string): { host: string; port: number } | null {
   const bare = isIP(text) !== 0 || /^[A-Za-z0-9.-]+$/.test(text);
   if (bare) return { host: text, port: REDFISH_PORT };
   return parseAddress(text);
 }
 
-function plainHex(text: string): string {
+function normalizeHex(text: string): string {
   return text.replaceAll(":", "").toLowerCase();
 }
 
 async function findSystem(session: Session, wanted: string, signal: AbortSignal): Promise<{ system: Fields }> {
   const systems = await get(session, "/redfish/v1/Systems", signal);
   const members = Array.isArray(systems["Members"]) ? systems["Members"] : [];
-  const paths = members.map((member) => pathOf(session, fields(member)["@odata.id"]));
+  const paths = members.map((member) => requireDevicePath(session, asRecord(member)["@odata.id"]));
   const ids = paths.map((path) => path.split("/").findLast((part) => part !== "") ?? "");
   const at = wanted === "" ? 0 : ids.indexOf(wanted);
   const path = paths[at];
@@ -124,7 +124,7 @@ async function findSystem(session: Session, wanted: string, signal: AbortSignal)
 }
 
 /** Paths come from the device, and may lead only to this device. */
-function pathOf(session: Session, value: unknown): string {
+function requireDevicePath(session: Session, value: unknown): string {
   if (typeof value !== "string" || !/^\/[\x21-\x7e]*$/.test(value) || value.startsWith("//"))
     throw new RoostError({
       kind: "unavailable",
@@ -135,15 +135,15 @@ function pathOf(session: Session, value: unknown): string {
 
 async function get(session: Session, path: string, signal: AbortSignal): Promise<Fields> {
   const { status, text } = await call(session, "GET", path, null, signal);
-  if (status !== 200) throw refused(session, status);
+  if (status !== 200) throw httpError(session, status);
   try {
-    return fields(JSON.parse(text));
+    return asRecord(JSON.parse(text));
   } catch {
     throw new RoostError({ kind: "unavailable", reason: `${session.name} answers ${path} with something that is not JSON` });
   }
 }
 
-function refused(session: Session, status: number): RoostError {
+function httpError(session: Session, status: number): RoostError {
   if (status === 401 || status === 403)
     return new RoostError({ kind: "denied", reason: `${session.name} refuses username and password (HTTP ${status})` });
   return new RoostError({ kind: "unavailable", reason: `${session.name} answers HTTP ${status}` });
@@ -169,16 +169,16 @@ async function call(
         ...(body === null ? {} : { "content-type": "application/json", "content-length": Buffer.byteLength(payload) }),
       };
       const request = httpRequest({ method, path, headers, createConnection: () => socket, signal });
-      request.on("error", (error) => reject(unreachable(session, signal, error)));
+      request.on("error", (error) => reject(unreachableError(session, signal, error)));
       request.on("response", (response) => {
         const chunks: Buffer[] = [];
         let size = 0;
         response.on("data", (chunk: Buffer) => {
           size += chunk.length;
-          if (size > ANSWER_MAX_BYTES) response.destroy(new Error(`answers with more than ${ANSWER_MAX_BYTES} bytes`));
+          if (size > MAX_RESPONSE_BYTES) response.destroy(new Error(`answers with more than ${MAX_RESPONSE_BYTES} bytes`));
           else chunks.push(chunk);
         });
-        response.on("error", (error) => reject(unreachable(session, signal, error)));
+        response.on("error", (error) => reject(unreachableError(session, signal, error)));
         response.on("end", () => resolve({ status: response.statusCode ?? 0, text: Buffer.concat(chunks).toString("utf8") }));
       });
       request.end(payload);
@@ -208,11 +208,11 @@ function dial(session: Session, signal: AbortSignal): Promise<TLSSocket> {
     signal.addEventListener("abort", abort, { once: true });
     socket.once("error", (error: NodeJS.ErrnoException) => {
       signal.removeEventListener("abort", abort);
-      reject(untrusted(session, error, socket.getPeerCertificate()) ?? unreachable(session, signal, error));
+      reject(certificateError(session, error, socket.getPeerCertificate()) ?? unreachableError(session, signal, error));
     });
     socket.once("secureConnect", () => {
       signal.removeEventListener("abort", abort);
-      const seen = plainHex(socket.getPeerCertificate().fingerprint256 ?? "");
+      const seen = normalizeHex(socket.getPeerCertificate().fingerprint256 ?? "");
       if (fingerprint === null || seen === fingerprint) return resolve(socket);
       socket.destroy();
       reject(
@@ -225,17 +225,17 @@ function dial(session: Session, signal: AbortSignal): Promise<TLSSocket> {
   });
 }
 
-function untrusted(session: Session, error: NodeJS.ErrnoException, certificate: PeerCertificate | undefined): RoostError | null {
+function certificateError(session: Session, error: NodeJS.ErrnoException, certificate: PeerCertificate | undefined): RoostError | null {
   const code = error.code ?? "";
   if (!code.startsWith("ERR_TLS_CERT") && !/CERT|SIGNATURE|ISSUER/.test(code)) return null;
-  const seen = certificate?.fingerprint256 === undefined ? "" : `; its fingerprint is ${plainHex(certificate.fingerprint256)}`;
+  const seen = certificate?.fingerprint256 === undefined ? "" : `; its fingerprint is ${normalizeHex(certificate.fingerprint256)}`;
   return new RoostError(
     { kind: "denied", reason: `the certificate of ${session.name} is not trusted: ${error.message}${seen}` },
     "compare the fingerprint with the one that the device shows, and pin it with --option fingerprint=…; or give the certificate of the signer with --option ca=@FILE",
   );
 }
 
-function unreachable(session: Session, signal: AbortSignal, error: Error): Error {
+function unreachableError(session: Session, signal: AbortSignal, error: Error): Error {
   if (signal.aborted) return signal.reason as Error;
   return new RoostError({ kind: "unavailable", reason: `${session.name} cannot be reached: ${error.message}` }, undefined, {
     cause: error,

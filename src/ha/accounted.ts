@@ -5,15 +5,15 @@
  */
 import type { View } from "../model/view.ts";
 
-export class Accounted {
-  readonly #leftOut = new Set<string>();
+export class ExclusionTracker {
+  readonly #excluded = new Set<string>();
   /** Node id → when it was accounted for, monotonic ms. */
   readonly #sinceMs = new Map<string, number>();
 
-  look(view: View, nowMs: number): ReadonlyMap<string, number> {
+  update(view: View, nowMs: number): ReadonlyMap<string, number> {
     for (const { id, leftOut } of view.nodes.values()) {
-      if (leftOut !== undefined) this.#leftOut.add(id);
-      else if (this.#leftOut.delete(id)) this.#sinceMs.set(id, nowMs);
+      if (leftOut !== undefined) this.#excluded.add(id);
+      else if (this.#excluded.delete(id)) this.#sinceMs.set(id, nowMs);
     }
     return this.#sinceMs;
   }
@@ -24,7 +24,7 @@ export class Accounted {
   }
 
   clear(): void {
-    this.#leftOut.clear();
+    this.#excluded.clear();
     this.#sinceMs.clear();
   }
 }

@@ -26,7 +26,7 @@ export interface AuditedRun extends NodeRun {
  * - `by-claim`: the records do not show it either, because the earlier run's host went down with it.
  *   But its guardian enforced the end of its claim before the later run began.
  */
-export interface Meeting {
+export interface Overlap {
   kind: "overlap" | "unsure" | "by-claim";
   earlier: AuditedRun;
   later: AuditedRun;
@@ -39,13 +39,13 @@ export interface VmAudit {
   vmId: string;
   /** Sorted by start time. */
   runs: AuditedRun[];
-  meetings: Meeting[];
+  meetings: Overlap[];
   /** Times between two runs, ms. For information only: the VM may have been stopped. */
   gaps: { fromMs: number; toMs: number }[];
 }
 
 /** How fast two clocks drift apart if nothing synchronises them: crystals are off by 20 to 50 parts in a million each. */
-export const DRIFT = 100e-6;
+export const CLOCK_DRIFT = 100e-6;
 
 /** @param range runs outside it are skipped; ms of the auditor's wall clock */
 export function auditRuns(nodes: readonly NodeRecords[], range: { fromMs: number; toMs: number; nowMs: number }): VmAudit[] {
@@ -62,7 +62,7 @@ export function auditRuns(nodes: readonly NodeRecords[], range: { fromMs: number
         toMs: run.toMs === null ? null : moved(run.toMs),
         sureFromMs: moved(run.sureFromMs),
         sureToMs: moved(run.sureToMs),
-        boundMs: offsetBoundMs + ageMs * DRIFT,
+        boundMs: offsetBoundMs + ageMs * CLOCK_DRIFT,
       };
       if (audited.fromMs > range.toMs || (audited.toMs ?? Infinity) < range.fromMs) continue;
       byVm.set(run.vmId, [...(byVm.get(run.vmId) ?? []), audited]);
@@ -72,21 +72,22 @@ export function auditRuns(nodes: readonly NodeRecords[], range: { fromMs: number
       const runs = unsorted.toSorted((a, b) => a.fromMs - b.fromMs || a.generation - b.generation);
       const meetings = runs.flatMap((earlier, i) =>
         runs.slice(i + 1).flatMap((later) => {
-          const met = meeting(earlier, later, range.nowMs);
+          const met = findOverlap(earlier, later, range.nowMs);
           if (met === null) return [];
           // A chain of migrations can explain doubtful times, but not an overlap that the records prove.
-          const isOrdered = (): boolean => handedOn(runs, earlier, later, range.nowMs) || handedOn(runs, later, earlier, range.nowMs);
+          const isOrdered = (): boolean =>
+            isMigrationChain(runs, earlier, later, range.nowMs) || isMigrationChain(runs, later, earlier, range.nowMs);
           return met.kind !== "overlap" && isOrdered() ? [] : [met];
         }),
       );
-      return { vmId, runs, meetings, gaps: gapsOf(runs) };
+      return { vmId, runs, meetings, gaps: findGaps(runs) };
     })
     .toSorted((a, b) => (a.vmId < b.vmId ? -1 : 1));
 }
 
 /** Null if the records show that the earlier run was over when the later one began. */
-function meeting(earlier: AuditedRun, later: AuditedRun, nowMs: number): Meeting | null {
-  const boundMs = doubtMs(earlier, later);
+function findOverlap(earlier: AuditedRun, later: AuditedRun, nowMs: number): Overlap | null {
+  const boundMs = uncertaintyMs(earlier, later);
   const endMs = (run: AuditedRun): number => run.toMs ?? nowMs;
   const atMostMs = Math.min(endMs(earlier), endMs(later)) - Math.max(earlier.fromMs, later.fromMs) + boundMs;
   const sure = Math.min(earlier.sureToMs, later.sureToMs) - Math.max(earlier.sureFromMs, later.sureFromMs) - boundMs;
@@ -107,27 +108,27 @@ function meeting(earlier: AuditedRun, later: AuditedRun, nowMs: number): Meeting
  * recorded that before it handed over. The target had the whole guest by then, and ran it only afterwards. So the two runs cannot overlap, whatever
  * the clocks say. Both nodes' records must show the migration.
  */
-function handedOn(runs: readonly AuditedRun[], first: AuditedRun, second: AuditedRun, nowMs: number): boolean {
+function isMigrationChain(runs: readonly AuditedRun[], first: AuditedRun, second: AuditedRun, nowMs: number): boolean {
   const heirOf = ({ movedTo }: AuditedRun): AuditedRun | undefined =>
     movedTo === null ? undefined : runs.find((run) => run.generation === movedTo && run.arrived);
   const seen = new Set([first]);
   for (let run = heirOf(first); run !== undefined && !seen.has(run); run = heirOf(run)) {
-    if (run === second || isOverBefore(run, second, nowMs)) return true;
+    if (run === second || endedBefore(run, second, nowMs)) return true;
     seen.add(run);
   }
   return false;
 }
 
-function isOverBefore(run: AuditedRun, next: AuditedRun, nowMs: number): boolean {
-  return next.sawBegin && (run.toMs ?? nowMs) + doubtMs(run, next) <= next.fromMs;
+function endedBefore(run: AuditedRun, next: AuditedRun, nowMs: number): boolean {
+  return next.sawBegin && (run.toMs ?? nowMs) + uncertaintyMs(run, next) <= next.fromMs;
 }
 
 /** By how much the times of two runs may be wrong relative to each other, ms. Runs on the same node share one clock. */
-function doubtMs(a: AuditedRun, b: AuditedRun): number {
+function uncertaintyMs(a: AuditedRun, b: AuditedRun): number {
   return a.nodeId === b.nodeId ? 0 : a.boundMs + b.boundMs;
 }
 
-function gapsOf(runs: readonly AuditedRun[]): { fromMs: number; toMs: number }[] {
+function findGaps(runs: readonly AuditedRun[]): { fromMs: number; toMs: number }[] {
   const gaps: { fromMs: number; toMs: number }[] = [];
   let overMs = -Infinity;
   for (const run of runs) {

@@ -7,7 +7,7 @@
  */
 import type { Node } from "../model/node.ts";
 import type { Proof } from "../model/proof.ts";
-import { whyNoExpiry } from "../model/proof.ts";
+import { checkExpirable } from "../model/proof.ts";
 
 /**
  * What the consensus thread knows of one node's heartbeats in this term. A node without
@@ -68,12 +68,12 @@ export type Decision =
  * How long to wait after a node's last acknowledgement until a claim of `durationMs` is certainly over. `marginMs` is set for `ha.claimMs` and
  * grows with longer durations, so that it always covers the same error in clock rates (margin / claim).
  */
-export function waitMs(durationMs: number, limits: { claimMs: number; marginMs: number }): { grantedMs: number; marginMs: number } {
+export function expiryWait(durationMs: number, limits: { claimMs: number; marginMs: number }): { grantedMs: number; marginMs: number } {
   return { grantedMs: durationMs, marginMs: Math.max(limits.marginMs, Math.ceil((durationMs * limits.marginMs) / limits.claimMs)) };
 }
 
 /** When the claims of a node are certainly over by the leader's clock, and the numbers for the proof. */
-export function expiryOf(node: Node, input: DetectorInput): { atMs: number; sinceMs: number; grantedMs: number; marginMs: number } {
+export function computeExpiry(node: Node, input: DetectorInput): { atMs: number; sinceMs: number; grantedMs: number; marginMs: number } {
   const beat = input.beats.get(node.id);
   // A new leader does not know what its predecessors acknowledged. But all of it was for heartbeats minted before its own election (HA-5).
   let sinceMs = Math.max(input.electedMs, input.accountedMs.get(node.id) ?? -Infinity, beat?.lastAckedMs ?? -Infinity);
@@ -82,11 +82,11 @@ export function expiryOf(node: Node, input: DetectorInput): { atMs: number; sinc
     sinceMs = Math.max(sinceMs, input.parkedSinceMs.get(node.id) ?? input.nowMs);
     durationMs = Math.max(durationMs, node.parkedMs);
   }
-  const wait = waitMs(durationMs, input);
+  const wait = expiryWait(durationMs, input);
   return { atMs: sinceMs + wait.grantedMs + wait.marginMs, sinceMs, ...wait };
 }
 
-export function detect(input: DetectorInput): Decision[] {
+export function detectFailures(input: DetectorInput): Decision[] {
   return input.nodes.flatMap((node) => detectNode(node, input));
 }
 
@@ -96,11 +96,11 @@ function detectNode(node: Node, input: DetectorInput): Decision[] {
   const silentMs = input.nowMs - Math.max(input.electedMs, beat?.lastBeatMs ?? -Infinity);
   const silent = silentMs >= input.suspectMs;
   const decisions: Decision[] = [];
-  const expiry = expiryOf(node, input);
+  const expiry = computeExpiry(node, input);
   // A suspicion from an earlier term is out of date: this leader counts from its own election.
   const isNews = node.state === "unreachable" ? node.silence !== undefined && node.silence.term !== input.term : node.state !== "fenced";
   if (silent && isNews && input.nowMs >= input.graceUntilMs) {
-    const ends = input.deadlineHolders.has(node.id) && whyNoExpiry(node) === null;
+    const ends = input.deadlineHolders.has(node.id) && checkExpirable(node) === null;
     decisions.push({ kind: "suspect", nodeId: node.id, silentMs, claimsEndInMs: ends ? Math.max(0, expiry.atMs - input.nowMs) : null });
   }
   // Call a node alive only after a heartbeat in this term. Before one, nobody knows whether it lives.
@@ -108,7 +108,10 @@ function detectNode(node: Node, input: DetectorInput): Decision[] {
 
   if (input.expiring.has(node.id)) return decisions;
   const over =
-    input.nowMs >= Math.max(expiry.atMs, input.graceUntilMs) && silent && input.deadlineHolders.has(node.id) && whyNoExpiry(node) === null;
+    input.nowMs >= Math.max(expiry.atMs, input.graceUntilMs) &&
+    silent &&
+    input.deadlineHolders.has(node.id) &&
+    checkExpirable(node) === null;
   if (!over) {
     if (input.stopped.has(node.id)) decisions.push({ kind: "resume-acking", nodeId: node.id });
     return decisions;
@@ -131,13 +134,13 @@ function detectNode(node: Node, input: DetectorInput): Decision[] {
 }
 
 /** When the next decision is due if no heartbeat arrives, monotonic ms. The supervisor wakes up at that time. */
-export function nextLookMs(input: DetectorInput): number {
+export function nextCheckMs(input: DetectorInput): number {
   let next = Infinity;
   for (const node of input.nodes) {
     const candidates: number[] = [];
     const heard = Math.max(input.electedMs, input.beats.get(node.id)?.lastBeatMs ?? -Infinity);
     candidates.push(Math.max(heard + input.suspectMs, input.graceUntilMs));
-    if (input.deadlineHolders.has(node.id)) candidates.push(expiryOf(node, input).atMs);
+    if (input.deadlineHolders.has(node.id)) candidates.push(computeExpiry(node, input).atMs);
     for (const atMs of candidates) if (atMs > input.nowMs) next = Math.min(next, atMs);
   }
   return next;

@@ -7,17 +7,17 @@ import type { Clock } from "../base/clock.ts";
 import { asRoostError, RoostError } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
 import type { Store } from "../cluster/store.ts";
-import { type PowerFence, type SeenOff, switchOff } from "../fencing/driver.ts";
+import { type PowerFence, type PowerOffProof, powerOff } from "../fencing/driver.ts";
 import type { FenceDevice, Fencing } from "../model/fencing.ts";
 import type { View } from "../model/view.ts";
-import { markOf, ownRequestId } from "../state/requests.ts";
+import { nodeIdSuffix, nodeRequestId } from "../state/requests.ts";
 import type { Command } from "../state/commands.ts";
 
-const READ_LIMIT_MS = 3_000;
-const REPORT_LIMIT_MS = 5_000;
-const AGAIN_MS = 200;
+const READ_TIMEOUT_MS = 3_000;
+const REPORT_TIMEOUT_MS = 5_000;
+const RETRY_MS = 200;
 /** Nodes that are fenced at the same time; others wait. */
-const AT_ONCE = 8;
+const MAX_CONCURRENT = 8;
 
 export interface FenceExecutorDeps {
   nodeId: string;
@@ -47,8 +47,8 @@ export class FenceExecutor {
   }
 
   start(): void {
-    this.#unsubscribe = this.#deps.store.subscribe(() => this.#look());
-    this.#look();
+    this.#unsubscribe = this.#deps.store.subscribe(() => this.#reconcile());
+    this.#reconcile();
   }
 
   stop(): void {
@@ -57,7 +57,7 @@ export class FenceExecutor {
     for (const run of this.#runs.values()) run.abort.abort(new RoostError({ kind: "unavailable", reason: "the agent stops" }));
   }
 
-  #look(): void {
+  #reconcile(): void {
     if (this.#stopped) return;
     const view = this.#deps.store.view();
     for (const [nodeId, run] of this.#runs) {
@@ -67,13 +67,13 @@ export class FenceExecutor {
     for (const fencing of view.fencing.values()) {
       const { attempt, nodeId } = fencing;
       if (attempt?.state !== "open" || attempt.current?.executorId !== this.#deps.nodeId) continue;
-      if (this.#runs.has(nodeId) || this.#runs.size >= AT_ONCE) continue;
+      if (this.#runs.has(nodeId) || this.#runs.size >= MAX_CONCURRENT) continue;
       const run = { attempt: attempt.id, number: attempt.current.number, abort: new AbortController() };
       this.#runs.set(nodeId, run);
       void this.#run(nodeId, run).finally(() => {
         this.#runs.delete(nodeId);
         // The next try of the same attempt may be in the state already.
-        this.#deps.clock.after(0, () => this.#look());
+        this.#deps.clock.after(0, () => this.#reconcile());
       });
     }
   }
@@ -81,7 +81,7 @@ export class FenceExecutor {
   async #run(nodeId: string, run: Run): Promise<void> {
     let outcome: Command<"fence.report">["outcome"];
     try {
-      outcome = await this.#switchOff(nodeId, run);
+      outcome = await this.#powerOff(nodeId, run);
     } catch (error) {
       outcome = { off: false, reason: asRoostError(error).message };
     }
@@ -94,17 +94,17 @@ export class FenceExecutor {
   }
 
   /** Tries level after level until the node is seen off. If no level worked, the answer holds the reason of each. */
-  async #switchOff(nodeId: string, run: Run): Promise<Command<"fence.report">["outcome"]> {
+  async #powerOff(nodeId: string, run: Run): Promise<Command<"fence.report">["outcome"]> {
     const { clock } = this.#deps;
     const fencing = await this.#confirm(nodeId, run);
     const reasons: string[] = [];
-    for (const level of levelsOf(fencing)) {
+    for (const level of groupByLevel(fencing)) {
       try {
         const steps = await Promise.all(
           level.map(async (device) => ({ fence: await this.#deps.open(nodeId, device), timeoutMs: device.timeoutMs })),
         );
         const confirm = async (): Promise<void> => void (await this.#confirm(nodeId, run));
-        const seen: SeenOff = await switchOff(steps, { clock, signal: run.abort.signal, confirm });
+        const seen: PowerOffProof = await powerOff(steps, { clock, signal: run.abort.signal, confirm });
         return { off: seen.off, device: seen.devices.join(" and ") };
       } catch (error) {
         run.abort.signal.throwIfAborted();
@@ -118,7 +118,7 @@ export class FenceExecutor {
   async #confirm(nodeId: string, run: Run): Promise<Fencing> {
     const { store } = this.#deps;
     run.abort.signal.throwIfAborted();
-    const view = await store.read({ timeoutMs: READ_LIMIT_MS });
+    const view = await store.read({ timeoutMs: READ_TIMEOUT_MS });
     const fencing = view.fencing.get(nodeId);
     if (fencing === undefined || !isCurrent(view, nodeId, run, this.#deps.nodeId))
       throw new RoostError({ kind: "conflict", reason: "the attempt was ended" });
@@ -130,16 +130,16 @@ export class FenceExecutor {
     const { store, clock } = this.#deps;
     const executorId = this.#deps.nodeId;
     const command: Command<"fence.report"> = { type: "fence.report", nodeId, attempt: run.attempt, try: run.number, executorId, outcome };
-    const requestId = ownRequestId(store.view().index, `${markOf(executorId)}fence/${run.attempt}/${run.number}`);
+    const requestId = nodeRequestId(store.view().index, `${nodeIdSuffix(executorId)}fence/${run.attempt}/${run.number}`);
     while (!this.#stopped && isCurrent(store.view(), nodeId, run, executorId)) {
       try {
-        await store.propose(command, { actor: `node:${executorId}`, requestId, timeoutMs: REPORT_LIMIT_MS });
+        await store.propose(command, { actor: `node:${executorId}`, requestId, timeoutMs: REPORT_TIMEOUT_MS });
         return;
       } catch (error) {
         const { kind } = asRoostError(error).fault;
         this.#log.warn("the outcome of a fencing is not committed", { nodeId, reason: asRoostError(error).message });
         if (kind !== "unavailable" && kind !== "timeout") return;
-        await new Promise<void>((resolve) => clock.after(AGAIN_MS, resolve));
+        await new Promise<void>((resolve) => clock.after(RETRY_MS, resolve));
       }
     }
   }
@@ -155,7 +155,7 @@ function isCurrent(view: View, nodeId: string, run: { attempt: number; number: n
   );
 }
 
-function levelsOf({ devices }: Fencing): FenceDevice[][] {
+function groupByLevel({ devices }: Fencing): FenceDevice[][] {
   const levels = new Map<number, FenceDevice[]>();
   for (const device of devices) levels.set(device.level, [...(levels.get(device.level) ?? []), device]);
   return [...levels].toSorted(([a], [b]) => a - b).map(([, level]) => level);

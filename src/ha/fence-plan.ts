@@ -2,11 +2,11 @@
  * Decides which silent nodes are switched off, and which node does it (HA-4). Pure: the state and the leader's monotonic times are passed in. Each
  * decision becomes a command, so a majority knows of it before anything is switched off.
  */
-import { whyNoExpiry } from "../model/proof.ts";
-import { someOf } from "../base/some-of.ts";
-import { claimOn } from "../model/claims.ts";
-import { type FenceAttempt, type Fencing, openAttempt } from "../model/fencing.ts";
-import { isAnswering } from "../model/node.ts";
+import { checkExpirable } from "../model/proof.ts";
+import { formatList } from "../base/some-of.ts";
+import { findClaim } from "../model/claims.ts";
+import { type FenceAttempt, type Fencing, findOpenAttempt } from "../model/fencing.ts";
+import { isResponsive } from "../model/node.ts";
 import type { Node } from "../model/node.ts";
 import type { Settings } from "../model/settings.ts";
 import type { View } from "../model/view.ts";
@@ -31,10 +31,10 @@ export type FenceDecision =
   | { kind: "end"; nodeId: string; attempt: number; state: "failed" | "cancelled"; why: string };
 
 /** Pause after a round in which every able node has tried. It doubles with each round. */
-const BACKOFF_FIRST_MS = 5_000;
-const BACKOFF_LAST_MS = 300_000;
+const BACKOFF_MIN_MS = 5_000;
+const BACKOFF_MAX_MS = 300_000;
 /** Time for a try beyond the devices' own limits: to read the state before, and to report after. */
-const TRY_SLACK_MS = 15_000;
+const ATTEMPT_SLACK_MS = 15_000;
 
 export function planFencing(input: FencePlanInput): FenceDecision[] {
   const decisions: FenceDecision[] = [];
@@ -42,7 +42,7 @@ export function planFencing(input: FencePlanInput): FenceDecision[] {
   for (const fencing of fencings) {
     const node = input.view.nodes.get(fencing.nodeId);
     if (node === undefined) continue;
-    const attempt = openAttempt(fencing);
+    const attempt = findOpenAttempt(fencing);
     const decision = attempt === null ? planBegin(node, input) : planAttempt(node, fencing, attempt, input);
     if (decision !== null) decisions.push(decision);
   }
@@ -50,15 +50,15 @@ export function planFencing(input: FencePlanInput): FenceDecision[] {
 }
 
 /** Names of the VMs that wait for the node to be switched off. */
-export function waitingForFence(node: Node, { view, settings }: Pick<FencePlanInput, "view" | "settings">): string[] {
+export function listVmsAwaitingFence(node: Node, { view, settings }: Pick<FencePlanInput, "view" | "settings">): string[] {
   const mode = settings["ha.fence"];
   // A node that a recover left out may be alive and rightfully run its VMs. People must decide about it.
   if (mode === "never" || node.leftOut !== undefined) return [];
-  const timeFrees = whyNoExpiry(node) === null;
+  const timeFrees = checkExpirable(node) === null;
   const names: string[] = [];
   for (const vmId of view.claimsByNode.get(node.id) ?? []) {
     const vm = view.vms.get(vmId);
-    const held = vm === undefined ? null : claimOn(vm, node.id);
+    const held = vm === undefined ? null : findClaim(vm, node.id);
     // A VM that was migrating to this node does not wait, as long as the source has it.
     const arrives = vm?.claim !== null && vm?.claim.nodeId !== node.id;
     if (vm === undefined || held === null || arrives || !vm.underHa || vm.desired.power !== "on" || vm.desired.deleted) continue;
@@ -69,7 +69,7 @@ export function waitingForFence(node: Node, { view, settings }: Pick<FencePlanIn
 
 function planBegin(node: Node, input: FencePlanInput): FenceDecision | null {
   if (node.state !== "unreachable" && node.state !== "fenced") return null;
-  const waiting = waitingForFence(node, input);
+  const waiting = listVmsAwaitingFence(node, input);
   if (waiting.length === 0) return null;
   // After all hosts were off it may be booting.
   if (input.view.cluster?.outage?.boots[node.id] !== undefined) return null;
@@ -78,15 +78,15 @@ function planBegin(node: Node, input: FencePlanInput): FenceDecision | null {
   const silentMs = input.silentMs(node.id);
   // A planned restart may take as long as the node's park (HA-9).
   if (silentMs < Math.max(patienceMs, node.parkedMs)) return null;
-  return { kind: "begin", nodeId: node.id, why: `silent for ${Math.round(silentMs)} ms, ${someOf(waiting)} wait for it to be off` };
+  return { kind: "begin", nodeId: node.id, why: `silent for ${Math.round(silentMs)} ms, ${formatList(waiting)} wait for it to be off` };
 }
 
 function planAttempt(node: Node, fencing: Fencing, attempt: FenceAttempt, input: FencePlanInput): FenceDecision | null {
   const { nowMs } = input;
   const about = { nodeId: node.id, attempt: attempt.id };
-  if (attempt.auto && waitingForFence(node, input).length === 0)
+  if (attempt.auto && listVmsAwaitingFence(node, input).length === 0)
     return { kind: "end", ...about, state: "cancelled", why: "nothing waits for it any more" };
-  const able = executors(node, fencing, input);
+  const able = listExecutors(node, fencing, input);
   const waitedMs = nowMs - input.sinceMs(attempt);
   const { current } = attempt;
   if (current !== null) {
@@ -96,7 +96,7 @@ function planAttempt(node: Node, fencing: Fencing, attempt: FenceAttempt, input:
       if (executorId === undefined) return null;
       return { kind: "try", ...about, executorId, newRound: false, gaveUp: "the leader changed" };
     }
-    const limitMs = fencing.devices.reduce((sum, device) => sum + 2 * device.timeoutMs, TRY_SLACK_MS);
+    const limitMs = fencing.devices.reduce((sum, device) => sum + 2 * device.timeoutMs, ATTEMPT_SLACK_MS);
     const gone = !able.includes(current.executorId);
     if (!gone && waitedMs <= limitMs) return null;
     const gaveUp = gone ? "does not answer" : `did not say what became of it within ${limitMs} ms`;
@@ -123,7 +123,7 @@ function planNext(
     return { kind: "end", ...about, state: "failed", why: `all ${attempt.tried.length} nodes that can have tried; last: ${last}` };
   }
   const [first] = able;
-  const backoffMs = Math.min(BACKOFF_LAST_MS, BACKOFF_FIRST_MS * 2 ** Math.min(attempt.round - 1, 10));
+  const backoffMs = Math.min(BACKOFF_MAX_MS, BACKOFF_MIN_MS * 2 ** Math.min(attempt.round - 1, 10));
   if (first === undefined || (gaveUp === null && waitedMs < backoffMs)) return null;
   return { kind: "try", ...about, executorId: first, newRound: true, gaveUp };
 }
@@ -132,9 +132,9 @@ function planNext(
  * Nodes that can switch the target off. Only voters can read its devices' passwords, if they have any. The leader is first, because it needs no other
  * node for it. The target itself is never asked.
  */
-function executors(target: Node, { devices }: Fencing, { view, leaderId }: FencePlanInput): string[] {
+function listExecutors(target: Node, { devices }: Fencing, { view, leaderId }: FencePlanInput): string[] {
   const hasSecrets = devices.some(({ secrets }) => Object.keys(secrets).length > 0);
-  const answers = (node: Node): boolean => node.id === leaderId || isAnswering(node);
+  const answers = (node: Node): boolean => node.id === leaderId || isResponsive(node);
   return [...view.nodes.values()]
     .filter((node) => node.id !== target.id && (node.role === "voter" || !hasSecrets) && answers(node))
     .toSorted((a, b) => Number(b.id === leaderId) - Number(a.id === leaderId) || a.peerId - b.peerId)

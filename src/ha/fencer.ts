@@ -9,8 +9,8 @@ import type { Command } from "../state/commands.ts";
 import { type FenceDecision, planFencing } from "./fence-plan.ts";
 import type { HeartbeatSource } from "./supervisor.ts";
 
-const LOOK_MS = 250;
-const PROPOSE_LIMIT_MS = 5_000;
+const POLL_MS = 250;
+const PROPOSE_TIMEOUT_MS = 5_000;
 
 export interface FencerDeps {
   nodeId: string;
@@ -28,7 +28,7 @@ export function fencerService({ nodeId, store, source, clock, log }: FencerDeps)
 
   return {
     name: "fencer",
-    everyMs: LOOK_MS,
+    intervalMs: POLL_MS,
     onChange: true,
     async run(term) {
       const view = store.view();
@@ -61,7 +61,7 @@ export function fencerService({ nodeId, store, source, clock, log }: FencerDeps)
       seen = present;
       for (const decision of decisions) {
         try {
-          await store.propose(commandOf(decision), { actor: "leader", term, timeoutMs: PROPOSE_LIMIT_MS });
+          await store.propose(toCommand(decision), { actor: "leader", term, timeoutMs: PROPOSE_TIMEOUT_MS });
         } catch (error) {
           // The next run decides again, from the state as it is then.
           log.warn(`fencing: ${decision.kind} was not committed`, { nodeId: decision.nodeId, reason: asRoostError(error).message });
@@ -71,7 +71,7 @@ export function fencerService({ nodeId, store, source, clock, log }: FencerDeps)
   };
 }
 
-function commandOf(decision: FenceDecision): Command {
+function toCommand(decision: FenceDecision): Command {
   switch (decision.kind) {
     case "begin":
       return { type: "fence.begin", nodeId: decision.nodeId, why: decision.why, auto: true };

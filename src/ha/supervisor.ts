@@ -4,11 +4,11 @@ import { asRoostError } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
 import type { Leadership, Store } from "../cluster/store.ts";
 import type { Cluster } from "../model/cluster.ts";
-import { claimOn } from "../model/claims.ts";
+import { findClaim } from "../model/claims.ts";
 import type { View } from "../model/view.ts";
-import { markOf, ownRequestId } from "../state/requests.ts";
-import { Accounted } from "./accounted.ts";
-import { detect, nextLookMs, waitMs } from "./detector.ts";
+import { nodeIdSuffix, nodeRequestId } from "../state/requests.ts";
+import { ExclusionTracker } from "./accounted.ts";
+import { detectFailures, nextCheckMs, expiryWait } from "./detector.ts";
 import type { Decision, DetectorInput, NodeBeat } from "./detector.ts";
 import type { Command } from "../state/commands.ts";
 
@@ -37,20 +37,20 @@ export interface SupervisorDeps {
 }
 
 /** Longest pause between two looks at the nodes. */
-const LOOK_MS = 100;
+const POLL_MS = 100;
 /** If a look comes this late, the main thread stood still, and heartbeats may wait unread. */
 const STALL_MS = 400;
-const PROPOSE_LIMIT_MS = 2_000;
+const PROPOSE_TIMEOUT_MS = 2_000;
 
 export class Supervisor {
   readonly #deps: SupervisorDeps;
   readonly #log: Logger;
   /** Cancels the next look; null while this node does not lead. */
-  #nextLook: (() => void) | null = null;
+  #cancelCheck: (() => void) | null = null;
   #unsubscribe: () => void = () => {};
   #running = false;
   #term = 0;
-  #lastLookMs = 0;
+  #lastCheckMs = 0;
   #graceUntilMs = 0;
   /** Node → its last acknowledgement, as the consensus thread read it after it stopped acknowledging. */
   readonly #stopped = new Map<string, number | null>();
@@ -58,7 +58,7 @@ export class Supervisor {
   /** `kind nodeId` of the decisions that are being carried out. */
   readonly #busy = new Set<string>();
   readonly #parks = new Map<string, { revision: number; sinceMs: number }>();
-  readonly #accounted = new Accounted();
+  readonly #exclusions = new ExclusionTracker();
   /** Since when the consensus thread grants the shorter claim time; null if no longer claims have to be forgotten. */
   #shorterSinceMs: number | null = null;
   #holders: { index: number; nodeIds: ReadonlySet<string> } = { index: -1, nodeIds: new Set() };
@@ -72,41 +72,41 @@ export class Supervisor {
     if (this.#running) return;
     this.#running = true;
     const { store, clock } = this.#deps;
-    this.#lastLookMs = clock.monotonicMs();
+    this.#lastCheckMs = clock.monotonicMs();
     this.#unsubscribe = store.subscribe(() => {
-      if (this.#nextLook === null && store.leadership().leading) this.#nextLook = clock.after(0, () => this.look());
+      if (this.#cancelCheck === null && store.leadership().leading) this.#cancelCheck = clock.after(0, () => this.check());
     });
-    this.look();
+    this.check();
   }
 
   stop(): void {
     this.#running = false;
     this.#unsubscribe();
-    this.#nextLook?.();
+    this.#cancelCheck?.();
   }
 
   /** Looks at all nodes once. Called by the timer, and by tests. */
-  look(): void {
+  check(): void {
     if (!this.#running) return;
-    this.#nextLook?.();
+    this.#cancelCheck?.();
     const { store, clock } = this.#deps;
     const nowMs = clock.monotonicMs();
     const leadership = store.leadership();
     if (!leadership.leading) {
       if (this.#term !== 0) this.#enterTerm(0);
-      this.#nextLook = null;
+      this.#cancelCheck = null;
       return;
     }
     const view = store.view();
-    let pauseMs = LOOK_MS;
+    let pauseMs = POLL_MS;
     if (view.cluster !== null) {
       const input = this.#input(view, view.cluster, leadership, nowMs);
-      this.#forgetLongerClaims(view.cluster, input.electedMs, leadership.term, nowMs);
-      for (const decision of detect(input)) this.#carryOut(decision, view, leadership.term);
-      pauseMs = Math.min(LOOK_MS, Math.max(5, nextLookMs(input) - nowMs));
+      this.#shortenClaims(view.cluster, input.electedMs, leadership.term, nowMs);
+      for (const decision of detectFailures(input)) this.#execute(decision, view, leadership.term);
+      pauseMs = Math.min(POLL_MS, Math.max(5, nextCheckMs(input) - nowMs));
     }
-    this.#lastLookMs = nowMs;
-    this.#nextLook = clock.after(pauseMs, () => this.look());
+    this.#lastCheckMs = nowMs;
+    this.#cancelCheck = clock.after(pauseMs, () => this.check());
   }
 
   #input(view: View, cluster: Cluster, leadership: Leadership, nowMs: number): DetectorInput {
@@ -114,9 +114,9 @@ export class Supervisor {
     if (leadership.term !== this.#term) {
       this.#enterTerm(leadership.term);
       // The first look comes with the term's first entry. If that is much later than the election, this thread stood still in between.
-      this.#lastLookMs = Math.max(this.#lastLookMs, this.#deps.source.leadingSinceMs());
+      this.#lastCheckMs = Math.max(this.#lastCheckMs, this.#deps.source.leadingSinceMs());
     }
-    if (nowMs - this.#lastLookMs > STALL_MS) this.#graceUntilMs = nowMs + 2 * settings["ha.heartbeatMs"];
+    if (nowMs - this.#lastCheckMs > STALL_MS) this.#graceUntilMs = nowMs + 2 * settings["ha.heartbeatMs"];
     const beats = new Map(this.#deps.source.beats().map((beat) => [beat.nodeId, beat]));
     // The consensus thread's regular reports come a little late. Its answer to
     // `stopAcking` is newer, and may name a node that no report has named yet.
@@ -136,7 +136,7 @@ export class Supervisor {
       stopped: new Set(this.#stopped.keys()),
       expiring: new Set(this.#expiring.keys()),
       parkedSinceMs: this.#parkedSince(view, nowMs),
-      accountedMs: this.#accounted.look(view, nowMs),
+      accountedMs: this.#exclusions.update(view, nowMs),
       deadlineHolders: this.#deadlineHolders(view),
       longestGrantedMs: cluster.longestClaimMs,
       claimMs: settings["ha.claimMs"],
@@ -153,7 +153,7 @@ export class Supervisor {
     this.#expiring.clear();
     this.#busy.clear();
     this.#parks.clear();
-    this.#accounted.clear();
+    this.#exclusions.clear();
     this.#shorterSinceMs = null;
     this.#graceUntilMs = 0;
   }
@@ -163,7 +163,7 @@ export class Supervisor {
    * the longest old claim lasts; wait as long after a left-out node was accounted for, because others may have granted it a longer claim. Only then
    * does the cluster forget the longer claims. A new leader starts this wait again.
    */
-  #forgetLongerClaims(cluster: Cluster, electedMs: number, term: number, nowMs: number): void {
+  #shortenClaims(cluster: Cluster, electedMs: number, term: number, nowMs: number): void {
     const claimMs = cluster.settings["ha.claimMs"];
     const { longestClaimMs } = cluster;
     if (longestClaimMs <= claimMs || this.#deps.source.grantingMs() !== claimMs) {
@@ -171,8 +171,8 @@ export class Supervisor {
       return;
     }
     this.#shorterSinceMs ??= nowMs;
-    const wait = waitMs(longestClaimMs, { claimMs, marginMs: cluster.settings["ha.marginMs"] });
-    if (nowMs < Math.max(this.#shorterSinceMs, electedMs, this.#accounted.lastMs) + wait.grantedMs + wait.marginMs) return;
+    const wait = expiryWait(longestClaimMs, { claimMs, marginMs: cluster.settings["ha.marginMs"] });
+    if (nowMs < Math.max(this.#shorterSinceMs, electedMs, this.#exclusions.lastMs) + wait.grantedMs + wait.marginMs) return;
     this.#shorterSinceMs = null;
     this.#propose({ type: "claims.shorten", claimMs }, term).catch((error: unknown) => {
       this.#log.warn("longer claims are not forgotten yet", { reason: asRoostError(error).message });
@@ -201,7 +201,7 @@ export class Supervisor {
     for (const [nodeId, vmIds] of view.claimsByNode) {
       for (const vmId of vmIds) {
         const vm = view.vms.get(vmId);
-        if (vm === undefined || claimOn(vm, nodeId)?.deadline !== true) continue;
+        if (vm === undefined || findClaim(vm, nodeId)?.deadline !== true) continue;
         nodeIds.add(nodeId);
         break;
       }
@@ -210,7 +210,7 @@ export class Supervisor {
     return nodeIds;
   }
 
-  #carryOut(decision: Decision, view: View, term: number): void {
+  #execute(decision: Decision, view: View, term: number): void {
     const { nodeId } = decision;
     switch (decision.kind) {
       case "resume-acking":
@@ -218,33 +218,33 @@ export class Supervisor {
         this.#deps.source.resumeAcking(nodeId);
         return;
       case "suspect":
-        this.#once(decision, term, async () => {
-          await this.#propose(suspicionOf(decision), term);
+        this.#runOnce(decision, term, async () => {
+          await this.#propose(toSuspectCommand(decision), term);
         });
         return;
       case "alive":
-        this.#once(decision, term, async () => {
+        this.#runOnce(decision, term, async () => {
           await this.#propose({ type: "node.alive", nodeId }, term);
         });
         return;
       case "stop-acking":
-        this.#once(decision, term, async () => {
+        this.#runOnce(decision, term, async () => {
           const answer = await this.#deps.source.stopAcking(nodeId, term);
           if (!answer.ok || this.#term !== term) return;
           this.#stopped.set(nodeId, answer.lastAckedMs);
           // Look again, rather than go on here: the decision must use the last acknowledgement as it is now.
-          this.#deps.clock.after(0, () => this.look());
+          this.#deps.clock.after(0, () => this.check());
         });
         return;
       case "expire": {
         const wallMs = this.#deps.clock.wallMs();
         const node = view.nodes.get(nodeId);
         const suspectMs = node?.state === "unreachable" ? node.stateSinceMs : wallMs;
-        const mark = markOf(this.#deps.store.leadership().leaderNodeId ?? "");
-        const requestId = ownRequestId(view.index, `${mark}expire/${term}/${nodeId}`);
+        const mark = nodeIdSuffix(this.#deps.store.leadership().leaderNodeId ?? "");
+        const requestId = nodeRequestId(view.index, `${mark}expire/${term}/${nodeId}`);
         this.#expiring.set(nodeId, requestId);
         this.#log.warn("claims ran out", { nodeId, term, sinceAckMs: Math.round(decision.proof.sinceAckMs) });
-        this.#once(decision, term, async () => {
+        this.#runOnce(decision, term, async () => {
           const proof = { ...decision.proof, sinceAckMs: Math.round(decision.proof.sinceAckMs) };
           const times = { ...this.#lastHeartbeat(nodeId, wallMs, decision.silentMs), suspectMs };
           const park = node === undefined ? {} : { parkRevision: node.parkRevision };
@@ -268,47 +268,47 @@ export class Supervisor {
   }
 
   async #propose(command: Parameters<Store["propose"]>[0], term: number): Promise<void> {
-    await this.#deps.store.propose(command, { actor: "leader", term, timeoutMs: PROPOSE_LIMIT_MS });
+    await this.#deps.store.propose(command, { actor: "leader", term, timeoutMs: PROPOSE_TIMEOUT_MS });
   }
 
   /** Proposes the command under the same request id until it is applied or refused for good. */
   async #proposeUntilKnown(command: Parameters<Store["propose"]>[0], term: number, requestId: string): Promise<void> {
     while (this.#running && this.#term === term) {
       try {
-        await this.#deps.store.propose(command, { actor: "leader", term, requestId, timeoutMs: PROPOSE_LIMIT_MS });
+        await this.#deps.store.propose(command, { actor: "leader", term, requestId, timeoutMs: PROPOSE_TIMEOUT_MS });
         return;
       } catch (error) {
         // These errors come from applying the command, so it will never take effect. After any other error it still may.
         const { kind } = asRoostError(error).fault;
         if (kind === "conflict" || kind === "precondition" || kind === "not-found") throw error;
         this.#log.warn("the expiry is not committed yet; proposing it again", { requestId, reason: asRoostError(error).message });
-        await new Promise<void>((resolve) => this.#deps.clock.after(LOOK_MS, resolve));
+        await new Promise<void>((resolve) => this.#deps.clock.after(POLL_MS, resolve));
       }
     }
   }
 
   /** Runs one decision of each kind for each node at a time. Failures are logged, and the next look decides again. */
-  #once(decision: Decision, term: number, work: () => Promise<void>): void {
+  #runOnce(decision: Decision, term: number, work: () => Promise<void>): void {
     const key = `${decision.kind} ${decision.nodeId}`;
     if (this.#busy.has(key)) return;
     this.#busy.add(key);
     work().then(
-      () => this.#settled(decision, key, term),
+      () => this.#onSettled(decision, key, term),
       (error: unknown) => {
         this.#log.warn(`${decision.kind} failed`, { nodeId: decision.nodeId, reason: asRoostError(error).message });
-        this.#settled(decision, key, term);
+        this.#onSettled(decision, key, term);
       },
     );
   }
 
-  #settled(decision: Decision, key: string, term: number): void {
+  #onSettled(decision: Decision, key: string, term: number): void {
     if (this.#term !== term) return;
     this.#busy.delete(key);
     if (decision.kind === "expire") this.#expiring.delete(decision.nodeId);
   }
 }
 
-function suspicionOf({ nodeId, silentMs, claimsEndInMs }: Decision & { kind: "suspect" }): Command<"node.suspect"> {
+function toSuspectCommand({ nodeId, silentMs, claimsEndInMs }: Decision & { kind: "suspect" }): Command<"node.suspect"> {
   return {
     type: "node.suspect",
     nodeId,

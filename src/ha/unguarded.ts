@@ -1,21 +1,21 @@
 /** Nodes whose VMs are not recovered automatically when the node dies (HOST-4). Every answer about how safe the cluster is names them first. */
-import { settingsOf } from "../model/placement/placement.ts";
+import { getSettings } from "../model/placement/placement.ts";
 import type { Node } from "../model/node.ts";
 import type { View } from "../model/view.ts";
-import { whyNoExpiry } from "../model/proof.ts";
+import { checkExpirable } from "../model/proof.ts";
 
-export interface Unguarded {
+export interface UnguardedReason {
   why: string;
   /** What an operator can do about it; empty if the node's power devices free its VMs instead. */
   todo: string;
 }
 
 /** Null if the node's claims end by themselves. */
-export function unguarded(view: View, node: Node): Unguarded | null {
-  const why = whyNoExpiry(node);
+export function checkGuarded(view: View, node: Node): UnguardedReason | null {
+  const why = checkExpirable(node);
   if (why === null) return null;
   const devices = view.fencing.get(node.id)?.devices.length ?? 0;
-  if (devices > 0 && settingsOf(view)["ha.fence"] !== "never") return { why, todo: "" };
+  if (devices > 0 && getSettings(view)["ha.fence"] !== "never") return { why, todo: "" };
   const { name, info, leftOut } = node;
   if (info?.keeperCannotKill === true && leftOut === undefined)
     return { why, todo: `add a power device that stops its VMs: roost node fencing set ${name}` };

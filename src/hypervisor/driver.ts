@@ -13,9 +13,9 @@ import type { Clock } from "../base/clock.ts";
 import type { NodeConfig } from "../base/config.ts";
 import type { Logger } from "../base/log.ts";
 import type { MachineLayout } from "../model/machine.ts";
-import type { CpuTopology, NotReady } from "../model/node.ts";
+import type { CpuTopology, NotReadyReason } from "../model/node.ts";
 import type { DiskAddress } from "../model/storage/address.ts";
-import type { DiskTrouble } from "../model/storage/disk-trouble.ts";
+import type { DiskIoError } from "../model/storage/disk-trouble.ts";
 import type { Counters } from "../model/usage.ts";
 import type { CpuDefinition, Firmware } from "../model/vm.ts";
 import type { DetachedDisk } from "../model/storage/detached.ts";
@@ -25,7 +25,7 @@ import type { ProbeResult } from "./libvirt/probe.ts";
 export interface DriverContext {
   config: NodeConfig;
   clusterId: string;
-  owns: Owns;
+  owns: OwnerFilter;
   clock: Clock;
   log: Logger;
   /** Finds out whether guests get hardware virtualisation here, and caches the result in `path`. */
@@ -46,7 +46,7 @@ export interface Driver {
    * Why no domain can be started now; null: domains can be started. Never throws, and answers within seconds in any case. With `start` it tries to
    * start an empty domain, which is ended at once.
    */
-  check(how: "ask" | "start"): Promise<NotReady | null>;
+  check(how: "ask" | "start"): Promise<NotReadyReason | null>;
   /** What this hypervisor is and can do. Found out by trying, and stored after the first time. */
   capabilities(): Promise<Capabilities>;
   /** Sessions in use now. */
@@ -133,13 +133,13 @@ interface Hotplug {
 
 interface LiveMigration {
   /** Begins to move a running domain away. The guest notices nothing yet. A domain has at most one migration at a time. */
-  emigrate(ref: DomainRef): Promise<Emigration>;
+  emigrate(ref: DomainRef): Promise<OutgoingMigration>;
   /**
    * Prepares for a domain that arrives from another node.
    * @param spec has the generation that the domain will have here. Both sides use its volumes, which are shared and never made here.
-   * @param offer from the source's `Emigration`
+   * @param offer from the source's `OutgoingMigration`
    */
-  immigrate(spec: DomainSpec, offer: Uint8Array): Promise<Immigration>;
+  immigrate(spec: DomainSpec, offer: Uint8Array): Promise<IncomingMigration>;
 }
 
 interface CpuPinning {
@@ -154,17 +154,17 @@ interface UsageStats {
 
 interface Adoption {
   /** Domains on this host that no roost has made, running or not. */
-  foreign(): Promise<ForeignDomain[]>;
+  listUnmanaged(): Promise<UnmanagedDomain[]>;
   /**
    * What such a domain is, so that a VM can be made of it (CLU-6).
    * @param name or id
    * @throws RoostError `precondition` if it runs, or has more than its disks: a saved memory, snapshots
    */
-  describe(name: string): Promise<ForeignDefinition>;
+  describeUnmanaged(name: string): Promise<UnmanagedDefinition>;
 }
 
 /** A domain that belongs to no roost. */
-export interface ForeignDomain {
+export interface UnmanagedDomain {
   id: string;
   name: string;
   isRunning: boolean;
@@ -172,7 +172,7 @@ export interface ForeignDomain {
   cpus: number;
 }
 
-export interface ForeignDefinition {
+export interface UnmanagedDefinition {
   id: string;
   name: string;
   cpus: number;
@@ -206,7 +206,7 @@ export interface ForeignDefinition {
  * Until `push` has ended, an abort leaves the source's domain running and destroys the target's. After it both domains are paused and complete. They
  * stay so, whatever happens to drivers and daemons, until one of them is resumed and the other destroyed.
  */
-export interface Emigration {
+export interface OutgoingMigration {
   readonly offer: Uint8Array;
   /**
    * Sends the domain's memory through `stream`. At the end the domain is paused here, and the returned receipt is for the other side's `complete`. If
@@ -217,7 +217,7 @@ export interface Emigration {
   close(): Promise<void>;
 }
 
-export interface Immigration {
+export interface IncomingMigration {
   readonly ticket: Uint8Array;
   /** Where the source's stream goes. */
   readonly stream: Duplex;
@@ -359,11 +359,11 @@ export interface DomainStatus extends DomainRef {
    * Of a paused one: a migration stopped its CPUs, or a keeper did (freeze.ts), or a disk that failed, not somebody who wants them to stand still.
    * `signal`, of one that runs as far as the hypervisor knows: somebody sent its process SIGSTOP.
    */
-  stoppedBy?: "migration" | "freeze" | "signal" | DiskTrouble;
+  stoppedBy?: "migration" | "freeze" | "signal" | DiskIoError;
 }
 
 /** Whether this agent may see and end the domains of a node on this host. It may for its own node, and for a node that was removed. */
-export type Owns = (nodeId: string) => boolean;
+export type OwnerFilter = (nodeId: string) => boolean;
 
 export interface DomainEnd {
   /**

@@ -1,7 +1,7 @@
 /** The table of compute drivers. Code outside this directory reads a driver's properties here, and never compares its name. */
 import { cpus, totalmem } from "node:os";
 import { join } from "node:path";
-import { memoryOption, type NodeConfig } from "../base/config.ts";
+import { parseMemoryOption, type NodeConfig } from "../base/config.ts";
 import { RoostError } from "../base/errors.ts";
 import type { Driver, DriverContext } from "./driver.ts";
 import { checkLibvirtHost, openLibvirt } from "./libvirt/setup.ts";
@@ -46,7 +46,7 @@ export function openDriver(context: DriverContext): Driver {
 }
 
 /** Why this host cannot run VMs yet, and what to do; null if it can, as far as is visible from outside. */
-export async function whyNoVms(config: NodeConfig): Promise<string | null> {
+export async function checkHypervisor(config: NodeConfig): Promise<string | null> {
   return (await findDriver(config.driver)?.checkHost?.(config)) ?? null;
 }
 
@@ -54,7 +54,7 @@ export async function whyNoVms(config: NodeConfig): Promise<string | null> {
  * A driver sees only its own VMs. Another one would report a node's real VMs as gone, and the cluster would start them a second time elsewhere.
  * @param before the driver that the cluster knows for this node; undefined if there is none yet
  */
-export function refuseToForgetVms({ driver, data }: Pick<NodeConfig, "driver" | "data">, before: string | undefined): void {
+export function checkDriverSwitch({ driver, data }: Pick<NodeConfig, "driver" | "data">, before: string | undefined): void {
   const previous = findDriver(before ?? "");
   if (previous === undefined || previous === DRIVERS["simulated"] || previous === findDriver(driver)) return;
   throw new RoostError(
@@ -68,7 +68,7 @@ function openSimulated({ config, clusterId, owns, clock, log }: DriverContext): 
   const host = {
     cpus: Number(cpusText === "" ? cpus().length : cpusText),
     numaNodes: Number(numaText ?? 1),
-    memoryMib: memoryOption(config.memory) ?? Math.floor(totalmem() / 2 ** 20),
+    memoryMib: parseMemoryOption(config.memory) ?? Math.floor(totalmem() / 2 ** 20),
   };
   const store = new FileDomainStore(join(config.data, "simulated"), { log });
   return new SimulatedDriver({ clusterId, owns, ...host }, { clock, log, store });

@@ -5,14 +5,14 @@
 import { RoostError, asRoostError } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
 import type { KillRecipe } from "./driver.ts";
-import { processesOf, signalProcess } from "./kill.ts";
+import { findProcesses, signalProcess } from "./kill.ts";
 import { Connection } from "./libvirt/connection.ts";
 import { hasLibvirtCode } from "./libvirt/errors.ts";
 import { nameHasMark, uuidBytes } from "./libvirt/mark.ts";
 import { constants } from "./libvirt/protocol.gen.ts";
 import type { Calls, NonnullDomain } from "./libvirt/protocol.gen.ts";
 
-export interface Freeze {
+export interface FreezeResult {
   /** `untouched`: it was not begun, and the domain is as it was. `halted`: it failed on the way, so the domain may stand still, and may hold its disks. */
   outcome: "frozen" | "halted" | "untouched";
   /** Its CPUs ran before. */
@@ -20,48 +20,48 @@ export interface Freeze {
 }
 
 interface Options {
-  limitMs: number;
+  timeoutMs: number;
   log: Logger;
 }
 
 const POLL_MS = 10;
 
 /** Freezes what the recipe names. Never throws: what could not be frozen is to be killed. */
-export async function freeze(recipe: KillRecipe, { limitMs, log }: Options): Promise<Freeze> {
-  let reached: Freeze = { outcome: "untouched", ran: false };
+export async function freeze(recipe: KillRecipe, { timeoutMs, log }: Options): Promise<FreezeResult> {
+  let reached: FreezeResult = { outcome: "untouched", ran: false };
   try {
-    await withDomain(recipe, limitMs, async (domain, marked) => {
-      const [process, ...others] = await processesOf(marked);
-      if (process === undefined || others.length > 0) throw cannot("its process is not known for certain");
+    await withDomain(recipe, timeoutMs, async (domain, marked) => {
+      const [process, ...others] = await findProcesses(marked);
+      if (process === undefined || others.length > 0) throw freezeError("its process is not known for certain");
       await domain.endBackup();
       const status = await domain.status();
       // Whatever else stopped it (a start, a migration, a disk that failed) could not be put back as it was.
-      if (status !== "running" && status !== "paused") throw cannot(`QEMU says that it is ${status}`);
+      if (status !== "running" && status !== "paused") throw freezeError(`QEMU says that it is ${status}`);
       reached = { outcome: "halted", ran: status === "running" };
       // The answer comes when no read or write is under way any more, and all is flushed.
       await domain.qemu("stop");
       await domain.releaseDisks();
       // The release of a domain that runs is accepted, and releases nothing.
-      if ((await domain.status()) !== "paused") throw cannot("somebody let it go on");
+      if ((await domain.status()) !== "paused") throw freezeError("somebody let it go on");
       signalProcess(process, "SIGSTOP");
-      if (!(await domain.isPaused())) throw cannot("somebody let it go on at the last moment");
+      if (!(await domain.isPaused())) throw freezeError("somebody let it go on at the last moment");
       reached = { ...reached, outcome: "frozen" };
     });
   } catch (error) {
-    log.warn("a VM could not be frozen", { vm: nameOf(recipe), reason: asRoostError(error).message });
+    log.warn("a VM could not be frozen", { vm: recipeName(recipe), reason: asRoostError(error).message });
   }
   return reached;
 }
 
 /** Lets a frozen or halted domain go on; `run`: its CPUs, too. Throws if that is not certain: it may hold some of its disks by then. */
-export async function thaw(recipe: KillRecipe, run: boolean, { limitMs, log }: Options): Promise<void> {
-  await withDomain(recipe, limitMs, async (domain, marked) => {
-    const found = await processesOf(marked);
-    if (found.length === 0) throw cannot("its process has ended");
+export async function thaw(recipe: KillRecipe, run: boolean, { timeoutMs, log }: Options): Promise<void> {
+  await withDomain(recipe, timeoutMs, async (domain, marked) => {
+    const found = await findProcesses(marked);
+    if (found.length === 0) throw freezeError("its process has ended");
     for (const process of found) signalProcess(process, "SIGCONT");
-    if (!run) return domain.takeDisks();
+    if (!run) return domain.acquireDisks();
     await domain.resume();
-    if ((await domain.status()) !== "running") throw cannot("it does not run");
+    if ((await domain.status()) !== "running") throw freezeError("it does not run");
     // Switches have forgotten meanwhile where its address is.
     await domain
       .qemu("announce-self", { initial: 50, max: 550, rounds: 5, step: 100 })
@@ -69,16 +69,20 @@ export async function thaw(recipe: KillRecipe, run: boolean, { limitMs, log }: O
   });
 }
 
-type Marked = KillRecipe & { kind: "libvirt" };
+type LibvirtRecipe = KillRecipe & { kind: "libvirt" };
 
-async function withDomain(recipe: KillRecipe, limitMs: number, work: (domain: Domain, recipe: Marked) => Promise<void>): Promise<void> {
-  if (recipe.kind !== "libvirt") throw cannot("only domains of libvirt can be frozen");
+async function withDomain(
+  recipe: KillRecipe,
+  limitMs: number,
+  work: (domain: Domain, recipe: LibvirtRecipe) => Promise<void>,
+): Promise<void> {
+  if (recipe.kind !== "libvirt") throw freezeError("only domains of libvirt can be frozen");
   const { socketPath, uri } = recipe;
   const keepalive = { intervalMs: 60_000, count: 2 };
   const connection = await Connection.open({ socketPath, uri, callTimeoutMs: limitMs, keepalive }, limitMs);
   try {
     const { dom } = await connection.call("DOMAIN_LOOKUP_BY_UUID", { uuid: uuidBytes(recipe.uuid) });
-    if (!nameHasMark(dom.name, recipe.processMark)) throw cannot("another generation of it runs");
+    if (!nameHasMark(dom.name, recipe.processMark)) throw freezeError("another generation of it runs");
     await work(new Domain(connection, dom), recipe);
   } finally {
     await connection.close();
@@ -135,7 +139,7 @@ class Domain {
     for (let ended = false; ;) {
       const job = await this.#connection.call("DOMAIN_GET_JOB_STATS", { dom: this.#dom, flags: 0 });
       if (job.type === constants.VIR_DOMAIN_JOB_NONE) return;
-      if (operationOf(job) !== constants.VIR_DOMAIN_JOB_OPERATION_BACKUP) throw cannot("it migrates, or is being saved");
+      if (jobOperation(job) !== constants.VIR_DOMAIN_JOB_OPERATION_BACKUP) throw freezeError("it migrates, or is being saved");
       if (!ended) await this.call("DOMAIN_ABORT_JOB");
       ended = true;
       await new Promise((resolve) => setTimeout(resolve, POLL_MS));
@@ -150,7 +154,7 @@ class Domain {
   }
 
   /** For a domain that stays paused. One that is let run takes them by itself. */
-  async takeDisks(): Promise<void> {
+  async acquireDisks(): Promise<void> {
     if (await this.#setDisksActive(true)) return;
     // QEMU before 10.0 reopens its disks only on resume, so the guest runs for a few milliseconds. The claim is valid again by now.
     await this.resume();
@@ -169,13 +173,13 @@ class Domain {
   }
 }
 
-function operationOf({ params }: Calls["DOMAIN_GET_JOB_STATS"]["ret"]): number | null {
+function jobOperation({ params }: Calls["DOMAIN_GET_JOB_STATS"]["ret"]): number | null {
   const operation = params.find(({ field }) => field === "operation");
   return operation === undefined ? null : Number(operation.value.value);
 }
 
-function cannot(reason: string): RoostError {
+function freezeError(reason: string): RoostError {
   return new RoostError({ kind: "conflict", reason });
 }
 
-const nameOf = (recipe: KillRecipe): string => (recipe.kind === "libvirt" ? recipe.uuid : recipe.vmId);
+const recipeName = (recipe: KillRecipe): string => (recipe.kind === "libvirt" ? recipe.uuid : recipe.vmId);

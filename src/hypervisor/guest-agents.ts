@@ -25,7 +25,7 @@ export interface GuestAgents {
   unquiesce(ref: Ref): Promise<boolean>;
 }
 
-const TROUBLES = {
+const FAILURES = {
   absent: ["no guest agent runs in the VM", "wait until it has booted, or install qemu-guest-agent in it (docs/guests.md)"],
   silent: ["the guest agent does not answer", "it may still do what was asked; `roost vm console` shows what the guest prints"],
   refused: ["the guest agent refused", undefined],
@@ -33,10 +33,10 @@ const TROUBLES = {
 
 export class GuestAgentError extends RoostError {
   /** Only with `absent` it is certain that nothing has reached the guest. */
-  readonly trouble: keyof typeof TROUBLES;
+  readonly trouble: keyof typeof FAILURES;
 
-  constructor(trouble: keyof typeof TROUBLES, detail = "") {
-    const [reason, hint] = TROUBLES[trouble];
+  constructor(trouble: keyof typeof FAILURES, detail = "") {
+    const [reason, hint] = FAILURES[trouble];
     super({ kind: "precondition", reason: detail === "" ? reason : `${reason}: ${detail}` }, hint);
     this.trouble = trouble;
   }

@@ -5,13 +5,13 @@
 import { readFile, unlink } from "node:fs/promises";
 import { RoostError, asRoostError, nullIfMissing } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
-import { within } from "../base/time-limit.ts";
+import { withTimeout } from "../base/time-limit.ts";
 import type { DomainRef, KillRecipe } from "./driver.ts";
 import { Connection } from "./libvirt/connection.ts";
 import { hasLibvirtCode } from "./libvirt/errors.ts";
-import { domainOfProcess, nameHasMark, uuidBytes } from "./libvirt/mark.ts";
+import { parseQemuArgv, nameHasMark, uuidBytes } from "./libvirt/mark.ts";
 import { constants } from "./libvirt/protocol.gen.ts";
-import { LastWrites } from "./last-writes.ts";
+import { WriteBarrier } from "./last-writes.ts";
 import { ProcessTable } from "./processes.ts";
 import type { DomainMark, Process } from "./processes.ts";
 
@@ -19,7 +19,7 @@ export interface KillOptions {
   /** How long libvirt may take, with the connection, before the process is killed directly. */
   libvirtTimeoutMs: number;
   /** How long everything may take. After that `timeout` is thrown, and only a reset of the host is left. */
-  limitMs: number;
+  timeoutMs: number;
   log: Logger;
 }
 
@@ -34,22 +34,22 @@ const POLL_MS = 10;
 
 /** Shared by all calls, so domains that end together share its looks at /proc. */
 const processes = new ProcessTable();
-const lastWrites = new LastWrites();
+const lastWrites = new WriteBarrier();
 
 /**
  * Ends the domain of the recipe. Returns when nothing of it runs, and none of its writes is under way to a disk that another node may write to next.
- * @throws RoostError `timeout` after `limitMs`
+ * @throws RoostError `timeout` after `timeoutMs`
  */
 export async function kill(recipe: KillRecipe, options: KillOptions): Promise<KillReport> {
   if (recipe.kind === "none") throw new RoostError({ kind: "unsupported", what: `killing VM ${recipe.vmId} without its driver` });
   const startedMs = performance.now();
-  const deadlineMs = startedMs + options.limitMs;
-  const by = recipe.kind === "file" ? ((await removeFile(recipe)) ? "file" : "absent") : await endProcess(recipe, deadlineMs, options);
-  for (const path of recipe.disks ?? []) await lastWrites.ended(path, Math.max(1, deadlineMs - performance.now()));
+  const deadlineMs = startedMs + options.timeoutMs;
+  const by = recipe.kind === "file" ? ((await removeFile(recipe)) ? "file" : "absent") : await killProcess(recipe, deadlineMs, options);
+  for (const path of recipe.disks ?? []) await lastWrites.wait(path, Math.max(1, deadlineMs - performance.now()));
   return { by, tookMs: Math.round(performance.now() - startedMs) };
 }
 
-async function endProcess(recipe: KillRecipe & { kind: "libvirt" }, deadlineMs: number, options: KillOptions): Promise<KillReport["by"]> {
+async function killProcess(recipe: KillRecipe & { kind: "libvirt" }, deadlineMs: number, options: KillOptions): Promise<KillReport["by"]> {
   // Found before libvirt acts, because a dying process loses its command line while it still has its disks open.
   const targets = new Map<string, Process>();
   const add = (found: readonly Process[]): void => {
@@ -57,7 +57,7 @@ async function endProcess(recipe: KillRecipe & { kind: "libvirt" }, deadlineMs: 
   };
   let trouble: unknown = null;
   try {
-    add(await processesOf(recipe));
+    add(await findProcesses(recipe));
   } catch (error) {
     trouble = error; // libvirt may know better; the loop looks again
   }
@@ -65,7 +65,7 @@ async function endProcess(recipe: KillRecipe & { kind: "libvirt" }, deadlineMs: 
   let byLibvirt = false;
   try {
     await killStopped(recipe);
-    byLibvirt = await destroyThroughLibvirt(recipe, Math.min(options.libvirtTimeoutMs, options.limitMs));
+    byLibvirt = await destroyThroughLibvirt(recipe, Math.min(options.libvirtTimeoutMs, options.timeoutMs));
   } catch (error) {
     options.log.warn("libvirt did not end the domain; killing its process", { uuid: recipe.uuid, reason: asRoostError(error).message });
   }
@@ -73,15 +73,15 @@ async function endProcess(recipe: KillRecipe & { kind: "libvirt" }, deadlineMs: 
   for (;;) {
     try {
       for (const victim of targets.values()) {
-        if (!processes.isSame(victim) || !signal(victim.pid, "SIGKILL") || signalled.has(victim)) continue;
+        if (!processes.isSame(victim) || !trySignal(victim.pid, "SIGKILL") || signalled.has(victim)) continue;
         signalled.add(victim);
         options.log.warn("sent SIGKILL", { uuid: recipe.uuid, pid: victim.pid });
       }
-      for (const [key, victim] of targets) if (processes.isOver(victim)) targets.delete(key);
+      for (const [key, victim] of targets) if (processes.hasExited(victim)) targets.delete(key);
       if (targets.size === 0) {
         // A complete scan only now, for processes that were not known. Domains that end at the same time share it.
         const scan = await processes.scan();
-        add(scan.of(recipe));
+        add(scan.find(recipe));
         if (targets.size === 0 && scan.unclear.length === 0) break;
         trouble = scan.unclear.length === 0 ? null : unclearError(scan.unclear);
       }
@@ -92,7 +92,7 @@ async function endProcess(recipe: KillRecipe & { kind: "libvirt" }, deadlineMs: 
     if (performance.now() >= deadlineMs) {
       const pids = [...targets.values()].map((victim) => victim.pid).join(", ") || "unknown";
       throw new RoostError(
-        { kind: "timeout", what: `ending the process of domain ${recipe.uuid} (pid ${pids})`, afterMs: options.limitMs },
+        { kind: "timeout", what: `ending the process of domain ${recipe.uuid} (pid ${pids})`, afterMs: options.timeoutMs },
         undefined,
         { cause: trouble },
       );
@@ -104,25 +104,25 @@ async function endProcess(recipe: KillRecipe & { kind: "libvirt" }, deadlineMs: 
 }
 
 /** The emulators of what the recipe names; throws if that could not be seen. */
-export async function processesOf(mark: DomainMark): Promise<Process[]> {
+export async function findProcesses(mark: DomainMark): Promise<Process[]> {
   const known = processes.known(mark);
-  return known.length > 0 ? known : (await processes.scan()).of(mark);
+  return known.length > 0 ? known : (await processes.scan()).find(mark);
 }
 
 /** True if the domain's process was stopped by a signal; false also if that could not be seen. */
 export async function isStopped(mark: DomainMark): Promise<boolean> {
-  const found = await processesOf(mark).catch(() => []);
+  const found = await findProcesses(mark).catch(() => []);
   return found.some((process) => processes.isStopped(process));
 }
 
 /** What a signal has stopped obeys no daemon, which would wait for it for seconds. */
 export async function killStopped(mark: DomainMark): Promise<void> {
-  for (const process of await processesOf(mark)) if (processes.isStopped(process)) signal(process.pid, "SIGKILL");
+  for (const process of await findProcesses(mark)) if (processes.isStopped(process)) trySignal(process.pid, "SIGKILL");
 }
 
 /** Does nothing if the process has ended: another one may have its pid. */
 export function signalProcess(process: Process, name: "SIGSTOP" | "SIGCONT"): void {
-  if (processes.isSame(process)) signal(process.pid, name);
+  if (processes.isSame(process)) trySignal(process.pid, name);
 }
 
 /** True if nothing of the recipe's domain runs on this host. Throws if the processes could not be seen. */
@@ -130,7 +130,7 @@ export async function isGone(recipe: KillRecipe): Promise<boolean> {
   if (recipe.kind === "none") return false;
   if (recipe.kind === "file") return (await readGeneration(recipe.path)) !== recipe.generation;
   const scan = await processes.scan();
-  if (scan.of(recipe).length > 0) return false;
+  if (scan.find(recipe).length > 0) return false;
   if (scan.unclear.length > 0) throw unclearError(scan.unclear);
   return true;
 }
@@ -139,14 +139,14 @@ export async function isGone(recipe: KillRecipe): Promise<boolean> {
 export async function listProcesses(): Promise<(DomainRef & { name: string })[]> {
   const { argvs, unclear } = await processes.scan();
   if (unclear.length > 0) throw unclearError(unclear);
-  return argvs.flatMap((argv) => domainOfProcess(argv) ?? []);
+  return argvs.flatMap((argv) => parseQemuArgv(argv) ?? []);
 }
 
 /**
  * Looks at the emulators of this host, so that `kill` later finds its process without a scan. Call it when a domain was seen running, and now and
  * then. Several calls cause one scan.
  */
-export async function noteProcesses(): Promise<void> {
+export async function refreshProcesses(): Promise<void> {
   await processes.scan();
 }
 
@@ -168,7 +168,7 @@ async function destroyThroughLibvirt(recipe: KillRecipe & { kind: "libvirt" }, t
     return true;
   });
   try {
-    return await within(work, timeoutMs, "destroying through libvirt");
+    return await withTimeout(work, timeoutMs, "destroying through libvirt");
   } catch (error) {
     if (hasLibvirtCode(error, constants.VIR_ERR_NO_DOMAIN)) return false;
     throw error;
@@ -177,7 +177,7 @@ async function destroyThroughLibvirt(recipe: KillRecipe & { kind: "libvirt" }, t
   }
 }
 
-function signal(pid: number, name: "SIGKILL" | "SIGSTOP" | "SIGCONT"): boolean {
+function trySignal(pid: number, name: "SIGKILL" | "SIGSTOP" | "SIGCONT"): boolean {
   try {
     process.kill(pid, name);
     return true;

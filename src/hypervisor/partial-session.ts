@@ -15,7 +15,7 @@ export function composeSession(core: CoreSession, parts: Partial<SessionParts> =
     ...(migration ?? { emigrate: refuse("live migration"), immigrate: refuse("live migration") }),
     ...(pinning ?? { confine: refuse("CPU pinning") }),
     ...(usage ?? { stats: () => Promise.resolve([]) }),
-    ...(adoption ?? { foreign: () => Promise.resolve([]), describe: refuse("importing a VM") }),
+    ...(adoption ?? { listUnmanaged: () => Promise.resolve([]), describeUnmanaged: refuse("importing a VM") }),
   };
 }
 
@@ -23,7 +23,7 @@ function unsupported(what: string): () => Promise<never> {
   return () => Promise.reject(new RoostError({ kind: "unsupported", what: `with this node's driver, ${what}` }));
 }
 
-export interface Host {
+export interface DirectHost {
   /** All domains of the driver's cluster, `unseen`. */
   list(): Promise<DomainStatus[]>;
   /** As `Session.destroy`. */
@@ -33,7 +33,7 @@ export interface Host {
 }
 
 /** The session for the time in which the hypervisor's daemon does not answer (`Driver.login`). It uses only what the host itself can see and end. */
-export function directSession(host: Host, release: () => void): Session {
+export function directSession(host: DirectHost, release: () => void): Session {
   const unavailable = (): Promise<never> =>
     Promise.reject(new RoostError({ kind: "unavailable", reason: "the hypervisor's daemon does not answer" }));
   const core: CoreSession = {
@@ -55,7 +55,7 @@ export function directSession(host: Host, release: () => void): Session {
   // An empty list would be a false answer here.
   return composeSession(
     core,
-    { usage: { stats: unavailable }, adoption: { foreign: unavailable, describe: unavailable } },
+    { usage: { stats: unavailable }, adoption: { listUnmanaged: unavailable, describeUnmanaged: unavailable } },
     () => unavailable,
   );
 }

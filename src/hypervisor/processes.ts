@@ -24,7 +24,7 @@ interface Emulator extends Process {
 
 /** The emulators of one moment. */
 export interface ProcessScan {
-  of(recipe: DomainMark): Process[];
+  find(recipe: DomainMark): Process[];
   /** The command lines of all emulators that could be read. */
   argvs: readonly (readonly string[])[];
   /** Emulators whose command line is not known: they hang, or are dying and were never seen before. While there are any, no domain counts as gone. */
@@ -39,10 +39,10 @@ interface Stat {
 }
 
 /** Reading a command line needs the memory lock of the process. If the process hangs, this may take for ever. */
-const ARGV_LIMIT_MS = 100;
-const ARGV_AT_ONCE = 32;
+const ARGV_TIMEOUT_MS = 100;
+const ARGV_CONCURRENCY = 32;
 /** /proc/PID/stat needs no such lock and is read synchronously, a few at a time, so that timers and sockets are not delayed. */
-const STATS_AT_ONCE = 128;
+const STAT_BATCH = 128;
 /** Kernel, include/linux/sched.h. */
 const PF_EXITING = 0x4;
 const PF_KTHREAD = 0x20_0000;
@@ -74,7 +74,7 @@ export class ProcessTable {
 
   /** Processes of the recipe that earlier scans found, and that still exist. So they can be signalled without a scan. */
   known(recipe: DomainMark): Process[] {
-    return [...this.#known.values()].filter((emulator) => isOf(emulator.argv, recipe) && !this.isOver(emulator));
+    return [...this.#known.values()].filter((emulator) => matchesRecipe(emulator.argv, recipe) && !this.hasExited(emulator));
   }
 
   isSame(process: Process): boolean {
@@ -82,11 +82,11 @@ export class ProcessTable {
   }
 
   /** The process has gone, or is a zombie whose last thread has ended. While a thread is exiting, it may still write to a disk. */
-  isOver(process: Process): boolean {
+  hasExited(process: Process): boolean {
     const stat = this.#stat(process.pid);
     if (stat === null || stat.startTicks !== process.startTicks) return true;
     if (stat.state !== "Z" && stat.state !== "X") return false;
-    return (unlessGone(() => readdirSync(`${this.#procPath}/${process.pid}/task`).length) ?? 0) <= 1;
+    return (nullIfGone(() => readdirSync(`${this.#procPath}/${process.pid}/task`).length) ?? 0) <= 1;
   }
 
   /** By SIGSTOP: none of its threads goes on before SIGCONT. */
@@ -98,19 +98,19 @@ export class ProcessTable {
   #begin(): Promise<ProcessScan> {
     this.#present = this.#next;
     this.#next = null;
-    return this.#look();
+    return this.#readProc();
   }
 
-  async #look(): Promise<ProcessScan> {
+  async #readProc(): Promise<ProcessScan> {
     const pids = readdirSync(this.#procPath).filter((name) => /^\d+$/.test(name));
     const candidates: (Process & { flags: number })[] = [];
     for (let i = 0; i < pids.length; i++) {
-      if (i > 0 && i % STATS_AT_ONCE === 0) await new Promise((resolve) => setImmediate(resolve));
+      if (i > 0 && i % STAT_BATCH === 0) await new Promise((resolve) => setImmediate(resolve));
       const pid = Number(pids[i]);
       const stat = this.#stat(pid);
       if (stat === null || (stat.flags & PF_KTHREAD) !== 0 || !/qemu|kvm/.test(stat.comm)) continue;
       const candidate = { pid, startTicks: stat.startTicks, flags: stat.flags };
-      if (!this.isOver(candidate)) candidates.push(candidate);
+      if (!this.hasExited(candidate)) candidates.push(candidate);
     }
     const seen = new Map<number, Emulator>();
     const unclear: Process[] = [];
@@ -125,14 +125,18 @@ export class ProcessTable {
         }
         const argv = await this.#argv(mine);
         if (argv === null || (argv.length === 0 && (flags & PF_EXITING) !== 0)) {
-          if (!this.isOver(mine)) unclear.push({ pid, startTicks });
+          if (!this.hasExited(mine)) unclear.push({ pid, startTicks });
         } else if (argv.includes("-uuid")) seen.set(pid, { pid, startTicks, argv });
       }
     };
-    await Promise.all(Array.from({ length: Math.min(ARGV_AT_ONCE, candidates.length) }, readOn));
+    await Promise.all(Array.from({ length: Math.min(ARGV_CONCURRENCY, candidates.length) }, readOn));
     this.#known = seen;
     const all = [...seen.values()];
-    return { of: (recipe) => all.filter((emulator) => isOf(emulator.argv, recipe)), argvs: all.map(({ argv }) => argv), unclear };
+    return {
+      find: (recipe) => all.filter((emulator) => matchesRecipe(emulator.argv, recipe)),
+      argvs: all.map(({ argv }) => argv),
+      unclear,
+    };
   }
 
   /** Empty if the process has no command line any more; null if it could not be read in time. */
@@ -148,7 +152,7 @@ export class ProcessTable {
     }
     let timer: NodeJS.Timeout | undefined;
     const limit = new Promise<null>((resolve) => {
-      timer = setTimeout(() => resolve(null), ARGV_LIMIT_MS);
+      timer = setTimeout(() => resolve(null), ARGV_TIMEOUT_MS);
     });
     try {
       return await Promise.race([reading, limit]);
@@ -160,7 +164,7 @@ export class ProcessTable {
 
   #stat(pid: number): Stat | null {
     const path = `${this.#procPath}/${pid}/stat`;
-    const text = unlessGone(() => readFileSync(path, "latin1"));
+    const text = nullIfGone(() => readFileSync(path, "latin1"));
     if (text === null) return null;
     // `PID (comm) S …`: comm may contain blanks and brackets, so the fields are counted from the last bracket. The state is field 3.
     const close = text.lastIndexOf(")");
@@ -172,12 +176,12 @@ export class ProcessTable {
   }
 }
 
-function isOf(argv: readonly string[], recipe: DomainMark): boolean {
+function matchesRecipe(argv: readonly string[], recipe: DomainMark): boolean {
   return argv[argv.indexOf("-uuid") + 1] === recipe.uuid && argv.some((argument) => argument.includes(recipe.processMark));
 }
 
 /** Null if the process has ended. Other errors, such as too many open files, say nothing about it. */
-function unlessGone<T>(read: () => T): T | null {
+function nullIfGone<T>(read: () => T): T | null {
   try {
     return read();
   } catch (error) {

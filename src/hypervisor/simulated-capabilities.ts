@@ -1,11 +1,11 @@
 /** What a simulated hypervisor reports about itself. */
 import type { CpuTopology } from "../model/node.ts";
-import type { Capabilities, DriverAction, Owns } from "./driver.ts";
+import type { Capabilities, DriverAction, OwnerFilter } from "./driver.ts";
 
 export interface SimulatedDriverOptions {
   clusterId: string;
   /** Whose domains are to be seen and touched; default: all of the cluster. */
-  owns?: Owns;
+  owns?: OwnerFilter;
   /** Default 8. */
   cpus?: number;
   /** NUMA nodes that its CPUs are spread over; default 1. */
@@ -40,7 +40,7 @@ export const ALL_ACTIONS: DriverAction[] = [
   "console",
 ];
 
-export function capabilitiesOf(options: SimulatedDriverOptions, maxSessions: number): Capabilities {
+export function simulatedCapabilities(options: SimulatedDriverOptions, maxSessions: number): Capabilities {
   return {
     hypervisor: "simulated",
     version: "1",
@@ -49,7 +49,7 @@ export function capabilitiesOf(options: SimulatedDriverOptions, maxSessions: num
     cpus: options.cpus ?? 8,
     memoryMib: options.memoryMib ?? 16_384,
     cpuModel: "simulated",
-    cpuTopology: topologyOf(options),
+    cpuTopology: buildTopology(options),
     cpuModels: (options.cpuModels ?? ["qemu64", "simulated"]).toSorted(),
     cpuFeatures: (options.cpuFeatures ?? ["aes", "avx", "avx2"]).toSorted(),
     actions: [...(options.actions ?? ALL_ACTIONS)],
@@ -59,7 +59,7 @@ export function capabilitiesOf(options: SimulatedDriverOptions, maxSessions: num
 }
 
 /** One socket of single-threaded cores for each NUMA node. If they cannot be equal, the first ones have one more. */
-function topologyOf({ cpus = 8, memoryMib = 16_384, numaNodes = 1 }: SimulatedDriverOptions): CpuTopology {
+function buildTopology({ cpus = 8, memoryMib = 16_384, numaNodes = 1 }: SimulatedDriverOptions): CpuTopology {
   const first = (id: number): number => Math.ceil((cpus * id) / numaNodes);
   const numa = Array.from({ length: numaNodes }, (_, id) => ({
     id,

@@ -19,17 +19,17 @@ export function echoLine(driver: Pick<Driver, "watch">, domain: StoredDomain): D
       );
     },
   });
-  return untilGone(driver, domain, line);
+  return closeOnExit(driver, domain, line);
 }
 
 /** Greets as a VNC server does, and says nothing more. */
 export function blankScreen(driver: Pick<Driver, "watch">, domain: StoredDomain): Duplex {
   const screen = new Duplex({ read: () => {}, write: (_bytes, _encoding, done) => done() });
   screen.push("RFB 003.008\n");
-  return untilGone(driver, domain, screen);
+  return closeOnExit(driver, domain, screen);
 }
 
-function untilGone(driver: Pick<Driver, "watch">, { vmId }: StoredDomain, line: Duplex): Duplex {
+function closeOnExit(driver: Pick<Driver, "watch">, { vmId }: StoredDomain, line: Duplex): Duplex {
   const unwatch = driver.watch((event) => {
     if (event.kind === "gone" && event.vmId === vmId) line.destroy();
   });

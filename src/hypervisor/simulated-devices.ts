@@ -9,7 +9,7 @@ export interface SimulatedDisk {
   isEmpty?: true;
 }
 
-interface Has {
+interface DeviceSet {
   disks?: SimulatedDisk[];
   nics?: DomainDevices["nics"];
 }
@@ -22,11 +22,11 @@ export function simulatedNic({ mac, bridge, port }: NicAttachment): DomainDevice
   return { mac, bridge, ...(port === undefined ? {} : { port }) };
 }
 
-export function devicesOf({ disks = [], nics = [] }: Has): DomainDevices {
+export function toDomainDevices({ disks = [], nics = [] }: DeviceSet): DomainDevices {
   return { disks: disks.filter(({ isEmpty }) => isEmpty !== true).map(({ target }) => target), nics };
 }
 
-export function withDevice<T extends Has>(domain: T, device: Device): T {
+export function withDevice<T extends DeviceSet>(domain: T, device: Device): T {
   const { disks = [], nics = [] } = domain;
   if ("nic" in device) return { ...domain, nics: [...nics, simulatedNic(device.nic)] };
   const disk = simulatedDisk(device.disk);
@@ -36,7 +36,7 @@ export function withDevice<T extends Has>(domain: T, device: Device): T {
   return { ...domain, disks: disks.with(at, disk) };
 }
 
-export function withoutDevice<T extends Has>(domain: T, device: DeviceName): T {
+export function withoutDevice<T extends DeviceSet>(domain: T, device: DeviceName): T {
   const { disks = [], nics = [] } = domain;
   if ("nic" in device) return { ...domain, nics: nics.filter(({ mac }) => mac !== device.nic) };
   const isOther = ({ target }: SimulatedDisk): boolean => target !== device.disk;

@@ -6,7 +6,7 @@ import type { DomainRef, Session } from "./driver.ts";
 export type Operation = Exclude<keyof Session, "logout"> | "login" | "push" | "complete";
 
 /** A fault to order: the next `times` calls of `operation` (on `vmId` only, if given) wait `delayMs`, then fail with `fail`. */
-export interface OrderedFault {
+export interface InjectedFault {
   operation: Operation;
   vmId?: string;
   /**
@@ -21,29 +21,29 @@ export interface OrderedFault {
 }
 
 /** Used up in the order in which they were ordered. */
-export class OrderedFaults {
+export class FaultInjector {
   readonly #clock: Clock;
-  #faults: (OrderedFault & { left: number })[] = [];
+  #faults: (InjectedFault & { left: number })[] = [];
 
   constructor(clock: Clock) {
     this.#clock = clock;
   }
 
-  order(fault: OrderedFault): void {
+  inject(fault: InjectedFault): void {
     this.#faults.push({ ...fault, left: fault.times ?? 1 });
   }
 
-  forget(): void {
+  clear(): void {
     this.#faults = [];
   }
 
   /** What the operation fails with on every domain, always. */
-  ofAll(operation: Operation): RoostError | undefined {
+  permanentError(operation: Operation): RoostError | undefined {
     return this.#faults.find((fault) => fault.operation === operation && fault.vmId === undefined && fault.times === Infinity)?.fail;
   }
 
   /** Resolves after the delay of the fault that this call meets; without one it has no fields. */
-  async next(operation: Operation, ref: DomainRef | null): Promise<Pick<OrderedFault, "fail" | "at">> {
+  async next(operation: Operation, ref: DomainRef | null): Promise<Pick<InjectedFault, "fail" | "at">> {
     const fault = this.#faults.find((one) => one.operation === operation && (one.vmId === undefined || one.vmId === ref?.vmId));
     if (fault === undefined) return {};
     fault.left--;

@@ -20,17 +20,17 @@ import {
 import { join } from "node:path";
 import { RoostError } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
-import { alreadyThere } from "./simulated-store.ts";
+import { domainExistsError } from "./simulated-store.ts";
 import type { DomainStore, StoredDomain } from "./simulated-store.ts";
 
 /** Every file has this length, filled up with blanks. So a change is one write in place, and no reader sees half of it. */
 const FILE_BYTES = 2048;
 const SUFFIX = ".domain.json";
 /** Times of files move in steps of some ms. If a file changed this shortly before it was read, it may have changed again since. */
-const SETTLED_MS = 50;
+const CTIME_SLACK_MS = 50;
 
 /** The content of a file, valid while the file has not changed. */
-interface Known {
+interface CachedFile {
   ino: number;
   ctimeMs: number;
   domain: StoredDomain;
@@ -43,7 +43,7 @@ export class FileDomainStore implements DomainStore {
   private readonly nowMs: () => number;
   private temporary = 0;
   /** By path. With hundreds of domains, reading every file at every look would take all of the node's time. */
-  private readonly known = new Map<string, Known>();
+  private readonly known = new Map<string, CachedFile>();
 
   /** `nowMs`: for tests; wall clock. */
   constructor(folder: string, deps: { log: Logger; nowMs?: () => number }) {
@@ -53,7 +53,7 @@ export class FileDomainStore implements DomainStore {
   }
 
   list(): Promise<StoredDomain[]> {
-    return settled(() => {
+    return runAsync(() => {
       mkdirSync(this.folder, { recursive: true });
       const names = readdirSync(this.folder)
         .filter((name) => name.endsWith(SUFFIX))
@@ -69,19 +69,19 @@ export class FileDomainStore implements DomainStore {
   }
 
   get(vmId: string): Promise<StoredDomain | null> {
-    return settled(() => this.read(this.pathOf(vmId)));
+    return runAsync(() => this.read(this.filePath(vmId)));
   }
 
   create(domain: StoredDomain): Promise<void> {
-    return settled(() => {
+    return runAsync(() => {
       mkdirSync(this.folder, { recursive: true });
       // Written under another name and then linked. So the name appears together with its content, and never replaces another domain's file.
       const aside = join(this.folder, `.${domain.vmId}.${process.pid}.${this.temporary++}`);
-      writeFileSync(aside, serialise(domain));
+      writeFileSync(aside, serialize(domain));
       try {
-        linkSync(aside, this.pathOf(domain.vmId));
+        linkSync(aside, this.filePath(domain.vmId));
       } catch (error) {
-        throw hasCode(error, "EEXIST") ? alreadyThere(domain.vmId) : error;
+        throw hasCode(error, "EEXIST") ? domainExistsError(domain.vmId) : error;
       } finally {
         rmSync(aside, { force: true });
       }
@@ -89,11 +89,11 @@ export class FileDomainStore implements DomainStore {
   }
 
   update(domain: StoredDomain): Promise<boolean> {
-    return settled(() => {
-      const file = unlessMissing(() => openSync(this.pathOf(domain.vmId), "r+"));
+    return runAsync(() => {
+      const file = unlessMissing(() => openSync(this.filePath(domain.vmId), "r+"));
       if (file === null) return false;
       try {
-        writeSync(file, serialise(domain), 0, FILE_BYTES, 0);
+        writeSync(file, serialize(domain), 0, FILE_BYTES, 0);
         // If the keeper has deleted the file meanwhile, this write had no effect.
         return fstatSync(file).nlink > 0;
       } finally {
@@ -103,7 +103,7 @@ export class FileDomainStore implements DomainStore {
   }
 
   remove(vmId: string): Promise<boolean> {
-    return settled(() => unlessMissing(() => unlinkSync(this.pathOf(vmId))) !== null);
+    return runAsync(() => unlessMissing(() => unlinkSync(this.filePath(vmId))) !== null);
   }
 
   watch(changed: () => void): () => void {
@@ -117,7 +117,7 @@ export class FileDomainStore implements DomainStore {
     }
   }
 
-  pathOf(vmId: string): string {
+  filePath(vmId: string): string {
     return join(this.folder, `${vmId}${SUFFIX}`);
   }
 
@@ -131,7 +131,7 @@ export class FileDomainStore implements DomainStore {
     const text = unlessMissing(() => readFileSync(path, "utf8"));
     if (text === null) return null;
     const domain = parse(path, text);
-    if (atMs - before.ctimeMs > SETTLED_MS) this.known.set(path, { ino: before.ino, ctimeMs: before.ctimeMs, domain });
+    if (atMs - before.ctimeMs > CTIME_SLACK_MS) this.known.set(path, { ino: before.ino, ctimeMs: before.ctimeMs, domain });
     return domain;
   }
 }
@@ -156,11 +156,11 @@ function unlessMissing<T>(operation: () => T): T | null {
 }
 
 /** Returns or throws asynchronously, like other stores. */
-function settled<T>(work: () => T): Promise<T> {
+function runAsync<T>(work: () => T): Promise<T> {
   return new Promise((resolve) => resolve(work()));
 }
 
-function serialise(domain: StoredDomain): Uint8Array {
+function serialize(domain: StoredDomain): Uint8Array {
   const bytes = Buffer.alloc(FILE_BYTES, " ");
   const text = Buffer.from(JSON.stringify(domain));
   if (text.length > FILE_BYTES) {

@@ -7,7 +7,7 @@ import type { DomainRef, PushOptions } from "./driver.ts";
 
 const STEPS = 16;
 /** The receipt comes when everything is sent. The last bytes may arrive this much later. */
-const REST_LIMIT_MS = 10_000;
+const DRAIN_TIMEOUT_MS = 10_000;
 
 /** Sends `totalBytes` in steps of `stepMs`; fails with the signal's reason or the stream's error. */
 export async function pushBytes(
@@ -50,10 +50,10 @@ export async function pushBytes(
 }
 
 /** Reads the stream and answers nothing. */
-export class Intake extends Duplex {
+export class MigrationSink extends Duplex {
   #bytes = 0;
   #ended = false;
-  #look: () => void = () => {};
+  #check: () => void = () => {};
 
   constructor() {
     super({ emitClose: true });
@@ -68,21 +68,21 @@ export class Intake extends Duplex {
 
   override _final(done: () => void): void {
     this.#ended = true;
-    this.#look();
+    this.#check();
     done();
   }
 
   override _destroy(error: Error | null, done: (error: Error | null) => void): void {
-    this.#look();
+    this.#check();
     done(error);
   }
 
   /** Resolves when `totalBytes` have arrived and the stream has ended. */
-  async whole(totalBytes: number, clock: Clock): Promise<void> {
+  async waitForAll(totalBytes: number, clock: Clock): Promise<void> {
     if (!this.#ended && !this.destroyed) {
       await new Promise<void>((resolve) => {
-        const cancel = clock.after(REST_LIMIT_MS, resolve);
-        this.#look = (): void => {
+        const cancel = clock.after(DRAIN_TIMEOUT_MS, resolve);
+        this.#check = (): void => {
           cancel();
           resolve();
         };
@@ -93,15 +93,15 @@ export class Intake extends Duplex {
 }
 
 /** What one half says to the other. */
-export interface Words extends DomainRef {
+export interface Handshake extends DomainRef {
   totalBytes: number;
 }
 
-export function encodeWords(words: Words): Uint8Array {
+export function encodeHandshake(words: Handshake): Uint8Array {
   return new TextEncoder().encode(JSON.stringify({ simulated: 1, ...words }));
 }
 
-export function decodeWords(bytes: Uint8Array): Words {
+export function decodeHandshake(bytes: Uint8Array): Handshake {
   const { simulated, vmId, generation, totalBytes } = parseJsonFields(new TextDecoder().decode(bytes));
   if (simulated === 1 && typeof vmId === "string" && typeof generation === "number" && typeof totalBytes === "number")
     return { vmId, generation, totalBytes };

@@ -62,7 +62,7 @@ export interface DomainStore {
   /** Calls back when something may have changed. This is only a hint. */
   watch(changed: () => void): () => void;
   /** The file whose deletion ends the domain. For a store without files, a name that no file has. */
-  pathOf(vmId: string): string;
+  filePath(vmId: string): string;
 }
 
 /** Keeps domains in memory: deterministic, no I/O. */
@@ -81,22 +81,22 @@ export class MemoryDomainStore implements DomainStore {
   }
 
   create(domain: StoredDomain): Promise<void> {
-    if (this.domains.has(domain.vmId)) return Promise.reject(alreadyThere(domain.vmId));
+    if (this.domains.has(domain.vmId)) return Promise.reject(domainExistsError(domain.vmId));
     this.domains.set(domain.vmId, { ...domain });
-    this.changed();
+    this.notify();
     return Promise.resolve();
   }
 
   update(domain: StoredDomain): Promise<boolean> {
     if (this.domains.get(domain.vmId)?.generation !== domain.generation) return Promise.resolve(false);
     this.domains.set(domain.vmId, { ...domain });
-    this.changed();
+    this.notify();
     return Promise.resolve(true);
   }
 
   remove(vmId: string): Promise<boolean> {
     const was = this.domains.delete(vmId);
-    if (was) this.changed();
+    if (was) this.notify();
     return Promise.resolve(was);
   }
 
@@ -105,15 +105,15 @@ export class MemoryDomainStore implements DomainStore {
     return () => void this.watchers.delete(changed);
   }
 
-  pathOf(vmId: string): string {
+  filePath(vmId: string): string {
     return `memory:${vmId}`;
   }
 
-  private changed(): void {
+  private notify(): void {
     for (const watcher of this.watchers) watcher();
   }
 }
 
-export function alreadyThere(vmId: string): RoostError {
+export function domainExistsError(vmId: string): RoostError {
   return new RoostError({ kind: "conflict", reason: `a domain of VM ${vmId} is there already` });
 }

@@ -6,8 +6,8 @@ import type { Duplex } from "node:stream";
 import type { Clock } from "../base/clock.ts";
 import { RoostError, asRoostError, precondition, unavailable, invalid } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
-import type { NotReady } from "../model/node.ts";
-import type { DiskTrouble } from "../model/storage/disk-trouble.ts";
+import type { NotReadyReason } from "../model/node.ts";
+import type { DiskIoError } from "../model/storage/disk-trouble.ts";
 import { directSession } from "./partial-session.ts";
 import type {
   Capabilities,
@@ -19,22 +19,22 @@ import type {
   DomainStatus,
   Driver,
   DriverAction,
-  Emigration,
-  Immigration,
+  OutgoingMigration,
+  IncomingMigration,
   KillRecipe,
   PushOptions,
   Session,
 } from "./driver.ts";
 import { definedStatus, noSuchDomain, refKey } from "./refs.ts";
-import { ALL_ACTIONS, capabilitiesOf, type SimulatedDriverOptions } from "./simulated-capabilities.ts";
-import { type Operation, type OrderedFault, OrderedFaults } from "./simulated-faults.ts";
-import { devicesOf, withDevice, withoutDevice } from "./simulated-devices.ts";
+import { ALL_ACTIONS, simulatedCapabilities, type SimulatedDriverOptions } from "./simulated-capabilities.ts";
+import { type Operation, type InjectedFault, FaultInjector } from "./simulated-faults.ts";
+import { toDomainDevices, withDevice, withoutDevice } from "./simulated-devices.ts";
 import { SessionCounter } from "./session-counter.ts";
 import { blankScreen, echoLine } from "./simulated-console.ts";
-import { decodeWords, encodeWords, Intake, pushBytes } from "./simulated-migration.ts";
+import { decodeHandshake, encodeHandshake, MigrationSink, pushBytes } from "./simulated-migration.ts";
 import type { DomainStore, StoredDomain } from "./simulated-store.ts";
 import { MemoryDomainStore, storedDomain } from "./simulated-store.ts";
-import { requireGoodSpec } from "./spec-check.ts";
+import { requireValidSpec } from "./spec-check.ts";
 
 export interface SimulatedDriverDeps {
   clock: Clock;
@@ -44,13 +44,13 @@ export interface SimulatedDriverDeps {
 }
 
 /** Changes of a shared store are gathered for so long before it is looked at. */
-const GATHER_MS = 20;
+const COALESCE_MS = 20;
 
 /** How long after a failed call its effect still comes. */
-const LATE_MS = 20;
+const LATE_EFFECT_MS = 20;
 
 /** Number of bytes in a migration's stream for each MiB of the guest. */
-const PUSHED_PER_MIB = 1024;
+const STREAM_BYTES_PER_MIB = 1024;
 
 export class SimulatedDriver implements Driver {
   readonly kind = "simulated";
@@ -65,15 +65,15 @@ export class SimulatedDriver implements Driver {
   /** How often each operation has changed something, by `OPERATION VM`. */
   private readonly effects = new Map<string, number>();
   private readonly listeners = new Set<(event: DomainEvent) => void>();
-  private readonly faults: OrderedFaults;
+  private readonly faults: FaultInjector;
   /** What the listeners believe to run; the difference to the store becomes events. */
-  private readonly seen = new Map<string, StoredDomain>();
+  private readonly reported = new Map<string, StoredDomain>();
   private readonly powerOffs = new Map<string, () => void>();
   private stopWatching: (() => void) | null = null;
   private cancelPoll: (() => void) | null = null;
-  private cancelLook: (() => void) | null = null;
-  private looking: Promise<void> | null = null;
-  private lookAgain = false;
+  private cancelSync: (() => void) | null = null;
+  private syncing: Promise<void> | null = null;
+  private dirty = false;
   private tail: Promise<void> = Promise.resolve();
   private connected = true;
   private closed = false;
@@ -84,14 +84,14 @@ export class SimulatedDriver implements Driver {
     this.log = deps.log;
     this.store = deps.store ?? new MemoryDomainStore();
     this.counter = new SessionCounter(options.maxSessions ?? 64);
-    this.faults = new OrderedFaults(deps.clock);
+    this.faults = new FaultInjector(deps.clock);
   }
 
   async login(how?: "direct"): Promise<Session> {
-    const release = this.counter.take();
+    const release = this.counter.acquire();
     if (how === "direct") return this.directSession(release);
     try {
-      await this.suffer("login", null);
+      await this.applyFault("login", null);
       await this.begin();
     } catch (error) {
       release();
@@ -105,12 +105,12 @@ export class SimulatedDriver implements Driver {
   }
 
   capabilities(): Promise<Capabilities> {
-    return Promise.resolve(capabilitiesOf(this.options, this.counter.limit));
+    return Promise.resolve(simulatedCapabilities(this.options, this.counter.limit));
   }
 
-  check(how: "ask" | "start"): Promise<NotReady | null> {
+  check(how: "ask" | "start"): Promise<NotReadyReason | null> {
     if (!this.connected) return Promise.resolve({ why: "the simulated hypervisor does not answer", blind: true });
-    const fail = this.faults.ofAll("start");
+    const fail = this.faults.permanentError("start");
     if (how === "ask" || fail === undefined) return Promise.resolve(null);
     return Promise.resolve({ why: `no VM can be started: ${fail.message}`, blind: false });
   }
@@ -124,14 +124,14 @@ export class SimulatedDriver implements Driver {
   }
 
   killRecipe({ vmId, generation }: DomainRef): KillRecipe {
-    return { kind: "file", path: this.store.pathOf(vmId), vmId, generation };
+    return { kind: "file", path: this.store.filePath(vmId), vmId, generation };
   }
 
   close(): Promise<void> {
     this.closed = true;
     this.stopWatching?.();
     this.cancelPoll?.();
-    this.cancelLook?.();
+    this.cancelSync?.();
     for (const cancel of this.powerOffs.values()) cancel();
     this.powerOffs.clear();
     return Promise.resolve();
@@ -140,16 +140,16 @@ export class SimulatedDriver implements Driver {
   // What only a simulation can do.
 
   /** Orders a fault. Faults are used in the order in which they were ordered. */
-  order(fault: OrderedFault): void {
-    this.faults.order(fault);
+  injectFault(fault: InjectedFault): void {
+    this.faults.inject(fault);
   }
 
-  forgetFaults(): void {
-    this.faults.forget();
+  clearFaults(): void {
+    this.faults.clear();
   }
 
   /** How often an operation had an effect, for one VM or for all. A repetition without an effect does not count. */
-  effectsOf(operation: Operation, vmId?: string): number {
+  countEffects(operation: Operation, vmId?: string): number {
     let sum = 0;
     for (const [key, count] of this.effects) if (key.startsWith(`${operation} ${vmId ?? ""}`)) sum += count;
     return sum;
@@ -200,7 +200,7 @@ export class SimulatedDriver implements Driver {
       if (fail !== undefined && at === "before") throw fail;
       this.requireDaemon();
       if (fail !== undefined && at === "during") {
-        this.clock.after(LATE_MS, () => void this.exclusive(body).catch(() => {})); // nobody waits for it any more
+        this.clock.after(LATE_EFFECT_MS, () => void this.exclusive(body).catch(() => {})); // nobody waits for it any more
         throw fail;
       }
       const result = await this.exclusive(body);
@@ -215,7 +215,7 @@ export class SimulatedDriver implements Driver {
       list: () => run("list", null, null, () => this.list()),
       define: (spec) =>
         run("define", spec, null, () => {
-          requireGoodSpec(spec, this.options.clusterId);
+          requireValidSpec(spec, this.options.clusterId);
           this.defined.set(refKey(spec), structuredClone(spec));
           return Promise.resolve();
         }),
@@ -270,7 +270,7 @@ export class SimulatedDriver implements Driver {
       stats: () => run("stats", null, "stats", () => this.stats()),
       openSerial: (ref) => run("openSerial", ref, "console", async () => echoLine(this, await this.require(ref))),
       openScreen: (ref) => run("openScreen", ref, "console", async () => blankScreen(this, await this.require(ref))),
-      devices: (ref) => run("devices", ref, null, async () => devicesOf(await this.require(ref))),
+      devices: (ref) => run("devices", ref, null, async () => toDomainDevices(await this.require(ref))),
       plug: (ref, device) =>
         run("plug", ref, null, async () => {
           await this.alter(ref, (domain) => withDevice(domain, device));
@@ -286,8 +286,8 @@ export class SimulatedDriver implements Driver {
           await this.require(ref);
           count("grow", ref);
         }),
-      foreign: () => Promise.resolve([]),
-      describe: (name) => Promise.reject(new RoostError({ kind: "not-found", what: "domain", name })),
+      listUnmanaged: () => Promise.resolve([]),
+      describeUnmanaged: (name) => Promise.reject(new RoostError({ kind: "not-found", what: "domain", name })),
       emigrate: (ref) => run("emigrate", ref, "migrate", () => this.emigrate(ref)),
       immigrate: (spec, offer) => run("immigrate", spec, "migrate", () => this.immigrate(spec, offer)),
       logout: () => {
@@ -299,7 +299,7 @@ export class SimulatedDriver implements Driver {
   }
 
   /** For what is nothing by itself if it fails. */
-  private async suffer(operation: Operation, ref: DomainRef | null): Promise<void> {
+  private async applyFault(operation: Operation, ref: DomainRef | null): Promise<void> {
     const { fail } = await this.faults.next(operation, ref);
     if (fail !== undefined) throw fail;
     this.requireDaemon();
@@ -327,25 +327,25 @@ export class SimulatedDriver implements Driver {
     const { vmId, generation } = spec;
     const domain = storedDomain(spec, paused ? "paused" : "running", this.clock.wallMs());
     await this.store.create(domain);
-    this.seen.set(vmId, domain);
+    this.reported.set(vmId, domain);
     this.emit({ kind: "started", vmId, generation });
     if (paused) this.emit({ kind: "paused", vmId, generation });
   }
 
-  private async emigrate(ref: DomainRef): Promise<Emigration> {
+  private async emigrate(ref: DomainRef): Promise<OutgoingMigration> {
     const { vmId, generation, memoryMib, state } = await this.require(ref);
     if (state !== "running" && state !== "paused") throw precondition(`domain ${refKey(ref)} is ${state}, not running`);
-    const words = { vmId, generation, totalBytes: memoryMib * PUSHED_PER_MIB };
+    const words = { vmId, generation, totalBytes: memoryMib * STREAM_BYTES_PER_MIB };
     let over = false;
     return {
-      offer: encodeWords(words),
+      offer: encodeHandshake(words),
       push: async (ticket: Uint8Array, stream: Duplex, options: PushOptions) => {
         if (over) throw precondition("this migration was given up");
-        decodeWords(ticket);
-        await this.suffer("push", ref);
+        decodeHandshake(ticket);
+        await this.applyFault("push", ref);
         await pushBytes(stream, words.totalBytes, this.options.pushStepMs ?? 5, this.clock, options);
         await this.exclusive(() => this.change(ref, "paused", "migration"));
-        return encodeWords(words);
+        return encodeHandshake(words);
       },
       close: () => {
         over = true;
@@ -354,19 +354,19 @@ export class SimulatedDriver implements Driver {
     };
   }
 
-  private async immigrate(spec: DomainSpec, offer: Uint8Array): Promise<Immigration> {
-    requireGoodSpec(spec, this.options.clusterId);
+  private async immigrate(spec: DomainSpec, offer: Uint8Array): Promise<IncomingMigration> {
+    requireValidSpec(spec, this.options.clusterId);
     const { vmId, generation } = spec;
-    const words = decodeWords(offer);
+    const words = decodeHandshake(offer);
     if (words.vmId !== vmId) throw invalid("vmId", `${words.vmId} comes`);
     const other = await this.store.get(vmId);
     if (other !== null) throw precondition(`domain ${refKey(other)} of this VM runs already`);
     const domain = storedDomain(spec, "paused", this.clock.wallMs());
     await this.store.create({ ...domain, incoming: true });
-    this.seen.set(vmId, domain);
+    this.reported.set(vmId, domain);
     this.emit({ kind: "started", vmId, generation });
     this.emit({ kind: "paused", vmId, generation });
-    const stream = new Intake();
+    const stream = new MigrationSink();
     let stage: "incoming" | "complete" | "over" = "incoming";
     const close = async (): Promise<void> => {
       if (stage !== "incoming") return;
@@ -380,9 +380,9 @@ export class SimulatedDriver implements Driver {
     const complete = async (receipt: Uint8Array): Promise<void> => {
       if (stage !== "incoming") throw precondition("this migration was given up");
       try {
-        await this.suffer("complete", spec);
+        await this.applyFault("complete", spec);
         if ((await this.find(spec)) === null) throw noSuchDomain(spec);
-        await stream.whole(decodeWords(receipt).totalBytes, this.clock);
+        await stream.waitForAll(decodeHandshake(receipt).totalBytes, this.clock);
         if (!(await this.exclusive(() => this.store.update(domain)))) throw noSuchDomain(spec);
         stage = "complete";
       } catch (error) {
@@ -390,11 +390,11 @@ export class SimulatedDriver implements Driver {
         throw error;
       }
     };
-    return { ticket: encodeWords({ vmId, generation, totalBytes: words.totalBytes }), stream, complete, close };
+    return { ticket: encodeHandshake({ vmId, generation, totalBytes: words.totalBytes }), stream, complete, close };
   }
 
   /** Pauses the guest, as a hypervisor does when a disk has failed. */
-  async stop(ref: DomainRef, by: DiskTrouble): Promise<void> {
+  async stop(ref: DomainRef, by: DiskIoError): Promise<void> {
     await this.change(ref, "paused", by);
   }
 
@@ -420,7 +420,7 @@ export class SimulatedDriver implements Driver {
   private async alter(ref: DomainRef, to: (domain: StoredDomain) => StoredDomain): Promise<void> {
     const changed = to(await this.require(ref));
     if (!(await this.store.update(changed))) throw noSuchDomain(ref);
-    this.seen.set(ref.vmId, changed);
+    this.reported.set(ref.vmId, changed);
   }
 
   /** False if it is so already. */
@@ -431,7 +431,7 @@ export class SimulatedDriver implements Driver {
     const { stoppedBy: _, ...rest } = domain;
     const changed: StoredDomain = { ...rest, state, ...(by === undefined ? {} : { stoppedBy: by }) };
     if (!(await this.store.update(changed))) throw noSuchDomain(ref);
-    this.seen.set(domain.vmId, changed);
+    this.reported.set(domain.vmId, changed);
     const { vmId, generation } = domain;
     if (state === "paused") this.emit({ kind: "paused", vmId, generation });
     if (state === "running") this.emit({ kind: "resumed", vmId, generation });
@@ -465,7 +465,7 @@ export class SimulatedDriver implements Driver {
     this.powerOffs.get(domain.vmId)?.();
     this.powerOffs.delete(domain.vmId);
     await this.store.remove(domain.vmId);
-    this.seen.delete(domain.vmId);
+    this.reported.delete(domain.vmId);
     this.emit({ kind: "gone", cause, detail, vmId: domain.vmId, generation: domain.generation });
   }
 
@@ -502,60 +502,60 @@ export class SimulatedDriver implements Driver {
     await this.exclusive(async () => {
       for (const domain of await this.store.list()) {
         if (this.status(domain) === null) continue;
-        this.seen.set(domain.vmId, domain);
+        this.reported.set(domain.vmId, domain);
         // The driver before this one ended while the guest was powering off.
         if (domain.state === "shutting-down") this.powerOffLater(domain);
       }
     });
-    this.stopWatching = this.store.watch(() => (this.store.shared ? this.lookSoon() : void this.look()));
+    this.stopWatching = this.store.watch(() => (this.store.shared ? this.scheduleSync() : void this.sync()));
     if (this.store.shared) this.poll();
   }
 
   /** The file system reports each change, also our own. With hundreds of domains, a look after each would take all of the time. */
-  private lookSoon(): void {
-    this.cancelLook ??= this.clock.after(GATHER_MS, () => {
-      this.cancelLook = null;
-      void this.look();
+  private scheduleSync(): void {
+    this.cancelSync ??= this.clock.after(COALESCE_MS, () => {
+      this.cancelSync = null;
+      void this.sync();
     });
   }
 
   private poll(): void {
     if (this.closed) return;
-    this.cancelPoll = this.clock.after(this.options.pollMs ?? 250, () => void this.look().then(() => this.poll()));
+    this.cancelPoll = this.clock.after(this.options.pollMs ?? 250, () => void this.sync().then(() => this.poll()));
   }
 
   /** Compares the store with what was reported. There is one look at a time, and another one if something changed meanwhile. */
-  private look(): Promise<void> {
-    if (this.looking !== null) {
-      this.lookAgain = true;
-      return this.looking;
+  private sync(): Promise<void> {
+    if (this.syncing !== null) {
+      this.dirty = true;
+      return this.syncing;
     }
-    this.looking = this.exclusive(() => this.compare())
+    this.syncing = this.exclusive(() => this.compare())
       .catch((error: unknown) =>
         this.log.warn("the simulated hypervisor's domains cannot be read", { reason: asRoostError(error).message }),
       )
       .then(() => {
-        this.looking = null;
-        if (!this.lookAgain) return;
-        this.lookAgain = false;
-        return this.look();
+        this.syncing = null;
+        if (!this.dirty) return;
+        this.dirty = false;
+        return this.sync();
       });
-    return this.looking;
+    return this.syncing;
   }
 
   private async compare(): Promise<void> {
     const there = new Map((await this.store.list()).map((domain) => [domain.vmId, domain]));
     if (this.closed || !this.connected) return;
-    for (const [vmId, { generation }] of this.seen) {
+    for (const [vmId, { generation }] of this.reported) {
       if (there.get(vmId)?.generation === generation) continue;
-      this.seen.delete(vmId);
+      this.reported.delete(vmId);
       this.powerOffs.get(vmId)?.();
       this.powerOffs.delete(vmId);
       this.emit({ kind: "gone", cause: "destroyed", detail: "", vmId, generation });
     }
     for (const [vmId, domain] of there) {
-      if (this.status(domain) === null || this.seen.has(vmId)) continue;
-      this.seen.set(vmId, domain);
+      if (this.status(domain) === null || this.reported.has(vmId)) continue;
+      this.reported.set(vmId, domain);
       this.emit({ kind: "started", vmId, generation: domain.generation });
     }
   }

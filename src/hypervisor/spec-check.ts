@@ -13,7 +13,7 @@ const TARGET = { virtio: ANY_TARGET, sata: ANY_TARGET, scsi: ANY_TARGET, ide: /^
 const CONTROL = /[\u0000-\u001f\ufffe\uffff]/;
 
 /** Every fault of `spec`; empty if it is good. */
-export function specViolations(spec: DomainSpec): Violation[] {
+export function validateDomainSpec(spec: DomainSpec): Violation[] {
   const faults: Violation[] = [];
   const fault = (field: string, message: string): void => void faults.push({ field, message });
   const text = (field: string, value: string): void => {
@@ -76,8 +76,8 @@ export function specViolations(spec: DomainSpec): Violation[] {
   return faults;
 }
 
-export function requireGoodSpec(spec: DomainSpec, clusterId: string, more: Violation[] = []): void {
-  const violations = [...specViolations(spec), ...more];
+export function requireValidSpec(spec: DomainSpec, clusterId: string, more: Violation[] = []): void {
+  const violations = [...validateDomainSpec(spec), ...more];
   if (spec.clusterId !== clusterId) violations.push({ field: "clusterId", message: `this node belongs to cluster ${clusterId}` });
   if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
 }

@@ -10,11 +10,11 @@ import { runProgram } from "../base/process/run.ts";
 import type { DomainRef, DomainSpec } from "./driver.ts";
 import { domainName } from "./libvirt/mark.ts";
 
-const START_MS = 10_000;
+const START_TIMEOUT_MS = 10_000;
 /** It makes several keys, which takes seconds on a busy host. */
-const MAKE_MS = 120_000;
+const SETUP_TIMEOUT_MS = 120_000;
 
-export function hasTpms(): boolean {
+export function hasSwtpm(): boolean {
   return ["swtpm", "swtpm_setup"].every((program) => existsSync(`/usr/bin/${program}`));
 }
 
@@ -25,7 +25,7 @@ export async function withNewTpm<T>(signal: AbortSignal | undefined, use: (path:
     const path = join(folder, "state.raw");
     await writeFile(path, "");
     const args = ["--tpm2", "--tpm-state", `file://${path}`, "--create-ek-cert", "--create-platform-cert", "--lock-nvram"];
-    await runProgram("swtpm_setup", args, { what: "making a TPM", timeoutMs: MAKE_MS, signal, package: "swtpm-tools" });
+    await runProgram("swtpm_setup", args, { what: "making a TPM", timeoutMs: SETUP_TIMEOUT_MS, signal, package: "swtpm-tools" });
     return await use(path);
   } finally {
     await rm(folder, { recursive: true, force: true });
@@ -40,18 +40,18 @@ export function tpmSocket(folder: string, spec: Pick<DomainSpec, "vmId" | "gener
 /** @param owner the user as which QEMU runs; null: the same as this process */
 export async function startTpm(folder: string, spec: DomainSpec, owner: { uid: number; gid: number } | null): Promise<void> {
   if (spec.tpm === undefined) return;
-  await endTpm(folder, spec);
+  await stopTpm(folder, spec);
   await mkdir(folder, { recursive: true, mode: 0o711 });
   const socket = tpmSocket(folder, spec);
   await rm(socket, { force: true });
   const access = owner === null ? "" : `,uid=${owner.uid},gid=${owner.gid}`;
   const args = ["socket", "--tpm2", "--daemon", "--terminate", "--pid", `file=${pidFile(folder, spec)}`];
   args.push("--tpmstate", `backend-uri=file://${spec.tpm.statePath},mode=0600`, "--ctrl", `type=unixio,path=${socket},mode=0600${access}`);
-  await runProgram("swtpm", args, { what: "starting the VM's TPM", timeoutMs: START_MS, package: "swtpm" });
+  await runProgram("swtpm", args, { what: "starting the VM's TPM", timeoutMs: START_TIMEOUT_MS, package: "swtpm" });
 }
 
 /** Ends what is left of a domain's TPM; no error if there is none. SIGKILL, because nothing may be written to its state any more. */
-export async function endTpm(folder: string, ref: DomainRef): Promise<void> {
+export async function stopTpm(folder: string, ref: DomainRef): Promise<void> {
   const file = pidFile(folder, ref);
   const pid = Number(await readFile(file, "utf8").catch(() => ""));
   if (pid === 0) return;

@@ -2,10 +2,10 @@
  * Alerts (OBS-2). An alert is a finding that lasts: what `doctor`, `cluster show` and `ha show` say. The leader keeps them as rows, sends them to
  * receivers, and notes there what it has sent. So a new leader goes on where the last one stopped.
  */
-import { like, list, object, oneOf, optional, tagged, text, whole } from "../base/schema.ts";
+import { objectSchema, list, object, oneOf, optional, tagged, text, wholeNumber } from "../base/schema.ts";
 import type { Violation } from "../base/errors.ts";
 import { type Finding, findingKey } from "./doctor.ts";
-import { isName, NAME_RULE } from "./definition.ts";
+import { isValidName, NAME_RULE } from "./definition.ts";
 
 export type Severity = Finding["severity"];
 
@@ -14,7 +14,7 @@ export interface Problem extends Omit<Finding, "code"> {
   code: string;
 }
 
-export const problemSchema = like<Problem>({
+export const problemSchema = objectSchema<Problem>({
   code: text,
   severity: oneOf("error", "warning"),
   where: text,
@@ -30,11 +30,11 @@ export interface Alert extends Problem {
   /** Absent: it lasts. */
   endedAtMs?: number;
   /** What each receiver was told, by the receiver's name. */
-  told: Record<string, Told>;
+  told: Record<string, NotificationRecord>;
   revision: number;
 }
 
-export interface Told {
+export interface NotificationRecord {
   /** When it was told last that the problem is there. */
   atMs: number;
   /** It was told that the problem has ended. */
@@ -68,13 +68,13 @@ export const deliverySchema = tagged<Delivery, "kind">("kind", {
   mail: { server: text, from: text, to: list(text) },
 });
 
-export const receiverSchema = like<Omit<Receiver, "revision" | "problem">>({
+export const receiverSchema = objectSchema<Omit<Receiver, "revision" | "problem">>({
   name: text,
   by: deliverySchema,
   secret: optional(text),
   least: oneOf("error", "warning"),
-  repeatMs: whole,
-  pausedUntilMs: optional(whole),
+  repeatMs: wholeNumber,
+  pausedUntilMs: optional(wholeNumber),
 });
 
 export const ALERT_LIMITS = {
@@ -88,21 +88,21 @@ export const ALERT_LIMITS = {
 } as const;
 
 /** What is wrong with a receiver and can be seen without trying it. */
-export function receiverFaults({ name, by, repeatMs }: Pick<Receiver, "name" | "by" | "repeatMs">): Violation[] {
+export function validateReceiver({ name, by, repeatMs }: Pick<Receiver, "name" | "by" | "repeatMs">): Violation[] {
   const faults: Violation[] = [];
-  if (!isName(name)) faults.push({ field: "name", message: `expected ${NAME_RULE}` });
+  if (!isValidName(name)) faults.push({ field: "name", message: `expected ${NAME_RULE}` });
   if (repeatMs !== 0 && (repeatMs < ALERT_LIMITS.repeatMinMs || repeatMs > ALERT_LIMITS.repeatMaxMs))
     faults.push({ field: "repeat_ms", message: "expected 0 for never, or 1 minute to 30 days" });
   if (by.kind === "webhook") return faults;
   if (by.to.length === 0 || by.to.length > ALERT_LIMITS.recipients)
     faults.push({ field: "to", message: `expected 1 to ${ALERT_LIMITS.recipients} mail addresses` });
   for (const [i, address] of by.to.entries())
-    if (!isMailAddress(address)) faults.push({ field: `to[${i}]`, message: `expected a mail address, not ${JSON.stringify(address)}` });
-  if (!isMailAddress(by.from)) faults.push({ field: "from", message: `expected a mail address, not ${JSON.stringify(by.from)}` });
+    if (!isEmailAddress(address)) faults.push({ field: `to[${i}]`, message: `expected a mail address, not ${JSON.stringify(address)}` });
+  if (!isEmailAddress(by.from)) faults.push({ field: "from", message: `expected a mail address, not ${JSON.stringify(by.from)}` });
   return faults;
 }
 
-function isMailAddress(address: string): boolean {
+function isEmailAddress(address: string): boolean {
   return /^[^\s@<>,;:"()[\]\\]+@[A-Za-z0-9]([A-Za-z0-9.-]*[A-Za-z0-9])?$/.test(address);
 }
 
@@ -112,15 +112,15 @@ export function problemKey(problem: Pick<Problem, "code" | "where" | "subject">)
 }
 
 /** What a receiver has to be told now. */
-export interface News {
+export interface PendingNotifications {
   began: Alert[];
   /** They last, and it is time to say so again. */
   lasting: Alert[];
   ended: Alert[];
 }
 
-export function newsFor(receiver: Receiver, alerts: Iterable<Alert>, nowMs: number): News {
-  const news: News = { began: [], lasting: [], ended: [] };
+export function getPendingNotifications(receiver: Receiver, alerts: Iterable<Alert>, nowMs: number): PendingNotifications {
+  const news: PendingNotifications = { began: [], lasting: [], ended: [] };
   if ((receiver.pausedUntilMs ?? 0) > nowMs) return news;
   for (const alert of alerts) {
     const told = Object.hasOwn(alert.told, receiver.name) ? alert.told[receiver.name] : undefined;
@@ -134,4 +134,5 @@ export function newsFor(receiver: Receiver, alerts: Iterable<Alert>, nowMs: numb
   return news;
 }
 
-export const isNews = ({ began, lasting, ended }: News): boolean => began.length + lasting.length + ended.length > 0;
+export const hasNotifications = ({ began, lasting, ended }: PendingNotifications): boolean =>
+  began.length + lasting.length + ended.length > 0;

@@ -8,23 +8,23 @@ import type { Proof } from "./proof.ts";
 import type { Claim, Vm } from "./vm.ts";
 
 /** A VM that no node has the right to run. */
-export type Unclaimed = Vm & { claim: null };
+export type UnclaimedVm = Vm & { claim: null };
 
-export function isUnclaimed(vm: Vm): vm is Unclaimed {
+export function isUnclaimed(vm: Vm): vm is UnclaimedVm {
   return vm.claim === null;
 }
 
-export function giveClaim(vm: Unclaimed, claim: Claim): Vm {
+export function grantClaim(vm: UnclaimedVm, claim: Claim): Vm {
   return { ...vm, claim, generation: claim.generation };
 }
 
 /** Ends the VM's claim. A proof about another node than the holder is a bug of the caller. */
-export function endClaim(vm: Vm, proof: Proof): Unclaimed {
+export function endClaim(vm: Vm, proof: Proof): UnclaimedVm {
   assert(vm.claim === null || vm.claim.nodeId === proof.nodeId, `vm ${vm.id}: a ${proof.kind} of ${proof.nodeId} ends no claim of another`);
   return { ...vm, claim: null };
 }
 
 /** The proof by which the holder confirms that nothing of the VM runs any more. */
-export function releaseOf(claim: Claim): Proof & { kind: "release" } {
+export function releaseProof(claim: Claim): Proof & { kind: "release" } {
   return { kind: "release", nodeId: claim.nodeId, generation: claim.generation };
 }

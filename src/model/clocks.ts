@@ -10,21 +10,21 @@ export interface NodeClock {
   boundMs: number;
 }
 
-const WORTH_TELLING_MS = 2_000;
-const SEVERE_MS = 60_000;
+const SKEW_WARNING_MS = 2_000;
+const SKEW_CRITICAL_MS = 60_000;
 
 /** How far most clocks are ahead of the asker's, ms: the median of all clocks, the asker's own among them. */
-export function commonAheadMs(clocks: readonly NodeClock[]): number {
+export function medianOffsetMs(clocks: readonly NodeClock[]): number {
   const sorted = clocks.map(({ aheadMs }) => aheadMs).toSorted((a, b) => a - b);
   return sorted[Math.floor((sorted.length - 1) / 2)] ?? 0;
 }
 
 export function clockFindings(clocks: readonly NodeClock[]): Finding[] {
-  const common = commonAheadMs(clocks);
+  const common = medianOffsetMs(clocks);
   return clocks.flatMap(({ node, aheadMs, boundMs }): Finding[] => {
     const offMs = aheadMs - common;
     const size = Math.abs(offMs);
-    if (size <= WORTH_TELLING_MS + boundMs) return [];
+    if (size <= SKEW_WARNING_MS + boundMs) return [];
     const unit = size >= 3_600_000 ? 60_000 : 1_000;
     // With only two clocks nobody knows which one is right.
     const others =
@@ -32,7 +32,7 @@ export function clockFindings(clocks: readonly NodeClock[]): Finding[] {
     return [
       {
         code: "clock",
-        severity: size >= SEVERE_MS ? "error" : "warning",
+        severity: size >= SKEW_CRITICAL_MS ? "error" : "warning",
         where: node,
         subject: "its clock",
         about: { kind: "node", name: node },

@@ -24,7 +24,7 @@ export interface Cluster {
   formerCa?: string;
   /** Absent: an older program wrote the state, and its secrets are in clear text. */
   keyring?: Keyring;
-  /** Some settings are here only if somebody set them. Read them through `allSettings`. */
+  /** Some settings are here only if somebody set them. Read them through `resolveSettings`. */
   settings: Settings;
   /** Settings of single vdcs, by vdc name. `settings` applies to what is missing here. */
   vdcSettings?: Record<string, VdcSettings>;
@@ -78,7 +78,7 @@ export const GENERATIONS_PER_CLUSTER_GENERATION = 2 ** 32;
  * How far one recover can raise the cluster generation. Revisions begin at 2^36 times the generation. So a cluster can be recovered some 250 times
  * before they exceed the whole numbers that JSON can keep.
  */
-const GENERATION_STEP = 1_000;
+const MAX_GENERATION_STEP = 1_000;
 
 /**
  * The generation in which a cluster goes on after a recover or restore. Two operators who do not know of each other may each go on with a part of
@@ -86,5 +86,5 @@ const GENERATION_STEP = 1_000;
  * generation also depends on `who` goes on. The nodes of the lower one are then told that they were left out.
  */
 export function nextGeneration(last: number, who: string): number {
-  return last + 1 + (hash32(`${last} ${who}`) % GENERATION_STEP);
+  return last + 1 + (hash32(`${last} ${who}`) % MAX_GENERATION_STEP);
 }

@@ -1,13 +1,13 @@
 /** Compares what a definition asks for with what the cluster has. Faults that no waiting can cure are reported when the VM is created. */
 import type { Violation } from "../base/errors.ts";
 import { didYouMean } from "../base/suggest.ts";
-import { fits, limitsOf } from "./placement/capacity.ts";
+import { fits, getNodeLimits } from "./placement/capacity.ts";
 import { splitReference } from "./definition.ts";
-import { namesIn, printFault, splitOpen } from "./expression/check.ts";
-import { bridgeOf } from "./network/bridge.ts";
-import { networkNamed, whyNotLeased } from "./network/network.ts";
+import { listIdentifiers, formatExpressionError, parseDynamicName } from "./expression/check.ts";
+import { networkBridgeName } from "./network/bridge.ts";
+import { findNetworkByName, checkLeasable } from "./network/network.ts";
 import type { Node } from "./node.ts";
-import { settingsOf } from "./placement/placement.ts";
+import { getSettings } from "./placement/placement.ts";
 import type { Settings } from "./settings.ts";
 import type { View } from "./view.ts";
 import type { VmDefinition } from "./vm.ts";
@@ -16,19 +16,19 @@ import type { VmDefinition } from "./vm.ts";
  * Finds the faults of definitions against the view: unknown pools, and requests for more than any node could give even if it were empty. `onlyNode`
  * is the node that was asked for by name, if there was one. The nodes are read once for all definitions of a batch.
  */
-export function faultsInView(view: View, onlyNode: Node | null): (definition: VmDefinition) => Violation[] {
-  const offer = offerOf(view, onlyNode);
+export function createViewValidator(view: View, onlyNode: Node | null): (definition: VmDefinition) => Violation[] {
+  const offer = computeMaxCapacity(view, onlyNode);
   return (definition) => [
-    ...unknownPools(definition, view),
-    ...unknownNetworks(definition, view),
-    ...unknownVdc(definition, view),
-    ...unknownProbes(definition, view),
-    ...(offer === null ? [] : [...tooMuch(definition, offer), ...wrongArch(definition, offer)]),
+    ...validatePoolRefs(definition, view),
+    ...validateNetworkRefs(definition, view),
+    ...validateVdcRef(definition, view),
+    ...validateProbeRefs(definition, view),
+    ...(offer === null ? [] : [...validateSize(definition, offer), ...validateArch(definition, offer)]),
   ];
 }
 
 /** The most that the nodes could give to one VM. */
-interface Offer {
+interface MaxCapacity {
   nodes: number;
   settings: Settings;
   largest: { node: Node; memoryMib: number };
@@ -38,11 +38,11 @@ interface Offer {
 }
 
 /** Null if it cannot be said what is impossible: there is no node, or one has not reported yet what it has. */
-function offerOf(view: View, onlyNode: Node | null): Offer | null {
-  const nodes = onlyNode === null ? [...view.nodes.values()].filter(couldReturn) : [onlyNode];
+function computeMaxCapacity(view: View, onlyNode: Node | null): MaxCapacity | null {
+  const nodes = onlyNode === null ? [...view.nodes.values()].filter(canRejoin) : [onlyNode];
   if (nodes.length === 0 || nodes.some((node) => node.info === null)) return null;
-  const settings = settingsOf(view);
-  const limits = nodes.map((node) => ({ node, ...limitsOf(node, settings) }));
+  const settings = getSettings(view);
+  const limits = nodes.map((node) => ({ node, ...getNodeLimits(node, settings) }));
   return {
     nodes: nodes.length,
     settings,
@@ -52,11 +52,11 @@ function offerOf(view: View, onlyNode: Node | null): Offer | null {
   };
 }
 
-function couldReturn(node: Node): boolean {
+function canRejoin(node: Node): boolean {
   return node.state !== "removed";
 }
 
-function unknownPools(definition: VmDefinition, view: View): Violation[] {
+function validatePoolRefs(definition: VmDefinition, view: View): Violation[] {
   const faults: Violation[] = [];
   const need = (field: string, pool: string | undefined): void => {
     if (pool === undefined || view.poolIdByName.has(pool)) return;
@@ -77,17 +77,17 @@ function unknownPools(definition: VmDefinition, view: View): Violation[] {
 }
 
 /** Networks that are not there, and addresses that a VM cannot have in them. */
-function unknownNetworks({ nics }: VmDefinition, view: View): Violation[] {
+function validateNetworkRefs({ nics }: VmDefinition, view: View): Violation[] {
   return nics.flatMap(({ network: name, ip, bridge }, i) => {
     if (name === undefined) return [];
-    const network = networkNamed(view, name);
+    const network = findNetworkByName(view, name);
     if (network === null) {
       const names = [...view.networkIdByName.keys()].toSorted();
       const known = names.length === 0 ? "there is none yet: roost network create" : `known: ${names.slice(0, 20).join(", ")}`;
       return [{ field: `nics[${i}].network`, message: `no network is named ${JSON.stringify(name)}${didYouMean(name, names)}; ${known}` }];
     }
-    const why = ip === undefined ? null : whyNotLeased(network, ip);
-    const own = bridgeOf(network);
+    const why = ip === undefined ? null : checkLeasable(network, ip);
+    const own = networkBridgeName(network);
     return [
       ...(why === null ? [] : [{ field: `nics[${i}].ip`, message: why }]),
       ...(bridge === "" || bridge === own
@@ -97,7 +97,7 @@ function unknownNetworks({ nics }: VmDefinition, view: View): Violation[] {
   });
 }
 
-function unknownVdc({ vdc }: VmDefinition, view: View): Violation[] {
+function validateVdcRef({ vdc }: VmDefinition, view: View): Violation[] {
   if (vdc === undefined || view.vdcs.has(vdc)) return [];
   const names = [...view.vdcs.keys()].toSorted();
   return [
@@ -109,15 +109,15 @@ function unknownVdc({ vdc }: VmDefinition, view: View): Violation[] {
 }
 
 /** Finds misspelt names of probe values, which would keep the VM pending for ever. The values of nodes that are away count too. */
-function unknownProbes(definition: VmDefinition, view: View): Violation[] {
+function validateProbeRefs(definition: VmDefinition, view: View): Violation[] {
   const faults: Violation[] = [];
   // Collect the known names only if a definition uses a probe value. Most do not, and a batch has hundreds of definitions.
   let known: Set<string> | null = null;
   for (const field of ["requirements", "rank"] as const) {
     const text = definition[field] ?? "";
     if (text === "") continue;
-    for (const { name, at } of namesIn(text)) {
-      const open = splitOpen(name);
+    for (const { name, at } of listIdentifiers(text)) {
+      const open = parseDynamicName(name);
       if (open?.of !== "probe") continue;
       known ??= new Set([...view.nodes.values()].flatMap((node) => Object.keys(node.info?.values ?? {})));
       if (known.has(open.key)) continue;
@@ -125,14 +125,14 @@ function unknownProbes(definition: VmDefinition, view: View): Violation[] {
       const there = names.length === 0 ? "no node has a probe that prints anything" : `there are ${names.slice(0, 20).join(", ")}`;
       faults.push({
         field,
-        message: printFault(text, { at, message: `no node's probes print ${open.key}${didYouMean(open.key, names)}; ${there}` }),
+        message: formatExpressionError(text, { at, message: `no node's probes print ${open.key}${didYouMean(open.key, names)}; ${there}` }),
       });
     }
   }
   return faults;
 }
 
-function tooMuch({ memoryMib, cpus }: VmDefinition, { nodes, settings, largest, widest }: Offer): Violation[] {
+function validateSize({ memoryMib, cpus }: VmDefinition, { nodes, settings, largest, widest }: MaxCapacity): Violation[] {
   const faults: Violation[] = [];
   const where = (node: Node): string => (nodes === 1 ? `node ${node.name} has` : `the largest node, ${node.name}, has`);
   if (!fits(0, memoryMib, largest.memoryMib)) {
@@ -151,6 +151,6 @@ function tooMuch({ memoryMib, cpus }: VmDefinition, { nodes, settings, largest, 
   return faults;
 }
 
-function wrongArch({ arch }: VmDefinition, { archs }: Offer): Violation[] {
+function validateArch({ arch }: VmDefinition, { archs }: MaxCapacity): Violation[] {
   return archs.includes(arch) ? [] : [{ field: "arch", message: `no node is ${arch}; there are ${archs.join(", ")}` }];
 }

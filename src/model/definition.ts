@@ -2,22 +2,22 @@
  * Checks a VM definition (VM-1, VM-5). From what a user wrote it makes the complete VmDefinition with its defaults, or it returns every fault,
  * field by field. Pure. definition-view.ts checks whether pools and nodes exist.
  */
-import { HARDENED_LEVEL } from "./feature-level.ts";
+import { LEVEL_5 } from "./feature-level.ts";
 import type { ReceivedDefinition } from "../base/definition.ts";
 import type { Violation } from "../base/errors.ts";
-import { isPlain } from "../base/plain-text.ts";
-import { keyOf } from "../base/shape.ts";
+import { isPrintable } from "../base/plain-text.ts";
+import { toYamlKey } from "../base/shape.ts";
 import { KNOWN_IMAGES } from "../base/known-images.ts";
 import { didYouMean } from "../base/suggest.ts";
 import { hash32 } from "./hash.ts";
 import { DEFAULT_POOL } from "./storage/pool.ts";
-import { checkRank, checkRequirements, printFault } from "./expression/check.ts";
+import { checkRank, checkRequirements, formatExpressionError } from "./expression/check.ts";
 import { isUnicastMac } from "./mac.ts";
 import { isPcMachineType, isQ35, LATEST_MACHINE_TYPE } from "./machine.ts";
-import { checkGuestContext, contextOf } from "./guest-context.ts";
+import { validateGuestContext, contextOrDefault } from "./guest-context.ts";
 import { parseIp } from "./network/address.ts";
 import { isBridgeName, isNetworkBridge } from "./network/bridge.ts";
-import { nvramsOf } from "./storage/nvram.ts";
+import { listNvramDisks } from "./storage/nvram.ts";
 import type { Volume } from "./storage/volume.ts";
 import { DEFAULT_VDC, VM_CHOICES, VM_LIMITS } from "./vm.ts";
 import type { BootDefinition, ContextDefinition, CpuDefinition, DiskDefinition, HaDefinition, NicDefinition, VmDefinition } from "./vm.ts";
@@ -34,18 +34,18 @@ export interface DefinitionContext {
   /** What the disks of each image are copied from, `POOL/FILE` by name; absent: there are no images. */
   images?: ReadonlyMap<string, string>;
   /** Targets of disks that the VM has lost, and whose data are still there. Disks without a target get others. Absent: none. */
-  keptTargets?: readonly string[];
+  existingTargets?: readonly string[];
   /** Finds a volume by its id or `POOL/FILE`. Absent: the disks that name one are complete already. */
   findVolume?: (text: string) => Volume | undefined;
 }
 
 /** `partial` has everything that was valid, and something legal for the rest. Use it only to find more faults. */
-export type Checked = { ok: true; definition: VmDefinition } | { ok: false; violations: Violation[]; partial: VmDefinition };
+export type DefinitionResult = { ok: true; definition: VmDefinition } | { ok: false; violations: Violation[]; partial: VmDefinition };
 
 const ARCHS = ["x86_64", "aarch64", "riscv64", "ppc64le", "s390x"] as const;
 
 /** Such as `Skylake-Server-noTSX-IBRS`, `sse4.1`, `xsaveerptr`. */
-const CPU_WORD = /^[A-Za-z0-9][A-Za-z0-9._+-]{0,63}$/;
+const CPU_NAME_PATTERN = /^[A-Za-z0-9][A-Za-z0-9._+-]{0,63}$/;
 const MIN_MEMORY_MIB = 16;
 const MAX_CMDLINE = 2_048;
 export const MAX_DISK_BYTES = 2 ** 50;
@@ -58,7 +58,7 @@ interface FieldRule<Field extends keyof VmDefinition> {
    * Checks what was said, and returns what the row keeps: a default if nothing was said, or undefined for no field at all, so that older definitions
    * keep the same bytes. `key` is the field's name as people write it.
    */
-  check: (said: ReceivedDefinition[Field], key: string, faults: Faults, context: DefinitionContext) => VmDefinition[Field];
+  check: (said: ReceivedDefinition[Field], key: string, faults: Validator, context: DefinitionContext) => VmDefinition[Field];
   /**
    * True: a change holds at once for a VM that runs. False: the VM gets it at its next start. A function, where a part of the field can change at
    * once: returns what the VM has until then.
@@ -71,11 +71,11 @@ interface FieldRule<Field extends keyof VmDefinition> {
 /** Every field of a definition. The compiler asks for a line for each field of the API's message. */
 const FIELDS: { readonly [Field in Exclude<keyof ReceivedDefinition, "noNics">]: FieldRule<Field> } = {
   name: { live: true, check: (said, key, faults) => faults.name(key, said) },
-  description: { live: true, check: checkDescription },
+  description: { live: true, check: validateDescription },
   cpus: { live: false, check: (said, key, faults) => faults.integer(key, said, 1, VM_LIMITS.cpus, "a number of CPUs") },
   sockets: {
     live: false,
-    level: HARDENED_LEVEL,
+    level: LEVEL_5,
     check: (said, key, faults) => (said === 0 ? undefined : faults.integer(key, said, 1, VM_LIMITS.cpus, "a number of sockets")),
   },
   memoryMib: {
@@ -83,11 +83,11 @@ const FIELDS: { readonly [Field in Exclude<keyof ReceivedDefinition, "noNics">]:
     check: (said, key, faults) => faults.integer(key, said, MIN_MEMORY_MIB, VM_LIMITS.memoryMib, "an amount of memory in MiB"),
   },
   arch: { live: false, check: (said, key, faults, context) => faults.choice(key, said, ARCHS, context.arch) },
-  boot: { live: false, check: checkBoot },
-  disks: { live: false, check: checkDisks },
-  nics: { live: false, check: checkNics },
-  context: { live: false, check: checkContext },
-  labels: { live: true, check: checkLabels },
+  boot: { live: false, check: validateBoot },
+  disks: { live: false, check: validateDisks },
+  nics: { live: false, check: validateNics },
+  context: { live: false, check: validateContext },
+  labels: { live: true, check: validateLabelsField },
   vdc: { live: true, check: (said, key, faults) => (said === "" || said === DEFAULT_VDC ? undefined : faults.name(key, said)) },
   partition: { live: true, check: (said, key, faults) => (said === "" ? undefined : faults.name(key, said)) },
   requirements: { live: true, check: (said, key, faults) => faults.expression(key, said, checkRequirements) },
@@ -96,7 +96,7 @@ const FIELDS: { readonly [Field in Exclude<keyof ReceivedDefinition, "noNics">]:
     live: false,
     check: (said, key, faults) => (said === null ? undefined : { numa: faults.choice(`${key}.numa`, said.numa, VM_CHOICES.numa, "any") }),
   },
-  cpu: { live: false, check: checkCpu },
+  cpu: { live: false, check: validateCpu },
   bootOrder: { live: false, check: (said) => (said.length === 0 ? undefined : [...new Set(said)]) },
   clock: {
     live: false,
@@ -109,7 +109,7 @@ const FIELDS: { readonly [Field in Exclude<keyof ReceivedDefinition, "noNics">]:
       return firmware === "bios" ? undefined : firmware;
     },
   },
-  machineType: { live: false, level: HARDENED_LEVEL, check: (said) => (said === "" ? undefined : said) },
+  machineType: { live: false, level: LEVEL_5, check: (said) => (said === "" ? undefined : said) },
   tpm: { live: false, check: (said) => said || undefined },
   os: {
     live: false,
@@ -118,7 +118,7 @@ const FIELDS: { readonly [Field in Exclude<keyof ReceivedDefinition, "noNics">]:
   watchdog: { live: false, check: (said) => said || undefined },
   restart: { live: true, check: (said, key, faults) => faults.choice(key, said, VM_CHOICES.restart, "on-failure") },
   // Whether the VM has a deadline is promised to its node's keeper, and holds until the VM ends there (HA-1).
-  ha: { live: (running, { priority }) => ({ ...running, priority }), check: checkHa },
+  ha: { live: (running, { priority }) => ({ ...running, priority }), check: validateHa },
   protected: { live: true, check: (said) => said || undefined },
 };
 
@@ -131,17 +131,17 @@ interface AnyRule {
 const RULES: readonly (readonly [field: string, rule: AnyRule])[] = Object.entries(FIELDS);
 
 /** Checks everything before it returns, so that a user sees all faults at once. Field names are those of the YAML form. */
-export function checkDefinition(input: ReceivedDefinition, context: DefinitionContext): Checked {
-  const faults = new Faults();
+export function validateDefinition(input: ReceivedDefinition, context: DefinitionContext): DefinitionResult {
+  const faults = new Validator();
   const row: Record<string, unknown> = {};
-  const said = { ...input, nics: nicsOf(input, context), context: contextOf(input) };
+  const said = { ...input, nics: nicsOrDefault(input, context), context: contextOrDefault(input) };
   for (const [field, { check }] of RULES) {
-    const kept = check(...([said[field as keyof ReceivedDefinition], keyOf(field), faults, context] as never[]));
+    const kept = check(...([said[field as keyof ReceivedDefinition], toYamlKey(field), faults, context] as never[]));
     if (kept !== undefined) row[field] = kept;
   }
   // FIELDS has a rule for each field, which returns what the row has there.
   const definition = row as unknown as VmDefinition;
-  checkMachine(definition, faults);
+  validateMachine(definition, faults);
   const bytes = definitionBytes(definition);
   if (faults.all.length === 0 && bytes > VM_LIMITS.definitionBytes)
     faults.add(
@@ -152,17 +152,17 @@ export function checkDefinition(input: ReceivedDefinition, context: DefinitionCo
 }
 
 /** The fields that a definition has and that came after the oldest level, as people write their names. */
-export function laterFields(definition: VmDefinition): { key: string; level: number }[] {
+export function listGatedFields(definition: VmDefinition): { key: string; level: number }[] {
   return [
     ...RULES.flatMap(([field, { level }]) =>
-      level !== undefined && Object.hasOwn(definition, field) ? [{ key: keyOf(field), level }] : [],
+      level !== undefined && Object.hasOwn(definition, field) ? [{ key: toYamlKey(field), level }] : [],
     ),
     ...(definition.disks.some(({ volumeId }) => volumeId !== undefined) ? [{ key: "disks.volume-id", level: 5 }] : []),
   ];
 }
 
 /** What a VM that runs has after a change: the new value where it can take that at once, and elsewhere the old one until its next start. */
-export function takenAtOnce(running: VmDefinition, wanted: VmDefinition): VmDefinition {
+export function applyLiveFields(running: VmDefinition, wanted: VmDefinition): VmDefinition {
   const row: Record<string, unknown> = {};
   for (const [name, { live }] of RULES) {
     const field = name as keyof VmDefinition;
@@ -174,13 +174,13 @@ export function takenAtOnce(running: VmDefinition, wanted: VmDefinition): VmDefi
 }
 
 /** The fields in which two definitions differ, as people write their names. */
-export function differences(before: VmDefinition, after: VmDefinition): string[] {
+export function diffDefinitions(before: VmDefinition, after: VmDefinition): string[] {
   const has = (definition: VmDefinition, field: string): unknown => definition[field as keyof VmDefinition] ?? null;
-  return RULES.filter(([field]) => !isSame(has(before, field), has(after, field))).map(([field]) => keyOf(field));
+  return RULES.filter(([field]) => !isDeepEqual(has(before, field), has(after, field))).map(([field]) => toYamlKey(field));
 }
 
 /** Compares parts of definitions. The order of keys says nothing. */
-export function isSame(a: unknown, b: unknown): boolean {
+export function isDeepEqual(a: unknown, b: unknown): boolean {
   if (a === b) return true;
   const sorted = (_key: string, part: unknown): unknown =>
     typeof part === "object" && part !== null && !Array.isArray(part)
@@ -198,7 +198,7 @@ export function definitionBytes(definition: VmDefinition | undefined): number {
  * True for a name that is also a DNS label (RFC 1123): lower-case letters, digits, and dashes inside. It must not look like an id. Ids are names in
  * node certificates, and a row that is called like another row's id could never be found.
  */
-export function isName(text: string): boolean {
+export function isValidName(text: string): boolean {
   return text.length <= VM_LIMITS.nameLength && /^[a-z0-9](?:[a-z0-9-]*[a-z0-9])?$/.test(text) && !isUuid(text);
 }
 
@@ -217,10 +217,10 @@ export function splitReference(reference: string): { pool: string; file: string 
   const parts = file.split("/");
   // The same rule as in the storage drivers: no leading dot, and nothing that QEMU reads as a protocol or an option.
   const good = parts.length <= 4 && parts.every((part) => /^[A-Za-z0-9_][A-Za-z0-9._+@=-]{0,199}$/.test(part));
-  return isName(pool) && good ? { pool, file } : null;
+  return isValidName(pool) && good ? { pool, file } : null;
 }
 
-class Faults {
+class Validator {
   readonly all: Violation[] = [];
 
   add(field: string, message: string): void {
@@ -228,7 +228,7 @@ class Faults {
   }
 
   name(field: string, value: string): string {
-    if (!isName(value)) this.add(field, `expected ${NAME_RULE}${value === "" ? "" : `, not ${quote(value)}`}`);
+    if (!isValidName(value)) this.add(field, `expected ${NAME_RULE}${value === "" ? "" : `, not ${quote(value)}`}`);
     return value;
   }
 
@@ -260,7 +260,7 @@ class Faults {
     if (value === "") return undefined;
     const checked = check(value);
     if (checked.ok) return value;
-    this.add(field, printFault(value, checked.fault));
+    this.add(field, formatExpressionError(value, checked.fault));
     return undefined;
   }
 }
@@ -270,40 +270,40 @@ function quote(value: string): string {
 }
 
 /** Characters that nobody sees are refused for all texts of a request, before anything is looked at here. */
-function checkDescription(said: string, key: string, faults: Faults): string | undefined {
+function validateDescription(said: string, key: string, faults: Validator): string | undefined {
   const { descriptionLength } = VM_LIMITS;
   if (said.length > descriptionLength) faults.add(key, `expected at most ${descriptionLength} characters, not ${said.length}`);
   return said === "" ? undefined : said;
 }
 
-function checkCpu(cpu: ReceivedDefinition["cpu"], key: string, faults: Faults): CpuDefinition | undefined {
+function validateCpu(cpu: ReceivedDefinition["cpu"], key: string, faults: Validator): CpuDefinition | undefined {
   if (cpu === null) return undefined;
   const { model, features } = cpu;
-  if (model !== "" && !CPU_WORD.test(model))
+  if (model !== "" && !CPU_NAME_PATTERN.test(model))
     faults.add(`${key}.model`, `expected a CPU model as libvirt names it, or host, not ${quote(model)}`);
   if (features.length > VM_LIMITS.cpuFeatures)
     faults.add(`${key}.features`, `expected at most ${VM_LIMITS.cpuFeatures} features, not ${features.length}`);
   features.forEach((feature, i) => {
-    if (!CPU_WORD.test(feature))
+    if (!CPU_NAME_PATTERN.test(feature))
       faults.add(`${key}.features[${i}]`, `expected a CPU feature as libvirt names it, such as avx2, not ${quote(feature)}`);
   });
   if (model === "" && features.length === 0) return undefined;
   return { model: model === "" ? null : model, features: [...new Set(features)].toSorted() };
 }
 
-function checkBoot(boot: ReceivedDefinition["boot"], key: string, faults: Faults): BootDefinition | null {
+function validateBoot(boot: ReceivedDefinition["boot"], key: string, faults: Validator): BootDefinition | null {
   if (boot === null) return null;
   const { kernel, initrd, cmdline } = boot;
   if (kernel === "") faults.add(`${key}.kernel`, "expected POOL/FILE of a kernel; leave out boot to boot from the first disk");
   else faults.reference(`${key}.kernel`, kernel);
   if (initrd !== "") faults.reference(`${key}.initrd`, initrd);
   if (cmdline.length > MAX_CMDLINE) faults.add(`${key}.cmdline`, `expected at most ${MAX_CMDLINE} characters, not ${cmdline.length}`);
-  if (!isPlain(cmdline)) faults.add(`${key}.cmdline`, "expected one line without control characters");
+  if (!isPrintable(cmdline)) faults.add(`${key}.cmdline`, "expected one line without control characters");
   return { kernel, initrd: initrd === "" ? null : initrd, cmdline };
 }
 
 /** Whether the VM can have its boot order, firmware and TPM, with everything else that it has. */
-function checkMachine(definition: VmDefinition, faults: Faults): void {
+function validateMachine(definition: VmDefinition, faults: Validator): void {
   const { arch, boot, bootOrder, disks, firmware, cpus, sockets = 1, machineType = LATEST_MACHINE_TYPE } = definition;
   if (cpus % sockets !== 0) faults.add("sockets", `expected a number that divides cpus (${cpus}), not ${sockets}`);
   if (machineType !== LATEST_MACHINE_TYPE) {
@@ -321,7 +321,7 @@ function checkMachine(definition: VmDefinition, faults: Faults): void {
   for (const field of ["firmware", "tpm"] as const) {
     if (definition[field] === undefined) continue;
     if (arch !== "x86_64") faults.add(field, `cannot be given to a VM for ${arch}: only x86_64 has it`);
-    if (nvramsOf(definition).length === 0)
+    if (listNvramDisks(definition).length === 0)
       faults.add(field, "needs a disk that is the VM's own, because its state is kept in the same pool");
   }
   if (firmware === undefined) return;
@@ -331,13 +331,13 @@ function checkMachine(definition: VmDefinition, faults: Faults): void {
   });
 }
 
-function checkDisks(disks: ReceivedDefinition["disks"], key: string, faults: Faults, context: DefinitionContext): DiskDefinition[] {
+function validateDisks(disks: ReceivedDefinition["disks"], key: string, faults: Validator, context: DefinitionContext): DiskDefinition[] {
   if (disks.length > VM_LIMITS.disks) faults.add(key, `expected at most ${VM_LIMITS.disks} disks, not ${disks.length}`);
   const taken = new Map<string, number>();
   disks.forEach((disk, i) => {
     if (disk.target === "") return;
     const bus = VM_CHOICES.diskBus.find((one) => one === disk.bus) ?? (disk.device === "cdrom" ? "sata" : "virtio");
-    for (const name of new Set([disk.target, onBus(bus, disk.target)])) {
+    for (const name of new Set([disk.target, targetOnBus(bus, disk.target)])) {
       const other = taken.get(name);
       if (other === undefined) taken.set(name, i);
       else if (disks[other]?.target === disk.target)
@@ -345,22 +345,22 @@ function checkDisks(disks: ReceivedDefinition["disks"], key: string, faults: Fau
       else faults.add(`${key}[${i}].target`, `expected another letter: ${key}[${other}] has this place on bus ${bus}`);
     }
   });
-  for (const target of context.keptTargets ?? []) if (!taken.has(target)) taken.set(target, -1);
+  for (const target of context.existingTargets ?? []) if (!taken.has(target)) taken.set(target, -1);
   return disks.map((disk, i) => {
-    const from = withSource(withVolume(disk, `${key}[${i}]`, faults, context), `${key}[${i}]`, faults, context);
+    const from = resolveDiskSource(resolveDiskVolume(disk, `${key}[${i}]`, faults, context), `${key}[${i}]`, faults, context);
     // The copy of an image stays beside the image, unless there is a pool in which HA protects it.
-    const takesUsual = from.source === "" || (isCopyOfImage(disk) && context.pool !== DEFAULT_POOL);
+    const takesUsual = from.source === "" || (isImageCopy(disk) && context.pool !== DEFAULT_POOL);
     const pool = from.pool === "" && takesUsual ? (context.pool ?? "") : from.pool;
-    return checkDisk({ ...from, pool }, `${key}[${i}]`, taken, faults);
+    return validateDisk({ ...from, pool }, `${key}[${i}]`, taken, faults);
   });
 }
 
-export function isCopyOfImage({ image, device, clone }: ReceivedDisk): boolean {
+export function isImageCopy({ image, device, clone }: DiskInput): boolean {
   return image !== "" && device !== "cdrom" && clone !== false;
 }
 
 /** A disk that attaches an existing volume takes what it leaves out from the volume's row. */
-function withVolume(disk: ReceivedDisk, field: string, faults: Faults, { vmId, findVolume }: DefinitionContext): ReceivedDisk {
+function resolveDiskVolume(disk: DiskInput, field: string, faults: Validator, { vmId, findVolume }: DefinitionContext): DiskInput {
   if (disk.volumeId === "" || findVolume === undefined) return disk;
   const volume = findVolume(disk.volumeId);
   if (volume === undefined) {
@@ -374,7 +374,7 @@ function withVolume(disk: ReceivedDisk, field: string, faults: Faults, { vmId, f
 }
 
 /** An image is another name for the source. */
-function withSource(disk: ReceivedDisk, field: string, faults: Faults, { images = new Map() }: DefinitionContext): ReceivedDisk {
+function resolveDiskSource(disk: DiskInput, field: string, faults: Validator, { images = new Map() }: DefinitionContext): DiskInput {
   if (disk.image === "") return disk;
   if (disk.source !== "") faults.add(`${field}.image`, "expected either an image or a source");
   const source = images.get(disk.image);
@@ -389,14 +389,14 @@ function withSource(disk: ReceivedDisk, field: string, faults: Faults, { images 
   return { ...disk, source: [...images.values()][0] ?? "default/unknown" };
 }
 
-function checkDisk(disk: ReceivedDisk, field: string, taken: Map<string, number>, faults: Faults): DiskDefinition {
+function validateDisk(disk: DiskInput, field: string, taken: Map<string, number>, faults: Validator): DiskDefinition {
   const device = faults.choice(`${field}.device`, disk.device, VM_CHOICES.diskDevice, "disk");
   const cdrom = device === "cdrom";
   const { source, sizeBytes: size } = disk;
   if (source !== "") faults.reference(`${field}.source`, source);
   const pool = disk.pool !== "" ? disk.pool : (splitReference(source)?.pool ?? "");
   if (pool === "") faults.add(`${field}.pool`, "expected the name of a pool");
-  else if (!isName(pool)) faults.add(`${field}.pool`, `expected the name of a pool, not ${quote(pool)}`);
+  else if (!isValidName(pool)) faults.add(`${field}.pool`, `expected the name of a pool, not ${quote(pool)}`);
   // A read-only medium needs no copy of its own.
   const clone = disk.clone ?? !cdrom;
   if (source === "" && cdrom) faults.add(`${field}.source`, "expected POOL/FILE of an image; a cdrom cannot be empty");
@@ -427,7 +427,7 @@ function checkDisk(disk: ReceivedDisk, field: string, taken: Map<string, number>
     sizeBytes: size === 0 ? null : size,
     clone,
     format,
-    target: checkTarget(disk.target, bus, `${field}.target`, taken, faults),
+    target: validateTarget(disk.target, bus, `${field}.target`, taken, faults),
     bus,
     device,
     readonly: cdrom || disk.readonly,
@@ -440,11 +440,11 @@ function checkDisk(disk: ReceivedDisk, field: string, taken: Map<string, number>
  * The place that a disk takes on the bus, as the target that it would have there from the beginning. A disk keeps its target when its bus changes,
  * because its data are found by that.
  */
-function onBus(bus: DiskDefinition["bus"], target: string): string {
+function targetOnBus(bus: DiskDefinition["bus"], target: string): string {
   return TARGET_PREFIX[bus] + target.slice(2);
 }
 
-function checkTarget(target: string, bus: DiskDefinition["bus"], field: string, taken: Map<string, number>, faults: Faults): string {
+function validateTarget(target: string, bus: DiskDefinition["bus"], field: string, taken: Map<string, number>, faults: Validator): string {
   const prefix = TARGET_PREFIX[bus];
   if (target !== "") {
     if (!/^(?:vd|sd|hd)[a-z]$/.test(target)) faults.add(field, `expected a name such as ${prefix}a, not ${quote(target)}`);
@@ -460,32 +460,32 @@ function checkTarget(target: string, bus: DiskDefinition["bus"], field: string, 
   return `${prefix}a`;
 }
 
-function checkContext(said: ReceivedDefinition["context"], key: string, faults: Faults): ContextDefinition | undefined {
+function validateContext(said: ReceivedDefinition["context"], key: string, faults: Validator): ContextDefinition | undefined {
   if (said === null) return undefined;
-  const checked = checkGuestContext(said);
+  const checked = validateGuestContext(said);
   for (const { field, message } of checked.faults) faults.add(`${key}.${field}`, message);
   return checked.context;
 }
 
-type ReceivedDisk = ReceivedDefinition["disks"][number];
-type ReceivedNic = ReceivedDefinition["nics"][number];
+type DiskInput = ReceivedDefinition["disks"][number];
+type NicInput = ReceivedDefinition["nics"][number];
 
 /** Who says nothing gets one NIC, where there is a network for it. */
-function nicsOf({ nics, noNics }: ReceivedDefinition, { network = null }: DefinitionContext): ReceivedNic[] {
+function nicsOrDefault({ nics, noNics }: ReceivedDefinition, { network = null }: DefinitionContext): NicInput[] {
   return nics.length > 0 || noNics || network === null ? nics : [{ network, ip: "", bridge: "", mac: "", model: "", script: "" }];
 }
 
-function checkNics(nics: readonly ReceivedNic[], key: string, faults: Faults, context: DefinitionContext): NicDefinition[] {
+function validateNics(nics: readonly NicInput[], key: string, faults: Validator, context: DefinitionContext): NicDefinition[] {
   if (nics.length > VM_LIMITS.nics) faults.add(key, `expected at most ${VM_LIMITS.nics} nics, not ${nics.length}`);
   const seen = new Map<string, number>();
   return nics.map((nic, i) => {
-    const place = { ...checkNicPlace(nic, `${key}[${i}]`, faults, context), ...(nic.script === "" ? {} : { script: nic.script }) };
+    const place = { ...validateNicAttachment(nic, `${key}[${i}]`, faults, context), ...(nic.script === "" ? {} : { script: nic.script }) };
     if (nic.script !== "" && !isScriptName(nic.script))
       faults.add(`${key}[${i}].script`, `expected the name of a file in the nodes' folder nic-scripts, not ${quote(nic.script)}`);
     const model = faults.choice(`${key}[${i}].model`, nic.model, VM_CHOICES.nicModel, "virtio");
     // On a network it follows from the address.
     if (nic.mac === "" && place.network !== undefined) return { ...place, mac: "", model };
-    const mac = nic.mac === "" ? generatedMac(context.vmId, i) : nic.mac.toLowerCase();
+    const mac = nic.mac === "" ? generateMac(context.vmId, i) : nic.mac.toLowerCase();
     if (!isUnicastMac(mac)) faults.add(`${key}[${i}].mac`, `expected a unicast MAC address such as 52:54:00:12:34:56, not ${quote(mac)}`);
     const other = seen.get(mac);
     if (other !== undefined) faults.add(`${key}[${i}].mac`, `${quote(mac)} is the address of ${key}[${other}] already`);
@@ -500,15 +500,15 @@ export function isScriptName(name: string): boolean {
 }
 
 /** On a virtual network, perhaps with an address in it, or on a bridge of the node. */
-function checkNicPlace(
-  { network: said, ip, bridge }: ReceivedNic,
+function validateNicAttachment(
+  { network: said, ip, bridge }: NicInput,
   field: string,
-  faults: Faults,
+  faults: Validator,
   context: DefinitionContext,
 ): Pick<NicDefinition, "network" | "ip" | "bridge"> {
   const network = said === "" && bridge === "" ? (context.network ?? "") : said;
   if (network !== "") {
-    if (!isName(network)) faults.add(`${field}.network`, `expected the name of a network, not ${quote(network)}`);
+    if (!isValidName(network)) faults.add(`${field}.network`, `expected the name of a network, not ${quote(network)}`);
     if (ip !== "" && parseIp(ip) === null) faults.add(`${field}.ip`, `expected an IPv4 address such as 10.0.0.7, not ${quote(ip)}`);
     return { network, ...(ip === "" ? {} : { ip }), bridge };
   }
@@ -522,7 +522,7 @@ function checkNicPlace(
 }
 
 /** A locally administered address with 40 bits from the VM's id. Among 10,000 VMs, two get the same one with a probability of 5·10⁻⁵. */
-export function generatedMac(vmId: string, index: number): string {
+export function generateMac(vmId: string, index: number): string {
   const low = hash32(`${vmId}/${index}`);
   const high = hash32(`${index}/${vmId}`) & 0xff;
   const hex = high.toString(16).padStart(2, "0") + low.toString(16).padStart(8, "0");
@@ -530,7 +530,7 @@ export function generatedMac(vmId: string, index: number): string {
 }
 
 /** Checks labels of VMs and of nodes: the same rules apply to both. */
-export function labelFaults(labels: Record<string, string>, field: string): Violation[] {
+export function validateLabels(labels: Record<string, string>, field: string): Violation[] {
   const faults: Violation[] = [];
   const entries = Object.entries(labels);
   if (entries.length > VM_LIMITS.labels)
@@ -542,20 +542,20 @@ export function labelFaults(labels: Record<string, string>, field: string): Viol
         message: "expected a key of 1 to 63 lower-case letters, digits, dots, slashes and dashes",
       });
     }
-    if (value.length > 255 || !isPlain(value)) {
+    if (value.length > 255 || !isPrintable(value)) {
       faults.push({ field: `${field}.${key.slice(0, 80)}`, message: "expected a value of at most 255 characters on one line" });
     }
   }
   return faults;
 }
 
-function checkLabels(said: Record<string, string>, key: string, faults: Faults): Record<string, string> {
-  faults.all.push(...labelFaults(said, key));
+function validateLabelsField(said: Record<string, string>, key: string, faults: Validator): Record<string, string> {
+  faults.all.push(...validateLabels(said, key));
   // Sort them, so that the same labels give the same bytes in the replicated state.
   return Object.fromEntries(Object.entries(said).toSorted(([a], [b]) => (a < b ? -1 : 1)));
 }
 
-function checkHa(said: ReceivedDefinition["ha"], key: string, faults: Faults): HaDefinition {
+function validateHa(said: ReceivedDefinition["ha"], key: string, faults: Validator): HaDefinition {
   const priority = said?.priority ?? 0;
   if (!Number.isSafeInteger(priority) || priority < 0 || priority > MAX_PRIORITY) {
     faults.add(`${key}.priority`, `expected a whole number from 0 to ${MAX_PRIORITY}, not ${priority}`);

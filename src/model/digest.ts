@@ -1,5 +1,5 @@
 /** Hashes of the replicated tables at one index, to compare all replicas (STA-1). */
-import { like, list, object, text, whole } from "../base/schema.ts";
+import { objectSchema, list, object, text, wholeNumber } from "../base/schema.ts";
 import type { View } from "./view.ts";
 
 /**
@@ -14,14 +14,14 @@ export interface TableDigest {
   ranges: { first: string; rows: number; hash: string }[];
 }
 
-export const tableDigestSchema = like<TableDigest>({
+export const tableDigestSchema = objectSchema<TableDigest>({
   table: text,
-  rows: whole,
+  rows: wholeNumber,
   hash: text,
-  ranges: list(object({ first: text, rows: whole, hash: text })),
+  ranges: list(object({ first: text, rows: wholeNumber, hash: text })),
 });
 
-export interface DigestAsked {
+export interface DigestRequest {
   kind: "asked";
   /** Index at which the tables are hashed. */
   revision: number;
@@ -29,7 +29,7 @@ export interface DigestAsked {
   why: string;
 }
 
-export interface DigestReported {
+export interface DigestReport {
   kind: "reported";
   nodeId: string;
   revision: number;
@@ -37,9 +37,9 @@ export interface DigestReported {
 }
 
 /** Key `asked` has the newest question. Every other key is a node's id and has that node's newest answer. */
-export type DigestRow = DigestAsked | DigestReported;
+export type DigestRow = DigestRequest | DigestReport;
 
-export interface Difference {
+export interface DigestMismatch {
   nodeId: string;
   table: string;
   /** First character of the first range of keys that differs. Empty if only the tables as a whole differ. */
@@ -49,7 +49,7 @@ export interface Difference {
 }
 
 /** Where two answers for the same index differ. Empty if they agree. */
-export function differences(report: DigestReported, other: DigestReported): Difference[] {
+export function diffDigests(report: DigestReport, other: DigestReport): DigestMismatch[] {
   const names = new Set([...report.tables, ...other.tables].map(({ table }) => table));
   return [...names].toSorted().flatMap((table) => {
     const mine = report.tables.find((digest) => digest.table === table);
@@ -63,12 +63,12 @@ export function differences(report: DigestReported, other: DigestReported): Diff
   });
 }
 
-export interface Verdict {
-  asked: DigestAsked;
+export interface DigestVerdict {
+  asked: DigestRequest;
   /** The tables as most replicas have them. */
   tables: TableDigest[];
   agreeing: string[];
-  differing: Difference[];
+  differing: DigestMismatch[];
   /** Nodes that should have answered and have not. */
   missing: string[];
 }
@@ -77,11 +77,11 @@ export interface Verdict {
  * What the answers to the newest question say; null before the first question.
  * What most replicas have counts as right, and the others differ from it.
  */
-export function verdict(view: View): Verdict | null {
+export function getDigestVerdict(view: View): DigestVerdict | null {
   const asked = view.digests.get("asked");
   if (asked?.kind !== "asked") return null;
   const reports = [...view.digests.values()].filter(
-    (row): row is DigestReported => row.kind === "reported" && row.revision === asked.revision,
+    (row): row is DigestReport => row.kind === "reported" && row.revision === asked.revision,
   );
   const groups = Map.groupBy(reports, ({ tables }) => tables.map(({ table, rows, hash }) => `${table} ${rows} ${hash}`).join());
   const [most = [], ...others] = [...groups.values()].toSorted(
@@ -92,7 +92,7 @@ export function verdict(view: View): Verdict | null {
     asked,
     tables: truth?.tables ?? [],
     agreeing: most.map(({ nodeId }) => nodeId),
-    differing: truth === undefined ? [] : others.flat().flatMap((report) => differences(report, truth)),
+    differing: truth === undefined ? [] : others.flat().flatMap((report) => diffDigests(report, truth)),
     missing: [...view.nodes.values()]
       .filter((node) => node.state !== "removed" && node.state !== "joining" && !reports.some(({ nodeId }) => nodeId === node.id))
       .map(({ id }) => id),

@@ -2,25 +2,25 @@
  * Finds out what is wrong: compares what the nodes have with what the state
  * says they should have. Pure. Used by `roost doctor` and by the fault matrix.
  */
-import { someOf } from "../base/some-of.ts";
+import { formatList } from "../base/some-of.ts";
 import { formatBytes } from "../base/units.ts";
-import { optionFaults } from "./fence-options.ts";
-import { cardsByMac } from "./mac.ts";
-import { isAnswering, type Node, NO_WEB, type PoolStatus } from "./node.ts";
+import { validateFenceOptions } from "./fence-options.ts";
+import { groupNicsByMac } from "./mac.ts";
+import { isResponsive, type Node, WEB_DOWN_PREFIX, type PoolStatus } from "./node.ts";
 import { resumeAtMs } from "./storage/disk-trouble.ts";
 import { poolMountFindings } from "./storage/mount.ts";
-import { formerNvramsOf } from "./storage/nvram.ts";
+import { listPossibleNvramDisks } from "./storage/nvram.ts";
 import type { Pool } from "./storage/pool.ts";
-import { roomOf, roomText } from "./storage/room.ts";
+import { getSpaceLevel, formatPoolSpace } from "./storage/room.ts";
 import { isGeneratedFileName, vmFileName } from "./storage/volume-names.ts";
-import { findAttachedVolume, nodeOf, type Volume, withTrashed } from "./storage/volume.ts";
-import { FINISHED } from "./task/task.ts";
+import { findAttachedVolume, volumeNodeId, type Volume, listVmsWithTrashed } from "./storage/volume.ts";
+import { FINISHED_STATES } from "./task/task.ts";
 import type { Job, Task } from "./task/task.ts";
 import type { Network } from "./network/network.ts";
 import type { View } from "./view.ts";
 import { isStoppedBySignal } from "./paused.ts";
 import { describeDetached, describeRescue, type DetachedDisk } from "./storage/detached.ts";
-import { definitionsOf, type Vm } from "./vm.ts";
+import { listDefinitions, type Vm } from "./vm.ts";
 
 /** What was found on one node. */
 export interface Inspection {
@@ -79,10 +79,10 @@ export interface Finding {
   what: string;
   do: string;
   /** For programs. Absent: the cluster as a whole, or several things. */
-  about?: About;
+  about?: FindingSubject;
 }
 
-export interface About {
+export interface FindingSubject {
   kind: "vm" | "node" | "pool" | "network" | "task";
   /** Of a task: its id. */
   name: string;
@@ -90,14 +90,14 @@ export interface About {
 
 type Subject = Required<Pick<Finding, "subject" | "about">>;
 
-export function concerning(kind: About["kind"], name: string): Subject {
+export function findingSubject(kind: FindingSubject["kind"], name: string): Subject {
   return { subject: `${kind} ${name}`, about: { kind, name } };
 }
 
-const SILENT: ReadonlySet<string> = new Set(["unreachable", "fenced", "removed"]);
+const UNREACHABLE_STATES: ReadonlySet<string> = new Set(["unreachable", "fenced", "removed"]);
 /** In these states a VM has its disks, unless somebody removed them. */
-const WITH_DISKS: ReadonlySet<Vm["state"]> = new Set<Vm["state"]>(["running", "paused", "shutdown", "stopped"]);
-const WITH_DOMAIN: ReadonlySet<Vm["state"]> = new Set<Vm["state"]>(["running", "paused"]);
+const STATES_WITH_DISKS: ReadonlySet<Vm["state"]> = new Set<Vm["state"]>(["running", "paused", "shutdown", "stopped"]);
+const STATES_WITH_DOMAIN: ReadonlySet<Vm["state"]> = new Set<Vm["state"]>(["running", "paused"]);
 
 /** The findings in the order in which an operator should look at them: first node by node, then what concerns the whole cluster. */
 export function diagnose(view: View, inspections: readonly Inspection[]): Finding[] {
@@ -105,9 +105,9 @@ export function diagnose(view: View, inspections: readonly Inspection[]): Findin
   return [
     ...qemuFindings(view, inspections),
     ...nodes,
-    ...roomFindings(view),
+    ...poolSpaceFindings(view),
     ...mountFindings(view),
-    ...folderFindings(view),
+    ...poolPathFindings(view),
     ...fencingFindings(view),
     ...webFindings(view),
     ...networkFindings(view),
@@ -125,7 +125,7 @@ function qemuFindings(view: View, inspections: readonly Inspection[]): Finding[]
     const { name } = vm.definition;
     const add = (code: FindingCode, what: string, todo: string): void => {
       const where = view.nodes.get(vm.claim?.nodeId ?? "")?.name ?? "cluster";
-      found.push({ code, severity: "error", where, ...concerning("vm", name), what, do: todo });
+      found.push({ code, severity: "error", where, ...findingSubject("vm", name), what, do: todo });
     };
     const disks = detached.filter(({ vmId }) => vmId === vm.id);
     if (disks.length > 0) add("detached-disk", describeDetached(disks), describeRescue(name, disks));
@@ -142,7 +142,7 @@ function qemuFindings(view: View, inspections: readonly Inspection[]): Finding[]
 }
 
 /** Says how much space of the pool the trash holds at most, and with which command to empty it. An empty text if it holds nothing. */
-function trashIn(view: View, { name, shared }: Pool, nodeId: string): string {
+function describeTrashUsage(view: View, { name, shared }: Pool, nodeId: string): string {
   const isHere = (volume: Volume): boolean => {
     const trashed = volume.pool === name ? view.trash.get(volume.vmId ?? "") : undefined;
     return trashed !== undefined && (shared || trashed.vm.homeNodeId === nodeId);
@@ -152,20 +152,20 @@ function trashIn(view: View, { name, shared }: Pool, nodeId: string): string {
 }
 
 /** Pools that run full, and guests that a disk has stopped (STO-13). */
-function roomFindings(view: View): Finding[] {
+function poolSpaceFindings(view: View): Finding[] {
   const found: Finding[] = [];
   for (const pool of view.pools.values()) {
     for (const node of view.nodes.values()) {
-      const status = isAnswering(node) ? node.info?.pools.find(({ poolId, available }) => poolId === pool.id && available) : undefined;
-      const room = status === undefined ? "enough" : roomOf(status);
+      const status = isResponsive(node) ? node.info?.pools.find(({ poolId, available }) => poolId === pool.id && available) : undefined;
+      const room = status === undefined ? "enough" : getSpaceLevel(status);
       if (status === undefined || room === "enough") continue;
       found.push({
         code: "pool-room",
         severity: room === "full" ? "error" : "warning",
         where: pool.shared ? "cluster" : node.name,
-        ...concerning("pool", pool.name),
-        what: `is ${roomText(status)}${room === "full" ? ": nothing new is made there, and guests that write are stopped when it is full" : ""}`,
-        do: `${trashIn(view, pool, node.id)}free space, delete VMs that you do not need, or make its file system larger`,
+        ...findingSubject("pool", pool.name),
+        what: `is ${formatPoolSpace(status)}${room === "full" ? ": nothing new is made there, and guests that write are stopped when it is full" : ""}`,
+        do: `${describeTrashUsage(view, pool, node.id)}free space, delete VMs that you do not need, or make its file system larger`,
       });
       // All nodes see the same shared pool, so report it once.
       if (pool.shared) break;
@@ -179,7 +179,7 @@ function roomFindings(view: View): Finding[] {
       code: "disk-trouble",
       severity: "error",
       where: view.nodes.get(vm.claim?.nodeId ?? "")?.name ?? "cluster",
-      ...concerning("vm", vm.definition.name),
+      ...findingSubject("vm", vm.definition.name),
       what: `is paused: ${vm.reason ?? "a disk failed"}`,
       do: `${help}; ${next}`,
     });
@@ -190,7 +190,7 @@ function roomFindings(view: View): Finding[] {
 /** VMs that receive each other's frames, because their network cards have the same MAC address. On different bridges the frames may never meet. */
 function macFindings(view: View): Finding[] {
   const vms = [...view.vms.values()].filter((vm) => vm.state !== "deleted").map((vm) => vm.definition);
-  return [...cardsByMac(vms)].flatMap(([mac, cards]): Finding[] => {
+  return [...groupNicsByMac(vms)].flatMap(([mac, cards]): Finding[] => {
     const [first, ...others] = cards;
     if (first === undefined || others.length === 0) return [];
     const bridges = [...new Set(cards.map(({ bridge }) => bridge))];
@@ -199,7 +199,7 @@ function macFindings(view: View): Finding[] {
         code: "same-mac",
         severity: bridges.length < cards.length ? "error" : "warning",
         where: `bridge ${bridges.join(", ")}`,
-        ...concerning("vm", first.vm),
+        ...findingSubject("vm", first.vm),
         what: `has the MAC address ${mac}, and so has ${others.map(({ vm }) => vm).join(", ")}: if they are in the same network, neither can be reached reliably`,
         do: "create all but one of them again from `roost vm export`, without mac",
       },
@@ -251,7 +251,7 @@ function nodeFindings(view: View, inspection: Inspection): Finding[] {
     add(
       "pool",
       "error",
-      concerning("pool", name),
+      findingSubject("pool", name),
       `is not there: ${pool.problem}`,
       `repair this on ${where}; or, if nobody needs the pool: roost pool delete ${name}`,
     );
@@ -278,11 +278,11 @@ function nodeFindings(view: View, inspection: Inspection): Finding[] {
   if (inspection.hypervisorProblem === "") {
     for (const vmId of view.claimsByNode.get(nodeId) ?? []) {
       const vm = view.vms.get(vmId);
-      if (vm === undefined || here.has(vmId) || !WITH_DOMAIN.has(vm.state)) continue;
+      if (vm === undefined || here.has(vmId) || !STATES_WITH_DOMAIN.has(vm.state)) continue;
       add(
         "lost-domain",
         "error",
-        concerning("vm", vm.definition.name),
+        findingSubject("vm", vm.definition.name),
         `should be ${vm.state}, but it has no domain there`,
         `the agent of ${where} reports it within seconds; if it stays, look at its log`,
       );
@@ -316,21 +316,21 @@ function mountFindings(view: View): Finding[] {
   return [...view.pools.values()].flatMap((pool) =>
     poolMountFindings(view, pool).map(({ nodes, ...finding }) => ({
       code: "pool-mount" as const,
-      where: someOf(nodes),
-      ...concerning("pool", pool.name),
+      where: formatList(nodes),
+      ...findingSubject("pool", pool.name),
       ...finding,
     })),
   );
 }
 
 /** Pools that were made before nodes said which folders may be pools, in folders that a node does not allow (SEC-10). */
-function folderFindings(view: View): Finding[] {
+function poolPathFindings(view: View): Finding[] {
   return [...view.pools.values()].flatMap(({ id, name }) =>
     [...view.nodes.values()].flatMap((node): Finding[] => {
       const outside = node.state === "removed" ? undefined : node.info?.pools.find(({ poolId }) => poolId === id)?.outside;
       if (outside === undefined) return [];
       const what = `still works, because it was created before this was checked: ${outside.why}`;
-      return [{ code: "pool-folder", severity: "warning", where: node.name, ...concerning("pool", name), what, do: outside.todo }];
+      return [{ code: "pool-folder", severity: "warning", where: node.name, ...findingSubject("pool", name), what, do: outside.todo }];
     }),
   );
 }
@@ -340,7 +340,7 @@ function fencingFindings(view: View): Finding[] {
   return [...view.fencing.values()].flatMap(({ nodeId, devices }) =>
     devices.flatMap((device): Finding[] => {
       const names = Object.fromEntries(Object.keys(device.secrets).map((name) => [name, ""]));
-      const refused = optionFaults({ ...device, secrets: names }).map(({ field }) => field.replace("options.", ""));
+      const refused = validateFenceOptions({ ...device, secrets: names }).map(({ field }) => field.replace("options.", ""));
       if (refused.length === 0) return [];
       const node = view.nodes.get(nodeId)?.name ?? nodeId;
       const what = `${device.agent} no longer gets ${refused.join(", ")}: only options that are known to be harmless are allowed`;
@@ -363,11 +363,13 @@ function fencingFindings(view: View): Finding[] {
 /** Nodes whose port for browsers and REST is taken (WEB-1). */
 function webFindings(view: View): Finding[] {
   return [...view.nodes.values()].flatMap((node): Finding[] => {
-    const problem = isAnswering(node) ? node.info?.problems?.find((text) => text.startsWith(NO_WEB)) : undefined;
+    const problem = isResponsive(node) ? node.info?.problems?.find((text) => text.startsWith(WEB_DOWN_PREFIX)) : undefined;
     if (problem === undefined) return [];
     const [what = "", ...todo] = problem.replace(/^it /, "").split("; ");
     const then = "the agent takes the port as soon as it is free";
-    return [{ code: "web", severity: "warning", where: node.name, ...concerning("node", node.name), what, do: [...todo, then].join("; ") }];
+    return [
+      { code: "web", severity: "warning", where: node.name, ...findingSubject("node", node.name), what, do: [...todo, then].join("; ") },
+    ];
   });
 }
 
@@ -377,7 +379,7 @@ function networkFindings(view: View): Finding[] {
   // A LAN need not reach all nodes.
   const isElsewhere = ({ lan }: Network, info: Node["info"]): boolean =>
     lan !== undefined && !hasBridge(info, lan.bridge) && [...view.nodes.values()].some((other) => hasBridge(other.info, lan.bridge));
-  return [...view.nodes.values()].filter(isAnswering).flatMap(({ name: where, info }) =>
+  return [...view.nodes.values()].filter(isResponsive).flatMap(({ name: where, info }) =>
     (info?.networks ?? []).flatMap(({ networkId, problem }): Finding[] => {
       const network = view.networks.get(networkId);
       if (network === undefined || problem === "" || isElsewhere(network, info)) return [];
@@ -387,7 +389,7 @@ function networkFindings(view: View): Finding[] {
           code: "network",
           severity: "warning",
           where,
-          ...concerning("network", network.name),
+          ...findingSubject("network", network.name),
           what,
           do: todo.join("; ") || `roost doctor --host, typed on ${where}, says what is missing there`,
         },
@@ -432,7 +434,7 @@ function volumeFindings(view: View, inspections: readonly Inspection[]): Finding
   }
   for (const vm of view.vms.values()) {
     if (detached.has(vm.id)) continue;
-    if (!WITH_DISKS.has(vm.state) || (vm.state === "stopped" && !vm.history.some(({ state }) => state === "running"))) continue;
+    if (!STATES_WITH_DISKS.has(vm.state) || (vm.state === "stopped" && !vm.history.some(({ state }) => state === "running"))) continue;
     for (const disk of vm.definition.disks) {
       const volume = findAttachedVolume(view, vm.id, disk);
       const poolId = view.poolIdByName.get(disk.pool);
@@ -446,7 +448,7 @@ function volumeFindings(view: View, inspections: readonly Inspection[]): Finding
         code: "lost-volume",
         severity: "error",
         where: poolText(poolId, nodeId),
-        ...concerning("vm", vm.definition.name),
+        ...findingSubject("vm", vm.definition.name),
         what: `its volume ${name} does not exist any more`,
         do:
           vm.claim === null
@@ -463,24 +465,24 @@ function locateKnownFiles(view: View): Map<string, (string | null)[]> {
   const known = new Map<string, (string | null)[]>();
   const add = (pool: string, file: string, nodeId: string | null): void =>
     void known.set(`${pool}/${file}`, [...(known.get(`${pool}/${file}`) ?? []), nodeId]);
-  for (const volume of view.volumes.values()) add(volume.pool, volume.file, nodeOf(view, volume));
-  for (const vm of withTrashed(view)) {
+  for (const volume of view.volumes.values()) add(volume.pool, volume.file, volumeNodeId(view, volume));
+  for (const vm of listVmsWithTrashed(view)) {
     const arriving = view.tasksByObject.get(vm.id)?.flatMap((id) => view.tasks.get(id)?.targetPool ?? []) ?? [];
-    for (const nvram of definitionsOf(vm).flatMap(({ disks }) => formerNvramsOf(disks)))
+    for (const nvram of listDefinitions(vm).flatMap(({ disks }) => listPossibleNvramDisks(disks)))
       for (const pool of [nvram.pool, ...arriving]) add(pool, vmFileName(vm.id, nvram), vm.claim?.nodeId ?? vm.homeNodeId);
   }
   return known;
 }
 
 /** How often an undo or a retry may fail before it is reported. */
-const PATIENCE = 2;
+const FAILURE_THRESHOLD = 2;
 
 function taskFindings(view: View): Finding[] {
   const found: Finding[] = [];
   for (const ids of view.tasksByObject.values()) {
     for (const id of ids) {
       const task = view.tasks.get(id);
-      if (task === undefined || FINISHED.has(task.state)) continue;
+      if (task === undefined || FINISHED_STATES.has(task.state)) continue;
       for (const job of task.jobs) found.push(...jobFindings(view, task, job));
     }
   }
@@ -491,12 +493,12 @@ function jobFindings(view: View, task: Task, job: Job): Finding[] {
   const node = job.nodeId === null ? undefined : view.nodes.get(job.nodeId);
   const where = node?.name ?? "cluster";
   const subject = `task ${task.id} (${task.action} of ${task.object.name})`;
-  const about: About = { kind: "task", name: task.id };
+  const about: FindingSubject = { kind: "task", name: task.id };
   const show = `roost task show ${task.id}`;
   const isUndo = job.state === "undo-waiting" || job.state === "undo-sent";
   const open = isUndo || job.state === "sent" || (job.state === "waiting" && job.error !== null);
   if (!open) return [];
-  if (node !== undefined && SILENT.has(node.state) && job.state !== "waiting") {
+  if (node !== undefined && UNREACHABLE_STATES.has(node.state) && job.state !== "waiting") {
     const what = `${isUndo ? "the undo of " : ""}${job.name} waits for ${node.name}, which is ${node.state}`;
     return [
       {
@@ -510,7 +512,7 @@ function jobFindings(view: View, task: Task, job: Job): Finding[] {
       },
     ];
   }
-  if (job.error === null || (!isUndo && job.attempt < PATIENCE)) return [];
+  if (job.error === null || (!isUndo && job.attempt < FAILURE_THRESHOLD)) return [];
   const what = `${isUndo ? "the undo of " : ""}${job.name} keeps failing (attempt ${job.attempt}): ${job.error.message}`;
   return [
     {

@@ -4,7 +4,7 @@
 export const MIN_LEVEL = 4;
 
 /** Gates every change to what an applier accepts or writes since `MIN_LEVEL`, so that older logs replay to the same state. */
-export const HARDENED_LEVEL = 5;
+export const LEVEL_5 = 5;
 
 export function clusterLevel(view: { readonly cluster: { readonly level: number } | null }): number {
   return view.cluster?.level ?? MIN_LEVEL;

@@ -6,22 +6,24 @@ import type { Violation } from "../base/errors.ts";
 import { didYouMean } from "../base/suggest.ts";
 import { type FenceDevice, REDFISH } from "./fencing.ts";
 
-const words = (text: string): string[] => text.split(" ");
+const splitWords = (text: string): string[] => text.split(" ");
 
 /** Every agent may get these: which device, who asks, how long it may take. */
-const COMMON = words(
+const COMMON_OPTIONS = splitWords(
   "ip ipaddr ipport username login password passwd plug port switch ssh secure ssl ssl_secure ssl_insecure notls inet4_only inet6_only " +
     "method missing_as_off delay login_timeout shell_timeout power_timeout power_wait retry_on separator quiet verbose",
 );
-const IPMI = words("lanplus auth cipher privlvl target hexadecimal_kg ipmitool_timeout");
-const SNMP = words("snmp_version community snmp_auth_prot snmp_sec_level snmp_priv_prot snmp_priv_passwd");
+const IPMI_OPTIONS = splitWords("lanplus auth cipher privlvl target hexadecimal_kg ipmitool_timeout");
+const SNMP_OPTIONS = splitWords("snmp_version community snmp_auth_prot snmp_sec_level snmp_priv_prot snmp_priv_passwd");
 
 /** What an agent may get besides. One that is not here, such as an operator's own, gets the common ones. */
-const FURTHER: ReadonlyMap<string, readonly string[]> = new Map([
-  ...words("fence_ipmilan fence_ipmilanplus fence_idrac fence_ilo3 fence_ilo4 fence_ilo5 fence_imm").map((agent) => [agent, IPMI] as const),
-  ...words(
+const AGENT_OPTIONS: ReadonlyMap<string, readonly string[]> = new Map([
+  ...splitWords("fence_ipmilan fence_ipmilanplus fence_idrac fence_ilo3 fence_ilo4 fence_ilo5 fence_imm").map(
+    (agent) => [agent, IPMI_OPTIONS] as const,
+  ),
+  ...splitWords(
     "fence_apc_snmp fence_cisco_mds fence_eaton_snmp fence_emerson fence_hpblade fence_ibmblade fence_ifmib fence_intelmodular fence_ipdu fence_tripplite_snmp",
-  ).map((agent) => [agent, SNMP] as const),
+  ).map((agent) => [agent, SNMP_OPTIONS] as const),
   ["fence_cisco_ucs", ["suborg"]],
   ["fence_drac5", ["drac_version"]],
   ["fence_ilo", ["ribcl_version"]],
@@ -34,19 +36,19 @@ const FURTHER: ReadonlyMap<string, readonly string[]> = new Map([
 ]);
 
 /** These go to the device as they are, and never into a command line of the node. */
-const FREE_TEXT = new Set(["password", "passwd", "snmp_priv_passwd", "community"]);
+const FREE_TEXT_OPTIONS = new Set(["password", "passwd", "snmp_priv_passwd", "community"]);
 /** Agents put values into command lines: a blank would begin another argument, such as ssh's ProxyCommand, and a dash an option. */
-const ONE_WORD = /^(?!-)[^\s'"`$;&|<>()]*$/;
+const SINGLE_WORD = /^(?!-)[^\s'"`$;&|<>()]*$/;
 /** Names of machines and outlets may have blanks. They are sent to the device. */
-const NAME = /^(?!-)[^'"`$;&|<>()\n]*$/;
-const NAMES = new Set(["plug", "port"]);
+const NAME_PATTERN = /^(?!-)[^'"`$;&|<>()\n]*$/;
+const NAME_OPTIONS = new Set(["plug", "port"]);
 
 type Device = Pick<FenceDevice, "agent" | "options" | "secrets">;
 
 /** The device's options that its agent does not get, each with why. Redfish has no program, and checks its own. */
-export function optionFaults({ agent, options, secrets }: Device): Violation[] {
+export function validateFenceOptions({ agent, options, secrets }: Device): Violation[] {
   if (agent === REDFISH) return [];
-  const known = [...COMMON, ...(FURTHER.get(agent) ?? [])];
+  const known = [...COMMON_OPTIONS, ...(AGENT_OPTIONS.get(agent) ?? [])];
   return [...Object.entries(options), ...Object.entries(secrets)].flatMap(([name, value]): Violation[] => {
     const field = `options.${name}`;
     const plain = name.replaceAll("-", "_");
@@ -54,21 +56,21 @@ export function optionFaults({ agent, options, secrets }: Device): Violation[] {
       return [
         { field, message: `is not one of the options that ${agent} may get${didYouMean(plain, known)}; it gets ${known.join(", ")}` },
       ];
-    const isGood = FREE_TEXT.has(plain) || (NAMES.has(plain) ? NAME : ONE_WORD).test(value);
+    const isGood = FREE_TEXT_OPTIONS.has(plain) || (NAME_OPTIONS.has(plain) ? NAME_PATTERN : SINGLE_WORD).test(value);
     return isGood
       ? []
       : [
           {
             field,
-            message: `expected ${NAMES.has(plain) ? "a name" : "one word"} without quotes and signs of a shell, and no dash in front`,
+            message: `expected ${NAME_OPTIONS.has(plain) ? "a name" : "one word"} without quotes and signs of a shell, and no dash in front`,
           },
         ];
   });
 }
 
 /** The device with the options that its agent may get. An older one may have others, of which `roost doctor` tells. */
-export function withGoodOptions<D extends Device>(device: D): D {
-  const refused = new Set(optionFaults(device).map(({ field }) => field));
+export function filterFenceOptions<D extends Device>(device: D): D {
+  const refused = new Set(validateFenceOptions(device).map(({ field }) => field));
   const good = (all: Record<string, string>): Record<string, string> =>
     Object.fromEntries(Object.entries(all).filter(([name]) => !refused.has(`options.${name}`)));
   return refused.size === 0 ? device : { ...device, options: good(device.options), secrets: good(device.secrets) };

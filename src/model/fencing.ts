@@ -2,9 +2,9 @@
  * How a node is switched off from outside (HA-4), and how far an attempt has come. Kept
  * apart from the node's row, because that one goes into histories and exports.
  */
-import { like, number, record, text, whole } from "../base/schema.ts";
+import { objectSchema, number, record, text, wholeNumber } from "../base/schema.ts";
 import type { Violation } from "../base/errors.ts";
-import { sealedPart } from "./keyring.ts";
+import { parseSealed } from "./keyring.ts";
 
 /** One power device of a node, as an operator configured it. */
 export interface FenceDevice {
@@ -21,9 +21,9 @@ export interface FenceDevice {
   timeoutMs: number;
 }
 
-export const fenceDeviceSchema = like<FenceDevice>({
+export const fenceDeviceSchema = objectSchema<FenceDevice>({
   name: text,
-  level: whole,
+  level: wholeNumber,
   agent: text,
   options: record(text),
   secrets: record(text),
@@ -84,34 +84,34 @@ export const FENCING_LIMITS = {
 } as const;
 
 /** A sealed text is longer than the text by no more than this factor, where its length matters. */
-const SEALED_GROWTH = 2;
+const SEALED_SIZE_FACTOR = 2;
 
 /** Redfish is built into roost. Every other agent is a program. */
 export const REDFISH = "redfish";
 
-const AGENT = /^fence_[a-z0-9][a-z0-9_]{0,40}$/;
-const OPTION = /^[A-Za-z][A-Za-z0-9_-]{0,63}$/;
+const AGENT_PATTERN = /^fence_[a-z0-9][a-z0-9_]{0,40}$/;
+const OPTION_PATTERN = /^[A-Za-z][A-Za-z0-9_-]{0,63}$/;
 /**
  * Matches the names of agents' options that hold secrets: password, passwd, snmp_priv_passwd. `identity_file` is only a path and does not match.
  */
-const SECRET = /pass|secret|token/i;
+const SECRET_PATTERN = /pass|secret|token/i;
 /** Options that roost sets itself. */
-const RESERVED = new Set(["action", "option"]);
+const RESERVED_OPTIONS = new Set(["action", "option"]);
 
 export function isSecretOption(name: string): boolean {
   // This includes `password_script`, which names a program that would be run as root.
-  return SECRET.test(name);
+  return SECRET_PATTERN.test(name);
 }
 
 /** Finds everything that is wrong with a device and that shows without its agent. */
-export function deviceFaults(device: FenceDevice): Violation[] {
+export function validateFenceDevice(device: FenceDevice): Violation[] {
   const faults: Violation[] = [];
   const { name, level, agent, options, secrets, timeoutMs } = device;
   if (!/^[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?$/.test(name))
     faults.push({ field: "device", message: "expected 1 to 63 lower-case letters, digits and dashes, with no dash at either end" });
   if (!Number.isInteger(level) || level < 1 || level > FENCING_LIMITS.levels)
     faults.push({ field: "level", message: `expected 1 to ${FENCING_LIMITS.levels}` });
-  if (agent !== REDFISH && !AGENT.test(agent))
+  if (agent !== REDFISH && !AGENT_PATTERN.test(agent))
     faults.push({
       field: "agent",
       message: `expected redfish or the name of a fence agent such as fence_ipmilan, not ${JSON.stringify(agent)}`,
@@ -125,10 +125,10 @@ export function deviceFaults(device: FenceDevice): Violation[] {
   if (all.length > FENCING_LIMITS.options) faults.push({ field: "options", message: `expected at most ${FENCING_LIMITS.options}` });
   for (const [key, value] of all) {
     const field = `options.${key.slice(0, 64)}`;
-    if (!OPTION.test(key)) faults.push({ field, message: "expected a name of letters, digits, dashes and underscores" });
-    else if (RESERVED.has(key)) faults.push({ field, message: "is what roost says itself" });
+    if (!OPTION_PATTERN.test(key)) faults.push({ field, message: "expected a name of letters, digits, dashes and underscores" });
+    else if (RESERVED_OPTIONS.has(key)) faults.push({ field, message: "is what roost says itself" });
     else if (key.endsWith("_script")) faults.push({ field, message: "would run a program of the node's: not supported" });
-    else if (value.length > FENCING_LIMITS.optionLength * (sealedPart(value) === null ? 1 : SEALED_GROWTH))
+    else if (value.length > FENCING_LIMITS.optionLength * (parseSealed(value) === null ? 1 : SEALED_SIZE_FACTOR))
       faults.push({ field, message: `is longer than ${FENCING_LIMITS.optionLength} characters` });
     // The agents' contract is one option on each line.
     else if (/[\0\r\n]/.test(value) && agent !== REDFISH) faults.push({ field, message: "expected one line" });
@@ -142,6 +142,6 @@ export function deviceFaults(device: FenceDevice): Violation[] {
 }
 
 /** A fencing attempt that may still switch the node off. */
-export function openAttempt(fencing: Fencing | undefined): FenceAttempt | null {
+export function findOpenAttempt(fencing: Fencing | undefined): FenceAttempt | null {
   return fencing?.attempt?.state === "open" ? fencing.attempt : null;
 }

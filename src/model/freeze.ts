@@ -1,7 +1,7 @@
 /** Which VMs stand still, and which are ended, when their node has had no quorum for as long as a claim lasts (HA-19). */
 import { splitReference } from "./definition.ts";
-import { settingsOf } from "./placement/placement.ts";
-import { cacheOf } from "./storage/cache.ts";
+import { getSettings } from "./placement/placement.ts";
+import { getCacheMode } from "./storage/cache.ts";
 import type { View } from "./view.ts";
 import type { DiskDefinition, Vm } from "./vm.ts";
 
@@ -18,20 +18,20 @@ export interface DeadlineRules {
 /** Null if the state is not here yet. */
 export function deadlineRules(view: View, nodeId: string): DeadlineRules | null {
   if (view.cluster === null) return null;
-  const settings = settingsOf(view);
+  const settings = getSettings(view);
   const freezable = [...(view.claimsByNode.get(nodeId) ?? [])].filter((vmId) => {
     const vm = view.vms.get(vmId);
     // Thawing may run a paused guest for a moment, which an incoming claim does not allow.
-    return vm?.claim?.nodeId === nodeId && whyEnded(view, vm, nodeId) === null;
+    return vm?.claim?.nodeId === nodeId && checkFreezable(view, vm, nodeId) === null;
   });
   return { killLeadMs: settings["ha.killLeadMs"], freezable: freezable.toSorted(), freezeMs: settings["ha.freezeMs"] };
 }
 
 /** Why the VM is ended at its deadline on this node, and not frozen; null if it is frozen. */
-export function whyEnded(view: View, vm: Vm, nodeId: string): string | null {
+export function checkFreezable(view: View, vm: Vm, nodeId: string): string | null {
   const { onQuorumLoss } = vm.definition.ha;
   if (onQuorumLoss === "kill") return "its on-quorum-loss is kill";
-  if (onQuorumLoss !== "freeze" && settingsOf(view)["ha.onQuorumLoss"] !== "freeze") return "ha.onQuorumLoss is kill";
+  if (onQuorumLoss !== "freeze" && getSettings(view)["ha.onQuorumLoss"] !== "freeze") return "ha.onQuorumLoss is kill";
   const node = view.nodes.get(nodeId);
   const name = node?.name ?? nodeId;
   if (node?.info?.actions?.includes("freeze") !== true) return `${name} cannot freeze VMs`;
@@ -43,5 +43,5 @@ export function whyEnded(view: View, vm: Vm, nodeId: string): string | null {
 function isCached(view: View, disk: DiskDefinition): boolean {
   const inPlace = disk.source !== null && !disk.clone ? splitReference(disk.source) : null;
   const pool = view.pools.get(view.poolIdByName.get(inPlace?.pool ?? disk.pool) ?? "");
-  return cacheOf(disk, { shared: pool?.shared === true }) !== "none";
+  return getCacheMode(disk, { shared: pool?.shared === true }) !== "none";
 }

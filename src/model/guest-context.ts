@@ -1,7 +1,7 @@
 /** What a guest is told at its first boot, by cloud-init or a program that reads the same (NET-4). Pure. */
-import { NOT_SHOWN, type ReceivedDefinition } from "../base/definition.ts";
+import { REDACTED, type ReceivedDefinition } from "../base/definition.ts";
 import type { Violation } from "../base/errors.ts";
-import { isPlain } from "../base/plain-text.ts";
+import { isPrintable } from "../base/plain-text.ts";
 import type { ContextDefinition } from "./vm.ts";
 
 const MAX_KEYS = 64;
@@ -18,32 +18,32 @@ const USER = /^[a-z_][a-z0-9_-]{0,31}$/;
 const PASSWORD_HASH = /^\$[a-z0-9]+\$[./A-Za-z0-9=,$-]+$/;
 
 /** What may contain secrets is hidden, but one sees that it is there. */
-export function withoutSecrets({ password, userData, files, ...others }: ContextDefinition): ContextDefinition {
+export function redactContext({ password, userData, files, ...others }: ContextDefinition): ContextDefinition {
   return {
     ...others,
-    ...(password === undefined ? {} : { password: NOT_SHOWN }),
-    ...(userData === undefined ? {} : { userData: NOT_SHOWN }),
-    ...(files === undefined ? {} : { files: Object.fromEntries(Object.keys(files).map((path) => [path, NOT_SHOWN])) }),
+    ...(password === undefined ? {} : { password: REDACTED }),
+    ...(userData === undefined ? {} : { userData: REDACTED }),
+    ...(files === undefined ? {} : { files: Object.fromEntries(Object.keys(files).map((path) => [path, REDACTED])) }),
   };
 }
 
-export function keyFaults(keys: readonly string[]): Violation[] {
+export function validateSshKeys(keys: readonly string[]): Violation[] {
   if (keys.length > MAX_KEYS) return [{ field: "ssh-keys", message: `expected at most ${MAX_KEYS} keys` }];
   const message = "expected a public key in one line, as ~/.ssh/id_ed25519.pub has it";
-  return keys.flatMap((key, i) => (PUBLIC_KEY.test(key) && isPlain(key) ? [] : [{ field: `ssh-keys[${i}]`, message }]));
+  return keys.flatMap((key, i) => (PUBLIC_KEY.test(key) && isPrintable(key) ? [] : [{ field: `ssh-keys[${i}]`, message }]));
 }
 
-type Received = NonNullable<ReceivedDefinition["context"]>;
+type ContextInput = NonNullable<ReceivedDefinition["context"]>;
 
-const EMPTY: Received = { hostname: "", user: "", sshKeys: [], password: "", userData: "", files: {}, format: "", reruns: 0 };
+const EMPTY: ContextInput = { hostname: "", user: "", sshKeys: [], password: "", userData: "", files: {}, format: "", reruns: 0 };
 
 /** A VM from an image gets a seed in any case, because a cloud image without one does not set up its network. */
-export function contextOf({ context, disks, os }: ReceivedDefinition): Received | null {
+export function contextOrDefault({ context, disks, os }: ReceivedDefinition): ContextInput | null {
   return context ?? (os !== "windows" && disks.some(({ image, device }) => image !== "" && device !== "cdrom") ? EMPTY : null);
 }
 
 /** What differs, and is done by cloud-init only once; by the names that people write. */
-export function doneOnce(before: ContextDefinition, after: ContextDefinition): string[] {
+export function diffFirstBootFields(before: ContextDefinition, after: ContextDefinition): string[] {
   const fields = [
     ["user", "user"],
     ["sshKeys", "ssh-keys"],
@@ -55,14 +55,14 @@ export function doneOnce(before: ContextDefinition, after: ContextDefinition): s
 }
 
 /** The row, without what was not said, and what is wrong; fields are those of the context, as people write them. */
-export function checkGuestContext(said: Received): { context: ContextDefinition; faults: Violation[] } {
+export function validateGuestContext(said: ContextInput): { context: ContextDefinition; faults: Violation[] } {
   const { hostname, user, password, userData, files, format, reruns } = said;
   const faults: Violation[] = [];
   const expect = (isGood: boolean, field: string, message: string): void => void (isGood || faults.push({ field, message }));
   const sshKeys = said.sshKeys.map((key) => key.trim());
   expect(hostname === "" || HOST_NAME.test(hostname), "hostname", "expected a host name such as web1 or web1.example.com");
   expect(user === "" || USER.test(user), "user", "expected the name of a Linux account, such as ann");
-  faults.push(...keyFaults(sshKeys));
+  faults.push(...validateSshKeys(sshKeys));
   expect(
     password === "" || PASSWORD_HASH.test(password),
     "password",
@@ -79,13 +79,13 @@ export function checkGuestContext(said: Received): { context: ContextDefinition;
   expect(paths.length <= MAX_FILES, "files", `expected at most ${MAX_FILES} files`);
   for (const path of paths)
     expect(
-      path.startsWith("/") && isPlain(path) && !path.split("/").includes(".."),
+      path.startsWith("/") && isPrintable(path) && !path.split("/").includes(".."),
       `files.${path}`,
       "expected an absolute path in the guest",
     );
   // A hidden password or user-data is refused above, like any other text that is none.
   for (const [path, text] of Object.entries(files))
-    expect(text !== NOT_SHOWN, `files.${path}`, "expected what is in the file: it was hidden from whoever exported this definition");
+    expect(text !== REDACTED, `files.${path}`, "expected what is in the file: it was hidden from whoever exported this definition");
   return {
     context: {
       ...(hostname === "" ? {} : { hostname }),

@@ -7,7 +7,7 @@ export interface GuestAddress {
 }
 
 /** Somebody has asked that the guest's file systems stand still. It is written before the guest is told, and removed after they go on. */
-export interface Quiesced {
+export interface QuiesceRequest {
   /** The actor. Nobody else ends it before its time. */
   owner: string;
   /** Wall clock. */
@@ -20,33 +20,33 @@ export interface Quiesced {
 export interface Guest {
   /** What the guest has said last. It may lie. Absent: its agent has never answered. */
   addresses?: GuestAddress[];
-  quiesced?: Quiesced;
+  quiesced?: QuiesceRequest;
 }
 
 export const QUIESCE_MS = { least: 1_000, usual: 30_000, most: 600_000 } as const;
-const ADDRESSES_OF_A_NIC = 4;
+const MAX_ADDRESSES_PER_NIC = 4;
 
 /** A few IPv4 addresses for each of the VM's own network cards, in the order of the cards. All else that the guest says is dropped. */
-export function keptAddresses(nics: readonly { mac: string }[], said: readonly GuestAddress[]): GuestAddress[] {
+export function filterGuestAddresses(nics: readonly { mac: string }[], said: readonly GuestAddress[]): GuestAddress[] {
   return nics.flatMap(({ mac }) => {
-    const ips = new Set(said.filter((one) => one.mac.toLowerCase() === mac && isOfAHost(one.ip)).map(({ ip }) => ip));
-    return [...ips].slice(0, ADDRESSES_OF_A_NIC).map((ip) => ({ mac, ip }));
+    const ips = new Set(said.filter((one) => one.mac.toLowerCase() === mac && isHostAddress(one.ip)).map(({ ip }) => ip));
+    return [...ips].slice(0, MAX_ADDRESSES_PER_NIC).map((ip) => ({ mac, ip }));
   });
 }
 
 /** Not loopback, link-local or multicast. */
-function isOfAHost(ip: string): boolean {
+function isHostAddress(ip: string): boolean {
   return parseIp(ip) !== null && !/^(0|127|169\.254)\./.test(ip) && Number.parseInt(ip) < 224;
 }
 
-export interface ShownAddress extends GuestAddress {
+export interface DisplayAddress extends GuestAddress {
   /** `lease`: roost has given it. `confirmed`: and the guest says that it has it. `guest`: only the guest says so. */
   source: "lease" | "confirmed" | "guest";
 }
 
 /** For a card with a lease only the lease counts, because the network lets no other address out. */
-export function shownAddresses(nics: readonly { mac: string; ip?: string }[], { addresses = [] }: Guest = {}): ShownAddress[] {
-  return nics.flatMap(({ mac, ip }): ShownAddress[] => {
+export function listDisplayAddresses(nics: readonly { mac: string; ip?: string }[], { addresses = [] }: Guest = {}): DisplayAddress[] {
+  return nics.flatMap(({ mac, ip }): DisplayAddress[] => {
     const said = addresses.filter((one) => one.mac === mac);
     if (ip === undefined) return said.map((one) => ({ ...one, source: "guest" }));
     return [{ mac, ip, source: said.some((one) => one.ip === ip) ? "confirmed" : "lease" }];

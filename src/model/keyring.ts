@@ -2,7 +2,7 @@
  * Who can read the secrets of the replicated state (docs/design/020-secrets.md). Whoever writes a secret there seals it to the cluster's public key
  * (src/base/sealed.ts). Only voters have the private key.
  */
-import { like, optional, record, text, whole } from "../base/schema.ts";
+import { objectSchema, optional, record, text, wholeNumber } from "../base/schema.ts";
 import type { Provider } from "./access/provider.ts";
 import type { User } from "./access/user.ts";
 import type { Cluster } from "./cluster.ts";
@@ -25,12 +25,12 @@ export interface KeyCopy {
   sealed: string;
 }
 
-export const keyCopySchema = like<KeyCopy>({ publicKey: text, sealed: text });
-export const keyringSchema = like<Keyring>({
+export const keyCopySchema = objectSchema<KeyCopy>({ publicKey: text, sealed: text });
+export const keyringSchema = objectSchema<Keyring>({
   publicKey: text,
   copies: record(keyCopySchema),
   recovery: optional(keyCopySchema),
-  clearUpTo: optional(whole),
+  clearUpTo: optional(wholeNumber),
 });
 
 /** A secret of the state. `place` is its own, so that no sealed text can be taken for that of another place. */
@@ -40,30 +40,30 @@ export interface Secret {
 }
 
 /** How a sealed secret looks: `sealed:` + the beginning of the public key + `:` + what was sealed. */
-const SEALED = /^sealed:([\w-]{8}):([\w-]+)$/;
+const SEALED_PATTERN = /^sealed:([\w-]{8}):([\w-]+)$/;
 
-export function sealedText(publicKey: string, sealed: string): string {
+export function formatSealed(publicKey: string, sealed: string): string {
   return `sealed:${publicKey.slice(0, 8)}:${sealed}`;
 }
 
 /** What was sealed; null for clear text, as programs of before level 4 wrote it. */
-export function sealedPart(secret: string): string | null {
-  return SEALED.exec(secret)?.[2] ?? null;
+export function parseSealed(secret: string): string | null {
+  return SEALED_PATTERN.exec(secret)?.[2] ?? null;
 }
 
 export function isSealedTo(publicKey: string, secret: string): boolean {
-  return SEALED.exec(secret)?.[1] === publicKey.slice(0, 8);
+  return SEALED_PATTERN.exec(secret)?.[1] === publicKey.slice(0, 8);
 }
 
 export const CA_KEY = "ca-key";
 export const NEXT_CA_KEY = "next-ca-key";
 
-export function fencingPlace(nodeId: string, device: string, option: string): string {
+export function fencingSecretPath(nodeId: string, device: string, option: string): string {
   return `fencing/${nodeId}/${device}/${option}`;
 }
 
 /** The cluster's row with each secret in it replaced. Every secret of that table is here, and nowhere else. */
-export function clusterWith(cluster: Cluster, replace: (secret: Secret) => string): Cluster {
+export function mapClusterSecrets(cluster: Cluster, replace: (secret: Secret) => string): Cluster {
   const { caKey, nextCa } = cluster;
   const next = nextCa === undefined ? {} : { nextCa: { ...nextCa, key: replace({ place: NEXT_CA_KEY, text: nextCa.key }) } };
   return { ...cluster, caKey: replace({ place: CA_KEY, text: caKey }), ...next };
@@ -71,29 +71,29 @@ export function clusterWith(cluster: Cluster, replace: (secret: Secret) => strin
 
 export const PROVIDER_SECRET = "provider/secret";
 
-export function passwordPlace(userId: string): string {
+export function passwordSecretPath(userId: string): string {
   return `user/${userId}/password`;
 }
 
-export function providerWith<P extends Provider>(provider: P, replace: (secret: Secret) => string): P {
+export function mapProviderSecrets<P extends Provider>(provider: P, replace: (secret: Secret) => string): P {
   const { secret } = provider;
   return secret === undefined ? provider : { ...provider, secret: replace({ place: PROVIDER_SECRET, text: secret }) };
 }
 
-export function userWith(user: User, replace: (secret: Secret) => string): User {
+export function mapUserSecrets(user: User, replace: (secret: Secret) => string): User {
   const { id, passwordHash } = user;
-  return passwordHash === undefined ? user : { ...user, passwordHash: replace({ place: passwordPlace(id), text: passwordHash }) };
+  return passwordHash === undefined ? user : { ...user, passwordHash: replace({ place: passwordSecretPath(id), text: passwordHash }) };
 }
 
-export function receiverPlace(name: string): string {
+export function receiverSecretPath(name: string): string {
   return `receiver/${name}`;
 }
 
 /** A node's power devices with each secret in them replaced. */
-export function fencingWith(fencing: Fencing, replace: (secret: Secret) => string): Fencing {
+export function mapFencingSecrets(fencing: Fencing, replace: (secret: Secret) => string): Fencing {
   const devices = fencing.devices.map((device) => {
     const secrets = Object.entries(device.secrets).map(([option, text]) => {
-      return [option, replace({ place: fencingPlace(fencing.nodeId, device.name, option), text })] as const;
+      return [option, replace({ place: fencingSecretPath(fencing.nodeId, device.name, option), text })] as const;
     });
     return { ...device, secrets: Object.fromEntries(secrets) };
   });

@@ -6,27 +6,27 @@ import { oneOf, type Schema } from "../base/schema.ts";
 import type { VmState } from "./vm.ts";
 
 /** The states to which a VM can go when its claim ends, from any state with a claim. */
-const RELEASED = ["pending", "recovering", "stopped", "epilog", "failed"] as const;
+const UNCLAIMED_STATES = ["pending", "recovering", "stopped", "epilog", "failed"] as const;
 
 /** From each state, the states a VM may move to next. */
 export const TRANSITIONS: Record<VmState, readonly VmState[]> = {
   pending: ["prolog", "stopped", "epilog"],
-  prolog: ["boot", "running", "shutdown", "unknown", ...RELEASED],
-  boot: ["running", "shutdown", "unknown", ...RELEASED],
-  running: ["paused", "shutdown", "unknown", "migrating", "suspended", ...RELEASED],
-  paused: ["running", "shutdown", "unknown", "migrating", ...RELEASED],
+  prolog: ["boot", "running", "shutdown", "unknown", ...UNCLAIMED_STATES],
+  boot: ["running", "shutdown", "unknown", ...UNCLAIMED_STATES],
+  running: ["paused", "shutdown", "unknown", "migrating", "suspended", ...UNCLAIMED_STATES],
+  paused: ["running", "shutdown", "unknown", "migrating", ...UNCLAIMED_STATES],
   suspended: ["pending", "stopped", "epilog"],
-  shutdown: ["running", "unknown", ...RELEASED],
+  shutdown: ["running", "unknown", ...UNCLAIMED_STATES],
   epilog: ["deleted"],
   stopped: ["pending", "epilog"],
-  migrating: ["running", "paused", "shutdown", "unknown", ...RELEASED],
+  migrating: ["running", "paused", "shutdown", "unknown", ...UNCLAIMED_STATES],
   recovering: ["prolog", "stopped", "epilog", "failed"],
   failed: ["pending", "stopped", "epilog"],
-  unknown: ["prolog", "boot", "running", "paused", "shutdown", ...RELEASED],
+  unknown: ["prolog", "boot", "running", "paused", "shutdown", ...UNCLAIMED_STATES],
   deleted: [],
 };
 
-export function mayMove(from: VmState, to: VmState): boolean {
+export function canTransition(from: VmState, to: VmState): boolean {
   return TRANSITIONS[from].includes(to);
 }
 
@@ -55,7 +55,7 @@ export const vmActionSchema: Schema<VmAction> = oneOf(
   "force-restart",
 );
 
-const LEGAL_ACTIONS: Record<VmState, readonly VmAction[]> = {
+const ALLOWED_ACTIONS: Record<VmState, readonly VmAction[]> = {
   pending: ["shutdown", "force-shutdown", "deploy", "delete"],
   prolog: ["force-shutdown", "delete"],
   boot: ["shutdown", "force-shutdown", "delete"],
@@ -72,6 +72,6 @@ const LEGAL_ACTIONS: Record<VmState, readonly VmAction[]> = {
   deleted: [],
 };
 
-export function legalActions(state: VmState): readonly VmAction[] {
-  return LEGAL_ACTIONS[state];
+export function allowedActions(state: VmState): readonly VmAction[] {
+  return ALLOWED_ACTIONS[state];
 }

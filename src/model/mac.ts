@@ -1,7 +1,7 @@
 /** Finds network cards with the same MAC address. Where their frames meet, switches and DHCP servers take two VMs for one. */
 import type { VmDefinition } from "./vm.ts";
 
-export interface Card {
+export interface NicRef {
   vm: string;
   /** Position of the card in the VM's `nics`. */
   index: number;
@@ -9,8 +9,8 @@ export interface Card {
 }
 
 /** Address → the cards that have it, in the order of the definitions. */
-export function cardsByMac(definitions: Iterable<VmDefinition>): Map<string, Card[]> {
-  const cards = new Map<string, Card[]>();
+export function groupNicsByMac(definitions: Iterable<VmDefinition>): Map<string, NicRef[]> {
+  const cards = new Map<string, NicRef[]>();
   for (const { name, nics } of definitions) {
     nics.forEach(({ mac, bridge }, index) => {
       // It is chosen when the VM is created.

@@ -1,5 +1,5 @@
 /** The virtual machine model that a guest sees: its versioned machine type, its PCI addresses and its CPU topology. */
-import { like, list, text } from "../base/schema.ts";
+import { objectSchema, list, text } from "../base/schema.ts";
 import type { View } from "./view.ts";
 import type { Vm } from "./vm.ts";
 
@@ -16,9 +16,9 @@ export interface PciAssignment {
   address: string;
 }
 
-export const machineLayoutSchema = like<MachineLayout>({
+export const machineLayoutSchema = objectSchema<MachineLayout>({
   machineType: text,
-  addresses: list(like<PciAssignment>({ device: text, address: text })),
+  addresses: list(objectSchema<PciAssignment>({ device: text, address: text })),
 });
 
 /** As a definition's machine type: the newest one that every node has, chosen again at every start. */

@@ -9,11 +9,11 @@ export interface Membership {
 }
 
 /** The membership of the very first node, which founds the cluster alone. */
-export function firstMembership(peerId: number): Membership {
+export function initialMembership(peerId: number): Membership {
   return { voters: [peerId], outgoing: [], learners: [], learnersNext: [], autoLeave: false };
 }
 
-export const NO_MEMBERSHIP: Membership = { voters: [], outgoing: [], learners: [], learnersNext: [], autoLeave: false };
+export const EMPTY_MEMBERSHIP: Membership = { voters: [], outgoing: [], learners: [], learnersNext: [], autoLeave: false };
 
 /** True for voters of either half of a joint membership, and for learners. */
 export function isPeer(membership: Membership, peerId: number): boolean {

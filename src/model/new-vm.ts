@@ -1,5 +1,5 @@
 /** Makes the row of a new VM. Used when the command is applied, and by code that asks what would become of such a VM. */
-import { HARDENED_LEVEL } from "./feature-level.ts";
+import { LEVEL_5 } from "./feature-level.ts";
 import { GENERATIONS_PER_CLUSTER_GENERATION } from "./cluster.ts";
 import type { Cluster } from "./cluster.ts";
 import { isOwnDisk } from "./storage/written.ts";
@@ -31,7 +31,7 @@ export function newVm(
     definition,
     ...(hardware === undefined || nodeId === null ? {} : { hardware, definedOn: nodeId }),
     // VMs that were created at an earlier feature level keep one socket per vCPU.
-    ...(hardware === undefined && by.cluster.level >= HARDENED_LEVEL ? { singleSocket: true as const } : {}),
+    ...(hardware === undefined && by.cluster.level >= LEVEL_5 ? { singleSocket: true as const } : {}),
     createdAtMs: by.atMs,
     revision: by.index,
     desired: { power, how: "graceful", deleted: false, hold, nodeId },
@@ -43,7 +43,7 @@ export function newVm(
     generation: by.cluster.generation * GENERATIONS_PER_CLUSTER_GENERATION,
     // An adopted one has its disks already.
     homeNodeId: hardware === undefined ? null : nodeId,
-    ...protectionOf(definition, localPools),
+    ...computeHaStatus(definition, localPools),
     failures: 0,
     retryAtMs: 0,
     history: [{ state, atMs: by.atMs, nodeId: null, generation: 0, why: `created by ${by.actor}` }],
@@ -55,15 +55,15 @@ export function newVm(
  * Whether HA recovers a VM with this definition.
  * @param localPools as for a new VM
  */
-export function protectionOf(definition: VmDefinition, localPools: readonly string[]): Pick<Vm, "underHa" | "warnings"> {
+export function computeHaStatus(definition: VmDefinition, localPools: readonly string[]): Pick<Vm, "underHa" | "warnings"> {
   const { ha } = definition;
   return {
     underHa: ha.enabled ?? localPools.length === 0,
-    warnings: localPools.length > 0 && ha.enabled !== false ? [whyUnprotected(definition, localPools)] : [],
+    warnings: localPools.length > 0 && ha.enabled !== false ? [describeUnprotected(definition, localPools)] : [],
   };
 }
 
-function whyUnprotected({ name, disks }: VmDefinition, localPools: readonly string[]): string {
+function describeUnprotected({ name, disks }: VmDefinition, localPools: readonly string[]): string {
   const pools = localPools.join(", ");
   const help = disks.some((disk) => isOwnDisk(disk) && localPools.includes(disk.pool))
     ? `roost vm move-disks ${name} --pool POOL moves its disks to a shared pool`

@@ -1,7 +1,7 @@
 /** A machine in the cluster. */
-import { flag, like, list, nullable, number, object, oneOf, optional, record, text, whole } from "../base/schema.ts";
+import { flag, objectSchema, list, nullable, number, object, oneOf, optional, record, text, wholeNumber } from "../base/schema.ts";
 import { RoostError } from "../base/errors.ts";
-import { someOf } from "../base/some-of.ts";
+import { formatList } from "../base/some-of.ts";
 import type { PoolMount } from "./storage/mount.ts";
 import type { Firmware } from "./vm.ts";
 
@@ -14,7 +14,7 @@ export type NodeState = "joining" | "ready" | "not-ready" | "disabled" | "draini
 export type PeerRole = "voter" | "learner" | "follower" | "none";
 
 /** Longest planned restart, ms (HA-9). While a node is parked, its death frees no VM. */
-export const PARK_MAX_MS = 3_600_000;
+export const MAX_PARK_MS = 3_600_000;
 
 export interface Node {
   id: string;
@@ -54,7 +54,7 @@ export interface Node {
    */
   leftOut?: number;
   /** While the node does not answer: what its leader said about that. A new leader says it again, because its wait begins anew. */
-  silence?: Silence;
+  silence?: Unreachability;
   zone: string;
   labels: Record<string, string>;
   /** VMs of one partition are never placed in another one (CLU-8). Absent: the partition without a name. */
@@ -111,13 +111,13 @@ export interface DrainBlock {
 }
 
 /** The state as people read it: `not ready`. */
-export function stateText({ state }: Pick<Node, "state">): string {
+export function formatNodeState({ state }: Pick<Node, "state">): string {
   return state.replace("-", " ");
 }
-export const drainBlockSchema = like<DrainBlock>({ vmId: text, name: text, reasons: list(text) });
+export const drainBlockSchema = objectSchema<DrainBlock>({ vmId: text, name: text, reasons: list(text) });
 
 /** True if the node is heard of and may be asked. */
-export function isAnswering(node: { readonly state: string }): boolean {
+export function isResponsive(node: { readonly state: string }): boolean {
   return (
     node.state === "ready" ||
     node.state === "not-ready" ||
@@ -131,17 +131,17 @@ export function isAnswering(node: { readonly state: string }): boolean {
  * Why a node's agent should not stop now, for people; null if it may. Without it no majority of the voters would be left, and then VMs under HA end
  * on all nodes. A single voter stops alone.
  */
-export function whyNeeded(nodes: Iterable<{ id: string; name: string; state: string; role: string }>, nodeId: string): string | null {
+export function checkSafeToStop(nodes: Iterable<{ id: string; name: string; state: string; role: string }>, nodeId: string): string | null {
   const voters = [...nodes].filter(({ role }) => role === "voter" || role === "witness");
   const own = voters.find(({ id }) => id === nodeId);
   if (own === undefined || voters.length === 1) return null;
-  const away = voters.filter((node) => node !== own && !isAnswering(node)).map(({ name }) => name);
+  const away = voters.filter((node) => node !== own && !isResponsive(node)).map(({ name }) => name);
   if (voters.length - 1 - away.length > voters.length / 2) return null;
-  return `${someOf(away)} of ${voters.length} voters cannot be reached: without ${own.name}, too, VMs under HA would end on all nodes`;
+  return `${formatList(away)} of ${voters.length} voters cannot be reached: without ${own.name}, too, VMs under HA would end on all nodes`;
 }
 
 /** Why no VM can be started on a node that answers (HOST-3). */
-export interface NotReady {
+export interface NotReadyReason {
   /** In a few words, for people: `libvirtd does not answer`. */
   why: string;
   /** The hypervisor's daemon does not answer, so nobody can say what its VMs do. */
@@ -150,7 +150,7 @@ export interface NotReady {
   leaving?: true;
 }
 
-export interface Silence {
+export interface Unreachability {
   term: number;
   /** When the node was last heard of. */
   sinceMs: number;
@@ -162,7 +162,7 @@ export interface Silence {
 export const PARK_MS = 10 * 60_000;
 
 /** The answer to every request of a node that was removed for good (CLU-9). */
-export function removedRefusal(name: string, why: string): RoostError {
+export function nodeRemovedError(name: string, why: string): RoostError {
   return new RoostError(
     { kind: "precondition", reason: `node ${name} was removed from the cluster (${why})`, elsewhere: true },
     "`roost join` there makes a new node of that host, with a fresh token (`roost token create` on another node)",
@@ -173,15 +173,15 @@ export function removedRefusal(name: string, why: string): RoostError {
  * Nodes that may run VMs of which nobody knows. As long as there are any, nothing may be
  * placed. The order is the same on all replicas, because refusals name the nodes.
  */
-export function leftOutNodes(view: { readonly nodes: ReadonlyMap<string, Node> }): Node[] {
+export function listExcludedNodes(view: { readonly nodes: ReadonlyMap<string, Node> }): Node[] {
   const nodes = [...view.nodes.values()].filter((node) => node.leftOut !== undefined && node.state !== "removed");
   return nodes.toSorted((a, b) => a.peerId - b.peerId);
 }
 
 /** How the problem text begins for a node that others can no longer find. The address follows. */
-export const LOST_ADDRESS = "its host has lost the address";
+export const ADDRESS_LOST_PREFIX = "its host has lost the address";
 /** How it begins for a node that browsers cannot reach. The reason follows, and after a semicolon what to do. */
-export const NO_WEB = "it serves neither the web page nor REST";
+export const WEB_DOWN_PREFIX = "it serves neither the web page nor REST";
 
 /** What the agent found out about its node (CLU-6). Each report replaces all of it. */
 export interface NodeInfo {
@@ -228,7 +228,7 @@ export interface NodeInfo {
   /** What the driver can do besides starting and ending VMs, sorted; absent: not reported. */
   actions?: string[];
   /** Why no VM can be started on the node; absent if VMs can be. The node's state follows from it. */
-  notReady?: NotReady;
+  notReady?: NotReadyReason;
   /** What is wrong with the node itself, each in a few words: `disk stuck`, `no guardian: file does not act`. */
   problems?: string[];
   /** Ids of VMs that could not be ended in time, so that the guardian reset this host before the present boot. Absent: none. */
@@ -250,7 +250,7 @@ export interface NodeInfo {
   /** Bridges on which VMs can be here, those of virtual networks too. */
   bridges: string[];
   /** VMs that no roost has made, sorted by id. Those that run take room. Absent: there are none. */
-  foreign?: ForeignVm[];
+  foreign?: UnmanagedVm[];
   /** Virtual networks; absent: not reported. */
   networks?: NetworkStatus[];
   /** Its public key, new after each boot; absent: the node has no WireGuard. */
@@ -260,7 +260,7 @@ export interface NodeInfo {
 }
 
 /** A VM of the node's hypervisor that belongs to no roost. */
-export interface ForeignVm {
+export interface UnmanagedVm {
   id: string;
   name: string;
   isRunning: boolean;
@@ -269,9 +269,9 @@ export interface ForeignVm {
 }
 
 /** What the VMs that roost did not make take from the node. */
-export function foreignUse(info: Pick<NodeInfo, "foreign"> | null): { memoryMib: number; cpus: number } {
+export function unmanagedUsage(info: Pick<NodeInfo, "foreign"> | null): { memoryMib: number; cpus: number } {
   const running = (info?.foreign ?? []).filter(({ isRunning }) => isRunning);
-  const sum = (of: (vm: ForeignVm) => number): number => running.reduce((total, vm) => total + of(vm), 0);
+  const sum = (of: (vm: UnmanagedVm) => number): number => running.reduce((total, vm) => total + of(vm), 0);
   return { memoryMib: sum((vm) => vm.memoryMib), cpus: sum((vm) => vm.cpus) };
 }
 
@@ -325,31 +325,39 @@ export interface NetworkStatus {
   problem: string;
 }
 
-export const nodeInfoSchema = like<NodeInfo>({
+export const nodeInfoSchema = objectSchema<NodeInfo>({
   bootId: text,
-  level: optional(whole),
+  level: optional(wholeNumber),
   version: text,
   certificateEndsMs: optional(number),
   cas: optional(object({ trusted: list(text), own: text })),
   publicKey: optional(text),
   driver: text,
   hypervisor: text,
-  maxSessions: optional(nullable(whole)),
+  maxSessions: optional(nullable(wholeNumber)),
   vdcs: optional(flag),
   devices: optional(flag),
   connections: optional(
-    list(like<NodeConnection>({ pool: oneOf("device", "backup"), name: text, driver: text, maxSessions: nullable(whole), vdcs: flag })),
+    list(
+      objectSchema<NodeConnection>({
+        pool: oneOf("device", "backup"),
+        name: text,
+        driver: text,
+        maxSessions: nullable(wholeNumber),
+        vdcs: flag,
+      }),
+    ),
   ),
   arch: text,
   hardwareAccelerated: flag,
-  cpus: whole,
+  cpus: wholeNumber,
   cpuModel: text,
   cpuTopology: optional(
-    like<CpuTopology>({
-      sockets: whole,
-      coresPerSocket: whole,
-      threadsPerCore: whole,
-      numa: list(like<NumaNode>({ id: whole, cpus: list(whole), memoryMib: number })),
+    objectSchema<CpuTopology>({
+      sockets: wholeNumber,
+      coresPerSocket: wholeNumber,
+      threadsPerCore: wholeNumber,
+      numa: list(objectSchema<NumaNode>({ id: wholeNumber, cpus: list(wholeNumber), memoryMib: number })),
     }),
   ),
   cpuModels: optional(list(text)),
@@ -361,7 +369,7 @@ export const nodeInfoSchema = like<NodeInfo>({
   cpuUsedPercent: optional(number),
   values: optional(record(text)),
   actions: optional(list(text)),
-  notReady: optional(like<NotReady>({ why: text, blind: flag, leaving: optional(oneOf(true)) })),
+  notReady: optional(objectSchema<NotReadyReason>({ why: text, blind: flag, leaving: optional(oneOf(true)) })),
   problems: optional(list(text)),
   resetFor: optional(list(text)),
   probeProblems: optional(list(text)),
@@ -372,20 +380,20 @@ export const nodeInfoSchema = like<NodeInfo>({
   watchdogMs: optional(number),
   electionMs: optional(number),
   pools: list(
-    like<PoolStatus>({
+    objectSchema<PoolStatus>({
       poolId: text,
       available: flag,
       problem: text,
       totalBytes: number,
       freeBytes: number,
       promisedBytes: optional(number),
-      mount: optional(like<PoolMount>({ type: text, source: text, at: text, options: text, leaseMs: optional(number) })),
+      mount: optional(objectSchema<PoolMount>({ type: text, source: text, at: text, options: text, leaseMs: optional(number) })),
       outside: optional(object({ why: text, todo: text })),
     }),
   ),
   bridges: list(text),
-  foreign: optional(list(like<ForeignVm>({ id: text, name: text, isRunning: flag, memoryMib: whole, cpus: whole }))),
+  foreign: optional(list(objectSchema<UnmanagedVm>({ id: text, name: text, isRunning: flag, memoryMib: wholeNumber, cpus: wholeNumber }))),
   wireguardKey: optional(text),
   addresses: optional(list(text)),
-  networks: optional(list(like<NetworkStatus>({ networkId: text, mode: oneOf("bridged", "outgoing"), problem: text }))),
+  networks: optional(list(objectSchema<NetworkStatus>({ networkId: text, mode: oneOf("bridged", "outgoing"), problem: text }))),
 });

@@ -11,18 +11,18 @@ export interface Outage {
 }
 
 /** The boot that each node reported last. */
-export function bootsOf({ nodes }: Pick<View, "nodes">): Record<string, string> {
+export function getBootIds({ nodes }: Pick<View, "nodes">): Record<string, string> {
   const reported = [...nodes.values()].flatMap(({ id, state, info }) => (state === "removed" || info === null ? [] : [[id, info.bootId]]));
   return Object.fromEntries(reported) as Record<string, string>;
 }
 
 /** Nodes that have not reported since the outage. */
-export function notBack({ nodes }: Pick<View, "nodes">, { boots }: Outage): Node[] {
+export function listMissingNodes({ nodes }: Pick<View, "nodes">, { boots }: Outage): Node[] {
   return [...nodes.values()].filter(({ id, state, info }) => state !== "removed" && info !== null && info.bootId === boots[id]);
 }
 
 /** The node that the VM waits for after all hosts were off; null: it may start anywhere. VMs that run may move. */
-export function awaitedHome({ cluster, nodes }: Pick<View, "cluster" | "nodes">, { claim, desired, homeNodeId }: Vm): string | null {
+export function getAwaitedHome({ cluster, nodes }: Pick<View, "cluster" | "nodes">, { claim, desired, homeNodeId }: Vm): string | null {
   if (cluster?.outage === undefined || claim !== null || desired.nodeId !== null || homeNodeId === null) return null;
   const home = nodes.get(homeNodeId);
   const isExpected = home !== undefined && home.state !== "removed" && home.disabled !== true && home.drain === undefined;
@@ -30,6 +30,6 @@ export function awaitedHome({ cluster, nodes }: Pick<View, "cluster" | "nodes">,
 }
 
 /** The VMs that wait for such a node. */
-export function awaiting(view: Pick<View, "cluster" | "nodes" | "vms">): Vm[] {
-  return [...view.vms.values()].filter((vm) => vm.desired.power === "on" && !vm.desired.deleted && awaitedHome(view, vm) !== null);
+export function listVmsAwaitingHome(view: Pick<View, "cluster" | "nodes" | "vms">): Vm[] {
+  return [...view.vms.values()].filter((vm) => vm.desired.power === "on" && !vm.desired.deleted && getAwaitedHome(view, vm) !== null);
 }

@@ -9,6 +9,6 @@ export function isStoppedBySignal({ state, reason }: Vm): boolean {
 }
 
 /** True if the VM is paused, or was paused when its current migration began or its node became unreachable. */
-export function staysPaused({ history }: Vm): boolean {
+export function shouldStayPaused({ history }: Vm): boolean {
   return history.findLast(({ state }) => state !== "migrating" && state !== "unknown")?.state === "paused";
 }

@@ -2,7 +2,7 @@
  * Why it is certain that a VM runs nowhere, so that it may be placed elsewhere (HA-4). No code path places a claimed VM again without a proof. It
  * is recorded with each recovery. Times are durations on the leader's monotonic clock, ms.
  */
-import { like, number, oneOf, text, whole } from "../base/schema.ts";
+import { objectSchema, number, oneOf, text, wholeNumber } from "../base/schema.ts";
 import type { Node } from "./node.ts";
 
 export type Proof =
@@ -16,18 +16,18 @@ export type Proof =
   | { kind: "fence"; nodeId: string; by: "power"; device: string; observerId: string; attempt: number }
   | { kind: "operator"; nodeId: string; user: string };
 
-export const expiryProofSchema = like<Proof & { kind: "expiry" }>({
+export const expiryProofSchema = objectSchema<Proof & { kind: "expiry" }>({
   kind: oneOf("expiry"),
   nodeId: text,
-  term: whole,
+  term: wholeNumber,
   sinceAckMs: number,
   grantedMs: number,
   marginMs: number,
 });
-export const operatorProofSchema = like<Proof & { kind: "operator" }>({ kind: oneOf("operator"), nodeId: text, user: text });
+export const operatorProofSchema = objectSchema<Proof & { kind: "operator" }>({ kind: oneOf("operator"), nodeId: text, user: text });
 
 /** Why the node's claims cannot run out by time alone, as text for people; null if they can. */
-export function whyNoExpiry(node: Node): string | null {
+export function checkExpirable(node: Node): string | null {
   if (node.leftOut !== undefined) return "it was left out by a recover or restore: only its hello, a fence or an operator accounts for it";
   if (node.info === null) return "it never reported ready, so nothing is known of its guardian";
   if (node.info.keeperCannotKill === true)

@@ -4,9 +4,9 @@
  */
 import type { Problem } from "./alert.ts";
 import type { Node } from "./node.ts";
-import { poolsOf } from "./placement/placement.ts";
+import { listRequiredPools } from "./placement/placement.ts";
 import type { View } from "./view.ts";
-import { definitionsOf } from "./vm.ts";
+import { listDefinitions } from "./vm.ts";
 
 /** The page has a form for each (src/ui/forms/remedy.ts). */
 export type RemedyCommand =
@@ -31,10 +31,10 @@ export function remedy(command: RemedyCommand, words: string[], options: Record<
 }
 
 /** For more VMs than these, a remedy for each would be a list and no advice. */
-const SINGLE_VMS = 3;
+const MAX_PER_VM_REMEDIES = 3;
 
 /** The gentlest comes first. */
-export function remediesOf(view: View, { code, where, about }: Problem): Remedy[] {
+export function listRemedies(view: View, { code, where, about }: Problem): Remedy[] {
   const name = about?.name ?? "";
   const vm = about?.kind === "vm" ? view.vms.get(view.vmIdByName.get(name) ?? "") : undefined;
   const node = view.nodes.get(view.nodeIdByName.get(where) ?? "");
@@ -46,23 +46,23 @@ export function remediesOf(view: View, { code, where, about }: Problem): Remedy[
     case "lost-volume":
       return vm?.claim === null ? [remedy("vm replace-disk", [name])] : [];
     case "recovery":
-      return forSilent(view, view.nodes.get(vm?.claim?.nodeId ?? ""));
+      return unreachableRemedies(view, view.nodes.get(vm?.claim?.nodeId ?? ""));
     case "node":
     case "node-down":
-      return forSilent(view, node);
+      return unreachableRemedies(view, node);
     case "job-waits":
       return node?.state === "unreachable" ? [remedy("node fence", [node.name])] : [];
     case "hypervisor":
       // Its VMs are ended there, and start elsewhere.
-      return node?.info?.notReady?.blind === true && holdsVms(view, node) ? [remedy("node fence", [node.name])] : [];
+      return node?.info?.notReady?.blind === true && hasVms(view, node) ? [remedy("node fence", [node.name])] : [];
     case "retry-fails":
       return about?.kind === "task" ? [remedy("task cancel", [name])] : [];
     case "pool":
-      return about?.kind === "pool" && !isUsed(view, name) ? [remedy("pool delete", [name])] : [];
+      return about?.kind === "pool" && !isPoolInUse(view, name) ? [remedy("pool delete", [name])] : [];
     case "pool-room":
-      return emptyingTrash(view, name, node);
+      return trashRemedies(view, name, node);
     case "not-protected":
-      return forUnprotected(view);
+      return unprotectedRemedies(view);
     case "room":
       return [remedy("token create", [])];
     default:
@@ -70,31 +70,31 @@ export function remediesOf(view: View, { code, where, about }: Problem): Remedy[
   }
 }
 
-function holdsVms(view: View, node: Node): boolean {
+function hasVms(view: View, node: Node): boolean {
   return (view.claimsByNode.get(node.id)?.size ?? 0) > 0;
 }
 
 /** As long as VMs wait for it, a fence frees them. */
-function forSilent(view: View, node: Node | undefined): Remedy[] {
+function unreachableRemedies(view: View, node: Node | undefined): Remedy[] {
   if (node === undefined || (node.state !== "unreachable" && node.state !== "fenced")) return [];
-  return [holdsVms(view, node) ? remedy("node fence", [node.name]) : remedy("node remove", [node.name])];
+  return [hasVms(view, node) ? remedy("node fence", [node.name]) : remedy("node remove", [node.name])];
 }
 
-function isUsed(view: View, pool: string): boolean {
-  return [...view.vms.values()].some((vm) => definitionsOf(vm).some((definition) => poolsOf(definition).includes(pool)));
+function isPoolInUse(view: View, pool: string): boolean {
+  return [...view.vms.values()].some((vm) => listDefinitions(vm).some((definition) => listRequiredPools(definition).includes(pool)));
 }
 
 /** Only the VMs whose disks take room there. @param node undefined: the pool is shared */
-function emptyingTrash(view: View, pool: string, node: Node | undefined): Remedy[] {
+function trashRemedies(view: View, pool: string, node: Node | undefined): Remedy[] {
   const ids = [...view.trash.values()]
     .filter(({ vm }) => vm.definition.disks.some((disk) => disk.pool === pool) && (node === undefined || vm.homeNodeId === node.id))
     .map(({ vm }) => vm.id);
   return ids.length === 0 ? [] : [remedy("trash empty", ids.toSorted())];
 }
 
-function forUnprotected(view: View): Remedy[] {
+function unprotectedRemedies(view: View): Remedy[] {
   const names = [...view.vms.values()].filter(({ warnings }) => warnings.length > 0).map(({ definition }) => definition.name);
-  const single = names.length > SINGLE_VMS ? [] : names.toSorted();
+  const single = names.length > MAX_PER_VM_REMEDIES ? [] : names.toSorted();
   const [pool] = [...view.pools.values()].flatMap(({ name, shared }) => (shared ? [name] : [])).toSorted();
   return [
     ...(pool === undefined ? [remedy("pool create", [])] : single.map((name) => remedy("vm move-disks", [name], { pool }))),

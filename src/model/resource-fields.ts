@@ -1,11 +1,11 @@
 /** The fields of a resource as people write them: in a manifest, as a command-line flag, or in a form. */
 import { invalid, RoostError, type Violation } from "../base/errors.ts";
-import { pairOf } from "../base/pair.ts";
+import { parseKeyValue } from "../base/pair.ts";
 import * as shape from "../base/shape.ts";
 import { formatDurationExact, parseDuration } from "../base/units.ts";
 
 export interface Field {
-  type: keyof typeof FORMS;
+  type: keyof typeof CODECS;
   /** A noun, for forms. */
   label: string;
   help: string;
@@ -35,7 +35,7 @@ export interface NamedField extends Field {
 /** Field values by API name. */
 export type Values = Record<string, unknown>;
 
-const duration: shape.Form = {
+const duration: shape.FieldCodec = {
   read(value, field, violations) {
     const parsed = parseDuration(value === 0 ? "0s" : typeof value === "string" ? value : "");
     if (parsed.ok) return parsed.value;
@@ -46,14 +46,14 @@ const duration: shape.Form = {
 };
 
 /** A limit of zero differs from no limit, so unlike the size of a disk it must be written out. */
-const withZero = (form: shape.Form): shape.Form => ({ ...form, write: (value) => form.write(value) ?? 0 });
+const withZero = (form: shape.FieldCodec): shape.FieldCodec => ({ ...form, write: (value) => form.write(value) ?? 0 });
 
-const FORMS = {
+const CODECS = {
   text: shape.text,
   integer: shape.integer,
   boolean: shape.boolean,
-  list: shape.texts,
-  labels: shape.textByName,
+  list: shape.stringList,
+  labels: shape.stringMap,
   mib: withZero(shape.mib),
   bytes: withZero(shape.bytes),
   duration,
@@ -65,7 +65,7 @@ interface HasFields {
 
 export function listFields({ fields }: HasFields): NamedField[] {
   return Object.entries(fields).flatMap(([name, field]) => {
-    const key = shape.keyOf(name.replace(/Ms$/, ""));
+    const key = shape.toYamlKey(name.replace(/Ms$/, ""));
     return field === undefined ? [] : [{ flag: `--${field.secret === true ? `${key}-file` : key}`, ...field, name, key }];
   });
 }
@@ -81,7 +81,7 @@ export function findViolatedField(kind: HasFields, path: string): { field: Named
 export function readManifest(kind: HasFields, document: unknown): { input: Values; violations: Violation[] } {
   const fields = listFields(kind);
   const violations: Violation[] = [];
-  const forms = { name: shape.text, ...Object.fromEntries(fields.map(({ key, type }) => [key, FORMS[type]])) };
+  const forms = { name: shape.text, ...Object.fromEntries(fields.map(({ key, type }) => [key, CODECS[type]])) };
   const read = shape.readObject(document, forms, "", violations) ?? {};
   const values = fields.flatMap(({ name, key }) => (key in read ? [[name, read[key]] as const] : []));
   return { input: { name: read["name"] ?? "", ...Object.fromEntries(values) }, violations };
@@ -95,7 +95,7 @@ export function writeManifest(kind: HasFields & { name: string }, message: { nam
 
 function writeField({ name, type }: NamedField, message: object): unknown {
   const value = (message as Values)[name];
-  return value === undefined || value === null ? undefined : FORMS[type].write(value);
+  return value === undefined || value === null ? undefined : CODECS[type].write(value);
 }
 
 /** Returns a field as a user would type it into a form. */
@@ -115,11 +115,11 @@ export function parseField({ type }: Pick<Field, "type">, words: readonly string
   if (text === "" || (text === "none" && type !== "text")) return undefined;
   if (type === "list") return text.split(/[\s,]+/).filter((word) => word !== "");
   // A comma that no key follows belongs to the value.
-  if (type === "labels") return Object.fromEntries(text.split(/\s*[,\n]\s*(?=[^\s,=]+=)/).map((pair) => pairOf(source, pair)));
+  if (type === "labels") return Object.fromEntries(text.split(/\s*[,\n]\s*(?=[^\s,=]+=)/).map((pair) => parseKeyValue(source, pair)));
   if (type === "boolean") return text === "true";
   if (type === "integer" && !/^-?\d{1,9}$/.test(text)) throw invalid(source, `expected a whole number, not ${JSON.stringify(text)}`);
   const violations: Violation[] = [];
-  const value = FORMS[type].read(type === "integer" ? Number(text) : text, source, violations);
+  const value = CODECS[type].read(type === "integer" ? Number(text) : text, source, violations);
   if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
   return value;
 }

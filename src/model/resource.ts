@@ -8,7 +8,7 @@
 import type { Violation } from "../base/errors.ts";
 import type { Schema } from "../base/schema.ts";
 import type { Role } from "./access/rights.ts";
-import { isName, NAME_RULE } from "./definition.ts";
+import { isValidName, NAME_RULE } from "./definition.ts";
 import type { Secret } from "./keyring.ts";
 import type { Field } from "./resource-fields.ts";
 import type { View } from "./view.ts";
@@ -173,6 +173,6 @@ export function sortedRows<Row>(table: ReadonlyMap<string, Row>): Row[] {
 /** Returns all validation errors of a spec. */
 export function validateSpec(kind: ResourceKind, spec: ResourceSpec, view: View, before: ResourceRow | undefined): Violation[] {
   const violations = kind.validate?.(spec, view, before) ?? [];
-  const isNameChecked = isName(spec.name) || violations.some(({ field }) => field === "name");
+  const isNameChecked = isValidName(spec.name) || violations.some(({ field }) => field === "name");
   return isNameChecked ? violations : [{ field: "name", message: `expected ${NAME_RULE}` }, ...violations];
 }

@@ -1,10 +1,10 @@
-import { HARDENED_LEVEL } from "./feature-level.ts";
-import { keyLines } from "../base/key-lines.ts";
+import { LEVEL_5 } from "./feature-level.ts";
+import { parseKeyLines } from "../base/key-lines.ts";
 import { either, number, record, type Schema, text } from "../base/schema.ts";
 import { formatSetting, parseDuration, parseMib } from "../base/units.ts";
-import { checkRank, printFault } from "./expression/check.ts";
-import { keyFaults } from "./guest-context.ts";
-import { parseAllowed, splitRules } from "./network/firewall.ts";
+import { checkRank, formatExpressionError } from "./expression/check.ts";
+import { validateSshKeys } from "./guest-context.ts";
+import { parseFirewallRule, splitRules } from "./network/firewall.ts";
 
 /** Cluster-wide settings, held in the replicated state and changed live by `roost settings set KEY VALUE`. */
 export interface Settings {
@@ -76,7 +76,7 @@ export interface Settings {
 export type SettingKey = keyof Settings;
 
 /** Accepts any names and values, because a newer program may have more of them. `parseSetting` checks them. */
-export const someSettingsSchema = record(either(text, number)) as unknown as Schema<Partial<Settings>>;
+export const partialSettingsSchema = record(either(text, number)) as unknown as Schema<Partial<Settings>>;
 
 /** The settings that a vdc may have for itself. */
 export type VdcSettings = Partial<Pick<Settings, "scheduler.scoring" | "scheduler.rank">>;
@@ -111,7 +111,7 @@ export type SettingRule = (NumberRule | ChoiceRule | TextRule) & {
 
 function defineAllowSetting(destination: string, example: string): SettingRule {
   const about = `Connections that VMs may open to ${destination}, as firewall rules such as ${example}. Empty: none.`;
-  return { kind: "rules", initial: "", level: HARDENED_LEVEL, about };
+  return { kind: "rules", initial: "", level: LEVEL_5, about };
 }
 
 /** One rule for each key: its default, its bounds, and the text of `roost settings explain`. */
@@ -469,17 +469,17 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
 export const SETTING_KEYS = Object.keys(SETTING_RULES) as SettingKey[];
 
 export function defaultSettings(): Settings {
-  return initialOf(SETTING_KEYS) as Settings;
+  return pickDefaults(SETTING_KEYS) as Settings;
 }
 
 /** All settings of a cluster, with the defaults of those that nobody set. */
-export function allSettings(cluster: { settings: Settings } | null | undefined): Settings {
+export function resolveSettings(cluster: { settings: Settings } | null | undefined): Settings {
   return { ...defaultSettings(), ...cluster?.settings };
 }
 
 /** The settings in a new cluster's row. */
 export function storedDefaults(): Settings {
-  return initialOf(SETTING_KEYS.filter((key) => !isUnsettable(key))) as Settings;
+  return pickDefaults(SETTING_KEYS.filter((key) => !isUnsettable(key))) as Settings;
 }
 
 /** True if the cluster's row can do without it. */
@@ -494,7 +494,7 @@ export function isUnsettable(key: SettingKey): boolean {
 export const SETTING_PROFILES: Readonly<Record<string, { about: string; values: Partial<Settings> }>> = {
   default: {
     about: "A dead node's VMs are started elsewhere within 4.75 s, 6.75 s if the leader died too.",
-    values: initialOf(["ha.heartbeatMs", "ha.claimMs", "ha.marginMs", "ha.killLeadMs", "ha.suspectMs"]),
+    values: pickDefaults(["ha.heartbeatMs", "ha.claimMs", "ha.marginMs", "ha.killLeadMs", "ha.suspectMs"]),
   },
   aggressive: {
     // 1800 + 120 + 500 = 2420 ms. A small host cannot start all its VMs at the same time; the rest up to 3 s is for those that start second.
@@ -506,11 +506,11 @@ export const SETTING_PROFILES: Readonly<Record<string, { about: string; values: 
   },
 };
 
-function initialOf(keys: readonly SettingKey[]): Partial<Settings> {
+function pickDefaults(keys: readonly SettingKey[]): Partial<Settings> {
   return Object.fromEntries(keys.map((key) => [key, SETTING_RULES[key].initial]));
 }
 
-const KEYS_CHARACTERS = 16 * 1024;
+const MAX_KEYS_LENGTH = 16 * 1024;
 const MAX_RULES = 64;
 
 /** Parses a setting's value. If it is not allowed, returns what was expected. Settings that came after `level` count as unknown. */
@@ -524,30 +524,32 @@ export function parseSetting(
   const known = key as SettingKey;
   const rule = SETTING_RULES[known];
   if (rule.kind === "choice") {
-    return rule.choices.includes(text) ? { ok: true, key: known, value: text } : { ok: false, expected: expectedOf(known) };
+    return rule.choices.includes(text) ? { ok: true, key: known, value: text } : { ok: false, expected: describeAllowedValues(known) };
   }
   if (rule.kind === "rank") {
     const checked = checkRank(text);
-    return checked.ok ? { ok: true, key: known, value: text } : { ok: false, expected: `a rank: ${printFault(text, checked.fault)}` };
+    return checked.ok
+      ? { ok: true, key: known, value: text }
+      : { ok: false, expected: `a rank: ${formatExpressionError(text, checked.fault)}` };
   }
   if (rule.kind === "rules") {
     const rules = splitRules(text);
-    const isValid = rules.length <= MAX_RULES && rules.every((one) => parseAllowed(one) !== null);
-    return isValid ? { ok: true, key: known, value: rules.join(" ") } : { ok: false, expected: expectedOf(known) };
+    const isValid = rules.length <= MAX_RULES && rules.every((one) => parseFirewallRule(one) !== null);
+    return isValid ? { ok: true, key: known, value: rules.join(" ") } : { ok: false, expected: describeAllowedValues(known) };
   }
   if (rule.kind !== "number") {
-    const keys = keyLines(text);
-    const fits = text.length <= KEYS_CHARACTERS && keyFaults(keys).length === 0;
-    return fits ? { ok: true, key: known, value: keys.join("\n") } : { ok: false, expected: expectedOf(known) };
+    const keys = parseKeyLines(text);
+    const fits = text.length <= MAX_KEYS_LENGTH && validateSshKeys(keys).length === 0;
+    return fits ? { ok: true, key: known, value: keys.join("\n") } : { ok: false, expected: describeAllowedValues(known) };
   }
   const united = key.endsWith("Ms") ? parseDuration(text) : /Mib(?:ps)?$/.test(key) ? parseMib(text.replace(/\/s$/, "")) : null;
   const value = united?.ok === true ? united.value : Number(text);
   const fits = text.trim() !== "" && value >= rule.min && value <= rule.max && rule.among?.includes(value) !== false;
-  return fits ? { ok: true, key: known, value } : { ok: false, expected: expectedOf(known) };
+  return fits ? { ok: true, key: known, value } : { ok: false, expected: describeAllowedValues(known) };
 }
 
 /** Says in words which values are allowed. */
-export function expectedOf(key: SettingKey): string {
+export function describeAllowedValues(key: SettingKey): string {
   const rule = SETTING_RULES[key];
   if (rule.kind === "choice") return `one of ${rule.choices.join(", ")}`;
   if (rule.kind === "rank") return "an expression over a node's values";
@@ -564,14 +566,14 @@ export const VDC_SETTING_KEYS: readonly SettingKey[] = ["scheduler.scoring", "sc
 const VDC_NAME = /^[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?$/;
 
 /** Why a vdc of that name cannot have this setting; null if it can. */
-export function vdcSettingFault(key: SettingKey, vdc: string): { field: string; message: string } | null {
+export function validateVdcSetting(key: SettingKey, vdc: string): { field: string; message: string } | null {
   if (!VDC_SETTING_KEYS.includes(key))
     return { field: "key", message: `${key} is the cluster's alone; a vdc can have ${VDC_SETTING_KEYS.join(", ")}` };
   return VDC_NAME.test(vdc) ? null : { field: "vdc", message: `expected the name of a vdc, not ${JSON.stringify(vdc)}` };
 }
 
 /** Checks the rules between settings. Returns the first one that is broken, in words, or null. */
-export function settingsConflict(settings: Settings): string | null {
+export function findSettingsConflict(settings: Settings): string | null {
   const claim = settings["ha.claimMs"];
   const heartbeat = settings["ha.heartbeatMs"];
   if (claim < 4 * heartbeat) return `ha.claimMs (${claim}) must be at least 4 × ha.heartbeatMs (${heartbeat})`;

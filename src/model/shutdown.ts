@@ -1,5 +1,5 @@
 /** What the cluster must remember while it is switched off in good order, and on again (HOST-8). */
-import { isAnswering, type Node } from "./node.ts";
+import { isResponsive, type Node } from "./node.ts";
 import type { View } from "./view.ts";
 import type { Vm, VmState } from "./vm.ts";
 
@@ -22,25 +22,25 @@ export interface ClusterShutdown {
   runs: Record<string, string>;
 }
 
-const AT_REST: ReadonlySet<VmState> = new Set<VmState>(["stopped", "suspended", "failed", "epilog", "deleted"]);
+const INACTIVE_STATES: ReadonlySet<VmState> = new Set<VmState>(["stopped", "suspended", "failed", "epilog", "deleted"]);
 
 /**
  * True if the VM neither runs nor is about to. VMs on a node that does not answer do
  * not count: nobody can end them before the node is back, and then they end.
  */
-export function isOff(view: Pick<View, "nodes">, vm: Vm): boolean {
+export function isVmInactive(view: Pick<View, "nodes">, vm: Vm): boolean {
   const holders = [vm.claim?.nodeId, vm.migration?.claim.nodeId].flatMap((id) => (id === undefined ? [] : (view.nodes.get(id) ?? [])));
-  return (vm.desired.power === "off" || AT_REST.has(vm.state)) && !holders.some(isAnswering);
+  return (vm.desired.power === "off" || INACTIVE_STATES.has(vm.state)) && !holders.some(isResponsive);
 }
 
 /** Those of the listed VMs that still exist, by priority. The highest comes first, as in a start. */
-export function byPriority(view: Pick<View, "vms">, ids: readonly string[]): Vm[] {
+export function sortByPriority(view: Pick<View, "vms">, ids: readonly string[]): Vm[] {
   const vms = ids.flatMap((id) => view.vms.get(id) ?? []).filter((vm) => !vm.desired.deleted);
   return vms.toSorted((a, b) => b.definition.ha.priority - a.definition.ha.priority || a.number - b.number);
 }
 
 /** Nodes whose agents have not started again since the cluster was switched off. */
-export function nodesAway(view: Pick<View, "nodes">, { runs }: ClusterShutdown): Node[] {
+export function listNodesStillDown(view: Pick<View, "nodes">, { runs }: ClusterShutdown): Node[] {
   return [...view.nodes.values()].filter((node) => node.state !== "removed" && node.run !== undefined && node.run === runs[node.id]);
 }
 
@@ -48,7 +48,7 @@ export function nodesAway(view: Pick<View, "nodes">, { runs }: ClusterShutdown):
  * True if this run of a node's agent must end with the cluster. If an agent
  * hears of the shutdown only when others are on again, it goes on with them.
  */
-export function endsWithCluster(view: Pick<View, "cluster" | "nodes">, me: { nodeId: string; run: string }): boolean {
+export function shouldStopWithCluster(view: Pick<View, "cluster" | "nodes">, me: { nodeId: string; run: string }): boolean {
   const shutdown = view.cluster?.shutdown;
   if (shutdown?.phase !== "off" || shutdown.runs[me.nodeId] !== me.run) return false;
   return [...view.nodes.values()].every((node) => node.state === "removed" || node.run === shutdown.runs[node.id]);

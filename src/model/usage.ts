@@ -30,7 +30,7 @@ export interface Reading extends Counters {
 }
 
 /** The rates between two readings. Null if they cannot be told: no time has passed, or the counters have begun again. */
-export function ratesBetween(before: Reading, now: Reading): Rates | null {
+export function computeRates(before: Reading, now: Reading): Rates | null {
   const seconds = (now.atMs - before.atMs) / 1_000;
   const totals = ["cpuTimeNs", "diskReadBytes", "diskWriteBytes", "netRxBytes", "netTxBytes"] as const;
   if (seconds <= 0 || totals.some((total) => now[total] < before[total])) return null;
@@ -54,13 +54,13 @@ export interface UsagePoint extends Rates {
 const FIELDS = ["cpuPercent", "memoryBytes", "diskReadRate", "diskWriteRate", "netRxRate", "netTxRate"] as const satisfies (keyof Rates)[];
 
 /** The older, the coarser: 10 minutes, 3 hours, and a day. Together 14 KB. */
-const STEPS = [
+const RESOLUTIONS = [
   { stepMs: 5_000, count: 120 },
   { stepMs: 60_000, count: 180 },
   { stepMs: 300_000, count: 288 },
 ] as const;
 
-export const USAGE_KEPT_MS = 300_000 * 288;
+export const USAGE_RETENTION_MS = 300_000 * 288;
 
 /** Averages over steps of equal length, the last `count` of them. A step without a value stays empty. */
 class Ring {
@@ -115,7 +115,7 @@ class Ring {
 
 /** The last day of one VM or node. Takes the same memory from the first value on. */
 export class UsageSeries {
-  readonly #rings = STEPS.map((step) => new Ring(step));
+  readonly #rings = RESOLUTIONS.map((step) => new Ring(step));
   #lastMs = 0;
 
   /** When the last value was added, wall clock, ms. */
@@ -130,11 +130,11 @@ export class UsageSeries {
 
   /** As fine as there are values for the whole time. */
   since(fromMs: number, nowMs: number): UsagePoint[] {
-    return (this.#rings.find(({ stepMs }) => stepMs === stepFor(nowMs - fromMs)) ?? this.#rings[0]!).since(fromMs);
+    return (this.#rings.find(({ stepMs }) => stepMs === resolutionMs(nowMs - fromMs)) ?? this.#rings[0]!).since(fromMs);
   }
 }
 
 /** How far apart the values are for a time of this length, ms. */
-export function stepFor(windowMs: number): number {
-  return (STEPS.find(({ stepMs, count }) => stepMs * count >= windowMs) ?? STEPS[2]).stepMs;
+export function resolutionMs(windowMs: number): number {
+  return (RESOLUTIONS.find(({ stepMs, count }) => stepMs * count >= windowMs) ?? RESOLUTIONS[2]).stepMs;
 }

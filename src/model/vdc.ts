@@ -1,10 +1,10 @@
 /** Virtual datacenters: a part of the cluster's VMs, and how much these may take together (VDC-1). */
-import { like, nullable, optional, type Schema, whole } from "../base/schema.ts";
+import { objectSchema, nullable, optional, type Schema, wholeNumber } from "../base/schema.ts";
 import { formatBytes, formatMib } from "../base/units.ts";
 import { definitionBytes } from "./definition.ts";
 import type { TrashedVm } from "./storage/trash.ts";
 import type { Volume } from "./storage/volume.ts";
-import { DEFAULT_VDC, definitionsOf, isSameShape, type Vm, type VmDefinition } from "./vm.ts";
+import { DEFAULT_VDC, listDefinitions, isSameSpec, type Vm, type VmDefinition } from "./vm.ts";
 
 /** VMs name it by its name, which never changes. */
 export interface Vdc {
@@ -34,17 +34,17 @@ export type Quota = Partial<VdcUsage>;
 /** Null takes a limit away; what is absent stays as it is. */
 export type QuotaChanges = { [K in keyof VdcUsage]?: VdcUsage[K] | null };
 
-export const quotaChangesSchema: Schema<QuotaChanges> = like<QuotaChanges>({
-  vms: optional(nullable(whole)),
-  cpus: optional(nullable(whole)),
-  memoryMib: optional(nullable(whole)),
-  diskBytes: optional(nullable(whole)),
-  ips: optional(nullable(whole)),
-  definitionBytes: optional(nullable(whole)),
+export const quotaChangesSchema: Schema<QuotaChanges> = objectSchema<QuotaChanges>({
+  vms: optional(nullable(wholeNumber)),
+  cpus: optional(nullable(wholeNumber)),
+  memoryMib: optional(nullable(wholeNumber)),
+  diskBytes: optional(nullable(wholeNumber)),
+  ips: optional(nullable(wholeNumber)),
+  definitionBytes: optional(nullable(wholeNumber)),
 });
 
 /** What people call each of them, and how they read its values. */
-export const USAGE_TEXTS: { readonly [K in keyof VdcUsage]: { name: string; text: (value: number) => string } } = {
+export const USAGE_LABELS: { readonly [K in keyof VdcUsage]: { name: string; text: (value: number) => string } } = {
   vms: { name: "VMs", text: String },
   cpus: { name: "CPUs", text: String },
   memoryMib: { name: "memory", text: formatMib },
@@ -52,22 +52,22 @@ export const USAGE_TEXTS: { readonly [K in keyof VdcUsage]: { name: string; text
   ips: { name: "IP addresses", text: String },
   definitionBytes: { name: "definitions", text: formatBytes },
 };
-export const USAGE_KEYS = Object.keys(USAGE_TEXTS) as readonly (keyof VdcUsage)[];
+export const USAGE_KEYS = Object.keys(USAGE_LABELS) as readonly (keyof VdcUsage)[];
 
-export const NO_USAGE: VdcUsage = { vms: 0, cpus: 0, memoryMib: 0, diskBytes: 0, ips: 0, definitionBytes: 0 };
+export const ZERO_USAGE: VdcUsage = { vms: 0, cpus: 0, memoryMib: 0, diskBytes: 0, ips: 0, definitionBytes: 0 };
 
-export function vdcOf({ vdc }: Pick<VmDefinition, "vdc">): string {
+export function getVdcName({ vdc }: Pick<VmDefinition, "vdc">): string {
   return vdc ?? DEFAULT_VDC;
 }
 
-export function withQuota(quota: Quota, changes: QuotaChanges): Quota {
+export function applyQuotaChanges(quota: Quota, changes: QuotaChanges): Quota {
   const all = USAGE_KEYS.map((key) => [key, changes[key] === undefined ? quota[key] : changes[key]] as const);
   return Object.fromEntries(all.filter(([, value]) => value !== undefined && value !== null));
 }
 
 /** Of a vdc's VMs, disks and what else it has. */
-export function sumOf(...parts: readonly VdcUsage[]): VdcUsage {
-  const sum = { ...NO_USAGE };
+export function sumUsage(...parts: readonly VdcUsage[]): VdcUsage {
+  const sum = { ...ZERO_USAGE };
   for (const part of parts) for (const key of USAGE_KEYS) sum[key] += part[key];
   return sum;
 }
@@ -76,8 +76,8 @@ export function sumOf(...parts: readonly VdcUsage[]): VdcUsage {
  * Without its disks, which have rows of their own. Where a change waits for the VM's next start, the larger amount counts, so that it can start then,
  * and all addresses that it has until then.
  */
-function usageOfVm(vm: Vm): Partial<VdcUsage> {
-  const all = definitionsOf(vm);
+function vmUsage(vm: Vm): Partial<VdcUsage> {
+  const all = listDefinitions(vm);
   const nics = all.flatMap((definition) => definition.nics).filter(({ network }) => network !== undefined);
   return {
     vms: 1,
@@ -89,21 +89,21 @@ function usageOfVm(vm: Vm): Partial<VdcUsage> {
 }
 
 /** A VM that is being deleted counts until no node holds it any more. */
-function counts({ desired, claim }: Vm): boolean {
+function countsTowardQuota({ desired, claim }: Vm): boolean {
   return !desired.deleted || claim !== null;
 }
 
 /** Files that VMs use as they are belong to whoever put them there. How many copies of an image there are is the cluster's own decision. */
-function usageOfVolume({ inPlace, copy, sizeBytes }: Volume): Partial<VdcUsage> {
+function volumeUsage({ inPlace, copy, sizeBytes }: Volume): Partial<VdcUsage> {
   return inPlace === true || copy === true ? {} : { diskBytes: sizeBytes ?? 0 };
 }
 
 /** Sums by vdc. */
-export class UsageSums {
+export class UsageByVdc {
   readonly #byVdc = new Map<string, VdcUsage>();
 
   get(vdc: string): VdcUsage {
-    return this.#byVdc.get(vdc) ?? NO_USAGE;
+    return this.#byVdc.get(vdc) ?? ZERO_USAGE;
   }
 
   /** In order of their names. */
@@ -113,23 +113,23 @@ export class UsageSums {
 
   /** Each replace takes the row of before out of its vdc's sum, and puts the new one in. */
   replaceVm(before: Vm | null, row: Vm | null): void {
-    const was = before !== null && counts(before) ? before : null;
-    const is = row !== null && counts(row) ? row : null;
+    const was = before !== null && countsTowardQuota(before) ? before : null;
+    const is = row !== null && countsTowardQuota(row) ? row : null;
     // Most changes of a VM are about its state.
-    if (isSameShape(was, is)) return;
-    if (was !== null) this.#add(vdcOf(was.definition), usageOfVm(was), -1);
-    if (is !== null) this.#add(vdcOf(is.definition), usageOfVm(is), 1);
+    if (isSameSpec(was, is)) return;
+    if (was !== null) this.#add(getVdcName(was.definition), vmUsage(was), -1);
+    if (is !== null) this.#add(getVdcName(is.definition), vmUsage(is), 1);
   }
 
   replaceTrashed(before: TrashedVm | null, row: TrashedVm | null): void {
     const usage = ({ vm }: TrashedVm): Partial<VdcUsage> => ({ definitionBytes: definitionBytes(vm.definition) });
-    if (before !== null) this.#add(vdcOf(before.vm.definition), usage(before), -1);
-    if (row !== null) this.#add(vdcOf(row.vm.definition), usage(row), 1);
+    if (before !== null) this.#add(getVdcName(before.vm.definition), usage(before), -1);
+    if (row !== null) this.#add(getVdcName(row.vm.definition), usage(row), 1);
   }
 
   replaceVolume(before: Volume | null, row: Volume | null): void {
-    if (before !== null) this.#add(before.vdc, usageOfVolume(before), -1);
-    if (row !== null) this.#add(row.vdc, usageOfVolume(row), 1);
+    if (before !== null) this.#add(before.vdc, volumeUsage(before), -1);
+    if (row !== null) this.#add(row.vdc, volumeUsage(row), 1);
   }
 
   #add(vdc: string, usage: Partial<VdcUsage>, sign: 1 | -1): void {

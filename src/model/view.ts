@@ -1,9 +1,9 @@
 /** The read-only state at one index. Schedulers, detectors and services read it. Rows are never changed in place. */
 import type { Provider } from "./access/provider.ts";
 import type { AuditRow } from "./access/audit.ts";
-import type { EndedSession, User } from "./access/user.ts";
+import type { RevokedSession, User } from "./access/user.ts";
 import type { Alert } from "./alert.ts";
-import type { Backup } from "./backup.ts";
+import type { StateBackupStatus } from "./backup.ts";
 import type { BenchRow } from "./bench.ts";
 import type { Usage } from "./placement/capacity.ts";
 import type { Cluster, JoinToken } from "./cluster.ts";
@@ -16,7 +16,7 @@ import { type ResourceRows, RESOURCES, type ResourceTable } from "./resources.ts
 import type { TrashedVm } from "./storage/trash.ts";
 import type { Volume } from "./storage/volume.ts";
 import type { Task } from "./task/task.ts";
-import { NO_USAGE, type VdcUsage } from "./vdc.ts";
+import { ZERO_USAGE, type VdcUsage } from "./vdc.ts";
 import type { Vm } from "./vm.ts";
 
 /** The tables of the declared resource kinds, by `resourceKey`. */
@@ -42,7 +42,7 @@ export interface View extends ResourceTables {
   /** The revisions of which events are kept. */
   readonly events: { readonly from: number; readonly newest: number };
   /** What nodes say of the backups of the state that they make, by node id. */
-  readonly backups: ReadonlyMap<string, Backup>;
+  readonly backups: ReadonlyMap<string, StateBackupStatus>;
   /** What users changed, or were refused to change, by revision. */
   readonly audit: ReadonlyMap<string, AuditRow>;
   readonly policyIdByName: ReadonlyMap<string, string>;
@@ -54,14 +54,14 @@ export interface View extends ResourceTables {
   readonly users: ReadonlyMap<string, User>;
   readonly userIdByName: ReadonlyMap<string, string>;
   /** By session id. */
-  readonly endedSessions: ReadonlyMap<string, EndedSession>;
+  readonly endedSessions: ReadonlyMap<string, RevokedSession>;
   /** One row, `self`: the identity provider at which users may log in. */
   readonly provider: ReadonlyMap<string, Provider & { revision: number }>;
   /** How the tables of the replicas compare (STA-1). */
   readonly digests: ReadonlyMap<string, DigestRow>;
   /** Only roost.v1.BenchService reads these. */
   readonly bench: { get(key: string): BenchRow | undefined };
-  /** Sums of what VMs take from the nodes, updated with each write. If absent, `usageOf` adds them up. */
+  /** Sums of what VMs take from the nodes, updated with each write. If absent, `computeUsage` adds them up. */
   readonly usage?: Usage;
   /** Index: VM ids by the node of their claim. */
   readonly claimsByNode: ReadonlyMap<string, ReadonlySet<string>>;
@@ -108,6 +108,6 @@ export const EMPTY_TABLES = {
   tasksByNode: new Map<string, never>(),
   slots: new Map<string, never>(),
   tasksDue: new Set<string>(),
-  vdcUsage: () => NO_USAGE,
+  vdcUsage: () => ZERO_USAGE,
   events: { from: 1, newest: 0 },
 } satisfies Partial<View>;

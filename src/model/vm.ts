@@ -1,11 +1,11 @@
 /** What a VM is: the definition that users write, and the row that the cluster keeps. */
-import { flag, like, list, nullable, number, object, oneOf, optional, record, text, whole } from "../base/schema.ts";
-import type { TypeOf } from "../base/schema.ts";
+import { flag, objectSchema, list, nullable, number, object, oneOf, optional, record, text, wholeNumber } from "../base/schema.ts";
+import type { Infer } from "../base/schema.ts";
 import type { Guest } from "./guest.ts";
 import type { MachineLayout } from "./machine.ts";
 import type { VmDecision } from "./placement/certificate.ts";
 import type { Proof } from "./proof.ts";
-import type { DiskTrouble } from "./storage/disk-trouble.ts";
+import type { DiskIoError } from "./storage/disk-trouble.ts";
 
 /** What a user may choose, the default first where it is always the same. */
 export const VM_CHOICES = {
@@ -39,7 +39,7 @@ const disk = object({
   /** The `POOL/FILE` from which the disk is made; null for an empty disk. */
   source: nullable(text),
   /** Size in bytes; null: that of the source. */
-  sizeBytes: nullable(whole),
+  sizeBytes: nullable(wholeNumber),
   /** True: the VM gets its own copy, which is deleted with it. False: the VM uses the source itself. */
   clone: flag,
   format: oneOf(...VM_CHOICES.diskFormat),
@@ -83,7 +83,7 @@ const context = object({
   /** Of the seed. Absent: NoCloud. */
   format: optional(oneOf("configdrive")),
   /** How often cloud-init was asked to do its work again. Absent: never. */
-  reruns: optional(whole),
+  reruns: optional(wholeNumber),
 });
 
 const ha = object({
@@ -117,10 +117,10 @@ export const vmDefinitionSchema = object({
   description: optional(text),
   /** The tenant, which can have settings of its own; absent means `default`. */
   vdc: optional(text),
-  cpus: whole,
+  cpus: wholeNumber,
   /** CPU sockets, among which the vCPUs are divided as cores. Absent: see `Vm.singleSocket`. */
-  sockets: optional(whole),
-  memoryMib: whole,
+  sockets: optional(wholeNumber),
+  memoryMib: wholeNumber,
   /** CPU architecture as in `uname -m`. */
   arch: text,
   /** Direct boot; null boots from the first disk. */
@@ -163,13 +163,13 @@ export const vmDefinitionSchema = object({
   protected: optional(oneOf(true)),
 });
 
-export type VmDefinition = TypeOf<typeof vmDefinitionSchema>;
-export type BootDefinition = TypeOf<typeof boot>;
-export type DiskDefinition = TypeOf<typeof disk>;
-export type NicDefinition = TypeOf<typeof nic>;
-export type ContextDefinition = TypeOf<typeof context>;
-export type HaDefinition = TypeOf<typeof ha>;
-export type CpuDefinition = TypeOf<typeof cpu>;
+export type VmDefinition = Infer<typeof vmDefinitionSchema>;
+export type BootDefinition = Infer<typeof boot>;
+export type DiskDefinition = Infer<typeof disk>;
+export type NicDefinition = Infer<typeof nic>;
+export type ContextDefinition = Infer<typeof context>;
+export type HaDefinition = Infer<typeof ha>;
+export type CpuDefinition = Infer<typeof cpu>;
 export type Firmware = NonNullable<VmDefinition["firmware"]>;
 
 /** The states of VM-6. src/model/lifecycle.ts lists the allowed changes between them. */
@@ -223,7 +223,7 @@ export interface Migration {
 }
 
 /** What the user wants. Only API commands write it. */
-export interface Desired {
+export interface DesiredState {
   power: "on" | "off";
   /** How the VM gets to `off`. */
   how: "graceful" | "force";
@@ -253,7 +253,7 @@ export interface PendingReason {
   detail: string;
 }
 
-export const pendingReasonSchema = like<PendingReason>({ code: text, nodes: whole, detail: text });
+export const pendingReasonSchema = objectSchema<PendingReason>({ code: text, nodes: wholeNumber, detail: text });
 
 export interface Vm {
   id: string;
@@ -290,7 +290,7 @@ export interface Vm {
   createdAtMs: number;
   /** Raft index of the last change of this row. Updates use it as their etag. */
   revision: number;
-  desired: Desired;
+  desired: DesiredState;
   state: VmState;
   stateSinceMs: number;
   /** Why the VM is in this state, if that is not obvious; for people. */
@@ -308,7 +308,7 @@ export interface Vm {
   /** Targets of disks whose data an operator gave up, so that the next start may make them anew. Absent: none. */
   givenUp?: string[];
   /** For a paused VM: the disk trouble because of which its hypervisor stopped it. Removed when the state changes. */
-  diskTrouble?: DiskTrouble;
+  diskTrouble?: DiskIoError;
   /** The last time that the VM was frozen (HA-19), so that it is told once. `endedMs`: by its node's boot clock. Absent: never. */
   frozen?: { generation: number; endedMs: number };
   /** Goes along in a live migration, and ends with the claim. Absent: nothing is known. */
@@ -341,10 +341,10 @@ export interface Vm {
 export type Devices = Pick<VmDefinition, "disks" | "nics">;
 
 /** What users have made of the VM. */
-export type Shape = Pick<Vm, "definition" | "nextDefinition" | "plugging">;
+export type VmSpec = Pick<Vm, "definition" | "nextDefinition" | "plugging">;
 
 /** What the VM is, what it may be by now, and what it will be, as far as they differ. Whatever one of them names is in use. */
-export function definitionsOf({ definition, nextDefinition, plugging }: Shape): VmDefinition[] {
+export function listDefinitions({ definition, nextDefinition, plugging }: VmSpec): VmDefinition[] {
   return [
     definition,
     ...(plugging === undefined ? [] : [{ ...definition, ...plugging }]),
@@ -353,12 +353,12 @@ export function definitionsOf({ definition, nextDefinition, plugging }: Shape): 
 }
 
 /** Rows are never changed in place, so the same objects say the same. */
-export function isSameShape(a: Shape | null, b: Shape | null): boolean {
+export function isSameSpec(a: VmSpec | null, b: VmSpec | null): boolean {
   return a?.definition === b?.definition && a?.nextDefinition === b?.nextDefinition && a?.plugging === b?.plugging;
 }
 
 /** The room that the VM takes. If a change waits for its next start, the larger amount counts, so that the VM can start again wherever it may be. */
-export function sizeOf({
+export function getVmSize({
   definition,
   nextDefinition,
 }: Pick<Vm, "definition" | "nextDefinition">): Pick<VmDefinition, "memoryMib" | "cpus"> {

@@ -1,6 +1,6 @@
 /** Which nodes may become voters. A voter holds the cluster's secrets, so only an admin's decision makes a node eligible. */
 import type { Node } from "./node.ts";
-import { allSettings } from "./settings.ts";
+import { resolveSettings } from "./settings.ts";
 import type { View } from "./view.ts";
 
 /** The smallest number of voters that tolerates a node failure. */
@@ -13,7 +13,7 @@ export function eligibleVoters(view: Pick<View, "nodes">): Node[] {
 
 /** Returns how many eligible nodes a cluster needs: three, or one if `raft.voters` is 1. */
 export function minimumVoters(view: Pick<View, "cluster">): number {
-  return Math.min(FAULT_TOLERANT_VOTERS, allSettings(view.cluster)["raft.voters"]);
+  return Math.min(FAULT_TOLERANT_VOTERS, resolveSettings(view.cluster)["raft.voters"]);
 }
 
 export function lacksVoters(view: Pick<View, "nodes" | "cluster">): boolean {

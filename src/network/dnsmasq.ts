@@ -3,9 +3,9 @@
  * while the agent is restarted. dnsmasq(8) explains the options.
  */
 import { formatIp } from "../model/network/address.ts";
-import { DOMAIN } from "../model/network/network.ts";
+import { DNS_DOMAIN } from "../model/network/network.ts";
 import type { LocalNetwork } from "./fabric.ts";
-import { interfacesOf } from "./names.ts";
+import { interfaceNames } from "./names.ts";
 
 export interface ServerFiles {
   /** The options; a change needs a new start. */
@@ -17,8 +17,8 @@ export interface ServerFiles {
 }
 
 /** Texts of the files of a network's server in `folder`. Pure. */
-export function serverFiles(network: LocalNetwork, folder: string): ServerFiles {
-  const { bridge } = interfacesOf(network);
+export function buildServerFiles(network: LocalNetwork, folder: string): ServerFiles {
+  const { bridge } = interfaceNames(network);
   const { gateway, subnet, mtu, hosts } = network;
   const options = [
     // Who starts it knows its process already.
@@ -27,7 +27,7 @@ export function serverFiles(network: LocalNetwork, folder: string): ServerFiles 
     "except-interface=lo",
     "bind-interfaces",
     // Leases never end: an address belongs to its VM. A MAC address that is not in the file gets no answer.
-    `dhcp-range=${subnet.split("/")[0]},static,${netmaskOf(network)},infinite`,
+    `dhcp-range=${subnet.split("/")[0]},static,${formatNetmask(network)},infinite`,
     `dhcp-hostsfile=${folder}/leases`,
     "dhcp-ignore=tag:!known",
     // Else the host's log has lines for each VM of the cluster that is created. The agent tells its last words if it ends.
@@ -42,11 +42,11 @@ export function serverFiles(network: LocalNetwork, folder: string): ServerFiles 
     ...(network.lan === undefined ? routedOptions(network, folder) : lanOptions(network)),
   ];
   return {
-    options: lines(options),
-    leases: lines(
+    options: joinLines(options),
+    leases: joinLines(
       hosts.map(({ mac, ip, name, isSecondary }) => `${mac},${isSecondary === true ? "set:secondary," : ""}${ip},${name},infinite`),
     ),
-    names: lines(hosts.map(({ ip, name }) => `${ip} ${name}`)),
+    names: joinLines(hosts.map(({ ip, name }) => `${ip} ${name}`)),
   };
 }
 
@@ -56,8 +56,8 @@ function routedOptions({ gateway, dns }: LocalNetwork, folder: string): string[]
     `dhcp-option=option:dns-server,${gateway}`,
     "no-hosts",
     `addn-hosts=${folder}/names`,
-    `domain=${DOMAIN}`,
-    `local=/${DOMAIN}/`,
+    `domain=${DNS_DOMAIN}`,
+    `local=/${DNS_DOMAIN}/`,
     "expand-hosts",
     "domain-needed",
     ...(dns === undefined ? [] : ["no-resolv", ...dns.map((server) => `server=${server}`)]),
@@ -69,16 +69,16 @@ function lanOptions(network: LocalNetwork): string[] {
   const { subnet, dns = [] } = network;
   return [
     "port=0",
-    `shared-network=${interfacesOf(network).bridge},${subnet.split("/")[0]}`,
+    `shared-network=${interfaceNames(network).bridge},${subnet.split("/")[0]}`,
     "dhcp-broadcast",
     ["dhcp-option=option:dns-server", ...dns].join(","),
   ];
 }
 
-function netmaskOf({ prefix }: LocalNetwork): string {
+function formatNetmask({ prefix }: LocalNetwork): string {
   return formatIp(2 ** 32 - 2 ** (32 - prefix));
 }
 
-function lines(texts: readonly string[]): string {
+function joinLines(texts: readonly string[]): string {
   return texts.map((text) => `${text}\n`).join("");
 }

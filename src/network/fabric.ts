@@ -2,7 +2,7 @@
  * The contract of what makes virtual networks on a node (NET-8). It is told everything that shall be there, compares that with what is there, and
  * changes the difference. So a call may be repeated at any time, and one without networks leaves nothing behind.
  */
-import type { Forward } from "../model/network/forward.ts";
+import type { ForwardedPort } from "../model/network/forward.ts";
 import type { InfrastructureGroup } from "../model/network/infrastructure.ts";
 import type { Lan } from "../model/network/network.ts";
 
@@ -44,14 +44,14 @@ export interface RestrictedHosts {
   /** IPv4 addresses. Host names are resolved before a fabric gets them. */
   addresses: readonly string[];
   /** The operator's exceptions. */
-  allow: readonly Passage[];
+  allow: readonly IngressRule[];
 }
 
-export interface LocalForward extends Forward {
+export interface LocalForward extends ForwardedPort {
   /** Of the VM, wherever it runs. */
   ip: string;
   /** Whom the VM's firewalls let in at that port. The VM's own node cannot judge this, because it sees the forwarding node as the sender. */
-  from: Passage["from"];
+  from: IngressRule["from"];
 }
 
 /** A NIC of a VM that this node runs or receives. */
@@ -63,11 +63,11 @@ export interface GuestNic {
   mac: string;
   ip: string;
   /** What may begin to come in; null: everything. */
-  allow: readonly Passage[] | null;
+  allow: readonly IngressRule[] | null;
 }
 
 /** Packets that may come to a VM. */
-export interface Passage {
+export interface IngressRule {
   protocol: "tcp" | "udp" | "icmp" | "any";
   /** First and last port; null: all. */
   ports: readonly [first: number, last: number] | null;
@@ -113,7 +113,7 @@ export interface Fabric {
  * For nodes that may make no bridges, or share their host's network with other nodes: the hypervisor gives each VM a way out, and nothing more
  * (NET-0). Also for simulated VMs, which need nothing.
  */
-export const outgoingFabric: Fabric = {
+export const outboundOnlyFabric: Fabric = {
   mode: "outgoing",
   apply: ({ networks }) =>
     Promise.resolve(

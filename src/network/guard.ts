@@ -8,7 +8,7 @@ import { mkdir, rm } from "node:fs/promises";
 import { join } from "node:path";
 import type { Clock } from "../base/clock.ts";
 import type { Logger } from "../base/log.ts";
-import { endLeftover, WatchedProgram } from "../base/process/watched.ts";
+import { killStaleProcess, SupervisedProcess } from "../base/process/watched.ts";
 import { GUARD_RULES, GUARD_TABLE } from "./nftables.ts";
 
 /** Inside the directory of the DHCP servers. An older version stops every unknown process there, so a rollback does not cut the guests off. */
@@ -32,7 +32,7 @@ interface GuardEffects {
 export class FlushGuard {
   readonly #directory: string;
   readonly #effects: GuardEffects;
-  #program: WatchedProgram | null = null;
+  #program: SupervisedProcess | null = null;
 
   constructor(serversDirectory: string, effects: GuardEffects) {
     this.#directory = join(serversDirectory, GUARD_DIRECTORY);
@@ -47,7 +47,7 @@ export class FlushGuard {
       await mkdir(this.#directory, { recursive: true, mode: 0o755 });
       const [program, ...args] = [...enter, "sh", "-ec", HOLD_TABLE, "sh", join(this.#directory, "input"), GUARD_RULES];
       const pidPath = join(this.#directory, "pid");
-      this.#program = new WatchedProgram({ what: "the nftables flush guard", program, args, pidPath }, this.#effects);
+      this.#program = new SupervisedProcess({ what: "the nftables flush guard", program, args, pidPath }, this.#effects);
       await this.#program.start();
     }
     while (!(await listTables()).includes(`table ${GUARD_TABLE}`)) {
@@ -60,7 +60,7 @@ export class FlushGuard {
   async stop(): Promise<void> {
     await this.#program?.stop();
     this.#program = null;
-    await endLeftover(join(this.#directory, "pid"));
+    await killStaleProcess(join(this.#directory, "pid"));
     await rm(this.#directory, { recursive: true, force: true });
   }
 }

@@ -5,18 +5,18 @@
 import { DEFAULT_API_PORT } from "../base/config.ts";
 import { VXLAN_PORT, WIREGUARD_PORT } from "../model/network/forward.ts";
 
-export interface ClosedFirewall {
+export interface BlockingFirewall {
   what: string;
   do: string;
 }
 
 /** From the API's port to the web page's. */
-const TCP = [DEFAULT_API_PORT, DEFAULT_API_PORT + 2];
-const UDP = [VXLAN_PORT, WIREGUARD_PORT];
+const TCP_PORTS = [DEFAULT_API_PORT, DEFAULT_API_PORT + 2];
+const UDP_PORTS = [VXLAN_PORT, WIREGUARD_PORT];
 
 /** @param nft runs nft with these words, and returns what it prints */
-export async function closedFirewalls(nft: (...words: string[]) => Promise<string>): Promise<ClosedFirewall[]> {
-  const found: ClosedFirewall[] = [];
+export async function findBlockingFirewalls(nft: (...words: string[]) => Promise<string>): Promise<BlockingFirewall[]> {
+  const found: BlockingFirewall[] = [];
   for (const [, table = "", chains = ""] of (await nft("list", "chains")).matchAll(/^table ((?:ip|inet) \S+) \{\n(.*?)^\}/gms)) {
     const dropping = [...chains.matchAll(/chain (\S+) \{\s*type filter hook (input|forward) .*policy drop;/g)]
       .map(([, chain = "", hook = ""]) => ({ chain, hook }))
@@ -26,7 +26,7 @@ export async function closedFirewalls(nft: (...words: string[]) => Promise<strin
     const rules = await nft("--terse", "list", "table", ...table.split(" "));
     // Nobody can tell from rules what they let pass. An operator who has named roost's interfaces in them has seen to it.
     if (rules.replaceAll(/chain (?:FORWARD|DOCKER-USER) \{.*?^\t\}/gms, "").includes('"roost')) continue;
-    const [name, commands] = howToOpen(table, dropping, rules);
+    const [name, commands] = openPortsHint(table, dropping, rules);
     found.push({
       what: `${name} has no rules for roost, so it may cut this host off from other nodes, and its VMs from DHCP and DNS`,
       do: commands,
@@ -35,14 +35,18 @@ export async function closedFirewalls(nft: (...words: string[]) => Promise<strin
   return found;
 }
 
-function howToOpen(table: string, dropping: readonly { chain: string; hook: string }[], rules: string): [name: string, commands: string] {
+function openPortsHint(
+  table: string,
+  dropping: readonly { chain: string; hook: string }[],
+  rules: string,
+): [name: string, commands: string] {
   if (table === "inet firewalld") {
-    const ports = [`${TCP.join("-")}/tcp`, ...UDP.map((port) => `${port}/udp`)].map((port) => `--add-port=${port}`).join(" ");
+    const ports = [`${TCP_PORTS.join("-")}/tcp`, ...UDP_PORTS.map((port) => `${port}/udp`)].map((port) => `--add-port=${port}`).join(" ");
     // libvirt's package brings this zone. It lets VMs pass the host, and use its DHCP, DNS and SSH.
     const zone = "--zone=libvirt --add-interface=roost+";
     return ["firewalld", `firewall-cmd --permanent ${ports}; firewall-cmd --permanent ${zone}; firewall-cmd --reload`];
   }
-  const [tcp, udp] = [TCP.join(":"), UDP.join(",")];
+  const [tcp, udp] = [TCP_PORTS.join(":"), UDP_PORTS.join(",")];
   if (rules.includes("chain ufw-user-input"))
     return [
       "ufw",
@@ -53,7 +57,11 @@ function howToOpen(table: string, dropping: readonly { chain: string; hook: stri
     const commands = [...passes, "-i roost+ -p tcp --dport 53"].map((pass) => `iptables -I INPUT ${pass} -j ACCEPT`);
     return ["iptables", `${commands.join("; ")}   # and save them for the next boot`];
   }
-  const input = [`tcp dport ${TCP.join("-")}`, `udp dport { ${udp} }`, 'iifname "roost*" meta l4proto { tcp, udp } th dport { 53, 67 }'];
+  const input = [
+    `tcp dport ${TCP_PORTS.join("-")}`,
+    `udp dport { ${udp} }`,
+    'iifname "roost*" meta l4proto { tcp, udp } th dport { 53, 67 }',
+  ];
   const lines = dropping.flatMap(({ chain, hook }) =>
     (hook === "input" ? input : ['iifname "roost*"', 'oifname "roost*"']).map((pass) => `insert rule ${table} ${chain} ${pass} accept`),
   );

@@ -6,21 +6,21 @@ import { silentLogger } from "../base/log.ts";
 import { LinuxFabric } from "./linux.ts";
 
 /** A folder for each node of the host; made anew at each boot. */
-export const RUN_FOLDER = "/run/roost";
+export const RUN_DIR = "/run/roost";
 
-/** The interfaces of VMs in virtual networks (`portOf`). */
+/** The interfaces of VMs in virtual networks (`tapName`). */
 const GUEST_PORT = /^rg[0-9a-f]{8}$/;
 
 /** What was done, for people. Networks on which VMs still run stay until the host's next boot, which takes them away in any case. */
-export async function removeLeftNetworks(): Promise<string[]> {
-  const nodes = await readdir(RUN_FOLDER).catch(() => []);
+export async function removeStaleNetworks(): Promise<string[]> {
+  const nodes = await readdir(RUN_DIR).catch(() => []);
   if (nodes.length === 0) return [];
   const interfaces = await readdir("/sys/class/net").catch(() => []);
   if (interfaces.some((name) => GUEST_PORT.test(name))) return ["virtual networks stay for the VMs that run, until the host's next boot"];
   for (const node of nodes) {
-    const fabric = new LinuxFabric(join(RUN_FOLDER, node, "networks"), { clock: systemClock, log: silentLogger });
+    const fabric = new LinuxFabric(join(RUN_DIR, node, "networks"), { clock: systemClock, log: silentLogger });
     await fabric.apply({ networks: [], nics: [], underlay: { own: "", others: [] } }, true);
   }
-  await rm(RUN_FOLDER, { recursive: true, force: true });
+  await rm(RUN_DIR, { recursive: true, force: true });
   return ["virtual networks: taken off this host"];
 }

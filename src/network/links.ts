@@ -10,9 +10,9 @@
  *     VMs ── bridge ── (VLAN ──) uplink ═ port ── the host's bridge ── LAN
  */
 import { VXLAN_PORT } from "../model/network/forward.ts";
-import { type Lan, macOf, VXLAN_BYTES } from "../model/network/network.ts";
+import { type Lan, ipToMac, VXLAN_OVERHEAD_BYTES } from "../model/network/network.ts";
 import type { GuestNic, LocalNetwork, NodeNetworks } from "./fabric.ts";
-import { bridgeIpOf, interfacesOf, isOurs, TUNNEL, vxlanIdOf } from "./names.ts";
+import { bridgeAddress, interfaceNames, isManagedInterface, TUNNEL_INTERFACE, vxlanId } from "./names.ts";
 
 /** An interface as `ip -json -details address` tells of it; only what is looked at here. */
 export interface Link {
@@ -36,30 +36,35 @@ export interface FdbEntry {
 }
 
 /** Lines for `ip -batch`, and for `bridge -batch`, which has to run after it. */
-export interface Steps {
+export interface LinkCommands {
   ip: string[];
   bridge: string[];
 }
 
 /** Frames to everybody, and to addresses that were not learned yet, go to the entries of this one. */
-const ANYBODY = "00:00:00:00:00:00";
+const FLOOD_MAC = "00:00:00:00:00:00";
 
 /** A bridge takes the lowest MAC address of its ports. With the highest there is, the host's bridge keeps the one that the LAN knows. */
 const HIGHEST_MAC = "fe:ff:ff:ff:ff:ff";
 
 /** All but `lanSteps`. */
-export function stepsTo({ networks, nics, underlay, tunnel }: NodeNetworks, links: readonly Link[], fdb: readonly FdbEntry[]): Steps {
+export function planLinks(
+  { networks, nics, underlay, tunnel }: NodeNetworks,
+  links: readonly Link[],
+  fdb: readonly FdbEntry[],
+): LinkCommands {
   const there = new Map(links.map((link) => [link.ifname, link]));
-  const wanted = new Set<string>(networks.flatMap((network) => keptOf(network, there)));
-  if (tunnel !== undefined) wanted.add(TUNNEL);
-  const steps: Steps = { ip: [], bridge: [] };
+  const wanted = new Set<string>(networks.flatMap((network) => listReusableLinks(network, there)));
+  if (tunnel !== undefined) wanted.add(TUNNEL_INTERFACE);
+  const steps: LinkCommands = { ip: [], bridge: [] };
   // The other end of a pair goes with it, and so does a VLAN on that end.
   const isPairEnd = (name: string): boolean => /-(?:pt|up|vl)$/.test(name);
-  for (const name of there.keys()) if (isOurs(name) && !wanted.has(name) && !isPairEnd(name)) steps.ip.push(`link delete dev ${name}`);
+  for (const name of there.keys())
+    if (isManagedInterface(name) && !wanted.has(name) && !isPairEnd(name)) steps.ip.push(`link delete dev ${name}`);
   for (const network of networks) {
     steps.ip.push(...bridgeSteps(network, there));
     if (network.lan === undefined) {
-      steps.ip.push(...vxlanSteps(network, underlay.own, there), ...ownSteps(network, there));
+      steps.ip.push(...vxlanSteps(network, underlay.own, there), ...nodeLinkSteps(network, there));
       steps.bridge.push(...floodSteps(network, underlay, there, fdb));
     } else if (!isPairFor(network, there)) steps.ip.push(...pairSteps(network, network.lan));
     steps.ip.push(...nicSteps(network, nics, there));
@@ -68,34 +73,34 @@ export function stepsTo({ networks, nics, underlay, tunnel }: NodeNetworks, link
 }
 
 /** A network may have the number of a deleted one, whose interfaces lead elsewhere. */
-function keptOf(network: LocalNetwork, there: ReadonlyMap<string, Link>): string[] {
-  const { bridge, vxlan, own, hostPort } = interfacesOf(network);
+function listReusableLinks(network: LocalNetwork, there: ReadonlyMap<string, Link>): string[] {
+  const { bridge, vxlan, own, hostPort } = interfaceNames(network);
   if (network.lan === undefined) return [bridge, vxlan, own];
   return isPairFor(network, there) ? [bridge, hostPort] : [bridge];
 }
 
 function isPairFor(network: LocalNetwork, there: ReadonlyMap<string, Link>): boolean {
-  return network.lan !== undefined && there.get(interfacesOf(network).hostPort)?.ifalias === aliasOf(network.lan);
+  return network.lan !== undefined && there.get(interfaceNames(network).hostPort)?.ifalias === lanAlias(network.lan);
 }
 
-function aliasOf({ bridge, vlan }: Lan): string {
+function lanAlias({ bridge, vlan }: Lan): string {
   return `${bridge}/${vlan ?? "untagged"}`;
 }
 
 function pairSteps(network: LocalNetwork, lan: Lan): string[] {
-  const { hostPort, uplink } = interfacesOf(network);
+  const { hostPort, uplink } = interfaceNames(network);
   return [
     `link add name ${hostPort} address ${HIGHEST_MAC} type veth peer name ${uplink}`,
-    `link set dev ${hostPort} alias ${aliasOf(lan)}`,
+    `link set dev ${hostPort} alias ${lanAlias(lan)}`,
   ];
 }
 
 /**
  * Connects a network to its LAN. These steps change only interfaces of roost.
- * @param links as they are after `stepsTo`
+ * @param links as they are after `planLinks`
  * @returns a text if the host cannot have the LAN: why, for people
  */
-export function lanSteps(network: LocalNetwork, lan: Lan, links: readonly Link[]): Steps | string {
+export function lanSteps(network: LocalNetwork, lan: Lan, links: readonly Link[]): LinkCommands | string {
   const there = new Map(links.map((link) => [link.ifname, link]));
   const host = there.get(lan.bridge);
   if (host === undefined) return `this node has no bridge ${lan.bridge}; make it in the host's network settings (docs/networks.md)`;
@@ -104,17 +109,17 @@ export function lanSteps(network: LocalNetwork, lan: Lan, links: readonly Link[]
   const { mtu = network.mtu } = host;
   if (mtu < network.mtu)
     return `${lan.bridge} takes packets of ${mtu} bytes, not ${network.mtu}; raise its MTU, or make the network with --mtu ${mtu}`;
-  const { bridge, hostPort, uplink, vlan } = interfacesOf(network);
+  const { bridge, hostPort, uplink, vlan } = interfaceNames(network);
   const inner = lan.vlan === undefined ? uplink : vlan;
   const ip = [
-    ...upkeep(uplink, there.get(uplink), network),
+    ...linkSettingSteps(uplink, there.get(uplink), network),
     ...(lan.vlan === undefined || there.has(vlan)
       ? []
       : [`link add link ${uplink} name ${vlan} type vlan id ${lan.vlan}`, `link set dev ${vlan} addrgenmode none`]),
     ...portSteps(inner, there.get(inner), bridge),
-    ...(lan.vlan === undefined ? [] : upkeep(vlan, there.get(vlan), network)),
+    ...(lan.vlan === undefined ? [] : linkSettingSteps(vlan, there.get(vlan), network)),
     // A bridge also takes the lowest MTU of its ports.
-    ...upkeep(hostPort, there.get(hostPort), { mtu }),
+    ...linkSettingSteps(hostPort, there.get(hostPort), { mtu }),
     ...portSteps(hostPort, there.get(hostPort), lan.bridge),
   ];
   const isFiltered = lan.vlan !== undefined && host.linkinfo.info_data?.vlan_filtering === 1;
@@ -122,21 +127,21 @@ export function lanSteps(network: LocalNetwork, lan: Lan, links: readonly Link[]
 }
 
 /** Why the largest packets of the VMs cannot pass between this node and the others, for people; null if they can. */
-export function whyTooLarge({ lan, mtu }: LocalNetwork, { own, others }: NodeNetworks["underlay"], links: readonly Link[]): string | null {
+export function checkMtu({ lan, mtu }: LocalNetwork, { own, others }: NodeNetworks["underlay"], links: readonly Link[]): string | null {
   const nic = links.find(({ addr_info = [] }) => addr_info.some(({ local }) => local === own));
-  const needed = mtu + VXLAN_BYTES;
+  const needed = mtu + VXLAN_OVERHEAD_BYTES;
   if (lan !== undefined || others.length === 0 || nic?.mtu === undefined || nic.mtu >= needed) return null;
-  return `${nic.ifname} takes packets of ${nic.mtu} bytes and VXLAN needs ${needed}, so large packets from other nodes are lost; raise its MTU, or use a network with --mtu ${nic.mtu - VXLAN_BYTES}`;
+  return `${nic.ifname} takes packets of ${nic.mtu} bytes and VXLAN needs ${needed}, so large packets from other nodes are lost; raise its MTU, or use a network with --mtu ${nic.mtu - VXLAN_OVERHEAD_BYTES}`;
 }
 
 function bridgeSteps(network: LocalNetwork, there: ReadonlyMap<string, Link>): string[] {
-  const { bridge } = interfacesOf(network);
+  const { bridge } = interfaceNames(network);
   const found = there.get(bridge);
-  const ip = bridgeIpOf(network);
-  const make = found === undefined ? [`link add name ${bridge} address ${macOf(ip)} mtu ${network.mtu} type bridge`] : [];
+  const ip = bridgeAddress(network);
+  const make = found === undefined ? [`link add name ${bridge} address ${ipToMac(ip)} mtu ${network.mtu} type bridge`] : [];
   return [
     ...make,
-    ...upkeep(bridge, found, { mtu: network.mtu, mac: macOf(ip) }),
+    ...linkSettingSteps(bridge, found, { mtu: network.mtu, mac: ipToMac(ip) }),
     // The node's own interface has the route.
     ...(network.lan === undefined
       ? addressSteps(bridge, found, `${ip}/${network.prefix}`, " noprefixroute")
@@ -145,34 +150,41 @@ function bridgeSteps(network: LocalNetwork, there: ReadonlyMap<string, Link>): s
 }
 
 function vxlanSteps(network: LocalNetwork, local: string, there: ReadonlyMap<string, Link>): string[] {
-  const { bridge, vxlan } = interfacesOf(network);
-  const id = vxlanIdOf(network);
+  const { bridge, vxlan } = interfaceNames(network);
+  const id = vxlanId(network);
   const found = there.get(vxlan);
   const data = found?.linkinfo?.info_data;
   const isSame = data?.id === id && data.local === local && data.port === VXLAN_PORT;
   const make = `link add name ${vxlan} mtu ${network.mtu} type vxlan id ${id} local ${local} dstport ${VXLAN_PORT}`;
   const steps = isSame ? [] : [...(found === undefined ? [] : [`link delete dev ${vxlan}`]), make];
-  return [...steps, ...portSteps(vxlan, isSame ? found : undefined, bridge), ...upkeep(vxlan, isSame ? found : undefined, network)];
+  return [
+    ...steps,
+    ...portSteps(vxlan, isSame ? found : undefined, bridge),
+    ...linkSettingSteps(vxlan, isSame ? found : undefined, network),
+  ];
 }
 
-function ownSteps(network: LocalNetwork, there: ReadonlyMap<string, Link>): string[] {
-  const { bridge, own, ownPort } = interfacesOf(network);
+function nodeLinkSteps(network: LocalNetwork, there: ReadonlyMap<string, Link>): string[] {
+  const { bridge, own, ownPort } = interfaceNames(network);
   if (network.own === null) return [];
   const found = there.get(own);
-  const mac = macOf(network.own);
+  const mac = ipToMac(network.own);
   const make = `link add name ${own} address ${mac} mtu ${network.mtu} type veth peer name ${ownPort} mtu ${network.mtu}`;
   return [
     ...(found === undefined ? [make] : []),
     ...portSteps(ownPort, there.get(ownPort), bridge),
-    ...upkeep(ownPort, there.get(ownPort), network),
-    ...upkeep(own, found, { mtu: network.mtu, mac }),
+    ...linkSettingSteps(ownPort, there.get(ownPort), network),
+    ...linkSettingSteps(own, found, { mtu: network.mtu, mac }),
     ...addressSteps(own, found, `${network.own}/${network.prefix}`),
   ];
 }
 
 /** @param address with its prefix */
 export function tunnelSteps(found: Link | undefined, address: string, mtu: number): string[] {
-  return [...upkeep(TUNNEL, found ?? { ifname: TUNNEL }, { mtu }), ...addressSteps(TUNNEL, found, address, " scope link")];
+  return [
+    ...linkSettingSteps(TUNNEL_INTERFACE, found ?? { ifname: TUNNEL_INTERFACE }, { mtu }),
+    ...addressSteps(TUNNEL_INTERFACE, found, address, " scope link"),
+  ];
 }
 
 function portSteps(name: string, found: Link | undefined, bridge: string): string[] {
@@ -180,7 +192,7 @@ function portSteps(name: string, found: Link | undefined, bridge: string): strin
 }
 
 /** MTU, MAC address, and that it is up. A new interface has the first two already. */
-function upkeep(name: string, found: Link | undefined, { mtu, mac }: { mtu: number; mac?: string }): string[] {
+function linkSettingSteps(name: string, found: Link | undefined, { mtu, mac }: { mtu: number; mac?: string }): string[] {
   return [
     ...(found !== undefined && found.mtu !== mtu ? [`link set dev ${name} mtu ${mtu}`] : []),
     ...(found !== undefined && mac !== undefined && found.address !== mac ? [`link set dev ${name} address ${mac}`] : []),
@@ -204,20 +216,22 @@ function floodSteps(
   there: ReadonlyMap<string, Link>,
   fdb: readonly FdbEntry[],
 ): string[] {
-  const { vxlan } = interfacesOf(network);
+  const { vxlan } = interfaceNames(network);
   const stays = there.get(vxlan)?.linkinfo?.info_data?.local === own;
-  const known = stays ? fdb.flatMap(({ ifname, mac, dst }) => (ifname === vxlan && mac === ANYBODY && dst !== undefined ? [dst] : [])) : [];
+  const known = stays
+    ? fdb.flatMap(({ ifname, mac, dst }) => (ifname === vxlan && mac === FLOOD_MAC && dst !== undefined ? [dst] : []))
+    : [];
   // Nodes report their own addresses. Deleting the entry for 0.0.0.0 later would delete all entries, and this node's address would loop frames back.
   const peers = others.filter((node) => node !== "0.0.0.0" && node !== own);
   return [
-    ...peers.filter((node) => !known.includes(node)).map((node) => `fdb append ${ANYBODY} dev ${vxlan} dst ${node}`),
-    ...known.filter((node) => !peers.includes(node)).map((node) => `fdb delete ${ANYBODY} dev ${vxlan} dst ${node}`),
+    ...peers.filter((node) => !known.includes(node)).map((node) => `fdb append ${FLOOD_MAC} dev ${vxlan} dst ${node}`),
+    ...known.filter((node) => !peers.includes(node)).map((node) => `fdb delete ${FLOOD_MAC} dev ${vxlan} dst ${node}`),
   ];
 }
 
 /** The hypervisor puts NICs on the bridge. Those of a bridge that somebody took away are put on the new one. */
 function nicSteps(network: LocalNetwork, nics: readonly GuestNic[], there: ReadonlyMap<string, Link>): string[] {
-  const { bridge } = interfacesOf(network);
+  const { bridge } = interfaceNames(network);
   return nics.flatMap(({ port, number }) => {
     const found = number === network.number ? there.get(port) : undefined;
     return found === undefined ? [] : portSteps(port, found, bridge);

@@ -6,24 +6,24 @@ import { join } from "node:path";
 import type { Clock } from "../base/clock.ts";
 import { asRoostError } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
-import { linesOf } from "../base/process/lines.ts";
+import { streamLines } from "../base/process/lines.ts";
 import { ProgramError, runProgram } from "../base/process/run.ts";
-import { someOf } from "../base/some-of.ts";
-import { overlap, parseBlock } from "../model/network/address.ts";
-import { portText } from "../model/network/forward.ts";
+import { formatList } from "../base/some-of.ts";
+import { rangesOverlap, parseCidr } from "../model/network/address.ts";
+import { formatPort } from "../model/network/forward.ts";
 import type { Fabric, LocalNetwork, NodeNetworks } from "./fabric.ts";
 import { FlushGuard } from "./guard.ts";
-import { closedFirewalls } from "./host-firewalls.ts";
-import { letThroughScript, takeBackScript } from "./host-settings.ts";
-import { type FdbEntry, lanSteps, type Link, type Steps, stepsTo, whyTooLarge } from "./links.ts";
-import { LIST_LISTENERS, listenedPorts } from "./listeners.ts";
-import { rulesOf, TABLES } from "./nftables.ts";
-import { bridgeIpOf, interfacesOf } from "./names.ts";
-import { packageOf } from "./programs.ts";
-import { parseRoutes, type Route, ROUTES_PATH, routeText } from "./routes.ts";
+import { findBlockingFirewalls } from "./host-firewalls.ts";
+import { hostSetupScript, hostRollbackScript } from "./host-settings.ts";
+import { type FdbEntry, lanSteps, type Link, type LinkCommands, planLinks, checkMtu } from "./links.ts";
+import { LIST_LISTENERS, parseListeningPorts } from "./listeners.ts";
+import { buildRuleset, NFT_TABLES } from "./nftables.ts";
+import { bridgeAddress, interfaceNames } from "./names.ts";
+import { findPackage } from "./programs.ts";
+import { parseRoutes, type Route, ROUTES_PATH, formatRoute } from "./routes.ts";
 import { watchRules } from "./rule-watch.ts";
-import { Servers } from "./servers.ts";
-import { throughTunnel, Wireguard } from "./wireguard.ts";
+import { DhcpServers } from "./servers.ts";
+import { routeViaTunnel, Wireguard } from "./wireguard.ts";
 
 export interface LinuxEffects {
   clock: Clock;
@@ -33,16 +33,16 @@ export interface LinuxEffects {
 }
 
 /** All of them answer within milliseconds. */
-const LIMIT_MS = 10_000;
+const TIMEOUT_MS = 10_000;
 
 /** A host with a thousand VMs has as many interfaces, and `ip` prints 2 KiB about each. */
-const OUTPUT_BYTES = 64 * 2 ** 20;
+const MAX_OUTPUT_BYTES = 64 * 2 ** 20;
 
-const UNGUARDED =
+const UNGUARDED_WARNING =
   "VMs would be unfiltered after `nft flush ruleset` while the agent is stopped, because the guard table could not be created; " +
   "it needs Linux 5.12 and nftables 0.9.9 or later";
 
-interface Made {
+interface AppliedNetworks {
   /** Ids of the networks whose bridges are there. */
   ids: ReadonlySet<string>;
   /** By the network's id. */
@@ -53,28 +53,28 @@ export class LinuxFabric implements Fabric {
   readonly mode = "bridged";
   readonly warnings = new Map<string, string>();
   readonly #enter: readonly string[];
-  readonly #servers: Servers;
+  readonly #servers: DhcpServers;
   readonly #guard: FlushGuard;
   readonly #wireguard: Wireguard;
-  readonly #notePath: string;
+  readonly #savedSettingsPath: string;
   readonly #log: Logger;
   readonly #clock: Clock;
   /** The rules that nftables has taken last. */
   #rules = "";
   /** The NICs that these rules are for, each as JSON. */
-  #ruledNics = new Set<string>();
+  #filteredNics = new Set<string>();
   /** What the host's own firewall needs, for people; empty: nothing. */
-  #closed = "";
+  #firewallWarnings = "";
   /** What was made last, without fault; null: nothing, or it had one. */
-  #made: (Made & { text: string }) | null = null;
+  #applied: (AppliedNetworks & { text: string }) | null = null;
 
   /** @param folder for notes, and for the files of the DHCP and DNS servers */
   constructor(folder: string, { clock, log, enter = [] }: LinuxEffects) {
     this.#enter = enter;
     this.#log = log;
     this.#clock = clock;
-    this.#notePath = join(folder, "forwarding-was-off");
-    this.#servers = new Servers(join(folder, "servers"), { clock, log, enter });
+    this.#savedSettingsPath = join(folder, "forwarding-was-off");
+    this.#servers = new DhcpServers(join(folder, "servers"), { clock, log, enter });
     const listTables = (): Promise<string> => this.#run(["nft", "list", "tables"]);
     this.#guard = new FlushGuard(join(folder, "servers"), { clock, log, enter, listTables });
     this.#wireguard = new Wireguard(join(folder, "wireguard"), (command, input) => this.#run(command, input));
@@ -88,65 +88,65 @@ export class LinuxFabric implements Fabric {
     // VMs that come and go on other nodes are news for DHCP and DNS only.
     const text = JSON.stringify(wanted, (key, value: unknown) => (key === "hosts" ? undefined : value));
     try {
-      if (looksAnew || this.#made?.text !== text) {
-        this.#made = null;
-        this.#made = { text, ...(await this.#make(throughTunnel(wanted))) };
+      if (looksAnew || this.#applied?.text !== text) {
+        this.#applied = null;
+        this.#applied = { text, ...(await this.#configure(routeViaTunnel(wanted))) };
       }
-      if (looksAnew && wanted.networks.length > 0) await this.#lookAtFirewalls();
-      if (this.#closed !== "") for (const { id } of wanted.networks) this.warnings.set(id, this.#closed);
-      return await this.#serve(wanted, this.#made);
+      if (looksAnew && wanted.networks.length > 0) await this.#checkFirewalls();
+      if (this.#firewallWarnings !== "") for (const { id } of wanted.networks) this.warnings.set(id, this.#firewallWarnings);
+      return await this.#serve(wanted, this.#applied);
     } catch (thrown) {
-      return new Map(wanted.networks.map(({ id }) => [id, problemOf(thrown)]));
+      return new Map(wanted.networks.map(({ id }) => [id, describeProblem(thrown)]));
     }
   }
 
   async watch(changed: () => void, signal: AbortSignal): Promise<void> {
     const [program, ...args] = [...this.#enter, "nft", "monitor", "chains"];
-    await watchRules(linesOf(program, args, signal), this.#clock, changed).catch((thrown: unknown) =>
-      this.#log.warn("changes of the host's firewall are noticed only twice a minute", { reason: problemOf(thrown) }),
+    await watchRules(streamLines(program, args, signal), this.#clock, changed).catch((thrown: unknown) =>
+      this.#log.warn("changes of the host's firewall are noticed only twice a minute", { reason: describeProblem(thrown) }),
     );
   }
 
-  async #lookAtFirewalls(): Promise<void> {
+  async #checkFirewalls(): Promise<void> {
     // A table may go while it is read. The next look comes soon.
-    const closed = await closedFirewalls((...words) => this.#run(["nft", ...words])).catch(() => []);
-    this.#closed = closed.map((one) => `${one.what}; type: ${one.do}`).join("; ");
+    const closed = await findBlockingFirewalls((...words) => this.#run(["nft", ...words])).catch(() => []);
+    this.#firewallWarnings = closed.map((one) => `${one.what}; type: ${one.do}`).join("; ");
   }
 
-  async #serve({ networks }: NodeNetworks, made: Made): Promise<ReadonlyMap<string, string>> {
+  async #serve({ networks }: NodeNetworks, made: AppliedNetworks): Promise<ReadonlyMap<string, string>> {
     const problems = new Map(made.problems);
     const served = networks.filter(({ id }) => made.ids.has(id));
     await this.#servers.serve(served);
     for (const network of served) {
-      const problem = this.#servers.problemOf(network);
+      const problem = this.#servers.getProblem(network);
       if (problem !== null) problems.set(network.id, problem);
     }
     return problems;
   }
 
   /** All but the servers. */
-  async #make(wanted: NodeNetworks): Promise<Made> {
+  async #configure(wanted: NodeNetworks): Promise<AppliedNetworks> {
     const problems = new Map<string, string>();
     const links = await this.#links();
     const areThere = new Set(links.map(({ ifname }) => ifname));
     const routes = parseRoutes(await this.#run(["cat", ROUTES_PATH]));
     for (const network of wanted.networks) {
       // A route that came later must not take a network from VMs that run.
-      const why = network.lan !== undefined || areThere.has(interfacesOf(network).bridge) ? null : whyNotHere(network, routes);
+      const why = network.lan !== undefined || areThere.has(interfaceNames(network).bridge) ? null : checkRouteConflict(network, routes);
       if (why !== null) problems.set(network.id, why);
     }
     const possible = { ...wanted, networks: await this.#withFreePorts(wanted.networks.filter(({ id }) => !problems.has(id))) };
     for (const network of possible.networks) {
-      const why = whyTooLarge(network, wanted.underlay, links);
+      const why = checkMtu(network, wanted.underlay, links);
       if (why !== null) this.warnings.set(network.id, why);
     }
     // The rules come first: a NIC without any may send nothing, a bridge without any lets everything through.
     await this.#setRules(possible).catch(async (thrown: unknown) => {
-      await this.#closeUnruled(possible, areThere);
+      await this.#detachUnfiltered(possible, areThere);
       throw thrown;
     });
     if (possible.networks.length === 0) await this.#guard.stop();
-    else if (!(await this.#guard.ensure())) for (const { id } of possible.networks) this.warnings.set(id, UNGUARDED);
+    else if (!(await this.#guard.ensure())) for (const { id } of possible.networks) this.warnings.set(id, UNGUARDED_WARNING);
     await this.#setLinks(possible, links);
     await this.#setHost(possible);
     await this.#setTunnel(possible, links, problems);
@@ -159,15 +159,15 @@ export class LinuxFabric implements Fabric {
   async #withFreePorts(networks: readonly LocalNetwork[]): Promise<readonly LocalNetwork[]> {
     this.warnings.clear();
     if (networks.every(({ forwards }) => forwards === undefined)) return networks;
-    const used = listenedPorts(await this.#run(LIST_LISTENERS), networks.map(bridgeIpOf));
+    const used = parseListeningPorts(await this.#run(LIST_LISTENERS), networks.map(bridgeAddress));
     return networks.map(({ forwards = [], ...network }) => {
-      const taken = forwards.map(portText).filter((port) => used.has(port));
+      const taken = forwards.map(formatPort).filter((port) => used.has(port));
       if (taken.length > 0)
         this.warnings.set(
           network.id,
-          `${someOf(taken)} is not forwarded here, because a program of the host listens there; choose another port`,
+          `${formatList(taken)} is not forwarded here, because a program of the host listens there; choose another port`,
         );
-      return { ...network, forwards: forwards.filter((forward) => !used.has(portText(forward))) };
+      return { ...network, forwards: forwards.filter((forward) => !used.has(formatPort(forward))) };
     });
   }
 
@@ -176,7 +176,7 @@ export class LinuxFabric implements Fabric {
     const routed = networks.filter(({ lan }) => lan === undefined);
     if (tunnel === undefined || routed.length === 0) return;
     await this.#wireguard.connect(tunnel, Math.max(...routed.map(({ mtu }) => mtu)), links).catch((thrown: unknown) => {
-      for (const { id } of routed) problems.set(id, problemOf(thrown));
+      for (const { id } of routed) problems.set(id, describeProblem(thrown));
     });
   }
 
@@ -186,7 +186,7 @@ export class LinuxFabric implements Fabric {
     for (const network of networks) {
       if (network.lan === undefined) continue;
       const steps = lanSteps(network, network.lan, (links ??= await this.#links()));
-      const why = typeof steps === "string" ? steps : await this.#take(steps).then(() => null, problemOf);
+      const why = typeof steps === "string" ? steps : await this.#runBatch(steps).then(() => null, describeProblem);
       if (why !== null)
         problems.set(network.id, why.includes("Unknown device type") ? "this node's kernel has no VLANs; try modprobe 8021q" : why);
     }
@@ -197,49 +197,49 @@ export class LinuxFabric implements Fabric {
   }
 
   async #setRules(wanted: NodeNetworks): Promise<void> {
-    const rules = rulesOf(wanted);
+    const rules = buildRuleset(wanted);
     if (rules === this.#rules) {
       const tables = await this.#run(["nft", "list", "tables"]);
       // Firewalls of the host may take away all that is there when they start.
-      const areThere = TABLES.every((table) => tables.includes(`table ${table}\n`));
+      const areThere = NFT_TABLES.every((table) => tables.includes(`table ${table}\n`));
       if (areThere || wanted.networks.length === 0) return;
-      this.#ruledNics.clear();
+      this.#filteredNics.clear();
     }
     await this.#run(["nft", "-f", "-"], rules);
     this.#rules = rules;
-    this.#ruledNics = new Set(wanted.nics.map((nic) => JSON.stringify(nic)));
+    this.#filteredNics = new Set(wanted.nics.map((nic) => JSON.stringify(nic)));
   }
 
-  /** Takes NICs off their bridges if their firewalls are not in force: older rules may let more in. `stepsTo` puts them back. */
-  async #closeUnruled({ nics }: NodeNetworks, areThere: ReadonlySet<string>): Promise<void> {
-    const open = nics.filter((nic) => nic.allow !== null && areThere.has(nic.port) && !this.#ruledNics.has(JSON.stringify(nic)));
-    await this.#take({ ip: open.map(({ port }) => `link set dev ${port} nomaster`), bridge: [] });
+  /** Takes NICs off their bridges if their firewalls are not in force: older rules may let more in. `planLinks` puts them back. */
+  async #detachUnfiltered({ nics }: NodeNetworks, areThere: ReadonlySet<string>): Promise<void> {
+    const open = nics.filter((nic) => nic.allow !== null && areThere.has(nic.port) && !this.#filteredNics.has(JSON.stringify(nic)));
+    await this.#runBatch({ ip: open.map(({ port }) => `link set dev ${port} nomaster`), bridge: [] });
   }
 
   async #setLinks(wanted: NodeNetworks, links: readonly Link[]): Promise<void> {
     const fdb = JSON.parse(await this.#run(["bridge", "-json", "fdb"])) as FdbEntry[];
-    await this.#take(stepsTo(wanted, links, fdb));
+    await this.#runBatch(planLinks(wanted, links, fdb));
   }
 
-  async #take({ ip, bridge }: Steps): Promise<void> {
+  async #runBatch({ ip, bridge }: LinkCommands): Promise<void> {
     if (ip.length > 0) await this.#run(["ip", "-batch", "-"], `${ip.join("\n")}\n`);
     if (bridge.length > 0) await this.#run(["bridge", "-batch", "-"], `${bridge.join("\n")}\n`);
   }
 
   async #setHost({ networks }: NodeNetworks): Promise<void> {
-    if (networks.length === 0) return void (await this.#run(["sh", "-e"], takeBackScript(this.#notePath)));
-    const allowed = await this.#run(["sh", "-e"], letThroughScript(networks, this.#notePath));
+    if (networks.length === 0) return void (await this.#run(["sh", "-e"], hostRollbackScript(this.#savedSettingsPath)));
+    const allowed = await this.#run(["sh", "-e"], hostSetupScript(networks, this.#savedSettingsPath));
     if (allowed !== "")
       this.#log.info("the host's firewall dropped packets of VMs: rules that accept them were added", { chain: allowed.split("\n")[0] });
   }
 
   async #run([program = "", ...args]: readonly string[], input?: string): Promise<string> {
     const [first = "", ...rest] = [...this.#enter, program, ...args];
-    const packageName = packageOf(program);
+    const packageName = findPackage(program);
     const options = {
       what: `making networks (${program})`,
-      timeoutMs: LIMIT_MS,
-      maxBytes: OUTPUT_BYTES,
+      timeoutMs: TIMEOUT_MS,
+      maxBytes: MAX_OUTPUT_BYTES,
       ...(packageName === undefined ? {} : { package: packageName }),
     };
     return (await runProgram(first, rest, input === undefined ? options : { ...options, input })).stdout;
@@ -247,14 +247,14 @@ export class LinuxFabric implements Fabric {
 }
 
 /** A host that reaches these addresses elsewhere would be cut off from there. Null: it reaches them nowhere. */
-function whyNotHere({ subnet }: LocalNetwork, routes: readonly Route[]): string | null {
-  const block = parseBlock(subnet);
-  const rival = routes.find((route) => block !== null && overlap(route, block));
-  return rival === undefined ? null : `${subnet} overlaps ${routeText(rival)}, which this node reaches by ${rival.interface}`;
+function checkRouteConflict({ subnet }: LocalNetwork, routes: readonly Route[]): string | null {
+  const block = parseCidr(subnet);
+  const rival = routes.find((route) => block !== null && rangesOverlap(route, block));
+  return rival === undefined ? null : `${subnet} overlaps ${formatRoute(rival)}, which this node reaches by ${rival.interface}`;
 }
 
 /** What went wrong, with what to do, for people. */
-function problemOf(thrown: unknown): string {
+function describeProblem(thrown: unknown): string {
   // The last line of nft only underlines a word. Its first two say what is wrong, and in which rule.
   const [, why, rule] = /^\S+ Error: (.*)\n\s*(.{1,120})/m.exec(thrown instanceof ProgramError ? thrown.stderr : "") ?? [];
   if (why !== undefined) return `nftables refused "${rule}": ${why}`;

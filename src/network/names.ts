@@ -1,6 +1,6 @@
 /** Names and numbers that follow from a network's number. Linux allows 15 characters for an interface. */
 import { formatIp } from "../model/network/address.ts";
-import { bridgeOf } from "../model/network/bridge.ts";
+import { networkBridgeName } from "../model/network/bridge.ts";
 import type { LocalNetwork } from "./fabric.ts";
 
 /** The least VXLAN id that roost takes: other programs on the same hosts begin at 1 or 4096. */
@@ -10,7 +10,7 @@ const FIRST_VXLAN_ID = 0x72_6f_00;
 const FIRST_SERVER_IP = 0xa9_fe_60_00;
 
 /** WireGuard's interface, for all networks. No network has the number 0. */
-export const TUNNEL = "roost0-wg";
+export const TUNNEL_INTERFACE = "roost0-wg";
 
 export interface InterfaceNames {
   bridge: string;
@@ -25,8 +25,8 @@ export interface InterfaceNames {
   vlan: string;
 }
 
-export function interfacesOf(network: Pick<LocalNetwork, "number">): InterfaceNames {
-  const bridge = bridgeOf(network);
+export function interfaceNames(network: Pick<LocalNetwork, "number">): InterfaceNames {
+  const bridge = networkBridgeName(network);
   return {
     bridge,
     vxlan: `${bridge}-vx`,
@@ -39,14 +39,14 @@ export function interfacesOf(network: Pick<LocalNetwork, "number">): InterfaceNa
 }
 
 /** The address of the network's bridge, from which DHCP answers. On a LAN it takes none of the LAN's addresses. */
-export function bridgeIpOf({ lan, gateway, number }: LocalNetwork): string {
+export function bridgeAddress({ lan, gateway, number }: LocalNetwork): string {
   return lan === undefined && gateway !== null ? gateway : formatIp(FIRST_SERVER_IP + number);
 }
 
-export function isOurs(name: string): boolean {
+export function isManagedInterface(name: string): boolean {
   return /^roost\d+(?:-(?:vx|ip|pt|br|up|vl|wg))?$/.test(name);
 }
 
-export function vxlanIdOf({ number }: Pick<LocalNetwork, "number">): number {
+export function vxlanId({ number }: Pick<LocalNetwork, "number">): number {
   return FIRST_VXLAN_ID + number;
 }

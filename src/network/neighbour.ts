@@ -3,34 +3,34 @@ import { createSocket } from "node:dgram";
 import { setTimeout } from "node:timers/promises";
 import { runProgram } from "../base/process/run.ts";
 
-const TRIES = 5;
-const AGAIN_MS = 200;
+const MAX_ATTEMPTS = 5;
+const RETRY_MS = 200;
 /** RFC 863: what arrives there is thrown away. */
 const DISCARD_PORT = 9;
 
 /** Why packets to `ip` would not go to this card on this bridge, for people; null if they do. */
-export async function whyNotAt(ip: string, { bridge, mac }: { bridge: string; mac: string }): Promise<string | null> {
-  const route = await firstOf<{ type?: string; dev?: string; gateway?: string; via?: object }>(["route", "get", ip]);
+export async function checkNeighbor(ip: string, { bridge, mac }: { bridge: string; mac: string }): Promise<string | null> {
+  const route = await queryFirst<{ type?: string; dev?: string; gateway?: string; via?: object }>(["route", "get", ip]);
   if (route?.type !== undefined) return `it is a ${route.type} address of the node`;
   if (route?.dev !== bridge || route.gateway !== undefined || route.via !== undefined)
     return `the node has no address of that subnet on ${bridge}`;
   for (let tries = 1; ; tries++) {
-    const found = (await firstOf<{ lladdr?: string }>(["neighbour", "show", "to", ip, "dev", bridge]))?.lladdr;
+    const found = (await queryFirst<{ lladdr?: string }>(["neighbour", "show", "to", ip, "dev", bridge]))?.lladdr;
     if (found === mac) return null;
-    if (tries === TRIES) return found === undefined ? "nobody answers there" : "another machine has it";
-    await makeKernelAsk(ip);
-    await setTimeout(AGAIN_MS);
+    if (tries === MAX_ATTEMPTS) return found === undefined ? "nobody answers there" : "another machine has it";
+    await triggerArp(ip);
+    await setTimeout(RETRY_MS);
   }
 }
 
-async function firstOf<T>(words: readonly string[]): Promise<T | undefined> {
+async function queryFirst<T>(words: readonly string[]): Promise<T | undefined> {
   // 2: there is no route.
-  const { code, stdout } = await runProgram("ip", ["-json", ...words], { timeoutMs: 5_000, answers: [0, 2], package: "iproute2" });
+  const { code, stdout } = await runProgram("ip", ["-json", ...words], { timeoutMs: 5_000, okExitCodes: [0, 2], package: "iproute2" });
   return code === 0 ? (JSON.parse(stdout) as T[])[0] : undefined;
 }
 
 /** The kernel asks who has an address only when it has a packet for it. */
-async function makeKernelAsk(ip: string): Promise<void> {
+async function triggerArp(ip: string): Promise<void> {
   const socket = createSocket("udp4");
   await new Promise((resolve) => socket.on("error", resolve).send("", DISCARD_PORT, ip, resolve));
   socket.close();

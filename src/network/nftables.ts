@@ -3,22 +3,22 @@
  * The interface of a VM that is not named here may send nothing: so a NIC is closed until its rules are there.
  */
 import { VXLAN_PORT } from "../model/network/forward.ts";
-import { macOf } from "../model/network/network.ts";
-import type { GuestNic, LocalForward, LocalNetwork, NodeNetworks, Passage, RestrictedHosts } from "./fabric.ts";
-import { bridgeIpOf, interfacesOf, TUNNEL, vxlanIdOf } from "./names.ts";
+import { ipToMac } from "../model/network/network.ts";
+import type { GuestNic, LocalForward, LocalNetwork, NodeNetworks, IngressRule, RestrictedHosts } from "./fabric.ts";
+import { bridgeAddress, interfaceNames, TUNNEL_INTERFACE, vxlanId } from "./names.ts";
 
 /** Linux asks from here on by default, others from 49152 (RFC 6335). */
-const FIRST_ASKING_PORT = 32_768;
+const FIRST_EPHEMERAL_PORT = 32_768;
 
 /** What WireGuard adds to a packet at most, with its padding, and the headers of a TCP segment. */
-const WIREGUARD_BYTES = 80;
+const WIREGUARD_OVERHEAD_BYTES = 80;
 const TCP_IP_BYTES = 40;
 
 /**
  * The mark of packets that the node itself sends to its VMs behind firewalls, as for `roost vm ssh`. An address would not do, because on a LAN anybody
  * can send by the node's. The number is "roos" in ASCII.
  */
-const OWN_MARK = "0x726f6f73";
+const HOST_MARK = "0x726f6f73";
 
 /** Marks a guest's frame for the guard table, which runs next and clears the mark again. "root" in ASCII. */
 const FILTERED_MARK = "0x726f6f74";
@@ -51,11 +51,11 @@ export const GUARD_RULES = [
 const UDP_FLOWS = "type inet_service . ipv4_addr . inet_service; size 4096; flags dynamic, timeout; timeout 3m;";
 
 /** Each family of nftables has tables of its own. */
-export const TABLES = ["bridge roost", "ip roost"] as const;
+export const NFT_TABLES = ["bridge roost", "ip roost"] as const;
 
-export function rulesOf(wanted: NodeNetworks): string {
+export function buildRuleset(wanted: NodeNetworks): string {
   // "add" makes "delete" succeed where there was no table.
-  const without = TABLES.map((table) => `add table ${table}\ndelete table ${table}\n`).join("");
+  const without = NFT_TABLES.map((table) => `add table ${table}\ndelete table ${table}\n`).join("");
   return wanted.networks.length === 0 ? without : `${without}${bridgeTable(wanted)}${ipTable(wanted)}`;
 }
 
@@ -64,25 +64,25 @@ function bridgeTable({ networks, nics, tunnel }: NodeNetworks): string {
   const closed = nics.filter(({ allow }) => allow !== null);
   const routed = networks.filter(({ lan }) => lan === undefined);
   const lans = networks.filter(({ lan }) => lan !== undefined);
-  const vxlans = routed.map((network) => quoted(interfacesOf(network).vxlan));
-  const gateways = routed.map(bridgeIpOf);
-  const uplinks = lans.map(interfacesOf).flatMap(({ uplink, vlan }) => [quoted(uplink), quoted(vlan)]);
-  const lanGuests = nics.filter((nic) => lans.some(({ number }) => number === nic.number)).map(({ port }) => quoted(port));
+  const vxlans = routed.map((network) => quote(interfaceNames(network).vxlan));
+  const gateways = routed.map(bridgeAddress);
+  const uplinks = lans.map(interfaceNames).flatMap(({ uplink, vlan }) => [quote(uplink), quote(vlan)]);
+  const lanGuests = nics.filter((nic) => lans.some(({ number }) => number === nic.number)).map(({ port }) => quote(port));
   return `table bridge roost {
-${set("vxlans", "ifname", vxlans)}
-${set("gateways", "ipv4_addr", gateways)}
-${set("gateway_macs", "ether_addr", gateways.map(macOf))}
-${set("uplinks", "ifname", uplinks)}
-${set("lan_guests", "ifname", lanGuests)}
-${set(
+${nftSet("vxlans", "ifname", vxlans)}
+${nftSet("gateways", "ipv4_addr", gateways)}
+${nftSet("gateway_macs", "ether_addr", gateways.map(ipToMac))}
+${nftSet("uplinks", "ifname", uplinks)}
+${nftSet("lan_guests", "ifname", lanGuests)}
+${nftSet(
   "guest_macs",
   "ifname . ether_addr",
-  nics.map(({ port, mac }) => `${quoted(port)} . ${mac}`),
+  nics.map(({ port, mac }) => `${quote(port)} . ${mac}`),
 )}
-${set(
+${nftSet(
   "guest_ips",
   "ifname . ipv4_addr",
-  nics.map(({ port, ip }) => `${quoted(port)} . ${ip}`),
+  nics.map(({ port, ip }) => `${quote(port)} . ${ip}`),
 )}
   chain prerouting {
     type filter hook prerouting priority -300; policy accept;
@@ -133,17 +133,17 @@ ${set(
   }
   chain forward {
     type filter hook forward priority 0; policy accept;
-${tunnel === undefined ? "" : routed.map(smallerSegments).join("")}    oifname @uplinks jump lan_border
-    oifname @vxlans ether daddr @gateway_macs drop${closed.map(({ port }) => `\n    oifname ${quoted(port)} jump to_${port}`).join("")}
+${tunnel === undefined ? "" : routed.map(mssClampRule).join("")}    oifname @uplinks jump lan_border
+    oifname @vxlans ether daddr @gateway_macs drop${closed.map(({ port }) => `\n    oifname ${quote(port)} jump to_${port}`).join("")}
   }
 ${closed.map(guestChain).join("")}  # What goes on, or answers, may always come. Not every kernel keeps connections of bridges in mind, so each packet is judged by itself: a TCP
   # connection begins with SYN alone, and answers to UDP go to the ports from which programs ask.
   chain answers {
-    meta mark ${OWN_MARK} accept
+    meta mark ${HOST_MARK} accept
     ether type arp accept
     ip frag-off & 0x1fff != 0 accept
     tcp flags & (syn | ack) != syn accept
-    udp dport ${FIRST_ASKING_PORT}-65535 accept
+    udp dport ${FIRST_EPHEMERAL_PORT}-65535 accept
     icmp type { echo-reply, destination-unreachable, time-exceeded, parameter-problem } accept
   }
   chain output {
@@ -156,16 +156,16 @@ ${closed.map(guestChain).join("")}  # What goes on, or answers, may always come.
 }
 
 /** TCP between nodes leaves room for WireGuard, because fragments are slow. The kernel only ever lowers this size. */
-function smallerSegments(network: LocalNetwork): string {
-  const size = network.mtu - WIREGUARD_BYTES - TCP_IP_BYTES;
-  return `    oifname ${quoted(interfacesOf(network).vxlan)} tcp flags & syn == syn tcp option maxseg size set ${size}\n`;
+function mssClampRule(network: LocalNetwork): string {
+  const size = network.mtu - WIREGUARD_OVERHEAD_BYTES - TCP_IP_BYTES;
+  return `    oifname ${quote(interfaceNames(network).vxlan)} tcp flags & syn == syn tcp option maxseg size set ${size}\n`;
 }
 
 /** The VXLANs with these ids pass nowhere but in the tunnel, whatever their addresses and the host's routes are. */
 function tunnelChains(ids: string): string {
   const chain = (hook: string, name: string): string => `  chain tunnel_${hook} {
     type filter hook ${hook} priority -10; policy accept;
-    udp dport ${VXLAN_PORT} @th,96,24 { ${ids} } ${name} != ${quoted(TUNNEL)} drop
+    udp dport ${VXLAN_PORT} @th,96,24 { ${ids} } ${name} != ${quote(TUNNEL_INTERFACE)} drop
   }
 `;
   return chain("input", "iifname") + chain("output", "oifname");
@@ -173,7 +173,7 @@ function tunnelChains(ids: string): string {
 
 /** What may come to a VM behind a firewall. */
 function guestChain({ port, allow }: GuestNic): string {
-  const rules = (allow ?? []).filter(({ from }) => from === null || from.length > 0).map((passage) => `    ${matchOf(passage)}accept\n`);
+  const rules = (allow ?? []).filter(({ from }) => from === null || from.length > 0).map((passage) => `    ${ruleMatch(passage)}accept\n`);
   return `  set udp_${port} { ${UDP_FLOWS} }
   chain to_${port} {
     jump answers
@@ -185,10 +185,10 @@ ${rules.join("")}    drop
 
 /** Remembers UDP sent from a low port, as NTP and IKE do, so that the reply passes the firewall. */
 function trackUdpRule({ port }: GuestNic): string {
-  return `\n    iifname ${quoted(port)} udp sport < ${FIRST_ASKING_PORT} update @udp_${port} { udp sport . ip daddr . udp dport }`;
+  return `\n    iifname ${quote(port)} udp sport < ${FIRST_EPHEMERAL_PORT} update @udp_${port} { udp sport . ip daddr . udp dport }`;
 }
 
-function matchOf({ protocol, ports, from }: Passage): string {
+function ruleMatch({ protocol, ports, from }: IngressRule): string {
   const source = from === null ? "" : `ip saddr { ${from.join(", ")} } `;
   if (protocol === "any") return source;
   const range = ports === null ? "1-65535" : ports[0] === ports[1] ? String(ports[0]) : ports.join("-");
@@ -198,29 +198,29 @@ function matchOf({ protocol, ports, from }: Passage): string {
 /** What the node itself sends, gets and routes. */
 function ipTable({ networks, nics, underlay, tunnel, restricted = [] }: NodeNetworks): string {
   const closed = nics.filter(({ allow }) => allow !== null).map(({ ip }) => ip);
-  const ids = networks.map((network) => String(vxlanIdOf(network))).join(", ");
+  const ids = networks.map((network) => String(vxlanId(network))).join(", ");
   const subnets = networks.filter(({ lan }) => lan === undefined).map(({ subnet }) => subnet);
-  const bridges = networks.map((network) => quoted(interfacesOf(network).bridge));
-  const owns = networks.map((network) => quoted(interfacesOf(network).own));
-  const bridgeMacs = networks.map((network) => macOf(bridgeIpOf(network)));
-  const uplinks = networks.filter(({ lan }) => lan !== undefined).map((network) => quoted(interfacesOf(network).uplink));
+  const bridges = networks.map((network) => quote(interfaceNames(network).bridge));
+  const owns = networks.map((network) => quote(interfaceNames(network).own));
+  const bridgeMacs = networks.map((network) => ipToMac(bridgeAddress(network)));
+  const uplinks = networks.filter(({ lan }) => lan !== undefined).map((network) => quote(interfaceNames(network).uplink));
   const forwards = networks.flatMap((network) => network.forwards ?? []);
   return `table ip roost {
-${set("subnets", "ipv4_addr", subnets, " flags interval;")}
-${set("bridges", "ifname", bridges)}
-${set("owns", "ifname", owns)}
-${set("bridge_macs", "ether_addr", bridgeMacs)}
-${set("uplinks", "ifname", uplinks)}
-${set("nodes", "ipv4_addr", underlay.others)}
-${set("closed", "ipv4_addr", closed)}
-${set(
+${nftSet("subnets", "ipv4_addr", subnets, " flags interval;")}
+${nftSet("bridges", "ifname", bridges)}
+${nftSet("owns", "ifname", owns)}
+${nftSet("bridge_macs", "ether_addr", bridgeMacs)}
+${nftSet("uplinks", "ifname", uplinks)}
+${nftSet("nodes", "ipv4_addr", underlay.others)}
+${nftSet("closed", "ipv4_addr", closed)}
+${nftSet(
   "resolvers",
   "ifname . ipv4_addr",
-  networks.map((network) => `${quoted(interfacesOf(network).bridge)} . ${bridgeIpOf(network)}`),
+  networks.map((network) => `${quote(interfaceNames(network).bridge)} . ${bridgeAddress(network)}`),
 )}
 ${restrictionChains(restricted)}  chain output {
     type filter hook output priority 300; policy accept;
-    ip daddr @closed meta mark set ${OWN_MARK}
+    ip daddr @closed meta mark set ${HOST_MARK}
   }
   chain prerouting {
     type filter hook prerouting priority -300; policy accept;
@@ -260,8 +260,8 @@ function restrictionChains(restricted: readonly RestrictedHosts[]): string {
     group,
   }));
   const chains = groups.map(({ group, addresses, allow }) => {
-    const exceptions = allow.filter(({ from }) => from === null || from.length > 0).map((rule) => `    ${matchOf(rule)}accept\n`);
-    return `${set(`restricted_${group}`, "ipv4_addr", addresses)}
+    const exceptions = allow.filter(({ from }) => from === null || from.length > 0).map((rule) => `    ${ruleMatch(rule)}accept\n`);
+    return `${nftSet(`restricted_${group}`, "ipv4_addr", addresses)}
   chain guest_to_${group} {
     ct direction reply accept
     ct state related accept
@@ -287,7 +287,7 @@ ${groups.map(({ group }) => `    ip saddr @subnets ip daddr != @subnets ip daddr
 function forwardChains(forwards: readonly LocalForward[]): string {
   const rules = forwards
     .filter(({ from }) => from === null || from.length > 0)
-    .map(({ protocol, port, from, ip, vmPort }) => `    ${matchOf({ protocol, ports: [port, port], from })}dnat to ${ip}:${vmPort}\n`);
+    .map(({ protocol, port, from, ip, vmPort }) => `    ${ruleMatch({ protocol, ports: [port, port], from })}dnat to ${ip}:${vmPort}\n`);
   const hooks = ["prerouting", "output"].map(
     (hook) => `  chain forwards_${hook} {
     type nat hook ${hook} priority -100; policy accept;
@@ -307,10 +307,10 @@ ${hooks.join("")}  # The VM may run on another node. Its answers come back here 
 `;
 }
 
-function set(name: string, type: string, elements: readonly string[], more = ""): string {
+function nftSet(name: string, type: string, elements: readonly string[], more = ""): string {
   return `  set ${name} { type ${type};${more}${elements.length === 0 ? "" : ` elements = { ${elements.join(", ")} }`} }`;
 }
 
-function quoted(name: string): string {
+function quote(name: string): string {
   return `"${name}"`;
 }

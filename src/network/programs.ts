@@ -9,14 +9,14 @@ const PACKAGES: Readonly<Record<string, string>> = {
   nft: "nftables",
   dnsmasq: "dnsmasq-base",
 };
-const FOLDERS = ["/usr/sbin", "/usr/bin", "/sbin", "/bin", "/usr/local/sbin", "/usr/local/bin"];
+const BIN_DIRS = ["/usr/sbin", "/usr/bin", "/sbin", "/bin", "/usr/local/sbin", "/usr/local/bin"];
 
-export function packageOf(program: string): string | undefined {
+export function findPackage(program: string): string | undefined {
   return PACKAGES[program];
 }
 
 export function isInstalled(program: string, exists: (path: string) => boolean = existsSync): boolean {
-  return FOLDERS.some((folder) => exists(join(folder, program)));
+  return BIN_DIRS.some((folder) => exists(join(folder, program)));
 }
 
 /** Packages that this host lacks, sorted. */

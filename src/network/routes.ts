@@ -1,6 +1,6 @@
 /** Which addresses a host reaches elsewhere than in virtual networks. */
-import { blockOf, formatIp, type IpRange } from "../model/network/address.ts";
-import { isOurs } from "./names.ts";
+import { cidrRange, formatIp, type IpRange } from "../model/network/address.ts";
+import { isManagedInterface } from "./names.ts";
 
 /** As the kernel tells of IPv4 routes, proc_pid_net(5). Its numbers are in the order of the host's bytes, of which all that roost knows are little-endian. */
 export const ROUTES_PATH = "/proc/net/route";
@@ -14,12 +14,12 @@ export function parseRoutes(text: string): Route[] {
   const rows = text.trim().split("\n").slice(1);
   return rows.flatMap((row) => {
     const [name = "", destination = "", , , , , , mask = ""] = row.split("\t");
-    const prefix = bitsOf(fromHex(mask));
-    return prefix === 0 || isOurs(name) ? [] : [{ interface: name, ...blockOf(fromHex(destination), prefix) }];
+    const prefix = prefixLength(fromHex(mask));
+    return prefix === 0 || isManagedInterface(name) ? [] : [{ interface: name, ...cidrRange(fromHex(destination), prefix) }];
   });
 }
 
-export function routeText({ first, last }: IpRange): string {
+export function formatRoute({ first, last }: IpRange): string {
   return `${formatIp(first)}/${32 - Math.log2(last - first + 1)}`;
 }
 
@@ -27,6 +27,6 @@ function fromHex(text: string): number {
   return Number.parseInt(text.trim().match(/../g)?.toReversed().join("") ?? "0", 16);
 }
 
-function bitsOf(mask: number): number {
+function prefixLength(mask: number): number {
   return mask.toString(2).replaceAll("0", "").length;
 }

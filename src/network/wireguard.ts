@@ -5,25 +5,25 @@ import { dirname } from "node:path";
 import { type RoostError, precondition } from "../base/errors.ts";
 import { formatIp } from "../model/network/address.ts";
 import { WIREGUARD_PORT } from "../model/network/forward.ts";
-import { VXLAN_BYTES } from "../model/network/network.ts";
+import { VXLAN_OVERHEAD_BYTES } from "../model/network/network.ts";
 import type { NodeNetworks, Tunnel } from "./fabric.ts";
 import { type Link, tunnelSteps } from "./links.ts";
-import { TUNNEL } from "./names.ts";
+import { TUNNEL_INTERFACE } from "./names.ts";
 import { isInstalled } from "./programs.ts";
 
 /** 169.254.64.0/19, just below the addresses of DHCP servers (names.ts). */
-const INSIDE = { base: 0xa9_fe_40_00, prefix: 19, size: 8_190 } as const;
+const TUNNEL_SUBNET = { base: 0xa9_fe_40_00, prefix: 19, size: 8_190 } as const;
 
 type Run = (command: readonly string[], input?: string) => Promise<string>;
 
 /** The same networks, with VXLANs between the nodes' addresses in the tunnel. So nothing is sent while the tunnel is missing. */
-export function throughTunnel(wanted: NodeNetworks): NodeNetworks {
+export function routeViaTunnel(wanted: NodeNetworks): NodeNetworks {
   const { tunnel } = wanted;
-  return tunnel === undefined ? wanted : { ...wanted, underlay: { own: insideOf(tunnel), others: tunnel.peers.map(insideOf) } };
+  return tunnel === undefined ? wanted : { ...wanted, underlay: { own: tunnelAddress(tunnel), others: tunnel.peers.map(tunnelAddress) } };
 }
 
-function insideOf({ peerId }: { peerId: number }): string {
-  return formatIp(INSIDE.base + 1 + ((peerId - 1) % INSIDE.size));
+function tunnelAddress({ peerId }: { peerId: number }): string {
+  return formatIp(TUNNEL_SUBNET.base + 1 + ((peerId - 1) % TUNNEL_SUBNET.size));
 }
 
 export class Wireguard {
@@ -51,28 +51,28 @@ export class Wireguard {
 
   /** @param mtu the largest of the networks. WireGuard sends in fragments what is too large for the wire, so VMs keep theirs. */
   async connect(tunnel: Tunnel, mtu: number, links: readonly Link[]): Promise<void> {
-    if (this.#keys === undefined) throw missing("wireguard-tools");
-    const found = links.find(({ ifname }) => ifname === TUNNEL);
+    if (this.#keys === undefined) throw notInstalledError("wireguard-tools");
+    const found = links.find(({ ifname }) => ifname === TUNNEL_INTERFACE);
     if (found === undefined) await this.#addInterface();
     const peers = tunnel.peers.map(
-      (peer) => `[Peer]\nPublicKey = ${peer.key}\nEndpoint = ${peer.host}:${WIREGUARD_PORT}\nAllowedIPs = ${insideOf(peer)}/32\n`,
+      (peer) => `[Peer]\nPublicKey = ${peer.key}\nEndpoint = ${peer.host}:${WIREGUARD_PORT}\nAllowedIPs = ${tunnelAddress(peer)}/32\n`,
     );
     const path = `${this.#keyPath}.conf`;
     await writeFile(path, `[Interface]\nPrivateKey = ${this.#keys.secret}\nListenPort = ${WIREGUARD_PORT}\n${peers.join("")}`, {
       mode: 0o600,
     });
-    await this.#run(["wg", "syncconf", TUNNEL, path]);
-    const steps = tunnelSteps(found, `${insideOf(tunnel)}/${INSIDE.prefix}`, mtu + VXLAN_BYTES);
+    await this.#run(["wg", "syncconf", TUNNEL_INTERFACE, path]);
+    const steps = tunnelSteps(found, `${tunnelAddress(tunnel)}/${TUNNEL_SUBNET.prefix}`, mtu + VXLAN_OVERHEAD_BYTES);
     if (steps.length > 0) await this.#run(["ip", "-batch", "-"], `${steps.join("\n")}\n`);
   }
 
   async #addInterface(): Promise<void> {
     try {
-      await this.#run(["ip", "link", "add", "name", TUNNEL, "type", "wireguard"]);
+      await this.#run(["ip", "link", "add", "name", TUNNEL_INTERFACE, "type", "wireguard"]);
     } catch {
-      if (!isInstalled("wireguard-go")) throw missing("wireguard-go");
+      if (!isInstalled("wireguard-go")) throw notInstalledError("wireguard-go");
       // For kernels without WireGuard. In a session of its own it outlives the agent; it ends when its interface is deleted.
-      await this.#run(["setsid", "--fork", "--wait", "wireguard-go", TUNNEL]);
+      await this.#run(["setsid", "--fork", "--wait", "wireguard-go", TUNNEL_INTERFACE]);
     }
   }
 
@@ -85,6 +85,6 @@ export class Wireguard {
   }
 }
 
-function missing(name: string): RoostError {
+function notInstalledError(name: string): RoostError {
   return precondition("this node has no WireGuard, so its VMs reach no other node", `apt install ${name}`);
 }

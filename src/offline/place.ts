@@ -1,33 +1,33 @@
 /** Finds the place of a fault in a text: `vms[3].ram` → line and column, for both forms of plan files. Used only after a fault was found. */
 
-export interface TextPlace {
+export interface TextPosition {
   line: number;
   column: number;
 }
 
 /** Names and indexes of a field path: `vms[3].ram` → ["vms", 3, "ram"]. */
-function stepsOf(path: string): (string | number)[] {
+function splitPath(path: string): (string | number)[] {
   return [...path.matchAll(/\[(\d+)\]|([^.[\]]+)/g)].map(([, index, name]) => (index === undefined ? (name ?? "") : Number(index)));
 }
 
 /** The place of a value in JSON text that is known to be valid. If the value is missing, the place of the nearest part around it. */
-export function placeInJson(text: string, path: string): TextPlace {
+export function locateInJson(text: string, path: string): TextPosition {
   let at = skipBlank(text, 0);
-  for (const step of stepsOf(path)) {
-    const next = typeof step === "number" ? elementAt(text, at, step) : memberAt(text, at, step);
+  for (const step of splitPath(path)) {
+    const next = typeof step === "number" ? findElement(text, at, step) : findMember(text, at, step);
     if (next === null) break;
     at = next;
   }
-  return placeAt(text, at);
+  return toPosition(text, at);
 }
 
-function placeAt(text: string, at: number): TextPlace {
+function toPosition(text: string, at: number): TextPosition {
   const before = text.slice(0, at);
   return { line: before.split("\n").length, column: at - before.lastIndexOf("\n") };
 }
 
 /** The beginning of the member's key, so that an unknown key is shown. If more of the path follows, the search continues in its value. */
-function memberAt(text: string, from: number, name: string): number | null {
+function findMember(text: string, from: number, name: string): number | null {
   let at = text[from] === '"' ? valueAfterKey(text, from) : from;
   if (text[at] !== "{") return null;
   for (at = skipBlank(text, at + 1); text[at] === '"'; at = skipBlank(text, at + 1)) {
@@ -39,7 +39,7 @@ function memberAt(text: string, from: number, name: string): number | null {
   return null;
 }
 
-function elementAt(text: string, from: number, index: number): number | null {
+function findElement(text: string, from: number, index: number): number | null {
   let at = text[from] === '"' ? valueAfterKey(text, from) : from;
   if (text[at] !== "[") return null;
   at = skipBlank(text, at + 1);
@@ -87,21 +87,21 @@ function endOfValue(text: string, from: number): number {
 const LISTS: Readonly<Record<string, string>> = { nodes: "node", vms: "vm", policies: "policy", zones: "zone", settings: "setting" };
 
 /** The same for the text form: finds the n-th line that begins with the word of the list, and there the field's `key=`. */
-export function placeInLines(text: string, path: string): TextPlace {
-  const [list, index, field] = stepsOf(path);
+export function locateInText(text: string, path: string): TextPosition {
+  const [list, index, field] = splitPath(path);
   const word = LISTS[String(list)] ?? String(list);
   // The settings are one object over all their lines.
   const named = word === "setting" ? index : field;
   let count = 0;
   for (const [i, line] of text.split("\n").entries()) {
     if (!new RegExp(`^\\s*${word}\\b`).test(line)) continue;
-    const at = typeof named === "string" ? columnOf(line, named) : 0;
+    const at = typeof named === "string" ? findColumn(line, named) : 0;
     if (word === "setting" ? at > 0 : count++ === (typeof index === "number" ? index : 0)) return { line: i + 1, column: Math.max(1, at) };
   }
   return { line: 1, column: 1 };
 }
 
-function columnOf(line: string, field: string): number {
+function findColumn(line: string, field: string): number {
   const short = { memoryMib: "memory", reserveMib: "reserve" }[field] ?? field;
   const dotted = { labels: "label\\.", values: "value\\.", vmLabels: "vmLabel\\.", nodeLabels: "nodeLabel\\." }[field] ?? `${field}=`;
   return line.search(new RegExp(`(?<=\\s)(${dotted}|${short}=)`)) + 1;

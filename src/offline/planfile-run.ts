@@ -3,21 +3,21 @@ import { invalid } from "../base/errors.ts";
 import { whatIf } from "../placing/what-if.ts";
 import type { WhatIf } from "../placing/what-if.ts";
 import { parseWhatIf } from "../placing/what-if-script.ts";
-import { whyNot } from "../placing/why-not.ts";
+import { explainWhyNot } from "../placing/why-not.ts";
 import type { ChangeKind } from "../placing/why-not.ts";
-import { explain } from "../scheduler/explain.ts";
+import { explainPlacement } from "../scheduler/explain.ts";
 import type { Verdict } from "../scheduler/explain.ts";
-import { plan } from "../scheduler/plan.ts";
+import { planPlacements } from "../scheduler/plan.ts";
 import type { Plan } from "../scheduler/types.ts";
 import type { PendingReason } from "../model/vm.ts";
 import type { PlanRequest } from "../scheduler/types.ts";
 import type { State } from "../state/state.ts";
 import { parseJson } from "./planfile-text.ts";
 import { readCluster, readRequest } from "./planfile-read.ts";
-import { stateFrom } from "./planfile-view.ts";
+import { buildPlanState } from "./planfile-view.ts";
 
 /** The answer for programs. */
-export interface PlanAnswer {
+export interface PlanOutput {
   placements: { vm: string; node: string }[];
   rejections: { vm: string; reasons: PendingReason[] }[];
   /** True if no plan places more. */
@@ -26,16 +26,16 @@ export interface PlanAnswer {
 }
 
 /** What the CLI prints: `json` for programs, `table` for people. */
-export interface Printed<T> {
+export interface CommandOutput<T> {
   json: T;
   table: { head: string[]; rows: string[][] };
 }
 
 /** Both texts may be JSON or the text form. Throws `invalid` with every fault. */
-export function runSchedulerPlan(clusterText: string, requestText: string): Printed<PlanAnswer> {
+export function runSchedulerPlan(clusterText: string, requestText: string): CommandOutput<PlanOutput> {
   const { view, request, seed } = readPlanFiles(clusterText, requestText);
-  const found = plan(view, request, seed);
-  const json: PlanAnswer = {
+  const found = planPlacements(view, request, seed);
+  const json: PlanOutput = {
     placements: found.placements.map(({ vmId, nodeId }) => ({ vm: vmId, node: nodeId })),
     rejections: found.rejections.map(({ vmId, reasons }) => ({ vm: vmId, reasons })),
     proven: found.proven,
@@ -58,29 +58,29 @@ export function runSchedulerPlan(clusterText: string, requestText: string): Prin
 }
 
 /** One of the changes after which the VM would fit. */
-export interface ChangeAnswer {
+export interface ChangeOutput {
   kind: ChangeKind;
   text: string;
 }
 
-export interface WhyNotAnswer {
+export interface WhyNotOutput {
   node: string;
   fits: boolean;
   /** False if no known change helps. */
   possible: boolean;
-  changes: ChangeAnswer[];
-  alternatives: ChangeAnswer[][];
+  changes: ChangeOutput[];
+  alternatives: ChangeOutput[][];
 }
 
 /** The reasons of a VM's decision, and with `whyNotNode` ("all" or a name) what would have to change. */
-export interface ExplainAnswer {
+export interface ExplainOutput {
   vm: string;
   node: string | null;
   /** Position among the plan's decisions, from 0; null if the VM was not planned. */
   position: number | null;
   refused: PendingReason[] | null;
   verdicts: Verdict[];
-  whyNot: WhyNotAnswer[];
+  whyNot: WhyNotOutput[];
 }
 
 /** `roost scheduler explain --vm VM --cluster FILE --request FILE [--why-not NODE|all]`. Throws `invalid` for names that are not there. */
@@ -89,15 +89,15 @@ export function runSchedulerExplain(
   requestText: string,
   vm: string,
   whyNotNode: string | null,
-): Printed<ExplainAnswer> {
+): CommandOutput<ExplainOutput> {
   const { view, request, seed } = readPlanFiles(clusterText, requestText);
   if (!request.vms.includes(vm)) throw invalid("vm", `the request has no VM named ${vm}`, `it has ${request.vms.slice(0, 10).join(", ")}`);
   if (whyNotNode !== null && whyNotNode !== "all" && !view.nodes.has(whyNotNode))
     throw invalid("why-not", `no node is named ${whyNotNode}`);
-  const { nodeId, position, refused, verdicts } = explain(view, request, seed, vm);
-  const changes = whyNotNode === null ? [] : whyNot(view, vm, whyNotNode === "all" ? null : whyNotNode);
-  const said = (list: readonly ChangeAnswer[]): ChangeAnswer[] => list.map(({ kind, text }) => ({ kind, text }));
-  const json: ExplainAnswer = {
+  const { nodeId, position, refused, verdicts } = explainPlacement(view, request, seed, vm);
+  const changes = whyNotNode === null ? [] : explainWhyNot(view, vm, whyNotNode === "all" ? null : whyNotNode);
+  const said = (list: readonly ChangeOutput[]): ChangeOutput[] => list.map(({ kind, text }) => ({ kind, text }));
+  const json: ExplainOutput = {
     vm,
     node: nodeId,
     position,
@@ -126,28 +126,28 @@ export function runSchedulerExplain(
       : json.whyNot.map((one) => [
           one.node,
           one.fits ? "yes" : "no",
-          one.fits ? "" : one.possible ? changeText(one) : "nothing would help",
+          one.fits ? "" : one.possible ? formatChanges(one) : "nothing would help",
         ]);
   return { json, table: { head, rows } };
 }
 
-function changeText({ changes, alternatives }: WhyNotAnswer): string {
+function formatChanges({ changes, alternatives }: WhyNotOutput): string {
   return [changes, ...alternatives].map((set) => set.map(({ text }) => text).join(" and ")).join("; or ");
 }
 
 /** Whether an earlier plan is the same as the one that is made now. */
-export interface ReplayAnswer {
+export interface ReplayOutput {
   same: boolean;
   /** VMs that were decided differently; `null` for no node. */
   differences: { vm: string; before: string | null; after: string | null; reasons: PendingReason[] }[];
-  answer: PlanAnswer;
+  answer: PlanOutput;
 }
 
 /** `roost scheduler replay --cluster FILE --request FILE [--answer FILE]`: without an answer, the plan is compared with itself, made twice. */
-export function runSchedulerReplay(clusterText: string, requestText: string, answerText: string | null): Printed<ReplayAnswer> {
+export function runSchedulerReplay(clusterText: string, requestText: string, answerText: string | null): CommandOutput<ReplayOutput> {
   const answer = runSchedulerPlan(clusterText, requestText).json;
-  const before = answerText === null ? runSchedulerPlan(clusterText, requestText).json : answerFrom(answerText);
-  const nodeOf = (one: PlanAnswer): Map<string, string | null> =>
+  const before = answerText === null ? runSchedulerPlan(clusterText, requestText).json : parsePlanOutput(answerText);
+  const nodeOf = (one: PlanOutput): Map<string, string | null> =>
     new Map([
       ...one.rejections.map(({ vm }): [string, null] => [vm, null]),
       ...one.placements.map(({ vm, node }): [string, string] => [vm, node]),
@@ -167,16 +167,16 @@ export function runSchedulerReplay(clusterText: string, requestText: string, ans
   };
 }
 
-function answerFrom(text: string): PlanAnswer {
-  const value = parseJson(text, "answer") as Partial<PlanAnswer> | null;
+function parsePlanOutput(text: string): PlanOutput {
+  const value = parseJson(text, "answer") as Partial<PlanOutput> | null;
   if (value === null || !Array.isArray(value.placements) || !Array.isArray(value.rejections))
     throw invalid("--answer", "is not what `roost scheduler plan -o json` prints");
-  return value as PlanAnswer;
+  return value as PlanOutput;
 }
 
 /** `roost scheduler what-if 'fail n1; …' --cluster FILE`. */
-export function runWhatIf(clusterText: string, script: string): Printed<WhatIf> {
-  const { state } = stateFrom(readCluster(clusterText), null);
+export function runWhatIf(clusterText: string, script: string): CommandOutput<WhatIf> {
+  const { state } = buildPlanState(readCluster(clusterText), null);
   const json = whatIf(state, parseWhatIf(script), []);
   const rows = [
     ...json.steps.flatMap(({ text, moves, notes }) => [
@@ -192,7 +192,7 @@ export function runWhatIf(clusterText: string, script: string): Printed<WhatIf> 
 export function readPlanFiles(clusterText: string, requestText: string): { view: State; request: PlanRequest; seed: string } {
   const cluster = readCluster(clusterText);
   const asked = readRequest(requestText);
-  const { state, request } = stateFrom(cluster, asked);
+  const { state, request } = buildPlanState(cluster, asked);
   if (request === null) throw new TypeError("a state made with a request has one");
   return { view: state, request, seed: asked.seed };
 }

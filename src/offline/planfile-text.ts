@@ -14,12 +14,12 @@ import { RoostError } from "../base/errors.ts";
 import type { Violation } from "../base/errors.ts";
 import { parseMib } from "../base/units.ts";
 
-const NUMBERS = new Set(["cpus", "memoryRatio", "cpuRatio", "priority", "weight", "numa", "threadsPerCore"]);
-const LISTS = new Set(["vms", "nodes", "zones", "bridges", "pools", "localPools", "cpuModels", "cpuFeatures", "firmwares"]);
-const TRUTHS = new Set(["enabled", "hold", "ha", "guardian", "accelerated"]);
+const NUMBER_KEYS = new Set(["cpus", "memoryRatio", "cpuRatio", "priority", "weight", "numa", "threadsPerCore"]);
+const LIST_KEYS = new Set(["vms", "nodes", "zones", "bridges", "pools", "localPools", "cpuModels", "cpuFeatures", "firmwares"]);
+const BOOLEAN_KEYS = new Set(["enabled", "hold", "ha", "guardian", "accelerated"]);
 /** `label.disk=ssd`: one entry of an object a word. */
-const MAPS: Readonly<Record<string, string>> = { label: "labels", value: "values", vmLabel: "vmLabels", nodeLabel: "nodeLabels" };
-const SHORT: Readonly<Record<string, string>> = { memory: "memoryMib", reserve: "reserveMib" };
+const MAP_KEYS: Readonly<Record<string, string>> = { label: "labels", value: "values", vmLabel: "vmLabels", nodeLabel: "nodeLabels" };
+const KEY_ALIASES: Readonly<Record<string, string>> = { memory: "memoryMib", reserve: "reserveMib" };
 /** Blank-separated words; a value in double quotes may hold blanks. */
 const WORD = /(?:[^\s"]+|"[^"]*")+/g;
 
@@ -29,9 +29,9 @@ export function parseClusterText(text: string): unknown {
   const settings: Record<string, unknown> = {};
   const places: Readonly<Record<string, string>> = { node: "nodes", vm: "vms", policy: "policies", zone: "zones" };
   eachLine(text, [...Object.keys(places), "setting"], (word, rest, fault) => {
-    if (word === "setting") return void Object.assign(settings, pairs(rest, fault));
+    if (word === "setting") return void Object.assign(settings, parsePairs(rest, fault));
     const list = places[word]!;
-    (cluster[list] ??= []).push(named(rest, fault));
+    (cluster[list] ??= []).push(parseNamedEntry(rest, fault));
   });
   return { ...cluster, settings };
 }
@@ -42,7 +42,7 @@ export function parseRequestText(text: string): unknown {
   const vms: unknown[] = [];
   eachLine(text, ["vm", "mode", "scoring", "kind", "seed"], (word, rest, fault) => {
     if (word !== "vm") request[word] = rest[0] ?? "";
-    else vms.push(rest.length === 1 ? rest[0] : named(rest, fault));
+    else vms.push(rest.length === 1 ? rest[0] : parseNamedEntry(rest, fault));
   });
   return { ...request, vms };
 }
@@ -79,13 +79,13 @@ function eachLine(
   if (faults.length > 0) throw new RoostError({ kind: "invalid", violations: faults });
 }
 
-function named(words: string[], fault: (message: string) => void): Record<string, unknown> {
+function parseNamedEntry(words: string[], fault: (message: string) => void): Record<string, unknown> {
   const [name, ...rest] = words;
   if (name === undefined || name.includes("=")) fault("needs a name first");
-  return { name, ...pairs(rest, fault) };
+  return { name, ...parsePairs(rest, fault) };
 }
 
-function pairs(words: readonly string[], fault: (message: string) => void): Record<string, unknown> {
+function parsePairs(words: readonly string[], fault: (message: string) => void): Record<string, unknown> {
   const found: Record<string, unknown> = {};
   for (const word of words) {
     const equals = word.indexOf("=");
@@ -95,22 +95,22 @@ function pairs(words: readonly string[], fault: (message: string) => void): Reco
     }
     const key = word.slice(0, equals);
     const value = word.slice(equals + 1).replaceAll('"', "");
-    const name = SHORT[key] ?? key;
+    const name = KEY_ALIASES[key] ?? key;
     const dot = key.indexOf(".");
-    const map = dot === -1 ? undefined : MAPS[key.slice(0, dot)];
+    const map = dot === -1 ? undefined : MAP_KEYS[key.slice(0, dot)];
     if (map !== undefined) found[map] = { ...(found[map] as Record<string, string> | undefined), [key.slice(dot + 1)]: value };
     else if (name.endsWith("Mib")) {
       const parsed = parseMib(value);
       if (parsed.ok) found[name] = parsed.value;
       else fault(`${key}: expected ${parsed.expected}, not ${JSON.stringify(value)}`);
-    } else if (NUMBERS.has(name)) found[name] = value === "" ? Number.NaN : Number(value);
-    else if (LISTS.has(name)) found[name] = value.split(",").filter((entry) => entry !== "");
+    } else if (NUMBER_KEYS.has(name)) found[name] = value === "" ? Number.NaN : Number(value);
+    else if (LIST_KEYS.has(name)) found[name] = value.split(",").filter((entry) => entry !== "");
     else if (name === "pinned")
       found[name] = value
         .split(",")
         .filter((entry) => entry !== "")
         .map(Number);
-    else if (TRUTHS.has(name)) found[name] = value === "true" ? true : value === "false" ? false : value;
+    else if (BOOLEAN_KEYS.has(name)) found[name] = value === "true" ? true : value === "false" ? false : value;
     else found[name] = value;
   }
   return found;

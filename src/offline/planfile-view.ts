@@ -17,7 +17,7 @@ const ARCH = "x86_64";
  * Returns the state at index 1. The new VMs of `request` are in it, pending. Throws `invalid` if the request names an unknown VM, or gives a new one
  * a name that is taken.
  */
-export function stateFrom(cluster: PlanCluster, request: PlanFileRequest | null): { state: State; request: PlanRequest | null } {
+export function buildPlanState(cluster: PlanCluster, request: PlanFileRequest | null): { state: State; request: PlanRequest | null } {
   const known = new Set(cluster.vms.map((vm) => vm.name));
   const all: PlanVm[] = [...cluster.vms];
   const nodeNames = new Set(cluster.nodes.map((node) => node.name));
@@ -130,7 +130,7 @@ function nodeRow(node: PlanNode, peerId: number, cluster: PlanCluster, poolNames
       ...(node.cpuFeatures === undefined ? {} : { cpuFeatures: node.cpuFeatures.toSorted() }),
       ...(node.firmwares === undefined ? {} : { firmwares: FIRMWARES.filter((firmware) => node.firmwares?.includes(firmware)) }),
       ...(node.tpm === true ? { tpm: true as const } : {}),
-      ...(node.numa === undefined ? {} : { cpuTopology: topologyOf(node, node.numa) }),
+      ...(node.numa === undefined ? {} : { cpuTopology: buildTopology(node, node.numa) }),
       ...(node.values === undefined ? {} : { values: node.values }),
       memoryMib: node.memoryMib,
       reserveMib: node.reserveMib ?? cluster.settings.reserveMib,
@@ -146,7 +146,7 @@ function nodeRow(node: PlanNode, peerId: number, cluster: PlanCluster, poolNames
 }
 
 /** The CPUs are numbered core by core and divided evenly. If this is not possible, the first NUMA nodes have one more. */
-function topologyOf(node: PlanNode, numa: number): CpuTopology {
+function buildTopology(node: PlanNode, numa: number): CpuTopology {
   const threadsPerCore = node.threadsPerCore ?? 1;
   const cores = Math.floor(node.cpus / threadsPerCore);
   let next = 0;

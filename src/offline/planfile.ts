@@ -4,7 +4,7 @@
  */
 import { RoostError } from "../base/errors.ts";
 import type { Violation } from "../base/errors.ts";
-import { checkRank, checkRequirements, printFault } from "../model/expression/check.ts";
+import { checkRank, checkRequirements, formatExpressionError } from "../model/expression/check.ts";
 
 type Fields = Readonly<Record<string, Rule>>;
 type Rule = { readonly needed?: true } & (
@@ -30,9 +30,9 @@ type Value<R extends Rule> = R extends { is: "choice"; of: readonly (infer Choic
       choice: string;
     }[R["is"]];
 
-type Needed<F extends Fields> = { [K in keyof F]: F[K] extends { needed: true } ? K : never }[keyof F];
-type Row<F extends Fields> = { -readonly [K in keyof Pick<F, Needed<F>>]: Value<F[K]> } & {
-  -readonly [K in keyof Omit<F, Needed<F>>]?: Value<F[K]>;
+type RequiredKeys<F extends Fields> = { [K in keyof F]: F[K] extends { needed: true } ? K : never }[keyof F];
+type Row<F extends Fields> = { -readonly [K in keyof Pick<F, RequiredKeys<F>>]: Value<F[K]> } & {
+  -readonly [K in keyof Omit<F, RequiredKeys<F>>]?: Value<F[K]>;
 };
 
 const SCORING = { is: "choice", of: ["balance", "even", "consolidate", "rank"] } as const;
@@ -166,36 +166,36 @@ export interface PlanFileRequest extends Required<Omit<Row<typeof REQUEST>, "sco
 }
 
 /** Checks the parsed JSON (or text form) of a cluster; throws `invalid` with all faults. */
-export function clusterFrom(value: unknown): PlanCluster {
+export function parsePlanCluster(value: unknown): PlanCluster {
   const faults: Violation[] = [];
-  const top = record(value, "", faults, ["nodes", "vms", "policies", "zones", "settings", "recording"]);
+  const top = parseRecord(value, "", faults, ["nodes", "vms", "policies", "zones", "settings", "recording"]);
   const cluster: PlanCluster = {
-    nodes: rows(top["nodes"], "nodes", NODE, faults),
-    vms: rows(top["vms"], "vms", VM, faults),
-    policies: rows(top["policies"], "policies", POLICY, faults).map((policy) => ({
+    nodes: parseRows(top["nodes"], "nodes", NODE, faults),
+    vms: parseRows(top["vms"], "vms", VM, faults),
+    policies: parseRows(top["policies"], "policies", POLICY, faults).map((policy) => ({
       ...policy,
       vms: policy.vms ?? [],
     })),
-    zones: rows(top["zones"], "zones", ZONE, faults),
+    zones: parseRows(top["zones"], "zones", ZONE, faults),
     settings: {
       memoryRatio: 1,
       cpuRatio: 0,
       reserveMib: 0,
-      ...row(top["settings"] ?? {}, "settings", SETTINGS, faults),
+      ...parseRow(top["settings"] ?? {}, "settings", SETTINGS, faults),
     },
   };
-  unique(cluster.nodes, "nodes", faults);
-  unique(cluster.vms, "vms", faults);
-  unique(cluster.policies, "policies", faults);
+  validateUnique(cluster.nodes, "nodes", faults);
+  validateUnique(cluster.vms, "vms", faults);
+  validateUnique(cluster.policies, "policies", faults);
   const nodes = new Set(cluster.nodes.map((node) => node.name));
   for (const [k, vm] of cluster.vms.entries()) {
-    mention(vm.node, nodes, "node", `vms[${k}].node`, faults);
-    mention(vm.requestedNode, nodes, "node", `vms[${k}].requestedNode`, faults);
+    validateReference(vm.node, nodes, "node", `vms[${k}].node`, faults);
+    validateReference(vm.requestedNode, nodes, "node", `vms[${k}].requestedNode`, faults);
     if (vm.state !== undefined && vm.node === undefined)
       faults.push({ field: `vms[${k}].state`, message: "means something only with a node" });
   }
   for (const [k, policy] of cluster.policies.entries()) {
-    for (const [j, node] of (policy.nodes ?? []).entries()) mention(node, nodes, "node", `policies[${k}].nodes[${j}]`, faults);
+    for (const [j, node] of (policy.nodes ?? []).entries()) validateReference(node, nodes, "node", `policies[${k}].nodes[${j}]`, faults);
     const targets = [policy.nodes ?? policy.nodeLabels, policy.zones, policy.place].filter((target) => target !== undefined).length;
     if (targets !== 1) faults.push({ field: `policies[${k}]`, message: "must have exactly one of nodes (or nodeLabels), zones and place" });
     if (policy.nodes === undefined && policy.nodeLabels === undefined && (policy.rule === "must-not" || policy.rule === "prefer-not")) {
@@ -205,54 +205,54 @@ export function clusterFrom(value: unknown): PlanCluster {
       });
     }
   }
-  refuse(faults, "the cluster file");
+  throwIfInvalid(faults, "the cluster file");
   return cluster;
 }
 
 /** Checks the parsed request; throws `invalid` with all faults. */
-export function requestFrom(value: unknown): PlanFileRequest {
+export function parsePlanRequest(value: unknown): PlanFileRequest {
   const faults: Violation[] = [];
-  const top = record(value, "", faults, ["vms", ...Object.keys(REQUEST)]);
+  const top = parseRecord(value, "", faults, ["vms", ...Object.keys(REQUEST)]);
   const list = top["vms"];
   const vms: (string | PlanVm)[] = [];
   if (!Array.isArray(list)) faults.push({ field: "vms", message: "must be a list of names or VMs" });
   else {
     for (const [k, entry] of (list as unknown[]).entries()) {
-      vms.push(typeof entry === "string" ? entry : row(entry, `vms[${k}]`, VM, faults));
+      vms.push(typeof entry === "string" ? entry : parseRow(entry, `vms[${k}]`, VM, faults));
     }
   }
   const known = Object.fromEntries(Object.keys(REQUEST).map((name) => [name, top[name] ?? null]));
-  const options = row(known, "", REQUEST, faults);
-  refuse(faults, "the request file");
+  const options = parseRow(known, "", REQUEST, faults);
+  throwIfInvalid(faults, "the request file");
   return { mode: "one-by-one", scoring: null, kind: "start", seed: "0", ...options, vms };
 }
 
-function refuse(faults: Violation[], where: string): void {
+function throwIfInvalid(faults: Violation[], where: string): void {
   if (faults.length > 0) throw new RoostError({ kind: "invalid", violations: faults }, `see docs/planfile.md for the form of ${where}`);
 }
 
-function rows<F extends Fields>(value: unknown, path: string, fields: F, faults: Violation[]): Row<F>[] {
+function parseRows<F extends Fields>(value: unknown, path: string, fields: F, faults: Violation[]): Row<F>[] {
   if (value === undefined || value === null) return [];
   if (!Array.isArray(value)) {
     faults.push({ field: path, message: "must be a list" });
     return [];
   }
-  return (value as unknown[]).map((entry, k) => row(entry, `${path}[${k}]`, fields, faults));
+  return (value as unknown[]).map((entry, k) => parseRow(entry, `${path}[${k}]`, fields, faults));
 }
 
-function row<F extends Fields>(value: unknown, path: string, fields: F, faults: Violation[]): Row<F> {
-  const found = { ...record(value, path, faults, Object.keys(fields)) };
+function parseRow<F extends Fields>(value: unknown, path: string, fields: F, faults: Violation[]): Row<F> {
+  const found = { ...parseRecord(value, path, faults, Object.keys(fields)) };
   // Programs write null for fields that they leave out.
   for (const name of Object.keys(found)) if (found[name] === null) delete found[name];
   for (const [name, rule] of Object.entries(fields)) {
     const field = path === "" ? name : `${path}.${name}`;
-    const problem = found[name] === undefined ? (rule.needed === true ? "is missing" : null) : problemWith(found[name], rule);
+    const problem = found[name] === undefined ? (rule.needed === true ? "is missing" : null) : validateValue(found[name], rule);
     if (problem !== null) faults.push({ field, message: problem });
   }
   return found as Row<F>;
 }
 
-function record(value: unknown, path: string, faults: Violation[], known: readonly string[]): Record<string, unknown> {
+function parseRecord(value: unknown, path: string, faults: Violation[], known: readonly string[]): Record<string, unknown> {
   if (typeof value !== "object" || value === null || Array.isArray(value)) {
     faults.push({ field: path, message: "must be an object" });
     return {};
@@ -265,9 +265,9 @@ function record(value: unknown, path: string, faults: Violation[], known: readon
 }
 
 /** An EiB in MiB. A larger number is a mistake, or an amount in bytes. */
-const WHOLE_MAX = 2 ** 40;
+const MAX_INTEGER = 2 ** 40;
 
-function problemWith(value: unknown, rule: Rule): string | null {
+function validateValue(value: unknown, rule: Rule): string | null {
   switch (rule.is) {
     case "name":
       return typeof value === "string" && /^[^\s,=#]+$/.test(value) ? null : "must be a name without blanks, commas, = and #";
@@ -277,7 +277,7 @@ function problemWith(value: unknown, rule: Rule): string | null {
     case "rank": {
       if (typeof value !== "string") return "must be text";
       const checked = rule.is === "rank" ? checkRank(value) : checkRequirements(value);
-      return checked.ok ? null : printFault(value, checked.fault);
+      return checked.ok ? null : formatExpressionError(value, checked.fault);
     }
     case "boolean":
       return typeof value === "boolean" ? null : "must be true or false";
@@ -294,15 +294,15 @@ function problemWith(value: unknown, rule: Rule): string | null {
     case "number":
       return typeof value === "number" && Number.isFinite(value) && value >= rule.min ? null : `must be a number from ${rule.min}`;
     case "whole":
-      return typeof value === "number" && Number.isInteger(value) && value >= rule.min && value <= WHOLE_MAX
+      return typeof value === "number" && Number.isInteger(value) && value >= rule.min && value <= MAX_INTEGER
         ? null
-        : `must be a whole number from ${rule.min}${typeof value === "number" && value > WHOLE_MAX ? ` to ${WHOLE_MAX}` : ""}`;
+        : `must be a whole number from ${rule.min}${typeof value === "number" && value > MAX_INTEGER ? ` to ${MAX_INTEGER}` : ""}`;
     case "choice":
       return typeof value === "string" && rule.of.includes(value) ? null : `must be one of ${rule.of.join(", ")}`;
   }
 }
 
-function unique(list: readonly { name: string }[], path: string, faults: Violation[]): void {
+function validateUnique(list: readonly { name: string }[], path: string, faults: Violation[]): void {
   const seen = new Set<string>();
   for (const [k, { name }] of list.entries()) {
     if (seen.has(name)) faults.push({ field: `${path}[${k}].name`, message: `${name} is there twice` });
@@ -310,6 +310,6 @@ function unique(list: readonly { name: string }[], path: string, faults: Violati
   }
 }
 
-function mention(name: string | undefined, known: ReadonlySet<string>, what: string, field: string, faults: Violation[]): void {
+function validateReference(name: string | undefined, known: ReadonlySet<string>, what: string, field: string, faults: Violation[]): void {
   if (name !== undefined && !known.has(name)) faults.push({ field, message: `no ${what} is named ${name}` });
 }

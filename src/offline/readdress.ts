@@ -6,9 +6,9 @@
 import { join } from "node:path";
 import { notFound, precondition } from "../base/errors.ts";
 import type { ReaddressReport } from "../base/offline-reports.ts";
-import { type Addresses, movedTo } from "../cluster/joining/addresses.ts";
-import { refuseCopy } from "../cluster/joining/copied.ts";
-import { changeIdentity, loadIdentity } from "../cluster/joining/identity.ts";
+import { type Addresses, withNewAddress } from "../cluster/joining/addresses.ts";
+import { requireNotCloned } from "../cluster/joining/copied.ts";
+import { updateIdentity, loadIdentity } from "../cluster/joining/identity.ts";
 import { StateDb } from "../cluster/persistence/state-db.ts";
 import type { Node } from "../model/node.ts";
 
@@ -17,14 +17,14 @@ export async function readdress(options: { dataDir: string; addresses: ReadonlyM
   const { dataDir, addresses } = options;
   const identity = await loadIdentity(dataDir);
   if (identity === null) throw precondition(`there is no node in ${dataDir}`, "name its folder with --data");
-  const nodes = await nodesOf(dataDir);
-  await refuseCopy(identity, dataDir);
+  const nodes = await loadNodes(dataDir);
+  await requireNotCloned(identity, dataDir);
   const report: ReaddressReport = { node: identity.name, nodes: [] };
   const moved = new Map((identity.moved ?? []).map((one) => [one.nodeId, one]));
   let own: Addresses | null = null;
   for (const [name, text] of addresses) {
     if (name === identity.name) {
-      own = movedTo(identity, text);
+      own = withNewAddress(identity, text);
       report.nodes.push({ name, from: identity.apiAddress, to: own.apiAddress });
       continue;
     }
@@ -34,11 +34,11 @@ export async function readdress(options: { dataDir: string; addresses: ReadonlyM
       throw notFound("node", name, `${identity.name} knows ${known}`);
     }
     const { apiAddress, peerAddress } = node;
-    const to = movedTo({ apiAddress, peerAddress, apiListen: apiAddress, peerListen: peerAddress }, text);
+    const to = withNewAddress({ apiAddress, peerAddress, apiListen: apiAddress, peerListen: peerAddress }, text);
     moved.set(node.id, { nodeId: node.id, address: to.peerAddress, insteadOf: peerAddress });
     report.nodes.push({ name, from: apiAddress, to: to.apiAddress });
   }
-  await changeIdentity(dataDir, { ...own, moved: [...moved.values()] });
+  await updateIdentity(dataDir, { ...own, moved: [...moved.values()] });
   return report;
 }
 
@@ -46,7 +46,7 @@ export async function readdress(options: { dataDir: string; addresses: ReadonlyM
  * The addresses in the node's own state.
  * @throws RoostError if its agent runs, because that has the state open
  */
-async function nodesOf(dataDir: string): Promise<Node[]> {
+async function loadNodes(dataDir: string): Promise<Node[]> {
   const db = await StateDb.open(join(dataDir, "state"));
   try {
     const { state } = await db.load();

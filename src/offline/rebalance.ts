@@ -1,19 +1,19 @@
 /** `roost scheduler rebalance --cluster FILE`: runs the real rebalancing on a cluster from a file. Pure. */
 import { rebalance } from "../scheduler/rebalance.ts";
 import type { RebalanceOptions, RebalancePlan } from "../scheduler/rebalance.ts";
-import type { Printed } from "./planfile-run.ts";
+import type { CommandOutput } from "./planfile-run.ts";
 import { readCluster } from "./planfile-read.ts";
-import { stateFrom } from "./planfile-view.ts";
+import { buildPlanState } from "./planfile-view.ts";
 
 /** The plan with names. In a file they are the same as the ids. */
-export interface RebalanceAnswer extends Omit<RebalancePlan, "steps"> {
+export interface RebalanceOutput extends Omit<RebalancePlan, "steps"> {
   steps: (Omit<RebalancePlan["steps"][number], "vmId" | "fromNodeId" | "toNodeId"> & { vm: string; from: string; to: string })[];
 }
 
-export function runRebalance(clusterText: string, options: RebalanceOptions): Printed<RebalanceAnswer> {
-  const { state } = stateFrom(readCluster(clusterText), null);
+export function runRebalance(clusterText: string, options: RebalanceOptions): CommandOutput<RebalanceOutput> {
+  const { state } = buildPlanState(readCluster(clusterText), null);
   const { steps, ...rest } = rebalance(state, options);
-  const json: RebalanceAnswer = {
+  const json: RebalanceOutput = {
     ...rest,
     steps: steps.map(({ vmId, fromNodeId, toNodeId, ...step }) => ({ vm: vmId, from: fromNodeId, to: toNodeId, ...step })),
   };

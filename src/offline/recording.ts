@@ -3,11 +3,11 @@ import { invalid } from "../base/errors.ts";
 import type { Recording } from "../placing/export.ts";
 import { replay } from "../placing/replay.ts";
 import { State } from "../state/state.ts";
-import type { Printed } from "./planfile-run.ts";
+import type { CommandOutput } from "./planfile-run.ts";
 import { parseJson } from "./planfile-text.ts";
 import { parseSettings } from "../model/parse-settings.ts";
 
-interface RecordingAnswer {
+interface RecordingOutput {
   plans: {
     revision: number;
     viewRevision: number;
@@ -24,8 +24,8 @@ interface RecordingAnswer {
 export function runRecordingReplay(
   text: string,
   options: { from: number; to: number; settings: Record<string, string> },
-): Printed<RecordingAnswer> {
-  const state = stateFrom(text);
+): CommandOutput<RecordingOutput> {
+  const state = parseRecording(text);
   const nameOf = (id: string | null): string | null => (id === null ? null : (state.nodes.get(id)?.name ?? id));
   const plans = replay(state, { from: options.from, to: options.to, settings: parseSettings(options.settings, "--set ") }).map((one) => ({
     revision: one.index,
@@ -59,7 +59,7 @@ export function runRecordingReplay(
   };
 }
 
-function stateFrom(text: string): State {
+function parseRecording(text: string): State {
   const file = parseJson(text, "cluster") as { recording?: Recording } | null;
   const recording = file?.recording;
   if (recording === undefined || !Array.isArray(recording.rows))

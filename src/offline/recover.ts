@@ -11,21 +11,21 @@ import { createClient } from "../base/rpc/rpc-client.ts";
 import { loadIdentity, saveIdentity } from "../cluster/joining/identity.ts";
 import { rebuild } from "../cluster/persistence/rebuild.ts";
 import { newIdentity } from "../cluster/joining/signing.ts";
-import { nodeAt } from "../base/rpc/shown-certificates.ts";
+import { identifyNode } from "../base/rpc/shown-certificates.ts";
 import type { RecoverNode, RecoverOptions, RecoverReport } from "../base/offline-reports.ts";
 import { StateDb } from "../cluster/persistence/state-db.ts";
 import { nextGeneration } from "../model/cluster.ts";
 import type { Node } from "../model/node.ts";
 import { LevelLog } from "../raft/storage/level.ts";
-import { apply, applyNothing } from "../state/apply.ts";
+import { apply, applyNoOp } from "../state/apply.ts";
 import { decodeEnvelope } from "../state/codec.ts";
 import type { RowChange, State } from "../state/state.ts";
-import { type Inspected, refuseIfWrong } from "./survivors.ts";
-import { unlock } from "./unlock.ts";
+import { type PeerReport, requireRecoverable } from "./survivors.ts";
+import { unlockVault } from "./unlock.ts";
 
 /** How long to wait for other nodes. A slow one may have newer data than this node. */
-const INSPECT_LIMIT_MS = 10_000;
-const SHOW_LIMIT_MS = 3_000;
+const INSPECT_TIMEOUT_MS = 10_000;
+const SHOW_TIMEOUT_MS = 3_000;
 
 export async function recover(options: RecoverOptions): Promise<RecoverReport> {
   const { dataDir, acceptLoss, off, yes } = options;
@@ -38,20 +38,20 @@ export async function recover(options: RecoverOptions): Promise<RecoverReport> {
     const me = state.nodes.get(identity.nodeId);
     if (cluster === null || me === undefined)
       throw precondition(`node ${identity.name} has no state of its cluster`, "recover on a node that has");
-    const log = await replay(dataDir, state);
-    const offIds = off.map((name) => nodeNamed(state, name).id);
+    const log = await replayLog(dataDir, state);
+    const offIds = off.map((name) => requireNode(state, name).id);
     if (offIds.includes(me.id)) throw precondition(`${me.name} continues, so it cannot be off`);
     const others = [...state.nodes.values()]
       .filter((node) => node.id !== me.id && node.state !== "removed")
       .toSorted((a, b) => (a.name < b.name ? -1 : 1));
-    const vault = await unlock(state, me.id, options.recoveryKeyFile, yes);
+    const vault = await unlockVault(state, me.id, options.recoveryKeyFile, yes);
     const hasSecrets = vault.canRead(state);
     // Its own certificate may have ended while it was off.
     const tls = hasSecrets
       ? await newIdentity({ view: state, cluster, vault, own: identity.tls }, me, { nowMs: Date.now(), serial: newSecret(16) })
       : identity.tls;
     const seen = new Map(await Promise.all(others.map(async (node) => [node.id, await inspect(tls, cluster.id, node)] as const)));
-    refuseIfWrong(state, identity.name, log, seen, { acceptLoss });
+    requireRecoverable(state, identity.name, log, seen, { acceptLoss });
     const generation = nextGeneration(cluster.generation, me.id);
     const row = (node: Node): RecoverNode => ({
       name: node.name,
@@ -76,7 +76,7 @@ export async function recover(options: RecoverOptions): Promise<RecoverReport> {
       nodes: [me, ...others].map(row),
     };
     if (!yes) return report;
-    if (!hasSecrets && !acceptLoss) throw cannotProve(me.name);
+    if (!hasSecrets && !acceptLoss) throw missingCaKeyError(me.name);
     const command = { generation, keepNodeId: me.id, node: null, off: offIds, why: `recover on ${me.name}` };
     const rebuilt = rebuild(state, command, { lastTerm: log.hardTerm, nowMs: Date.now(), actor: "user:root" });
     db.write([...log.changes, ...rebuilt.changes], rebuilt.position);
@@ -90,14 +90,14 @@ export async function recover(options: RecoverOptions): Promise<RecoverReport> {
 }
 
 /** Nodes that come back believe only a signature by the CA's key (docs/design/022-proof-of-a-recover.md). */
-function cannotProve(name: string): RoostError {
+function missingCaKeyError(name: string): RoostError {
   const reason = `${name} cannot read the cluster's secrets, so it cannot prove to the voters of before that the cluster went on. When a majority of them comes back, it would start VMs that run here by then`;
   const hint =
     "--recovery-key-file FILE names the file with the cluster's recovery key. If that is lost, --accept-loss continues without the secrets: first make sure that no voter of before starts again with its data folder";
   return precondition(reason, hint);
 }
 
-interface Replayed {
+interface LogReplay {
   lastIndex: number;
   lastTerm: number;
   hardTerm: number;
@@ -109,7 +109,7 @@ interface Replayed {
  * Applies everything in the log, even entries of which this node did not know whether they were committed. Without the other nodes nobody can say,
  * and committed entries must not be lost. Writes nothing.
  */
-async function replay(dataDir: string, state: State): Promise<Replayed> {
+async function replayLog(dataDir: string, state: State): Promise<LogReplay> {
   const log = await LevelLog.open(join(dataDir, "raft"));
   try {
     const { hardState } = log.initialState();
@@ -126,7 +126,7 @@ async function replay(dataDir: string, state: State): Promise<Replayed> {
       if (entry.kind === "normal" && entry.data !== null && entry.data.length > 0)
         changes.push(...apply(state, decodeEnvelope(entry.data), entry).changes);
       // It does not matter any more which nodes voted.
-      else applyNothing(state, entry);
+      else applyNoOp(state, entry);
     }
     return { lastIndex, lastTerm: state.term, hardTerm: hardState.term, uncertain, changes };
   } finally {
@@ -135,17 +135,17 @@ async function replay(dataDir: string, state: State): Promise<Replayed> {
 }
 
 /** What the agent of another node reports about itself, asked with this node's certificate; null without an answer. */
-async function inspect(tls: TlsIdentity, clusterId: string, node: Node): Promise<Inspected | null> {
+async function inspect(tls: TlsIdentity, clusterId: string, node: Node): Promise<PeerReport | null> {
   const client = createClient({ endpoints: [node.apiAddress], tls });
   try {
-    const answer = await client.call("ClusterService", "InspectReplica", {}, { timeoutMs: INSPECT_LIMIT_MS });
+    const answer = await client.call("ClusterService", "InspectReplica", {}, { timeoutMs: INSPECT_TIMEOUT_MS });
     // Another machine may have its address now.
     return answer.nodeId === node.id && answer.clusterId === clusterId ? { name: node.name, ...answer } : null;
   } catch (thrown) {
     const { kind } = asRoostError(thrown).fault;
     if (kind !== "unavailable" && kind !== "timeout" && kind !== "internal") throw thrown;
     // A node that runs but cannot be asked may have newer data than this one, or a leader.
-    if ((await nodeAt(node.apiAddress, tls.ca, SHOW_LIMIT_MS)) !== node.id) return null;
+    if ((await identifyNode(node.apiAddress, tls.ca, SHOW_TIMEOUT_MS)) !== node.id) return null;
     throw precondition(
       `${node.name} answers, but does not say what it has: ${asRoostError(thrown).message}`,
       `look at its agent's log (has its certificate ended?); or stop the agent, and \`roost cluster recover\` there says how far its log goes`,
@@ -155,7 +155,7 @@ async function inspect(tls: TlsIdentity, clusterId: string, node: Node): Promise
   }
 }
 
-function nodeNamed(state: State, name: string): Node {
+function requireNode(state: State, name: string): Node {
   const node = state.nodes.get(state.nodeIdByName.get(name) ?? name);
   if (node === undefined) throw notFound("node", name, `nodes: ${[...state.nodeIdByName.keys()].join(", ")}`);
   return node;

@@ -6,30 +6,30 @@ import { existsSync } from "node:fs";
 import { rename } from "node:fs/promises";
 import { join } from "node:path";
 import { precondition } from "../base/errors.ts";
-import { syncFolder } from "../base/durable-file.ts";
+import { syncDir } from "../base/durable-file.ts";
 import { newSecret } from "../base/ids.ts";
-import { allPages } from "../base/pages.ts";
-import { someOf } from "../base/some-of.ts";
+import { fetchAllPages } from "../base/pages.ts";
+import { formatList } from "../base/some-of.ts";
 import type { TlsIdentity } from "../base/rpc/rpc.ts";
 import { createClient, type RpcClient } from "../base/rpc/rpc-client.ts";
 import type { RejoinReport } from "../base/offline-reports.ts";
 import { type Identity, loadIdentity, saveIdentity } from "../cluster/joining/identity.ts";
 import { newIdentity } from "../cluster/joining/signing.ts";
 import { StateDb } from "../cluster/persistence/state-db.ts";
-import { unlock } from "./unlock.ts";
+import { unlockVault } from "./unlock.ts";
 
-const CALL_LIMIT_MS = 10_000;
+const CALL_TIMEOUT_MS = 10_000;
 /** The files that belong to a generation. The state comes last, because a repeated run sees by it that the work is not finished. */
-const PARTS = ["raft", "raft.acked", "state"];
+const GENERATION_FILES = ["raft", "raft.acked", "state"];
 
 export async function rejoin(options: { dataDir: string; address: string; yes: boolean; acceptLoss: boolean }): Promise<RejoinReport> {
   const { dataDir, address, yes, acceptLoss } = options;
   const identity = await loadIdentity(dataDir);
   if (identity === null) throw precondition(`there is no node in ${dataDir}`, "name its folder with --data");
-  const { from, tls, vms } = await knownTo(identity, dataDir);
+  const { from, tls, vms } = await loadLocalState(identity, dataDir);
   const client = createClient({ endpoints: [address], tls });
   try {
-    const there = await client.call("ClusterService", "InspectReplica", {}, { timeoutMs: CALL_LIMIT_MS });
+    const there = await client.call("ClusterService", "InspectReplica", {}, { timeoutMs: CALL_TIMEOUT_MS });
     if (there.clusterId !== identity.clusterId)
       throw precondition(`${address} is of cluster ${there.clusterId}, this node of ${identity.clusterId}`);
     // It had heard something wrong. A leader in its own generation shows this, and the node keeps its log, because it may still be a voter there.
@@ -46,17 +46,17 @@ export async function rejoin(options: { dataDir: string; address: string; yes: b
           : "to undo that it stays out, name a node that has a leader; if none has, `roost cluster recover` continues with one of them",
       );
     }
-    const nodes = await allPages(
-      (pageToken) => client.call("NodeService", "ListNodes", { pageToken }, { timeoutMs: CALL_LIMIT_MS }),
+    const nodes = await fetchAllPages(
+      (pageToken) => client.call("NodeService", "ListNodes", { pageToken }, { timeoutMs: CALL_TIMEOUT_MS }),
       (answer) => answer.nodes,
     );
     const me = nodes.find((node) => node.id === identity.nodeId);
     if (me === undefined || me.state === "removed")
       throw precondition(`node ${identity.name} was removed`, "join anew with a token, in an empty data folder");
-    const unknown = await unknownTo(client, vms);
+    const unknown = await listUnknownVms(client, vms);
     if (yes && unknown.length > 0 && !acceptLoss) {
       throw precondition(
-        `the cluster does not know ${someOf(unknown)}, which run on ${identity.name}: they are ended when it is back`,
+        `the cluster does not know ${formatList(unknown)}, which run on ${identity.name}: they are ended when it is back`,
         `to create them again there, first start this node once more and keep what \`roost --stale vm show ${unknown[0]} -o yaml\` says; then rejoin with --accept-loss`,
       );
     }
@@ -81,11 +81,11 @@ export async function rejoin(options: { dataDir: string; address: string; yes: b
         .filter((node) => (node.role === "voter" || node.role === "witness") && node.id !== identity.nodeId)
         .map((node) => ({ peerId: node.peerId, nodeId: node.id, address: node.peerAddress })),
     });
-    for (const part of PARTS) {
+    for (const part of GENERATION_FILES) {
       const path = join(dataDir, part);
       if (existsSync(path)) await rename(path, `${path}${report.aside}`);
       // The order must also hold after a power cut, because a log without its votes must not be used with the old state.
-      await syncFolder(dataDir);
+      await syncDir(dataDir);
     }
     return report;
   } finally {
@@ -94,16 +94,16 @@ export async function rejoin(options: { dataDir: string; address: string; yes: b
 }
 
 /** Names of those VMs that the client's cluster does not have. */
-async function unknownTo(client: RpcClient, vms: Known["vms"]): Promise<string[]> {
-  const all = await allPages(
-    (pageToken) => client.call("VmService", "ListVms", { pageToken }, { timeoutMs: CALL_LIMIT_MS }),
+async function listUnknownVms(client: RpcClient, vms: LocalNodeState["vms"]): Promise<string[]> {
+  const all = await fetchAllPages(
+    (pageToken) => client.call("VmService", "ListVms", { pageToken }, { timeoutMs: CALL_TIMEOUT_MS }),
     (answer) => answer.vms,
   );
   const known = new Set(all.map(({ id }) => id));
   return vms.filter(({ id }) => !known.has(id)).map(({ name }) => name);
 }
 
-interface Known {
+interface LocalNodeState {
   from: number;
   tls: TlsIdentity;
   /** That it runs. */
@@ -114,7 +114,7 @@ interface Known {
  * Returns the node's generation, and a certificate that is valid now. Its own may have ended while it was off, and a node that was left out does not
  * renew it. Also makes sure that no agent runs on the folder, because an agent locks the database.
  */
-async function knownTo({ nodeId, generation = 1, tls }: Identity, dataDir: string): Promise<Known> {
+async function loadLocalState({ nodeId, generation = 1, tls }: Identity, dataDir: string): Promise<LocalNodeState> {
   const path = join(dataDir, "state");
   if (!existsSync(path)) return { from: generation, tls, vms: [] };
   const db = await StateDb.open(path);
@@ -124,7 +124,7 @@ async function knownTo({ nodeId, generation = 1, tls }: Identity, dataDir: strin
     const me = nodes.get(nodeId);
     if (cluster === null || me === undefined) return { from: cluster?.generation ?? generation, tls, vms: [] };
     const vms = [...(claimsByNode.get(nodeId) ?? [])].map((id) => ({ id, name: rows.get(id)?.definition.name ?? id }));
-    const vault = await unlock(state, nodeId, null, false);
+    const vault = await unlockVault(state, nodeId, null, false);
     if (!vault.canRead(state)) return { from: cluster.generation, tls, vms };
     const stamp = { nowMs: Date.now(), serial: newSecret(16) };
     return { from: cluster.generation, tls: await newIdentity({ view: state, cluster, vault, own: tls }, me, stamp), vms };

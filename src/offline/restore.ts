@@ -8,14 +8,14 @@ import { join } from "node:path";
 import { type NodeConfig, splitListen } from "../base/config.ts";
 import { asRoostError, notFound, precondition, RoostError } from "../base/errors.ts";
 import { newId, newSecret } from "../base/ids.ts";
-import { someOf } from "../base/some-of.ts";
+import { formatList } from "../base/some-of.ts";
 import type { RestoreReport } from "../base/offline-reports.ts";
-import { readBackup } from "../cluster/persistence/backup.ts";
-import { chainOf, createKeyAndRequest, issue, NODE_TTL_MS } from "../cluster/joining/certificates.ts";
-import { placeOf } from "../cluster/joining/found.ts";
+import { readStateBackup } from "../cluster/persistence/backup.ts";
+import { buildChain, createKeyAndRequest, issueCertificate, NODE_TTL_MS } from "../cluster/joining/certificates.ts";
+import { resolveNodeAttributes } from "../cluster/joining/found.ts";
 import { loadIdentity, saveIdentity } from "../cluster/joining/identity.ts";
 import { rebuild } from "../cluster/persistence/rebuild.ts";
-import { needsRecoveryKey, unlock } from "./unlock.ts";
+import { recoveryKeyRequiredError, unlockVault } from "./unlock.ts";
 import { StateDb } from "../cluster/persistence/state-db.ts";
 import { nextGeneration } from "../model/cluster.ts";
 
@@ -34,18 +34,18 @@ interface RestoreOptions {
 
 export async function restore(options: RestoreOptions): Promise<RestoreReport> {
   const { config, file, off, yes } = options;
-  const { head, state } = await readBackup(file);
+  const { head, state } = await readStateBackup(file);
   const { cluster } = state;
   if (cluster === null) throw new RoostError({ kind: "damaged", what: `backup ${file} (it has no cluster)` });
   const named = (name: string): string => {
     const id = state.nodeIdByName.get(name) ?? (state.nodes.has(name) ? name : undefined);
-    if (id === undefined) throw notFound("node", name, `nodes in the backup: ${someOf([...state.nodeIdByName.keys()], 20)}`);
+    if (id === undefined) throw notFound("node", name, `nodes in the backup: ${formatList([...state.nodeIdByName.keys()], 20)}`);
     return id;
   };
   const offIds = off.map(named);
   const asId = options.as === null ? null : named(options.as);
   const old = asId === null ? undefined : state.nodes.get(asId);
-  const place = placeOf(old === undefined ? config : { ...config, name: old.name });
+  const place = resolveNodeAttributes(old === undefined ? config : { ...config, name: old.name });
   // Another one each time, because nodes of an earlier restore on this host may still exist, with another history.
   const generation = options.generation ?? nextGeneration(cluster.generation, newId());
   const nodeId = asId ?? newId();
@@ -64,9 +64,9 @@ export async function restore(options: RestoreOptions): Promise<RestoreReport> {
       .toSorted((a, b) => (a.name < b.name ? -1 : 1))
       .map((node) => ({ name: node.name, off: offIds.includes(node.id), vms: state.claimsByNode.get(node.id)?.size ?? 0 })),
   };
-  await refuseUsed(config.data);
+  await requireEmptyDataDir(config.data);
   const nowMs = Date.now();
-  const vault = await unlock(state, nodeId, options.recoveryKeyFile, yes);
+  const vault = await unlockVault(state, nodeId, options.recoveryKeyFile, yes);
   const { name, zone, labels, apiAddress, peerAddress } = place;
   const node = { id: nodeId, name, zone, labels, apiAddress, peerAddress };
   const rebuilt = rebuild(
@@ -75,9 +75,9 @@ export async function restore(options: RestoreOptions): Promise<RestoreReport> {
     { lastTerm: head.term, nowMs, actor: "user:root" },
   );
   if (!yes) return { ...report, hasSecrets: vault.canRead(state) };
-  if (!vault.canRead(state)) throw needsRecoveryKey(`backup ${file}`);
+  if (!vault.canRead(state)) throw recoveryKeyRequiredError(`backup ${file}`);
   const { keyPem, requestPem } = await createKeyAndRequest();
-  const leaf = await issue(vault.ca(state, cluster), requestPem, {
+  const leaf = await issueCertificate(vault.ca(state, cluster), requestPem, {
     subject: { kind: "node", nodeId },
     names: [splitListen(place.apiAddress).host],
     nowMs,
@@ -110,7 +110,7 @@ export async function restore(options: RestoreOptions): Promise<RestoreReport> {
     nodeId,
     peerId: rebuilt.peerId,
     generation,
-    tls: { ca: cluster.caCertificate, cert: chainOf(leaf, cluster.caCertificate), key: keyPem },
+    tls: { ca: cluster.caCertificate, cert: buildChain(leaf, cluster.caCertificate), key: keyPem },
     peers: [{ peerId: rebuilt.peerId, nodeId, address: peerAddress }],
     founding: null,
     joining: null,
@@ -118,7 +118,7 @@ export async function restore(options: RestoreOptions): Promise<RestoreReport> {
   return report;
 }
 
-async function refuseUsed(dataDir: string): Promise<void> {
+async function requireEmptyDataDir(dataDir: string): Promise<void> {
   const used = (await loadIdentity(dataDir)) !== null || existsSync(join(dataDir, "state")) || existsSync(join(dataDir, "raft"));
   if (used) throw precondition(`there is already a node in ${dataDir}`, "move it away, or name an empty folder with --data");
 }

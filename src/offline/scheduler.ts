@@ -2,7 +2,7 @@
 import { readFile } from "node:fs/promises";
 import { text as readAll } from "node:stream/consumers";
 import { invalid } from "../base/errors.ts";
-import { type Printed, runSchedulerExplain, runSchedulerPlan, runSchedulerReplay, runWhatIf } from "./planfile-run.ts";
+import { type CommandOutput, runSchedulerExplain, runSchedulerPlan, runSchedulerReplay, runWhatIf } from "./planfile-run.ts";
 import type { RebalanceOptions } from "../scheduler/rebalance.ts";
 import { runRebalance } from "./rebalance.ts";
 import { runRecordingReplay } from "./recording.ts";
@@ -13,13 +13,16 @@ export interface SchedulerFiles {
   request: string;
 }
 
-export async function schedulerPlan(files: SchedulerFiles): Promise<Printed<unknown>> {
+export async function schedulerPlan(files: SchedulerFiles): Promise<CommandOutput<unknown>> {
   const { cluster, request } = await readBoth(files);
   return runSchedulerPlan(cluster, request);
 }
 
 /** @param question the VM of the request, and the node (or `all`) for which to say what would have to change; null: only the verdicts */
-export async function schedulerExplain(files: SchedulerFiles, question: { vm: string; whyNot: string | null }): Promise<Printed<unknown>> {
+export async function schedulerExplain(
+  files: SchedulerFiles,
+  question: { vm: string; whyNot: string | null },
+): Promise<CommandOutput<unknown>> {
   const { cluster, request } = await readBoth(files);
   return runSchedulerExplain(cluster, request, question.vm, question.whyNot);
 }
@@ -31,18 +34,18 @@ export async function schedulerExplain(files: SchedulerFiles, question: { vm: st
 export async function schedulerReplay(
   files: { cluster: string; request: string | null },
   options: { answer: string | null; from: number; to: number; settings: Record<string, string> },
-): Promise<Printed<unknown>> {
+): Promise<CommandOutput<unknown>> {
   if (files.request === null) return runRecordingReplay(await read("--cluster", files.cluster), options);
   const { cluster, request } = await readBoth({ cluster: files.cluster, request: files.request });
   return runSchedulerReplay(cluster, request, options.answer === null ? null : await read("--answer", options.answer));
 }
 
-export async function schedulerWhatIf(cluster: string, script: string): Promise<Printed<unknown>> {
+export async function schedulerWhatIf(cluster: string, script: string): Promise<CommandOutput<unknown>> {
   return runWhatIf(await read("--cluster", cluster), script);
 }
 
 /** Limits as written on the command line, checked there. */
-export async function schedulerRebalance(cluster: string, options: RebalanceOptions): Promise<Printed<unknown>> {
+export async function schedulerRebalance(cluster: string, options: RebalanceOptions): Promise<CommandOutput<unknown>> {
   return runRebalance(await read("--cluster", cluster), options);
 }
 

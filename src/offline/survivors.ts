@@ -3,7 +3,7 @@ import { precondition } from "../base/errors.ts";
 import type { State } from "../state/state.ts";
 
 /** What the agent of another node reports about itself. */
-export interface Inspected {
+export interface PeerReport {
   name: string;
   generation: number;
   lastTerm: number;
@@ -12,11 +12,11 @@ export interface Inspected {
 }
 
 /** @throws RoostError `precondition` if the quorum is not lost, or if another node should continue */
-export function refuseIfWrong(
+export function requireRecoverable(
   state: State,
   name: string,
   mine: { lastIndex: number; lastTerm: number },
-  seen: ReadonlyMap<string, Inspected | null>,
+  seen: ReadonlyMap<string, PeerReport | null>,
   options: { acceptLoss: boolean },
 ): void {
   for (const other of seen.values()) {

@@ -2,9 +2,9 @@
 import { readFile } from "node:fs/promises";
 import { asRoostError, invalid, precondition, type RoostError } from "../base/errors.ts";
 import { newKeyPair } from "../base/sealed.ts";
-import { knownNodeKey, nodeKey } from "../cluster/secrets/node-key.ts";
+import { loadNodeKey, loadOrCreateNodeKey } from "../cluster/secrets/node-key.ts";
 import { openRecovery } from "../cluster/secrets/recovery-key.ts";
-import { copyFor, Vault } from "../cluster/secrets/vault.ts";
+import { wrapClusterKey, Vault } from "../cluster/secrets/vault.ts";
 import type { State } from "../state/state.ts";
 
 /**
@@ -12,18 +12,18 @@ import type { State } from "../state/state.ts";
  * @param recoveryKeyFile null: only the node's own key is tried, and the vault may not be able to read
  * @param keep false: the node gets no key that it has not, because nothing is going to be changed
  */
-export async function unlock(state: State, nodeId: string, recoveryKeyFile: string | null, keep: boolean): Promise<Vault> {
-  const own = keep ? await nodeKey(nodeId, process.env) : ((await knownNodeKey(nodeId, process.env)) ?? newKeyPair());
+export async function unlockVault(state: State, nodeId: string, recoveryKeyFile: string | null, keep: boolean): Promise<Vault> {
+  const own = keep ? await loadOrCreateNodeKey(nodeId, process.env) : ((await loadNodeKey(nodeId, process.env)) ?? newKeyPair());
   const vault = new Vault(nodeId, own);
   const { cluster } = state;
   if (cluster?.keyring === undefined || recoveryKeyFile === null) return vault;
-  const key = openRecovery(cluster, await textOf(recoveryKeyFile));
-  const copies = { ...cluster.keyring.copies, [nodeId]: copyFor(own.publicKey, key, cluster.id) };
+  const key = openRecovery(cluster, await readKeyFile(recoveryKeyFile));
+  const copies = { ...cluster.keyring.copies, [nodeId]: wrapClusterKey(own.publicKey, key, cluster.id) };
   state.write({ table: "cluster", key: "self", row: { ...cluster, keyring: { ...cluster.keyring, copies } } });
   return vault;
 }
 
-async function textOf(path: string): Promise<string> {
+async function readKeyFile(path: string): Promise<string> {
   try {
     return await readFile(path === "-" ? "/dev/stdin" : path, "utf8");
   } catch (thrown) {
@@ -31,7 +31,7 @@ async function textOf(path: string): Promise<string> {
   }
 }
 
-export function needsRecoveryKey(what: string): RoostError {
+export function recoveryKeyRequiredError(what: string): RoostError {
   return precondition(
     `the secrets of ${what} are encrypted, and this host has no key for them`,
     "--recovery-key-file FILE names the file with the cluster's recovery key; - reads standard input",

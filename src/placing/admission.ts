@@ -4,25 +4,25 @@
  * they do so. If a loss is only not shown to be survivable, the VMs are let through. Recovery is never held back. Pure;
  * called by the loop on the leader, and by what-if. docs/design/013-admission.md.
  */
-import { usageOf } from "../model/placement/capacity.ts";
+import { computeUsage } from "../model/placement/capacity.ts";
 import { hash32 } from "../model/hash.ts";
-import { checkPlacement, settingsOf } from "../model/placement/placement.ts";
-import { goalOf } from "../model/placement/tolerance.ts";
-import type { Impossible } from "../model/placement/tolerance.ts";
-import { describeImpossible } from "../model/placement/tolerance-text.ts";
-import { vdcOf } from "../model/vdc.ts";
+import { checkPlacement, getSettings } from "../model/placement/placement.ts";
+import { getToleranceGoal } from "../model/placement/tolerance.ts";
+import type { Shortfall } from "../model/placement/tolerance.ts";
+import { describeShortfall } from "../model/placement/tolerance-text.ts";
+import { getVdcName } from "../model/vdc.ts";
 import type { View } from "../model/view.ts";
 import type { Vm } from "../model/vm.ts";
-import type { Kept } from "../scheduler/kept.ts";
-import { plan } from "../scheduler/plan.ts";
-import { Risk } from "../scheduler/risk.ts";
-import type { Work } from "../scheduler/risk.ts";
-import { isImpossible, lossOf, toleranceOf } from "../scheduler/tolerance.ts";
+import type { PlannerCache } from "../scheduler/kept.ts";
+import { planPlacements } from "../scheduler/plan.ts";
+import { RiskModel } from "../scheduler/risk.ts";
+import type { WorkBudget } from "../scheduler/risk.ts";
+import { isShortfall, checkFailure, checkTolerance } from "../scheduler/tolerance.ts";
 import type { Tolerance } from "../scheduler/tolerance.ts";
 import type { Plan, PlanRequest, PlannedPlacement, Reserve } from "../scheduler/types.ts";
-import { Supposed } from "./supposed.ts";
+import { PlacementOverlay } from "./supposed.ts";
 
-export interface Admitted {
+export interface AdmissionResult {
   plan: Plan;
   /** The request as it was planned in the end, with the nodes that were closed to VMs. */
   request: PlanRequest;
@@ -31,40 +31,40 @@ export interface Admitted {
 }
 
 export interface AdmissionOptions {
-  kept?: Kept | undefined;
+  cache?: PlannerCache | undefined;
   /** Placements that were proposed and are not applied yet. */
   promised?: readonly PlannedPlacement[];
 }
 
 /**
- * Limits of work for one plan in all its rounds: `LOOKING` to check whether all losses are survived, `BLAMING` to find which VMs are too many, and
+ * Limits of work for one plan in all its rounds: `CHECK_BUDGET` to check whether all losses are survived, `BISECT_BUDGET` to find which VMs are too many, and
  * on which nodes. Together they take some tens of milliseconds of the leader's main thread.
  */
-const LOOKING = 1_500_000;
-const BLAMING = 1_000_000;
+const CHECK_BUDGET = 1_500_000;
+const BISECT_BUDGET = 1_000_000;
 /** How often a plan may be made again, each time without the placements that the check refused. */
-const ROUNDS = 6;
+const MAX_ROUNDS = 6;
 /** Places that are tried once more, one by one, for VMs that were refused. */
-const REOPENED = 16;
+const MAX_RETRIED = 16;
 /** Kinds of refused VMs for which all nodes are checked, in each round. For further kinds only the planned node is closed. */
-const KINDS = 4;
+const MAX_VM_CLASSES = 4;
 
-export function planWithReserve(view: View, request: PlanRequest, seed: string, options: AdmissionOptions = {}): Admitted {
-  const goal = goalOf(settingsOf(view));
-  const make = (reserve: readonly Reserve[]): Admitted => {
+export function planWithReserve(view: View, request: PlanRequest, seed: string, options: AdmissionOptions = {}): AdmissionResult {
+  const goal = getToleranceGoal(getSettings(view));
+  const make = (reserve: readonly Reserve[]): AdmissionResult => {
     const whole = reserve.length === 0 ? request : { ...request, reserve };
-    return { plan: plan(view, whole, seed, view.usage ?? usageOf(view), options.kept), request: whole, tolerance: null };
+    return { plan: planPlacements(view, whole, seed, view.usage ?? computeUsage(view), options.cache), request: whole, tolerance: null };
   };
   let made = make([]);
   if (request.kind !== "start" || (goal.nodes === 0 && !goal.zones)) return made;
   const reserve: Reserve[] = [];
-  const work: Work = { left: LOOKING };
-  const blaming: Work = { left: BLAMING };
-  const risk = new Risk(new Supposed(view, options.promised ?? []).view);
+  const work: WorkBudget = { left: CHECK_BUDGET };
+  const blaming: WorkBudget = { left: BISECT_BUDGET };
+  const risk = new RiskModel(new PlacementOverlay(view, options.promised ?? []).view);
   const look = (after: View, blame: ReadonlySet<string>): Tolerance =>
-    toleranceOf(after, goal, { first: true, plans: Infinity, work, blame, risk });
+    checkTolerance(after, goal, { first: true, plans: Infinity, work, blame, risk });
   for (let round = 0; ; round++) {
-    const supposed = new Supposed(view, options.promised ?? []);
+    const supposed = new PlacementOverlay(view, options.promised ?? []);
     const asked = made.plan.placements.filter(({ vmId }) => !hasRunBefore(view.vms.get(vmId)));
     supposed.place(made.plan.placements);
     const tolerance = asked.length === 0 ? null : look(supposed.view, new Set(asked.map(({ vmId }) => vmId)));
@@ -73,18 +73,18 @@ export function planWithReserve(view: View, request: PlanRequest, seed: string, 
       const more =
         reserve.length === 0
           ? null
-          : reopened(supposed, made.plan, reserve, seed, (after, blame) => (work.left > 0 ? look(after, blame) : null));
+          : retryRejected(supposed, made.plan, reserve, seed, (after, blame) => (work.left > 0 ? look(after, blame) : null));
       if (more === null) return { ...made, tolerance };
       const again = make(more);
-      const all = new Supposed(view, [...(options.promised ?? []), ...again.plan.placements]);
+      const all = new PlacementOverlay(view, [...(options.promised ?? []), ...again.plan.placements]);
       const after = look(all.view, new Set(again.plan.placements.map(({ vmId }) => vmId)));
       return after.impossible.length === 0 ? { ...again, tolerance: after } : { ...made, tolerance };
     }
     supposed.unplace(asked);
     // Too much was asked for at once. Half of the VMs wait for the next plan, then half of the rest, until the remaining ones pass.
-    if (round >= ROUNDS || blaming.left <= 0) reserve.push(untilNextPlan(supposed.view, asked.slice(asked.length >> 1), impossible));
-    else reserve.push(...new Blame(supposed, impossible, risk, blaming).of(asked));
-    made = make(merged(reserve));
+    if (round >= MAX_ROUNDS || blaming.left <= 0) reserve.push(deferPlacements(supposed.view, asked.slice(asked.length >> 1), impossible));
+    else reserve.push(...new ReserveFinder(supposed, impossible, risk, blaming).find(asked));
+    made = make(mergeReserves(reserve));
   }
 }
 
@@ -93,8 +93,8 @@ export function planWithReserve(view: View, request: PlanRequest, seed: string, 
  * after the other, beside the plan. Returns the exclusions with one node reopened for each VM that fits, or null if none fits. The seed decides who
  * is checked first, so that it is not always the same VMs that are left out.
  */
-function reopened(
-  supposed: Supposed,
+function retryRejected(
+  supposed: PlacementOverlay,
   { rejections }: Plan,
   reserve: readonly Reserve[],
   seed: string,
@@ -104,12 +104,12 @@ function reopened(
   const refused = new Set(reserve.flatMap(({ vms }) => vms));
   const waiting = rejections.map(({ vmId }) => vmId).filter((id) => refused.has(id));
   const fitted = new Map<string, string>();
-  let tries = REOPENED;
+  let tries = MAX_RETRIED;
   for (const vmId of waiting.toSorted((a, b) => hash32(`${seed}/${a}`) - hash32(`${seed}/${b}`))) {
     for (const node of view.nodes.values()) {
       const vm = view.vms.get(vmId);
       if (vm === undefined || checkPlacement(view, vm, node, { usage: view.usage }) !== null) continue;
-      if (tries-- <= 0) return fitted.size === 0 ? null : opened(view, reserve, fitted);
+      if (tries-- <= 0) return fitted.size === 0 ? null : restrictToFitted(view, reserve, fitted);
       const there = [{ vmId, nodeId: node.id }];
       supposed.place(there);
       if (look(view, new Set([vmId]))?.impossible.length === 0) {
@@ -119,17 +119,17 @@ function reopened(
       supposed.unplace(there);
     }
   }
-  return fitted.size === 0 ? null : opened(view, reserve, fitted);
+  return fitted.size === 0 ? null : restrictToFitted(view, reserve, fitted);
 }
 
 /** Opens to each of these VMs the one node on which it fits, and closes all others to it. */
-function opened(view: View, reserve: readonly Reserve[], fitted: ReadonlyMap<string, string>): Reserve[] {
+function restrictToFitted(view: View, reserve: readonly Reserve[], fitted: ReadonlyMap<string, string>): Reserve[] {
   const rest = reserve.map((one) => ({ ...one, vms: one.vms.filter((id) => !fitted.has(id)) })).filter(({ vms }) => vms.length > 0);
   const own = [...fitted].map(([vmId, nodeId]): Reserve => {
     const why = reserve.find(({ vms }) => vms.includes(vmId))?.why ?? "";
     return { vms: [vmId], nodes: readyNodes(view).filter((id) => id !== nodeId), why };
   });
-  return merged([...rest, ...own]);
+  return mergeReserves([...rest, ...own]);
 }
 
 /** The room of such a VM was already counted when it ran before. After its guest died, it only comes back. */
@@ -138,21 +138,21 @@ function hasRunBefore(vm: Vm | undefined): boolean {
 }
 
 /** Finds the VMs of a plan for which one loss leaves no room, and the nodes on which that is so. */
-class Blame {
-  readonly #supposed: Supposed;
-  readonly #impossible: Impossible;
-  readonly #risk: Risk;
-  readonly #work: Work;
+class ReserveFinder {
+  readonly #overlay: PlacementOverlay;
+  readonly #shortfall: Shortfall;
+  readonly #risk: RiskModel;
+  readonly #work: WorkBudget;
   readonly #closed = new Map<string, Reserve & { vms: string[] }>();
 
-  constructor(supposed: Supposed, impossible: Impossible, risk: Risk, work: Work) {
-    this.#supposed = supposed;
-    this.#impossible = impossible;
+  constructor(supposed: PlacementOverlay, impossible: Shortfall, risk: RiskModel, work: WorkBudget) {
+    this.#overlay = supposed;
+    this.#shortfall = impossible;
     this.#risk = risk;
     this.#work = work;
   }
 
-  of(asked: readonly PlannedPlacement[]): Reserve[] {
+  find(asked: readonly PlannedPlacement[]): Reserve[] {
     this.#admit(asked);
     return [...this.#closed.values()].filter(({ vms }) => vms.length > 0);
   }
@@ -161,10 +161,10 @@ class Blame {
   #admit(asked: readonly PlannedPlacement[]): void {
     const open = asked.filter((one) => !this.#isClosed(one));
     if (open.length === 0) return;
-    this.#supposed.place(open);
-    const why = this.#whyNot();
+    this.#overlay.place(open);
+    const why = this.#findShortfall();
     if (why === null) return;
-    this.#supposed.unplace(open);
+    this.#overlay.unplace(open);
     if (open.length > 1) {
       this.#admit(open.slice(0, open.length >> 1));
       this.#admit(open.slice(open.length >> 1));
@@ -172,41 +172,41 @@ class Blame {
   }
 
   #isClosed(one: PlannedPlacement): boolean {
-    const known = this.#closed.get(this.#kindOf(one.vmId));
+    const known = this.#closed.get(this.#classKey(one.vmId));
     if (known?.nodes.includes(one.nodeId) !== true) return false;
     known.vms.push(one.vmId);
     return true;
   }
 
   /** Closes the nodes on which this VM is too much. The answer holds for all VMs of its kind, because further ones find even less room. */
-  #close(one: PlannedPlacement, why: Impossible): void {
-    const { view } = this.#supposed;
+  #close(one: PlannedPlacement, why: Shortfall): void {
+    const { view } = this.#overlay;
     const all = readyNodes(view);
     const nodes =
-      this.#closed.size >= KINDS
+      this.#closed.size >= MAX_VM_CLASSES
         ? [one.nodeId]
         : all.filter((nodeId) => {
             if (nodeId === one.nodeId) return true;
-            this.#supposed.place([{ ...one, nodeId }]);
-            const closed = this.#whyNot() !== null;
-            this.#supposed.unplace([{ ...one, nodeId }]);
+            this.#overlay.place([{ ...one, nodeId }]);
+            const closed = this.#findShortfall() !== null;
+            this.#overlay.unplace([{ ...one, nodeId }]);
             return closed;
           });
-    this.#closed.set(this.#kindOf(one.vmId), { vms: [one.vmId], nodes, why: reasonOf(view, why, [one]) });
+    this.#closed.set(this.#classKey(one.vmId), { vms: [one.vmId], nodes, why: describeReserve(view, why, [one]) });
   }
 
-  #whyNot(): Impossible | null {
-    const { lost, zone } = this.#impossible;
+  #findShortfall(): Shortfall | null {
+    const { lost, zone } = this.#shortfall;
     // The limit of work is reached: the remaining VMs wait for the next plan, with the reason that is known.
-    if (this.#work.left <= 0) return this.#impossible;
-    const options = { blame: this.#supposed.added, risk: this.#risk, work: this.#work };
-    const answer = lossOf(this.#supposed.view, lost, zone, options);
-    return answer !== null && isImpossible(answer) ? answer : null;
+    if (this.#work.left <= 0) return this.#shortfall;
+    const options = { blame: this.#overlay.added, risk: this.#risk, work: this.#work };
+    const answer = checkFailure(this.#overlay.view, lost, zone, options);
+    return answer !== null && isShortfall(answer) ? answer : null;
   }
 
   /** A key that is equal for VMs that every node and every loss treats alike. */
-  #kindOf(vmId: string): string {
-    const { view } = this.#supposed;
+  #classKey(vmId: string): string {
+    const { view } = this.#overlay;
     const vm = view.vms.get(vmId);
     if (vm === undefined || view.policies.size > 0) return vmId;
     const { name: _, ...definition } = vm.definition;
@@ -214,8 +214,8 @@ class Blame {
   }
 }
 
-function untilNextPlan(view: View, placements: readonly PlannedPlacement[], why: Impossible): Reserve {
-  return { vms: placements.map(({ vmId }) => vmId), nodes: readyNodes(view), why: reasonOf(view, why, placements) };
+function deferPlacements(view: View, placements: readonly PlannedPlacement[], why: Shortfall): Reserve {
+  return { vms: placements.map(({ vmId }) => vmId), nodes: readyNodes(view), why: describeReserve(view, why, placements) };
 }
 
 function readyNodes(view: View): string[] {
@@ -223,14 +223,14 @@ function readyNodes(view: View): string[] {
 }
 
 /** The people of the waiting VMs read it. They may not know the VMs of other vdcs. */
-function reasonOf(view: View, why: Impossible, waiting: readonly PlannedPlacement[]): string {
-  const vdcOfId = (id: string): string => vdcOf(view.vms.get(id)?.definition ?? {});
+function describeReserve(view: View, why: Shortfall, waiting: readonly PlannedPlacement[]): string {
+  const vdcOfId = (id: string): string => getVdcName(view.vms.get(id)?.definition ?? {});
   const mayName = (id: string): boolean => waiting.every(({ vmId }) => vdcOfId(vmId) === vdcOfId(id));
-  return `room is kept: ${describeImpossible(view, why, mayName)}`;
+  return `room is kept: ${describeShortfall(view, why, mayName)}`;
 }
 
 /** Merges entries with the same nodes and the same reason. */
-function merged(reserve: readonly Reserve[]): Reserve[] {
+function mergeReserves(reserve: readonly Reserve[]): Reserve[] {
   const found = new Map<string, Reserve & { vms: string[] }>();
   for (const { vms, nodes, why } of reserve) {
     const key = JSON.stringify([nodes, why]);

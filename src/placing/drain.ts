@@ -8,30 +8,30 @@ import { asRoostError } from "../base/errors.ts";
 import type { LeaderService } from "../cluster/leadership.ts";
 import type { Store } from "../cluster/store.ts";
 import type { Drain, DrainBlock, Node } from "../model/node.ts";
-import { isAnswering } from "../model/node.ts";
-import { localPool } from "../model/placement/placement.ts";
-import { wayOut } from "../model/storage/disk-move.ts";
+import { isResponsive } from "../model/node.ts";
+import { findLocalPool } from "../model/placement/placement.ts";
+import { localPoolHint } from "../model/storage/disk-move.ts";
 import { isLiveMigratable } from "../model/placement/migration.ts";
 import type { View } from "../model/view.ts";
 import type { Vm } from "../model/vm.ts";
 import type { Command } from "../state/commands.ts";
-import { planMoves } from "./moves.ts";
-import type { Move } from "./moves.ts";
+import { planMigrations } from "./moves.ts";
+import type { PlannedMigration } from "./moves.ts";
 
 export interface DrainStep {
   vm: Vm;
   /** `wait`: the VM is on its way, or its state will settle soon. */
   action: "migrate" | "restart" | "wait" | "blocked";
   /** Set for `migrate`. */
-  move: Move | null;
+  move: PlannedMigration | null;
   reasons: string[];
 }
 
-const RETRY_FIRST_MS = 2_000;
-const RETRY_LAST_MS = 60_000;
-const PROPOSE_MS = 5_000;
+const RETRY_MIN_MS = 2_000;
+const RETRY_MAX_MS = 60_000;
+const PROPOSE_TIMEOUT_MS = 5_000;
 /** VMs that leave a host at the same time while it shuts down. */
-const LEAVING_PARALLEL = 4;
+const SHUTDOWN_PARALLEL = 4;
 
 /** What a drain of the node would do now with each of its VMs, sorted by name. Also the drain's preview. */
 export function planDrain(view: View, node: Node, wish: { allowRestart: boolean }): DrainStep[] {
@@ -42,7 +42,7 @@ export function planDrain(view: View, node: Node, wish: { allowRestart: boolean 
     (vm) => isLiveMigratable(view, vm) && vm.migration === undefined && vm.desired.power === "on" && !vm.desired.deleted,
   );
   // No VM is planned onto the drained node, because a migration never ends on the node that it leaves.
-  const { moves, blocked } = planMoves(
+  const { moves, blocked } = planMigrations(
     view,
     settled.map((vm) => vm.id),
     { seed: node.id },
@@ -59,9 +59,14 @@ export function planDrain(view: View, node: Node, wish: { allowRestart: boolean 
     }
     const reasons = why.get(vm.id);
     if (reasons === undefined) return { vm, action: "wait", move: null, reasons: [`is ${vm.state}`] };
-    const local = localPool(view, vm.definition);
+    const local = findLocalPool(view, vm.definition);
     if (wish.allowRestart && local === null && vm.state === "running") return { vm, action: "restart", move: null, reasons };
-    return { vm, action: "blocked", move: null, reasons: local === null ? reasons : [...reasons, wayOut(view, vm.definition, true)] };
+    return {
+      vm,
+      action: "blocked",
+      move: null,
+      reasons: local === null ? reasons : [...reasons, localPoolHint(view, vm.definition, true)],
+    };
   });
   return steps.toSorted((a, b) => (a.vm.definition.name < b.vm.definition.name ? -1 : 1));
 }
@@ -78,7 +83,7 @@ export function drainService(store: Store, effects: { clock: Clock; nodeId: stri
   let ownTerm = 0;
   const propose = async (command: Command): Promise<string | null> => {
     try {
-      await store.propose(command, { actor: `leader:${effects.nodeId}`, term: ownTerm, timeoutMs: PROPOSE_MS });
+      await store.propose(command, { actor: `leader:${effects.nodeId}`, term: ownTerm, timeoutMs: PROPOSE_TIMEOUT_MS });
       return null;
     } catch (error) {
       return asRoostError(error).message;
@@ -87,7 +92,7 @@ export function drainService(store: Store, effects: { clock: Clock; nodeId: stri
 
   const pause = (vm: Vm, why: string): void => {
     const failures = (pauses.get(vm.id)?.failures ?? 0) + 1;
-    const untilMs = effects.clock.monotonicMs() + Math.min(RETRY_LAST_MS, RETRY_FIRST_MS * 2 ** (failures - 1));
+    const untilMs = effects.clock.monotonicMs() + Math.min(RETRY_MAX_MS, RETRY_MIN_MS * 2 ** (failures - 1));
     pauses.set(vm.id, { failures, untilMs, generation: vm.generation, why });
   };
 
@@ -119,7 +124,7 @@ export function drainService(store: Store, effects: { clock: Clock; nodeId: stri
       return;
     }
     const lastedMs = knownForMs(node.id, drain);
-    if (!isAnswering(node)) return;
+    if (!isResponsive(node)) return;
     if (!drain.done && drain.limitMs > 0 && lastedMs >= drain.limitMs) {
       const names = drain.blocked.map(({ name }) => name);
       const left =
@@ -180,7 +185,7 @@ export function drainService(store: Store, effects: { clock: Clock; nodeId: stri
     const steps = planDrain(store.view(), node, { allowRestart: false });
     const nowMs = effects.clock.monotonicMs();
     const movable = steps.flatMap(({ move, vm }) => (move === null || (pauses.get(vm.id)?.untilMs ?? 0) > nowMs ? [] : [{ move, vm }]));
-    const free = LEAVING_PARALLEL - steps.filter(({ vm }) => vm.state === "migrating").length;
+    const free = SHUTDOWN_PARALLEL - steps.filter(({ vm }) => vm.state === "migrating").length;
     for (const { move, vm } of movable.slice(0, Math.max(0, free))) {
       const refused = await propose({ type: "vm.migrate", ...move, why: `the host of ${node.name} shuts down` });
       if (refused !== null) pause(vm, refused);
@@ -189,7 +194,7 @@ export function drainService(store: Store, effects: { clock: Clock; nodeId: stri
 
   return {
     name: "draining",
-    everyMs: 500,
+    intervalMs: 500,
     onChange: true,
     run: async (term) => {
       if (ownTerm !== term) known.clear();
@@ -198,7 +203,7 @@ export function drainService(store: Store, effects: { clock: Clock; nodeId: stri
       for (const nodeId of known.keys()) if (nodes.get(nodeId)?.drain === undefined) known.delete(nodeId);
       for (const node of nodes.values()) {
         if (node.drain !== undefined || node.restarting !== undefined) await work(node);
-        else if (isAnswering(node) && node.info?.notReady?.leaving === true) await empty(node);
+        else if (isResponsive(node) && node.info?.notReady?.leaving === true) await empty(node);
       }
     },
   };

@@ -1,14 +1,14 @@
 /** Explains a VM's last decision, or an earlier one, by making it again from the history. Also shows what would be decided now (SCH-17). Pure. */
 import type { Certificate, VmDecision } from "../model/placement/certificate.ts";
-import { leftOutNodes } from "../model/node.ts";
+import { listExcludedNodes } from "../model/node.ts";
 import type { Vm } from "../model/vm.ts";
-import { explain } from "../scheduler/explain.ts";
+import { explainPlacement } from "../scheduler/explain.ts";
 import type { Explanation } from "../scheduler/explain.ts";
-import { plan } from "../scheduler/plan.ts";
-import { certificateOf } from "../scheduler/record.ts";
-import { historyBegins, Past } from "../state/history.ts";
+import { planPlacements } from "../scheduler/plan.ts";
+import { toCertificate } from "../scheduler/record.ts";
+import { oldestHistoryIndex, HistoryCursor } from "../state/history.ts";
 import type { State } from "../state/state.ts";
-import { inputsOf } from "./replay.ts";
+import { loadPlanInputs } from "./replay.ts";
 import { nodesToAvoid } from "./request.ts";
 
 export interface VmExplanation {
@@ -33,58 +33,66 @@ export function explainVm(present: State, vm: Vm, revision: number | null): VmEx
   const index = decision?.index ?? revision;
   const row = index === null ? undefined : [...present.history.values()].find((one) => one.index === index);
   const certificate = row?.certificate?.vms.includes(vm.id) === true ? row.certificate : null;
-  const answer: VmExplanation = { vm, decision, certificate, regenerated: null, same: false, problem: null, now: nowOf(present, vm) };
-  if (decision?.moved !== undefined) return { ...answer, ...explainMove(present, vm, decision) };
+  const answer: VmExplanation = {
+    vm,
+    decision,
+    certificate,
+    regenerated: null,
+    same: false,
+    problem: null,
+    now: explainCurrent(present, vm),
+  };
+  if (decision?.moved !== undefined) return { ...answer, ...explainMigration(present, vm, decision) };
   if (certificate === null) {
     answer.problem =
       decision === null
-        ? undecided(present)
-        : `the decision at revision ${decision.index} is no longer kept; the history begins at ${historyBegins(present)} (scheduler.historyMib); what is shown was kept with the VM`;
+        ? noDecisionReason(present)
+        : `the decision at revision ${decision.index} is no longer kept; the history begins at ${oldestHistoryIndex(present)} (scheduler.historyMib); what is shown was kept with the VM`;
     return answer;
   }
-  const inputs = inputsOf(new Past(present), certificate);
+  const inputs = loadPlanInputs(new HistoryCursor(present), certificate);
   if (inputs === null) {
-    answer.problem = `the view at revision ${certificate.viewIndex} is no longer kept; the history begins at ${historyBegins(present)} (scheduler.historyMib)`;
+    answer.problem = `the view at revision ${certificate.viewIndex} is no longer kept; the history begins at ${oldestHistoryIndex(present)} (scheduler.historyMib)`;
     return answer;
   }
   const { view, request } = inputs;
-  const again = certificateOf(plan(view, request, certificate.seed, view.usage), request);
+  const again = toCertificate(planPlacements(view, request, certificate.seed, view.usage), request);
   answer.same = JSON.stringify(again) === JSON.stringify(certificate);
   if (!answer.same) answer.problem = "the new plan differs from the recorded one, which another release made";
-  answer.regenerated = explain(view, request, certificate.seed, vm.id, view.usage);
+  answer.regenerated = explainPlacement(view, request, certificate.seed, vm.id, view.usage);
   return answer;
 }
 
 /** For a live migration: every node's verdict at the time of the decision. The node that was asked for or chosen comes first. */
-function explainMove(present: State, vm: Vm, { viewIndex, nodeId }: VmDecision): Pick<VmExplanation, "regenerated" | "problem"> {
-  const view = new Past(present).at(viewIndex);
+function explainMigration(present: State, vm: Vm, { viewIndex, nodeId }: VmDecision): Pick<VmExplanation, "regenerated" | "problem"> {
+  const view = new HistoryCursor(present).at(viewIndex);
   const then = view?.vms.get(vm.id);
   if (view === null || then === undefined)
     return {
       regenerated: null,
-      problem: `the view at revision ${viewIndex} is no longer kept; the history begins at ${historyBegins(present)} (scheduler.historyMib)`,
+      problem: `the view at revision ${viewIndex} is no longer kept; the history begins at ${oldestHistoryIndex(present)} (scheduler.historyMib)`,
     };
   // Ignore the node that was asked for when the VM was created. That wish was for the first placement only.
   view.write({ table: "vms", key: vm.id, row: { ...then, desired: { ...then.desired, nodeId: null } } });
   const request = { vms: [vm.id], mode: "batch", kind: "migrate", live: true, scoring: null, manual: true } as const;
-  const made = explain(view, request, vm.id, vm.id, view.usage);
+  const made = explainPlacement(view, request, vm.id, vm.id, view.usage);
   const verdicts = made.verdicts
     .map((verdict) => ({ ...verdict, chosen: verdict.nodeId === nodeId }))
     .toSorted((a, b) => Number(b.chosen) - Number(a.chosen));
   return { regenerated: { ...made, nodeId, verdicts }, problem: null };
 }
 
-function undecided(present: State): string {
-  const unknown = leftOutNodes(present).map((node) => node.name);
+function noDecisionReason(present: State): string {
+  const unknown = listExcludedNodes(present).map((node) => node.name);
   return unknown.length > 0
     ? `nothing is placed, wherever there is room, until each of ${unknown.join(", ")} has rejoined or is confirmed off (roost node fence)`
     : "the scheduler has not decided about this VM yet";
 }
 
 /** Asks the scheduler as the loop would do next, but for this VM alone. */
-function nowOf(present: State, vm: Vm): Explanation | null {
+function explainCurrent(present: State, vm: Vm): Explanation | null {
   if (vm.claim !== null || (vm.state !== "pending" && vm.state !== "recovering")) return null;
   const kind = vm.state === "recovering" ? "recover" : "start";
   const request = { vms: [vm.id], mode: "one-by-one", kind, scoring: null, manual: true, avoid: nodesToAvoid(present, [vm.id]) } as const;
-  return explain(present, request, vm.id, vm.id, present.usage);
+  return explainPlacement(present, request, vm.id, vm.id, present.usage);
 }

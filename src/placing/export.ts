@@ -1,9 +1,9 @@
 /** Writes the live cluster as a plan file (docs/planfile.md), with names instead of ids and without secrets. Pure. */
-import { poolsOf, settingsOf } from "../model/placement/placement.ts";
+import { listRequiredPools, getSettings } from "../model/placement/placement.ts";
 import type { Policy } from "../model/placement/policy.ts";
 import type { Node } from "../model/node.ts";
 import type { Vm } from "../model/vm.ts";
-import { scratchOf } from "../state/history.ts";
+import { cloneSchedulerState } from "../state/history.ts";
 import type { RowChange, State } from "../state/state.ts";
 
 /** The rows of the state as they are, with the history. A replay needs them. */
@@ -17,7 +17,7 @@ type Fields = Record<string, unknown>;
 
 /** Returns JSON text. `history` adds the recording. */
 export function exportPlanFile(state: State, { history }: { history: boolean }): string {
-  const settings = settingsOf(state);
+  const settings = getSettings(state);
   const file: Fields = {
     settings: {
       memoryRatio: settings["scheduler.memoryRatio"],
@@ -34,12 +34,12 @@ export function exportPlanFile(state: State, { history }: { history: boolean }):
     vms: [...state.vms.values()].toSorted((a, b) => a.number - b.number).map((vm) => vmEntry(state, vm)),
     policies: [...state.policies.values()].map((policy) => policyEntry(state, policy)),
   };
-  if (history) file["recording"] = recordingOf(state);
+  if (history) file["recording"] = toRecording(state);
   return `${JSON.stringify(file, null, 1)}\n`;
 }
 
-function recordingOf(state: State): Recording {
-  const rows = [...scratchOf(state).rows()].map((change): RowChange => {
+function toRecording(state: State): Recording {
+  const rows = [...cloneSchedulerState(state).rows()].map((change): RowChange => {
     if (change.table !== "cluster" || change.row === null) return change;
     const { keyring: _, ...row } = change.row;
     return { ...change, row: { ...row, caCertificate: "", caKey: "" } };
@@ -49,7 +49,7 @@ function recordingOf(state: State): Recording {
 }
 
 /** Drops fields whose value means the same as a missing field. */
-function said(fields: Fields): Fields {
+function omitEmpty(fields: Fields): Fields {
   const isNothing = (value: unknown): boolean =>
     value === undefined ||
     value === null ||
@@ -63,7 +63,7 @@ function nodeEntry(state: State, node: Node): Fields {
   const info = node.info!;
   const topology = info.cpuTopology;
   return {
-    ...said({
+    ...omitEmpty({
       name: node.name,
       cpus: info.cpus,
       memoryMib: info.memoryMib,
@@ -95,10 +95,10 @@ function vmEntry(state: State, vm: Vm): Fields {
   const { definition, claim, homeNodeId } = vm;
   const nodeName = (id: string | null): string | undefined => (id === null ? undefined : state.nodes.get(id)?.name);
   const isShared = (pool: string): boolean => state.pools.get(state.poolIdByName.get(pool) ?? "")?.shared !== false;
-  const pools = Map.groupBy(poolsOf(definition), isShared);
+  const pools = Map.groupBy(listRequiredPools(definition), isShared);
   const off = claim === null && vm.desired.power === "off";
   const node = nodeName(claim?.nodeId ?? homeNodeId);
-  return said({
+  return omitEmpty({
     name: definition.name,
     cpus: definition.cpus,
     memoryMib: definition.memoryMib,
@@ -128,7 +128,7 @@ function vmEntry(state: State, vm: Vm): Fields {
 
 function policyEntry(state: State, policy: Policy): Fields {
   const { target } = policy;
-  return said({
+  return omitEmpty({
     name: policy.name,
     vms: policy.members.flatMap((id) => state.vms.get(id)?.definition.name ?? []),
     vmLabels: policy.memberLabels,

@@ -2,23 +2,23 @@
  * Forecasts what happens if these nodes die now (HA-17, BEY-4): which VMs recover, where and when, and
  * why the others do not. It uses the code that plans real recoveries. Pure.
  */
-import { imageOf } from "../base/image-name.ts";
+import { parseImageName } from "../base/image-name.ts";
 import { formatDuration } from "../base/units.ts";
 import { needsDeadline } from "../model/claims.ts";
-import { isAnswering, type Node } from "../model/node.ts";
-import { localPool, poolOfReference, settingsOf } from "../model/placement/placement.ts";
-import { homelessVms, isAtRisk } from "../model/placement/tolerance.ts";
-import { imagesIn } from "../model/storage/image.ts";
-import { lockLeftBy } from "../model/storage/mount.ts";
-import { needsSource, referenceTo, type Volume } from "../model/storage/volume.ts";
+import { isResponsive, type Node } from "../model/node.ts";
+import { findLocalPool, parsePoolName, getSettings } from "../model/placement/placement.ts";
+import { listDisplacedVms, isAtRisk } from "../model/placement/tolerance.ts";
+import { groupImageCopies } from "../model/storage/image.ts";
+import { findStaleLock } from "../model/storage/mount.ts";
+import { needsSource, volumeReference, type Volume } from "../model/storage/volume.ts";
 import type { View } from "../model/view.ts";
-import { definitionsOf, type PendingReason, type Vm } from "../model/vm.ts";
-import { haOrder } from "../scheduler/items.ts";
-import { viewAfter } from "../scheduler/loss.ts";
-import { plan } from "../scheduler/plan.ts";
-import { Supposed } from "./supposed.ts";
+import { listDefinitions, type PendingReason, type Vm } from "../model/vm.ts";
+import { compareHaOrder } from "../scheduler/items.ts";
+import { viewAfterFailure } from "../scheduler/loss.ts";
+import { planPlacements } from "../scheduler/plan.ts";
+import { PlacementOverlay } from "./supposed.ts";
 
-export interface Fate {
+export interface VmOutcome {
   vmId: string;
   from: string;
   /** `waits`: until a fence, an operator, or free room lets it recover. `stays-down`: until its node is back. */
@@ -37,7 +37,7 @@ export interface Forecast {
   /** Enough voters are left. */
   quorum: boolean;
   /** In HA order. */
-  fates: Fate[];
+  fates: VmOutcome[];
   /**
    * Medians of the failovers that the cluster remembers, ms: `startMs` from the proof
    * to the start, `bootMs` from the start to running. Null if there are none.
@@ -48,9 +48,9 @@ export interface Forecast {
 }
 
 /** The same as in the placing loop. */
-const BATCH_MAX = 500;
+const MAX_BATCH = 500;
 
-export function forecast(
+export function forecastFailure(
   view: View,
   lost: readonly string[],
   about: { zone: string | null; leaderId: string | null; whyNoExpiry: (node: Node) => string | null },
@@ -69,18 +69,18 @@ export function forecast(
     }),
   );
   // VMs that wait already compete for the room with those of this loss.
-  const waiting = [...homelessVms(view).filter((vm) => !gone.has(vm.claim?.nodeId ?? "")), ...held.filter((vm) => !stays.has(vm.id))]
+  const waiting = [...listDisplacedVms(view).filter((vm) => !gone.has(vm.claim?.nodeId ?? "")), ...held.filter((vm) => !stays.has(vm.id))]
     .map((vm) => ({ ...vm, definition: vm.nextDefinition ?? vm.definition }))
-    .toSorted(haOrder);
-  const planned = quorum ? recovery(view, lost, waiting) : new Map<string, Planned>();
-  const fates = held.toSorted(haOrder).map((vm): Fate => {
+    .toSorted(compareHaOrder);
+  const planned = quorum ? planRecovery(view, lost, waiting) : new Map<string, PlannedRecovery>();
+  const fates = held.toSorted(compareHaOrder).map((vm): VmOutcome => {
     const from = vm.claim!.nodeId;
     const reason = stays.get(vm.id);
     const fate = { vmId: vm.id, from, to: null, reasons: [], lockedMs: 0 };
     if (reason !== undefined) return { ...fate, fate: reason.fate, why: reason.why };
     const place = planned.get(vm.id);
     if (place?.nodeId === undefined) return { ...fate, fate: "waits", why: "no room", reasons: place?.reasons ?? [] };
-    const lock = lockLeftBy(view, vm.definition, from);
+    const lock = findStaleLock(view, vm.definition, from);
     const why = lock === null ? "" : `its disk in pool ${lock.pool} may stay locked for ${formatDuration(lock.ms)}`;
     return { ...fate, fate: "recovers", to: place.nodeId, why, lockedMs: lock?.ms ?? 0 };
   });
@@ -109,16 +109,16 @@ function keepsQuorum(voters: readonly Node[], gone: ReadonlySet<string>): boolea
 }
 
 /** Why a VM would not restart by itself, whatever capacity is free. */
-export interface Obstacle extends Pick<Fate, "fate" | "why"> {
+export interface Obstacle extends Pick<VmOutcome, "fate" | "why"> {
   code: "ha-off" | "local-disk" | "not-running" | "image" | "quorum" | "no-proof" | "locked";
 }
 
 /** Finds an obstacle that holds on every node. Pending changes count, because a VM restarts with its next definition. */
 export function definitionObstacle(view: View, vm: Vm): Obstacle | null {
-  const definitions = definitionsOf(vm);
+  const definitions = listDefinitions(vm);
   if (definitions.some(({ ha }) => ha.enabled === false)) return { code: "ha-off", fate: "stays-down", why: "HA is turned off for it" };
   for (const definition of definitions) {
-    const pool = localPool(view, definition);
+    const pool = findLocalPool(view, definition);
     if (pool !== null) return { code: "local-disk", fate: "stays-down", why: `it uses pool ${pool}, which is local to its node` };
   }
   return vm.underHa ? null : { code: "ha-off", fate: "stays-down", why: "HA is off until the VM is shut down and started again" };
@@ -130,22 +130,22 @@ export function failoverObstacles(
   whyNoExpiry: (node: Node) => string | null,
 ): (lost: readonly string[]) => (vm: Vm) => Obstacle | null {
   const voters = listVoters(view);
-  const images = new Map([...imagesIn(view).values()].map((copies) => [referenceTo(copies[0]!), copies]));
+  const images = new Map([...groupImageCopies(view).values()].map((copies) => [volumeReference(copies[0]!), copies]));
   return (lost) => {
     const gone = new Set(lost);
     const quorum = keepsQuorum(voters, gone);
     const survives = ({ state, nodeId }: Volume): boolean => {
       const node = view.nodes.get(nodeId ?? "");
-      return state === "ready" && (nodeId === null || (node !== undefined && !gone.has(nodeId) && isAnswering(node)));
+      return state === "ready" && (nodeId === null || (node !== undefined && !gone.has(nodeId) && isResponsive(node)));
     };
     const findLostImage = (vm: Vm): string | undefined =>
-      definitionsOf(vm)
+      listDefinitions(vm)
         .flatMap(({ disks }) => disks)
         .find((disk) => {
-          if (disk.source === null || imageOf(disk.source) === null || !needsSource(view, vm, disk)) return false;
+          if (disk.source === null || parseImageName(disk.source) === null || !needsSource(view, vm, disk)) return false;
           const copies = images.get(disk.source);
           // A file can be named like an image without being one. Nothing copies it then.
-          if (copies === undefined) return view.pools.get(view.poolIdByName.get(poolOfReference(disk.source)) ?? "")?.shared !== true;
+          if (copies === undefined) return view.pools.get(view.poolIdByName.get(parsePoolName(disk.source)) ?? "")?.shared !== true;
           return !copies.some(survives);
         })?.source ?? undefined;
     return (vm) => {
@@ -155,12 +155,13 @@ export function failoverObstacles(
       if (!quorum) return { code: "quorum", fate: "waits", why: "the cluster would lose quorum, and could not restart any VM" };
       const { nodeId } = vm.claim!;
       const node = view.nodes.get(nodeId);
-      const noProof = whyNoProof(vm, node === undefined ? null : whyNoExpiry(node));
-      const canFence = (view.fencing.get(nodeId)?.devices.length ?? 0) > 0 && settingsOf(view)["ha.fence"] !== "never";
+      const noProof = checkProvable(vm, node === undefined ? null : whyNoExpiry(node));
+      const canFence = (view.fencing.get(nodeId)?.devices.length ?? 0) > 0 && getSettings(view)["ha.fence"] !== "never";
       if (noProof !== null && (!canFence || node?.leftOut !== undefined)) return { code: "no-proof", fate: "waits", why: noProof };
       const image = findLostImage(vm);
-      if (image !== undefined) return { code: "image", fate: "waits", why: `no other node has a copy of image ${imageOf(image)} yet` };
-      const lock = lockLeftBy(view, vm.definition, nodeId);
+      if (image !== undefined)
+        return { code: "image", fate: "waits", why: `no other node has a copy of image ${parseImageName(image)} yet` };
+      const lock = findStaleLock(view, vm.definition, nodeId);
       if (lock?.ms !== Infinity) return null;
       const why = `its disk in pool ${lock.pool} stays locked until ${node?.name ?? "its node"} is back: NFS version 3`;
       return { code: "locked", fate: "waits", why };
@@ -168,27 +169,27 @@ export function failoverObstacles(
   };
 }
 
-function whyNoProof(vm: Vm, whyNoExpiry: string | null): string | null {
+function checkProvable(vm: Vm, whyNoExpiry: string | null): string | null {
   if (!needsDeadline(vm)) return "on-quorum-loss is keep: only a release, a fence or an operator frees it";
   if (whyNoExpiry !== null) return whyNoExpiry.replace(/^it /, "its node ");
   return vm.claim?.deadline === true ? null : "its node has not armed the HA deadline yet";
 }
 
-interface Planned {
+interface PlannedRecovery {
   nodeId?: string;
   reasons: PendingReason[];
 }
 
 /** Plans batch after batch, as the leader's loop does. */
-function recovery(view: View, lost: readonly string[], vms: readonly Vm[]): Map<string, Planned> {
-  const found = new Map<string, Planned>();
-  let rest = viewAfter(view, lost, vms);
-  for (let i = 0; i < vms.length; i += BATCH_MAX) {
-    const ids = vms.slice(i, i + BATCH_MAX).map(({ id }) => id);
-    const made = plan(rest, { vms: ids, mode: "batch", kind: "recover", scoring: null, manual: true }, "forecast");
+function planRecovery(view: View, lost: readonly string[], vms: readonly Vm[]): Map<string, PlannedRecovery> {
+  const found = new Map<string, PlannedRecovery>();
+  let rest = viewAfterFailure(view, lost, vms);
+  for (let i = 0; i < vms.length; i += MAX_BATCH) {
+    const ids = vms.slice(i, i + MAX_BATCH).map(({ id }) => id);
+    const made = planPlacements(rest, { vms: ids, mode: "batch", kind: "recover", scoring: null, manual: true }, "forecast");
     for (const { vmId, nodeId } of made.placements) found.set(vmId, { nodeId, reasons: [] });
     for (const { vmId, reasons } of made.rejections) found.set(vmId, { reasons });
-    if (i + BATCH_MAX < vms.length) rest = new Supposed(rest, made.placements).view;
+    if (i + MAX_BATCH < vms.length) rest = new PlacementOverlay(rest, made.placements).view;
   }
   return found;
 }

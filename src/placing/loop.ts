@@ -7,45 +7,45 @@ import type { Clock } from "../base/clock.ts";
 import type { LeaderService } from "../cluster/leadership.ts";
 import type { Store } from "../cluster/store.ts";
 import type { Reservation } from "../model/placement/capacity.ts";
-import { numaMemoryOf } from "../model/placement/pinning.ts";
-import { settingsOf } from "../model/placement/placement.ts";
-import { leftOutNodes } from "../model/node.ts";
+import { numaMemoryMib } from "../model/placement/pinning.ts";
+import { getSettings } from "../model/placement/placement.ts";
+import { listExcludedNodes } from "../model/node.ts";
 import type { View } from "../model/view.ts";
 import type { PendingReason, Vm } from "../model/vm.ts";
-import { Kept } from "../scheduler/kept.ts";
-import { certificateOf } from "../scheduler/record.ts";
+import { PlannerCache } from "../scheduler/kept.ts";
+import { toCertificate } from "../scheduler/record.ts";
 import type { Plan, PlanKind, PlannedPlacement, PlanRequest } from "../scheduler/types.ts";
 import type { CommandResult } from "../state/outcome.ts";
-import { BackOff } from "../tasks/back-off.ts";
+import { Backoff } from "../tasks/back-off.ts";
 import { planWithReserve } from "./admission.ts";
 import { nodesToAvoid } from "./request.ts";
-import { Waiting } from "./waiting.ts";
+import { PendingQueue } from "./waiting.ts";
 import type { Command } from "../state/commands.ts";
 
 /** Most VMs in one plan. Limits the time for planning and the size of the command. */
-const BATCH_MAX = 500;
+const MAX_BATCH = 500;
 /** Plans that may be on their way at once. The next one is made while the log writes the one before. */
-const FLYING_MAX = 3;
+const MAX_IN_FLIGHT = 3;
 /** Changed rows that are remembered between two runs. Beyond it the next run looks at everything again. */
-const CHANGES_MAX = 50_000;
+const MAX_CHANGES = 50_000;
 
-export interface PlacingEffects {
+export interface PlacementEffects {
   clock: Clock;
   newId(): string;
 }
 
 /** A plan that was proposed and is not yet known to be applied. */
-interface Flight {
+interface InFlightPlan {
   vmIds: ReadonlySet<string>;
   placements: readonly PlannedPlacement[];
   reserved: ReadonlyMap<string, Reservation>;
   landed: Promise<void>;
 }
 
-export function placingService(store: Store, effects: PlacingEffects): LeaderService {
-  const backOff = new BackOff();
-  const waiting = new Waiting(backOff);
-  const flying = new Set<Flight>();
+export function placementService(store: Store, effects: PlacementEffects): LeaderService {
+  const backOff = new Backoff();
+  const waiting = new PendingQueue(backOff);
+  const flying = new Set<InFlightPlan>();
   let changed = new Set<string>();
   /** Term in which `waiting` has followed every change; null if it missed some. */
   let followed: number | null = null;
@@ -54,11 +54,11 @@ export function placingService(store: Store, effects: PlacingEffects): LeaderSer
 
   store.subscribe(({ changedIds }) => {
     if (followed === null) return;
-    if (!store.leadership().leading || changed.size > CHANGES_MAX) followed = null;
+    if (!store.leadership().leading || changed.size > MAX_CHANGES) followed = null;
     else for (const id of changedIds) changed.add(id);
   });
 
-  const kept = new Kept();
+  const kept = new PlannerCache();
 
   const propose = (term: number, kind: PlanKind, vms: readonly Vm[]): void => {
     const view = store.view();
@@ -69,21 +69,21 @@ export function placingService(store: Store, effects: PlacingEffects): LeaderSer
       kind,
       scoring: null,
       avoid: nodesToAvoid(view, vmIds),
-      inFlight: sum(flying),
+      inFlight: sumReservations(flying),
     };
     const seed = effects.newId();
     const promised = [...flying].flatMap(({ placements }) => placements);
-    const { plan: made, request } = planWithReserve(view, asked, seed, { kept, promised });
-    const longestMs = settingsOf(view)["scheduler.retryMs"];
+    const { plan: made, request } = planWithReserve(view, asked, seed, { cache: kept, promised });
+    const longestMs = getSettings(view)["scheduler.retryMs"];
     const nowMs = effects.clock.monotonicMs();
-    for (const { vmId, reasons } of made.rejections) waiting.refused(view.vms.get(vmId)!, reasons, nowMs, longestMs);
-    const command = commandOf(view, made);
+    for (const { vmId, reasons } of made.rejections) waiting.onRejected(view.vms.get(vmId)!, reasons, nowMs, longestMs);
+    const command = toPlaceCommand(view, made);
     if (command === null) return;
-    command.certificate = certificateOf(made, request);
-    const flight: Flight = {
+    command.certificate = toCertificate(made, request);
+    const flight: InFlightPlan = {
       vmIds: new Set(made.placements.map(({ vmId }) => vmId)),
       placements: made.placements,
-      reserved: reservedBy(view, made),
+      reserved: planReservations(view, made),
       landed: store
         .propose(command, { actor: "scheduler", term })
         .then((result) => settle(result.refused ?? [], longestMs))
@@ -100,36 +100,36 @@ export function placingService(store: Store, effects: PlacingEffects): LeaderSer
   const settle = (refused: readonly Pick<NonNullable<CommandResult["refused"]>[number], "vmId">[], longestMs: number): void => {
     for (const { vmId } of refused) {
       const vm = store.view().vms.get(vmId);
-      if (vm !== undefined && vm.claim === null) waiting.conflicted(vm, effects.clock.monotonicMs(), longestMs);
+      if (vm !== undefined && vm.claim === null) waiting.onConflict(vm, effects.clock.monotonicMs(), longestMs);
     }
   };
 
   return {
     name: "placing",
-    everyMs: 250,
+    intervalMs: 250,
     onChange: true,
     async run(term) {
       const [noted, thrown] = [changed, failure];
       changed = new Set();
       failure = null;
-      if (followed === term) waiting.note(store.view(), noted);
+      if (followed === term) waiting.update(store.view(), noted);
       else waiting.reset(store.view());
       if (ownTerm !== term) backOff.clear();
       followed = ownTerm = term;
 
       // After a recover or restore, nobody knows what runs on the nodes that were left out. A VM placed now might run twice.
-      if (leftOutNodes(store.view()).length > 0) return;
+      if (listExcludedNodes(store.view()).length > 0) return;
       // Plan all VMs that are due, in batches, so that VMs that fit nowhere do not hold up others. Recovery comes first (HA-11).
       for (const kind of ["recover", "start"] as const) {
         const state = kind === "recover" ? "recovering" : "pending";
         // Even if the scheduler is switched off, VMs are placed on nodes that an outside scheduler names (SCH-10).
-        const chooses = kind === "recover" || settingsOf(store.view())["scheduler.enabled"] === "on";
+        const chooses = kind === "recover" || getSettings(store.view())["scheduler.enabled"] === "on";
         const due = waiting
           .due(store.view(), state, effects.clock.monotonicMs())
           .filter((vm) => (chooses || vm.desired.nodeId !== null) && ![...flying].some(({ vmIds }) => vmIds.has(vm.id)));
-        for (const batch of batchesOf(due)) {
-          while (flying.size >= FLYING_MAX) await Promise.race([...flying].map(({ landed }) => landed));
-          propose(term, kind, stillWaiting(store.view(), batch));
+        for (const batch of toBatches(due)) {
+          while (flying.size >= MAX_IN_FLIGHT) await Promise.race([...flying].map(({ landed }) => landed));
+          propose(term, kind, filterPending(store.view(), batch));
         }
       }
       if (thrown !== null) throw thrown;
@@ -137,12 +137,12 @@ export function placingService(store: Store, effects: PlacingEffects): LeaderSer
   };
 }
 
-function* batchesOf(vms: readonly Vm[]): Generator<readonly Vm[]> {
-  for (let i = 0; i < vms.length; i += BATCH_MAX) yield vms.slice(i, i + BATCH_MAX);
+function* toBatches(vms: readonly Vm[]): Generator<readonly Vm[]> {
+  for (let i = 0; i < vms.length; i += MAX_BATCH) yield vms.slice(i, i + MAX_BATCH);
 }
 
 /** The VMs' present rows, without those that were placed or stopped while an earlier plan was on its way. */
-function stillWaiting(view: View, vms: readonly Vm[]): Vm[] {
+function filterPending(view: View, vms: readonly Vm[]): Vm[] {
   return vms.flatMap((vm) => {
     const now = view.vms.get(vm.id);
     return now !== undefined && now.claim === null && now.state === vm.state && now.desired.power === "on" && !now.desired.hold
@@ -151,23 +151,23 @@ function stillWaiting(view: View, vms: readonly Vm[]): Vm[] {
   });
 }
 
-function reservedBy(view: View, { placements }: Plan): Map<string, Reservation> {
+function planReservations(view: View, { placements }: Plan): Map<string, Reservation> {
   const sums = new Map<string, Reservation>();
   for (const { vmId, nodeId, cpus } of placements) {
     const vm = view.vms.get(vmId)!;
-    const pinned = cpus === undefined ? [] : [{ cpus, memoryMib: numaMemoryOf(vm) }];
-    add(sums, nodeId, { memoryMib: vm.definition.memoryMib, cpus: vm.definition.cpus, pinned });
+    const pinned = cpus === undefined ? [] : [{ cpus, memoryMib: numaMemoryMib(vm) }];
+    addReservation(sums, nodeId, { memoryMib: vm.definition.memoryMib, cpus: vm.definition.cpus, pinned });
   }
   return sums;
 }
 
-function sum(flights: ReadonlySet<Flight>): Map<string, Reservation> {
+function sumReservations(flights: ReadonlySet<InFlightPlan>): Map<string, Reservation> {
   const sums = new Map<string, Reservation>();
-  for (const { reserved } of flights) for (const [nodeId, reservation] of reserved) add(sums, nodeId, reservation);
+  for (const { reserved } of flights) for (const [nodeId, reservation] of reserved) addReservation(sums, nodeId, reservation);
   return sums;
 }
 
-function add(sums: Map<string, Reservation>, nodeId: string, { memoryMib, cpus, pinned }: Reservation): void {
+function addReservation(sums: Map<string, Reservation>, nodeId: string, { memoryMib, cpus, pinned }: Reservation): void {
   const before = sums.get(nodeId) ?? { memoryMib: 0, cpus: 0, pinned: [] };
   sums.set(nodeId, {
     memoryMib: before.memoryMib + memoryMib,
@@ -177,15 +177,15 @@ function add(sums: Map<string, Reservation>, nodeId: string, { memoryMib, cpus, 
 }
 
 /** Null if no VM is placed and all reasons are in the state already. Otherwise waiting VMs would fill the log. */
-function commandOf(view: View, made: Plan): Command<"vm.place"> | null {
+function toPlaceCommand(view: View, made: Plan): Command<"vm.place"> | null {
   const generationOf = (vmId: string): number => view.vms.get(vmId)?.generation ?? 0;
   const placements = made.placements.map((placement) => ({ ...placement, generation: generationOf(placement.vmId) }));
   const rejections = made.rejections
-    .filter(({ vmId, reasons }) => !sameReasons(view.vms.get(vmId)?.pendingReasons ?? [], reasons))
+    .filter(({ vmId, reasons }) => !hasSameReasons(view.vms.get(vmId)?.pendingReasons ?? [], reasons))
     .map(({ vmId, reasons }) => ({ vmId, generation: generationOf(vmId), reasons }));
   return placements.length === 0 && rejections.length === 0 ? null : { type: "vm.place", placements, rejections };
 }
 
-function sameReasons(a: readonly PendingReason[], b: readonly PendingReason[]): boolean {
+function hasSameReasons(a: readonly PendingReason[], b: readonly PendingReason[]): boolean {
   return JSON.stringify(a) === JSON.stringify(b);
 }

@@ -7,14 +7,14 @@ import { asRoostError } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
 import type { LeaderService } from "../cluster/leadership.ts";
 import type { Store } from "../cluster/store.ts";
-import { isAnswering } from "../model/node.ts";
-import { awaiting, notBack } from "../model/outage.ts";
+import { isResponsive } from "../model/node.ts";
+import { listVmsAwaitingHome, listMissingNodes } from "../model/outage.ts";
 import type { Command } from "../state/commands.ts";
 
 /** How long VMs wait for a node that does not come back. Servers of one kind boot within such a time of each other. */
-export const OUTAGE_LIMIT_MS = 2 * 60_000;
+export const OUTAGE_TIMEOUT_MS = 2 * 60_000;
 /** A node that has booted reports within this time. One that answers for longer and reports nothing new was never off. */
-const REPORTED_MS = 10_000;
+const REPORT_GRACE_MS = 10_000;
 
 export interface HostBoots {
   nodeId: string;
@@ -55,7 +55,7 @@ export function outageService(
 
   return {
     name: "outage",
-    everyMs: 500,
+    intervalMs: 500,
     onChange: true,
     async run(term) {
       const view = store.view();
@@ -66,10 +66,10 @@ export function outageService(
       }
       const nowMs = clock.monotonicMs();
       sinceMs ??= nowMs;
-      const away = notBack(view, outage);
-      const isOver = away.length === 0 && awaiting(view).length === 0;
-      const wasNone = nowMs - sinceMs >= REPORTED_MS && away.some(isAnswering);
-      if (isOver || wasNone || nowMs - sinceMs >= OUTAGE_LIMIT_MS) await propose({ type: "cluster.start" }, term);
+      const away = listMissingNodes(view, outage);
+      const isOver = away.length === 0 && listVmsAwaitingHome(view).length === 0;
+      const wasNone = nowMs - sinceMs >= REPORT_GRACE_MS && away.some(isResponsive);
+      if (isOver || wasNone || nowMs - sinceMs >= OUTAGE_TIMEOUT_MS) await propose({ type: "cluster.start" }, term);
     },
   };
 }

@@ -6,16 +6,16 @@ import type { Certificate } from "../model/placement/certificate.ts";
 import type { Settings } from "../model/settings.ts";
 import type { View } from "../model/view.ts";
 import type { PendingReason } from "../model/vm.ts";
-import { plan } from "../scheduler/plan.ts";
-import { certificateOf } from "../scheduler/record.ts";
+import { planPlacements } from "../scheduler/plan.ts";
+import { toCertificate } from "../scheduler/record.ts";
 import type { Plan, PlanRequest } from "../scheduler/types.ts";
-import { Past } from "../state/history.ts";
+import { HistoryCursor } from "../state/history.ts";
 import type { HistoryRow } from "../state/history-rows.ts";
 import type { State } from "../state/state.ts";
 import { nodesToAvoid } from "./request.ts";
 
 /** A VM that is decided differently when planned again. */
-export interface Difference {
+export interface ReplayDifference {
   vmId: string;
   /** Node ids; null if no node would do. */
   before: string | null;
@@ -24,7 +24,7 @@ export interface Difference {
   reasons: PendingReason[];
 }
 
-export interface Replayed {
+export interface ReplayResult {
   /** Index of the command that carried the plan. */
   index: number;
   viewIndex: number;
@@ -34,7 +34,7 @@ export interface Replayed {
   plan: Plan | null;
   /** True if the plan is the same, byte for byte. */
   same: boolean;
-  differences: Difference[];
+  differences: ReplayDifference[];
 }
 
 export interface ReplayOptions {
@@ -46,9 +46,9 @@ export interface ReplayOptions {
 }
 
 /** Plans again every plan that is kept of this range, oldest first. */
-export function replay(present: State, { from, to, settings = {} }: ReplayOptions): Replayed[] {
+export function replay(present: State, { from, to, settings = {} }: ReplayOptions): ReplayResult[] {
   const rows = [...present.history.values()].filter((row) => row.certificate !== null && row.index >= from && row.index <= to);
-  const past = new Past(present);
+  const past = new HistoryCursor(present);
   return rows
     .toReversed()
     .map((row) => replayRow(past, row, settings))
@@ -56,13 +56,13 @@ export function replay(present: State, { from, to, settings = {} }: ReplayOption
 }
 
 /** View and request of a kept plan; null if they are out of retention. */
-export function inputsOf(past: Past, certificate: Certificate): { view: View; request: PlanRequest } | null {
+export function loadPlanInputs(past: HistoryCursor, certificate: Certificate): { view: View; request: PlanRequest } | null {
   const view = past.at(certificate.viewIndex);
-  return view === null ? null : { view, request: { ...requestOf(certificate), avoid: nodesToAvoid(view, certificate.vms) } };
+  return view === null ? null : { view, request: { ...toPlanRequest(certificate), avoid: nodesToAvoid(view, certificate.vms) } };
 }
 
 /** The request behind a certificate. Its `avoid` is not kept, because it follows from the view. */
-function requestOf(certificate: Certificate): PlanRequest {
+function toPlanRequest(certificate: Certificate): PlanRequest {
   const { vms, mode, kind, scoring, inFlight, reserve } = certificate;
   return {
     vms,
@@ -76,19 +76,19 @@ function requestOf(certificate: Certificate): PlanRequest {
   };
 }
 
-function replayRow(past: Past, row: HistoryRow, settings: Partial<Settings>): Replayed {
+function replayRow(past: HistoryCursor, row: HistoryRow, settings: Partial<Settings>): ReplayResult {
   const certificate = row.certificate!;
   const { index, atMs } = row;
   const about = { index, viewIndex: certificate.viewIndex, atMs, certificate };
-  const inputs = inputsOf(past, certificate);
+  const inputs = loadPlanInputs(past, certificate);
   if (inputs === null) return { ...about, plan: null, same: false, differences: [] };
   const view = withSettings(inputs.view, settings);
-  const again = plan(view, inputs.request, certificate.seed, inputs.view.usage);
+  const again = planPlacements(view, inputs.request, certificate.seed, inputs.view.usage);
   return {
     ...about,
     plan: again,
-    same: JSON.stringify(certificateOf(again, inputs.request)) === JSON.stringify(certificate),
-    differences: differencesOf(certificate, again),
+    same: JSON.stringify(toCertificate(again, inputs.request)) === JSON.stringify(certificate),
+    differences: diffPlans(certificate, again),
   };
 }
 
@@ -98,7 +98,7 @@ function withSettings(view: View, settings: Partial<Settings>): View {
   return { ...view, cluster: { ...view.cluster, settings: { ...view.cluster.settings, ...settings } } };
 }
 
-function differencesOf(before: Certificate, again: Plan): Difference[] {
+function diffPlans(before: Certificate, again: Plan): ReplayDifference[] {
   const then = new Map(before.decisions.map(([vm, node]) => [before.vms[vm] ?? "", before.nodes[node] ?? null]));
   const now = new Map<string, string | null>(again.placements.map(({ vmId, nodeId }) => [vmId, nodeId]));
   const reasons = new Map(again.rejections.map((one) => [one.vmId, one.reasons]));

@@ -1,5 +1,5 @@
 /** Derives from the view alone what the loop asks of the scheduler, so that a replay asks the same (SCH-19). Pure. */
-import { checkPlacement, settingsOf } from "../model/placement/placement.ts";
+import { checkPlacement, getSettings } from "../model/placement/placement.ts";
 import type { View } from "../model/view.ts";
 
 /**
@@ -7,7 +7,7 @@ import type { View } from "../model/view.ts";
  * failures. A VM whose node is gone, or shuts down, is not put back there.
  */
 export function nodesToAvoid(view: View, vmIds: readonly string[]): ReadonlyMap<string, readonly string[]> {
-  const inPlace = settingsOf(view)["ha.restartsInPlace"];
+  const inPlace = getSettings(view)["ha.restartsInPlace"];
   const avoid = new Map<string, readonly string[]>();
   for (const id of vmIds) {
     const vm = view.vms.get(id);

@@ -7,19 +7,19 @@ import { asRoostError } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
 import type { LeaderService } from "../cluster/leadership.ts";
 import type { Store } from "../cluster/store.ts";
-import { legalActions, type VmAction } from "../model/lifecycle.ts";
-import { isAnswering } from "../model/node.ts";
-import { byPriority, type ClusterShutdown, isOff, nodesAway } from "../model/shutdown.ts";
+import { allowedActions, type VmAction } from "../model/lifecycle.ts";
+import { isResponsive } from "../model/node.ts";
+import { sortByPriority, type ClusterShutdown, isVmInactive, listNodesStillDown } from "../model/shutdown.ts";
 import type { View } from "../model/view.ts";
 import type { Vm } from "../model/vm.ts";
 import type { Command } from "../state/commands.ts";
 
 /** How long the hosts that boot first wait for the others. Otherwise all VMs would start on the first hosts. */
-export const AWAY_LIMIT_MS = 5 * 60_000;
+export const BOOT_WAIT_MS = 5 * 60_000;
 /** After this time the leader has noticed which nodes send no heartbeats. */
-const HEARD_MS = 10_000;
+const DETECTION_MS = 10_000;
 /** How long VMs of a lower priority wait for those of a higher one, which may be unable to start. */
-const GROUP_LIMIT_MS = 60_000;
+const GROUP_TIMEOUT_MS = 60_000;
 
 export function shutdownService(store: Store, { clock, log, nodeId }: { clock: Clock; log: Logger; nodeId: string }): LeaderService {
   /** Since when this leader works on the present phase and priority, monotonic ms. */
@@ -42,7 +42,7 @@ export function shutdownService(store: Store, { clock, log, nodeId }: { clock: C
   };
 
   const stop = async (view: View, { limitMs, vms }: ClusterShutdown): Promise<void> => {
-    const left = byPriority(view, vms).filter((vm) => !isOff(view, vm));
+    const left = sortByPriority(view, vms).filter((vm) => !isVmInactive(view, vm));
     const last = left.at(-1);
     if (last === undefined) {
       await propose({ type: "cluster.off" });
@@ -51,7 +51,7 @@ export function shutdownService(store: Store, { clock, log, nodeId }: { clock: C
     const { priority } = last.definition.ha;
     const isLate = lastedMs(`stop ${priority}`) >= limitMs;
     for (const vm of left.filter((one) => one.definition.ha.priority === priority)) {
-      const action = endingOf(vm, isLate);
+      const action = nextStopAction(vm, isLate);
       if (action !== null) await propose({ type: "vm.desire", vmId: vm.id, action, nodeId: null });
     }
   };
@@ -61,29 +61,29 @@ export function shutdownService(store: Store, { clock, log, nodeId }: { clock: C
     // This agent is still the one from before the shutdown, so it will end too.
     if (me?.run === undefined || me.run === shutdown.runs[nodeId]) return;
     const sinceMs = lastedMs("away");
-    const away = nodesAway(view, shutdown).filter((node) => sinceMs < HEARD_MS || !isAnswering(node));
-    if (away.length === 0 || sinceMs >= AWAY_LIMIT_MS) await propose({ type: "cluster.start" });
+    const away = listNodesStillDown(view, shutdown).filter((node) => sinceMs < DETECTION_MS || !isResponsive(node));
+    if (away.length === 0 || sinceMs >= BOOT_WAIT_MS) await propose({ type: "cluster.start" });
   };
 
   const start = async (view: View, { vms }: ClusterShutdown): Promise<void> => {
     // A VM that is still going down, or whose node does not answer, is started once that is possible.
-    const next = byPriority(view, vms).filter((vm) => vm.desired.power === "on" || legalActions(vm.state).includes("start"));
+    const next = sortByPriority(view, vms).filter((vm) => vm.desired.power === "on" || allowedActions(vm.state).includes("start"));
     const priority = next[0]?.definition.ha.priority ?? 0;
-    const isWaiting = byPriority(view, started).some((vm) => vm.desired.power === "on" && vm.state !== "running");
-    if (isWaiting && lastedMs(`start ${priority}`) < GROUP_LIMIT_MS) return;
+    const isWaiting = sortByPriority(view, started).some((vm) => vm.desired.power === "on" && vm.state !== "running");
+    if (isWaiting && lastedMs(`start ${priority}`) < GROUP_TIMEOUT_MS) return;
     const done: string[] = [];
     for (const vm of next.filter((one) => one.definition.ha.priority === priority)) {
       const isOn = vm.desired.power === "on" || (await propose({ type: "vm.desire", vmId: vm.id, action: "start", nodeId: null }));
       if (isOn) done.push(vm.id);
     }
-    if (done.length === 0 && byPriority(view, vms).length > 0) return;
+    if (done.length === 0 && sortByPriority(view, vms).length > 0) return;
     started = [...started, ...done];
     await propose({ type: "cluster.started", vms: done });
   };
 
   return {
     name: "shutdown",
-    everyMs: 500,
+    intervalMs: 500,
     onChange: true,
     async run(term) {
       ownTerm = term;
@@ -99,8 +99,8 @@ export function shutdownService(store: Store, { clock, log, nodeId }: { clock: C
 }
 
 /** The next action to end the VM. The guest is asked first, if it can answer. Null if the VM is on its way down, or cannot be asked yet. */
-function endingOf({ state, desired }: Vm, isLate: boolean): VmAction | null {
-  const legal = legalActions(state);
+function nextStopAction({ state, desired }: Vm, isLate: boolean): VmAction | null {
+  const legal = allowedActions(state);
   if (!isLate && desired.power === "off") return null;
   if (isLate || state === "prolog" || state === "recovering")
     return desired.power === "off" && desired.how === "force" ? null : (legal.find((action) => action === "force-shutdown") ?? null);

@@ -1,11 +1,11 @@
 /** A view with placements that are not applied yet. They can be put in and taken out again. Pure. */
-import { replaceVm, usageOf } from "../model/placement/capacity.ts";
+import { replaceVm, computeUsage } from "../model/placement/capacity.ts";
 import type { Usage } from "../model/placement/capacity.ts";
 import type { View } from "../model/view.ts";
 import type { Vm } from "../model/vm.ts";
 import type { PlannedPlacement } from "../scheduler/types.ts";
 
-export class Supposed {
+export class PlacementOverlay {
   readonly view: View;
   /** VMs that got their claim from `place`. */
   readonly added = new Set<string>();
@@ -19,7 +19,7 @@ export class Supposed {
     this.#before = view;
     this.#vms = new Map(view.vms);
     this.#claims = new Map(view.claimsByNode);
-    const sums = view.usage ?? usageOf(view);
+    const sums = view.usage ?? computeUsage(view);
     this.#usage = { totalCpus: sums.totalCpus, nodes: new Map([...sums.nodes].map(([id, row]) => [id, { ...row }])) };
     this.view = { ...view, vms: this.#vms, claimsByNode: this.#claims, usage: this.#usage };
     this.place(promised);

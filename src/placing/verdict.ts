@@ -2,12 +2,12 @@
  * The HA verdict: would each running VM restart on another node, without an operator, if its node failed now? The API, CLI, web UI, dry runs and
  * metrics all show this one answer. When in doubt, it says no. Pure.
  */
-import { whyNoExpiry } from "../model/proof.ts";
-import { homelessVms, isAway, vmsAtRiskOn } from "../model/placement/tolerance.ts";
+import { checkExpirable } from "../model/proof.ts";
+import { listDisplacedVms, isNodeDown, listVmsAtRisk } from "../model/placement/tolerance.ts";
 import type { View } from "../model/view.ts";
 import type { Vm } from "../model/vm.ts";
-import { Risk, type Room } from "../scheduler/risk.ts";
-import { definitionObstacle, failoverObstacles, forecast, type Obstacle } from "./forecast.ts";
+import { RiskModel, type Headroom } from "../scheduler/risk.ts";
+import { definitionObstacle, failoverObstacles, forecastFailure, type Obstacle } from "./forecast.ts";
 
 export const VERDICT_CODES = [
   "protected",
@@ -38,31 +38,33 @@ export interface ClusterVerdict {
   unprotected: ({ vm: Vm } & VmVerdict)[];
 }
 
-/** Limits one call to tens of milliseconds in a large cluster. A plan costs its nodes and VMs; see `Work` for the unit of `ROOM_WORK`. */
-const PLAN_WORK = 30_000;
-const ROOM_WORK = 20_000_000;
+/** Limits one call to tens of milliseconds in a large cluster. A plan costs its nodes and VMs; see `Work` for the unit of `CAPACITY_BUDGET`. */
+const PLAN_BUDGET = 30_000;
+const CAPACITY_BUDGET = 20_000_000;
 
 const PROTECTED: VmVerdict = { code: "protected", reason: "" };
 const NOT_RUNNING: VmVerdict = { code: "not-running", reason: "it is not running" };
 const UNPROVEN: VmVerdict = { code: "unproven", reason: "the cluster is too large and too full to plan every node failure at once" };
 
 /** Returns a function that judges VMs of `view`. It caches its work per node, so discard it when the view changes. */
-export function createHaJudge(view: View): (vm: Vm) => VmVerdict {
+export function createHaEvaluator(view: View): (vm: Vm) => VmVerdict {
   const obstacles = new Map<string, (vm: Vm) => Obstacle | null>();
   const placements = new Map<string, (vm: Vm) => VmVerdict>();
-  const work = { left: ROOM_WORK };
-  let planWork = PLAN_WORK;
-  let shared: { room: Room; homeless: Vm[] } | undefined;
+  const work = { left: CAPACITY_BUDGET };
+  let planWork = PLAN_BUDGET;
+  let shared: { room: Headroom; homeless: Vm[] } | undefined;
 
   const planFailure = (nodeId: string): ((vm: Vm) => VmVerdict) => {
-    const { room, homeless } = (shared ??= { room: new Risk(view).at(view, work), homeless: homelessVms(view) });
-    const displaced = [...homeless, ...vmsAtRiskOn(view, nodeId)];
+    const { room, homeless } = (shared ??= { room: new RiskModel(view).headroom(view, work), homeless: listDisplacedVms(view) });
+    const displaced = [...homeless, ...listVmsAtRisk(view, nodeId)];
     // These shortcuts read the current definitions, but a VM restarts with its next one.
     const isSimple = work.left > 0 && displaced.every(({ nextDefinition }) => nextDefinition === undefined);
-    if (isSimple && (room.holds([nodeId], [], 0) || room.placesFor([nodeId], undefined) !== null)) return () => PROTECTED;
+    if (isSimple && (room.survives([nodeId], [], 0) || room.findPlacements([nodeId], undefined) !== null)) return () => PROTECTED;
     if (planWork <= 0) return () => UNPROVEN;
     planWork -= view.nodes.size + displaced.length + view.vms.size / 10;
-    const fates = new Map(forecast(view, [nodeId], { zone: null, leaderId: null, whyNoExpiry }).fates.map((fate) => [fate.vmId, fate]));
+    const fates = new Map(
+      forecastFailure(view, [nodeId], { zone: null, leaderId: null, whyNoExpiry: checkExpirable }).fates.map((fate) => [fate.vmId, fate]),
+    );
     return ({ id }) => {
       const fate = fates.get(id);
       if (fate?.fate === "recovers") return PROTECTED;
@@ -71,13 +73,13 @@ export function createHaJudge(view: View): (vm: Vm) => VmVerdict {
     };
   };
 
-  const findObstacles = failoverObstacles(view, whyNoExpiry);
+  const findObstacles = failoverObstacles(view, checkExpirable);
   return (vm) => {
     const node = view.nodes.get(vm.claim?.nodeId ?? "");
     const obstacle = definitionObstacle(view, vm);
     if (obstacle !== null) return { code: obstacle.code, reason: obstacle.why };
     if (node === undefined || !isRunning(vm)) return NOT_RUNNING;
-    if (isAway(node)) return { code: "unreachable", reason: `its node ${node.name} is ${node.state}` };
+    if (isNodeDown(node)) return { code: "unreachable", reason: `its node ${node.name} is ${node.state}` };
     const found = cached(obstacles, node.id, () => findObstacles([node.id]))(vm);
     if (found !== null) return { code: found.code, reason: found.why };
     return cached(placements, node.id, () => planFailure(node.id))(vm);
@@ -85,8 +87,8 @@ export function createHaJudge(view: View): (vm: Vm) => VmVerdict {
 }
 
 /** The verdict over all running VMs, including those for which HA is turned off. */
-export function judgeCluster(view: View): ClusterVerdict {
-  const judge = createHaJudge(view);
+export function evaluateClusterHa(view: View): ClusterVerdict {
+  const judge = createHaEvaluator(view);
   const vms = [...view.vms.values()].filter(isRunning).toSorted((a, b) => a.number - b.number);
   const unprotected = vms.map((vm) => ({ vm, ...judge(vm) })).filter(({ code }) => code !== "protected");
   const running = vms.length;
@@ -102,8 +104,8 @@ export function judgeCluster(view: View): ClusterVerdict {
  * Lists the VMs that a change would cost their HA protection. Stopped VMs count if their definition no longer allows a failover.
  * @param after a copy of `before` with the change applied
  */
-export function findHaLosses(before: View, after: View): { vm: Vm; reason: string }[] {
-  const [judgeBefore, judgeAfter] = [createHaJudge(before), createHaJudge(after)];
+export function findHaRegressions(before: View, after: View): { vm: Vm; reason: string }[] {
+  const [judgeBefore, judgeAfter] = [createHaEvaluator(before), createHaEvaluator(after)];
   return [...before.vms.values()].flatMap((old) => {
     const vm = after.vms.get(old.id);
     if (vm === undefined || vm.desired.deleted) return [];

@@ -3,20 +3,20 @@
  * is planned at once. Otherwise it waits for a pause that doubles up to `scheduler.retryMs`. The list follows each change, so a run costs as much
  * as there are VMs that wait, not as the whole cluster. Pure: times are passed in.
  */
-import { limitsOf, nodeUsage, usageOf } from "../model/placement/capacity.ts";
+import { getNodeLimits, nodeUsage, computeUsage } from "../model/placement/capacity.ts";
 import type { Node } from "../model/node.ts";
-import { settingsOf } from "../model/placement/placement.ts";
+import { getSettings } from "../model/placement/placement.ts";
 import { isTaskId } from "../model/task/task.ts";
-import { roomOf } from "../model/storage/room.ts";
+import { getSpaceLevel } from "../model/storage/room.ts";
 import type { View } from "../model/view.ts";
 import type { PendingReason, Vm } from "../model/vm.ts";
-import type { BackOff } from "../tasks/back-off.ts";
+import type { Backoff } from "../tasks/back-off.ts";
 
 /** First pause of a VM that no node would take, and of a VM whose plan was refused at commit, ms. Each further pause is twice as long. */
-const FIRST_WAIT_MS = 1_000;
-const FIRST_CONFLICT_WAIT_MS = 50;
+const BACKOFF_MIN_MS = 1_000;
+const CONFLICT_BACKOFF_MIN_MS = 50;
 
-interface Wait {
+interface QueueEntry {
   attempts: number;
   /** Monotonic ms. */
   untilMs: number;
@@ -27,7 +27,7 @@ interface Wait {
 }
 
 /** A node as it was last seen. */
-interface Seen {
+interface NodeSnapshot {
   row: Node;
   facts: string;
   freeMemoryMib: number;
@@ -35,15 +35,15 @@ interface Seen {
   claims: number;
 }
 
-export class Waiting {
+export class PendingQueue {
   /** VMs without a claim that should run, each with what is known of its last try. */
-  readonly #vms = new Map<string, Wait | null>();
-  readonly #nodes = new Map<string, Seen>();
-  readonly #backOff: BackOff | null;
-  #mark = "";
+  readonly #vms = new Map<string, QueueEntry | null>();
+  readonly #nodes = new Map<string, NodeSnapshot>();
+  readonly #backOff: Backoff | null;
+  #fingerprint = "";
 
   /** @param backOff the leader's pauses before retries; if null, the times in the rows count, which are wall clock */
-  constructor(backOff: BackOff | null = null) {
+  constructor(backOff: Backoff | null = null) {
     this.#backOff = backOff;
   }
 
@@ -51,20 +51,20 @@ export class Waiting {
   reset(view: View): void {
     this.#vms.clear();
     this.#nodes.clear();
-    this.#mark = markOf(view);
-    for (const vm of view.vms.values()) if (waits(vm)) this.#vms.set(vm.id, null);
-    for (const node of view.nodes.values()) this.#nodes.set(node.id, see(view, node, undefined));
+    this.#fingerprint = clusterFingerprint(view);
+    for (const vm of view.vms.values()) if (isPending(vm)) this.#vms.set(vm.id, null);
+    for (const node of view.nodes.values()) this.#nodes.set(node.id, snapshotNode(view, node, undefined));
   }
 
   /** Follows the rows that changed. `changedIds` may hold ids of VMs, nodes and anything else. */
-  note(view: View, changedIds: Iterable<string>): void {
+  update(view: View, changedIds: Iterable<string>): void {
     const nodes: Node[] = [];
     let others = false;
     for (const id of changedIds) {
       const vm = view.vms.get(id);
       const node = view.nodes.get(id);
       if (isTaskId(id)) continue;
-      if (vm !== undefined) this.#noteVm(vm);
+      if (vm !== undefined) this.#updateVm(vm);
       else if (node !== undefined) nodes.push(node);
       else {
         this.#vms.delete(id);
@@ -72,13 +72,13 @@ export class Waiting {
         others = true;
       }
     }
-    if (others && this.#markChanged(view)) {
+    if (others && this.#hasClusterChanged(view)) {
       // Settings, pools and policies change rarely, and may change any answer: plan all VMs again.
-      for (const node of view.nodes.values()) this.#nodes.set(node.id, see(view, node, this.#nodes.get(node.id)));
+      for (const node of view.nodes.values()) this.#nodes.set(node.id, snapshotNode(view, node, this.#nodes.get(node.id)));
       this.#wake(() => true);
       return;
     }
-    if (nodes.length > 0) this.#noteNodes(view, nodes);
+    if (nodes.length > 0) this.#updateNodes(view, nodes);
   }
 
   /** The VMs to plan now. `recovering` ones are in HA order, `pending` ones by number. */
@@ -86,51 +86,51 @@ export class Waiting {
     const found: Vm[] = [];
     for (const [id, wait] of this.#vms) {
       const vm = view.vms.get(id);
-      if (vm === undefined || !waits(vm)) {
+      if (vm === undefined || !isPending(vm)) {
         this.#vms.delete(id);
         continue;
       }
-      if (vm.state !== state || vm.desired.hold || (this.#backOff?.ofVm(vm, nowMs) ?? vm.retryAtMs) > nowMs) continue;
-      if (wait === null || nowMs >= wait.untilMs || askedAnew(wait.asked, vm)) found.push(vm);
+      if (vm.state !== state || vm.desired.hold || (this.#backOff?.vmRetryAtMs(vm, nowMs) ?? vm.retryAtMs) > nowMs) continue;
+      if (wait === null || nowMs >= wait.untilMs || hasRequestChanged(wait.asked, vm)) found.push(vm);
     }
     return found.sort((a, b) => (state === "recovering" ? b.definition.ha.priority - a.definition.ha.priority : 0) || a.number - b.number);
   }
 
   /** No node would take the VM. */
-  refused(vm: Vm, reasons: readonly PendingReason[], nowMs: number, longestMs: number): void {
-    this.#wait(vm, new Set(reasons.map(({ code }) => code)), FIRST_WAIT_MS, nowMs, longestMs);
+  onRejected(vm: Vm, reasons: readonly PendingReason[], nowMs: number, longestMs: number): void {
+    this.#defer(vm, new Set(reasons.map(({ code }) => code)), BACKOFF_MIN_MS, nowMs, longestMs);
   }
 
   /** The VM's plan was refused when it was applied, or nobody knows whether it was applied. */
-  conflicted(vm: Vm, nowMs: number, longestMs: number): void {
-    this.#wait(vm, new Set(), FIRST_CONFLICT_WAIT_MS, nowMs, longestMs);
+  onConflict(vm: Vm, nowMs: number, longestMs: number): void {
+    this.#defer(vm, new Set(), CONFLICT_BACKOFF_MIN_MS, nowMs, longestMs);
   }
 
-  #wait(vm: Vm, codes: ReadonlySet<string>, firstMs: number, nowMs: number, longestMs: number): void {
+  #defer(vm: Vm, codes: ReadonlySet<string>, firstMs: number, nowMs: number, longestMs: number): void {
     const before = this.#vms.get(vm.id) ?? null;
-    const attempts = before === null || askedAnew(before.asked, vm) ? 0 : Math.min(before.attempts, 30);
+    const attempts = before === null || hasRequestChanged(before.asked, vm) ? 0 : Math.min(before.attempts, 30);
     const untilMs = nowMs + Math.min(longestMs, firstMs * 2 ** attempts);
     this.#vms.set(vm.id, { attempts: attempts + 1, untilMs, codes, asked: vm });
   }
 
-  #noteVm(vm: Vm): void {
-    if (!waits(vm)) this.#vms.delete(vm.id);
+  #updateVm(vm: Vm): void {
+    if (!isPending(vm)) this.#vms.delete(vm.id);
     else if (!this.#vms.has(vm.id)) this.#vms.set(vm.id, null);
   }
 
-  #noteNodes(view: View, nodes: readonly Node[]): void {
+  #updateNodes(view: View, nodes: readonly Node[]): void {
     let [all, moved] = [false, false];
-    const grown: Seen[] = [];
+    const grown: NodeSnapshot[] = [];
     for (const node of nodes) {
       const before = this.#nodes.get(node.id);
-      const now = see(view, node, before);
+      const now = snapshotNode(view, node, before);
       this.#nodes.set(node.id, now);
       all ||= before === undefined || before.facts !== now.facts;
       moved ||= before?.claims !== now.claims;
       if (before !== undefined && (now.freeMemoryMib > before.freeMemoryMib || now.freeCpus > before.freeCpus)) grown.push(now);
     }
     if (all) return this.#wake(() => true);
-    const roomiest = notDominated(grown);
+    const roomiest = paretoFront(grown);
     if (roomiest.length === 0 && !moved) return;
     this.#wake(({ codes, asked: { definition } }) => {
       if (moved && codes.has("vm-policy")) return true;
@@ -141,36 +141,36 @@ export class Waiting {
     });
   }
 
-  #markChanged(view: View): boolean {
-    const mark = markOf(view);
-    if (mark === this.#mark) return false;
-    this.#mark = mark;
+  #hasClusterChanged(view: View): boolean {
+    const mark = clusterFingerprint(view);
+    if (mark === this.#fingerprint) return false;
+    this.#fingerprint = mark;
     return true;
   }
 
   /** Plans these VMs again at once. Their pauses start again from the shortest, because the reason for the refusal has changed. */
-  #wake(which: (wait: Wait) => boolean): void {
+  #wake(which: (wait: QueueEntry) => boolean): void {
     for (const [id, wait] of this.#vms) if (wait !== null && which(wait)) this.#vms.set(id, { ...wait, attempts: 0, untilMs: 0 });
   }
 }
 
 /** Nodes that no other node exceeds in both free memory and free vCPUs. */
-function notDominated(nodes: readonly Seen[]): Seen[] {
-  const kept: Seen[] = [];
+function paretoFront(nodes: readonly NodeSnapshot[]): NodeSnapshot[] {
+  const kept: NodeSnapshot[] = [];
   for (const node of nodes.toSorted((a, b) => b.freeMemoryMib - a.freeMemoryMib || b.freeCpus - a.freeCpus)) {
     if (kept.length === 0 || node.freeCpus > kept.at(-1)!.freeCpus) kept.push(node);
   }
   return kept;
 }
 
-function waits(vm: Vm): boolean {
+function isPending(vm: Vm): boolean {
   // If the VM was migrating when its claim ended, it must be gone from the target too (HA-8).
   if (vm.migration !== undefined) return false;
   return (vm.state === "pending" || vm.state === "recovering") && vm.claim === null && vm.desired.power === "on" && !vm.desired.deleted;
 }
 
 /** True if the VM's request has changed. Comparing references is enough, because rows share the parts that did not change. */
-function askedAnew(before: Vm, now: Vm): boolean {
+function hasRequestChanged(before: Vm, now: Vm): boolean {
   return (
     before.desired !== now.desired ||
     before.definition !== now.definition ||
@@ -180,10 +180,10 @@ function askedAnew(before: Vm, now: Vm): boolean {
   );
 }
 
-function see(view: View, node: Node, before: Seen | undefined): Seen {
-  const limits = limitsOf(node, settingsOf(view));
-  const used = nodeUsage(view.usage ?? usageOf(view), node.id);
-  const facts = before !== undefined && sharesFacts(before.row, node) ? before.facts : factsOf(node);
+function snapshotNode(view: View, node: Node, before: NodeSnapshot | undefined): NodeSnapshot {
+  const limits = getNodeLimits(node, getSettings(view));
+  const used = nodeUsage(view.usage ?? computeUsage(view), node.id);
+  const facts = before !== undefined && hasSameAttributes(before.row, node) ? before.facts : nodeFingerprint(node);
   return {
     row: node,
     facts,
@@ -193,20 +193,20 @@ function see(view: View, node: Node, before: Seen | undefined): Seen {
   };
 }
 
-function sharesFacts(a: Node, b: Node): boolean {
+function hasSameAttributes(a: Node, b: Node): boolean {
   return a.info === b.info && a.state === b.state && a.labels === b.labels && a.partition === b.partition && a.zone === b.zone;
 }
 
 /** The facts of a node that matter for placements. The free space of pools changes all the time, so only whether a pool is full counts. */
-function factsOf({ info, labels, partition, zone, state }: Node): string {
-  const full = info?.pools.map((pool) => roomOf(pool) === "full");
+function nodeFingerprint({ info, labels, partition, zone, state }: Node): string {
+  const full = info?.pools.map((pool) => getSpaceLevel(pool) === "full");
   return JSON.stringify([state, zone, partition, labels, info, full], (key, value: unknown) =>
     key === "freeBytes" || key === "totalBytes" ? undefined : value,
   );
 }
 
 /** A text that changes whenever something other than a VM or a node may have changed an answer. */
-function markOf(view: View): string {
+function clusterFingerprint(view: View): string {
   const pools = [...view.pools.values()].map(({ id, revision }) => [id, revision]);
   const policies = [...view.policies.values()].map(({ id, enabled, revision }) => [id, enabled, revision]);
   return JSON.stringify([view.cluster?.settings, view.cluster?.vdcSettings, view.cluster?.outage, pools, policies, [...view.zoneRoles]]);

@@ -17,7 +17,7 @@ export type Statement = { text: string; column: number } & (
 /** SEC-4: what one question may hold. */
 export const WHAT_IF_LIMITS = { statements: 100, text: 10_000, add: 10_000 } as const;
 
-const FORMS: Readonly<Record<string, string>> = {
+const USAGE: Readonly<Record<string, string>> = {
   fail: "fail NODE, or fail zone ZONE",
   drain: "drain NODE",
   disable: "disable NODE, or disable policy POLICY",
@@ -41,12 +41,12 @@ export function parseWhatIf(text: string): Statement[] {
     column += part.length + 1;
     const words = part.trim().split(/\s+/);
     if (part.trim() === "") continue;
-    const parsed = statement(words, part.trim(), begin);
+    const parsed = parseStatement(words, part.trim(), begin);
     if (typeof parsed === "string") faults.push({ field: `column ${begin}`, message: parsed });
     else statements.push(parsed);
   }
   if (statements.length === 0 && faults.length === 0)
-    faults.push({ field: "script", message: `expected statements such as ${FORMS["fail"]}` });
+    faults.push({ field: "script", message: `expected statements such as ${USAGE["fail"]}` });
   if (statements.length > WHAT_IF_LIMITS.statements)
     faults.push({ field: "script", message: `expected at most ${WHAT_IF_LIMITS.statements} statements, not ${statements.length}` });
   if (faults.length > 0)
@@ -55,11 +55,11 @@ export function parseWhatIf(text: string): Statement[] {
 }
 
 /** The statement, or what was expected. */
-function statement(words: readonly string[], text: string, column: number): Statement | string {
+function parseStatement(words: readonly string[], text: string, column: number): Statement | string {
   const [verb = "", ...rest] = words;
-  const form = FORMS[verb];
+  const form = USAGE[verb];
   if (form === undefined)
-    return `${JSON.stringify(verb)} is no statement${didYouMean(verb, Object.keys(FORMS))}; expected one of ${Object.keys(FORMS).join(", ")}`;
+    return `${JSON.stringify(verb)} is no statement${didYouMean(verb, Object.keys(USAGE))}; expected one of ${Object.keys(USAGE).join(", ")}`;
   const wrong = `${JSON.stringify(text)}: expected ${form}`;
   const at = { text, column };
   const [first = "", second = "", ...more] = rest;
@@ -88,11 +88,11 @@ function statement(words: readonly string[], text: string, column: number): Stat
     case "set":
       return two ? { ...at, verb, key: first, value: second } : wrong;
     default:
-      return resize(at, first, second === "" ? more : [second, ...more], wrong);
+      return parseResize(at, first, second === "" ? more : [second, ...more], wrong);
   }
 }
 
-function resize(at: { text: string; column: number }, vm: string, pairs: readonly string[], wrong: string): Statement | string {
+function parseResize(at: { text: string; column: number }, vm: string, pairs: readonly string[], wrong: string): Statement | string {
   let [cpus, memoryMib]: (number | null)[] = [null, null];
   for (const pair of pairs) {
     const [key, value = ""] = pair.split("=");

@@ -5,35 +5,35 @@
 import { invalid, RoostError } from "../base/errors.ts";
 import { finishSteps, type Steps } from "../base/steps.ts";
 import { suggest } from "../base/suggest.ts";
-import { limitsOf, nodeUsage } from "../model/placement/capacity.ts";
+import { getNodeLimits, nodeUsage } from "../model/placement/capacity.ts";
 import { withoutAddresses } from "../model/network/network.ts";
 import type { Node } from "../model/node.ts";
-import { checkPlacement, settingsOf } from "../model/placement/placement.ts";
+import { checkPlacement, getSettings } from "../model/placement/placement.ts";
 import { parseSetting } from "../model/settings.ts";
 import type { Claim, PendingReason, Vm, VmDefinition } from "../model/vm.ts";
 import type { PlanKind } from "../scheduler/types.ts";
 import { apply } from "../state/apply.ts";
-import { running } from "../state/appliers/vm-report.ts";
-import { remove } from "../state/tasks/effects.ts";
+import { markVmRunning } from "../state/appliers/vm-report.ts";
+import { removeVm } from "../state/tasks/effects.ts";
 import { Transaction } from "../state/transaction.ts";
 import type { Command } from "../state/commands.ts";
 import type { VmObservation } from "../state/commands/vm.ts";
-import { scratchOf } from "../state/history.ts";
-import { ownRequestId } from "../state/requests.ts";
+import { cloneSchedulerState } from "../state/history.ts";
+import { nodeRequestId } from "../state/requests.ts";
 import type { State } from "../state/state.ts";
 import type { CommandResult, Event } from "../state/outcome.ts";
 import { TABLE_NAMES, type TableName, TABLES } from "../state/tables.ts";
 import { planWithReserve } from "./admission.ts";
 import { planDrain } from "./drain.ts";
 import type { DrainStep } from "./drain.ts";
-import { planMoves } from "./moves.ts";
-import type { Move as PlannedMove } from "./moves.ts";
+import { planMigrations } from "./moves.ts";
+import type { PlannedMigration as PlannedMove } from "./moves.ts";
 import { nodesToAvoid } from "./request.ts";
-import { Waiting } from "./waiting.ts";
-import { staysPaused } from "../model/paused.ts";
+import { PendingQueue } from "./waiting.ts";
+import { shouldStayPaused } from "../model/paused.ts";
 import type { Statement } from "./what-if-script.ts";
 
-export interface Move {
+export interface WhatIfMigration {
   vmId: string;
   vmName: string;
   /** Node ids; null: nowhere. */
@@ -43,16 +43,16 @@ export interface Move {
 }
 
 /** What one statement brought about. */
-export interface Step {
+export interface WhatIfStep {
   text: string;
   /** VMs whose node is another one than before the statement. */
-  moves: Move[];
+  moves: WhatIfMigration[];
   /** Things worth saying: a node without a guardian, a VM that could not leave. */
   notes: string[];
 }
 
 /** A VM that is wanted and has no node at the end. */
-export interface Stranded {
+export interface StrandedVm {
   vmId: string;
   vmName: string;
   state: string;
@@ -82,8 +82,8 @@ export interface Balance {
 }
 
 export interface WhatIf {
-  steps: Step[];
-  stranded: Stranded[];
+  steps: WhatIfStep[];
+  stranded: StrandedVm[];
   /** HA VMs that lost their node in a failure, and how many of them have another at the end. */
   ha: { failed: number; recovered: number };
   nodes: { before: NodeLoad; after: NodeLoad }[];
@@ -91,7 +91,7 @@ export interface WhatIf {
 }
 
 /** As large as the loop's. */
-const BATCH_MAX = 500;
+const MAX_BATCH = 500;
 const CREATED_PER_STEP = 100;
 
 /**
@@ -104,31 +104,31 @@ export function whatIf(present: State, statements: readonly Statement[], definit
 
 /** The same as `whatIf`. Only the first step reads `present`, so it may change during the pauses. */
 export function* whatIfInSteps(present: State, statements: readonly Statement[], definitions: readonly VmDefinition[]): Steps<WhatIf> {
-  const world = new World(present, definitions);
+  const world = new Simulation(present, definitions);
   yield;
-  const balance = balanceOf(world.state);
-  const before = loadsOf(world.state);
-  const places = placesOf(world.state);
-  const steps: Step[] = [];
+  const balance = computeBalance(world.state);
+  const before = nodeLoads(world.state);
+  const places = vmLocations(world.state);
+  const steps: WhatIfStep[] = [];
   for (const statement of statements) steps.push(yield* world.play(statement));
-  const after = new Map(loadsOf(world.state).map((load) => [load.nodeId, load]));
+  const after = new Map(nodeLoads(world.state).map((load) => [load.nodeId, load]));
   const ha = [...world.failedHa];
   return {
     steps,
-    stranded: strandedIn(world.state, places),
-    ha: { failed: ha.length, recovered: ha.filter((id) => recovered(world.state.vms.get(id))).length },
+    stranded: listStranded(world.state, places),
+    ha: { failed: ha.length, recovered: ha.filter((id) => isRecovered(world.state.vms.get(id))).length },
     nodes: before.map((load) => ({ before: load, after: after.get(load.nodeId) ?? load })),
-    balance: { before: balance, after: balanceOf(world.state) },
+    balance: { before: balance, after: computeBalance(world.state) },
   };
 }
 
 /** Who gives a command, and when by the wall clock. */
-export interface Asker {
+export interface Requester {
   actor: string;
   atMs: number;
 }
 
-export interface Done {
+export interface SimulationResult {
   /** A copy, right after the command and the scheduler's next look. */
   state: State;
   result: CommandResult;
@@ -137,25 +137,25 @@ export interface Done {
 }
 
 /** Any command. @throws RoostError as the command would */
-export function whatIfDone(present: State, command: Command, asker: Asker): Done {
+export function simulateCommand(present: State, command: Command, asker: Requester): SimulationResult {
   const tables = TABLE_NAMES.filter((name) => TABLES[name].bookkeeping !== true && name !== "history");
-  return new World(present, [], { tables, asker }).carryOut(command);
+  return new Simulation(present, [], { tables, asker }).execute(command);
 }
 
 /** On a node that runs it, or wanted no more. */
-function recovered(vm: Vm | undefined): boolean {
+function isRecovered(vm: Vm | undefined): boolean {
   return vm === undefined || vm.desired.power === "off" || (vm.claim !== null && vm.state !== "unknown");
 }
 
 /** Creating and changing VMs reads these tables, although the scheduler does not: quotas with what counts for them, and addresses that are taken. */
-const READ_BY_COMMANDS = ["vdcs", "volumes", "trash", "leases"] as const;
+const EXTRA_TABLES = ["vdcs", "volumes", "trash", "leases"] as const;
 
-class World {
+class Simulation {
   readonly state: State;
   readonly failedHa = new Set<string>();
   readonly #definitions: ReadonlyMap<string, VmDefinition>;
   readonly #voterId: string;
-  readonly #asker: Asker;
+  readonly #requester: Requester;
   #notes: string[] = [];
   #requests = 0;
 
@@ -163,35 +163,35 @@ class World {
   constructor(
     present: State,
     definitions: readonly VmDefinition[],
-    { tables = READ_BY_COMMANDS, asker = { actor: "user:what-if", atMs: 0 } }: { tables?: readonly TableName[]; asker?: Asker } = {},
+    { tables = EXTRA_TABLES, asker = { actor: "user:what-if", atMs: 0 } }: { tables?: readonly TableName[]; asker?: Requester } = {},
   ) {
-    this.state = scratchOf(present, tables);
-    this.#asker = asker;
+    this.state = cloneSchedulerState(present, tables);
+    this.#requester = asker;
     this.#voterId = [...present.nodes.values()].find((node) => node.role === "voter" && node.state !== "removed")?.id ?? "";
     this.#definitions = new Map(definitions.map((one) => [one.name, one]));
   }
 
-  *play(statement: Statement): Steps<Step> {
-    const places = placesOf(this.state);
+  *play(statement: Statement): Steps<WhatIfStep> {
+    const places = vmLocations(this.state);
     this.#notes = [];
-    yield* this.#do(statement);
+    yield* this.#runStatement(statement);
     yield;
     yield* this.#settle();
-    return { text: statement.text, moves: movesBetween(places, this.state), notes: this.#notes };
+    return { text: statement.text, moves: diffLocations(places, this.state), notes: this.#notes };
   }
 
-  carryOut(command: Command): Done {
-    const { result, events } = this.#say(command);
+  execute(command: Command): SimulationResult {
+    const { result, events } = this.#apply(command);
     // Its power device is supposed to work.
     if (command.type === "fence.begin")
-      this.#refusal({ type: "node.fence", nodeId: command.nodeId, proof: { kind: "operator", nodeId: command.nodeId, user: "" } });
+      this.#tryApply({ type: "node.fence", nodeId: command.nodeId, proof: { kind: "operator", nodeId: command.nodeId, user: "" } });
     // VMs that name their node are placed even while the scheduler is off.
     const isPinned = command.type === "vm.create" && command.vms.every(({ nodeId }) => nodeId !== null);
-    if (settingsOf(this.state)["scheduler.enabled"] === "on" || isPinned) finishSteps(this.#settle());
+    if (getSettings(this.state)["scheduler.enabled"] === "on" || isPinned) finishSteps(this.#settle());
     return { state: this.state, result, events };
   }
 
-  *#do(statement: Statement): Steps<void> {
+  *#runStatement(statement: Statement): Steps<void> {
     switch (statement.verb) {
       case "fail": {
         const nodes = statement.zone ? this.#zone(statement) : [this.#node(statement, statement.name)];
@@ -204,8 +204,8 @@ class World {
       case "disable":
       case "enable": {
         const { id: nodeId, drain } = this.#node(statement, statement.node);
-        if (statement.verb === "enable" && drain !== undefined) this.#say({ type: "node.undrain", nodeId, why: "what-if" });
-        return void this.#say({ type: "node.enable", nodeId, enabled: statement.verb === "enable" });
+        if (statement.verb === "enable" && drain !== undefined) this.#apply({ type: "node.undrain", nodeId, why: "what-if" });
+        return void this.#apply({ type: "node.enable", nodeId, enabled: statement.verb === "enable" });
       }
       case "drain":
         return yield* this.#drain(this.#node(statement, statement.node));
@@ -213,15 +213,15 @@ class World {
         return yield* this.#add(statement);
       case "remove":
       case "stop":
-        return this.#end(this.#vm(statement, statement.vm), statement.verb === "remove");
+        return this.#stopVm(this.#vm(statement, statement.vm), statement.verb === "remove");
       case "start":
-        return void this.#say({ type: "vm.desire", vmId: this.#vm(statement, statement.vm).id, action: "start", nodeId: null });
+        return void this.#apply({ type: "vm.desire", vmId: this.#vm(statement, statement.vm).id, action: "start", nodeId: null });
       case "resize": {
         const vm = this.#vm(statement, statement.vm);
         const { cpus, memoryMib } = statement;
         const definition = { ...vm.definition, cpus: cpus ?? vm.definition.cpus, memoryMib: memoryMib ?? vm.definition.memoryMib };
         this.state.write({ table: "vms", key: vm.id, row: { ...vm, definition } });
-        return this.#leaveIfOverbooked(vm.id);
+        return this.#evictIfOvercommitted(vm.id);
       }
       case "set": {
         const parsed = parseSetting(statement.key, statement.value);
@@ -230,12 +230,12 @@ class World {
             `column ${statement.column}`,
             `${statement.key}: expected ${parsed.expected}, not ${JSON.stringify(statement.value)}`,
           );
-        return void this.#say({ type: "setting.update", key: parsed.key, value: parsed.value });
+        return void this.#apply({ type: "setting.update", key: parsed.key, value: parsed.value });
       }
       case "policy": {
         const policyId = this.state.policyIdByName.get(statement.policy);
-        if (policyId === undefined) throw unknown(statement, "policy", statement.policy, [...this.state.policyIdByName.keys()]);
-        return void this.#say({ type: "policy.enable", policyId, enabled: statement.enabled });
+        if (policyId === undefined) throw unknownNameError(statement, "policy", statement.policy, [...this.state.policyIdByName.keys()]);
+        return void this.#apply({ type: "policy.enable", policyId, enabled: statement.enabled });
       }
     }
   }
@@ -244,19 +244,19 @@ class World {
   #fail(node: Node): void {
     const { state } = this;
     for (const id of state.claimsByNode.get(node.id) ?? []) if (state.vms.get(id)?.underHa === true) this.failedHa.add(id);
-    const silentMs = settingsOf(state)["ha.suspectMs"];
-    this.#say({ type: "node.suspect", nodeId: node.id, silentMs });
-    const { ["ha.claimMs"]: grantedMs, ["ha.marginMs"]: marginMs } = settingsOf(state);
+    const silentMs = getSettings(state)["ha.suspectMs"];
+    this.#apply({ type: "node.suspect", nodeId: node.id, silentMs });
+    const { ["ha.claimMs"]: grantedMs, ["ha.marginMs"]: marginMs } = getSettings(state);
     const proof = { kind: "expiry", nodeId: node.id, term: state.term, sinceAckMs: grantedMs + marginMs, grantedMs, marginMs } as const;
     const expire = { type: "node.expire", nodeId: node.id, proof, lastHeartbeatMs: 0, leaderChanged: false, suspectMs: 0 } as const;
-    const refused = this.#refusal(expire);
+    const refused = this.#tryApply(expire);
     if (refused !== null) this.#notes.push(`${node.name}: ${refused}; its VMs wait for \`roost node fence\``);
   }
 
   /** As the leader empties a node: its planner decides, and looks again after each round of moves. */
   *#drain(node: Node): Steps<void> {
     const wish = { allowRestart: false, limitMs: 0, parallel: 1 };
-    const refused = this.#refusal({ type: "node.drain", nodeId: node.id, ...wish });
+    const refused = this.#tryApply({ type: "node.drain", nodeId: node.id, ...wish });
     if (refused !== null) {
       this.#notes.push(refused);
       return;
@@ -270,14 +270,14 @@ class World {
       steps = planned();
     }
     const blocked = steps.map(({ vm, reasons }) => ({ vmId: vm.id, name: vm.definition.name, reasons }));
-    this.#say({ type: "node.drain-report", nodeId: node.id, done: blocked.length === 0, blocked, restarting: [] });
+    this.#apply({ type: "node.drain-report", nodeId: node.id, done: blocked.length === 0, blocked, restarting: [] });
     for (const { name, reasons } of blocked) this.#notes.push(`${name} stays: ${reasons.join("; ")}`);
     if (blocked.length > 0) this.#notes.push(`${node.name}: ${blocked.length} of ${size} VMs cannot leave`);
   }
 
   /** The whole of a live migration: the leader's command, then the word of each of the two agents. @returns false if it was refused. */
   #migrate(move: PlannedMove): boolean {
-    if (this.#refusal({ type: "vm.migrate", ...move, why: "what-if" }) !== null) return false;
+    if (this.#tryApply({ type: "vm.migrate", ...move, why: "what-if" }) !== null) return false;
     this.#arrive(move.vmId);
     return true;
   }
@@ -289,19 +289,21 @@ class World {
     if (claim === null) return;
     if (migration?.phase === "incoming") this.#report(vmId, claim, { kind: "handed-over", generation: migration.claim.generation });
     const vm = state.vms.get(vmId)!;
-    if (vm.state === "migrating") this.#report(vmId, vm.claim!, { kind: staysPaused(vm) ? "paused" : "running" });
+    if (vm.state === "migrating") this.#report(vmId, vm.claim!, { kind: shouldStayPaused(vm) ? "paused" : "running" });
     if (vm.state === "prolog" || vm.state === "boot")
-      this.#worked((tx) => tx.putVm(running(tx, vm.state === "boot" ? vm : tx.moved(vm, "boot", "disks are ready"), claim)));
+      this.#completeJobs((tx) =>
+        tx.putVm(markVmRunning(tx, vm.state === "boot" ? vm : tx.transitionVm(vm, "boot", "disks are ready"), claim)),
+      );
   }
 
   /** A VM that grew past its node has to leave it. */
-  #leaveIfOverbooked(vmId: string): void {
+  #evictIfOvercommitted(vmId: string): void {
     const { state } = this;
     const vm = state.vms.get(vmId)!;
     const node = vm.claim === null ? undefined : state.nodes.get(vm.claim.nodeId);
     if (node === undefined || checkPlacement(state, vm, node, { usage: state.usage }) === null) return;
     this.#arrive(vmId);
-    const { moves, blocked } = planMoves(state, [vmId], { seed: vmId });
+    const { moves, blocked } = planMigrations(state, [vmId], { seed: vmId });
     for (const move of moves) this.#migrate(move);
     for (const { reasons } of blocked) this.#notes.push(`${vm.definition.name} stays: ${reasons.join("; ")}`);
   }
@@ -310,7 +312,7 @@ class World {
     const known = this.state.vms.get(this.state.vmIdByName.get(statement.vm) ?? "");
     const model = this.#definitions.get(statement.vm) ?? known?.definition;
     if (model === undefined)
-      throw unknown(statement, "vm or definition", statement.vm, [...this.#definitions.keys(), ...this.state.vmIdByName.keys()]);
+      throw unknownNameError(statement, "vm or definition", statement.vm, [...this.#definitions.keys(), ...this.state.vmIdByName.keys()]);
     const names: string[] = [];
     for (let i = 1; names.length < statement.count; i++)
       if (!this.state.vmIdByName.has(`${model.name}-${i}`)) names.push(`${model.name}-${i}`);
@@ -322,19 +324,19 @@ class World {
       power: "on" as const,
     }));
     for (let i = 0; i < vms.length; i += CREATED_PER_STEP) {
-      this.#say({ type: "vm.create", vms: vms.slice(i, i + CREATED_PER_STEP) });
+      this.#apply({ type: "vm.create", vms: vms.slice(i, i + CREATED_PER_STEP) });
       yield;
     }
   }
 
   /** Off or gone, with the agent's part of it. */
-  #end(vm: Vm, deleted: boolean): void {
+  #stopVm(vm: Vm, deleted: boolean): void {
     if (vm.state !== "stopped" || deleted)
-      this.#say({ type: "vm.desire", vmId: vm.id, action: deleted ? "delete" : "force-shutdown", nodeId: null });
+      this.#apply({ type: "vm.desire", vmId: vm.id, action: deleted ? "delete" : "force-shutdown", nodeId: null });
     const claim = this.state.vms.get(vm.id)?.claim ?? null;
     if (claim !== null) this.#report(vm.id, claim, { kind: "gone", cause: "destroyed", detail: "" });
     const left = this.state.vms.get(vm.id);
-    if (left?.state === "epilog") this.#worked((tx) => remove(tx, left));
+    if (left?.state === "epilog") this.#completeJobs((tx) => removeVm(tx, left));
   }
 
   /** As the loop does: recovery first, each batch planned on what those before it left. */
@@ -343,10 +345,10 @@ class World {
       ["recover", "recovering"],
       ["start", "pending"],
     ] as const) {
-      const waiting = new Waiting();
+      const waiting = new PendingQueue();
       waiting.reset(this.state);
       const due = waiting.due(this.state, waits, Infinity).map((vm) => vm.id);
-      for (let i = 0; i < due.length; i += BATCH_MAX) yield* this.#place(kind, due.slice(i, i + BATCH_MAX));
+      for (let i = 0; i < due.length; i += MAX_BATCH) yield* this.#place(kind, due.slice(i, i + MAX_BATCH));
     }
   }
 
@@ -356,7 +358,7 @@ class World {
     const { plan: made } = planWithReserve(state, request, "what-if");
     yield;
     const generationOf = (vmId: string): number => state.vms.get(vmId)?.generation ?? 0;
-    this.#say({
+    this.#apply({
       type: "vm.place",
       placements: made.placements.map((one) => ({ ...one, generation: generationOf(one.vmId) })),
       rejections: made.rejections.map((one) => ({ ...one, generation: generationOf(one.vmId) })),
@@ -365,21 +367,21 @@ class World {
   }
 
   /** @param reporter the node whose agent says it; left out, it is asked through a node that votes. */
-  #say(command: Command, reporter?: string): Omit<Done, "state"> {
+  #apply(command: Command, reporter?: string): Omit<SimulationResult, "state"> {
     const { state } = this;
-    const requestId = ownRequestId(state.index, `what-if-${++this.#requests}`);
+    const requestId = nodeRequestId(state.index, `what-if-${++this.#requests}`);
     const origin = reporter ?? this.#voterId;
-    const actor = reporter === undefined ? this.#asker.actor : `node:${reporter}`;
-    const envelope = { requestId, origin, atMs: this.#asker.atMs, actor, term: state.term, command };
+    const actor = reporter === undefined ? this.#requester.actor : `node:${reporter}`;
+    const envelope = { requestId, origin, atMs: this.#requester.atMs, actor, term: state.term, command };
     const { outcome, events } = apply(state, envelope, { index: state.index + 1, term: state.term });
     if (!outcome.ok) throw new RoostError(outcome.fault, outcome.hint);
     return { result: outcome.result, events };
   }
 
   /** @returns why the cluster refuses it, or null if it is done. */
-  #refusal(command: Command): string | null {
+  #tryApply(command: Command): string | null {
     try {
-      this.#say(command);
+      this.#apply(command);
       return null;
     } catch (thrown) {
       if (thrown instanceof RoostError) return thrown.message;
@@ -389,11 +391,11 @@ class World {
 
   /** By the agent that holds the claim. */
   #report(vmId: string, { nodeId, generation }: Claim, observed: VmObservation): void {
-    this.#say({ type: "vm.report", vmId, nodeId, generation, observed }, nodeId);
+    this.#apply({ type: "vm.report", vmId, nodeId, generation, observed }, nodeId);
   }
 
   /** What follows in the state when an agent has done its jobs: no agent works here. */
-  #worked(effect: (tx: Transaction) => void): void {
+  #completeJobs(effect: (tx: Transaction) => void): void {
     const { state } = this;
     const command = { type: "task.cancel", taskId: "" } as const;
     const envelope = { requestId: "", origin: "", atMs: 0, actor: "user:what-if", term: state.term, command };
@@ -404,7 +406,8 @@ class World {
 
   #node(statement: Statement, name: string): Node {
     const node = this.state.nodes.get(this.state.nodeIdByName.get(name) ?? name);
-    if (node === undefined || node.state === "removed") throw unknown(statement, "node", name, [...this.state.nodeIdByName.keys()]);
+    if (node === undefined || node.state === "removed")
+      throw unknownNameError(statement, "node", name, [...this.state.nodeIdByName.keys()]);
     return node;
   }
 
@@ -412,7 +415,7 @@ class World {
     const nodes = [...this.state.nodes.values()].filter((node) => node.state !== "removed");
     const found = nodes.filter((node) => node.zone === statement.name);
     if (found.length === 0)
-      throw unknown(
+      throw unknownNameError(
         statement,
         "zone",
         statement.name,
@@ -423,12 +426,12 @@ class World {
 
   #vm(statement: Statement, name: string): Vm {
     const vm = this.state.vms.get(this.state.vmIdByName.get(name) ?? name);
-    if (vm === undefined) throw unknown(statement, "vm", name, [...this.state.vmIdByName.keys()]);
+    if (vm === undefined) throw unknownNameError(statement, "vm", name, [...this.state.vmIdByName.keys()]);
     return vm;
   }
 }
 
-function unknown({ column, text }: Statement, what: string, name: string, names: readonly string[]): RoostError {
+function unknownNameError({ column, text }: Statement, what: string, name: string, names: readonly string[]): RoostError {
   const near = suggest(name, names);
   return invalid(
     `column ${column}`,
@@ -437,31 +440,31 @@ function unknown({ column, text }: Statement, what: string, name: string, names:
   );
 }
 
-function placesOf(state: State): Map<string, string | null> {
-  return new Map([...state.vms.values()].map((vm) => [vm.id, placeNow(vm)]));
+function vmLocations(state: State): Map<string, string | null> {
+  return new Map([...state.vms.values()].map((vm) => [vm.id, currentNodeId(vm)]));
 }
 
 /** A VM whose node is silent is nowhere that helps. */
-function placeNow(vm: Vm): string | null {
+function currentNodeId(vm: Vm): string | null {
   return vm.state === "unknown" ? null : (vm.claim?.nodeId ?? null);
 }
 
-function byNumber(state: State): Vm[] {
+function sortedVms(state: State): Vm[] {
   return [...state.vms.values()].sort((a, b) => a.number - b.number);
 }
 
-function movesBetween(before: ReadonlyMap<string, string | null>, state: State): Move[] {
-  const moves: Move[] = [];
-  for (const vm of byNumber(state)) {
-    const [from, to] = [before.get(vm.id) ?? null, placeNow(vm)];
+function diffLocations(before: ReadonlyMap<string, string | null>, state: State): WhatIfMigration[] {
+  const moves: WhatIfMigration[] = [];
+  for (const vm of sortedVms(state)) {
+    const [from, to] = [before.get(vm.id) ?? null, currentNodeId(vm)];
     if (from !== to) moves.push({ vmId: vm.id, vmName: vm.definition.name, from, to, memoryMib: vm.definition.memoryMib });
   }
   return moves;
 }
 
-function strandedIn(state: State, before: ReadonlyMap<string, string | null>): Stranded[] {
-  return byNumber(state)
-    .filter((vm) => vm.desired.power === "on" && !vm.desired.deleted && placeNow(vm) === null)
+function listStranded(state: State, before: ReadonlyMap<string, string | null>): StrandedVm[] {
+  return sortedVms(state)
+    .filter((vm) => vm.desired.power === "on" && !vm.desired.deleted && currentNodeId(vm) === null)
     .map((vm) => ({
       vmId: vm.id,
       vmName: vm.definition.name,
@@ -473,8 +476,8 @@ function strandedIn(state: State, before: ReadonlyMap<string, string | null>): S
     }));
 }
 
-function loadsOf(state: State): NodeLoad[] {
-  const settings = settingsOf(state);
+function nodeLoads(state: State): NodeLoad[] {
+  const settings = getSettings(state);
   return [...state.nodes.values()]
     .filter((node) => node.state !== "removed")
     .toSorted((a, b) => a.peerId - b.peerId)
@@ -486,14 +489,14 @@ function loadsOf(state: State): NodeLoad[] {
         state: node.state,
         vms,
         memoryMib,
-        memoryLimitMib: limitsOf(node, settings).memoryMib,
+        memoryLimitMib: getNodeLimits(node, settings).memoryMib,
         cpus,
       };
     });
 }
 
-function balanceOf(state: State): Balance {
-  const shares = loadsOf(state)
+function computeBalance(state: State): Balance {
+  const shares = nodeLoads(state)
     .filter((load) => load.state === "ready" && load.memoryLimitMib > 0)
     .map((load) => load.memoryMib / load.memoryLimitMib);
   if (shares.length === 0) return { mean: 0, spread: 0, max: 0 };

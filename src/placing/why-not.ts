@@ -4,25 +4,32 @@
  * changes of the kinds below, then the gentlest, then the least memory moved. Pure.
  */
 import { finishSteps, type Steps } from "../base/steps.ts";
-import { limitsOf, nodeUsage } from "../model/placement/capacity.ts";
-import { stateText, type Node, type NodeInfo } from "../model/node.ts";
-import { checkPlacement, localPool, poolsOf, settingsOf } from "../model/placement/placement.ts";
-import type { Refusal } from "../model/placement/placement.ts";
-import { agrees, describePolicy, isMust, membersOf, nodesOfOthers, policiesOf } from "../model/placement/policy.ts";
+import { getNodeLimits, nodeUsage } from "../model/placement/capacity.ts";
+import { formatNodeState, type Node, type NodeInfo } from "../model/node.ts";
+import { checkPlacement, findLocalPool, listRequiredPools, getSettings } from "../model/placement/placement.ts";
+import type { Rejection } from "../model/placement/placement.ts";
+import {
+  satisfiesPolicy,
+  describePolicy,
+  isHardPolicy,
+  listPolicyMembers,
+  otherMemberNodes,
+  listVmPolicies,
+} from "../model/placement/policy.ts";
 import { type Remedy, remedy } from "../model/remedy.ts";
-import { wayOut } from "../model/storage/disk-move.ts";
+import { localPoolHint } from "../model/storage/disk-move.ts";
 import type { Vm, VmDefinition } from "../model/vm.ts";
-import { refusalsOf } from "../scheduler/explain.ts";
-import { plan } from "../scheduler/plan.ts";
+import { collectRejections } from "../scheduler/explain.ts";
+import { planPlacements } from "../scheduler/plan.ts";
 import type { PlanRequest } from "../scheduler/types.ts";
-import { scratchOf } from "../state/history.ts";
+import { cloneSchedulerState } from "../state/history.ts";
 import type { RowChange, State } from "../state/state.ts";
 
 /** From gentle to harsh. Between sets of equally many changes, the gentler one is preferred. */
 const KINDS = ["state", "label", "request", "move", "policy", "network", "storage", "stop", "shrink", "definition", "setting"] as const;
 export type ChangeKind = (typeof KINDS)[number];
 
-export interface Change {
+export interface SuggestedChange {
   kind: ChangeKind;
   /** For people: `move db (2048 MiB, 2 vCPUs) from n1 to n3`. */
   text: string;
@@ -42,42 +49,42 @@ export interface WhyNot {
   /** False if no known change helps, for example if the architecture differs. */
   possible: boolean;
   /** All of these changes are needed together. */
-  changes: Change[];
-  /** Other sets of equally few changes, at most `ALTERNATIVES_MAX`. */
-  alternatives: Change[][];
+  changes: SuggestedChange[];
+  /** Other sets of equally few changes, at most `MAX_ALTERNATIVES`. */
+  alternatives: SuggestedChange[][];
   /** False if the search ended before it had tried every set of equally few changes. */
   exact: boolean;
 }
 
-const CHANGES_MAX = 4;
-const ALTERNATIVES_MAX = 3;
+const MAX_CHANGES = 4;
+const MAX_ALTERNATIVES = 3;
 /** Most sets of changes that are tried for one node. */
-const TRIES_MAX = 3_000;
+const MAX_TRIES = 3_000;
 /** Most VMs of a node that are considered for moving away. The smallest ones that make enough room come first. */
-const MOVABLE_MAX = 24;
+const MAX_MIGRATABLE = 24;
 /** So many nodes are searched, divided by the size of the cluster: all of 50, 3 of 1,000. One search takes the longer the more nodes there are. */
-const SEARCHED_MAX = 2_500;
+const SEARCH_BUDGET = 2_500;
 
 /**
  * The smallest change for each node, or for one node, that would make the VM fit there. The easiest node comes first. In a large cluster only the nodes
  * that are nearest to taking the VM are searched; the others are neither `possible` nor `exact`.
  */
-export function whyNot(present: State, vmId: string, nodeId: string | null): WhyNot[] {
+export function explainWhyNot(present: State, vmId: string, nodeId: string | null): WhyNot[] {
   return finishSteps(whyNotInSteps(present, vmId, nodeId));
 }
 
-/** The same as `whyNot`. Only the first step reads `present`, so it may change during the pauses. */
+/** The same as `explainWhyNot`. Only the first step reads `present`, so it may change during the pauses. */
 export function* whyNotInSteps(present: State, vmId: string, nodeId: string | null): Steps<WhyNot[]> {
-  const scratch = scratchOf(present);
+  const scratch = cloneSchedulerState(present);
   yield;
   if (!scratch.vms.has(vmId)) return [];
   const nodes = [...scratch.nodes.values()].filter((node) => node.state !== "removed" && (nodeId === null || node.id === nodeId));
-  const { searched, others } = nearest(scratch, scratch.vms.get(vmId)!, nodes);
+  const { searched, others } = selectNodes(scratch, scratch.vms.get(vmId)!, nodes);
   const open = { fits: false, possible: false, changes: [], alternatives: [], exact: false };
   const answers: WhyNot[] = [];
   for (const node of searched) {
     yield;
-    answers.push(new Search(scratch, vmId, node.id).answer());
+    answers.push(new Search(scratch, vmId, node.id).run());
   }
   return answers
     .sort(
@@ -91,28 +98,28 @@ export function* whyNotInSteps(present: State, vmId: string, nodeId: string | nu
 }
 
 /** A node that takes the VM as it is needs no search, and does not count. */
-function nearest(state: State, vm: Vm, nodes: readonly Node[]): { searched: Node[]; others: Node[] } {
-  const settings = settingsOf(state);
+function selectNodes(state: State, vm: Vm, nodes: readonly Node[]): { searched: Node[]; others: Node[] } {
+  const settings = getSettings(state);
   const sorted = nodes
     .map((node) => ({
       node,
-      causes: vm.claim?.nodeId === node.id ? 0 : causesOf(refusalsOn(state, vm, node)),
-      freeMib: limitsOf(node, settings).memoryMib - nodeUsage(state.usage, node.id).memoryMib,
+      causes: vm.claim?.nodeId === node.id ? 0 : countCauses(listRejections(state, vm, node)),
+      freeMib: getNodeLimits(node, settings).memoryMib - nodeUsage(state.usage, node.id).memoryMib,
     }))
     .sort((a, b) => a.causes - b.causes || b.freeMib - a.freeMib);
-  const end = sorted.filter(({ causes }) => causes === 0).length + Math.ceil(SEARCHED_MAX / nodes.length);
+  const end = sorted.filter(({ causes }) => causes === 0).length + Math.ceil(SEARCH_BUDGET / nodes.length);
   const all = sorted.map(({ node }) => node);
   return { searched: all.slice(0, end), others: all.slice(end) };
 }
 
 /** The request to the scheduler for this VM alone. A VM that runs would have to migrate. */
-function requestFor(vm: Vm): PlanRequest {
+function singleVmRequest(vm: Vm): PlanRequest {
   return { vms: [vm.id], mode: "one-by-one", kind: vm.claim === null ? "start" : "migrate", scoring: null, manual: true };
 }
 
 /** The refusals of all filters for this VM on this node, in the present state. */
-function refusalsOn(state: State, vm: Vm, node: Node): Refusal[] {
-  return refusalsOf({ view: state, settings: settingsOf(state), usage: state.usage, request: requestFor(vm) }, vm, node);
+function listRejections(state: State, vm: Vm, node: Node): Rejection[] {
+  return collectRejections({ view: state, settings: getSettings(state), usage: state.usage, request: singleVmRequest(vm) }, vm, node);
 }
 
 /** The search for one VM and one node. It edits the state while it tries changes, and restores it afterwards. */
@@ -120,7 +127,7 @@ class Search {
   readonly #state: State;
   readonly #vmId: string;
   readonly #nodeId: string;
-  #found: Change[][] = [];
+  #found: SuggestedChange[][] = [];
   #tries = 0;
 
   constructor(state: State, vmId: string, nodeId: string) {
@@ -137,57 +144,62 @@ class Search {
     return this.#state.nodes.get(this.#nodeId)!;
   }
 
-  answer(): WhyNot {
+  run(): WhyNot {
     const { id: nodeId, name: nodeName } = this.#node;
     const about = { nodeId, nodeName, changes: [], alternatives: [], exact: true };
-    if (this.#vm.claim?.nodeId === nodeId || refusalsOn(this.#state, this.#vm, this.#node).length === 0)
+    if (this.#vm.claim?.nodeId === nodeId || listRejections(this.#state, this.#vm, this.#node).length === 0)
       return { ...about, fits: true, possible: true };
     // Allow one more change at a time, so that the first set found is the smallest.
-    for (let changes = 1; changes <= CHANGES_MAX && this.#found.length === 0; changes++) this.#deepen(changes, []);
-    const needed = this.#found.map((set) => this.#withoutIdle(set));
-    const [changes, ...alternatives] = needed.sort((a, b) => a.length - b.length || cost(a) - cost(b) || (textOf(a) < textOf(b) ? -1 : 1));
-    const exact = this.#tries < TRIES_MAX;
+    for (let changes = 1; changes <= MAX_CHANGES && this.#found.length === 0; changes++) this.#deepen(changes, []);
+    const needed = this.#found.map((set) => this.#pruneRedundant(set));
+    const [changes, ...alternatives] = needed.sort(
+      (a, b) => a.length - b.length || cost(a) - cost(b) || (changesKey(a) < changesKey(b) ? -1 : 1),
+    );
+    const exact = this.#tries < MAX_TRIES;
     if (changes === undefined) return { ...about, fits: false, possible: false, exact };
-    return { ...about, fits: false, possible: true, changes, alternatives: distinct(changes, alternatives), exact };
+    return { ...about, fits: false, possible: true, changes, alternatives: dedupeByKind(changes, alternatives), exact };
   }
 
   /** Removes changes that are not needed: a later change may also have solved what an earlier one was made for. */
-  #withoutIdle(set: Change[]): Change[] {
+  #pruneRedundant(set: SuggestedChange[]): SuggestedChange[] {
     for (const change of set) {
       const rest = set.filter((other) => other !== change);
-      if (this.#helps(rest)) return this.#withoutIdle(rest);
+      if (this.#isSolution(rest)) return this.#pruneRedundant(rest);
     }
     return set;
   }
 
-  #helps([first, ...rest]: Change[]): boolean {
-    if (first === undefined) return refusalsOn(this.#state, this.#vm, this.#node).length === 0 && this.#proven();
-    return this.#with(first.edit(this.#state), () => this.#helps(rest));
+  #isSolution([first, ...rest]: SuggestedChange[]): boolean {
+    if (first === undefined) return listRejections(this.#state, this.#vm, this.#node).length === 0 && this.#isConfirmed();
+    return this.#withEdit(first.edit(this.#state), () => this.#isSolution(rest));
   }
 
   /** Every set that helps contains a change against the first refusal, so only such changes are tried. */
-  #deepen(left: number, chosen: Change[]): void {
-    const refusals = refusalsOn(this.#state, this.#vm, this.#node);
+  #deepen(left: number, chosen: SuggestedChange[]): void {
+    const refusals = listRejections(this.#state, this.#vm, this.#node);
     const [first] = refusals;
     if (first === undefined) {
-      if (this.#proven()) this.#found.push(chosen);
+      if (this.#isConfirmed()) this.#found.push(chosen);
       return;
     }
-    if (causesOf(refusals) > left) return;
-    for (const change of candidates(this.#state, this.#vm, this.#node, first, left > 1)) {
-      if (++this.#tries >= TRIES_MAX) return;
-      this.#with(change.edit(this.#state), () => this.#deepen(left - 1, [...chosen, change]));
+    if (countCauses(refusals) > left) return;
+    for (const change of candidateChanges(this.#state, this.#vm, this.#node, first, left > 1)) {
+      if (++this.#tries >= MAX_TRIES) return;
+      this.#withEdit(change.edit(this.#state), () => this.#deepen(left - 1, [...chosen, change]));
     }
   }
 
   /** Confirms with the production planner that the VM would be placed on this node. */
-  #proven(): boolean {
+  #isConfirmed(): boolean {
     const vm = this.#vm;
     const asked: RowChange = { table: "vms", key: vm.id, row: { ...vm, desired: { ...vm.desired, nodeId: this.#nodeId } } };
-    return this.#with(asked, () => plan(this.#state, requestFor(vm), "why-not", this.#state.usage).placements[0]?.nodeId === this.#nodeId);
+    return this.#withEdit(
+      asked,
+      () => planPlacements(this.#state, singleVmRequest(vm), "why-not", this.#state.usage).placements[0]?.nodeId === this.#nodeId,
+    );
   }
 
-  #with<T>(edit: RowChange, run: () => T): T {
+  #withEdit<T>(edit: RowChange, run: () => T): T {
     const before = { ...edit, row: rowBefore(this.#state, edit) } as RowChange;
     this.#state.write(edit);
     const result = run();
@@ -201,45 +213,50 @@ function rowBefore(state: State, { table, key }: RowChange): unknown {
 }
 
 /** The fewest changes that these refusals can need. One change can make room for both memory and vCPUs. */
-function causesOf(refusals: readonly Refusal[]): number {
+function countCauses(refusals: readonly Rejection[]): number {
   const room = refusals.filter(({ code }) => code === "memory" || code === "cpus").length;
   return refusals.length - Math.max(0, room - 1);
 }
 
-function cost(changes: readonly Change[]): number {
+function cost(changes: readonly SuggestedChange[]): number {
   return changes.reduce((sum, { kind, memoryMib }) => sum + (KINDS.indexOf(kind) + 1) * 2 ** 30 + memoryMib, 0);
 }
 
-function textOf(changes: readonly Change[]): string {
+function changesKey(changes: readonly SuggestedChange[]): string {
   return changes.map(({ text }) => text).join("; ");
 }
 
 /** Keeps one set for each combination of kinds: ten VMs that could move are one idea. */
-function distinct(best: readonly Change[], others: readonly Change[][]): Change[][] {
-  const ideaOf = (changes: readonly Change[]): string =>
+function dedupeByKind(best: readonly SuggestedChange[], others: readonly SuggestedChange[][]): SuggestedChange[][] {
+  const ideaOf = (changes: readonly SuggestedChange[]): string =>
     changes
       .map(({ kind }) => kind)
       .toSorted()
       .join();
   const seen = new Set([ideaOf(best)]);
-  return others.filter((one) => one.length === best.length && !seen.has(ideaOf(one)) && seen.add(ideaOf(one))).slice(0, ALTERNATIVES_MAX);
+  return others.filter((one) => one.length === best.length && !seen.has(ideaOf(one)) && seen.add(ideaOf(one))).slice(0, MAX_ALTERNATIVES);
 }
 
 /** Changes that could solve a refusal. `partial`: also changes that make only some of the room that is needed. */
-function candidates(state: State, vm: Vm, node: Node, refusal: Refusal, partial: boolean): Change[] {
+function candidateChanges(state: State, vm: Vm, node: Node, refusal: Rejection, partial: boolean): SuggestedChange[] {
   const why = refusal.detail.slice(node.name.length + 2);
-  const vmAs = (text: string, kind: ChangeKind, make: (row: Vm) => Vm): Change => ({ kind, text, edit: vmEdit(vm.id, make), memoryMib: 0 });
-  const nodeAs = (text: string, kind: ChangeKind, make: (row: Node) => Node): Change => ({
+  const vmAs = (text: string, kind: ChangeKind, make: (row: Vm) => Vm): SuggestedChange => ({
+    kind,
+    text,
+    edit: vmEdit(vm.id, make),
+    memoryMib: 0,
+  });
+  const nodeAs = (text: string, kind: ChangeKind, make: (row: Node) => Node): SuggestedChange => ({
     kind,
     text,
     edit: nodeEdit(node.id, make),
     memoryMib: 0,
   });
-  const defined = (text: string, make: Partial<VmDefinition>): Change =>
+  const defined = (text: string, make: Partial<VmDefinition>): SuggestedChange =>
     vmAs(text, "definition", (row) => ({ ...row, definition: { ...row.definition, ...make } }));
   switch (refusal.code) {
     case "node-not-ready":
-      return [{ ...nodeAs("", "state", (row) => ({ ...row, state: "ready" })), ...makingReady(node) }];
+      return [{ ...nodeAs("", "state", (row) => ({ ...row, state: "ready" })), ...readinessChange(node) }];
     case "requested-node":
       return [
         {
@@ -262,7 +279,7 @@ function candidates(state: State, vm: Vm, node: Node, refusal: Refusal, partial:
       return [nodeAs(text, "network", (row) => withInfo(row, (info) => ({ ...info, bridges: [...info.bridges, ...bridges] })))];
     }
     case "pool": {
-      const ids = poolsOf(vm.definition).map((name) => state.poolIdByName.get(name));
+      const ids = listRequiredPools(vm.definition).map((name) => state.poolIdByName.get(name));
       if (ids.includes(undefined)) return [];
       const reached = ids.map((poolId) => ({ poolId: poolId ?? "", available: true, problem: "", totalBytes: 0, freeBytes: 0 }));
       const others = (info: NodeInfo): NodeInfo["pools"] => info.pools.filter(({ poolId }) => !ids.includes(poolId));
@@ -278,12 +295,12 @@ function candidates(state: State, vm: Vm, node: Node, refusal: Refusal, partial:
       return [nodeAs(text, "storage", (row) => withInfo(row, emptied))];
     }
     case "home-node": {
-      const text = `free it from the local pool ${localPool(state, vm.definition) ?? ""}; ${wayOut(state, vm.definition, vm.claim !== null)}`;
+      const text = `free it from the local pool ${findLocalPool(state, vm.definition) ?? ""}; ${localPoolHint(state, vm.definition, vm.claim !== null)}`;
       return [vmAs(text, "storage", (row) => ({ ...row, homeNodeId: node.id }))];
     }
     case "requirements":
       return [
-        ...labelsWanted(vm, node).map(([name, value]) => ({
+        ...requiredLabels(vm, node).map(([name, value]) => ({
           ...nodeAs(`label ${node.name} ${name}=${value}`, "label", (row) => ({ ...row, labels: { ...row.labels, [name]: value } })),
           remedy: remedy("node set", [node.name], { label: `${name}=${value}` }),
         })),
@@ -294,20 +311,20 @@ function candidates(state: State, vm: Vm, node: Node, refusal: Refusal, partial:
     case "pinning":
       return [
         defined(`do without pinned CPUs: ${why}`, { cpuPinning: null }),
-        ...moves(state, vm, node, { memoryMib: 0, cpus: 1 }, partial),
+        ...migrationChanges(state, vm, node, { memoryMib: 0, cpus: 1 }, partial),
       ];
     case "policy":
     case "vm-policy":
       return policyChanges(state, vm, node);
     case "memory":
     case "cpus":
-      return roomChanges(state, vm, node, refusal, partial);
+      return capacityChanges(state, vm, node, refusal, partial);
     default:
       return [];
   }
 }
 
-function makingReady(node: Node): Pick<Change, "text" | "remedy"> {
+function readinessChange(node: Node): Pick<SuggestedChange, "text" | "remedy"> {
   switch (node.state) {
     case "disabled":
       return { text: `enable ${node.name} (roost node enable ${node.name})`, remedy: remedy("node enable", [node.name]) };
@@ -318,15 +335,15 @@ function makingReady(node: Node): Pick<Change, "text" | "remedy"> {
         remedy: remedy("node undrain", [node.name]),
       };
     default:
-      return { text: `bring ${node.name} back: it is ${stateText(node)}${node.stateWhy === "" ? "" : ` (${node.stateWhy})`}` };
+      return { text: `bring ${node.name} back: it is ${formatNodeState(node)}${node.stateWhy === "" ? "" : ` (${node.stateWhy})`}` };
   }
 }
 
-function vmEdit(id: string, make: (row: Vm) => Vm): Change["edit"] {
+function vmEdit(id: string, make: (row: Vm) => Vm): SuggestedChange["edit"] {
   return (state) => ({ table: "vms", key: id, row: make(state.vms.get(id)!) });
 }
 
-function nodeEdit(id: string, make: (row: Node) => Node): Change["edit"] {
+function nodeEdit(id: string, make: (row: Node) => Node): SuggestedChange["edit"] {
   return (state) => ({ table: "nodes", key: id, row: make(state.nodes.get(id)!) });
 }
 
@@ -335,7 +352,7 @@ function withInfo(node: Node, make: (info: NodeInfo) => NodeInfo): Node {
 }
 
 /** Labels that the VM's requirements compare for equality. Whether setting one helps is found out by trying. */
-function labelsWanted(vm: Vm, node: Node): [string, string][] {
+function requiredLabels(vm: Vm, node: Node): [string, string][] {
   const found: [string, string][] = [];
   for (const [, name, value] of (vm.definition.requirements ?? "").matchAll(/label\.([\w.-]+)\s*==?\s*["']([^"']*)["']/g)) {
     if (name !== undefined && value !== undefined && node.labels[name] !== value) found.push([name, value]);
@@ -343,10 +360,10 @@ function labelsWanted(vm: Vm, node: Node): [string, string][] {
   return found;
 }
 
-function policyChanges(state: State, vm: Vm, node: Node): Change[] {
-  const found: Change[] = [];
-  for (const policy of policiesOf(state, vm.id)) {
-    if (!isMust(policy) || agrees(state, policy, node, nodesOfOthers(state, policy, vm))) continue;
+function policyChanges(state: State, vm: Vm, node: Node): SuggestedChange[] {
+  const found: SuggestedChange[] = [];
+  for (const policy of listVmPolicies(state, vm.id)) {
+    if (!isHardPolicy(policy) || satisfiesPolicy(state, policy, node, otherMemberNodes(state, policy, vm))) continue;
     found.push({
       kind: "policy",
       text: `disable ${describePolicy(state, policy)}`,
@@ -355,22 +372,22 @@ function policyChanges(state: State, vm: Vm, node: Node): Change[] {
       memoryMib: 0,
     });
     if (policy.target.kind !== "vms" || policy.target.rule !== "different-nodes") continue;
-    for (const id of membersOf(state, policy)) {
+    for (const id of listPolicyMembers(state, policy)) {
       const other = state.vms.get(id);
-      const away = other === undefined || other.id === vm.id || other.claim?.nodeId !== node.id ? null : moveAway(state, other, node);
+      const away = other === undefined || other.id === vm.id || other.claim?.nodeId !== node.id ? null : migrateAway(state, other, node);
       if (away !== null) found.push(away);
     }
   }
   return found;
 }
 
-function roomChanges(state: State, vm: Vm, node: Node, refusal: Refusal, partial: boolean): Change[] {
-  const limits = limitsOf(node, settingsOf(state));
+function capacityChanges(state: State, vm: Vm, node: Node, refusal: Rejection, partial: boolean): SuggestedChange[] {
+  const limits = getNodeLimits(node, getSettings(state));
   const used = nodeUsage(state.usage, node.id);
   const [freeMib, freeCpus] = [limits.memoryMib - used.memoryMib, limits.cpus - used.cpus];
   const { definition } = vm;
   const short = { memoryMib: Math.max(0, definition.memoryMib - freeMib), cpus: Math.max(0, definition.cpus - freeCpus) };
-  const found = moves(state, vm, node, short, partial);
+  const found = migrationChanges(state, vm, node, short, partial);
   if (refusal.code === "memory" && freeMib >= 1)
     found.push({
       kind: "shrink",
@@ -402,7 +419,13 @@ function roomChanges(state: State, vm: Vm, node: Node, refusal: Refusal, partial
 }
 
 /** VMs that could leave the node. They move to another node if one takes them, or they are stopped. */
-function moves(state: State, vm: Vm, node: Node, short: { memoryMib: number; cpus: number }, partial: boolean): Change[] {
+function migrationChanges(
+  state: State,
+  vm: Vm,
+  node: Node,
+  short: { memoryMib: number; cpus: number },
+  partial: boolean,
+): SuggestedChange[] {
   const here = [...(state.claimsByNode.get(node.id) ?? [])]
     .map((id) => state.vms.get(id))
     .filter((other): other is Vm => other !== undefined && other.id !== vm.id);
@@ -411,9 +434,9 @@ function moves(state: State, vm: Vm, node: Node, short: { memoryMib: number; cpu
   const sufficing = here.filter(enough).sort(bySize);
   // Of the VMs that do not make enough room alone, take the large ones first: less remains for the next change.
   const others = partial ? here.filter((other) => !enough(other)).sort((a, b) => bySize(b, a)) : [];
-  const found: Change[] = [];
-  for (const other of [...sufficing, ...others].slice(0, MOVABLE_MAX)) {
-    const away = moveAway(state, other, node);
+  const found: SuggestedChange[] = [];
+  for (const other of [...sufficing, ...others].slice(0, MAX_MIGRATABLE)) {
+    const away = migrateAway(state, other, node);
     if (away !== null) found.push(away);
     const { name, memoryMib, cpus } = other.definition;
     found.push({
@@ -428,9 +451,9 @@ function moves(state: State, vm: Vm, node: Node, short: { memoryMib: number; cpu
 }
 
 /** Moves the VM to the node with the most room that takes it; null if none does. */
-function moveAway(state: State, other: Vm, from: Node): Change | null {
-  const settings = settingsOf(state);
-  const roomOf = (node: Node): number => limitsOf(node, settings).memoryMib - nodeUsage(state.usage, node.id).memoryMib;
+function migrateAway(state: State, other: Vm, from: Node): SuggestedChange | null {
+  const settings = getSettings(state);
+  const roomOf = (node: Node): number => getNodeLimits(node, settings).memoryMib - nodeUsage(state.usage, node.id).memoryMib;
   const { name, memoryMib, cpus } = other.definition;
   let best: Node | null = null;
   for (const node of state.nodes.values()) {

@@ -60,13 +60,13 @@ export class ByteReader {
     this.what = what;
   }
 
-  get left(): number {
+  get remaining(): number {
     return this.buffer.length - this.at;
   }
 
   byte(): number {
     const byte = this.buffer[this.at];
-    if (byte === undefined) throw this.damaged("it ends too early");
+    if (byte === undefined) throw this.corruptionError("it ends too early");
     this.at++;
     return byte;
   }
@@ -85,13 +85,13 @@ export class ByteReader {
       }
       scale *= 128;
     }
-    throw this.damaged("a number is malformed");
+    throw this.corruptionError("a number is malformed");
   }
 
   /** A count of things that take at least one byte each. */
   count(): number {
     const count = this.varint();
-    if (count > this.left) throw this.damaged("a count is larger than the data");
+    if (count > this.remaining) throw this.corruptionError("a count is larger than the data");
     return count;
   }
 
@@ -104,10 +104,10 @@ export class ByteReader {
   }
 
   end(): void {
-    if (this.left !== 0) throw this.damaged("it has bytes left over");
+    if (this.remaining !== 0) throw this.corruptionError("it has bytes left over");
   }
 
-  damaged(detail: string): RoostError {
+  corruptionError(detail: string): RoostError {
     return new RoostError({ kind: "damaged", what: `${this.what} (${detail})` });
   }
 }

@@ -5,7 +5,7 @@
  */
 import { AssertionError } from "../base/assert.ts";
 import { ByteReader, ByteWriter } from "./bytes.ts";
-import { isThread, message } from "./core/message.ts";
+import { isLocalThread, newMessage } from "./core/message.ts";
 import type { Checkpoint, ConfState, Entry, EntryKind, Message, MessageType } from "./core/types.ts";
 
 /** The index is the number on the wire. Only append to this list. The gaps are types that never leave a peer. */
@@ -56,7 +56,7 @@ const MAX_VARINT = 8;
  */
 export function encodeMessage(m: Message, reserve = 0): Uint8Array {
   const type = TYPE_NUMBERS.get(m.type);
-  if (type === undefined || m.responses.length > 0 || isThread(m.to) || isThread(m.from)) {
+  if (type === undefined || m.responses.length > 0 || isLocalThread(m.to) || isLocalThread(m.from)) {
     throw new AssertionError(`${m.type} stays within its peer`);
   }
   let fields = 0;
@@ -70,7 +70,7 @@ export function encodeMessage(m: Message, reserve = 0): Uint8Array {
   if (m.entries.length > 0) fields |= ENTRIES;
   if (m.checkpoint !== null) fields |= CHECKPOINT;
 
-  const out = new ByteWriter(1 + 9 * MAX_VARINT + entriesBound(m.entries) + checkpointBound(m.checkpoint), reserve);
+  const out = new ByteWriter(1 + 9 * MAX_VARINT + maxEntriesSize(m.entries) + maxCheckpointSize(m.checkpoint), reserve);
   out.byte(type);
   out.varint(fields);
   out.varint(m.to);
@@ -93,34 +93,34 @@ export function encodeMessage(m: Message, reserve = 0): Uint8Array {
 export function decodeMessage(bytes: Uint8Array): Message {
   const input = new ByteReader(bytes, "a Raft message");
   const type = TYPES[input.byte()] ?? null;
-  if (type === null) throw input.damaged("its type is unknown");
+  if (type === null) throw input.corruptionError("its type is unknown");
   const fields = input.varint();
-  if (fields > ALL_FIELDS) throw input.damaged("it has unknown fields");
-  const m = message(type, input.varint(), input.varint());
-  if ((fields & TERM) !== 0) m.term = nonZero(input);
-  if ((fields & LOG_TERM) !== 0) m.logTerm = nonZero(input);
-  if ((fields & INDEX) !== 0) m.index = nonZero(input);
-  if ((fields & COMMIT) !== 0) m.commit = nonZero(input);
+  if (fields > ALL_FIELDS) throw input.corruptionError("it has unknown fields");
+  const m = newMessage(type, input.varint(), input.varint());
+  if ((fields & TERM) !== 0) m.term = readNonZero(input);
+  if ((fields & LOG_TERM) !== 0) m.logTerm = readNonZero(input);
+  if ((fields & INDEX) !== 0) m.index = readNonZero(input);
+  if ((fields & COMMIT) !== 0) m.commit = readNonZero(input);
   m.reject = (fields & REJECT) !== 0;
-  if ((fields & REJECT_HINT) !== 0) m.rejectHint = nonZero(input);
-  if ((fields & CONTEXT) !== 0) m.context = nonZero(input);
+  if ((fields & REJECT_HINT) !== 0) m.rejectHint = readNonZero(input);
+  if ((fields & CONTEXT) !== 0) m.context = readNonZero(input);
   if ((fields & ENTRIES) !== 0) {
     m.entries = readEntries(input, m.logTerm, m.index);
-    if (m.entries.length === 0) throw input.damaged("it says it has entries");
+    if (m.entries.length === 0) throw input.corruptionError("it says it has entries");
   }
   if ((fields & CHECKPOINT) !== 0) m.checkpoint = readCheckpoint(input);
   input.end();
   return m;
 }
 
-function nonZero(input: ByteReader): number {
+function readNonZero(input: ByteReader): number {
   const value = input.varint();
-  if (value === 0) throw input.damaged("a field that is there is 0");
+  if (value === 0) throw input.corruptionError("a field that is there is 0");
   return value;
 }
 
 /** Upper bound of the bytes that writeEntries writes. */
-export function entriesBound(entries: readonly Entry[]): number {
+export function maxEntriesSize(entries: readonly Entry[]): number {
   let size = MAX_VARINT;
   for (const entry of entries) size += 1 + 3 * MAX_VARINT + entry.data.length;
   return size;
@@ -155,17 +155,17 @@ export function readEntries(input: ByteReader, term: number, index: number): Ent
   for (let i = 0; i < count; i++) {
     const head = input.byte();
     const kind = KINDS[head & 7];
-    if (kind === undefined || head >= 32) throw input.damaged("an entry is of unknown kind");
+    if (kind === undefined || head >= 32) throw input.corruptionError("an entry is of unknown kind");
     if ((head & SAME_TERM) === 0) lastTerm = input.varint();
     lastIndex = (head & NEXT_INDEX) === 0 ? input.varint() : lastIndex + 1;
-    if (lastIndex > Number.MAX_SAFE_INTEGER) throw input.damaged("an index is too large");
+    if (lastIndex > Number.MAX_SAFE_INTEGER) throw input.corruptionError("an index is too large");
     entries.push({ term: lastTerm, index: lastIndex, kind, data: input.bytes() });
   }
   return entries;
 }
 
 /** Upper bound of the bytes that writeConfState writes. */
-export function confStateBound({ voters, outgoing, learners, learnersNext }: ConfState): number {
+export function maxConfStateSize({ voters, outgoing, learners, learnersNext }: ConfState): number {
   return 1 + MAX_VARINT * (4 + voters.length + outgoing.length + learners.length + learnersNext.length);
 }
 
@@ -178,18 +178,18 @@ export function writeConfState(out: ByteWriter, state: ConfState): void {
 }
 
 export function readConfState(input: ByteReader): ConfState {
-  const ids = (): number[] => Array.from({ length: input.count() }, () => nonZero(input));
+  const ids = (): number[] => Array.from({ length: input.count() }, () => readNonZero(input));
   const voters = ids();
   const outgoing = ids();
   const learners = ids();
   const learnersNext = ids();
   const autoLeave = input.byte();
-  if (autoLeave > 1) throw input.damaged("a membership is malformed");
+  if (autoLeave > 1) throw input.corruptionError("a membership is malformed");
   return { voters, outgoing, learners, learnersNext, autoLeave: autoLeave === 1 };
 }
 
-function checkpointBound(checkpoint: Checkpoint | null): number {
-  return checkpoint === null ? 0 : 3 * MAX_VARINT + confStateBound(checkpoint.confState) + checkpoint.data.length;
+function maxCheckpointSize(checkpoint: Checkpoint | null): number {
+  return checkpoint === null ? 0 : 3 * MAX_VARINT + maxConfStateSize(checkpoint.confState) + checkpoint.data.length;
 }
 
 function writeCheckpoint(out: ByteWriter, { index, term, confState, data }: Checkpoint): void {

@@ -2,18 +2,18 @@
  * The nodes as columns of numbers, sorted by id. Decisions read them, and placements change them. The arena is made once for each plan, or kept and
  * updated from plan to plan (kept.ts). So a decision touches no object.
  */
-import { claimsOf } from "../model/claims.ts";
-import { limitsOf, nodeUsage, placeOf, usageOf } from "../model/placement/capacity.ts";
+import { listClaims } from "../model/claims.ts";
+import { getNodeLimits, nodeUsage, placedNodeId, computeUsage } from "../model/placement/capacity.ts";
 import type { Reservation, Usage } from "../model/placement/capacity.ts";
-import type { Pinned } from "../model/placement/pinning.ts";
+import type { PinnedCpus } from "../model/placement/pinning.ts";
 import { sizeKey } from "./waste.ts";
 import type { SizeCount } from "./waste.ts";
 import { hash32 } from "../model/hash.ts";
 import type { Node } from "../model/node.ts";
-import { settingsOf } from "../model/placement/placement.ts";
+import { getSettings } from "../model/placement/placement.ts";
 import type { Settings } from "../model/settings.ts";
 import type { View } from "../model/view.ts";
-import { sizeOf, type Vm } from "../model/vm.ts";
+import { getVmSize, type Vm } from "../model/vm.ts";
 
 /** Columns of `cells`. Hard limits by SCH-1, MiB and vCPUs; Infinity if there is none. */
 export const LIMIT_MEMORY = 0;
@@ -41,7 +41,7 @@ export interface Arena {
   /** VM → node, for the VMs with policies between VMs that the plan has moved so far. */
   readonly where: Map<string, string | null>;
   /** VM → CPUs that the plan has given to it alone so far. */
-  readonly pinned: Map<string, PinnedHere>;
+  readonly pinned: Map<string, NodePinning>;
   /** vCPUs that may share one logical CPU; 0 for no limit. */
   cpuRatio: number;
   readonly journal: Journal;
@@ -50,7 +50,7 @@ export interface Arena {
   sizes: () => ReadonlyMap<string, SizeCount>;
 }
 
-export interface PinnedHere extends Pinned {
+export interface NodePinning extends PinnedCpus {
   /** Index of the node. */
   readonly node: number;
 }
@@ -74,12 +74,12 @@ export interface Journal {
 }
 
 /** Makes the arena of a view. O(nodes), and O(VMs) if `usage` is absent. */
-export function arenaOf(
+export function buildArena(
   view: View,
   options: { usage?: Usage | undefined; inFlight?: ReadonlyMap<string, Reservation> | undefined } = {},
 ): Arena {
-  const settings: Settings = settingsOf(view);
-  const usage = options.usage ?? usageOf(view);
+  const settings: Settings = getSettings(view);
+  const usage = options.usage ?? computeUsage(view);
   const nodes = [...view.nodes.values()]
     .filter((node) => node.state !== "removed")
     .sort((a, b) => (a.id < b.id ? -1 : a.id > b.id ? 1 : 0));
@@ -93,19 +93,19 @@ export function arenaOf(
     where: new Map(),
     pinned: new Map(),
     cpuRatio: settings["scheduler.cpuRatio"],
-    sizes: () => sizesOf(view),
+    sizes: () => countSizes(view),
     undo: { values: new Float64Array(6 * 64), count: 0, marks: 0 },
     journal: { ring: new Int32Array(2 ** Math.ceil(Math.log2(Math.max(n, 64)))), count: 0, epoch: 0 },
   };
   for (const [i, node] of nodes.entries()) {
-    measure(arena.cells, i * WIDTH, node, settings, usage, options.inFlight);
+    fillNodeCells(arena.cells, i * WIDTH, node, settings, usage, options.inFlight);
     arena.hash[i] = hash32(node.id);
   }
   return arena;
 }
 
 /** Computes the columns of one node. */
-function measure(
+function fillNodeCells(
   cells: Float64Array,
   at: number,
   node: Node,
@@ -116,7 +116,7 @@ function measure(
   const sums = nodeUsage(usage, node.id);
   const flying = inFlight?.get(node.id);
   const flyingCpus = flying?.pinned?.reduce((sum, { cpus }) => sum + cpus.length, 0) ?? 0;
-  const limits = limitsOf(node, settings, sums.exclusiveCpus + flyingCpus);
+  const limits = getNodeLimits(node, settings, sums.exclusiveCpus + flyingCpus);
   cells[at + LIMIT_MEMORY] = limits.memoryMib;
   cells[at + LIMIT_CPUS] = limits.cpus;
   cells[at + USED_MEMORY] = sums.memoryMib + (flying?.memoryMib ?? 0);
@@ -131,8 +131,8 @@ function measure(
  * Updates an arena to a later view. Columns that did not change stay, and with them the trees over them. Returns false if the nodes are no longer
  * the same, so that a new arena is needed. O(nodes), a fraction of making a new one.
  */
-export function follow(arena: Arena, view: View, usage: Usage, inFlight: ReadonlyMap<string, Reservation> | undefined): boolean {
-  const settings = settingsOf(view);
+export function updateArena(arena: Arena, view: View, usage: Usage, inFlight: ReadonlyMap<string, Reservation> | undefined): boolean {
+  const settings = getSettings(view);
   let left = view.nodes.size;
   const now = new Float64Array(WIDTH);
   for (let i = 0; i < arena.nodes.length; i++) {
@@ -140,28 +140,28 @@ export function follow(arena: Arena, view: View, usage: Usage, inFlight: Readonl
     if (node === undefined || node.state === "removed") return false;
     left--;
     arena.nodes[i] = node;
-    measure(now, 0, node, settings, usage, inFlight);
+    fillNodeCells(now, 0, node, settings, usage, inFlight);
     const at = i * WIDTH;
     let same = true;
     for (let k = 0; k < WIDTH; k++) same &&= arena.cells[at + k] === now[k];
     if (same) continue;
     if (arena.cells[at + MEMORY] !== now[MEMORY] || arena.cells[at + CPUS] !== now[CPUS]) arena.journal.epoch++;
     arena.cells.set(now, at);
-    note(arena, i);
+    journalChange(arena, i);
   }
   if (left > 0 && [...view.nodes.values()].filter((node) => node.state !== "removed").length !== arena.nodes.length) return false;
   arena.totalCpus = usage.totalCpus;
   arena.cpuRatio = settings["scheduler.cpuRatio"];
-  arena.sizes = () => sizesOf(view);
+  arena.sizes = () => countSizes(view);
   return true;
 }
 
 /** Counts the VMs that have a node by their size. O(VMs). */
-function sizesOf(view: View): ReadonlyMap<string, SizeCount> {
+function countSizes(view: View): ReadonlyMap<string, SizeCount> {
   const sizes = new Map<string, SizeCount>();
   for (const vm of view.vms.values()) {
     if (vm.claim === null) continue;
-    const { memoryMib: memory, cpus } = sizeOf(vm);
+    const { memoryMib: memory, cpus } = getVmSize(vm);
     const key = sizeKey(memory, cpus);
     sizes.set(key, { memory, cpus, count: (sizes.get(key)?.count ?? 0) + 1 });
   }
@@ -172,10 +172,10 @@ function sizesOf(view: View): ReadonlyMap<string, SizeCount> {
 export interface ArenaMark {
   readonly count: number;
   readonly where: ReadonlyMap<string, string | null> | null;
-  readonly pinned: ReadonlyMap<string, PinnedHere> | null;
+  readonly pinned: ReadonlyMap<string, NodePinning> | null;
 }
 
-export function mark(arena: Arena): ArenaMark {
+export function markArena(arena: Arena): ArenaMark {
   arena.undo.marks++;
   const { where, pinned } = arena;
   return {
@@ -186,13 +186,13 @@ export function mark(arena: Arena): ArenaMark {
 }
 
 /** Undoes all changes since the mark. O(changes since the mark). */
-export function rewind(arena: Arena, to: ArenaMark): void {
+export function rewindArena(arena: Arena, to: ArenaMark): void {
   const { undo } = arena;
   while (undo.count > to.count) {
     const at = --undo.count * 6;
     const i = undo.values[at]!;
     for (let k = 0; k < 5; k++) arena.cells[i * WIDTH + LIMIT_CPUS + k]! -= undo.values[at + 1 + k]!;
-    note(arena, i);
+    journalChange(arena, i);
   }
   undo.marks--;
   arena.where.clear();
@@ -202,12 +202,12 @@ export function rewind(arena: Arena, to: ArenaMark): void {
 }
 
 /** A copy of one column. */
-export function column(arena: Arena, which: number): Float64Array {
+export function copyColumn(arena: Arena, which: number): Float64Array {
   return Float64Array.from(arena.nodes, (_, i) => arena.cells[i * WIDTH + which]!);
 }
 
 /** Free room by SCH-1: MiB and vCPUs that no claim holds. */
-export function freeRoom(arena: Arena): { memory: Float64Array; cpus: Float64Array } {
+export function freeCapacity(arena: Arena): { memory: Float64Array; cpus: Float64Array } {
   return {
     memory: Float64Array.from(arena.nodes, (_, i) => arena.cells[i * WIDTH + LIMIT_MEMORY]! - arena.cells[i * WIDTH + USED_MEMORY]!),
     cpus: Float64Array.from(arena.nodes, (_, i) => arena.cells[i * WIDTH + LIMIT_CPUS]! - arena.cells[i * WIDTH + USED_CPUS]!),
@@ -215,36 +215,36 @@ export function freeRoom(arena: Arena): { memory: Float64Array; cpus: Float64Arr
 }
 
 /** Adds the VM's present claims and place to the sums (`sign` 1), or takes them out (-1). */
-export function shiftOwn(arena: Arena, vm: Vm, sign: 1 | -1): void {
-  const size = sizeOf(vm);
+export function adjustForVm(arena: Arena, vm: Vm, sign: 1 | -1): void {
+  const size = getVmSize(vm);
   const memory = sign * size.memoryMib;
   const cpus = sign * size.cpus;
-  for (const claim of claimsOf(vm)) {
+  for (const claim of listClaims(vm)) {
     const claimed = arena.indexOf.get(claim.nodeId);
-    if (claimed !== undefined) change(arena, claimed, shared(arena, -sign * (claim.cpus?.length ?? 0)), memory, cpus, 0, 0);
+    if (claimed !== undefined) applyDelta(arena, claimed, sharedCpuLimit(arena, -sign * (claim.cpus?.length ?? 0)), memory, cpus, 0, 0);
   }
-  const place = placeOf(vm);
+  const place = placedNodeId(vm);
   const placed = place === null ? undefined : arena.indexOf.get(place);
-  if (placed !== undefined) change(arena, placed, 0, 0, 0, memory, cpus);
+  if (placed !== undefined) applyDelta(arena, placed, 0, 0, 0, memory, cpus);
 }
 
 /** Adds a VM of this size to node `i` (1), or takes it away (-1). */
-export function shift(arena: Arena, i: number, memoryMib: number, cpus: number, sign: 1 | -1): void {
-  change(arena, i, 0, sign * memoryMib, sign * cpus, sign * memoryMib, sign * cpus);
+export function adjustUsage(arena: Arena, i: number, memoryMib: number, cpus: number, sign: 1 | -1): void {
+  applyDelta(arena, i, 0, sign * memoryMib, sign * cpus, sign * memoryMib, sign * cpus);
 }
 
 /** Gives these CPUs to one VM alone, so that other VMs have fewer to share. */
-export function giveCpus(arena: Arena, vmId: string, here: PinnedHere): void {
+export function pinCpus(arena: Arena, vmId: string, here: NodePinning): void {
   arena.pinned.set(vmId, here);
-  change(arena, here.node, shared(arena, -here.cpus.length), 0, 0, 0, 0);
+  applyDelta(arena, here.node, sharedCpuLimit(arena, -here.cpus.length), 0, 0, 0, 0);
 }
 
 /** By how much a node's vCPU limit grows if it has so many more CPUs to share. The limit also includes the exclusive CPUs. */
-export function shared(arena: Arena, cpus: number): number {
+export function sharedCpuLimit(arena: Arena, cpus: number): number {
   return arena.cpuRatio === 0 || cpus === 0 ? 0 : cpus * (arena.cpuRatio - 1);
 }
 
-function change(
+function applyDelta(
   arena: Arena,
   i: number,
   limitCpus: number,
@@ -259,7 +259,7 @@ function change(
   cells[i * WIDTH + USED_CPUS]! += usedCpus;
   cells[i * WIDTH + PLACED_MEMORY]! += placedMemory;
   cells[i * WIDTH + PLACED_CPUS]! += placedCpus;
-  note(arena, i);
+  journalChange(arena, i);
   if (undo.marks === 0) return;
   const at = undo.count++ * 6;
   if (at === undo.values.length) {
@@ -275,7 +275,7 @@ function change(
   undo.values[at + 5] = placedCpus;
 }
 
-function note(arena: Arena, i: number): void {
+function journalChange(arena: Arena, i: number): void {
   const { journal } = arena;
   journal.ring[journal.count & (journal.ring.length - 1)] = i;
   journal.count++;

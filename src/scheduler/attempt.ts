@@ -1,11 +1,11 @@
 /** One way to place all VMs of a request, and how two ways compare. */
-import { giveCpus, mark, rewind, shift, shiftOwn } from "./arena.ts";
+import { pinCpus, markArena, rewindArena, adjustUsage, adjustForVm } from "./arena.ts";
 import type { Arena } from "./arena.ts";
 import type { Item } from "./items.ts";
-import { Packing } from "./packing.ts";
+import { BinPacker } from "./packing.ts";
 import { scoreConsolidate } from "./scorers.ts";
 import type { Scorer } from "./scorers.ts";
-import { pickerFor } from "./tree.ts";
+import { createPicker } from "./tree.ts";
 import type { PlanKind } from "./types.ts";
 
 export interface Attempt {
@@ -20,23 +20,23 @@ export interface Attempt {
 }
 
 /** Places each item in turn on its best node; leaves the arena as it was. */
-export function greedy(arena: Arena, items: readonly Item[], order: readonly number[], score: Scorer, kind: PlanKind): Attempt {
-  const before = mark(arena);
+export function placeGreedily(arena: Arena, items: readonly Item[], order: readonly number[], score: Scorer, kind: PlanKind): Attempt {
+  const before = markArena(arena);
   const node = new Int32Array(items.length).fill(-1);
   const scorers: (Scorer | undefined)[] = [];
-  const picker = pickerFor(arena);
+  const picker = createPicker(arena);
   const packed = items.filter((item) => (item.score ?? score) === scoreConsolidate);
-  const packing = packed.length === 0 ? null : new Packing(arena, packed);
+  const packing = packed.length === 0 ? null : new BinPacker(arena, packed);
   for (const k of order) {
     const item = items[k]!;
     let own = item.score ?? score;
-    lift(arena, item, kind);
+    liftItem(arena, item, kind);
     if (packing !== null && own === scoreConsolidate) scorers[k] = own = packing.scorer(item);
     node[k] = picker(item, own);
-    settle(arena, item, node[k]!, kind);
+    assignItem(arena, item, node[k]!, kind);
   }
-  rewind(arena, before);
-  return { order, node, scorers, value: valueOf(items, node) };
+  rewindArena(arena, before);
+  return { order, node, scorers, value: attemptValue(items, node) };
 }
 
 /**
@@ -46,34 +46,34 @@ export function greedy(arena: Arena, items: readonly Item[], order: readonly num
 export function topUp(arena: Arena, items: readonly Item[], attempt: Attempt, score: Scorer, kind: PlanKind): Attempt {
   const waiting = attempt.order.filter((k) => attempt.node[k] === -1);
   if (waiting.length === 0) return attempt;
-  const before = mark(arena);
+  const before = markArena(arena);
   const node = attempt.node.slice();
   const put = (k: number, choose: (item: Item) => number): number => {
     const item = items[k]!;
-    lift(arena, item, kind);
+    liftItem(arena, item, kind);
     node[k] = choose(item);
-    settle(arena, item, node[k]!, kind);
+    assignItem(arena, item, node[k]!, kind);
     return node[k]!;
   };
   for (const k of attempt.order) if (node[k] !== -1) put(k, () => node[k]!);
-  const picker = pickerFor(arena);
+  const picker = createPicker(arena);
   const late = new Set(waiting.filter((k) => put(k, (item) => picker(item, item.score ?? score)) !== -1));
-  rewind(arena, before);
+  rewindArena(arena, before);
   if (late.size === 0) return attempt;
-  return { ...attempt, order: [...attempt.order.filter((k) => !late.has(k)), ...late], node, value: valueOf(items, node) };
+  return { ...attempt, order: [...attempt.order.filter((k) => !late.has(k)), ...late], node, value: attemptValue(items, node) };
 }
 
 /** The score by which item `k` was placed, or will be. */
-export function scorerOfItem(items: readonly Item[], attempt: Attempt, k: number, planScore: Scorer): Scorer {
+export function itemScorer(items: readonly Item[], attempt: Attempt, k: number, planScore: Scorer): Scorer {
   return attempt.scorers[k] ?? items[k]!.score ?? planScore;
 }
 
-/** After `lift`: adds the item to node `i`, or puts it back where it was if `i` is -1. */
-export function settle(arena: Arena, item: Item, i: number, kind: PlanKind): void {
-  if (i === -1) return putBack(arena, item, kind);
+/** After `liftItem`: adds the item to node `i`, or puts it back where it was if `i` is -1. */
+export function assignItem(arena: Arena, item: Item, i: number, kind: PlanKind): void {
+  if (i === -1) return restoreItem(arena, item, kind);
   const own = item.pinning?.(i) ?? null;
-  shift(arena, i, item.memory, item.cpus, 1);
-  if (own !== null) giveCpus(arena, item.vm.id, { ...own, node: i });
+  adjustUsage(arena, i, item.memory, item.cpus, 1);
+  if (own !== null) pinCpus(arena, item.vm.id, { ...own, node: i });
   if (item.overlay !== null) arena.where.set(item.vm.id, arena.nodes[i]!.id);
 }
 
@@ -81,16 +81,16 @@ export function settle(arena: Arena, item: Item, i: number, kind: PlanKind): voi
  * Takes the item's own part out of the sums, because scores and checks expect
  * that. A migrating VM keeps its room on the source until it has arrived.
  */
-export function lift(arena: Arena, item: Item, kind: PlanKind): void {
-  if (kind !== "migrate") shiftOwn(arena, item.vm, -1);
+export function liftItem(arena: Arena, item: Item, kind: PlanKind): void {
+  if (kind !== "migrate") adjustForVm(arena, item.vm, -1);
 }
 
-export function putBack(arena: Arena, item: Item, kind: PlanKind): void {
-  if (kind !== "migrate") shiftOwn(arena, item.vm, 1);
+export function restoreItem(arena: Arena, item: Item, kind: PlanKind): void {
+  if (kind !== "migrate") adjustForVm(arena, item.vm, 1);
 }
 
 /** Number of VMs placed at each rank. */
-export function valueOf(items: readonly Item[], node: Int32Array): number[] {
+export function attemptValue(items: readonly Item[], node: Int32Array): number[] {
   const value: number[] = [];
   for (const [k, item] of items.entries()) {
     while (value.length <= item.rank) value.push(0);
@@ -109,6 +109,6 @@ export function compareValues(a: readonly number[], b: readonly number[]): numbe
 }
 
 /** Number of VMs placed in total. */
-export function placedIn(attempt: Attempt): number {
+export function countPlaced(attempt: Attempt): number {
   return attempt.value.reduce((sum, count) => sum + count, 0);
 }

@@ -1,5 +1,5 @@
 /** Computes without a search how many VMs any plan can place at most. A plan that reaches this bound is proven optimal (SCH-12). */
-import { roomFor } from "./pick.ts";
+import { fitsOnNode } from "./pick.ts";
 import { LIMIT_CPUS, LIMIT_MEMORY, USED_CPUS, USED_MEMORY, WIDTH } from "./arena.ts";
 import type { Arena } from "./arena.ts";
 import type { Item } from "./items.ts";
@@ -11,7 +11,7 @@ import type { Item } from "./items.ts";
  * - for each size s: the number of smaller items, plus Σ ⌊free / s⌋ over the nodes for the items of size s and more.
  */
 export function upperBound(arena: Arena, items: readonly Item[]): number {
-  const placeable = items.filter((item) => item.class.eligible.some((i) => roomFor(arena, i, item.memory, item.cpus)));
+  const placeable = items.filter((item) => item.class.eligible.some((i) => fitsOnNode(arena, i, item.memory, item.cpus)));
   const reachable = new Uint8Array(arena.nodes.length);
   for (const one of new Set(placeable.map((item) => item.class))) for (const i of one.eligible) reachable[i] = 1;
   const freeMemory: number[] = [];
@@ -22,11 +22,11 @@ export function upperBound(arena: Arena, items: readonly Item[]): number {
     freeCpus.push(arena.cells[i * WIDTH + LIMIT_CPUS]! - arena.cells[i * WIDTH + USED_CPUS]!);
   }
   return Math.min(
-    boundOf(
+    resourceBound(
       placeable.map((item) => item.memory),
       freeMemory,
     ),
-    boundOf(
+    resourceBound(
       placeable.map((item) => item.cpus),
       freeCpus,
     ),
@@ -34,7 +34,7 @@ export function upperBound(arena: Arena, items: readonly Item[]): number {
 }
 
 /** The bound for one resource. It is exact if all sizes are equal. */
-export function boundOf(sizes: readonly number[], free: readonly number[]): number {
+export function resourceBound(sizes: readonly number[], free: readonly number[]): number {
   const sorted = [...sizes].sort((a, b) => a - b);
   const smallest = sorted[0] ?? 0;
   let left = 0;

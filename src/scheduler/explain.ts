@@ -2,19 +2,19 @@
  * Explains why a VM was placed where it is (SCH-17). The plan is made again
  * from the same view, request and seed, so only these three have to be kept.
  */
-import { usageOf } from "../model/placement/capacity.ts";
+import { computeUsage } from "../model/placement/capacity.ts";
 import type { Usage } from "../model/placement/capacity.ts";
-import type { Refusal } from "../model/placement/placement.ts";
+import type { Rejection } from "../model/placement/placement.ts";
 import type { Node } from "../model/node.ts";
 import type { View } from "../model/view.ts";
 import type { PendingReason, Vm } from "../model/vm.ts";
-import { scorerOfItem } from "./attempt.ts";
+import { itemScorer } from "./attempt.ts";
 import { playback } from "./certify.ts";
-import { FILTERS, tierOf } from "./filters.ts";
+import { FILTERS, preferenceTier } from "./filters.ts";
 import type { FilterContext } from "./filters.ts";
 import { solve } from "./plan.ts";
-import { promisedBy } from "./reasons.ts";
-import { partsOf, scoreRunning, scoreStopped } from "./scorers.ts";
+import { arenaReservations } from "./reasons.ts";
+import { scoreParts, scoreRunning, scoreStopped } from "./scorers.ts";
 import type { PlanRequest } from "./types.ts";
 
 /** What one node answered for the VM. */
@@ -33,7 +33,7 @@ export interface Verdict {
   /** 0 is preferred. A higher tier is used only if no node of a lower one is left. */
   tier: number;
   /** All reasons against the node, in the order of the chain. The plan's certificate counts only the first. */
-  refusals: Refusal[];
+  refusals: Rejection[];
 }
 
 export interface Explanation {
@@ -48,20 +48,26 @@ export interface Explanation {
 }
 
 /** Returns every node's verdict at the moment when the plan decided about the VM. */
-export function explain(view: View, request: PlanRequest, seed: string, vmId: string, usage: Usage = usageOf(view)): Explanation {
+export function explainPlacement(
+  view: View,
+  request: PlanRequest,
+  seed: string,
+  vmId: string,
+  usage: Usage = computeUsage(view),
+): Explanation {
   const solved = solve(view, request, seed, usage);
   const { arena, items, outcome, score } = solved;
   const refused = solved.refused.get(vmId) ?? null;
   const answer: Explanation = { vmId, nodeId: null, position: null, refused, verdicts: [] };
   playback(arena, items, outcome.attempt, request.kind, (position, item) => {
     if (item.vm.id !== vmId) return;
-    const context: FilterContext = { ...solved.context, inFlight: promisedBy(solved.context, arena, item), where: arena.where };
+    const context: FilterContext = { ...solved.context, inFlight: arenaReservations(solved.context, arena, item), where: arena.where };
     const winner = outcome.attempt.node[outcome.attempt.order[position]!]!;
     answer.position = position;
     answer.nodeId = winner === -1 ? null : arena.nodes[winner]!.id;
-    const scorer = scorerOfItem(items, outcome.attempt, outcome.attempt.order[position]!, score);
+    const scorer = itemScorer(items, outcome.attempt, outcome.attempt.order[position]!, score);
     answer.verdicts = arena.nodes.map((node, i) => {
-      const refusals = refusalsOf(context, item.vm, node);
+      const refusals = collectRejections(context, item.vm, node);
       return {
         nodeId: node.id,
         nodeName: node.name,
@@ -69,9 +75,9 @@ export function explain(view: View, request: PlanRequest, seed: string, vmId: st
         score: refusals.length === 0 ? scorer(arena, i, item.memory, item.cpus) : null,
         parts:
           refusals.length === 0 && (scorer === scoreRunning || scorer === scoreStopped)
-            ? partsOf(arena, i, item.memory, item.cpus, scorer === scoreStopped)
+            ? scoreParts(arena, i, item.memory, item.cpus, scorer === scoreStopped)
             : null,
-        tier: tierOf(context, item.vm, node),
+        tier: preferenceTier(context, item.vm, node),
         refusals,
       };
     });
@@ -87,10 +93,10 @@ function bestFirst(a: Verdict, b: Verdict): number {
 }
 
 /** The refusals of all filters. Filters that need the node's facts are skipped if it has reported none. */
-export function refusalsOf(context: FilterContext, vm: Vm, node: Node): Refusal[] {
-  const refusals: Refusal[] = [];
+export function collectRejections(context: FilterContext, vm: Vm, node: Node): Rejection[] {
+  const refusals: Rejection[] = [];
   for (const filter of FILTERS) {
-    const found = filter.refuse(context, vm, node);
+    const found = filter.check(context, vm, node);
     if (found === null) continue;
     refusals.push(found);
     if (found.code === "node-unknown") break;

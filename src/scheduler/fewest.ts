@@ -4,15 +4,15 @@
  */
 import { LIMIT_CPUS, LIMIT_MEMORY, USED_CPUS, USED_MEMORY, WIDTH } from "./arena.ts";
 import type { Arena } from "./arena.ts";
-import { greedy, valueOf } from "./attempt.ts";
+import { placeGreedily, attemptValue } from "./attempt.ts";
 import type { Attempt } from "./attempt.ts";
-import { boundOf } from "./bound.ts";
+import { resourceBound } from "./bound.ts";
 import type { Item, RequestClass } from "./items.ts";
 import { repack } from "./repack.ts";
 import type { Scorer } from "./scorers.ts";
 import type { PlanKind } from "./types.ts";
 
-export interface Fewest {
+export interface PackingResult {
   attempt: Attempt;
   /** `opened`: empty nodes that the attempt uses. `bound`: empty nodes that any plan with as many VMs needs at least. */
   opened: number;
@@ -20,14 +20,14 @@ export interface Fewest {
 }
 
 /** Most sets of nodes that are tried. */
-const TRIES = 8;
+const MAX_TRIES = 8;
 
 /**
  * Places the VMs of `start` on as few nodes as it can, and never on more than `start` does.
  * @param order order of items for the greedy way
  * @param budget limit of one `repack`, in comparisons
  */
-export function fewest(
+export function packOnFewestNodes(
   arena: Arena,
   items: readonly Item[],
   start: Attempt,
@@ -35,25 +35,25 @@ export function fewest(
   score: Scorer,
   kind: PlanKind,
   budget: number,
-): Fewest {
+): PackingResult {
   const placed = items.filter((_, k) => start.node[k] !== -1);
   const empty = emptyNodes(arena, placed);
   const opened = (attempt: Attempt): number => empty.filter((i) => attempt.node.includes(i)).length;
-  const best: Fewest = { attempt: start, opened: opened(start), bound: leastNodes(arena, placed, empty) };
+  const best: PackingResult = { attempt: start, opened: opened(start), bound: minNodeCount(arena, placed, empty) };
   if (best.opened <= best.bound) return best;
 
   const used = new Set(empty);
   const open = new Set([...arena.nodes.keys()].filter((i) => !used.has(i)));
   const left = [...empty];
   while (open.size < arena.nodes.length - empty.length + best.bound) open.add(left.shift()!);
-  for (let tries = 0; tries < TRIES && left.length > 0; tries++) {
-    const narrow = narrowed(items, open, start);
-    const first = greedy(arena, narrow, order, score, kind);
+  for (let tries = 0; tries < MAX_TRIES && left.length > 0; tries++) {
+    const narrow = restrictToNodes(items, open, start);
+    const first = placeGreedily(arena, narrow, order, score, kind);
     const all = narrow.every((item, k) => first.node[k] !== -1 || item.class.eligible.length === 0);
     const node = all ? first.node : repack(arena, narrow, first.node, budget);
-    const out = placedBy(start, items).filter((k) => node[k] === -1);
+    const out = placedItems(start, items).filter((k) => node[k] === -1);
     if (out.length === 0) {
-      const attempt: Attempt = { order, node, scorers: [], value: valueOf(items, node) };
+      const attempt: Attempt = { order, node, scorers: [], value: attemptValue(items, node) };
       if (opened(attempt) < best.opened) Object.assign(best, { attempt, opened: opened(attempt) });
       return best;
     }
@@ -65,7 +65,7 @@ export function fewest(
   return best;
 }
 
-function placedBy(start: Attempt, items: readonly Item[]): number[] {
+function placedItems(start: Attempt, items: readonly Item[]): number[] {
   return items.map((_, k) => k).filter((k) => start.node[k] !== -1);
 }
 
@@ -81,7 +81,7 @@ function emptyNodes(arena: Arena, placed: readonly Item[]): number[] {
 }
 
 /** How many of the empty nodes are needed at least, by memory alone and by vCPUs alone. The largest nodes are counted first. */
-function leastNodes(arena: Arena, placed: readonly Item[], empty: readonly number[]): number {
+function minNodeCount(arena: Arena, placed: readonly Item[], empty: readonly number[]): number {
   const isEmpty = new Set(empty);
   const inUse = [...arena.nodes.keys()].filter((i) => !isEmpty.has(i));
   let least = 0;
@@ -96,7 +96,7 @@ function leastNodes(arena: Arena, placed: readonly Item[], empty: readonly numbe
     let [low, high] = [least, more.length];
     while (low < high) {
       const middle = (low + high) >>> 1;
-      if (boundOf(sizes, [...rooms, ...more.slice(0, middle)]) >= sizes.length) high = middle;
+      if (resourceBound(sizes, [...rooms, ...more.slice(0, middle)]) >= sizes.length) high = middle;
       else low = middle + 1;
     }
     least = Math.max(least, low);
@@ -105,7 +105,7 @@ function leastNodes(arena: Arena, placed: readonly Item[], empty: readonly numbe
 }
 
 /** The same VMs, restricted to the open nodes. VMs that prefer some nodes keep their whole choice. VMs that `start` did not place get no node. */
-function narrowed(items: readonly Item[], open: ReadonlySet<number>, start: Attempt): Item[] {
+function restrictToNodes(items: readonly Item[], open: ReadonlySet<number>, start: Attempt): Item[] {
   const known = new Map<RequestClass, RequestClass>();
   return items.map((item, k) => {
     if (start.node[k] === -1) return { ...item, class: { ...item.class, eligible: new Int32Array(0) } };

@@ -3,16 +3,23 @@
  * remembered as one code for each node. Capacity is compared at every decision.
  */
 import { requiredMachineType } from "../model/machine.ts";
-import { guestBlocker } from "../model/placement/migration.ts";
+import { findTargetBlocker } from "../model/placement/migration.ts";
 import type { Node } from "../model/node.ts";
-import { awaitedHome } from "../model/outage.ts";
-import { PLACEMENT_CHECKS, localPool, poolsOf } from "../model/placement/placement.ts";
-import type { PlacementContext, Refusal } from "../model/placement/placement.ts";
-import { roomOf } from "../model/storage/room.ts";
+import { getAwaitedHome } from "../model/outage.ts";
+import { PLACEMENT_CHECKS, findLocalPool, listRequiredPools } from "../model/placement/placement.ts";
+import type { PlacementContext, Rejection } from "../model/placement/placement.ts";
+import { getSpaceLevel } from "../model/storage/room.ts";
 import { findAttachedVolume } from "../model/storage/volume.ts";
 import { isOwnDisk, isWritten } from "../model/storage/written.ts";
 import type { DiskDefinition, Vm } from "../model/vm.ts";
-import { agrees, isBetweenVms, isMust, isSecondary, nodesOfOthers, policiesOf } from "../model/placement/policy.ts";
+import {
+  satisfiesPolicy,
+  isInterVmPolicy,
+  isHardPolicy,
+  isSecondary,
+  otherMemberNodes,
+  listVmPolicies,
+} from "../model/placement/policy.ts";
 import type { Policy } from "../model/placement/policy.ts";
 import type { PlanRequest } from "./types.ts";
 
@@ -29,42 +36,42 @@ export interface Filter {
    * The part of the VM on which the answer depends. VMs with equal keys in all fixed filters share their answers. Called for fixed filters only.
    */
   key(context: FilterContext, vm: Vm): string;
-  refuse(context: FilterContext, vm: Vm, node: Node): Refusal | null;
+  check(context: FilterContext, vm: Vm, node: Node): Rejection | null;
 }
 
 /** Keys of the model's fixed checks. The answer of a check that is missing here depends on the node alone. */
 const CHECK_KEYS: Partial<Record<string, (context: FilterContext, vm: Vm) => string>> = {
   "requested-node": (_context, vm) => vm.desired.nodeId ?? "",
-  outage: (context, vm) => awaitedHome(context.view, vm) ?? "",
+  outage: (context, vm) => getAwaitedHome(context.view, vm) ?? "",
   architecture: (_context, vm) => vm.definition.arch,
   cpu: (_context, vm) => JSON.stringify([vm.definition.cpu ?? null, requiredMachineType(vm)]),
   firmware: (_context, vm) => `${vm.definition.firmware ?? ""} ${vm.definition.tpm ?? ""}`,
   bridge: (_context, vm) => vm.definition.nics.map((nic) => nic.bridge).join(","),
-  pool: (_context, vm) => poolsOf(vm.definition).join(","),
+  pool: (_context, vm) => listRequiredPools(vm.definition).join(","),
   partition: (_context, vm) => vm.definition.partition ?? "",
   requirements: (_context, vm) => vm.definition.requirements ?? "",
   policy: (context, vm) => policyKey(context, vm),
-  "home-node": (context, vm) => (vm.homeNodeId !== null && localPool(context.view, vm.definition) !== null ? vm.homeNodeId : ""),
+  "home-node": (context, vm) => (vm.homeNodeId !== null && findLocalPool(context.view, vm.definition) !== null ? vm.homeNodeId : ""),
 };
 
-const currentNode: Filter = {
+const currentNodeFilter: Filter = {
   code: "current-node",
   about: "a migration leaves the node the VM is on",
   kind: "fixed",
   key: (context, vm) => (context.request.kind === "migrate" ? (vm.claim?.nodeId ?? "") : ""),
-  refuse: (context, vm, node) =>
+  check: (context, vm, node) =>
     context.request.kind === "migrate" && vm.claim?.nodeId === node.id
       ? { code: "current-node", detail: `${node.name}: the VM runs there already`, numbers: {} }
       : null,
 };
 
-const running: Filter = {
+const liveFilter: Filter = {
   code: "live",
   about: "a guest that runs on finds there what it has here",
   kind: "fixed",
   key: (context, vm) => (context.request.live === true ? `${vm.claim?.nodeId ?? ""} ${vm.definition.cpu?.model ?? ""}` : ""),
-  refuse(context, vm, node) {
-    const blocker = context.request.live === true ? guestBlocker(context.view, vm, node) : null;
+  check(context, vm, node) {
+    const blocker = context.request.live === true ? findTargetBlocker(context.view, vm, node) : null;
     return blocker === null ? null : { code: "live", detail: blocker.detail, numbers: {} };
   },
 };
@@ -77,30 +84,30 @@ function poolsForNewDisks({ view, request }: FilterContext, vm: Vm): string[] {
   return vm.definition.disks.filter(isNew).map(({ pool }) => pool);
 }
 
-const poolFull: Filter = {
+const poolFullFilter: Filter = {
   code: "pool-full",
   about: "the pools for the VM's new disks are not full",
   kind: "fixed",
   key: (context, vm) => poolsForNewDisks(context, vm).join(","),
-  refuse(context, vm, node) {
+  check(context, vm, node) {
     for (const name of poolsForNewDisks(context, vm)) {
       const id = context.view.poolIdByName.get(name);
       const status = node.info?.pools.find(({ poolId }) => poolId === id);
       // The detail has no numbers, because each change of a pending VM's reason is written to the log.
-      if (status?.available === true && roomOf(status) === "full")
+      if (status?.available === true && getSpaceLevel(status) === "full")
         return { code: "pool-full", detail: `${node.name}: pool ${name} is too full for new disks`, numbers: {} };
     }
     return null;
   },
 };
 
-const haReserve: Filter = {
+const haReserveFilter: Filter = {
   code: "ha-reserve",
   about: "room that HA keeps for failures (ha.tolerate) stays free",
   kind: "fixed",
   key: (context, vm) =>
     JSON.stringify((context.request.reserve ?? []).filter(({ vms }) => vms.includes(vm.id)).map(({ nodes, why }) => [nodes, why])),
-  refuse(context, vm, node) {
+  check(context, vm, node) {
     const kept = context.request.reserve?.find(({ vms, nodes }) => nodes.includes(node.id) && vms.includes(vm.id));
     return kept === undefined ? null : { code: "ha-reserve", detail: `${node.name}: ${kept.why}`, numbers: {} };
   },
@@ -113,26 +120,26 @@ export const FILTERS: readonly Filter[] = [
     about: link.about,
     kind: link.kind,
     key: CHECK_KEYS[link.code] ?? (() => ""),
-    refuse: (context, vm, node) => link.check(context, vm, node),
+    check: (context, vm, node) => link.check(context, vm, node),
   })),
-  currentNode,
-  running,
-  poolFull,
-  haReserve,
+  currentNodeFilter,
+  liveFilter,
+  poolFullFilter,
+  haReserveFilter,
 ];
 
-const FIXED = FILTERS.filter((filter) => filter.kind === "fixed");
+const STATIC_FILTERS = FILTERS.filter((filter) => filter.kind === "fixed");
 
 /** Key for the VM's policies about nodes and zones. Policies between VMs are checked at every decision. */
 function policyKey(context: FilterContext, vm: Vm): string {
-  return policiesOf(context.view, vm.id)
+  return listVmPolicies(context.view, vm.id)
     .map((policy) => policy.id)
     .join(",");
 }
 
 /** The VM's policies between VMs. They are checked for each node at every decision. */
-export function groupsOf(context: FilterContext, vm: Vm): Policy[] {
-  return policiesOf(context.view, vm.id).filter(isBetweenVms);
+export function interVmPolicies(context: FilterContext, vm: Vm): Policy[] {
+  return listVmPolicies(context.view, vm.id).filter(isInterVmPolicy);
 }
 
 /** Most preferences that count for one VM. Beyond it the lightest are ignored, because a tier must stay a whole number. */
@@ -143,44 +150,44 @@ const MAX_PREFERENCES = 40;
  * if the node is not what it prefers. So comparing tiers does what SCH-2 asks: for one preference after the other, keep the preferred nodes if any
  * is left, else keep all. First come the nodes where the VM just failed, then policies by weight, last the secondary zone (SCH-3).
  */
-export function tierOf(
+export function preferenceTier(
   context: FilterContext,
   vm: Vm,
   node: Node,
-  others: OthersOf = (policy) => nodesOfOthers(context.view, policy, vm, context.where),
+  others: MemberNodes = (policy) => otherMemberNodes(context.view, policy, vm, context.where),
 ): number {
-  const policies = policiesOf(context.view, vm.id);
+  const policies = listVmPolicies(context.view, vm.id);
   let tier = context.request.avoid?.get(vm.id)?.includes(node.id) === true ? 1 : 0;
-  for (const policy of policies.filter((one) => !isMust(one)).slice(0, MAX_PREFERENCES)) {
-    tier = tier * 2 + (agrees(context.view, policy, node, others(policy)) ? 0 : 1);
+  for (const policy of policies.filter((one) => !isHardPolicy(one)).slice(0, MAX_PREFERENCES)) {
+    tier = tier * 2 + (satisfiesPolicy(context.view, policy, node, others(policy)) ? 0 : 1);
   }
   const zoned = policies.some((policy) => policy.target.kind === "zones");
   return tier * 2 + (!zoned && isSecondary(context.view, node) ? 1 : 0);
 }
 
 /** The ready nodes on which other members of a policy are. */
-export type OthersOf = (policy: Policy) => ReadonlySet<string>;
+export type MemberNodes = (policy: Policy) => ReadonlySet<string>;
 
 /** Key of the VM's class. The fixed filters answer the same for all VMs of a class, on every node. */
 export function classKey(context: FilterContext, vm: Vm): string {
   let key = "";
-  for (const filter of FIXED) key += `${filter.key(context, vm)}\n`;
+  for (const filter of STATIC_FILTERS) key += `${filter.key(context, vm)}\n`;
   return `${key}${(context.request.avoid?.get(vm.id) ?? []).join(",")}`;
 }
 
 /** The first fixed refusal, or null. */
-export function refuseFixed(context: FilterContext, vm: Vm, node: Node): Refusal | null {
-  for (const filter of FIXED) {
-    const found = filter.refuse(context, vm, node);
+export function runStaticFilters(context: FilterContext, vm: Vm, node: Node): Rejection | null {
+  for (const filter of STATIC_FILTERS) {
+    const found = filter.check(context, vm, node);
     if (found !== null) return found;
   }
   return null;
 }
 
 /** The first refusal of the whole chain, or null. */
-export function refuse(context: FilterContext, vm: Vm, node: Node): Refusal | null {
+export function runFilters(context: FilterContext, vm: Vm, node: Node): Rejection | null {
   for (const filter of FILTERS) {
-    const found = filter.refuse(context, vm, node);
+    const found = filter.check(context, vm, node);
     if (found !== null) return found;
   }
   return null;

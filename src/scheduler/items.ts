@@ -1,22 +1,22 @@
 /** The VMs of one request as the planners see them: numbers, and a class that carries the answers of the fixed filters. */
 import { checkRank } from "../model/expression/check.ts";
-import { nodeValue, rankOf } from "../model/expression/evaluate.ts";
+import { nodeValue, evaluateRank } from "../model/expression/evaluate.ts";
 import type { Value } from "../model/expression/evaluate.ts";
 import { fits } from "../model/placement/capacity.ts";
 import { hash32 } from "../model/hash.ts";
-import { chooseCpus, isPinned, numaMemoryOf, pinnedOn } from "../model/placement/pinning.ts";
-import type { Pinned } from "../model/placement/pinning.ts";
-import { agrees, isMust, nodesOfOthers } from "../model/placement/policy.ts";
-import type { Whereabouts } from "../model/placement/policy.ts";
+import { chooseCpus, isPinned, numaMemoryMib, listPinnedCpus } from "../model/placement/pinning.ts";
+import type { PinnedCpus } from "../model/placement/pinning.ts";
+import { satisfiesPolicy, isHardPolicy, otherMemberNodes } from "../model/placement/policy.ts";
+import type { LocationOverrides } from "../model/placement/policy.ts";
 import type { Settings } from "../model/settings.ts";
-import { vdcOf } from "../model/vdc.ts";
+import { getVdcName } from "../model/vdc.ts";
 import type { View } from "../model/view.ts";
 import type { Vm } from "../model/vm.ts";
-import { CPUS, LIMIT_CPUS, LIMIT_MEMORY, USED_CPUS, USED_MEMORY, WIDTH, shared } from "./arena.ts";
+import { CPUS, LIMIT_CPUS, LIMIT_MEMORY, USED_CPUS, USED_MEMORY, WIDTH, sharedCpuLimit } from "./arena.ts";
 import type { Arena } from "./arena.ts";
-import { classKey, groupsOf, refuseFixed, tierOf } from "./filters.ts";
-import type { FilterContext, OthersOf } from "./filters.ts";
-import { scorerFor } from "./scorers.ts";
+import { classKey, interVmPolicies, runStaticFilters, preferenceTier } from "./filters.ts";
+import type { FilterContext, MemberNodes } from "./filters.ts";
+import { getScorer } from "./scorers.ts";
 import type { Scorer } from "./scorers.ts";
 import type { PlanKind, Scoring } from "./types.ts";
 
@@ -44,12 +44,12 @@ export interface Item {
   /** Rank in HA order: rank 0 is recovered first. All ranks are 0 if priority does not count. */
   readonly rank: number;
   /** Refusals and tiers that depend on where other VMs are now. Null for a VM without policies between VMs and without CPUs of its own. */
-  readonly overlay: ((where: Whereabouts) => Overlay) | null;
+  readonly overlay: ((where: LocationOverrides) => Overlay) | null;
   /**
    * Returns the CPUs that the VM would get for itself on node `i` now, or null if it
    * would get none (SCH-4). Null for a VM that does not ask for its own CPUs.
    */
-  readonly pinning: ((i: number) => Pinned | null) | null;
+  readonly pinning: ((i: number) => PinnedCpus | null) | null;
   /** The score for this VM, if it differs from the plan's: by its rank expression (SCH-9), or by its vdc's scoring. */
   readonly score: Scorer | null;
 }
@@ -65,7 +65,7 @@ const BLOCKED_BY_POLICY = 1;
 export const BLOCKED_BY_PINNING = 2;
 
 /** Returns the class of each VM. A class is made once for each distinct key: O(classes × nodes × filters). */
-export function classesFor(context: FilterContext, arena: Arena, known = new Map<string, RequestClass>()): (vm: Vm) => RequestClass {
+export function createClassifier(context: FilterContext, arena: Arena, known = new Map<string, RequestClass>()): (vm: Vm) => RequestClass {
   // Number the classes in the order in which this plan uses them, whatever is known from earlier plans.
   const numbered = new Map<RequestClass, RequestClass>();
   return (vm) => {
@@ -79,7 +79,7 @@ export function classesFor(context: FilterContext, arena: Arena, known = new Map
 }
 
 /** The VM's number for breaking ties in one request. */
-export function tieOf(seed: string, vmId: string): number {
+export function tieBreaker(seed: string, vmId: string): number {
   return hash32(`${seed}/${vmId}`);
 }
 
@@ -90,46 +90,48 @@ export function ranksByPriority(vms: readonly Vm[]): Map<number, number> {
 }
 
 /** HA order: priority descending, then number. */
-export function haOrder(a: Vm, b: Vm): number {
+export function compareHaOrder(a: Vm, b: Vm): number {
   return b.definition.ha.priority - a.definition.ha.priority || a.number - b.number;
 }
 
 /** The rows of these VMs; null for an id that does not exist. */
-export function rowsOf(view: View, ids: readonly string[]): (Vm | null)[] {
+export function lookupVms(view: View, ids: readonly string[]): (Vm | null)[] {
   return ids.map((id) => view.vms.get(id) ?? null);
 }
 
 /** Finds the CPUs that a VM which asks for its own would get on a node. CPUs that the view or the plan so far gives to other VMs are taken. */
-export function pinningFor(context: FilterContext, arena: Arena, vm: Vm): Item["pinning"] {
+export function createPinning(context: FilterContext, arena: Arena, vm: Vm): Item["pinning"] {
   if (!isPinned(vm)) return null;
   return (i) => {
     const node = arena.nodes[i]!;
-    const held: Pinned[] = pinnedOn(context.view, vm, node.id, context.inFlight);
+    const held: PinnedCpus[] = listPinnedCpus(context.view, vm, node.id, context.inFlight);
     for (const here of arena.pinned.values()) if (here.node === i) held.push(here);
     const cpus = chooseCpus(node, vm, held);
     const at = i * WIDTH;
-    const limit = arena.cells[at + LIMIT_CPUS]! - shared(arena, vm.definition.cpus);
-    return cpus === null || !fits(arena.cells[at + USED_CPUS]!, vm.definition.cpus, limit) ? null : { cpus, memoryMib: numaMemoryOf(vm) };
+    const limit = arena.cells[at + LIMIT_CPUS]! - sharedCpuLimit(arena, vm.definition.cpus);
+    return cpus === null || !fits(arena.cells[at + USED_CPUS]!, vm.definition.cpus, limit) ? null : { cpus, memoryMib: numaMemoryMib(vm) };
   };
 }
 
 /** Null for a VM that has no policies between VMs and does not ask for its own CPUs. */
-export function overlayFor(context: FilterContext, arena: Arena, vm: Vm, own: RequestClass, pinning: Item["pinning"]): Item["overlay"] {
-  const groups = groupsOf(context, vm);
+export function createOverlay(context: FilterContext, arena: Arena, vm: Vm, own: RequestClass, pinning: Item["pinning"]): Item["overlay"] {
+  const groups = interVmPolicies(context, vm);
   if (groups.length === 0 && pinning === null) return null;
   const needed = context.pinning !== "preferred";
   return (where) => {
-    const others = new Map(groups.map((policy) => [policy, nodesOfOthers(context.view, policy, vm, where)]));
-    const at: OthersOf = (policy) => others.get(policy) ?? NOWHERE;
+    const others = new Map(groups.map((policy) => [policy, otherMemberNodes(context.view, policy, vm, where)]));
+    const at: MemberNodes = (policy) => others.get(policy) ?? NO_NODES;
     const blocked = new Uint8Array(arena.nodes.length);
     const tiers = new Float64Array(arena.nodes.length);
     for (const i of own.eligible) {
       const node = arena.nodes[i]!;
-      blocked[i] = groups.some((policy) => isMust(policy) && !agrees(context.view, policy, node, at(policy))) ? BLOCKED_BY_POLICY : 0;
-      tiers[i] = tierOf(context, vm, node, at);
+      blocked[i] = groups.some((policy) => isHardPolicy(policy) && !satisfiesPolicy(context.view, policy, node, at(policy)))
+        ? BLOCKED_BY_POLICY
+        : 0;
+      tiers[i] = preferenceTier(context, vm, node, at);
       if (pinning === null || pinning(i) !== null) continue;
       if (needed) blocked[i] = BLOCKED_BY_PINNING;
-      else tiers[i]! += WITHOUT_CPUS;
+      else tiers[i]! += UNPINNED_PENALTY;
     }
     return { blocked, tiers };
   };
@@ -138,35 +140,35 @@ export function overlayFor(context: FilterContext, arena: Arena, vm: Vm, own: Re
 /**
  * Higher than all preferences by policy together. So an HA recovery uses a node that cannot give the VM its own CPUs only if no other node is left.
  */
-const WITHOUT_CPUS = 2 ** 45;
+const UNPINNED_PENALTY = 2 ** 45;
 
-const NOWHERE: ReadonlySet<string> = new Set();
+const NO_NODES: ReadonlySet<string> = new Set();
 
 /**
  * Returns the scorer of each VM that is scored differently from the plan; null for the others. Such a VM has a rank expression of its own, or its
  * vdc has another scoring than the cluster and the request names none.
  */
-export function ownScorers(context: FilterContext): (vm: Vm) => Scorer | null {
+export function createVmScorers(context: FilterContext): (vm: Vm) => Scorer | null {
   const byVdc = new Map<string, Scorer | null>();
   const ofVdc = (vdc: string): Scorer | null => {
     const own = context.request.scoring === null ? context.view.cluster?.vdcSettings?.[vdc] : undefined;
     const settings = { ...context.settings, ...own };
-    return own === undefined ? null : scorerOf(settings["scheduler.scoring"], settings, context.request.kind);
+    return own === undefined ? null : selectScorer(settings["scheduler.scoring"], settings, context.request.kind);
   };
   return (vm) => {
     const rank = rankScorer(vm.definition.rank ?? "");
     if (rank !== null) return rank;
-    const vdc = vdcOf(vm.definition);
+    const vdc = getVdcName(vm.definition);
     let found = byVdc.get(vdc);
     if (found === undefined) byVdc.set(vdc, (found = ofVdc(vdc)));
     return found;
   };
 }
 
-export function scorerOf(scoring: Scoring, settings: Settings, kind: PlanKind): Scorer {
+export function selectScorer(scoring: Scoring, settings: Settings, kind: PlanKind): Scorer {
   // An invalid rank is refused when the setting is written. If there is one all the same, use the formulas instead.
-  if (scoring === "rank") return rankScorer(settings["scheduler.rank"]) ?? scorerFor("balance", kind);
-  return scorerFor(scoring, kind);
+  if (scoring === "rank") return rankScorer(settings["scheduler.rank"]) ?? getScorer("balance", kind);
+  return getScorer(scoring, kind);
 }
 
 /** The highest rank should win, and the lowest score wins, so the score is the negative rank. Null if there is no rank or if it is not valid. */
@@ -174,7 +176,7 @@ function rankScorer(text: string): Scorer | null {
   const checked = text === "" ? null : checkRank(text);
   if (checked === null || !checked.ok) return null;
   const expression = checked.expression;
-  return (arena, i) => -rankOf(expression, (name) => loadValue(arena, i, name));
+  return (arena, i) => -evaluateRank(expression, (name) => loadValue(arena, i, name));
 }
 
 function loadValue(arena: Arena, i: number, name: string): Value {
@@ -201,10 +203,10 @@ function makeClass(context: FilterContext, arena: Arena, vm: Vm, id: number): Re
   const tiers = new Float64Array(arena.nodes.length);
   const refused = new Map<string, number>();
   for (const [i, node] of arena.nodes.entries()) {
-    const refusal = refuseFixed(context, vm, node);
+    const refusal = runStaticFilters(context, vm, node);
     if (refusal === null) {
       eligible.push(i);
-      tiers[i] = tierOf(context, vm, node);
+      tiers[i] = preferenceTier(context, vm, node);
     } else {
       refused.set(refusal.code, (refused.get(refusal.code) ?? 0) + 1);
     }

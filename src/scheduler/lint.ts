@@ -2,13 +2,13 @@
  * Finds what is wrong with placement policies before a VM suffers from it (SCH-5): contradictions, single points of failure, and VMs that could not
  * be placed after the loss of a node or a zone. The last are found by planning the loss. Pure.
  */
-import { conflictWith, minimal } from "../model/placement/policy-conflict.ts";
-import { agrees, isMust, isTargetNode, membersOf, nodesOfOthers } from "../model/placement/policy.ts";
+import { findPolicyConflict, minimizeSet } from "../model/placement/policy-conflict.ts";
+import { satisfiesPolicy, isHardPolicy, isTargetNode, listPolicyMembers, otherMemberNodes } from "../model/placement/policy.ts";
 import type { Policy } from "../model/placement/policy.ts";
 import type { Node } from "../model/node.ts";
 import { EMPTY_TABLES, type View } from "../model/view.ts";
 import type { Vm } from "../model/vm.ts";
-import { plan } from "./plan.ts";
+import { planPlacements } from "./plan.ts";
 
 export type FindingCode = "impossible" | "no-node" | "no-members" | "one-zone" | "prefer-secondary" | "no-room" | "after-loss";
 
@@ -25,7 +25,7 @@ export interface Finding {
   lost: string[];
 }
 
-export interface Linted {
+export interface LintResult {
   findings: Finding[];
   /** False if the budget was used up before every loss was tried. */
   complete: boolean;
@@ -36,40 +36,45 @@ export interface LintOptions {
   plans?: number;
 }
 
-const PLANS_MAX = 150;
-const PLANS_MIN = 20;
+const MAX_PLANS = 150;
+const MIN_PLANS = 20;
 /** Rows of nodes and VMs that all plans of one lint may read together. */
-const ROWS = 400_000;
-const SHOWN_VMS = 10;
+const ROW_BUDGET = 400_000;
+const MAX_LISTED_VMS = 10;
 /** Most other VMs of a lost node that are planned together with the members, because they need room too. */
-const DISPLACED = 64;
+const MAX_DISPLACED = 64;
 const SEARCH_STEPS = 2_000;
 
 /**
  * Lints the policies in `focus` as if they were enabled beside the enabled policies of the view. A policy replaces the one with the same id in the
  * view. Returns only findings that involve a policy in `focus`.
  */
-export function lint(view: View, focus: readonly Policy[], options: LintOptions = {}): Linted {
+export function lint(view: View, focus: readonly Policy[], options: LintOptions = {}): LintResult {
   const ids = new Set(focus.map((policy) => policy.id));
   const others = [...view.policies.values()].filter((policy) => policy.enabled && !ids.has(policy.id));
   const on = focus.map((policy) => ({ ...policy, enabled: true }));
   const findings: Finding[] = [];
   for (const policy of on) {
     const rest = [...others, ...on.filter((other) => other !== policy)];
-    findings.push(...contradictions(view, policy, rest, findings), ...weaknesses(view, policy));
+    findings.push(...findContradictions(view, policy, rest, findings), ...findWeaknesses(view, policy));
   }
   // Policies that can never be satisfied need not be planned.
   const impossible = new Set(
     findings.filter(({ code }) => code === "impossible" || code === "no-node").flatMap((finding) => finding.policies),
   );
-  const sound = on.filter((policy) => isMust(policy) && !impossible.has(policy));
-  const losses = new Losses(view, [...others, ...on.filter((policy) => !impossible.has(policy))], sound, options.plans ?? plansFor(view));
+  const sound = on.filter((policy) => isHardPolicy(policy) && !impossible.has(policy));
+  const losses = new FailureLinter(
+    view,
+    [...others, ...on.filter((policy) => !impossible.has(policy))],
+    sound,
+    options.plans ?? planBudget(view),
+  );
   findings.push(...losses.findings());
   return { findings, complete: losses.complete };
 }
 
-function plansFor(view: View): number {
-  return Math.min(PLANS_MAX, Math.max(PLANS_MIN, Math.floor(ROWS / Math.max(1, view.nodes.size + view.vms.size))));
+function planBudget(view: View): number {
+  return Math.min(MAX_PLANS, Math.max(MIN_PLANS, Math.floor(ROW_BUDGET / Math.max(1, view.nodes.size + view.vms.size))));
 }
 
 /** A running VM that is not where a policy wants it. */
@@ -79,12 +84,12 @@ export interface PolicyViolation {
 }
 
 /** The policy's members that are not where it wants them, as if it were enabled. Nothing is moved because of this. */
-export function violationsOf(view: View, policy: Policy): PolicyViolation[] {
-  return membersOf(view, policy).flatMap((id) => {
+export function findPolicyViolations(view: View, policy: Policy): PolicyViolation[] {
+  return listPolicyMembers(view, policy).flatMap((id) => {
     const vm = view.vms.get(id);
     const node = vm?.claim === null || vm === undefined ? undefined : view.nodes.get(vm.claim.nodeId);
     if (vm === undefined || node === undefined) return [];
-    return agrees(view, policy, node, othersOf(view, policy, vm)) ? [] : [{ vm, node }];
+    return satisfiesPolicy(view, policy, node, memberNodes(view, policy, vm)) ? [] : [{ vm, node }];
   });
 }
 
@@ -92,17 +97,17 @@ export function violationsOf(view: View, policy: Policy): PolicyViolation[] {
  * Nodes of the policy's other members. If a `same-node` group is spread over several nodes, the
  * VM's own node is left out. So each member of the group counts as a violation.
  */
-function othersOf(view: View, policy: Policy, vm: Vm): ReadonlySet<string> {
-  const others = nodesOfOthers(view, policy, vm);
+function memberNodes(view: View, policy: Policy, vm: Vm): ReadonlySet<string> {
+  const others = otherMemberNodes(view, policy, vm);
   const together = policy.target.kind === "vms" && policy.target.rule === "same-node";
   return together && others.size > 1 ? new Set([...others].filter((id) => id !== vm.claim?.nodeId)) : others;
 }
 
-function contradictions(view: View, policy: Policy, rest: readonly Policy[], known: readonly Finding[]): Finding[] {
-  const conflict = conflictWith(view, policy, rest);
+function findContradictions(view: View, policy: Policy, rest: readonly Policy[], known: readonly Finding[]): Finding[] {
+  const conflict = findPolicyConflict(view, policy, rest);
   if (conflict === null) return [];
   const same = (finding: Finding): boolean =>
-    finding.policies.length === conflict.policies.length && sameSet(finding.policies, conflict.policies);
+    finding.policies.length === conflict.policies.length && isSameSet(finding.policies, conflict.policies);
   if (known.some(same)) return [];
   const alone = conflict.policies.length === 1;
   return [
@@ -111,25 +116,25 @@ function contradictions(view: View, policy: Policy, rest: readonly Policy[], kno
       severity: alone ? "warning" : "error",
       message: alone ? `nothing satisfies it now: ${conflict.why}` : `cannot all be satisfied: ${conflict.why}`,
       policies: conflict.policies,
-      vmIds: membersOf(view, policy).slice(0, SHOWN_VMS),
+      vmIds: listPolicyMembers(view, policy).slice(0, MAX_LISTED_VMS),
       lost: [],
     },
   ];
 }
 
-function sameSet<T>(a: readonly T[], b: readonly T[]): boolean {
+function isSameSet<T>(a: readonly T[], b: readonly T[]): boolean {
   return a.every((one) => b.includes(one));
 }
 
 /** Weaknesses that show without planning. */
-function weaknesses(view: View, policy: Policy): Finding[] {
-  const members = membersOf(view, policy);
+function findWeaknesses(view: View, policy: Policy): Finding[] {
+  const members = listPolicyMembers(view, policy);
   const finding = (code: FindingCode, message: string): Finding => ({
     code,
     severity: "warning",
     message,
     policies: [policy],
-    vmIds: members.slice(0, SHOWN_VMS),
+    vmIds: members.slice(0, MAX_LISTED_VMS),
     lost: [],
   });
   if (members.length === 0) return [finding("no-members", "no VM is a member yet")];
@@ -150,9 +155,9 @@ function weaknesses(view: View, policy: Policy): Finding[] {
       );
   }
   if (policy.strength === "prefer" && view.zoneRoles.size > 0) {
-    const secondary = all.filter((node) => view.zoneRoles.get(node.zone) === "secondary" && agrees(view, policy, node, new Set()));
+    const secondary = all.filter((node) => view.zoneRoles.get(node.zone) === "secondary" && satisfiesPolicy(view, policy, node, new Set()));
     if (secondary.length > 0 && target.kind !== "vms") {
-      const names = secondary.map((node) => node.name).slice(0, SHOWN_VMS);
+      const names = secondary.map((node) => node.name).slice(0, MAX_LISTED_VMS);
       found.push(
         finding("prefer-secondary", `it prefers ${names.join(", ")} in a secondary zone, and takes its VMs out of the primary one`),
       );
@@ -162,7 +167,7 @@ function weaknesses(view: View, policy: Policy): Finding[] {
 }
 
 /** Takes away one node or zone after the other, and plans the members again each time. */
-class Losses {
+class FailureLinter {
   complete = true;
   private readonly view: View;
   private readonly policies: readonly Policy[];
@@ -174,22 +179,22 @@ class Losses {
     this.view = view;
     this.policies = policies;
     this.focus = focus;
-    this.members = new Set(focus.flatMap((policy) => membersOf(view, policy)));
+    this.members = new Set(focus.flatMap((policy) => listPolicyMembers(view, policy)));
     this.plansLeft = plans;
   }
 
   findings(): Finding[] {
     if (this.members.size === 0) return [];
-    const now = this.tried(new Set(), this.policies);
+    const now = this.simulate(new Set(), this.policies);
     if (now.unplaced.length > 0) {
       const found = this.finding("no-room", new Set(), now.unplaced, []);
       return found === null ? [] : [found];
     }
     const merged = new Map<string, Finding>();
-    for (const { name, nodeIds } of this.losses()) {
+    for (const { name, nodeIds } of this.scenarios()) {
       // Skip nodes that the members do not need: all of them were placed elsewhere.
       if (![...nodeIds].some((id) => now.used.has(id))) continue;
-      const left = this.tried(nodeIds, this.policies).unplaced;
+      const left = this.simulate(nodeIds, this.policies).unplaced;
       const found = left.length === 0 ? null : this.finding("after-loss", nodeIds, left, [name]);
       if (found === null) continue;
       const key = found.policies.map((policy) => policy.id).join(" ");
@@ -199,18 +204,20 @@ class Losses {
         merged.set(key, {
           ...known,
           lost: [...known.lost, name],
-          vmIds: [...new Set([...known.vmIds, ...found.vmIds])].slice(0, SHOWN_VMS),
+          vmIds: [...new Set([...known.vmIds, ...found.vmIds])].slice(0, MAX_LISTED_VMS),
         });
     }
     return [...merged.values()].map((found) => ({ ...found, message: `${found.message} after the loss of ${orList(found.lost)}` }));
   }
 
   /** The losses to try. Zones come first, if there are several. Then come nodes: those with members, those that `must` policies name, the rest. */
-  private losses(): { name: string; nodeIds: Set<string> }[] {
+  private scenarios(): { name: string; nodeIds: Set<string> }[] {
     const nodes = [...this.view.nodes.values()].filter((node) => node.state === "ready");
     const holders = new Set([...this.members].map((id) => this.view.vms.get(id)?.claim?.nodeId));
     const named = (node: Node): boolean =>
-      this.focus.some((policy) => policy.target.kind !== "vms" && isMust(policy) && agrees(this.view, policy, node, new Set()));
+      this.focus.some(
+        (policy) => policy.target.kind !== "vms" && isHardPolicy(policy) && satisfiesPolicy(this.view, policy, node, new Set()),
+      );
     const weight = (node: Node): number => (holders.has(node.id) ? 0 : named(node) ? 1 : 2);
     const sorted = nodes.toSorted((a, b) => weight(a) - weight(b) || (a.id < b.id ? -1 : 1));
     const zones = new Map<string, Set<string>>();
@@ -223,15 +230,15 @@ class Losses {
    * Returns the members that get no node if these nodes are lost and these policies hold, and the nodes
    * that the other members get. Returns no members once the budget is used up.
    */
-  private tried(lost: ReadonlySet<string>, policies: readonly Policy[]): { unplaced: string[]; used: ReadonlySet<string> } {
+  private simulate(lost: ReadonlySet<string>, policies: readonly Policy[]): { unplaced: string[]; used: ReadonlySet<string> } {
     if (this.plansLeft <= 0) {
       this.complete = false;
       return { unplaced: [], used: new Set() };
     }
     this.plansLeft--;
-    const { view, vms } = this.without(lost, policies);
+    const { view, vms } = this.viewWithout(lost, policies);
     const request = { vms, mode: "batch", kind: "recover", scoring: null, manual: true, searchSteps: SEARCH_STEPS } as const;
-    const { placements, rejections } = plan(view, request, "policy lint");
+    const { placements, rejections } = planPlacements(view, request, "policy lint");
     const used = placements.filter(({ vmId }) => this.members.has(vmId)).map(({ nodeId }) => nodeId);
     return { unplaced: rejections.map(({ vmId }) => vmId).filter((id) => this.members.has(id)), used: new Set(used) };
   }
@@ -242,17 +249,19 @@ class Losses {
    */
   private finding(code: FindingCode, lost: ReadonlySet<string>, vmIds: readonly string[], names: string[]): Finding | null {
     const first = vmIds[0]!;
-    const waits = (set: readonly Policy[]): boolean => this.tried(lost, set).unplaced.includes(first);
-    const concerned = this.policies.filter((policy) => isMust(policy) && membersOf(this.view, policy).some((id) => this.members.has(id)));
+    const waits = (set: readonly Policy[]): boolean => this.simulate(lost, set).unplaced.includes(first);
+    const concerned = this.policies.filter(
+      (policy) => isHardPolicy(policy) && listPolicyMembers(this.view, policy).some((id) => this.members.has(id)),
+    );
     if (waits([]) || !waits(concerned)) return null;
-    const least = minimal(concerned, waits);
+    const least = minimizeSet(concerned, waits);
     if (!least.some((policy) => this.focus.includes(policy))) return null;
     return {
       code,
       severity: "warning",
       message: "members cannot all be placed",
       policies: least,
-      vmIds: vmIds.slice(0, SHOWN_VMS),
+      vmIds: vmIds.slice(0, MAX_LISTED_VMS),
       lost: names,
     };
   }
@@ -261,7 +270,7 @@ class Losses {
    * The cluster without these nodes, and the VMs to be placed then. All members are placed anew, wherever they are now, because the question is
    * whether they could be placed. The other VMs under HA from the lost nodes are placed too.
    */
-  private without(lost: ReadonlySet<string>, policies: readonly Policy[]): { view: View; vms: string[] } {
+  private viewWithout(lost: ReadonlySet<string>, policies: readonly Policy[]): { view: View; vms: string[] } {
     const { view } = this;
     const waiting: string[] = [];
     const changed = new Map<string, Vm>();
@@ -284,7 +293,7 @@ class Losses {
         const vm = view.vms.get(id);
         if (vm === undefined) continue;
         free(vm);
-        if (vm.underHa && displaced++ < DISPLACED) waiting.push(id);
+        if (vm.underHa && displaced++ < MAX_DISPLACED) waiting.push(id);
       }
       claimsByNode.delete(nodeId);
     }
@@ -313,6 +322,6 @@ class Losses {
 
 function orList(names: readonly string[]): string {
   if (names.length <= 1) return names[0] ?? "";
-  if (names.length > SHOWN_VMS) return `any of ${names.slice(0, SHOWN_VMS).join(", ")}, … (${names.length})`;
+  if (names.length > MAX_LISTED_VMS) return `any of ${names.slice(0, MAX_LISTED_VMS).join(", ")}, … (${names.length})`;
   return `${names.slice(0, -1).join(", ")} or ${names.at(-1)}`;
 }

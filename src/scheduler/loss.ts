@@ -3,7 +3,7 @@ import type { View } from "../model/view.ts";
 import type { Vm } from "../model/vm.ts";
 
 /** The view after a loss: its nodes are gone, and `vms` wait for a place. O(nodes + vms), because one question may go through many losses. */
-export function viewAfter(view: View, lost: readonly string[], vms: readonly Vm[]): View {
+export function viewAfterFailure(view: View, lost: readonly string[], vms: readonly Vm[]): View {
   const gone = new Set(lost);
   const rows = new Map<string, Vm>();
   const claimsByNode = new Map(view.claimsByNode);
@@ -13,11 +13,11 @@ export function viewAfter(view: View, lost: readonly string[], vms: readonly Vm[
     const desired = { ...vm.desired, nodeId: null, hold: false };
     rows.set(vm.id, { ...vm, claim: null, state: "recovering", desired, failures: 0 });
   }
-  return { ...view, nodes: new Map([...view.nodes].filter(([id]) => !gone.has(id))), vms: new Changed(view.vms, rows), claimsByNode };
+  return { ...view, nodes: new Map([...view.nodes].filter(([id]) => !gone.has(id))), vms: new OverlayMap(view.vms, rows), claimsByNode };
 }
 
 /** A map with some of its values changed, and no key more or less. */
-class Changed<K, V> implements ReadonlyMap<K, V> {
+class OverlayMap<K, V> implements ReadonlyMap<K, V> {
   readonly #base: ReadonlyMap<K, V>;
   readonly #changes: ReadonlyMap<K, V>;
 

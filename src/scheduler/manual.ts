@@ -1,25 +1,25 @@
 /** Placement by hand (SCH-16). It passes the same filters as any other placement. Force can override only preferences. */
-import { agrees, describePolicy, isMust, isSecondary, nodesOfOthers, policiesOf } from "../model/placement/policy.ts";
-import { settingsOf } from "../model/placement/placement.ts";
+import { satisfiesPolicy, describePolicy, isHardPolicy, isSecondary, otherMemberNodes, listVmPolicies } from "../model/placement/policy.ts";
+import { getSettings } from "../model/placement/placement.ts";
 import type { Node } from "../model/node.ts";
 import type { View } from "../model/view.ts";
 import type { Vm } from "../model/vm.ts";
-import { refusalsOf } from "./explain.ts";
-import { refuse } from "./filters.ts";
+import { collectRejections } from "./explain.ts";
+import { runFilters } from "./filters.ts";
 import type { FilterContext } from "./filters.ts";
 
 /** The refusals of all hard filters against starting the VM on the node now, without the node's name. Empty if the VM could be placed there. */
-export function refusedBy(view: View, vm: Vm, node: Node): string[] {
-  const { free, context } = asked(view, vm);
-  const words = refusalsOf(context, free, node).map(({ detail }) => detail.replace(`${node.name}: `, ""));
+export function listHardRejections(view: View, vm: Vm, node: Node): string[] {
+  const { free, context } = manualContext(view, vm);
+  const words = collectRejections(context, free, node).map(({ detail }) => detail.replace(`${node.name}: `, ""));
   return [...new Set(words)];
 }
 
 /** The VM as if no node had been asked for, and the context for the filters. */
-function asked(view: View, vm: Vm): { free: Vm; context: FilterContext } {
+function manualContext(view: View, vm: Vm): { free: Vm; context: FilterContext } {
   const free: Vm = { ...vm, desired: { ...vm.desired, nodeId: null, hold: false } };
   const request = { vms: [vm.id], mode: "one-by-one", kind: "start", scoring: null, manual: true } as const;
-  return { free, context: { view, settings: settingsOf(view), request } };
+  return { free, context: { view, settings: getSettings(view), request } };
 }
 
 /**
@@ -27,28 +27,28 @@ function asked(view: View, vm: Vm): { free: Vm; context: FilterContext } {
  * long as other nodes are left. The reasons are in the order in which the preferences apply. Empty if the scheduler would
  * choose the node, or if a hard filter refuses it, which force cannot override.
  */
-export function passedOver(view: View, vm: Vm, nodeId: string): string[] {
-  const { free, context } = asked(view, vm);
-  let left = [...view.nodes.values()].filter((node) => node.state !== "removed" && refuse(context, free, node) === null);
+export function listUnmetPreferences(view: View, vm: Vm, nodeId: string): string[] {
+  const { free, context } = manualContext(view, vm);
+  let left = [...view.nodes.values()].filter((node) => node.state !== "removed" && runFilters(context, free, node) === null);
   const reasons: string[] = [];
   const keep = (why: string, preferred: (node: Node) => boolean): void => {
     const some = left.filter(preferred);
     if (some.length === 0) return;
     if (some.some((node) => node.id === nodeId)) left = some;
-    else reasons.push(`${why} ${names(some)}`);
+    else reasons.push(`${why} ${formatNames(some)}`);
   };
   if (!left.some((node) => node.id === nodeId)) return [];
-  const policies = policiesOf(view, vm.id);
+  const policies = listVmPolicies(view, vm.id);
   for (const policy of policies) {
-    if (isMust(policy)) continue;
-    const others = nodesOfOthers(view, policy, free);
-    keep(`${describePolicy(view, policy)}, and there is room on`, (node) => agrees(view, policy, node, others));
+    if (isHardPolicy(policy)) continue;
+    const others = otherMemberNodes(view, policy, free);
+    keep(`${describePolicy(view, policy)}, and there is room on`, (node) => satisfiesPolicy(view, policy, node, others));
   }
   if (!policies.some((policy) => policy.target.kind === "zones")) keep("the primary zone has room on", (node) => !isSecondary(view, node));
   return reasons;
 }
 
-function names(nodes: readonly Node[]): string {
+function formatNames(nodes: readonly Node[]): string {
   const shown = nodes.slice(0, 5).map((node) => node.name);
   return nodes.length > shown.length ? `${shown.join(", ")}, …` : shown.join(", ");
 }

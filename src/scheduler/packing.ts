@@ -8,24 +8,24 @@ import type { Arena } from "./arena.ts";
 import type { Item } from "./items.ts";
 import { scoreFullEven } from "./scorers.ts";
 import type { Scorer } from "./scorers.ts";
-import { sizeKey, wasteTable } from "./waste.ts";
+import { sizeKey, buildWasteTable } from "./waste.ts";
 import type { SizeCount } from "./waste.ts";
 
 /** Cost of using an empty node, in the measure of the waste table. It does not apply if the waiting VMs will need the node anyway. */
-const OPENING = 0.02;
+const EMPTY_NODE_COST = 0.02;
 /** Makes the fuller of two equal nodes win. */
-const FULLER = 1e-4;
+const FULLNESS_BONUS = 1e-4;
 /**
  * Among how many coming VMs a node can choose, for each √(VMs that the open room
  * holds). If many VMs are still to come, a node can wait for the right one.
  */
-const LOOKS = 0.75;
+const LOOKAHEAD_FACTOR = 0.75;
 /** The waste table is made again when the room that is open, or will be, has changed by this factor. */
-const LESS_ROOM = 0.8;
+const REBUILD_RATIO = 0.8;
 /** With fewer known VMs than this, their sizes say nothing about the VMs that come. */
-const TOO_FEW = 16;
+const MIN_SAMPLES = 16;
 
-export class Packing {
+export class BinPacker {
   private readonly arena: Arena;
   /** Sizes of the VMs that have a node, and of those in the request. They predict the sizes of the VMs that come. */
   private readonly sizes: readonly SizeCount[];
@@ -35,7 +35,7 @@ export class Packing {
   private waitingCpus: number;
   private current: Scorer | null = null;
   private currentOpening = true;
-  private roomThen = 0;
+  private capacityAtBuild = 0;
 
   /** @param items the VMs that `scorer` will be called for, once each */
   constructor(arena: Arena, items: readonly Item[]) {
@@ -53,29 +53,29 @@ export class Packing {
 
   /** The score for placing `item` now. It is the same function as before, unless the room has changed enough to matter. O(nodes). */
   scorer(item: Item): Scorer {
-    const room = this.room();
+    const room = this.capacity();
     const opening = this.waitingMemory <= room.openMemory && this.waitingCpus <= room.openCpus;
     this.waitingMemory -= item.memory;
     this.waitingCpus -= item.cpus;
     const expected = opening ? room.openMemory : Math.min(room.memory, Math.max(room.openMemory, this.waitingMemory + item.memory));
     if (
       this.current === null ||
-      expected < this.roomThen * LESS_ROOM ||
-      expected > this.roomThen / LESS_ROOM ||
+      expected < this.capacityAtBuild * REBUILD_RATIO ||
+      expected > this.capacityAtBuild / REBUILD_RATIO ||
       opening !== this.currentOpening
     ) {
       this.current = this.makeScorer(expected, opening, room);
       this.currentOpening = opening;
-      this.roomThen = expected;
+      this.capacityAtBuild = expected;
     }
     return this.current;
   }
 
-  private makeScorer(expected: number, opening: boolean, room: Room): Scorer {
-    if (this.known < TOO_FEW) return scoreFullEven;
+  private makeScorer(expected: number, opening: boolean, room: Capacity): Scorer {
+    if (this.known < MIN_SAMPLES) return scoreFullEven;
     const mean = this.sizes.reduce((sum, { memory, count }) => sum + memory * count, 0) / this.known;
-    const looks = Math.max(1, LOOKS * Math.sqrt(expected / Math.max(1, mean)));
-    const table = wasteTable(this.sizes, { memory: room.limitMemory, cpus: room.limitCpus }, looks);
+    const looks = Math.max(1, LOOKAHEAD_FACTOR * Math.sqrt(expected / Math.max(1, mean)));
+    const table = buildWasteTable(this.sizes, { memory: room.limitMemory, cpus: room.limitCpus }, looks);
     return (arena, i, memory, cpus) => {
       const at = i * WIDTH;
       const freeMemory = arena.cells[at + LIMIT_MEMORY]! - arena.cells[at + USED_MEMORY]!;
@@ -83,15 +83,15 @@ export class Packing {
       return (
         table.at(freeMemory - memory, freeCpus - cpus) -
         table.at(freeMemory, freeCpus) +
-        (opening && arena.cells[at + USED_MEMORY] === 0 ? OPENING : 0) +
-        FULLER * ((freeMemory - memory) / arena.cells[at + LIMIT_MEMORY]!)
+        (opening && arena.cells[at + USED_MEMORY] === 0 ? EMPTY_NODE_COST : 0) +
+        FULLNESS_BONUS * ((freeMemory - memory) / arena.cells[at + LIMIT_MEMORY]!)
       );
     };
   }
 
-  private room(): Room {
+  private capacity(): Capacity {
     const { cells, nodes } = this.arena;
-    const room: Room = { memory: 0, openMemory: 0, openCpus: 0, limitMemory: 0, limitCpus: 0 };
+    const room: Capacity = { memory: 0, openMemory: 0, openCpus: 0, limitMemory: 0, limitCpus: 0 };
     for (let at = 0; at < nodes.length * WIDTH; at += WIDTH) {
       const free = cells[at + LIMIT_MEMORY]! - cells[at + USED_MEMORY]!;
       room.memory += free;
@@ -106,7 +106,7 @@ export class Packing {
 }
 
 /** Free room of all nodes and of the nodes in use (`open…`), and the limits of the largest node; MiB and vCPUs. */
-interface Room {
+interface Capacity {
   memory: number;
   openMemory: number;
   openCpus: number;

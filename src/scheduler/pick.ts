@@ -7,7 +7,7 @@ import { scoreRunning, scoreStopped } from "./scorers.ts";
 import type { Scorer } from "./scorers.ts";
 
 /** True if a VM of this size fits on node `i`, beside what the arena counts there. */
-export function roomFor(arena: Arena, i: number, memory: number, cpus: number): boolean {
+export function fitsOnNode(arena: Arena, i: number, memory: number, cpus: number): boolean {
   return (
     fits(arena.cells[i * WIDTH + USED_MEMORY]!, memory, arena.cells[i * WIDTH + LIMIT_MEMORY]!) &&
     fits(arena.cells[i * WIDTH + USED_CPUS]!, cpus, arena.cells[i * WIDTH + LIMIT_CPUS]!)
@@ -15,14 +15,14 @@ export function roomFor(arena: Arena, i: number, memory: number, cpus: number): 
 }
 
 /** Index of the best node, or -1 if none is left. O(eligible nodes). */
-export function pick(arena: Arena, item: Item, score: Scorer): number {
+export function pickNode(arena: Arena, item: Item, score: Scorer): number {
   if (item.overlay === null && item.class.tiers === null && (score === scoreStopped || score === scoreRunning)) {
     return pickByLoad(arena, item, score === scoreRunning);
   }
-  return pickBy(arena, item, score);
+  return pickByScore(arena, item, score);
 }
 
-/** `pickBy` with the formulas of SCH-6 and SCH-7 written out, because most decisions are made in this loop. */
+/** `pickByScore` with the formulas of SCH-6 and SCH-7 written out, because most decisions are made in this loop. */
 function pickByLoad(arena: Arena, item: Item, running: boolean): number {
   const { memory, cpus, tie } = item;
   const { eligible } = item.class;
@@ -37,14 +37,14 @@ function pickByLoad(arena: Arena, item: Item, running: boolean): number {
     const share = running ? totalCpus : cells[at + CPUS]!;
     const physical = cells[at + MEMORY]!;
     const mine = ((cells[at + from + 1]! + cpus) * physical + (cells[at + from]! + memory) * share) / (2 * share * physical);
-    if (mine > bestScore || (mine === bestScore && best !== -1 && !tieBefore(arena, tie, i, best))) continue;
+    if (mine > bestScore || (mine === bestScore && best !== -1 && !winsTie(arena, tie, i, best))) continue;
     best = i;
     bestScore = mine;
   }
   return best;
 }
 
-function pickBy(arena: Arena, item: Item, score: Scorer): number {
+function pickByScore(arena: Arena, item: Item, score: Scorer): number {
   const { memory, cpus, tie } = item;
   const { eligible } = item.class;
   const overlay = item.overlay?.(arena.where) ?? null;
@@ -54,11 +54,11 @@ function pickBy(arena: Arena, item: Item, score: Scorer): number {
   let bestTier = 0;
   for (let k = 0; k < eligible.length; k++) {
     const i = eligible[k]!;
-    if (!roomFor(arena, i, memory, cpus) || (overlay !== null && overlay.blocked[i] !== 0)) continue;
+    if (!fitsOnNode(arena, i, memory, cpus) || (overlay !== null && overlay.blocked[i] !== 0)) continue;
     const tier = tiers === null ? 0 : tiers[i]!;
     if (best !== -1 && tier > bestTier) continue;
     const mine = score(arena, i, memory, cpus);
-    if (best === -1 || tier < bestTier || mine < bestScore || (mine === bestScore && tieBefore(arena, tie, i, best))) {
+    if (best === -1 || tier < bestTier || mine < bestScore || (mine === bestScore && winsTie(arena, tie, i, best))) {
       best = i;
       bestScore = mine;
       bestTier = tier;
@@ -68,7 +68,7 @@ function pickBy(arena: Arena, item: Item, score: Scorer): number {
 }
 
 /** True if node `a` comes before node `b` when their scores are equal. With equal hashes, ids decide. */
-export function tieBefore(arena: Arena, tie: number, a: number, b: number): boolean {
+export function winsTie(arena: Arena, tie: number, a: number, b: number): boolean {
   const left = (arena.hash[a]! ^ tie) >>> 0;
   const right = (arena.hash[b]! ^ tie) >>> 0;
   return left < right || (left === right && a < b);

@@ -2,23 +2,33 @@
  * The core of the scheduler: it takes a view and a request, and returns placements and reasons. Pure: the same inputs give the same bytes. Each
  * placement passes `checkPlacement` if they are applied in the given order (SCH-20).
  */
-import { usageOf } from "../model/placement/capacity.ts";
+import { computeUsage } from "../model/placement/capacity.ts";
 import type { Usage } from "../model/placement/capacity.ts";
-import { settingsOf } from "../model/placement/placement.ts";
+import { getSettings } from "../model/placement/placement.ts";
 import type { View } from "../model/view.ts";
-import { sizeOf, type PendingReason, type Vm } from "../model/vm.ts";
-import { CPUS, LIMIT_MEMORY, MEMORY, USED_MEMORY, WIDTH, arenaOf, column, mark, rewind } from "./arena.ts";
+import { getVmSize, type PendingReason, type Vm } from "../model/vm.ts";
+import { CPUS, LIMIT_MEMORY, MEMORY, USED_MEMORY, WIDTH, buildArena, copyColumn, markArena, rewindArena } from "./arena.ts";
 import type { Arena } from "./arena.ts";
-import { compareValues, greedy, lift, placedIn, topUp, valueOf } from "./attempt.ts";
+import { compareValues, placeGreedily, liftItem, countPlaced, topUp, attemptValue } from "./attempt.ts";
 import type { Attempt } from "./attempt.ts";
 import { reachesBound } from "./bound.ts";
 import { certify, playback } from "./certify.ts";
-import { fewest } from "./fewest.ts";
+import { packOnFewestNodes } from "./fewest.ts";
 import type { FilterContext } from "./filters.ts";
-import { classesFor, haOrder, overlayFor, ownScorers, pinningFor, ranksByPriority, rowsOf, scorerOf, tieOf } from "./items.ts";
+import {
+  createClassifier,
+  compareHaOrder,
+  createOverlay,
+  createVmScorers,
+  createPinning,
+  ranksByPriority,
+  lookupVms,
+  selectScorer,
+  tieBreaker,
+} from "./items.ts";
 import type { Item, RequestClass } from "./items.ts";
-import type { Kept } from "./kept.ts";
-import { reasonsFor } from "./reasons.ts";
+import type { PlannerCache } from "./kept.ts";
+import { computePendingReasons } from "./reasons.ts";
 import { DEFAULT_REPACK_STEPS, repack } from "./repack.ts";
 import type { Scorer } from "./scorers.ts";
 import { DEFAULT_SEARCH_STEPS, search } from "./search.ts";
@@ -30,16 +40,16 @@ import type { Plan, PlanMethod, PlanRejection, PlanRequest, PlannedPlacement, Sc
  * @param usage sums of this very view, if the caller has them: saves a pass over all VMs
  * @param kept for a caller that plans again and again, on later and later views
  */
-export function plan(view: View, request: PlanRequest, seed: string, usage?: Usage, kept?: Kept): Plan {
+export function planPlacements(view: View, request: PlanRequest, seed: string, usage?: Usage, kept?: PlannerCache): Plan {
   const solved = solve(view, request, seed, usage, kept);
   const { context, arena, items, score, scoring, refused, outcome } = solved;
   const chosen = outcome.attempt;
   const placements: PlannedPlacement[] = [];
   playback(arena, items, chosen, request.kind, (position, item) => {
     const i = chosen.node[chosen.order[position]!]!;
-    if (i !== -1) placements.push({ vmId: item.vm.id, nodeId: arena.nodes[i]!.id, ...cpusFor(item, i) });
+    if (i !== -1) placements.push({ vmId: item.vm.id, nodeId: arena.nodes[i]!.id, ...pinnedPlacement(item, i) });
   });
-  const reasons = reasonsFor(context, arena, items, chosen);
+  const reasons = computePendingReasons(context, arena, items, chosen);
   const rejections: PlanRejection[] = [];
   for (const id of new Set(request.vms)) {
     const why = refused.get(id) ?? reasons.get(id);
@@ -66,7 +76,7 @@ export function plan(view: View, request: PlanRequest, seed: string, usage?: Usa
 }
 
 /** The CPUs that the VM gets for itself. If an HA recovery finds none, the reason instead (SCH-4). */
-function cpusFor({ pinning, vm }: Item, i: number): Pick<PlannedPlacement, "cpus" | "unpinned"> {
+function pinnedPlacement({ pinning, vm }: Item, i: number): Pick<PlannedPlacement, "cpus" | "unpinned"> {
   if (pinning === null) return {};
   const own = pinning(i);
   return own === null
@@ -75,7 +85,7 @@ function cpusFor({ pinning, vm }: Item, i: number): Pick<PlannedPlacement, "cpus
 }
 
 /** Everything that a plan was made from. Explanations are derived from it. */
-export interface Solved {
+export interface Solution {
   readonly context: FilterContext;
   readonly arena: Arena;
   readonly items: readonly Item[];
@@ -86,16 +96,16 @@ export interface Solved {
   readonly outcome: Outcome;
 }
 
-/** Makes the decisions of `plan`, and returns them with the numbers behind them. The arena is as the view has it. */
-export function solve(view: View, request: PlanRequest, seed: string, usage: Usage = usageOf(view), kept?: Kept): Solved {
-  const settings = settingsOf(view);
+/** Makes the decisions of `planPlacements`, and returns them with the numbers behind them. The arena is as the view has it. */
+export function solve(view: View, request: PlanRequest, seed: string, usage: Usage = computeUsage(view), kept?: PlannerCache): Solution {
+  const settings = getSettings(view);
   const scoring = request.scoring ?? settings["scheduler.scoring"];
   const pinning = request.kind === "recover" ? ("preferred" as const) : ("needed" as const);
   const context: FilterContext = { view, settings, request, usage, inFlight: request.inFlight, pinning };
-  const arena = kept?.arenaOf(view, usage, request.inFlight) ?? arenaOf(view, { usage, inFlight: request.inFlight });
+  const arena = kept?.getArena(view, usage, request.inFlight) ?? buildArena(view, { usage, inFlight: request.inFlight });
   const { vms, refused } = admit(view, request);
-  const items = itemsOf(context, arena, vms, seed, kept?.classesOf(view));
-  const score = scorerOf(scoring, settings, request.kind);
+  const items = buildItems(context, arena, vms, seed, kept?.getClasses(view));
+  const score = selectScorer(scoring, settings, request.kind);
   const outcome = request.mode === "batch" ? planBatch(arena, items, score, request, scoring) : planOneByOne(arena, items, score, request);
   return { context, arena, items, score, scoring, refused, outcome };
 }
@@ -113,18 +123,18 @@ function admit(view: View, request: PlanRequest): { vms: Vm[]; refused: Map<stri
   const vms: Vm[] = [];
   const refused = new Map<string, PendingReason[]>();
   const seen = new Set<string>();
-  for (const [k, vm] of rowsOf(view, request.vms).entries()) {
+  for (const [k, vm] of lookupVms(view, request.vms).entries()) {
     const id = request.vms[k]!;
     if (seen.has(id)) continue;
     seen.add(id);
-    const problem = vm === null ? { code: "vm-unknown", detail: `there is no VM with id ${id}` } : problemOf(vm, request);
+    const problem = vm === null ? { code: "vm-unknown", detail: `there is no VM with id ${id}` } : checkPlannable(vm, request);
     if (problem !== null) refused.set(id, [{ ...problem, nodes: 0 }]);
     else if (vm !== null) vms.push(vm);
   }
   return { vms, refused };
 }
 
-function problemOf(vm: Vm, request: PlanRequest): { code: string; detail: string } | null {
+function checkPlannable(vm: Vm, request: PlanRequest): { code: string; detail: string } | null {
   const name = vm.definition.name;
   if (vm.state === "deleted") return { code: "vm-unknown", detail: `${name} is deleted` };
   if (vm.desired.hold && request.manual !== true) return { code: "held", detail: `${name} is held until it is deployed by hand` };
@@ -133,32 +143,32 @@ function problemOf(vm: Vm, request: PlanRequest): { code: string; detail: string
   return null;
 }
 
-function itemsOf(context: FilterContext, arena: Arena, vms: readonly Vm[], seed: string, known?: Map<string, RequestClass>): Item[] {
-  const classOf = classesFor(context, arena, known);
-  const scorerFor = ownScorers(context);
+function buildItems(context: FilterContext, arena: Arena, vms: readonly Vm[], seed: string, known?: Map<string, RequestClass>): Item[] {
+  const classOf = createClassifier(context, arena, known);
+  const scorerFor = createVmScorers(context);
   const recovery = context.request.kind === "recover";
   const rank = ranksByPriority(vms);
   const sizes = new Map<string, number>();
   return vms.map((vm) => {
     const own = classOf(vm);
-    const pinning = pinningFor(context, arena, vm);
-    const { memoryMib: memory, cpus } = sizeOf(vm);
+    const pinning = createPinning(context, arena, vm);
+    const { memoryMib: memory, cpus } = getVmSize(vm);
     return {
       vm,
       memory,
       cpus,
-      tie: tieOf(seed, vm.id),
+      tie: tieBreaker(seed, vm.id),
       class: own,
-      size: numberOf(sizes, `${own.id} ${memory} ${cpus}`),
+      size: internKey(sizes, `${own.id} ${memory} ${cpus}`),
       rank: recovery ? (rank.get(vm.definition.ha.priority) ?? 0) : 0,
-      overlay: overlayFor(context, arena, vm, own, pinning),
+      overlay: createOverlay(context, arena, vm, own, pinning),
       pinning,
       score: scorerFor(vm),
     };
   });
 }
 
-function numberOf(known: Map<string, number>, key: string): number {
+function internKey(known: Map<string, number>, key: string): number {
   let found = known.get(key);
   if (found === undefined) known.set(key, (found = known.size));
   return found;
@@ -167,13 +177,13 @@ function numberOf(known: Map<string, number>, key: string): number {
 /** The order of the request; HA order for a recovery. */
 function requestOrder(items: readonly Item[], request: PlanRequest): number[] {
   const order = items.map((_, k) => k);
-  if (request.kind === "recover") order.sort((a, b) => haOrder(items[a]!.vm, items[b]!.vm));
+  if (request.kind === "recover") order.sort((a, b) => compareHaOrder(items[a]!.vm, items[b]!.vm));
   return order;
 }
 
 function planOneByOne(arena: Arena, items: readonly Item[], score: Scorer, request: PlanRequest): Outcome {
-  const attempt = greedy(arena, items, requestOrder(items, request), score, request.kind);
-  const placed = placedIn(attempt);
+  const attempt = placeGreedily(arena, items, requestOrder(items, request), score, request.kind);
+  const placed = countPlaced(attempt);
   const proven = placed === items.length || withoutItems(arena, items, request, () => reachesBound(arena, items, attempt.value));
   return { attempt, method: "balanced", proven, placed: { balanced: placed, compact: null, search: null }, steps: 0 };
 }
@@ -181,46 +191,50 @@ function planOneByOne(arena: Arena, items: readonly Item[], score: Scorer, reque
 /** Places as many VMs as it can. When packing, it also uses as few nodes as it can. */
 function planBatch(arena: Arena, items: readonly Item[], score: Scorer, request: PlanRequest, scoring: Scoring): Outcome {
   const most = placeMost(arena, items, score, request, scoring === "even" ? largestFirst(arena, items) : requestOrder(items, request));
-  if (scoring !== "consolidate" || holdsRoom(arena, items, request)) return most;
+  if (scoring !== "consolidate" || holdsCapacity(arena, items, request)) return most;
   const budget = request.searchSteps ?? DEFAULT_REPACK_STEPS;
-  const { attempt: packed, opened, bound } = fewest(arena, items, most.attempt, compactOrder(items), leastAvailable, request.kind, budget);
+  const {
+    attempt: packed,
+    opened,
+    bound,
+  } = packOnFewestNodes(arena, items, most.attempt, compactOrder(items), leastAvailable, request.kind, budget);
   const attempt = topUp(arena, items, packed, leastAvailable, request.kind);
   const method = attempt === most.attempt ? most.method : "compact";
   return { ...most, attempt, method, proven: most.proven && opened === bound };
 }
 
 function placeMost(arena: Arena, items: readonly Item[], score: Scorer, request: PlanRequest, order: readonly number[]): Outcome {
-  const balanced = greedy(arena, items, order, score, request.kind);
+  const balanced = placeGreedily(arena, items, order, score, request.kind);
   const outcome: Outcome = {
     attempt: balanced,
     method: "balanced",
     proven: true,
-    placed: { balanced: placedIn(balanced), compact: null, search: null },
+    placed: { balanced: countPlaced(balanced), compact: null, search: null },
     steps: 0,
   };
-  if (placedIn(balanced) === items.length) return outcome;
+  if (countPlaced(balanced) === items.length) return outcome;
 
-  const compact = greedy(arena, items, compactOrder(items), leastAvailable, request.kind);
-  outcome.placed.compact = placedIn(compact);
+  const compact = placeGreedily(arena, items, compactOrder(items), leastAvailable, request.kind);
+  outcome.placed.compact = countPlaced(compact);
   if (compareValues(compact.value, balanced.value) > 0) {
     outcome.attempt = compact;
     outcome.method = "compact";
   }
   const optimal = (): boolean => withoutItems(arena, items, request, () => reachesBound(arena, items, outcome.attempt.value));
   if (optimal()) return outcome;
-  const better = improved(arena, items, outcome.attempt, request);
+  const better = improveByRepack(arena, items, outcome.attempt, request);
   if (compareValues(better.value, outcome.attempt.value) > 0) {
     outcome.attempt = better;
     outcome.method = "compact";
-    outcome.placed.compact = placedIn(better);
+    outcome.placed.compact = countPlaced(better);
     if (optimal()) return outcome;
   }
   // If far too much is asked for, placing small VMs first places the most. Large VMs would take their room.
-  const sparing = greedy(arena, items, smallestFirst(arena, items), leastAvailable, request.kind);
+  const sparing = placeGreedily(arena, items, smallestFirst(arena, items), leastAvailable, request.kind);
   if (compareValues(sparing.value, outcome.attempt.value) > 0) {
     outcome.attempt = sparing;
     outcome.method = "compact";
-    outcome.placed.compact = placedIn(sparing);
+    outcome.placed.compact = countPlaced(sparing);
     if (optimal()) return outcome;
   }
   outcome.proven = false;
@@ -228,31 +242,31 @@ function placeMost(arena: Arena, items: readonly Item[], score: Scorer, request:
   if (items.some((item) => item.overlay !== null)) return outcome;
   // The arena still holds the old claims of VMs that are to move, because a plan is applied one placement after the other.
   const result = search(arena, items, outcome.attempt.value, request.searchSteps ?? DEFAULT_SEARCH_STEPS);
-  outcome.proven = result.complete && !holdsRoom(arena, items, request);
+  outcome.proven = result.complete && !holdsCapacity(arena, items, request);
   outcome.steps = result.steps;
   if (result.node !== null) {
-    outcome.attempt = { order: compactOrder(items), node: result.node, scorers: [], value: valueOf(items, result.node) };
+    outcome.attempt = { order: compactOrder(items), node: result.node, scorers: [], value: attemptValue(items, result.node) };
     outcome.method = "search";
   }
-  outcome.placed.search = placedIn(outcome.attempt);
+  outcome.placed.search = countPlaced(outcome.attempt);
   return outcome;
 }
 
 /** Exchanges the attempt's VMs among their nodes, so that more of them fit. */
-function improved(arena: Arena, items: readonly Item[], attempt: Attempt, request: PlanRequest): Attempt {
-  if (holdsRoom(arena, items, request)) return attempt;
+function improveByRepack(arena: Arena, items: readonly Item[], attempt: Attempt, request: PlanRequest): Attempt {
+  if (holdsCapacity(arena, items, request)) return attempt;
   const node = repack(arena, items, attempt.node, request.searchSteps ?? DEFAULT_REPACK_STEPS);
   // VMs whose place depends on other VMs keep their node and their order.
   const bound = attempt.order.filter((k) => items[k]!.overlay !== null);
   const order = [...bound, ...compactOrder(items).filter((k) => items[k]!.overlay === null)];
-  return topUp(arena, items, { order, node, scorers: [], value: valueOf(items, node) }, leastAvailable, request.kind);
+  return topUp(arena, items, { order, node, scorers: [], value: attemptValue(items, node) }, leastAvailable, request.kind);
 }
 
 /**
  * True if a VM of the request holds room that another one could use. The search
  * cannot use that room, because it does not choose the order of the moves.
  */
-function holdsRoom(arena: Arena, items: readonly Item[], request: PlanRequest): boolean {
+function holdsCapacity(arena: Arena, items: readonly Item[], request: PlanRequest): boolean {
   if (request.kind === "migrate") return false;
   const held = new Set(items.map((item) => (item.vm.claim === null ? undefined : arena.indexOf.get(item.vm.claim.nodeId))));
   return items.some((item) => item.class.eligible.some((i) => held.has(i)));
@@ -281,7 +295,7 @@ function smallestFirst(arena: Arena, items: readonly Item[]): number[] {
 }
 
 function bySize(arena: Arena, items: readonly Item[], sign: 1 | -1): number[] {
-  const sum = (which: number): number => column(arena, which).reduce((total, value) => total + value, 0);
+  const sum = (which: number): number => copyColumn(arena, which).reduce((total, value) => total + value, 0);
   const [memory, cpus] = [sum(MEMORY), sum(CPUS)];
   const part = (item: Item): number => sign * (item.memory / memory + item.cpus / cpus);
   return items
@@ -294,9 +308,9 @@ const leastAvailable: Scorer = (arena, i) => arena.cells[i * WIDTH + LIMIT_MEMOR
 
 /** Calls `run` while the items' own parts are out of the arena's sums. */
 function withoutItems<T>(arena: Arena, items: readonly Item[], request: PlanRequest, run: () => T): T {
-  const before = mark(arena);
-  for (const item of items) lift(arena, item, request.kind);
+  const before = markArena(arena);
+  for (const item of items) liftItem(arena, item, request.kind);
   const result = run();
-  rewind(arena, before);
+  rewindArena(arena, before);
   return result;
 }

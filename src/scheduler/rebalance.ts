@@ -5,17 +5,17 @@
  * weighs the same for VMs without mirrored disks, so both can be compared. Steps are planned one after the other. Each is the best single migration
  * that is left. A VM holds its room on the source until it has arrived.
  */
-import { fits, usageOf } from "../model/placement/capacity.ts";
+import { fits, computeUsage } from "../model/placement/capacity.ts";
 import type { Usage } from "../model/placement/capacity.ts";
-import { checkPlacement, settingsOf } from "../model/placement/placement.ts";
+import { checkPlacement, getSettings } from "../model/placement/placement.ts";
 import type { View } from "../model/view.ts";
-import { sizeOf, type Vm } from "../model/vm.ts";
-import { CPUS, LIMIT_CPUS, LIMIT_MEMORY, MEMORY, USED_CPUS, USED_MEMORY, WIDTH, arenaOf, giveCpus, shift } from "./arena.ts";
+import { getVmSize, type Vm } from "../model/vm.ts";
+import { CPUS, LIMIT_CPUS, LIMIT_MEMORY, MEMORY, USED_CPUS, USED_MEMORY, WIDTH, buildArena, pinCpus, adjustUsage } from "./arena.ts";
 import type { Arena } from "./arena.ts";
 import type { FilterContext } from "./filters.ts";
-import { classesFor, overlayFor, pinningFor } from "./items.ts";
+import { createClassifier, createOverlay, createPinning } from "./items.ts";
 import type { Item } from "./items.ts";
-import { promisedBy } from "./reasons.ts";
+import { arenaReservations } from "./reasons.ts";
 
 export interface RebalanceOptions {
   /** Most memory that may be moved in total, MiB; null for no limit. */
@@ -51,24 +51,24 @@ export interface RebalancePlan {
 
 const DEFAULT_MIN_GAIN = 0.001;
 
-export function rebalance(view: View, options: RebalanceOptions = {}, usage: Usage = usageOf(view)): RebalancePlan {
-  return new Rebalance(view, usage, options).run();
+export function rebalance(view: View, options: RebalanceOptions = {}, usage: Usage = computeUsage(view)): RebalancePlan {
+  return new Rebalancer(view, usage, options).run();
 }
 
-interface Move {
+interface Candidate {
   item: Item;
   from: number;
   to: number;
   score: number;
 }
 
-class Rebalance {
+class Rebalancer {
   private readonly view: View;
   private readonly options: RebalanceOptions;
   private readonly arena: Arena;
   private readonly context: FilterContext;
   /** VMs that may move and have not moved yet, by the index of their node. */
-  private readonly on: Item[][];
+  private readonly vmsByNode: Item[][];
   /** Indexes of the ready nodes. */
   private readonly nodes: Int32Array;
   private memorySum = 0;
@@ -81,27 +81,27 @@ class Rebalance {
     this.view = view;
     this.options = options;
     this.left = options.maxMib ?? Number.POSITIVE_INFINITY;
-    this.arena = arenaOf(view, { usage });
+    this.arena = buildArena(view, { usage });
     const request = { vms: [], mode: "one-by-one", kind: "migrate", scoring: null } as const;
-    this.context = { view, settings: settingsOf(view), request, usage, pinning: "needed" };
+    this.context = { view, settings: getSettings(view), request, usage, pinning: "needed" };
     this.nodes = Int32Array.from(
       [...this.arena.nodes.keys()].filter((i) => {
         const node = this.arena.nodes[i]!;
         return node.state === "ready" && this.arena.cells[i * WIDTH + MEMORY]! > 0 && this.arena.cells[i * WIDTH + CPUS]! > 0;
       }),
     );
-    this.on = this.arena.nodes.map(() => []);
+    this.vmsByNode = this.arena.nodes.map(() => []);
     // Use the kind `start`, because the present node of a VM is checked further below. VMs that differ only in their node then share a class.
-    const classOf = classesFor({ ...this.context, request: { ...request, kind: "start" } }, this.arena);
+    const classOf = createClassifier({ ...this.context, request: { ...request, kind: "start" } }, this.arena);
     const ready = new Set(this.nodes);
-    for (const vm of [...view.vms.values()].filter(mayMove).toSorted((a, b) => a.number - b.number || (a.id < b.id ? -1 : 1))) {
+    for (const vm of [...view.vms.values()].filter(canMigrate).toSorted((a, b) => a.number - b.number || (a.id < b.id ? -1 : 1))) {
       const from = this.arena.indexOf.get(vm.claim!.nodeId);
       if (from === undefined || !ready.has(from)) continue;
       const own = classOf(vm);
-      const pinning = pinningFor(this.context, this.arena, vm);
-      const overlay = overlayFor(this.context, this.arena, vm, own, pinning);
-      const { memoryMib: memory, cpus } = sizeOf(vm);
-      this.on[from]!.push({ vm, memory, cpus, tie: 0, class: own, size: 0, rank: 0, overlay, pinning, score: null });
+      const pinning = createPinning(this.context, this.arena, vm);
+      const overlay = createOverlay(this.context, this.arena, vm, own, pinning);
+      const { memoryMib: memory, cpus } = getVmSize(vm);
+      this.vmsByNode[from]!.push({ vm, memory, cpus, tie: 0, class: own, size: 0, rank: 0, overlay, pinning, score: null });
     }
     for (const i of this.nodes) this.count(i, 1);
   }
@@ -112,10 +112,10 @@ class Rebalance {
     while (plan.steps.length < (this.options.maxSteps ?? Number.POSITIVE_INFINITY)) {
       const move = this.best();
       if (move === null || plan.scoreAfter - move.score < (this.options.minGain ?? DEFAULT_MIN_GAIN)) {
-        if (this.left < largest(this.on)) plan.stopped = "max-mib";
+        if (this.left < largest(this.vmsByNode)) plan.stopped = "max-mib";
         return plan;
       }
-      plan.steps.push(this.make(move, plan.scoreAfter));
+      plan.steps.push(this.commit(move, plan.scoreAfter));
       plan.scoreAfter = move.score;
       plan.movedMib += move.item.memory;
       this.left -= move.item.memory;
@@ -125,22 +125,22 @@ class Rebalance {
   }
 
   private score(): number {
-    return spread(this.memorySum, this.memorySquares, this.nodes.length) + spread(this.cpuSum, this.cpuSquares, this.nodes.length);
+    return stdDev(this.memorySum, this.memorySquares, this.nodes.length) + stdDev(this.cpuSum, this.cpuSquares, this.nodes.length);
   }
 
   /** The single migration that lowers the score most. Ties are broken by the order of nodes and VMs. */
-  private best(): Move | null {
+  private best(): Candidate | null {
     const { arena, nodes } = this;
     const { cells } = arena;
     const n = nodes.length;
     // Compare by the slope of the score in both variances, so that the inner
     // loop needs no square root. The full score is computed for the winner only.
-    const perMemory = 1 / Math.max(spread(this.memorySum, this.memorySquares, n), 1e-9);
-    const perCpu = 1 / Math.max(spread(this.cpuSum, this.cpuSquares, n), 1e-9);
+    const perMemory = 1 / Math.max(stdDev(this.memorySum, this.memorySquares, n), 1e-9);
+    const perCpu = 1 / Math.max(stdDev(this.cpuSum, this.cpuSquares, n), 1e-9);
     let [bestItem, bestFrom, bestTo, bestWorth]: [Item | null, number, number, number] = [null, -1, -1, 0];
     for (const from of nodes) {
       const at = from * WIDTH;
-      for (const item of this.on[from]!) {
+      for (const item of this.vmsByNode[from]!) {
         if (item.memory > this.left) continue;
         const { memory, cpus } = item;
         const overlay = item.overlay?.(arena.where) ?? null;
@@ -181,34 +181,38 @@ class Rebalance {
 
   private scoreWith(item: Item, from: number, to: number): number {
     const before = [this.memorySum, this.memorySquares, this.cpuSum, this.cpuSquares] as const;
-    this.carry(item, from, to);
+    this.shiftLoad(item, from, to);
     const score = this.score();
-    this.carry(item, to, from);
+    this.shiftLoad(item, to, from);
     [this.memorySum, this.memorySquares, this.cpuSum, this.cpuSquares] = before;
     return score;
   }
 
-  private carry({ memory, cpus }: Item, from: number, to: number): void {
+  private shiftLoad({ memory, cpus }: Item, from: number, to: number): void {
     this.count(from, -1);
     this.count(to, -1);
-    shift(this.arena, from, memory, cpus, -1);
-    shift(this.arena, to, memory, cpus, 1);
+    adjustUsage(this.arena, from, memory, cpus, -1);
+    adjustUsage(this.arena, to, memory, cpus, 1);
     this.count(from, 1);
     this.count(to, 1);
   }
 
-  private make({ item, from, to, score }: Move, before: number): RebalanceStep {
+  private commit({ item, from, to, score }: Candidate, before: number): RebalanceStep {
     const { arena, view, context } = this;
     const [source, target] = [arena.nodes[from]!, arena.nodes[to]!];
     // Check the step as the state will check it, after the steps before it. The VM still counts on its source.
-    const refusal = checkPlacement(view, item.vm, target, { ...context, inFlight: promisedBy(context, arena, item), where: arena.where });
+    const refusal = checkPlacement(view, item.vm, target, {
+      ...context,
+      inFlight: arenaReservations(context, arena, item),
+      where: arena.where,
+    });
     if (refusal !== null) throw new TypeError(`a step of rebalancing does not fit: ${refusal.detail}`);
     const cells = arena.cells.slice(to * WIDTH, to * WIDTH + WIDTH);
     const own = item.pinning?.(to) ?? null;
-    this.carry(item, from, to);
-    if (own !== null) giveCpus(arena, item.vm.id, { ...own, node: to });
+    this.shiftLoad(item, from, to);
+    if (own !== null) pinCpus(arena, item.vm.id, { ...own, node: to });
     if (item.overlay !== null) arena.where.set(item.vm.id, target.id);
-    this.on[from] = this.on[from]!.filter((one) => one !== item);
+    this.vmsByNode[from] = this.vmsByNode[from]!.filter((one) => one !== item);
     return {
       vmId: item.vm.id,
       fromNodeId: source.id,
@@ -239,7 +243,7 @@ class Rebalance {
 }
 
 /** True if the VM runs and is to go on running. */
-function mayMove(vm: Vm): boolean {
+function canMigrate(vm: Vm): boolean {
   return vm.claim !== null && vm.state === "running" && vm.desired.power === "on" && !vm.desired.deleted;
 }
 
@@ -248,6 +252,6 @@ function largest(on: readonly Item[][]): number {
 }
 
 /** Standard deviation of `n` values, from their sum and the sum of their squares. */
-function spread(sum: number, squares: number, n: number): number {
+function stdDev(sum: number, squares: number, n: number): number {
   return Math.sqrt(Math.max(0, squares / n - (sum / n) ** 2));
 }

@@ -3,7 +3,7 @@ import type { Certificate, CompactDecision } from "../model/placement/certificat
 import { hash32 } from "../model/hash.ts";
 import type { Plan, PlanRequest } from "./types.ts";
 
-export function certificateOf(plan: Plan, request: PlanRequest): Certificate {
+export function toCertificate(plan: Plan, request: PlanRequest): Certificate {
   const { certificate } = plan;
   const nodes: string[] = [];
   const numberOfNode = new Map<string, number>();
@@ -19,9 +19,9 @@ export function certificateOf(plan: Plan, request: PlanRequest): Certificate {
   const decisions = certificate.decisions.map(({ vmId, nodeId, score, refused, top }): CompactDecision => [
     numberOfVm.get(vmId) ?? -1,
     nodeId === null ? -1 : node(nodeId),
-    score === null ? null : short(score),
+    score === null ? null : roundScore(score),
     refused,
-    top.map((one) => [node(one.nodeId), short(one.score)] as const),
+    top.map((one) => [node(one.nodeId), roundScore(one.score)] as const),
   ]);
   return {
     viewIndex: certificate.viewIndex,
@@ -42,21 +42,21 @@ export function certificateOf(plan: Plan, request: PlanRequest): Certificate {
     searchSteps: certificate.searchSteps,
     nodes,
     decisions,
-    digest: digestOf(plan),
+    digest: planDigest(plan),
   };
 }
 
 /** Sixteen hex digits over everything that the plan answers, with scores in full precision. */
-function digestOf({ placements, rejections, method, proven, certificate }: Plan): string {
+function planDigest({ placements, rejections, method, proven, certificate }: Plan): string {
   const text = JSON.stringify([placements, rejections, method, proven, certificate.decisions]);
-  return `${hex(hash32(text))}${hex(hash32(`${text.length}/${text}`))}`;
+  return `${toHex(hash32(text))}${toHex(hash32(`${text.length}/${text}`))}`;
 }
 
-function hex(value: number): string {
+function toHex(value: number): string {
   return value.toString(16).padStart(8, "0");
 }
 
-function short(score: number): number {
+function roundScore(score: number): number {
   // A node that reports an absurd size gets a score that JSON cannot store. That would invalidate the plan for every VM.
   if (!Number.isFinite(score)) return Number.MAX_VALUE;
   return Number(score.toPrecision(6));

@@ -38,7 +38,7 @@ export const scoreStopped: Scorer = (arena, i, memory, cpus) => {
 };
 
 /** The two parts of SCH-7 (`stopped`) or SCH-6, for display. Their mean is the score. */
-export function partsOf(arena: Arena, i: number, memory: number, cpus: number, stopped: boolean): { cpu: number; memory: number } {
+export function scoreParts(arena: Arena, i: number, memory: number, cpus: number, stopped: boolean): { cpu: number; memory: number } {
   const cell = (column: number): number => arena.cells[i * WIDTH + column]!;
   return stopped
     ? { cpu: (cell(PLACED_CPUS) + cpus) / cell(CPUS), memory: (cell(PLACED_MEMORY) + memory) / cell(MEMORY) }
@@ -47,11 +47,11 @@ export function partsOf(arena: Arena, i: number, memory: number, cpus: number, s
 
 /**
  * SCH-10, packing: the share of the node's limits that stays free, so the fullest nodes come first. It is the mean of memory and vCPUs if vCPUs are
- * limited. If VMs are placed one at a time, `Packing` takes its place.
+ * limited. If VMs are placed one at a time, `BinPacker` takes its place.
  */
 export const scoreConsolidate: Scorer = (arena, i, memory, cpus) => {
-  const freeMemory = freeMemoryPart(arena, i, memory);
-  return arena.cells[i * WIDTH + LIMIT_CPUS] === Number.POSITIVE_INFINITY ? freeMemory : (freeMemory + freeCpusPart(arena, i, cpus)) / 2;
+  const freeMemory = freeMemoryRatio(arena, i, memory);
+  return arena.cells[i * WIDTH + LIMIT_CPUS] === Number.POSITIVE_INFINITY ? freeMemory : (freeMemory + freeCpuRatio(arena, i, cpus)) / 2;
 };
 
 /**
@@ -62,15 +62,15 @@ export const scoreFullEven: Scorer = (arena, i, memory, cpus) => {
   const apart =
     arena.cells[i * WIDTH + LIMIT_CPUS] === Number.POSITIVE_INFINITY
       ? 0
-      : Math.abs(freeMemoryPart(arena, i, memory) - freeCpusPart(arena, i, cpus));
+      : Math.abs(freeMemoryRatio(arena, i, memory) - freeCpuRatio(arena, i, cpus));
   return scoreConsolidate(arena, i, memory, cpus) + apart;
 };
 
-function freeMemoryPart(arena: Arena, i: number, memory: number): number {
+function freeMemoryRatio(arena: Arena, i: number, memory: number): number {
   return (arena.cells[i * WIDTH + LIMIT_MEMORY]! - arena.cells[i * WIDTH + USED_MEMORY]! - memory) / arena.cells[i * WIDTH + LIMIT_MEMORY]!;
 }
 
-function freeCpusPart(arena: Arena, i: number, cpus: number): number {
+function freeCpuRatio(arena: Arena, i: number, cpus: number): number {
   return (arena.cells[i * WIDTH + LIMIT_CPUS]! - arena.cells[i * WIDTH + USED_CPUS]! - cpus) / arena.cells[i * WIDTH + LIMIT_CPUS]!;
 }
 
@@ -78,17 +78,17 @@ function freeCpusPart(arena: Arena, i: number, cpus: number): number {
  * `even`: by how much the placement raises the sum of squares of used / physical memory and of vCPUs / logical CPUs over the nodes, and so their
  * variances. `balance` adds both resources up on each node, so that much of one can hide little of the other.
  */
-const scoreEvenStopped: Scorer = (arena, i, memory, cpus) => growth(arena, i, memory, cpus, PLACED_MEMORY);
-const scoreEvenRunning: Scorer = (arena, i, memory, cpus) => growth(arena, i, memory, cpus, USED_MEMORY);
+const scoreEvenStopped: Scorer = (arena, i, memory, cpus) => squaredLoadDelta(arena, i, memory, cpus, PLACED_MEMORY);
+const scoreEvenRunning: Scorer = (arena, i, memory, cpus) => squaredLoadDelta(arena, i, memory, cpus, USED_MEMORY);
 
 /** @param sums column of the memory that is counted; the next column has the vCPUs */
-function growth({ cells }: Arena, i: number, memory: number, cpus: number, sums: number): number {
+function squaredLoadDelta({ cells }: Arena, i: number, memory: number, cpus: number, sums: number): number {
   const at = i * WIDTH;
   const [m, c] = [cells[at + MEMORY]!, cells[at + CPUS]!];
   return (memory * (2 * cells[at + sums]! + memory)) / (m * m) + (cpus * (2 * cells[at + sums + 1]! + cpus)) / (c * c);
 }
 
-export function scorerFor(scoring: Exclude<Scoring, "rank">, kind: PlanKind): Scorer {
+export function getScorer(scoring: Exclude<Scoring, "rank">, kind: PlanKind): Scorer {
   if (scoring === "consolidate") return scoreConsolidate;
   if (scoring === "even") return kind === "start" ? scoreEvenStopped : scoreEvenRunning;
   return kind === "start" ? scoreStopped : scoreRunning;

@@ -2,7 +2,7 @@
  * The bounded search of SCH-12: branch and bound over the VMs, largest first within a rank. Deterministic: its budget counts looks at a node, never
  * time. If it has looked at everything, the result is proven.
  */
-import { freeRoom } from "./arena.ts";
+import { freeCapacity } from "./arena.ts";
 import type { Arena } from "./arena.ts";
 import { compareValues } from "./attempt.ts";
 import type { Item } from "./items.ts";
@@ -52,10 +52,10 @@ class Search {
     this.ranks = items.reduce((most, item) => Math.max(most, item.rank + 1), 1);
     this.value = Array.from({ length: this.ranks }, () => 0);
     this.node = new Int32Array(items.length).fill(-1);
-    const free = freeRoom(arena);
+    const free = freeCapacity(arena);
     this.freeMemory = free.memory;
     this.freeCpus = free.cpus;
-    this.profile = profiles(arena.nodes.length, items);
+    this.profile = nodeProfiles(arena.nodes.length, items);
     this.order = items.map((_, k) => k).sort((a, b) => largestFirst(items[a]!, items[b]!) || a - b);
   }
 
@@ -78,7 +78,7 @@ class Search {
     const k = this.order[depth]!;
     const item = this.items[k]!;
     const previous = depth > 0 ? this.order[depth - 1]! : -1;
-    const twin = previous !== -1 && sameKind(this.items[previous]!, item);
+    const twin = previous !== -1 && isSameKind(this.items[previous]!, item);
     // Equal VMs take nodes in ascending order, and only the last of them are left out. Any other way is one of these with the VMs exchanged.
     const from = twin ? this.node[previous]! : 0;
     if (from !== -1) {
@@ -173,11 +173,11 @@ function largestFirst(a: Item, b: Item): number {
   return a.rank - b.rank || b.memory - a.memory || b.cpus - a.cpus || a.class.id - b.class.id;
 }
 
-function sameKind(a: Item, b: Item): boolean {
+function isSameKind(a: Item, b: Item): boolean {
   return a.class === b.class && a.memory === b.memory && a.cpus === b.cpus && a.rank === b.rank;
 }
 
-function profiles(nodes: number, items: readonly Item[]): Int32Array {
+function nodeProfiles(nodes: number, items: readonly Item[]): Int32Array {
   const keys: string[] = Array.from({ length: nodes }, () => "");
   for (const one of new Set(items.map((item) => item.class))) for (const i of one.eligible) keys[i] += `${one.id},`;
   const numbers = new Map<string, number>();

@@ -3,11 +3,11 @@ import { CPUS, LIMIT_CPUS, LIMIT_MEMORY, MEMORY, PLACED_MEMORY, USED_CPUS, USED_
 import type { Arena } from "./arena.ts";
 import { BLOCKED_BY_PINNING } from "./items.ts";
 import type { Item } from "./items.ts";
-import { tieBefore } from "./pick.ts";
+import { winsTie } from "./pick.ts";
 import { scoreRunning, scoreStopped } from "./scorers.ts";
 import type { Scorer } from "./scorers.ts";
 
-export interface Ranked {
+export interface RankedNode {
   node: number;
   tier: number;
   score: number;
@@ -15,20 +15,20 @@ export interface Ranked {
 
 export interface Survey {
   /** In the order in which `pick` prefers them. */
-  top: Ranked[];
+  top: RankedNode[];
   /** Number of nodes that refused because of the other VMs there, by reason code. */
   refused: { memory: number; cpus: number; pinning: number; "vm-policy": number };
 }
 
 /** @param count how many of the best nodes to return */
-export function survey(arena: Arena, item: Item, score: Scorer, count: number): Survey {
+export function surveyNodes(arena: Arena, item: Item, score: Scorer, count: number): Survey {
   const { memory, cpus, tie } = item;
   const { eligible } = item.class;
   const { cells, totalCpus } = arena;
   const overlay = item.overlay?.(arena.where) ?? null;
   const tiers = overlay?.tiers ?? item.class.tiers;
   const refused = { memory: 0, cpus: 0, pinning: 0, "vm-policy": 0 };
-  const top: Ranked[] = [];
+  const top: RankedNode[] = [];
   // The formulas of SCH-6 and SCH-7 are written out, as in `pick`, because each decision of a plan passes through here.
   const running = score === scoreRunning;
   const byLoad = running || score === scoreStopped;
@@ -56,7 +56,7 @@ export function survey(arena: Arena, item: Item, score: Scorer, count: number): 
       mine = ((cells[at + from + 1]! + cpus) * physical + (cells[at + from]! + memory) * share) / (2 * share * physical);
     } else mine = score(arena, i, memory, cpus);
     let place = top.length;
-    while (place > 0 && comesBefore(arena, tie, i, tier, mine, top[place - 1]!)) place--;
+    while (place > 0 && ranksBefore(arena, tie, i, tier, mine, top[place - 1]!)) place--;
     if (place >= count) continue;
     top.splice(place, 0, { node: i, tier, score: mine });
     if (top.length > count) top.pop();
@@ -64,8 +64,8 @@ export function survey(arena: Arena, item: Item, score: Scorer, count: number): 
   return { top, refused };
 }
 
-function comesBefore(arena: Arena, tie: number, node: number, tier: number, score: number, other: Ranked): boolean {
+function ranksBefore(arena: Arena, tie: number, node: number, tier: number, score: number, other: RankedNode): boolean {
   if (tier !== other.tier) return tier < other.tier;
   if (score !== other.score) return score < other.score;
-  return tieBefore(arena, tie, node, other.node);
+  return winsTie(arena, tie, node, other.node);
 }

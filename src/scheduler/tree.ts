@@ -16,7 +16,7 @@
 import { CPUS, LIMIT_CPUS, LIMIT_MEMORY, MEMORY, PLACED_CPUS, PLACED_MEMORY, USED_CPUS, USED_MEMORY, WIDTH } from "./arena.ts";
 import type { Arena } from "./arena.ts";
 import type { Item, RequestClass } from "./items.ts";
-import { pick, roomFor, tieBefore } from "./pick.ts";
+import { pickNode, fitsOnNode, winsTie } from "./pick.ts";
 import { scoreRunning, scoreStopped } from "./scorers.ts";
 import type { Scorer } from "./scorers.ts";
 
@@ -31,16 +31,16 @@ const MIN_ELIGIBLE = 1 / 8;
 /** Picks like `pick`, but may keep trees between calls. */
 export type Picker = (item: Item, score: Scorer) => number;
 
-const PLANTED = new WeakMap<Arena, Map<Scorer, Forest>>();
+const FOREST_CACHE = new WeakMap<Arena, Map<Scorer, Forest>>();
 
 /** Returns a picker for one arena. It calls `pick` where trees gain nothing. The trees live as long as the arena. */
-export function pickerFor(arena: Arena): Picker {
-  let forests = PLANTED.get(arena);
-  if (forests === undefined) PLANTED.set(arena, (forests = new Map<Scorer, Forest>()));
+export function createPicker(arena: Arena): Picker {
+  let forests = FOREST_CACHE.get(arena);
+  if (forests === undefined) FOREST_CACHE.set(arena, (forests = new Map<Scorer, Forest>()));
   const planted = forests;
   return (item, score) => {
-    if (arena.nodes.length < MIN_NODES || item.overlay !== null || item.class.tiers !== null) return pick(arena, item, score);
-    if (score !== scoreStopped && score !== scoreRunning) return pick(arena, item, score);
+    if (arena.nodes.length < MIN_NODES || item.overlay !== null || item.class.tiers !== null) return pickNode(arena, item, score);
+    if (score !== scoreStopped && score !== scoreRunning) return pickNode(arena, item, score);
     let forest = planted.get(score);
     if (forest === undefined) planted.set(score, (forest = new Forest(arena, score)));
     return forest.pick(item);
@@ -69,16 +69,16 @@ class Forest {
 
   pick(item: Item): number {
     const { arena } = this;
-    this.follow();
-    if (!this.few || item.class.eligible.length < arena.nodes.length * MIN_ELIGIBLE) return pick(arena, item, this.score);
-    const eligible = this.flagsOf(item.class);
+    this.sync();
+    if (!this.few || item.class.eligible.length < arena.nodes.length * MIN_ELIGIBLE) return pickNode(arena, item, this.score);
+    const eligible = this.eligibilityFlags(item.class);
     let best = -1;
     let bestScore = Number.POSITIVE_INFINITY;
     for (const group of this.groups) {
       const i = group.best(item, eligible, bestScore);
       if (i === -1) continue;
       const mine = this.score(arena, i, item.memory, item.cpus);
-      if (best !== -1 && (mine > bestScore || (mine === bestScore && !tieBefore(arena, item.tie, i, best)))) continue;
+      if (best !== -1 && (mine > bestScore || (mine === bestScore && !winsTie(arena, item.tie, i, best)))) continue;
       best = i;
       bestScore = mine;
     }
@@ -86,7 +86,7 @@ class Forest {
   }
 
   /** 1 for each node that the class may use; null if it may use all. */
-  private flagsOf(own: RequestClass): Uint8Array | null {
+  private eligibilityFlags(own: RequestClass): Uint8Array | null {
     let flags = this.flags.get(own);
     if (flags !== undefined) return flags;
     flags = own.eligible.length === this.arena.nodes.length ? null : new Uint8Array(this.arena.nodes.length);
@@ -95,10 +95,10 @@ class Forest {
     return flags;
   }
 
-  private follow(): void {
+  private sync(): void {
     const { arena } = this;
     const { journal } = arena;
-    if (this.epoch !== journal.epoch || (this.running && this.totalCpus !== arena.totalCpus)) this.plant();
+    if (this.epoch !== journal.epoch || (this.running && this.totalCpus !== arena.totalCpus)) this.build();
     else if (journal.count - this.seen >= journal.ring.length) for (const group of this.groups) group.measure();
     else {
       const wrap = journal.ring.length - 1;
@@ -110,7 +110,7 @@ class Forest {
     this.seen = journal.count;
   }
 
-  private plant(): void {
+  private build(): void {
     const { arena } = this;
     this.epoch = arena.journal.epoch;
     this.totalCpus = arena.totalCpus;
@@ -157,8 +157,8 @@ class Group {
   private readonly leaves: number;
   /** For each entry: the least load, the most free memory and the most free vCPUs below it. */
   private readonly load: Float64Array;
-  private readonly roomMemory: Float64Array;
-  private readonly roomCpus: Float64Array;
+  private readonly freeMemory: Float64Array;
+  private readonly freeCpus: Float64Array;
   /** State of the search under way. */
   private eligible: Uint8Array | null = null;
   private found = -1;
@@ -193,8 +193,8 @@ class Group {
     this.offset = offset;
     this.leaves = entries;
     this.load = new Float64Array(entries + nodes.length);
-    this.roomMemory = new Float64Array(entries + nodes.length);
-    this.roomCpus = new Float64Array(entries + nodes.length);
+    this.freeMemory = new Float64Array(entries + nodes.length);
+    this.freeCpus = new Float64Array(entries + nodes.length);
     this.measure();
   }
 
@@ -211,11 +211,11 @@ class Group {
 
   /** Updates the entries above `leaf`, whose node has changed. */
   update(leaf: number): void {
-    const { load, roomMemory, roomCpus } = this;
+    const { load, freeMemory, freeCpus } = this;
     let from = this.leaves + leaf;
     let oldLoad = load[from]!;
-    let oldMemory = roomMemory[from]!;
-    let oldCpus = roomCpus[from]!;
+    let oldMemory = freeMemory[from]!;
+    let oldCpus = freeCpus[from]!;
     this.measureLeaf(leaf);
     let entry = this.bucketOf[leaf]!;
     let to = this.leaves + this.start[entry + 1]!;
@@ -223,16 +223,16 @@ class Group {
     for (let level = 0; level <= this.digits; level++) {
       const at = this.offset[level]! + entry;
       const wasLoad = load[at]!;
-      const wasMemory = roomMemory[at]!;
-      const wasCpus = roomCpus[at]!;
+      const wasMemory = freeMemory[at]!;
+      const wasCpus = freeCpus[at]!;
       const nowLoad = load[from]!;
-      const nowMemory = roomMemory[from]!;
-      const nowCpus = roomCpus[from]!;
+      const nowMemory = freeMemory[from]!;
+      const nowCpus = freeCpus[from]!;
       // The entry above changes only if there is a new extreme, or if the old extreme has gone.
-      load[at] = nowLoad <= wasLoad ? nowLoad : oldLoad > wasLoad ? wasLoad : least(load, first, to);
-      roomMemory[at] = nowMemory >= wasMemory ? nowMemory : oldMemory < wasMemory ? wasMemory : most(roomMemory, first, to);
-      roomCpus[at] = nowCpus >= wasCpus ? nowCpus : oldCpus < wasCpus ? wasCpus : most(roomCpus, first, to);
-      if (load[at] === wasLoad && roomMemory[at] === wasMemory && roomCpus[at] === wasCpus) return;
+      load[at] = nowLoad <= wasLoad ? nowLoad : oldLoad > wasLoad ? wasLoad : minInRange(load, first, to);
+      freeMemory[at] = nowMemory >= wasMemory ? nowMemory : oldMemory < wasMemory ? wasMemory : maxInRange(freeMemory, first, to);
+      freeCpus[at] = nowCpus >= wasCpus ? nowCpus : oldCpus < wasCpus ? wasCpus : maxInRange(freeCpus, first, to);
+      if (load[at] === wasLoad && freeMemory[at] === wasMemory && freeCpus[at] === wasCpus) return;
       oldLoad = wasLoad;
       oldMemory = wasMemory;
       oldCpus = wasCpus;
@@ -246,7 +246,7 @@ class Group {
   /** The best node of the group. -1 if none has room, or if all score more than `bound`. */
   best(item: Item, eligible: Uint8Array | null, bound: number): number {
     const root = this.offset[this.digits]!;
-    if (this.roomMemory[root]! < item.memory || this.roomCpus[root]! < item.cpus) return -1;
+    if (this.freeMemory[root]! < item.memory || this.freeCpus[root]! < item.cpus) return -1;
     if ((this.load[root]! + item.cpus * this.perCpu + item.memory * this.perMib) / this.whole > bound) return -1;
     this.eligible = eligible;
     this.found = -1;
@@ -261,7 +261,7 @@ class Group {
    */
   private visit(item: Item, level: number, entry: number, path: number): void {
     if (level === 0) return this.visitLeaves(item, entry);
-    const { load, roomMemory, roomCpus, digits } = this;
+    const { load, freeMemory, freeCpus, digits } = this;
     const first = this.offset[level - 1]! + entry * 16;
     const shift = 28 - 4 * (digits - level);
     const own = (item.tie >>> shift) & 15;
@@ -276,7 +276,7 @@ class Group {
         const mine = load[at]!;
         if (mine > nextLoad || (looked & (1 << k)) !== 0) continue;
         if (mine === nextLoad && (next !== -1 || foundPath <= path * 16 + k)) continue;
-        if (roomMemory[at]! < item.memory || roomCpus[at]! < item.cpus) continue;
+        if (freeMemory[at]! < item.memory || freeCpus[at]! < item.cpus) continue;
         next = k;
         nextLoad = mine;
       }
@@ -291,8 +291,8 @@ class Group {
     for (let leaf = this.start[bucket]!; leaf < this.start[bucket + 1]!; leaf++) {
       const i = this.nodeOf[leaf]!;
       const mine = this.load[this.leaves + leaf]!;
-      if (mine > this.foundLoad || (mine === this.foundLoad && !tieBefore(arena, item.tie, i, this.found))) continue;
-      if ((eligible !== null && eligible[i] === 0) || !roomFor(arena, i, item.memory, item.cpus)) continue;
+      if (mine > this.foundLoad || (mine === this.foundLoad && !winsTie(arena, item.tie, i, this.found))) continue;
+      if ((eligible !== null && eligible[i] === 0) || !fitsOnNode(arena, i, item.memory, item.cpus)) continue;
       this.found = i;
       this.foundLoad = mine;
     }
@@ -305,24 +305,24 @@ class Group {
     this.load[to] = this.running
       ? cells[at + USED_CPUS]! * this.perCpu + cells[at + USED_MEMORY]! * this.perMib
       : cells[at + PLACED_CPUS]! * this.perCpu + cells[at + PLACED_MEMORY]! * this.perMib;
-    this.roomMemory[to] = cells[at + LIMIT_MEMORY]! - cells[at + USED_MEMORY]!;
-    this.roomCpus[to] = cells[at + LIMIT_CPUS]! - cells[at + USED_CPUS]!;
+    this.freeMemory[to] = cells[at + LIMIT_MEMORY]! - cells[at + USED_MEMORY]!;
+    this.freeCpus[to] = cells[at + LIMIT_CPUS]! - cells[at + USED_CPUS]!;
   }
 
   private sum(at: number, from: number, to: number): void {
-    this.load[at] = least(this.load, from, to);
-    this.roomMemory[at] = most(this.roomMemory, from, to);
-    this.roomCpus[at] = most(this.roomCpus, from, to);
+    this.load[at] = minInRange(this.load, from, to);
+    this.freeMemory[at] = maxInRange(this.freeMemory, from, to);
+    this.freeCpus[at] = maxInRange(this.freeCpus, from, to);
   }
 }
 
-function least(values: Float64Array, from: number, to: number): number {
+function minInRange(values: Float64Array, from: number, to: number): number {
   let low = Number.POSITIVE_INFINITY;
   for (let at = from; at < to; at++) if (values[at]! < low) low = values[at]!;
   return low;
 }
 
-function most(values: Float64Array, from: number, to: number): number {
+function maxInRange(values: Float64Array, from: number, to: number): number {
   let high = Number.NEGATIVE_INFINITY;
   for (let at = from; at < to; at++) if (values[at]! > high) high = values[at]!;
   return high;

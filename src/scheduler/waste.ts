@@ -20,8 +20,8 @@ export function sizeKey(memory: number, cpus: number): string {
 
 const CELLS = 32;
 /** With memory alone the grid has one dimension, so it can be finer. */
-const CELLS_OF_ONE = 256;
-const SAMPLE = 64;
+const CELLS_1D = 256;
+const SAMPLE_SIZE = 64;
 /** Room for more than this many mean VMs counts as room for this many. */
 const MEAN_VMS = 24;
 
@@ -35,11 +35,11 @@ export interface WasteTable {
  * @param limit largest room of a node, MiB and vCPUs; with Infinity vCPUs only memory counts
  * @param looks at least 1
  */
-export function wasteTable(sizes: readonly SizeCount[], limit: { memory: number; cpus: number }, looks: number): WasteTable {
-  const sample = sampleOf(sizes);
+export function buildWasteTable(sizes: readonly SizeCount[], limit: { memory: number; cpus: number }, looks: number): WasteTable {
+  const sample = sampleSizes(sizes);
   const mean = (which: "memory" | "cpus"): number => sample.reduce((sum, size) => sum + size[which], 0) / sample.length;
   const flat = limit.cpus === Number.POSITIVE_INFINITY;
-  const rows = flat ? CELLS_OF_ONE : CELLS;
+  const rows = flat ? CELLS_1D : CELLS;
   const columns = flat ? 0 : CELLS;
   const memoryUnit = Math.max(1, Math.min(limit.memory, MEAN_VMS * mean("memory"))) / rows;
   const cpuUnit = flat ? 1 : Math.max(1, Math.min(limit.cpus, MEAN_VMS * mean("cpus"))) / columns;
@@ -84,11 +84,11 @@ export function wasteTable(sizes: readonly SizeCount[], limit: { memory: number;
   return { at: (memory, cpus) => at(memory / memoryUnit, flat ? 0 : cpus / cpuUnit) };
 }
 
-/** At most `SAMPLE` sizes, taken at even steps from the sorted list. So the same VMs give the same sample, in whatever order they came. */
-function sampleOf(sizes: readonly SizeCount[]): { memory: number; cpus: number }[] {
+/** At most `SAMPLE_SIZE` sizes, taken at even steps from the sorted list. So the same VMs give the same sample, in whatever order they came. */
+function sampleSizes(sizes: readonly SizeCount[]): { memory: number; cpus: number }[] {
   const sorted = sizes.toSorted((a, b) => a.memory - b.memory || a.cpus - b.cpus);
   const total = sorted.reduce((sum, size) => sum + size.count, 0);
-  const n = Math.min(SAMPLE, total);
+  const n = Math.min(SAMPLE_SIZE, total);
   const sample: { memory: number; cpus: number }[] = [];
   let seen = 0;
   for (const { memory, cpus, count } of sorted) {

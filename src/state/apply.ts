@@ -33,16 +33,16 @@ import * as guests from "./appliers/guest.ts";
 import * as changes from "./appliers/vm-change.ts";
 import * as vm from "./appliers/vm.ts";
 import * as volume from "./appliers/volume.ts";
-import { type Command, commandFault, type CommandType, type Envelope } from "./commands.ts";
-import { historyOf } from "./history.ts";
+import { type Command, validateCommand, type CommandType, type Envelope } from "./commands.ts";
+import { recordHistory } from "./history.ts";
 import type { CommandResult, Event, Outcome } from "./outcome.ts";
 import { eventKey } from "./events.ts";
-import { isKnown, requireSupportedLevel, unknownCommand, whyNotYet } from "./levels.ts";
+import { isKnownCommand, requireSupportedLevel, unknownCommandError, checkCommandLevel } from "./levels.ts";
 import { requireQuotas } from "./quotas.ts";
-import { audited } from "./audit.ts";
-import { firstAnswer, remembered, whyExpired } from "./requests.ts";
+import { recordAudit } from "./audit.ts";
+import { findCachedOutcome, recordOutcome, checkRequestAge } from "./requests.ts";
 import { createResource, deleteResource, updateResource } from "./resources.ts";
-import { whyNotTheirs } from "./rights.ts";
+import { authorizeProposal } from "./rights.ts";
 import type { RowChange, State } from "./state.ts";
 import { moveBackgroundJobs } from "./tasks/background.ts";
 import { Transaction } from "./transaction.ts";
@@ -53,10 +53,10 @@ type Applier<T extends CommandType> = (tx: Transaction, command: Command<T>) => 
 const APPLIERS: { [T in CommandType]: Applier<T> } = {
   "cluster.init": cluster.init,
   "cluster.shut-down": shutdown.shutDown,
-  "cluster.off": shutdown.off,
-  "cluster.outage": shutdown.outage,
+  "cluster.off": shutdown.markOff,
+  "cluster.outage": shutdown.recordOutage,
   "cluster.start": shutdown.start,
-  "cluster.started": shutdown.started,
+  "cluster.started": shutdown.markStarted,
   "setting.update": cluster.updateSetting,
   "setting.reset": cluster.resetSetting,
   "settings.profile": cluster.applyProfile,
@@ -70,7 +70,7 @@ const APPLIERS: { [T in CommandType]: Applier<T> } = {
   "ca.issue": ca.issue,
   "ca.end": ca.end,
   "node.recertify": ca.recertify,
-  "digest.ask": digest.ask,
+  "digest.ask": digest.requestDigest,
   "digest.report": digest.report,
   "node.join": node.join,
   "node.join-confirm": node.confirmJoin,
@@ -90,11 +90,11 @@ const APPLIERS: { [T in CommandType]: Applier<T> } = {
   "fencing.set": fencing.set,
   "fencing.unset": fencing.unset,
   "fence.begin": fencing.begin,
-  "fence.try": fencing.startTry,
+  "fence.try": fencing.startAttempt,
   "fence.report": fencing.report,
   "fence.end": fencing.end,
   "node.remove": removal.remove,
-  "node.removed": removal.removed,
+  "node.removed": removal.finishRemoval,
   "node.edit": node.edit,
   "node.readdress": node.readdress,
   "policy.enable": policy.enable,
@@ -107,15 +107,15 @@ const APPLIERS: { [T in CommandType]: Applier<T> } = {
   "image.copy": volume.copyImage,
   "image.delete": volume.removeImage,
   "vm.create": vm.create,
-  "vm.desire": vm.desire,
+  "vm.desire": vm.setDesired,
   "vm.undelete": trash.undelete,
   "trash.purge": trash.purge,
   "vm.change": changes.change,
   "vm.devices": deviceReports.recordDevices,
   "vm.unplugs": deviceReports.recordUnplugs,
-  "guest.addresses": guests.addresses,
+  "guest.addresses": guests.recordAddresses,
   "guest.quiesce": guests.quiesce,
-  "guest.unquiesced": guests.unquiesced,
+  "guest.unquiesced": guests.recordThaw,
   "vm.protect": changes.protect,
   "vm.move-disks": diskMove.moveDisks,
   "vm.rehome": vm.rehome,
@@ -130,15 +130,15 @@ const APPLIERS: { [T in CommandType]: Applier<T> } = {
   "task.dispatch": task.dispatch,
   "task.begin": task.begin,
   "task.progress": task.progress,
-  "task.answer": task.answer,
+  "task.answer": task.recordResult,
   "alert.change": alert.change,
-  "alert.sent": alert.sent,
+  "alert.sent": alert.markSent,
   "backup.report": backup.report,
   "receiver.pause": alert.pause,
   "subscription.acknowledge": subscription.acknowledge,
   "provider.set": provider.set,
   "provider.unset": provider.unset,
-  "provider.enter": provider.enter,
+  "provider.enter": provider.recordLogin,
   "user.create": user.create,
   "user.update": user.update,
   "session.end": user.endSession,
@@ -148,7 +148,7 @@ const APPLIERS: { [T in CommandType]: Applier<T> } = {
   "user.revoke-certificate": user.revokeCertificate,
   "user.delete": user.remove,
   "user.add-token": user.addToken,
-  "user.drop-token": user.dropToken,
+  "user.drop-token": user.removeToken,
   "bench.put": bench.put,
   "resource.create": createResource,
   "resource.update": updateResource,
@@ -156,7 +156,7 @@ const APPLIERS: { [T in CommandType]: Applier<T> } = {
   ...LEVEL_4_APPLIERS,
 };
 
-export interface Applied {
+export interface ApplyResult {
   outcome: Outcome;
   events: Event[];
   changes: RowChange[];
@@ -173,50 +173,53 @@ export interface Applied {
  * @throws RoostError `unsupported` for an unknown command or a log that begins below the oldest level. Errors that only this process has, such as missing memory, are
  * thrown as well. The replica must then stop, because otherwise its state would differ from the others.
  */
-export function apply(state: State, envelope: Envelope, position: { index: number; term: number }): Applied {
-  state.moveTo(position);
-  const before = firstAnswer(state, envelope);
+export function apply(state: State, envelope: Envelope, position: { index: number; term: number }): ApplyResult {
+  state.setPosition(position);
+  const before = findCachedOutcome(state, envelope);
   if (before !== undefined) return { outcome: before, events: [], changes: [], repeated: true };
   // Neither refusal is stored as the answer. An expired request has no stored answers, and if a removed node is refused, another node may repeat the
   // request for the same caller.
-  const refused = whyExpired(state, envelope) ?? whyNotTheirs(state, envelope);
-  if (refused !== null) return { outcome: refusal(refused), events: [], changes: [], repeated: false };
+  const refused = checkRequestAge(state, envelope) ?? authorizeProposal(state, envelope);
+  if (refused !== null) return { outcome: errorOutcome(refused), events: [], changes: [], repeated: false };
 
   const { type } = envelope.command;
-  if (!isKnown(type)) throw unknownCommand(type, position.index);
+  if (!isKnownCommand(type)) throw unknownCommandError(type, position.index);
   if (envelope.command.type === "cluster.init" && state.cluster === null) requireSupportedLevel(envelope.command, "the log");
-  const applied = attempt(state, new Transaction(state, envelope, position), type);
-  applied.changes.push(...remembered(state, envelope, position.index, applied.outcome), ...kept(state, position.index, applied.events));
-  applied.changes.push(...audited(state, envelope, position.index, applied));
+  const applied = evaluateCommand(state, new Transaction(state, envelope, position), type);
+  applied.changes.push(
+    ...recordOutcome(state, envelope, position.index, applied.outcome),
+    ...recordEvents(state, position.index, applied.events),
+  );
+  applied.changes.push(...recordAudit(state, envelope, position.index, applied));
   for (const change of applied.changes) state.write(change);
   return applied;
 }
 
 /** Works out what the command does, without doing it. A refused command changes nothing. */
-function attempt(state: State, tx: Transaction, type: CommandType): Applied {
+function evaluateCommand(state: State, tx: Transaction, type: CommandType): ApplyResult {
   const { command } = tx.envelope;
   try {
-    const notYet = whyNotYet(state, type);
+    const notYet = checkCommandLevel(state, type);
     if (notYet !== null) throw notYet;
-    const fault = commandFault(command);
+    const fault = validateCommand(command);
     if (fault !== null) throw new TypeError(fault);
-    fencing.noteLife(tx, tx.envelope.origin);
+    fencing.cancelFenceAttempt(tx, tx.envelope.origin);
     const result = (APPLIERS[type] as Applier<CommandType>)(tx, command);
-    trash.collect(tx);
+    trash.collectDeletedVms(tx);
     moveBackgroundJobs(tx);
     requireQuotas(tx);
     const changes = tx.changes();
-    changes.push(...retired(state, changes));
-    changes.push(...historyOf(state, changes, { index: tx.index, atMs: tx.atMs, certificate: tx.certificate }));
+    changes.push(...pruneTasks(state, changes));
+    changes.push(...recordHistory(state, changes, { index: tx.index, atMs: tx.atMs, certificate: tx.certificate }));
     return { outcome: { ok: true, result }, events: tx.events, changes, repeated: false };
   } catch (thrown) {
-    if (thrown instanceof RoostError) return { outcome: refusal(thrown), events: [], changes: [], repeated: false };
-    if (isOfThisProcess(thrown)) throw thrown;
+    if (thrown instanceof RoostError) return { outcome: errorOutcome(thrown), events: [], changes: [], repeated: false };
+    if (isResourceExhaustion(thrown)) throw thrown;
     // The same text on all replicas, whatever the JavaScript engine says.
-    const outcome = refusal(new RoostError({ kind: "internal", reason: `no ${type} looks like this command` }));
+    const outcome = errorOutcome(new RoostError({ kind: "internal", reason: `no ${type} looks like this command` }));
     return {
       outcome,
-      events: [failed(tx, type)],
+      events: [failureEvent(tx, type)],
       changes: [],
       repeated: false,
       failure: thrown instanceof Error ? thrown : new Error(String(thrown)),
@@ -225,11 +228,11 @@ function attempt(state: State, tx: Transaction, type: CommandType): Applied {
 }
 
 /** Other replicas may have had enough memory or stack, and have applied the command. */
-function isOfThisProcess(thrown: unknown): boolean {
+function isResourceExhaustion(thrown: unknown): boolean {
   return thrown instanceof RangeError && /call stack|allocation|out of memory/i.test(thrown.message);
 }
 
-function failed(tx: Transaction, type: CommandType): Event {
+function failureEvent(tx: Transaction, type: CommandType): Event {
   const { state, envelope, index, term } = tx;
   const told = new Transaction(state, envelope, { index, term });
   const name = state.nodes.get(envelope.origin)?.name ?? envelope.origin;
@@ -237,7 +240,7 @@ function failed(tx: Transaction, type: CommandType): Event {
   return told.events[0] as Event;
 }
 
-function refusal(error: RoostError): Outcome {
+function errorOutcome(error: RoostError): Outcome {
   return error.hint === undefined ? { ok: false, fault: error.fault } : { ok: false, fault: error.fault, hint: error.hint };
 }
 
@@ -246,8 +249,8 @@ export function applyMembership(
   state: State,
   membership: Membership,
   position: { index: number; term: number },
-): Omit<Applied, "outcome" | "repeated"> {
-  state.moveTo(position);
+): Omit<ApplyResult, "outcome" | "repeated"> {
+  state.setPosition(position);
   // Nobody's clock is involved, so these events have no time.
   const envelope: Envelope = {
     requestId: "",
@@ -260,35 +263,35 @@ export function applyMembership(
   const tx = new Transaction(state, envelope, position);
   node.mirrorMembership(tx, membership);
   const changes = tx.changes();
-  changes.push(...historyOf(state, changes, { index: position.index, atMs: 0, certificate: null }));
-  changes.push(...kept(state, position.index, tx.events));
+  changes.push(...recordHistory(state, changes, { index: position.index, atMs: 0, certificate: null }));
+  changes.push(...recordEvents(state, position.index, tx.events));
   for (const change of changes) state.write(change);
   return { events: tx.events, changes };
 }
 
 /** Applies an entry that changes nothing. Only the position moves. */
-export function applyNothing(state: State, position: { index: number; term: number }): void {
-  state.moveTo(position);
+export function applyNoOp(state: State, position: { index: number; term: number }): void {
+  state.setPosition(position);
 }
 
-/** One command drops at most this many, so that a smaller `tasks.kept` does not block the replica. */
-const RETIRED_MAX = 200;
+/** One command drops at most this many, so that a smaller `tasks.recordEvents` does not block the replica. */
+const MAX_PRUNED_TASKS = 200;
 
 /** Finished tasks that are dropped because there are too many. */
-function retired(state: State, changes: readonly RowChange[]): RowChange[] {
+function pruneTasks(state: State, changes: readonly RowChange[]): RowChange[] {
   const ended = changes.filter(({ table, row }) => table === "tasks" && row !== null && row.endedRevision !== null).length;
   const limit = (state.cluster?.settings ?? defaultSettings())["tasks.kept"];
-  const surplus = Math.min(state.taskIndex.finished + ended - limit, state.taskIndex.finished, RETIRED_MAX);
+  const surplus = Math.min(state.taskIndex.finished + ended - limit, state.taskIndex.finished, MAX_PRUNED_TASKS);
   if (surplus <= 0) return [];
   return state.taskIndex.oldest(surplus).map((key): RowChange => ({ table: "tasks", key, row: null }));
 }
 
 /** The row with the events of this revision, and the old rows that are dropped for it. */
-function kept(state: State, revision: number, events: readonly Event[]): RowChange[] {
+function recordEvents(state: State, revision: number, events: readonly Event[]): RowChange[] {
   if (events.length === 0) return [];
   const limit = (state.cluster?.settings ?? defaultSettings())["state.eventsKept"];
   const changes: RowChange[] = [];
-  for (const row of state.events.surplus(limit, events.length)) changes.push({ table: "events", key: eventKey(row.revision), row: null });
+  for (const row of state.events.evictable(limit, events.length)) changes.push({ table: "events", key: eventKey(row.revision), row: null });
   const previous = state.events.newest;
   changes.push({ table: "events", key: eventKey(revision), row: { revision, previous, events: [...events] } });
   return changes;

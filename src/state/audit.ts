@@ -1,7 +1,7 @@
 /** The audit log of changes (USR-3): a row for each command that a user asked for, whether it was applied or refused. */
-import { describe } from "../base/errors.ts";
-import { someOf } from "../base/some-of.ts";
-import { AUDIT_LIMITS, type AuditRow, LOCAL_SOCKET, shortened } from "../model/access/audit.ts";
+import { describeError } from "../base/errors.ts";
+import { formatList } from "../base/some-of.ts";
+import { AUDIT_LIMITS, type AuditRow, LOCAL_SOCKET, truncateAuditText } from "../model/access/audit.ts";
 import { listResources, resourceKey } from "../model/resource.ts";
 import { findKind } from "../model/resources.ts";
 import type { Command, Envelope } from "./commands.ts";
@@ -11,7 +11,7 @@ import type { RowChange, State } from "./state.ts";
 import { Table } from "./table.ts";
 
 /** Keys of rows, oldest first. Rows may go from the middle. */
-class Order {
+class KeyQueue {
   readonly #keys: string[] = [];
   #isSorted = true;
 
@@ -37,22 +37,22 @@ class Order {
 }
 
 /** A user counts together with his tokens. */
-const userOf = (actor: string): string => actor.split("/")[0] ?? actor;
+const actorUser = (actor: string): string => actor.split("/")[0] ?? actor;
 
 export class AuditRows extends Table<AuditRow> {
-  readonly #all = new Order();
-  readonly #byUser = new Map<string, Order>();
+  readonly #all = new KeyQueue();
+  readonly #byUser = new Map<string, KeyQueue>();
 
   override write(key: string, row: AuditRow | null): void {
     const before = this.get(key);
     if (before === undefined && row !== null) {
-      const own = this.#byUser.get(userOf(row.actor)) ?? new Order();
-      this.#byUser.set(userOf(row.actor), own);
+      const own = this.#byUser.get(actorUser(row.actor)) ?? new KeyQueue();
+      this.#byUser.set(actorUser(row.actor), own);
       for (const order of [this.#all, own]) order.add(key);
     } else if (before !== undefined && row === null) {
-      const own = this.#byUser.get(userOf(before.actor));
+      const own = this.#byUser.get(actorUser(before.actor));
       for (const order of [this.#all, own]) order?.remove(key);
-      if (own?.size === 0) this.#byUser.delete(userOf(before.actor));
+      if (own?.size === 0) this.#byUser.delete(actorUser(before.actor));
     }
     super.write(key, row);
   }
@@ -63,14 +63,14 @@ export class AuditRows extends Table<AuditRow> {
   }
 
   /** The row that goes when the log is full and the actor adds one. Whoever has much of the log pushes out only his own rows. */
-  pushedOutBy(actor: string): AuditRow | undefined {
-    const own = this.#byUser.get(userOf(actor));
+  nextEviction(actor: string): AuditRow | undefined {
+    const own = this.#byUser.get(actorUser(actor));
     return own !== undefined && own.size >= AUDIT_LIMITS.rowsOfOne ? this.get(own.at(0)) : this.oldest();
   }
 }
 
 /** The row of a command. Up to two old ones go for it, until there are few enough and none is too old. */
-export function audited(
+export function recordAudit(
   state: State,
   envelope: Envelope,
   revision: number,
@@ -88,25 +88,27 @@ export function audited(
     actor,
     from: via,
     action: command.type.startsWith("resource.") && "kind" in command ? command.type.replace("resource", command.kind) : command.type,
-    subject: shortened(outcome.ok && names.length > 0 ? someOf(names) : subjectOf(state, command)),
+    subject: truncateAuditText(outcome.ok && names.length > 0 ? formatList(names) : describeSubject(state, command)),
     done: outcome.ok
-      ? shortened(events.length === 0 ? "nothing had to be changed" : someOf([...new Set(events.map(({ message }) => message))]))
+      ? truncateAuditText(
+          events.length === 0 ? "nothing had to be changed" : formatList([...new Set(events.map(({ message }) => message))]),
+        )
       : "",
-    refused: outcome.ok ? "" : shortened(describe(outcome.fault)),
+    refused: outcome.ok ? "" : truncateAuditText(describeError(outcome.fault)),
   };
   const gone = [state.audit.oldest(0), state.audit.oldest(1)].filter((old) => old !== undefined && atMs - old.atMs > AUDIT_LIMITS.ageMs);
-  if (gone.length === 0 && state.audit.size >= AUDIT_LIMITS.rows) gone.push(state.audit.pushedOutBy(actor));
+  if (gone.length === 0 && state.audit.size >= AUDIT_LIMITS.rows) gone.push(state.audit.nextEviction(actor));
   return [
     { table: "audit", key: eventKey(revision), row },
     ...gone.flatMap((old): RowChange[] => (old === undefined ? [] : [{ table: "audit", key: eventKey(old.revision), row: null }])),
   ];
 }
 
-const IDS = ["vmId", "nodeId", "userId", "volumeId", "policyId", "taskId"] as const;
+const SUBJECT_FIELDS = ["vmId", "nodeId", "userId", "volumeId", "policyId", "taskId"] as const;
 
 /** Names of what a command is about. Of its other fields nothing is taken, because some are secrets. */
-function subjectOf(state: State, command: Command): string {
-  if (command.type === "vm.create") return someOf(command.vms.map(({ definition }) => definition.name));
+function describeSubject(state: State, command: Command): string {
+  if (command.type === "vm.create") return formatList(command.vms.map(({ definition }) => definition.name));
   if (command.type === "resource.delete") {
     const kind = findKind(command.kind);
     return (kind && listResources(kind, state).find((row) => resourceKey(row) === command.key)?.name) ?? command.key;
@@ -118,11 +120,11 @@ function subjectOf(state: State, command: Command): string {
     state.nodes.get(id)?.name ??
     state.users.get(id)?.name ??
     id;
-  const ids = IDS.flatMap((field) => (typeof fields[field] === "string" ? [nameOf(fields[field])] : []));
+  const ids = SUBJECT_FIELDS.flatMap((field) => (typeof fields[field] === "string" ? [nameOf(fields[field])] : []));
   // `resource.create` has its name in `spec`.
   const inner = Object.values(fields).flatMap((value) =>
     typeof value === "object" && value !== null && "name" in value ? [value.name] : [],
   );
   const names = [fields["name"], fields["key"], ...inner].filter((value) => typeof value === "string");
-  return someOf([...ids, ...names]);
+  return formatList([...ids, ...names]);
 }

@@ -2,56 +2,56 @@
  * Rows of roost.v1.BenchService. A value of a hundred bytes in an array of its own takes four hundred bytes more, and work of the garbage collector. So
  * short values are stored as text with one letter for each byte, which V8 stores as bytes (docs/design/008-speed.md).
  */
-import { bytesOf, lettersOf } from "../base/letters.ts";
+import { encodeLatin1, decodeLatin1 } from "../base/letters.ts";
 import type { BenchRow } from "../model/bench.ts";
-import type { FrozenRows, TableRows } from "./table.ts";
+import type { RowsSnapshot, TableRows } from "./table.ts";
 
 /** For longer values the array costs little compared with its content. */
 const SHORT_BYTES = 256;
 
-interface ShortRow {
+interface CompactRow {
   letters: string;
   index: number;
 }
 
 /** Like a Map of rows, but each `get` makes the row again. */
 export class BenchRows implements TableRows<BenchRow> {
-  readonly #kept = new Map<string, ShortRow | BenchRow>();
+  readonly #rows = new Map<string, CompactRow | BenchRow>();
 
   get size(): number {
-    return this.#kept.size;
+    return this.#rows.size;
   }
 
   get(key: string): BenchRow | undefined {
-    const kept = this.#kept.get(key);
-    return kept === undefined ? undefined : rowOf(kept);
+    const kept = this.#rows.get(key);
+    return kept === undefined ? undefined : expandRow(kept);
   }
 
   write(key: string, row: BenchRow | null): void {
     if (row === null) {
-      this.#kept.delete(key);
+      this.#rows.delete(key);
       return;
     }
     const { value, index } = row;
     const isShort = value instanceof Uint8Array && value.length <= SHORT_BYTES;
-    this.#kept.set(key, isShort ? { letters: lettersOf(value), index } : row);
+    this.#rows.set(key, isShort ? { letters: decodeLatin1(value), index } : row);
   }
 
   keys(): MapIterator<string> {
-    return this.#kept.keys();
+    return this.#rows.keys();
   }
 
-  inOrder(): Iterable<string> {
-    return [...this.#kept.keys()].toSorted();
+  orderedKeys(): Iterable<string> {
+    return [...this.#rows.keys()].toSorted();
   }
 
   /** Each row is made when it is used, because making all at once takes long. */
-  frozen(): FrozenRows<BenchRow> {
-    const kept = [...this.#kept.values()];
-    return { keys: [...this.#kept.keys()], row: (at) => rowOf(kept[at] as ShortRow | BenchRow) };
+  snapshot(): RowsSnapshot<BenchRow> {
+    const kept = [...this.#rows.values()];
+    return { keys: [...this.#rows.keys()], row: (at) => expandRow(kept[at] as CompactRow | BenchRow) };
   }
 }
 
-function rowOf(kept: ShortRow | BenchRow): BenchRow {
-  return "letters" in kept ? { value: bytesOf(kept.letters), index: kept.index } : kept;
+function expandRow(kept: CompactRow | BenchRow): BenchRow {
+  return "letters" in kept ? { value: encodeLatin1(kept.letters), index: kept.index } : kept;
 }

@@ -3,10 +3,10 @@
  * the version before, and byte arrays as they are (docs/design/002-json-and-bytes.md). The log has checksums, so there are none here.
  */
 import { invalid, RoostError } from "../base/errors.ts";
-import { decodeValue, encodeValue, isDeeper } from "../base/values.ts";
-import { commandFault, type Envelope } from "./commands.ts";
-import { ofNewerProgram } from "./levels.ts";
-import { type PackedAnswer, unpacked } from "./requests.ts";
+import { decodeValue, encodeValue, exceedsDepth } from "../base/values.ts";
+import { validateCommand, type Envelope } from "./commands.ts";
+import { newerVersionError } from "./levels.ts";
+import { type PackedResult, unpackResult } from "./requests.ts";
 import type { Position, RowChange } from "./state.ts";
 import { type TableName, TABLES } from "./tables.ts";
 
@@ -17,24 +17,24 @@ const decoder = new TextDecoder("utf-8", { fatal: true });
  * The deepest nesting of a command. Each replica applies and writes the commands of the log again and again. If one overflowed the stack, it would
  * end all replicas.
  */
-const COMMAND_DEPTH_MAX = 100;
+const MAX_COMMAND_DEPTH = 100;
 
 /**
  * A longer command would not fit into a frame between peers (src/raft/transport/grpc.ts). The leader would send it again and again, and nothing after
  * it could be committed. A request may have 4 MiB, but its text takes more room here.
  */
-export const COMMAND_MAX_BYTES = 6 * 2 ** 20;
+export const MAX_COMMAND_BYTES = 6 * 2 ** 20;
 
 /** @throws RoostError `invalid` for a command that does not match its type, or that no node could read or send */
 export function encodeEnvelope(envelope: Envelope): Uint8Array {
-  const fault = commandFault(envelope.command);
+  const fault = validateCommand(envelope.command);
   if (fault !== null) throw invalid("command", `is no ${envelope.command.type}: ${fault}`);
-  if (isDeeper(envelope, COMMAND_DEPTH_MAX)) throw invalid("command", `is more than ${COMMAND_DEPTH_MAX} lists and objects deep`);
+  if (exceedsDepth(envelope, MAX_COMMAND_DEPTH)) throw invalid("command", `is more than ${MAX_COMMAND_DEPTH} lists and objects deep`);
   const bytes = encodeValue(envelope);
-  if (bytes.length > COMMAND_MAX_BYTES)
+  if (bytes.length > MAX_COMMAND_BYTES)
     throw invalid(
       "command",
-      `takes ${bytes.length} bytes in the log, more than ${COMMAND_MAX_BYTES}`,
+      `takes ${bytes.length} bytes in the log, more than ${MAX_COMMAND_BYTES}`,
       "ask for it in several smaller requests",
     );
   return bytes;
@@ -45,7 +45,7 @@ export function decodeEnvelope(bytes: Uint8Array): Envelope {
   let value: unknown;
   try {
     value = decodeValue(bytes);
-    if (isDeeper(value, COMMAND_DEPTH_MAX)) throw new Error(`more than ${COMMAND_DEPTH_MAX} lists and objects deep`);
+    if (exceedsDepth(value, MAX_COMMAND_DEPTH)) throw new Error(`more than ${MAX_COMMAND_DEPTH} lists and objects deep`);
   } catch (thrown) {
     throw new RoostError({ kind: "damaged", what: "a command in the log" }, undefined, { cause: thrown });
   }
@@ -68,14 +68,14 @@ function isEnvelope(value: unknown): value is Envelope {
 const CHECKPOINT_FORMAT = 1;
 
 /** The first chunk of a checkpoint says what it is. The others contain rows. */
-export function encodeCheckpointHead(position: Position): Uint8Array<ArrayBuffer> {
+export function encodeCheckpointHeader(position: Position): Uint8Array<ArrayBuffer> {
   // It is transferred between threads, so it must not share memory with other values.
   return new Uint8Array(encodeValue({ format: CHECKPOINT_FORMAT, ...position }));
 }
 
 /** @throws RoostError `damaged`, or `unsupported` for a checkpoint of a newer program */
-export function decodeCheckpointHead(bytes: Uint8Array): Position {
-  const head = undamaged(() => decodeValue(bytes) as Position & { format: number });
+export function decodeCheckpointHeader(bytes: Uint8Array): Position {
+  const head = decodeOrThrow(() => decodeValue(bytes) as Position & { format: number });
   if (typeof head.format !== "number" || typeof head.index !== "number" || typeof head.term !== "number")
     throw new RoostError({ kind: "damaged", what: "a checkpoint" });
   const { format, ...position } = head;
@@ -87,14 +87,14 @@ export function decodeCheckpointHead(bytes: Uint8Array): Position {
 /** The rows in one stored row of a table. Several answers are stored together. */
 export function readRows(table: TableName, key: string, stored: unknown): RowChange[] {
   if (table !== "requests") return [{ table, key, row: stored } as RowChange];
-  return (stored as PackedAnswer[]).map((one) => {
-    const row = unpacked(one);
+  return (stored as PackedResult[]).map((one) => {
+    const row = unpackResult(one);
     return { table, key: row.requestId, row };
   });
 }
 
 /** Before each row: the lengths of its name and of the row, u32 each. */
-const ROW_HEAD_BYTES = 8;
+const ROW_HEADER_BYTES = 8;
 
 /** Writes rows one after another, each as `u32 length of the name · u32 length of the row · TABLE/KEY · row`. */
 export class RowsWriter {
@@ -104,12 +104,12 @@ export class RowsWriter {
   /** @param stored by `encodeValue`. */
   add(table: TableName, key: string, stored: Uint8Array): void {
     const name = encoder.encode(`${table}/${key}`);
-    const head = new Uint8Array(ROW_HEAD_BYTES);
+    const head = new Uint8Array(ROW_HEADER_BYTES);
     const view = new DataView(head.buffer);
     view.setUint32(0, name.length);
     view.setUint32(4, stored.length);
     this.#parts.push(head, name, stored);
-    this.bytes += ROW_HEAD_BYTES + name.length + stored.length;
+    this.bytes += ROW_HEADER_BYTES + name.length + stored.length;
   }
 
   /** All rows since the last call. */
@@ -130,44 +130,44 @@ export class RowsWriter {
  * Reads what `RowsWriter` wrote.
  * @throws Error with the table's name if it is not known here
  */
-export function readWrittenRows(bytes: Uint8Array): RowChange[] {
+export function decodeRows(bytes: Uint8Array): RowChange[] {
   const rows: RowChange[] = [];
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
   for (let at = 0; at < bytes.length;) {
-    const name = at + ROW_HEAD_BYTES;
+    const name = at + ROW_HEADER_BYTES;
     const begin = name + view.getUint32(at);
     const end = begin + view.getUint32(at + 4);
     if (end > bytes.length) throw new Error(`a row ends at ${end} of ${bytes.length} bytes`);
-    const [table, key] = nameOf(decoder.decode(bytes.subarray(name, begin)));
+    const [table, key] = parseRowName(decoder.decode(bytes.subarray(name, begin)));
     rows.push(...readRows(table, key, decodeValue(bytes.subarray(begin, end))));
     at = end;
   }
   return rows;
 }
 
-function nameOf(name: string): [TableName, string] {
+function parseRowName(name: string): [TableName, string] {
   const slash = name.indexOf("/");
   const table = name.slice(0, slash) as TableName;
-  if (slash < 0 || !Object.hasOwn(TABLES, table)) throw new UnknownTable(name.slice(0, Math.max(slash, 0)));
+  if (slash < 0 || !Object.hasOwn(TABLES, table)) throw new UnknownTableError(name.slice(0, Math.max(slash, 0)));
   return [table, name.slice(slash + 1)];
 }
 
 /** Its message is the table's name. */
-export class UnknownTable extends Error {}
+export class UnknownTableError extends Error {}
 
 /**
  * The rows of any chunk but the first.
  * @throws RoostError `damaged`, or `unsupported` for rows of a newer program
  */
 export function decodeCheckpointRows(bytes: Uint8Array): RowChange[] {
-  return undamaged(() => readWrittenRows(bytes));
+  return decodeOrThrow(() => decodeRows(bytes));
 }
 
-function undamaged<T>(read: () => T): T {
+function decodeOrThrow<T>(read: () => T): T {
   try {
     return read();
   } catch (thrown) {
-    if (thrown instanceof UnknownTable) throw ofNewerProgram(`a checkpoint, with a table ${thrown.message}`);
+    if (thrown instanceof UnknownTableError) throw newerVersionError(`a checkpoint, with a table ${thrown.message}`);
     throw new RoostError({ kind: "damaged", what: "a checkpoint" }, undefined, { cause: thrown });
   }
 }

@@ -2,7 +2,7 @@
  * All commands that can be replicated. src/state/commands has a file for each kind of object. A command contains every id, time and random number
  * that it needs, so that applying it is pure (STA-1). src/state/apply.ts applies them.
  */
-import { faultOf, type TypeOf } from "../base/schema.ts";
+import { validateSchema, type Infer } from "../base/schema.ts";
 import { ALERT_COMMANDS } from "./commands/alert.ts";
 import { BACKUP_COMMANDS } from "./commands/backup.ts";
 import { BENCH_COMMANDS } from "./commands/bench.ts";
@@ -44,11 +44,11 @@ export const COMMANDS = {
 export type CommandType = keyof typeof COMMANDS;
 
 /** Any command, or the one of a type: `Command<"vm.create">`. */
-export type Command<T extends CommandType = CommandType> = { [K in T]: { type: K } & TypeOf<(typeof COMMANDS)[K]["fields"]> }[T];
+export type Command<T extends CommandType = CommandType> = { [K in T]: { type: K } & Infer<(typeof COMMANDS)[K]["fields"]> }[T];
 
 /** What is wrong with a command's fields, such as `.vms[0].id: expected a text`. Null if nothing is, or if its type is not known here. */
-export function commandFault(command: { type: string }): string | null {
-  return Object.hasOwn(COMMANDS, command.type) ? faultOf(COMMANDS[command.type as CommandType].fields, command) : null;
+export function validateCommand(command: { type: string }): string | null {
+  return Object.hasOwn(COMMANDS, command.type) ? validateSchema(COMMANDS[command.type as CommandType].fields, command) : null;
 }
 
 /** What is proposed: the command, with everything from outside that applying it may need. */

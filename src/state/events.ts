@@ -5,7 +5,7 @@
 import { assert } from "../base/assert.ts";
 import { RoostError } from "../base/errors.ts";
 import type { Event } from "./outcome.ts";
-import type { FrozenRows, TableRows } from "./table.ts";
+import type { RowsSnapshot, TableRows } from "./table.ts";
 
 /** All events of one revision. */
 export interface EventRow {
@@ -47,7 +47,7 @@ export class EventRing implements TableRows<EventRow> {
   }
 
   get(key: string): EventRow | undefined {
-    const row = this.#rows[this.#at(Number(key))];
+    const row = this.#rows[this.#indexOf(Number(key))];
     return row !== undefined && eventKey(row.revision) === key ? row : undefined;
   }
 
@@ -55,11 +55,11 @@ export class EventRing implements TableRows<EventRow> {
     return this.rows().map(({ revision }) => eventKey(revision));
   }
 
-  inOrder(): Iterable<string> {
+  orderedKeys(): Iterable<string> {
     return this.keys();
   }
 
-  frozen(): FrozenRows<EventRow> {
+  snapshot(): RowsSnapshot<EventRow> {
     const rows = this.rows();
     return { keys: rows.map(({ revision }) => eventKey(revision)), row: (at) => rows[at] as EventRow };
   }
@@ -87,7 +87,7 @@ export class EventRing implements TableRows<EventRow> {
   }
 
   /** The oldest rows that are not needed to keep `limit` events. */
-  *surplus(limit: number, coming: number): Generator<EventRow> {
+  *evictable(limit: number, coming: number): Generator<EventRow> {
     let left = this.#count + coming;
     for (let i = this.#first; i < this.#rows.length; i++) {
       const row = this.#rows[i] as EventRow;
@@ -110,13 +110,13 @@ export class EventRing implements TableRows<EventRow> {
       );
     }
     const found: Event[] = [];
-    for (let at = this.#at(revision); at < this.#rows.length && found.length < limit; at++)
+    for (let at = this.#indexOf(revision); at < this.#rows.length && found.length < limit; at++)
       found.push(...(this.#rows[at] as EventRow).events);
     return found;
   }
 
   /** The place of the first row of this revision or a later one. */
-  #at(revision: number): number {
+  #indexOf(revision: number): number {
     let low = this.#first;
     let high = this.#rows.length;
     while (low < high) {

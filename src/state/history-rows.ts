@@ -31,7 +31,7 @@ export class HistoryRows extends Table<HistoryRow> {
     super.write(key, row);
   }
 
-  override inOrder(): Iterable<string> {
+  override orderedKeys(): Iterable<string> {
     return this.keys();
   }
 }

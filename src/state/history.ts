@@ -4,18 +4,18 @@
  * is stored, and every replica has the present state anyway.
  */
 import type { Certificate } from "../model/placement/certificate.ts";
-import { settingsOf } from "../model/placement/placement.ts";
+import { getSettings } from "../model/placement/placement.ts";
 import type { HistoryRow, Undo } from "./history-rows.ts";
 import { type RowChange, State } from "./state.ts";
 import { type SchedulerReads, TABLES, type TableName } from "./tables.ts";
 
 /** Objects whose fields are stored separately, because single ones change often. */
-const DEEP: ReadonlySet<string> = new Set(["nodes.info"]);
+const NESTED_FIELDS: ReadonlySet<string> = new Set(["nodes.info"]);
 /** The name of the field for a row that is not an object. */
-const WHOLE = "";
+const WHOLE_ROW = "";
 
 /** What is kept of each table. */
-const INPUTS = Object.fromEntries(Object.entries(TABLES).map(([name, { scheduler }]) => [name, inputsOf(scheduler)])) as Readonly<
+const INPUTS = Object.fromEntries(Object.entries(TABLES).map(([name, { scheduler }]) => [name, toInputs(scheduler)])) as Readonly<
   Record<TableName, Inputs>
 >;
 
@@ -27,7 +27,7 @@ interface Inputs {
   unread: object;
 }
 
-function inputsOf(scheduler: SchedulerReads<string>): Inputs {
+function toInputs(scheduler: SchedulerReads<string>): Inputs {
   if (typeof scheduler === "string") return { any: scheduler === "all", reads: () => scheduler === "all", unread: {} };
   const named: ReadonlySet<string> = new Set("only" in scheduler ? scheduler.only : scheduler.allBut);
   if ("only" in scheduler) return { any: true, reads: (field) => named.has(field), unread: {} };
@@ -35,25 +35,25 @@ function inputsOf(scheduler: SchedulerReads<string>): Inputs {
 }
 
 /** One command drops at most this many rows, so that a smaller limit does not block the replica. */
-const EVICTIONS_MAX = 64;
+const MAX_EVICTIONS = 64;
 
 /** The changes of the history itself that belong to a command's changes. Call it before the state has them. */
-export function historyOf(
+export function recordHistory(
   state: State,
   changes: readonly RowChange[],
   about: { index: number; atMs: number; certificate: Certificate | null },
 ): RowChange[] {
-  const limitBytes = settingsOf(state)["scheduler.historyMib"] * 1024 * 1024;
+  const limitBytes = getSettings(state)["scheduler.historyMib"] * 1024 * 1024;
   if (limitBytes === 0 && state.history.size === 0) return [];
-  const undo = changes.flatMap((change) => undoOf(state, change));
+  const undo = changes.flatMap((change) => computeUndo(state, change));
   if (undo.length === 0 && about.certificate === null) return [];
   const row = { index: about.index, atMs: about.atMs, undo, certificate: about.certificate };
-  const bytes = sizeOf(row);
-  const key = keyOf(about.index);
+  const bytes = rowSize(row);
+  const key = historyKey(about.index);
   const out: RowChange[] = [];
   let total = state.history.bytes + bytes;
   for (const [old, { bytes: freed }] of state.history) {
-    if (total <= limitBytes || out.length >= EVICTIONS_MAX) break;
+    if (total <= limitBytes || out.length >= MAX_EVICTIONS) break;
     out.push({ table: "history", key: old, row: null });
     total -= freed;
   }
@@ -63,7 +63,7 @@ export function historyOf(
   return out;
 }
 
-function sizeOf({ undo, certificate }: Omit<HistoryRow, "bytes">): number {
+function rowSize({ undo, certificate }: Omit<HistoryRow, "bytes">): number {
   let bytes = 64;
   for (const { key, fields, absent } of undo) {
     bytes += 40 + key.length + (absent?.length ?? 0) * 16;
@@ -81,18 +81,18 @@ function valueSize(value: unknown): number {
 }
 
 /** The oldest index whose view can be made again. */
-export function historyBegins(state: State): number {
+export function oldestHistoryIndex(state: State): number {
   for (const row of state.history.values()) return row.index - 1;
   return state.index;
 }
 
 /** Goes back through the history. It contains a copy of the state, which each step changes. */
-export class Past {
+export class HistoryCursor {
   readonly state: State;
   readonly #rows: HistoryRow[];
 
   constructor(present: State) {
-    this.state = scratchOf(present);
+    this.state = cloneSchedulerState(present);
     this.#rows = [...present.history.values()];
   }
 
@@ -101,7 +101,7 @@ export class Past {
     if (this.#rows.length === 0 ? index < this.state.index : index < this.#rows[0]!.index - 1) return null;
     for (let row = this.#rows.at(-1); row !== undefined && row.index > index; row = this.#rows.at(-1)) {
       this.#rows.pop();
-      for (const undo of row.undo.toReversed()) this.state.write(undone(this.state, undo));
+      for (const undo of row.undo.toReversed()) this.state.write(applyUndo(this.state, undo));
     }
     this.state.index = index;
     return this.state;
@@ -112,7 +112,7 @@ export class Past {
  * A copy of what the scheduler reads, which may be changed.
  * @param more further tables that are copied
  */
-export function scratchOf(present: State, more: readonly TableName[] = []): State {
+export function cloneSchedulerState(present: State, more: readonly TableName[] = []): State {
   const state = new State();
   for (const change of present.rows()) if (INPUTS[change.table].any || more.includes(change.table)) state.write(change);
   state.index = present.index;
@@ -121,11 +121,11 @@ export function scratchOf(present: State, more: readonly TableName[] = []): Stat
 }
 
 /** Sorts as the number does. */
-function keyOf(index: number): string {
+function historyKey(index: number): string {
   return String(index).padStart(16, "0");
 }
 
-function undoOf(state: State, change: RowChange): Undo[] {
+function computeUndo(state: State, change: RowChange): Undo[] {
   const { table, key } = change;
   if (!INPUTS[table].any) return [];
   const before: unknown = state.table(table).get(key);
@@ -133,15 +133,15 @@ function undoOf(state: State, change: RowChange): Undo[] {
   if (before === undefined) return after === null ? [] : [{ table, key, fields: null }];
   const undo: Undo & { fields: Record<string, unknown>; absent: string[] } = { table, key, fields: {}, absent: [] };
   if (!isRecord(before)) {
-    if (before !== after) undo.fields[WHOLE] = before;
-  } else collect(undo, "", before, isRecord(after) ? after : {});
+    if (before !== after) undo.fields[WHOLE_ROW] = before;
+  } else collectUndo(undo, "", before, isRecord(after) ? after : {});
   const { fields, absent } = undo;
   if (absent.length > 0) return [undo];
   return Object.keys(fields).length === 0 ? [] : [{ table, key, fields }];
 }
 
 /** Stores the old values of everything that differs, under names such as `info.memoryMib`. */
-function collect(
+function collectUndo(
   undo: Undo & { fields: Record<string, unknown>; absent: string[] },
   prefix: string,
   before: Record<string, unknown>,
@@ -155,20 +155,20 @@ function collect(
     const was = before[field];
     const is = after[field];
     if (was === is || was === undefined || (prefix === "" && !INPUTS[undo.table].reads(field))) continue;
-    if (DEEP.has(`${undo.table}.${prefix}${field}`) && isRecord(was) && isRecord(is)) collect(undo, `${field}.`, was, is);
-    else if (!same(was, is, prefix + field)) undo.fields[prefix + field] = was;
+    if (NESTED_FIELDS.has(`${undo.table}.${prefix}${field}`) && isRecord(was) && isRecord(is)) collectUndo(undo, `${field}.`, was, is);
+    else if (!isEqual(was, is, prefix + field)) undo.fields[prefix + field] = was;
   }
 }
 
-function undone(state: State, undo: Undo): RowChange {
+function applyUndo(state: State, undo: Undo): RowChange {
   const { table, key, fields, absent } = undo;
   if (fields === null) return { table, key, row: null } as RowChange;
-  if (WHOLE in fields) return { table, key, row: fields[WHOLE] } as unknown as RowChange;
+  if (WHOLE_ROW in fields) return { table, key, row: fields[WHOLE_ROW] } as unknown as RowChange;
   const present: unknown = state.table(table).get(key);
   const row: Record<string, unknown> = { ...INPUTS[table].unread, ...(isRecord(present) ? present : {}) };
   const at = (name: string): [Record<string, unknown>, string] => {
     const [outer, inner] = name.split(".");
-    if (inner === undefined || !DEEP.has(`${table}.${outer}`)) return [row, name];
+    if (inner === undefined || !NESTED_FIELDS.has(`${table}.${outer}`)) return [row, name];
     const copy = { ...(row[outer!] as Record<string, unknown>) };
     row[outer!] = copy;
     return [copy, inner];
@@ -189,13 +189,13 @@ function isRecord(value: unknown): value is Record<string, unknown> {
 }
 
 /** Rows share unchanged parts, so most comparisons end at once. The free space of a node's pools changes all the time and does not matter. */
-function same(a: unknown, b: unknown, field: string): boolean {
+function isEqual(a: unknown, b: unknown, field: string): boolean {
   if (!isRecord(a) || !isRecord(b)) return false;
   // A replacer function is slow, and only this field needs one.
-  const leftOut = field === "info.pools" ? withoutSpace : undefined;
+  const leftOut = field === "info.pools" ? omitFreeSpace : undefined;
   return JSON.stringify(a, leftOut) === JSON.stringify(b, leftOut);
 }
 
-function withoutSpace(key: string, value: unknown): unknown {
+function omitFreeSpace(key: string, value: unknown): unknown {
   return key === "freeBytes" || key === "totalBytes" ? undefined : value;
 }

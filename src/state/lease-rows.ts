@@ -1,7 +1,7 @@
 /** Leases, with what is kept beside their rows so that a free address is found without looking through all of them. */
 import { formatIp, parseIp } from "../model/network/address.ts";
 import type { Lease } from "../model/network/lease.ts";
-import { rangeOf, type Network } from "../model/network/network.ts";
+import { leaseRange, type Network } from "../model/network/network.ts";
 import { Table } from "./table.ts";
 
 export class LeaseRows extends Table<Lease> {
@@ -22,13 +22,13 @@ export class LeaseRows extends Table<Lease> {
   }
 
   /** The lease of that MAC address in the network. */
-  withMac(networkId: string, mac: string): Lease | undefined {
+  findByMac(networkId: string, mac: string): Lease | undefined {
     return this.get(this.#ipByMac.get(`${networkId}/${mac}`) ?? "");
   }
 
   /** An address of the network's range below which none is free. */
-  lowestOf(network: Network): number {
-    const { first, last } = rangeOf(network);
+  lowestFree(network: Network): number {
+    const { first, last } = leaseRange(network);
     let ip = Math.max(first, this.#lowest.get(network.id) ?? first);
     while (ip <= last && this.has(formatIp(ip))) ip++;
     this.#lowest.set(network.id, ip);

@@ -1,44 +1,48 @@
 /** Gives VMs their addresses when they are created, and takes them back with them (NET-2): no lease is held by nobody. */
 import { invalid, RoostError } from "../base/errors.ts";
 import { formatIp, parseIp } from "../model/network/address.ts";
-import { bridgeOf } from "../model/network/bridge.ts";
-import { ipOfMac, macOf, type Network, rangeOf, subnetOf, whyNotLeased } from "../model/network/network.ts";
+import { networkBridgeName } from "../model/network/bridge.ts";
+import { macToIp, ipToMac, type Network, leaseRange, subnetRange, checkLeasable } from "../model/network/network.ts";
 import { listResources } from "../model/resource.ts";
 import { PORT_FORWARD } from "../model/resources/port-forward.ts";
-import { vdcOf } from "../model/vdc.ts";
-import { definitionsOf, type NicDefinition, type Vm, type VmDefinition } from "../model/vm.ts";
+import { getVdcName } from "../model/vdc.ts";
+import { listDefinitions, type NicDefinition, type Vm, type VmDefinition } from "../model/vm.ts";
 import type { Transaction } from "./transaction.ts";
 
 /** The VM's definition with an address and a MAC address for each of its NICs on a virtual network. What the definition names already is kept. */
-export function withLeases(tx: Transaction, vmId: string, definition: VmDefinition): VmDefinition {
+export function allocateLeases(tx: Transaction, vmId: string, definition: VmDefinition): VmDefinition {
   if (definition.nics.every(({ network }) => network === undefined)) return definition;
-  return { ...definition, nics: definition.nics.map((nic, i) => lease(tx, { vmId, vdc: vdcOf(definition) }, nic, `nics[${i}]`)) };
+  return {
+    ...definition,
+    nics: definition.nics.map((nic, i) => allocateLease(tx, { vmId, vdc: getVdcName(definition) }, nic, `nics[${i}]`)),
+  };
 }
 
 /** For a VM that gave its addresses back: the same ones where they are free, others where not. */
-export function withLeasesAgain(tx: Transaction, vmId: string, definition: VmDefinition): VmDefinition {
+export function reallocateLeases(tx: Transaction, vmId: string, definition: VmDefinition): VmDefinition {
   const nics = definition.nics.map((nic): NicDefinition => {
     const network = tx.get("networks", tx.state.networkIdByName.get(nic.network ?? "") ?? "");
     const { ip, ...rest } = nic;
     if (network === undefined || ip === undefined) return nic;
     // The network may have been changed meanwhile.
-    if (whyNotLeased(network, ip) !== null || whyNotMac(network, ip, nic.mac) !== null) return { ...rest, mac: "" };
+    if (checkLeasable(network, ip) !== null || checkMac(network, ip, nic.mac) !== null) return { ...rest, mac: "" };
     if (tx.get("leases", ip) === undefined) return nic;
-    return { ...rest, mac: nic.mac === (listedMac(network, ip) ?? macOf(ip)) ? "" : nic.mac };
+    return { ...rest, mac: nic.mac === (listedMac(network, ip) ?? ipToMac(ip)) ? "" : nic.mac };
   });
-  return withLeases(tx, vmId, { ...definition, nics });
+  return allocateLeases(tx, vmId, { ...definition, nics });
 }
 
 /** For a change of the VM: an address that it has stays with the NIC that names it, and other NICs get theirs. */
-export function withOwnLeases(tx: Transaction, vmId: string, definition: VmDefinition): VmDefinition {
+export function updateLeases(tx: Transaction, vmId: string, definition: VmDefinition): VmDefinition {
   const kept = new Set<string>();
   const nics = definition.nics.map((nic, i) => {
     const held = tx.get("leases", nic.ip ?? "");
     const network = tx.get("networks", held?.networkId ?? "");
     const isSame = held?.vmId === vmId && network?.name === nic.network && (nic.mac === "" || nic.mac === held.mac);
-    if (!isSame || network === undefined || kept.has(held.ip)) return lease(tx, { vmId, vdc: vdcOf(definition) }, nic, `nics[${i}]`);
+    if (!isSame || network === undefined || kept.has(held.ip))
+      return allocateLease(tx, { vmId, vdc: getVdcName(definition) }, nic, `nics[${i}]`);
     kept.add(held.ip);
-    return { ...nic, mac: held.mac, bridge: bridgeOf(network) };
+    return { ...nic, mac: held.mac, bridge: networkBridgeName(network) };
   });
   return { ...definition, nics };
 }
@@ -46,7 +50,7 @@ export function withOwnLeases(tx: Transaction, vmId: string, definition: VmDefin
 /** @param kept the addresses that these name stay the VM's */
 export function releaseLeases(tx: Transaction, vm: Vm, kept: readonly VmDefinition[] = []): void {
   const named = new Set(kept.flatMap(({ nics }) => nics.map(({ ip }) => ip)));
-  for (const { ip = "" } of definitionsOf(vm).flatMap(({ nics }) => nics)) {
+  for (const { ip = "" } of listDefinitions(vm).flatMap(({ nics }) => nics)) {
     if (named.has(ip) || tx.get("leases", ip)?.vmId !== vm.id) continue;
     tx.put("leases", ip, null);
     for (const { name } of tx.rows("portForwards", (forward) => forward.ip === ip)) {
@@ -62,21 +66,21 @@ export function moveForwardsOutOfLeases(tx: Transaction): void {
   for (const { forwards: _, ...lease } of tx.rows("leases", ({ forwards }) => forwards !== undefined)) tx.put("leases", lease.ip, lease);
 }
 
-function lease(tx: Transaction, { vmId, vdc }: { vmId: string; vdc: string }, nic: NicDefinition, field: string): NicDefinition {
+function allocateLease(tx: Transaction, { vmId, vdc }: { vmId: string; vdc: string }, nic: NicDefinition, field: string): NicDefinition {
   if (nic.network === undefined) return nic;
   const network = tx.get("networks", tx.state.networkIdByName.get(nic.network) ?? "");
   if (network === undefined) throw invalid(`${field}.network`, `no network is named ${nic.network}`, "`roost network list` shows them");
   const asked = nic.ip ?? network.fixed?.find(({ mac }) => mac === nic.mac)?.ip;
-  const ip = asked === undefined ? freeIn(tx, network, nic.mac) : requireFree(tx, network, asked, { field: `${field}.ip`, vdc });
-  const mac = nic.mac === "" ? (listedMac(network, ip) ?? macOf(ip)) : nic.mac;
-  const why = whyNotMac(network, ip, mac);
+  const ip = asked === undefined ? findFreeIp(tx, network, nic.mac) : requireFree(tx, network, asked, { field: `${field}.ip`, vdc });
+  const mac = nic.mac === "" ? (listedMac(network, ip) ?? ipToMac(ip)) : nic.mac;
+  const why = checkMac(network, ip, mac);
   if (why !== null) throw invalid(`${field}.mac`, why, "leave mac out to get the right one");
   const same =
-    tx.state.leases.withMac(network.id, mac) ?? tx.written("leases").find((row) => row.networkId === network.id && row.mac === mac);
+    tx.state.leases.findByMac(network.id, mac) ?? tx.writtenRows("leases").find((row) => row.networkId === network.id && row.mac === mac);
   if (same !== undefined)
-    throw invalid(`${field}.mac`, `${mac} is the address of ${holderText(tx, same.vmId, vdc)} already`, "leave mac out to get another");
+    throw invalid(`${field}.mac`, `${mac} is the address of ${describeHolder(tx, same.vmId, vdc)} already`, "leave mac out to get another");
   tx.put("leases", ip, { ip, mac, networkId: network.id, vmId });
-  return { ...nic, ip, mac, bridge: bridgeOf(network) };
+  return { ...nic, ip, mac, bridge: networkBridgeName(network) };
 }
 
 function listedMac(network: Network | undefined, ip: string): string | undefined {
@@ -84,26 +88,26 @@ function listedMac(network: Network | undefined, ip: string): string | undefined
 }
 
 /** Null: a NIC with this address may have this MAC address. */
-function whyNotMac(network: Network, ip: string, mac: string): string | null {
+function checkMac(network: Network, ip: string, mac: string): string | null {
   const pair = network.fixed?.find((address) => address.mac !== undefined && (address.ip === ip) !== (address.mac === mac));
   if (pair !== undefined) return `in network ${network.name}, ${pair.ip} and ${pair.mac} belong together`;
   // With the MAC address of the gateway or of a node, a VM would get the packets that others send there.
-  const owner = ipOfMac(mac) ?? "";
+  const owner = macToIp(mac) ?? "";
   const number = parseIp(owner) ?? -1;
-  const { first, last } = subnetOf(network);
-  const isKept = network.lan === undefined && number >= first && number <= last && whyNotLeased(network, owner) !== null;
+  const { first, last } = subnetRange(network);
+  const isKept = network.lan === undefined && number >= first && number <= last && checkLeasable(network, owner) !== null;
   return isKept ? `${mac} is kept for the nodes of network ${network.name}` : null;
 }
 
 /** @param mac the NIC's own; empty: it takes any */
-function freeIn(tx: Transaction, network: Network, mac: string): string {
+function findFreeIp(tx: Transaction, network: Network, mac: string): string {
   // Another VM may have asked for the MAC address that follows from this address.
   const isMacFree = (ip: string): boolean =>
-    mac !== "" || tx.get("leases", tx.state.leases.withMac(network.id, macOf(ip))?.ip ?? "") === undefined;
+    mac !== "" || tx.get("leases", tx.state.leases.findByMac(network.id, ipToMac(ip))?.ip ?? "") === undefined;
   const isFree = (ip: string): boolean => tx.get("leases", ip) === undefined && isMacFree(ip);
   if (network.fixed === undefined) {
-    const { last } = rangeOf(network);
-    for (let ip = tx.state.leases.lowestOf(network); ip <= last; ip++) if (isFree(formatIp(ip))) return formatIp(ip);
+    const { last } = leaseRange(network);
+    for (let ip = tx.state.leases.lowestFree(network); ip <= last; ip++) if (isFree(formatIp(ip))) return formatIp(ip);
   } else {
     const free = network.fixed.filter(({ ip }) => isFree(ip));
     const found = free.find((address) => mac === "" || address.mac === undefined) ?? free[0];
@@ -116,16 +120,16 @@ function freeIn(tx: Transaction, network: Network, mac: string): string {
 }
 
 function requireFree(tx: Transaction, network: Network, ip: string, { field, vdc }: { field: string; vdc: string }): string {
-  const why = whyNotLeased(network, ip);
+  const why = checkLeasable(network, ip);
   if (why !== null) throw invalid(field, why);
   const holder = tx.get("leases", ip);
   if (holder !== undefined)
-    throw invalid(field, `${ip} is the address of ${holderText(tx, holder.vmId, vdc)} already`, "leave ip out to get a free one");
+    throw invalid(field, `${ip} is the address of ${describeHolder(tx, holder.vmId, vdc)} already`, "leave ip out to get a free one");
   return ip;
 }
 
 /** @param vdc of the VM that asks for the address: its people may not know the VMs of other vdcs */
-function holderText(tx: Transaction, vmId: string, vdc: string): string {
+function describeHolder(tx: Transaction, vmId: string, vdc: string): string {
   const definition = tx.get("vms", vmId)?.definition;
-  return definition === undefined || vdcOf(definition) === vdc ? `vm ${definition?.name ?? vmId}` : "another vdc's VM";
+  return definition === undefined || getVdcName(definition) === vdc ? `vm ${definition?.name ?? vmId}` : "another vdc's VM";
 }

@@ -3,12 +3,12 @@
  * apply the next one, and only then commands of that level are proposed. So the versions N and N−1 work in one cluster.
  */
 import { RoostError } from "../base/errors.ts";
-import { someOf } from "../base/some-of.ts";
-import { clusterLevel, HARDENED_LEVEL, MIN_LEVEL } from "../model/feature-level.ts";
+import { formatList } from "../base/some-of.ts";
+import { clusterLevel, LEVEL_5, MIN_LEVEL } from "../model/feature-level.ts";
 import type { View } from "../model/view.ts";
 import { COMMANDS, type CommandType } from "./commands.ts";
 
-export { clusterLevel, HARDENED_LEVEL };
+export { clusterLevel, LEVEL_5 };
 
 /** What this program can apply. */
 export const PROGRAM_LEVEL: number = 5;
@@ -16,12 +16,12 @@ export const PROGRAM_LEVEL: number = 5;
 /**
  * True if this program can apply it. A command that no program knows must not get into the log, because it would stop every replica at each start.
  */
-export function isKnown(type: string): type is CommandType {
+export function isKnownCommand(type: string): type is CommandType {
   return Object.hasOwn(COMMANDS, type);
 }
 
 /** Nodes that cannot apply this level, with the level that they can apply; 0 if a node has not reported yet. */
-export function heldBackBy(view: View, level: number): { name: string; level: number }[] {
+export function listNodesBelowLevel(view: View, level: number): { name: string; level: number }[] {
   return [...view.nodes.values()]
     .filter((node) => node.state !== "removed" && node.leftOut === undefined)
     .map(({ name, info }) => ({ name, level: info === null ? 0 : (info.level ?? 1) }))
@@ -30,15 +30,15 @@ export function heldBackBy(view: View, level: number): { name: string; level: nu
 }
 
 /** The error for a command that not all nodes know yet; null if they do. */
-export function whyNotYet(view: View, type: CommandType): RoostError | null {
-  return whyBelow(view, COMMANDS[type].level, type);
+export function checkCommandLevel(view: View, type: CommandType): RoostError | null {
+  return checkFeatureLevel(view, COMMANDS[type].level, type);
 }
 
 /** The error for something that came with a later level, such as a new field of a command; null if the cluster has that level. */
-export function whyBelow(view: View, level: number, what: string): RoostError | null {
+export function checkFeatureLevel(view: View, level: number, what: string): RoostError | null {
   if (level <= clusterLevel(view)) return null;
-  const nodes = heldBackBy(view, level);
-  const names = someOf(nodes.map(({ name }) => name));
+  const nodes = listNodesBelowLevel(view, level);
+  const names = formatList(nodes.map(({ name }) => name));
   return new RoostError(
     {
       kind: "precondition",
@@ -51,7 +51,7 @@ export function whyBelow(view: View, level: number, what: string): RoostError | 
 }
 
 /** Why a program cannot work in a cluster of this level, for people; null if it can. Two versions that follow each other work together. */
-export function whyUnfit(programLevel: number, level: number): { reason: string; hint: string } | null {
+export function checkProgramLevel(programLevel: number, level: number): { reason: string; hint: string } | null {
   if (programLevel < level)
     return {
       reason: `it can apply level ${programLevel}, and the cluster is at level ${level}`,
@@ -72,7 +72,7 @@ export function whyUnfit(programLevel: number, level: number): { reason: string;
 export function requireSupportedLevel(cluster: { level?: number } | null, what: string): void {
   if (cluster === null) return;
   const { level = 1 } = cluster;
-  if (level > PROGRAM_LEVEL) throw ofNewerProgram(`${what}, of level ${level}`);
+  if (level > PROGRAM_LEVEL) throw newerVersionError(`${what}, of level ${level}`);
   if (level < MIN_LEVEL)
     throw new RoostError(
       { kind: "unsupported", what: `${what} is at feature level ${level}, and this roost needs level ${MIN_LEVEL} or later; reading it` },
@@ -81,7 +81,7 @@ export function requireSupportedLevel(cluster: { level?: number } | null, what: 
 }
 
 /** The data are not damaged and must not be called so, because the advice for damaged data is to delete them. */
-export function ofNewerProgram(what: string): RoostError {
+export function newerVersionError(what: string): RoostError {
   return new RoostError(
     { kind: "unsupported", what: `${what}, was written by a newer roost; to read it with this one (level ${PROGRAM_LEVEL})` },
     "nothing is damaged: use the version of roost that wrote it, which the other nodes run",
@@ -89,7 +89,7 @@ export function ofNewerProgram(what: string): RoostError {
 }
 
 /** Stops a replica that meets something unknown. Nothing is lost: a newer program continues there. */
-export function unknownCommand(type: string, index: number): RoostError {
+export function unknownCommandError(type: string, index: number): RoostError {
   return new RoostError(
     {
       kind: "unsupported",

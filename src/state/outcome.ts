@@ -1,7 +1,7 @@
 /** The answer to a command, and the events that it makes. */
-import type { Fault } from "../base/errors.ts";
+import type { ErrorInfo } from "../base/errors.ts";
 
-export type Outcome = { ok: true; result: CommandResult } | { ok: false; fault: Fault; hint?: string };
+export type Outcome = { ok: true; result: CommandResult } | { ok: false; fault: ErrorInfo; hint?: string };
 
 /** Small, because it is stored for repeated requests (STA-2). */
 export interface CommandResult {

@@ -7,16 +7,16 @@
  * - `TEXT@MS` or a UUIDv7 (RFC 9562), for callers: made at a wall-clock time, ms since 1970.
  */
 import { RoostError } from "../base/errors.ts";
-import { CALLERS_KEPT, forgottenKey } from "./caller-answers.ts";
+import { MAX_CALLER_RESULTS, evictionMarkKey } from "./caller-answers.ts";
 import type { Envelope } from "./commands.ts";
 import type { Outcome } from "./outcome.ts";
 import type { RowChange, State } from "./state.ts";
-import type { FrozenRows, TableRows } from "./table.ts";
+import type { RowsSnapshot, TableRows } from "./table.ts";
 
 /** Answers to nodes' own proposals are kept for this many revisions. */
-export const OWN_KEPT_REVISIONS = 65_536;
+export const NODE_RESULT_REVISIONS = 65_536;
 /** No id in the log may be further ahead of the clock of its node. The API allows much less (src/api/context.ts). */
-export const AHEAD_MAX_MS = 300_000;
+export const MAX_CLOCK_AHEAD_MS = 300_000;
 
 /** A node's own proposal that was applied. */
 export interface AppliedRequest {
@@ -41,42 +41,45 @@ export function requestTime(requestId: string): RequestTime | null {
 }
 
 /** The id of a node's own proposal, made when its state was at `revision`. `text` distinguishes it from others of that revision. */
-export function ownRequestId(revision: number, text: string): string {
+export function nodeRequestId(revision: number, text: string): string {
   return `#${revision}.${text}`;
 }
 
 /** A part of an id: the end of the node's own id, so that no other node can use up the id (SEC-7). */
-export function markOf(nodeId: string): string {
+export function nodeIdSuffix(nodeId: string): string {
   return `${nodeId.slice(-8)}:`;
 }
 
 /** True if the id belongs to another node. */
-export function isOthers(requestId: string, nodeId: string): boolean {
+export function isOtherNodesRequest(requestId: string, nodeId: string): boolean {
   const mark = /^#\d+\.([^:/]*:)/.exec(requestId)?.[1];
-  return mark !== undefined && mark !== markOf(nodeId);
+  return mark !== undefined && mark !== nodeIdSuffix(nodeId);
 }
 
 /**
  * The part of a request that is needed to find its answer. `asked` is a hash of the caller and his request; absent for nodes' own
  * proposals.
  */
-export type Asked = Pick<Envelope, "requestId" | "asked">;
+export type RequestKey = Pick<Envelope, "requestId" | "asked">;
 
 /** The first answer, if it is kept. If another caller uses the same id, or asks for something else, it is a refusal (SEC-7). */
-export function firstAnswer(state: State, { requestId, asked }: Asked): Outcome | undefined {
+export function findCachedOutcome(state: State, { requestId, asked }: RequestKey): Outcome | undefined {
   const caller = state.callers.get(requestId);
   if (caller === undefined) return state.requests.get(requestId)?.outcome;
-  return caller.asked === undefined || caller.asked === asked ? (caller.outcome ?? undefined) : ANOTHERS;
+  return caller.asked === undefined || caller.asked === asked ? (caller.outcome ?? undefined) : ID_CONFLICT;
 }
 
-const ANOTHERS: Outcome = {
+const ID_CONFLICT: Outcome = {
   ok: false,
   fault: { kind: "precondition", reason: "this request id was used for another request, or by somebody else" },
   hint: "make a new id for each request; only a repeat of the same request has the same id",
 };
 
 /** Why a request without a kept answer must not be executed; null if it is new. */
-export function whyExpired(state: State, { requestId, atMs, actor }: Pick<Envelope, "requestId" | "atMs" | "actor">): RoostError | null {
+export function checkRequestAge(
+  state: State,
+  { requestId, atMs, actor }: Pick<Envelope, "requestId" | "atMs" | "actor">,
+): RoostError | null {
   const time = requestTime(requestId);
   if (time === null) {
     return new RoostError(
@@ -88,14 +91,14 @@ export function whyExpired(state: State, { requestId, atMs, actor }: Pick<Envelo
     );
   }
   if (time.kind === "own") {
-    return time.revision > state.index - OWN_KEPT_REVISIONS
+    return time.revision > state.index - NODE_RESULT_REVISIONS
       ? null
       : new RoostError(
           { kind: "expired", what: `request ${requestId}, made ${state.index - time.revision} revisions ago,` },
           "propose it anew",
         );
   }
-  if (time.madeMs > atMs + AHEAD_MAX_MS) {
+  if (time.madeMs > atMs + MAX_CLOCK_AHEAD_MS) {
     return new RoostError(
       {
         kind: "expired",
@@ -104,9 +107,9 @@ export function whyExpired(state: State, { requestId, atMs, actor }: Pick<Envelo
       "set the clocks, or leave the request id empty",
     );
   }
-  if (!state.callers.mayBeForgotten(actor, time.madeMs)) return null;
+  if (!state.callers.mayBeEvicted(actor, time.madeMs)) return null;
   return new RoostError(
-    { kind: "expired", what: `request ${requestId}: the last ${CALLERS_KEPT} requests' answers are kept, and this one is older; it` },
+    { kind: "expired", what: `request ${requestId}: the last ${MAX_CALLER_RESULTS} requests' answers are kept, and this one is older; it` },
     "look whether it took effect, then ask again with a new request id",
   );
 }
@@ -115,41 +118,41 @@ export function whyExpired(state: State, { requestId, atMs, actor }: Pick<Envelo
  * Nodes' own proposals that were applied, oldest first. There are 65,536 of them, and each write adds one. So they are stored as numbers instead of
  * objects: most answers say only yes, or yes and the index.
  */
-export class OwnAnswers implements TableRows<AppliedRequest> {
-  readonly #kept = new Map<string, PlainAnswer | AppliedRequest>();
+export class NodeResults implements TableRows<AppliedRequest> {
+  readonly #results = new Map<string, PlainResult | AppliedRequest>();
   /** Ids in order of revision. Those before `first` are forgotten, and are removed from the array now and then. */
   #order: string[] = [];
   #first = 0;
 
   get size(): number {
-    return this.#kept.size;
+    return this.#results.size;
   }
 
   has(requestId: string): boolean {
-    return this.#kept.has(requestId);
+    return this.#results.has(requestId);
   }
 
   get(requestId: string): AppliedRequest | undefined {
-    const kept = this.#kept.get(requestId);
-    return typeof kept === "number" ? unpacked([requestId, kept]) : kept;
+    const kept = this.#results.get(requestId);
+    return typeof kept === "number" ? unpackResult([requestId, kept]) : kept;
   }
 
   write(requestId: string, row: AppliedRequest | null): void {
     if (row === null) {
-      this.#kept.delete(requestId);
+      this.#results.delete(requestId);
       return;
     }
-    this.#kept.set(requestId, plain(row) ?? row);
+    this.#results.set(requestId, toPlainResult(row) ?? row);
     this.#order.push(requestId);
   }
 
   /** Forgets the answers of revisions up to this one. */
-  forget(revision: number): void {
+  evictUpTo(revision: number): void {
     for (; this.#first < this.#order.length; this.#first++) {
       const requestId = this.#order[this.#first] as string;
-      const kept = this.#kept.get(requestId);
+      const kept = this.#results.get(requestId);
       if (kept !== undefined && (typeof kept === "number" ? Math.abs(kept) : kept.revision) > revision) break;
-      this.#kept.delete(requestId);
+      this.#results.delete(requestId);
     }
     if (this.#first < 8_192) return;
     this.#order = this.#order.slice(this.#first);
@@ -157,50 +160,50 @@ export class OwnAnswers implements TableRows<AppliedRequest> {
   }
 
   keys(): MapIterator<string> {
-    return this.#kept.keys();
+    return this.#results.keys();
   }
 
-  inOrder(): Iterable<string> {
-    return this.#kept.keys();
+  orderedKeys(): Iterable<string> {
+    return this.#results.keys();
   }
 
-  frozen(): FrozenRows<AppliedRequest> {
-    const rows = [...this.#kept];
+  snapshot(): RowsSnapshot<AppliedRequest> {
+    const rows = [...this.#results];
     return {
-      keys: [...this.#kept.keys()],
+      keys: [...this.#results.keys()],
       row: (at) => {
-        const [requestId, kept] = rows[at] as [string, PlainAnswer | AppliedRequest];
-        return typeof kept === "number" ? unpacked([requestId, kept]) : kept;
+        const [requestId, kept] = rows[at] as [string, PlainResult | AppliedRequest];
+        return typeof kept === "number" ? unpackResult([requestId, kept]) : kept;
       },
     };
   }
 }
 
 /** The revision of an answer that says only yes. Below zero: the answer also contains that index. */
-type PlainAnswer = number;
+type PlainResult = number;
 
 /** An answer as it is stored. Many of them are one row of the database. */
-export type PackedAnswer = [requestId: string, answer: PlainAnswer] | [requestId: string, revision: number, outcome: Outcome];
+export type PackedResult = [requestId: string, answer: PlainResult] | [requestId: string, revision: number, outcome: Outcome];
 
-export function packed(row: AppliedRequest): PackedAnswer {
-  const answer = plain(row);
+export function packResult(row: AppliedRequest): PackedResult {
+  const answer = toPlainResult(row);
   return answer === null ? [row.requestId, row.revision, row.outcome] : [row.requestId, answer];
 }
 
-export function revisionOf([, answer]: PackedAnswer): number {
+export function packedRevision([, answer]: PackedResult): number {
   return Math.abs(answer);
 }
 
-export function unpacked(one: PackedAnswer): AppliedRequest {
+export function unpackResult(one: PackedResult): AppliedRequest {
   const [requestId, answer, outcome] = one;
-  const revision = revisionOf(one);
+  const revision = packedRevision(one);
   return { requestId, revision, outcome: outcome ?? { ok: true, result: answer < 0 ? { index: revision } : {} } };
 }
 
 /** Null: the answer says more. */
-function plain({ revision, outcome }: AppliedRequest): PlainAnswer | null {
+function toPlainResult({ revision, outcome }: AppliedRequest): PlainResult | null {
   if (!outcome.ok) return null;
-  let answer: PlainAnswer = revision;
+  let answer: PlainResult = revision;
   for (const [name, value] of Object.entries(outcome.result)) {
     if (value === undefined) continue;
     if (name !== "index" || value !== revision) return null;
@@ -209,18 +212,18 @@ function plain({ revision, outcome }: AppliedRequest): PlainAnswer | null {
   return answer;
 }
 
-const TEXT_MOST = 1_000;
+const MAX_TEXT_LENGTH = 1_000;
 
 /** A refusal may quote what the caller has sent, and tens of thousands of them are kept. */
-function shortened(refusal: Outcome): Outcome {
+function truncateOutcome(refusal: Outcome): Outcome {
   const cut = (_key: string, value: unknown): unknown =>
-    typeof value === "string" && value.length > TEXT_MOST ? `${value.slice(0, TEXT_MOST).toWellFormed()}…` : value;
+    typeof value === "string" && value.length > MAX_TEXT_LENGTH ? `${value.slice(0, MAX_TEXT_LENGTH).toWellFormed()}…` : value;
   return JSON.parse(JSON.stringify(refusal, cut)) as Outcome;
 }
 
 /** The rows that keep an answer. */
-export function remembered(state: State, envelope: Envelope, revision: number, whole: Outcome): RowChange[] {
-  const outcome = whole.ok ? whole : shortened(whole);
+export function recordOutcome(state: State, envelope: Envelope, revision: number, whole: Outcome): RowChange[] {
+  const outcome = whole.ok ? whole : truncateOutcome(whole);
   const { requestId } = envelope;
   const time = requestTime(requestId);
   if (time === null) return [];
@@ -228,12 +231,12 @@ export function remembered(state: State, envelope: Envelope, revision: number, w
   const { actor: by, asked } = envelope;
   const row = { requestId, madeMs: time.madeMs, outcome, ...(asked === undefined ? {} : { by, asked }) };
   const changes: RowChange[] = [{ table: "callers", key: requestId, row }];
-  const surplus = state.callers.surplus();
+  const surplus = state.callers.nextEviction();
   if (surplus === null) return changes;
   changes.unshift({ table: "callers", key: surplus.requestId, row: null });
   if (asked === undefined) return changes;
   const { by: whose = "", madeMs } = surplus;
-  const key = forgottenKey(whose);
+  const key = evictionMarkKey(whose);
   changes.unshift({ table: "callers", key, row: { requestId: key, madeMs, outcome: null, by: whose } });
   return changes;
 }

@@ -1,7 +1,7 @@
 /** Applies the create, update and delete commands of every declared resource kind (src/model/resource.ts). */
 import { RoostError } from "../base/errors.ts";
-import { someOf } from "../base/some-of.ts";
-import { isSame } from "../model/definition.ts";
+import { formatList } from "../base/some-of.ts";
+import { isDeepEqual } from "../model/definition.ts";
 import {
   apiNames,
   kindNoun,
@@ -33,7 +33,7 @@ const ON_DELETE: { [Table in ResourceTable]?: (tx: Transaction, row: ResourceRow
 
 export function createResource(tx: Transaction, { kind: name, spec }: Pick<Command<"resource.create">, "kind" | "spec">): CommandResult {
   const kind = requireKind(name);
-  tx.needCluster();
+  tx.requireCluster();
   validate(tx, kind, spec, undefined);
   const others = listResources(kind, tx.state).filter(({ owner }) => owner === spec.owner);
   if (others.some((other) => other.name === spec.name || resourceKey(other) === resourceKey(spec)))
@@ -55,7 +55,7 @@ export function updateResource(tx: Transaction, { kind: name, spec, ifRevision }
   const specFields = kind.schema.kind === "object" ? kind.schema.fields.map(([field]) => field) : [];
   const status = Object.entries(before).filter(([field]) => !specFields.includes(field));
   const row = { ...Object.fromEntries(status), ...spec, name: before.name };
-  if (isSame(row, before)) return { ids: [resourceKey(row)] };
+  if (isDeepEqual(row, before)) return { ids: [resourceKey(row)] };
   validate(tx, kind, spec, before);
   kind.checkConflicts?.(spec, tx.state, before);
   return write(tx, kind, { ...row, revision: tx.index }, "changed");
@@ -69,8 +69,8 @@ export function deleteResource(tx: Transaction, { kind: name, key, ifRevision }:
     throw new RoostError({ kind: "precondition", reason: `${subject} is built in and cannot be deleted` });
   const users = [...new Set(kind.usedBy?.(row, tx.state))].toSorted();
   if (users.length > 0)
-    throw new RoostError({ kind: "precondition", reason: `${subject} is used by ${someOf(users)}` }, "delete those first");
-  (ON_DELETE[tableOf(kind)] as ((tx: Transaction, row: ResourceRow) => void) | undefined)?.(tx, row);
+    throw new RoostError({ kind: "precondition", reason: `${subject} is used by ${formatList(users)}` }, "delete those first");
+  (ON_DELETE[tableName(kind)] as ((tx: Transaction, row: ResourceRow) => void) | undefined)?.(tx, row);
   return write(tx, kind, row, "deleted");
 }
 
@@ -82,7 +82,7 @@ function validate(tx: Transaction, kind: ResourceKind, spec: ResourceSpec, befor
 
 function write(tx: Transaction, kind: ResourceKind, row: ResourceRow, change: "created" | "changed" | "deleted"): CommandResult {
   const key = resourceKey(row);
-  tx.put(tableOf(kind), key, change === "deleted" ? null : (row as never));
+  tx.put(tableName(kind), key, change === "deleted" ? null : (row as never));
   const message = change === "deleted" ? change : (kind.summarize?.(row, tx.state) ?? change);
   tx.emit(`${kind.name}.${change}`, key, row.name, message);
   // Tenants see only the events that name one of their vdcs.
@@ -108,6 +108,6 @@ function requireKind(name: string): ResourceKind {
   return kind;
 }
 
-function tableOf(kind: ResourceKind): ResourceTable {
+function tableName(kind: ResourceKind): ResourceTable {
   return apiNames(kind).table as ResourceTable;
 }

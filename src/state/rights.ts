@@ -3,14 +3,14 @@
  * thief of its key can make it report wrong things about itself, and nothing else.
  */
 import { invalid, RoostError } from "../base/errors.ts";
-import { someOf } from "../base/some-of.ts";
-import { isAnswering, type Node, removedRefusal } from "../model/node.ts";
+import { formatList } from "../base/some-of.ts";
+import { isResponsive, type Node, nodeRemovedError } from "../model/node.ts";
 import type { View } from "../model/view.ts";
 import type { CommandType, Envelope } from "./commands.ts";
-import { clusterLevel, HARDENED_LEVEL } from "./levels.ts";
+import { clusterLevel, LEVEL_5 } from "./levels.ts";
 
 /** Each of these names its node, and its applier refuses it from another one. */
-const OWN_REPORTS: ReadonlySet<CommandType> = new Set<CommandType>([
+const NODE_REPORTS: ReadonlySet<CommandType> = new Set<CommandType>([
   "node.hello",
   "node.readdress",
   "node.info",
@@ -30,17 +30,17 @@ const OWN_REPORTS: ReadonlySet<CommandType> = new Set<CommandType>([
 ]);
 
 /** An agent says what it sees or has done. */
-export function isReport(type: CommandType): boolean {
-  return OWN_REPORTS.has(type);
+export function isNodeReport(type: CommandType): boolean {
+  return NODE_REPORTS.has(type);
 }
 
-const ID_MOST = 256;
+const MAX_ID_LENGTH = 256;
 /** The start of the year 9999. */
-const TIME_MAX_MS = 253_370_764_800_000;
+const MAX_TIMESTAMP_MS = 253_370_764_800_000;
 
 /** Every replica keeps tens of thousands of answers by their request's id, and refusals quote the ids in a command. */
 function hasLongId(value: unknown, field = ""): boolean {
-  if (typeof value === "string") return value.length > ID_MOST && /^(?:id|run|job)$|Id$/.test(field);
+  if (typeof value === "string") return value.length > MAX_ID_LENGTH && /^(?:id|run|job)$|Id$/.test(field);
   return (
     typeof value === "object" &&
     value !== null &&
@@ -50,35 +50,35 @@ function hasLongId(value: unknown, field = ""): boolean {
 }
 
 /** Why the node may not propose this command; null if it may. */
-export function whyNotTheirs(view: View, { origin, actor, requestId, atMs, command }: Envelope): RoostError | null {
+export function authorizeProposal(view: View, { origin, actor, requestId, atMs, command }: Envelope): RoostError | null {
   const node = view.nodes.get(origin);
   // Its peers may notice a moment later than its row that the node was removed (CLU-9).
-  if (node?.state === "removed") return removedRefusal(node.name, node.stateWhy);
+  if (node?.state === "removed") return nodeRemovedError(node.name, node.stateWhy);
   if (node?.role === "voter" || view.cluster === null) return null;
   // Made offline, after a disaster. No peer accepts it from another (src/cluster/consensus/sender-check.ts).
   if (command.type === "cluster.recover") return null;
-  if (OWN_REPORTS.has(command.type) && actor === `node:${origin}` && requestId.startsWith("#")) {
-    if (hasLongId({ requestId, command })) return invalid("command", `expected ids of at most ${ID_MOST} characters`);
+  if (NODE_REPORTS.has(command.type) && actor === `node:${origin}` && requestId.startsWith("#")) {
+    if (hasLongId({ requestId, command })) return invalid("command", `expected ids of at most ${MAX_ID_LENGTH} characters`);
     // The time goes into rows and events, and every client formats it as a date.
-    if (clusterLevel(view) >= HARDENED_LEVEL && !(atMs >= 0 && atMs <= TIME_MAX_MS))
+    if (clusterLevel(view) >= LEVEL_5 && !(atMs >= 0 && atMs <= MAX_TIMESTAMP_MS))
       return invalid("command", "expected a time between the years 1970 and 9999");
     return null;
   }
-  return needsVoter(view, origin, "it reports for itself and changes nothing else");
+  return voterRequiredError(view, origin, "it reports for itself and changes nothing else");
 }
 
 /**
  * The refusal of a node that does not vote. A client that knows other nodes then calls those.
  * @param why what such a node does, and what not
  */
-export function needsVoter(view: View, nodeId: string, why: string): RoostError {
-  const names = someOf(voters(view).map(({ name, apiAddress }) => `${name} (${apiAddress})`));
+export function voterRequiredError(view: View, nodeId: string, why: string): RoostError {
+  const names = formatList(listVoters(view).map(({ name, apiAddress }) => `${name} (${apiAddress})`));
   return new RoostError(
     { kind: "precondition", reason: `node ${view.nodes.get(nodeId)?.name ?? nodeId} does not vote: ${why}`, elsewhere: true },
     `from here, \`roost login\` asks for a user's name and password and then calls ${names}; or run \`roost context issue --out FILE\` there, and use that file here: --context FILE`,
   );
 }
 
-function voters(view: View): Node[] {
-  return [...view.nodes.values()].filter((node) => node.role === "voter" && isAnswering(node)).toSorted((a, b) => a.peerId - b.peerId);
+function listVoters(view: View): Node[] {
+  return [...view.nodes.values()].filter((node) => node.role === "voter" && isResponsive(node)).toSorted((a, b) => a.peerId - b.peerId);
 }

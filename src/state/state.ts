@@ -4,9 +4,9 @@
  */
 import type { Cluster } from "../model/cluster.ts";
 import type { Membership } from "../model/membership.ts";
-import { sumOf, type VdcUsage } from "../model/vdc.ts";
+import { sumUsage, type VdcUsage } from "../model/vdc.ts";
 import type { View } from "../model/view.ts";
-import { OWN_KEPT_REVISIONS } from "./requests.ts";
+import { NODE_RESULT_REVISIONS } from "./requests.ts";
 import type { TableRows } from "./table.ts";
 import { emptyTables, type Rows, TABLE_NAMES, type TableName, TABLES, type Tables } from "./tables.ts";
 
@@ -53,14 +53,14 @@ export class State extends AllTables implements View {
   readonly networkIdByName = this.networks.idByName;
   readonly userIdByName = this.users.idByName;
   /** What a vdc takes now. */
-  readonly vdcUsage = (vdc: string): VdcUsage => sumOf(this.vms.used.get(vdc), this.trash.used.get(vdc), this.volumes.used.get(vdc));
+  readonly vdcUsage = (vdc: string): VdcUsage => sumUsage(this.vms.used.get(vdc), this.trash.used.get(vdc), this.volumes.used.get(vdc));
   readonly policyIdByName = this.policies.idByName;
 
   /** Sets the index and term of all tables. */
-  moveTo(position: { index: number; term: number }): void {
+  setPosition(position: { index: number; term: number }): void {
     this.index = position.index;
     this.term = position.term;
-    this.requests.forget(position.index - OWN_KEPT_REVISIONS);
+    this.requests.evictUpTo(position.index - NODE_RESULT_REVISIONS);
   }
 
   /** Of all VMs, with those in the trash. */
@@ -83,7 +83,7 @@ export class State extends AllTables implements View {
   *rows(): Generator<RowChange> {
     for (const table of TABLE_NAMES) {
       const rows = this.table(table);
-      for (const key of rows.inOrder()) yield { table, key, row: rows.get(key) ?? null } as RowChange;
+      for (const key of rows.orderedKeys()) yield { table, key, row: rows.get(key) ?? null } as RowChange;
     }
   }
 }

@@ -7,12 +7,12 @@ export interface TableRows<Row> {
   /** Writes or, with null, deletes a row, and updates everything that depends on the rows. */
   write(key: string, row: Row | null): void;
   /** Keys in an order that is the same on all replicas. In this order the rows can be written into an empty table. */
-  inOrder(): Iterable<string>;
+  orderedKeys(): Iterable<string>;
   /** The rows as they are now, unaffected by later changes. */
-  frozen(): FrozenRows<Row>;
+  snapshot(): RowsSnapshot<Row>;
 }
 
-export interface FrozenRows<Row> {
+export interface RowsSnapshot<Row> {
   keys: readonly string[];
   /** Of the key at that place. */
   row: (at: number) => Row;
@@ -21,30 +21,30 @@ export interface FrozenRows<Row> {
 /** The usual table: a Map, with an index of names if the rows have names. */
 export class Table<Row> extends Map<string, Row> implements TableRows<Row> {
   readonly idByName = new Map<string, string>();
-  readonly #nameOf: ((row: Row) => string) | null;
+  readonly #getName: ((row: Row) => string) | null;
   readonly #isPast: (row: Row) => boolean;
 
   /**
-   * @param nameOf absent: rows are not looked up by name
+   * @param getName absent: rows are not looked up by name
    * @param isPast whether a row keeps its name only until another takes it
    */
   constructor(nameOf: ((row: Row) => string) | null = null, isPast: (row: Row) => boolean = () => false) {
     super();
-    this.#nameOf = nameOf;
+    this.#getName = nameOf;
     this.#isPast = isPast;
   }
 
   write(key: string, row: Row | null): void {
-    if (this.#nameOf !== null) this.#rename(this.#nameOf, key, row);
+    if (this.#getName !== null) this.#rename(this.#getName, key, row);
     if (row === null) this.delete(key);
     else this.set(key, row);
   }
 
-  inOrder(): Iterable<string> {
+  orderedKeys(): Iterable<string> {
     return [...this.keys()].toSorted();
   }
 
-  frozen(): FrozenRows<Row> {
+  snapshot(): RowsSnapshot<Row> {
     const rows = [...this.values()];
     return { keys: [...this.keys()], row: (at) => rows[at] as Row };
   }

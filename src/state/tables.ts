@@ -3,9 +3,9 @@
  * unless the table says otherwise. A transaction reads and writes all of them by name.
  */
 import type { Provider } from "../model/access/provider.ts";
-import type { EndedSession, User } from "../model/access/user.ts";
+import type { RevokedSession, User } from "../model/access/user.ts";
 import type { Alert } from "../model/alert.ts";
-import type { Backup } from "../model/backup.ts";
+import type { StateBackupStatus } from "../model/backup.ts";
 import type { Cluster, JoinToken } from "../model/cluster.ts";
 import type { DigestRow } from "../model/digest.ts";
 import type { Fencing } from "../model/fencing.ts";
@@ -15,18 +15,18 @@ import { apiNames, type ResourceKind, type ResourceRow } from "../model/resource
 import { RESOURCE_KINDS, type ResourceRows, type ResourceTable } from "../model/resources.ts";
 import { AuditRows } from "./audit.ts";
 import { BenchRows } from "./bench-rows.ts";
-import { CallerAnswers } from "./caller-answers.ts";
+import { CallerResults } from "./caller-answers.ts";
 import { EventRing } from "./events.ts";
 import { HistoryRows } from "./history-rows.ts";
 import { LeaseRows } from "./lease-rows.ts";
-import { OwnAnswers } from "./requests.ts";
+import { NodeResults } from "./requests.ts";
 import { Table, type TableRows } from "./table.ts";
 import { TaskRows } from "./tasks/index.ts";
 import { TrashRows } from "./trash-rows.ts";
 import { VmRows } from "./vm-rows.ts";
 import { VolumeRows } from "./volume-rows.ts";
 
-interface Declaration<Rows extends TableRows<unknown>> {
+interface TableSpec<Rows extends TableRows<unknown>> {
   /** Prefix of its keys on the disk. A number that was once used is never used for anything else. */
   prefix: string;
   /** What holds its rows in memory. */
@@ -36,10 +36,10 @@ interface Declaration<Rows extends TableRows<unknown>> {
   /** True: its rows change with every command, so watchers of objects are not told about them. */
   bookkeeping?: boolean;
   /** What filters, scores and reasons read from it. The history stores these fields. */
-  scheduler: SchedulerReads<keyof RowOf<Rows> & string>;
+  scheduler: SchedulerReads<keyof RowType<Rows> & string>;
 }
 
-type RowOf<Rows> = Rows extends TableRows<infer Row> ? Row : never;
+type RowType<Rows> = Rows extends TableRows<infer Row> ? Row : never;
 
 export type SchedulerReads<Field extends string> =
   | "all"
@@ -48,11 +48,11 @@ export type SchedulerReads<Field extends string> =
   /** `unread`: what an earlier row has in fields that were not stored. */
   | { allBut: readonly Field[]; unread?: { readonly [F in Field]?: unknown } };
 
-function table<Rows extends TableRows<unknown>>(declaration: Declaration<Rows>): Declaration<Rows> {
+function table<Rows extends TableRows<unknown>>(declaration: TableSpec<Rows>): TableSpec<Rows> {
   return declaration;
 }
 
-function resourceTable({ table: { readByScheduler, ...declaration } }: ResourceKind): Declaration<Table<ResourceRow>> {
+function resourceTable({ table: { readByScheduler, ...declaration } }: ResourceKind): TableSpec<Table<ResourceRow>> {
   return {
     ...declaration,
     rows: () => new Table<ResourceRow>(({ name }) => name),
@@ -61,7 +61,7 @@ function resourceTable({ table: { readByScheduler, ...declaration } }: ResourceK
 }
 
 const resources = Object.fromEntries(RESOURCE_KINDS.map((kind) => [apiNames(kind).table, resourceTable(kind)])) as unknown as {
-  [T in ResourceTable]: Declaration<Table<ResourceRows[T]>>;
+  [T in ResourceTable]: TableSpec<Table<ResourceRows[T]>>;
 };
 
 /**
@@ -141,9 +141,9 @@ export const TABLES = {
   fencing: table({ prefix: "18", rows: () => new Table<Fencing>(), scheduler: "nothing" }),
   tokens: table({ prefix: "14", rows: () => new Table<JoinToken>(), scheduler: "nothing" }),
   /** Answers to nodes' own proposals. Many of them are stored in one row (src/state/codec.ts). */
-  requests: table({ prefix: "15", rows: () => new OwnAnswers(), bookkeeping: true, scheduler: "nothing" }),
+  requests: table({ prefix: "15", rows: () => new NodeResults(), bookkeeping: true, scheduler: "nothing" }),
   /** Answers to callers' requests. */
-  callers: table({ prefix: "81", rows: () => new CallerAnswers(), bookkeeping: true, scheduler: "nothing" }),
+  callers: table({ prefix: "81", rows: () => new CallerResults(), bookkeeping: true, scheduler: "nothing" }),
   events: table({ prefix: "82", rows: () => new EventRing(), bookkeeping: true, scheduler: "nothing" }),
   /** The inputs of the scheduler before each command. */
   history: table({ prefix: "20", rows: () => new HistoryRows(), scheduler: "nothing" }),
@@ -168,7 +168,7 @@ export const TABLES = {
   }),
   vdcs: resources.vdcs,
   /** By session id. */
-  endedSessions: table({ prefix: "57", rows: () => new Table<EndedSession>(), level: 5, scheduler: "nothing" }),
+  endedSessions: table({ prefix: "57", rows: () => new Table<RevokedSession>(), level: 5, scheduler: "nothing" }),
   /** One row, `self`. Has a secret. */
   provider: table({ prefix: "24", rows: () => new Table<Provider & { revision: number }>(), scheduler: "nothing" }),
   /** By revision. */
@@ -176,19 +176,19 @@ export const TABLES = {
   alerts: table({ prefix: "44", rows: () => new Table<Alert>(), scheduler: "nothing" }),
   receivers: resources.receivers,
   /** By the id of the node that makes them. */
-  backups: table({ prefix: "46", rows: () => new Table<Backup>(), scheduler: "nothing" }),
+  backups: table({ prefix: "46", rows: () => new Table<StateBackupStatus>(), scheduler: "nothing" }),
   subscriptions: resources.subscriptions,
   ...(resources as Omit<typeof resources, "pools" | "policies" | "networks" | "firewalls" | "vdcs" | "receivers" | "subscriptions">),
 };
 
 export type TableName = keyof typeof TABLES;
 export type Tables = { readonly [T in TableName]: ReturnType<(typeof TABLES)[T]["rows"]> };
-export type Rows = { [T in TableName]: RowOf<Tables[T]> };
+export type Rows = { [T in TableName]: RowType<Tables[T]> };
 
 export const TABLE_NAMES = Object.keys(TABLES) as readonly TableName[];
 
 /** The tables that every node of a cluster at this level knows. */
-export function tablesAt(level: number): readonly TableName[] {
+export function tablesAtLevel(level: number): readonly TableName[] {
   return TABLE_NAMES.filter((name) => (TABLES[name].level ?? level) <= level);
 }
 

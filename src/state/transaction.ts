@@ -5,13 +5,13 @@
 import { assert } from "../base/assert.ts";
 import type { Certificate } from "../model/placement/certificate.ts";
 import { RoostError } from "../base/errors.ts";
-import { mayMove } from "../model/lifecycle.ts";
+import { canTransition } from "../model/lifecycle.ts";
 import { defaultSettings, type Settings } from "../model/settings.ts";
-import { vdcOf } from "../model/vdc.ts";
+import { getVdcName } from "../model/vdc.ts";
 import { VM_LIMITS, type Vm, type VmState } from "../model/vm.ts";
 import type { Node } from "../model/node.ts";
 import { queueKey } from "../model/task/task-turn.ts";
-import { FINISHED, type Task } from "../model/task/task.ts";
+import { FINISHED_STATES, type Task } from "../model/task/task.ts";
 import type { Cluster, JoinToken } from "../model/cluster.ts";
 import type { Envelope } from "./commands.ts";
 import type { Event, EventKind } from "./outcome.ts";
@@ -19,7 +19,7 @@ import type { RowChange, State } from "./state.ts";
 import type { Rows, TableName } from "./tables.ts";
 
 /** Characters of an event's message. It may quote what a node has said, and all replicas keep thousands of events. */
-const MESSAGE_MOST = 2_000;
+const MAX_MESSAGE_LENGTH = 2_000;
 
 export class Transaction {
   readonly state: State;
@@ -32,7 +32,7 @@ export class Transaction {
   certificate: Certificate | null = null;
   readonly #writes = new Map<string, RowChange>();
   /** Ids of the tasks that this command made, by object. Most commands make none. */
-  #made: Map<string, string[]> | null = null;
+  #createdTasks: Map<string, string[]> | null = null;
 
   constructor(state: State, envelope: Envelope, position: { index: number; term: number }) {
     this.state = state;
@@ -69,27 +69,27 @@ export class Transaction {
   }
 
   /** VMs for which the node has a claim, or that it receives, in order of their ids. */
-  vmsOn(nodeId: string): Vm[] {
-    return [...(this.state.claimsByNode.get(nodeId) ?? [])].toSorted().map((id) => this.needVm(id));
+  listNodeVms(nodeId: string): Vm[] {
+    return [...(this.state.claimsByNode.get(nodeId) ?? [])].toSorted().map((id) => this.requireVm(id));
   }
 
   put<T extends TableName>(table: T, key: string, row: Rows[T] | null): void {
     if (table === "tasks" && row !== null && this.get("tasks", key) === undefined) {
       const queue = queueKey(row as Task);
-      this.#made ??= new Map();
-      this.#made.set(queue, [...(this.#made.get(queue) ?? []), key]);
+      this.#createdTasks ??= new Map();
+      this.#createdTasks.set(queue, [...(this.#createdTasks.get(queue) ?? []), key]);
     }
     this.#writes.set(`${table}/${key}`, { table, key, row } as RowChange);
   }
 
   /** Unfinished tasks of an object, or of another queue (`queueKey`), in order of their numbers. The first one has its turn. */
-  tasksOf(objectId: string): Task[] {
-    const ids = [...(this.state.tasksByObject.get(objectId) ?? []), ...(this.#made?.get(objectId) ?? [])];
-    return ids.map((id) => this.get("tasks", id)).filter((task): task is Task => task !== undefined && !FINISHED.has(task.state));
+  listOpenTasks(objectId: string): Task[] {
+    const ids = [...(this.state.tasksByObject.get(objectId) ?? []), ...(this.#createdTasks?.get(objectId) ?? [])];
+    return ids.map((id) => this.get("tasks", id)).filter((task): task is Task => task !== undefined && !FINISHED_STATES.has(task.state));
   }
 
   /** Rows that this command has written so far. */
-  written<T extends TableName>(table: T): Rows[T][] {
+  writtenRows<T extends TableName>(table: T): Rows[T][] {
     return [...this.#writes.values()].flatMap((change) => (change.table === table && change.row !== null ? [change.row as Rows[T]] : []));
   }
 
@@ -103,23 +103,23 @@ export class Transaction {
 
   /** True if all nodes can apply what the level brought. Before that, an applier must do what older programs do. */
   hasLevel(level: number): boolean {
-    return this.needCluster().level >= level;
+    return this.requireCluster().level >= level;
   }
 
   /** The cluster's row. Commands that need it are refused before `cluster.init`. */
-  needCluster(): Cluster {
+  requireCluster(): Cluster {
     const cluster = this.cluster();
     if (cluster === undefined) throw new RoostError({ kind: "precondition", reason: "this cluster has not been initialised" });
     return cluster;
   }
 
-  needNode(id: string): Node {
+  requireNode(id: string): Node {
     const node = this.get("nodes", id);
     if (node === undefined) throw new RoostError({ kind: "not-found", what: "node", name: id });
     return node;
   }
 
-  needVm(id: string): Vm {
+  requireVm(id: string): Vm {
     const vm = this.get("vms", id);
     if (vm === undefined) throw new RoostError({ kind: "not-found", what: "vm", name: id });
     return vm;
@@ -140,9 +140,9 @@ export class Transaction {
   }
 
   /** Sets another state of the VM, with its history. A change that the table does not allow is a bug in the applier. */
-  moved(vm: Vm, to: VmState, why: string, reason: string | null = null): Vm {
+  transitionVm(vm: Vm, to: VmState, why: string, reason: string | null = null): Vm {
     if (vm.state === to) return { ...vm, reason };
-    assert(mayMove(vm.state, to), `vm ${vm.id}: no transition from ${vm.state} to ${to} (${why})`);
+    assert(canTransition(vm.state, to), `vm ${vm.id}: no transition from ${vm.state} to ${to} (${why})`);
     const { nodeId, generation } = vm.claim ?? { nodeId: null, generation: vm.generation };
     const entry = { state: to, atMs: this.atMs, nodeId, generation, why };
     this.emit("vm.state", vm.id, vm.definition.name, `${vm.state} → ${to}: ${why}`, vm.claim?.nodeId ?? "");
@@ -157,7 +157,7 @@ export class Transaction {
   }
 
   emit(kind: EventKind, subjectId: string, subjectName: string, message: string, nodeId = "", objectId?: string): void {
-    const vdc = this.#vdcOf(subjectId);
+    const vdc = this.#findVdc(subjectId);
     this.events.push({
       revision: this.index,
       position: this.events.length,
@@ -166,7 +166,7 @@ export class Transaction {
       subjectId,
       subjectName,
       nodeId,
-      message: message.length > MESSAGE_MOST ? `${message.slice(0, MESSAGE_MOST).toWellFormed()}…` : message,
+      message: message.length > MAX_MESSAGE_LENGTH ? `${message.slice(0, MAX_MESSAGE_LENGTH).toWellFormed()}…` : message,
       actor: this.envelope.actor,
       ...(objectId === undefined ? {} : { objectId }),
       ...(vdc === undefined ? {} : { vdc }),
@@ -174,9 +174,9 @@ export class Transaction {
   }
 
   /** Also finds rows that this command has deleted. */
-  #vdcOf(id: string): string | undefined {
+  #findVdc(id: string): string | undefined {
     const vm = this.get("vms", id) ?? this.state.vms.get(id);
-    if (vm !== undefined) return vdcOf(vm.definition);
+    if (vm !== undefined) return getVdcName(vm.definition);
     return (this.get("tasks", id) ?? this.get("volumes", id) ?? this.state.volumes.get(id))?.vdc;
   }
 }

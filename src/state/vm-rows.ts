@@ -1,9 +1,9 @@
 /** VMs, with indexes, so that no search needs all rows. */
-import { claimsOf } from "../model/claims.ts";
+import { listClaims } from "../model/claims.ts";
 import { emptyUsage, replaceVm, type Usage } from "../model/placement/capacity.ts";
 import { definitionBytes } from "../model/definition.ts";
-import { UsageSums } from "../model/vdc.ts";
-import { definitionsOf, isSameShape, type Vm } from "../model/vm.ts";
+import { UsageByVdc } from "../model/vdc.ts";
+import { listDefinitions, isSameSpec, type Vm } from "../model/vm.ts";
 import { Table } from "./table.ts";
 
 export class VmRows extends Table<Vm> {
@@ -13,7 +13,7 @@ export class VmRows extends Table<Vm> {
   readonly usage: Usage = emptyUsage();
 
   /** What they take, by vdc. */
-  readonly used = new UsageSums();
+  readonly used = new UsageByVdc();
   /** Of all definitions. */
   definitionsBytes = 0;
 
@@ -23,10 +23,10 @@ export class VmRows extends Table<Vm> {
 
   override write(key: string, row: Vm | null): void {
     const before = this.get(key) ?? null;
-    if (!isSameShape(before, row)) this.definitionsBytes += bytesOf(row) - bytesOf(before);
+    if (!isSameSpec(before, row)) this.definitionsBytes += vmBytes(row) - vmBytes(before);
     replaceVm(this.usage, before, row);
     this.used.replaceVm(before, row);
-    this.#moveClaims(key, holders(before), holders(row));
+    this.#moveClaims(key, claimHolders(before), claimHolders(row));
     super.write(key, row);
   }
 
@@ -45,11 +45,11 @@ export class VmRows extends Table<Vm> {
   }
 }
 
-function bytesOf(vm: Vm | null): number {
-  return vm === null ? 0 : definitionsOf(vm).reduce((sum, definition) => sum + definitionBytes(definition), 0);
+function vmBytes(vm: Vm | null): number {
+  return vm === null ? 0 : listDefinitions(vm).reduce((sum, definition) => sum + definitionBytes(definition), 0);
 }
 
 /** Nodes that have a claim for the VM, or receive it. */
-function holders(vm: Vm | null): string[] {
-  return vm === null ? [] : claimsOf(vm).map((claim) => claim.nodeId);
+function claimHolders(vm: Vm | null): string[] {
+  return vm === null ? [] : listClaims(vm).map((claim) => claim.nodeId);
 }

@@ -12,7 +12,7 @@ export async function requireEqual(
   // This drops the file from the kernel's cache. Otherwise the comparison would only see what was meant to be written.
   await runProgram("dd", [`if=${copy}`, "iflag=nocache", "count=0", "status=none"], limit);
   const args = ["compare", "-f", "raw", "-F", "raw", source, copy];
-  const { code, stdout } = await runProgram("qemu-img", args, { ...limit, answers: [0, 1], package: "qemu-utils" });
+  const { code, stdout } = await runProgram("qemu-img", args, { ...limit, okExitCodes: [0, 1], package: "qemu-utils" });
   if (code === 0) return;
   throw new RoostError(
     { kind: "unavailable", reason: `${limit.what}: the copy differs from its source: ${stdout.trim()}` },

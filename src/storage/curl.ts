@@ -1,8 +1,8 @@
 /** How a node gets something from the internet. */
 import {
   cleanEnvironment,
-  type Finished,
-  lastWords,
+  type RunResult,
+  lastOutputLine,
   type ProgramError,
   type RunLimit,
   type RunOptions,
@@ -12,10 +12,10 @@ import {
 const CONNECT_SECONDS = 10;
 
 /** The agent's way to the internet, and whom it trusts there. */
-const PASSED_ON = ["http_proxy", "https_proxy", "no_proxy", "HTTPS_PROXY", "NO_PROXY", "CURL_CA_BUNDLE"];
+const INHERITED_ENV = ["http_proxy", "https_proxy", "no_proxy", "HTTPS_PROXY", "NO_PROXY", "CURL_CA_BUNDLE"];
 
 /** @param more options of curl(1) */
-export function curl(url: string, more: readonly string[], options: RunOptions & RunLimit): Promise<Finished> {
+export function curl(url: string, more: readonly string[], options: RunOptions & RunLimit): Promise<RunResult> {
   // A server that answered by TLS must not lead to one that does not.
   const protocols = url.startsWith("https:") ? "=https" : "=http,https";
   const words = [
@@ -23,11 +23,11 @@ export function curl(url: string, more: readonly string[], options: RunOptions &
     ["--proto", protocols, "--proto-redir", protocols, "--connect-timeout", String(CONNECT_SECONDS)],
     [...more, "--url", url],
   ].flat();
-  const env = { ...cleanEnvironment(), ...Object.fromEntries(PASSED_ON.map((name) => [name, process.env[name]])) };
+  const env = { ...cleanEnvironment(), ...Object.fromEntries(INHERITED_ENV.map((name) => [name, process.env[name]])) };
   return runProgram("curl", words, { ...options, env, package: "curl" });
 }
 
 /** Why curl failed, for people. */
-export function curlSaid({ stderr }: ProgramError): string {
-  return lastWords(stderr).replace(/^curl: \(\d+\) /, "");
+export function describeCurlError({ stderr }: ProgramError): string {
+  return lastOutputLine(stderr).replace(/^curl: \(\d+\) /, "");
 }

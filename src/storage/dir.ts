@@ -6,118 +6,120 @@ import { access, constants, lstat, mkdir, readdir, realpath, stat, statfs, trunc
 import { isAbsolute, join, sep } from "node:path";
 import { assert } from "../base/assert.ts";
 import { invalid, RoostError, nullIfMissing, denied, unavailable } from "../base/errors.ts";
-import { isPlainPath } from "../base/plain-text.ts";
+import { isCanonicalPath } from "../base/plain-text.ts";
 import { runProgram } from "../base/process/run.ts";
 import { formatBytes } from "../base/units.ts";
 import type { PoolStatus } from "../model/node.ts";
-import { addressText, type FileAddress } from "../model/storage/address.ts";
+import { formatDiskAddress, type FileAddress } from "../model/storage/address.ts";
 import type { RawFile } from "../model/storage/raw-files.ts";
-import { type Room, roomOf, roomText } from "../model/storage/room.ts";
+import { type PoolSpace, getSpaceLevel, formatPoolSpace } from "../model/storage/room.ts";
 import { requireEqual } from "./compare.ts";
-import { type Folder, FolderDownloads } from "./downloads.ts";
+import { type PoolDir, DirDownloads } from "./downloads.ts";
 import { FileGuard } from "./file-guard.ts";
-import { errorCode, explain } from "./faults.ts";
-import { dropTemp, makeTemp, publish, sweepTemps, syncPath, unlinkIfThere } from "./files.ts";
-import { type HostFolders, howToAllow, ownPoolOf, whyOutOfReach } from "./folders.ts";
+import { errorCode, toPoolError } from "./faults.ts";
+import { removeTemp, createTemp, publish, sweepTemps, syncPath, unlinkIfExists } from "./files.ts";
+import { type HostDirs, allowPathHint, defaultPoolPath, checkPathAllowed } from "./folders.ts";
 import type { GenerationMarks } from "./generation-marks.ts";
-import { usableAs } from "./image.ts";
-import { refuseIfUsed, type Users } from "./locks.ts";
-import { checkMarker, type FolderPool, takeOver, type Viewer, writeMarker } from "./marker.ts";
+import { requireUsableImage } from "./image.ts";
+import { requireUnlocked, type LockScope } from "./locks.ts";
+import { checkMarker, type PoolWithPath, takeOver, type MarkerContext, writeMarker } from "./marker.ts";
 import { createFileMarks, isMarkName } from "./marks.ts";
-import { readMount, whyUnmounted } from "./mount.ts";
+import { readMount, checkMounted } from "./mount.ts";
 import { checkFileName, checkVolumeName } from "./names.ts";
-import { refuseIfOverlaid } from "./overlays.ts";
+import { requireNoOverlay } from "./overlays.ts";
 import {
   type CallOptions,
   checkSize,
   type DeleteOptions,
-  LIST_LIMIT,
-  type MakeOptions,
+  MAX_LISTED_VOLUMES,
+  type CreateVolumeOptions,
   type PoolDriver,
   type PoolLimits,
-  type SettledOpenOptions,
+  type ResolvedOpenOptions,
   type StoragePool,
-  unsupported,
+  unsupportedError,
   type VolumeFormat,
   type VolumeInfo,
   type VolumeLocation,
 } from "./pool.ts";
-import { FolderUploads } from "./uploads.ts";
-import { type Found, infoOf, inspect, resolveFiles } from "./volume-file.ts";
+import { DirUploads } from "./uploads.ts";
+import { type VolumeFile, toVolumeInfo, inspectVolumeFile, resolveFiles } from "./volume-file.ts";
 
 const FULL_RULE = "nothing new is made where less than 5 % would be left, for guests need room to write";
 const FULL_HINT = "free space there: roost trash list shows what deleted VMs still take, roost trash empty frees it; or use another pool";
 
 /** How often the progress of a copy is checked. */
-const COPY_LOOK_MS = 500;
+const COPY_POLL_MS = 500;
 
 export const DIR_DRIVER: PoolDriver = {
   about: "qcow2 and raw files in a folder, also on a shared mount such as NFS",
   settings: {
     path: {
       about: "the folder, the same on each node, such as /srv/roost",
-      fault: (path) => (isPlainPath(path) ? null : "expected an absolute path on one line without `.` or `..`, such as /srv/roost"),
+      validate: (path) => (isCanonicalPath(path) ? null : "expected an absolute path on one line without `.` or `..`, such as /srv/roost"),
     },
   },
   open(pool, options) {
     if (pool.path !== undefined) return DirPool.open({ ...pool, path: pool.path }, options);
     // No user of the API has chosen this folder, so nobody has to allow it.
     const { folders, ...others } = options;
-    return DirPool.open({ ...pool, path: folders === undefined ? "" : ownPoolOf(folders) }, others);
+    return DirPool.open({ ...pool, path: folders === undefined ? "" : defaultPoolPath(folders) }, others);
   },
 };
 
 export class DirPool implements StoragePool {
-  readonly pool: FolderPool;
+  readonly pool: PoolWithPath;
   readonly marks: GenerationMarks;
-  readonly downloads: FolderDownloads;
-  readonly uploads: FolderUploads;
+  readonly downloads: DirDownloads;
+  readonly uploads: DirUploads;
   readonly #nodeId: string;
-  readonly #viewer: Viewer;
+  readonly #viewer: MarkerContext;
   readonly #limits: PoolLimits;
   readonly #guard: FileGuard;
-  readonly #folders: HostFolders | undefined;
+  readonly #allowedDirs: HostDirs | undefined;
   readonly #rawFiles: () => readonly RawFile[];
   #swept = false;
   /** A status call that has not returned. The next caller waits for the same one, so that no second thread hangs. */
-  #asking: Promise<PoolStatus> | null = null;
+  #pendingStatus: Promise<PoolStatus> | null = null;
 
-  private constructor(pool: FolderPool, options: SettledOpenOptions) {
+  private constructor(pool: PoolWithPath, options: ResolvedOpenOptions) {
     this.pool = pool;
-    this.marks = createFileMarks({ folder: pool.path, poolName: pool.name, nodeId: options.nodeId }, (what, act) => this.#in(what, act));
+    this.marks = createFileMarks({ folder: pool.path, poolName: pool.name, nodeId: options.nodeId }, (what, act) =>
+      this.#withPool(what, act),
+    );
     this.#nodeId = options.nodeId;
     this.#viewer = options;
     this.#limits = options.limits;
-    this.#folders = options.folders;
+    this.#allowedDirs = options.folders;
     this.#rawFiles = options.rawFiles ?? (() => []);
     this.#guard = new FileGuard({
       limitMs: options.limits.fileMs,
       where: `pool ${JSON.stringify(pool.name)} (${pool.path})`,
       path: pool.path,
     });
-    const folder: Folder = {
+    const folder: PoolDir = {
       path: pool.path,
       nodeId: options.nodeId,
-      within: (work, act) => this.#in(work, act),
-      needRoom: (bytes, work) => this.#needRoom(bytes, work),
+      withPool: (work, act) => this.#withPool(work, act),
+      requireSpace: (bytes, work) => this.#requireSpace(bytes, work),
     };
-    this.downloads = new FolderDownloads(folder);
-    this.uploads = new FolderUploads(folder);
+    this.downloads = new DirDownloads(folder);
+    this.uploads = new DirUploads(folder);
   }
 
-  static async open(pool: FolderPool, options: SettledOpenOptions): Promise<DirPool> {
+  static async open(pool: PoolWithPath, options: ResolvedOpenOptions): Promise<DirPool> {
     // The node's name is between dots in the names of unfinished files. If it contained a dot, a node could delete the files of another.
     assert(/^[A-Za-z0-9_-]+$/.test(options.nodeId), `node id ${JSON.stringify(options.nodeId)} fits in a file name`);
     const self = new DirPool(pool, options);
     if (!isAbsolute(pool.path)) return self;
     try {
       await self.#guard.run("opening", async () => {
-        if ((await self.#barred()) !== null) return;
+        if ((await self.#checkAccess()) !== null) return;
         // Not for shared pools, where a missing folder means that the mount is missing.
         if (options.mayInitialise && !pool.shared) await mkdir(pool.path, { recursive: true });
         if (options.mayInitialise) await writeMarker(pool, options.nodeId);
         if (options.takeOver === true) await takeOver(pool, options);
-        if ((await self.#problem()) === null) await self.#sweep();
+        if ((await self.#checkHealth()) === null) await self.#sweep();
       });
     } catch {
       // Every call of `status` checks again, and says what is wrong.
@@ -126,74 +128,75 @@ export class DirPool implements StoragePool {
   }
 
   async status(): Promise<PoolStatus> {
-    this.#asking ??= this.#look().finally(() => (this.#asking = null));
-    return await this.#asking;
+    this.#pendingStatus ??= this.#readStatus().finally(() => (this.#pendingStatus = null));
+    return await this.#pendingStatus;
   }
 
-  async #look(): Promise<PoolStatus> {
+  async #readStatus(): Promise<PoolStatus> {
     const status = { poolId: this.pool.id, available: false, problem: "", totalBytes: 0, freeBytes: 0 };
     const work = async (): Promise<PoolStatus> => {
-      const problem = await this.#problem();
+      const problem = await this.#checkHealth();
       if (problem !== null) return { ...status, problem };
       const { pool } = this;
       await access(pool.path, constants.W_OK);
       const mount = pool.shared ? await readMount(await realpath(pool.path)) : null;
-      const outside = pool.confined === true || this.#folders === undefined ? null : await whyOutOfReach(pool.path, this.#folders);
+      const outside =
+        pool.confined === true || this.#allowedDirs === undefined ? null : await checkPathAllowed(pool.path, this.#allowedDirs);
       return {
         ...status,
         available: true,
-        ...(await this.#room()),
+        ...(await this.#readSpace()),
         ...(mount === null ? {} : { mount }),
-        ...(outside === null || this.#folders === undefined
+        ...(outside === null || this.#allowedDirs === undefined
           ? {}
-          : { outside: { why: outside, todo: howToAllow(pool.path, this.#folders) } }),
+          : { outside: { why: outside, todo: allowPathHint(pool.path, this.#allowedDirs) } }),
       };
     };
     try {
       return await this.#guard.run("looking at the pool", work, this.#limits.statusMs);
     } catch (error) {
-      const told = explain(error, this.pool, "looking at the pool");
+      const told = toPoolError(error, this.pool, "looking at the pool");
       return { ...status, problem: told.hint === undefined ? told.message : `${told.message}: ${told.hint}` };
     }
   }
 
   /** Counted like `df` does: space that is reserved for root is neither free nor part of the total. */
-  async #room(): Promise<Room> {
+  async #readSpace(): Promise<PoolSpace> {
     const { bsize, blocks, bfree, bavail } = await statfs(this.pool.path);
     return { totalBytes: (blocks - bfree + bavail) * bsize, freeBytes: bavail * bsize };
   }
 
   /** Checks that this much more leaves enough space for the guests that write there. Throws `exhausted` if there is not enough already. */
-  async #hasRoomFor(bytes: number, work: string): Promise<boolean> {
-    const room = await this.#in(work, () => this.#room());
-    if (roomOf(room) === "full") throw this.#full(work, room);
-    return roomOf({ ...room, freeBytes: room.freeBytes - bytes }) !== "full";
+  async #hasSpace(bytes: number, work: string): Promise<boolean> {
+    const room = await this.#withPool(work, () => this.#readSpace());
+    if (getSpaceLevel(room) === "full") throw this.#poolFullError(work, room);
+    return getSpaceLevel({ ...room, freeBytes: room.freeBytes - bytes }) !== "full";
   }
 
-  async #needRoom(bytes: number, work: string): Promise<void> {
-    if (await this.#hasRoomFor(bytes, work)) return;
-    throw this.#full(work, await this.#in(work, () => this.#room()), `, and ${formatBytes(bytes)} more are to come`);
+  async #requireSpace(bytes: number, work: string): Promise<void> {
+    if (await this.#hasSpace(bytes, work)) return;
+    throw this.#poolFullError(work, await this.#withPool(work, () => this.#readSpace()), `, and ${formatBytes(bytes)} more are to come`);
   }
 
-  #full(work: string, room: Room, more = ""): RoostError {
+  #poolFullError(work: string, room: PoolSpace, more = ""): RoostError {
     const where = `pool ${JSON.stringify(this.pool.name)} (${this.pool.path})`;
-    return new RoostError({ kind: "exhausted", reason: `${work}: ${where} is ${roomText(room)}${more}: ${FULL_RULE}` }, FULL_HINT);
+    return new RoostError({ kind: "exhausted", reason: `${work}: ${where} is ${formatPoolSpace(room)}${more}: ${FULL_RULE}` }, FULL_HINT);
   }
 
   /** Why nothing may be read or written there, whatever the folder contains; null: it may. */
-  async #barred(): Promise<string | null> {
+  async #checkAccess(): Promise<string | null> {
     const { path, confined } = this.pool;
-    const unmounted = await whyUnmounted(path);
-    if (unmounted !== null || confined !== true || this.#folders === undefined) return unmounted;
-    const why = await whyOutOfReach(path, this.#folders);
-    return why === null ? null : `${why}; ${howToAllow(path, this.#folders)}`;
+    const unmounted = await checkMounted(path);
+    if (unmounted !== null || confined !== true || this.#allowedDirs === undefined) return unmounted;
+    const why = await checkPathAllowed(path, this.#allowedDirs);
+    return why === null ? null : `${why}; ${allowPathHint(path, this.#allowedDirs)}`;
   }
 
   /** Null if the folder exists and belongs to this pool. */
-  async #problem(): Promise<string | null> {
+  async #checkHealth(): Promise<string | null> {
     const { path } = this.pool;
     if (!isAbsolute(path)) return `the path of pool ${JSON.stringify(this.pool.name)}, ${JSON.stringify(path)}, must begin with /`;
-    const barred = await this.#barred();
+    const barred = await this.#checkAccess();
     if (barred !== null) return barred;
     try {
       if (!(await stat(path)).isDirectory()) return `${path} is no folder`;
@@ -212,24 +215,24 @@ export class DirPool implements StoragePool {
   }
 
   /** Does work on files in the pool, after a check that the folder is the pool. `work` names it in errors. */
-  async #in<T>(work: string, act: () => Promise<T>, limitMs?: number): Promise<T> {
+  async #withPool<T>(work: string, act: () => Promise<T>, limitMs?: number): Promise<T> {
     try {
       return await this.#guard.run(
         work,
         async () => {
-          const problem = await this.#problem();
+          const problem = await this.#checkHealth();
           if (problem !== null) throw unavailable(`${work}: ${problem}`);
           return await act();
         },
         limitMs,
       );
     } catch (error) {
-      throw explain(error, this.pool, work);
+      throw toPoolError(error, this.pool, work);
     }
   }
 
   /** Runs a tool on files of the pool. */
-  async #tool(
+  async #runTool(
     work: string,
     tool: string,
     args: readonly string[],
@@ -241,22 +244,22 @@ export class DirPool implements StoragePool {
       const { stdout } = await runProgram(tool, args, { what, timeoutMs, signal: options?.signal, package: "qemu-utils" });
       return stdout;
     } catch (error) {
-      throw explain(error, this.pool, work);
+      throw toPoolError(error, this.pool, work);
     }
   }
 
   async list(): Promise<VolumeInfo[]> {
-    return await this.#in("listing volumes", async () => {
+    return await this.#withPool("listing volumes", async () => {
       const found: VolumeInfo[] = [];
       const rawPaths = await this.#rawPaths();
       for (const entry of (await readdir(this.pool.path, { withFileTypes: true })).sort((a, b) => (a.name < b.name ? -1 : 1))) {
         if (!entry.isFile() || isMarkName(entry.name)) continue;
         const info = await this.#statOrNull(entry.name, rawPaths);
         if (info === null) continue;
-        if (found.length === LIST_LIMIT)
+        if (found.length === MAX_LISTED_VOLUMES)
           throw new RoostError({
             kind: "exhausted",
-            reason: `pool ${JSON.stringify(this.pool.name)} holds more than ${LIST_LIMIT} volumes`,
+            reason: `pool ${JSON.stringify(this.pool.name)} holds more than ${MAX_LISTED_VOLUMES} volumes`,
           });
         found.push(info);
       }
@@ -266,7 +269,7 @@ export class DirPool implements StoragePool {
 
   async #statOrNull(name: string, rawPaths: ReadonlySet<string>): Promise<VolumeInfo | null> {
     try {
-      return infoOf(name, await this.#find(name, rawPaths));
+      return toVolumeInfo(name, await this.#find(name, rawPaths));
     } catch (error) {
       // Leaves out names that are not volume names, other files, and files that have disappeared meanwhile.
       if (error instanceof RoostError && ["not-found", "invalid"].includes(error.fault.kind)) return null;
@@ -276,9 +279,9 @@ export class DirPool implements StoragePool {
 
   async stat(name: string): Promise<VolumeInfo | null> {
     checkFileName(name);
-    return await this.#in(`looking at ${name}`, async () => {
+    return await this.#withPool(`looking at ${name}`, async () => {
       try {
-        return infoOf(name, await this.#find(name));
+        return toVolumeInfo(name, await this.#find(name));
       } catch (error) {
         if (error instanceof RoostError && error.fault.kind === "not-found") return null;
         throw error;
@@ -286,12 +289,12 @@ export class DirPool implements StoragePool {
     });
   }
 
-  async create(name: string, want: { format: VolumeFormat; sizeBytes: number }, options?: MakeOptions): Promise<VolumeInfo> {
+  async create(name: string, want: { format: VolumeFormat; sizeBytes: number }, options?: CreateVolumeOptions): Promise<VolumeInfo> {
     checkSize(want.sizeBytes);
-    await this.#hasRoomFor(0, `making ${name}`);
-    return await this.#make(name, `making ${name}`, options, async (temp) => {
-      if (want.format === "raw") await this.#in(`making ${name}`, () => truncate(temp, want.sizeBytes));
-      else await this.#tool(`making ${name}`, "qemu-img", ["create", "-q", "-f", want.format, temp, String(want.sizeBytes)], options);
+    await this.#hasSpace(0, `making ${name}`);
+    return await this.#createAtomically(name, `making ${name}`, options, async (temp) => {
+      if (want.format === "raw") await this.#withPool(`making ${name}`, () => truncate(temp, want.sizeBytes));
+      else await this.#runTool(`making ${name}`, "qemu-img", ["create", "-q", "-f", want.format, temp, String(want.sizeBytes)], options);
     });
   }
 
@@ -299,13 +302,14 @@ export class DirPool implements StoragePool {
     source: VolumeLocation,
     name: string,
     want: { format: VolumeFormat; sizeBytes: number | null },
-    options?: MakeOptions,
+    options?: CreateVolumeOptions,
   ): Promise<VolumeInfo> {
-    const work = `copying ${addressText(source)} to ${name}`;
-    if (source.kind === "network") throw unsupported(this.pool, `a copy of ${addressText(source)}, which is no file or device here,`);
+    const work = `copying ${formatDiskAddress(source)} to ${name}`;
+    if (source.kind === "network")
+      throw unsupportedError(this.pool, `a copy of ${formatDiskAddress(source)}, which is no file or device here,`);
     if (want.sizeBytes !== null) checkSize(want.sizeBytes);
-    const from = await this.#in(work, () => inspect(source.path, source.path, source.format === "raw"));
-    const usable = usableAs(source.path, from.header, source.format);
+    const from = await this.#withPool(work, () => inspectVolumeFile(source.path, source.path, source.format === "raw"));
+    const usable = requireUsableImage(source.path, from.header, source.format);
     if (want.sizeBytes !== null && want.sizeBytes < usable.sizeBytes) {
       throw invalid(
         "sizeBytes",
@@ -313,12 +317,16 @@ export class DirPool implements StoragePool {
         "give at least the source's size, or none to take it",
       );
     }
-    await this.#refuseIfUsed(source.path, "writers", work, options);
-    const fits = await this.#hasRoomFor(from.allocatedBytes, work);
+    await this.#requireUnused(source.path, "writers", work, options);
+    const fits = await this.#hasSpace(from.allocatedBytes, work);
     const tooLarge = async (): Promise<RoostError> =>
-      this.#full(work, await this.#in(work, () => this.#room()), `, and the copy takes ${formatBytes(from.allocatedBytes)}`);
+      this.#poolFullError(
+        work,
+        await this.#withPool(work, () => this.#readSpace()),
+        `, and the copy takes ${formatBytes(from.allocatedBytes)}`,
+      );
     if (!fits && source.format !== want.format) throw await tooLarge();
-    return await this.#make(name, work, options, async (temp) => {
+    return await this.#createAtomically(name, work, options, async (temp) => {
       // `cp` shares blocks if the file system can (XFS, btrfs, NFS 4.2), which takes no space, and keeps holes. qemu-img is needed only for another
       // format.
       const [tool, ...args]: [string, ...string[]] =
@@ -327,7 +335,7 @@ export class DirPool implements StoragePool {
           : ["qemu-img", "convert", "-q", "-f", source.format, "-O", want.format, source.path, temp];
       const stopWatching = this.#watchCopy(temp, from.allocatedBytes, options);
       try {
-        await this.#tool(work, tool, args, options, this.#limits.copyMs);
+        await this.#runTool(work, tool, args, options, this.#limits.copyMs);
       } catch (error) {
         throw fits || options?.signal?.aborted === true ? error : await tooLarge();
       } finally {
@@ -338,7 +346,7 @@ export class DirPool implements StoragePool {
       if (want.sizeBytes !== null && want.sizeBytes > usable.sizeBytes) await this.#grow(temp, want.format, want.sizeBytes, work, options);
       // Without such a name the content says the format, and a guest may have written the content.
       if (want.format !== "raw" || name.endsWith(".raw")) return;
-      const { header } = await this.#in(work, () => inspect(temp, name, false));
+      const { header } = await this.#withPool(work, () => inspectVolumeFile(temp, name, false));
       if (header.format !== "raw")
         throw invalid(
           "format",
@@ -349,7 +357,7 @@ export class DirPool implements StoragePool {
   }
 
   /** Reports the progress of a copy, by the space that it takes so far. Returns a function that stops this. */
-  #watchCopy(temp: string, totalBytes: number, options: MakeOptions | undefined): () => void {
+  #watchCopy(temp: string, totalBytes: number, options: CreateVolumeOptions | undefined): () => void {
     const tell = options?.progress;
     if (tell === undefined) return () => {};
     let asking = false;
@@ -361,32 +369,37 @@ export class DirPool implements StoragePool {
         .then(({ blocks }) => tell(Math.min(blocks * 512, totalBytes), totalBytes))
         .catch(() => {}) // the copy itself fails, too, or goes on: only this look is lost
         .finally(() => (asking = false));
-    }, COPY_LOOK_MS);
+    }, COPY_POLL_MS);
     return () => clearInterval(timer);
   }
 
   /** Fills a temporary file, and then gives it its name. So the name never refers to an incomplete volume, wherever this stops. */
-  async #make(name: string, work: string, options: MakeOptions | undefined, fill: (temp: string) => Promise<void>): Promise<VolumeInfo> {
+  async #createAtomically(
+    name: string,
+    work: string,
+    options: CreateVolumeOptions | undefined,
+    fill: (temp: string) => Promise<void>,
+  ): Promise<VolumeInfo> {
     checkVolumeName(name);
     const folder = this.pool.path;
     const path = join(folder, name);
     const taken = (): RoostError => new RoostError({ kind: "exists", what: `volume in pool ${JSON.stringify(this.pool.name)}`, name });
-    const temp = await this.#in(work, async () => {
+    const temp = await this.#withPool(work, async () => {
       if (!this.#swept) await this.#sweep();
-      if (await isThere(path)) throw taken();
-      return await makeTemp(folder, this.#nodeId);
+      if (await pathExists(path)) throw taken();
+      return await createTemp(folder, this.#nodeId);
     });
     try {
       await fill(temp);
       // Syncing writes what the copy has left in memory, so it may take as long as the copy.
-      const stamp = await this.#in(work, () => syncPath(temp).then(() => stampOf(temp)), this.#limits.copyMs);
+      const stamp = await this.#withPool(work, () => syncPath(temp).then(() => fileStamp(temp)), this.#limits.copyMs);
       await options?.confirm?.(stamp);
-      const published = await this.#in(work, () => publish(temp, path, folder));
+      const published = await this.#withPool(work, () => publish(temp, path, folder));
       if (!published) throw taken();
-      return await this.#in(work, async () => infoOf(name, await this.#find(name)));
+      return await this.#withPool(work, async () => toVolumeInfo(name, await this.#find(name)));
     } finally {
       await this.#guard
-        .run(work, () => dropTemp(temp))
+        .run(work, () => removeTemp(temp))
         .catch(() => {
           // The next process of this node deletes the file. The first error is the one that matters.
         });
@@ -397,7 +410,7 @@ export class DirPool implements StoragePool {
     checkSize(sizeBytes);
     const work = `resizing ${name}`;
     const at = await this.attach(name, { format: null, exclusive: true }, options);
-    const now = await this.#in(work, async () => infoOf(name, await this.#find(name)));
+    const now = await this.#withPool(work, async () => toVolumeInfo(name, await this.#find(name)));
     if (sizeBytes < now.sizeBytes) {
       throw invalid(
         "sizeBytes",
@@ -407,20 +420,20 @@ export class DirPool implements StoragePool {
     }
     if (sizeBytes > now.sizeBytes) {
       await this.#grow(at.path, at.format, sizeBytes, work, options);
-      await this.#in(work, () => syncPath(at.path));
+      await this.#withPool(work, () => syncPath(at.path));
     }
-    return await this.#in(work, async () => infoOf(name, await this.#find(name)));
+    return await this.#withPool(work, async () => toVolumeInfo(name, await this.#find(name)));
   }
 
   async #grow(path: string, format: VolumeFormat, sizeBytes: number, work: string, options: CallOptions | undefined): Promise<void> {
-    if (format === "raw") await this.#in(work, () => truncate(path, sizeBytes));
-    else await this.#tool(work, "qemu-img", ["resize", "-q", "-f", format, path, String(sizeBytes)], options);
+    if (format === "raw") await this.#withPool(work, () => truncate(path, sizeBytes));
+    else await this.#runTool(work, "qemu-img", ["resize", "-q", "-f", format, path, String(sizeBytes)], options);
   }
 
   async delete(name: string, options?: DeleteOptions): Promise<boolean> {
     checkFileName(name);
     const work = `deleting ${name}`;
-    const path = await this.#in(work, async () => {
+    const path = await this.#withPool(work, async () => {
       try {
         return await this.#resolve(name);
       } catch (error) {
@@ -433,11 +446,11 @@ export class DirPool implements StoragePool {
       }
     });
     if (path === null) return false;
-    await this.#refuseIfUsed(path, "anyone", work, options);
-    return await this.#in(work, async () => {
-      if (options?.stamp !== undefined && (await stampOf(path)) !== options.stamp) return false;
+    await this.#requireUnused(path, "anyone", work, options);
+    return await this.#withPool(work, async () => {
+      if (options?.stamp !== undefined && (await fileStamp(path)) !== options.stamp) return false;
       // The path of the name itself, not of the file to which a link leads.
-      const deleted = await unlinkIfThere(join(this.pool.path, name));
+      const deleted = await unlinkIfExists(join(this.pool.path, name));
       if (deleted) await syncPath(this.pool.path);
       return deleted;
     });
@@ -450,18 +463,18 @@ export class DirPool implements StoragePool {
   ): Promise<FileAddress & { format: VolumeFormat }> {
     checkFileName(name);
     const work = `opening ${name}`;
-    const found = await this.#in(work, () => this.#find(name));
-    const { format } = usableAs(name, found.header, want.format);
+    const found = await this.#withPool(work, () => this.#find(name));
+    const { format } = requireUsableImage(name, found.header, want.format);
     const location = { kind: "file" as const, path: found.path, format };
     if (!want.exclusive) return location;
-    await this.#refuseIfUsed(found.path, "anyone", work, options);
-    await this.#in(work, async () => refuseIfOverlaid(location, await resolveFiles(this.pool.path, this.#rawFiles()), work));
+    await this.#requireUnused(found.path, "anyone", work, options);
+    await this.#withPool(work, async () => requireNoOverlay(location, await resolveFiles(this.pool.path, this.#rawFiles()), work));
     return location;
   }
 
   async file(name: string): Promise<string> {
     checkFileName(name);
-    return await this.#in(`opening ${name}`, () => this.#resolve(name));
+    return await this.#withPool(`opening ${name}`, () => this.#resolve(name));
   }
 
   /** A file needs no login, and QEMU's lock ends with its process. */
@@ -474,7 +487,7 @@ export class DirPool implements StoragePool {
     try {
       path = await realpath(join(this.pool.path, name));
     } catch (error) {
-      if (["ENOENT", "ENOTDIR"].includes(errorCode(error))) throw this.#missing(name);
+      if (["ENOENT", "ENOTDIR"].includes(errorCode(error))) throw this.#notFoundError(name);
       throw error;
     }
     if (!path.startsWith(root.endsWith(sep) ? root : root + sep)) {
@@ -484,17 +497,17 @@ export class DirPool implements StoragePool {
     return path;
   }
 
-  #missing(name: string): RoostError {
+  #notFoundError(name: string): RoostError {
     return new RoostError(
       { kind: "not-found", what: `file in pool ${JSON.stringify(this.pool.name)} (${this.pool.path})`, name },
       `copy it to ${join(this.pool.path, name)}`,
     );
   }
 
-  async #find(name: string, rawPaths?: ReadonlySet<string>): Promise<Found> {
+  async #find(name: string, rawPaths?: ReadonlySet<string>): Promise<VolumeFile> {
     checkFileName(name);
     const path = await this.#resolve(name);
-    return await inspect(path, name, (rawPaths ?? (await this.#rawPaths())).has(path));
+    return await inspectVolumeFile(path, name, (rawPaths ?? (await this.#rawPaths())).has(path));
   }
 
   #rawPaths(): Promise<Set<string>> {
@@ -502,18 +515,18 @@ export class DirPool implements StoragePool {
     return resolveFiles(this.pool.path, confirmed);
   }
 
-  async #refuseIfUsed(path: string, users: Users, work: string, options: CallOptions | undefined): Promise<void> {
-    await refuseIfUsed(path, users, { work, timeoutMs: this.#limits.toolMs, signal: options?.signal });
+  async #requireUnused(path: string, users: LockScope, work: string, options: CallOptions | undefined): Promise<void> {
+    await requireUnlocked(path, users, { work, timeoutMs: this.#limits.toolMs, signal: options?.signal });
   }
 }
 
 /** Identifies the file, and when it was last written. */
-async function stampOf(path: string): Promise<string> {
+async function fileStamp(path: string): Promise<string> {
   const { ino, mtimeNs, size } = await stat(path, { bigint: true });
   return `${ino} ${mtimeNs} ${size}`;
 }
 
 /** The name is taken, even if only by a link that leads nowhere. */
-async function isThere(path: string): Promise<boolean> {
+async function pathExists(path: string): Promise<boolean> {
   return (await nullIfMissing(lstat(path))) !== null;
 }

@@ -9,63 +9,63 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { writeDurably } from "../base/durable-file.ts";
 import { asRoostError, isRetryable, RoostError, precondition, unavailable } from "../base/errors.ts";
 import { ProgramError } from "../base/process/run.ts";
-import { check } from "./checksum.ts";
-import { curl, curlSaid } from "./curl.ts";
+import { verifyChecksum } from "./checksum.ts";
+import { curl, describeCurlError } from "./curl.ts";
 import { errorCode } from "./faults.ts";
-import { unlinkIfThere } from "./files.ts";
-import { lookAtImage, unlessDamaged } from "./image.ts";
-import type { Downloads, FilePart, MakeOptions, VolumeLocation } from "./pool.ts";
+import { unlinkIfExists } from "./files.ts";
+import { inspectImage, verifyImage } from "./image.ts";
+import type { Downloads, FilePart, CreateVolumeOptions, VolumeLocation } from "./pool.ts";
 
 /** The pool, as far as downloads and uploads need it. */
-export interface Folder {
+export interface PoolDir {
   path: string;
   nodeId: string;
   /** Does work on files there, after a check that the folder is the pool. */
-  within<T>(work: string, act: () => Promise<T>): Promise<T>;
+  withPool<T>(work: string, act: () => Promise<T>): Promise<T>;
   /** Throws `exhausted` if this much more would leave too little space. */
-  needRoom(bytes: number, work: string): Promise<void>;
+  requireSpace(bytes: number, work: string): Promise<void>;
 }
 
 /** How often progress and free space are checked. */
-const LOOK_MS = 500;
-const CHECK_ROOM_BYTES = 64 * 2 ** 20;
+const POLL_MS = 500;
+const SPACE_CHECK_BYTES = 64 * 2 ** 20;
 /** A connection that brings nothing for this long is replaced. */
-const SILENT_SECONDS = 30;
-const FIRST_WAIT_MS = 250;
-const LONGEST_WAIT_MS = 30_000;
+const STALL_SECONDS = 30;
+const RETRY_MIN_MS = 250;
+const RETRY_MAX_MS = 30_000;
 /** Tries in a row that bring nothing. An address that never worked is probably wrong. After that the link may be down for some minutes. */
-const FRUITLESS = { atFirst: 3, later: 30 };
+const MAX_EMPTY_ATTEMPTS = { atFirst: 3, later: 30 };
 
 /** How often a download may start over because the server cannot resume it. */
 const MAX_RESTARTS = 3;
 
-const OTHER_DATA = "nothing was imported; compare with the list of checksums beside the image: it changes with each release";
+const CHECKSUM_HINT = "nothing was imported; compare with the list of checksums beside the image: it changes with each release";
 
-const DAMAGED_COPY = "the other node's disk may have changed it: delete the image and import it again";
+const CORRUPT_COPY_HINT = "the other node's disk may have changed it: delete the image and import it again";
 
 /** In place of the version, if the server names none. The download may go on all the same if it has a checksum, which would show a change. */
-const UNNAMED = "unnamed";
+const NO_VERSION = "unnamed";
 
 /** Exit codes of curl, see its man page. */
-const CURL = { httpError: 22, cannotWrite: 23, cannotResume: 33 };
+const CURL_EXIT = { httpError: 22, cannotWrite: 23, cannotResume: 33 };
 /** Cannot resolve or connect, cut off, too slow, no TLS, nothing sent, cannot send or receive, HTTP/2 stream broken. */
-const PASSING: readonly unknown[] = [5, 6, 7, 16, 18, 28, 35, 52, 55, 56, 92];
-const NO_MORE = 416;
-const PASSING_STATUS = [408, 425, 429, 500, 502, 503, 504];
+const TRANSIENT_EXIT_CODES: readonly unknown[] = [5, 6, 7, 16, 18, 28, 35, 52, 55, 56, 92];
+const RANGE_NOT_SATISFIABLE = 416;
+const TRANSIENT_STATUSES = [408, 425, 429, 500, 502, 503, 504];
 
-export class FolderDownloads implements Downloads {
-  readonly #folder: Folder;
+export class DirDownloads implements Downloads {
+  readonly #dir: PoolDir;
 
-  constructor(folder: Folder) {
-    this.#folder = folder;
+  constructor(folder: PoolDir) {
+    this.#dir = folder;
   }
 
-  async get(key: string, from: { url: string; checksum: string | null }, options?: MakeOptions): Promise<VolumeLocation> {
+  async get(key: string, from: { url: string; checksum: string | null }, options?: CreateVolumeOptions): Promise<VolumeLocation> {
     const work = `downloading ${from.url}`;
-    const path = this.#pathOf(key);
-    await this.#untilWhole(path, work, options, (soFar) => this.#try(path, { ...from, ...soFar }, work, options));
-    if (from.checksum !== null) await check(path, { name: from.url, checksum: from.checksum, hint: OTHER_DATA }, options);
-    return await unlessDamaged(await this.#folder.within(work, () => lookAtImage(path, from.url)), from.url, {
+    const path = this.#path(key);
+    await this.#retryUntilComplete(path, work, options, (soFar) => this.#attempt(path, { ...from, ...soFar }, work, options));
+    if (from.checksum !== null) await verifyChecksum(path, { name: from.url, checksum: from.checksum, hint: CHECKSUM_HINT }, options);
+    return await verifyImage(await this.#dir.withPool(work, () => inspectImage(path, from.url)), from.url, {
       ...options,
       isVerified: from.checksum !== null,
     });
@@ -74,66 +74,66 @@ export class FolderDownloads implements Downloads {
   async receive(
     key: string,
     { name, checksum, read }: { name: string; checksum: string | null; read: (from: number) => AsyncIterable<FilePart> },
-    options?: MakeOptions,
+    options?: CreateVolumeOptions,
   ): Promise<VolumeLocation> {
     const work = `copying ${name} from another node`;
-    const path = this.#pathOf(key);
-    await this.#untilWhole(path, work, options, async ({ before }) => {
+    const path = this.#path(key);
+    await this.#retryUntilComplete(path, work, options, async ({ before }) => {
       if (before === 0)
-        await this.#folder.within(work, () => writeDurably(versionOf(path), name).then(() => writeFile(path, "", { mode: 0o600 })));
+        await this.#dir.withPool(work, () => writeDurably(versionPath(path), name).then(() => writeFile(path, "", { mode: 0o600 })));
       let size = before;
       let total: number | null = null;
       let checkedAt = -Infinity;
-      for await (const { data, totalBytes } of broken(read(before), work)) {
+      for await (const { data, totalBytes } of wrapInterruptions(read(before), work)) {
         total = totalBytes;
-        if (size - checkedAt >= CHECK_ROOM_BYTES) {
-          await this.#folder.needRoom(total - size, work);
+        if (size - checkedAt >= SPACE_CHECK_BYTES) {
+          await this.#dir.requireSpace(total - size, work);
           checkedAt = size;
         }
-        await this.#folder.within(work, () => appendFile(path, data));
+        await this.#dir.withPool(work, () => appendFile(path, data));
         size += data.length;
         options?.progress?.(size, total);
         options?.signal?.throwIfAborted();
       }
       // Nothing comes if all of it was here.
-      if (total !== null && size < total) throw new Broken(`${work}: it ended after ${size} of ${total} bytes`, false);
+      if (total !== null && size < total) throw new InterruptedError(`${work}: it ended after ${size} of ${total} bytes`, false);
     });
-    if (checksum !== null) await check(path, { name, checksum, hint: DAMAGED_COPY }, options);
-    return await this.#folder.within(work, () => lookAtImage(path, name));
+    if (checksum !== null) await verifyChecksum(path, { name, checksum, hint: CORRUPT_COPY_HINT }, options);
+    return await this.#dir.withPool(work, () => inspectImage(path, name));
   }
 
   async drop(key: string): Promise<void> {
-    await this.#clear(this.#pathOf(key), "deleting a download");
+    await this.#clear(this.#path(key), "deleting a download");
   }
 
   async #clear(path: string, work: string): Promise<void> {
-    await this.#folder.within(work, async () => {
-      await unlinkIfThere(path);
-      await unlinkIfThere(versionOf(path));
+    await this.#dir.withPool(work, async () => {
+      await unlinkIfExists(path);
+      await unlinkIfExists(versionPath(path));
     });
   }
 
   /** The name begins with a dot, so it is no volume. It does not begin like those of unfinished copies, which the next process deletes. */
-  #pathOf(key: string): string {
+  #path(key: string): string {
     const name = createHash("sha256").update(key).digest("hex").slice(0, 32);
-    return join(this.#folder.path, `.roost-download.${this.#folder.nodeId}.${name}`);
+    return join(this.#dir.path, `.roost-download.${this.#dir.nodeId}.${name}`);
   }
 
   /** Repeats `attempt`, which adds to the file, as long as that helps. */
-  async #untilWhole(
+  async #retryUntilComplete(
     path: string,
     work: string,
-    options: MakeOptions | undefined,
+    options: CreateVolumeOptions | undefined,
     attempt: (soFar: { before: number; version: string | null }) => Promise<void>,
   ): Promise<void> {
     let fruitless = 0;
     let restarts = 0;
     for (;;) {
-      const { bytes: before, version } = await this.#folder.within(work, () => soFar(path));
+      const { bytes: before, version } = await this.#dir.withPool(work, () => readPartial(path));
       try {
         return await attempt({ before, version });
       } catch (thrown) {
-        if (options?.signal?.aborted === true || !(thrown instanceof Broken)) throw thrown;
+        if (options?.signal?.aborted === true || !(thrown instanceof InterruptedError)) throw thrown;
         if (thrown.isOther) await this.#clear(path, work);
         // Each restart brings bytes again, so it would count as progress forever.
         if (thrown.isOther && ++restarts > MAX_RESTARTS)
@@ -141,72 +141,73 @@ export class FolderDownloads implements Downloads {
             `${work}: the connection broke ${restarts} times, and the server cannot resume the download`,
             "use another mirror, or download the image yourself and upload it: roost image import NAME FILE",
           );
-        const { bytes } = await this.#folder.within(work, () => soFar(path));
+        const { bytes } = await this.#dir.withPool(work, () => readPartial(path));
         fruitless = bytes > before ? 0 : fruitless + 1;
-        if (fruitless >= (bytes > 0 ? FRUITLESS.later : FRUITLESS.atFirst)) throw thrown;
-        await sleep(Math.min(LONGEST_WAIT_MS, FIRST_WAIT_MS * 2 ** fruitless), undefined, { signal: options?.signal });
+        if (fruitless >= (bytes > 0 ? MAX_EMPTY_ATTEMPTS.later : MAX_EMPTY_ATTEMPTS.atFirst)) throw thrown;
+        await sleep(Math.min(RETRY_MAX_MS, RETRY_MIN_MS * 2 ** fruitless), undefined, { signal: options?.signal });
       }
     }
   }
 
   /** One connection. Throws Broken if another one may bring the rest. */
-  async #try(
+  async #attempt(
     path: string,
     { url, checksum, version, before }: { url: string; checksum: string | null; version: string | null; before: number },
     work: string,
-    options: MakeOptions | undefined,
+    options: CreateVolumeOptions | undefined,
   ): Promise<void> {
-    const answer = new Answer();
+    const answer = new ResponseHeaders();
     const full = new AbortController();
     const signal = options?.signal === undefined ? full.signal : AbortSignal.any([options.signal, full.signal]);
     const look = async (): Promise<void> => {
-      const { size } = await this.#folder.within(work, () => stat(path));
-      const total = answer.wholeBytes ?? answer.bytes;
-      await this.#folder.needRoom(Math.max(0, (total ?? size) - size), work);
+      const { size } = await this.#dir.withPool(work, () => stat(path));
+      const total = answer.totalBytes ?? answer.bytes;
+      await this.#dir.requireSpace(Math.max(0, (total ?? size) - size), work);
       if (total !== null) options?.progress?.(size, total);
     };
-    const stopLooking = again(look, (thrown) => {
+    const stopLooking = startPolling(look, (thrown) => {
       if (thrown instanceof RoostError && thrown.fault.kind === "exhausted") full.abort(thrown);
     });
     const resume =
-      before === 0 ? [] : ["--continue-at", String(before), ...(version === UNNAMED ? [] : ["--header", `If-Range: ${version}`])];
+      before === 0 ? [] : ["--continue-at", String(before), ...(version === NO_VERSION ? [] : ["--header", `If-Range: ${version}`])];
     let kept = version;
     let keeping = Promise.resolve();
     const keep = (now: string): void => {
       kept = now;
       // If it cannot be kept, the next try begins from the start.
-      keeping = keeping.then(() => this.#folder.within(work, () => writeDurably(versionOf(path), now))).catch(() => {});
+      keeping = keeping.then(() => this.#dir.withPool(work, () => writeDurably(versionPath(path), now))).catch(() => {});
     };
     try {
-      await curl(url, ["--speed-limit", "1", "--speed-time", String(SILENT_SECONDS), "--dump-header", "-", "--output", path, ...resume], {
+      await curl(url, ["--speed-limit", "1", "--speed-time", String(STALL_SECONDS), "--dump-header", "-", "--output", path, ...resume], {
         what: work,
         signal,
         onOutput: (part) => {
           answer.add(part);
-          const now = answer.version ?? (answer.status === 200 && checksum !== null ? UNNAMED : null);
+          const now = answer.version ?? (answer.status === 200 && checksum !== null ? NO_VERSION : null);
           if (now !== null && now !== kept) keep(now);
         },
       });
     } catch (thrown) {
       if (!(thrown instanceof ProgramError) || thrown.exit === null) throw thrown;
       // There is nothing after the bytes that are here already.
-      if (answer.status === NO_MORE && answer.wholeBytes === before) return;
-      const isPassing = thrown.exit === CURL.httpError ? PASSING_STATUS.includes(answer.status) : PASSING.includes(thrown.exit);
-      const isOther = thrown.exit === CURL.cannotResume || answer.status === NO_MORE;
-      const reason = `${work}: ${curlSaid(thrown)}`;
-      if (isPassing || isOther) throw new Broken(reason, isOther);
-      if (thrown.exit === CURL.cannotWrite) throw unavailable(reason, "roost pool list says what is wrong there");
+      if (answer.status === RANGE_NOT_SATISFIABLE && answer.totalBytes === before) return;
+      const isPassing =
+        thrown.exit === CURL_EXIT.httpError ? TRANSIENT_STATUSES.includes(answer.status) : TRANSIENT_EXIT_CODES.includes(thrown.exit);
+      const isOther = thrown.exit === CURL_EXIT.cannotResume || answer.status === RANGE_NOT_SATISFIABLE;
+      const reason = `${work}: ${describeCurlError(thrown)}`;
+      if (isPassing || isOther) throw new InterruptedError(reason, isOther);
+      if (thrown.exit === CURL_EXIT.cannotWrite) throw unavailable(reason, "roost pool list says what is wrong there");
       throw precondition(reason, "check the address: curl -LI ADDRESS, typed on the node, shows what the server says");
     } finally {
       stopLooking();
       await keeping;
     }
     // curl also succeeds if the server sends only a part of the range, or closes a response that has no length.
-    const { size } = await this.#folder.within(work, () => stat(path));
-    if (size < (answer.wholeBytes ?? 0)) throw new Broken(`${work}: it ended after ${size} of ${answer.wholeBytes} bytes`, false);
+    const { size } = await this.#dir.withPool(work, () => stat(path));
+    if (size < (answer.totalBytes ?? 0)) throw new InterruptedError(`${work}: it ended after ${size} of ${answer.totalBytes} bytes`, false);
     if (!answer.endsOnClose || checksum !== null || size % 512 === 0) return;
     // qcow2 files may have any length, and qemu-img checks them.
-    if ((await this.#folder.within(work, () => lookAtImage(path, url))).format === "raw")
+    if ((await this.#dir.withPool(work, () => inspectImage(path, url))).format === "raw")
       throw precondition(
         `${work}: it is cut short or not a disk image: the server sent no length, and stopped mid-sector after ${size} bytes`,
         "try again, or give the image's checksum with --checksum",
@@ -215,7 +216,7 @@ export class FolderDownloads implements Downloads {
 }
 
 /** The connection broke, or the server has other data now. */
-class Broken extends RoostError {
+class InterruptedError extends RoostError {
   readonly isOther: boolean;
 
   constructor(reason: string, isOther: boolean) {
@@ -225,22 +226,22 @@ class Broken extends RoostError {
 }
 
 /** The same parts. What passes by itself, such as a node that does not answer, is a broken connection. */
-async function* broken(parts: AsyncIterable<FilePart>, work: string): AsyncGenerator<FilePart> {
+async function* wrapInterruptions(parts: AsyncIterable<FilePart>, work: string): AsyncGenerator<FilePart> {
   try {
     yield* parts;
   } catch (thrown) {
     const { fault, message } = asRoostError(thrown);
-    throw isRetryable(fault) ? new Broken(`${work}: ${message}`, false) : thrown;
+    throw isRetryable(fault) ? new InterruptedError(`${work}: ${message}`, false) : thrown;
   }
 }
 
 /** The headers of a server's answer. After a redirect those of the last one count. */
-class Answer {
+class ResponseHeaders {
   status = 0;
   /** Length of what it sends. */
   bytes: number | null = null;
   /** Length of the data from their beginning, where it differs. */
-  wholeBytes: number | null = null;
+  totalBytes: number | null = null;
   /** Names these very data. The server sends the rest of them only if it still has the same. */
   version: string | null = null;
   /** The response has neither a length nor chunks, so a broken connection looks like its end. */
@@ -259,13 +260,13 @@ class Answer {
     if (status !== undefined) {
       this.status = Number(status);
       this.bytes = null;
-      this.wholeBytes = null;
+      this.totalBytes = null;
       this.version = null;
       this.endsOnClose = line.startsWith("HTTP/1");
       return;
     }
     const [, name = "", value = ""] = /^([^:]+):\s*(.*?)\s*$/.exec(line) ?? [];
-    if (name.toLowerCase() === "content-range") this.wholeBytes = Number(value.split("/")[1]);
+    if (name.toLowerCase() === "content-range") this.totalBytes = Number(value.split("/")[1]);
     if (this.status !== 200 && this.status !== 206) return;
     if (name.toLowerCase() === "content-length") this.bytes = Number(value);
     if (/^(content-length|content-range|transfer-encoding)$/i.test(name)) this.endsOnClose = false;
@@ -275,15 +276,15 @@ class Answer {
   }
 }
 
-function versionOf(path: string): string {
+function versionPath(path: string): string {
   return `${path}.version`;
 }
 
 /** What earlier tries have brought. Without knowing which version it is of, nothing can be added to it. */
-async function soFar(path: string): Promise<{ bytes: number; version: string | null }> {
+async function readPartial(path: string): Promise<{ bytes: number; version: string | null }> {
   try {
     const { size } = await stat(path);
-    const version = await readFile(versionOf(path), "utf8");
+    const version = await readFile(versionPath(path), "utf8");
     return { bytes: size, version };
   } catch (error) {
     if (errorCode(error) !== "ENOENT") throw error;
@@ -292,7 +293,7 @@ async function soFar(path: string): Promise<{ bytes: number; version: string | n
 }
 
 /** Repeats a look until it is stopped. One that fails is only lost. */
-function again(look: () => Promise<void>, failed: (thrown: unknown) => void): () => void {
+function startPolling(look: () => Promise<void>, failed: (thrown: unknown) => void): () => void {
   let asking = false;
   const timer = setInterval(() => {
     if (asking) return;
@@ -300,6 +301,6 @@ function again(look: () => Promise<void>, failed: (thrown: unknown) => void): ()
     void look()
       .catch(failed)
       .finally(() => (asking = false));
-  }, LOOK_MS);
+  }, POLL_MS);
   return () => clearInterval(timer);
 }

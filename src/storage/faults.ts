@@ -1,17 +1,17 @@
 /** Turns errors of files and image tools into messages that say where the problem is and what to do. */
 import { asRoostError, RoostError } from "../base/errors.ts";
-import { lastWords, ProgramError } from "../base/process/run.ts";
-import { type Pool, placeOf } from "../model/storage/pool.ts";
+import { lastOutputLine, ProgramError } from "../base/process/run.ts";
+import { type Pool, poolLocation } from "../model/storage/pool.ts";
 
 /** Turns any error of work in a pool into a RoostError that names the pool, the path and the work. RoostErrors stay as they are. */
-export function explain(thrown: unknown, pool: Pool, work: string): RoostError {
+export function toPoolError(thrown: unknown, pool: Pool, work: string): RoostError {
   const tool = thrown instanceof ProgramError && thrown.exit !== null ? thrown : null;
   if (thrown instanceof RoostError && tool === null) return thrown;
-  const where = `pool ${JSON.stringify(pool.name)} (${placeOf(pool)})`;
+  const where = `pool ${JSON.stringify(pool.name)} (${poolLocation(pool)})`;
   const say = (kind: "exhausted" | "unavailable" | "conflict" | "denied", what: string, hint: string): RoostError =>
     new RoostError({ kind, reason: `${work}: ${where} ${what}` }, hint, { cause: thrown });
 
-  switch (causeOf(thrown)) {
+  switch (classifyError(thrown)) {
     case "full":
       return say("exhausted", "is full", "free space there (roost trash empty deletes what deleted VMs have left), or use another pool");
     case "read-only":
@@ -33,15 +33,15 @@ export function explain(thrown: unknown, pool: Pool, work: string): RoostError {
     case "other":
       break;
   }
-  const said = tool === null ? asRoostError(thrown).message : lastWords(tool.stderr);
+  const said = tool === null ? asRoostError(thrown).message : lastOutputLine(tool.stderr);
   return new RoostError({ kind: "internal", reason: `${work}: ${where}: ${said}` }, undefined, { cause: thrown });
 }
 
 type Cause = "full" | "read-only" | "permission" | "stale" | "locked" | "other";
 
-function causeOf(thrown: unknown): Cause {
+function classifyError(thrown: unknown): Cause {
   if (thrown instanceof ProgramError) {
-    if (isLockText(thrown.stderr)) return "locked";
+    if (isLockMessage(thrown.stderr)) return "locked";
     if (/No space left on device|Disk quota exceeded/.test(thrown.stderr)) return "full";
     if (/Read-only file system/.test(thrown.stderr)) return "read-only";
     if (/Permission denied|Operation not permitted/.test(thrown.stderr)) return "permission";
@@ -67,7 +67,7 @@ function causeOf(thrown: unknown): Cause {
 }
 
 /** True for qemu-img's message that another process has the image open for writing. */
-export function isLockText(text: string): boolean {
+export function isLockMessage(text: string): boolean {
   return /Failed to get (shared )?"[a-z ]+" lock/.test(text);
 }
 

@@ -5,33 +5,33 @@
 import { RoostError, unavailable } from "../base/errors.ts";
 
 /** If this many calls hang in a folder, further ones are refused at once. */
-const STUCK_LIMIT = 1;
+const MAX_STUCK_PER_DIR = 1;
 /** The same for the whole process. The Raft log uses the same threads, and must never wait for a mount. There are 4, unless configured otherwise. */
-const allStuckLimit = (): number => Math.floor(Number(process.env["UV_THREADPOOL_SIZE"] ?? 4) / 2);
+const maxStuckCalls = (): number => Math.floor(Number(process.env["UV_THREADPOOL_SIZE"] ?? 4) / 2);
 
 /** Calls that hang now, by folder. They also count if the same pool is opened again. */
-const stuck = new Map<string, number>();
+const stuckCalls = new Map<string, number>();
 
 /** Runs file work with a time limit. While too many calls hang, further ones fail with `unavailable` at once. */
 export class FileGuard {
-  readonly #limitMs: number;
+  readonly #timeoutMs: number;
   readonly #where: string;
   readonly #path: string;
 
   constructor(options: { limitMs: number; where: string; path: string }) {
-    this.#limitMs = options.limitMs;
+    this.#timeoutMs = options.limitMs;
     this.#where = options.where;
     this.#path = options.path;
   }
 
   /** `work` must release what it has opened. After a time-out nobody else receives its result. */
-  async run<T>(what: string, work: () => Promise<T>, limitMs = this.#limitMs): Promise<T> {
-    if ((stuck.get(this.#path) ?? 0) >= STUCK_LIMIT) {
+  async run<T>(what: string, work: () => Promise<T>, limitMs = this.#timeoutMs): Promise<T> {
+    if ((stuckCalls.get(this.#path) ?? 0) >= MAX_STUCK_PER_DIR) {
       throw unavailable(`${this.#where} does not answer: an earlier file operation still hangs`, "check the storage server and the mount");
     }
-    if ([...stuck.values()].reduce((sum, count) => sum + count, 0) >= allStuckLimit()) {
+    if ([...stuckCalls.values()].reduce((sum, count) => sum + count, 0) >= maxStuckCalls()) {
       throw unavailable(
-        `${this.#where} is not looked at: file operations hang in ${[...stuck.keys()].join(", ")}`,
+        `${this.#where} is not looked at: file operations hang in ${[...stuckCalls.keys()].join(", ")}`,
         "check the storage servers and the mounts there",
       );
     }
@@ -39,11 +39,11 @@ export class FileGuard {
     let timer: NodeJS.Timeout | undefined;
     const late = new Promise<never>((_, reject) => {
       timer = setTimeout(() => {
-        stuck.set(this.#path, (stuck.get(this.#path) ?? 0) + 1);
+        stuckCalls.set(this.#path, (stuckCalls.get(this.#path) ?? 0) + 1);
         const release = (): void => {
-          const left = stuck.get(this.#path)! - 1;
-          if (left > 0) stuck.set(this.#path, left);
-          else stuck.delete(this.#path);
+          const left = stuckCalls.get(this.#path)! - 1;
+          if (left > 0) stuckCalls.set(this.#path, left);
+          else stuckCalls.delete(this.#path);
         };
         done.then(release, release);
         reject(

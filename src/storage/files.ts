@@ -10,8 +10,8 @@ const TEMP_PREFIX = ".roost-tmp.";
 /** Unfinished files on which this process works. All others of this node are left over from a crash. */
 const active = new Set<string>();
 
-/** Makes a new empty file of this node in the folder, readable only by its owner. Release it with `dropTemp`. */
-export async function makeTemp(folder: string, nodeId: string): Promise<string> {
+/** Makes a new empty file of this node in the folder, readable only by its owner. Release it with `removeTemp`. */
+export async function createTemp(folder: string, nodeId: string): Promise<string> {
   const path = join(folder, `${TEMP_PREFIX}${nodeId}.${randomBytes(8).toString("hex")}`);
   active.add(path);
   try {
@@ -23,9 +23,9 @@ export async function makeTemp(folder: string, nodeId: string): Promise<string> 
   return path;
 }
 
-export async function dropTemp(path: string): Promise<void> {
+export async function removeTemp(path: string): Promise<void> {
   try {
-    await unlinkIfThere(path);
+    await unlinkIfExists(path);
   } finally {
     active.delete(path);
   }
@@ -36,7 +36,7 @@ export async function sweepTemps(folder: string, nodeId: string): Promise<void> 
   for (const name of await readdir(folder)) {
     const path = join(folder, name);
     if (!name.startsWith(`${TEMP_PREFIX}${nodeId}.`) || active.has(path)) continue;
-    await unlinkIfThere(path);
+    await unlinkIfExists(path);
   }
 }
 
@@ -65,13 +65,13 @@ export async function syncPath(path: string): Promise<void> {
 }
 
 /** Writes a small new file, completely or not at all. Returns false if there is one with that name. */
-export async function writeNew(folder: string, name: string, text: string, nodeId: string): Promise<boolean> {
-  const temp = await makeTemp(folder, nodeId);
+export async function writeExclusive(folder: string, name: string, text: string, nodeId: string): Promise<boolean> {
+  const temp = await createTemp(folder, nodeId);
   try {
     await writeFile(temp, text, { flag: "r+" });
     return await publish(temp, join(folder, name), folder);
   } finally {
-    await dropTemp(temp);
+    await removeTemp(temp);
   }
 }
 
@@ -90,6 +90,6 @@ export async function* readParts(path: string, from: number, signal: AbortSignal
 }
 
 /** False if it was not there. */
-export async function unlinkIfThere(path: string): Promise<boolean> {
+export async function unlinkIfExists(path: string): Promise<boolean> {
   return (await nullIfMissing(unlink(path))) !== null;
 }

@@ -8,7 +8,7 @@ import { RoostError } from "../base/errors.ts";
 import { errorCode } from "./faults.ts";
 import { isWithin } from "./mount.ts";
 
-export interface HostFolders {
+export interface HostDirs {
   /** The option `pool-folders`. */
   allowed: readonly string[];
   /** The node's data folder, links resolved. Its keys, state and logs are there. */
@@ -16,20 +16,20 @@ export interface HostFolders {
 }
 
 /** The part of the data folder in which pools may be. */
-const VOLUMES = "volumes";
-const DISKS = "disks";
+const VOLUMES_DIR = "volumes";
+const DISKS_DIR = "disks";
 /** All parts of the data folder that hold disks of VMs. */
-export const POOL_FOLDERS: readonly string[] = [VOLUMES, DISKS];
+export const POOL_DIRS: readonly string[] = [VOLUMES_DIR, DISKS_DIR];
 
 /** The folder of the pool `default`. Users cannot name it, so no other pool can lie in it or around it. */
-export function ownPoolOf({ data }: Pick<HostFolders, "data">): string {
-  return join(data, DISKS);
+export function defaultPoolPath({ data }: Pick<HostDirs, "data">): string {
+  return join(data, DISKS_DIR);
 }
 
 /** Why the API may not reach the path, for people; null if it may. Links are resolved first, so that none leads out. */
-export async function whyOutOfReach(path: string, { allowed, data }: HostFolders): Promise<string | null> {
-  const real = await realPathOf(path);
-  const volumes = join(data, VOLUMES);
+export async function checkPathAllowed(path: string, { allowed, data }: HostDirs): Promise<string | null> {
+  const real = await resolveRealPath(path);
+  const volumes = join(data, VOLUMES_DIR);
   if (isWithin(real, volumes)) return null;
   const named = real === path ? path : `${path}, which is ${real},`;
   if (isWithin(real, data) || isWithin(data, real))
@@ -39,21 +39,23 @@ export async function whyOutOfReach(path: string, { allowed, data }: HostFolders
 }
 
 /** The command that allows one more folder on the node. */
-export function howToAllow(path: string, { allowed }: HostFolders): string {
+export function allowPathHint(path: string, { allowed }: HostDirs): string {
   return `if the folder is the right one, allow it on each node: roost down && roost up --pool-folders ${[...allowed, path].join(",")}`;
 }
 
 /** The error if the API may not make a pool there; null if it may. */
-export async function whyNoPool(path: string, folders: HostFolders): Promise<RoostError | null> {
-  const message = await whyOutOfReach(path, folders);
-  return message === null ? null : new RoostError({ kind: "invalid", violations: [{ field: "path", message }] }, howToAllow(path, folders));
+export async function checkPoolPath(path: string, folders: HostDirs): Promise<RoostError | null> {
+  const message = await checkPathAllowed(path, folders);
+  return message === null
+    ? null
+    : new RoostError({ kind: "invalid", violations: [{ field: "path", message }] }, allowPathHint(path, folders));
 }
 
 /** @throws RoostError `denied` with what to do */
-export async function refuseOutOfReach(path: string, folders: HostFolders): Promise<void> {
-  const why = await whyOutOfReach(path, folders);
+export async function requirePathAllowed(path: string, folders: HostDirs): Promise<void> {
+  const why = await checkPathAllowed(path, folders);
   if (why === null) return;
-  const volumes = join(folders.data, VOLUMES);
+  const volumes = join(folders.data, VOLUMES_DIR);
   throw new RoostError(
     { kind: "denied", reason: why },
     `on this node, copy the file into ${volumes} (make the folder if there is none), and import the copy; or use roost image import without --node: it sends a file from the machine where you type`,
@@ -61,11 +63,11 @@ export async function refuseOutOfReach(path: string, folders: HostFolders): Prom
 }
 
 /** The path with links resolved, as far as it exists. */
-async function realPathOf(path: string): Promise<string> {
+async function resolveRealPath(path: string): Promise<string> {
   try {
     return await realpath(path);
   } catch (error) {
     if (errorCode(error) !== "ENOENT" || dirname(path) === path) throw error;
-    return join(await realPathOf(dirname(path)), basename(path));
+    return join(await resolveRealPath(dirname(path)), basename(path));
   }
 }

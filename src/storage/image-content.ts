@@ -28,9 +28,9 @@ const ARCHIVES: [magic: string, type: string][] = [
   ["\xed\xab\xee\xdb", "RPM"],
 ];
 
-const CHECK_URL = "use the URL of the image itself, and check that it needs no login and has not expired";
+const CHECK_URL_HINT = "use the URL of the image itself, and check that it needs no login and has not expired";
 
-function identify(sample: Buffer): { what: string; hint: string } | null {
+function detectFileType(sample: Buffer): { what: string; hint: string } | null {
   const start = sample.toString("latin1");
   const program = COMPRESSORS.find(([magic]) => start.startsWith(magic))?.[1];
   if (program !== undefined) return { what: `compressed by ${program}`, hint: `unpack it with ${program} -d, and import what comes out` };
@@ -45,8 +45,8 @@ function identify(sample: Buffer): { what: string; hint: string } | null {
   const text = sample.toString("utf8").trimStart();
   if (/^(<!--[^]*?-->\s*)?<(!doctype\s+html|html|head|body)\b/i.test(text))
     return { what: "a web page", hint: "use the address of the image itself, not of the page that leads to it" };
-  if (/^<[?!a-z]/i.test(text)) return { what: "an XML document, such as an error page", hint: CHECK_URL };
-  if (/^(\{\s*["}]|\[\s*[{"\]])/.test(text)) return { what: "a JSON document, such as an error response", hint: CHECK_URL };
+  if (/^<[?!a-z]/i.test(text)) return { what: "an XML document, such as an error page", hint: CHECK_URL_HINT };
+  if (/^(\{\s*["}]|\[\s*[{"\]])/.test(text)) return { what: "a JSON document, such as an error response", hint: CHECK_URL_HINT };
   if (text.startsWith("version https://git-lfs")) return { what: "a Git LFS pointer", hint: "fetch the image with `git lfs pull`" };
   return null;
 }
@@ -56,19 +56,19 @@ function isText(sample: Buffer): boolean {
 }
 
 /** Recognises archives, compressed files and documents by their first 512 bytes. */
-export function refuseOtherFileType(name: string, sample: Buffer): void {
-  const found = identify(sample);
+export function rejectNonImage(name: string, sample: Buffer): void {
+  const found = detectFileType(sample);
   if (found !== null) throw invalid("file", `${name} is no disk image: it is ${found.what}`, found.hint);
 }
 
 /** Plain text has no magic number. It is refused if it is shorter than the sample and not a whole number of sectors, like "403 Forbidden". */
-export function refuseText(name: string, sample: Buffer, fileBytes: number): void {
+export function rejectText(name: string, sample: Buffer, fileBytes: number): void {
   if (fileBytes < SAMPLE_BYTES && fileBytes % SECTOR_BYTES !== 0 && isText(sample))
-    throw invalid("file", `${name} is no disk image: it is ${fileBytes} bytes of plain text, such as an error message`, CHECK_URL);
+    throw invalid("file", `${name} is no disk image: it is ${fileBytes} bytes of plain text, such as an error message`, CHECK_URL_HINT);
 }
 
 /** Refuses a raw image that is shorter than its partition table or ISO 9660 descriptor says. */
-export function refuseTruncated(name: string, sample: Buffer, fileBytes: number): void {
+export function rejectTruncated(name: string, sample: Buffer, fileBytes: number): void {
   const declared = readDeclaredSize(sample);
   if (declared === null || declared.bytes <= fileBytes) return;
   throw invalid(

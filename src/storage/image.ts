@@ -4,11 +4,11 @@
  */
 import { type FileHandle, open, realpath, stat } from "node:fs/promises";
 import { invalid, notFound } from "../base/errors.ts";
-import { lastWords, runProgram } from "../base/process/run.ts";
+import { lastOutputLine, runProgram } from "../base/process/run.ts";
 import { MAX_DISK_BYTES } from "../model/definition.ts";
 import { errorCode } from "./faults.ts";
-import { type HostFolders, refuseOutOfReach } from "./folders.ts";
-import { refuseOtherFileType, refuseText, refuseTruncated, SAMPLE_BYTES } from "./image-content.ts";
+import { type HostDirs, requirePathAllowed } from "./folders.ts";
+import { rejectNonImage, rejectText, rejectTruncated, SAMPLE_BYTES } from "./image-content.ts";
 import type { CallOptions, VolumeFormat, VolumeLocation } from "./pool.ts";
 
 export type ImageHeader =
@@ -20,7 +20,7 @@ const HEADER_BYTES = 104;
 const INCOMPATIBLE_CORRUPT = 1n << 1n;
 const INCOMPATIBLE_DATA_FILE = 1n << 2n;
 
-const FOREIGN: [magic: string, name: string][] = [
+const OTHER_FORMATS: [magic: string, name: string][] = [
   ["KDMV", "vmdk"],
   ["# Disk DescriptorFile", "vmdk"],
   ["vhdxfile", "vhdx"],
@@ -35,7 +35,7 @@ export async function readImageHeader(file: FileHandle, fileBytes: number): Prom
   const { bytesRead } = await file.read(bytes, 0, HEADER_BYTES, 0);
   const text = bytes.toString("latin1", 0, bytesRead);
   if (text.startsWith("QFI\xfb")) return readQcow2(bytes, bytesRead);
-  const foreign = FOREIGN.find(([magic]) => text.startsWith(magic));
+  const foreign = OTHER_FORMATS.find(([magic]) => text.startsWith(magic));
   if (foreign !== undefined) return { format: "foreign", name: foreign[1] };
   return rawHeader(fileBytes);
 }
@@ -78,8 +78,8 @@ function readQcow2(bytes: Buffer, bytesRead: number): ImageHeader {
  * An image file of this node that is to be copied into a pool. Throws `denied` if the API may not reach it, `not-found`, or `invalid` if it is not a
  * regular file.
  */
-export async function imageAt(path: string, folders: HostFolders): Promise<VolumeLocation> {
-  await refuseOutOfReach(path, folders);
+export async function openHostImage(path: string, folders: HostDirs): Promise<VolumeLocation> {
+  await requirePathAllowed(path, folders);
   let info;
   try {
     info = await stat(path);
@@ -89,12 +89,12 @@ export async function imageAt(path: string, folders: HostFolders): Promise<Volum
   }
   // Opening a pipe would wait until somebody writes to it.
   if (!info.isFile()) throw invalid("file", `${path} is no regular file`);
-  return await unlessDamaged(await lookAtImage(path, path), path);
+  return await verifyImage(await inspectImage(path, path), path);
 }
 
-const CHECK_MS = 5 * 60_000;
+const CHECK_TIMEOUT_MS = 5 * 60_000;
 /** Exit codes of `qemu-img check`. Leaked clusters only waste space. */
-const CHECK = { failed: 1, corrupt: 2, leaks: 3 };
+const CHECK_EXIT = { failed: 1, corrupt: 2, leaks: 3 };
 
 /**
  * Refuses a complete file that is truncated or damaged, or only text. QEMU would silently read zeros where data is missing. A qcow2 image that cannot
@@ -102,7 +102,7 @@ const CHECK = { failed: 1, corrupt: 2, leaks: 3 };
  * @param name for people
  * @param options `isVerified`: the file matches its publisher's checksum, so it is complete whatever its partition table says
  */
-export async function unlessDamaged(
+export async function verifyImage(
   image: VolumeLocation,
   name: string,
   options?: CallOptions & { isVerified?: boolean },
@@ -115,31 +115,35 @@ export async function unlessDamaged(
     if (image.format === "raw") {
       const { buffer, bytesRead } = await file.read(Buffer.alloc(SAMPLE_BYTES), 0, SAMPLE_BYTES, 0);
       const sample = buffer.subarray(0, bytesRead);
-      refuseText(name, sample, size);
-      if (options?.isVerified !== true) refuseTruncated(name, sample, size);
+      rejectText(name, sample, size);
+      if (options?.isVerified !== true) rejectTruncated(name, sample, size);
       return image;
     }
     // qemu-img would open the other files that a header names.
-    usableAs(name, await readImageHeader(file, size), "qcow2");
+    requireUsableImage(name, await readImageHeader(file, size), "qcow2");
   } finally {
     await file.close();
   }
   const { code, stderr } = await runProgram("qemu-img", ["check", "-q", "-f", "qcow2", image.path], {
     what: `checking ${name}`,
-    timeoutMs: CHECK_MS,
+    timeoutMs: CHECK_TIMEOUT_MS,
     signal: options?.signal,
     package: "qemu-utils",
-    answers: [0, ...Object.values(CHECK)],
+    okExitCodes: [0, ...Object.values(CHECK_EXIT)],
   });
   const hint = "get it again; qemu-img check -f qcow2 FILE says what is wrong with it";
-  if (code === CHECK.corrupt) throw invalid("file", `${name} is cut short or damaged`, hint);
-  if (code === CHECK.failed)
-    throw invalid("file", `${name} could not be checked: ${lastWords(stderr)}`, `stop any VM that is using it, or ${hint}`);
+  if (code === CHECK_EXIT.corrupt) throw invalid("file", `${name} is cut short or damaged`, hint);
+  if (code === CHECK_EXIT.failed)
+    throw invalid("file", `${name} could not be checked: ${lastOutputLine(stderr)}`, `stop any VM that is using it, or ${hint}`);
   return image;
 }
 
 /** Checks that an image may be used as a disk of this format, null: of its own. Throws `invalid` with what to do. */
-export function usableAs(name: string, header: ImageHeader, format: VolumeFormat | null): { format: VolumeFormat; sizeBytes: number } {
+export function requireUsableImage(
+  name: string,
+  header: ImageHeader,
+  format: VolumeFormat | null,
+): { format: VolumeFormat; sizeBytes: number } {
   const actual = header.format === "foreign" ? header.name : header.format;
   // Without -f qemu-img would probe the format. It also copies in every file that the header names, hence the condition.
   const convert = `if you trust its origin, convert it to a new file: qemu-img convert -f ${actual === "vhd" ? "vpc" : actual} -O qcow2 FILE NEW_FILE`;
@@ -157,14 +161,14 @@ export function usableAs(name: string, header: ImageHeader, format: VolumeFormat
 }
 
 /** Finds out what an image file is. Throws `invalid`, with `name` for people, if it is clearly no disk, or one that roost cannot use. */
-export async function lookAtImage(path: string, name: string): Promise<VolumeLocation> {
+export async function inspectImage(path: string, name: string): Promise<VolumeLocation> {
   await using file = await open(path, "r");
   const { size } = await file.stat();
   // The owner of the file says so by its name.
   const isRaw = path.endsWith(".raw");
   const { buffer, bytesRead } = await file.read(Buffer.alloc(512), 0, 512, 0);
   if (size === 0) throw invalid("file", `${name} is empty`);
-  if (!isRaw) refuseOtherFileType(name, buffer.subarray(0, bytesRead));
-  const { format } = usableAs(name, isRaw ? rawHeader(size) : await readImageHeader(file, size), null);
+  if (!isRaw) rejectNonImage(name, buffer.subarray(0, bytesRead));
+  const { format } = requireUsableImage(name, isRaw ? rawHeader(size) : await readImageHeader(file, size), null);
   return { kind: "file", path: await realpath(path), format };
 }

@@ -4,18 +4,18 @@
  */
 import { ProgramError, runProgram } from "../base/process/run.ts";
 import { RoostError } from "../base/errors.ts";
-import { isLockText } from "./faults.ts";
+import { isLockMessage } from "./faults.ts";
 
 /** `writers`: fails if another process writes to the image. `anyone`: also if it only reads. */
-export type Users = "writers" | "anyone";
+export type LockScope = "writers" | "anyone";
 
 /**
  * Throws `conflict` while another process uses the image. Without qemu-io (package qemu-utils) this cannot be found out, and nothing is thrown.
  * QEMU's own locks still refuse a second writer at the start.
  */
-export async function refuseIfUsed(
+export async function requireUnlocked(
   path: string,
-  users: Users,
+  users: LockScope,
   options: { work: string; timeoutMs: number; signal?: AbortSignal | undefined },
 ): Promise<void> {
   // QEMU's option syntax: a comma in a value is written twice.
@@ -34,7 +34,7 @@ export async function refuseIfUsed(
   } catch (error) {
     if (error instanceof ProgramError && error.exit !== null) {
       // Other errors, such as missing permissions, are reported by the work that follows.
-      if (!isLockText(error.stderr)) return;
+      if (!isLockMessage(error.stderr)) return;
       throw new RoostError(
         {
           kind: "conflict",

@@ -9,12 +9,12 @@ import { parseJsonFields } from "../base/shape.ts";
 import type { Pool } from "../model/storage/pool.ts";
 import type { OpenOptions } from "./pool.ts";
 import { errorCode } from "./faults.ts";
-import { writeNew } from "./files.ts";
+import { writeExclusive } from "./files.ts";
 
 export const MARKER_NAME = ".roost-pool";
 
 /** A pool whose driver was given a folder. */
-export type FolderPool = Pool & { path: string };
+export type PoolWithPath = Pool & { path: string };
 
 interface Marker {
   poolId: string;
@@ -24,7 +24,7 @@ interface Marker {
 }
 
 /** The node that looks, and the other nodes of the cluster. */
-export type Viewer = Pick<OpenOptions, "nodeId" | "nodeName" | "poolName">;
+export type MarkerContext = Pick<OpenOptions, "nodeId" | "nodeName" | "poolName">;
 
 export interface MarkerProblem {
   /** For people, with what to do. */
@@ -34,7 +34,7 @@ export interface MarkerProblem {
 }
 
 /** Null if the folder belongs to this pool. */
-export async function checkMarker(pool: FolderPool, viewer: Viewer): Promise<MarkerProblem | null> {
+export async function checkMarker(pool: PoolWithPath, viewer: MarkerContext): Promise<MarkerProblem | null> {
   const { nodeId } = viewer;
   const nodeName = viewer.nodeName ?? ((id: string): string => id);
   const poolName = viewer.poolName ?? ((id: string): string => id);
@@ -77,16 +77,17 @@ export async function checkMarker(pool: FolderPool, viewer: Viewer): Promise<Mar
 }
 
 /** Marks the folder for this pool, if nobody has marked it. `checkMarker` then says to whom it belongs. */
-export async function writeMarker(pool: FolderPool, nodeId: string): Promise<void> {
-  await writeNew(pool.path, MARKER_NAME, markerText(pool, nodeId), nodeId);
+export async function writeMarker(pool: PoolWithPath, nodeId: string): Promise<void> {
+  await writeExclusive(pool.path, MARKER_NAME, formatMarker(pool, nodeId), nodeId);
 }
 
 /** Gives the folder with its contents to this pool, unless a known node or pool uses it. */
-export async function takeOver(pool: FolderPool, viewer: Viewer): Promise<void> {
-  if ((await checkMarker(pool, viewer))?.isFree === true) await writeDurably(join(pool.path, MARKER_NAME), markerText(pool, viewer.nodeId));
+export async function takeOver(pool: PoolWithPath, viewer: MarkerContext): Promise<void> {
+  if ((await checkMarker(pool, viewer))?.isFree === true)
+    await writeDurably(join(pool.path, MARKER_NAME), formatMarker(pool, viewer.nodeId));
 }
 
-function markerText(pool: FolderPool, nodeId: string): string {
+function formatMarker(pool: PoolWithPath, nodeId: string): string {
   const marker: Marker = pool.shared ? { poolId: pool.id, shared: true } : { poolId: pool.id, shared: false, nodeId };
   return `${JSON.stringify(marker)}\n`;
 }

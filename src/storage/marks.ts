@@ -7,11 +7,11 @@ import { readdir, readFile, rename, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { RoostError, nullIfMissing } from "../base/errors.ts";
 import { parseJsonFields } from "../base/shape.ts";
-import { dropTemp, makeTemp, syncPath, unlinkIfThere, writeNew } from "./files.ts";
+import { removeTemp, createTemp, syncPath, unlinkIfExists, writeExclusive } from "./files.ts";
 import type { GenerationMarks, Mark, VolumeRecord } from "./generation-marks.ts";
 import { checkVolumeName } from "./names.ts";
 
-interface MarkFolder {
+interface MarkDir {
   folder: string;
   poolName: string;
   nodeId: string;
@@ -24,7 +24,7 @@ interface MarkFile {
 }
 
 /** @param guard runs file operations with the pool's checks and timeout. `what` names them in errors. */
-export function createFileMarks(at: MarkFolder, guard: <T>(what: string, act: () => Promise<T>) => Promise<T>): GenerationMarks {
+export function createFileMarks(at: MarkDir, guard: <T>(what: string, act: () => Promise<T>) => Promise<T>): GenerationMarks {
   const run = async <T>(verb: string, owner: string, act: () => Promise<T>): Promise<T> => {
     checkVolumeName(owner);
     return await guard(`${verb} the generation mark of ${owner}`, act);
@@ -32,7 +32,7 @@ export function createFileMarks(at: MarkFolder, guard: <T>(what: string, act: ()
   return {
     add: (owner, generation, abandonedUpTo) => run("adding", owner, () => addMark(at, owner, generation, abandonedUpTo)),
     check: (owner, generation, need) => run("checking", owner, () => checkMark(at, owner, generation, need)),
-    read: (owner, generation) => run("reading", owner, () => lookAtMark(at, owner, generation)),
+    read: (owner, generation) => run("reading", owner, () => getMark(at, owner, generation)),
     record: (owner, generation, record) => run("updating", owner, () => recordVolumes(at, owner, generation, record)),
     remove: (owner, generation) => run("removing", owner, () => removeMarks(at, owner, generation)),
   };
@@ -42,9 +42,9 @@ export function createFileMarks(at: MarkFolder, guard: <T>(what: string, act: ()
  * Adds this node's mark. Throws `conflict` if its generation is too old. The mark of one earlier generation is kept for messages.
  * @param abandonedUpTo marks above `generation` and up to this one are removed (see `GenerationMarks.add`)
  */
-async function addMark(at: MarkFolder, owner: string, generation: number, abandonedUpTo = generation): Promise<Mark> {
-  const before = (await generations(at, owner)).filter((n) => n !== generation);
-  refuseIfStale(at, owner, Math.max(generation, abandonedUpTo), before);
+async function addMark(at: MarkDir, owner: string, generation: number, abandonedUpTo = generation): Promise<Mark> {
+  const before = (await listGenerations(at, owner)).filter((n) => n !== generation);
+  requireCurrent(at, owner, Math.max(generation, abandonedUpTo), before);
   const abandoned = before.filter((n) => n > generation);
   const below = before.findLast((n) => n < generation);
   const last = below === undefined ? null : await readMark(at, owner, below);
@@ -52,17 +52,17 @@ async function addMark(at: MarkFolder, owner: string, generation: number, abando
   const newest = abandoned.at(-1);
   const inherited = newest === undefined ? last : await readMark(at, owner, newest);
   const fresh: MarkFile = { nodeId: at.nodeId, volumes: inherited?.volumes ?? [], making: {} };
-  await writeNew(at.folder, markName(owner, generation), markText(fresh), at.nodeId);
-  for (const n of abandoned) await unlinkIfThere(join(at.folder, markName(owner, n)));
+  await writeExclusive(at.folder, markName(owner, generation), formatMark(fresh), at.nodeId);
+  for (const n of abandoned) await unlinkIfExists(join(at.folder, markName(owner, n)));
 
-  const all = await generations(at, owner);
-  refuseIfStale(at, owner, generation, all);
+  const all = await listGenerations(at, owner);
+  requireCurrent(at, owner, generation, all);
   const own = await readMark(at, owner, generation);
-  if (own === null) throw stale(`the mark of generation ${generation} of ${owner} was taken away`);
+  if (own === null) throw staleError(`the mark of generation ${generation} of ${owner} was taken away`);
   if (own.nodeId !== at.nodeId)
-    throw stale(`generation ${generation} of ${owner} is marked by node ${own.nodeId} in pool ${JSON.stringify(at.poolName)}`);
+    throw staleError(`generation ${generation} of ${owner} is marked by node ${own.nodeId} in pool ${JSON.stringify(at.poolName)}`);
   for (const old of all) {
-    if (below !== undefined && old < below) await unlinkIfThere(join(at.folder, markName(owner, old)));
+    if (below !== undefined && old < below) await unlinkIfExists(join(at.folder, markName(owner, old)));
   }
   return {
     owner,
@@ -75,43 +75,43 @@ async function addMark(at: MarkFolder, owner: string, generation: number, abando
 }
 
 /** Throws `conflict` if there is a mark of a higher generation; with `own` also if there is none of this one. */
-async function checkMark(at: MarkFolder, owner: string, generation: number, need: "own" | "none above"): Promise<void> {
-  const all = await generations(at, owner);
-  refuseIfStale(at, owner, generation, all);
+async function checkMark(at: MarkDir, owner: string, generation: number, need: "own" | "none above"): Promise<void> {
+  const all = await listGenerations(at, owner);
+  requireCurrent(at, owner, generation, all);
   if (need === "own" && !all.includes(generation))
-    throw stale(`generation ${generation} of ${owner} is no longer marked in pool ${JSON.stringify(at.poolName)}`);
+    throw staleError(`generation ${generation} of ${owner} is no longer marked in pool ${JSON.stringify(at.poolName)}`);
 }
 
 /** The mark as it is; null if there is none. */
-async function lookAtMark(at: MarkFolder, owner: string, generation: number): Promise<Mark | null> {
+async function getMark(at: MarkDir, owner: string, generation: number): Promise<Mark | null> {
   const own = await readMark(at, owner, generation);
   if (own === null) return null;
-  const below = (await generations(at, owner)).findLast((n) => n < generation);
+  const below = (await listGenerations(at, owner)).findLast((n) => n < generation);
   const last = below === undefined ? null : await readMark(at, owner, below);
   return { owner, generation, ...own, previous: below === undefined || last === null ? null : { generation: below, nodeId: last.nodeId } };
 }
 
 /** Replaces the lists in this node's own mark. No other node writes this file. */
-async function recordVolumes(at: MarkFolder, owner: string, generation: number, { volumes, making }: VolumeRecord): Promise<void> {
+async function recordVolumes(at: MarkDir, owner: string, generation: number, { volumes, making }: VolumeRecord): Promise<void> {
   await checkMark(at, owner, generation, "own");
   const now = await readMark(at, owner, generation);
-  const next = markText({ nodeId: at.nodeId, volumes: [...volumes], making: { ...making } });
-  if (now !== null && markText(now) === next) return;
-  const temp = await makeTemp(at.folder, at.nodeId);
+  const next = formatMark({ nodeId: at.nodeId, volumes: [...volumes], making: { ...making } });
+  if (now !== null && formatMark(now) === next) return;
+  const temp = await createTemp(at.folder, at.nodeId);
   try {
     await writeFile(temp, next, { flag: "r+", flush: true });
     await rename(temp, join(at.folder, markName(owner, generation)));
     await syncPath(at.folder);
   } finally {
-    await dropTemp(temp);
+    await removeTemp(temp);
   }
 }
 
 /** Deletes the owner's marks up to this generation. Throws `conflict` if there is a higher one. */
-async function removeMarks(at: MarkFolder, owner: string, generation: number): Promise<void> {
-  const all = await generations(at, owner);
-  refuseIfStale(at, owner, generation, all);
-  for (const n of all) await unlinkIfThere(join(at.folder, markName(owner, n)));
+async function removeMarks(at: MarkDir, owner: string, generation: number): Promise<void> {
+  const all = await listGenerations(at, owner);
+  requireCurrent(at, owner, generation, all);
+  for (const n of all) await unlinkIfExists(join(at.folder, markName(owner, n)));
   if (all.length > 0) await syncPath(at.folder);
 }
 
@@ -125,7 +125,7 @@ export function isMarkName(name: string): boolean {
 }
 
 /** Ascending. */
-async function generations(at: MarkFolder, owner: string): Promise<number[]> {
+async function listGenerations(at: MarkDir, owner: string): Promise<number[]> {
   const prefix = `${owner}.generation-`;
   const found: number[] = [];
   for (const name of await readdir(at.folder)) {
@@ -136,7 +136,7 @@ async function generations(at: MarkFolder, owner: string): Promise<number[]> {
   return found.sort((a, b) => a - b);
 }
 
-async function readMark(at: MarkFolder, owner: string, generation: number): Promise<MarkFile | null> {
+async function readMark(at: MarkDir, owner: string, generation: number): Promise<MarkFile | null> {
   const path = join(at.folder, markName(owner, generation));
   const text = await nullIfMissing(readFile(path, "utf8"));
   if (text === null) return null;
@@ -147,30 +147,30 @@ async function readMark(at: MarkFolder, owner: string, generation: number): Prom
 }
 
 /** Names and stamps are stored separately, because older agents know only the names. */
-function markText({ nodeId, volumes, making }: MarkFile): string {
+function formatMark({ nodeId, volumes, making }: MarkFile): string {
   return JSON.stringify({ nodeId, volumes, making: Object.keys(making), stamps: Object.values(making) });
 }
 
 function parseMark(text: string): MarkFile | null {
   const { nodeId, volumes, making, stamps: stored } = parseJsonFields(text);
-  if (typeof nodeId !== "string" || !areNames(volumes) || !areNames(making)) return null;
-  const stamps = areNames(stored) ? stored : [];
+  if (typeof nodeId !== "string" || !isStringArray(volumes) || !isStringArray(making)) return null;
+  const stamps = isStringArray(stored) ? stored : [];
   // Without its stamp it is not known whether a volume is still the one that was made. So it is never deleted by an undo.
   return { nodeId, volumes, making: Object.fromEntries(making.map((name, i) => [name, stamps[i] ?? ""])) };
 }
 
-function areNames(value: unknown): value is string[] {
+function isStringArray(value: unknown): value is string[] {
   return Array.isArray(value) && value.every((name) => typeof name === "string");
 }
 
-function refuseIfStale(at: MarkFolder, owner: string, generation: number, all: readonly number[]): void {
+function requireCurrent(at: MarkDir, owner: string, generation: number, all: readonly number[]): void {
   const highest = all.at(-1);
   if (highest === undefined || highest <= generation) return;
-  throw stale(
+  throw staleError(
     `generation ${highest} of ${owner} is marked in pool ${JSON.stringify(at.poolName)}; this node still works on generation ${generation}`,
   );
 }
 
-function stale(reason: string): RoostError {
+function staleError(reason: string): RoostError {
   return new RoostError({ kind: "conflict", reason }, "the VM has been placed again since; this node's claim on it is void");
 }

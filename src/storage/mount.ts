@@ -19,10 +19,10 @@ export async function readMount(path: string, procPath = "/proc/self"): Promise<
  * the mount would later hide what was written there, and the data in the file system would seem to be lost.
  * @param path absolute
  */
-export async function whyUnmounted(path: string, fstabPath = "/etc/fstab", procPath = "/proc/self"): Promise<string | null> {
+export async function checkMounted(path: string, fstabPath = "/etc/fstab", procPath = "/proc/self"): Promise<string | null> {
   const fstab = await readFile(fstabPath, "utf8").catch(() => "");
   const places = fstab.split("\n").flatMap((line) => {
-    const at = unescaped(/^\s*[^#\s]\S*\s+(\/\S+)/.exec(line)?.[1] ?? "").replace(/\/$/, "");
+    const at = unescapeOctal(/^\s*[^#\s]\S*\s+(\/\S+)/.exec(line)?.[1] ?? "").replace(/\/$/, "");
     return at !== "" && isWithin(path, at) ? [at] : [];
   });
   if (places.length === 0) return null;
@@ -42,10 +42,10 @@ function findMount(mountinfo: string, path: string): PoolMount | null {
   let found: PoolMount | null = null;
   for (const line of mountinfo.split("\n")) {
     const [before, after] = line.split(" - ");
-    const at = unescaped(before?.split(" ")[4] ?? "");
+    const at = unescapeOctal(before?.split(" ")[4] ?? "");
     const [type, source, options] = after?.split(" ") ?? [];
     if (type === undefined || source === undefined || options === undefined) continue;
-    if (isWithin(path, at) && at.length >= (found?.at.length ?? 0)) found = { type, source: unescaped(source), at, options };
+    if (isWithin(path, at) && at.length >= (found?.at.length ?? 0)) found = { type, source: unescapeOctal(source), at, options };
   }
   return found;
 }
@@ -56,7 +56,7 @@ function findLease(mountstats: string, at: string): number | null {
   let isHere = false;
   for (const line of mountstats.split("\n")) {
     const place = /^device .* mounted on (\S+) with fstype /.exec(line)?.[1];
-    if (place !== undefined) isHere = unescaped(place) === at;
+    if (place !== undefined) isHere = unescapeOctal(place) === at;
     const seconds = isHere ? /^\s+nfsv4:.*\blease_time=(\d+)/.exec(line)?.[1] : undefined;
     if (seconds !== undefined) leaseMs = Number(seconds) * 1_000;
   }
@@ -64,6 +64,6 @@ function findLease(mountstats: string, at: string): number | null {
 }
 
 /** Blanks and similar characters are written in octal: `\040`. */
-function unescaped(text: string): string {
+function unescapeOctal(text: string): string {
   return text.replaceAll(/\\([0-7]{3})/g, (_, octal: string) => String.fromCharCode(Number.parseInt(octal, 8)));
 }

@@ -16,7 +16,7 @@ type Settings = Readonly<Record<string, string>>;
  * Validates the settings of a pool against its driver. No error quotes a secret.
  * @param stored the pool's current secrets, which are encrypted and were validated when they were set
  */
-export function poolFaults(kind: string, settings: Settings, secrets: Settings = {}, stored: Settings = {}): Violation[] {
+export function validatePoolSettings(kind: string, settings: Settings, secrets: Settings = {}, stored: Settings = {}): Violation[] {
   const driver = POOL_DRIVERS.get(kind);
   if (driver === undefined)
     return [{ field: "driver", message: `expected ${[...POOL_DRIVERS.keys()].join(" or ")}, not ${JSON.stringify(kind)}` }];
@@ -24,11 +24,11 @@ export function poolFaults(kind: string, settings: Settings, secrets: Settings =
   const violations = Object.keys({ ...settings, ...secrets })
     .filter((name) => !names.includes(name))
     .map((name) => ({ field: name, message: `the ${kind} driver has no such setting; it takes ${names.join(", ")}` }));
-  for (const [name, { isOptional, isSecret = false, fault }] of Object.entries(driver.settings)) {
+  for (const [name, { isOptional, isSecret = false, validate }] of Object.entries(driver.settings)) {
     const [own, other] = isSecret ? [secrets[name], settings[name]] : [settings[name], secrets[name]];
     if (other !== undefined) violations.push({ field: name, message: isSecret ? "is a secret: set it in the secrets" : "is not a secret" });
     else if (own === undefined ? isOptional !== true : own !== stored[name]) {
-      const message = fault(own ?? "");
+      const message = validate(own ?? "");
       if (message !== null) violations.push({ field: name, message });
     }
   }

@@ -11,19 +11,19 @@ import { readBackingName } from "./image.ts";
 import type { VolumeFormat } from "./pool.ts";
 
 /** Volumes of VMs, as roost makes them, are complete files. Most files of a pool are such volumes and need not be read. */
-const MADE_WHOLE = /^(?:vm|vol)-[0-9a-f-]{36}(?:-[a-z]+)?\.(?:raw|qcow2)$/;
+const VM_VOLUME_PATTERN = /^(?:vm|vol)-[0-9a-f-]{36}(?:-[a-z]+)?\.(?:raw|qcow2)$/;
 
 /**
  * Throws `precondition` if the volume's newest data are in an overlay. The header of an unrecorded file may be forged, for example by a guest that roost
  * does not manage, so the hint never advises a command that writes to the volume.
  * @param rawPaths real paths of the files that are recorded as raw
  */
-export async function refuseIfOverlaid(
+export async function requireNoOverlay(
   { path, format }: { path: string; format: VolumeFormat },
   rawPaths: ReadonlySet<string>,
   work: string,
 ): Promise<void> {
-  const overlay = await newerOverlay(path, rawPaths);
+  const overlay = await findNewerOverlay(path, rawPaths);
   if (overlay === null) return;
   throw precondition(
     `${work}: the newest data are not in ${path}, but in ${overlay}, a snapshot that something else than roost made`,
@@ -35,12 +35,12 @@ export async function refuseIfOverlaid(
  * The file in the same folder that has newer data than the volume at `path`; null if there is none. A file that is older than the volume was already
  * merged into it.
  */
-async function newerOverlay(path: string, rawPaths: ReadonlySet<string>): Promise<string | null> {
+async function findNewerOverlay(path: string, rawPaths: ReadonlySet<string>): Promise<string | null> {
   const folder = dirname(path);
   const { mtimeMs } = await stat(path);
   for (const entry of await readdir(folder, { withFileTypes: true })) {
     // A guest decides how a raw disk begins, and could imitate the header of a snapshot.
-    if (!entry.isFile() || entry.name.startsWith(".") || entry.name.endsWith(".raw") || MADE_WHOLE.test(entry.name)) continue;
+    if (!entry.isFile() || entry.name.startsWith(".") || entry.name.endsWith(".raw") || VM_VOLUME_PATTERN.test(entry.name)) continue;
     const other = join(folder, entry.name);
     try {
       if (other === path || rawPaths.has(other) || (await stat(other)).mtimeMs < mtimeMs) continue;

@@ -12,7 +12,7 @@
  * - What a driver cannot do is an optional member that it leaves out.
  */
 import type { GenerationMarks } from "./generation-marks.ts";
-import type { HostFolders } from "./folders.ts";
+import type { HostDirs } from "./folders.ts";
 import { invalid, RoostError } from "../base/errors.ts";
 import type { PoolStatus } from "../model/node.ts";
 import type { DiskAddress } from "../model/storage/address.ts";
@@ -28,12 +28,12 @@ export interface StoragePool {
   readonly uploads?: Uploads;
   /** The state of the pool as this node sees it. Never rejects; `problem` says what is wrong. */
   status(): Promise<PoolStatus>;
-  /** All volumes, by name. Throws `exhausted` if there are more than `LIST_LIMIT`. */
+  /** All volumes, by name. Throws `exhausted` if there are more than `MAX_LISTED_VOLUMES`. */
   list(): Promise<VolumeInfo[]>;
   /** null if there is no such volume. */
   stat(name: string): Promise<VolumeInfo | null>;
   /** Makes an empty volume. Throws `exists`. */
-  create(name: string, want: { format: VolumeFormat; sizeBytes: number }, options?: MakeOptions): Promise<VolumeInfo>;
+  create(name: string, want: { format: VolumeFormat; sizeBytes: number }, options?: CreateVolumeOptions): Promise<VolumeInfo>;
   /**
    * Makes a complete copy of a volume of this or another pool, in this format, and enlarges it to `sizeBytes` if that is larger (null: the size of
    * the source). Throws `exists`; `invalid` if it would be smaller than the source; `conflict` if the source is being written.
@@ -42,7 +42,7 @@ export interface StoragePool {
     source: VolumeLocation,
     name: string,
     want: { format: VolumeFormat; sizeBytes: number | null },
-    options?: MakeOptions,
+    options?: CreateVolumeOptions,
   ): Promise<VolumeInfo>;
   /** Enlarges a volume that nobody uses. Refuses to make it smaller. It is no error if it has that size already. */
   resize(name: string, sizeBytes: number, options?: CallOptions): Promise<VolumeInfo>;
@@ -92,12 +92,12 @@ export interface Downloads {
    * it goes on from there, as long as the server has the same data. The checksum is sha256 or sha512 in hex; null: none is known. Throws `invalid` if
    * the data have another one or are no image; `exhausted` if they leave too little space; `unavailable`, `precondition`.
    */
-  get(key: string, from: { url: string; checksum: string | null }, options?: MakeOptions): Promise<VolumeLocation>;
+  get(key: string, from: { url: string; checksum: string | null }, options?: CreateVolumeOptions): Promise<VolumeLocation>;
   /** The same for an image that `read` brings from another node, from this byte on. It must bring the same data each time. */
   receive(
     key: string,
     from: { name: string; checksum: string | null; read: (from: number) => AsyncIterable<FilePart> },
-    options?: MakeOptions,
+    options?: CreateVolumeOptions,
   ): Promise<VolumeLocation>;
   /** Deletes what was downloaded under the key, if there is anything. */
   drop(key: string): Promise<void>;
@@ -133,7 +133,7 @@ export interface OpenOptions {
   nodeName?: (nodeId: string) => string | null;
   poolName?: (poolId: string) => string | null;
   /** What the host lets the API reach. Absent: all of it, for tests. */
-  folders?: HostFolders;
+  folders?: HostDirs;
   /** The pool's files that the cluster has recorded as raw. Their content is not probed, because a guest may have written it. */
   rawFiles?: () => readonly RawFile[];
   /** Decrypts the pool's secret settings. On a node that is not a voter this asks a voter, so it can fail; the driver should keep the result. */
@@ -152,7 +152,7 @@ export interface PoolLimits {
   copyMs: number;
 }
 
-export interface SettledOpenOptions extends OpenOptions {
+export interface ResolvedOpenOptions extends OpenOptions {
   limits: PoolLimits;
 }
 
@@ -163,7 +163,7 @@ export interface PoolDriver {
   /** By name, as in `roost pool create --set`. */
   settings: Readonly<Record<string, PoolSetting>>;
   /** Never rejects because of the storage. `status()` and every other call report such problems. */
-  open(pool: Pool, options: SettledOpenOptions): Promise<StoragePool>;
+  open(pool: Pool, options: ResolvedOpenOptions): Promise<StoragePool>;
 }
 
 export interface PoolSetting {
@@ -173,7 +173,7 @@ export interface PoolSetting {
   /** A password or key. It is stored encrypted, never listed, and the driver reads it with `OpenOptions.secrets`. */
   isSecret?: true;
   /** Null if the value is good, otherwise what was expected. */
-  fault: (value: string) => string | null;
+  validate: (value: string) => string | null;
 }
 
 export type VolumeFormat = "raw" | "qcow2";
@@ -194,7 +194,7 @@ export interface CallOptions {
   signal?: AbortSignal | undefined;
 }
 
-export interface MakeOptions extends CallOptions {
+export interface CreateVolumeOptions extends CallOptions {
   /** Called now and then while a copy runs. The total is the space that the source takes. */
   progress?: ((doneBytes: number, totalBytes: number) => void) | undefined;
   /**
@@ -211,10 +211,10 @@ export interface DeleteOptions extends CallOptions {
   stamp?: string;
 }
 
-export const LIST_LIMIT = 10_000;
+export const MAX_LISTED_VOLUMES = 10_000;
 
 /** For operations that a driver does not support. */
-export function unsupported(pool: Pool, operation: string): RoostError {
+export function unsupportedError(pool: Pool, operation: string): RoostError {
   return new RoostError({ kind: "unsupported", what: `${operation} in pool ${JSON.stringify(pool.name)} (kind ${pool.kind})` });
 }
 

@@ -5,10 +5,10 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { RoostError } from "../base/errors.ts";
 import type { KnownImage } from "../base/known-images.ts";
-import { lastWords, ProgramError, type RunLimit, runProgram } from "../base/process/run.ts";
-import { curl, curlSaid } from "./curl.ts";
+import { lastOutputLine, ProgramError, type RunLimit, runProgram } from "../base/process/run.ts";
+import { curl, describeCurlError } from "./curl.ts";
 
-export interface Published {
+export interface PublishedImage {
   /** Address of the image. */
   source: string;
   /** sha256 or sha512, in hex. */
@@ -20,24 +20,24 @@ export interface Published {
 const ARCHES: Readonly<Record<string, string>> = { x86_64: "amd64", aarch64: "arm64" };
 
 /** The lists have some 10 KiB. */
-const LIST_BYTES = 2 ** 20;
+const MAX_LIST_BYTES = 2 ** 20;
 
 /** Exit codes of gpgv(1): a good signature, a bad one, and one that it cannot check. */
-const GPGV_ANSWERS = [0, 1, 2];
+const GPGV_EXIT_CODES = [0, 1, 2];
 
 /**
  * @param arch of the nodes: x86_64, aarch64
  * @param limit of each program that is run
  * @throws RoostError `precondition` if a file cannot be got or the signature is wrong; `not-found` if the list does not have the image
  */
-export async function findPublished(image: KnownImage, arch: string, limit: RunLimit): Promise<Published> {
+export async function findPublished(image: KnownImage, arch: string, limit: RunLimit): Promise<PublishedImage> {
   const { folder, list } = image;
   const name = image.file(ARCHES[arch] ?? arch);
   const scratch = await mkdtemp(join(tmpdir(), "roost-list-"));
   const get = (file: string): Promise<string> => download(`${folder}${file}`, join(scratch, file), limit);
   try {
     const listPath = await get(list);
-    const trust = await trustIn(image, listPath, get, limit);
+    const trust = await verifyListSignature(image, listPath, get, limit);
     // `HASH  FILE`, or `HASH *FILE` if the hash was made of the bytes as they are.
     const lines = (await readFile(listPath, "utf8")).split("\n").map((line) => line.trim().split(/\s+\*?/));
     const checksum = lines.find(([, listed]) => listed === name)?.[0];
@@ -49,7 +49,7 @@ export async function findPublished(image: KnownImage, arch: string, limit: RunL
 }
 
 /** A node that has the makers' keys takes no list without their signature. */
-async function trustIn(
+async function verifyListSignature(
   { maker, folder, list, signed }: KnownImage,
   listPath: string,
   get: (file: string) => Promise<string>,
@@ -65,11 +65,11 @@ async function trustIn(
     ...limit,
     what: "checking a signature",
     package: "gpgv",
-    answers: GPGV_ANSWERS,
+    okExitCodes: GPGV_EXIT_CODES,
   });
   if (code === 0) return `${from}, which has ${maker}'s signature`;
   throw new RoostError(
-    { kind: "precondition", reason: `${folder}${list} has no good signature of ${maker}: ${lastWords(stderr)}` },
+    { kind: "precondition", reason: `${folder}${list} has no good signature of ${maker}: ${lastOutputLine(stderr)}` },
     `nothing was imported. ${maker} may have a new key: upgrade the package ${keys} on the node. Else somebody has changed the list`,
   );
 }
@@ -77,12 +77,12 @@ async function trustIn(
 /** Returns `path`. */
 async function download(url: string, path: string, limit: RunLimit): Promise<string> {
   try {
-    await curl(url, ["--max-filesize", String(LIST_BYTES), "--output", path], { ...limit, what: `reading ${url}` });
+    await curl(url, ["--max-filesize", String(MAX_LIST_BYTES), "--output", path], { ...limit, what: `reading ${url}` });
     return path;
   } catch (thrown) {
     if (!(thrown instanceof ProgramError)) throw thrown;
     throw new RoostError(
-      { kind: "precondition", reason: thrown.exit === null ? thrown.message : `the node cannot read ${url}: ${curlSaid(thrown)}` },
+      { kind: "precondition", reason: thrown.exit === null ? thrown.message : `the node cannot read ${url}: ${describeCurlError(thrown)}` },
       thrown.hint ?? "if the nodes do not reach the internet, get the image yourself and send it: roost image import NAME FILE",
     );
   }

@@ -10,7 +10,7 @@ import { type ImageHeader, rawHeader, readImageHeader } from "./image.ts";
 import type { VolumeInfo } from "./pool.ts";
 
 /** A regular file inside the pool, links resolved. */
-export interface Found {
+export interface VolumeFile {
   path: string;
   header: ImageHeader;
   allocatedBytes: number;
@@ -30,7 +30,7 @@ export async function resolveFiles(directory: string, files: readonly { name: st
 }
 
 /** @param name for messages */
-export async function inspect(path: string, name: string, isRaw: boolean): Promise<Found> {
+export async function inspectVolumeFile(path: string, name: string, isRaw: boolean): Promise<VolumeFile> {
   await using handle = await nullIfMissing(open(path, "r"));
   if (handle === null) throw new RoostError({ kind: "not-found", what: "file", name });
   const { blocks, size } = await handle.stat();
@@ -38,7 +38,7 @@ export async function inspect(path: string, name: string, isRaw: boolean): Promi
   return { path, header, allocatedBytes: blocks * 512 };
 }
 
-export function infoOf(name: string, found: Found): VolumeInfo {
+export function toVolumeInfo(name: string, found: VolumeFile): VolumeInfo {
   const { header, allocatedBytes } = found;
   if (header.format === "foreign") throw invalid("name", `${name} is ${header.name}, which is no volume format`);
   return { name, format: header.format, sizeBytes: header.sizeBytes, allocatedBytes };

@@ -1,62 +1,67 @@
 /** Finds the jobs that wait for nothing but a free slot: it is their turn in their task, and their node answers. Pure. */
 import type { Slot } from "../model/task/limits.ts";
-import { leftOutNodes } from "../model/node.ts";
-import { mayRun, sendable } from "../model/task/task-flow.ts";
-import { admit, targetOf } from "../model/task/task-target.ts";
+import { listExcludedNodes } from "../model/node.ts";
+import { canRunGuest, listReadyJobs } from "../model/task/task-flow.ts";
+import { admitJob, getJobTarget } from "../model/task/task-target.ts";
 import type { Job, Task } from "../model/task/task.ts";
 import type { View } from "../model/view.ts";
-import type { BackOff } from "./back-off.ts";
+import type { Backoff } from "./back-off.ts";
 import type { Command } from "../state/commands.ts";
 
-export type Send = Command<"task.dispatch">["sends"][number];
+export type Dispatch = Command<"task.dispatch">["sends"][number];
 
 /** A job that could be sent if a slot were free. */
-export interface Candidate {
+export interface JobCandidate {
   task: Task;
   job: Job;
-  send: Send;
+  send: Dispatch;
   slot: Slot | null;
   /** HA priority of a recovery; null for other jobs. */
   recovery: number | null;
 }
 
 /** What is the same for all jobs of a view, as long as settings and nodes do not change. */
-export interface Known {
+export interface DispatchContext {
   isKnownWhatRuns: boolean;
   /** The leader's pauses before retries. If null, the times in the rows count, as in views for people. */
-  backOff: BackOff | null;
+  backOff: Backoff | null;
   /** Answers of `admit`, kept because thousands of waiting jobs ask for few different slots. */
-  admitted: Map<string, ReturnType<typeof admit>>;
+  admitted: Map<string, ReturnType<typeof admitJob>>;
 }
 
-export function knownOf(view: View, backOff: BackOff | null = null): Known {
-  return { isKnownWhatRuns: leftOutNodes(view).length === 0, backOff, admitted: new Map() };
+export function createDispatchContext(view: View, backOff: Backoff | null = null): DispatchContext {
+  return { isKnownWhatRuns: listExcludedNodes(view).length === 0, backOff, admitted: new Map() };
 }
 
 /** When the job may be sent, ms on the clock of `atMs`. */
-export function retryAt(task: Task, job: Job, atMs: number, backOff: BackOff | null): number {
-  return backOff === null ? job.retryAtMs : backOff.ofJob(task, job, atMs);
+export function jobRetryAtMs(task: Task, job: Job, atMs: number, backOff: Backoff | null): number {
+  return backOff === null ? job.retryAtMs : backOff.jobRetryAtMs(task, job, atMs);
 }
 
 /** All jobs that wait for nothing but a free slot, in no particular order. */
-export function* candidates(view: View, atMs: number): Generator<Candidate> {
-  const known = knownOf(view);
+export function* listJobCandidates(view: View, atMs: number): Generator<JobCandidate> {
+  const known = createDispatchContext(view);
   for (const id of view.tasksDue) {
     const task = view.tasks.get(id);
-    if (task !== undefined) yield* candidatesOf(view, task, atMs, known);
+    if (task !== undefined) yield* listTaskCandidates(view, task, atMs, known);
   }
 }
 
 /** The candidates of one task, which must be the first task of its object. */
-export function* candidatesOf(view: View, task: Task, atMs: number, { isKnownWhatRuns, backOff, admitted }: Known): Generator<Candidate> {
+export function* listTaskCandidates(
+  view: View,
+  task: Task,
+  atMs: number,
+  { isKnownWhatRuns, backOff, admitted }: DispatchContext,
+): Generator<JobCandidate> {
   const vm = view.vms.get(task.object.id);
-  for (const { job, undo } of sendable(task)) {
-    if (retryAt(task, job, atMs, backOff) > atMs || (mayRun(job, undo) && !isKnownWhatRuns)) continue;
-    const target = targetOf(vm, task, job);
+  for (const { job, undo } of listReadyJobs(task)) {
+    if (jobRetryAtMs(task, job, atMs, backOff) > atMs || (canRunGuest(job, undo) && !isKnownWhatRuns)) continue;
+    const target = getJobTarget(vm, task, job);
     const node = target === null ? undefined : view.nodes.get(target.nodeId);
     if (target === null || node === undefined) continue;
     const kind = `${node.id} ${job.name} ${task.action} ${task.connection ?? ""} ${task.vdc}`;
-    const admission = admitted.get(kind) ?? admit(view.cluster, task, job, node, NONE_USED);
+    const admission = admitted.get(kind) ?? admitJob(view.cluster, task, job, node, NONE_USED);
     admitted.set(kind, admission);
     const { slot, ok } = admission;
     if (!ok) continue;
@@ -68,6 +73,6 @@ export function* candidatesOf(view: View, task: Task, atMs: number, { isKnownWha
 const NONE_USED = (): number => 0;
 
 /** Identifies one sending of one job. */
-export function keyOf({ taskId, path, attempt }: Send): string {
+export function dispatchKey({ taskId, path, attempt }: Dispatch): string {
   return `${taskId} ${path} ${attempt}`;
 }

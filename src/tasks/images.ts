@@ -2,22 +2,22 @@
 import type { Clock } from "../base/clock.ts";
 import type { LeaderService } from "../cluster/leadership.ts";
 import type { Store } from "../cluster/store.ts";
-import { wantedCopies } from "../model/storage/image.ts";
+import { listMissingCopies } from "../model/storage/image.ts";
 
 /** A copy that failed is not tried again before. */
-const AGAIN_MS = 60_000;
+const RETRY_MS = 60_000;
 
 export function imagesService(store: Store, { clock, newId }: { clock: Clock; newId: () => string }): LeaderService {
   /** When each copy was last asked for, by image and node. */
   const askedMs = new Map<string, number>();
   return {
     name: "images",
-    everyMs: 1_000,
+    intervalMs: 1_000,
     onChange: false,
     async run(term) {
       const nowMs = clock.monotonicMs();
-      for (const [key, atMs] of askedMs) if (nowMs - atMs >= AGAIN_MS) askedMs.delete(key);
-      for (const { name, nodeId } of wantedCopies(store.view())) {
+      for (const [key, atMs] of askedMs) if (nowMs - atMs >= RETRY_MS) askedMs.delete(key);
+      for (const { name, nodeId } of listMissingCopies(store.view())) {
         const key = `${name} ${nodeId}`;
         if (askedMs.has(key)) continue;
         askedMs.set(key, nowMs);

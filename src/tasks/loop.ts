@@ -4,50 +4,50 @@
 import type { Clock } from "../base/clock.ts";
 import type { LeaderService } from "../cluster/leadership.ts";
 import type { Store } from "../cluster/store.ts";
-import { BackOff } from "./back-off.ts";
-import type { Send } from "./candidates.ts";
-import { orchestrate, Turns } from "./orchestrate.ts";
-import { Ready } from "./ready.ts";
+import { Backoff } from "./back-off.ts";
+import type { Dispatch } from "./candidates.ts";
+import { orchestrate, RoundRobin } from "./orchestrate.ts";
+import { ReadyQueue } from "./ready.ts";
 
 /** Most sends in one command. Limits its size and the time it takes to apply. */
-const BATCH_MAX = 200;
+const MAX_BATCH = 200;
 /** Commands that may be on their way at once. The next one is made while the log writes the one before. */
-const FLYING_MAX = 3;
+const MAX_IN_FLIGHT = 3;
 /** Changed rows that are remembered between two runs. Beyond it the next run looks at everything again. */
-const CHANGES_MAX = 50_000;
+const MAX_CHANGES = 50_000;
 
-interface Flight {
-  sends: readonly Send[];
+interface InFlightBatch {
+  sends: readonly Dispatch[];
   landed: Promise<void>;
 }
 
 export function tasksService(store: Store, { clock }: { clock: Clock }): LeaderService {
-  const flying = new Set<Flight>();
-  let turns = new Turns();
+  const flying = new Set<InFlightBatch>();
+  let turns = new RoundRobin();
   let ownTerm = 0;
   let failure: unknown = null;
-  const backOff = new BackOff();
-  const ready = new Ready(backOff);
+  const backOff = new Backoff();
+  const ready = new ReadyQueue(backOff);
   let changed = new Set<string>();
   /** Term in which `ready` has followed every change; null if it missed some. */
   let followed: number | null = null;
 
   store.subscribe(({ changedIds }) => {
     if (followed === null) return;
-    if (!store.leadership().leading || changed.size > CHANGES_MAX) followed = null;
+    if (!store.leadership().leading || changed.size > MAX_CHANGES) followed = null;
     else for (const id of changedIds) changed.add(id);
   });
 
   const follow = (term: number): void => {
     const noted = changed;
     changed = new Set();
-    if (followed === term) ready.follow(store.view(), noted, clock.monotonicMs());
+    if (followed === term) ready.update(store.view(), noted, clock.monotonicMs());
     else ready.reset(store.view(), clock.monotonicMs());
     followed = term;
   };
 
-  const propose = (term: number, sends: readonly Send[]): void => {
-    const flight: Flight = {
+  const propose = (term: number, sends: readonly Dispatch[]): void => {
+    const flight: InFlightBatch = {
       sends,
       landed: store
         .propose({ type: "task.dispatch", sends: [...sends] }, { actor: "orchestrator", term })
@@ -65,21 +65,21 @@ export function tasksService(store: Store, { clock }: { clock: Clock }): LeaderS
 
   return {
     name: "tasks",
-    everyMs: 250,
+    intervalMs: 250,
     onChange: true,
     async run(term) {
       const thrown = failure;
       failure = null;
       if (ownTerm !== term) {
-        turns = new Turns();
+        turns = new RoundRobin();
         backOff.clear();
       }
       ownTerm = term;
       for (;;) {
-        while (flying.size >= FLYING_MAX) await Promise.race([...flying].map(({ landed }) => landed));
+        while (flying.size >= MAX_IN_FLIGHT) await Promise.race([...flying].map(({ landed }) => landed));
         const inFlight = [...flying].flatMap(({ sends }) => sends);
         follow(term);
-        const sends = orchestrate(store.view(), { ready, inFlight, turns, atMs: clock.monotonicMs(), max: BATCH_MAX });
+        const sends = orchestrate(store.view(), { ready, inFlight, roundRobin: turns, atMs: clock.monotonicMs(), max: MAX_BATCH });
         if (sends.length === 0) break;
         propose(term, sends);
       }

@@ -1,13 +1,13 @@
 /** Shows the pools of slots to people (LIM-8): which jobs hold slots, which ones wait and in what order, and for about how long. Pure. */
-import { limitKey } from "../model/task/limit-settings.ts";
-import { computeOf, connectionOf, isFree, poolOf, slotOf, type Connection } from "../model/task/limits.ts";
+import { parseLimitKey } from "../model/task/limit-settings.ts";
+import { computeConnection, findJobConnection, isSlotFree, getSlotPool, getJobSlot, type Connection } from "../model/task/limits.ts";
 import { JOBS } from "../model/task/task-definitions.ts";
-import { jobAt, placeOf } from "../model/task/task-flow.ts";
-import { targetOf } from "../model/task/task-target.ts";
-import { FINISHED, isSent, type Job, type Task } from "../model/task/task.ts";
+import { findJob, findPlaceJob } from "../model/task/task-flow.ts";
+import { getJobTarget } from "../model/task/task-target.ts";
+import { FINISHED_STATES, isDispatched, type Job, type Task } from "../model/task/task.ts";
 import type { View } from "../model/view.ts";
-import { type Candidate, candidates } from "./candidates.ts";
-import { inOrder, Turns } from "./orchestrate.ts";
+import { type JobCandidate, listJobCandidates } from "./candidates.ts";
+import { inDispatchOrder, RoundRobin } from "./orchestrate.ts";
 
 export interface PoolView {
   key: string;
@@ -51,7 +51,7 @@ export interface JobLimit {
  * All pools of slots, sorted by key: those of every node, of devices and of backup
  * managers. Where each vdc has a pool of its own (`byvdc`), only those in use.
  */
-export function poolsOf(view: View, atMs: number): PoolView[] {
+export function listSlotPools(view: View, atMs: number): PoolView[] {
   const pools = new Map<string, PoolView>();
   const add = (connection: Connection, vdc: string): PoolView => {
     const made = poolView(view, connection, vdc);
@@ -62,39 +62,39 @@ export function poolsOf(view: View, atMs: number): PoolView[] {
   for (const node of view.nodes.values()) {
     if (node.info === null || node.state === "removed") continue;
     const connections = [
-      computeOf(node),
+      computeConnection(node),
       ...(node.info.connections ?? []).map((one) => ({ ...one, id: one.name, sessions: one.maxSessions })),
     ];
-    for (const connection of connections) if (!poolOf(view.cluster, connection, "").byVdc) add(connection, "");
+    for (const connection of connections) if (!getSlotPool(view.cluster, connection, "").byVdc) add(connection, "");
   }
   for (const ids of view.tasksByNode.values()) {
     for (const id of ids) {
       const task = view.tasks.get(id);
       for (const job of task?.jobs ?? []) {
         const node = view.nodes.get(job.nodeId ?? "");
-        const connection = task === undefined || node === undefined ? null : connectionOf(task, job, node);
-        if (task === undefined || connection === null || !isSent(job) || job.slot === null) continue;
+        const connection = task === undefined || node === undefined ? null : findJobConnection(task, job, node);
+        if (task === undefined || connection === null || !isDispatched(job) || job.slot === null) continue;
         const pool = add(connection, task.vdc);
         // A job may hold a slot without having waited for one: a power-on under faststatechanges waits for none, but its deploy counts (LIM-7 e).
         const known = pool.holders.some((holder) => holder.taskId === task.id && holder.path === job.path);
-        if (!known) pool.holders.push({ ...holderOf(task, job), sinceMs: job.sentAtMs ?? atMs });
+        if (!known) pool.holders.push({ ...toHolder(task, job), sinceMs: job.sentAtMs ?? atMs });
       }
     }
   }
-  const waiting = new Map<PoolView, Candidate[]>();
-  for (const candidate of candidates(view, atMs)) {
+  const waiting = new Map<PoolView, JobCandidate[]>();
+  for (const candidate of listJobCandidates(view, atMs)) {
     if (candidate.slot === null || candidate.slot.size === null) continue;
     const node = view.nodes.get(candidate.send.nodeId);
-    const connection = node === undefined ? null : connectionOf(candidate.task, candidate.job, node);
+    const connection = node === undefined ? null : findJobConnection(candidate.task, candidate.job, node);
     if (connection === null) continue;
     const pool = add(connection, candidate.task.vdc);
     waiting.set(pool, [...(waiting.get(pool) ?? []), candidate]);
   }
   for (const [pool, list] of waiting) {
-    const turns = turnsFrom(pool);
-    for (const { task, job } of inOrder(list, pool.key, turns)) {
-      pool.waiting.push({ ...holderOf(task, job), sinceMs: waitsSince(task, job) });
-      turns.served(pool.key, task.vdc);
+    const turns = estimateRoundRobin(pool);
+    for (const { task, job } of inDispatchOrder(list, pool.key, turns)) {
+      pool.waiting.push({ ...toHolder(task, job), sinceMs: queuedSinceMs(task, job) });
+      turns.markServed(pool.key, task.vdc);
     }
   }
   for (const pool of pools.values()) pool.holders.sort((a, b) => a.sinceMs - b.sinceMs || (a.taskId < b.taskId ? -1 : 1));
@@ -103,24 +103,24 @@ export function poolsOf(view: View, atMs: number): PoolView[] {
 
 /** Tells for each job of a task why it waits, or why it does not. */
 export function explainLimits(view: View, task: Task, atMs: number): JobLimit[] {
-  const pools = poolsOf(view, atMs);
+  const pools = listSlotPools(view, atMs);
   return task.jobs.map((job) => {
     const base = { path: job.path, job: job.name, state: job.state, pool: null, place: 0, expectedMs: -1 };
     if (JOBS[job.name].takes === "none") return { ...base, why: "it takes no slot" };
-    const target = targetOf(view.vms.get(task.object.id), task, job);
+    const target = getJobTarget(view.vms.get(task.object.id), task, job);
     const node = view.nodes.get(target?.nodeId ?? "") ?? view.nodes.get(job.nodeId ?? "");
-    if (FINISHED.has(task.state)) return { ...base, why: `the task is ${task.state}` };
+    if (FINISHED_STATES.has(task.state)) return { ...base, why: `the task is ${task.state}` };
     if (node === undefined) return { ...base, why: "which node, and so which pool, is known once it has a place" };
-    const connection = connectionOf(task, job, node);
+    const connection = findJobConnection(task, job, node);
     if (connection === null) return { ...base, why: `${node.name} has no ${JOBS[job.name].pool} ${task.connection ?? ""}` };
-    const slot = slotOf(view.cluster, task, job, connection);
+    const slot = getJobSlot(view.cluster, task, job, connection);
     if (slot === null || slot.size === null) return { ...base, why: "openSession.faststatechanges: it waits for no slot" };
     const pool = pools.find(({ key }) => key === slot.key) ?? poolView(view, connection, task.vdc);
-    if (isSent(job)) return { ...base, pool, why: "it holds a slot" };
+    if (isDispatched(job)) return { ...base, pool, why: "it holds a slot" };
     const place = pool.waiting.findIndex((one) => one.taskId === task.id && one.path === job.path) + 1;
     if (place === 0) return { ...base, pool, why: "its turn in the task has not come" };
-    const free = isFree(slot, (key) => view.slots.get(key) ?? 0);
-    const meanMs = meanOf(view, job, node.id);
+    const free = isSlotFree(slot, (key) => view.slots.get(key) ?? 0);
+    const meanMs = meanDurationMs(view, job, node.id);
     const expectedMs = free ? 0 : meanMs === null ? -1 : Math.round((meanMs * place) / pool.limit);
     return {
       ...base,
@@ -133,11 +133,11 @@ export function explainLimits(view: View, task: Task, atMs: number): JobLimit[] 
 }
 
 function poolView(view: View, connection: Connection, vdc: string): PoolView {
-  const { key, size, byVdc } = poolOf(view.cluster, connection, vdc);
+  const { key, size, byVdc } = getSlotPool(view.cluster, connection, vdc);
   const { pool, id, driver, sessions, recovery } = connection;
   const base = recovery === true ? "ha.openSession" : pool === "compute" ? "openSession" : `${pool}.openSession`;
   const own = `${driver}.${base}`;
-  const setting = recovery !== true && view.cluster?.limits?.[own] !== undefined && limitKey(own) !== null ? own : base;
+  const setting = recovery !== true && view.cluster?.limits?.[own] !== undefined && parseLimitKey(own) !== null ? own : base;
   const wished = Number(view.cluster?.limits?.[own] ?? view.cluster?.settings[base as "openSession"] ?? size);
   const capped = sessions !== null && sessions < wished;
   const name = pool === "compute" ? (view.nodes.get(id)?.name ?? id) : id;
@@ -147,24 +147,24 @@ function poolView(view: View, connection: Connection, vdc: string): PoolView {
   return { key, kind: pool, connection: name, vdc: byVdc ? vdc : "", limit: size, why, holders: [], waiting: [] };
 }
 
-function holderOf(task: Task, job: Job): Omit<HolderView, "sinceMs"> {
+function toHolder(task: Task, job: Job): Omit<HolderView, "sinceMs"> {
   return { taskId: task.id, path: job.path, job: job.name, objectName: task.object.name, vdc: task.vdc };
 }
 
-function waitsSince(task: Task, job: Job): number {
-  const ends = job.after.map((path) => jobAt(task, path)?.endedAtMs ?? 0);
-  return Math.max(task.createdAtMs, placeOf(task)?.endedAtMs ?? 0, job.endedAtMs ?? 0, ...ends);
+function queuedSinceMs(task: Task, job: Job): number {
+  const ends = job.after.map((path) => findJob(task, path)?.endedAtMs ?? 0);
+  return Math.max(task.createdAtMs, findPlaceJob(task)?.endedAtMs ?? 0, job.endedAtMs ?? 0, ...ends);
 }
 
 /** Estimates which vdc was served last, from the jobs that hold slots now. */
-function turnsFrom(pool: PoolView): Turns {
-  const turns = new Turns();
-  for (const { vdc } of pool.holders.toSorted((a, b) => a.sinceMs - b.sinceMs)) turns.served(pool.key, vdc);
+function estimateRoundRobin(pool: PoolView): RoundRobin {
+  const turns = new RoundRobin();
+  for (const { vdc } of pool.holders.toSorted((a, b) => a.sinceMs - b.sinceMs)) turns.markServed(pool.key, vdc);
   return turns;
 }
 
 /** Mean time that such jobs took lately on that node, ms; null if none is known. */
-function meanOf(view: View, { name }: Job, nodeId: string): number | null {
+function meanDurationMs(view: View, { name }: Job, nodeId: string): number | null {
   let [sum, count] = [0, 0];
   for (const task of view.tasks.values()) {
     for (const job of task.jobs) {

@@ -3,7 +3,7 @@
 const BASE = "/v1";
 
 /** Why the API did not do what was asked: in words, with the way out, and with the faults of single fields. */
-export class Refusal extends Error {
+export class ApiError extends Error {
   readonly status: number;
   /** For programs: `CONFLICT`. */
   readonly reason: string;
@@ -19,7 +19,7 @@ export class Refusal extends Error {
   }
 
   /** There was no answer, or one of a node that cannot do it now. */
-  get mayPass(): boolean {
+  get isTransient(): boolean {
     return [0, 503, 504].includes(this.status);
   }
 }
@@ -55,17 +55,17 @@ export function read<T>(path: string, query: Record<string, string> = {}, signal
 export async function send<T>(method: string, path: string, body?: object, signal: AbortSignal | null = null): Promise<T> {
   const content = body === undefined ? {} : { body: JSON.stringify(body), headers: { "content-type": "application/json" } };
   const answer = await request(path, { method, signal, ...content });
-  return (await answer.json().catch(noAnswer)) as T;
+  return (await answer.json().catch(throwUnreachable)) as T;
 }
 
 /** For what is no JSON. Throws as `send` does. */
 export async function request(path: string, content: RequestInit): Promise<Response> {
-  const answer = await fetch(BASE + path, content).catch(noAnswer);
+  const answer = await fetch(BASE + path, content).catch(throwUnreachable);
   if (answer.ok) return answer;
   const { detail = `The answer has status ${answer.status}.`, ...more } = (await answer.json().catch(() => ({}))) as Problem;
-  throw new Refusal(answer.status, detail, more);
+  throw new ApiError(answer.status, detail, more);
 }
 
-function noAnswer(): never {
-  throw new Refusal(0, "The node that serves this page does not answer.", { hint: "Open the page on another node." });
+function throwUnreachable(): never {
+  throw new ApiError(0, "The node that serves this page does not answer.", { hint: "Open the page on another node." });
 }

@@ -5,7 +5,7 @@
 import { useSignal } from "@preact/signals";
 import { type JSX, render } from "preact";
 import { useEffect, useRef } from "preact/hooks";
-import { type Guest, isOver, said } from "./console/connection.ts";
+import { type ConsoleView, isClosed, statusMessage } from "./console/connection.ts";
 
 const VIEWS = {
   text: { name: "Text", load: () => import("./console/terminal.ts") },
@@ -20,7 +20,7 @@ function Console(): JSX.Element {
   const view = useSignal<View>(address.get("view") === "screen" ? "screen" : "text");
   /** How often it was connected by hand. */
   const turn = useSignal(0);
-  const guest = useSignal<Guest | null>(null);
+  const guest = useSignal<ConsoleView | null>(null);
   const place = useRef<HTMLElement>(null);
   useEffect(() => {
     const left = new AbortController();
@@ -40,10 +40,10 @@ function Console(): JSX.Element {
         <div class="acts">
           <h1>{vm}</h1>
           <span class="soft" role="status">
-            {said.value}
+            {statusMessage.value}
           </span>
         </div>
-        {isOver.value && (
+        {isClosed.value && (
           <button type="button" class="main" onClick={() => turn.value++}>
             Connect again
           </button>
@@ -56,7 +56,7 @@ function Console(): JSX.Element {
             </label>
           ))}
         </div>
-        {guest.value !== null && <Typing guest={guest.value} />}
+        {guest.value !== null && <KeyboardMenu guest={guest.value} />}
         <button type="button" class="lo" onClick={() => void document.documentElement.requestFullscreen()}>
           Full screen
         </button>
@@ -67,13 +67,13 @@ function Console(): JSX.Element {
 }
 
 /** What cannot be typed in a browser: the clipboard as keys, and keys that the browser or the system takes for itself. */
-function Typing({ guest }: { guest: Guest }): JSX.Element {
+function KeyboardMenu({ guest }: { guest: ConsoleView }): JSX.Element {
   const isOpen = useSignal(false);
   const paste = async (): Promise<void> => {
     try {
       guest.paste(await navigator.clipboard.readText());
     } catch {
-      said.value = "The browser does not let this page read the clipboard";
+      statusMessage.value = "The browser does not let this page read the clipboard";
     }
     guest.focus();
   };

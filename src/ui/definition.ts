@@ -2,20 +2,20 @@
 import { stringify } from "yaml";
 import { type DefinitionInput, readDefinition, writeDefinition } from "../base/definition.ts";
 export { EXPORT_NOTE, exportDefinition } from "../base/definition.ts";
-export { changesOf, wantedOf } from "../base/definition-changes.ts";
+export { describeChanges, desiredDefinition } from "../base/definition-changes.ts";
 import { RoostError, type Violation } from "../base/errors.ts";
 import { readYaml } from "../base/yaml.ts";
 
 export function definitionYaml(definition: DefinitionInput): string {
-  return yamlOf(writeDefinition(definition));
+  return toYaml(writeDefinition(definition));
 }
 
-export function yamlOf(plain: Record<string, unknown>): string {
+export function toYaml(plain: Record<string, unknown>): string {
   return stringify(plain, { lineWidth: 0, aliasDuplicateObjects: false });
 }
 
 /** Reads it back, with the faults of the text. What the values mean is checked by the API. */
-export function readText(text: string): { input: DefinitionInput; violations: Violation[] } {
+export function parseDefinitionYaml(text: string): { input: DefinitionInput; violations: Violation[] } {
   try {
     return readDefinition(readYaml("line", text, ""));
   } catch (error) {

@@ -1,11 +1,11 @@
 /** What the loss of a node did to its VMs, put together from the time lines of the single VMs. */
 import type { Failover__Output } from "../gen/roost/v1/cluster.ts";
-import { count, inOrder, names } from "./text.ts";
+import { pluralize, compareNames, formatNames } from "./text.ts";
 
 export type Failover = Failover__Output;
 
 /** One loss, with everything that was recovered after it. */
-export interface Loss {
+export interface NodeFailure {
   /** Names it in the address. Stays the same, while it is under way and after it. */
   key: string;
   node: string;
@@ -19,8 +19,8 @@ export interface Loss {
 }
 
 /** The newest loss first. */
-export function lossesOf(failovers: readonly Failover[]): Loss[] {
-  const groups = Map.groupBy(failovers, keyOf);
+export function groupFailovers(failovers: readonly Failover[]): NodeFailure[] {
+  const groups = Map.groupBy(failovers, failureKey);
   return [...groups]
     .map(([key, vms]) => {
       const [first] = vms as [Failover, ...Failover[]];
@@ -30,30 +30,30 @@ export function lossesOf(failovers: readonly Failover[]): Loss[] {
         atMs: first.lastHeartbeatMs,
         proofMs: first.proofMs - first.lastHeartbeatMs,
         budgetMs: Math.max(...vms.map((vm) => vm.budgetMs)),
-        vms: vms.toSorted((a, b) => (a.runningMs || Infinity) - (b.runningMs || Infinity) || inOrder(a.vmName, b.vmName)),
+        vms: vms.toSorted((a, b) => (a.runningMs || Infinity) - (b.runningMs || Infinity) || compareNames(a.vmName, b.vmName)),
       };
     })
     .toSorted((a, b) => b.atMs - a.atMs);
 }
 
-function keyOf({ fromNode, lastHeartbeatMs, proofKind, vmName }: Failover): string {
+function failureKey({ fromNode, lastHeartbeatMs, proofKind, vmName }: Failover): string {
   // A VM that ended by itself tells nothing of its node or of other VMs.
   return `${fromNode}-${lastHeartbeatMs}${proofKind === "release" ? `-${vmName}` : ""}`;
 }
 
 /** When the VM was running again, in ms after the last heartbeat; null if it is not yet. */
-export function runningAfter(failover: Failover): number | null {
+export function runningAfterMs(failover: Failover): number | null {
   return failover.runningMs === 0 ? null : failover.runningMs - failover.lastHeartbeatMs;
 }
 
 /** When the last VM was running again; null while one is on its way. */
-export function doneAfter({ vms }: Loss): number | null {
-  const all = vms.map(runningAfter);
+export function recoveredAfterMs({ vms }: NodeFailure): number | null {
+  const all = vms.map(runningAfterMs);
   return all.includes(null) ? null : Math.max(...all.map((ms) => ms ?? 0));
 }
 
 /** How far it has come, in a sentence or two. */
-export function lossText({ node, vms }: Loss): string {
+export function describeRecovery({ node, vms }: NodeFailure): string {
   const [first] = vms;
   const open = vms.filter((vm) => vm.runningMs === 0).map((vm) => vm.vmName);
   if (first?.proofKind === "release")
@@ -61,10 +61,10 @@ export function lossText({ node, vms }: Loss): string {
   if (open.length === 0)
     return vms.length === 1 ? `${node} died. ${first?.vmName ?? ""} runs again.` : `${node} died. All its ${vms.length} VMs run again.`;
   const rest = vms.some((vm) => vm.toNode === "") ? (open.length === 1 ? "waits" : "wait") : open.length === 1 ? "starts" : "start";
-  return `${node} died. ${vms.length - open.length} of its ${count(vms.length, "VM")} run again, ${names(open, 2)} ${rest}.`;
+  return `${node} died. ${vms.length - open.length} of its ${pluralize(vms.length, "VM")} run again, ${formatNames(open, 2)} ${rest}.`;
 }
 
-const MOST_STARTS = 12;
+const MAX_STARTS = 12;
 
 export interface Step {
   /** After the last sign of life, ms. */
@@ -73,7 +73,7 @@ export interface Step {
 }
 
 /** Everything that happened, in order. */
-export function stepsOf({ node, vms }: Loss): Step[] {
+export function listSteps({ node, vms }: NodeFailure): Step[] {
   const [first] = vms;
   if (first === undefined) return [];
   const after = (ms: number): number => ms - first.lastHeartbeatMs;
@@ -82,7 +82,7 @@ export function stepsOf({ node, vms }: Loss): Step[] {
   const starts = vms
     .filter((vm) => vm.runningMs > 0)
     .map((vm) => ({ afterMs: after(vm.runningMs), text: `${vm.vmName} is running on ${vm.toNode}` }));
-  const last = starts.slice(MOST_STARTS).at(-1);
+  const last = starts.slice(MAX_STARTS).at(-1);
   const ended = first.proofKind === "release";
   return [
     { afterMs: 0, text: ended ? `${first.vmName} ended on ${node}` : `last sign of life of ${node}` },
@@ -108,7 +108,7 @@ export function stepsOf({ node, vms }: Loss): Step[] {
           },
         ]
       : []),
-    ...starts.slice(0, MOST_STARTS),
-    ...(last === undefined ? [] : [{ afterMs: last.afterMs, text: `the last of ${starts.length - MOST_STARTS} more: ${last.text}` }]),
+    ...starts.slice(0, MAX_STARTS),
+    ...(last === undefined ? [] : [{ afterMs: last.afterMs, text: `the last of ${starts.length - MAX_STARTS} more: ${last.text}` }]),
   ].toSorted((a, b) => a.afterMs - b.afterMs);
 }

@@ -4,31 +4,31 @@ import { useEffect, useRef } from "preact/hooks";
 import type { ListAlertsResponse__Output } from "../gen/roost/v1/alert.ts";
 import type { ListTasksResponse__Output } from "../gen/roost/v1/task.ts";
 import { send } from "./api.ts";
-import { Keys } from "./keys.tsx";
-import { loadLaterPages, ownPages, pageAt } from "./pages.tsx";
+import { KeyboardShortcuts } from "./keys.tsx";
+import { loadLazyPages, visiblePages, matchPage } from "./pages.tsx";
 import { openForm } from "./parts/ask.tsx";
 import { clock } from "./parts/basics.tsx";
 import { path } from "./place.ts";
 import { openSearch, Search } from "./search.tsx";
-import { caller, cluster, hasQuorum, nodes, seesCluster, useReading } from "./store.ts";
+import { caller, cluster, hasQuorum, nodes, canViewCluster, useQuery } from "./store.ts";
 import { isLive, link } from "./stream.ts";
-import { count, duration, figure, moment, names } from "./text.ts";
+import { pluralize, formatAge, formatNumber, formatTime, formatNames } from "./text.ts";
 
 /** After this time without the cluster a note says how old the figures are. */
-const OLD_MS = 4_000;
+const STALE_MS = 4_000;
 
-export function Frame(): JSX.Element {
-  const found = pageAt(path.value);
+export function AppLayout(): JSX.Element {
+  const found = matchPage(path.value);
   const clusterName = cluster.value?.name ?? "roost";
   const title = found === null ? "No such page" : found.name || (found.page.name ?? found.page.title ?? "");
   useEffect(() => void (document.title = `${title} · ${clusterName} · roost`), [title, clusterName]);
-  useEffect(() => void loadLaterPages(), []);
+  useEffect(() => void loadLazyPages(), []);
   return (
     <div class="shell">
       <a class="skip" href="#main">
         To the content
       </a>
-      <Side name={clusterName} at={found?.page.under ?? found?.page.path ?? ""} />
+      <Sidebar name={clusterName} at={found?.page.under ?? found?.page.path ?? ""} />
       <header class="top">
         <button type="button" class="find" onClick={openSearch}>
           <span>
@@ -36,8 +36,8 @@ export function Frame(): JSX.Element {
           </span>{" "}
           <kbd>Ctrl K</kbd>
         </button>
-        {seesCluster() && <AlertCount />}
-        <Age />
+        {canViewCluster() && <AlertCount />}
+        <DataAge />
         <TaskCount />
         <button type="button" class="plain" onClick={() => void logOut()}>
           <span>
@@ -46,20 +46,20 @@ export function Frame(): JSX.Element {
         </button>
       </header>
       <main id="main" tabIndex={-1}>
-        <NoQuorum />
-        <NotLive />
-        <ShutDown />
+        <NoQuorumBanner />
+        <OfflineBanner />
+        <ShutdownBanner />
         {openForm.value}
         {found === null ? (
           <h1>There is no page at this address.</h1>
-        ) : found.page.isFor?.() === false ? (
+        ) : found.page.isVisible?.() === false ? (
           <h1>Your roles do not show this page.</h1>
         ) : (
           <found.page.view key={path.value} name={found.name} />
         )}
       </main>
       <Search />
-      <Keys />
+      <KeyboardShortcuts />
     </div>
   );
 }
@@ -71,8 +71,8 @@ async function logOut(): Promise<void> {
   location.reload();
 }
 
-function Side({ name, at }: { name: string; at: string }): JSX.Element {
-  const groups = Map.groupBy(ownPages(), (page) => page.group ?? 0);
+function Sidebar({ name, at }: { name: string; at: string }): JSX.Element {
+  const groups = Map.groupBy(visiblePages(), (page) => page.group ?? 0);
   // On a phone the places are a bar that is wider than the window.
   const bar = useRef<HTMLElement>(null);
   useEffect(() => {
@@ -92,7 +92,7 @@ function Side({ name, at }: { name: string; at: string }): JSX.Element {
           {pages.map((page) => (
             <li key={page.path}>
               <a href={page.path} aria-current={at === page.path || at.startsWith(`${page.path}/`) ? "page" : undefined}>
-                {page.name} {page.count !== undefined && <i>{figure(page.count())}</i>}
+                {page.name} {page.count !== undefined && <i>{formatNumber(page.count())}</i>}
               </a>
             </li>
           ))}
@@ -103,63 +103,63 @@ function Side({ name, at }: { name: string; at: string }): JSX.Element {
 }
 
 function AlertCount(): JSX.Element | null {
-  const alerts = useReading<ListAlertsResponse__Output>("/alerts", ["alert"]).value.value?.alerts ?? [];
+  const alerts = useQuery<ListAlertsResponse__Output>("/alerts", ["alert"]).value.value?.alerts ?? [];
   if (alerts.length === 0) return null;
   return (
     <a class={alerts.some(({ severity }) => severity === "error") ? "st bad" : "st wait"} href="/alerts">
-      {count(alerts.length, "alert")}
+      {pluralize(alerts.length, "alert")}
     </a>
   );
 }
 
 function TaskCount(): JSX.Element | null {
-  const open = useReading<ListTasksResponse__Output>("/tasks?states=open&pageSize=99&fields=tasks.id,nextPageToken", ["task"]).value.value;
+  const open = useQuery<ListTasksResponse__Output>("/tasks?states=open&pageSize=99&fields=tasks.id,nextPageToken", ["task"]).value.value;
   if (open === null || open.tasks.length === 0) return null;
   return (
     <a class="lo" href="/tasks">
-      {open.nextPageToken === "" ? count(open.tasks.length, "task") : "99+ tasks"}
+      {open.nextPageToken === "" ? pluralize(open.tasks.length, "task") : "99+ tasks"}
     </a>
   );
 }
 
-function Age(): JSX.Element {
+function DataAge(): JSX.Element {
   const now = clock.value;
   return isLive.value ? (
     <span class="st run">Live</span>
   ) : (
     <span class="st wait" title="What you see is not the present state">
-      {duration(now - link.value.knownMs)} old
+      {formatAge(now - link.value.knownMs)} old
     </span>
   );
 }
 
-function NotLive(): JSX.Element | null {
+function OfflineBanner(): JSX.Element | null {
   const now = clock.value;
   const { connected, knownMs } = link.value;
-  if (isLive.value || now - knownMs < OLD_MS || !hasQuorum.value) return null;
+  if (isLive.value || now - knownMs < STALE_MS || !hasQuorum.value) return null;
   return (
     <p class="note" role="status">
       <b class="st wait">{connected ? `${location.hostname} is cut off from the cluster.` : `${location.hostname} does not answer.`}</b>{" "}
-      What you see is {duration(now - knownMs)} old. The page goes on by itself when the node is back. Every other voter serves it, too.
+      What you see is {formatAge(now - knownMs)} old. The page goes on by itself when the node is back. Every other voter serves it, too.
     </p>
   );
 }
 
 /** Why VMs are off, or wait, although nothing is wrong with them. */
-function ShutDown(): JSX.Element | null {
+function ShutdownBanner(): JSX.Element | null {
   const shutdown = cluster.value?.shutdown ?? null;
   if (shutdown === null) return null;
   const { phase, actor, startedAtMs: beganMs, vms, running, offlineNodes: away } = shutdown;
   return (
     <p class="note" role="status">
-      <b class="st wait">{phase === "outage" ? "All hosts were off." : `${actor} shut the cluster down at ${moment(beganMs)}.`}</b>{" "}
-      {running.length > 0 && `Not off yet: ${names(running)}. `}
-      {count(vms, "VM")} will run again when the nodes are back.{away.length > 0 && ` Still away: ${names(away)}.`}
+      <b class="st wait">{phase === "outage" ? "All hosts were off." : `${actor} shut the cluster down at ${formatTime(beganMs)}.`}</b>{" "}
+      {running.length > 0 && `Not off yet: ${formatNames(running)}. `}
+      {pluralize(vms, "VM")} will run again when the nodes are back.{away.length > 0 && ` Still away: ${formatNames(away)}.`}
     </p>
   );
 }
 
-function NoQuorum(): JSX.Element | null {
+function NoQuorumBanner(): JSX.Element | null {
   if (hasQuorum.value) return null;
   const voters = nodes.value.filter((node) => node.role === "voter" || node.role === "witness").length;
   return (

@@ -3,14 +3,14 @@ import { useSignal } from "@preact/signals";
 import type { JSX } from "preact";
 import { useEffect } from "preact/hooks";
 import type { GetLoginMethodsResponse__Output } from "../gen/roost/v1/user.ts";
-import { Refusal, send } from "./api.ts";
-import { Code, Refused } from "./parts/basics.tsx";
+import { ApiError, send } from "./api.ts";
+import { Code, ErrorMessage } from "./parts/basics.tsx";
 import { TextField } from "./parts/forms.tsx";
 
 export function Login(): JSX.Element {
   const user = useSignal("");
   const password = useSignal("");
-  const refusal = useSignal<Refusal | null>(null);
+  const refusal = useSignal<ApiError | null>(null);
   /** The identity provider's URL; empty: there is none. */
   const provider = useSignal("");
   useEffect(() => {
@@ -25,13 +25,13 @@ export function Login(): JSX.Element {
       await send("POST", "/session", { user: user.value, password: password.value });
       location.reload();
     } catch (error) {
-      if (error instanceof Refusal) refusal.value = error;
+      if (error instanceof ApiError) refusal.value = error;
     }
   };
   return (
     <main class="alone stack gap">
       <h1>Log in to roost</h1>
-      <Refused what="You are not logged in." refusal={refusal.value} />
+      <ErrorMessage what="You are not logged in." refusal={refusal.value} />
       <form
         class="stack"
         onSubmit={(event) => {

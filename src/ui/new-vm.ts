@@ -1,7 +1,7 @@
 /** What the form for a new VM says, and the definition that says the same. */
 import type { VmDefinition } from "../gen/roost/v1/vm.ts";
-import { WINDOWS } from "../base/windows.ts";
-import type { Refusal } from "./api.ts";
+import { WINDOWS_PRESET } from "../base/windows.ts";
+import type { ApiError } from "./api.ts";
 
 export interface Draft {
   name: string;
@@ -27,9 +27,9 @@ export interface Draft {
 }
 
 /** What else the form says when somebody chooses Windows, or something else again. */
-export function forSystem(draft: Draft, isWindows: boolean): Partial<Draft> {
+export function osDefaults(draft: Draft, isWindows: boolean): Partial<Draft> {
   if (!isWindows) return { isWindows, firmware: "bios", tpm: false };
-  const { machine, least } = WINDOWS;
+  const { machine, least } = WINDOWS_PRESET;
   return {
     isWindows,
     firmware: machine.firmware,
@@ -47,8 +47,8 @@ export const SIZES: readonly { cpus: number; memoryGib: number }[] = [
 ];
 
 /** What is the default is not said, so that the definition stays short. */
-export function definitionOf(draft: Draft): VmDefinition {
-  const { machine, disk, nic } = WINDOWS;
+export function toDefinition(draft: Draft): VmDefinition {
+  const { machine, disk, nic } = WINDOWS_PRESET;
   const first = {
     ...(draft.pool === "" ? {} : { pool: draft.pool }),
     ...(draft.image === "" ? {} : { image: draft.image }),
@@ -73,7 +73,7 @@ export function definitionOf(draft: Draft): VmDefinition {
 }
 
 /** Where in the form the faults of a definition's key are shown. */
-const PLACES: readonly [key: RegExp, place: Place][] = [
+const FIELD_PATTERNS: readonly [key: RegExp, place: DraftField][] = [
   [/^name/, "name"],
   [/^(cpus|memory)/, "size"],
   [/^disks\[0\]\.(image|source)/, "image"],
@@ -84,14 +84,14 @@ const PLACES: readonly [key: RegExp, place: Place][] = [
   [/^nics/, "network"],
   [/^context/, "key"],
 ];
-export type Place = "name" | "image" | "size" | "disk" | "pool" | "cd" | "machine" | "network" | "key" | "other";
+export type DraftField = "name" | "image" | "size" | "disk" | "pool" | "cd" | "machine" | "network" | "key" | "other";
 
 /** The faults that the API found, by their place in the form. */
-export function faultsIn(refusal: Refusal | null): ReadonlyMap<Place, string> {
-  const faults = new Map<Place, string>();
+export function fieldErrors(refusal: ApiError | null): ReadonlyMap<DraftField, string> {
+  const faults = new Map<DraftField, string>();
   for (const { field, message } of refusal?.fields ?? []) {
     const key = field.replace(/^definitions\[0\]\.?/, "");
-    const place = PLACES.find(([pattern]) => pattern.test(key))?.[1] ?? "other";
+    const place = FIELD_PATTERNS.find(([pattern]) => pattern.test(key))?.[1] ?? "other";
     const text = place === "other" && key !== "" ? `${key}: ${message}` : message;
     faults.set(place, faults.has(place) ? `${faults.get(place)}; ${text}` : text);
   }

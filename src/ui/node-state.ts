@@ -2,7 +2,7 @@
 import type { Shape } from "./parts/basics.tsx";
 import type { Node } from "./store.ts";
 
-const LOOKS: Readonly<Record<string, readonly [Shape, string]>> = {
+const BADGES: Readonly<Record<string, readonly [Shape, string]>> = {
   joining: ["go", "joins"],
   ready: ["run", "ready"],
   disabled: ["off", "takes no new VMs"],
@@ -12,18 +12,18 @@ const LOOKS: Readonly<Record<string, readonly [Shape, string]>> = {
   fenced: ["bad", "off"],
 };
 
-export function lookOfNode(node: Node): { shape: Shape; word: string } {
-  const [shape, word] = LOOKS[node.state] ?? (["wait", node.state] as const);
+export function nodeBadge(node: Node): { shape: Shape; word: string } {
+  const [shape, word] = BADGES[node.state] ?? (["wait", node.state] as const);
   return node.problems.length > 0 && shape === "run" ? { shape: "wait", word: "ready, with a problem" } : { shape, word };
 }
 
-export function roleOf(node: Node): string {
+export function formatRole(node: Node): string {
   if (node.leader) return "leads";
   if (node.role === "voter") return "votes";
   return node.role === "witness" ? "votes, runs no VMs" : "does not vote";
 }
 
 /** Nothing runs there, or nobody knows. */
-export function isGone(node: Node): boolean {
+export function isNodeDown(node: Node): boolean {
   return node.state === "unreachable" || node.state === "fenced";
 }

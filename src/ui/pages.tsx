@@ -12,8 +12,8 @@ import { TaskList } from "./pages/tasks.tsx";
 import { VmPage } from "./pages/vm.tsx";
 import { VmList } from "./pages/vms.tsx";
 import type * as Later from "./pages/later.ts";
-import { Ghost } from "./parts/basics.tsx";
-import { may, mayAnywhere, nodes, seesCluster, vms } from "./store.ts";
+import { Skeleton } from "./parts/basics.tsx";
+import { hasRole, hasRoleAnywhere, nodes, canViewCluster, vms } from "./store.ts";
 
 export interface Page {
   /** `/vms/:name` is open for `/vms/web1`, and its view gets `web1`. */
@@ -28,23 +28,23 @@ export interface Page {
   /** Links of one group stand together. */
   group?: number;
   /** Whether the user's roles show it. Absent: everybody sees it. */
-  isFor?: () => boolean;
+  isVisible?: () => boolean;
   /** What is shown beside the link. */
   count?: () => number;
 }
 
-const laterPages = signal<typeof Later | "failed" | null>(null);
+const lazyPages = signal<typeof Later | "failed" | null>(null);
 
 /** Called when the first page is there, and not when one of them is opened: the node may be away by then. */
-export async function loadLaterPages(): Promise<void> {
-  laterPages.value = await import("./pages/later.ts").catch(() => "failed" as const);
+export async function loadLazyPages(): Promise<void> {
+  lazyPages.value = await import("./pages/later.ts").catch(() => "failed" as const);
 }
 
-function later(name: keyof typeof Later): Page["view"] {
+function lazyView(name: keyof typeof Later): Page["view"] {
   return (props) => {
-    if (laterPages.value === null) return <Ghost />;
-    if (laterPages.value === "failed") return <h1>This page did not arrive. Load it again.</h1>;
-    const View: Page["view"] = laterPages.value[name];
+    if (lazyPages.value === null) return <Skeleton />;
+    if (lazyPages.value === "failed") return <h1>This page did not arrive. Load it again.</h1>;
+    const View: Page["view"] = lazyPages.value[name];
     return <View {...props} />;
   };
 }
@@ -53,51 +53,51 @@ export const PAGES: readonly Page[] = [
   { path: "/", name: "Overview", group: 0, view: Overview },
   { path: "/vms", name: "VMs", group: 0, view: VmList, count: () => vms.value.size },
   { path: "/vms/:name", view: VmPage },
-  { path: "/create", title: "Create a VM", isFor: () => mayAnywhere("operator"), view: later("CreateVm"), under: "/vms" },
-  { path: "/nodes", name: "Nodes", isFor: seesCluster, group: 0, view: NodeList, count: () => nodes.value.length },
-  { path: "/nodes/:name", isFor: seesCluster, view: NodePage },
-  { path: "/alerts", name: "Alerts", isFor: seesCluster, group: 1, view: later("Alerts") },
-  { path: "/failovers", name: "Failover", isFor: seesCluster, group: 1, view: Failovers },
-  { path: "/failovers/:name", isFor: seesCluster, view: Failovers },
-  { path: "/proof", title: "The proof", isFor: seesCluster, view: ProofPage, under: "/failovers" },
-  { path: "/what-if", name: "What-if", isFor: seesCluster, group: 1, view: later("WhatIf") },
-  { path: "/images", name: "Images", group: 2, view: later("Images") },
-  { path: "/storage", name: "Storage", group: 2, view: later("Pools") },
-  { path: "/volumes", name: "Volumes", group: 2, view: later("Volumes") },
-  { path: "/networks", name: "Networks", group: 2, view: later("Networks") },
+  { path: "/create", title: "Create a VM", isVisible: () => hasRoleAnywhere("operator"), view: lazyView("CreateVm"), under: "/vms" },
+  { path: "/nodes", name: "Nodes", isVisible: canViewCluster, group: 0, view: NodeList, count: () => nodes.value.length },
+  { path: "/nodes/:name", isVisible: canViewCluster, view: NodePage },
+  { path: "/alerts", name: "Alerts", isVisible: canViewCluster, group: 1, view: lazyView("Alerts") },
+  { path: "/failovers", name: "Failover", isVisible: canViewCluster, group: 1, view: Failovers },
+  { path: "/failovers/:name", isVisible: canViewCluster, view: Failovers },
+  { path: "/proof", title: "The proof", isVisible: canViewCluster, view: ProofPage, under: "/failovers" },
+  { path: "/what-if", name: "What-if", isVisible: canViewCluster, group: 1, view: lazyView("WhatIf") },
+  { path: "/images", name: "Images", group: 2, view: lazyView("Images") },
+  { path: "/storage", name: "Storage", group: 2, view: lazyView("Pools") },
+  { path: "/volumes", name: "Volumes", group: 2, view: lazyView("Volumes") },
+  { path: "/networks", name: "Networks", group: 2, view: lazyView("Networks") },
   { path: "/tasks", name: "Tasks", group: 3, view: TaskList },
   { path: "/tasks/:name", view: TaskPage },
   { path: "/events", name: "Events", group: 3, view: EventList },
-  { path: "/audit", name: "Audit", isFor: () => may("admin", null), group: 3, view: later("Audit") },
-  { path: "/trash", name: "Trash", group: 3, view: later("Trash") },
-  { path: "/policies", name: "Policies", isFor: seesCluster, group: 4, view: later("Policies") },
-  { path: "/vdcs", name: "Vdcs", group: 4, view: later("Vdcs") },
-  { path: "/resources", name: "All resources", group: 4, view: later("Resources") },
-  { path: "/resources/:name", view: later("Resources") },
-  { path: "/users", name: "Users", isFor: () => may("admin", null), group: 4, view: later("Users") },
-  { path: "/settings", name: "Settings", isFor: seesCluster, group: 4, view: later("Settings") },
+  { path: "/audit", name: "Audit", isVisible: () => hasRole("admin", null), group: 3, view: lazyView("Audit") },
+  { path: "/trash", name: "Trash", group: 3, view: lazyView("Trash") },
+  { path: "/policies", name: "Policies", isVisible: canViewCluster, group: 4, view: lazyView("Policies") },
+  { path: "/vdcs", name: "Vdcs", group: 4, view: lazyView("Vdcs") },
+  { path: "/resources", name: "All resources", group: 4, view: lazyView("Resources") },
+  { path: "/resources/:name", view: lazyView("Resources") },
+  { path: "/users", name: "Users", isVisible: () => hasRole("admin", null), group: 4, view: lazyView("Users") },
+  { path: "/settings", name: "Settings", isVisible: canViewCluster, group: 4, view: lazyView("Settings") },
 ];
 
 /** Those with a link at the side that the user's roles show. */
-export function ownPages(): (Page & { name: string })[] {
-  return PAGES.filter((page): page is Page & { name: string } => page.name !== undefined && page.isFor?.() !== false);
+export function visiblePages(): (Page & { name: string })[] {
+  return PAGES.filter((page): page is Page & { name: string } => page.name !== undefined && page.isVisible?.() !== false);
 }
 
 /** The page of a path, with the name in it; null if there is none. */
-export function pageAt(path: string): { page: Page; name: string } | null {
+export function matchPage(path: string): { page: Page; name: string } | null {
   const parts = path.split("/");
   for (const page of PAGES) {
     const wanted = page.path.split("/");
     if (wanted.length !== parts.length || !wanted.every((part, i) => part === parts[i] || (part.startsWith(":") && parts[i] !== "")))
       continue;
-    const name = page.path.includes(":") ? nameIn(parts.at(-1) ?? "") : "";
+    const name = page.path.includes(":") ? decodeName(parts.at(-1) ?? "") : "";
     return name === null ? null : { page, name };
   }
   return null;
 }
 
 /** Null for an address that nobody can have written: `%zz`. */
-function nameIn(part: string): string | null {
+function decodeName(part: string): string | null {
   try {
     return decodeURIComponent(part);
   } catch {

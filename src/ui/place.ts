@@ -7,7 +7,7 @@ export const path = computed(() => url.value.pathname);
 export const query = computed(() => url.value.searchParams);
 
 /** Opens `href` (`/vms/web1?tab=where`) without loading the page anew. */
-export function go(href: string, replace = false): void {
+export function navigate(href: string, replace = false): void {
   const next = new URL(href, url.value);
   if (replace) history.replaceState(null, "", next);
   else history.pushState(null, "", next);
@@ -17,17 +17,17 @@ export function go(href: string, replace = false): void {
 }
 
 /** Changes single parameters of the address in place; null or an empty text removes one. */
-export function refine(changes: Record<string, string | null>): void {
+export function updateQuery(changes: Record<string, string | null>): void {
   const next = new URL(url.value);
   for (const [key, value] of Object.entries(changes)) {
     if (value === null || value === "") next.searchParams.delete(key);
     else next.searchParams.set(key, value);
   }
-  go(next.href, true);
+  navigate(next.href, true);
 }
 
 /** Links of this page change the address only; all others, and those opened in another tab, are left to the browser. */
-export function followLinks(): void {
+export function interceptLinks(): void {
   addEventListener("popstate", () => (url.value = new URL(location.href)));
   addEventListener("click", (event) => {
     const link = event.target instanceof Element ? event.target.closest("a") : null;
@@ -40,6 +40,6 @@ export function followLinks(): void {
     )
       return;
     event.preventDefault();
-    go(link.href);
+    navigate(link.href);
   });
 }

@@ -4,23 +4,23 @@ import { createRef, type JSX } from "preact";
 import type { ListImagesResponse__Output } from "../gen/roost/v1/image.ts";
 import type { ListNetworksResponse__Output, ListPoolsResponse__Output } from "../gen/roost/v1/resource.ts";
 import type { ListTasksResponse__Output } from "../gen/roost/v1/task.ts";
-import { lookOfNode } from "./node-state.ts";
-import { ownPages } from "./pages.tsx";
-import { taskText } from "./parts/tasks.tsx";
-import { go } from "./place.ts";
-import { cluster, nodes, useReading, vms } from "./store.ts";
-import { addressesOf, lookOf } from "./vm-state.ts";
+import { nodeBadge } from "./node-state.ts";
+import { visiblePages } from "./pages.tsx";
+import { describeTask } from "./parts/tasks.tsx";
+import { navigate } from "./place.ts";
+import { cluster, nodes, useQuery, vms } from "./store.ts";
+import { vmAddresses, vmBadge } from "./vm-state.ts";
 
 const dialog = createRef<HTMLDialogElement>();
 const open = signal(false);
-const asked = signal("");
-const at = signal(0);
+const searchText = signal("");
+const activeIndex = signal(0);
 /** Of each kind. */
-const MOST = 5;
+const MAX_HITS = 5;
 
 export function openSearch(): void {
-  asked.value = "";
-  at.value = 0;
+  searchText.value = "";
+  activeIndex.value = 0;
   open.value = true;
   // Before the next key arrives: whoever types on at once would lose the first letters.
   dialog.current?.showModal();
@@ -33,40 +33,40 @@ interface Hit {
 }
 
 /** Those with the text in their name. Names that begin with it come first. */
-function hitsIn<T>(all: Iterable<T>, text: string, nameOf: (one: T) => string, hitOf: (one: T) => Omit<Hit, "name">): Hit[] {
+function findHits<T>(all: Iterable<T>, text: string, nameOf: (one: T) => string, hitOf: (one: T) => Omit<Hit, "name">): Hit[] {
   const found = [...all].map((one) => ({ one, at: nameOf(one).toLowerCase().indexOf(text) })).filter(({ at }) => at >= 0);
   return found
     .toSorted((a, b) => Math.min(a.at, 1) - Math.min(b.at, 1))
-    .slice(0, MOST)
+    .slice(0, MAX_HITS)
     .map(({ one }) => ({ name: nameOf(one), ...hitOf(one) }));
 }
 
 /** What the page does not know already is read when the search is opened. */
 function useHits(): Hit[] {
   const read = (path: string): string => (open.value ? path : "");
-  const images = useReading<ListImagesResponse__Output>(read("/images"), []).value.value?.images ?? [];
-  const pools = useReading<ListPoolsResponse__Output>(read("/pools"), []).value.value?.pools ?? [];
-  const networks = useReading<ListNetworksResponse__Output>(read("/networks"), []).value.value?.networks ?? [];
-  const tasks = useReading<ListTasksResponse__Output>(read("/tasks?pageSize=100"), []).value.value?.tasks ?? [];
-  const text = asked.value.trim().toLowerCase();
+  const images = useQuery<ListImagesResponse__Output>(read("/images"), []).value.value?.images ?? [];
+  const pools = useQuery<ListPoolsResponse__Output>(read("/pools"), []).value.value?.pools ?? [];
+  const networks = useQuery<ListNetworksResponse__Output>(read("/networks"), []).value.value?.networks ?? [];
+  const tasks = useQuery<ListTasksResponse__Output>(read("/tasks?pageSize=100"), []).value.value?.tasks ?? [];
+  const text = searchText.value.trim().toLowerCase();
   if (!open.value) return [];
   if (text === "")
-    return ownPages()
-      .slice(0, MOST)
+    return visiblePages()
+      .slice(0, MAX_HITS)
       .map(({ name, path }) => ({ name, what: "page", href: path }));
   const name = (one: { name: string }): string => one.name;
   const on = (path: string, one: string): string => `${path}/${encodeURIComponent(one)}`;
   return [
-    ...hitsIn(ownPages(), text, name, ({ path }) => ({ what: "page", href: path })),
-    ...hitsIn(nodes.value, text, name, (node) => ({ what: `node, ${lookOfNode(node).word}`, href: on("/nodes", node.name) })),
-    ...hitsIn(vms.value.values(), text, name, (vm) => ({ what: `VM, ${lookOf(vm).word}`, href: on("/vms", vm.name) })),
+    ...findHits(visiblePages(), text, name, ({ path }) => ({ what: "page", href: path })),
+    ...findHits(nodes.value, text, name, (node) => ({ what: `node, ${nodeBadge(node).word}`, href: on("/nodes", node.name) })),
+    ...findHits(vms.value.values(), text, name, (vm) => ({ what: `VM, ${vmBadge(vm).word}`, href: on("/vms", vm.name) })),
     ...[...vms.value.values()]
-      .filter((vm) => addressesOf(vm).includes(text))
+      .filter((vm) => vmAddresses(vm).includes(text))
       .map((vm) => ({ name: vm.name, what: `VM at ${text}`, href: on("/vms", vm.name) })),
-    ...hitsIn(images, text, name, () => ({ what: "image", href: "/images" })),
-    ...hitsIn(pools, text, name, () => ({ what: "pool", href: "/storage" })),
-    ...hitsIn(networks, text, name, () => ({ what: "network", href: "/networks" })),
-    ...hitsIn(tasks, text, taskText, ({ id }) => ({ what: "task", href: on("/tasks", id) })),
+    ...findHits(images, text, name, () => ({ what: "image", href: "/images" })),
+    ...findHits(pools, text, name, () => ({ what: "pool", href: "/storage" })),
+    ...findHits(networks, text, name, () => ({ what: "network", href: "/networks" })),
+    ...findHits(tasks, text, describeTask, ({ id }) => ({ what: "task", href: on("/tasks", id) })),
   ];
 }
 
@@ -75,13 +75,13 @@ export function Search(): JSX.Element {
   const choose = (hit: Hit | undefined): void => {
     if (hit === undefined) return;
     dialog.current?.close();
-    go(hit.href);
+    navigate(hit.href);
   };
   const onKeyDown = (event: KeyboardEvent): void => {
     const step = { ArrowDown: 1, ArrowUp: -1 }[event.key];
     if (step === undefined) return;
     event.preventDefault();
-    at.value = Math.min(hits.length - 1, Math.max(0, at.value + step));
+    activeIndex.value = Math.min(hits.length - 1, Math.max(0, activeIndex.value + step));
   };
   return (
     <dialog ref={dialog} aria-label="Search" onClose={(event) => (open.value = event.currentTarget.open)}>
@@ -89,7 +89,7 @@ export function Search(): JSX.Element {
         class="stack"
         onSubmit={(event) => {
           event.preventDefault();
-          choose(hits[at.value]);
+          choose(hits[activeIndex.value]);
         }}
       >
         <div class="field">
@@ -97,25 +97,25 @@ export function Search(): JSX.Element {
             type="search"
             aria-label={`Search ${cluster.value?.name ?? ""}`}
             placeholder="A VM or its address, a node, an image, a page"
-            value={asked.value}
+            value={searchText.value}
             onKeyDown={onKeyDown}
             onInput={(event) => {
-              asked.value = event.currentTarget.value;
-              at.value = 0;
+              searchText.value = event.currentTarget.value;
+              activeIndex.value = 0;
             }}
           />
         </div>
         <table class="rows">
           <tbody>
             {hits.map((hit, i) => (
-              <tr key={`${hit.what} ${hit.name} ${hit.href}`} class={i === at.value ? "at" : undefined}>
+              <tr key={`${hit.what} ${hit.name} ${hit.href}`} class={i === activeIndex.value ? "at" : undefined}>
                 <td>
                   <a href={hit.href} onClick={() => dialog.current?.close()}>
                     {hit.name}
                   </a>
                 </td>
                 <td class="soft">{hit.what}</td>
-                <td class="n">{i === at.value && <kbd>Enter</kbd>}</td>
+                <td class="n">{i === activeIndex.value && <kbd>Enter</kbd>}</td>
               </tr>
             ))}
           </tbody>

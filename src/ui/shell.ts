@@ -1,6 +1,6 @@
 /** What the page does, as lines for a shell. They contain texts of other users, so every word is quoted as it needs. */
 
-function quoted(word: string): string {
+function shellQuote(word: string): string {
   return /^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", String.raw`'\''`)}'`;
 }
 
@@ -13,7 +13,7 @@ export function roost(words: readonly string[], flags: Flags = {}): string {
     if (typeof value === "boolean") return value ? [flag] : [];
     return [value].flat().flatMap((one) => [flag, one]);
   });
-  return ["roost", ...words, ...options].map(quoted).join(" ");
+  return ["roost", ...words, ...options].map(shellQuote).join(" ");
 }
 
 /** A command with a text on its standard input. @param text ends with a line end */
@@ -24,10 +24,10 @@ export function withInput(command: string, text: string): string {
   return `${command} <<'${end}'\n${text}${end}`;
 }
 
-export function curl(method: string, path: string, body?: object): string {
+export function formatCurl(method: string, path: string, body?: object): string {
   return [
     `curl --cacert ca.pem -H "Authorization: Bearer $TOKEN"${method === "POST" ? "" : ` -X ${method}`}`,
-    ...(body === undefined ? [] : [`--json ${quoted(JSON.stringify(body))}`]),
-    quoted(`${location.origin}/v1${path}`),
+    ...(body === undefined ? [] : [`--json ${shellQuote(JSON.stringify(body))}`]),
+    shellQuote(`${location.origin}/v1${path}`),
   ].join(" \\\n  ");
 }

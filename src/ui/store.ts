@@ -9,8 +9,8 @@ import type { GetClusterResponse__Output } from "../gen/roost/v1/cluster.ts";
 import type { GetCallerResponse__Output } from "../gen/roost/v1/user.ts";
 import type { ListNodesResponse__Output, Node__Output } from "../gen/roost/v1/node.ts";
 import type { ListVmsResponse__Output, Vm__Output } from "../gen/roost/v1/vm.ts";
-import { read, Refusal, send } from "./api.ts";
-import { type Event, follow, isLive } from "./stream.ts";
+import { read, ApiError, send } from "./api.ts";
+import { type Event, followEvents, isLive } from "./stream.ts";
 import { byName } from "./text.ts";
 
 export type Vm = Vm__Output;
@@ -43,44 +43,44 @@ export const caller = signal<GetCallerResponse__Output | null>(null);
 /** loading until all of the above is there; out: the user has to log in. */
 export const phase = signal<"loading" | "out" | "ready">("loading");
 /** Why the page could not begin yet. */
-export const problem = signal<Refusal | null>(null);
+export const problem = signal<ApiError | null>(null);
 
 /** Nothing can be changed without a majority. Every button that writes says this in place of its action. */
 export const hasQuorum = computed(() => cluster.value?.hasQuorum !== false);
 
 /** Whether the user has a role in a vdc, or (null) in the whole cluster. The API checks it again. */
-export function may(role: Role, vdc: string | null): boolean {
+export function hasRole(role: Role, vdc: string | null): boolean {
   const { role: whole = "", vdcs = {} } = caller.value?.grants ?? {};
   const has = (given: string | undefined): boolean => ROLES.indexOf(given as Role) >= ROLES.indexOf(role);
   return has(whole) || (vdc !== null && has(vdcs[vdc]));
 }
 
 /** In the whole cluster, or in one vdc at least. */
-export function mayAnywhere(role: Role): boolean {
-  return [null, ...Object.keys(caller.value?.grants?.vdcs ?? {})].some((vdc) => may(role, vdc));
+export function hasRoleAnywhere(role: Role): boolean {
+  return [null, ...Object.keys(caller.value?.grants?.vdcs ?? {})].some((vdc) => hasRole(role, vdc));
 }
 
-export function vdcOf(vm: VmRow): string {
+export function getVdcName(vm: VmRow): string {
   return vm.definition?.vdc || "default";
 }
 
-export async function wholeVm({ id }: VmRow): Promise<Vm> {
+export async function fetchVm({ id }: VmRow): Promise<Vm> {
   return (await read<{ vm: Vm }>(`/vms/${id}`)).vm;
 }
 
 /** At most this many changed VMs are asked for in one request, because addresses must not be too long. */
-const TOGETHER = 200;
+const BATCH_SIZE = 200;
 /** If more have changed, the whole list is read. */
-const MOST_CHANGED = 2_000;
+const MAX_CHANGED = 2_000;
 const RETRY_MS = 1_000;
 /** Changes within this time are read together. */
-const GATHER_MS = 150;
+const COALESCE_MS = 150;
 /**
  * The pause after a reading is so many times as long as the reading was. In a large cluster something changes all the time, and the node has other work:
  * so the pauses grow while the changes do not stop.
  */
-const REST = { first: 3, most: 12 };
-const MOST_REST_MS = 30_000;
+const PAUSE_FACTOR = { first: 3, most: 12 };
+const MAX_PAUSE_MS = 30_000;
 
 type Listener = (event: Event) => void;
 const listeners = new Set<Listener>();
@@ -93,38 +93,38 @@ export function listen(listener: Listener): () => void {
 
 /** Reads everything, then follows the events until the user is logged out. */
 export async function start(): Promise<void> {
-  const revision = await begin();
+  const revision = await initialLoad();
   if (revision === null) return logOut();
   phase.value = "ready";
-  listeners.add(gatherVms());
-  listeners.add(again(loadNodes, (event) => /^(node|vm|cluster)\b/.test(event.kind)));
-  const askCluster = gathered(loadCluster);
+  listeners.add(createVmRefresher());
+  listeners.add(reloadOn(loadNodes, (event) => /^(node|vm|cluster)\b/.test(event.kind)));
+  const askCluster = coalesce(loadCluster);
   listeners.add((event) => void (/^(node|cluster)\b/.test(event.kind) && askCluster()));
   // Without a majority there are no events that could tell of it.
   isLive.subscribe(askCluster);
   setInterval(() => void ((!isLive.value || !hasQuorum.value) && askCluster()), 2 * RETRY_MS);
   const told = (event: Event): void => listeners.forEach((listener) => listener(event));
-  await follow(revision, { told, readAgain, loggedOut: logOut });
+  await followEvents(revision, { onEvent: told, resync, onLogout: logOut });
 }
 
 /** What pages read beside the signals. */
-const readings = new Set<() => void>();
+const refreshers = new Set<() => void>();
 
 /** Events were missed, so anything may have changed. */
-async function readAgain(): Promise<number> {
+async function resync(): Promise<number> {
   const revision = await loadAll();
-  for (const ask of readings) ask();
+  for (const ask of refreshers) ask();
   return revision;
 }
 
 /** Tries until the node answers. Returns the revision of what was read; null: the user has to log in. */
-async function begin(): Promise<number | null> {
+async function initialLoad(): Promise<number | null> {
   for (;;) {
     try {
       caller.value = await read<GetCallerResponse__Output>("/caller");
       return await loadAll();
     } catch (error) {
-      if (!(error instanceof Refusal)) throw error;
+      if (!(error instanceof ApiError)) throw error;
       if (error.status === 401) return null;
       problem.value = error;
     }
@@ -143,25 +143,25 @@ async function loadAll(): Promise<number> {
 }
 
 /** Whoever works in single vdcs only sees neither nodes nor the cluster. */
-export function seesCluster(): boolean {
-  return may("viewer", null);
+export function canViewCluster(): boolean {
+  return hasRole("viewer", null);
 }
 
 async function loadNodes(): Promise<void> {
-  if (!seesCluster()) return;
+  if (!canViewCluster()) return;
   const all = await readAll<ListNodesResponse__Output, Node>("/nodes", (page) => page.nodes);
   nodes.value = all.rows.filter((node) => node.state !== "removed").toSorted(byName);
 }
 
 async function loadCluster(): Promise<void> {
-  if (!seesCluster()) return;
+  if (!canViewCluster()) return;
   cluster.value = await read<GetClusterResponse__Output>("/cluster");
 }
 
 /** Returns the revision of the state that the list shows. */
 async function loadVms(): Promise<number> {
   const { rows, revision } = await readVms([]);
-  keepVms(rows);
+  storeVms(rows);
   return revision;
 }
 
@@ -172,7 +172,7 @@ function readVms(ids: readonly string[]): Promise<{ rows: VmRow[]; revision: num
 }
 
 /** Sorting is quick when nearly all are in order already. */
-function keepVms(rows: VmRow[]): void {
+function storeVms(rows: VmRow[]): void {
   vms.value = new Map(rows.sort(byName).map((vm) => [vm.id, vm]));
 }
 
@@ -193,21 +193,21 @@ export async function readAll<P extends Page, Row>(path: string, rowsOf: (page: 
 }
 
 /** Reads the VMs again of which events tell. */
-function gatherVms(): Listener {
+function createVmRefresher(): Listener {
   const changed = new Set<string>();
   const loadThese = async (ids: readonly string[]): Promise<void> => {
-    if (ids.length > MOST_CHANGED) return void (await loadVms());
+    if (ids.length > MAX_CHANGED) return void (await loadVms());
     const fresh = new Map<string, VmRow | null>(ids.map((id) => [id, null]));
-    for (let at = 0; at < ids.length; at += TOGETHER)
-      for (const vm of (await readVms(ids.slice(at, at + TOGETHER))).rows) fresh.set(vm.id, vm);
+    for (let at = 0; at < ids.length; at += BATCH_SIZE)
+      for (const vm of (await readVms(ids.slice(at, at + BATCH_SIZE))).rows) fresh.set(vm.id, vm);
     const next = new Map(vms.value);
     for (const [id, vm] of fresh) {
       if (vm === null) next.delete(id);
       else next.set(id, vm);
     }
-    keepVms([...next.values()]);
+    storeVms([...next.values()]);
   };
-  const load = gathered(async () => {
+  const load = coalesce(async () => {
     const ids = [...changed];
     changed.clear();
     try {
@@ -219,7 +219,7 @@ function gatherVms(): Listener {
     }
   });
   return (event) => {
-    const id = concernsVm(event);
+    const id = eventVmId(event);
     if (id === null) return;
     changed.add(id);
     load();
@@ -227,13 +227,13 @@ function gatherVms(): Listener {
 }
 
 /** The id of the VM that an event is about; null: it is about none. */
-export function concernsVm({ kind, subjectId, objectId }: Event): string | null {
+export function eventVmId({ kind, subjectId, objectId }: Event): string | null {
   if (kind.startsWith("vm.")) return subjectId;
   return vms.value.has(objectId) ? objectId : null;
 }
 
-function again(load: () => Promise<unknown>, concerns: (event: Event) => boolean): Listener {
-  const ask = gathered(load);
+function reloadOn(load: () => Promise<unknown>, concerns: (event: Event) => boolean): Listener {
+  const ask = coalesce(load);
   return (event) => {
     if (concerns(event)) ask();
   };
@@ -243,22 +243,22 @@ function again(load: () => Promise<unknown>, concerns: (event: Event) => boolean
  * One reading at a time, so that an old answer never replaces a newer one. What is asked for meanwhile is one more reading after it. A reading that takes
  * long is repeated seldom. One that got no answer is tried again; until then the page keeps what it knows.
  */
-export function gathered(load: () => Promise<unknown>): () => void {
+export function coalesce(load: () => Promise<unknown>): () => void {
   let asked = false;
   let busy = false;
   const run = async (): Promise<void> => {
     busy = true;
     // The other events of the same message come first.
     await Promise.resolve();
-    for (let rest = REST.first; asked; rest = Math.min(REST.most, rest + 1)) {
+    for (let rest = PAUSE_FACTOR.first; asked; rest = Math.min(PAUSE_FACTOR.most, rest + 1)) {
       asked = false;
       const beganMs = performance.now();
       const failed = await load().then(
         () => false,
-        (error: unknown) => error instanceof Refusal && error.mayPass,
+        (error: unknown) => error instanceof ApiError && error.isTransient,
       );
       asked ||= failed;
-      const restMs = failed ? RETRY_MS : Math.max(GATHER_MS, Math.min(MOST_REST_MS, (performance.now() - beganMs) * rest));
+      const restMs = failed ? RETRY_MS : Math.max(COALESCE_MS, Math.min(MAX_PAUSE_MS, (performance.now() - beganMs) * rest));
       await new Promise((done) => setTimeout(done, restMs));
     }
     busy = false;
@@ -270,16 +270,16 @@ export function gathered(load: () => Promise<unknown>): () => void {
 }
 
 /** In place of a kind of event, for what changes without one: measurements and progress. */
-export const TIME = "time";
-const TIME_MS = 5_000;
+export const PERIODIC = "time";
+const POLL_MS = 5_000;
 
 /** The events after which something is read again: the beginning of their kind, or a test. */
-type Kinds = readonly (string | ((event: Event) => boolean))[];
+type RefreshTriggers = readonly (string | ((event: Event) => boolean))[];
 
 /** What one page needs beside the signals above. */
-export interface Reading<T> {
+export interface QueryResult<T> {
   value: T | null;
-  refusal: Refusal | null;
+  error: ApiError | null;
 }
 
 /**
@@ -287,34 +287,34 @@ export interface Reading<T> {
  * path reads nothing.
  * @param question for previews, which are read by POST
  */
-export function useReading<T>(path: string, kinds: Kinds, question?: object): ReadonlySignal<Reading<T>> {
+export function useQuery<T>(path: string, kinds: RefreshTriggers, question?: object): ReadonlySignal<QueryResult<T>> {
   const key = question === undefined || path === "" ? path : `${path} ${JSON.stringify(question)}`;
-  return useLoading(key, kinds, (left) => (question === undefined ? read<T>(path, {}, left) : send<T>("POST", path, question, left)));
+  return useLoader(key, kinds, (left) => (question === undefined ? read<T>(path, {}, left) : send<T>("POST", path, question, left)));
 }
 
 /** The same for what takes several requests. It begins anew when `key` changes. `left` tells the node that nobody waits for the answer any more. */
-export function useLoading<T>(key: string, kinds: Kinds, load: (left: AbortSignal) => Promise<T>): ReadonlySignal<Reading<T>> {
-  const reading = useMemo(() => signal<Reading<T>>({ value: null, refusal: null }), [key]);
+export function useLoader<T>(key: string, kinds: RefreshTriggers, load: (left: AbortSignal) => Promise<T>): ReadonlySignal<QueryResult<T>> {
+  const reading = useMemo(() => signal<QueryResult<T>>({ value: null, error: null }), [key]);
   useEffect(() => {
     if (key === "") return;
     const left = new AbortController();
-    const ask = gathered(async () => {
+    const ask = coalesce(async () => {
       try {
-        if (!left.signal.aborted) reading.value = { value: await load(left.signal), refusal: null };
+        if (!left.signal.aborted) reading.value = { value: await load(left.signal), error: null };
       } catch (error) {
-        if (error instanceof Refusal) reading.value = { value: reading.value.value, refusal: error };
+        if (error instanceof ApiError) reading.value = { value: reading.value.value, error };
         throw error;
       }
     });
     ask();
-    readings.add(ask);
-    const timer = kinds.includes(TIME) ? setInterval(() => document.hidden || ask(), TIME_MS) : undefined;
+    refreshers.add(ask);
+    const timer = kinds.includes(PERIODIC) ? setInterval(() => document.hidden || ask(), POLL_MS) : undefined;
     const stop = listen(
       (event) => void (kinds.some((kind) => (typeof kind === "string" ? event.kind.startsWith(kind) : kind(event))) && ask()),
     );
     return () => {
       left.abort();
-      readings.delete(ask);
+      refreshers.delete(ask);
       clearInterval(timer);
       stop();
     };

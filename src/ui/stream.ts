@@ -8,15 +8,15 @@ import type { Event__Output } from "../gen/roost/v1/cluster.ts";
 export type Event = Event__Output;
 
 /** The server says every 2 s that it is there. After this silence the connection counts as cut, even if it is still open. */
-const SILENCE_MS = 5_000;
+const IDLE_TIMEOUT_MS = 5_000;
 const RETRY_MS = 500;
 /** A node that is alone still answers, but its state grows old. */
-const OLD_MS = 5_000;
+const STALE_MS = 5_000;
 
 /** Whether the node answers, and the time (wall clock, ms) of the state that the page shows. */
 export const link = signal<{ connected: boolean; knownMs: number }>({ connected: true, knownMs: Date.now() });
 /** The page shows the cluster as it is now. */
-export const isLive = computed(() => link.value.connected && Date.now() - link.value.knownMs < OLD_MS);
+export const isLive = computed(() => link.value.connected && Date.now() - link.value.knownMs < STALE_MS);
 
 /** What is in the stream: the events of one revision, a revision up to which everything was sent, or the age of the node's state. */
 interface Message {
@@ -25,41 +25,41 @@ interface Message {
   ageMs?: number;
 }
 
-export interface Follower {
-  told: (event: Event) => void;
+export interface EventHandlers {
+  onEvent: (event: Event) => void;
   /** The session is over: the user has to log in again. */
-  loggedOut: () => void;
+  onLogout: () => void;
   /** The page was away for so long that the next events are no longer kept. Reads everything again, and returns its revision. */
-  readAgain: () => Promise<number>;
+  resync: () => Promise<number>;
 }
 
-let seen = 0;
+let lastRevision = 0;
 
 /** Up to this revision the page has heard of everything. */
 export function latestRevision(): number {
-  return seen;
+  return lastRevision;
 }
 
 /** Hands on all events after `revision`, until the user is logged out. */
-export async function follow(revision: number, { told, loggedOut, readAgain }: Follower): Promise<void> {
-  seen = revision;
+export async function followEvents(revision: number, { onEvent, onLogout, resync }: EventHandlers): Promise<void> {
+  lastRevision = revision;
   const heard = ({ revision: upTo, events = [], ageMs }: Message): void => {
-    if (upTo !== undefined) seen = Math.max(seen, upTo);
+    if (upTo !== undefined) lastRevision = Math.max(lastRevision, upTo);
     // -1: the node has just started, and does not know yet.
     if (ageMs !== undefined) link.value = { connected: true, knownMs: ageMs < 0 ? link.value.knownMs : Date.now() - ageMs };
-    events.forEach(told);
+    events.forEach(onEvent);
   };
   for (;;) {
     const silence = new AbortController();
-    let timer = setTimeout(() => silence.abort(), SILENCE_MS);
+    let timer = setTimeout(() => silence.abort(), IDLE_TIMEOUT_MS);
     try {
-      const answer = await fetch(`/v1/events?fromRevision=${seen + 1}&consistency=stale`, { signal: silence.signal });
-      if (answer.status === 401) return loggedOut();
-      if (answer.status >= 400 && answer.status < 500) seen = await readAgain();
+      const answer = await fetch(`/v1/events?fromRevision=${lastRevision + 1}&consistency=stale`, { signal: silence.signal });
+      if (answer.status === 401) return onLogout();
+      if (answer.status >= 400 && answer.status < 500) lastRevision = await resync();
       else if (answer.ok && answer.body !== null)
         for await (const message of messages(answer.body)) {
           clearTimeout(timer);
-          timer = setTimeout(() => silence.abort(), SILENCE_MS);
+          timer = setTimeout(() => silence.abort(), IDLE_TIMEOUT_MS);
           heard(message);
         }
     } catch {

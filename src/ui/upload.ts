@@ -1,10 +1,10 @@
 /** Sends an image file by the tus protocol (docs/images.md). After a break it goes on, also if the page was closed and the same file is given again. */
-import { Refusal, request } from "./api.ts";
+import { ApiError, request } from "./api.ts";
 
 /** The page learns after each piece how far the upload is. */
-const PIECE_BYTES = 4 * 2 ** 20;
-const AGAIN_MS = 1_000;
-const PATIENCE_MS = 300_000;
+const CHUNK_BYTES = 4 * 2 ** 20;
+const RETRY_MS = 1_000;
+const TIMEOUT_MS = 300_000;
 const TUS = { "tus-resumable": "1.0.0" };
 
 /**
@@ -19,14 +19,14 @@ export async function upload(
 ): Promise<string> {
   // To read the whole file for a checksum would take too long.
   const key = `upload ${JSON.stringify([file.name, file.size, file.lastModified, about])}`;
-  const path = localStorage.getItem(key) ?? (await begin(file, about));
+  const path = localStorage.getItem(key) ?? (await createUpload(file, about));
   localStorage.setItem(key, path);
   /** null: the node has to be asked. */
   let offset: number | null = null;
   let movedMs = Date.now();
   for (;;) {
     try {
-      const { headers }: Response = await request(path, offset === null ? { method: "HEAD", headers: TUS } : piece(file, offset));
+      const { headers }: Response = await request(path, offset === null ? { method: "HEAD", headers: TUS } : chunkRequest(file, offset));
       if (offset !== null) movedMs = Date.now();
       offset = Number(headers.get("upload-offset"));
       sent(offset);
@@ -34,30 +34,30 @@ export async function upload(
       localStorage.removeItem(key);
       return headers.get("roost-task") ?? "";
     } catch (thrown) {
-      if (!(thrown instanceof Refusal) || Date.now() - movedMs > PATIENCE_MS) throw thrown;
+      if (!(thrown instanceof ApiError) || Date.now() - movedMs > TIMEOUT_MS) throw thrown;
       // A piece from before the break may have arrived late.
-      const passes = thrown.reason === "CONFLICT" || thrown.mayPass;
+      const passes = thrown.reason === "CONFLICT" || thrown.isTransient;
       if (!passes && offset === null) {
         localStorage.removeItem(key);
         // The answer to HEAD has no text. This one says why.
-        await begin(file, about);
+        await createUpload(file, about);
       }
       if (!passes) throw thrown;
       offset = null;
-      await new Promise((resolve) => setTimeout(resolve, AGAIN_MS));
+      await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
     }
   }
 }
 
 /** Returns the path of the new upload. */
-async function begin(file: File, about: Record<string, string>): Promise<string> {
+async function createUpload(file: File, about: Record<string, string>): Promise<string> {
   const pairs = Object.entries(about).map(([key, text]) => `${key} ${btoa(String.fromCodePoint(...new TextEncoder().encode(text)))}`);
   const headers = { ...TUS, "upload-length": String(file.size), "upload-metadata": pairs.join(",") };
   const answer = await request("/image-uploads", { method: "POST", headers });
   return `/image-uploads/${answer.headers.get("location")?.split("/").at(-1)}`;
 }
 
-function piece(file: File, offset: number): RequestInit {
+function chunkRequest(file: File, offset: number): RequestInit {
   const headers = { ...TUS, "upload-offset": String(offset), "content-type": "application/offset+octet-stream" };
-  return { method: "PATCH", headers, body: file.slice(offset, offset + PIECE_BYTES) };
+  return { method: "PATCH", headers, body: file.slice(offset, offset + CHUNK_BYTES) };
 }

@@ -1,9 +1,9 @@
 /** What can be done with a VM, as the API offers it. */
-import { legalActions, type VmAction } from "../model/lifecycle.ts";
+import { allowedActions, type VmAction } from "../model/lifecycle.ts";
 import { send } from "./api.ts";
 import type { VmRow } from "./store.ts";
 
-export interface VmVerb {
+export interface VmActionSpec {
   /** On the button. */
   name: string;
   /** `web1 is …`, once it has begun. */
@@ -15,7 +15,7 @@ export interface VmVerb {
   body?: object;
 }
 
-export const VERBS = {
+export const VM_ACTIONS = {
   start: { name: "Start", done: "starting", action: "start", path: "/start", body: {} },
   stop: { name: "Stop", done: "stopping", action: "shutdown", path: "/shutdown", body: {} },
   restart: { name: "Restart", done: "restarting", action: "restart", path: "/restart", body: {} },
@@ -23,16 +23,16 @@ export const VERBS = {
   unpause: { name: "Continue", done: "going on", action: "unpause", path: "/unpause", body: {} },
   protect: { name: "Protect", done: "protected", path: "/protect", body: { protected: true } },
   unprotect: { name: "Unprotect", done: "unprotected", path: "/protect", body: { protected: false } },
-} as const satisfies Record<string, VmVerb>;
+} as const satisfies Record<string, VmActionSpec>;
 
 /** Why a verb is not possible now; null: it is. */
-export function blockedBy(vm: VmRow, verb: Partial<VmVerb>): string | null {
+export function disabledReason(vm: VmRow, verb: Partial<VmActionSpec>): string | null {
   if (verb.action === "delete" && vm.definition?.protected === true) return "it is protected";
-  const legal = legalActions(vm.state as Parameters<typeof legalActions>[0]);
+  const legal = allowedActions(vm.state as Parameters<typeof allowedActions>[0]);
   return verb.action === undefined || legal.includes(verb.action) ? null : `it is ${vm.state}`;
 }
 
 /** @throws Refusal */
-export function act(vm: VmRow, verb: VmVerb): Promise<unknown> {
+export function runVmAction(vm: VmRow, verb: VmActionSpec): Promise<unknown> {
   return send("POST", `/vms/${vm.id}${verb.path}`, verb.body);
 }

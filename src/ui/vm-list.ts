@@ -1,29 +1,29 @@
 /** Which VMs a list shows, and in which order. Both are texts in the address, so that a list can be linked. */
-import { type VmRow, vdcOf } from "./store.ts";
-import { inOrder } from "./text.ts";
-import { lookOf, needsSomeone } from "./vm-state.ts";
+import { type VmRow, getVdcName } from "./store.ts";
+import { compareNames } from "./text.ts";
+import { vmBadge, needsAttention } from "./vm-state.ts";
 
 /**
  * True for the VMs that a filter means. Its words must all hold: `web` is part of the name, `10.0.0.7` an address, `state:runs`, `node:n4`, `vdc:shop`, `tier=front` a label,
  * `needs:someone` those that wait or are broken.
  */
-export function filterOf(text: string): (vm: VmRow) => boolean {
-  const tests = text.toLowerCase().split(/\s+/).filter(Boolean).map(testOf);
+export function parseFilter(text: string): (vm: VmRow) => boolean {
+  const tests = text.toLowerCase().split(/\s+/).filter(Boolean).map(parseTerm);
   return (vm) => tests.every((test) => test(vm));
 }
 
-function testOf(word: string): (vm: VmRow) => boolean {
+function parseTerm(word: string): (vm: VmRow) => boolean {
   const [, key = "", mark, value = ""] = /^([^:=]+)([:=])(.*)$/.exec(word) ?? [];
-  if (mark === "=") return (vm) => labelOf(vm, key).toLowerCase() === value;
-  if (key === "state") return (vm) => vm.state === value || lookOf(vm).word === value;
+  if (mark === "=") return (vm) => getLabel(vm, key).toLowerCase() === value;
+  if (key === "state") return (vm) => vm.state === value || vmBadge(vm).word === value;
   if (key === "node") return (vm) => vm.node.toLowerCase() === value;
-  if (key === "vdc") return (vm) => vdcOf(vm).toLowerCase() === value;
-  if (key === "needs") return needsSomeone;
+  if (key === "vdc") return (vm) => getVdcName(vm).toLowerCase() === value;
+  if (key === "needs") return needsAttention;
   return (vm) => vm.name.toLowerCase().includes(word) || vm.addresses.some(({ ip }) => ip === word);
 }
 
 /** Keys of labels keep their case, but a filter is written in any. */
-function labelOf(vm: VmRow, key: string): string {
+function getLabel(vm: VmRow, key: string): string {
   return Object.entries(vm.definition?.labels ?? {}).find(([name]) => name.toLowerCase() === key)?.[1] ?? "";
 }
 
@@ -34,9 +34,9 @@ export type Column = (typeof COLUMNS)[number];
 type Loads = ReadonlyMap<string, number> | null;
 
 /** By what each column is ordered. */
-const KEYS: Record<Column, (vm: VmRow, loads: Loads) => string | number> = {
+const SORT_KEYS: Record<Column, (vm: VmRow, loads: Loads) => string | number> = {
   name: () => 0,
-  state: (vm) => lookOf(vm).word,
+  state: (vm) => vmBadge(vm).word,
   node: (vm) => vm.node,
   cpus: (vm) => vm.definition?.cpus ?? 0,
   memory: (vm) => vm.definition?.memoryMib ?? 0,
@@ -45,7 +45,7 @@ const KEYS: Record<Column, (vm: VmRow, loads: Loads) => string | number> = {
 };
 
 /** `memory`, or `-memory` for the largest first. Anything else is the order by name. */
-export function readOrder(text: string): { column: Column; down: boolean } {
+export function parseSortOrder(text: string): { column: Column; down: boolean } {
   const down = text.startsWith("-");
   const column = COLUMNS.find((name) => name === text.replace("-", "")) ?? "name";
   return { column, down };
@@ -55,13 +55,13 @@ export function readOrder(text: string): { column: Column; down: boolean } {
  * Those that need someone come first, whatever the order is.
  * @param vms in the order of their names
  */
-export function ordered(vms: readonly VmRow[], { column, down }: { column: Column; down: boolean }, loads: Loads): VmRow[] {
+export function sortVms(vms: readonly VmRow[], { column, down }: { column: Column; down: boolean }, loads: Loads): VmRow[] {
   // Many VMs have the same key, so there is less to sort.
-  const groups = [...Map.groupBy(vms, (vm) => KEYS[column](vm, loads))].sort(([a], [b]) =>
-    typeof a === "number" ? a - Number(b) : inOrder(a, String(b)),
+  const groups = [...Map.groupBy(vms, (vm) => SORT_KEYS[column](vm, loads))].sort(([a], [b]) =>
+    typeof a === "number" ? a - Number(b) : compareNames(a, String(b)),
   );
   const all = groups.flatMap(([, group]) => group);
   if (down) all.reverse();
-  const { first = [], others = [] } = Object.groupBy(all, (vm) => (needsSomeone(vm) ? "first" : "others"));
+  const { first = [], others = [] } = Object.groupBy(all, (vm) => (needsAttention(vm) ? "first" : "others"));
   return first.concat(others);
 }

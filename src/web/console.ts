@@ -6,19 +6,19 @@ import { on } from "node:events";
 import type { IncomingMessage } from "node:http";
 import type { Duplex } from "node:stream";
 import { type WebSocket, WebSocketServer } from "ws";
-import type { Calls } from "../api/server.ts";
-import { describe, isRetryable } from "../base/errors.ts";
+import type { ApiDispatcher } from "../api/server.ts";
+import { describeError, isRetryable } from "../base/errors.ts";
 import type { ConnectVmRequest__Output, ConnectVmResponse } from "../gen/roost/v1/console.ts";
-import { infoOf } from "./exchange.ts";
-import { encodeRequest, typesOf } from "../base/rpc/json.ts";
-import { PREFIX } from "./routes.ts";
+import { toCallInfo } from "./exchange.ts";
+import { encodeRequest, getMethodTypes } from "../base/rpc/json.ts";
+import { API_PREFIX } from "./routes.ts";
 
-export const CONSOLE = `${PREFIX}/console`;
+export const CONSOLE_PATH = `${API_PREFIX}/console`;
 
 const METHOD = "/roost.v1.ConsoleService/ConnectVm";
 /** Codes of the closing message. Later: the same may succeed when it is tried again. */
-const CLOSED = { well: 1000, later: 1013, refused: 4000 } as const;
-const CHECK_EVERY_MS = 1_000;
+const CLOSE_CODE = { well: 1000, later: 1013, refused: 4000 } as const;
+const REAUTH_INTERVAL_MS = 1_000;
 /** RFC 6455, section 5.5. */
 const MAX_REASON_BYTES = 123;
 
@@ -27,7 +27,7 @@ const upgrader = new WebSocketServer(OPTIONS);
 
 /** @param token of the session or user that the browser has shown */
 export function serveConsole(
-  calls: Calls,
+  calls: ApiDispatcher,
   request: IncomingMessage,
   { socket, head, token, ticket }: { socket: Duplex; head: Buffer; token: string | null; ticket: string },
 ): Promise<void> {
@@ -40,7 +40,7 @@ export function serveConsole(
 }
 
 async function relay(
-  calls: Calls,
+  calls: ApiDispatcher,
   browser: WebSocket,
   { token, from, ticket }: { token: string | null; from: string; ticket: string },
 ): Promise<void> {
@@ -49,13 +49,15 @@ async function relay(
   const gone = new AbortController();
   // After an illegal frame, `ws` closes the connection and delivers nothing more.
   browser.on("error", () => gone.abort()).once("close", () => gone.abort());
-  const info = infoOf({ token, from, signal: gone.signal }, METHOD);
+  const info = toCallInfo({ token, from, signal: gone.signal }, METHOD);
   // Pauses the socket while the guest does not take its input.
   const messages = on(browser, "message", { close: ["close"], highWaterMark: 1 }) as AsyncIterableIterator<[Buffer]>;
   // A closed connection is noticed through `gone`, so a failed write needs no handling.
   const send = (message: Uint8Array | string): Promise<unknown> => new Promise((resolve) => browser.send(message, resolve));
   const requests = async function* (): AsyncGenerator<ConnectVmRequest__Output> {
-    yield method.decode(Buffer.from(encodeRequest(typesOf(METHOD).request, { target: { ticket } }, "body"))) as ConnectVmRequest__Output;
+    yield method.decode(
+      Buffer.from(encodeRequest(getMethodTypes(METHOD).request, { target: { ticket } }, "body")),
+    ) as ConnectVmRequest__Output;
     try {
       for await (const [data] of messages) if (data.length > 0) yield { target: null, data };
     } catch (thrown) {
@@ -73,7 +75,7 @@ async function relay(
         refused = thrown;
         gone.abort();
       }
-    }, CHECK_EVERY_MS);
+    }, REAUTH_INTERVAL_MS);
     for await (const { status = "", data } of answers as AsyncIterable<ConnectVmResponse>) {
       if (status !== "" && status !== null) await send(JSON.stringify({ status }));
       if (data !== undefined && data !== null && data.length > 0) await send(data);
@@ -86,9 +88,9 @@ async function relay(
     await messages.return?.();
     browser.resume();
   }
-  if (refused === null) return browser.close(CLOSED.well);
-  const { fault } = calls.faultOf(refused, info);
+  if (refused === null) return browser.close(CLOSE_CODE.well);
+  const { fault } = calls.toCallerError(refused, info);
   const reason = Buffer.alloc(MAX_REASON_BYTES);
   // `write` never splits a character.
-  browser.close(isRetryable(fault) ? CLOSED.later : CLOSED.refused, reason.subarray(0, reason.write(describe(fault))));
+  browser.close(isRetryable(fault) ? CLOSE_CODE.later : CLOSE_CODE.refused, reason.subarray(0, reason.write(describeError(fault))));
 }

@@ -4,19 +4,19 @@
  */
 import { once } from "node:events";
 import type protobuf from "protobufjs";
-import type { Calls } from "../api/server.ts";
+import type { ApiDispatcher } from "../api/server.ts";
 import { invalid } from "../base/errors.ts";
 import type { Event__Output, WatchEventsResponse } from "../gen/roost/v1/cluster.ts";
-import { type Exchange, infoOf } from "./exchange.ts";
+import { type Exchange, toCallInfo } from "./exchange.ts";
 import { toJson } from "../base/rpc/json.ts";
-import { problemOf } from "./problem.ts";
+import { toProblemDetails } from "./problem.ts";
 
 export const EVENTS_PATH = "/roost.v1.ClusterService/WatchEvents";
 
 /** So often a client hears that the node is there, and how old its state is. */
-const ALIVE_EVERY_MS = 2_000;
+const KEEPALIVE_MS = 2_000;
 /** A client that reads nothing for this long is cut off. */
-const READ_LIMIT_MS = 30_000;
+const WRITE_TIMEOUT_MS = 30_000;
 /** After a cut, browsers connect again after this time. */
 const RETRY_MS = 500;
 
@@ -32,12 +32,12 @@ interface Message {
   data: object;
 }
 
-export async function sendEvents(calls: Calls, exchange: Exchange, { path, answers, type }: Stream): Promise<void> {
+export async function sendEvents(calls: ApiDispatcher, exchange: Exchange, { path, answers, type }: Stream): Promise<void> {
   const { response } = exchange;
   const messages =
     path === EVENTS_PATH
-      ? byRevision(answers as AsyncIterable<WatchEventsResponse>, type, resumedFrom(exchange) ?? 0)
-      : each(answers, type);
+      ? toRevisionMessages(answers as AsyncIterable<WatchEventsResponse>, type, resumeRevision(exchange) ?? 0)
+      : toMessages(answers, type);
   // What is refused is refused before anything is sent, with its own status.
   const iterator = messages[Symbol.asyncIterator]();
   let next = await iterator.next();
@@ -45,19 +45,21 @@ export async function sendEvents(calls: Calls, exchange: Exchange, { path, answe
   response.write(`retry: ${RETRY_MS}\n\n`);
   const alive = (): void => {
     const ageMs = calls.ageMs();
-    response.write(textOf({ event: "alive", data: { ageMs: Number.isFinite(ageMs) ? Math.round(ageMs) : -1 } }));
+    response.write(formatSse({ event: "alive", data: { ageMs: Number.isFinite(ageMs) ? Math.round(ageMs) : -1 } }));
   };
   alive();
-  const timer = setInterval(alive, ALIVE_EVERY_MS);
+  const timer = setInterval(alive, KEEPALIVE_MS);
   try {
     for (; next.done !== true; next = await iterator.next()) {
       if (response.destroyed) break;
-      if (!response.write(textOf(next.value)) && !(await drained(exchange))) break;
+      if (!response.write(formatSse(next.value)) && !(await waitForDrain(exchange))) break;
     }
   } catch (thrown) {
-    const error = calls.faultOf(thrown, infoOf(exchange, path));
+    const error = calls.toCallerError(thrown, toCallInfo(exchange, path));
     if (!response.destroyed)
-      response.write(textOf({ event: "problem", data: problemOf(error, calls.userOf(infoOf(exchange, path)) !== null) }));
+      response.write(
+        formatSse({ event: "problem", data: toProblemDetails(error, calls.identifyUser(toCallInfo(exchange, path)) !== null) }),
+      );
   } finally {
     clearInterval(timer);
     await iterator.return?.(undefined);
@@ -65,11 +67,11 @@ export async function sendEvents(calls: Calls, exchange: Exchange, { path, answe
   }
 }
 
-function textOf({ id, event, data }: Message): string {
+function formatSse({ id, event, data }: Message): string {
   return `${event === undefined ? "" : `event: ${event}\n`}${id === undefined ? "" : `id: ${id}\n`}data: ${JSON.stringify(data)}\n\n`;
 }
 
-async function* each(answers: AsyncIterable<unknown>, type: protobuf.Type): AsyncGenerator<Message> {
+async function* toMessages(answers: AsyncIterable<unknown>, type: protobuf.Type): AsyncGenerator<Message> {
   for await (const answer of answers) yield { data: toJson(type, answer as object) };
 }
 
@@ -77,7 +79,11 @@ async function* each(answers: AsyncIterable<unknown>, type: protobuf.Type): Asyn
  * A bookmark follows after the last event of each page, so no revision waits for the next one.
  * @param from the first revision that the client wants. A node that is behind has only older ones, and their ids would lead the client back.
  */
-async function* byRevision(answers: AsyncIterable<WatchEventsResponse>, type: protobuf.Type, from: number): AsyncGenerator<Message> {
+async function* toRevisionMessages(
+  answers: AsyncIterable<WatchEventsResponse>,
+  type: protobuf.Type,
+  from: number,
+): AsyncGenerator<Message> {
   let events: Event__Output[] = [];
   for await (const answer of answers) {
     const { event, bookmark } = toJson(type, answer) as { event: Event__Output | null; bookmark: number };
@@ -94,9 +100,9 @@ async function* byRevision(answers: AsyncIterable<WatchEventsResponse>, type: pr
 }
 
 /** @returns false if the caller is gone or reads nothing */
-async function drained({ response, signal }: Exchange): Promise<boolean> {
+async function waitForDrain({ response, signal }: Exchange): Promise<boolean> {
   try {
-    await once(response, "drain", { signal: AbortSignal.any([signal, AbortSignal.timeout(READ_LIMIT_MS)]) });
+    await once(response, "drain", { signal: AbortSignal.any([signal, AbortSignal.timeout(WRITE_TIMEOUT_MS)]) });
     return true;
   } catch {
     response.destroy();
@@ -108,7 +114,7 @@ async function drained({ response, signal }: Exchange): Promise<boolean> {
  * The revision after the last one that the client has seen. Browsers send the header when they connect again.
  * @returns null if the client has seen nothing
  */
-export function resumedFrom({ request }: Pick<Exchange, "request">): number | null {
+export function resumeRevision({ request }: Pick<Exchange, "request">): number | null {
   const id = request.headers["last-event-id"];
   if (typeof id !== "string" || id === "") return null;
   if (!/^\d{1,15}$/.test(id)) throw invalid("Last-Event-ID", "expected a revision");

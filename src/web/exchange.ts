@@ -1,14 +1,14 @@
 /** One HTTP request with its answer, whether it came by HTTP/1.1 or HTTP/2. */
 import type { IncomingMessage, ServerResponse } from "node:http";
 import { gzip } from "node:zlib";
-import type { Calls } from "../api/server.ts";
+import type { ApiDispatcher } from "../api/server.ts";
 import { invalid, RoostError, unavailable } from "../base/errors.ts";
 import { type CallInfo, MAX_REQUEST_BYTES } from "../base/rpc/grpc-call.ts";
 import type { RequestMemory } from "../base/rpc/request-memory.ts";
 import { UNAUTHENTICATED } from "../base/rpc/connection-limits.ts";
-import { SHARE, type Share, shareUsed } from "../base/rpc/shares.ts";
+import { CALLER_QUOTA, type CallerQuota, quotaExceededError } from "../base/rpc/shares.ts";
 
-const BODY_LIMIT_MS = 30_000;
+const BODY_TIMEOUT_MS = 30_000;
 /** What a client can send before anybody reads it. */
 const SMALL_BYTES = 64 * 1024;
 
@@ -27,7 +27,7 @@ export interface Exchange {
   /** For large requests. */
   memory: RequestMemory;
   /** For large answers, until they are read. */
-  share: Share;
+  share: CallerQuota;
 }
 
 /**
@@ -38,18 +38,18 @@ export async function readBody(exchange: Exchange): Promise<Buffer> {
   const { request, isKnown } = exchange;
   const most = isKnown ? MAX_REQUEST_BYTES : UNAUTHENTICATED.requestBytes;
   const said = Number(request.headers["content-length"] ?? most);
-  if (said > most) throw tooLarge(most);
-  if (said > SMALL_BYTES) await memoryFor(exchange, said);
+  if (said > most) throw tooLargeError(most);
+  if (said > SMALL_BYTES) await reserveMemory(exchange, said);
   const late = setTimeout(
-    () => request.destroy(new RoostError({ kind: "timeout", what: "the request", afterMs: BODY_LIMIT_MS })),
-    BODY_LIMIT_MS,
+    () => request.destroy(new RoostError({ kind: "timeout", what: "the request", afterMs: BODY_TIMEOUT_MS })),
+    BODY_TIMEOUT_MS,
   );
   const parts: Buffer[] = [];
   let bytes = 0;
   try {
     for await (const part of request as AsyncIterable<Buffer>) {
       bytes += part.length;
-      if (bytes > most) throw tooLarge(most);
+      if (bytes > most) throw tooLargeError(most);
       parts.push(part);
     }
   } finally {
@@ -62,10 +62,10 @@ export async function readBody(exchange: Exchange): Promise<Buffer> {
  * Reads a body of any length, in pieces of about this size. The sender waits while a piece is used. One who sends nothing for a while is cut off.
  * @throws RoostError `exhausted` if he sends too many bodies, `unavailable` if this one breaks off
  */
-export async function* readPieces(exchange: Exchange, pieceBytes: number): AsyncGenerator<Buffer> {
+export async function* readChunks(exchange: Exchange, pieceBytes: number): AsyncGenerator<Buffer> {
   const { request } = exchange;
-  await memoryFor(exchange, 2 * pieceBytes);
-  const late = setTimeout(() => request.destroy(), BODY_LIMIT_MS);
+  await reserveMemory(exchange, 2 * pieceBytes);
+  const late = setTimeout(() => request.destroy(), BODY_TIMEOUT_MS);
   const parts: Buffer[] = [];
   let bytes = 0;
   try {
@@ -87,23 +87,23 @@ export async function* readPieces(exchange: Exchange, pieceBytes: number): Async
   if (bytes > 0) yield Buffer.concat(parts);
 }
 
-function tooLarge(most: number): RoostError {
+function tooLargeError(most: number): RoostError {
   return invalid("", `the body is larger than ${most} bytes`);
 }
 
 /** Resolves when there is room. It is free again when the answer has ended. */
-async function memoryFor({ response, token, from, memory, signal }: Exchange, bytes: number): Promise<void> {
+async function reserveMemory({ response, token, from, memory, signal }: Exchange, bytes: number): Promise<void> {
   // Its answer has ended already, so nothing would free the room.
   if (signal.aborted) throw unavailable("the request broke off");
   await new Promise<void>((read, refuse) => {
     const request = { caller: token ?? from, bytes, aheadBytes: SMALL_BYTES, read };
-    if (memory.take(request)) response.once("close", () => memory.free(request));
+    if (memory.acquire(request)) response.once("close", () => memory.release(request));
     else refuse(new RoostError({ kind: "exhausted", reason: "too many large requests are under way" }, "send fewer at the same time"));
   });
 }
 
 /** From this size on, an answer is compressed. */
-const COMPRESSED_BYTES = 4_096;
+const MIN_COMPRESS_BYTES = 4_096;
 
 /** Does nothing if an answer has begun. Throws `exhausted` if the caller has too much unread already. */
 export function sendJson(
@@ -118,26 +118,27 @@ export function sendJson(
     response.end(body);
   };
   const body = Buffer.from(JSON.stringify(value));
-  if (body.length > SHARE.call && signal?.aborted === false && share?.hold(response, body.length) === false) throw shareUsed();
-  if (body.length < COMPRESSED_BYTES || !/\bgzip\b/.test(String(request.headers["accept-encoding"]))) return send(body);
+  if (body.length > CALLER_QUOTA.call && signal?.aborted === false && share?.hold(response, body.length) === false)
+    throw quotaExceededError();
+  if (body.length < MIN_COMPRESS_BYTES || !/\bgzip\b/.test(String(request.headers["accept-encoding"]))) return send(body);
   // In another thread. The first level saves nearly as much as the others, in a third of the time.
   gzip(body, { level: 1 }, (error, zipped) => (error === null ? send(zipped, { "content-encoding": "gzip" }) : send(body)));
 }
 
 /** The same for the functions that answer gRPC. */
-export function infoOf({ token, from, signal }: Pick<Exchange, "token" | "from" | "signal">, path: string): CallInfo {
+export function toCallInfo({ token, from, signal }: Pick<Exchange, "token" | "from" | "signal">, path: string): CallInfo {
   return { path, certificate: null, token, from, deadlineMs: Infinity, signal };
 }
 
 /** Calls a method of the API with the rights of whoever sent the request. */
-export async function callMethod<T>(calls: Calls, exchange: Exchange, path: string, request: object): Promise<T> {
+export async function callMethod<T>(calls: ApiDispatcher, exchange: Exchange, path: string, request: object): Promise<T> {
   const method = calls.methods.get(path);
-  const info = infoOf(exchange, path);
+  const info = toCallInfo(exchange, path);
   if (method?.kind !== "unary") throw new Error(`${path} is no method with one answer`);
   try {
     // An empty message has the defaults of all fields.
     return (await method.call({ ...(method.decode(Buffer.alloc(0)) as object), ...request }, info)) as T;
   } catch (thrown) {
-    throw calls.faultOf(thrown, info);
+    throw calls.toCallerError(thrown, info);
   }
 }

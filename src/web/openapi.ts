@@ -5,10 +5,10 @@ import { isRequiredField, parseAllowedValues } from "../base/rpc/field-rules.ts"
 import { VERSION } from "../base/version.ts";
 import { comments } from "../gen/comments.ts";
 import { EVENTS_PATH } from "./events.ts";
-import { isFile, RAW } from "./file.ts";
-import { FIELDS, shortNames, typesOf } from "../base/rpc/json.ts";
-import { hasBody, PREFIX, type Route, ROUTES } from "./routes.ts";
-import { TUS_BYTES, TUS_VERSION } from "./tus.ts";
+import { isFileStream, OCTET_STREAM } from "./file.ts";
+import { FIELDS_PARAM, shortNames, getMethodTypes } from "../base/rpc/json.ts";
+import { hasBody, API_PREFIX, type Route, ROUTES } from "./routes.ts";
+import { TUS_CONTENT_TYPE, TUS_VERSION } from "./tus.ts";
 
 type Schema = Record<string, unknown>;
 
@@ -18,7 +18,7 @@ type Schemas = Map<string, Schema | null>;
 /** A response has every field, while a request may omit most. So a message has two schemas: `Disk` in responses, `DiskInput` in requests. */
 type Direction = "request" | "response";
 
-export function openApi(): object {
+export function buildOpenApi(): object {
   const schemas: Schemas = new Map();
   const paths: Record<string, Record<string, object>> = {};
   for (const route of ROUTES) {
@@ -32,7 +32,7 @@ export function openApi(): object {
       version: VERSION,
       description: "The API of a roost cluster. Each method is also a call of gRPC, by the name of its operationId.",
     },
-    servers: [{ url: PREFIX }],
+    servers: [{ url: API_PREFIX }],
     security: [{ token: [] }, { session: [] }],
     paths: { ...paths, "/session": SESSION_PATH, ...UPLOAD_PATHS },
     components: {
@@ -93,7 +93,7 @@ function tusOperation(operationId: string, description: string, status: number, 
   return {
     operationId,
     tags: ["Image"],
-    description: `${description}\n\nThe protocol is tus ${TUS_VERSION}. ${rightText(METHODS.ImageService.UploadImage)}`,
+    description: `${description}\n\nThe protocol is tus ${TUS_VERSION}. ${describePermission(METHODS.ImageService.UploadImage)}`,
     parameters: ["Tus-Resumable", ...headers].map((name) => ({ name, in: "header", required: true, schema: { type: "string" } })),
     responses: { [status]: { description: "Done." }, default: { $ref: "#/components/responses/Problem" } },
   };
@@ -111,7 +111,7 @@ const UPLOAD_PATHS = {
     head: tusOperation("GetUpload", "Upload-Offset says how many bytes have arrived.", 200, []),
     patch: {
       ...tusOperation("ContinueUpload", "After the last byte Roost-Task names the task that makes the image.", 204, ["Upload-Offset"]),
-      requestBody: { content: { [TUS_BYTES]: {} } },
+      requestBody: { content: { [TUS_CONTENT_TYPE]: {} } },
     },
   },
 };
@@ -136,7 +136,7 @@ const PROBLEM: Schema = {
 };
 
 const FIELDS_PARAMETER = {
-  name: FIELDS,
+  name: FIELDS_PARAM,
   in: "query",
   schema: { type: "string" },
   description: "Limits the response to these fields, omitting even required ones: `vms.name,vms.definition.cpus,nextPageToken`.",
@@ -144,7 +144,7 @@ const FIELDS_PARAMETER = {
 
 function operation({ name: operationId, verb, segments, path }: Route, schemas: Schemas): object {
   const [, service = "", name = ""] = /^\/roost\.v1\.(\w+)\/(\w+)$/.exec(path) ?? [];
-  const { request, response } = typesOf(path);
+  const { request, response } = getMethodTypes(path);
   const inPath = segments.flatMap((segment) => /^\{(\w+)\}$/.exec(segment)?.[1] ?? []);
   const others = request.fieldsArray.filter(({ name }) => !inPath.includes(name));
   const isChange = request.fields["requestId"] !== undefined;
@@ -156,7 +156,7 @@ function operation({ name: operationId, verb, segments, path }: Route, schemas: 
       schema: fieldSchema(request.fields[field]!, "request", schemas),
     })),
     ...(hasBody(verb) ? [] : others.map((field) => queryParameter(field, schemas))),
-    ...(verb === "GET" && !isFile(response) && !path.includes("/Watch") ? [FIELDS_PARAMETER] : []),
+    ...(verb === "GET" && !isFileStream(response) && !path.includes("/Watch") ? [FIELDS_PARAMETER] : []),
     ...(isChange ? [{ name: "Idempotency-Key", in: "header", schema: { type: "string" }, description: "The same as requestId." }] : []),
   ];
   const body = objectSchema(hasBody(verb) ? others : [], "request", schemas);
@@ -167,7 +167,7 @@ function operation({ name: operationId, verb, segments, path }: Route, schemas: 
     tags: [service.replace(/Service$/, "")],
     description: [
       comment,
-      rightText(rule),
+      describePermission(rule),
       supportsDryRun(`/roost.v1.${service}/${name}`) && "Put /dry-run before the path to see what would change.",
     ]
       .filter(Boolean)
@@ -175,25 +175,28 @@ function operation({ name: operationId, verb, segments, path }: Route, schemas: 
     ...(parameters.length === 0 ? {} : { parameters }),
     ...(hasBody(verb) ? { requestBody: { required: "required" in body, content: { "application/json": { schema: body } } } } : {}),
     responses: {
-      "200": done(path, response, schemas),
+      "200": successResponse(path, response, schemas),
       default: { $ref: "#/components/responses/Problem" },
     },
   };
 }
 
-function done(path: string, response: protobuf.Type, schemas: Schemas): object {
-  if (isFile(response)) return { description: "A file.", content: { [RAW]: {} } };
+function successResponse(path: string, response: protobuf.Type, schemas: Schemas): object {
+  if (isFileStream(response)) return { description: "A file.", content: { [OCTET_STREAM]: {} } };
   if (!path.includes("/Watch"))
-    return { description: "Done.", content: { "application/json": { schema: reference(response, "response", schemas) } } };
-  const events = { type: "array", items: reference(typesOf(EVENTS_PATH).response.fields["event"]!.resolvedType!, "response", schemas) };
+    return { description: "Done.", content: { "application/json": { schema: schemaRef(response, "response", schemas) } } };
+  const events = {
+    type: "array",
+    items: schemaRef(getMethodTypes(EVENTS_PATH).response.fields["event"]!.resolvedType!, "response", schemas),
+  };
   const schema =
     path === EVENTS_PATH
       ? { type: "object", required: ["revision", "events"], properties: { revision: { type: "integer" }, events } }
-      : reference(response, "response", schemas);
+      : schemaRef(response, "response", schemas);
   return { description: "Server-sent events with such data.", content: { "text/event-stream": { schema } } };
 }
 
-function rightText({ right, inVdc, open }: MethodRule): string {
+function describePermission({ right, inVdc, open }: MethodRule): string {
   if (open === true) return "Needs no login.";
   if (right === "user") return "For every user.";
   if (right === "self") return "For every user, but not with an API token.";
@@ -204,14 +207,14 @@ function queryParameter(field: protobuf.Field, schemas: Schemas): object {
   return { name: field.name, in: "query", required: isRequiredField(fieldComment(field)), schema: fieldSchema(field, "request", schemas) };
 }
 
-function reference(type: protobuf.Type | protobuf.Enum, direction: Direction, schemas: Schemas): Schema {
+function schemaRef(type: protobuf.Type | protobuf.Enum, direction: Direction, schemas: Schemas): Schema {
   const isEnum = type instanceof protobuf.Enum;
   const name = direction === "request" && !isEnum ? `${type.name}Input` : type.name;
   if (!schemas.has(name)) {
     // A message may contain itself.
     schemas.set(name, null);
     const schema = isEnum ? { type: "string", enum: shortNames(type) } : objectSchema(type.fieldsArray, direction, schemas);
-    schemas.set(name, { ...schema, ...described(comments[type.name]) });
+    schemas.set(name, { ...schema, ...withDescription(comments[type.name]) });
   }
   return { $ref: `#/components/schemas/${name}` };
 }
@@ -227,8 +230,8 @@ function objectSchema(fields: readonly protobuf.Field[], direction: Direction, s
 }
 
 function fieldSchema(field: protobuf.Field, direction: Direction, schemas: Schemas): Schema {
-  const about = described(fieldComment(field));
-  const one = field.resolvedType === null ? scalarSchema(field) : reference(field.resolvedType, direction, schemas);
+  const about = withDescription(fieldComment(field));
+  const one = field.resolvedType === null ? scalarSchema(field) : schemaRef(field.resolvedType, direction, schemas);
   if (field.map) return { type: "object", additionalProperties: one, ...about };
   if (field.repeated) return { type: "array", items: one, ...about };
   const mayBeNull = field.resolvedType instanceof protobuf.Type || field.partOf !== null;
@@ -248,6 +251,6 @@ function fieldComment({ parent, name }: protobuf.Field): string | undefined {
   return comments[`${parent?.name ?? ""}.${name}`];
 }
 
-function described(description: string | undefined): { description?: string } {
+function withDescription(description: string | undefined): { description?: string } {
   return description === undefined ? {} : { description };
 }

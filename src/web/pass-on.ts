@@ -5,19 +5,19 @@
 import { connect, type Socket } from "node:net";
 import { parseAddress } from "../base/host-port.ts";
 
-const CONNECT_MS = 2_000;
+const CONNECT_TIMEOUT_MS = 2_000;
 
 /**
  * @param addresses `host:port` each, tried in this order
  * @param answered called when a node has sent its first bytes
  */
-export function passOn(socket: Socket, [address, ...others]: readonly string[], answered: () => void): void {
+export function proxyToVoter(socket: Socket, [address, ...others]: readonly string[], answered: () => void): void {
   if (address === undefined) return void socket.destroy();
   const target = parseAddress(address);
-  if (target === null) return passOn(socket, others, answered);
+  if (target === null) return proxyToVoter(socket, others, answered);
   const voter = connect({ ...target, noDelay: true });
-  voter.setTimeout(CONNECT_MS, () => voter.destroy(new Error("no answer")));
-  const next = (): void => passOn(socket, others, answered);
+  voter.setTimeout(CONNECT_TIMEOUT_MS, () => voter.destroy(new Error("no answer")));
+  const next = (): void => proxyToVoter(socket, others, answered);
   voter.once("error", next);
   socket.once("close", () => voter.destroy());
   voter.once("connect", () => {

@@ -1,8 +1,8 @@
 /** Errors as problem documents (RFC 9457). The members after `detail` are the same as in gRPC's ErrorDetail. */
-import { describe, type Fault, RoostError } from "../base/errors.ts";
+import { describeError, type ErrorInfo, RoostError } from "../base/errors.ts";
 import { toDetail } from "../base/rpc/fault-detail.ts";
 
-const STATUS: Record<Fault["kind"], number> = {
+const HTTP_STATUS: Record<ErrorInfo["kind"], number> = {
   invalid: 400,
   "not-found": 404,
   exists: 409,
@@ -18,7 +18,7 @@ const STATUS: Record<Fault["kind"], number> = {
   internal: 500,
 };
 
-const TITLES: Record<Fault["kind"], string> = {
+const TITLES: Record<ErrorInfo["kind"], string> = {
   invalid: "The request is wrong",
   "not-found": "There is no such thing",
   exists: "The name is taken",
@@ -35,7 +35,7 @@ const TITLES: Record<Fault["kind"], string> = {
 };
 
 /** An error for which a protocol demands another HTTP status than that of its kind. */
-export class WithStatus extends RoostError {
+export class HttpError extends RoostError {
   readonly status: number;
 
   constructor(status: number, { fault, hint }: RoostError) {
@@ -45,7 +45,7 @@ export class WithStatus extends RoostError {
 }
 
 /** The address exists, but not for this HTTP method. */
-export class WrongVerb extends WithStatus {
+export class MethodNotAllowedError extends HttpError {
   /** `GET, POST`: for the header that says so. */
   readonly allow: string;
 
@@ -55,7 +55,7 @@ export class WrongVerb extends WithStatus {
   }
 }
 
-export interface Problem {
+export interface ProblemDetails {
   title: string;
   status: number;
   detail: string;
@@ -63,10 +63,10 @@ export interface Problem {
 }
 
 /** @param isKnown false: nobody knows who the caller is, so that logging in may help */
-export function problemOf(error: RoostError, isKnown: boolean): Problem {
+export function toProblemDetails(error: RoostError, isKnown: boolean): ProblemDetails {
   const { fault, hint } = error;
   const { message: _message, ...all } = toDetail(fault, hint);
   const members = Object.fromEntries(Object.entries(all).filter(([, value]) => value !== "" && value !== 0));
-  const status = error instanceof WithStatus ? error.status : fault.kind === "denied" && !isKnown ? 401 : STATUS[fault.kind];
-  return { title: TITLES[fault.kind], status, detail: describe(fault), ...members };
+  const status = error instanceof HttpError ? error.status : fault.kind === "denied" && !isKnown ? 401 : HTTP_STATUS[fault.kind];
+  return { title: TITLES[fault.kind], status, detail: describeError(fault), ...members };
 }

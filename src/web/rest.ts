@@ -2,22 +2,31 @@
  * The REST API (API-1). Each method of src/api/methods.ts that has an address there can be called at it, with JSON in place of protocol buffers. Rights,
  * checks and answers are those of gRPC, because the same functions answer.
  */
-import type { Calls } from "../api/server.ts";
+import type { ApiDispatcher } from "../api/server.ts";
 import { denied, invalid } from "../base/errors.ts";
 import type { Method } from "../base/rpc/grpc-server.ts";
 import type { DryRunRequest__Output, DryRunResponse__Output } from "../gen/roost/v1/dry_run.ts";
 import type { DryRunResult } from "../base/dry-run-result.ts";
-import { EVENTS_PATH, resumedFrom, sendEvents } from "./events.ts";
-import { type Exchange, infoOf, readBody, sendJson } from "./exchange.ts";
-import { encodeRequest, FIELDS, type Mask, maskOf, type MethodTypes, parseBody, toJson, typesOf } from "../base/rpc/json.ts";
-import { isFile, sendFile } from "./file.ts";
-import { findRoute, type FoundRoute, hasBody, PREFIX } from "./routes.ts";
+import { EVENTS_PATH, resumeRevision, sendEvents } from "./events.ts";
+import { type Exchange, toCallInfo, readBody, sendJson } from "./exchange.ts";
+import {
+  encodeRequest,
+  FIELDS_PARAM,
+  type FieldMask,
+  parseFieldMask,
+  type MethodTypes,
+  parseBody,
+  toJson,
+  getMethodTypes,
+} from "../base/rpc/json.ts";
+import { isFileStream, sendFile } from "./file.ts";
+import { findRoute, type RouteMatch, hasBody, API_PREFIX } from "./routes.ts";
 
 const CALL_OPTIONS = /^(?:name|request_?id|dry_?run|if_?revision|update_?mask)$/i;
 
-async function requestOf(exchange: Exchange, { route, fields }: FoundRoute, { request: type }: MethodTypes): Promise<Uint8Array> {
+async function buildRequest(exchange: Exchange, { route, fields }: RouteMatch, { request: type }: MethodTypes): Promise<Uint8Array> {
   const { request, url } = exchange;
-  const query = Object.fromEntries([...new Set(url.searchParams.keys())].map((key) => [key, valuesIn(url.searchParams, key)]));
+  const query = Object.fromEntries([...new Set(url.searchParams.keys())].map((key) => [key, queryValues(url.searchParams, key)]));
   const isInBody = hasBody(route.verb);
   if (isInBody && Object.keys(query).length > 0)
     throw invalid(Object.keys(query)[0] ?? "", `${route.verb} takes this field in its body, not in the address`);
@@ -26,7 +35,7 @@ async function requestOf(exchange: Exchange, { route, fields }: FoundRoute, { re
     if (given[name] !== undefined && given[name] !== value) throw invalid(name, `the address says ${JSON.stringify(value)}`);
   const id = request.headers["idempotency-key"];
   const once = typeof id === "string" && type.fields["requestId"] !== undefined ? { requestId: id } : {};
-  const from = route.path === EVENTS_PATH ? resumedFrom(exchange) : null;
+  const from = route.path === EVENTS_PATH ? resumeRevision(exchange) : null;
   const resumed = from === null ? {} : { fromRevision: from };
   // JSON can tell an empty field from a missing one, so the body itself says which fields an update sets.
   const updateMask = Object.keys(given).filter((key) => !CALL_OPTIONS.test(key));
@@ -34,63 +43,63 @@ async function requestOf(exchange: Exchange, { route, fields }: FoundRoute, { re
   return encodeRequest(type, { ...once, ...mask, ...given, ...fields, ...resumed }, isInBody ? "body" : "query");
 }
 
-function valuesIn(query: URLSearchParams, key: string): string | string[] {
+function queryValues(query: URLSearchParams, key: string): string | string[] {
   const all = query.getAll(key);
   return all.length === 1 ? (all[0] ?? "") : all;
 }
 
 /** Takes the mask out of the query, because it is no field of the request. */
-function takeMask(query: URLSearchParams, { response }: MethodTypes): Mask | null {
-  const paths = query.getAll(FIELDS);
-  query.delete(FIELDS);
-  return paths.length === 0 ? null : maskOf(response, paths.join(","));
+function takeMask(query: URLSearchParams, { response }: MethodTypes): FieldMask | null {
+  const paths = query.getAll(FIELDS_PARAM);
+  query.delete(FIELDS_PARAM);
+  return paths.length === 0 ? null : parseFieldMask(response, paths.join(","));
 }
 
 /** It is in the address and not in a header, because a node that does not know it must refuse the call, and not carry it out. */
-const DRY_RUN = `${PREFIX}/dry-run`;
+const DRY_RUN = `${API_PREFIX}/dry-run`;
 const DRY_RUN_METHOD = "/roost.v1.DryRunService/DryRun";
-const OPENAPI = `${PREFIX}/openapi.json`;
+const OPENAPI_PATH = `${API_PREFIX}/openapi.json`;
 
 /** Answers a request under `PREFIX`. Throws what the caller has to be told, as long as nothing was sent. */
-export async function answerRest(calls: Calls, exchange: Exchange): Promise<void> {
-  if (exchange.url.pathname === OPENAPI) {
+export async function handleRest(calls: ApiDispatcher, exchange: Exchange): Promise<void> {
+  if (exchange.url.pathname === OPENAPI_PATH) {
     // Strangers could keep this process busy with it.
     if (!exchange.isKnown) throw denied("the description of the API is for users", "send a token");
-    return sendJson(exchange, 200, (await import("./openapi.ts")).openApi());
+    return sendJson(exchange, 200, (await import("./openapi.ts")).buildOpenApi());
   }
   const { pathname } = exchange.url;
   const isDryRun = pathname.startsWith(`${DRY_RUN}/`);
-  const found = findRoute(exchange.request.method ?? "", isDryRun ? PREFIX + pathname.slice(DRY_RUN.length) : pathname);
+  const found = findRoute(exchange.request.method ?? "", isDryRun ? API_PREFIX + pathname.slice(DRY_RUN.length) : pathname);
   const { path } = found.route;
-  const types = typesOf(path);
+  const types = getMethodTypes(path);
   const method = calls.methods.get(path);
-  const info = infoOf(exchange, path);
+  const info = toCallInfo(exchange, path);
   try {
     const mask = method?.kind === "unary" && found.route.verb === "GET" ? takeMask(exchange.url.searchParams, types) : null;
-    const bytes = await requestOf(exchange, found, types);
+    const bytes = await buildRequest(exchange, found, types);
     if (isDryRun) return sendJson(exchange, 200, await callDryRun(calls, exchange, { method: path, request: Buffer.from(bytes) }));
-    const request = decodedBy(method, bytes);
+    const request = decodeRequest(method, bytes);
     if (method?.kind === "stream") {
       const answers = method.call(request, info);
-      return isFile(types.response)
+      return isFileStream(types.response)
         ? await sendFile(exchange, answers)
         : await sendEvents(calls, exchange, { path, answers, type: types.response });
     }
     if (method?.kind !== "unary") throw new Error(`${path} cannot be called over REST`);
     sendJson(exchange, 200, toJson(types.response, (await method.call(request, info)) as object, mask));
   } catch (thrown) {
-    throw calls.faultOf(thrown, info);
+    throw calls.toCallerError(thrown, info);
   }
 }
 
-async function callDryRun(calls: Calls, exchange: Exchange, request: DryRunRequest__Output): Promise<DryRunResult> {
+async function callDryRun(calls: ApiDispatcher, exchange: Exchange, request: DryRunRequest__Output): Promise<DryRunResult> {
   const method = calls.methods.get(DRY_RUN_METHOD);
   if (method?.kind !== "unary") throw new Error(`${DRY_RUN_METHOD} is not served`);
-  const { response, ...result } = (await method.call(request, infoOf(exchange, DRY_RUN_METHOD))) as DryRunResponse__Output;
-  const type = typesOf(request.method).response;
+  const { response, ...result } = (await method.call(request, toCallInfo(exchange, DRY_RUN_METHOD))) as DryRunResponse__Output;
+  const type = getMethodTypes(request.method).response;
   return { response: response === undefined ? null : toJson(type, type.toObject(type.decode(response), { longs: Number })), ...result };
 }
 
-function decodedBy(method: Method | undefined, bytes: Uint8Array): unknown {
+function decodeRequest(method: Method | undefined, bytes: Uint8Array): unknown {
   return method?.decode(Buffer.from(bytes)) ?? null;
 }

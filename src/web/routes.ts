@@ -1,9 +1,9 @@
 /** The addresses of the REST API, from the table of methods. */
 import { type MethodRule, METHODS } from "../api/methods.ts";
 import { invalid, notFound } from "../base/errors.ts";
-import { WrongVerb } from "./problem.ts";
+import { MethodNotAllowedError } from "./problem.ts";
 
-export const PREFIX = "/v1";
+export const API_PREFIX = "/v1";
 
 export interface Route {
   /** No other route has it. It is the name of the method, unless this is a second address. */
@@ -24,40 +24,40 @@ export const ROUTES: readonly Route[] = Object.entries(METHODS).flatMap(([servic
   ),
 );
 
-export interface FoundRoute {
+export interface RouteMatch {
   route: Route;
   /** Fields of the request that are in the address. */
   fields: Record<string, string>;
 }
 
-/** @throws RoostError `not-found`, or `WrongVerb` */
-export function findRoute(verb: string, pathname: string): FoundRoute {
-  const given = pathname.slice(PREFIX.length + 1).split("/");
+/** @throws RoostError `not-found`, or `MethodNotAllowedError` */
+export function findRoute(verb: string, pathname: string): RouteMatch {
+  const given = pathname.slice(API_PREFIX.length + 1).split("/");
   const here = ROUTES.flatMap((route) => {
-    const fields = fieldsIn(route, given);
+    const fields = matchSegments(route, given);
     return fields === null ? [] : [{ route, fields }];
   });
   // `/policies/lint` is also an address of a policy named lint, but only for other verbs.
   const found = here.find(({ route }) => route.verb === verb);
   if (found !== undefined) return found;
   const others = here.map(({ route }) => route.verb).join(", ");
-  if (others !== "") throw new WrongVerb(verb, pathname, others);
-  throw notFound("address", pathname, `${PREFIX}/openapi.json lists all`);
+  if (others !== "") throw new MethodNotAllowedError(verb, pathname, others);
+  throw notFound("address", pathname, `${API_PREFIX}/openapi.json lists all`);
 }
 
-function fieldsIn({ segments }: Route, given: readonly string[]): Record<string, string> | null {
+function matchSegments({ segments }: Route, given: readonly string[]): Record<string, string> | null {
   if (segments.length !== given.length) return null;
   const fields: Record<string, string> = {};
   for (const [i, segment] of segments.entries()) {
     const text = given[i] ?? "";
     const [, field] = /^\{(\w+)\}$/.exec(segment) ?? [];
     if (field === undefined ? segment !== text : text === "") return null;
-    if (field !== undefined) fields[field] = decoded(text);
+    if (field !== undefined) fields[field] = decodeSegment(text);
   }
   return fields;
 }
 
-function decoded(text: string): string {
+function decodeSegment(text: string): string {
   try {
     return decodeURIComponent(text);
   } catch {

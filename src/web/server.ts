@@ -5,37 +5,37 @@
 import http2, { type ServerHttp2Session, type ServerHttp2Stream } from "node:http2";
 import type { IncomingMessage, ServerResponse } from "node:http";
 import type { Socket } from "node:net";
-import type { Calls } from "../api/server.ts";
+import type { ApiDispatcher } from "../api/server.ts";
 import { systemClock } from "../base/clock.ts";
 import { asRoostError, denied, notFound, RoostError } from "../base/errors.ts";
 import { RequestMemory } from "../base/rpc/request-memory.ts";
 import { TcpListeners } from "../base/rpc/rpc-listen.ts";
 import type { TlsIdentity } from "../base/rpc/rpc.ts";
-import { SHARE, type Share, Shares, shareUsed } from "../base/rpc/shares.ts";
-import { networkOf, UNAUTHENTICATED, ConnectionLimits } from "../base/rpc/connection-limits.ts";
-import { CONSOLE, serveConsole } from "./console.ts";
-import { type Exchange, infoOf, sendJson } from "./exchange.ts";
-import { answerMetrics, METRICS } from "./metrics.ts";
-import { sendPage } from "./page-files.ts";
-import { passOn } from "./pass-on.ts";
-import { type Problem, problemOf, WrongVerb } from "./problem.ts";
-import { answerRest } from "./rest.ts";
-import { PREFIX } from "./routes.ts";
-import { answerLogin, answerSession, LOGIN_PREFIX, PROVIDER, SESSION, tokenIn } from "./session.ts";
-import { answerUpload, UPLOADS } from "./tus.ts";
+import { CALLER_QUOTA, type CallerQuota, CallerQuotas, quotaExceededError } from "../base/rpc/shares.ts";
+import { addressNetwork, UNAUTHENTICATED, ConnectionLimits } from "../base/rpc/connection-limits.ts";
+import { CONSOLE_PATH, serveConsole } from "./console.ts";
+import { type Exchange, toCallInfo, sendJson } from "./exchange.ts";
+import { handleMetrics, METRICS_PATH } from "./metrics.ts";
+import { sendUiAsset } from "./page-files.ts";
+import { proxyToVoter } from "./pass-on.ts";
+import { type ProblemDetails, toProblemDetails, MethodNotAllowedError } from "./problem.ts";
+import { handleRest } from "./rest.ts";
+import { API_PREFIX } from "./routes.ts";
+import { handleLogin, handleSession, LOGIN_PREFIX, PROVIDER_PATH, SESSION_PATH, extractToken } from "./session.ts";
+import { handleUpload, UPLOADS_PATH } from "./tus.ts";
 
 /** Streams at the same time on one connection. */
 const MAX_STREAMS = 128;
 const MAX_SESSION_MIB = 64;
 /** A connection on which nothing happens for this long is closed. */
-const IDLE_MS = 5 * 60_000;
+const IDLE_TIMEOUT_MS = 5 * 60_000;
 
-const contentPolicy = (styles: string): string =>
+const contentSecurityPolicy = (styles: string): string =>
   `default-src 'none'; script-src 'self'; style-src ${styles}; img-src 'self' data:; connect-src 'self'; font-src 'self'; ` +
   "base-uri 'none'; form-action 'self'; frame-ancestors 'none'";
 
 const HEADERS = {
-  "content-security-policy": contentPolicy("'self'"),
+  "content-security-policy": contentSecurityPolicy("'self'"),
   "x-content-type-options": "nosniff",
   "referrer-policy": "no-referrer",
   "cross-origin-opener-policy": "same-origin",
@@ -56,10 +56,10 @@ export interface WebServer {
 export interface WebOptions {
   identity: TlsIdentity;
   /** Asked for each connection. If this node does not vote: the same port of nodes that do, `host:port` each. Otherwise null. */
-  elsewhere: () => readonly string[] | null;
+  proxyTargets: () => readonly string[] | null;
 }
 
-export function makeWeb(calls: Calls, { identity, elsewhere }: WebOptions): WebServer {
+export function createWebServer(calls: ApiDispatcher, { identity, proxyTargets }: WebOptions): WebServer {
   const limits = new ConnectionLimits(systemClock);
   const sockets = new Set<Socket>();
   const server = http2.createSecureServer({
@@ -71,12 +71,12 @@ export function makeWeb(calls: Calls, { identity, elsewhere }: WebOptions): WebS
     maxSessionMemory: MAX_SESSION_MIB,
     handshakeTimeout: UNAUTHENTICATED.handshakeMs,
   });
-  const shared: Shared = {
+  const shared: ServerState = {
     limits,
     asked: new WeakMap(),
     running: new Map(),
     memory: new RequestMemory(),
-    shares: new Shares(),
+    shares: new CallerQuotas(),
     admitted: new WeakSet(),
     ca: identity.ca,
   };
@@ -88,27 +88,27 @@ export function makeWeb(calls: Calls, { identity, elsewhere }: WebOptions): WebS
   server.on("upgrade", (request: unknown, socket: Socket, head: Buffer) => {
     socket.on("error", () => {});
     upgrade(calls, request as IncomingMessage, { socket, head }, shared).catch((thrown: unknown) => {
-      const { status, detail } = problemOf(asRoostError(thrown), false);
+      const { status, detail } = toProblemDetails(asRoostError(thrown), false);
       socket.end(`HTTP/1.1 ${status} Refused\r\ncontent-type: text/plain\r\nconnection: close\r\n\r\n${detail}\n`);
       // Nothing reads this socket any more, so it would never see the client close its side.
       socket.destroySoon();
     });
   });
-  server.on("session", (session: ServerHttp2Session) => session.setTimeout(IDLE_MS, () => session.close()));
+  server.on("session", (session: ServerHttp2Session) => session.setTimeout(IDLE_TIMEOUT_MS, () => session.close()));
   // A broken connection tells its requests itself.
   server.on("sessionError", () => {});
   const listeners = new TcpListeners((socket) => {
     sockets.add(socket);
     socket.once("close", () => sockets.delete(socket));
-    limits.take(socket, () => {
-      const voters = elsewhere();
+    limits.accept(socket, () => {
+      const voters = proxyTargets();
       if (voters === null) {
         server.emit("connection", socket);
         socket.resume();
       } else {
         // The node that votes has the same limits. Until it answers, this may be a circle: after a change of the voters, two nodes can each believe that
         // the other one votes. Then the connections of the circle fill the limits of strangers here, and end with them.
-        passOn(socket, voters, () => limits.release(socket));
+        proxyToVoter(socket, voters, () => limits.release(socket));
       }
     });
   });
@@ -127,7 +127,7 @@ export function makeWeb(calls: Calls, { identity, elsewhere }: WebOptions): WebS
 }
 
 /** What all requests share. */
-interface Shared {
+interface ServerState {
   /** PEM, for clients that are to trust this port. */
   ca: string;
   limits: ConnectionLimits;
@@ -136,65 +136,65 @@ interface Shared {
   /** Calls of strangers that are under way, by network. */
   running: Map<string, number>;
   memory: RequestMemory;
-  shares: Shares;
+  shares: CallerQuotas;
   /** Connections that count for a user's share. */
   admitted: WeakSet<object>;
 }
 
-async function serve(calls: Calls, request: IncomingMessage, response: ServerResponse, shared: Shared): Promise<void> {
+async function serve(calls: ApiDispatcher, request: IncomingMessage, response: ServerResponse, shared: ServerState): Promise<void> {
   const { socket } = request;
   const gone = new AbortController();
   response.once("close", () => gone.abort());
   response.on("error", () => {});
   for (const [name, value] of Object.entries(HEADERS)) response.setHeader(name, value);
-  const token = tokenIn(request.headers);
+  const token = extractToken(request.headers);
   const from = socket.remoteAddress ?? "";
-  const user = token === null ? null : calls.userOf(infoOf({ token, from, signal: gone.signal }, ""));
+  const user = token === null ? null : calls.identifyUser(toCallInfo({ token, from, signal: gone.signal }, ""));
   const isKnown = user !== null;
-  const share = shared.shares.of(user);
-  const isAdmitted = isKnown && admit(request, share, shared) && share.hold(response, 2 * SHARE.call);
-  if (!isAdmitted && isTooMuch(request, shared.asked)) return;
+  const share = shared.shares.get(user);
+  const isAdmitted = isKnown && admit(request, share, shared) && share.hold(response, 2 * CALLER_QUOTA.call);
+  if (!isAdmitted && exceedsAnonymousLimit(request, shared.asked)) return;
   // HTTP/2 has a pseudo-header in place of `host`.
   const origin = `https://${String(request.headers[":authority"] ?? request.headers.host)}`;
   try {
-    if (isKnown && !isAdmitted) throw shareUsed();
+    if (isKnown && !isAdmitted) throw quotaExceededError();
     if (!URL.canParse(request.url ?? "", origin)) throw notFound("address", request.url ?? "");
     const url = new URL(request.url ?? "", origin);
     const exchange: Exchange = { request, response, url, from, isKnown, token, signal: gone.signal, memory: shared.memory, share };
-    await answer(calls, exchange, shared);
+    await dispatch(calls, exchange, shared);
   } catch (thrown) {
-    if (thrown instanceof WrongVerb) response.setHeader("allow", thrown.allow);
-    const problem = problemOf(asRoostError(thrown), isKnown);
+    if (thrown instanceof MethodNotAllowedError) response.setHeader("allow", thrown.allow);
+    const problem = toProblemDetails(asRoostError(thrown), isKnown);
     // Somebody reads this in the window of a browser.
     if (request.headers.accept?.includes("text/html") === true) sendText(response, problem);
     else sendJson({ request, response }, problem.status, problem, "application/problem+json");
   }
 }
 
-function connectionOf(request: IncomingMessage): http2.Http2Session | Socket {
+function getConnection(request: IncomingMessage): http2.Http2Session | Socket {
   return (request as IncomingMessage & { stream?: ServerHttp2Stream }).stream?.session ?? request.socket;
 }
 
 /** The connection is a user's from now on, and no stranger's. False if his share is used up. */
-function admit(request: IncomingMessage, share: Share, { admitted, limits }: Shared): boolean {
-  const connection = connectionOf(request);
+function admit(request: IncomingMessage, share: CallerQuota, { admitted, limits }: ServerState): boolean {
+  const connection = getConnection(request);
   if (admitted.has(connection)) return true;
-  if (!share.hold(connection, SHARE.connection)) return false;
+  if (!share.hold(connection, CALLER_QUOTA.connection)) return false;
   admitted.add(connection);
-  limits.authenticated(request.socket);
+  limits.markAuthenticated(request.socket);
   return true;
 }
 
 /** Ends the connection of a stranger who asks for more than a login can need. */
-function isTooMuch(request: IncomingMessage, asked: Shared["asked"]): boolean {
-  const connection = connectionOf(request);
+function exceedsAnonymousLimit(request: IncomingMessage, asked: ServerState["asked"]): boolean {
+  const connection = getConnection(request);
   const count = (asked.get(connection) ?? 0) + 1;
   asked.set(connection, count);
   if (count > UNAUTHENTICATED.calls) connection.destroy();
   return count > UNAUTHENTICATED.calls;
 }
 
-function sendText(response: ServerResponse, { status, title, detail, hint = "" }: Problem): void {
+function sendText(response: ServerResponse, { status, title, detail, hint = "" }: ProblemDetails): void {
   if (response.headersSent || response.destroyed) return;
   response.writeHead(status, { "content-type": "text/plain; charset=utf-8", "cache-control": "no-store" });
   response.end(`${title}\n\n${detail}\n${String(hint)}\n`);
@@ -202,48 +202,49 @@ function sendText(response: ServerResponse, { status, title, detail, hint = "" }
 
 /** A console. Pages of other sites can open a WebSocket, too, and the browser says only in `origin` that it was them. */
 async function upgrade(
-  calls: Calls,
+  calls: ApiDispatcher,
   request: IncomingMessage,
   { socket, head }: { socket: Socket; head: Buffer },
-  { limits, shares }: Shared,
+  { limits, shares }: ServerState,
 ): Promise<void> {
   const url = new URL(request.url ?? "", `https://${request.headers.host}`);
-  refuseOthers({ request, url });
-  if (url.pathname !== CONSOLE) throw notFound("address", url.pathname);
-  const token = tokenIn(request.headers);
-  const info = infoOf({ token, from: socket.remoteAddress ?? "", signal: new AbortController().signal }, "");
-  const user = calls.userOf(info);
+  rejectCrossOrigin({ request, url });
+  if (url.pathname !== CONSOLE_PATH) throw notFound("address", url.pathname);
+  const token = extractToken(request.headers);
+  const info = toCallInfo({ token, from: socket.remoteAddress ?? "", signal: new AbortController().signal }, "");
+  const user = calls.identifyUser(info);
   if (user === null) throw denied("log in first");
-  if (!shares.of(user).hold(socket, SHARE.pipe)) throw shareUsed();
-  limits.authenticated(socket);
+  if (!shares.get(user).hold(socket, CALLER_QUOTA.pipe)) throw quotaExceededError();
+  limits.markAuthenticated(socket);
   await serveConsole(calls, request, { socket, head, token, ticket: url.searchParams.get("ticket") ?? "" });
 }
 
-type Answerer = (calls: Calls, exchange: Exchange) => Promise<void>;
+type Handler = (calls: ApiDispatcher, exchange: Exchange) => Promise<void>;
 
 /** Null: the page. */
-function answererOf(pathname: string): Answerer | null {
-  if (pathname === SESSION) return answerSession;
-  if (pathname === UPLOADS || pathname.startsWith(`${UPLOADS}/`)) return answerUpload;
-  if (pathname.startsWith(`${PREFIX}/`)) return answerRest;
-  if (pathname === METRICS || pathname.startsWith(`${METRICS}/`)) return answerMetrics;
-  return pathname.startsWith(LOGIN_PREFIX) ? answerLogin : null;
+function findHandler(pathname: string): Handler | null {
+  if (pathname === SESSION_PATH) return handleSession;
+  if (pathname === UPLOADS_PATH || pathname.startsWith(`${UPLOADS_PATH}/`)) return handleUpload;
+  if (pathname.startsWith(`${API_PREFIX}/`)) return handleRest;
+  if (pathname === METRICS_PATH || pathname.startsWith(`${METRICS_PATH}/`)) return handleMetrics;
+  return pathname.startsWith(LOGIN_PREFIX) ? handleLogin : null;
 }
 
-async function answer(calls: Calls, exchange: Exchange, { running, ca }: Shared): Promise<void> {
+async function dispatch(calls: ApiDispatcher, exchange: Exchange, { running, ca }: ServerState): Promise<void> {
   const { pathname } = exchange.url;
   if (pathname === "/ca.pem") return void exchange.response.writeHead(200, { "content-type": "application/x-pem-file" }).end(ca);
-  const answering = answererOf(pathname);
+  const answering = findHandler(pathname);
   // Anybody may have the page, also by a link on another site: there is nothing of the cluster in it.
   if (answering === null) {
     // The terminal makes its own styles. No other document may.
-    if (pathname === "/console.html") exchange.response.setHeader("content-security-policy", contentPolicy("'self' 'unsafe-inline'"));
-    return sendPage(exchange);
+    if (pathname === "/console.html")
+      exchange.response.setHeader("content-security-policy", contentSecurityPolicy("'self' 'unsafe-inline'"));
+    return sendUiAsset(exchange);
   }
   // The identity provider sends the browser there. What it brings is checked with the ticket.
-  if (pathname !== PROVIDER) refuseOthers(exchange);
+  if (pathname !== PROVIDER_PATH) rejectCrossOrigin(exchange);
   if (exchange.isKnown) return await answering(calls, exchange);
-  const network = networkOf(exchange.from);
+  const network = addressNetwork(exchange.from);
   const count = running.get(network) ?? 0;
   if (count >= UNAUTHENTICATED.callsAtOnce)
     throw new RoostError(
@@ -264,7 +265,7 @@ async function answer(calls: Calls, exchange: Exchange, { running, ca }: Shared)
  * Refuses calls that pages of other sites make. Another port of the same host counts as another site, although browsers send it the cookie, too.
  * @throws RoostError `denied`
  */
-function refuseOthers({ request: { headers }, url }: Pick<Exchange, "request" | "url">): void {
+function rejectCrossOrigin({ request: { headers }, url }: Pick<Exchange, "request" | "url">): void {
   const { origin, "sec-fetch-site": site = "none" } = headers;
   if ((origin === undefined || origin === url.origin) && (site === "none" || site === "same-origin")) return;
   throw denied(`pages of ${origin ?? "other sites"} may not call this cluster`);

@@ -2,82 +2,91 @@
  * Sessions of browsers. The session that a login gives is in a cookie that no script can read, and that no other site can make the browser send.
  * Programs send theirs as `authorization: Bearer …` instead.
  */
-import type { Calls } from "../api/server.ts";
+import type { ApiDispatcher } from "../api/server.ts";
 import type { BeginProviderLoginResponse__Output, LoginResponse__Output } from "../gen/roost/v1/user.ts";
-import { type Exchange, infoOf, readBody, sendJson } from "./exchange.ts";
-import { encodeRequest, parseBody, typesOf } from "../base/rpc/json.ts";
-import { WrongVerb } from "./problem.ts";
-import { PREFIX } from "./routes.ts";
+import { type Exchange, toCallInfo, readBody, sendJson } from "./exchange.ts";
+import { encodeRequest, parseBody, getMethodTypes } from "../base/rpc/json.ts";
+import { MethodNotAllowedError } from "./problem.ts";
+import { API_PREFIX } from "./routes.ts";
 
 /** Browsers accept a name with this beginning only from the host itself, over TLS and for all paths. */
-const COOKIE = "__Host-roost";
+const SESSION_COOKIE = "__Host-roost";
 /** What the browser keeps while its user logs in at the identity provider. */
-const TICKET = "__Host-roost-login";
-const ATTRIBUTES = "Path=/; Secure; HttpOnly; SameSite=Strict";
+const TICKET_COOKIE = "__Host-roost-login";
+const COOKIE_ATTRIBUTES = "Path=/; Secure; HttpOnly; SameSite=Strict";
 
 /** What the caller has shown: a token of his own choice, else the cookie. */
-export function tokenIn({ authorization, cookie }: { authorization?: string | undefined; cookie?: string | undefined }): string | null {
+export function extractToken({
+  authorization,
+  cookie,
+}: {
+  authorization?: string | undefined;
+  cookie?: string | undefined;
+}): string | null {
   const [, bearer] = /^bearer +(\S{1,512})$/i.exec(authorization ?? "") ?? [];
   if (bearer !== undefined) return bearer;
-  return cookieIn(cookie, COOKIE);
+  return readCookie(cookie, SESSION_COOKIE);
 }
 
-function cookieIn(header: string | undefined, name: string): string | null {
+function readCookie(header: string | undefined, name: string): string | null {
   const found = header?.split("; ").find((one) => one.startsWith(`${name}=`));
   return found?.slice(name.length + 1) || null;
 }
 
-export const SESSION = `${PREFIX}/session`;
+export const SESSION_PATH = `${API_PREFIX}/session`;
 
 /** `POST` logs in by name and password, `DELETE` ends the session. */
-export async function answerSession(calls: Calls, exchange: Exchange): Promise<void> {
+export async function handleSession(calls: ApiDispatcher, exchange: Exchange): Promise<void> {
   const { request, response } = exchange;
   if (request.method === "DELETE") {
-    response.setHeader("set-cookie", `${COOKIE}=; Max-Age=0; ${ATTRIBUTES}`);
+    response.setHeader("set-cookie", `${SESSION_COOKIE}=; Max-Age=0; ${COOKIE_ATTRIBUTES}`);
     // The cookie is cleared even if this fails, for example without a quorum. The error then tells the user that the session is still valid.
     if (exchange.isKnown) await call(calls, exchange, "EndSession", {});
     return sendJson(exchange, 200, {});
   }
-  if (request.method !== "POST") throw new WrongVerb(request.method, SESSION, "POST, DELETE");
-  const expiresAtMs = await begin(calls, exchange, "Login", parseBody(await readBody(exchange)));
+  if (request.method !== "POST") throw new MethodNotAllowedError(request.method, SESSION_PATH, "POST, DELETE");
+  const expiresAtMs = await startSession(calls, exchange, "Login", parseBody(await readBody(exchange)));
   sendJson(exchange, 200, { expiresAtMs });
 }
 
 export const LOGIN_PREFIX = "/login/";
 /** The identity provider sends the browser back to this address. */
-export const PROVIDER = `${LOGIN_PREFIX}provider`;
+export const PROVIDER_PATH = `${LOGIN_PREFIX}provider`;
 
 /** Addresses that a browser is sent to, and that end at the page: the link of `roost ui`, and the login at the identity provider. */
-export async function answerLogin(calls: Calls, exchange: Exchange): Promise<void> {
+export async function handleLogin(calls: ApiDispatcher, exchange: Exchange): Promise<void> {
   const { pathname, searchParams, href } = exchange.url;
-  if (pathname !== PROVIDER) await begin(calls, exchange, "UseLoginLink", { code: pathname.slice(LOGIN_PREFIX.length) });
-  else if (!searchParams.has("state")) return await goToProvider(calls, exchange);
+  if (pathname !== PROVIDER_PATH) await startSession(calls, exchange, "UseLoginLink", { code: pathname.slice(LOGIN_PREFIX.length) });
+  else if (!searchParams.has("state")) return await redirectToProvider(calls, exchange);
   else
-    await begin(calls, exchange, "FinishProviderLogin", {
-      ticket: cookieIn(exchange.request.headers.cookie, TICKET) ?? "",
+    await startSession(calls, exchange, "FinishProviderLogin", {
+      ticket: readCookie(exchange.request.headers.cookie, TICKET_COOKIE) ?? "",
       callbackUrl: href,
     });
-  goTo(exchange, "/");
+  redirect(exchange, "/");
 }
 
-async function goToProvider(calls: Calls, exchange: Exchange): Promise<void> {
-  const redirectUri = exchange.url.origin + PROVIDER;
+async function redirectToProvider(calls: ApiDispatcher, exchange: Exchange): Promise<void> {
+  const redirectUri = exchange.url.origin + PROVIDER_PATH;
   const { url, ticket } = await call<BeginProviderLoginResponse__Output>(calls, withoutSession(exchange), "BeginProviderLogin", {
     redirectUri,
   });
   // The provider's site sends the browser back, so a strict cookie would stay away.
-  exchange.response.setHeader("set-cookie", `${TICKET}=${ticket}; Max-Age=600; Path=/; Secure; HttpOnly; SameSite=Lax`);
-  goTo(exchange, url);
+  exchange.response.setHeader("set-cookie", `${TICKET_COOKIE}=${ticket}; Max-Age=600; Path=/; Secure; HttpOnly; SameSite=Lax`);
+  redirect(exchange, url);
 }
 
-function goTo({ response }: Exchange, location: string): void {
+function redirect({ response }: Exchange, location: string): void {
   response.writeHead(303, { location, "cache-control": "no-store" }).end();
 }
 
 /** Calls a method that begins a session, and puts the session into the cookie. Returns when it ends, wall clock, ms. */
-async function begin(calls: Calls, exchange: Exchange, name: string, fields: Record<string, unknown>): Promise<number> {
+async function startSession(calls: ApiDispatcher, exchange: Exchange, name: string, fields: Record<string, unknown>): Promise<number> {
   const { session, expiresAtMs } = await call<LoginResponse__Output>(calls, withoutSession(exchange), name, fields);
-  exchange.response.setHeader("set-cookie", `${COOKIE}=${session}; Expires=${new Date(expiresAtMs).toUTCString()}; ${ATTRIBUTES}`);
+  exchange.response.setHeader(
+    "set-cookie",
+    `${SESSION_COOKIE}=${session}; Expires=${new Date(expiresAtMs).toUTCString()}; ${COOKIE_ATTRIBUTES}`,
+  );
   return expiresAtMs;
 }
 
@@ -86,14 +95,14 @@ function withoutSession(exchange: Exchange): Exchange {
   return { ...exchange, token: null };
 }
 
-async function call<T>(calls: Calls, exchange: Exchange, name: string, fields: Record<string, unknown>): Promise<T> {
+async function call<T>(calls: ApiDispatcher, exchange: Exchange, name: string, fields: Record<string, unknown>): Promise<T> {
   const path = `/roost.v1.UserService/${name}`;
   const method = calls.methods.get(path);
   if (method?.kind !== "unary") throw new Error(`there is no ${path}`);
-  const info = infoOf(exchange, path);
+  const info = toCallInfo(exchange, path);
   try {
-    return (await method.call(method.decode(Buffer.from(encodeRequest(typesOf(path).request, fields, "body"))), info)) as T;
+    return (await method.call(method.decode(Buffer.from(encodeRequest(getMethodTypes(path).request, fields, "body"))), info)) as T;
   } catch (thrown) {
-    throw calls.faultOf(thrown, info);
+    throw calls.toCallerError(thrown, info);
   }
 }

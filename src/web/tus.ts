@@ -3,23 +3,23 @@
  * contains all that its client said at the beginning. So nothing is remembered here, and the upload goes on at any node and after any restart. The
  * address gives no right: each request calls `UploadImage` or `ImportImage` in the name of its sender.
  */
-import type { Calls } from "../api/server.ts";
-import { checksumFaults } from "../api/volume-source.ts";
+import type { ApiDispatcher } from "../api/server.ts";
+import { validateChecksum } from "../api/volume-source.ts";
 import { asRoostError, invalid, notFound, RoostError } from "../base/errors.ts";
-import { imageNameFrom } from "../base/image-name.ts";
+import { deriveImageName } from "../base/image-name.ts";
 import { newId } from "../base/ids.ts";
 import type { GetImageResponse__Output, ImportImageResponse__Output, UploadImageResponse__Output } from "../gen/roost/v1/image.ts";
-import { callMethod, type Exchange, readPieces } from "./exchange.ts";
-import { WithStatus, WrongVerb } from "./problem.ts";
-import { PREFIX } from "./routes.ts";
+import { callMethod, type Exchange, readChunks } from "./exchange.ts";
+import { HttpError, MethodNotAllowedError } from "./problem.ts";
+import { API_PREFIX } from "./routes.ts";
 
-export const UPLOADS = `${PREFIX}/image-uploads`;
+export const UPLOADS_PATH = `${API_PREFIX}/image-uploads`;
 export const TUS_VERSION = "1.0.0";
-export const TUS_BYTES = "application/offset+octet-stream";
+export const TUS_CONTENT_TYPE = "application/offset+octet-stream";
 
 const SERVICE = "/roost.v1.ImageService";
-const PIECE_BYTES = 2 ** 20;
-const BYTES = /^\d{1,15}$/;
+const CHUNK_BYTES = 2 ** 20;
+const LENGTH_PATTERN = /^\d{1,15}$/;
 
 interface Upload {
   upload: string;
@@ -30,7 +30,7 @@ interface Upload {
   node: string;
 }
 
-export async function answerUpload(calls: Calls, exchange: Exchange): Promise<void> {
+export async function handleUpload(calls: ApiDispatcher, exchange: Exchange): Promise<void> {
   const { request, response, url } = exchange;
   const verb = String(request.headers["x-http-method-override"] ?? request.method);
   response.setHeader("tus-resumable", TUS_VERSION);
@@ -38,15 +38,15 @@ export async function answerUpload(calls: Calls, exchange: Exchange): Promise<vo
   response.setHeader("cache-control", "no-store");
   if (verb === "OPTIONS") return void response.writeHead(204, { "tus-extension": "creation" }).end();
   if (request.headers["tus-resumable"] !== TUS_VERSION)
-    throw new WithStatus(412, invalid("Tus-Resumable", `expected ${TUS_VERSION}`, "send the image with a client of the tus protocol"));
-  if (url.pathname === UPLOADS || url.pathname === `${UPLOADS}/`) {
-    if (verb !== "POST") throw new WrongVerb(verb, url.pathname, "POST, OPTIONS");
-    return void response.writeHead(201, { location: url.origin + addressOf(await begin(calls, exchange)) }).end();
+    throw new HttpError(412, invalid("Tus-Resumable", `expected ${TUS_VERSION}`, "send the image with a client of the tus protocol"));
+  if (url.pathname === UPLOADS_PATH || url.pathname === `${UPLOADS_PATH}/`) {
+    if (verb !== "POST") throw new MethodNotAllowedError(verb, url.pathname, "POST, OPTIONS");
+    return void response.writeHead(201, { location: url.origin + uploadUrl(await createUpload(calls, exchange)) }).end();
   }
-  if (verb !== "HEAD" && verb !== "PATCH") throw new WrongVerb(verb, url.pathname, "HEAD, PATCH, OPTIONS");
-  const upload = uploadAt(url.pathname);
+  if (verb !== "HEAD" && verb !== "PATCH") throw new MethodNotAllowedError(verb, url.pathname, "HEAD, PATCH, OPTIONS");
+  const upload = parseUploadUrl(url.pathname);
   const isDone = await isImported(calls, exchange, upload);
-  const before = isDone ? upload.bytes : (await add(calls, exchange, upload)).receivedBytes;
+  const before = isDone ? upload.bytes : (await appendChunk(calls, exchange, upload)).receivedBytes;
   const received = verb === "PATCH" ? await receive(calls, exchange, upload, before) : before;
   // Also for HEAD: the import may have failed after the last byte, and a client that hears of all bytes asks no more.
   if (received === upload.bytes && !isDone) response.setHeader("roost-task", await startImport(calls, exchange, upload));
@@ -54,35 +54,35 @@ export async function answerUpload(calls: Calls, exchange: Exchange): Promise<vo
 }
 
 /** Refuses now what would be refused after the last byte, and chooses pool and node. */
-async function begin(calls: Calls, exchange: Exchange): Promise<Upload> {
-  const bytes = bytesIn(exchange, "Upload-Length");
+async function createUpload(calls: ApiDispatcher, exchange: Exchange): Promise<Upload> {
+  const bytes = readLengthHeader(exchange, "Upload-Length");
   if (bytes === 0) throw invalid("Upload-Length", "expected an image, not an empty file");
-  const { filename = "", image = imageNameFrom(filename), checksum = "", pool = "", node = "" } = metadataOf(exchange);
+  const { filename = "", image = deriveImageName(filename), checksum = "", pool = "", node = "" } = parseMetadata(exchange);
   if (image === "") throw invalid("Upload-Metadata", "expected image, the name that it gets, or filename");
-  const violations = checksumFaults(checksum);
+  const violations = validateChecksum(checksum);
   if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
   const asked = { upload: newId(), image, bytes, checksum, pool, node };
-  const place = await add(calls, exchange, asked);
+  const place = await appendChunk(calls, exchange, asked);
   return { ...asked, pool: place.pool, node: place.node };
 }
 
 /** Takes a body of any length. Returns how many bytes the node has then. */
-async function receive(calls: Calls, exchange: Exchange, upload: Upload, before: number): Promise<number> {
+async function receive(calls: ApiDispatcher, exchange: Exchange, upload: Upload, before: number): Promise<number> {
   const { headers } = exchange.request;
-  if (headers["content-type"] !== TUS_BYTES) throw new WithStatus(415, invalid("Content-Type", `expected ${TUS_BYTES}`));
-  let offset = bytesIn(exchange, "Upload-Offset");
+  if (headers["content-type"] !== TUS_CONTENT_TYPE) throw new HttpError(415, invalid("Content-Type", `expected ${TUS_CONTENT_TYPE}`));
+  let offset = readLengthHeader(exchange, "Upload-Offset");
   const requireAt = (received: number): void => {
     if (received === offset) return;
     throw new RoostError({ kind: "conflict", reason: `the upload has ${received} bytes, not ${offset}` }, "HEAD says where it goes on");
   };
   const requireRoom = (bytes: number): void => {
-    if (offset + bytes > upload.bytes) throw new WithStatus(413, invalid("", `the body goes beyond the upload's ${upload.bytes} bytes`));
+    if (offset + bytes > upload.bytes) throw new HttpError(413, invalid("", `the body goes beyond the upload's ${upload.bytes} bytes`));
   };
   requireAt(before);
   requireRoom(Number(headers["content-length"] ?? 0));
-  for await (const data of readPieces(exchange, PIECE_BYTES)) {
+  for await (const data of readChunks(exchange, CHUNK_BYTES)) {
     requireRoom(data.length);
-    const { receivedBytes } = await add(calls, exchange, upload, { offset, data });
+    const { receivedBytes } = await appendChunk(calls, exchange, upload, { offset, data });
     offset += data.length;
     requireAt(receivedBytes);
   }
@@ -90,18 +90,23 @@ async function receive(calls: Calls, exchange: Exchange, upload: Upload, before:
 }
 
 /** Without a piece it only asks how much has arrived. */
-function add(calls: Calls, exchange: Exchange, { upload, image, pool, node }: Upload, piece = {}): Promise<UploadImageResponse__Output> {
+function appendChunk(
+  calls: ApiDispatcher,
+  exchange: Exchange,
+  { upload, image, pool, node }: Upload,
+  piece = {},
+): Promise<UploadImageResponse__Output> {
   return callMethod(calls, exchange, `${SERVICE}/UploadImage`, { upload, image, pool, node, ...piece });
 }
 
 /** Returns the id of its task. */
-async function startImport(calls: Calls, exchange: Exchange, { upload, image, bytes, ...rest }: Upload): Promise<string> {
+async function startImport(calls: ApiDispatcher, exchange: Exchange, { upload, image, bytes, ...rest }: Upload): Promise<string> {
   const request = { name: image, source: `upload:${upload}/${bytes}`, ...rest };
   return (await callMethod<ImportImageResponse__Output>(calls, exchange, `${SERVICE}/ImportImage`, request)).taskId;
 }
 
 /** A client that has missed the last answer asks again. */
-async function isImported(calls: Calls, exchange: Exchange, { upload, image }: Upload): Promise<boolean> {
+async function isImported(calls: ApiDispatcher, exchange: Exchange, { upload, image }: Upload): Promise<boolean> {
   try {
     return (await callMethod<GetImageResponse__Output>(calls, exchange, `${SERVICE}/GetImage`, { image })).upload === upload;
   } catch (thrown) {
@@ -110,14 +115,14 @@ async function isImported(calls: Calls, exchange: Exchange, { upload, image }: U
   }
 }
 
-function bytesIn({ request }: Exchange, header: string): number {
+function readLengthHeader({ request }: Exchange, header: string): number {
   const text = String(request.headers[header.toLowerCase()]);
-  if (!BYTES.test(text)) throw invalid(header, "expected a number of bytes");
+  if (!LENGTH_PATTERN.test(text)) throw invalid(header, "expected a number of bytes");
   return Number(text);
 }
 
 /** `image ZGViaWFu,pool bmZz`. Clients add keys of their own, so unknown ones are no error. */
-function metadataOf({ request }: Exchange): Partial<Record<string, string>> {
+function parseMetadata({ request }: Exchange): Partial<Record<string, string>> {
   const pairs = String(request.headers["upload-metadata"] ?? "")
     .split(",")
     .filter((pair) => pair !== "");
@@ -130,13 +135,14 @@ function metadataOf({ request }: Exchange): Partial<Record<string, string>> {
   );
 }
 
-function addressOf({ upload, image, bytes, checksum, pool, node }: Upload): string {
-  return `${UPLOADS}/${Buffer.from([upload, image, bytes, checksum, pool, node].join(" ")).toString("base64url")}`;
+function uploadUrl({ upload, image, bytes, checksum, pool, node }: Upload): string {
+  return `${UPLOADS_PATH}/${Buffer.from([upload, image, bytes, checksum, pool, node].join(" ")).toString("base64url")}`;
 }
 
-function uploadAt(pathname: string): Upload {
-  const text = Buffer.from(pathname.slice(UPLOADS.length + 1), "base64url").toString("utf8");
+function parseUploadUrl(pathname: string): Upload {
+  const text = Buffer.from(pathname.slice(UPLOADS_PATH.length + 1), "base64url").toString("utf8");
   const [upload = "", image = "", bytes = "", checksum = "", pool = "", node] = text.split(" ");
-  if (upload === "" || node === undefined || !BYTES.test(bytes)) throw notFound("upload", pathname, `POST ${UPLOADS} begins one`);
+  if (upload === "" || node === undefined || !LENGTH_PATTERN.test(bytes))
+    throw notFound("upload", pathname, `POST ${UPLOADS_PATH} begins one`);
   return { upload, image, bytes: Number(bytes), checksum, pool, node };
 }

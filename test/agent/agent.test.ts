@@ -1,7 +1,7 @@
 import t from "tap";
-import { startKeeper } from "../../src/agent/keeper/machine.ts";
+import { initialKeeperState } from "../../src/agent/keeper/machine.ts";
 import { RoostError } from "../../src/base/errors.ts";
-import { Intake } from "../../src/hypervisor/simulated-migration.ts";
+import { MigrationSink } from "../../src/hypervisor/simulated-migration.ts";
 import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
 import { oneNode } from "../support/one-node.ts";
 
@@ -95,7 +95,7 @@ t.test("a push that ends when its migration is long over stops nobody; a pause b
   const signal = new AbortController().signal;
   const options = { signal, bandwidthMibPerSecond: null, downtimeMs: 1, generation: 9, progress: () => {} };
   const resumed = new Promise<void>((resolve) => void driver.watch(({ kind }) => kind === "resumed" && resolve()));
-  await emigration.push(emigration.offer, new Intake(), options);
+  await emigration.push(emigration.offer, new MigrationSink(), options);
   await resumed;
   t.strictSame(await domains(), [`${ID}/1 running`]);
   t.equal(confirmed(), before + 1, "with the keeper's word that the claim holds");
@@ -131,14 +131,14 @@ t.test("a guest that a full pool stopped goes on when there is room; one that so
 
   await store.propose({ type: "vm.desire", vmId: ID, action: "pause", nodeId: null }, { actor: "test" });
   await reaches(ID, "paused");
-  agent.look();
+  agent.requestReconcile();
   await agent.reportInfo();
   t.equal(store.view().vms.get(ID)?.state, "paused");
 });
 
 t.test("a start that fails leaves nothing and says why", limits, async (t) => {
   const { agent, create, reaches, driver, store, domains, keeper } = await oneNode(t);
-  driver.order({ operation: "start", fail: new RoostError({ kind: "exhausted", reason: "no memory for it" }) });
+  driver.injectFault({ operation: "start", fail: new RoostError({ kind: "exhausted", reason: "no memory for it" }) });
   agent.start();
   await agent.ready;
   await create(ID);
@@ -171,7 +171,7 @@ t.test("a restarted agent keeps what runs and destroys what it has no claim for,
   await session.start(stray, { paused: false });
   await session.logout();
   // A new keeper, too: it knows nothing.
-  keeper.state = startKeeper({ bootId: "b", nonce: "n2", killLeadMs: 500, feed: keeper.state.fed });
+  keeper.state = initialKeeperState({ bootId: "b", nonce: "n2", killLeadMs: 500, feed: keeper.state.fed });
   keeper.renew();
   const again = make();
   again.start();
@@ -212,7 +212,7 @@ t.test("a removed node's agent ends what is its own here, and tells nobody", lim
 
 t.test("without acknowledged time nothing starts; it waits and does not count as failed", limits, async (t) => {
   const { agent, create, reaches, keeper, store } = await oneNode(t);
-  keeper.state = startKeeper({ bootId: "b", nonce: "n3", killLeadMs: 500, feed: null });
+  keeper.state = initialKeeperState({ bootId: "b", nonce: "n3", killLeadMs: 500, feed: null });
   agent.start();
   await agent.ready;
   await create(ID);
@@ -234,24 +234,24 @@ t.test("a new keeper hears that all is settled only when no start is under way, 
   await create(ID);
   await reaches(ID, "boot");
   await turn();
-  keeper.state = startKeeper({ bootId: "b", nonce: "n4", killLeadMs: 500, feed: null });
+  keeper.state = initialKeeperState({ bootId: "b", nonce: "n4", killLeadMs: 500, feed: null });
   keeper.renew();
   const infos = tuned.infos;
   let looks = 0;
   const login = driver.login.bind(driver);
   driver.login = () => {
     looks++;
-    void turn().then(() => agent.look());
+    void turn().then(() => agent.requestReconcile());
     return login();
   };
-  agent.look();
+  agent.requestReconcile();
   while (looks < 4) await turn();
   t.notOk(keeper.state.settled);
   while (tuned.infos === infos) await turn();
   prepare();
   await reaches(ID, "running");
   driver.login = login;
-  agent.look();
+  agent.requestReconcile();
   while (!keeper.state.settled) await turn();
 });
 

@@ -101,12 +101,12 @@ for (const operation of ["define", "start", "resume", "login"] as const) {
       const { agent, create, reaches, driver, store, domains, tasksOf } = await oneNode(t);
       agent.start();
       await agent.ready;
-      driver.order({ operation, at, fail: away });
+      driver.injectFault({ operation, at, fail: away });
       await create(ID);
       await reaches(ID, "running");
       t.strictSame(await domains(), [`${ID}/1 running`]);
-      t.equal(driver.effectsOf("start", ID), 1);
-      t.equal(driver.effectsOf("resume", ID), 1);
+      t.equal(driver.countEffects("start", ID), 1);
+      t.equal(driver.countEffects("resume", ID), 1);
       t.equal(store.view().vms.get(ID)?.failures, 0);
       t.strictSame(
         tasksOf(ID).map(({ state }) => state),
@@ -119,7 +119,7 @@ for (const operation of ["define", "start", "resume", "login"] as const) {
       agent.start();
       await agent.ready;
       if (operation === "login") return; // not for good
-      driver.order({ operation, at, fail: new RoostError({ kind: "internal", reason: "no more threads" }) });
+      driver.injectFault({ operation, at, fail: new RoostError({ kind: "internal", reason: "no more threads" }) });
       await create(ID);
       const failed = await task(tasksOf(ID)[0]?.id ?? "", ended);
       t.match(failed, { state: "failed", error: { code: "internal", message: /no more threads/ } });
@@ -152,7 +152,7 @@ for (const [operation, action] of operations) {
       await agent.ready;
       await create(ID);
       await reaches(ID, "running");
-      driver.order({ operation, at, fail: away });
+      driver.injectFault({ operation, at, fail: away });
       const { id } = await desire(ID, action);
       t.equal((await task(id, ended)).state, "done");
       if (action === "pause") t.strictSame(await domains(), [`${ID}/1 paused`]);
@@ -160,7 +160,7 @@ for (const [operation, action] of operations) {
         await reaches(ID, "stopped");
         t.strictSame(await domains(), []);
       }
-      t.ok(driver.effectsOf(operation, ID) <= 1 || operation === "shutdown", "the state is looked at before it is set again");
+      t.ok(driver.countEffects(operation, ID) <= 1 || operation === "shutdown", "the state is looked at before it is set again");
     });
   }
 }
@@ -171,7 +171,7 @@ t.test("an unbroken daemon away for a while: jobs wait for it, and say so", limi
   await agent.ready;
   await create(ID);
   await reaches(ID, "running");
-  driver.order({ operation: "pause", fail: away, times: 2 });
+  driver.injectFault({ operation: "pause", fail: away, times: 2 });
   const { id } = await desire(ID, "pause");
   await until(ID, () => jobOf(tasksOf(ID).at(-1), "pause")?.steps.some(({ name }) => name === "waits") === true);
   t.equal((await task(id, ended)).state, "done");
@@ -183,7 +183,7 @@ t.test("a domain that the daemon does not end is ended without it", limits, asyn
   await agent.ready;
   await create(ID);
   await reaches(ID, "running");
-  driver.order({ operation: "destroy", fail: away, times: Infinity });
+  driver.injectFault({ operation: "destroy", fail: away, times: Infinity });
   const { id } = await desire(ID, "force-shutdown");
   t.match(await task(id, ended), { state: "done", jobs: [{ attempt: 1 }] });
   t.strictSame(await domains(), []);
@@ -199,7 +199,7 @@ for (const action of ["restart", "force-restart"] as const) {
     await reaches(ID, "running");
     const { id } = await desire(ID, action);
     t.equal((await task(id, ended)).state, "done");
-    t.equal(driver.effectsOf(operation, ID), 1);
+    t.equal(driver.countEffects(operation, ID), 1);
   });
 
   for (const at of ["before", "during", "after"] as const) {
@@ -209,11 +209,11 @@ for (const action of ["restart", "force-restart"] as const) {
       await agent.ready;
       await create(ID);
       await reaches(ID, "running");
-      driver.order({ operation, at, fail: new RoostError({ kind: "timeout", what: "it", afterMs: 1 }) });
+      driver.injectFault({ operation, at, fail: new RoostError({ kind: "timeout", what: "it", afterMs: 1 }) });
       const { id } = await desire(ID, action);
       t.match(await task(id, ended), { state: "unknown", error: { code: "unknown", message: /it is not known whether it happened/ } });
       await new Promise((resolve) => setTimeout(resolve, 30)); // the late effect
-      t.equal(driver.effectsOf(operation, ID), at === "before" ? 0 : 1);
+      t.equal(driver.countEffects(operation, ID), at === "before" ? 0 : 1);
       t.equal(store.view().vms.get(ID)?.state, "running");
     });
   }
@@ -227,10 +227,10 @@ for (const action of ["restart", "force-restart"] as const) {
     const dead = diesAnswering({ store, agent }, () => true);
     const { id } = await desire(ID, action);
     await dead;
-    t.equal(driver.effectsOf(operation, ID), 1);
+    t.equal(driver.countEffects(operation, ID), 1);
     make().start();
     t.match(await task(id, ended), { state: "unknown" });
-    t.equal(driver.effectsOf(operation, ID), 1);
+    t.equal(driver.countEffects(operation, ID), 1);
     t.equal(store.view().vms.get(ID)?.state, "running", "the VM itself goes on");
   });
 }
@@ -271,7 +271,7 @@ t.test("a guest that was let run, and nobody said so in time, has run: its disks
   await agent.ready;
   await create(ID);
   await reaches(ID, "running");
-  t.equal(driver.effectsOf("resume", ID), 1);
+  t.equal(driver.countEffects("resume", ID), 1);
   t.notOk(done.includes(`take back ${ID}`));
   t.equal(tasksOf(ID)[0]?.state, "done");
 });
@@ -285,8 +285,8 @@ t.test("a start that was answered by nobody is found done by the next agent", li
   await dead;
   make().start();
   await reaches(ID, "running");
-  t.equal(driver.effectsOf("start", ID), 1);
-  t.equal(driver.effectsOf("resume", ID), 1);
+  t.equal(driver.countEffects("start", ID), 1);
+  t.equal(driver.countEffects("resume", ID), 1);
   t.equal(tasksOf(ID)[0]?.state, "done");
 });
 
@@ -315,7 +315,7 @@ t.test("a cancelled start stops copying and is taken back", limits, async (t) =>
 
 t.test("force-shutdown overtakes a start, and delete everything", limits, async (t) => {
   const { agent, create, driver, task, desire, domains, reaches, until, keeper } = await oneNode(t);
-  driver.order({ operation: "start", delayMs: 200 });
+  driver.injectFault({ operation: "start", delayMs: 200 });
   agent.start();
   await agent.ready;
   await create(ID);
@@ -348,10 +348,10 @@ t.test("a guest that does not listen: the setting is named, and the VM goes on",
   await task(id, (row) => jobOf(row, "wait-for-power-off")?.state === "sent");
   while (asked < 1) await turn();
   tuned.skewMs = 16_000; // asked again after 15 s
-  agent.look();
+  agent.requestReconcile();
   while (asked < 2) await turn();
   tuned.skewMs = 1_000_000;
-  agent.look();
+  agent.requestReconcile();
   t.match(await task(id, ended), {
     state: "failed",
     error: { code: "timeout", message: /did not shut down within \d+ ms \(setting vm.shutdownTimeoutMs\)/, hint: /force-shutdown/ },

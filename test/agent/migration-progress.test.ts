@@ -1,11 +1,11 @@
 /** A migration's progress is an entry in the cluster's log: now and then is enough. */
 import t from "tap";
-import { nowAndThen } from "../../src/agent/migration/source.ts";
+import { throttleProgress } from "../../src/agent/migration/source.ts";
 
 t.test("one in five seconds, and none of what is short", (t) => {
   let nowMs = 100;
   const told: number[] = [];
-  const tell = nowAndThen(
+  const tell = throttleProgress(
     () => nowMs,
     ({ sentBytes }) => void told.push(sentBytes),
   );

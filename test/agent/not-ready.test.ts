@@ -114,18 +114,18 @@ t.test("an operator need not wait for the daemon: the node gives its VMs up, and
 t.test("a node on which every start fails says so, and is ready again when one succeeds", limits, async (t) => {
   const { create, reaches, driver, node, store } = await readyNode(t);
   const fail = new RoostError({ kind: "internal", reason: "no space left in /run" });
-  driver.order({ operation: "start", times: Infinity, fail });
+  driver.injectFault({ operation: "start", times: Infinity, fail });
   await create(ID);
   await reaches(ID, "pending");
   t.match(await node("not-ready"), { stateWhy: "no VM can be started: no space left in /run" });
   t.equal(store.view().vms.get(ID)?.failures, 1);
-  driver.forgetFaults();
+  driver.clearFaults();
   await node("ready");
 });
 
 t.test("a start that fails for the VM's own reasons says nothing against the node", limits, async (t) => {
   const { create, reaches, driver, store } = await readyNode(t);
-  driver.order({ operation: "start", vmId: ID, fail: new RoostError({ kind: "internal", reason: "its disk is bad" }) });
+  driver.injectFault({ operation: "start", vmId: ID, fail: new RoostError({ kind: "internal", reason: "its disk is bad" }) });
   const states = new Set<string | undefined>();
   store.subscribe(({ view }) => states.add(view.nodes.get("n1")?.state));
   await create(ID);

@@ -31,7 +31,7 @@ t.test("the loss of the quorum is told once, and its return, too", async (t) => 
   }
   const pass = async (times: number): Promise<string[]> => {
     for (let i = 0; i < times; i++) {
-      clock.pass(15_000);
+      clock.advance(15_000);
       if (!store.leads.leading) store.leads = { ...store.leads, silentMs: store.leads.silentMs + 15_000 };
       await new Promise((resolve) => setImmediate(resolve));
     }

@@ -3,8 +3,8 @@ import { createServer, type IncomingMessage } from "node:http";
 import type { AddressInfo } from "node:net";
 import { SMTPServer, type SMTPServerOptions } from "smtp-server";
 import t from "tap";
-import { messageOf } from "../../src/alerts/message.ts";
-import { send } from "../../src/alerts/send.ts";
+import { buildNotification } from "../../src/alerts/message.ts";
+import { sendNotification } from "../../src/alerts/send.ts";
 import type { Alert } from "../../src/model/alert.ts";
 import { testCluster } from "../support/api.ts";
 
@@ -20,7 +20,7 @@ const alert: Alert = {
   told: {},
   revision: 1,
 };
-const message = messageOf({ name: "lab" }, "ops", { began: [alert], lasting: [], ended: [] });
+const message = buildNotification({ name: "lab" }, "ops", { began: [alert], lasting: [], ended: [] });
 
 async function mailServer(t: Tap, options: SMTPServerOptions): Promise<{ port: number; mails: string[] }> {
   const mails: string[] = [];
@@ -47,12 +47,16 @@ t.test("a mail says all in its subject and its text", async (t) => {
     from: "roost@example.org",
     to: ["ann@example.org", "joe@example.org"],
   };
-  await send({ by: mail }, null, message);
+  await sendNotification({ by: mail }, null, message);
   const [text = ""] = mails;
   t.match(text, /^To: ann@example\.org, joe@example\.org\r?$/m);
   t.match(text, /^Message-ID: <a1\.began@example\.org>\r?$/m, "the same if it is sent again");
   t.match(text, /since 1970-01-01T00:00:01.000Z; to do: free space/);
-  await t.rejects(send({ by: mail }, "secret", message), /mail server 127\.0\.0\.1:\d+: .*STARTTLS/i, "no password in clear text");
+  await t.rejects(
+    sendNotification({ by: mail }, "secret", message),
+    /mail server 127\.0\.0\.1:\d+: .*STARTTLS/i,
+    "no password in clear text",
+  );
 });
 
 t.test("a refusal of the mail server is told in its words, and its certificate must be good before it gets a password", async (t) => {
@@ -65,8 +69,8 @@ t.test("a refusal of the mail server is told in its words, and its certificate m
     onRcptTo: (_address, _session, done) => done(new Error("nobody of this name here")),
   });
   const mail = { kind: "mail" as const, server: `smtp://127.0.0.1:${port}`, from: "roost@example.org", to: ["ann@example.org"] };
-  await t.rejects(send({ by: mail }, null, message), /nobody of this name here/);
-  await t.rejects(send({ by: mail }, "secret", message), /certificate/);
+  await t.rejects(sendNotification({ by: mail }, null, message), /nobody of this name here/);
+  await t.rejects(sendNotification({ by: mail }, "secret", message), /certificate/);
 });
 
 t.test("a webhook gets the alerts as data, and its address is in no error", async (t) => {
@@ -84,7 +88,7 @@ t.test("a webhook gets the alerts as data, and its address is in no error", asyn
   const host = `127.0.0.1:${(server.address() as AddressInfo).port}`;
   const by = { kind: "webhook" as const, host };
   const url = `http://${host}/hooks/s3cret`;
-  await send({ by }, url, message);
+  await sendNotification({ by }, url, message);
   t.match(got, [
     {
       path: "/hooks/s3cret",
@@ -92,7 +96,7 @@ t.test("a webhook gets the alerts as data, and its address is in no error", asyn
       body: { cluster: "lab", text: /pool images/, alerts: [{ state: "began", code: "pool-room", endedAtMs: null }] },
     },
   ]);
-  const failure = (): Promise<string> => send({ by }, url, message).then(() => "", String);
+  const failure = (): Promise<string> => sendNotification({ by }, url, message).then(() => "", String);
   for (const [given, expected] of [
     [500, "answered 500 Internal Server Error"],
     [302, "does not answer"],
@@ -108,7 +112,7 @@ t.test("a webhook gets the alerts as data, and its address is in no error", asyn
 });
 
 t.test("a further alert makes another message, so that nobody drops it as a repeat", (t) => {
-  const idOf = (...began: Alert[]): string => messageOf({ name: "lab" }, "ops", { began, lasting: [], ended: [] }).id;
+  const idOf = (...began: Alert[]): string => buildNotification({ name: "lab" }, "ops", { began, lasting: [], ended: [] }).id;
   const other = { ...alert, id: "a2" };
   t.equal(idOf(alert, other), idOf(alert, other));
   t.equal(new Set([idOf(alert), idOf(alert, other), idOf(alert, { ...alert, id: "a3" })]).size, 3);

@@ -1,6 +1,6 @@
 /** The leader turns problems that last into alerts, and tells each receiver once, also across a change of the leader. */
 import t from "tap";
-import type { Message } from "../../src/alerts/message.ts";
+import type { AlertNotification } from "../../src/alerts/message.ts";
 import { alertsService } from "../../src/alerts/service.ts";
 import { silentLogger } from "../../src/base/log.ts";
 import type { Problem } from "../../src/model/alert.ts";
@@ -25,13 +25,13 @@ async function world() {
   const clock = new ManualClock();
   const found: { now: Problem[]; inspected: Problem[] } = { now: [], inspected: [] };
   const sent: string[] = [];
-  const messages: Message[] = [];
+  const messages: AlertNotification[] = [];
   let broken: string | null = null;
   const leader = () =>
     alertsService({
       store,
       vault: server.vault,
-      problemsIn: () => found.now,
+      listProblems: () => found.now,
       inspect: async () => found.inspected,
       async send({ by }, _secret, message) {
         if (broken !== null) throw new Error(broken);
@@ -59,7 +59,7 @@ async function world() {
     /** Looks so often, and returns what was sent. */
     look: async (times: number, everyMs = 15_000): Promise<string[]> => {
       for (let i = 0; i < times; i++) {
-        clock.pass(everyMs);
+        clock.advance(everyMs);
         store.nowMs = clock.wallMs();
         await present.run(term);
         // The answers of the nodes come after the look.

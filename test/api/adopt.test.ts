@@ -3,15 +3,15 @@ import t from "tap";
 import { withDryRunField } from "../../src/api/dry-run.ts";
 import { vmService } from "../../src/api/services/vm.ts";
 import { RoostError } from "../../src/base/errors.ts";
-import type { ForeignDefinition } from "../../src/hypervisor/driver.ts";
-import { limitsOf } from "../../src/model/placement/capacity.ts";
-import { settingsOf } from "../../src/model/placement/placement.ts";
+import type { UnmanagedDefinition } from "../../src/hypervisor/driver.ts";
+import { getNodeLimits } from "../../src/model/placement/capacity.ts";
+import { getSettings } from "../../src/model/placement/placement.ts";
 import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
 import { nodeInfo, type TestCluster, testCluster } from "../support/api.ts";
-import { received } from "../support/received.ts";
+import { asReceived } from "../support/received.ts";
 
 const ID = "6f1c1d8e-9b1a-4a35-8a53-2f8c5f1f7a01";
-const FOUND: ForeignDefinition = {
+const FOUND: UnmanagedDefinition = {
   id: ID,
   name: "Old",
   cpus: 2,
@@ -45,7 +45,7 @@ t.test("an adopted VM has its disks where they are, and is off on its node", asy
   const cluster = await wholeCluster();
   const { store, server, nodeIds } = cluster;
   const [nodeId = ""] = nodeIds;
-  server.hooks.describeForeign = () => Promise.resolve(FOUND);
+  server.hooks.describeUnmanaged = () => Promise.resolve(FOUND);
   const adopt = (changes: object = {}): ReturnType<typeof vmService.AdoptVm> =>
     Promise.resolve(
       withDryRunField(vmService).AdoptVm(
@@ -59,9 +59,9 @@ t.test("an adopted VM has its disks where they are, and is off on its node", asy
   const pools = [{ poolId: "p", available: true, problem: "", totalBytes: 1, freeBytes: 1 }];
   await store.propose({ type: "node.info", nodeId, info: nodeInfo({ pools }) }, { actor: "test" });
   t.match(await messageOf(adopt({ name: "" })), /name: expected .* not "Old": choose one with --name/);
-  server.hooks.describeForeign = () => Promise.resolve({ ...FOUND, faults: ["disk vdb is no file"] });
+  server.hooks.describeUnmanaged = () => Promise.resolve({ ...FOUND, faults: ["disk vdb is no file"] });
   t.match(await messageOf(adopt()), /Old: disk vdb is no file/);
-  server.hooks.describeForeign = () => Promise.resolve(FOUND);
+  server.hooks.describeUnmanaged = () => Promise.resolve(FOUND);
   server.hooks.checkDisks = () => Promise.resolve([[{ field: "disks[0].source", message: "has a backing file" }]]);
   t.match(await messageOf(adopt()), /has a backing file/);
   server.hooks.checkDisks = (asked) => Promise.resolve(asked.map(() => []));
@@ -76,14 +76,14 @@ t.test("an adopted VM has its disks where they are, and is off on its node", asy
     definition: { name: "old", disks: [{ source: "p/sub/old.qcow2", clone: false }], nics: [{ mac: "52:54:00:00:00:07" }] },
   });
   t.match(await messageOf(adopt()), /a vm named "old" exists already/);
-  const definition = received({ ...store.view().vms.get(ID)!.definition, firmware: "uefi" });
+  const definition = asReceived({ ...store.view().vms.get(ID)!.definition, firmware: "uefi" });
   const change = vmService.UpdateVm({ vm: "old", definition, revision: 0, dryRun: false, force: false, requestId: "" }, cluster.as());
   t.match(await messageOf(Promise.resolve(change)), /firmware: cannot be given to an adopted VM/);
 });
 
 t.test("what only its host has keeps a VM there", async (t) => {
   const cluster = await wholeCluster();
-  cluster.server.hooks.describeForeign = () => Promise.resolve({ ...FOUND, disks: [], bound: ["its TPM"] });
+  cluster.server.hooks.describeUnmanaged = () => Promise.resolve({ ...FOUND, disks: [], bound: ["its TPM"] });
   const request = { node: "n1", domain: ID, name: "old", dryRun: false, requestId: "" };
   t.match(await vmService.AdoptVm(request, cluster.as()), {
     notes: [/stays on n1, and HA does not recover it: only that host has its TPM/, /./],
@@ -93,7 +93,7 @@ t.test("what only its host has keeps a VM there", async (t) => {
 
   // The node hides it.
   const hardware = "<domain><devices><hostdev/></devices></domain>";
-  cluster.server.hooks.describeForeign = () => Promise.resolve({ ...FOUND, id: `${ID.slice(0, -1)}2`, disks: [], nics: [], hardware });
+  cluster.server.hooks.describeUnmanaged = () => Promise.resolve({ ...FOUND, id: `${ID.slice(0, -1)}2`, disks: [], nics: [], hardware });
   t.match(await vmService.AdoptVm({ ...request, name: "sly" }, cluster.as()), { notes: [/only that host has hostdev/, /./] });
 });
 
@@ -107,6 +107,6 @@ t.test("VMs of others take room while they run", async (t) => {
   await store.propose({ type: "node.info", nodeId, info: nodeInfo({ foreign }) }, { actor: "test" });
   const view = store.view();
   // 2048 MiB − 256 reserve − 700; 4 CPUs × ratio − 3.
-  const settings = { ...settingsOf(view), "scheduler.memoryRatio": 1, "scheduler.cpuRatio": 1 };
-  t.same(limitsOf(view.nodes.get(nodeId)!, settings), { memoryMib: 1092, cpus: 1 });
+  const settings = { ...getSettings(view), "scheduler.memoryRatio": 1, "scheduler.cpuRatio": 1 };
+  t.same(getNodeLimits(view.nodes.get(nodeId)!, settings), { memoryMib: 1092, cpus: 1 });
 });

@@ -6,7 +6,7 @@ import t from "tap";
 import { authorize } from "../../src/api/auth.ts";
 import { benchService } from "../../src/api/services/bench.ts";
 import { StateDb } from "../../src/cluster/persistence/state-db.ts";
-import { NO_MEMBERSHIP } from "../../src/model/membership.ts";
+import { EMPTY_MEMBERSHIP } from "../../src/model/membership.ts";
 import { decodeCheckpoint, encodeCheckpoint } from "../state/log.ts";
 import { testCluster } from "../support/api.ts";
 import type { TestCluster } from "../support/api.ts";
@@ -98,7 +98,7 @@ t.test("rows are in checkpoints and in the database", async (t) => {
   await put(cluster, "b", Buffer.from("2"));
   await put(cluster, "a", Buffer.from("1"));
   const { state } = cluster.store;
-  const position = { index: state.index, term: 1, membership: NO_MEMBERSHIP };
+  const position = { index: state.index, term: 1, membership: EMPTY_MEMBERSHIP };
   const { rows } = decodeCheckpoint(encodeCheckpoint(state, position));
   t.same(
     rows.filter((row) => row.table === "bench"),

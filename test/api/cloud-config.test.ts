@@ -1,7 +1,7 @@
 /** User data that cloud-init cannot parse is refused. What PyYAML accepts is not. */
 import t from "tap";
 import { validateCloudConfig } from "../../src/api/cloud-config.ts";
-import { faultOf, LIMITS, opened, vm } from "../support/users.ts";
+import { catchError, LIMITS, openTestApi, vm } from "../support/users.ts";
 
 t.test("syntax errors are reported with their position", async (t) => {
   for (const [body, message] of [
@@ -34,13 +34,16 @@ t.test("what cloud-init accepts passes", async (t) => {
 });
 
 t.test("create and change refuse it, also in a dry run", async (t) => {
-  const { root } = await opened(t);
+  const { root } = await openTestApi(t);
   const good = vm("web1", "default");
   await root.call("VmService", "CreateVm", { definitions: [good], stopped: true }, LIMITS);
   const definition = { ...good, context: { userData: "#cloud-config\na: b: c\n" } };
   const refused = { kind: "invalid", violations: [{ field: "context.user-data", message: /line 2, column 4/ }] };
   for (const dryRun of [true, false]) {
-    t.match(await faultOf(root.call("VmService", "CreateVm", { definitions: [{ ...definition, name: "web2" }], dryRun }, LIMITS)), refused);
-    t.match(await faultOf(root.call("VmService", "UpdateVm", { vm: "web1", definition, dryRun }, LIMITS)), refused);
+    t.match(
+      await catchError(root.call("VmService", "CreateVm", { definitions: [{ ...definition, name: "web2" }], dryRun }, LIMITS)),
+      refused,
+    );
+    t.match(await catchError(root.call("VmService", "UpdateVm", { vm: "web1", definition, dryRun }, LIMITS)), refused);
   }
 });

@@ -94,7 +94,7 @@ async function world(test: Test): Promise<World> {
         history,
       };
       store.state.write({ table: "vms", key: vmId, row: after });
-      store.tell([{ table: "vms", key: vmId, before, after }] as never);
+      store.notify([{ table: "vms", key: vmId, before, after }] as never);
     },
   };
 }
@@ -216,7 +216,7 @@ t.test("only operators log in, and nobody stays who has lost the right", async (
   await operator.until("secret\n");
   await root.call("UserService", "RevokeUserToken", { user: "oli", name: "t" }, limits);
   t.match((await operator.ended())?.fault, { kind: "denied" }, "although nothing was typed or printed");
-  const notes = await cluster.server.notes.read();
+  const notes = await cluster.server.localAudit.read();
   t.match(
     notes.filter(({ action }) => action === "ConnectVm").map(({ actor, subject, refused }) => [actor, subject, refused !== ""]),
     [

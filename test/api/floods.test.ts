@@ -2,51 +2,51 @@
 import http2 from "node:http2";
 import { once } from "node:events";
 import tap from "tap";
-import { AT_ONCE, Turns } from "../../src/api/turns.ts";
-import { SHARE } from "../../src/base/rpc/shares.ts";
+import { MAX_CALLS_PER_USER, UserConcurrencyLimiter } from "../../src/api/turns.ts";
+import { CALLER_QUOTA } from "../../src/base/rpc/shares.ts";
 import { testCluster } from "../support/api.ts";
-import { create, faultOf, LIMITS, opened, vm } from "../support/users.ts";
-import { webDoor } from "../support/web.ts";
+import { create, catchError, LIMITS, openTestApi, vm } from "../support/users.ts";
+import { startTestWeb } from "../support/web.ts";
 
 tap.setTimeout(120_000);
 
 tap.test("a request of too many parts is not decoded, and the largest usual one is", async (t) => {
-  const { root } = await opened(t);
+  const { root } = await openTestApi(t);
   const many = { definitions: Array.from({ length: 60_000 }, () => ({})) };
   const refused = { violations: [{ message: /at most 50000 parts/ }] };
-  t.match(await faultOf(root.call("VmService", "CreateVm", many, LIMITS)), refused);
+  t.match(await catchError(root.call("VmService", "CreateVm", many, LIMITS)), refused);
   const labels = Object.fromEntries(Array.from({ length: 40 }, (_, i) => [`k${i}`, "v"]));
   const definitions = Array.from({ length: 500 }, (_, i) => ({ ...vm(`vm${i}`), labels }));
-  t.equal(await faultOf(root.call("VmService", "CreateVm", { definitions, stopped: true }, LIMITS)), null);
+  t.equal(await catchError(root.call("VmService", "CreateVm", { definitions, stopped: true }, LIMITS)), null);
 
-  const { call, login } = await webDoor(t, await testCluster(1));
+  const { call, login } = await startTestWeb(t, await testCluster(1));
   t.match(await call("POST", "/v1/vms", { cookie: await login() }, many), { status: 400, body: refused });
   const deep = Buffer.from(`{"user":${"[".repeat(8_000)}${"]".repeat(8_000)}}`);
   t.match(await call("POST", "/v1/login", {}, deep), { status: 400, body: refused });
 });
 
 tap.test("a user who holds too many calls is refused until he ends them, and nobody else is", async (t) => {
-  const { cluster, address, certified } = await opened(t);
+  const { cluster, address, certified } = await openTestApi(t);
   const [alice, bob] = [await certified("alice"), await certified("bob")];
   const session = http2.connect(`https://${address}`, await cluster.identity({ kind: "user", name: "alice" }));
   t.teardown(() => session.destroy());
   const headers = { ":method": "POST", ":path": "/roost.v1.ConsoleService/ConnectVm", "content-type": "application/grpc" };
   await Promise.all(
-    Array.from({ length: SHARE.most / SHARE.pipe }, () =>
+    Array.from({ length: CALLER_QUOTA.most / CALLER_QUOTA.pipe }, () =>
       once(
         session.request(headers).on("error", () => {}),
         "response",
       ),
     ),
   );
-  t.match(await faultOf(alice.call("VmService", "ListVms", {}, LIMITS)), { kind: "exhausted", reason: /too many connections, calls/ });
-  t.equal(await faultOf(bob.call("VmService", "ListVms", {}, LIMITS)), null);
+  t.match(await catchError(alice.call("VmService", "ListVms", {}, LIMITS)), { kind: "exhausted", reason: /too many connections, calls/ });
+  t.equal(await catchError(bob.call("VmService", "ListVms", {}, LIMITS)), null);
   session.destroy();
-  while ((await faultOf(alice.call("VmService", "ListVms", {}, LIMITS))) !== null);
+  while ((await catchError(alice.call("VmService", "ListVms", {}, LIMITS))) !== null);
 });
 
 tap.test("the same holds for streams of the web page", async (t) => {
-  const { port, ca, login } = await webDoor(t, await testCluster(1));
+  const { port, ca, login } = await startTestWeb(t, await testCluster(1));
   const headers = { ":path": "/v1/events", cookie: await login() };
   const statuses = new Set<unknown>();
   for (let i = 0; i < 8; i++) {
@@ -66,7 +66,7 @@ tap.test("the same holds for streams of the web page", async (t) => {
 });
 
 tap.test("of many calls that a user sends at once only a few are answered before the main thread reads again", async (t) => {
-  const { root, cluster, certified } = await opened(t);
+  const { root, cluster, certified } = await openTestApi(t);
   await create(root, "alice", "admin");
   await create(root, "vera", "viewer");
   const [alice, vera] = [await certified("alice"), await certified("vera")];
@@ -83,24 +83,24 @@ tap.test("of many calls that a user sends at once only a few are answered before
     return most;
   };
   // A round of this count can have the end of one round of the main thread, and the beginning of the next.
-  t.ok((await mostOf(vera)) <= 2 * AT_ONCE);
-  t.ok((await mostOf(alice)) > 2 * AT_ONCE, "an admin does not wait");
+  t.ok((await mostOf(vera)) <= 2 * MAX_CALLS_PER_USER);
+  t.ok((await mostOf(alice)) > 2 * MAX_CALLS_PER_USER, "an admin does not wait");
 });
 
 tap.test("calls that wait for something else do not keep the user's next ones, and a call whose caller has left is not done", async (t) => {
-  const turns = new Turns();
+  const turns = new UserConcurrencyLimiter();
   const stays = new AbortController();
   const leaves = new AbortController();
-  for (let i = 0; i < AT_ONCE; i++) void turns.run("vera", stays, () => new Promise(() => {}));
-  const left = faultOf(turns.run("vera", leaves, () => Promise.resolve()));
+  for (let i = 0; i < MAX_CALLS_PER_USER; i++) void turns.run("vera", stays, () => new Promise(() => {}));
+  const left = catchError(turns.run("vera", leaves, () => Promise.resolve()));
   leaves.abort();
   t.match(await left, { kind: "unavailable" });
   t.equal(await turns.run("vera", stays, () => Promise.resolve("done")), "done");
 });
 
 tap.test("a refusal that all replicas keep does not quote a long name whole", async (t) => {
-  const { root, cluster } = await opened(t);
+  const { root, cluster } = await openTestApi(t);
   const subscription = "x".repeat(100_000);
-  t.match(await faultOf(root.call("ResourceService", "DeleteSubscription", { name: subscription }, LIMITS)), { kind: "not-found" });
+  t.match(await catchError(root.call("ResourceService", "DeleteSubscription", { name: subscription }, LIMITS)), { kind: "not-found" });
   t.notOk(JSON.stringify([...cluster.store.state.rows()]).includes(subscription));
 });

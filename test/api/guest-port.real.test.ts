@@ -1,7 +1,7 @@
 /** A guest on a bridge of its host names its address itself. It cannot lead a connection to another machine by that (NET-9). */
 import t from "tap";
 import { run } from "../../scripts/lab/run.ts";
-import { labRefused } from "../support/lab.ts";
+import { labSkipReason } from "../support/lab.ts";
 
 const mac = "52:54:00:00:00:05";
 
@@ -22,13 +22,13 @@ ip route add 10.1.0.0/16 via 192.168.77.6
 for n in 5 6; do until bridge link show dev port$n | grep -q forwarding && ip link show dev br0 | grep -q "state UP"; do sleep 0.1; done; done
 exec "$@"`;
 
-const DIAL = `const { connectTo } = await import(${JSON.stringify(import.meta.resolve("../../src/api/guest-port.ts"))});
+const DIAL = `const { connectToGuest } = await import(${JSON.stringify(import.meta.resolve("../../src/api/guest-port.ts"))});
 for (const ip of process.argv.slice(1)) {
   const vm = { definition: { name: "web", nics: [{ bridge: "br0", mac: "${mac}" }] }, guest: { addresses: [{ ip, mac: "${mac}" }] } };
-  console.log(await connectTo(null, "n1", vm, 22).catch(String));
+  console.log(await connectToGuest(null, "n1", vm, 22).catch(String));
 }`;
 
-t.test("only its own address is dialled", { skip: await labRefused(), timeout: 120_000 }, async (t) => {
+t.test("only its own address is dialled", { skip: await labSkipReason(), timeout: 120_000 }, async (t) => {
   const expected = {
     "192.168.77.6": /but (another machine has it|nobody answers there)/,
     "192.168.77.1": /but it is a local address of the node/,

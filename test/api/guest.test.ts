@@ -23,7 +23,7 @@ state.write({ table: "cluster", key: "self", row: { ...state.cluster!, level: PR
 state.write({ table: "nodes", key: nodeId, row: { ...state.nodes.get(nodeId)!, info: nodeInfo({ driver: "libvirt" }) } });
 const asked: unknown[][] = [];
 const note = async (...args: unknown[]): Promise<void> => void asked.push(args);
-server.hooks.guests = { of: () => ({ setPassword: note, changeKeys: note, quiesce: note, unquiesce: note }) as unknown as Guest };
+server.hooks.guests = { get: () => ({ setPassword: note, changeKeys: note, quiesce: note, unquiesce: note }) as unknown as Guest };
 const folder = await mkdtemp(join(tmpdir(), "roost-guest-"));
 const socketPath = join(folder, "sock");
 const api = await startApi(server, {
@@ -54,7 +54,7 @@ t.test("a password is for operators of the VM's vdc, is checked, and is kept now
   await t.rejects(set(as("ann"), "root:y", "x"), /name of an account/);
   await set(as("ann", { vdcs: { default: "operator" } }), "debian", "open sesame");
   t.same(asked, [["debian", "open sesame"]]);
-  const notes = await server.notes.read();
+  const notes = await server.localAudit.read();
   t.match(notes, [{ actor: "user:ann", action: "SetGuestPassword", subject: "web (debian)" }]);
   t.notMatch(JSON.stringify(notes), /sesame/);
 });

@@ -4,7 +4,7 @@
  */
 import { Socket } from "node:net";
 import t from "tap";
-import { problemsIn } from "../../src/api/problems.ts";
+import { listProblems } from "../../src/api/problems.ts";
 import { clusterService } from "../../src/api/services/cluster.ts";
 import { haService } from "../../src/api/services/ha.ts";
 import { nodeService } from "../../src/api/services/node.ts";
@@ -12,7 +12,7 @@ import { resourceService } from "../../src/api/resources.ts";
 import { taskService } from "../../src/api/services/task.ts";
 import { usageService } from "../../src/api/services/usage.ts";
 import { vmService } from "../../src/api/services/vm.ts";
-import { wantedNetworks } from "../../src/agent/networks/reconcile.ts";
+import { desiredNetworks } from "../../src/agent/networks/reconcile.ts";
 import { systemClock } from "../../src/base/clock.ts";
 import { RoostError } from "../../src/base/errors.ts";
 import { type Random, seededRandom } from "../../src/base/random.ts";
@@ -21,13 +21,13 @@ import { type ServiceName, serviceDefinition } from "../../src/base/rpc/rpc.ts";
 import { ClaimFeed } from "../../src/cluster/claim-feed.ts";
 import { drainService } from "../../src/placing/drain.ts";
 import { type Command, COMMANDS, type CommandType } from "../../src/state/commands.ts";
-import { HARDENED_LEVEL } from "../../src/state/levels.ts";
-import { isReport } from "../../src/state/rights.ts";
-import { passOn } from "../../src/web/pass-on.ts";
+import { LEVEL_5 } from "../../src/state/levels.ts";
+import { isNodeReport } from "../../src/state/rights.ts";
+import { proxyToVoter } from "../../src/web/pass-on.ts";
 import { CommandLog } from "../state/log.ts";
 import { nodeInfo, testCluster } from "../support/api.ts";
-import { type LivingCluster, livingCluster } from "../support/living.ts";
-import { madeValue } from "../support/made-values.ts";
+import { type AutoCluster, autoCluster } from "../support/living.ts";
+import { randomValue } from "../support/made-values.ts";
 
 const seed = Number(process.env["ROOST_SEED"] ?? 1);
 const count = Number(process.env["ROOST_REPORTS"] ?? 300);
@@ -36,12 +36,12 @@ t.comment(`seed ${seed}, ${count} reports`);
 t.setTimeout(120_000 + count * 500);
 
 const REPORTS_PER_CLUSTER = 50;
-const REPORTS = (Object.keys(COMMANDS) as CommandType[]).filter(isReport);
+const REPORTS = (Object.keys(COMMANDS) as CommandType[]).filter(isNodeReport);
 const NUMBERS = [0, 1, 2, -1, 0.5, 4_096, 2 ** 31, 2 ** 32, Number.MAX_SAFE_INTEGER, Number.MIN_SAFE_INTEGER, 1e308, -1e308];
 const TEXTS = ["", "__proto__", "constructor", "a\nb", "\0", '"; flush ruleset', "\u202e", "x".repeat(5_000), "-1", "1e999", "(", "%"];
 const BAD_ADDRESSES = ["127.0.0.1:99999", "127.0.0.1:0", "127.0.0.1", "", ":", "[:1", "%:1", "-x:1", "unix:x"];
 
-function createReport({ store }: LivingCluster, nodeId: string, random: Random): Command {
+function createReport({ store }: AutoCluster, nodeId: string, random: Random): Command {
   const view = store.view();
   const pick = <T>(items: readonly T[]): T | undefined => items[random.below(items.length)];
   const vm = view.vms.get(pick([...(view.claimsByNode.get(nodeId) ?? [])]) ?? "");
@@ -57,14 +57,14 @@ function createReport({ store }: LivingCluster, nodeId: string, random: Random):
     peerAddress: addresses,
   };
   const type = random.below(3) === 0 ? "node.info" : pick(REPORTS)!;
-  const fields = madeValue(COMMANDS[type].fields, random, (field) => known[field] ?? TEXTS, "", NUMBERS) as Record<string, unknown>;
+  const fields = randomValue(COMMANDS[type].fields, random, (field) => known[field] ?? TEXTS, "", NUMBERS) as Record<string, unknown>;
   if ("generation" in fields) fields["generation"] = vm?.generation ?? 0;
   if ("info" in fields) {
     // Mostly honest, so that the scheduler still considers the node and reaches the hostile fields.
     const hostile = Object.entries(fields["info"] as object).filter(() => random.below(4) === 0);
     const pools = [{ poolId: "p", available: true, problem: "", totalBytes: 2 ** 40, freeBytes: 2 ** 39 }];
     fields["info"] = {
-      ...nodeInfo({ level: HARDENED_LEVEL, memoryMib: 8_192, pools, bridges: ["roost1"] }),
+      ...nodeInfo({ level: LEVEL_5, memoryMib: 8_192, pools, bridges: ["roost1"] }),
       ...Object.fromEntries(hostile),
     };
   }
@@ -74,14 +74,14 @@ function createReport({ store }: LivingCluster, nodeId: string, random: Random):
 }
 
 /** Calls an API method, and encodes its response as the server would. */
-async function call(cluster: LivingCluster, name: ServiceName, service: object, method: string, fields: object = {}): Promise<void> {
+async function call(cluster: AutoCluster, name: ServiceName, service: object, method: string, fields: object = {}): Promise<void> {
   const codec = serviceDefinition(`roost.v1.${name}`)[method]!;
   const request: unknown = codec.requestDeserialize(codec.requestSerialize(fields));
   const methods = service as Record<string, (request: unknown, context: unknown) => Promise<unknown>>;
   codec.responseSerialize(await methods[method]!(request, cluster.as()));
 }
 
-function listConsumers(cluster: LivingCluster): Record<string, () => unknown> {
+function listConsumers(cluster: AutoCluster): Record<string, () => unknown> {
   const { store, nodeIds } = cluster;
   const nodeId = nodeIds[0]!;
   const calls: [ServiceName, object, string, object?][] = [
@@ -99,8 +99,8 @@ function listConsumers(cluster: LivingCluster): Record<string, () => unknown> {
     ...Object.fromEntries(calls.map(([name, service, method, fields]) => [method, () => call(cluster, name, service, method, fields)])),
     placing: () => cluster.create({ [`vm${store.view().index}`]: 64 }),
     drain: () => drainService(store, { clock: systemClock, nodeId }).run(store.term),
-    "doctor and alerts": () => problemsIn(store.view(), Date.now(), null),
-    networks: () => wantedNetworks(store.view(), nodeId),
+    "doctor and alerts": () => listProblems(store.view(), Date.now(), null),
+    networks: () => desiredNetworks(store.view(), nodeId),
     peers: () => new ClaimFeed().changes(store.view()),
   };
 }
@@ -110,13 +110,13 @@ t.test("no report of a follower breaks a reader of the state", async (t) => {
   const failures = new Map<string, string>();
   let applied = 0;
   for (let sent = 0; sent < count;) {
-    const cluster = await livingCluster(4, 8_192);
+    const cluster = await autoCluster(4, 8_192);
     const { store, nodeIds } = cluster;
     const follower = nodeIds[3]!;
     await cluster.create({ a: 512, b: 512, c: 512, d: 512 });
     store.state.write({ table: "nodes", key: follower, row: { ...store.state.nodes.get(follower)!, role: "follower" } });
     // Level 4 accepted more, and what it accepted is still in the state after an upgrade.
-    const level = random.below(2) === 0 ? 4 : HARDENED_LEVEL;
+    const level = random.below(2) === 0 ? 4 : LEVEL_5;
     store.state.write({ table: "cluster", key: "self", row: { ...store.state.cluster!, level } });
     const consumers = Object.entries(listConsumers(cluster));
     for (let i = 0; i < REPORTS_PER_CLUSTER; i++, sent++) {
@@ -145,15 +145,15 @@ t.test("no report of a follower breaks a reader of the state", async (t) => {
 });
 
 t.test("from level 5 on, a join, a hello and a readdress need addresses that can be dialed", async (t) => {
-  const log = CommandLog.withNodes(2, { level: HARDENED_LEVEL });
+  const log = CommandLog.withNodes(2, { level: LEVEL_5 });
   const good = { apiAddress: "[::1]:7710", peerAddress: "n2.example.org:7711" };
   const readdress = { type: "node.readdress", nodeId: "n2", by: "x", ...good } as const;
   log.ok({ ...readdress, peerAddress: "127.0.0.1:99999" }, { origin: "n2" });
-  log.ok({ type: "level.raise", level: HARDENED_LEVEL });
+  log.ok({ type: "level.raise", level: LEVEL_5 });
   log.ok({ type: "token.create", id: "t", secretHash: "h", ttlMs: 60_000, uses: 1 });
-  const info = nodeInfo({ level: HARDENED_LEVEL });
+  const info = nodeInfo({ level: LEVEL_5 });
   for (const bad of BAD_ADDRESSES.flatMap((address) => [{ apiAddress: address }, { peerAddress: address }])) {
-    const node = { id: "x", name: "x", zone: "", labels: {}, level: HARDENED_LEVEL, ...good, ...bad };
+    const node = { id: "x", name: "x", zone: "", labels: {}, level: LEVEL_5, ...good, ...bad };
     const faults = [
       log.refused({ ...readdress, ...bad }, { origin: "n2" }),
       log.refused({ type: "node.hello", nodeId: "n2", info, parkRevision: 0, ...good, ...bad }, { origin: "n2" }),
@@ -176,6 +176,6 @@ t.test("a bad address that is already in the state only fails the call", async (
   t.teardown(() => client.close());
   await t.rejects(client.call("NodeService", "ListNodes", {}, { timeoutMs: 2_000 }), RoostError);
   const browser = new Socket();
-  passOn(browser, ["127.0.0.1:99999"], () => {});
+  proxyToVoter(browser, ["127.0.0.1:99999"], () => {});
   t.ok(browser.destroyed);
 });

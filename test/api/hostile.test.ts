@@ -13,14 +13,14 @@ import type { TlsIdentity } from "../../src/base/rpc/rpc.ts";
 import { packageDefinition } from "../support/package-definition.ts";
 import { GENERATION_KEY } from "../../src/raft/transport/generation.ts";
 import { SEND_PATH } from "../../src/raft/transport/sender.ts";
-import { frameOf } from "../../src/raft/transport/wire.ts";
+import { encodeWireFrame } from "../../src/raft/transport/wire.ts";
 import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
 import type { State } from "../../src/state/state.ts";
 import { encodeCheckpoint } from "../state/log.ts";
 import { nodeInfo, testCluster } from "../support/api.ts";
-import { madeFrame } from "../support/made-frames.ts";
-import { madeMessage, spoiledBytes } from "../support/made-messages.ts";
-import { spoiled } from "../support/made-values.ts";
+import { randomFrame } from "../support/made-frames.ts";
+import { randomMessage, mutateBytes } from "../support/made-messages.ts";
+import { mutateValue } from "../support/made-values.ts";
 import { TestCluster, type TestNode, until } from "../support/replicas.ts";
 
 const seed = Number(process.env["ROOST_SEED"] ?? 1);
@@ -74,11 +74,11 @@ const ANY = [
 function requestBytes(method: grpc.MethodDefinition<object, object>, random: Random): Uint8Array {
   const { requestSerialize } = method;
   const { name } = (method as unknown as { requestType: { type: { name: string } } }).requestType.type;
-  const whole = madeMessage(name, random, (field) => (random.below(8) > 0 ? (KNOWN[field] ?? ANY) : ANY));
+  const whole = randomMessage(name, random, (field) => (random.below(8) > 0 ? (KNOWN[field] ?? ANY) : ANY));
   const kind = random.below(4);
   try {
-    const bytes = requestSerialize(kind === 0 ? (spoiled(whole, random) as object) : whole);
-    return kind === 1 ? spoiledBytes(bytes, random) : bytes;
+    const bytes = requestSerialize(kind === 0 ? (mutateValue(whole, random) as object) : whole);
+    return kind === 1 ? mutateBytes(bytes, random) : bytes;
   } catch {
     // No client could send that.
     return requestSerialize(whole);
@@ -160,7 +160,7 @@ t.test("everybody gets an answer, and the replicas stay the same", async (t) => 
   const { server } = await testCluster(1);
   const ports = await Promise.all(
     cluster.nodes.map(async ({ id, identity, replica }) => {
-      const hooks = { ...server.hooks, lastEntry: () => replica.lastEntry(), freeze: () => replica.freeze() };
+      const hooks = { ...server.hooks, lastEntry: () => replica.lastEntry(), snapshotTables: () => replica.snapshotTables() };
       const context = { ...server, store: replica, nodeId: id, log, hooks };
       const api = await startApi(context, { socketPath: null, tls: { listen: ["127.0.0.1:0"], identity } });
       t.teardown(() => api.close(0));
@@ -231,8 +231,8 @@ t.test("everybody gets an answer, and the replicas stay the same", async (t) => 
       if (random.below(8) === 0) {
         const at = random.below(3);
         const frames = Array.from({ length: 1 + random.below(20) }, () => {
-          const frame = frameOf(madeFrame(random, { from, to: cluster.nodes[at]!.peerId })).subarray(GRPC_HEAD_BYTES);
-          return random.below(4) === 0 ? spoiledBytes(frame, random) : frame;
+          const frame = encodeWireFrame(randomFrame(random, { from, to: cluster.nodes[at]!.peerId })).subarray(GRPC_HEAD_BYTES);
+          return random.below(4) === 0 ? mutateBytes(frame, random) : frame;
         });
         const who = random.below(peerClients.length);
         const name = `frames of ${who > 1 ? "a worker" : "a stranger"}: ${await sendFrames(peerClients[who]![at]!, frames)}`;

@@ -2,7 +2,7 @@
 import t from "tap";
 import { authorize } from "../../src/api/auth.ts";
 import type { Identity } from "../../src/api/identity.ts";
-import { type MethodRule, ruleOf } from "../../src/api/methods.ts";
+import { type MethodRule, findMethodRule } from "../../src/api/methods.ts";
 import { RoostError } from "../../src/base/errors.ts";
 import { packageDefinition } from "../support/package-definition.ts";
 import { type Grants, ROLES, type Role } from "../../src/model/access/rights.ts";
@@ -46,7 +46,7 @@ t.test("each method has a rule, and is open to those whom it names", async (t) =
   };
   t.ok(paths.length > 50);
   for (const path of paths) {
-    const rule = ruleOf(path);
+    const rule = findMethodRule(path);
     if (rule === undefined) {
       t.fail(`${path} has no rule`);
       continue;
@@ -76,7 +76,7 @@ t.test("each method has a rule, and is open to those whom it names", async (t) =
     }
   }
   t.same(
-    paths.filter((path) => ruleOf(path)?.open === true),
+    paths.filter((path) => findMethodRule(path)?.open === true),
     [
       "/roost.v1.ClusterService/Join",
       "/roost.v1.ClusterService/RenewCertificate",

@@ -1,4 +1,4 @@
-import { isOpen } from "../../src/api/auth.ts";
+import { isPublicMethod } from "../../src/api/auth.ts";
 import { statSync } from "node:fs";
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
@@ -10,14 +10,14 @@ import t from "tap";
 import { startApi } from "../../src/api/server.ts";
 import type { ApiServer } from "../../src/api/server.ts";
 import { RoostError } from "../../src/base/errors.ts";
-import type { Fault } from "../../src/base/errors.ts";
-import { clockOf } from "../../src/base/rpc/clock-of.ts";
+import type { ErrorInfo } from "../../src/base/errors.ts";
+import { readRemoteClock } from "../../src/base/rpc/clock-of.ts";
 import { createClient, type RpcClient } from "../../src/base/rpc/rpc-client.ts";
 import { packageDefinition } from "../support/package-definition.ts";
 import { confirmJoin, joinCluster } from "../../src/cluster/joining/join.ts";
 import type { Store } from "../../src/cluster/store.ts";
 import { formatToken, parseToken } from "../../src/cluster/joining/tokens.ts";
-import { removedRefusal } from "../../src/model/node.ts";
+import { nodeRemovedError } from "../../src/model/node.ts";
 import { testCluster } from "../support/api.ts";
 import type { TestCluster } from "../support/api.ts";
 
@@ -40,7 +40,7 @@ async function started(
   return { cluster, api, address: `127.0.0.1:${api.port}`, socket };
 }
 
-async function faultOf(call: Promise<unknown>): Promise<Fault> {
+async function faultOf(call: Promise<unknown>): Promise<ErrorInfo> {
   try {
     await call;
   } catch (error) {
@@ -54,14 +54,14 @@ t.test("a node says what time it is to everybody, whatever its certificate is wo
   const limits = { timeoutMs: 5_000, signal: new AbortController().signal };
   const { address } = await started(t);
   const beforeMs = Date.now();
-  const saidMs = await clockOf(address, limits);
+  const saidMs = await readRemoteClock(address, limits);
   // The date of HTTP has no fractions of a second.
   t.ok(saidMs > beforeMs - 1_500 && saidMs < Date.now() + 1_500, `${saidMs}, asked at ${beforeMs}`);
   const silent = createServer();
   await new Promise<void>((resolve) => void silent.listen(0, "127.0.0.1", resolve));
   t.teardown(() => silent.close());
   const port = (silent.address() as AddressInfo).port;
-  t.match(await faultOf(clockOf(`127.0.0.1:${port}`, { ...limits, timeoutMs: 50 })), { kind: "unavailable" });
+  t.match(await faultOf(readRemoteClock(`127.0.0.1:${port}`, { ...limits, timeoutMs: 50 })), { kind: "unavailable" });
 });
 
 t.test("the socket is private and its caller is the local admin", async (t) => {
@@ -104,7 +104,7 @@ t.test("without a certificate every method is refused but those that look at som
     });
     // The page before a login has nothing to say yet.
     const answers = path === "/roost.v1.UserService/GetLoginMethods";
-    const expected = answers ? grpc.status.OK : isOpen(path) ? grpc.status.INVALID_ARGUMENT : grpc.status.UNAUTHENTICATED;
+    const expected = answers ? grpc.status.OK : isPublicMethod(path) ? grpc.status.INVALID_ARGUMENT : grpc.status.UNAUTHENTICATED;
     t.equal(code, expected, path);
   }
 });
@@ -165,7 +165,7 @@ t.test("a silent endpoint is not waited for where another answers", async (t) =>
 
 t.test("what a removed node cannot do any more, the next endpoint does", async (t) => {
   const { address, cluster } = await started(t);
-  const refuse = (): Promise<never> => Promise.reject(removedRefusal("n9", "a test"));
+  const refuse = (): Promise<never> => Promise.reject(nodeRemovedError("n9", "a test"));
   const store: Store = Object.assign(Object.create(cluster.store) as Store, { read: refuse, propose: refuse });
   const identity = await cluster.identity({ kind: "node", nodeId: cluster.nodeIds[0] ?? "" });
   const removed = await startApi({ ...cluster.server, store }, { socketPath: null, tls: { listen: ["127.0.0.1:0"], identity } });

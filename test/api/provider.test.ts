@@ -1,17 +1,17 @@
 /** Logging in at an identity provider, a real one on this machine (USR-2). */
 import t from "tap";
-import type { Fault, RoostError } from "../../src/base/errors.ts";
+import type { ErrorInfo, RoostError } from "../../src/base/errors.ts";
 import { createClient, type RpcClient } from "../../src/base/rpc/rpc-client.ts";
-import { grantsByClaims } from "../../src/model/access/provider.ts";
+import { grantsFromClaims } from "../../src/model/access/provider.ts";
 import { testCluster } from "../support/api.ts";
 import { identityProvider } from "../support/identity-provider.ts";
-import { servedWithVdc } from "../support/served.ts";
+import { serveWithVdc } from "../support/served.ts";
 
 const LIMITS = { timeoutMs: 20_000 };
 const SECRET = "the client's own secret";
 const DONE = "http://127.0.0.1:45678/done";
 
-async function faultOf(call: Promise<unknown>): Promise<Fault | null> {
+async function faultOf(call: Promise<unknown>): Promise<ErrorInfo | null> {
   return await call.then(
     () => null,
     (thrown: unknown) => (thrown as RoostError).fault,
@@ -25,14 +25,14 @@ t.test("roles follow from claims", async (t) => {
     { claim: "realm_access.roles", value: "web", role: "admin", vdc: "web" },
     { claim: "https://example.org/boss", value: "true", role: "admin" },
   ] as const;
-  const grants = (claims: Record<string, unknown>) => grantsByClaims(claims, rules);
+  const grants = (claims: Record<string, unknown>) => grantsFromClaims(claims, rules);
   t.same(grants({ groups: ["staff", "ops"] }), { role: "operator" }, "the highest one");
   t.same(grants({ groups: "staff", realm_access: { roles: ["web"] } }), { role: "viewer", vdcs: { web: "admin" } });
   t.same(grants({ "https://example.org/boss": true }), { role: "admin" });
   t.same(grants({ groups: ["others"], realm_access: null }), {});
   t.same(grants({}), {});
   const byEmail = (claims: object) =>
-    grantsByClaims({ email: "ann@example.org", ...claims }, [{ claim: "email", value: "ann@example.org", role: "admin" }]);
+    grantsFromClaims({ email: "ann@example.org", ...claims }, [{ claim: "email", value: "ann@example.org", role: "admin" }]);
   t.same([{}, { email_verified: false }, { email_verified: "false" }].map(byEmail), [{}, {}, {}], "an unverified address gives no role");
   t.same(byEmail({ email_verified: true }), { role: "admin" });
 });
@@ -41,7 +41,7 @@ t.test("a login at the identity provider", async (t) => {
   const provider = await identityProvider(t, SECRET);
   const cluster = await testCluster(1);
   const { store } = cluster;
-  const api = await servedWithVdc(t, cluster);
+  const api = await serveWithVdc(t, cluster);
   const client = (proof: { cert?: string; key?: string; token?: string }): RpcClient => {
     const { token, ...tls } = proof;
     const made = createClient({

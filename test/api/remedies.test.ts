@@ -1,12 +1,12 @@
 /** What is found says what it is about, and which commands help now (WEB-3). */
 import t from "tap";
-import { problemsIn } from "../../src/api/problems.ts";
-import { remediesOf } from "../../src/model/remedy.ts";
-import { furnish } from "../support/furnished.ts";
-import { livingCluster } from "../support/living.ts";
+import { listProblems } from "../../src/api/problems.ts";
+import { listRemedies } from "../../src/model/remedy.ts";
+import { seedCluster } from "../support/furnished.ts";
+import { autoCluster } from "../support/living.ts";
 
-const cluster = await livingCluster(3, 8 * 1024);
-await furnish(cluster);
+const cluster = await autoCluster(3, 8 * 1024);
+await seedCluster(cluster);
 const { store } = cluster;
 const { state } = store;
 const shop1 = () => state.vms.get(state.vmIdByName.get("shop1")!)!;
@@ -14,10 +14,10 @@ const node = state.nodes.get(shop1().claim!.nodeId)!;
 
 /** `node n1: node fence n1` */
 function found(code: string): string[] {
-  return problemsIn(state, Date.now(), null)
+  return listProblems(state, Date.now(), null)
     .filter((problem) => problem.code === code)
     .map((problem) => {
-      const lines = remediesOf(state, problem).map((one) => [one.command, ...one.arguments].join(" "));
+      const lines = listRemedies(state, problem).map((one) => [one.command, ...one.arguments].join(" "));
       return `${problem.about?.kind} ${problem.about?.name}: ${lines.join(", ")}`;
     });
 }

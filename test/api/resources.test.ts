@@ -1,13 +1,13 @@
 /** What every declared resource kind gets from its declaration. */
 import t from "tap";
-import { storeFor } from "../../src/api/vdc-scope.ts";
+import { scopeStore } from "../../src/api/vdc-scope.ts";
 import { isUnset } from "../../src/model/resource-fields.ts";
 import { apiNames } from "../../src/model/resource.ts";
 import { RESOURCE_KINDS, RESOURCES } from "../../src/model/resources.ts";
 import type { State } from "../../src/state/state.ts";
 import { TABLE_NAMES, TABLES } from "../../src/state/tables.ts";
 import { nodeInfo } from "../support/api.ts";
-import { create, faultOf, LIMITS, opened, vm } from "../support/users.ts";
+import { create, catchError, LIMITS, openTestApi, vm } from "../support/users.ts";
 
 /** For each kind: the fields of a valid resource named `one`, and a change to it. The compiler asks for a line for each kind. */
 const SAMPLES: Record<keyof typeof RESOURCES, [fields: object, change?: object]> = {
@@ -23,7 +23,7 @@ const SAMPLES: Record<keyof typeof RESOURCES, [fields: object, change?: object]>
 
 type Message = Record<string, unknown> & { name: string; revision: number };
 
-const { root, cluster, certified } = await opened(t);
+const { root, cluster, certified } = await openTestApi(t);
 const { store } = cluster;
 const call = async (method: string, request: object, by = root) =>
   (await by.call("ResourceService", method as never, request as never, LIMITS)) as Record<string, never>;
@@ -52,29 +52,32 @@ for (const kind of RESOURCE_KINDS) {
   await t.test(`${kind.name}: the five methods, with revisions, events and audit entries`, async (t) => {
     const get = async (): Promise<Message> => (await call(`Get${type}`, { name: "one" }))[field]!;
     const since = store.state.index;
-    t.match(await faultOf(call(`Create${type}`, { ...fields, name: "Not A Name" })), { kind: "invalid", violations: [{ field: "name" }] });
+    t.match(await catchError(call(`Create${type}`, { ...fields, name: "Not A Name" })), {
+      kind: "invalid",
+      violations: [{ field: "name" }],
+    });
     await call(`Create${type}`, { ...fields, name: "one", dryRun: true });
-    t.match(await faultOf(get()), { kind: "not-found" }, "a dry run creates nothing");
+    t.match(await catchError(get()), { kind: "not-found" }, "a dry run creates nothing");
 
     const request = { ...fields, name: "one", requestId: `${kind.name}@${Date.now()}` };
     const created = await call(`Create${type}`, request);
     t.same((await call(`Create${type}`, request))[field], created[field], "a repeated request returns the same resource");
-    t.match(await faultOf(call(`Create${type}`, { ...fields, name: "one" })), { kind: "exists" });
+    t.match(await catchError(call(`Create${type}`, { ...fields, name: "one" })), { kind: "exists" });
     t.notMatch(JSON.stringify(await call(`List${typePlural}`, {})), /example.org\/token/);
 
     const { revision } = await get();
     await call(`Update${type}`, { name: "one" });
     t.equal((await get()).revision, revision, "an update that changes nothing keeps the revision");
     const stale = { name: "one", ifRevision: revision - 1 };
-    t.match(await faultOf(call(`Update${type}`, { ...stale, ...change })), { kind: "conflict" });
-    t.match(await faultOf(call(`Delete${type}`, stale)), { kind: "conflict" });
+    t.match(await catchError(call(`Update${type}`, { ...stale, ...change })), { kind: "conflict" });
+    t.match(await catchError(call(`Delete${type}`, stale)), { kind: "conflict" });
     if (change !== undefined) {
       await call(`Update${type}`, { name: "one", ifRevision: revision, ...change });
       const { url: _, ...visible } = fields as { url?: string };
       t.has(await get(), { ...visible, ...change }, "other fields keep their values");
     }
     await call(`Delete${type}`, { name: "one" });
-    t.match(await faultOf(get()), { kind: "not-found" });
+    t.match(await catchError(get()), { kind: "not-found" });
 
     const verbs = change === undefined ? ["created", "deleted"] : ["created", "changed", "deleted"];
     const events = [...store.state.events.keys()].flatMap((key) => store.state.events.get(key)!.events);
@@ -97,27 +100,27 @@ await t.test("a mask clears fields, and immutable fields can only repeat their v
   await call("UpdateVdc", { name: "db", maxVms: 3, description: "databases" });
   const { vdc } = await root.call("ResourceService", "UpdateVdc", { name: "db", updateMask: ["max_vms"] }, LIMITS);
   t.same([vdc?.maxVms, vdc?.description], [undefined, "databases"]);
-  t.match(await faultOf(call("UpdateVdc", { name: "db", updateMask: ["used"] })), { violations: [{ field: "update_mask" }] });
-  t.equal(await faultOf(call("UpdateNetwork", { name: "default", subnet: "10.20.0.0/24" })), null);
-  t.match(await faultOf(call("UpdateNetwork", { name: "default", subnet: "10.21.0.0/24" })), { violations: [{ field: "subnet" }] });
+  t.match(await catchError(call("UpdateVdc", { name: "db", updateMask: ["used"] })), { violations: [{ field: "update_mask" }] });
+  t.equal(await catchError(call("UpdateNetwork", { name: "default", subnet: "10.20.0.0/24" })), null);
+  t.match(await catchError(call("UpdateNetwork", { name: "default", subnet: "10.21.0.0/24" })), { violations: [{ field: "subnet" }] });
 });
 
 await t.test("a resource that is built in or in use is not deleted", async (t) => {
-  t.match(await faultOf(call("DeleteVdc", { name: "default" })), { kind: "precondition", reason: /built in/ });
-  t.match(await faultOf(call("DeleteVdc", { name: "hidden" })), { reason: "vdc hidden is used by VM web1" });
-  t.match(await faultOf(call("DeleteNetwork", { name: "default" })), { reason: "network default is used by VM web1" });
+  t.match(await catchError(call("DeleteVdc", { name: "default" })), { kind: "precondition", reason: /built in/ });
+  t.match(await catchError(call("DeleteVdc", { name: "hidden" })), { reason: "vdc hidden is used by VM web1" });
+  t.match(await catchError(call("DeleteNetwork", { name: "default" })), { reason: "network default is used by VM web1" });
 });
 
 await t.test("a pool's path must be absolute and normalized", async (t) => {
   for (const path of ["srv", "/srv/../etc", "/srv//x", "/", "/srv/", ""])
-    t.match(await faultOf(call("CreatePool", { name: "p", path })), { kind: "invalid", violations: [{ field: "path" }] }, path);
+    t.match(await catchError(call("CreatePool", { name: "p", path })), { kind: "invalid", violations: [{ field: "path" }] }, path);
 });
 
 await t.test("a receiver's password is not sent to a different server", async (t) => {
   const email = { name: "ops", to: ["a@example.org"], from: "b@example.org", server: "smtp://u@one.example.org" };
   await call("CreateReceiver", { ...email, password: "hunter2" });
-  t.equal(await faultOf(call("UpdateReceiver", { name: "ops", to: ["c@example.org"] })), null);
-  t.match(await faultOf(call("UpdateReceiver", { name: "ops", server: "smtp://u@two.example.org" })), {
+  t.equal(await catchError(call("UpdateReceiver", { name: "ops", to: ["c@example.org"] })), null);
+  t.match(await catchError(call("UpdateReceiver", { name: "ops", server: "smtp://u@two.example.org" })), {
     violations: [{ field: "password" }],
   });
 });
@@ -129,12 +132,12 @@ await t.test("a tenant sees only what is on the allow list", async (t) => {
   await call("CreateSubscription", { name: "feed" });
   const olga = await certified("olga");
   t.match(await call("ListVdcs", {}, olga), { vdcs: { length: 1, 0: { name: "web" } } });
-  t.match(await faultOf(call("GetVdc", { name: "hidden" }, olga)), { kind: "not-found" });
-  t.match(await faultOf(call("ListFirewalls", {}, olga)), { kind: "denied" });
-  t.match(await faultOf(call("UpdateVdc", { name: "web", maxVms: 99 }, olga)), { kind: "denied" });
+  t.match(await catchError(call("GetVdc", { name: "hidden" }, olga)), { kind: "not-found" });
+  t.match(await catchError(call("ListFirewalls", {}, olga)), { kind: "denied" });
+  t.match(await catchError(call("UpdateVdc", { name: "web", maxVms: 99 }, olga)), { kind: "denied" });
 
   const identity = { kind: "user", name: "olga", grants: { vdcs: { web: "operator" } }, endsMs: Infinity } as const;
-  const view = storeFor(store, identity, "test").view() as State;
+  const view = scopeStore(store, identity, "test").view() as State;
   const visible = TABLE_NAMES.filter((name) => (name === "cluster" ? view.cluster !== null : view[name].size > 0));
   t.same(visible, ["cluster", "nodes", "callers", "events", "networks", "leases", "users", "vdcs"]);
   t.ok(isUnset([...view.table("tokens").keys(), ...view.table("audit").keys()]), "nor can a service reach a table by its name");

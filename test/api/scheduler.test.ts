@@ -10,22 +10,22 @@ import { runRecordingReplay } from "../../src/offline/recording.ts";
 import { newKeyPair } from "../../src/base/sealed.ts";
 import { Vault } from "../../src/cluster/secrets/vault.ts";
 import { definition } from "../state/log.ts";
-import { placingCluster } from "../support/placing.ts";
+import { placementCluster } from "../support/placing.ts";
 
-type Cluster = Awaited<ReturnType<typeof placingCluster>>;
+type Cluster = Awaited<ReturnType<typeof placementCluster>>;
 
 function contextOf(cluster: Cluster): CallContext {
   return {
     store: cluster.store,
     nodeId: "n1",
     arch: "x86_64",
-    asked: () => "asked",
+    fingerprint: () => "asked",
     nowMs: () => cluster.store.nowMs,
     newId: () => "id",
     newSecret: () => new Uint8Array(),
     vault: new Vault("n1", newKeyPair()),
     log: silentLogger,
-    notes: { add: () => {}, read: () => Promise.resolve([]) },
+    localAudit: { add: () => {}, read: () => Promise.resolve([]) },
     hooks: IDLE_HOOKS,
     identity: { kind: "user", name: "root", grants: { role: "admin" }, endsMs: Infinity },
     from: "",
@@ -36,7 +36,7 @@ function contextOf(cluster: Cluster): CallContext {
 
 /** a and b run, big waits: two nodes of 4096 MiB. */
 async function small(): Promise<{ cluster: Cluster; context: CallContext }> {
-  const cluster = await placingCluster(2);
+  const cluster = await placementCluster(2);
   await cluster.create("a", { memoryMib: 3_072 });
   await cluster.create("b", { memoryMib: 2_048 });
   await cluster.run();
@@ -124,7 +124,7 @@ t.test("what if", async (t) => {
 });
 
 t.test("a plan of rebalancing, each step with its proof", async (t) => {
-  const cluster = await placingCluster(2);
+  const cluster = await placementCluster(2);
   const context = contextOf(cluster);
   const plan = (limits: { maxMib?: number; maxSteps?: number; minGain?: number }) =>
     schedulerService.PlanRebalance({ ...limits, consistency: CONSISTENCY }, context);

@@ -7,15 +7,15 @@ import { nodeService } from "../../src/api/services/node.ts";
 import type { CallContext } from "../../src/api/context.ts";
 import type { DefinitionInput } from "../../src/base/definition.ts";
 import { RoostError } from "../../src/base/errors.ts";
-import type { Fault } from "../../src/base/errors.ts";
+import type { ErrorInfo } from "../../src/base/errors.ts";
 import type { RequestOut } from "../../src/base/rpc/rpc.ts";
 import { parseToken } from "../../src/cluster/joining/tokens.ts";
 import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
 import { nodeInfo, testCluster } from "../support/api.ts";
 import type { TestCluster } from "../support/api.ts";
-import { received } from "../support/received.ts";
+import { asReceived } from "../support/received.ts";
 
-async function faultOf(call: Promise<unknown>): Promise<Fault> {
+async function faultOf(call: Promise<unknown>): Promise<ErrorInfo> {
   try {
     await call;
   } catch (error) {
@@ -28,7 +28,7 @@ async function faultOf(call: Promise<unknown>): Promise<Fault> {
 type Create = RequestOut<"VmService", "CreateVm">;
 
 const definition = (name: string, changes: DefinitionInput = {}): Create["definitions"][number] =>
-  received({ name, cpus: 1, memoryMib: 128, ...changes });
+  asReceived({ name, cpus: 1, memoryMib: 128, ...changes });
 
 async function place({ store }: TestCluster, vmId: string, nodeId: string): Promise<void> {
   const placements = [{ vmId, nodeId, generation: store.view().vms.get(vmId)?.generation ?? 0 }];

@@ -8,8 +8,8 @@ import { CHECKOUT } from "../../scripts/lab/places.ts";
 import { run, tryRun } from "../../scripts/lab/run.ts";
 import { METHODS } from "../../src/api/methods.ts";
 import { testCluster } from "../support/api.ts";
-import { servedWithVdc } from "../support/served.ts";
-import { webDoor } from "../support/web.ts";
+import { serveWithVdc } from "../support/served.ts";
+import { startTestWeb } from "../support/web.ts";
 
 // Inside the tools' directory, so that the generated client finds its packages.
 const directory = await mkdtemp(join(TOOLS_DIR, "run-"));
@@ -28,7 +28,7 @@ t.test("buf lint finds nothing", async (t) => {
 
 t.test("grpcurl lists, describes and calls by reflection", { skip: grpcurlMissing }, async (t) => {
   const cluster = await testCluster(1);
-  const { port } = await servedWithVdc(t, cluster);
+  const { port } = await serveWithVdc(t, cluster);
   const { ca, cert, key } = await cluster.identity({ kind: "user", name: "alice" });
   const tls = ["-cacert", await writeTempFile("ca.pem", ca)];
   tls.push("-cert", await writeTempFile("cert.pem", cert), "-key", await writeTempFile("key.pem", key));
@@ -79,7 +79,7 @@ console.log(JSON.stringify({ statuses, names, reason: missing.error?.reason }));
 `;
 
 t.test("a client generated from the OpenAPI document compiles and manages a VM", async (t) => {
-  const { call, login, port, ca } = await webDoor(t, await testCluster(1));
+  const { call, login, port, ca } = await startTestWeb(t, await testCluster(1));
   const cookie = await login();
   const document = await writeTempFile("openapi.json", JSON.stringify((await call("GET", "/v1/openapi.json", { cookie })).body));
   await run([tool("openapi-typescript"), document, "-o", join(directory, "api.d.ts")], options);

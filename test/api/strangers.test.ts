@@ -2,7 +2,7 @@
 import grpc from "@grpc/grpc-js";
 import tap from "tap";
 import { startApi } from "../../src/api/server.ts";
-import type { Fault, RoostError } from "../../src/base/errors.ts";
+import type { ErrorInfo, RoostError } from "../../src/base/errors.ts";
 import { newRequestId } from "../../src/base/ids.ts";
 import { createClient, type RpcClient } from "../../src/base/rpc/rpc-client.ts";
 import { serviceDefinition } from "../../src/base/rpc/rpc.ts";
@@ -35,7 +35,7 @@ async function started(t: Pick<typeof tap, "teardown">): Promise<Doors> {
   return { cluster, address, as };
 }
 
-async function faultOf(call: Promise<unknown>): Promise<Fault | null> {
+async function faultOf(call: Promise<unknown>): Promise<ErrorInfo | null> {
   return await call.then(
     () => null,
     (thrown: unknown) => (thrown as RoostError).fault,

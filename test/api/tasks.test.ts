@@ -9,15 +9,15 @@ import { vmService } from "../../src/api/services/vm.ts";
 import { RoostError } from "../../src/base/errors.ts";
 import { testCluster } from "../support/api.ts";
 import type { TestCluster } from "../support/api.ts";
-import { playAgents } from "../support/cli.ts";
-import type { Answers } from "../support/cli.ts";
-import { received } from "../support/received.ts";
+import { startFakeAgents } from "../support/cli.ts";
+import type { JobResponder } from "../support/cli.ts";
+import { asReceived } from "../support/received.ts";
 import { faultOf } from "../storage/support.ts";
 
 const CREATE = { node: "", hold: false, stopped: false, dryRun: false, force: false, requestId: "" };
 const LIST = { consistency: "CONSISTENCY_STALE", pageSize: 0, pageToken: "", vm: "", node: "", states: [] } as const;
 
-const definition = (name: string, vdc = "") => received({ name, vdc, cpus: 1, memoryMib: 64 });
+const definition = (name: string, vdc = "") => asReceived({ name, vdc, cpus: 1, memoryMib: 64 });
 
 async function create(cluster: TestCluster, names: string[]): Promise<string[]> {
   const answer = await vmService.CreateVm({ ...CREATE, definitions: names.map((name) => definition(name)) } as never, cluster.as());
@@ -25,11 +25,11 @@ async function create(cluster: TestCluster, names: string[]): Promise<string[]> 
 }
 
 /** A cluster whose agents answer as told; they look after each change. */
-async function setUp(test: { teardown: (end: () => void) => void }, answers: Answers = () => ({ ok: true })) {
+async function setUp(test: { teardown: (end: () => void) => void }, answers: JobResponder = () => ({ ok: true })) {
   const cluster = await testCluster(2);
   cluster.server.nowMs = () => cluster.store.nowMs;
   const context = (): ReturnType<TestCluster["as"]> => ({ ...cluster.as(), nowMs: () => cluster.store.nowMs });
-  test.teardown(playAgents(cluster, cluster.nodeIds[1], (task, job) => answers(task, job)));
+  test.teardown(startFakeAgents(cluster, cluster.nodeIds[1], (task, job) => answers(task, job)));
   return { cluster, context };
 }
 
@@ -133,7 +133,7 @@ t.test("the doctor names all VMs whose disks are on one node only, in one findin
   );
   const disks = [{ pool: "local", sizeBytes: 2 ** 30 }];
   const definitions = [{ name: "web-b" }, { name: "web-a" }, { name: "spare", ha: { enabled: false } }].map((one) =>
-    received({ ...one, cpus: 1, memoryMib: 64, disks }),
+    asReceived({ ...one, cpus: 1, memoryMib: 64, disks }),
   );
   await vmService.CreateVm({ ...CREATE, definitions, hold: true } as never, cluster.as());
   const { findings } = await doctorService.Diagnose({}, cluster.as());
@@ -150,7 +150,7 @@ t.test("the doctor says only what stays, and whom it could not ask", async (t) =
   t.match(await nodeService.InspectNode({ onlyVmId: "" }, cluster.as()), { nodeId: n1, domains: [{ name: "stray" }] });
   const hooks = {
     ...cluster.server.hooks,
-    inspectOther: () => Promise.reject(new RoostError({ kind: "unavailable", reason: "no route" })),
+    inspectRemote: () => Promise.reject(new RoostError({ kind: "unavailable", reason: "no route" })),
   };
   const found = await doctorService.Diagnose({}, { ...cluster.as(), hooks });
   t.match(found, {

@@ -1,14 +1,14 @@
 /** An operator of one vdc tries to reach beyond it (USR-1, SEC-4). users.test.ts has what he may see and do. */
 import tap from "tap";
 import type { RpcClient } from "../../src/base/rpc/rpc-client.ts";
-import { allowedTo } from "../../src/model/network/firewall.ts";
+import { listParsedRules } from "../../src/model/network/firewall.ts";
 import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
 import { nodeInfo, type TestCluster } from "../support/api.ts";
-import { create, faultOf, LIMITS, opened, vm } from "../support/users.ts";
+import { create, catchError, LIMITS, openTestApi, vm } from "../support/users.ts";
 
 /** Olga works in vdc web. The VM hidden1 of vdc hidden has the address 10.0.0.1. */
 async function withTenant(t: Pick<typeof tap, "teardown">): Promise<{ root: RpcClient; olga: RpcClient; cluster: TestCluster }> {
-  const { root, certified, cluster } = await opened(t);
+  const { root, certified, cluster } = await openTestApi(t);
   const by = { actor: "test" };
   await create(root, "alice", "admin");
   await create(root, "olga", "", { web: "operator" });
@@ -34,8 +34,8 @@ tap.test("a VM does not come back from the trash with a name that no VM may have
   state.write({ table: "trash", key: row.id, row: { vm: row, policyIds: [], atMs: 0, by: "test" } });
   // The first would be a line of its own in the files of DHCP and DNS. The second would get the calls for that VM.
   for (const name of ["x\n10.0.0.2 hidden1", state.vmIdByName.get("hidden1") ?? ""])
-    t.match(await faultOf(olga.call("VmService", "UndeleteVm", { vm: "web1", name }, LIMITS)), { violations: [{ field: "name" }] });
-  t.equal(await faultOf(olga.call("VmService", "UndeleteVm", { vm: "web1", name: "web2" }, LIMITS)), null);
+    t.match(await catchError(olga.call("VmService", "UndeleteVm", { vm: "web1", name }, LIMITS)), { violations: [{ field: "name" }] });
+  t.equal(await catchError(olga.call("VmService", "UndeleteVm", { vm: "web1", name: "web2" }, LIMITS)), null);
 });
 
 tap.test("he takes no name out of a firewall by giving it to his VM for a moment", async (t) => {
@@ -43,9 +43,9 @@ tap.test("he takes no name out of a firewall by giving it to his VM for a moment
   await root.call("ResourceService", "CreateFirewall", { name: "db", vms: ["db1"], allow: ["tcp/22"] }, LIMITS);
   await stopped(olga, vm("db1", "web"));
   const rename = (by: RpcClient, from: string, to: string): Promise<unknown> =>
-    faultOf(by.call("VmService", "UpdateVm", { vm: from, definition: vm(to, "web") }, LIMITS));
+    catchError(by.call("VmService", "UpdateVm", { vm: from, definition: vm(to, "web") }, LIMITS));
   t.match(await rename(olga, "db1", "web1"), { kind: "denied", reason: /a name that a firewall has/ });
-  t.ok(allowedTo(cluster.store.view(), { name: "db1", labels: {} }), "db1 is made later, or comes back from the trash");
+  t.ok(listParsedRules(cluster.store.view(), { name: "db1", labels: {} }), "db1 is made later, or comes back from the trash");
   t.equal(await rename(root, "db1", "web1"), null);
   await stopped(olga, vm("web2", "web"));
   t.equal(await rename(olga, "web2", "web3"), null);
@@ -58,19 +58,19 @@ tap.test("no refusal tells him the name of another vdc's VM", async (t) => {
   for (const nic of [{ ip: "10.0.0.1" }, { mac }])
     for (const dryRun of [true, false]) {
       const faults = [
-        await faultOf(olga.call("VmService", "CreateVm", { definitions: [{ ...vm("web2", "web"), nics: [nic] }], dryRun }, LIMITS)),
-        await faultOf(
+        await catchError(olga.call("VmService", "CreateVm", { definitions: [{ ...vm("web2", "web"), nics: [nic] }], dryRun }, LIMITS)),
+        await catchError(
           olga.call("VmService", "UpdateVm", { vm: "web1", definition: { ...vm("web1", "web"), nics: [nic] }, dryRun }, LIMITS),
         ),
       ];
       for (const fault of faults) t.match(fault, { violations: [{ message: /is the address of another vdc's VM already/ }] });
     }
-  t.match(await faultOf(stopped(root, { ...vm("hidden2", "hidden"), nics: [{ mac }] })), { violations: [{ message: /vm hidden1/ }] });
+  t.match(await catchError(stopped(root, { ...vm("hidden2", "hidden"), nics: [{ mac }] })), { violations: [{ message: /vm hidden1/ }] });
 });
 
 tap.test("he does not name an image before another tenant makes it, and his guest writes to no image", async (t) => {
   const { olga, cluster } = await withTenant(t);
-  const use = (disk: object): Promise<unknown> => faultOf(stopped(olga, { ...vm("web1", "web"), disks: [disk] }));
+  const use = (disk: object): Promise<unknown> => catchError(stopped(olga, { ...vm("web1", "web"), disks: [disk] }));
   t.match(await use({ source: "p/image-shop-1.2" }), { kind: "denied" });
   const own = { id: "i", pool: "p", file: "image-own", image: "own", vdc: "web", nodeId: null, vmId: null, format: "raw" } as const;
   cluster.store.state.volumes.write("i", { ...own, sizeBytes: 512, state: "ready", source: "", createdAtMs: 0, revision: 1 });
@@ -80,7 +80,7 @@ tap.test("he does not name an image before another tenant makes it, and his gues
 });
 
 tap.test("an operator of the vdc default does not delete an image for all by calling it a volume", async (t) => {
-  const { root, certified, cluster } = await opened(t);
+  const { root, certified, cluster } = await openTestApi(t);
   await create(root, "alice", "admin");
   await create(root, "dora", "", { default: "operator" });
   await cluster.store.propose(
@@ -98,7 +98,7 @@ tap.test("an operator of the vdc default does not delete an image for all by cal
     revision: 1,
   });
   const dora = await certified("dora");
-  t.match(await faultOf(dora.call("VolumeService", "DeleteVolume", { volume: "p/image-gold" }, LIMITS)), { kind: "denied" });
+  t.match(await catchError(dora.call("VolumeService", "DeleteVolume", { volume: "p/image-gold" }, LIMITS)), { kind: "denied" });
 });
 
 tap.test("he moves the disks of his own VMs only", async (t) => {
@@ -108,7 +108,7 @@ tap.test("he moves the disks of his own VMs only", async (t) => {
     { actor: "test" },
   );
   await stopped(olga, { ...vm("web1", "web"), disks: [{ pool: "p", sizeBytes: 512 }] });
-  const move = (name: string): Promise<unknown> => faultOf(olga.call("VmService", "MoveDisks", { vm: name, pool: "q" }, LIMITS));
+  const move = (name: string): Promise<unknown> => catchError(olga.call("VmService", "MoveDisks", { vm: name, pool: "q" }, LIMITS));
   t.match(await move("hidden1"), { kind: "not-found", what: "vm" });
   t.equal(await move("web1"), null);
   t.match([...cluster.store.state.volumes.values()], [{ pool: "q", vdc: "web" }]);
@@ -134,7 +134,7 @@ tap.test("a tenant attaches only volumes of their own vdc, and a detached volume
   add("other", { vdc: "hidden" });
   add("shared", { vdc: "default" });
   add("used", { vdc: "default", lastVmId: "gone" });
-  const use = (disk: object): Promise<unknown> => faultOf(stopped(olga, { ...vm("web1", "web"), disks: [disk] }));
+  const use = (disk: object): Promise<unknown> => catchError(stopped(olga, { ...vm("web1", "web"), disks: [disk] }));
   t.match(await use({ volumeId: "other" }), { violations: [{ message: /does not exist/ }] });
   t.match(await use({ volumeId: "shared" }), { kind: "denied" });
   t.match(await use({ source: "p/used.raw" }), { kind: "denied" });

@@ -3,11 +3,11 @@ import t from "tap";
 import { withDryRunField } from "../../src/api/dry-run.ts";
 import { vmService } from "../../src/api/services/vm.ts";
 import type { DefinitionInput } from "../../src/base/definition.ts";
-import { asRoostError, type Fault } from "../../src/base/errors.ts";
+import { asRoostError, type ErrorInfo } from "../../src/base/errors.ts";
 import type { UpdateVmRequest__Output } from "../../src/gen/roost/v1/vm.ts";
 import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
 import { nodeInfo, testCluster, type TestCluster } from "../support/api.ts";
-import { received } from "../support/received.ts";
+import { asReceived } from "../support/received.ts";
 
 const MINIMAL = { name: "v", cpus: 1, memoryMib: 128 };
 
@@ -20,7 +20,7 @@ async function withVm(definition: DefinitionInput = {}): Promise<TestCluster> {
   const lan = { id: "lan-id", name: "lan", base: "10.0.0.0", size: 250, prefix: 23, mtu: 1_450 };
   await cluster.store.propose({ type: "network.create", network: lan }, by);
   const request = { node: "", hold: false, stopped: false, dryRun: false, force: false, requestId: "" };
-  await vmService.CreateVm({ ...request, definitions: [received({ ...MINIMAL, ...definition })] }, cluster.as());
+  await vmService.CreateVm({ ...request, definitions: [asReceived({ ...MINIMAL, ...definition })] }, cluster.as());
   return cluster;
 }
 
@@ -36,10 +36,10 @@ function change(
   more: Partial<UpdateVmRequest__Output> = {},
 ): ReturnType<typeof vmService.UpdateVm> {
   const request = { vm: "v", revision: 0, dryRun: false, force: false, requestId: "", ...more };
-  return withDryRunField(vmService).UpdateVm({ ...request, definition: received({ ...MINIMAL, ...definition }) }, cluster.as());
+  return withDryRunField(vmService).UpdateVm({ ...request, definition: asReceived({ ...MINIMAL, ...definition }) }, cluster.as());
 }
 
-const faultOf = (call: Promise<unknown>): Promise<Fault | null> =>
+const faultOf = (call: Promise<unknown>): Promise<ErrorInfo | null> =>
   call.then(
     () => null,
     (error: unknown) => asRoostError(error).fault,

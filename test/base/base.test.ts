@@ -2,10 +2,10 @@ import grpc from "@grpc/grpc-js";
 import { once } from "node:events";
 import { Worker } from "node:worker_threads";
 import t from "tap";
-import { STATUS, statusOf } from "../../src/api/status.ts";
+import { GRPC_STATUS, toGrpcStatus } from "../../src/api/status.ts";
 import { asRoostError, RoostError } from "../../src/base/errors.ts";
-import type { Fault } from "../../src/base/errors.ts";
-import { faultFromService, STATUS_TRAILER } from "../../src/base/rpc/fault-detail.ts";
+import type { ErrorInfo } from "../../src/base/errors.ts";
+import { fromServiceError, STATUS_TRAILER } from "../../src/base/rpc/fault-detail.ts";
 import { parseAddress } from "../../src/base/host-port.ts";
 import { editDistance, suggest } from "../../src/base/suggest.ts";
 import {
@@ -21,7 +21,7 @@ import {
 } from "../../src/base/units.ts";
 import { formatToken, parseToken } from "../../src/cluster/joining/tokens.ts";
 
-const FAULTS: Fault[] = [
+const FAULTS: ErrorInfo[] = [
   {
     kind: "invalid",
     violations: [
@@ -46,15 +46,15 @@ const FAULTS: Fault[] = [
 ];
 
 t.test("every fault survives the way over gRPC, with its hint", async (t) => {
-  t.same(new Set(FAULTS.map((fault) => fault.kind)), new Set(Object.keys(STATUS)), "all kinds are here");
+  t.same(new Set(FAULTS.map((fault) => fault.kind)), new Set(Object.keys(GRPC_STATUS)), "all kinds are here");
   for (const fault of FAULTS) {
     for (const hint of [undefined, "try this"]) {
-      const status = statusOf(new RoostError(fault, hint));
-      const back = faultFromService(Object.assign(new Error(), status) as grpc.ServiceError, { endpoint: "x", timeoutMs: 1 });
+      const status = toGrpcStatus(new RoostError(fault, hint));
+      const back = fromServiceError(Object.assign(new Error(), status) as grpc.ServiceError, { endpoint: "x", timeoutMs: 1 });
       t.same(back.fault, fault, fault.kind);
       t.equal(back.hint, hint);
       t.ok(status.metadata.get(STATUS_TRAILER)[0] instanceof Buffer);
-      t.equal(status.code, STATUS[fault.kind]);
+      t.equal(status.code, GRPC_STATUS[fault.kind]);
     }
   }
 });
@@ -64,7 +64,7 @@ t.test("trailers stay below what HTTP/2 peers take", async (t) => {
     field: `definitions[${i}].name`,
     message: "expected 1 to 63 lower-case letters, digits and dashes",
   }));
-  const { metadata, details } = statusOf(new RoostError({ kind: "invalid", violations }));
+  const { metadata, details } = toGrpcStatus(new RoostError({ kind: "invalid", violations }));
   const bytes = Object.values(metadata.toHttp2Headers())
     .flat()
     .reduce<number>((sum, value) => sum + String(value).length, 0);
@@ -73,7 +73,7 @@ t.test("trailers stay below what HTTP/2 peers take", async (t) => {
 
 t.test("a status without detail becomes the nearest fault", async (t) => {
   const from = (code: grpc.status): string =>
-    faultFromService(Object.assign(new Error(), { code, details: "d", metadata: new grpc.Metadata() }), { endpoint: "h:1", timeoutMs: 5 })
+    fromServiceError(Object.assign(new Error(), { code, details: "d", metadata: new grpc.Metadata() }), { endpoint: "h:1", timeoutMs: 5 })
       .fault.kind;
   t.equal(from(grpc.status.UNAVAILABLE), "unavailable");
   t.equal(from(grpc.status.DEADLINE_EXCEEDED), "timeout");

@@ -1,6 +1,6 @@
 /** A small ISO 9660 image, read back by the places that the standard gives. That Linux reads it the test of a guest with a seed shows. */
 import t from "tap";
-import { isoImage } from "../../src/base/iso9660.ts";
+import { buildIsoImage } from "../../src/base/iso9660.ts";
 
 const SECTOR = 2_048;
 
@@ -20,10 +20,10 @@ function filesIn(image: Buffer): Record<string, string> {
 t.test("files keep their names and bytes, and the same files are the same image", async (t) => {
   const texts = { "user-data": "#cloud-config\n", "meta-data": "x".repeat(3_000), "network-config": "", "vendor-data": "Grüße" };
   const files = new Map(Object.entries(texts).map(([name, text]) => [name, Buffer.from(text)]));
-  const image = isoImage("cidata", files, 0);
+  const image = buildIsoImage("cidata", files, 0);
   t.same(filesIn(image), texts);
   t.equal(image.toString("latin1", 16 * SECTOR + 1, 16 * SECTOR + 6), "CD001");
   t.equal(image.toString("latin1", 16 * SECTOR + 40, 16 * SECTOR + 46), "cidata");
   t.equal(image.readUInt32LE(16 * SECTOR + 80) * SECTOR, image.length);
-  t.ok(image.equals(isoImage("cidata", new Map([...files].toReversed()), 0)));
+  t.ok(image.equals(buildIsoImage("cidata", new Map([...files].toReversed()), 0)));
 });

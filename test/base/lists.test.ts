@@ -1,17 +1,17 @@
 /** Lists in sentences, and lists that come in pages. */
 import t from "tap";
-import { allPages } from "../../src/base/pages.ts";
-import { someOf } from "../../src/base/some-of.ts";
+import { fetchAllPages } from "../../src/base/pages.ts";
+import { formatList } from "../../src/base/some-of.ts";
 
 t.test("a sentence names some, and all if only one more is left", async (t) => {
-  t.equal(someOf([]), "");
-  t.equal(someOf(["a", "b", "c"], 2), "a, b, c");
-  t.equal(someOf(["a", "b", "c", "d"], 2), "a, b and 2 more");
+  t.equal(formatList([]), "");
+  t.equal(formatList(["a", "b", "c"], 2), "a, b, c");
+  t.equal(formatList(["a", "b", "c", "d"], 2), "a, b and 2 more");
 });
 
 t.test("all pages, in order", async (t) => {
   const asked: string[] = [];
-  const rows = await allPages(
+  const rows = await fetchAllPages(
     async (pageToken) => {
       asked.push(pageToken);
       return pageToken === "" ? { rows: [1, 2], nextPageToken: "p2" } : { rows: [3], nextPageToken: "" };

@@ -1,6 +1,6 @@
 import t from "tap";
 import { createLogger } from "../../src/base/log.ts";
-import { readLogLine } from "../../src/base/log-line.ts";
+import { parseLogLine } from "../../src/base/log-line.ts";
 
 const written = (format: "json" | "journal"): string => {
   const lines: string[] = [];
@@ -12,14 +12,14 @@ const text = "agent: no VM can be started (node: n1, reason: libvirtd does not a
 
 t.test("a log line says the same in a file and in the journal", (t) => {
   t.equal(written("journal"), `<4>${text}`);
-  t.same(readLogLine(written("json")), { timeMs: 1_000, level: "warn", text });
+  t.same(parseLogLine(written("json")), { timeMs: 1_000, level: "warn", text });
   const entry = { __REALTIME_TIMESTAMP: "2000999", PRIORITY: "4" };
-  t.same(readLogLine(JSON.stringify({ ...entry, MESSAGE: text })), { timeMs: 2_000, level: "warn", text });
-  t.same(readLogLine(JSON.stringify({ ...entry, PRIORITY: "6", MESSAGE: written("json") })), { timeMs: 2_000, level: "warn", text });
+  t.same(parseLogLine(JSON.stringify({ ...entry, MESSAGE: text })), { timeMs: 2_000, level: "warn", text });
+  t.same(parseLogLine(JSON.stringify({ ...entry, PRIORITY: "6", MESSAGE: written("json") })), { timeMs: 2_000, level: "warn", text });
   t.end();
 });
 
 t.test("what something else has printed is shown as it is", (t) => {
-  for (const line of ["Segmentation fault", '{"half', '{"a": 1}', ""]) t.same(readLogLine(line), { timeMs: 0, level: "info", text: line });
+  for (const line of ["Segmentation fault", '{"half', '{"a": 1}', ""]) t.same(parseLogLine(line), { timeMs: 0, level: "info", text: line });
   t.end();
 });

@@ -1,8 +1,8 @@
-/** What comes and goes in a PassingMap leaves nothing behind. */
+/** What comes and goes in a ChurnMap leaves nothing behind. */
 import { getHeapSpaceStatistics, setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
 import t from "tap";
-import { PassingMap } from "../../src/base/passing-map.ts";
+import { ChurnMap } from "../../src/base/passing-map.ts";
 import { seededRandom } from "../../src/base/random.ts";
 
 const seed = Number(process.env["ROOST_SEED"] ?? 1);
@@ -19,7 +19,7 @@ function oldBytes(): number {
 
 t.test("it holds what a Map holds, in the same order", async (t) => {
   const random = seededRandom(seed);
-  const [map, passing] = [new Map<number, number>(), new PassingMap<number, number>()];
+  const [map, passing] = [new Map<number, number>(), new ChurnMap<number, number>()];
   for (let step = 0; step < 5_000; step++) {
     const key = Math.floor(random.unit() * 300);
     if (random.unit() < 0.6) {
@@ -37,7 +37,7 @@ t.test("it holds what a Map holds, in the same order", async (t) => {
 });
 
 t.test("what was in it dies young", async (t) => {
-  const left = (map: Map<number, object> | PassingMap<number, object>): number => {
+  const left = (map: Map<number, object> | ChurnMap<number, object>): number => {
     for (let i = 0; i < 64; i++) map.set(i, {});
     // Now its table is old.
     collect();
@@ -53,9 +53,9 @@ t.test("what was in it dies young", async (t) => {
     return oldBytes() - before;
   };
   // In this order: of code whose objects have grown old once, V8 makes the next ones old at once.
-  const ofPassing = left(new PassingMap());
+  const ofPassing = left(new ChurnMap());
   const ofMap = left(new Map());
-  // Should V8's Map let go one day, this fails, and PassingMap is of no use any more.
+  // Should V8's Map let go one day, this fails, and ChurnMap is of no use any more.
   t.ok(ofMap > 4_000_000, `a Map left ${ofMap} bytes`);
   t.ok(ofPassing < ofMap / 10, `a PassingMap left ${ofPassing} bytes`);
 });

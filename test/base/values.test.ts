@@ -1,7 +1,7 @@
 /** Values as bytes: what goes in comes out, the same bytes each time, and nothing else is taken for a value. */
 import t from "tap";
 import { seededRandom, type Random } from "../../src/base/random.ts";
-import { decodeValue, encodeValue, isDeeper } from "../../src/base/values.ts";
+import { decodeValue, encodeValue, exceedsDepth } from "../../src/base/values.ts";
 
 const seed = Number(process.env["ROOST_SEED"] ?? 1);
 console.log(`# seed ${seed}`);
@@ -146,19 +146,19 @@ t.test("a value that is cut anywhere is refused", (t) => {
 
 t.test("how deep a value lies is told with no more stack than is allowed", (t) => {
   const nested = (depth: number): unknown => JSON.parse("[".repeat(depth) + "]".repeat(depth));
-  t.notOk(isDeeper(nested(100), 100));
-  t.ok(isDeeper(nested(101), 100));
-  t.ok(isDeeper(JSON.parse('{"a":'.repeat(101) + "1" + "}".repeat(101)), 100));
-  t.notOk(isDeeper(JSON.parse('{"a":'.repeat(100) + "1" + "}".repeat(100)), 100));
-  t.ok(isDeeper(nested(1_000_000), 100));
+  t.notOk(exceedsDepth(nested(100), 100));
+  t.ok(exceedsDepth(nested(101), 100));
+  t.ok(exceedsDepth(JSON.parse('{"a":'.repeat(101) + "1" + "}".repeat(101)), 100));
+  t.notOk(exceedsDepth(JSON.parse('{"a":'.repeat(100) + "1" + "}".repeat(100)), 100));
+  t.ok(exceedsDepth(nested(1_000_000), 100));
   t.notOk(
-    isDeeper(
+    exceedsDepth(
       Array.from({ length: 200 }, () => []),
       100,
     ),
     "beside each other",
   );
-  t.ok(isDeeper([1, { a: "x", b: nested(99) }], 100), "not the first of its fields");
-  t.notOk(isDeeper({ a: Buffer.from("[".repeat(500)) }, 1), "an array of bytes is no list");
+  t.ok(exceedsDepth([1, { a: "x", b: nested(99) }], 100), "not the first of its fields");
+  t.notOk(exceedsDepth({ a: Buffer.from("[".repeat(500)) }, 1), "an array of bytes is no list");
   t.end();
 });

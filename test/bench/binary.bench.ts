@@ -40,7 +40,7 @@ function run(args: string[]): Run {
 async function keeperMemory(): Promise<string> {
   const dataDir = mkdtempSync(join(tmpdir(), "roost-bench-"));
   const log = silentLogger;
-  await ensureKeeper({ dataDir, command: [BINARY, "keeper", "--data", dataDir, "--guardian", "file"], limitMs: 10_000, log });
+  await ensureKeeper({ dataDir, command: [BINARY, "keeper", "--data", dataDir, "--guardian", "file"], timeoutMs: 10_000, log });
   const keeper = new KeeperClient({ dataDir });
   const claims = Array.from({ length: KEPT_VMS }, (_, i) => ({ vmId: `vm-${i}`, generation: 1 }));
   const recipe = { kind: "libvirt", socketPath: "/nowhere", uri: "qemu:///system", uuid: "00000000", processMark: "none" } as const;

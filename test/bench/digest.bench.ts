@@ -3,8 +3,8 @@
  * Turns are counted in CPU time of this thread, so that other work on the machine does not show.
  */
 import { systemClock } from "../../src/base/clock.ts";
-import { backupOf } from "../../src/cluster/persistence/backup.ts";
-import { digestOf, freeze } from "../../src/cluster/persistence/digest.ts";
+import { encodeStateBackup } from "../../src/cluster/persistence/backup.ts";
+import { computeDigests, snapshotTables } from "../../src/cluster/persistence/digest.ts";
 import { CommandLog } from "../state/log.ts";
 
 const ROWS = 100_000;
@@ -45,16 +45,16 @@ for (let round = 0; round < 3; round++) {
   await new Promise((resolve) => setTimeout(resolve, 50));
   turns.length = 0;
   const startMs = performance.now();
-  await digestOf(freeze(log.state), systemClock, new AbortController().signal);
+  await computeDigests(snapshotTables(log.state), systemClock, new AbortController().signal);
   await new Promise((resolve) => setImmediate(resolve));
   report(`hash of ${ROWS} rows`, performance.now() - startMs);
 }
 turns.length = 0;
 const startMs = performance.now();
 let bytes = 0;
-for (const piece of backupOf(
+for (const piece of encodeStateBackup(
   { clusterId: "", name: "", generation: 1, level: 1, index: 1, term: 1, createdAtMs: 0, version: "" },
-  freeze(log.state),
+  snapshotTables(log.state),
 )) {
   bytes += piece.length;
   await new Promise((resolve) => setImmediate(resolve));

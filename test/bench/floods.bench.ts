@@ -11,12 +11,12 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { BINARY } from "../../scripts/lab/built.ts";
 import { socketPath } from "../../src/base/config.ts";
 import { createKeyAndRequest } from "../../src/base/key-request.ts";
-import { frame } from "../../src/base/rpc/grpc-call.ts";
+import { frameMessage } from "../../src/base/rpc/grpc-call.ts";
 import { createClient } from "../../src/base/rpc/rpc-client.ts";
 import { serviceDefinition } from "../../src/base/rpc/rpc.ts";
-import { IMMIGRATE_METHOD } from "../../src/agent/migration/wire.ts";
+import { MIGRATION_METHOD } from "../../src/agent/migration/wire.ts";
 import { parseToken } from "../../src/cluster/joining/tokens.ts";
-import { runningAgent } from "../../src/daemon/running.ts";
+import { findRunningAgent } from "../../src/daemon/running.ts";
 import { GENERATION_KEY } from "../../src/raft/transport/generation.ts";
 import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
 
@@ -44,10 +44,19 @@ interface Flood {
 }
 
 function half(bytes: number): Pick<Flood, "body" | "isHalf"> {
-  return { body: frame(Buffer.alloc(bytes)).subarray(0, bytes), isHalf: true };
+  return { body: frameMessage(Buffer.alloc(bytes)).subarray(0, bytes), isHalf: true };
 }
 
-function begin({ port, path, connections, calls, tls, headers, body = frame(Buffer.alloc(0)), isHalf }: Flood): ClientHttp2Session[] {
+function begin({
+  port,
+  path,
+  connections,
+  calls,
+  tls,
+  headers,
+  body = frameMessage(Buffer.alloc(0)),
+  isHalf,
+}: Flood): ClientHttp2Session[] {
   return Array.from({ length: connections }, () => {
     const session = http2.connect(`https://127.0.0.1:${port}`, { ...tls, rejectUnauthorized: false, maxSessionMemory: 4_000 });
     session.on("error", () => {});
@@ -82,7 +91,7 @@ async function prepared(): Promise<Record<string, Flood>> {
   const vms = serviceDefinition("roost.v1.VmService");
   const call = (method: string, request: object): { path: string; body: Buffer } => ({
     path: vms[method]!.path,
-    body: frame(vms[method]!.requestSerialize(request)),
+    body: frameMessage(vms[method]!.requestSerialize(request)),
   });
   const many = { definitions: Array.from({ length: 400_000 }, () => ({})) };
   const send = serviceDefinition("roost.internal.v1.Peer")["Send"]!.path;
@@ -99,7 +108,7 @@ async function prepared(): Promise<Record<string, Flood>> {
     "stranger, the page": { port: WEB, path: "/", headers: { ":method": "GET" }, connections: 100, calls: 100 },
     "stranger, port for nodes": { port: PEERS, path: send, connections: 300, calls: 4, ...half(16_000) },
     "worker, half frames": { ...worker, port: PEERS, path: send, ...half(7 * MIB) },
-    "worker, half migrations": { ...worker, port: API, path: IMMIGRATE_METHOD, calls: 60, ...half(MIB) },
+    "worker, half migrations": { ...worker, port: API, path: MIGRATION_METHOD, calls: 60, ...half(MIB) },
     "user, half requests": { ...user, path: vms["ListVms"]!.path, connections: 30, calls: 10, ...half(3 * MIB) },
     "user, streams": { ...user, path: "/roost.v1.ClusterService/WatchEvents", connections: 60, calls: 250 },
     "user, streams by REST": { ...get, path: "/v1/events", connections: 100, calls: 100 },
@@ -117,7 +126,7 @@ try {
     if (!name.includes(only)) continue;
     roost("down", "--no-park");
     up();
-    const { pid } = (await runningAgent(data))!;
+    const { pid } = (await findRunningAgent(data))!;
     const mib = (field: string): number =>
       Number(new RegExp(`${field}:\\s+(\\d+)`).exec(readFileSync(`/proc/${pid}/status`, "utf8"))?.[1]) / 1024;
     // The kernel forgets the highest value so far.

@@ -18,7 +18,7 @@ import { existsSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { seededRandom } from "../../src/base/random.ts";
-import { plan } from "../../src/scheduler/plan.ts";
+import { planPlacements } from "../../src/scheduler/plan.ts";
 import { rebalance } from "../../src/scheduler/rebalance.ts";
 import { testNode, testView, testVm } from "../support/world.ts";
 
@@ -134,7 +134,7 @@ function placement(count: number): void {
   const nobody: (number | undefined)[] = made.vms.map(() => undefined);
   const view = viewOf(made, nobody);
   const request = { vms: made.vms.map(({ name }) => name), mode: "one-by-one", kind: "start", scoring: "even" } as const;
-  const { answer, cpuS } = ours(() => plan(view, request, "htools"));
+  const { answer, cpuS } = ours(() => planPlacements(view, request, "htools"));
   const mine = [...nobody];
   for (const { vmId, nodeId } of answer.placements) mine[Number(vmId.slice(2))] = indexOf.get(nodeId);
 

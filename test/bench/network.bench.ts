@@ -2,8 +2,8 @@
  * A node's reconcile with 1,000 leases and 100 nodes, and TCP over roost's VXLAN beside a bare VXLAN bridge. Needs root.
  * Hosts and guests are network namespaces: an emulated guest would be slower than either network, and hide the difference.
  */
-import { wantedNetworks } from "../../src/agent/networks/reconcile.ts";
-import { macOf } from "../../src/model/network/network.ts";
+import { desiredNetworks } from "../../src/agent/networks/reconcile.ts";
+import { ipToMac } from "../../src/model/network/network.ts";
 import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
 import { INNER, Site } from "../network/site.ts";
 import { CommandLog } from "../state/log.ts";
@@ -37,7 +37,7 @@ async function reconcile(site: Site): Promise<void> {
   const underlay = { own: "10.99.0.1", others: Array.from({ length: NODES - 1 }, (_, i) => `10.99.0.${i + 2}`) };
   const pass = async (looksAnew: boolean): Promise<number> => {
     const startMs = performance.now();
-    const problems = await site.fabrics[0]!.apply({ ...wantedNetworks(log.state, "n1"), underlay }, looksAnew);
+    const problems = await site.fabrics[0]!.apply({ ...desiredNetworks(log.state, "n1"), underlay }, looksAnew);
     if (problems.size > 0) throw new Error([...problems.values()].join("; "));
     return performance.now() - startMs;
   };
@@ -68,15 +68,15 @@ async function throughput(site: Site): Promise<void> {
   for (const i of [3, 4]) {
     await hosts.ip(`h${i}`, "link add name bare up type bridge");
     await hosts.ip(`h${i}`, `link add name vx up mtu ${INNER.mtu} master bare type vxlan id 1 remote 10.99.0.${7 - i} dstport 4789`);
-    await hosts.plug(`g${i}`, `h${i}`, "bare", { ip: `10.201.0.${i}`, mac: macOf(`10.201.0.${i}`) });
+    await hosts.plug(`g${i}`, `h${i}`, "bare", { ip: `10.201.0.${i}`, mac: ipToMac(`10.201.0.${i}`) });
   }
   for (const i of [1, 2, 3, 4]) await hosts.ip(`g${i}`, `link set eth0 mtu ${INNER.mtu}`);
   for (const name of ["g2", "g4"]) {
     const sink = hosts.start(name, [process.execPath, "-e", SINK]);
     ends.push(() => sink.kill());
-    await hosts.listens(name, [5_001]);
+    await hosts.waitForPorts(name, [5_001]);
   }
-  const send = async (from: string, to: string): Promise<number> => Number(await hosts.said(from, [process.execPath, "-e", SOURCE, to]));
+  const send = async (from: string, to: string): Promise<number> => Number(await hosts.output(from, [process.execPath, "-e", SOURCE, to]));
   const bare: number[] = [];
   const roost: number[] = [];
   for (let i = 0; i < ROUNDS; i++) {

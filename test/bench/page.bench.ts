@@ -7,25 +7,25 @@ import { loadavg } from "node:os";
 import { join } from "node:path";
 import { monitorEventLoopDelay } from "node:perf_hooks";
 import { setTimeout as sleep } from "node:timers/promises";
-import { settled, site } from "../support/browser.ts";
-import { livingCluster } from "../support/living.ts";
-import { usualVm } from "../support/scenes.ts";
+import { waitForRender, serveSite } from "../support/browser.ts";
+import { autoCluster } from "../support/living.ts";
+import { typicalVm } from "../support/scenes.ts";
 
 const [nodes = "1000", count = "10000", pictures] = process.argv.slice(2);
 const BATCH = 500;
 const ROUNDS = 3;
 const CHANGES = { eachSecond: 200, together: 10, forMs: 5_000 };
 
-const cluster = await livingCluster(Number(nodes), 16_384);
-const vms = Array.from({ length: Number(count) }, (_, i) => usualVm(cluster, `vm${i}`, 256 * 2 ** (i % 4)));
+const cluster = await autoCluster(Number(nodes), 16_384);
+const vms = Array.from({ length: Number(count) }, (_, i) => typicalVm(cluster, `vm${i}`, 256 * 2 ** (i % 4)));
 for (let i = 0; i < vms.length; i += BATCH) {
   await cluster.store.propose({ type: "vm.create", vms: vms.slice(i, i + BATCH) }, { actor: "bench" });
-  await cluster.live();
+  await cluster.settle();
 }
 await cluster.create({ large: 15_000 });
-await cluster.die(cluster.nodeIds.at(-1)!);
+await cluster.failNode(cluster.nodeIds.at(-1)!);
 const ends: (() => unknown)[] = [];
-const web = await site({ teardown: (end) => void ends.push(end) }, cluster);
+const web = await serveSite({ teardown: (end) => void ends.push(end) }, cluster);
 const { page, complaints } = await web.open();
 await page.addInitScript(
   `longestMs = 0; new PerformanceObserver((list) => (longestMs = Math.max(longestMs, ...list.getEntries().map((one) => one.duration)))).observe({ type: "longtask" })`,
@@ -49,7 +49,7 @@ async function measure(what: string, work: (round: number) => Promise<number>, r
 /** From the first request until all is drawn. */
 async function open(path: string): Promise<number> {
   await page.goto(web.origin + path);
-  await settled(page);
+  await waitForRender(page);
   return await page.evaluate<number>("performance.now()");
 }
 

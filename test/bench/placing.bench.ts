@@ -12,7 +12,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { newSecret } from "../../src/base/ids.ts";
 import { createClient } from "../../src/base/rpc/rpc-client.ts";
-import { chainOf, createCa, createKeyAndRequest, issue } from "../../src/cluster/joining/certificates.ts";
+import { buildChain, createCa, createKeyAndRequest, issueCertificate } from "../../src/cluster/joining/certificates.ts";
 import type { BenchNode, FromNode, ToNode } from "./placing/node.ts";
 
 const [vms = 20_000, batch = 500, nodes = 1_000] = process.argv.slice(2).map(Number);
@@ -103,7 +103,7 @@ async function start(): Promise<void> {
   for (const peer of peers) {
     const { keyPem, requestPem } = await createKeyAndRequest();
     const subject = { kind: "node", nodeId: peer.nodeId } as const;
-    const leaf = await issue(ca, requestPem, {
+    const leaf = await issueCertificate(ca, requestPem, {
       subject,
       names: ["127.0.0.1"],
       nowMs: Date.now(),
@@ -116,7 +116,7 @@ async function start(): Promise<void> {
       address: peer.address,
       folder: join(folder, peer.nodeId),
       socket: join(folder, `${peer.nodeId}.sock`),
-      identity: { ca: ca.certificatePem, cert: chainOf(leaf, ca.certificatePem), key: keyPem },
+      identity: { ca: ca.certificatePem, cert: buildChain(leaf, ca.certificatePem), key: keyPem },
       peers,
       simulated: { nodes, cpus: 64, memoryMib: Math.max(16_384, memoryMib) },
     };

@@ -10,7 +10,7 @@
  */
 import { loadavg } from "node:os";
 import { join } from "node:path";
-import { processesOfFolder } from "../../scripts/lab/processes.ts";
+import { listDirProcesses } from "../../scripts/lab/processes.ts";
 import { waitFor } from "../../scripts/lab/wait.ts";
 import { createClient, type RpcClient } from "../../src/base/rpc/rpc-client.ts";
 import type { Failover__Output } from "../../src/gen/roost/v1/cluster.ts";
@@ -59,7 +59,7 @@ async function main(): Promise<void> {
   for (const node of others) await client.call("NodeService", "EnableNode", { node, requestId: "" }, CALL);
 
   const killedMs = Date.now();
-  for (const { pid } of processesOfFolder(agents.dataOf(victim))) process.kill(pid, "SIGKILL");
+  for (const { pid } of listDirProcesses(agents.dataOf(victim))) process.kill(pid, "SIGKILL");
   const moved = await waitFor(
     "all VMs to run elsewhere",
     async (saw) => {

@@ -9,8 +9,8 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { performance } from "node:perf_hooks";
 import { waitFor } from "../../scripts/lab/wait.ts";
-import { environmentForLong } from "../../src/base/process/environment.ts";
-import { allPages } from "../../src/base/pages.ts";
+import { daemonEnvironment } from "../../src/base/process/environment.ts";
+import { fetchAllPages } from "../../src/base/pages.ts";
 import { createClient, type RpcClient } from "../../src/base/rpc/rpc-client.ts";
 import { BenchAgents } from "../support/bench-agents.ts";
 import { median, rssMb } from "./etcd/measure.ts";
@@ -49,7 +49,7 @@ async function measured(backup?: string, first?: (agents: BenchAgents) => Promis
     await run();
     results.set(what, performance.now() - startMs);
   };
-  const environment = environmentForLong({ ROOST_SIMULATED_CPUS: "64", ROOST_MEMORY: "262144" });
+  const environment = daemonEnvironment({ ROOST_SIMULATED_CPUS: "64", ROOST_MEMORY: "262144" });
   const startMs = performance.now();
   const agents = await BenchAgents.create(() => environment, backup);
   try {
@@ -89,7 +89,7 @@ async function calls(client: RpcClient, results: Results): Promise<void> {
   await each("CreateVm", (i) => client.call("VmService", "CreateVm", vm(i), CALL));
   await each("GetVm", (i) => client.call("VmService", "GetVm", { vm: `new-${i}` }, CALL));
   const list = (): Promise<unknown> =>
-    allPages(
+    fetchAllPages(
       (pageToken) => client.call("VmService", "ListVms", { pageToken }, CALL),
       (answer) => answer.vms,
     );

@@ -1,13 +1,13 @@
 /** The scheduler: decisions per CPU-second, packing of batches, consolidation, memory. Sections: speed quality nodes consolidate single memory. Ends with a table of goals, and the same as JSON. */
 import { seededRandom } from "../../src/base/random.ts";
-import { usageOf } from "../../src/model/placement/capacity.ts";
+import { computeUsage } from "../../src/model/placement/capacity.ts";
 import { checkPlacement } from "../../src/model/placement/placement.ts";
-import { arenaOf, shift } from "../../src/scheduler/arena.ts";
+import { buildArena, adjustUsage } from "../../src/scheduler/arena.ts";
 import type { Item } from "../../src/scheduler/items.ts";
-import { pick } from "../../src/scheduler/pick.ts";
-import { plan } from "../../src/scheduler/plan.ts";
+import { pickNode } from "../../src/scheduler/pick.ts";
+import { planPlacements } from "../../src/scheduler/plan.ts";
 import { scoreStopped } from "../../src/scheduler/scorers.ts";
-import { pickerFor } from "../../src/scheduler/tree.ts";
+import { createPicker } from "../../src/scheduler/tree.ts";
 import type { Plan } from "../../src/scheduler/types.ts";
 import { testNode, testView, testVm } from "../support/world.ts";
 import { fragmented, plantedFlavours, plantedMemory, plantedPerfect, verify, viewOf } from "./scheduler/instances.ts";
@@ -94,8 +94,8 @@ function speed(): void {
         pinning: null,
         score: null,
       }));
-      const rate = (decisions: number, picker: (arena: ReturnType<typeof arenaOf>) => (item: Item) => number): number => {
-        const arena = arenaOf(view);
+      const rate = (decisions: number, picker: (arena: ReturnType<typeof buildArena>) => (item: Item) => number): number => {
+        const arena = buildArena(view);
         const choose = picker(arena);
         const ring = new Int32Array(nodes * 8).fill(-1);
         const ringItem: Item[] = Array.from({ length: ring.length }, () => items[0]!);
@@ -103,12 +103,12 @@ function speed(): void {
           for (let k = from; k < from + count; k++) {
             const slot = k % ring.length;
             const old = ringItem[slot]!;
-            if (ring[slot] !== -1) shift(arena, ring[slot]!, old.memory, old.cpus, -1);
+            if (ring[slot] !== -1) adjustUsage(arena, ring[slot]!, old.memory, old.cpus, -1);
             const item = items[k & 65_535]!;
             const i = choose(item);
             ring[slot] = i;
             ringItem[slot] = item;
-            if (i !== -1) shift(arena, i, item.memory, item.cpus, 1);
+            if (i !== -1) adjustUsage(arena, i, item.memory, item.cpus, 1);
           }
         };
         run(Math.min(ring.length, decisions), 0);
@@ -116,9 +116,9 @@ function speed(): void {
         return decisions / seconds;
       };
       const objects = nodes > 1_000 || classes > 1 ? "         -" : objectRate(view, nodes);
-      const scan = rate(Math.max(2_000, Math.round(4e7 / nodes)), (arena) => (item) => pick(arena, item, scoreStopped));
+      const scan = rate(Math.max(2_000, Math.round(4e7 / nodes)), (arena) => (item) => pickNode(arena, item, scoreStopped));
       const tree = rate(400_000, (arena) => {
-        const choose = pickerFor(arena);
+        const choose = createPicker(arena);
         return (item) => choose(item, scoreStopped);
       });
       console.log(`${String(nodes).padStart(6)} ${String(classes).padStart(8)} ${objects} ${whole(scan)} ${whole(tree)}`);
@@ -135,7 +135,7 @@ function whole(rate: number): string {
 
 /** What it would be without columns: the state's own check on every node's row. */
 function objectRate(view: ReturnType<typeof testView>, nodes: number): string {
-  const usage = usageOf(view);
+  const usage = computeUsage(view);
   const vm = testVm("v", { memoryMib: 512 });
   const decisions = Math.round(400_000 / nodes);
   const list = [...view.nodes.values()];
@@ -170,8 +170,8 @@ function quality(): void {
       name = instance.name;
       const view = viewOf(instance);
       const request = { vms: [...view.vms.keys()], mode: "batch", kind: "start", scoring: "balance" } as const;
-      let found = plan(view, { ...request, vms: [] }, "");
-      seconds += cpuSeconds(() => (found = plan(view, request, `s${seed}`)));
+      let found = planPlacements(view, { ...request, vms: [] }, "");
+      seconds += cpuSeconds(() => (found = planPlacements(view, request, `s${seed}`)));
       const worth = verify(instance, found.placements);
       placed += worth.placed;
       memoryPart += worth.memory;
@@ -201,8 +201,8 @@ function fewestNodes(): void {
       const wide = { ...instance, nodes: [...instance.nodes, ...instance.nodes] };
       const view = viewOf(wide);
       const request = { vms: [...view.vms.keys()], mode: "batch", kind: "start", scoring: "consolidate" } as const;
-      let found = plan(view, { ...request, vms: [] }, "");
-      seconds += cpuSeconds(() => (found = plan(view, request, `s${seed}`))) / 3;
+      let found = planPlacements(view, { ...request, vms: [] }, "");
+      seconds += cpuSeconds(() => (found = planPlacements(view, request, `s${seed}`))) / 3;
       const worth = verify(wide, found.placements);
       if (worth.placed < 1) throw new Error(`${name}: not all are placed`);
       nodes += worth.nodesUsed / instance.nodes.length / 3;
@@ -215,7 +215,7 @@ function fewestNodes(): void {
 /** One at a time in the order given, packing: one request of many VMs, which knows their sizes, or a request each. */
 function consolidate(): void {
   packing("consolidate", 20, true, ({ view }, seed) =>
-    plan(view, { vms: [...view.vms.keys()], mode: "one-by-one", kind: "start", scoring: "consolidate" }, `s${seed}`),
+    planPlacements(view, { vms: [...view.vms.keys()], mode: "one-by-one", kind: "start", scoring: "consolidate" }, `s${seed}`),
   );
 }
 
@@ -229,7 +229,7 @@ function single(): void {
       const vm = view.vms.get(id)!;
       vms.set(id, vm);
       const now = { ...view, vms };
-      const found = plan(now, { vms: [id], mode: "one-by-one", kind: "start", scoring: "consolidate" }, `s${seed}`);
+      const found = planPlacements(now, { vms: [id], mode: "one-by-one", kind: "start", scoring: "consolidate" }, `s${seed}`);
       placements.push(...found.placements);
       const nodeId = found.placements[0]?.nodeId;
       if (nodeId === undefined) vms.delete(id);
@@ -266,10 +266,10 @@ function memory(): void {
     Array.from({ length: 100_000 }, (_, i) => testVm(`v${i}`, { memoryMib: 2048 }, { claim: `n${i % 10_000}` })),
   );
   const before = process.memoryUsage();
-  let usage = usageOf(view);
-  const sums = cpuSeconds(() => (usage = usageOf(view)));
-  let arena = arenaOf(view, { usage });
-  const columns = cpuSeconds(() => (arena = arenaOf(view, { usage })));
+  let usage = computeUsage(view);
+  const sums = cpuSeconds(() => (usage = computeUsage(view)));
+  let arena = buildArena(view, { usage });
+  const columns = cpuSeconds(() => (arena = buildArena(view, { usage })));
   const after = process.memoryUsage();
   const grown = (after.heapUsed + after.arrayBuffers - before.heapUsed - before.arrayBuffers) / 2 ** 20;
   console.log(

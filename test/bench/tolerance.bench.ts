@@ -3,12 +3,12 @@
  * thread each), a forecast; roomy and tight. CPU time, the best of three.
  */
 import { seededRandom } from "../../src/base/random.ts";
-import { usageOf } from "../../src/model/placement/capacity.ts";
-import { faultsOfProof } from "../../src/model/placement/tolerance-check.ts";
+import { computeUsage } from "../../src/model/placement/capacity.ts";
+import { validateToleranceProof } from "../../src/model/placement/tolerance-check.ts";
 import type { View } from "../../src/model/view.ts";
 import { planWithReserve } from "../../src/placing/admission.ts";
-import { forecast } from "../../src/placing/forecast.ts";
-import { toleranceOf } from "../../src/scheduler/tolerance.ts";
+import { forecastFailure } from "../../src/placing/forecast.ts";
+import { checkTolerance } from "../../src/scheduler/tolerance.ts";
 import { testNode, testView, testVm } from "../support/world.ts";
 
 const NODES = 100;
@@ -29,7 +29,7 @@ function cluster(perNode: number, full: number, tolerate: number): View {
   }
   const waiting = Array.from({ length: 500 }, (_, i) => testVm(`w${i}`, { memoryMib: 1_024 }));
   const view = testView(nodes, [...vms, ...waiting], [], { "ha.tolerate": tolerate });
-  return { ...view, usage: usageOf(view) };
+  return { ...view, usage: computeUsage(view) };
 }
 
 function ms<T>(run: () => T): [T, string] {
@@ -57,9 +57,10 @@ for (const [perNode, full] of fills.flatMap(([per, fulls]) => fulls.map((full) =
   for (const nodes of [1, 2, 3]) {
     const view = cluster(perNode, full, nodes);
     const goal = { nodes, zones: false };
-    const [answer, answerMs] = ms(() => toleranceOf(view, goal));
+    const [answer, answerMs] = ms(() => checkTolerance(view, goal));
     const proof = { viewIndex: view.index, goal, evidence: answer.evidence };
-    const [, checkMs] = answer.verdict === "protected" && nodes < 3 ? ms(() => faultsOfProof(view, proof)) : [null, "-".padStart(11)];
+    const [, checkMs] =
+      answer.verdict === "protected" && nodes < 3 ? ms(() => validateToleranceProof(view, proof)) : [null, "-".padStart(11)];
     const plan = (count: number): string => {
       const vms = Array.from({ length: count }, (_, i) => `w${i}`);
       const [made, cpuMs] = ms(() => planWithReserve(view, { vms, mode: "batch", kind: "start", scoring: null }, "s"));
@@ -74,6 +75,6 @@ for (const [perNode, full] of fills.flatMap(([per, fulls]) => fulls.map((full) =
   }
 }
 const roomy = cluster(100, 0.9, 1);
-const [, forecastMs] = ms(() => forecast(roomy, ["n0"], { zone: null, leaderId: null, whyNoExpiry: () => null }));
+const [, forecastMs] = ms(() => forecastFailure(roomy, ["n0"], { zone: null, leaderId: null, whyNoExpiry: () => null }));
 console.log(`forecast of one node's loss, 100 VMs: ${forecastMs.trim()}`);
 console.log(`JSON ${JSON.stringify({ rows, forecast: forecastMs.trim() })}`);

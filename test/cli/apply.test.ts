@@ -1,6 +1,6 @@
 /** roost apply and roost export, with manifests that mix kinds. */
 import t from "tap";
-import { type CliHost, cliHost, playAgents } from "../support/cli.ts";
+import { type CliHost, cliHost, startFakeAgents } from "../support/cli.ts";
 
 // In the reverse of the order in which they must be created.
 const MANIFEST = `kind: port-forward
@@ -46,7 +46,7 @@ max-disk: 0
 async function open(t: { teardown: (close: () => unknown) => void }): Promise<CliHost> {
   const host = await cliHost(1);
   t.teardown(() => host.close());
-  t.teardown(playAgents(host.cluster));
+  t.teardown(startFakeAgents(host.cluster));
   return host;
 }
 

@@ -10,7 +10,7 @@ t.test("changes, issued certificates and refusals in one list", async (t) => {
   const { store, server } = host.cluster;
   store.state.write({ table: "cluster", key: "self", row: { ...store.state.cluster!, level: PROGRAM_LEVEL } });
   const text = await transcript(host, ["vdc create shop --max-vms 1", "vdc create shop", "context issue --user ann --out ann.yaml"]);
-  server.notes.add({
+  server.localAudit.add({
     atMs: store.nowMs + 1,
     actor: "user:eve/ci",
     from: "10.0.0.9",

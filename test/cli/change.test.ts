@@ -3,7 +3,7 @@ import t from "tap";
 import type { Io } from "../../src/cli/io.ts";
 import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
 import { nodeInfo } from "../support/api.ts";
-import { type CliHost, cliHost, playAgents } from "../support/cli.ts";
+import { type CliHost, cliHost, startFakeAgents } from "../support/cli.ts";
 
 const WEB = "name: web\ncpus: 1\nmemory: 128MiB\n";
 
@@ -15,7 +15,7 @@ async function hostWithVm(isRunning: boolean): Promise<CliHost> {
   cli.files.set("web.yaml", WEB);
   await cli.run(["vm", "create", "-f", "web.yaml", ...(isRunning ? [] : ["--stopped"])]);
   if (isRunning) {
-    const stop = playAgents(cli.cluster);
+    const stop = startFakeAgents(cli.cluster);
     await stop.quiet();
     stop();
   }
@@ -64,7 +64,7 @@ t.test("a restart that takes changes is followed until the VM runs again", async
   const cli = await hostWithVm(true);
   t.teardown(() => cli.close());
   await cli.run(["vm", "set", "web", "--cpus", "2"]);
-  const stop = playAgents(cli.cluster);
+  const stop = startFakeAgents(cli.cluster);
   t.teardown(stop);
   t.match(await cli.run(["vm", "restart", "web", "--wait"]), { code: 0, out: /^web: running/ });
   t.match(await cli.run(["vm", "show", "web", "-o", "json"]), { out: /"state": "running"[^]*"cpus": 2,[^]*"restartPendingFields": \[\]/ });

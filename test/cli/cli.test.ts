@@ -1,18 +1,18 @@
 import { execFileSync, spawnSync } from "node:child_process";
 import t from "tap";
 import { parse } from "yaml";
-import { memoryOption, resolveConfig } from "../../src/base/config.ts";
+import { parseMemoryOption, resolveConfig } from "../../src/base/config.ts";
 import type { ConfigKey } from "../../src/base/config.ts";
-import { isPlain } from "../../src/base/plain-text.ts";
+import { isPrintable } from "../../src/base/plain-text.ts";
 import { RoostError } from "../../src/base/errors.ts";
-import { bashScript, fishScript, spotsOf, zshScript } from "../../src/cli/completion.ts";
-import { exitCodeOf } from "../../src/cli/exit.ts";
+import { bashScript, fishScript, listCompletionSpecs, zshScript } from "../../src/cli/completion.ts";
+import { toExitCode } from "../../src/cli/exit.ts";
 import { buildProgram } from "../../src/cli/program.ts";
-import { certificateOf, type ContextFile } from "../../src/cli/context.ts";
-import { timeline } from "../../src/cli/timeline.ts";
+import { readContextCertificate, type ContextFile } from "../../src/cli/context.ts";
+import { formatTimeline } from "../../src/cli/timeline.ts";
 import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
-import { removedRefusal } from "../../src/model/node.ts";
-import { cliHost, playAgents } from "../support/cli.ts";
+import { nodeRemovedError } from "../../src/model/node.ts";
+import { cliHost, startFakeAgents } from "../support/cli.ts";
 import type { CliHost } from "../support/cli.ts";
 
 const A = "name: a\ncpus: 1\nmemory: 128MiB\n";
@@ -25,7 +25,7 @@ async function host(test: Pick<typeof t, "teardown">, nodes = 1): Promise<CliHos
 
 t.test("-o json of lists is an array of API messages", async (t) => {
   const cli = await host(t);
-  t.teardown(playAgents(cli.cluster));
+  t.teardown(startFakeAgents(cli.cluster));
   cli.files.set("a.yaml", A);
   const created = await cli.run(["vm", "create", "-f", "a.yaml", "--wait", "-o", "json"]);
   t.equal(created.code, 0);
@@ -75,13 +75,13 @@ t.test("exit codes", async (t) => {
   ];
   for (const [code, words] of cases) t.equal((await cli.run(words, { nowMs: () => Date.now() })).code, code, words.join(" "));
   t.equal((await cli.run(["vm", "list"], { env: { ROOST_SOCKET: `${cli.folder}/none.sock` } })).code, 5, "nobody there");
-  t.equal(exitCodeOf(removedRefusal("n9", "a test")), 4, "somebody there, for whom trying again is no use");
+  t.equal(toExitCode(nodeRemovedError("n9", "a test")), 4, "somebody there, for whom trying again is no use");
   t.equal((await cli.run(["down"], { env: { ROOST_CONTEXT: "x.yaml" } })).code, 4, "down is for this host only");
 });
 
 t.test("--wait tells when the goal is missed", async (t) => {
   const cli = await host(t);
-  const stop = playAgents(cli.cluster);
+  const stop = startFakeAgents(cli.cluster);
   cli.files.set("a.yaml", A);
   await cli.run(["vm", "create", "-f", "a.yaml", "--wait"]);
   stop();
@@ -157,7 +157,7 @@ t.test("a context file is found by flag, environment and name", async (t) => {
     code: 5,
     err: /^warning: the certificate in \/x\/short.yaml ends in 9d23h; until then you can use it for `roost context issue --user anna`/,
   });
-  const { user, endsMs } = (await certificateOf(parse(short.out) as ContextFile))!;
+  const { user, endsMs } = (await readContextCertificate(parse(short.out) as ContextFile))!;
   t.equal(user, "anna");
   const late = await cli.run(["vm", "list", "--context", "/x/short.yaml"], { nowMs: () => endsMs + 3 * 86_400_000 });
   t.match(late, { code: 7, err: /ended 3d ago by this machine's clock[^]*roost context issue --user anna/ });
@@ -214,7 +214,7 @@ t.test("what others wrote reaches a terminal as it is read: on one line, without
   for (const words of [["pool", "list"], ["pool", "list", "-o", "wide"], ["events"]]) {
     const { out } = await cli.run(words);
     t.ok(out.includes(shown), words.join(" "));
-    t.ok(out.split("\n").every(isPlain));
+    t.ok(out.split("\n").every(isPrintable));
     t.notMatch(out, /^2026-12-23 01:00:00Z/m);
   }
   const json = await cli.run(["pool", "list", "-o", "json"]);
@@ -226,16 +226,20 @@ t.test("what others wrote reaches a terminal as it is read: on one line, without
 t.test("no key gets into a file that others can read", async (t) => {
   const cli = await host(t);
   const isOpenToOthers = (): boolean => true;
-  t.match(await cli.run(["context", "issue"], { isOpenToOthers }), { code: 4, out: "", err: /other users .* could read[^]*--out FILE/ });
-  t.match(await cli.run(["context", "issue", "--endpoint", "127.0.0.1:1", "--out", "/x/lab.yaml"], { isOpenToOthers }), {
+  t.match(await cli.run(["context", "issue"], { isWorldReadable: isOpenToOthers }), {
+    code: 4,
+    out: "",
+    err: /other users .* could read[^]*--out FILE/,
+  });
+  t.match(await cli.run(["context", "issue", "--endpoint", "127.0.0.1:1", "--out", "/x/lab.yaml"], { isWorldReadable: isOpenToOthers }), {
     code: 0,
     out: "",
   });
   t.match(cli.files.get("/x/lab.yaml"), /PRIVATE KEY/);
-  t.match(await cli.run(["vm", "list", "--context", "/x/lab.yaml"], { isOpenToOthers }), {
+  t.match(await cli.run(["vm", "list", "--context", "/x/lab.yaml"], { isWorldReadable: isOpenToOthers }), {
     err: /^warning: other users .* chmod 600 \/x\/lab.yaml$/m,
   });
-  t.match(await cli.run(["token", "create"], { isOpenToOthers }), { code: 0, err: /^warning: other users/m });
+  t.match(await cli.run(["token", "create"], { isWorldReadable: isOpenToOthers }), { code: 0, err: /^warning: other users/m });
 });
 
 t.test("down stops the local agent", async (t) => {
@@ -266,7 +270,7 @@ t.test("options: file < environment < flag", async (t) => {
 });
 
 t.test("memory of a node, with and without a unit", async (t) => {
-  const mib = (memory: string): number | null => memoryOption(resolveConfig({ env: {}, flags: { memory } }).values.memory);
+  const mib = (memory: string): number | null => parseMemoryOption(resolveConfig({ env: {}, flags: { memory } }).values.memory);
   t.same(["4GiB", "4096", "", "512 mib"].map(mib), [4_096, 4_096, null, 512]);
   for (const wrong of ["4X", "0", "1KiB", "-1"]) t.throws(() => mib(wrong), /--memory: expected a size/, wrong);
 });
@@ -323,7 +327,7 @@ COMP_WORDS=(${words.map((word) => `'${word}'`).join(" ")}); COMP_CWORD=${words.l
   t.same(complete(["roost", "vm", "list", "-o", "w"]), ["wide"]);
   t.same(complete(["roost", "vm", "create", "--st"]), ["--stopped", "--stale"]);
   const program = buildProgram({ io: cli.io, handlers: {} as never, listDir: async () => [] });
-  const words = spotsOf(program).flatMap((spot) => [...spot.subcommands, ...spot.options].map(({ name }) => name));
+  const words = listCompletionSpecs(program).flatMap((spot) => [...spot.subcommands, ...spot.options].map(({ name }) => name));
   t.ok(words.length > 100);
   const scripts = { bash: bashScript(program), zsh: zshScript(program), fish: fishScript(program) };
   for (const [shell, script] of Object.entries(scripts)) {
@@ -351,7 +355,7 @@ t.test("the time line of a failover, against its budget", async (t) => {
     proof: "4300 ms > 4250",
     budgetMs: 4_750,
   } as const;
-  const text = timeline(cli.io, {
+  const text = formatTimeline(cli.io, {
     ...base,
     lastHeartbeatMs: 10_000,
     suspectMs: 11_500,
@@ -372,11 +376,11 @@ t.test("the time line of a failover, against its budget", async (t) => {
 `,
   );
   t.match(
-    timeline(cli.io, { ...base, lastHeartbeatMs: 10_000, suspectMs: 0, proofMs: 14_300, plannedMs: 0, startedMs: 0, runningMs: 0 }),
+    formatTimeline(cli.io, { ...base, lastHeartbeatMs: 10_000, suspectMs: 0, proofMs: 14_300, plannedMs: 0, startedMs: 0, runningMs: 0 }),
     /not started yet; budget 4\.75s/,
   );
   t.match(
-    timeline(cli.io, {
+    formatTimeline(cli.io, {
       ...base,
       lastHeartbeatMs: 10_000,
       suspectMs: 0,
@@ -390,11 +394,11 @@ t.test("the time line of a failover, against its budget", async (t) => {
   // Somebody came after ten minutes: that is none of roost's time.
   const word = { ...base, proofKind: "operator" as const, budgetMs: 0, lastHeartbeatMs: 10_000, suspectMs: 11_500, proofMs: 610_000 };
   t.match(
-    timeline(cli.io, { ...word, plannedMs: 610_050, startedMs: 610_300, runningMs: 610_400 }),
+    formatTimeline(cli.io, { ...word, plannedMs: 610_050, startedMs: 610_300, runningMs: 610_400 }),
     /^web {2}1970-01-01 00:00:10Z {2}n1 → n2 {2}started 0\.30s after a person confirmed it; there is no time limit\n/,
   );
   t.match(
-    timeline(cli.io, { ...word, plannedMs: 0, startedMs: 0, runningMs: 0 }),
+    formatTimeline(cli.io, { ...word, plannedMs: 0, startedMs: 0, runningMs: 0 }),
     /not started yet; it waited for a person, so there is no time limit/,
   );
 });

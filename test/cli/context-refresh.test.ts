@@ -3,7 +3,7 @@ import t from "tap";
 import { startApi } from "../../src/api/server.ts";
 import { newSecret } from "../../src/base/ids.ts";
 import { createClient, type RpcClient } from "../../src/base/rpc/rpc-client.ts";
-import { agreed, isFresh, type Member, ofPresentCa, refreshed } from "../../src/cli/context-refresh.ts";
+import { majorityMembers, isFresh, type Member, renewForCurrentCa, refreshContext } from "../../src/cli/context-refresh.ts";
 import { createCa } from "../../src/cluster/joining/certificates.ts";
 import type { ContextFile } from "../../src/cli/context.ts";
 import { MemoryStore } from "../support/memory-store.ts";
@@ -12,14 +12,14 @@ import { testCluster } from "../support/api.ts";
 const members = (...ids: string[]): Member[] => ids.map((id) => ({ id, address: `${id}:1`, votes: true }));
 
 t.test("most of those that answer say who is of the cluster", (t) => {
-  const idsOf = (...answers: (Member[] | null)[]): string[] => agreed(answers).map(({ id }) => id);
+  const idsOf = (...answers: (Member[] | null)[]): string[] => majorityMembers(answers).map(({ id }) => id);
   t.same(idsOf(members("n1", "n2"), members("n1", "n2"), members("n1", "n2", "n3")), ["n1", "n2"], "n3 vouches for itself");
   t.same(idsOf(members("n1", "n2", "n4"), members("n1", "n2", "n4"), null), ["n1", "n2", "n4"], "a new one");
   t.same(idsOf(members("n3"), null, null), [], "one alone does not count");
   t.same(idsOf(members("n1"), null), ["n1"]);
   t.same(idsOf(members("n1"), members("n1"), members("n3", "n3", "n3")), ["n1"], "nor by saying it several times");
   const worker = { id: "n3", address: "n3:1", votes: false };
-  t.same(agreed([[worker], [worker], [{ ...worker, votes: true }]]), [worker], "nor that it votes, to be shown tokens");
+  t.same(majorityMembers([[worker], [worker], [{ ...worker, votes: true }]]), [worker], "nor that it votes, to be shown tokens");
   t.end();
 });
 
@@ -48,7 +48,7 @@ t.test("a removed node answers no more once the others were asked", async (t) =>
   };
   t.equal(isFresh(context, 3_600_000), true);
   t.equal(isFresh(context, 3_601_000), false);
-  const now = await refreshed(context, 4_000_000, open);
+  const now = await refreshContext(context, 4_000_000, open);
   t.match(now, { nodes: [n1, n2], seenMs: 4_000_000 });
   t.same(now.endpoints.slice(0, 2), endpoints.slice(1), "addresses at which nodes answer stay");
 
@@ -78,13 +78,13 @@ t.test("a context that is used gets a certificate of the new CA by itself", asyn
         });
       },
     }) as unknown as RpcClient;
-  t.equal(await ofPresentCa(context, answers(tls.ca)), context, "nothing has changed");
+  t.equal(await renewForCurrentCa(context, answers(tls.ca)), context, "nothing has changed");
   t.same(asked.splice(0), ["GetCaller"]);
 
   const next = await createCa({ clusterId: cluster.clusterId, nowMs: Date.now(), serial: newSecret(16) });
-  const renewed = await ofPresentCa(context, answers(next.certificatePem));
+  const renewed = await renewForCurrentCa(context, answers(next.certificatePem));
   t.match(renewed, { cert: "signed anew", ca: `${next.certificatePem}${tls.ca}`, name: "lab" });
   t.not(renewed.key, tls.key, "with a key of its own");
   const between = { ...context, ca: tls.ca + next.certificatePem };
-  t.equal((await ofPresentCa(between, answers(tls.ca))).cert, "signed anew", "and does not trust the old one for ever");
+  t.equal((await renewForCurrentCa(between, answers(tls.ca))).cert, "signed anew", "and does not trust the old one for ever");
 });

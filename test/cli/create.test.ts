@@ -1,13 +1,13 @@
 /** What `vm create` refuses or warns of because of the VMs and nodes that are there. */
 import t from "tap";
 import { cliHost } from "../support/cli.ts";
-import type { Ran } from "../support/cli.ts";
+import type { CliResult } from "../support/cli.ts";
 
 t.test("two VMs never get one MAC address on one network unseen; a bridge that no node has is told", async (t) => {
   const cli = await cliHost(1);
   t.teardown(() => cli.close());
   const mac = "52:54:00:00:00:01";
-  const create = (...vms: [name: string, bridge: string, mac: string][]): Promise<Ran> => {
+  const create = (...vms: [name: string, bridge: string, mac: string][]): Promise<CliResult> => {
     const texts = vms.map(([name, bridge, own]) => `name: ${name}\ncpus: 1\nmemory: 64MiB\nnics: [{bridge: ${bridge}, mac: "${own}"}]\n`);
     cli.files.set("-", texts.join("---\n"));
     return cli.run(["vm", "create", "-f", "-", "--stopped"]);

@@ -2,7 +2,7 @@
 import t from "tap";
 import type { Test } from "tap";
 import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
-import { cliHost, playAgents } from "../support/cli.ts";
+import { cliHost, startFakeAgents } from "../support/cli.ts";
 import type { CliHost } from "../support/cli.ts";
 
 const VMS = `vms:
@@ -15,7 +15,7 @@ const VMS = `vms:
 async function host(t: Test): Promise<CliHost> {
   const made = await cliHost(2);
   t.teardown(() => made.close());
-  t.teardown(playAgents(made.cluster));
+  t.teardown(startFakeAgents(made.cluster));
   const { store } = made.cluster;
   store.state.write({ table: "cluster", key: "self", row: { ...store.state.cluster!, level: PROGRAM_LEVEL } });
   made.files.set("vms.yaml", VMS);

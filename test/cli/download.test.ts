@@ -2,8 +2,8 @@
 import { createHash } from "node:crypto";
 import t from "tap";
 import { RoostError } from "../../src/base/errors.ts";
-import { cliHost, playAgents } from "../support/cli.ts";
-import { takeUploads } from "../support/uploads.ts";
+import { cliHost, startFakeAgents } from "../support/cli.ts";
+import { acceptUploads } from "../support/uploads.ts";
 
 const IMAGE = Buffer.from("an image in two parts");
 
@@ -11,8 +11,8 @@ t.test("an image is written whole or not at all", async (t) => {
   const host = await cliHost();
   t.teardown(() => host.close());
   const { cluster, files } = host;
-  await takeUploads(cluster, t.testdir());
-  t.teardown(playAgents(cluster));
+  await acceptUploads(cluster, t.testdir());
+  t.teardown(startFakeAgents(cluster));
   const asked: number[] = [];
   let body = IMAGE;
   cluster.server.hooks.readFile = async function* ({ from }) {

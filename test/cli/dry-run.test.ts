@@ -1,13 +1,13 @@
 /** No command and no API method changes anything in a dry run. */
 import type { Command } from "commander";
 import t from "tap";
-import { METHODS, ruleOf, supportsDryRun } from "../../src/api/methods.ts";
+import { METHODS, findMethodRule, supportsDryRun } from "../../src/api/methods.ts";
 import { createClient } from "../../src/base/rpc/rpc-client.ts";
 import { NO_DRY_RUN } from "../../src/cli/dry-run.ts";
 import { buildProgram } from "../../src/cli/program.ts";
 import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
-import { encodeRequest, typesOf } from "../../src/base/rpc/json.ts";
-import { cliHost, listCommands, playAgents } from "../support/cli.ts";
+import { encodeRequest, getMethodTypes } from "../../src/base/rpc/json.ts";
+import { cliHost, listCommands, startFakeAgents } from "../support/cli.ts";
 
 const host = await cliHost(3);
 t.teardown(() => host.close());
@@ -19,7 +19,7 @@ host.files.set("web.yaml", "name: web\ncpus: 1\nmemory: 256MiB\n");
 host.files.set("db.yaml", "name: db\ncpus: 1\nmemory: 256MiB\n");
 host.files.set("key.pub", "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIOMqqnkVzrm0SdG6UOoqKLsabgH5C9okWi0dh2l9GKJl ann\n");
 host.files.set("-", "a long enough secret\n");
-const agents = playAgents(host.cluster);
+const agents = startFakeAgents(host.cluster);
 for (const line of [
   "vm create -f web.yaml --wait",
   "user create boss --role admin",
@@ -40,10 +40,10 @@ const record = (name: string) => (): never => {
 Object.assign(server.hooks, {
   ...Object.fromEntries(["sendAlert", "move", "upload", "stopAgent"].map((name) => [name, record(name)])),
   fencing: { ...server.hooks.fencing, power: record("fencing.power") },
-  guests: { of: record("guests.of") },
+  guests: { get: record("guests.of") },
   upgrades: { ...server.hooks.upgrades, receive: record("upgrades.receive"), begin: record("upgrades.begin") },
 });
-server.notes.add = record("notes.add");
+server.localAudit.add = record("notes.add");
 
 /** Recover, rejoin and restore only read while `yes` is false. */
 const hostChanges = (): unknown[] => host.handled.filter(([, options]) => (options as { yes?: boolean } | undefined)?.yes !== false);
@@ -110,8 +110,8 @@ t.test("every method that changes something has a dry run, and then changes noth
   t.teardown(() => client.close());
   const paths = Object.entries(METHODS).flatMap(([service, all]) => Object.keys(all).map((name) => `/roost.v1.${service}/${name}`));
   for (const method of paths) {
-    if (ruleOf(method)?.rest?.startsWith("GET ")) t.notOk(supportsDryRun(method), `${method} is known to be a read`);
-    const type = typesOf(method).request;
+    if (findMethodRule(method)?.rest?.startsWith("GET ")) t.notOk(supportsDryRun(method), `${method} is known to be a read`);
+    const type = getMethodTypes(method).request;
     const texts = type.fieldsArray.filter((field) => field.type === "string" && !field.repeated && field.name in VALUES);
     const request = encodeRequest(type, Object.fromEntries(texts.map(({ name }) => [name, VALUES[name]])), "body");
     const before = snapshot();

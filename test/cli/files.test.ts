@@ -4,7 +4,7 @@ import { resolveConfig } from "../../src/base/config.ts";
 import { asRoostError } from "../../src/base/errors.ts";
 import { readConfigFile } from "../../src/base/yaml.ts";
 import { readDefinition } from "../../src/base/definition.ts";
-import { harmless } from "../../src/cli/harmless.ts";
+import { escapeControl } from "../../src/cli/harmless.ts";
 import { TOPICS } from "../../src/cli/help.ts";
 import { parseManifest } from "../../src/cli/commands/apply.ts";
 import { parseVmFile } from "../../src/cli/definition-file.ts";
@@ -64,10 +64,10 @@ function inside(key: string): (part: object) => object {
 }
 
 t.test("a terminal obeys nobody's label", (t) => {
-  t.equal(harmless("\u001b[31mred\u001b[0m\ta\n"), "\u001b[31mred\u001b[0m\ta\n", "colours, tabs and lines stay");
-  t.equal(harmless("a\u001b[2Jb\u0007c\u009b1Ad\u202Ee\r"), "a\\u001b[2Jb\\u0007c\\u009b1Ad\\u202ee\\u000d");
+  t.equal(escapeControl("\u001b[31mred\u001b[0m\ta\n"), "\u001b[31mred\u001b[0m\ta\n", "colours, tabs and lines stay");
+  t.equal(escapeControl("a\u001b[2Jb\u0007c\u009b1Ad\u202Ee\r"), "a\\u001b[2Jb\\u0007c\\u009b1Ad\\u202ee\\u000d");
   const label = { a: "x\u202Ey\u009b" };
-  t.same(JSON.parse(harmless(JSON.stringify(label))), label, "JSON means the same");
+  t.same(JSON.parse(escapeControl(JSON.stringify(label))), label, "JSON means the same");
   t.end();
 });
 

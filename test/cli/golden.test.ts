@@ -3,10 +3,10 @@ import t from "tap";
 import { RoostError } from "../../src/base/errors.ts";
 import type { RpcClient } from "../../src/base/rpc/rpc-client.ts";
 import type { NodeRun } from "../../src/model/run.ts";
-import { placingService } from "../../src/placing/loop.ts";
+import { placementService } from "../../src/placing/loop.ts";
 import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
-import { cliHost, playAgents } from "../support/cli.ts";
-import type { Answers } from "../support/cli.ts";
+import { cliHost, startFakeAgents } from "../support/cli.ts";
+import type { JobResponder } from "../support/cli.ts";
 import { golden, transcript } from "../support/golden.ts";
 
 const WEB = `name: web
@@ -57,7 +57,7 @@ t.test("a first cluster", async (t) => {
   t.teardown(() => host.close());
   host.files.set("-", WEB);
   host.files.set("two.yaml", TWO);
-  const stop = playAgents(host.cluster);
+  const stop = startFakeAgents(host.cluster);
   t.teardown(stop);
   golden(
     t,
@@ -254,8 +254,8 @@ t.test("tasks in trouble", async (t) => {
   await store.propose({ type: "vdc.create", name: "blue", quota: {} }, { actor: "test" });
   const full = { code: "exhausted", message: "pool images: no space left on device", hint: "free space in pool images (roost pool list)" };
   const busy = { code: "conflict", message: "volume vda is open: qemu-img (pid 4711) reads it", hint: "" };
-  let answers: Answers = () => ({ ok: true });
-  const players = playAgents(host.cluster, n2, (task, job) => answers(task, job));
+  let answers: JobResponder = () => ({ ok: true });
+  const players = startFakeAgents(host.cluster, n2, (task, job) => answers(task, job));
   t.teardown(players);
   const { quiet } = players;
   const later = async (ms: number): Promise<void> => {
@@ -355,7 +355,7 @@ t.test("policies, zones, labels, expressions", async (t) => {
   host.files.set("bad.yaml", BAD_POLICY);
   host.files.set("names.yaml", BAD_NAMES);
   host.files.set("expressions.yaml", EXPRESSIONS);
-  t.teardown(playAgents(host.cluster));
+  t.teardown(startFakeAgents(host.cluster));
   golden(
     t,
     "policies",
@@ -472,7 +472,7 @@ t.test("decisions explained, made again, and what if", async (t) => {
   let seeds = 0;
   const { store } = host.cluster;
   const clock = { monotonicMs: () => 0, wallMs: () => store.nowMs, after: () => () => {} };
-  const scheduler = placingService(store, { clock, newId: () => `seed-${++seeds}` });
+  const scheduler = placementService(store, { clock, newId: () => `seed-${++seeds}` });
   const first = await transcript(host, [
     "node set n1 --zone east --label disk=ssd",
     "node set n2 --zone west --label disk=ssd",
@@ -537,7 +537,7 @@ t.test("rebalancing", async (t) => {
   const host = await cliHost(3);
   t.teardown(() => host.close());
   host.files.set("uneven.yaml", UNEVEN);
-  t.teardown(playAgents(host.cluster));
+  t.teardown(startFakeAgents(host.cluster));
   golden(
     t,
     "rebalance",

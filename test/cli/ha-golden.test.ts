@@ -1,6 +1,6 @@
 /** `roost ha` word for word. ROOST_GOLDEN=write rewrites test/golden/cli/ha.txt; read the difference before it is committed. */
 import t from "tap";
-import { placingService } from "../../src/placing/loop.ts";
+import { placementService } from "../../src/placing/loop.ts";
 import { cliHost } from "../support/cli.ts";
 import { golden, transcript } from "../support/golden.ts";
 
@@ -12,7 +12,7 @@ t.test("ha: what may fail, who would go where, who waits", async (t) => {
   for (const id of nodeIds) store.state.write({ table: "nodes", key: id, row: { ...store.state.nodes.get(id)!, role: "voter" } });
   let seeds = 0;
   const clock = { monotonicMs: () => 0, wallMs: () => store.nowMs, after: () => () => {} };
-  const scheduler = placingService(store, { clock, newId: () => `seed-${++seeds}` });
+  const scheduler = placementService(store, { clock, newId: () => `seed-${++seeds}` });
   host.files.set("three.yaml", `vms:\n${["a", "b", "c"].map((name) => `  - {name: ${name}, cpus: 1, memory: 700MiB}\n`).join("")}`);
   host.files.set(
     "more.yaml",

@@ -2,7 +2,7 @@
 import t from "tap";
 import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
 import { nodeInfo } from "../support/api.ts";
-import { cliHost, playAgents } from "../support/cli.ts";
+import { cliHost, startFakeAgents } from "../support/cli.ts";
 import { golden, transcript } from "../support/golden.ts";
 
 t.test("it works, or the answer says what to type", async (t) => {
@@ -21,7 +21,7 @@ t.test("it works, or the answer says what to type", async (t) => {
     "vm create early --image tiny-1 --memory 256M --dry-run",
   ]);
 
-  t.teardown(playAgents(host.cluster));
+  t.teardown(startFakeAgents(host.cluster));
   host.files.set("web.yaml", "name: www\ncpus: 1\nmemory: 256M\ndisks: [{size: 7G, target: vda}]\n");
   const later = await transcript(host, [
     "vm create web --disk 20 --memory 256M",

@@ -2,8 +2,8 @@
 import { globSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import t from "tap";
-import { commandFor } from "../../src/api/task-view.ts";
-import { DEFINITIONS } from "../../src/model/task/task-definitions.ts";
+import { retryCommand } from "../../src/api/task-view.ts";
+import { TASK_DEFINITIONS } from "../../src/model/task/task-definitions.ts";
 import type { Task } from "../../src/model/task/task.ts";
 import { buildProgram } from "../../src/cli/program.ts";
 
@@ -30,9 +30,9 @@ function findUnknownWord(line: string): string | undefined {
 const PROSE = new Set(["key", "generation", "and", "or", "is", "has", "with", "shows", "lists", "says"]);
 
 t.test("the command that repeats a task exists", (t) => {
-  for (const action of Object.keys(DEFINITIONS)) {
+  for (const action of Object.keys(TASK_DEFINITIONS)) {
     const kind = action.endsWith("-volume") ? "volume" : "vm";
-    const advice = commandFor({ action, object: { kind, name: "web" } } as Task);
+    const advice = retryCommand({ action, object: { kind, name: "web" } } as Task);
     t.equal(findUnknownWord(advice.replace(/^roost /, "")), undefined, action);
   }
   t.end();

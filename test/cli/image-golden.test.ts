@@ -2,8 +2,8 @@
 import t from "tap";
 import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
 import { nodeInfo } from "../support/api.ts";
-import { cliHost, playAgents } from "../support/cli.ts";
-import type { Answers } from "../support/cli.ts";
+import { cliHost, startFakeAgents } from "../support/cli.ts";
+import type { JobResponder } from "../support/cli.ts";
 import { golden, transcript } from "../support/golden.ts";
 
 t.test("images, and VMs that are made from them", async (t) => {
@@ -17,9 +17,9 @@ t.test("images, and VMs that are made from them", async (t) => {
   store.origin = nodeIds[0] ?? "";
   await store.propose({ type: "level.raise", level: PROGRAM_LEVEL }, { actor: "test" });
   const missing = { code: "not-found", message: "https://example.org/typo.qcow2 answers 404", hint: "" };
-  const answer: Answers = ({ object }, { state }) =>
+  const answer: JobResponder = ({ object }, { state }) =>
     object.name.endsWith("typo") && state === "sent" ? { ok: false, error: missing } : { ok: true };
-  t.teardown(playAgents(host.cluster, undefined, answer));
+  t.teardown(startFakeAgents(host.cluster, undefined, answer));
   const address = "https://example.org/debian-13.qcow2";
   golden(
     t,

@@ -3,17 +3,17 @@ import t from "tap";
 import { buildProgram } from "../../src/cli/program.ts";
 import { apiNames, listResources } from "../../src/model/resource.ts";
 import { RESOURCE_KINDS } from "../../src/model/resources.ts";
-import { cliHost, listCommands, playAgents } from "../support/cli.ts";
-import { webDoor } from "../support/web.ts";
+import { cliHost, listCommands, startFakeAgents } from "../support/cli.ts";
+import { startTestWeb } from "../support/web.ts";
 
 const host = await cliHost(2, Date.now());
 t.teardown(() => host.close());
 const { store } = host.cluster;
-const { call, login } = await webDoor(t, host.cluster);
+const { call, login } = await startTestWeb(t, host.cluster);
 
 const vm = (name: string): string => `name: ${name}\ncpus: 1\nmemory: 64MiB\ndisks: [{pool: default, size: 1MiB}]\n`;
 host.files.set("vms.yaml", `${vm("web")}---\n${vm("old")}`);
-const agents = playAgents(host.cluster);
+const agents = startFakeAgents(host.cluster);
 for (const line of [
   "user create ann --role admin",
   "user token create ci --user ann",

@@ -2,18 +2,18 @@
 import t from "tap";
 import { startApi } from "../../src/api/server.ts";
 import { newSecret } from "../../src/base/ids.ts";
-import { contextText } from "../../src/cli/context.ts";
+import { serializeContext } from "../../src/cli/context.ts";
 import { createCa, fingerprint } from "../../src/cluster/joining/certificates.ts";
 import { cliHost } from "../support/cli.ts";
 import { identityProvider } from "../support/identity-provider.ts";
-import { servedWithVdc } from "../support/served.ts";
+import { serveWithVdc } from "../support/served.ts";
 
 t.test("a login makes a context, which is in use from then on", async (t) => {
   const provider = await identityProvider(t, "a secret");
   const host = await cliHost(1, Date.now());
   t.teardown(() => host.close());
   const { cluster, files } = host;
-  const api = await servedWithVdc(t, cluster);
+  const api = await serveWithVdc(t, cluster);
   const address = `127.0.0.1:${api.port}`;
   const elsewhere = { env: {}, nowMs: () => Date.now() };
 
@@ -63,7 +63,7 @@ t.test("a context from before the CA was replaced is told from a cluster that is
   const api = await startApi(cluster.server, { socketPath: null, tls: { listen: ["127.0.0.1:0"], identity } });
   const endpoints = [`127.0.0.1:${api.port}`];
   const { certificatePem: ca } = await createCa({ clusterId: "lab", nowMs: Date.now(), serial: newSecret(16) });
-  files.set("./old.yaml", await contextText({ name: "old", endpoints, ca, token: "a token" }));
+  files.set("./old.yaml", await serializeContext({ name: "old", endpoints, ca, token: "a token" }));
   const list = ["vm", "list", "--context", "./old.yaml"];
   t.match(await host.run(list, { env: {} }), { code: 7, err: /is not from the CA that this context trusts\nhint: .*roost login/ });
   await api.close(0);

@@ -1,6 +1,6 @@
 /** Moments: what tables print is what `--from` reads, in whatever zone the machine stands. */
 import t from "tap";
-import { parseMoment, timeText } from "../../src/cli/moment.ts";
+import { parseTime, formatTime } from "../../src/cli/moment.ts";
 
 const NOW_MS = Date.UTC(2026, 11, 23, 0, 35, 32, 120);
 
@@ -24,24 +24,24 @@ t.test("local time with its zone, which reads back as the same moment", (t) => {
   ];
   for (const [zone, text, rfc3339] of cases) {
     inZone(zone, () => {
-      t.equal(timeText(NOW_MS), text, zone);
-      t.equal(parseMoment("--from", text, 0), NOW_MS - 120, zone);
-      t.equal(parseMoment("--from", timeText(NOW_MS, "milliseconds"), 0), NOW_MS, zone);
-      t.equal(parseMoment("--from", rfc3339, 0), NOW_MS, zone);
-      t.equal(parseMoment("--from", text.slice(0, 19), 0), NOW_MS - 120, "without a zone it is local time");
+      t.equal(formatTime(NOW_MS), text, zone);
+      t.equal(parseTime("--from", text, 0), NOW_MS - 120, zone);
+      t.equal(parseTime("--from", formatTime(NOW_MS, "milliseconds"), 0), NOW_MS, zone);
+      t.equal(parseTime("--from", rfc3339, 0), NOW_MS, zone);
+      t.equal(parseTime("--from", text.slice(0, 19), 0), NOW_MS - 120, "without a zone it is local time");
     });
   }
   inZone("Europe/Berlin", () => {
-    t.equal(timeText(Date.UTC(2026, 6, 1)), "2026-07-01 02:00:00+02:00", "each moment has the zone of its season");
-    t.equal(parseMoment("--from", "2026-12-23", 0), Date.UTC(2026, 11, 22, 23), "a day begins at local midnight");
+    t.equal(formatTime(Date.UTC(2026, 6, 1)), "2026-07-01 02:00:00+02:00", "each moment has the zone of its season");
+    t.equal(parseTime("--from", "2026-12-23", 0), Date.UTC(2026, 11, 22, 23), "a day begins at local midnight");
   });
-  t.equal(timeText(0), "", "never");
+  t.equal(formatTime(0), "", "never");
   t.end();
 });
 
 t.test("how long ago, and what is no time", (t) => {
-  t.equal(parseMoment("--from", "2h", NOW_MS), NOW_MS - 7_200_000);
+  t.equal(parseTime("--from", "2h", NOW_MS), NOW_MS - 7_200_000);
   for (const wrong of ["1", "noon", "2026", "12/23/2026", "2026-13-01", "2026-12-23 25:00", "", "Dec 23 2026"])
-    t.throws(() => parseMoment("--from", wrong, NOW_MS), /--from: expected a time such as/, wrong);
+    t.throws(() => parseTime("--from", wrong, NOW_MS), /--from: expected a time such as/, wrong);
   t.end();
 });

@@ -3,7 +3,7 @@ import t from "tap";
 import { systemClock } from "../../src/base/clock.ts";
 import { drainService } from "../../src/placing/drain.ts";
 import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
-import { cliHost, playAgents } from "../support/cli.ts";
+import { cliHost, startFakeAgents } from "../support/cli.ts";
 import { golden, transcript } from "../support/golden.ts";
 
 const web = (pool: string): string => `name: web\ncpus: 1\nmemory: 64MiB\ndisks: [{${pool}source: local/base.qcow2, size: 1GiB}]\n`;
@@ -15,7 +15,7 @@ t.test("each dead end names the way out", async (t) => {
   store.state.write({ table: "cluster", key: "self", row: { ...store.state.cluster!, level: PROGRAM_LEVEL } });
   const full = { ok: false, error: { code: "exhausted", message: "pool vms is full", hint: "free space there" } } as const;
   let copy: typeof full | { ok: true } | null = full;
-  const agents = playAgents(host.cluster, undefined, (_task, job) =>
+  const agents = startFakeAgents(host.cluster, undefined, (_task, job) =>
     job.name === "copy-disks" && job.state === "sent" ? copy : { ok: true },
   );
   t.teardown(agents);
@@ -48,7 +48,7 @@ t.test("a volume outlives its VM and moves to another one", async (t) => {
   t.teardown(() => host.close());
   const { store } = host.cluster;
   store.state.write({ table: "cluster", key: "self", row: { ...store.state.cluster!, level: PROGRAM_LEVEL } });
-  const agents = playAgents(host.cluster);
+  const agents = startFakeAgents(host.cluster);
   t.teardown(agents);
   const run = async (line: string): Promise<string> => {
     const { code, out, err } = await host.run(line.split(" "));

@@ -2,7 +2,7 @@
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import t from "tap";
-import { cliHost, playAgents } from "../support/cli.ts";
+import { cliHost, startFakeAgents } from "../support/cli.ts";
 
 const text = readFileSync(join(import.meta.dirname, "../../docs/policies.md"), "utf8");
 const block = /```sh\n([\s\S]*?)```/.exec(text)?.[1] ?? "";
@@ -21,7 +21,7 @@ const words = (line: string): string[] => line.replace("lab1,lab2", "n3,n4").spl
 t.test("every command of the document does what it says", async (t) => {
   const host = await cliHost(4);
   t.teardown(() => host.close());
-  t.teardown(playAgents(host.cluster));
+  t.teardown(startFakeAgents(host.cluster));
   host.files.set("vms.yaml", VMS);
   host.files.set("policies.yaml", "kind: policy\nname: from-file\nrule: prefer\nmembers: [web1]\nnodes: [n1]\n");
   t.equal((await host.run(words("vm create -f vms.yaml --hold"))).code, 0);

@@ -2,7 +2,7 @@
 import { connect, createServer } from "node:net";
 import { Duplex } from "node:stream";
 import t from "tap";
-import { loginIn, loginOf, withLogin } from "../../src/cli/guest-login.ts";
+import { parseGuestLogin, readKnownHost, updateKnownHosts } from "../../src/cli/guest-login.ts";
 import { cliHost } from "../support/cli.ts";
 
 const KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAdCgbu2aekNLLNam/i7a2Oei3HhHvaFX0KPUj/2L9d0";
@@ -18,16 +18,16 @@ ${KEY} root@web\r
 web login: `;
 
 t.test("the guest tells its host keys and its account on the serial console", async (t) => {
-  t.same(loginIn(PRINTED), { keys: [RSA, KEY], user: "debian" });
-  t.same(loginIn(`${PRINTED}\n${PRINTED.replace(RSA, "")}`), { keys: [KEY], user: "debian" }, "the last ones count");
-  t.same(loginIn("login: "), { keys: [], user: null });
+  t.same(parseGuestLogin(PRINTED), { keys: [RSA, KEY], user: "debian" });
+  t.same(parseGuestLogin(`${PRINTED}\n${PRINTED.replace(RSA, "")}`), { keys: [KEY], user: "debian" }, "the last ones count");
+  t.same(parseGuestLogin("login: "), { keys: [], user: null });
 });
 
 t.test("they are kept for the VM, beside those of others", async (t) => {
-  const file = withLogin("other ssh-ed25519 AAAA\n", "vm-1", { keys: [RSA, KEY], user: "debian" });
+  const file = updateKnownHosts("other ssh-ed25519 AAAA\n", "vm-1", { keys: [RSA, KEY], user: "debian" });
   t.equal(file, `other ssh-ed25519 AAAA\nvm-1 ${RSA} debian\nvm-1 ${KEY} debian\n`);
-  t.same(loginOf(file, "vm-1"), { keys: [RSA, KEY], user: "debian" });
-  t.equal(withLogin(file, "vm-1", { keys: [KEY], user: null }), `other ssh-ed25519 AAAA\nvm-1 ${KEY}\n`, "old keys do not stay");
+  t.same(readKnownHost(file, "vm-1"), { keys: [RSA, KEY], user: "debian" });
+  t.equal(updateKnownHosts(file, "vm-1", { keys: [KEY], user: null }), `other ssh-ed25519 AAAA\nvm-1 ${KEY}\n`, "old keys do not stay");
 });
 
 const isRoot = process.getuid?.() === 0;

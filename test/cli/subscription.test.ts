@@ -3,8 +3,8 @@ import t from "tap";
 import { userService } from "../../src/api/services/user.ts";
 import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
 import { cliHost } from "../support/cli.ts";
-import { livingCluster } from "../support/living.ts";
-import { webDoor } from "../support/web.ts";
+import { autoCluster } from "../support/living.ts";
+import { startTestWeb } from "../support/web.ts";
 
 t.setTimeout(120_000);
 
@@ -58,8 +58,8 @@ t.test("each reader gets what the one before has not acknowledged, or hears what
 });
 
 t.test("a viewer of one vdc has his own, sees only his events in them, and they go with him", async (t) => {
-  const cluster = await livingCluster(1, 4096);
-  const { call, login } = await webDoor(t, cluster);
+  const cluster = await autoCluster(1, 4096);
+  const { call, login } = await startTestWeb(t, cluster);
   for (const [name, grants] of Object.entries({ ann: { role: "admin", vdcs: {} }, carl: { role: "", vdcs: { web: "viewer" } } }))
     await userService.CreateUser({ name, description: "", grants, requestId: "" }, cluster.as());
   const as = (cookie: string) => (verb: string, path: string, body?: object) => call(verb, `/v1${path}`, { cookie }, body);

@@ -1,7 +1,7 @@
 /** `roost top`, and usage beside other things. */
 import t from "tap";
 import type { DomainStats } from "../../src/hypervisor/driver.ts";
-import { cliHost, playAgents } from "../support/cli.ts";
+import { cliHost, startFakeAgents } from "../support/cli.ts";
 
 const totals = { cpus: 2, cpuTimeNs: 0, diskReadBytes: 0, diskWriteBytes: 0, netRxBytes: 0, netTxBytes: 0, atMs: 0, memoryBytes: 0 };
 const rates = { cpuPercent: 12.34, memoryBytes: 100 * 2 ** 20, diskReadRate: 1_536, diskWriteRate: 0, netRxRate: 2e6, netTxRate: 10 };
@@ -10,7 +10,7 @@ t.test("the busiest come first, and a silent node is named", async (t) => {
   const host = await cliHost(2);
   t.teardown(() => host.close());
   const { cluster } = host;
-  t.teardown(playAgents(cluster));
+  t.teardown(startFakeAgents(cluster));
   host.files.set("vms.yaml", "name: calm\ncpus: 2\nmemory: 128MiB\nnics: []\n---\nname: busy\ncpus: 2\nmemory: 128MiB\nnics: []\n");
   t.equal((await host.run(["vm", "create", "-f", "vms.yaml", "--wait"])).code, 0);
   const vms = [...cluster.store.view().vms.values()];

@@ -6,15 +6,15 @@ import t, { type Test } from "tap";
 import { RoostError } from "../../src/base/errors.ts";
 import { openToSend } from "../../src/daemon/upgrade/program-file.ts";
 import { cliHost, type CliHost } from "../support/cli.ts";
-import { takeUploads, type UploadFolder } from "../support/uploads.ts";
+import { acceptUploads, type UploadDir } from "../support/uploads.ts";
 
 const IMAGE = Buffer.alloc(5 * 2 ** 19 + 7, "an image that is longer than a piece, ");
 const SHA256 = createHash("sha256").update(IMAGE).digest("hex");
 
-async function hostWithPool(t: Test, folder: string): Promise<CliHost & { node: UploadFolder }> {
+async function hostWithPool(t: Test, folder: string): Promise<CliHost & { node: UploadDir }> {
   const host = await cliHost();
   t.teardown(() => host.close());
-  return { ...host, node: await takeUploads(host.cluster, folder) };
+  return { ...host, node: await acceptUploads(host.cluster, folder) };
 }
 
 t.test("a file of this machine, over a connection that breaks", async (t) => {

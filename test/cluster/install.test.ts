@@ -5,12 +5,12 @@ import { createLogger } from "../../src/base/log.ts";
 import type { FromConsensus, ToConsensus } from "../../src/cluster/consensus/protocol.ts";
 import { Replica } from "../../src/cluster/replica.ts";
 import type { StateDb } from "../../src/cluster/persistence/state-db.ts";
-import { NO_MEMBERSHIP } from "../../src/model/membership.ts";
-import { settingsOf } from "../../src/model/placement/placement.ts";
-import { encodeCheckpointHead, RowsWriter } from "../../src/state/codec.ts";
-import { rowsTakenOver } from "../../src/cluster/persistence/taking-over.ts";
+import { EMPTY_MEMBERSHIP } from "../../src/model/membership.ts";
+import { getSettings } from "../../src/model/placement/placement.ts";
+import { encodeCheckpointHeader, RowsWriter } from "../../src/state/codec.ts";
+import { loadCheckpointRows } from "../../src/cluster/persistence/taking-over.ts";
 import { encodeValue } from "../../src/base/values.ts";
-import { type AppliedRequest, packed } from "../../src/state/requests.ts";
+import { type AppliedRequest, packResult } from "../../src/state/requests.ts";
 import { type RowChange, State } from "../../src/state/state.ts";
 import { CommandLog } from "../state/log.ts";
 import { ManualClock } from "../support/manual-clock.ts";
@@ -30,8 +30,8 @@ t.test("each slice waits until those before it had their time", async (t) => {
   const clock = new ManualClock();
   const before = CommandLog.withNodes(1).state;
   // 8 Mbit/s are 1,000 bytes in a millisecond.
-  const cluster = { ...before.cluster, settings: { ...settingsOf(before), "raft.checkpointMbps": 8 } };
-  const position = { index: 1_000, term: 3, membership: NO_MEMBERSHIP };
+  const cluster = { ...before.cluster, settings: { ...getSettings(before), "raft.checkpointMbps": 8 } };
+  const position = { index: 1_000, term: 3, membership: EMPTY_MEMBERSHIP };
   const large = ["a", "b"].map((key) => chunk("bench", key, { value: new Uint8Array(BYTES), index: 1 }));
   const head = chunk("cluster", "self", cluster);
   const read: string[] = [];
@@ -39,7 +39,7 @@ t.test("each slice waits until those before it had their time", async (t) => {
   let tell: (message: FromConsensus) => void = () => {};
   const replica = new Replica(
     "n1",
-    { state: new State(), position: { index: 0, term: 0, membership: NO_MEMBERSHIP } },
+    { state: new State(), position: { index: 0, term: 0, membership: EMPTY_MEMBERSHIP } },
     {
       worker: { on: (_event, listener) => (tell = listener), postMessage: (message) => void sent.push(message) },
       db: {
@@ -49,7 +49,7 @@ t.test("each slice waits until those before it had their time", async (t) => {
         },
       } as unknown as StateDb,
       async *readCheckpoint() {
-        yield encodeCheckpointHead(position);
+        yield encodeCheckpointHeader(position);
         yield head;
         yield* large;
       },
@@ -59,19 +59,19 @@ t.test("each slice waits until those before it had their time", async (t) => {
       fatal: (error) => t.fail(String(error)),
     },
   );
-  tell({ kind: "install", index: 1_000, term: 3, membership: NO_MEMBERSHIP, path: "" });
+  tell({ kind: "install", index: 1_000, term: 3, membership: EMPTY_MEMBERSHIP, path: "" });
   await settled();
   t.same(read, ["cluster/self"], "the first goes at once");
   const headMs = Math.ceil(head.length / 1_000);
-  clock.pass(headMs);
+  clock.advance(headMs);
   await settled();
   t.same(read, ["cluster/self", "bench/a"]);
   // 100,000 bytes and a little: 100 ms and a little.
-  clock.pass(99);
+  clock.advance(99);
   await settled();
   t.equal(read.length, 2, "the next waits for the time of the one before");
   t.equal(replica.view().index, 0, "and what was there before is served");
-  clock.pass(2);
+  clock.advance(2);
   await settled();
   t.same(read, ["cluster/self", "bench/a", "bench/b"]);
   t.equal(replica.view().index, 1_000);
@@ -85,45 +85,45 @@ t.test("a slice that took long is followed by as long a rest", async (t) => {
   })();
   const slowly = {
     async next() {
-      clock.pass(40);
+      clock.advance(40);
       return chunks.next();
     },
   } as AsyncIterator<Uint8Array>;
   const taken: number[] = [];
   const all = (async () => {
-    for await (const rows of rowsTakenOver(slowly, new State(), clock)) {
+    for await (const rows of loadCheckpointRows(slowly, new State(), clock)) {
       taken.push(clock.monotonicMs());
       // Writing it counts as well.
-      clock.pass(rows.length * 10);
+      clock.advance(rows.length * 10);
     }
   })();
   // Reading the first takes 40 ms.
   await settled();
-  clock.pass(39);
+  clock.advance(39);
   await settled();
   t.same(taken, []);
-  clock.pass(1);
+  clock.advance(1);
   await settled();
   t.same(taken, [80]);
   // 10 ms to write the first, 40 to read the second.
-  clock.pass(49);
+  clock.advance(49);
   await settled();
   t.same(taken, [80]);
-  clock.pass(1);
+  clock.advance(1);
   await all;
   t.same(taken, [80, 180]);
 });
 
 /** A replica with that state, which is offered `later` as a checkpoint. */
 function behind(t: Test, before: State, later: State, db: Partial<StateDb>): { replica: Replica; tell: (message: FromConsensus) => void } {
-  const position = { index: later.index, term: 1, membership: NO_MEMBERSHIP };
+  const position = { index: later.index, term: 1, membership: EMPTY_MEMBERSHIP };
   const rows = new RowsWriter();
   for (const { table, key, row } of later.rows())
-    rows.add(table, key, encodeValue(table === "requests" ? [packed(row as AppliedRequest)] : row));
+    rows.add(table, key, encodeValue(table === "requests" ? [packResult(row as AppliedRequest)] : row));
   let tell: (message: FromConsensus) => void = () => {};
   const replica = new Replica(
     "n2",
-    { state: before, position: { index: before.index, term: 1, membership: NO_MEMBERSHIP } },
+    { state: before, position: { index: before.index, term: 1, membership: EMPTY_MEMBERSHIP } },
     {
       worker: {
         on: (_event, listener) => (tell = listener),
@@ -131,7 +131,7 @@ function behind(t: Test, before: State, later: State, db: Partial<StateDb>): { r
       },
       db: db as StateDb,
       async *readCheckpoint() {
-        yield encodeCheckpointHead(position);
+        yield encodeCheckpointHeader(position);
         yield rows.take();
       },
       clock: systemClock,
@@ -158,7 +158,7 @@ t.test("who watches a VM that is gone in a checkpoint is told so, and who watche
     },
   });
   const told = new Promise<ReadonlySet<string>>((resolve) => void replica.subscribe(({ changedIds }) => resolve(changedIds)));
-  tell({ kind: "install", index: log.state.index, term: 1, membership: NO_MEMBERSHIP, path: "" });
+  tell({ kind: "install", index: log.state.index, term: 1, membership: EMPTY_MEMBERSHIP, path: "" });
   const changed = await told;
   t.notOk(replica.view().vms.has("v1"));
   t.same(
@@ -178,7 +178,7 @@ t.test("a stop while a checkpoint is taken over is no fault", async (t) => {
     sync: async () => {},
     close: async () => closed.reject(new Error("Database is not open")),
   });
-  tell({ kind: "install", index: CommandLog.withNodes(1).state.index, term: 1, membership: NO_MEMBERSHIP, path: "" });
+  tell({ kind: "install", index: CommandLog.withNodes(1).state.index, term: 1, membership: EMPTY_MEMBERSHIP, path: "" });
   await begun.promise;
   await replica.stop();
   await settled();

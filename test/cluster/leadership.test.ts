@@ -3,7 +3,7 @@ import t from "tap";
 import { MIN_LEVEL } from "../../src/model/feature-level.ts";
 import type { Clock } from "../../src/base/clock.ts";
 import { silentLogger } from "../../src/base/log.ts";
-import { firstMembership } from "../../src/model/membership.ts";
+import { initialMembership } from "../../src/model/membership.ts";
 import type { MembershipChange } from "../../src/cluster/consensus/protocol.ts";
 import { JOIN_CONFIRM_MS, joiningService } from "../../src/cluster/joining/service.ts";
 import { type LeaderService, runWhileLeading } from "../../src/cluster/leadership.ts";
@@ -58,7 +58,7 @@ t.test("services", async (t) => {
   let fails = false;
   const service: LeaderService = {
     name: "test",
-    everyMs: 100,
+    intervalMs: 100,
     onChange: true,
     async run(term) {
       runs.push(term);
@@ -75,8 +75,8 @@ t.test("services", async (t) => {
   t.equal(waiting(), 0, "nor does a follower wake up for it");
 
   store.leads = { ...store.leads, leading: true, term: 7 };
-  store.tell([]);
-  store.tell([]);
+  store.notify([]);
+  store.notify([]);
   await turn();
   t.same(runs, [], "first it answers those who waited for a leader");
   t.equal(waiting(), 1);
@@ -127,8 +127,8 @@ t.test("newcomers", async (t) => {
     view: () => store.view(),
     propose: store.propose.bind(store),
     nodeId: "n1",
-    membership: () => firstMembership(1),
-    peersHeard: () => ({ caughtUp: [], lastHeardMs: [] }),
+    membership: () => initialMembership(1),
+    peerContact: () => ({ caughtUp: [], lastHeardMs: [] }),
     changeMembership: (change: MembershipChange[]) => void changes.push(change),
   } as unknown as Replica;
   const service = joiningService(replica, clock);
@@ -175,8 +175,8 @@ t.test("a node that was being removed when a recover left it out does not keep t
     view: () => store.view(),
     propose: store.propose.bind(store),
     nodeId: first,
-    membership: () => firstMembership(1),
-    peersHeard: () => ({ caughtUp: [], lastHeardMs: [] }),
+    membership: () => initialMembership(1),
+    peerContact: () => ({ caughtUp: [], lastHeardMs: [] }),
     changeMembership: (change: MembershipChange[]) => void changes.push(change),
   } as unknown as Replica;
   await joiningService(replica, manualClock().clock).run(1);

@@ -4,7 +4,7 @@ import type { FromConsensus, ToConsensus } from "../../src/cluster/consensus/pro
 import { Replica } from "../../src/cluster/replica.ts";
 import type { StateDb } from "../../src/cluster/persistence/state-db.ts";
 import { silentLogger } from "../../src/base/log.ts";
-import { NO_MEMBERSHIP } from "../../src/model/membership.ts";
+import { EMPTY_MEMBERSHIP } from "../../src/model/membership.ts";
 import { ManualClock } from "../support/manual-clock.ts";
 import { CommandLog } from "../state/log.ts";
 
@@ -20,7 +20,7 @@ t.test("who was off since its last hello stays out until it rejoins; who lived o
     let tell: (message: FromConsensus) => void = () => {};
     const replica = new Replica(
       "n2",
-      { state, position: { index: state.index, term: 1, membership: NO_MEMBERSHIP } },
+      { state, position: { index: state.index, term: 1, membership: EMPTY_MEMBERSHIP } },
       {
         worker: { on: (_event, listener) => (tell = listener), postMessage: (message) => void sent.push(message) },
         db: {} as StateDb,
@@ -34,7 +34,7 @@ t.test("who was off since its last hello stays out until it rejoins; who lived o
     );
     tell({ kind: "left-out", generation: 7 });
     tell({ kind: "left-out", generation: 7 });
-    t.equal(replica.leftOut(), 7);
+    t.equal(replica.excludedInGeneration(), 7);
     t.same(kept, expected, "written down once");
     t.equal(sent.filter(({ kind }) => kind === "stay-out").length, expected.length);
   }

@@ -1,7 +1,7 @@
 /** When what waits for its answer is proposed again: if it is lost, and not because a busy cluster takes its time. */
 import t from "tap";
 import { RoostError } from "../../src/base/errors.ts";
-import { WaitingProposals } from "../../src/cluster/waiting-proposals.ts";
+import { PendingProposals } from "../../src/cluster/waiting-proposals.ts";
 import { decodeEnvelope } from "../../src/state/codec.ts";
 import { ManualClock } from "../support/manual-clock.ts";
 
@@ -10,20 +10,20 @@ const SWEEP_MS = 50;
 function setUp() {
   const clock = new ManualClock();
   const log: string[] = [];
-  const waiting = new WaitingProposals({
+  const waiting = new PendingProposals({
     clock,
     session: "session",
     revision: () => 0,
     send: (data) => void log.push(decodeEnvelope(data).requestId),
   });
   const propose = (): Promise<unknown> => {
-    const envelope = { requestId: waiting.ownRequestId(), origin: "n1", atMs: 0, actor: "test", term: 0 };
+    const envelope = { requestId: waiting.newRequestId(), origin: "n1", atMs: 0, actor: "test", term: 0 };
     return waiting.propose({ ...envelope, command: { type: "vm.retry", vmId: "x" } }, 60_000);
   };
-  const answer = (requestId: string): void => waiting.answer({ requestId }, { ok: true, result: {} });
+  const answer = (requestId: string): void => waiting.resolve({ requestId }, { ok: true, result: {} });
   const pass = (ms: number): void => {
     for (let passed = 0; passed < ms; passed += SWEEP_MS) {
-      clock.pass(SWEEP_MS);
+      clock.advance(SWEEP_MS);
       waiting.sweep({ inVain: false, leaderless: false }, () => new RoostError({ kind: "unavailable", reason: "late" }));
     }
   };

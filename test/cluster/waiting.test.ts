@@ -6,12 +6,12 @@ import t from "tap";
 import { ManualClock } from "../support/manual-clock.ts";
 import { MIN_LEVEL } from "../../src/model/feature-level.ts";
 import { silentLogger } from "../../src/base/log.ts";
-import { type CommittedEntry, type FromConsensus, type ToConsensus, NOBODY_LEADS } from "../../src/cluster/consensus/protocol.ts";
+import { type CommittedEntry, type FromConsensus, type ToConsensus, NO_LEADER_STATUS } from "../../src/cluster/consensus/protocol.ts";
 import { Replica } from "../../src/cluster/replica.ts";
-import { OWN_KEPT_REVISIONS, ownRequestId } from "../../src/state/requests.ts";
+import { NODE_RESULT_REVISIONS, nodeRequestId } from "../../src/state/requests.ts";
 import { StateDb } from "../../src/cluster/persistence/state-db.ts";
-import { firstMembership } from "../../src/model/membership.ts";
-import { decodeEnvelope, encodeCheckpointHead, encodeEnvelope } from "../../src/state/codec.ts";
+import { initialMembership } from "../../src/model/membership.ts";
+import { decodeEnvelope, encodeCheckpointHeader, encodeEnvelope } from "../../src/state/codec.ts";
 import type { Command } from "../../src/state/commands.ts";
 
 const token = (id: string): Command => ({ type: "token.revoke", id });
@@ -26,7 +26,7 @@ async function setUp(t: { teardown(run: () => Promise<void>): void }) {
     await rm(folder, { recursive: true, force: true });
   });
   const loaded = await db.load();
-  loaded.position = { index: 1, term: 1, membership: firstMembership(1) };
+  loaded.position = { index: 1, term: 1, membership: initialMembership(1) };
   loaded.state.index = 1;
   const posted: ToConsensus[] = [];
   const fatal: unknown[] = [];
@@ -61,13 +61,13 @@ async function setUp(t: { teardown(run: () => Promise<void>): void }) {
     say: (message: FromConsensus) => say(message),
     /** Takes over a checkpoint of an empty state. */
     install: async (at: number): Promise<void> => {
-      checkpoint.splice(0, 1, encodeCheckpointHead({ index: at, term: 1, membership: firstMembership(1) }));
+      checkpoint.splice(0, 1, encodeCheckpointHeader({ index: at, term: 1, membership: initialMembership(1) }));
       const installed = new Promise<void>((resolve) => void replica.subscribe(() => resolve()));
       say({ kind: "install", path: "", index: at } as FromConsensus);
       await installed;
     },
     /** Time goes by, and the sweep looks. */
-    later: (ms: number): void => clock.pass(ms),
+    later: (ms: number): void => clock.advance(ms),
     /** Commits data, or an entry that says nothing. */
     commit: (...all: (Uint8Array | null)[]): void => {
       const entries: CommittedEntry[] = all.map((data) => ({ index: ++index, term: 1, data, membership: null }));
@@ -120,7 +120,7 @@ t.test("a proposal that nobody applies is proposed again, the same bytes, until 
 t.test("what waits is proposed to a new leader at once", async (t) => {
   const { replica, say, proposed, commit } = await setUp(t);
   const led = (leaderPeerId: number, term: number): void =>
-    say({ kind: "status", status: { ...NOBODY_LEADS, term, leaderPeerId, membership: firstMembership(1) } });
+    say({ kind: "status", status: { ...NO_LEADER_STATUS, term, leaderPeerId, membership: initialMembership(1) } });
   led(2, 1);
   const waiting = settled(replica.propose(token("x"), { actor }));
   const counts = [
@@ -148,7 +148,7 @@ t.test("after a checkpoint in which its answer may have been forgotten, a reques
   await install(100);
   later(200);
   t.equal(proposed().length, 2, "100 revisions later it is known that it was not applied: it is proposed again");
-  await install(OWN_KEPT_REVISIONS + 2);
+  await install(NODE_RESULT_REVISIONS + 2);
   t.equal(await old, "unavailable");
   later(1_000);
   t.equal(proposed().length, 2, "it could be done twice");
@@ -237,7 +237,7 @@ t.test("a leader's first entry is told, also with a command that changed no obje
   replica.subscribe(() => told++);
   const command: Command = { type: "token.revoke", id: "nobody's" };
   const refused = (id: string): Uint8Array =>
-    encodeEnvelope({ requestId: ownRequestId(1, id), origin: "n2", atMs: 1, actor, term: 0, command });
+    encodeEnvelope({ requestId: nodeRequestId(1, id), origin: "n2", atMs: 1, actor, term: 0, command });
   commit(refused("a"));
   t.equal(told, 0, "its kept answer is of no use to who follows objects");
   commit(null, refused("b"));

@@ -309,7 +309,7 @@ export function driverContract(name: string, makeHarness: () => Promise<DriverHa
         t.notOk((await session.stats()).some(({ vmId }) => vmId === spec.vmId));
         t.ok(await foreign.runs());
         if (harness.killable) {
-          const report = await kill(driver.killRecipe!(spec), { libvirtTimeoutMs: 5_000, limitMs: 10_000, log: silentLogger });
+          const report = await kill(driver.killRecipe!(spec), { libvirtTimeoutMs: 5_000, timeoutMs: 10_000, log: silentLogger });
           t.equal(report.by, "absent");
           t.ok(await foreign.runs());
         }
@@ -466,7 +466,7 @@ export function driverContract(name: string, makeHarness: () => Promise<DriverHa
       { skip: harness.killable ? false : "nothing that a keeper could end" },
       async (t) => {
         const { spec, log } = await fresh();
-        const options = { libvirtTimeoutMs: 5_000, limitMs: 15_000, log: silentLogger };
+        const options = { libvirtTimeoutMs: 5_000, timeoutMs: 15_000, log: silentLogger };
         const recipe = driver.killRecipe!(spec);
         t.ok(await isGone(recipe));
         t.equal((await kill(recipe, options)).by, "absent");

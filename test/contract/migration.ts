@@ -7,8 +7,8 @@ import type {
   DomainSpec,
   DomainState,
   Driver,
-  Emigration,
-  Immigration,
+  OutgoingMigration,
+  IncomingMigration,
   PushOptions,
   Session,
 } from "../../src/hypervisor/driver.ts";
@@ -78,11 +78,14 @@ export function migrationContract(name: string, makeHarness: () => Promise<Migra
       await harness.guestReady(here);
       return { here, there: await harness.spec({ vmId, generation: 8, name: vmName }, "target") };
     };
-    const begin = async (here: DomainRef, there: DomainSpec): Promise<{ emigration: Emigration; immigration: Immigration }> => {
+    const begin = async (
+      here: DomainRef,
+      there: DomainSpec,
+    ): Promise<{ emigration: OutgoingMigration; immigration: IncomingMigration }> => {
       const emigration = await out.emigrate(here);
       return { emigration, immigration: await into.immigrate(there, emigration.offer) };
     };
-    const whole = async (here: DomainRef, there: DomainSpec, seen: number[] = []): Promise<Immigration> => {
+    const whole = async (here: DomainRef, there: DomainSpec, seen: number[] = []): Promise<IncomingMigration> => {
       const { emigration, immigration } = await begin(here, there);
       const receipt = await emigration.push(immigration.ticket, immigration.stream, options(still(), seen));
       await immigration.complete(receipt);

@@ -2,7 +2,7 @@
 import type { Test } from "tap";
 import { systemClock } from "../../src/base/clock.ts";
 import { asRoostError, RoostError } from "../../src/base/errors.ts";
-import { type PowerFence, switchOff } from "../../src/fencing/driver.ts";
+import { type PowerFence, powerOff } from "../../src/fencing/driver.ts";
 
 /** How the device misbehaves: hangs on `off`; takes it and stays on; breaks off before, or after it is off. */
 export type PowerFault = "slow" | "lies" | "dies-early" | "dies-late";
@@ -25,10 +25,10 @@ export function powerFenceContract(t: Test, setUp: (t: Test) => Promise<FakeDevi
     const device = await setUp(t);
     const fence = await device.open(PASSWORD);
     t.equal(await fence.status(never), "on");
-    t.same(await switchOff([{ fence, timeoutMs: 5_000 }], anyway), { off: true, devices: [fence.name] });
+    t.same(await powerOff([{ fence, timeoutMs: 5_000 }], anyway), { off: true, devices: [fence.name] });
     t.equal(device.power(), "off");
     t.equal(await fence.status(never), "off");
-    t.ok((await switchOff([{ fence, timeoutMs: 5_000 }], anyway)).off);
+    t.ok((await powerOff([{ fence, timeoutMs: 5_000 }], anyway)).off);
     t.notMatch(fence.name, PASSWORD);
   });
 
@@ -38,7 +38,7 @@ export function powerFenceContract(t: Test, setUp: (t: Test) => Promise<FakeDevi
     await t.rejects(fence.status(never), RoostError);
     // Off in truth: that it may not be asked is all that counts.
     device.set("off", null);
-    const error = asRoostError(await switchOff([{ fence, timeoutMs: 1_500 }], anyway).catch((thrown: unknown) => thrown));
+    const error = asRoostError(await powerOff([{ fence, timeoutMs: 1_500 }], anyway).catch((thrown: unknown) => thrown));
     t.equal(error.fault.kind, "unavailable");
     t.match(error.message, /did not report off/);
     t.notMatch(error.message, /wrong-password/);
@@ -49,7 +49,7 @@ export function powerFenceContract(t: Test, setUp: (t: Test) => Promise<FakeDevi
     device.set("on", "lies");
     const fence = await device.open(PASSWORD);
     await fence.off(never);
-    await t.rejects(switchOff([{ fence, timeoutMs: 1_500 }], anyway), /did not report off within 1500 ms: says on/);
+    await t.rejects(powerOff([{ fence, timeoutMs: 1_500 }], anyway), /did not report off within 1500 ms: says on/);
   });
 
   t.test("it breaks off in the middle: what it says afterwards counts", async (t) => {
@@ -57,9 +57,9 @@ export function powerFenceContract(t: Test, setUp: (t: Test) => Promise<FakeDevi
     const fence = await device.open(PASSWORD);
     device.set("on", "dies-early");
     await t.rejects(fence.off(never), RoostError);
-    await t.rejects(switchOff([{ fence, timeoutMs: 1_500 }], anyway), /says on; the order:/);
+    await t.rejects(powerOff([{ fence, timeoutMs: 1_500 }], anyway), /says on; the order:/);
     device.set("on", "dies-late");
-    t.ok((await switchOff([{ fence, timeoutMs: 5_000 }], anyway)).off);
+    t.ok((await powerOff([{ fence, timeoutMs: 5_000 }], anyway)).off);
   });
 
   t.test("it hangs: the call ends with its signal, and nothing is proven", async (t) => {
@@ -70,21 +70,21 @@ export function powerFenceContract(t: Test, setUp: (t: Test) => Promise<FakeDevi
     const off = fence.off(controller.signal);
     controller.abort(new Error("told to stop"));
     await t.rejects(off, /told to stop/);
-    await t.rejects(switchOff([{ fence, timeoutMs: 1_000 }], anyway), /did not report off/);
+    await t.rejects(powerOff([{ fence, timeoutMs: 1_000 }], anyway), /did not report off/);
     t.equal(device.power(), "on");
   });
 
   t.test("a device that is not there proves nothing", async (t) => {
     const device = await setUp(t);
     const fence = await device.openNowhere();
-    await t.rejects(switchOff([{ fence, timeoutMs: 1_000 }], anyway), RoostError);
+    await t.rejects(powerOff([{ fence, timeoutMs: 1_000 }], anyway), RoostError);
   });
 
   t.test("nobody stands behind it any more: no order goes out", async (t) => {
     const device = await setUp(t);
     const fence = await device.open(PASSWORD);
     const confirm = (): Promise<void> => Promise.reject(new Error("no majority"));
-    await t.rejects(switchOff([{ fence, timeoutMs: 1_000 }], { ...anyway, confirm }), /no majority/);
+    await t.rejects(powerOff([{ fence, timeoutMs: 1_000 }], { ...anyway, confirm }), /no majority/);
     t.equal(device.power(), "on");
   });
 
@@ -93,7 +93,7 @@ export function powerFenceContract(t: Test, setUp: (t: Test) => Promise<FakeDevi
     const steps = [one, two].map(async (device) => ({ fence: await device.open(PASSWORD), timeoutMs: 1_500 }));
     const both = await Promise.all(steps);
     two.set("on", "lies");
-    await t.rejects(switchOff(both, anyway), /says on/);
+    await t.rejects(powerOff(both, anyway), /says on/);
     // The first comes on again while the second is being switched off.
     one.set("on", null);
     two.set("on", null);
@@ -103,7 +103,7 @@ export function powerFenceContract(t: Test, setUp: (t: Test) => Promise<FakeDevi
       if (orders === 2) one.set("on", null);
       return Promise.resolve();
     };
-    await t.rejects(switchOff(both, { ...anyway, confirm }), /was off, but is on again/);
-    t.same((await switchOff(both, anyway)).devices.length, 2);
+    await t.rejects(powerOff(both, { ...anyway, confirm }), /was off, but is on again/);
+    t.same((await powerOff(both, anyway)).devices.length, 2);
   });
 }

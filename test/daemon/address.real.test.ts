@@ -1,7 +1,7 @@
 /** Nodes get other addresses: one after the other while they run, and all at once while they are stopped. All of 127.0.0.0/8 is this host. */
 import t from "tap";
 import { parseToken } from "../../src/cluster/joining/tokens.ts";
-import { type Host, Hosts, type Ran } from "../support/hosts.ts";
+import { type Host, Hosts, type HostResult } from "../support/hosts.ts";
 
 interface NodeRow {
   name: string;
@@ -20,7 +20,7 @@ t.test("addresses", async (t) => {
   await first.up();
 
   await t.test("a founder that is alone moves, and its tokens carry where it is", async (t) => {
-    const elsewhere = (): Promise<Ran> => first.roost("node", "set", "n1", "--address", "203.0.113.9");
+    const elsewhere = (): Promise<HostResult> => first.roost("node", "set", "n1", "--address", "203.0.113.9");
     // A new cluster can do what came last within its first seconds.
     t.match(await elsewhere(), { code: 4, err: /cannot listen on 203\.0\.113\.9/ });
     t.match(await nodes(first), [{ apiAddress: first.api }], "nothing has changed");

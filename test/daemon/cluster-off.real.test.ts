@@ -20,7 +20,7 @@ t.test("a cluster goes off and on", async (t) => {
   await first.must("vm", "create", "-f", file, "--wait");
   await first.must("vm", "force-shutdown", "off", "--wait");
   t.match(await first.must("cluster", "shutdown", "--yes"), /all VMs are off, and the agents stop/);
-  for (const host of all) t.equal(await host.ended(), 0);
+  for (const host of all) t.equal(await host.waitForExit(), 0);
 
   for (const host of [third, second]) await host.up();
   await second.until("waiting", async () => (await second.must("cluster", "show")).includes("not yet: n1"));

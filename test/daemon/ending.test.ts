@@ -5,13 +5,13 @@ import t from "tap";
 import { RoostError } from "../../src/base/errors.ts";
 import { silentLogger } from "../../src/base/log.ts";
 import type { Change } from "../../src/cluster/store.ts";
-import { prepareToEnd, RESTART_MS } from "../../src/daemon/ending.ts";
-import { OTHERS_MS } from "../../src/daemon/host-ending.ts";
-import { isHostEnding } from "../../src/daemon/service/systemd.ts";
+import { prepareShutdown, RESTART_PARK_MS } from "../../src/daemon/ending.ts";
+import { EXTERNAL_STOP_MS } from "../../src/daemon/host-ending.ts";
+import { isHostShuttingDown } from "../../src/daemon/service/systemd.ts";
 import { ManualClock } from "../support/manual-clock.ts";
 import { CommandLog } from "../state/log.ts";
 
-/** n1 with VMs, and what `prepareToEnd` does there. */
+/** n1 with VMs, and what `prepareShutdown` does there. */
 function node(vms: { ha: boolean }[], hostEnds = false, park = (): Promise<void> => Promise.resolve(), onShutdown = "leave") {
   const log = CommandLog.withNodes(2);
   log.ok({ type: "setting.update", key: "host.onShutdown", value: onShutdown });
@@ -20,9 +20,9 @@ function node(vms: { ha: boolean }[], hostEnds = false, park = (): Promise<void>
   const listeners = new Set<(change: Change) => void>();
   const parks: number[] = [];
   const asked: string[] = [];
-  const ended = prepareToEnd({
+  const ended = prepareShutdown({
     nodeId: "n1",
-    parkMs: RESTART_MS,
+    parkMs: RESTART_PARK_MS,
     store: {
       view: () => log.state,
       subscribe: (listener) => {
@@ -34,7 +34,7 @@ function node(vms: { ha: boolean }[], hostEnds = false, park = (): Promise<void>
       parks.push(durationMs);
       return park();
     },
-    hostEnds: () => Promise.resolve(hostEnds),
+    checkHostShutdown: () => Promise.resolve(hostEnds),
     endVms: (how) => {
       asked.push(how);
       return Promise.resolve(vms.length);
@@ -54,8 +54,8 @@ const isOver = async (work: Promise<void>): Promise<boolean> => await Promise.ra
 t.test("at a signal VMs under HA wait for the next agent, for less time than a service manager does", async (t) => {
   const usual = node([{ ha: false }, { ha: true }]);
   await usual.ended;
-  t.same(usual.parks, [RESTART_MS]);
-  t.ok(RESTART_MS + 10_000 < 90_000, "the keeper has ended them before systemd's SIGKILL");
+  t.same(usual.parks, [RESTART_PARK_MS]);
+  t.ok(RESTART_PARK_MS + 10_000 < 90_000, "the keeper has ended them before systemd's SIGKILL");
 
   for (const vms of [[], [{ ha: false }]]) {
     const free = node(vms);
@@ -85,7 +85,7 @@ t.test("when its host shuts down it waits until its VMs have ended, and parks no
   t.same([host.parks, host.asked, host.listeners.size], [[], [], 0]);
 
   const hangs = await hostEnds("leave");
-  hangs.clock.pass(OTHERS_MS);
+  hangs.clock.advance(EXTERNAL_STOP_MS);
   await hangs.ended;
   t.pass("but not for ever");
 });
@@ -93,11 +93,11 @@ t.test("when its host shuts down it waits until its VMs have ended, and parks no
 t.test("VMs that do not move away are asked to power off, again and again, and ended at last", async (t) => {
   const host = await hostEnds("migrate");
   t.same(host.asked, [], "the leader has a moment to move them");
-  host.clock.pass(5_000);
+  host.clock.advance(5_000);
   await turn();
   t.same(host.asked, ["shutdown"]);
   for (let s = 0; s < 180; s += 15) {
-    host.clock.pass(15_000);
+    host.clock.advance(15_000);
     await turn();
   }
   t.same(new Set(host.asked.slice(0, -1)), new Set(["shutdown"]));
@@ -118,8 +118,8 @@ t.test("systemd says whether the host shuts down", async (t) => {
   ] as const) {
     writeFileSync(program, `#!/bin/sh\necho ${said}\nexit 1\n`);
     chmodSync(program, 0o755);
-    t.equal(await isHostEnding(program, folder), ends, said);
+    t.equal(await isHostShuttingDown(program, folder), ends, said);
   }
-  t.equal(await isHostEnding(program, join(folder, "none")), false, "a host without systemd");
-  t.equal(await isHostEnding(join(folder, "missing"), folder), false);
+  t.equal(await isHostShuttingDown(program, join(folder, "none")), false, "a host without systemd");
+  t.equal(await isHostShuttingDown(join(folder, "missing"), folder), false);
 });

@@ -1,8 +1,8 @@
 import t from "tap";
 import { resolveConfig } from "../../src/base/config.ts";
-import { AddressWatch, formerAddress, type HostFacts, hostFindings, lookAtHost } from "../../src/daemon/host-check.ts";
+import { AddressMonitor, findStaleAddress, type HostInspection, hostFindings, inspectHost } from "../../src/daemon/host-check.ts";
 
-const GOOD: HostFacts = {
+const GOOD: HostInspection = {
   hypervisor: null,
   kvm: "usable",
   clockSynchronized: true,
@@ -20,7 +20,7 @@ const GOOD: HostFacts = {
 t.test("each thing that a host lacks is said with what to do", (t) => {
   t.same(hostFindings(GOOD), []);
   t.same(hostFindings({ ...GOOD, clockSynchronized: null }), [], "what nobody knows is no finding");
-  const cases: [Partial<HostFacts>, object][] = [
+  const cases: [Partial<HostInspection>, object][] = [
     [{ hypervisor: "it has no QEMU\n  install it:  apt install qemu" }, { code: "hypervisor", severity: "error", do: /^install it/ }],
     [{ kvm: "missing" }, { code: "kvm", severity: "warning", do: /firmware/ }],
     [{ kvm: "denied" }, { code: "kvm", severity: "error" }],
@@ -43,22 +43,22 @@ t.test("each thing that a host lacks is said with what to do", (t) => {
 });
 
 t.test("a node whose address the host has lost", (t) => {
-  const at = (apiAddress: string) => formerAddress({ name: "n1", apiAddress }, ["10.0.0.7", "fd00::7"]);
+  const at = (apiAddress: string) => findStaleAddress({ name: "n1", apiAddress }, ["10.0.0.7", "fd00::7"]);
   t.match(at("10.0.0.1:7710"), { host: "10.0.0.1" });
   for (const fine of ["10.0.0.7:7710", "[fd00::7]:7710", "127.0.0.1:7710", "node.example:7710"]) t.equal(at(fine), null, fine);
   t.end();
 });
 
 t.test("an address that was there and is gone, and one that leads here by a translation", (t) => {
-  const watch = new AddressWatch();
-  t.equal(watch.lost("10.0.0.7:7710", ["10.0.0.8"]), null);
-  t.equal(watch.lost("10.0.0.7:7710", ["10.0.0.7"]), null);
-  t.equal(watch.lost("10.0.0.7:7710", ["10.0.0.8"]), "10.0.0.7");
-  t.equal(watch.lost("10.0.0.8:7710", ["10.0.0.8"]), null, "it has moved");
+  const watch = new AddressMonitor();
+  t.equal(watch.findLost("10.0.0.7:7710", ["10.0.0.8"]), null);
+  t.equal(watch.findLost("10.0.0.7:7710", ["10.0.0.7"]), null);
+  t.equal(watch.findLost("10.0.0.7:7710", ["10.0.0.8"]), "10.0.0.7");
+  t.equal(watch.findLost("10.0.0.8:7710", ["10.0.0.8"]), null, "it has moved");
   t.end();
 });
 
 t.test("this very host can be looked at, without a data folder", async (t) => {
-  const facts = await lookAtHost(resolveConfig({ env: {}, flags: { data: "/nowhere/roost", name: "n1", listen: "127.0.0.1:1" } }).values);
+  const facts = await inspectHost(resolveConfig({ env: {}, flags: { data: "/nowhere/roost", name: "n1", listen: "127.0.0.1:1" } }).values);
   t.match(facts, { freeBytes: Number, formerAddress: null, nameProblem: null });
 });

@@ -6,7 +6,7 @@ import t from "tap";
 import { asRoostError } from "../../src/base/errors.ts";
 import { createLogger } from "../../src/base/log.ts";
 import type { Identity } from "../../src/cluster/joining/identity.ts";
-import { markHost, mountPointOf, refuseMissing } from "../../src/daemon/host-mark.ts";
+import { markHost, findMountPoint, requireDataDirPresent } from "../../src/daemon/host-mark.ts";
 
 const log = createLogger({ level: "error", nowMs: () => 0, write: () => {} });
 const identity = { name: "n1", clusterId: "c1" } as Identity;
@@ -18,10 +18,10 @@ const refusal = (call: Promise<unknown>): Promise<string | null> =>
 
 t.test("the mount point that a path is on", (t) => {
   const mounted = ["/", "/var", "/var/lib/roost", "/var/lib/roost2", "/proc"];
-  t.equal(mountPointOf("/var/lib/roost", mounted), "/var/lib/roost");
-  t.equal(mountPointOf("/var/lib/roost/state", mounted), "/var/lib/roost");
-  t.equal(mountPointOf("/var/lib/roost-old", mounted), "/var");
-  t.equal(mountPointOf("/srv/x", mounted), "/");
+  t.equal(findMountPoint("/var/lib/roost", mounted), "/var/lib/roost");
+  t.equal(findMountPoint("/var/lib/roost/state", mounted), "/var/lib/roost");
+  t.equal(findMountPoint("/var/lib/roost-old", mounted), "/var");
+  t.equal(findMountPoint("/srv/x", mounted), "/");
   t.end();
 });
 
@@ -32,14 +32,14 @@ t.test("a host remembers its node", async (t) => {
   t.teardown(() => Promise.all([etc, disk].map((path) => rm(path, { recursive: true, force: true }))));
   const env = { ROOST_ETC: etc };
   const data = join(disk, "roost");
-  t.equal(await refusal(refuseMissing(data, env, { anew: false })), null, "a new host");
+  t.equal(await refusal(requireDataDirPresent(data, env, { anew: false })), null, "a new host");
   await mkdir(data);
   await markHost(data, identity, env, log);
   t.match(
-    await refusal(refuseMissing(data, env, { anew: false })),
+    await refusal(requireDataDirPresent(data, env, { anew: false })),
     /node n1 of cluster c1 was there: is the right disk mounted at \/dev\/shm/,
   );
-  t.equal(await refusal(refuseMissing(data, env, { anew: true })), null, "the disk is there, and a join says what is meant");
+  t.equal(await refusal(requireDataDirPresent(data, env, { anew: true })), null, "the disk is there, and a join says what is meant");
   const [file = ""] = await readdir(join(etc, "nodes"));
   const path = join(etc, "nodes", file);
 
@@ -47,18 +47,18 @@ t.test("a host remembers its node", async (t) => {
   await writeFile(path, (await readFile(path, "utf8")).replace('"/dev/shm"', '"/mnt/gone"'));
   for (const anew of [false, true])
     t.match(
-      await refusal(refuseMissing(data, env, { anew })),
+      await refusal(requireDataDirPresent(data, env, { anew })),
       /nothing is mounted at \/mnt\/gone \| mount its disk .* `rm .*` and run the same command again/,
     );
   // A folder on the host's own file system that was moved away.
   await writeFile(path, (await readFile(path, "utf8")).replace('"/mnt/gone"', '"/"'));
   t.match(
-    await refusal(refuseMissing(data, env, { anew: false })),
+    await refusal(requireDataDirPresent(data, env, { anew: false })),
     /was there \| restore the folder, or give its new place with --data; .* `rm .*`/,
   );
-  t.equal(await refusal(refuseMissing(data, env, { anew: true })), null, "a join says what is meant");
+  t.equal(await refusal(requireDataDirPresent(data, env, { anew: true })), null, "a join says what is meant");
   await writeFile(path, "{");
-  t.match(await refusal(refuseMissing(data, env, { anew: false })), /is damaged/);
+  t.match(await refusal(requireDataDirPresent(data, env, { anew: false })), /is damaged/);
   await rm(path);
-  t.equal(await refusal(refuseMissing(data, env, { anew: false })), null, "as the hint says");
+  t.equal(await refusal(requireDataDirPresent(data, env, { anew: false })), null, "as the hint says");
 });

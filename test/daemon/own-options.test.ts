@@ -1,7 +1,7 @@
 import t from "tap";
-import { flagsOf, type NodeConfig, resolveConfig } from "../../src/base/config.ts";
+import { toFlags, type NodeConfig, resolveConfig } from "../../src/base/config.ts";
 import type { Identity } from "../../src/cluster/joining/identity.ts";
-import { flagsForNextStart, flagsWithoutEffect } from "../../src/daemon/own-options.ts";
+import { listRestartFlags, listIgnoredFlags } from "../../src/daemon/own-options.ts";
 
 const IDENTITY = {
   name: "n1",
@@ -12,26 +12,26 @@ const IDENTITY = {
 } as unknown as Identity;
 
 t.test("a node that exists says which flags it does not take, and is silent about those that it has anyway", (t) => {
-  t.same(flagsWithoutEffect(IDENTITY, {}, true), []);
+  t.same(listIgnoredFlags(IDENTITY, {}, true), []);
   const same = { name: "n1", zone: "east", labels: "rack=4,disk=ssd", listen: "0.0.0.0", advertise: "10.0.0.1:7710", driver: "simulated" };
-  t.same(flagsWithoutEffect(IDENTITY, same, true), []);
+  t.same(listIgnoredFlags(IDENTITY, same, true), []);
   const other = { name: "n2", listen: "0.0.0.0:7711", advertise: "10.0.0.2", zone: "west", labels: "disk=ssd" };
-  t.match(flagsWithoutEffect(IDENTITY, other, true), [
+  t.match(listIgnoredFlags(IDENTITY, other, true), [
     { field: "--name n2", message: "the node is n1 for good" },
     { field: "--listen 0.0.0.0:7711", message: /`roost node set n1 --address 10\.0\.0\.1:7711`/ },
     { field: "--advertise 10.0.0.2", message: /`roost node set n1 --address 10\.0\.0\.2:7710`/ },
     { field: "--zone west", message: /`roost node zone n1 west`/ },
     { field: "--labels disk=ssd", message: /`roost node label n1 disk=ssd`/ },
   ]);
-  t.match(flagsWithoutEffect(IDENTITY, { listen: "10.0.0.2" }, false), [{ message: /`roost node readdress n1=10\.0\.0\.2:7710`/ }]);
+  t.match(listIgnoredFlags(IDENTITY, { listen: "10.0.0.2" }, false), [{ message: /`roost node readdress n1=10\.0\.0\.2:7710`/ }]);
   t.end();
 });
 
 t.test("an agent that runs says what it would have to be started anew for", (t) => {
   const running = resolveConfig({ env: {}, flags: { driver: "simulated", memory: "8GiB" } }).values;
-  t.same(flagsForNextStart(running, { data: "/x", name: "n1", driver: "simulated", memory: "8GiB", guardian: "default" }), []);
-  t.match(flagsForNextStart(running, { memory: "16GiB", guardian: "none" }), [{ field: "--guardian none" }, { field: "--memory 16GiB" }]);
-  t.match(flagsForNextStart(null, { memory: "8GiB" }), [{ field: "--memory 8GiB" }], "what it runs with is not known");
+  t.same(listRestartFlags(running, { data: "/x", name: "n1", driver: "simulated", memory: "8GiB", guardian: "default" }), []);
+  t.match(listRestartFlags(running, { memory: "16GiB", guardian: "none" }), [{ field: "--guardian none" }, { field: "--memory 16GiB" }]);
+  t.match(listRestartFlags(null, { memory: "8GiB" }), [{ field: "--memory 8GiB" }], "what it runs with is not known");
   t.end();
 });
 
@@ -51,7 +51,7 @@ t.test("a detached agent gets every option that was resolved, whatever its envir
     logFormat: "json",
   };
   const asFlags = (values: NodeConfig): Record<string, string> => {
-    const words = flagsOf(values);
+    const words = toFlags(values);
     const camel = (flag = ""): string => flag.slice(2).replace(/-([a-z])/g, (_, letter: string) => letter.toUpperCase());
     return Object.fromEntries(words.flatMap((word, i) => (i % 2 === 0 ? [[camel(word), words[i + 1] ?? ""]] : [])));
   };

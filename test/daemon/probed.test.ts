@@ -2,7 +2,7 @@ import { readFile, utimes, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import t from "tap";
 import { silentLogger } from "../../src/base/log.ts";
-import { probedAcceleration } from "../../src/daemon/probed.ts";
+import { probeAccelerationCached } from "../../src/daemon/probed.ts";
 
 t.test("the answer of a probe is kept for an agent that soon comes back", async (t) => {
   const folder = t.testdir({ qemu: "one" });
@@ -14,7 +14,7 @@ t.test("the answer of a probe is kept for an agent that soon comes back", async 
     log: silentLogger,
     probe: async () => ({ kvm: (probes += 1) > 100, reason: `probe ${probes}` }),
   };
-  const ask = async (): Promise<string> => (await probedAcceleration(options, effects)).reason;
+  const ask = async (): Promise<string> => (await probeAccelerationCached(options, effects)).reason;
   t.equal(await ask(), "probe 1");
   t.equal(await ask(), "probe 1", "kept");
   nowMs += 601_000;
@@ -28,7 +28,7 @@ t.test("the answer of a probe is kept for an agent that soon comes back", async 
   await writeFile(options.path, (await readFile(options.path, "utf8")).replace('"key":"', '"key":"another boot '));
   t.equal(await ask(), "probe 5", "of another boot");
   await t.rejects(
-    probedAcceleration(
+    probeAccelerationCached(
       { ...options, path: join(folder, "run", "b.json") },
       { ...effects, probe: () => Promise.reject(new Error("no QEMU")) },
     ),

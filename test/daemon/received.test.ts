@@ -6,10 +6,10 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import t from "tap";
 import { buildSbom, signRelease } from "../../scripts/package/release.ts";
-import { licensesOf } from "../../scripts/bundle/licenses.ts";
+import { collectLicenses } from "../../scripts/bundle/licenses.ts";
 import type { ReleaseSignature } from "../../src/base/release.ts";
-import { receivedUpgrades } from "../../src/daemon/upgrade/received.ts";
-import { refuseDowngrade } from "../../src/daemon/upgrade/verify-release.ts";
+import { createUpgradesHook } from "../../src/daemon/upgrade/received.ts";
+import { rejectDowngrade } from "../../src/daemon/upgrade/verify-release.ts";
 import { createReleaseKey } from "../support/release-key.ts";
 
 const UNSIGNED = { checksums: new Uint8Array(), signature: new Uint8Array() };
@@ -19,7 +19,7 @@ const hashOf = (bytes: Uint8Array): string => createHash("sha256").update(bytes)
 t.test("parts go on where the file ends, whatever was sent twice", async (t) => {
   const data = await mkdtemp(join(tmpdir(), "roost-received-"));
   t.teardown(() => rm(data, { recursive: true }));
-  const { receive, plan } = receivedUpgrades(data, join(data, "keys"));
+  const { receive, plan } = createUpgradesHook(data, join(data, "keys"));
   const file = Buffer.from("0123456789");
   const sha256 = hashOf(file);
   const send = (offset: number, length: number): Promise<number> =>
@@ -41,7 +41,7 @@ t.test("parts go on where the file ends, whatever was sent twice", async (t) => 
 t.test("concurrent uploads cannot store other bytes under a checksum", async (t) => {
   const data = await mkdtemp(join(tmpdir(), "roost-received-"));
   t.teardown(() => rm(data, { recursive: true }));
-  const { receive } = receivedUpgrades(data, join(data, "keys"));
+  const { receive } = createUpgradesHook(data, join(data, "keys"));
   const file = Buffer.from("0123456789");
   const part = { sha256: hashOf(file), size: 10, offset: 5 };
   await receive({ ...part, offset: 0, data: file.subarray(0, 5) });
@@ -54,7 +54,7 @@ t.test("a file is planned or installed only if a key of the host has signed it",
   const data = await mkdtemp(join(tmpdir(), "roost-received-"));
   t.teardown(() => rm(data, { recursive: true }));
   const keys = join(data, "keys");
-  const { receive, plan, begin } = receivedUpgrades(data, keys);
+  const { receive, plan, begin } = createUpgradesHook(data, keys);
   const file = Buffer.from("#!/bin/sh\n");
   const sha256 = hashOf(file);
   await receive({ sha256, size: file.length, offset: 0, data: file });
@@ -94,12 +94,12 @@ t.test("an older release is refused", async (t) => {
   const versions = ["0.9.0", "0.10.0-rc.2", "0.10.0-rc.10", "0.10.0", "0.10.1", "1.0.0"].map((version) => `${version} (abcdef0)`);
   for (const [i, from] of versions.entries())
     for (const [j, to] of versions.entries())
-      if (j < i) t.throws(() => refuseDowngrade({ from, to }), { message: /is older than/ });
-      else t.doesNotThrow(() => refuseDowngrade({ from, to }));
+      if (j < i) t.throws(() => rejectDowngrade({ from, to }), { message: /is older than/ });
+      else t.doesNotThrow(() => rejectDowngrade({ from, to }));
 });
 
 t.test("the SBOM lists the bundled packages", async (t) => {
-  const licenses = licensesOf(join(import.meta.dirname, "..", ".."), ["node_modules/@grpc/grpc-js/build/src/index.js"]);
+  const licenses = collectLicenses(join(import.meta.dirname, "..", ".."), ["node_modules/@grpc/grpc-js/build/src/index.js"]);
   t.match(JSON.parse(buildSbom("1.2.3", licenses)), {
     metadata: { component: { name: "roost", version: "1.2.3" } },
     components: [

@@ -11,12 +11,12 @@ import { createClient } from "../../src/base/rpc/rpc-client.ts";
 import { fingerprint } from "../../src/cluster/joining/certificates.ts";
 import { formatToken, hashSecret } from "../../src/cluster/joining/tokens.ts";
 import { newKeyPair } from "../../src/base/sealed.ts";
-import { foundCluster, joinByToken } from "../../src/cluster/joining/found.ts";
+import { bootstrapCluster, joinByToken } from "../../src/cluster/joining/found.ts";
 import { StateDb } from "../../src/cluster/persistence/state-db.ts";
 import { saveIdentity } from "../../src/cluster/joining/identity.ts";
-import { NO_MEMBERSHIP } from "../../src/model/membership.ts";
-import { keepOptions, keptOptions } from "../../src/daemon/kept-options.ts";
-import { daemon, joinWith, up } from "../../src/daemon/up.ts";
+import { EMPTY_MEMBERSHIP } from "../../src/model/membership.ts";
+import { saveOptions, loadSavedOptions } from "../../src/daemon/kept-options.ts";
+import { daemon, joinWithToken, up } from "../../src/daemon/up.ts";
 import { CommandLog } from "../state/log.ts";
 import { testCluster } from "../support/api.ts";
 
@@ -35,7 +35,7 @@ const refusal = (call: Promise<unknown>): Promise<RoostError | null> =>
   );
 
 t.test("a founded cluster: its own CA, peer 1, addresses others can dial", async (t) => {
-  const made = await foundCluster(
+  const made = await bootstrapCluster(
     config({ name: "n1", listen: "127.0.0.1:7000", zone: "z", labels: "rack=1,disk=nvme" }),
     "lab",
     Date.now(),
@@ -57,13 +57,18 @@ t.test("a founded cluster: its own CA, peer 1, addresses others can dial", async
   const certificate = new X509Certificate(made.tls.cert);
   t.equal(certificate.subject, `CN=node:${made.nodeId}`);
   t.ok(certificate.checkIssued(new X509Certificate(made.tls.ca)));
-  t.not(made.nodeId, (await foundCluster(config({ name: "n1" }), null, Date.now(), KEYS)).nodeId);
+  t.not(made.nodeId, (await bootstrapCluster(config({ name: "n1" }), null, Date.now(), KEYS)).nodeId);
 
-  const wild = await foundCluster(config({ name: "n1", listen: "0.0.0.0:7000", advertise: "node.example:8000" }), null, Date.now(), KEYS);
+  const wild = await bootstrapCluster(
+    config({ name: "n1", listen: "0.0.0.0:7000", advertise: "node.example:8000" }),
+    null,
+    Date.now(),
+    KEYS,
+  );
   t.match(wild, { apiListen: "0.0.0.0:7000", apiAddress: "node.example:8000", peerAddress: "node.example:8001", clusterName: "roost" });
-  const six = await foundCluster(config({ name: "n1", listen: "[::1]:7000" }), null, Date.now(), KEYS);
+  const six = await bootstrapCluster(config({ name: "n1", listen: "[::1]:7000" }), null, Date.now(), KEYS);
   t.match(six, { apiListen: "[::1]:7000", peerAddress: "[::1]:7001" });
-  const named = await refusal(foundCluster(config({ name: "" }), null, Date.now(), KEYS));
+  const named = await refusal(bootstrapCluster(config({ name: "" }), null, Date.now(), KEYS));
   const label = (hostname().split(".")[0] ?? "").toLowerCase();
   if (named === null) t.match(label, /^[a-z0-9-]+$/, "the host's name is one");
   else t.match(named.fault, { kind: "invalid", violations: [{ field: "--name" }] });
@@ -78,16 +83,16 @@ t.test("half of a node is neither founded over nor joined with", async (t) => {
       hint: /empty --data folder/,
     };
     t.match(await refusal(up({ ...start(data), clusterName: null })), expected, `up over ${left}`);
-    t.match(await refusal(joinWith("roost1.x", start(data))), expected, `join over ${left}`);
+    t.match(await refusal(joinWithToken("roost1.x", start(data))), expected, `join over ${left}`);
     t.same(await readdir(data), [left], "as it was");
   }
 });
 
 t.test("a folder that is a node's joins nothing else, and one that is none starts nothing", async (t) => {
   const data = folder();
-  await saveIdentity(data, await foundCluster(config({ name: "n7" }), null, Date.now(), KEYS));
+  await saveIdentity(data, await bootstrapCluster(config({ name: "n7" }), null, Date.now(), KEYS));
   const before = await readFile(join(data, "identity.json"), "utf8");
-  t.match(await refusal(joinWith("roost1.x", start(data))), {
+  t.match(await refusal(joinWithToken("roost1.x", start(data))), {
     fault: { kind: "precondition", reason: /data folder of node n7/ },
     hint: /roost up/,
   });
@@ -102,12 +107,12 @@ t.test("a folder that is a node's joins nothing else, and one that is none start
 
 t.test("a node whose rejoin did not finish does not go on in the generation before", async (t) => {
   const data = folder();
-  const identity = await foundCluster(config({ name: "n1" }), null, Date.now(), KEYS);
+  const identity = await bootstrapCluster(config({ name: "n1" }), null, Date.now(), KEYS);
   await saveIdentity(data, { ...identity, founding: null, generation: 5, joining: { endpoints: ["n3:7000"], again: true } });
   const { state } = CommandLog.withNodes(1);
   const cluster = { ...state.cluster!, id: identity.clusterId };
   const db = await StateDb.open(join(data, "state"));
-  db.write([{ table: "cluster", key: "self", row: cluster }], { index: 9, term: 1, membership: NO_MEMBERSHIP });
+  db.write([{ table: "cluster", key: "self", row: cluster }], { index: 9, term: 1, membership: EMPTY_MEMBERSHIP });
   await db.close();
   t.match(await refusal(daemon(start(data))), {
     fault: { kind: "precondition", reason: /rejoin generation 5 .* did not finish/ },
@@ -118,10 +123,10 @@ t.test("a node whose rejoin did not finish does not go on in the generation befo
 t.test("what was given is kept once, whole, and a damaged file says so", async (t) => {
   const data = folder();
   await mkdir(data);
-  t.same(await keptOptions(data), {});
-  await keepOptions(data, { memory: "2048" });
-  await keepOptions(data, { memory: "4096", guardian: "none" });
-  t.same(await keptOptions(data), { memory: "4096", guardian: "none" });
+  t.same(await loadSavedOptions(data), {});
+  await saveOptions(data, { memory: "2048" });
+  await saveOptions(data, { memory: "4096", guardian: "none" });
+  t.same(await loadSavedOptions(data), { memory: "4096", guardian: "none" });
   t.same(await readdir(data), ["options.json"]);
   await writeFile(join(data, "options.json"), "[]");
   t.match(await refusal(up({ ...start(data), clusterName: null })), { fault: { kind: "damaged" }, hint: /delete it/ });
@@ -156,7 +161,11 @@ t.test("joining", async (t) => {
       ["nobody there", token({ addresses: ["127.0.0.1:1"] }), "unavailable"],
     ] as const) {
       const data = folder();
-      t.equal((await refusal(joinWith(text, { ...start(data), flags: { ...start(data).flags, name: "n2" } })))?.fault.kind, kind, what);
+      t.equal(
+        (await refusal(joinWithToken(text, { ...start(data), flags: { ...start(data).flags, name: "n2" } })))?.fault.kind,
+        kind,
+        what,
+      );
       t.same(await readdir(data).catch(() => []), [], `${what}: nothing is written`);
     }
     t.equal(cluster.store.view().nodes.size, 1);

@@ -4,7 +4,7 @@ import { join } from "node:path";
 import t from "tap";
 import { BINARY } from "../../scripts/lab/built.ts";
 import { signRelease } from "../../scripts/package/release.ts";
-import { runningAgent } from "../../src/daemon/running.ts";
+import { findRunningAgent } from "../../src/daemon/running.ts";
 import { lastUpgrade } from "../../src/daemon/upgrade/note.ts";
 import { Hosts } from "../support/hosts.ts";
 import { createReleaseKey } from "../support/release-key.ts";
@@ -49,7 +49,7 @@ t.test("a node runs another program, and goes back to the earlier one if that do
   await copyFile(next, third);
   await appendFile(third, "\n");
   const killed = n1.roost("upgrade", third);
-  await n1.until("without an agent", async () => (await runningAgent(n1.data)) === null);
+  await n1.until("without an agent", async () => (await findRunningAgent(n1.data)) === null);
   const { pid } = JSON.parse(await readFile(join(n1.data, "upgrade", "last.json"), "utf8")) as { pid: number };
   process.kill(pid, "SIGKILL");
   t.equal((await killed).code, -1);

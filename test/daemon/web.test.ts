@@ -7,13 +7,13 @@ import { openWeb } from "../../src/daemon/parts/web.ts";
 import { diagnose } from "../../src/model/doctor.ts";
 import { testCluster } from "../support/api.ts";
 import { ManualClock } from "../support/manual-clock.ts";
-import { servedWithVdc } from "../support/served.ts";
+import { serveWithVdc } from "../support/served.ts";
 import { testNode, testView } from "../support/world.ts";
 
 t.test("a node whose web port is taken says so, and takes the port when it is free", async (t) => {
   const cluster = await testCluster(1);
   const [nodeId = ""] = cluster.nodeIds;
-  const { calls } = await servedWithVdc(t, cluster);
+  const { calls } = await serveWithVdc(t, cluster);
   const shown = await cluster.identity({ kind: "node", nodeId });
   const other = createServer();
   await new Promise<void>((done) => void other.listen(0, "127.0.0.1", done));
@@ -27,8 +27,8 @@ t.test("a node whose web port is taken says so, and takes the port when it is fr
     {
       config: { webCertificate: "" },
       identity: { nodeId },
-      certificate: { shown, onChange() {} },
-      stopping: { atEnd: (end: () => void) => t.teardown(end) },
+      certificate: { served: shown, onChange() {} },
+      stopping: { onStop: (end: () => void) => t.teardown(end) },
       clock,
       log,
     } as unknown as Parameters<typeof openWeb>[0],
@@ -40,7 +40,7 @@ t.test("a node whose web port is taken says so, and takes the port when it is fr
   t.match(found(), [{ code: "web", where: "n1", what: new RegExp(`neither the web page nor REST.*:${port}`), do: /ss -ltnp/ }]);
 
   await new Promise((done) => other.close(done));
-  clock.pass(10_000);
+  clock.advance(10_000);
   await isBack.promise;
   t.same(found(), []);
   const browser = connect(port, "127.0.0.1");

@@ -5,14 +5,14 @@ import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import t, { type Test as Tap } from "tap";
 import { type Cluster, clusterForTest, SOON_MS, type VmRow } from "../support/e2e.ts";
-import { answering } from "../../scripts/lab/cluster.ts";
+import { waitForAgent } from "../../scripts/lab/cluster.ts";
 import { type LabNode, waitFor } from "../../scripts/lab/lab.ts";
-import { labRefused } from "../support/lab.ts";
+import { labSkipReason } from "../support/lab.ts";
 
 const NAMES = ["g1", "g2", "g3"];
 
 t.setTimeout(600_000);
-t.test("agents and keepers", { skip: await labRefused() }, async (t) => {
+t.test("agents and keepers", { skip: await labSkipReason() }, async (t) => {
   const cluster = await clusterForTest(t, "agents");
   const { nodes } = cluster.lab;
   const nodeNames = nodes.map((node) => node.name);
@@ -83,7 +83,7 @@ t.test("agents and keepers", { skip: await labRefused() }, async (t) => {
     await sleep(5_000);
     t.same(cluster.pids(Object.values(before)), pidsOf(before), "the VMs run on without agents");
     await Promise.all(nodes.map((node) => node.startAgent()));
-    await Promise.all(nodes.map((node) => answering(node)));
+    await Promise.all(nodes.map((node) => waitForAgent(node)));
     await sameAs(t, cluster, before, "after all were down");
   });
 
@@ -110,7 +110,7 @@ async function killedAndBack(t: Tap, cluster: Cluster, before: Record<string, Si
   await Promise.all(nodes.map((node) => node.kill("agent")));
   const killedAtMs = Date.now();
   await Promise.all(nodes.map((node) => node.startAgent()));
-  await Promise.all(nodes.map((node) => answering(node)));
+  await Promise.all(nodes.map((node) => waitForAgent(node)));
   const servedMs = Math.max(...(await Promise.all(nodes.map((node) => servingAtMs(node))))) - killedAtMs;
   t.comment(`${who}: killed → serving: ${servedMs} ms, ready: ${Date.now() - killedAtMs} ms`);
   if (servedMs <= START_MS) {
@@ -154,7 +154,7 @@ async function sameAs(t: Tap, cluster: Cluster, before: Record<string, Sight>, w
   const plain = (all: Record<string, Sight>): string[] =>
     NAMES.map((name) => `${name} ${all[name]?.node} generation ${all[name]?.generation} pid ${all[name]?.pid}`);
   t.same(plain(await sights(cluster)), plain(before), `the same VMs run in the same processes ${when}`);
-  for (const vm of Object.values(before)) await cluster.untilItTicks(cluster.lab.node(vm.node), vm.name);
+  for (const vm of Object.values(before)) await cluster.waitForOutput(cluster.lab.node(vm.node), vm.name);
 }
 
 async function fences(cluster: Cluster): Promise<unknown[]> {
@@ -167,15 +167,15 @@ async function neverBack(t: Tap, cluster: Cluster, node: LabNode): Promise<void>
   t.ok(hit.length > 0, `${node.name} runs ${hit.map((vm) => vm.name).join(", ")}`);
   await node.kill("agent");
   const killedAtMs = Date.now();
-  await waitFor(`the keeper to freeze the VMs of ${node.name}`, () => cluster.runsNothing(node), SOON_MS, { everyMs: 20 });
+  await waitFor(`the keeper to freeze the VMs of ${node.name}`, () => cluster.hasNoRunningGuests(node), SOON_MS, { everyMs: 20 });
   t.comment(`agent of ${node.name} killed → no guest runs there: ${Date.now() - killedAtMs} ms`);
   for (const vm of hit) t.same(cluster.lab.nodesRunning(vm.id), [], `${vm.name}: it runs nowhere before somebody else starts it`);
   t.ok(node.isOn(), "it was the keeper: the guardian did nothing");
   const names = hit.map((vm) => vm.name);
   const after = await cluster.until("running elsewhere", names, (vm) => vm.state === "running" && vm.node !== node.name);
   t.comment(`agent of ${node.name} killed → running elsewhere: ${Date.now() - killedAtMs} ms`);
-  await cluster.takenOver(t, node, after);
+  await cluster.assertFailedOver(t, node, after);
   await node.startAgent();
-  await answering(node);
+  await waitForAgent(node);
   t.same(node.qemuProcesses(), [], `${node.name} is back, with no leftovers`);
 }

@@ -11,14 +11,14 @@ import { serviceDefinition } from "../../src/base/rpc/rpc.ts";
 import { encodeFrame } from "../../src/cluster/consensus/frames.ts";
 import { loadIdentity } from "../../src/cluster/joining/identity.ts";
 import { parseToken } from "../../src/cluster/joining/tokens.ts";
-import { message } from "../../src/raft/core/message.ts";
+import { newMessage } from "../../src/raft/core/message.ts";
 import { GENERATION_KEY } from "../../src/raft/transport/generation.ts";
-import { frameOf } from "../../src/raft/transport/wire.ts";
+import { encodeWireFrame } from "../../src/raft/transport/wire.ts";
 import { encodeEnvelope } from "../../src/state/codec.ts";
 import type { Command } from "../../src/state/commands.ts";
-import { filesWith } from "../support/clear-text.ts";
+import { findFilesContaining } from "../support/clear-text.ts";
 import { type Host, Hosts } from "../support/hosts.ts";
-import { create, faultOf, HOUR_MS, LIMITS, vm } from "../support/users.ts";
+import { create, catchError, HOUR_MS, LIMITS, vm } from "../support/users.ts";
 
 t.setTimeout(600_000);
 
@@ -45,7 +45,7 @@ await t.test("none of them succeeds", { timeout: 600_000 }, async (t) => {
       },
     });
   const refused = async (what: string, kind: string, call: Promise<unknown>): Promise<unknown> =>
-    t.match(await faultOf(call), { kind }, what);
+    t.match(await catchError(call), { kind }, what);
   for (const vdc of ["web", "db"]) await n1.must("vdc", "create", vdc);
   await create(root, "ann", "admin");
   await create(root, "vic", "viewer");
@@ -73,7 +73,9 @@ await t.test("none of them succeeds", { timeout: 600_000 }, async (t) => {
     const data = encodeEnvelope({ requestId: `#1.forged${++count}`, origin, atMs: Date.now(), actor, term: 0, command });
     const entries = [{ term: 0, index: 0, kind: "normal" as const, data }];
     frames.write(
-      frameOf(encodeFrame({ kind: "raft", message: { ...message("propose", 0, 0), from: worker.peerId, to: voter.peerId, entries } })),
+      encodeWireFrame(
+        encodeFrame({ kind: "raft", message: { ...newMessage("propose", 0, 0), from: worker.peerId, to: voter.peerId, entries } }),
+      ),
     );
   };
   for (const origin of [worker.nodeId, voter.nodeId])
@@ -103,7 +105,7 @@ await t.test("none of them succeeds", { timeout: 600_000 }, async (t) => {
   await n1.must("state", "backup", join(hosts.root, "backup"));
   writeFileSync(join(hosts.root, "logs"), n1.log + n2.log);
   for (const secret of [password, "$argon2id$", session, made.token.slice(-43), tokenSecret, "hook-secret", "client-secret"])
-    t.same(await filesWith(hosts.root, Buffer.from(secret)), [], "3: in no data folder, backup or log");
+    t.same(await findFilesContaining(hosts.root, Buffer.from(secret)), [], "3: in no data folder, backup or log");
 
   const n3 = await hosts.add("n3");
   t.match(await n3.roost("join", token, ...n3.place), { code: 2 }, "4: no token in a command line");

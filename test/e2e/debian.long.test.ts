@@ -3,14 +3,14 @@ import { readFile } from "node:fs/promises";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import t from "tap";
-import { answering } from "../../scripts/lab/cluster.ts";
-import { labRefused } from "../support/lab.ts";
+import { waitForAgent } from "../../scripts/lab/cluster.ts";
+import { labSkipReason } from "../support/lab.ts";
 import { debianGuest } from "./debian.ts";
 
 const ALL_MS = 60 * 60_000;
 
 t.setTimeout(ALL_MS);
-t.test("a Debian guest", { skip: await labRefused(), timeout: ALL_MS }, async (t) => {
+t.test("a Debian guest", { skip: await labSkipReason(), timeout: ALL_MS }, async (t) => {
   const { cluster, keyOf, roost, ssh, row, until, patiently } = await debianGuest(t);
   const [n1, n2] = [cluster.node(1), cluster.node(2)];
   const clockIsSet = (): Promise<unknown> => until("the clock", async () => (await ssh("date +%Y")) !== "2001");
@@ -50,7 +50,7 @@ t.test("a Debian guest", { skip: await labRefused(), timeout: ALL_MS }, async (t
   await n2.startLibvirtd();
   await n2.kill("agent");
   await n2.startAgent();
-  await answering(n2);
+  await waitForAgent(n2);
   await until("the end of its time", async () => (await row()).quiescedBy === "");
   t.match(await fileSystems(), "thawed", "the deadline outlives agent and libvirtd");
   await t.rejects(roost("vm unquiesce web1"), /do not trust a copy/);
@@ -59,7 +59,7 @@ t.test("a Debian guest", { skip: await labRefused(), timeout: ALL_MS }, async (t
   await t.rejects(roost("vm password web1", "x"), /does not answer/, "an agent that hangs");
   // n1 is the only voter. So n2 has no quorum, and nobody ends its claim.
   await n1.pause("agent");
-  await until("the freeze", async () => cluster.runsNothing(n2));
+  await until("the freeze", async () => cluster.hasNoRunningGuests(n2));
   await sleep(2_000); // a freeze of less than a second does not count
   await n1.resume("agent");
   await ssh("sudo pkill -CONT qemu-ga");

@@ -8,31 +8,31 @@ import { DrillCluster } from "../support/drill/cluster.ts";
 import { runDrill } from "../support/drill/drill.ts";
 import type { Kind } from "../support/drill/faults.ts";
 import { runMigrations } from "../support/drill/migrations.ts";
-import { labRefused } from "../support/lab.ts";
+import { labSkipReason } from "../support/lab.ts";
 
 const seed = Number(process.env["ROOST_SEED"] ?? 1);
 console.log(`# seed ${seed}`);
 
 t.setTimeout(600_000);
-t.test("drills", { skip: await labRefused() }, async (t) => {
+t.test("drills", { skip: await labSkipReason() }, async (t) => {
   const base = join("/tmp", `roost-e2e-drill-${process.pid}`);
   t.teardown(async () => {
     await Lab.downAt(base);
     await rm(base, { recursive: true, force: true });
   });
   const say = (line: string): void => t.comment(line);
-  const cluster = await DrillCluster.up({ base, nodes: 3, vmsPerNode: 1, smallDisks: false, settings: [], say });
+  const cluster = await DrillCluster.up({ base, nodes: 3, vmsPerNode: 1, smallDisks: false, settings: [], log: say });
   t.teardown(async () => {
     await cluster.down();
   });
 
   for (const kind of ["kill", "partition"] as Kind[]) {
-    const result = await runDrill(cluster, { kind, trials: 1, seed, say });
+    const result = await runDrill(cluster, { kind, trials: 1, seed, log: say });
     t.ok(result.timesMs.length > 0, `${kind}: VMs were recovered`);
     t.same([result.overlaps, result.falseFailovers, result.unclear], [[], [], []], `${kind}: each ran once, and none without a reason`);
   }
 
-  const moved = await runMigrations(cluster, { trials: 2, seed, say });
+  const moved = await runMigrations(cluster, { trials: 2, seed, log: say });
   t.equal(moved.trials, 2);
   t.same([moved.overlaps, moved.falseFailovers, moved.unclear], [[], [], []], "migrate: the same, by the audit, too");
 

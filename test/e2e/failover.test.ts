@@ -3,14 +3,14 @@
 import t, { type Test as Tap } from "tap";
 import { type Cluster, clusterForTest } from "../support/e2e.ts";
 import type { LabNode } from "../../scripts/lab/lab.ts";
-import { labRefused } from "../support/lab.ts";
+import { labSkipReason } from "../support/lab.ts";
 
 const NAMES = ["a1", "a2", "a3", "a4", "a5", "a6"];
 /** Not the budget, which is for a quiet machine: beyond this something waited for what it need not wait for. */
 const LOOSE_BUDGET_MS = 20_000;
 
 t.setTimeout(600_000);
-t.test("dead nodes", { skip: await labRefused() }, async (t) => {
+t.test("dead nodes", { skip: await labSkipReason() }, async (t) => {
   const cluster = await clusterForTest(t, "failover");
   const rows = await cluster.createGuests(NAMES);
   const spread = new Map<string, number>();
@@ -59,7 +59,7 @@ async function dies(t: Tap, cluster: Cluster, victim: LabNode, who: string): Pro
     );
     t.ok(vm.generation > (hit.find((one) => one.name === vm.name)?.generation ?? Infinity), `${vm.name} has a higher generation`);
   }
-  for (const [name, { firstMs }] of await cluster.takenOver(t, victim, after))
+  for (const [name, { firstMs }] of await cluster.assertFailedOver(t, victim, after))
     t.comment(`${name}: first mark ${(firstMs - killedAtMs).toFixed(0)} ms after the kill`);
   t.same(cluster.pids((await cluster.vms()).filter((vm) => vm.name in others)), others, "the other VMs run on as before");
 

@@ -8,12 +8,12 @@ import { join } from "node:path";
 import t from "tap";
 import { type LabNode, waitFor } from "../../scripts/lab/lab.ts";
 import { type Cluster, clusterForTest, SOON_MS, type VmRow } from "../support/e2e.ts";
-import { labRefused } from "../support/lab.ts";
+import { labSkipReason } from "../support/lab.ts";
 
 const AGENT = join(import.meta.dirname, "..", "fencing", "fixtures", "fence_lab");
 
 t.setTimeout(600_000);
-t.test("what ends a node's VMs", { skip: await labRefused() }, async (t) => {
+t.test("what ends a node's VMs", { skip: await labSkipReason() }, async (t) => {
   const cluster = await clusterForTest(t, "fencing");
   await cluster.createGuests(["f1", "f2", "f3"]);
 
@@ -35,7 +35,7 @@ t.test("what ends a node's VMs", { skip: await labRefused() }, async (t) => {
     const [failover] = (await cluster.failovers()).filter((one) => one.vmName === "kept");
     t.match(failover, { proofKind: "fence", fromNode: home.name });
     t.ok((failover?.proofMs ?? 0) >= (bmc.obeyedAtMs[0] ?? Infinity), "the proof came after it was off");
-    await cluster.takenOver(t, home, after);
+    await cluster.assertFailedOver(t, home, after);
     const [row] = await cluster.json<{ attempt: { state: string; auto: boolean; steps: { text: string }[] } }[]>([
       "node",
       "fencing",
@@ -60,7 +60,7 @@ t.test("what ends a node's VMs", { skip: await labRefused() }, async (t) => {
     await victim.pause("all");
     await waitFor("the guardian to act", () => !victim.isOn(), SOON_MS, { everyMs: 20 });
     t.match(victim.powerNote(), /guardian|deadline/);
-    await cluster.takenOver(t, victim, await elsewhere(cluster, victim, hit));
+    await cluster.assertFailedOver(t, victim, await elsewhere(cluster, victim, hit));
     await cluster.powerOn(victim);
     await cluster.untilNodes("ready", [victim.name], (node) => node.state === "ready");
   });
@@ -75,7 +75,7 @@ t.test("what ends a node's VMs", { skip: await labRefused() }, async (t) => {
     t.comment(`cut off → none of ${hit.map((vm) => vm.name).join(", ")} left: ${Date.now() - cutAtMs} ms`);
     t.ok(victim.isOn(), "it was the keeper: the guardian had nothing to do");
     for (const vm of hit) t.same(cluster.lab.nodesRunning(vm.id), [], `${vm.name} is gone before anybody else starts it`);
-    await cluster.takenOver(t, victim, await elsewhere(cluster, victim, hit));
+    await cluster.assertFailedOver(t, victim, await elsewhere(cluster, victim, hit));
     await victim.resume("libvirtd");
     await victim.heal();
     await cluster.untilNodes("ready", [victim.name], (node) => node.state === "ready");
@@ -120,7 +120,7 @@ t.test("what ends a node's VMs", { skip: await labRefused() }, async (t) => {
     // It may have been given up while the disk was held.
     for (const name of names) if ((await cluster.vm(name)).state === "failed") await cluster.must(["vm", "start", name]);
     const rows = await cluster.until("running again", names, (row) => row.state === "running");
-    for (const row of rows) await cluster.untilItTicks(cluster.lab.node(row.node), row.name);
+    for (const row of rows) await cluster.waitForOutput(cluster.lab.node(row.node), row.name);
   });
   t.same(cluster.sampler.violations, [], cluster.sampler.summary());
 });

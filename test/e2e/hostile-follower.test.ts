@@ -6,9 +6,9 @@ import { createClient } from "../../src/base/rpc/rpc-client.ts";
 import { serviceDefinition } from "../../src/base/rpc/rpc.ts";
 import { encodeFrame } from "../../src/cluster/consensus/frames.ts";
 import { loadIdentity } from "../../src/cluster/joining/identity.ts";
-import { message } from "../../src/raft/core/message.ts";
+import { newMessage } from "../../src/raft/core/message.ts";
 import { GENERATION_KEY } from "../../src/raft/transport/generation.ts";
-import { frameOf } from "../../src/raft/transport/wire.ts";
+import { encodeWireFrame } from "../../src/raft/transport/wire.ts";
 import { encodeEnvelope } from "../../src/state/codec.ts";
 import { type Host, Hosts } from "../support/hosts.ts";
 import { LIMITS } from "../support/users.ts";
@@ -43,7 +43,7 @@ await t.test("a follower's certificate cannot append to a voter that has long be
   const data = encodeEnvelope({ requestId: "#1.forged", origin: voter.nodeId, atMs: Date.now(), actor: "user:admin", term: 0, command });
   const entries = [{ term, index: lastIndex + 1, kind: "normal" as const, data }];
   const append = {
-    ...message("append", voter.peerId, thief.peerId),
+    ...newMessage("append", voter.peerId, thief.peerId),
     term,
     logTerm: lastTerm,
     index: lastIndex,
@@ -56,7 +56,7 @@ await t.test("a follower's certificate cannot append to a voter that has long be
   session
     .request({ ":method": "POST", ":path": path, "content-type": "application/grpc", [GENERATION_KEY]: "1" })
     .on("error", () => {})
-    .write(frameOf(encodeFrame({ kind: "raft", message: append })));
+    .write(encodeWireFrame(encodeFrame({ kind: "raft", message: append })));
   await n1.until("warned of the forgery", async () => n1.log.includes("has not proved that it is one"));
   t.match(await client.call("ClusterService", "InspectReplica", {}, LIMITS), { lastIndex, lastTerm }, "the log is unchanged");
 

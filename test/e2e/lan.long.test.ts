@@ -5,11 +5,11 @@ import t from "tap";
 import { waitFor } from "../../scripts/lab/lab.ts";
 import { tryRun } from "../../scripts/lab/run.ts";
 import { clusterForTest } from "../support/e2e.ts";
-import { labRefused } from "../support/lab.ts";
+import { labSkipReason } from "../support/lab.ts";
 import { loginGuest } from "./login-guest.ts";
 
 t.setTimeout(900_000);
-t.test("guests that are reached from outside of the cluster", { skip: await labRefused() }, async (t) => {
+t.test("guests that are reached from outside of the cluster", { skip: await labSkipReason() }, async (t) => {
   const cluster = await clusterForTest(t, "lan", 2);
   const { lab } = cluster;
   const [n1, n2] = [lab.node("n1"), lab.node("n2")];

@@ -4,13 +4,13 @@ import { rm } from "node:fs/promises";
 import t from "tap";
 import { Lab } from "../../scripts/lab/lab.ts";
 import { consistencyLab, runConsistency } from "../support/consistency.ts";
-import { labRefused } from "../support/lab.ts";
+import { labSkipReason } from "../support/lab.ts";
 
 export async function testLinearizability({ seconds, nodes }: { seconds: number; nodes: number }): Promise<void> {
   const seed = Number(process.env["ROOST_SEED"] ?? 1);
   console.log(`# seed ${seed}`);
   t.setTimeout((seconds + 240) * 1_000);
-  await t.test(`${nodes} nodes`, { skip: await labRefused() }, async (t) => {
+  await t.test(`${nodes} nodes`, { skip: await labSkipReason() }, async (t) => {
     const base = join("/tmp", `roost-e2e-linear-${process.pid}`);
     t.teardown(async () => {
       await Lab.downAt(base);
@@ -20,7 +20,7 @@ export async function testLinearizability({ seconds, nodes }: { seconds: number;
     const say = (line: string): void => t.comment(line);
 
     await t.test(`${seconds} s of faults`, async (t) => {
-      const result = await runConsistency(lab, { seed, seconds, faults: true, staleReads: false, say });
+      const result = await runConsistency(lab, { seed, seconds, faults: true, staleReads: false, log: say });
       t.comment(`${result.done} operations, ${result.unknown} with an unknown end, ${result.faults.length} faults`);
       t.ok(result.done > seconds * 10, "clients were served");
       t.ok(result.faults.length > seconds / 10, "things broke");
@@ -28,7 +28,7 @@ export async function testLinearizability({ seconds, nodes }: { seconds: number;
     });
 
     await t.test("stale reads that call themselves linearizable are found", async (t) => {
-      const { verdict, done } = await runConsistency(lab, { seed, seconds: 4, faults: false, staleReads: true, say });
+      const { verdict, done } = await runConsistency(lab, { seed, seconds: 4, faults: false, staleReads: true, log: say });
       t.ok(done > 40);
       t.notOk(verdict.ok);
     });

@@ -2,12 +2,12 @@
 // @lane exclusive: nodes that stay up must not be fenced
 import { readFile } from "node:fs/promises";
 import t from "tap";
-import { answering } from "../../scripts/lab/cluster.ts";
+import { waitForAgent } from "../../scripts/lab/cluster.ts";
 import { type LabNode, waitFor } from "../../scripts/lab/lab.ts";
 import { clusterForTest, readSerial, type Serial, SOON_MS, type VmRow } from "../support/e2e.ts";
-import { labRefused } from "../support/lab.ts";
+import { labSkipReason } from "../support/lab.ts";
 
-const refused = await labRefused();
+const refused = await labSkipReason();
 
 t.setTimeout(600_000);
 t.test("two nodes and a witness: one dies, then the quorum is lost and recovered", { skip: refused }, async (t) => {
@@ -21,7 +21,7 @@ t.test("two nodes and a witness: one dies, then the quorum is lost and recovered
   await victim.kill("all");
   const after = await cluster.until("running on the other node", names, (vm) => vm.state === "running" && vm.node === other.name);
   const moved = after.filter((vm) => before.some((was) => was.name === vm.name && was.node === victim.name));
-  await cluster.takenOver(t, victim, moved);
+  await cluster.assertFailedOver(t, victim, moved);
   const pids = cluster.pids(after);
   await cluster.powerOn(victim);
   await cluster.untilNodes("ready", [victim.name], (node) => node.state === "ready");
@@ -29,7 +29,7 @@ t.test("two nodes and a witness: one dies, then the quorum is lost and recovered
 
   // The one that holds both VMs is alone: of three voices it has its own.
   await Promise.all([victim.kill("all"), witness.kill("all")]);
-  await waitFor("its VMs to be frozen by its keeper", () => cluster.runsNothing(other), SOON_MS, { everyMs: 20 });
+  await waitFor("its VMs to be frozen by its keeper", () => cluster.hasNoRunningGuests(other), SOON_MS, { everyMs: 20 });
   t.ok(other.isOn(), "the guardian had nothing to do");
   const refusal = await cluster.roostOn(other, ["vm", "start", "w1", "--timeout", "3s"]);
   t.equal(refusal.code, 5, refusal.stderr.trim());
@@ -41,7 +41,7 @@ t.test("two nodes and a witness: one dies, then the quorum is lost and recovered
   const { done, generation } = JSON.parse(recovered.stdout || "{}") as { done?: boolean; generation?: number };
   t.ok(done, recovered.stderr);
   await other.startAgent();
-  await answering(other);
+  await waitForAgent(other);
   const again = await waitFor(
     "the VMs to run again",
     async (saw) => {
@@ -55,7 +55,7 @@ t.test("two nodes and a witness: one dies, then the quorum is lost and recovered
   );
   for (const vm of again) {
     const was = last.get(vm.name);
-    const now = await cluster.marksOn(other, vm.name, was?.lastMs);
+    const now = await cluster.waitForMarks(other, vm.name, was?.lastMs);
     t.ok(now.foundN >= (was?.lastN ?? Infinity), `${vm.name} found its disk as it left it: ${now.foundN}, the last mark was ${was?.lastN}`);
   }
 
@@ -116,8 +116,8 @@ t.test("nodes that come back after somebody gave them up", { skip: refused }, as
       // It may have been given up while the disk was held.
       if ((await cluster.vm("kept")).state === "failed") await cluster.must(["vm", "start", "kept"]);
       const [now] = await cluster.until("running again", ["kept"], (vm) => vm.state === "running" && vm.generation > row.generation);
-      if (now?.node === home.name) await cluster.marksOn(home, "kept", destroyedMs);
-      else await cluster.takenOver(t, home, now === undefined ? [] : [now]);
+      if (now?.node === home.name) await cluster.waitForMarks(home, "kept", destroyedMs);
+      else await cluster.assertFailedOver(t, home, now === undefined ? [] : [now]);
       t.equal(cluster.lab.nodesRunning(row.id).length, 1);
     },
   );
@@ -133,7 +133,7 @@ t.test("nodes that come back after somebody gave them up", { skip: refused }, as
     await cluster.untilNodes("silent", [victim.name], (node) => node.state === "unreachable" || node.state === "fenced");
     await cluster.must(["node", "remove", victim.name, "--dead", "--confirmed"]);
     const after = await cluster.until("running elsewhere", hit, (vm) => vm.state === "running" && vm.node !== victim.name);
-    await cluster.takenOver(t, victim, after);
+    await cluster.assertFailedOver(t, victim, after);
     const names = async (): Promise<string[]> => (await cluster.nodes()).filter(({ state }) => state !== "removed").map(({ name }) => name);
     t.notOk((await names()).includes(victim.name));
     const pids = cluster.pids(await cluster.vms());

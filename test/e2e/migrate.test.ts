@@ -4,16 +4,16 @@ import { execFileSync } from "node:child_process";
 import { copyFileSync, readdirSync, readlinkSync, renameSync } from "node:fs";
 import t from "tap";
 import { clusterForTest, guestDefinition, readSerial, SOON_MS, type VmRow } from "../support/e2e.ts";
-import { answering } from "../../scripts/lab/cluster.ts";
+import { waitForAgent } from "../../scripts/lab/cluster.ts";
 import { waitFor } from "../../scripts/lab/lab.ts";
-import { labRefused } from "../support/lab.ts";
+import { labSkipReason } from "../support/lab.ts";
 
 const boots = (printed: string): number => printed.split("guest up").length - 1;
 
 t.setTimeout(600_000);
-t.test("live migration", { skip: await labRefused() }, async (t) => {
+t.test("live migration", { skip: await labSkipReason() }, async (t) => {
   const cluster = await clusterForTest(t, "migrate");
-  await cluster.layButtonImage();
+  await cluster.writeButtonImage();
   const lines = (node: string, name: string): Promise<string> => cluster.lab.node(node).serialLog(name);
   const beats = async (node: string, name: string): Promise<void> => {
     const before = (await lines(node, name)).length;
@@ -158,7 +158,7 @@ t.test("live migration", { skip: await labRefused() }, async (t) => {
       t.equal(down.code, 0, `${node.name} goes down${down.code === 0 ? "" : `: ${down.stderr}`}`);
       await waitFor(`the end of the agent on ${node.name}`, () => node.processes("agent").length === 0, SOON_MS);
       await node.startAgent();
-      await answering(node);
+      await waitForAgent(node);
       await cluster.untilNodes("ready", [node.name], (row) => row.state === "ready");
     }
     isOver = true;
@@ -167,7 +167,7 @@ t.test("live migration", { skip: await labRefused() }, async (t) => {
     t.same(cluster.pids((await cluster.vms()).filter(({ name }) => names.includes(name))), before, "the same processes run on");
     for (const guest of guests) {
       const node = cluster.lab.node(guest.node);
-      await cluster.untilItTicks(node, guest.name);
+      await cluster.waitForOutput(node, guest.name);
       const serial = await readSerial(node, guest.name);
       t.match(serial, { boots: 1, marks: (serial?.lastN ?? 0) - (serial?.foundN ?? 0) }, `${guest.name}: one boot, and no mark is missing`);
     }

@@ -4,16 +4,16 @@ import { join } from "node:path";
 import t from "tap";
 import { BOOT_SECTOR_DISK_BYTES, bootSector } from "../../scripts/guest/boot-sector.ts";
 import { clusterForTest, readSerial } from "../support/e2e.ts";
-import { labRefused } from "../support/lab.ts";
+import { labSkipReason } from "../support/lab.ts";
 
 t.setTimeout(600_000);
-t.test("what the guest wrote before the move, it finds on another node", { skip: await labRefused() }, async (t) => {
+t.test("what the guest wrote before the move, it finds on another node", { skip: await labSkipReason() }, async (t) => {
   const cluster = await clusterForTest(t, "move-disks");
   await writeFile(join(cluster.lab.sharedDir, "web.img"), Buffer.concat([bootSector("web")], BOOT_SECTOR_DISK_BYTES));
   const input = "name: web\ncpus: 1\nmemory: 16MiB\ndisks: [{pool: default, source: shared/web.img, bus: ide}]\n";
   await cluster.must(["vm", "create", "-f", "-", "--wait"], { input });
   const home = cluster.node((await cluster.vm("web")).node);
-  await cluster.marksOn(home, "web");
+  await cluster.waitForMarks(home, "web");
   const drained = await cluster.roost(["node", "drain", home.name, "--wait"]);
   t.match(drained.stderr, /roost vm move-disks web --pool shared[^]*does not get empty by waiting/);
   await cluster.must(["node", "undrain", home.name]);
@@ -24,12 +24,12 @@ t.test("what the guest wrote before the move, it finds on another node", { skip:
   t.match(await cluster.must(["volume", "list"]), /^default\/vol-\S+.qcow2 .*trash/m);
   t.notMatch((await cluster.roost(["doctor"])).stdout, /volume|not protected/);
   await cluster.must(["vm", "start", "web", "--node", home.name, "--wait"]);
-  const after = await cluster.marksOn(home, "web", Date.now());
+  const after = await cluster.waitForMarks(home, "web", Date.now());
   t.ok(before !== null && before.lastN > 0 && after.foundN >= before.lastN, "the new disk has all that the guest wrote");
 
   await home.kill("all");
   const rows = await cluster.until("running elsewhere", ["web"], (vm) => vm.state === "running" && vm.node !== home.name);
-  await cluster.takenOver(t, home, rows);
+  await cluster.assertFailedOver(t, home, rows);
 
   const survivor = cluster.node((await cluster.vm("web")).node ?? "");
   const [, volumeId = ""] = /^Disk hda: .*, volume (\S+)/m.exec(await cluster.must(["vm", "show", "web"])) ?? [];
@@ -37,6 +37,6 @@ t.test("what the guest wrote before the move, it finds on another node", { skip:
   await cluster.must(["vm", "delete", "web", "--keep-volumes", "--yes", "--wait"]);
   const heir = `name: heir\ncpus: 1\nmemory: 16MiB\ndisks: [{volume-id: ${volumeId}, bus: ide}]\n`;
   await cluster.must(["vm", "create", "-f", "-", "--node", survivor.name, "--wait"], { input: heir });
-  t.ok(last !== null && last.lastN > 0 && (await cluster.marksOn(survivor, "heir")).foundN >= last.lastN, "another VM finds the data");
+  t.ok(last !== null && last.lastN > 0 && (await cluster.waitForMarks(survivor, "heir")).foundN >= last.lastN, "another VM finds the data");
   t.notMatch((await cluster.roost(["doctor"])).stdout, /volume/);
 });

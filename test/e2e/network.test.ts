@@ -2,11 +2,11 @@
 import t from "tap";
 import { waitFor } from "../../scripts/lab/lab.ts";
 import { clusterForTest, SOON_MS } from "../support/e2e.ts";
-import { labRefused } from "../support/lab.ts";
+import { labSkipReason } from "../support/lab.ts";
 import { loginGuest } from "./login-guest.ts";
 
 t.setTimeout(600_000);
-t.test("guests on the network default", { skip: await labRefused() }, async (t) => {
+t.test("guests on the network default", { skip: await labSkipReason() }, async (t) => {
   const cluster = await clusterForTest(t, "network", 2);
   const { lab } = cluster;
   const { key, definition } = await loginGuest(lab);

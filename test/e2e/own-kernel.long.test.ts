@@ -9,7 +9,7 @@ import { cpioArchive } from "../../scripts/guest/cpio.ts";
 import { BINARY } from "../../scripts/lab/built.ts";
 import { debianRoot } from "../../scripts/lab/debian.ts";
 import { run } from "../../scripts/lab/run.ts";
-import { baseSystem, kernelIn } from "../../scripts/machine/files.ts";
+import { baseSystem, findKernel } from "../../scripts/machine/files.ts";
 import { Machine } from "../../scripts/machine/machine.ts";
 import { buildPackage } from "../../scripts/package.ts";
 
@@ -43,7 +43,7 @@ async function boot(work: string): Promise<Machine> {
   const cmdline = "loglevel=1 systemd.unit=shell.service systemd.mask=serial-getty@ttyS0.service softdog.soft_noboot=1";
   return await Machine.boot({
     name: "h1",
-    kernelPath: await kernelIn(tree),
+    kernelPath: await findKernel(tree),
     initrdPath,
     diskPath,
     cmdline,

@@ -3,10 +3,10 @@
 import t from "tap";
 import { clusterForTest, SOON_MS } from "../support/e2e.ts";
 import { waitFor } from "../../scripts/lab/lab.ts";
-import { labRefused } from "../support/lab.ts";
+import { labSkipReason } from "../support/lab.ts";
 
 t.setTimeout(600_000);
-t.test("partitions", { skip: await labRefused() }, async (t) => {
+t.test("partitions", { skip: await labSkipReason() }, async (t) => {
   const cluster = await clusterForTest(t, "partition");
   const names = ["p1", "p2", "p3"];
   const started = await cluster.createGuests(names);
@@ -23,7 +23,7 @@ t.test("partitions", { skip: await labRefused() }, async (t) => {
       const bootId = await victim.bootId();
       const cutAtMs = Date.now();
       await victim.cut();
-      await waitFor("no guest to run on the node that is cut off", () => cluster.runsNothing(victim), SOON_MS, { everyMs: 20 });
+      await waitFor("no guest to run on the node that is cut off", () => cluster.hasNoRunningGuests(victim), SOON_MS, { everyMs: 20 });
       t.comment(`cut → no guest runs on ${victim.name}: ${Date.now() - cutAtMs} ms`);
       for (const vm of hit) t.same(cluster.lab.nodesRunning(vm.id), [], `${vm.name} runs nowhere: nobody has started it yet`);
       t.ok(victim.isOn(), "the keeper froze them: the guardian had nothing to do");
@@ -33,7 +33,7 @@ t.test("partitions", { skip: await labRefused() }, async (t) => {
         hit.map((vm) => vm.name),
         (vm) => vm.state === "running" && vm.node !== victim.name,
       );
-      await cluster.takenOver(t, victim, after);
+      await cluster.assertFailedOver(t, victim, after);
       const stale = await cluster.roostOn(victim, ["vm", "list", "--stale", "-o", "json"]);
       t.equal(stale.code, 0, "cut off, it still answers stale reads");
       const pids = cluster.pids(after);
@@ -112,7 +112,7 @@ t.test("partitions", { skip: await labRefused() }, async (t) => {
     );
     t.equal(back.length, 4, "all VMs run again, each once, where the list says");
     t.comment(`healed → all running: ${Date.now() - healedAtMs} ms`);
-    for (const vm of back) await cluster.untilItTicks(cluster.lab.node(vm.node), vm.name);
+    for (const vm of back) await cluster.waitForOutput(cluster.lab.node(vm.node), vm.name);
     t.equal(cluster.qemu(kept.id).pid, keptPid, "the kept one was never touched");
     for (const { uuid, pid, domain } of frozen) t.equal(cluster.qemu(uuid).pid, pid, `${domain} went on where it was`);
   });

@@ -5,14 +5,14 @@ import t, { type Test as Tap } from "tap";
 import { type Cluster, clusterForTest, guestDefinition, SOON_MS, type VmRow } from "../support/e2e.ts";
 import type { RunResult } from "../../scripts/lab/run.ts";
 import { agentCommand } from "../../scripts/lab/agent.ts";
-import { answering } from "../../scripts/lab/cluster.ts";
+import { waitForAgent } from "../../scripts/lab/cluster.ts";
 import { type LabNode, waitFor } from "../../scripts/lab/lab.ts";
-import { labRefused } from "../support/lab.ts";
+import { labSkipReason } from "../support/lab.ts";
 
 t.setTimeout(600_000);
-t.test("VMs", { skip: await labRefused() }, async (t) => {
+t.test("VMs", { skip: await labSkipReason() }, async (t) => {
   const cluster = await clusterForTest(t, "vms");
-  await cluster.layButtonImage();
+  await cluster.writeButtonImage();
 
   await t.test("a life by the command line", async (t) => {
     await cluster.must(["vm", "create", "-f", "-", "--wait"], { input: guestDefinition("life", "shared/button.img") });
@@ -214,7 +214,7 @@ async function localDisk(t: Tap, cluster: Cluster): Promise<void> {
   await cluster.powerOn(node);
   const [back] = await cluster.until("running again", ["home"], (row) => row.state === "running" && row.generation > vm.generation);
   t.equal(back?.node, node.name, "when the node returns, it runs there again");
-  await answering(node);
+  await waitForAgent(node);
   await cluster.must(["vm", "delete", "home", "--wait", "--yes"]);
 }
 

@@ -1,9 +1,9 @@
 /** Every task definition as a case: how the VM or volume stands before, how the task is asked for, and what must be so after it was done. */
 import type { DomainStatus } from "../../src/hypervisor/driver.ts";
-import { DEFINITIONS } from "../../src/model/task/task-definitions.ts";
+import { TASK_DEFINITIONS } from "../../src/model/task/task-definitions.ts";
 import type { TaskAction } from "../../src/model/task/task.ts";
 import { mapVmJobs } from "../../src/model/task/worker-jobs.ts";
-import { definitionsOf, type VmDefinition } from "../../src/model/vm.ts";
+import { listDefinitions, type VmDefinition } from "../../src/model/vm.ts";
 import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
 import type { World } from "./world.ts";
 
@@ -62,7 +62,7 @@ export function nameOf({ action, how, disks }: Case): string {
 
 /** One for each definition; those that make or delete disks also with disks of one node. */
 export function cases(): Case[] {
-  const all = (Object.keys(DEFINITIONS) as TaskAction[]).flatMap((action) => {
+  const all = (Object.keys(TASK_DEFINITIONS) as TaskAction[]).flatMap((action) => {
     const asked = ASKED[action];
     if (asked === undefined) {
       if (NOT_COVERED[action] === undefined) throw new Error(`no case for ${action}`);
@@ -136,7 +136,7 @@ async function changeDisks(world: World, vmId: string): Promise<void> {
   if (vm === undefined) return;
   const { definition } = vm;
   const [first, second] = definition.disks;
-  const isFree = (target: string): boolean => !definitionsOf(vm).some(({ disks }) => disks.some((disk) => disk.target === target));
+  const isFree = (target: string): boolean => !listDefinitions(vm).some(({ disks }) => disks.some((disk) => disk.target === target));
   const target = ["vdc", "vdd", "vde", "vdf"].find(isFree) ?? "vdg";
   const { volumeId: _, ...empty } = second!;
   await world.request({ type: "vm.change", vmId, definition: { ...definition, disks: [first!, second!, { ...empty, target }] } });

@@ -5,14 +5,14 @@
 import { RoostError } from "../../src/base/errors.ts";
 import type { Change, Leadership, ProposeOptions, Store } from "../../src/cluster/store.ts";
 import type { View } from "../../src/model/view.ts";
-import { NO_MEMBERSHIP } from "../../src/model/membership.ts";
-import { applyMembership, applyNothing } from "../../src/state/apply.ts";
-import { applySound } from "../support/apply.ts";
+import { EMPTY_MEMBERSHIP } from "../../src/model/membership.ts";
+import { applyMembership, applyNoOp } from "../../src/state/apply.ts";
+import { applyStrict } from "../support/apply.ts";
 import type { Command, Envelope } from "../../src/state/commands.ts";
 import type { CommandResult, Event, Outcome } from "../../src/state/outcome.ts";
-import { ownRequestId } from "../../src/state/requests.ts";
+import { nodeRequestId } from "../../src/state/requests.ts";
 import { changedObjects, State } from "../../src/state/state.ts";
-import { freeze } from "../../src/cluster/persistence/digest.ts";
+import { snapshotTables } from "../../src/cluster/persistence/digest.ts";
 import type { RowChange } from "../../src/state/state.ts";
 import type { World } from "./world.ts";
 
@@ -76,7 +76,7 @@ export class Consensus {
   }
 
   nextRequest(index: number): string {
-    return ownRequestId(index, `f${++this.#requests}`);
+    return nodeRequestId(index, `f${++this.#requests}`);
   }
 }
 
@@ -98,12 +98,12 @@ export class Replica implements Store {
   start(): void {
     this.running = true;
     // As from disk: the tables alone, everything else anew.
-    const rows = freeze(this.state);
+    const rows = snapshotTables(this.state);
     const { index, term } = this.state;
     this.state = new State();
     for (const { table, keys, row } of rows)
       keys.forEach((key, i) => this.state.write({ table, key, row: structuredClone(row(i)) } as RowChange));
-    this.state.moveTo({ index, term });
+    this.state.setPosition({ index, term });
     this.catchUp();
   }
 
@@ -119,12 +119,12 @@ export class Replica implements Store {
       const entry = log[this.#applied++] as Entry;
       const position = { index: this.#applied, term: entry.term };
       if (entry.envelope === null) {
-        if (entry.voters === undefined) applyNothing(this.state, position);
-        else applyMembership(this.state, { ...NO_MEMBERSHIP, voters: entry.voters }, position);
+        if (entry.voters === undefined) applyNoOp(this.state, position);
+        else applyMembership(this.state, { ...EMPTY_MEMBERSHIP, voters: entry.voters }, position);
         for (const listener of this.#listeners) listener({ view: this.state, events: [], changedIds: new Set() });
         continue;
       }
-      const applied = applySound(this.state, entry.envelope, position);
+      const applied = applyStrict(this.state, entry.envelope, position);
       const { type } = entry.envelope.command;
       const sent = type === "task.dispatch" && applied.outcome.ok && applied.changes.some(({ table }) => table === "tasks");
       if (sent && entry.decided !== entry.term)

@@ -6,10 +6,10 @@ import { Agent } from "../../src/agent/agent.ts";
 import { inspectNode } from "../../src/agent/node/inspect.ts";
 import { JobWorker } from "../../src/agent/jobs/worker.ts";
 import type { Keeper, KeeperReply } from "../../src/agent/keeper/client.ts";
-import { startKeeper, statusOf, step, wakeAtMs } from "../../src/agent/keeper/machine.ts";
+import { initialKeeperState, keeperStatus, step, wakeAtMs } from "../../src/agent/keeper/machine.ts";
 import type { KeeperInput, KeeperState } from "../../src/agent/keeper/machine.ts";
-import type { KeeperAnswer, KeeperRequest } from "../../src/agent/keeper/protocol.ts";
-import { clean, ownerOf, prepare, takeBack } from "../../src/agent/vms/disks.ts";
+import type { KeeperResponse, KeeperRequest } from "../../src/agent/keeper/protocol.ts";
+import { cleanDisks, vmOwner, prepareDisks, rollbackPrepare } from "../../src/agent/vms/disks.ts";
 import { detachVolumes } from "../../src/agent/vms/pool-access.ts";
 import type { Clock } from "../../src/base/clock.ts";
 import { RoostError } from "../../src/base/errors.ts";
@@ -20,7 +20,7 @@ import { SimulatedDriver } from "../../src/hypervisor/simulated.ts";
 import { MemoryDomainStore } from "../../src/hypervisor/simulated-store.ts";
 import type { Inspection } from "../../src/model/doctor.ts";
 import type { NodeInfo } from "../../src/model/node.ts";
-import { placingService } from "../../src/placing/loop.ts";
+import { placementService } from "../../src/placing/loop.ts";
 import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
 import type { StoragePool } from "../../src/storage/pool.ts";
 import { tasksService } from "../../src/tasks/loop.ts";
@@ -65,7 +65,12 @@ export class Host {
       { clusterId: "c", shutdownDelayMs: 300, cpus: 64, memoryMib: 65_536 },
       { clock, log: silentLogger, store: this.domains },
     );
-    this.keeper = startKeeper({ bootId: this.bootId, nonce: `${this.nodeId}-${++this.#keepers}`, killLeadMs: KILL_LEAD_MS, feed: null });
+    this.keeper = initialKeeperState({
+      bootId: this.bootId,
+      nonce: `${this.nodeId}-${++this.#keepers}`,
+      killLeadMs: KILL_LEAD_MS,
+      feed: null,
+    });
     this.startAgent();
   }
 
@@ -92,7 +97,7 @@ export class Host {
   }
 
   /** The keeper's process: outlives the agent. */
-  askKeeper(input: KeeperInput): KeeperAnswer | null {
+  askKeeper(input: KeeperInput): KeeperResponse | null {
     if (this.keeper === null) return null;
     const { clock } = this.#world;
     const { state, effects, answer } = step(this.keeper, input, Math.floor(clock.nowMs));
@@ -166,11 +171,11 @@ class AgentProcess {
     this.keeper = this.#keeper();
     const call = (): ReadonlyMap<string, StoragePool> => this.pools();
     this.#worker = new JobWorker(host.nodeId, host.replica, {
-      hypervisor: { inSession: (work) => this.#agent.hypervisor.inSession(work) },
+      hypervisor: { withSession: (work) => this.#agent.hypervisor.withSession(work) },
       drivers: [],
       pools: () => Promise.resolve(this.pools()),
       // Pools in memory copy from their like only.
-      imageAt: (path) => Promise.resolve({ kind: "network", protocol: "rbd", name: `images${path}`, hosts: [], format: "raw" }),
+      openHostImage: (path) => Promise.resolve({ kind: "network", protocol: "rbd", name: `images${path}`, hosts: [], format: "raw" }),
       readImage: () => {
         throw new Error("no other node has images here");
       },
@@ -185,19 +190,19 @@ class AgentProcess {
         keeper: this.keeper,
         ensureKeeper: () => Promise.resolve(),
         volumes: {
-          prepare: (vm, options) => prepare(host.replica.view(), vm, call(), { ...options, clock: this.#clock }),
-          takeBack: (vm, options) => takeBack(host.replica.view(), vm, call(), options),
-          clean: (vm, options) => clean(host.replica.view(), vm, call(), options),
-          arriving: (vm, signal) => prepare(host.replica.view(), vm, call(), { signal, arriving: true }),
+          prepare: (vm, options) => prepareDisks(host.replica.view(), vm, call(), { ...options, clock: this.#clock }),
+          rollbackPrepare: (vm, options) => rollbackPrepare(host.replica.view(), vm, call(), options),
+          clean: (vm, options) => cleanDisks(host.replica.view(), vm, call(), options),
+          prepareIncoming: (vm, signal) => prepareDisks(host.replica.view(), vm, call(), { signal, arriving: true }),
           detach: ({ vmId, generation }) =>
-            detachVolumes(call().values(), { owner: ownerOf(vmId), generation }, { clock: this.#clock, log: world.log }),
-          areWell: () => Promise.resolve(true),
-          written: () => Promise.resolve(),
+            detachVolumes(call().values(), { owner: vmOwner(vmId), generation }, { clock: this.#clock, log: world.log }),
+          poolsHealthy: () => Promise.resolve(true),
+          waitForWrites: () => Promise.resolve(),
         },
         identity: () => ({ ca: "", cert: "", key: "" }),
         nodeInfo: () => Promise.resolve(this.#info()),
         serialLogPath: () => null,
-        isHostEnding: () => Promise.resolve(false),
+        isHostShuttingDown: () => Promise.resolve(false),
         clock: this.#clock,
         log: world.log,
       },
@@ -207,7 +212,7 @@ class AgentProcess {
   start(): void {
     const { replica } = this.#host;
     const services = [
-      placingService(replica, { clock: this.#clock, newId: () => this.#world.newId() }),
+      placementService(replica, { clock: this.#clock, newId: () => this.#world.newId() }),
       tasksService(replica, { clock: this.#clock }),
     ];
     this.#stopLeading = runWhileLeading(replica, services, { clock: this.#clock, log: this.#world.log });
@@ -311,7 +316,7 @@ class AgentProcess {
   }
 
   #keeper(): Keeper {
-    const ask = async (request: KeeperRequest): Promise<KeeperAnswer> => {
+    const ask = async (request: KeeperRequest): Promise<KeeperResponse> => {
       await this.#living(Promise.resolve());
       const answer = this.#host.askKeeper({ kind: "request", request });
       if (answer === null) throw new RoostError({ kind: "unavailable", reason: "no keeper" });
@@ -340,7 +345,7 @@ class AgentProcess {
       list: async () => {
         await this.#living(Promise.resolve());
         if (this.#host.keeper === null) throw new RoostError({ kind: "unavailable", reason: "no keeper" });
-        return statusOf(this.#host.keeper, Math.floor(this.#world.clock.nowMs), { pid: 1, guardian: "file" });
+        return keeperStatus(this.#host.keeper, Math.floor(this.#world.clock.nowMs), { pid: 1, guardian: "file" });
       },
       shutdown: () => reply({ op: "shutdown" }),
       close: () => {},

@@ -8,7 +8,7 @@ import type { Pool } from "../../src/model/storage/pool.ts";
 import { checkFileName, checkVolumeName } from "../../src/storage/names.ts";
 import { checkSize } from "../../src/storage/pool.ts";
 import type { GenerationMarks, Mark } from "../../src/storage/generation-marks.ts";
-import type { AttachRequest, MakeOptions, StoragePool, VolumeHolder, VolumeInfo, VolumeLocation } from "../../src/storage/pool.ts";
+import type { AttachRequest, CreateVolumeOptions, StoragePool, VolumeHolder, VolumeInfo, VolumeLocation } from "../../src/storage/pool.ts";
 import type { VolumeBytes } from "../contract/pool.ts";
 
 /** What lies there; shared by the nodes that see the same folder. */
@@ -93,7 +93,12 @@ export class MemoryPool implements StoragePool {
     return made;
   }
 
-  async #make(operation: string, name: string, info: Omit<VolumeInfo, "name">, options: MakeOptions | undefined): Promise<VolumeInfo> {
+  async #make(
+    operation: string,
+    name: string,
+    info: Omit<VolumeInfo, "name">,
+    options: CreateVolumeOptions | undefined,
+  ): Promise<VolumeInfo> {
     checkVolumeName(name);
     if (options?.signal?.aborted === true) throw new RoostError({ kind: "unavailable", reason: `making ${name} was stopped` });
     if (this.#shelf.volumes.has(name)) throw new RoostError({ kind: "exists", what: "volume", name });

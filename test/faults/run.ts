@@ -2,7 +2,7 @@
 import { RoostError } from "../../src/base/errors.ts";
 import { diagnose, findingKey } from "../../src/model/doctor.ts";
 import type { Finding, Inspection } from "../../src/model/doctor.ts";
-import { FINISHED, isTaskId } from "../../src/model/task/task.ts";
+import { FINISHED_STATES, isTaskId } from "../../src/model/task/task.ts";
 import type { Task } from "../../src/model/task/task.ts";
 import { bring, domainsOf, during, nameOf, standing } from "./cases.ts";
 import type { Case } from "./cases.ts";
@@ -110,7 +110,7 @@ async function play(one: Case, fault: Fault | null, options: Options, told: Tell
   await during(world, one.ask(world, VM));
   const again = (): Task | undefined => [...world.state.tasks.values()].find(({ id, action }) => !before.has(id) && action === one.action);
   const reached = await world.clock.until(
-    () => FINISHED.has(again()?.state ?? "waiting") && world.isQuiet(VM) && world.allReady(),
+    () => FINISHED_STATES.has(again()?.state ?? "waiting") && world.isQuiet(VM) && world.allReady(),
     SETTLE_MS,
   );
   if (!reached || again()?.state !== "done")
@@ -127,7 +127,7 @@ async function play(one: Case, fault: Fault | null, options: Options, told: Tell
 async function check(world: World, one: Case, task: Task, resets: number): Promise<void> {
   const wrong = (what: string): Error => new Error(`${what}: ${world.describe(VM)}`);
   if (world.violation !== null) throw wrong(world.violation);
-  if (!FINISHED.has(task.state)) throw wrong(`task ${task.id} is ${task.state}`);
+  if (!FINISHED_STATES.has(task.state)) throw wrong(`task ${task.id} is ${task.state}`);
   const vm = world.vm(VM);
   const is = standing(world, VM);
   if (vm !== undefined && vm.desired.deleted) throw wrong("it is to be deleted, and nobody does it");

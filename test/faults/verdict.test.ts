@@ -1,15 +1,15 @@
 /** The HA verdict is true: real agents, keepers and placing on virtual time bring back every VM that it calls HA-protected. */
 import t from "tap";
-import { waitOfVm } from "../../src/api/waits.ts";
-import { waitingForFence } from "../../src/ha/fence-plan.ts";
-import { settingsOf } from "../../src/model/placement/placement.ts";
+import { describeVmWait } from "../../src/api/waits.ts";
+import { listVmsAwaitingFence } from "../../src/ha/fence-plan.ts";
+import { getSettings } from "../../src/model/placement/placement.ts";
 import { RoostError } from "../../src/base/errors.ts";
 import { seededRandom } from "../../src/base/random.ts";
 import type { DiskDefinition, Vm, VmDefinition } from "../../src/model/vm.ts";
-import { createHaJudge, findHaLosses, judgeCluster } from "../../src/placing/verdict.ts";
-import { whatIfDone } from "../../src/placing/what-if.ts";
+import { createHaEvaluator, findHaRegressions, evaluateClusterHa } from "../../src/placing/verdict.ts";
+import { simulateCommand } from "../../src/placing/what-if.ts";
 import type { Command } from "../../src/state/commands.ts";
-import { HARDENED_LEVEL, PROGRAM_LEVEL } from "../../src/state/levels.ts";
+import { LEVEL_5, PROGRAM_LEVEL } from "../../src/state/levels.ts";
 import { during } from "./cases.ts";
 import { World } from "./world.ts";
 
@@ -61,7 +61,7 @@ async function startCluster(worldSeed: number, level: number, keeperCannotKill =
     const vm = world.vm(vmId)!;
     return run({ type: "vm.change", vmId, definition: { ...(vm.nextDefinition ?? vm.definition), ...changes } });
   };
-  const judge = (vmId: string): string => createHaJudge(world.state)(world.vm(vmId)!).code;
+  const judge = (vmId: string): string => createHaEvaluator(world.state)(world.vm(vmId)!).code;
   /** Returns the ids of the node's VMs that are running elsewhere afterwards. */
   const failNode = async (nodeId: string): Promise<string[]> => {
     const ids = [...(world.state.claimsByNode.get(nodeId) ?? [])];
@@ -72,16 +72,16 @@ async function startCluster(worldSeed: number, level: number, keeperCannotKill =
   return { world, wait, run, create, change, judge, failNode };
 }
 
-for (const level of [HARDENED_LEVEL, HARDENED_LEVEL - 1])
+for (const level of [LEVEL_5, LEVEL_5 - 1])
   t.test(`a running VM regains HA without a restart when its local disk is removed at level ${level}`, async (t) => {
     const { world, run, create, change, judge, failNode } = await startCluster(seed, level);
     await create(definition(V, { disks: [disk("images", "vda"), disk("local", "vdb")] }));
     const { nodeId, generation } = world.vm(V)!.claim!;
     t.equal(judge(V), "local-disk");
     await change(V, { disks: [disk("images", "vda")] });
-    if (level < HARDENED_LEVEL) {
+    if (level < LEVEL_5) {
       t.equal(judge(V), "ha-off", "until the upgrade");
-      await run({ type: "level.raise", level: HARDENED_LEVEL });
+      await run({ type: "level.raise", level: LEVEL_5 });
     }
     t.equal(judge(V), "protected");
     t.equal(world.vm(V)?.claim?.generation, generation);
@@ -115,8 +115,8 @@ t.test("if the keeper cannot kill a driver's VMs, failover waits for a fence, an
   const { nodeId } = world.vm(V)!.claim!;
   const node = () => world.state.nodes.get(nodeId)!;
   const why = /simulated driver, whose VMs the keeper cannot kill: failover waits for a power fence or an operator/;
-  t.match(createHaJudge(world.state)(world.vm(V)!), { code: "no-proof", reason: why });
-  t.same(waitingForFence(node(), { view: world.state, settings: settingsOf(world.state) }), [V], "a power device would be used");
+  t.match(createHaEvaluator(world.state)(world.vm(V)!), { code: "no-proof", reason: why });
+  t.same(listVmsAwaitingFence(node(), { view: world.state, settings: getSettings(world.state) }), [V], "a power device would be used");
 
   const { index } = world.state;
   await wait(2_000);
@@ -124,7 +124,7 @@ t.test("if the keeper cannot kill a driver's VMs, failover waits for a fence, an
 
   t.same(await failNode(nodeId), [], "expiry restarts nothing");
   t.match(world.vm(V), { state: "unknown", claim: { nodeId } });
-  t.match(waitOfVm(world.state, world.vm(V)!, world.clock.wallMs()), why);
+  t.match(describeVmWait(world.state, world.vm(V)!, world.clock.wallMs()), why);
 
   await run({ type: "node.fence", nodeId, proof: { kind: "operator", nodeId, user: "root" } });
   await wait(FAILOVER_MS);
@@ -137,7 +137,7 @@ t.test("a dry run names the VMs that would lose HA", async (t) => {
   for (const name of [0, 1, 2].map(uuid)) await create(definition(name, { memoryMib: 30_000 }));
   const losses = (changes: Partial<VmDefinition>): string[] => {
     const command = { type: "vm.change", vmId: V, definition: { ...world.vm(V)!.definition, ...changes } } as const;
-    return findHaLosses(world.state, whatIfDone(world.state, command, { actor: "test", atMs: 0 }).state).map(
+    return findHaRegressions(world.state, simulateCommand(world.state, command, { actor: "test", atMs: 0 }).state).map(
       ({ vm, reason }) => `${vm.id}: ${reason}`,
     );
   };
@@ -186,9 +186,9 @@ t.test("after random changes, every HA-protected VM survives the failure of its 
       if (world.consensus.leader === world.host(other).replica) void world.consensus.depose();
       await wait(FAILOVER_MS);
     }
-    const judge = createHaJudge(world.state);
+    const judge = createHaEvaluator(world.state);
     const verdicts = [...world.state.vms.values()].filter(({ claim }) => claim?.nodeId === victim).map((vm) => ({ vm, ...judge(vm) }));
-    const listed = judgeCluster(world.state).unprotected.map(({ vm }) => vm.id);
+    const listed = evaluateClusterHa(world.state).unprotected.map(({ vm }) => vm.id);
     const back = await failNode(victim);
     for (const { vm, code } of verdicts) {
       seen.set(code, (seen.get(code) ?? 0) + 1);

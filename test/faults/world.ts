@@ -6,7 +6,7 @@ import type { RoostError } from "../../src/base/errors.ts";
 import { seededRandom } from "../../src/base/random.ts";
 import type { Random } from "../../src/base/random.ts";
 import type { Pool } from "../../src/model/storage/pool.ts";
-import { isSent } from "../../src/model/task/task.ts";
+import { isDispatched } from "../../src/model/task/task.ts";
 import type { Task } from "../../src/model/task/task.ts";
 import type { Vm } from "../../src/model/vm.ts";
 import type { Command } from "../../src/state/commands.ts";
@@ -149,7 +149,7 @@ export class World {
   /** The job that its agent has now, for the name of a moment. */
   sentJob(vmId: string): { name: string; undo: boolean } | null {
     for (const task of this.openTasks(vmId)) {
-      const job = task.jobs.find(isSent);
+      const job = task.jobs.find(isDispatched);
       if (job !== undefined) return { name: job.name, undo: job.state === "undo-sent" };
     }
     return null;

@@ -1,7 +1,7 @@
 import { chmodSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import t from "tap";
-import { agentFence, findAgent, metadataFaults, readMetadata } from "../../src/fencing/fence-agent.ts";
+import { agentFence, findAgent, validateAgentOptions, readMetadata } from "../../src/fencing/fence-agent.ts";
 import { PASSWORD, powerFenceContract } from "../contract/power-fence.ts";
 import { fakeAgent } from "../support/fake-agent.ts";
 
@@ -28,7 +28,7 @@ t.test("options go by standard input only, and nothing of this process's environ
   t.teardown(() => agent.remove());
   const program = await findAgent("fence_fake", [agent.folder]);
   await agentFence(program, { plug: agent.plug, username: "u", password: PASSWORD }, ["password"]).off(new AbortController().signal);
-  t.strictSame(agent.asked(), ["off"], "the agent would note arguments and HOME");
+  t.strictSame(agent.actions(), ["off"], "the agent would note arguments and HOME");
 });
 
 t.test("the agent's own description refuses what it does not know", async (t) => {
@@ -36,8 +36,8 @@ t.test("the agent's own description refuses what it does not know", async (t) =>
   t.teardown(() => agent.remove());
   const metadata = await readMetadata(await findAgent("fence_fake", [agent.folder]), new AbortController().signal);
   t.ok(metadata.actions.includes("off"));
-  t.strictSame(metadataFaults(metadata, ["plug", "username", "password"]), []);
-  t.strictSame(metadataFaults(metadata, ["plugg", "username"]), [
+  t.strictSame(validateAgentOptions(metadata, ["plug", "username", "password"]), []);
+  t.strictSame(validateAgentOptions(metadata, ["plugg", "username"]), [
     { field: "options.plugg", message: "is not known to the agent; did you mean plug?" },
     { field: "options.plug", message: "is needed by the agent" },
   ]);

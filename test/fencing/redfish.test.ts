@@ -1,5 +1,5 @@
 import t from "tap";
-import { redfishFaults, redfishFence } from "../../src/fencing/redfish.ts";
+import { validateRedfishOptions, redfishFence } from "../../src/fencing/redfish.ts";
 import { PASSWORD, powerFenceContract } from "../contract/power-fence.ts";
 import { fakeBmc } from "../support/fake-bmc.ts";
 
@@ -53,9 +53,9 @@ t.test("only Off is off, and only of the system that is meant", async (t) => {
 });
 
 t.test("options: all that is wrong at once", (t) => {
-  t.strictSame(redfishFaults({ ip: "10.0.0.5", username: "root" }, ["password"]), []);
-  t.strictSame(redfishFaults({ ip: "10.0.0.5:8443", username: "root", fingerprint: "ab".repeat(32) }, ["password"]), []);
-  const fields = redfishFaults({ ip: "http://x", insecure: "1", fingerprint: "12" }, ["pass"]).map(({ field }) => field);
+  t.strictSame(validateRedfishOptions({ ip: "10.0.0.5", username: "root" }, ["password"]), []);
+  t.strictSame(validateRedfishOptions({ ip: "10.0.0.5:8443", username: "root", fingerprint: "ab".repeat(32) }, ["password"]), []);
+  const fields = validateRedfishOptions({ ip: "http://x", insecure: "1", fingerprint: "12" }, ["pass"]).map(({ field }) => field);
   t.strictSame(fields, ["options.insecure", "options.pass", "options.username", "options.password", "options.ip", "options.fingerprint"]);
   t.end();
 });

@@ -1,5 +1,5 @@
 import t from "tap";
-import { detect, expiryOf, nextLookMs, waitMs } from "../../src/ha/detector.ts";
+import { detectFailures, computeExpiry, nextCheckMs, expiryWait } from "../../src/ha/detector.ts";
 import type { DetectorInput, NodeBeat } from "../../src/ha/detector.ts";
 import { testNode } from "../support/world.ts";
 
@@ -24,7 +24,7 @@ const input = (wish: Partial<DetectorInput>): DetectorInput => ({
   graceUntilMs: 0,
   ...wish,
 });
-const kinds = (wish: Partial<DetectorInput>): string[] => detect(input(wish)).map((decision) => decision.kind);
+const kinds = (wish: Partial<DetectorInput>): string[] => detectFailures(input(wish)).map((decision) => decision.kind);
 const stopped = new Set(["a"]);
 
 t.test("an expiry takes two steps, and not before granted + margin", async (t) => {
@@ -32,7 +32,7 @@ t.test("an expiry takes two steps, and not before granted + margin", async (t) =
   t.strictSame(kinds({ nowMs: 94_250 }), ["suspect"]);
   t.strictSame(kinds({ nowMs: 94_251 }), ["suspect", "stop-acking"]);
   t.strictSame(kinds({ nowMs: 94_251, stopped }), ["suspect", "expire"]);
-  const decision = detect(input({ nowMs: 94_251, stopped })).at(-1);
+  const decision = detectFailures(input({ nowMs: 94_251, stopped })).at(-1);
   t.match(decision, {
     proof: { kind: "expiry", nodeId: "a", term: 3, sinceAckMs: 4_250, grantedMs: 4_000, marginMs: 250 },
     silentMs: 4_251,
@@ -56,9 +56,9 @@ t.test("a new leader waits from its election", async (t) => {
 });
 
 t.test("the longest duration that may be in force counts, with its share of the margin", async (t) => {
-  t.strictSame(waitMs(4_000, { claimMs: 4_000, marginMs: 250 }), { grantedMs: 4_000, marginMs: 250 });
-  t.strictSame(waitMs(60_000, { claimMs: 4_000, marginMs: 250 }), { grantedMs: 60_000, marginMs: 3_750 }); // 60000 × 250 / 4000
-  t.equal(expiryOf(guarded, input({ longestGrantedMs: 8_000 })).atMs, 90_001 + 8_000 + 500);
+  t.strictSame(expiryWait(4_000, { claimMs: 4_000, marginMs: 250 }), { grantedMs: 4_000, marginMs: 250 });
+  t.strictSame(expiryWait(60_000, { claimMs: 4_000, marginMs: 250 }), { grantedMs: 60_000, marginMs: 3_750 }); // 60000 × 250 / 4000
+  t.equal(computeExpiry(guarded, input({ longestGrantedMs: 8_000 })).atMs, 90_001 + 8_000 + 500);
 });
 
 t.test("a parked node has its park, from when the leader saw it", async (t) => {
@@ -90,8 +90,8 @@ t.test("node states", async (t) => {
 
 t.test("a suspicion says when claims end, and a new leader says it again for its own wait", async (t) => {
   // Elected at 0, last acknowledged at 90_000 + 1: at 91_500 its claims end in 4_250 − 1_499 = 2_751 ms.
-  const first = detect(input({ nowMs: 91_500 })).find((one) => one.kind === "suspect");
-  t.match(first, { kind: "suspect", claimsEndInMs: nextLookMs(input({ nowMs: 92_000 })) - 91_500 });
+  const first = detectFailures(input({ nowMs: 91_500 })).find((one) => one.kind === "suspect");
+  t.match(first, { kind: "suspect", claimsEndInMs: nextCheckMs(input({ nowMs: 92_000 })) - 91_500 });
   const known = { ...guarded, state: "unreachable" as const, silence: { term: 1, sinceMs: 0, claimsEndMs: 0 } };
   const term = input({}).term;
   t.notOk(kinds({ nodes: [{ ...known, silence: { ...known.silence, term } }], nowMs: 92_000 }).includes("suspect"), "known");
@@ -99,7 +99,7 @@ t.test("a suspicion says when claims end, and a new leader says it again for its
     kinds({ nodes: [{ ...known, silence: { ...known.silence, term: term - 1 } }], nowMs: 92_000 }).includes("suspect"),
     "of another term",
   );
-  const none = detect(input({ nowMs: 91_500, deadlineHolders: new Set() })).find((one) => one.kind === "suspect");
+  const none = detectFailures(input({ nowMs: 91_500, deadlineHolders: new Set() })).find((one) => one.kind === "suspect");
   t.match(none, { claimsEndInMs: null }, "nothing there ends by time");
 });
 
@@ -109,7 +109,7 @@ t.test("a leader that stood still suspects nobody for a moment", async (t) => {
 });
 
 t.test("the next look is when something may become true", async (t) => {
-  t.equal(nextLookMs(input({ nowMs: 90_500 })), 91_500);
-  t.equal(nextLookMs(input({ nowMs: 92_000 })), 94_251);
-  t.equal(nextLookMs(input({ nowMs: 100_000 })), Infinity);
+  t.equal(nextCheckMs(input({ nowMs: 90_500 })), 91_500);
+  t.equal(nextCheckMs(input({ nowMs: 92_000 })), 94_251);
+  t.equal(nextCheckMs(input({ nowMs: 100_000 })), Infinity);
 });

@@ -1,5 +1,5 @@
 import t from "tap";
-import { planFencing, waitingForFence } from "../../src/ha/fence-plan.ts";
+import { planFencing, listVmsAwaitingFence } from "../../src/ha/fence-plan.ts";
 import type { FenceAttempt, Fencing } from "../../src/model/fencing.ts";
 import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
 import { CommandLog } from "../state/log.ts";
@@ -54,7 +54,7 @@ t.test("needed: only for what time does not free", (t) => {
   plain.running("plain", "n3", { ha: { enabled: false, priority: 0, onQuorumLoss: "stop" } });
   const node = plain.state.nodes.get("n3");
   const settings = { "ha.fence": "first", "ha.fenceAfterMs": 0, "ha.suspectMs": 0 } as const;
-  t.strictSame(node === undefined ? null : waitingForFence(node, { view: plain.state, settings }), [], "no HA, no fence");
+  t.strictSame(node === undefined ? null : listVmsAwaitingFence(node, { view: plain.state, settings }), [], "no HA, no fence");
   t.end();
 });
 

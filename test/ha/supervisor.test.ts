@@ -67,7 +67,7 @@ async function setUp() {
     while (time.nowMs < untilMs) {
       time.nowMs = Math.min(untilMs, time.nowMs + 100);
       beats[0] = { nodeId: "n1", lastBeatMs: time.nowMs, lastAckedMs: time.nowMs, grantedMs: 4_000 };
-      supervisor.look();
+      supervisor.check();
       for (let i = 0; i < 10; i++) await Promise.resolve();
     }
   };
@@ -101,20 +101,20 @@ t.test("a node that does not lead is left asleep, and looks when it does", async
   const { store, supervisor, timers, elected, run } = await setUp();
   store.leads = { ...store.leads, leading: false };
   supervisor.start();
-  store.tell([]);
+  store.notify([]);
   t.equal(timers.count, 0);
   elected.atMs = 10_000;
   store.leads = { ...store.leads, leading: true, term: 2 };
-  store.tell([]);
-  store.tell([]);
+  store.notify([]);
+  store.notify([]);
   await Promise.resolve();
   t.equal(timers.count, 2, "the first look, and the next");
   await run(11_500);
   t.equal(store.view().nodes.get("n2")?.state, "unreachable");
   store.leads = { ...store.leads, leading: false };
-  supervisor.look();
+  supervisor.check();
   timers.count = 0;
-  supervisor.look();
+  supervisor.check();
   t.equal(timers.count, 0);
   supervisor.stop();
 });
@@ -127,7 +127,7 @@ t.test("who is elected while its main thread stands still gives heartbeats time 
   elected.atMs = 11_000;
   time.nowMs = 13_000;
   store.leads = { ...store.leads, leading: true, term: 2 };
-  store.tell([]);
+  store.notify([]);
   await run(13_900);
   t.equal(store.view().nodes.get("n2")?.state, "ready", "silent for 2.9 s, as far as is known");
   await run(14_100);

@@ -6,9 +6,9 @@ import { systemClock } from "../../src/base/clock.ts";
 import { type ConfigKey, type NodeConfig, resolveConfig } from "../../src/base/config.ts";
 import { silentLogger } from "../../src/base/log.ts";
 import type { CoreSession } from "../../src/hypervisor/driver.ts";
-import { openDriver, refuseToForgetVms, whyNoVms } from "../../src/hypervisor/drivers.ts";
+import { openDriver, checkDriverSwitch, checkHypervisor } from "../../src/hypervisor/drivers.ts";
 import { isGone, kill } from "../../src/hypervisor/kill.ts";
-import { missingHypervisor } from "../../src/hypervisor/libvirt/setup.ts";
+import { describeMissingHypervisor } from "../../src/hypervisor/libvirt/setup.ts";
 import { composeSession } from "../../src/hypervisor/partial-session.ts";
 
 const config = (flags: Partial<Record<ConfigKey, string>>): NodeConfig => resolveConfig({ env: {}, flags }).values;
@@ -32,31 +32,31 @@ t.test("the simulated driver is taken only by name, whatever answers on the host
 });
 
 t.test("a node with real VMs is not started with the driver that would not see them", (t) => {
-  t.throws(() => refuseToForgetVms(config({ driver: "simulated" }), "libvirt"), /runs its VMs by libvirt/);
+  t.throws(() => checkDriverSwitch(config({ driver: "simulated" }), "libvirt"), /runs its VMs by libvirt/);
   for (const [driver, before] of [
     ["simulated", undefined],
     ["simulated", "simulated"],
     ["libvirt", "simulated"],
     ["libvirt", "libvirt"],
   ] as const)
-    t.doesNotThrow(() => refuseToForgetVms(config({ driver }), before), `${before} → ${driver}`);
+    t.doesNotThrow(() => checkDriverSwitch(config({ driver }), before), `${before} → ${driver}`);
   t.end();
 });
 
 t.test("what a host lacks is named, with the line that installs it", async (t) => {
-  const on = (...paths: string[]): string | null => missingHypervisor(config({}), (path) => paths.includes(path));
+  const on = (...paths: string[]): string | null => describeMissingHypervisor(config({}), (path) => paths.includes(path));
   t.match(on(), /has no libvirt and no QEMU \(\/usr\/bin\/qemu-system-x86_64\)\n {2}install it: {2}apt install libvirt-daemon-system /);
   t.match(on("/usr/bin/qemu-system-x86_64"), /has no libvirt\n/);
   t.match(on("/usr/sbin/libvirtd"), /has no QEMU/);
   t.equal(on("/usr/sbin/virtqemud", "/usr/bin/qemu-system-x86_64"), null, "its daemon may come later");
   t.equal(on("/run/libvirt/libvirt-sock", "/usr/bin/qemu-system-x86_64"), null, "a daemon whose program lies elsewhere");
-  t.equal(await whyNoVms(config({ driver: "simulated" })), null);
+  t.equal(await checkHypervisor(config({ driver: "simulated" })), null);
 });
 
 t.test("a driver with only the core lists nothing, and refuses the optional operations", async (t) => {
   const ref = { vmId: "v", generation: 1 };
   const session = composeSession({} as CoreSession, { pinning: { confine: () => Promise.resolve() } });
-  t.same([await session.stats(), await session.foreign()], [[], []]);
+  t.same([await session.stats(), await session.listUnmanaged()], [[], []]);
   await t.resolves(session.confine(ref, { vcpus: 1, cpus: [0] }));
   for (const call of [() => session.emigrate(ref), () => session.openSerial(ref), () => session.unplug(ref, { disk: "vdb" })])
     await t.rejects(async () => void (await call()), /is not supported/);
@@ -64,6 +64,6 @@ t.test("a driver with only the core lists nothing, and refuses the optional oper
 
 t.test("the keeper never reports a VM as ended that it cannot kill", async (t) => {
   const recipe = { kind: "none", vmId: "v" } as const;
-  await t.rejects(kill(recipe, { libvirtTimeoutMs: 1, limitMs: 1, log: silentLogger }), /is not supported/);
+  await t.rejects(kill(recipe, { libvirtTimeoutMs: 1, timeoutMs: 1, log: silentLogger }), /is not supported/);
   t.equal(await isGone(recipe), false);
 });

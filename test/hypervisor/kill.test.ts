@@ -41,7 +41,7 @@ async function emulator(
   return { child, ended };
 }
 
-const options = { libvirtTimeoutMs: 200, limitMs: 10_000, log: silentLogger };
+const options = { libvirtTimeoutMs: 200, timeoutMs: 10_000, log: silentLogger };
 
 void t.test("without libvirt the process is killed, and only this one", async (t) => {
   const victim = await emulator(1);
@@ -139,7 +139,7 @@ void t.test("libvirt's word is not taken for the process", async (t) => {
 void t.test("a process that cannot be ended in time is an error that names it", async (t) => {
   // A limit of nothing: the first look finds it alive.
   const victim = await emulator(7);
-  const error = await kill(recipe(7), { ...options, limitMs: 0 }).catch((caught: unknown) => caught);
+  const error = await kill(recipe(7), { ...options, timeoutMs: 0 }).catch((caught: unknown) => caught);
   if (error instanceof RoostError) {
     t.equal(error.fault.kind, "timeout");
     t.match(error.message, new RegExp(String(victim.child.pid)));

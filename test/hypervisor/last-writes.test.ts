@@ -1,8 +1,8 @@
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import t from "tap";
-import { writesEnded } from "../../src/base/writes-ended.ts";
-import { LastWrites } from "../../src/hypervisor/last-writes.ts";
+import { waitForWrites } from "../../src/base/writes-ended.ts";
+import { WriteBarrier } from "../../src/hypervisor/last-writes.ts";
 
 /** A look that hangs until it is told that the writes have ended. */
 function hanging(): { look: (path: string) => Promise<void>; asked: string[]; end: (path: string) => void } {
@@ -18,20 +18,20 @@ const turn = (): Promise<void> => new Promise((resolve) => void setImmediate(res
 
 t.test("a file without writers, an empty one, and one that is not there", async (t) => {
   const folder = t.testdir({ disk: "x", empty: "" });
-  await writesEnded(join(folder, "disk"));
-  await writesEnded(join(folder, "empty"));
-  await writesEnded(join(folder, "none"));
+  await waitForWrites(join(folder, "disk"));
+  await waitForWrites(join(folder, "empty"));
+  await waitForWrites(join(folder, "none"));
   writeFileSync(join(folder, "no-folder"), "");
-  await t.rejects(writesEnded(join(folder, "no-folder", "disk")), /ENOTDIR/, "anything else proves nothing");
+  await t.rejects(waitForWrites(join(folder, "no-folder", "disk")), /ENOTDIR/, "anything else proves nothing");
 });
 
 t.test("while it is not known, it is no end", async (t) => {
   const server = hanging();
-  const writes = new LastWrites(server.look);
-  await t.rejects(writes.ended("/a", 1), /waiting for the last writes to \/a/);
-  await t.rejects(writes.ended("/a", 1), /last writes/);
+  const writes = new WriteBarrier(server.look);
+  await t.rejects(writes.wait("/a", 1), /waiting for the last writes to \/a/);
+  await t.rejects(writes.wait("/a", 1), /last writes/);
   t.same(server.asked, ["/a"], "one question hangs, not one for each try");
-  const ended = writes.ended("/a", 60_000);
+  const ended = writes.wait("/a", 60_000);
   server.end("/a");
   await turn();
   t.same(server.asked.length, 2, "what was asked before says nothing of writes made since");
@@ -44,8 +44,8 @@ t.test("while it is not known, it is no end", async (t) => {
 
 t.test("servers that do not answer leave threads for the rest", async (t) => {
   const server = hanging();
-  const writes = new LastWrites(server.look);
-  const all = ["/a", "/b", "/c"].map((path) => writes.ended(path, 60_000));
+  const writes = new WriteBarrier(server.look);
+  const all = ["/a", "/b", "/c"].map((path) => writes.wait(path, 60_000));
   await turn();
   t.same(server.asked, ["/a", "/b"]);
   server.end("/b");

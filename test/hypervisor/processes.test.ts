@@ -54,8 +54,8 @@ t.test("all that ask at the same time share one look, which begins after they as
   t.equal(new Set(scans).size, 1);
   await Promise.resolve(); // it has begun: who comes now may have been missed by it
   t.not(table.scan(), scans[0]);
-  t.strictSame((await clearly(table, scans[0])).of(recipe), [{ pid: 7, startTicks: "99", argv: ["qemu", ...ARGV] }]);
-  t.strictSame((await table.scan()).of({ ...recipe, uuid: "another" }), []);
+  t.strictSame((await clearly(table, scans[0])).find(recipe), [{ pid: 7, startTicks: "99", argv: ["qemu", ...ARGV] }]);
+  t.strictSame((await table.scan()).find({ ...recipe, uuid: "another" }), []);
 });
 
 t.test("a process seen before is known when it no longer says what it is, until its last thread has ended", async (t) => {
@@ -69,12 +69,12 @@ t.test("a process seen before is known when it no longer says what it is, until 
   proc.stat("Z", 4);
   mkdirSync(join(proc.path, "7", "task", "8"));
   t.match(table.known(recipe), [{ pid: 7 }]);
-  t.match((await table.scan()).of(recipe), [{ pid: 7 }]);
+  t.match((await table.scan()).find(recipe), [{ pid: 7 }]);
   const stranger = await new ProcessTable(proc.path).scan();
-  t.strictSame([stranger.of(recipe).length, stranger.unclear], [0, [{ pid: 7, startTicks: "99" }]], "never seen: may be anybody's");
+  t.strictSame([stranger.find(recipe).length, stranger.unclear], [0, [{ pid: 7, startTicks: "99" }]], "never seen: may be anybody's");
   rmSync(join(proc.path, "7", "task", "8"), { recursive: true });
   t.strictSame(table.known(recipe), []);
-  t.strictSame((await table.scan()).of(recipe), []);
+  t.strictSame((await table.scan()).find(recipe), []);
   t.strictSame((await new ProcessTable(proc.path).scan()).unclear, []);
   proc.stat("S", 0, 100);
   t.strictSame(table.known(recipe), [], "the pid of another process now");
@@ -100,7 +100,7 @@ t.test("an emulator whose command line cannot be read in time is not clear, and 
   // The one read has it; a second would have waited for another writer.
   rmSync(pipe);
   proc.cmdline(`qemu\0${ARGV.join("\0")}\0`);
-  t.match((await table.scan()).of(recipe), [{ pid: 7 }]);
+  t.match((await table.scan()).find(recipe), [{ pid: 7 }]);
 });
 
 t.test("only a process that has ended counts as ended", async (t) => {
@@ -108,7 +108,7 @@ t.test("only a process that has ended counts as ended", async (t) => {
   mkdirSync(join(proc.path, "7", "stat"));
   await t.rejects(new ProcessTable(proc.path).scan(), { code: "EISDIR" });
   rmSync(join(proc.path, "7", "stat"), { recursive: true });
-  t.strictSame((await new ProcessTable(proc.path).scan()).of(recipe), [], "no such file: ended");
+  t.strictSame((await new ProcessTable(proc.path).scan()).find(recipe), [], "no such file: ended");
 });
 
 t.test("without free descriptors a running VM is not declared gone", async (t) => {

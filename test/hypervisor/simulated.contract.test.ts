@@ -61,7 +61,7 @@ async function harness(backing: "memory" | "files", actions?: DriverAction[]): P
       });
       return { runs: async () => (await store.get(vmId)) !== null, end: async () => void (await store.remove(vmId)) };
     },
-    destroyOutside: async ({ vmId }) => (backing === "memory" ? void (await store.remove(vmId)) : unlink(store.pathOf(vmId))),
+    destroyOutside: async ({ vmId }) => (backing === "memory" ? void (await store.remove(vmId)) : unlink(store.filePath(vmId))),
     crashOutside: (ref) => driver.end(ref, "crashed"),
     shutdownOutside: (ref) => driver.end(ref, "host"),
     panic: (ref) => driver.end(ref, "crashed", "the guest's kernel panicked"),
@@ -71,7 +71,7 @@ async function harness(backing: "memory" | "files", actions?: DriverAction[]): P
     },
     freezeDaemon: () => {
       const fail = new RoostError({ kind: "timeout", what: "simulated call", afterMs: 5 });
-      for (const operation of ["list", "state", "destroy"] satisfies Operation[]) driver.order({ operation, delayMs: 5, fail });
+      for (const operation of ["list", "state", "destroy"] satisfies Operation[]) driver.injectFault({ operation, delayMs: 5, fail });
       return Promise.resolve(() => Promise.resolve());
     },
     again: () => Promise.resolve(new SimulatedDriver(options, deps)),

@@ -90,12 +90,12 @@ void t.test("faults strike as ordered: which call, which VM, how often, how late
   const fail = new RoostError({ kind: "unavailable", reason: "ordered" });
   await session.define(spec(1));
   await session.define(spec(2));
-  driver.order({ operation: "start", vmId: spec(2).vmId, times: 2, fail });
+  driver.injectFault({ operation: "start", vmId: spec(2).vmId, times: 2, fail });
   await session.start(spec(1), { paused: false });
   await t.rejects(session.start(spec(2), { paused: false }), /ordered/);
   await t.rejects(session.start(spec(2), { paused: false }), /ordered/);
   await session.start(spec(2), { paused: false });
-  driver.order({ operation: "destroy", delayMs: 500 });
+  driver.injectFault({ operation: "destroy", delayMs: 500 });
   let destroyed = false;
   const destroying = session.destroy(spec(1)).then(() => (destroyed = true));
   await clock.advance(499);
@@ -104,7 +104,7 @@ void t.test("faults strike as ordered: which call, which VM, how often, how late
   await clock.advance(1);
   await destroying;
   t.equal((await session.state(spec(1)))?.state, "defined");
-  driver.order({ operation: "login", fail });
+  driver.injectFault({ operation: "login", fail });
   await t.rejects(driver.login(), /ordered/);
   t.equal(driver.sessions(), 1, "a failed login holds no session");
   await driver.close();
@@ -168,7 +168,7 @@ void t.test("files: found by polling, never brought back, damage is told", async
   const session = await driver.login();
   await session.define(spec(1));
   await session.start(spec(1), { paused: true });
-  const path = store.pathOf(spec(1).vmId);
+  const path = store.filePath(spec(1).vmId);
   t.match(JSON.parse(readFileSync(path, "utf8")), { generation: 1, state: "paused", clusterId: CLUSTER });
   unlinkSync(path);
   await t.rejects(session.resume(spec(1)), { message: /no domain/ });
@@ -203,7 +203,7 @@ void t.test("files that are known are read again when somebody changed them", as
   });
   await store.create(domain(1));
   t.match(await store.list(), [{ generation: 1 }]);
-  const { ctimeMs } = statSync(store.pathOf(vmId));
+  const { ctimeMs } = statSync(store.filePath(vmId));
   // File times move in steps.
   while (Date.now() - ctimeMs < 20) await new Promise((resolve) => setImmediate(resolve));
   await other.update(domain(2));

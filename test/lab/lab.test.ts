@@ -9,10 +9,10 @@ import { ensureGuest, guestCmdline } from "../../scripts/guest.ts";
 import { diskCounter, writeBootSectorDisk } from "../../scripts/guest/boot-sector.ts";
 import { Lab, waitFor, type LabNode } from "../../scripts/lab/lab.ts";
 import { labNamespaces, networkNames } from "../../scripts/lab/network.ts";
-import { isAlive, processesOfFolder } from "../../scripts/lab/processes.ts";
+import { isAlive, listDirProcesses } from "../../scripts/lab/processes.ts";
 import { run } from "../../scripts/lab/run.ts";
 import { lastRunMarks, runInterval } from "../../scripts/guest/serial.ts";
-import { domainXml, labForTest, labRefused, startDomain } from "../support/lab.ts";
+import { domainXml, labForTest, labSkipReason, startDomain } from "../support/lab.ts";
 
 /** A stand-in that looks like the agent to whoever reads command lines. */
 const STAND_IN = { argv: ["bash", "-c", "exec -a roost perl '-esleep(1000)' up"], env: { STAND_IN: "yes" } };
@@ -46,7 +46,7 @@ async function noGuests(node: LabNode): Promise<void> {
   );
 }
 
-const refused = await labRefused();
+const refused = await labSkipReason();
 
 await t.test("a lab of three nodes", { skip: refused, timeout: 180_000 }, async (t) => {
   const mountsBefore = await readFile("/proc/self/mountinfo", "utf8");
@@ -312,7 +312,7 @@ await t.test("a lab of three nodes", { skip: refused, timeout: 180_000 }, async 
       all.some((one) => isAlive(one.pid, one.startTicks)),
       "no process of a node lives",
     );
-    t.same(processesOfFolder(lab.base), [], "nothing names the lab's folder");
+    t.same(listDirProcesses(lab.base), [], "nothing names the lab's folder");
     t.same(await labNamespaces(networkNames(lab.base)), []);
     t.same(Object.keys(networkInterfaces()), portsBefore);
     t.equal(await readFile("/proc/self/mountinfo", "utf8"), mountsBefore);
@@ -340,6 +340,6 @@ await t.test("without namespaces: processes on loopback", { timeout: 30_000 }, a
   t.equal(n1.processes("agent").length, 1);
   await t.rejects(n1.cut(), /cutting the network in a lab on loopback is not supported/);
   await lab.down();
-  t.same(processesOfFolder(lab.base), []);
+  t.same(listDirProcesses(lab.base), []);
   t.notOk(existsSync(lab.base));
 });

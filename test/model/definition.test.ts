@@ -1,22 +1,22 @@
 import t from "tap";
 import { readDefinition, writeDefinition } from "../../src/base/definition.ts";
 import {
-  checkDefinition,
-  differences,
-  generatedMac,
-  isName,
-  laterFields,
+  validateDefinition,
+  diffDefinitions,
+  generateMac,
+  isValidName,
+  listGatedFields,
   splitReference,
-  takenAtOnce,
+  applyLiveFields,
 } from "../../src/model/definition.ts";
 import type { VmDefinition } from "../../src/model/vm.ts";
-import { received } from "../support/received.ts";
+import { asReceived } from "../support/received.ts";
 
 const CONTEXT = { vmId: "5b1f6c9e-0000-4000-8000-000000000001", arch: "x86_64" };
 
 function checked(plain: unknown): { definition: VmDefinition | null; faults: string[] } {
   const { input, violations } = readDefinition(plain);
-  const result = checkDefinition(received(input), CONTEXT);
+  const result = validateDefinition(asReceived(input), CONTEXT);
   const all = result.ok ? violations : [...violations, ...result.violations];
   return {
     definition: result.ok && violations.length === 0 ? result.definition : null,
@@ -121,7 +121,7 @@ t.test("disks: targets are dealt out around those that are taken", async (t) => 
 await t.test("an image is another name for a source", (t) => {
   const images = new Map([["debian", "local/image-debian"]]);
   const disksOf = (disk: object, pool = "default") =>
-    checkDefinition(received(readDefinition({ ...MINIMAL, disks: [disk] }).input), { ...CONTEXT, images, pool });
+    validateDefinition(asReceived(readDefinition({ ...MINIMAL, disks: [disk] }).input), { ...CONTEXT, images, pool });
   const made = disksOf({ image: "debian", size: "20GiB" });
   t.match(made.ok && made.definition.disks, [{ pool: "local", source: "local/image-debian", clone: true, sizeBytes: 20 * 2 ** 30 }]);
   t.strictSame(made.ok && made.definition.context, {}, "a cloud image without a seed would have no network");
@@ -278,7 +278,7 @@ t.test("no definition is anything but key: value pairs", async (t) => {
 t.test("a VM is on the network default unless it says otherwise; an empty list is none", async (t) => {
   const nicsOf = (plain: object): VmDefinition["nics"] => {
     const { input } = readDefinition({ ...MINIMAL, ...plain });
-    const result = checkDefinition(received(input), { ...CONTEXT, network: "default" });
+    const result = validateDefinition(asReceived(input), { ...CONTEXT, network: "default" });
     return result.ok ? result.definition.nics : [];
   };
   const one = { network: "default", bridge: "", mac: "", model: "virtio" };
@@ -309,7 +309,7 @@ t.test("UEFI needs a disk of the VM's own for its settings, and another machine 
   );
   const { definition } = checked({ ...MINIMAL, disks, firmware: "uefi-secure" });
   t.equal(definition?.firmware, "uefi-secure");
-  t.match(checked(writeDefinition(received(definition!))).definition, { firmware: "uefi-secure" });
+  t.match(checked(writeDefinition(asReceived(definition!))).definition, { firmware: "uefi-secure" });
   t.match(faultsOf({ firmware: "efi" }), [/^firmware: expected one of bios, uefi, uefi-secure/]);
   t.match(faultsOf({ disks: [{ source: "iso/x.iso", device: "cdrom" }] }), [/^firmware: needs a disk that is the VM's own/]);
   t.match(faultsOf({ disks: [{ ...disks[0], bus: "ide" }] }), [/^disks\[0\]\.bus: expected sata/]);
@@ -321,7 +321,7 @@ t.test("UEFI needs a disk of the VM's own for its settings, and another machine 
 
 t.test("a disk keeps its target, and with that its data, when its bus changes", async (t) => {
   const before = checked({ ...MINIMAL, disks: [{ pool: "p", size: "1GiB", bus: "sata" }], os: "windows" }).definition!;
-  const plain = writeDefinition(received(before)) as { disks: object[] };
+  const plain = writeDefinition(asReceived(before)) as { disks: object[] };
   const { definition, faults } = checked({
     ...plain,
     disks: [
@@ -364,7 +364,7 @@ t.test("written and read back, nothing changes", async (t) => {
     clock: "local",
   });
   if (definition === null) throw new Error("the definition is not valid");
-  const again = checked(writeDefinition(received(definition)));
+  const again = checked(writeDefinition(asReceived(definition)));
   t.same(again.faults, []);
   // Another VM's id: only what was not written down could change.
   t.same(again.definition, definition);
@@ -394,34 +394,34 @@ t.test("the keys follow from the fields of the API, whose own names are taken to
 });
 
 t.test("fields that came later name their level: a cluster below it refuses them", async (t) => {
-  t.same(laterFields(checked(MINIMAL).definition!), []);
-  t.same(laterFields(checked({ ...MINIMAL, sockets: 1 }).definition!), [{ key: "sockets", level: 5 }]);
+  t.same(listGatedFields(checked(MINIMAL).definition!), []);
+  t.same(listGatedFields(checked({ ...MINIMAL, sockets: 1 }).definition!), [{ key: "sockets", level: 5 }]);
 });
 
 t.test("what a running VM takes at once, and what waits for its next start", async (t) => {
   const before = checked(MINIMAL).definition!;
   const ha = { enabled: false, priority: 7 };
   const after = checked({ ...MINIMAL, memory: "1GiB", "cpu-pinning": {}, labels: { env: "prod" }, protected: true, ha }).definition!;
-  const running = takenAtOnce(before, after);
-  t.same(differences(before, running), ["labels", "ha", "protected"]);
-  t.same(differences(running, after), ["memory", "cpu-pinning", "ha"]);
+  const running = applyLiveFields(before, after);
+  t.same(diffDefinitions(before, running), ["labels", "ha", "protected"]);
+  t.same(diffDefinitions(running, after), ["memory", "cpu-pinning", "ha"]);
   t.same(running.ha, { ...before.ha, priority: 7 }, "its node was promised a deadline, which stays");
-  t.same(takenAtOnce(after, before), { ...before, memoryMib: 1_024, cpuPinning: after.cpuPinning, ha: { ...after.ha, priority: 0 } });
+  t.same(applyLiveFields(after, before), { ...before, memoryMib: 1_024, cpuPinning: after.cpuPinning, ha: { ...after.ha, priority: 0 } });
   const turned = { ...before, ha: { onQuorumLoss: before.ha.onQuorumLoss, priority: 0, enabled: null } };
-  t.same(differences(before, turned), [], "the order of keys is no difference");
+  t.same(diffDefinitions(before, turned), [], "the order of keys is no difference");
 });
 
 t.test("an address comes from the VM's id and place, and is unicast and local", async (t) => {
   const seen = new Set<string>();
-  for (let i = 0; i < 2_000; i++) for (const nic of [0, 1]) seen.add(generatedMac(`vm-${i}`, nic));
+  for (let i = 0; i < 2_000; i++) for (const nic of [0, 1]) seen.add(generateMac(`vm-${i}`, nic));
   t.equal(seen.size, 4_000, "no two of 4000 are the same");
   for (const mac of seen) if (!/^02(:[0-9a-f]{2}){5}$/.test(mac)) t.fail(mac);
-  t.equal(generatedMac("x", 1), generatedMac("x", 1));
+  t.equal(generateMac("x", 1), generateMac("x", 1));
 });
 
 t.test("names and references", async (t) => {
-  for (const good of ["a", "web-1", "0", "a".repeat(63)]) t.ok(isName(good), good);
-  for (const bad of ["", "-a", "a-", "a_b", "a.b", "ä", "A", "a".repeat(64), "a b", "a\n"]) t.notOk(isName(bad), JSON.stringify(bad));
+  for (const good of ["a", "web-1", "0", "a".repeat(63)]) t.ok(isValidName(good), good);
+  for (const bad of ["", "-a", "a-", "a_b", "a.b", "ä", "A", "a".repeat(64), "a b", "a\n"]) t.notOk(isValidName(bad), JSON.stringify(bad));
   t.same(splitReference("images/a/b.qcow2"), { pool: "images", file: "a/b.qcow2" });
   for (const bad of [
     "",

@@ -1,7 +1,7 @@
 import t from "tap";
 import { diagnose } from "../../src/model/doctor.ts";
-import { volumesOf } from "../../src/model/storage/volume.ts";
-import { clockFindings, commonAheadMs } from "../../src/model/clocks.ts";
+import { buildVmVolumes } from "../../src/model/storage/volume.ts";
+import { clockFindings, medianOffsetMs } from "../../src/model/clocks.ts";
 import type { Inspection } from "../../src/model/doctor.ts";
 import type { Node } from "../../src/model/node.ts";
 import type { Vm } from "../../src/model/vm.ts";
@@ -28,7 +28,7 @@ const nodes = [testNode("n1", {}), testNode("n2", {})];
 const shared = testPool("images", true);
 const local = testPool("local", false);
 
-function codes(vms: Vm[], inspections: Inspection[], rows = vms.flatMap((vm) => volumesOf(vm, 0, 0))): string[] {
+function codes(vms: Vm[], inspections: Inspection[], rows = vms.flatMap((vm) => buildVmVolumes(vm, 0, 0))): string[] {
   const view = { ...testView(nodes, vms, [shared, local]), volumes: new Map(rows.map((row) => [row.id, row])) };
   return diagnose(view, inspections).map(({ code, where, subject }) => `${code}: ${where}: ${subject}`);
 }
@@ -120,7 +120,7 @@ t.test("whose clock is wrong", async (t) => {
   t.same(told(0, 900, -2_400), [], "within what can be measured");
   t.same(told(0, 864_000_400, 300), ["error n2 is 10d ahead of those of most nodes"]);
   t.same(told(0, -90_000, -90_100), ["error n1 is 1m30s ahead of those of most nodes"], "it may be the asker's own");
-  t.same(commonAheadMs(clocks(0, -90_000, -90_100)), -90_000, "the certificates are judged by the others' clock then");
+  t.same(medianOffsetMs(clocks(0, -90_000, -90_100)), -90_000, "the certificates are judged by the others' clock then");
   t.same(told(0, 5_000), ["warning n2 is 5s ahead of that of n1"], "of two nobody knows which");
   t.same(told(0), []);
 });
@@ -128,7 +128,7 @@ t.test("whose clock is wrong", async (t) => {
 t.test("the row decides whose a file is, not its name", async (t) => {
   const vm = withDisk("images");
   const file = "vm-deleted-long-ago-vda.raw";
-  const rows = volumesOf(vm, 0, 0).map((row) => ({ ...row, file }));
+  const rows = buildVmVolumes(vm, 0, 0).map((row) => ({ ...row, file }));
   const files = [file, `vm-${ID}-nvram.raw`, "base.raw", "vol-data.raw"].map((name) => volume("p-images", name));
   t.same(codes([vm], [inspection("n1", { domains: [domain(1)], volumes: files })], rows), []);
   t.same(codes([vm], [inspection("n1", { domains: [domain(1)], volumes: [...files, volume("p-images", `vm-${ID}-vda.raw`)] })], rows), [

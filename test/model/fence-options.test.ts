@@ -1,6 +1,6 @@
 /** No option of a fence agent runs a program of the node's, or writes a file there (SEC-10). */
 import t from "tap";
-import { optionFaults, withGoodOptions } from "../../src/model/fence-options.ts";
+import { validateFenceOptions, filterFenceOptions } from "../../src/model/fence-options.ts";
 
 const device = (agent: string, options: Record<string, string>, secrets: Record<string, string> = {}) => ({ agent, options, secrets });
 
@@ -11,7 +11,7 @@ t.test("what fence agents are commonly set up with goes through", (t) => {
     device("fence_vmware_rest", { ip: "vc", plug: "My VM 1", ssl_insecure: "1" }),
     device("fence_own", { ip: "fe80::1%eth0", plug: "/dev/outlet" }),
   ];
-  for (const one of good) t.same([optionFaults(one), withGoodOptions(one)], [[], one]);
+  for (const one of good) t.same([validateFenceOptions(one), filterFenceOptions(one)], [[], one]);
   t.end();
 });
 
@@ -31,10 +31,10 @@ t.test("programs, files and further arguments do not", (t) => {
   ];
   for (const [name, value] of bad) {
     for (const one of [device("fence_ipmilan", { [name]: value }), device("fence_ipmilan", {}, { [name]: value })]) {
-      t.match(optionFaults(one), [{ field: `options.${name}` }], `${name}=${value}`);
-      t.match(withGoodOptions(one), { options: {}, secrets: {} });
+      t.match(validateFenceOptions(one), [{ field: `options.${name}` }], `${name}=${value}`);
+      t.match(filterFenceOptions(one), { options: {}, secrets: {} });
     }
   }
-  t.match(optionFaults(device("fence_apc", { lanplus: "1" })), [{ message: /is not one of the options that fence_apc may get/ }]);
+  t.match(validateFenceOptions(device("fence_apc", { lanplus: "1" })), [{ message: /is not one of the options that fence_apc may get/ }]);
   t.end();
 });

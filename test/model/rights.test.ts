@@ -1,5 +1,13 @@
 import t from "tap";
-import { changed, exceedsAt, type Grants, grantsText, hasRole, narrowed, ROLES } from "../../src/model/access/rights.ts";
+import {
+  applyGrantChanges,
+  findExceededScope,
+  type Grants,
+  formatGrants,
+  hasRole,
+  intersectGrants,
+  ROLES,
+} from "../../src/model/access/rights.ts";
 
 const all: Grants[] = [undefined, ...ROLES].flatMap((role) =>
   [undefined, ...ROLES].flatMap((web) =>
@@ -18,20 +26,20 @@ t.test("what a token allows is what its user and it allow both, for all pairs of
   const wrong: string[] = [];
   for (const user of all)
     for (const token of all) {
-      const [a, b, both] = [may(user), may(token), may(narrowed(user, token))];
-      if (both.some((is, i) => is !== (a[i] === true && b[i] === true))) wrong.push(`${grantsText(user)} and ${grantsText(token)}`);
+      const [a, b, both] = [may(user), may(token), may(intersectGrants(user, token))];
+      if (both.some((is, i) => is !== (a[i] === true && b[i] === true))) wrong.push(`${formatGrants(user)} and ${formatGrants(token)}`);
       const exceeds = may(token).some((is, i) => is && a[i] !== true);
-      if ((exceedsAt(token, user) !== undefined) !== exceeds) wrong.push(`${grantsText(token)} over ${grantsText(user)}`);
+      if ((findExceededScope(token, user) !== undefined) !== exceeds) wrong.push(`${formatGrants(token)} over ${formatGrants(user)}`);
     }
   t.same(wrong, []);
 });
 
 t.test("roles are given and taken one by one", async (t) => {
   const grants: Grants = { role: "viewer", vdcs: { web: "admin" } };
-  t.same(changed(grants, {}), grants);
-  t.same(changed(grants, { vdcs: { db: "operator" } }), { role: "viewer", vdcs: { db: "operator", web: "admin" } });
-  t.same(changed(grants, { role: "none", vdcs: { web: "none" } }), {});
-  t.equal(grantsText(changed(grants, { vdcs: { db: "operator" } })), "viewer, operator in vdc db, admin in vdc web");
-  t.equal(grantsText({}), "no role");
+  t.same(applyGrantChanges(grants, {}), grants);
+  t.same(applyGrantChanges(grants, { vdcs: { db: "operator" } }), { role: "viewer", vdcs: { db: "operator", web: "admin" } });
+  t.same(applyGrantChanges(grants, { role: "none", vdcs: { web: "none" } }), {});
+  t.equal(formatGrants(applyGrantChanges(grants, { vdcs: { db: "operator" } })), "viewer, operator in vdc db, admin in vdc web");
+  t.equal(formatGrants({}), "no role");
   t.equal(hasRole({ vdcs: { web: "admin" } }, "viewer", "constructor"), false, "a vdc's name is no property of every object");
 });

@@ -1,6 +1,6 @@
 /** Rates from counters, and the last day in little memory. */
 import t from "tap";
-import { type Rates, ratesBetween, type Reading, stepFor, UsageSeries } from "../../src/model/usage.ts";
+import { type Rates, computeRates, type Reading, resolutionMs, UsageSeries } from "../../src/model/usage.ts";
 
 const zero: Reading = {
   atMs: 0,
@@ -25,7 +25,7 @@ const rates = (cpuPercent: number): Rates => ({
 t.test("rates are per second, and of all CPUs", async (t) => {
   // 2 s, in which 1 of 2 CPUs was busy.
   const now = { ...zero, atMs: 2_000, cpuTimeNs: 2e9, memoryBytes: 70, diskReadBytes: 4_000, netTxBytes: 10 };
-  t.strictSame(ratesBetween(zero, now), {
+  t.strictSame(computeRates(zero, now), {
     cpuPercent: 50,
     memoryBytes: 70,
     diskReadRate: 2_000,
@@ -33,8 +33,8 @@ t.test("rates are per second, and of all CPUs", async (t) => {
     netRxRate: 0,
     netTxRate: 5,
   });
-  t.equal(ratesBetween(now, { ...zero, atMs: 3_000 }), null, "the counters began again");
-  t.equal(ratesBetween(now, now), null, "no time has passed");
+  t.equal(computeRates(now, { ...zero, atMs: 3_000 }), null, "the counters began again");
+  t.equal(computeRates(now, now), null, "no time has passed");
 });
 
 t.test("a day is kept, the older the coarser", async (t) => {
@@ -55,7 +55,7 @@ t.test("a day is kept, the older the coarser", async (t) => {
   const minutes = series.since(nowMs - 300_000, nowMs);
   t.equal(minutes.length, 60, "5 minutes in steps of 5 s");
   t.match(minutes[0], rates(47));
-  t.equal(stepFor(3_600_000), 60_000);
+  t.equal(resolutionMs(3_600_000), 60_000);
 });
 
 t.test("what was not measured is a gap, and a step has the average", async (t) => {

@@ -30,7 +30,7 @@ t.test("two VMs on two hosts", async (t) => {
         "address add 10.77.0.1/24 dev vx",
       ])
         await hosts.ip(name, step);
-      await hosts.reaches(name, "10.77.0.2");
+      await hosts.canReach(name, "10.77.0.2");
       await hosts.ip(name, "link delete vx");
       t.equal(await forged(), 0, name);
     }
@@ -64,7 +64,7 @@ t.test("two VMs on two hosts", async (t) => {
     t.ok((await smaller()) > 0, "TCP leaves room");
     t.match(await site.sh("a", `busybox ping -c1 -W8 -s 1422 ${b}`), "1 packets received", "a packet of the full 1450 bytes");
     await hosts.ip("h1", "link delete roost0-wg");
-    t.notOk(await hosts.reaches("a", b));
+    t.notOk(await hosts.canReach("a", b));
     t.equal(await plain(), 0);
   });
 

@@ -1,10 +1,10 @@
 /** Other programs change the host's rules: roost notices it at once, and says what a closed firewall needs. */
 import t from "tap";
 import { waitFor } from "../../scripts/lab/wait.ts";
-import { labRefused } from "../support/lab.ts";
+import { labSkipReason } from "../support/lab.ts";
 import { INNER, Site } from "./site.ts";
 
-t.test("the firewall of a host", { skip: await labRefused() }, async (t) => {
+t.test("the firewall of a host", { skip: await labSkipReason() }, async (t) => {
   const site = await Site.make(t);
   site.log.ok({ type: "network.create", network: INNER });
   await site.guest("web", 1, { network: "inner" });

@@ -1,11 +1,11 @@
 /** What guests may reach through NAT, and what is left of that after `nft flush ruleset`. Guests are network namespaces. */
 import t from "tap";
 import { waitFor } from "../../scripts/lab/wait.ts";
-import { PluggedHosts } from "../support/plugged-hosts.ts";
+import { NetnsHosts } from "../support/plugged-hosts.ts";
 import { INNER, Site } from "./site.ts";
 
 const GATEWAY = "10.200.255.254";
-const OUTSIDE = PluggedHosts.outside;
+const OUTSIDE = NetnsHosts.outside;
 const [NAS, BMC, SECOND_ADDRESS] = ["10.99.0.20", "10.99.0.30", "10.99.0.42"];
 
 t.setTimeout(300_000);
@@ -72,8 +72,8 @@ t.test("guest isolation", async (t) => {
     const perl = (script: string): string[] => ["perl", "-MIO::Socket::INET", "-e", script];
     const server = hosts.start("lan", perl("$c = IO::Socket::INET->new(LocalPort => 2049, Listen => 1)->accept; print $c $c->peerport"));
     t.teardown(() => void server.kill("SIGKILL"));
-    await hosts.listens("lan", [2_049]);
-    const seen = await hosts.said("a", perl(`print readline IO::Socket::INET->new(PeerAddr => "${OUTSIDE}:2049", LocalPort => 700)`));
+    await hosts.waitForPorts("lan", [2_049]);
+    const seen = await hosts.output("a", perl(`print readline IO::Socket::INET->new(PeerAddr => "${OUTSIDE}:2049", LocalPort => 700)`));
     t.ok(Number(seen) >= 1_024, `the server sees port ${seen}`);
   });
 
@@ -95,7 +95,7 @@ t.test("guest isolation", async (t) => {
     const client = udp(
       `alarm 5; $s = udp(LocalPort => 123); $s->send("hi", 0, pack_sockaddr_in(123, inet_aton("${b}"))); $s->recv($x, 9); print $x`,
     );
-    t.equal(await hosts.said("a", client), "reply");
+    t.equal(await hosts.output("a", client), "reply");
   });
 
   t.test("DHCP offers a gateway on a VM's first NIC only", async (t) => {
@@ -112,7 +112,7 @@ t.test("guest isolation", async (t) => {
     await site.sh("h1", "nft flush ruleset");
     const countReceived = (): Promise<string> => site.sh("a", "nstat -asz IcmpInEchos | grep Echos");
     const before = await countReceived();
-    const reached = await Promise.all([hosts.reaches("a", GATEWAY), hosts.reaches("b", a), hosts.reaches("h2", a)]);
+    const reached = await Promise.all([hosts.canReach("a", GATEWAY), hosts.canReach("b", a), hosts.canReach("h2", a)]);
     t.same(reached, [false, false, false]);
     t.equal(await countReceived(), before, "no ping reaches the guest");
     t.same(await site.apply(), []);

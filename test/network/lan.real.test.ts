@@ -1,9 +1,9 @@
 /** VMs on the LAN of the hosts' bridge br0, with real packets (NET-1, NET-3). VLANs are in vlan.long.test.ts. */
 import t from "tap";
-import { PluggedHosts } from "../support/plugged-hosts.ts";
+import { NetnsHosts } from "../support/plugged-hosts.ts";
 import { INNER, Site } from "./site.ts";
 
-const ROUTER = PluggedHosts.outside;
+const ROUTER = NetnsHosts.outside;
 const OFFICE = { id: "office", name: "office", base: "10.99.0.99", size: 20, prefix: 24, mtu: 1_500, gateway: ROUTER, dns: ["10.99.0.53"] };
 
 t.setTimeout(600_000);
@@ -50,8 +50,8 @@ t.test("a network on the hosts' bridge", async (t) => {
     log.ok({ type: "firewall.set", firewall: { name: "shut", vms: ["b"], labels: {}, allow: [] } });
     await site.apply();
     t.equal(await site.ask("h2", b, 22), "b");
-    t.notOk(await hosts.reaches("h1", b));
-    t.notOk(await hosts.reaches("desk", b));
+    t.notOk(await hosts.canReach("h1", b));
+    t.notOk(await hosts.canReach("desk", b));
     log.ok({ type: "firewall.delete", name: "shut" });
     await site.apply();
   });

@@ -1,7 +1,7 @@
 /** From the interfaces that are there to those that shall be: what is done, and what is left alone. */
 import t from "tap";
 import type { NodeNetworks } from "../../src/network/fabric.ts";
-import { type Link, stepsTo } from "../../src/network/links.ts";
+import { type Link, planLinks } from "../../src/network/links.ts";
 
 const lan = {
   id: "lan",
@@ -56,7 +56,7 @@ const without = (name: string): Link[] => LINKS.filter(({ ifname }) => ifname !=
 const with_ = (name: string, change: Partial<Link>): Link[] => LINKS.map((link) => (link.ifname === name ? { ...link, ...change } : link));
 
 t.test("nothing is done to what is as it shall be", async (t) => {
-  t.same(stepsTo(wanted, LINKS, FDB), { ip: [], bridge: [] });
+  t.same(planLinks(wanted, LINKS, FDB), { ip: [], bridge: [] });
 });
 
 t.test("each difference, and what mends it", async (t) => {
@@ -72,11 +72,11 @@ t.test("each difference, and what mends it", async (t) => {
     ["what is left of another network", [...LINKS, { ifname: "roost7" }], ["link delete dev roost7"]],
     ["interfaces of others, however they are called", [...LINKS, { ifname: "roost" }, { ifname: "roost2-lan" }, { ifname: "docker0" }], []],
   ];
-  for (const [what, links, ip] of cases) t.same(stepsTo(wanted, links, FDB).ip, ip, what);
+  for (const [what, links, ip] of cases) t.same(planLinks(wanted, links, FDB).ip, ip, what);
 });
 
 t.test("a new address of the node makes the way to the others anew, with all of them", async (t) => {
-  const steps = stepsTo({ ...wanted, underlay: { ...underlay, own: "192.168.1.9" } }, LINKS, FDB);
+  const steps = planLinks({ ...wanted, underlay: { ...underlay, own: "192.168.1.9" } }, LINKS, FDB);
   t.match(steps.ip[0], "link delete dev roost2-vx");
   t.match(steps.ip[1], /^link add name roost2-vx mtu 1450 type vxlan id 7499522 local 192\.168\.1\.9 dstport 4789/);
   t.equal(steps.bridge.length, 2);
@@ -84,7 +84,7 @@ t.test("a new address of the node makes the way to the others anew, with all of 
 
 t.test("frames to everybody go to the nodes that are there now", async (t) => {
   const others = ["192.168.1.3", "192.168.1.4"];
-  t.same(stepsTo({ ...wanted, underlay: { ...underlay, others } }, LINKS, FDB).bridge, [
+  t.same(planLinks({ ...wanted, underlay: { ...underlay, others } }, LINKS, FDB).bridge, [
     `fdb append ${ANYBODY} dev roost2-vx dst 192.168.1.4`,
     `fdb delete ${ANYBODY} dev roost2-vx dst 192.168.1.2`,
   ]);
@@ -92,19 +92,19 @@ t.test("frames to everybody go to the nodes that are there now", async (t) => {
 
 t.test("a node that reports 0.0.0.0 or this node's address gets no flood entry", async (t) => {
   const others = [...underlay.others, "0.0.0.0", underlay.own];
-  t.same(stepsTo({ ...wanted, underlay: { ...underlay, others } }, LINKS, FDB).bridge, []);
+  t.same(planLinks({ ...wanted, underlay: { ...underlay, others } }, LINKS, FDB).bridge, []);
 });
 
 t.test("VMs whose bridge was taken away are put on the new one", async (t) => {
   const nics = [{ port: "rg0a000007", number: 2, mac: "02:00:0a:00:00:07", ip: "10.0.0.7", allow: null }];
   const links = [...without("roost2"), { ifname: "rg0a000007", mtu: 1_450, flags: UP }];
-  const { ip } = stepsTo({ ...wanted, nics }, links, FDB);
+  const { ip } = planLinks({ ...wanted, nics }, links, FDB);
   t.match(ip[0], /^link add name roost2 /);
   t.ok(ip.includes("link set dev rg0a000007 master roost2"));
 });
 
 t.test("without networks everything of roost's goes, and nothing else", async (t) => {
-  t.same(stepsTo({ ...wanted, networks: [] }, LINKS, FDB), {
+  t.same(planLinks({ ...wanted, networks: [] }, LINKS, FDB), {
     ip: ["link delete dev roost2", "link delete dev roost2-vx", "link delete dev roost2-ip"],
     bridge: [],
   });

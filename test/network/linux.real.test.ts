@@ -5,15 +5,15 @@ import { join } from "node:path";
 import t from "tap";
 import { systemClock } from "../../src/base/clock.ts";
 import { silentLogger } from "../../src/base/log.ts";
-import { macOf, portOf } from "../../src/model/network/network.ts";
+import { ipToMac, tapName } from "../../src/model/network/network.ts";
 import type { GuestNic, LocalNetwork, NodeNetworks } from "../../src/network/fabric.ts";
 import { LinuxFabric } from "../../src/network/linux.ts";
-import { PluggedHosts } from "../support/plugged-hosts.ts";
+import { NetnsHosts } from "../support/plugged-hosts.ts";
 
 const HOSTS = ["h1", "h2", "h3"] as const;
 const BRIDGE = "roost1";
 const GATEWAY = "10.200.255.254";
-const guest = (ip: string) => ({ ip, mac: macOf(ip) });
+const guest = (ip: string) => ({ ip, mac: ipToMac(ip) });
 const GUESTS = { g1: guest("10.200.0.1"), g2: guest("10.200.0.2"), g3: guest("10.200.0.3") } as const;
 
 /** @param on the guests on this host @param allow what may come to them */
@@ -32,13 +32,13 @@ function wanted(host: number, on: readonly (keyof typeof GUESTS)[], allow: Guest
   const addresses = HOSTS.map((_, i) => `10.99.0.${i + 1}`);
   return {
     networks: [network],
-    nics: on.map((name) => ({ ...GUESTS[name], port: portOf(GUESTS[name].ip), number: 1, allow })),
+    nics: on.map((name) => ({ ...GUESTS[name], port: tapName(GUESTS[name].ip), number: 1, allow })),
     underlay: { own: addresses[host - 1] ?? "", others: addresses.filter((_, i) => i !== host - 1) },
   };
 }
 
 /** Everything that networks could leave on a host. */
-async function whatIsOn(hosts: PluggedHosts, host: string): Promise<string> {
+async function whatIsOn(hosts: NetnsHosts, host: string): Promise<string> {
   const looks = [
     "ip -o link",
     "ip -o -4 address",
@@ -47,12 +47,12 @@ async function whatIsOn(hosts: PluggedHosts, host: string): Promise<string> {
     "nft list ruleset",
     "cat /proc/sys/net/ipv4/ip_forward",
   ];
-  return (await Promise.all(looks.map((look) => hosts.said(host, look.split(" "))))).join("\n").replaceAll(/ (?:expires|used) \S+/g, "");
+  return (await Promise.all(looks.map((look) => hosts.output(host, look.split(" "))))).join("\n").replaceAll(/ (?:expires|used) \S+/g, "");
 }
 
 t.setTimeout(300_000);
 t.test("guests on three hosts", async (t) => {
-  const hosts = await PluggedHosts.make(3);
+  const hosts = await NetnsHosts.create(3);
   const folder = await mkdtemp(join(tmpdir(), "roost-net-"));
   // The servers read their files as another user.
   await chmod(folder, 0o755);
@@ -73,29 +73,29 @@ t.test("guests on three hosts", async (t) => {
 
   t.test("reach each other, the gateway and the world, and are reached from every host", async (t) => {
     for (const from of ["g1", "g3"])
-      for (const to of [GUESTS.g2.ip, GATEWAY, PluggedHosts.outside]) t.ok(await hosts.reaches(from, to), `${from} → ${to}`);
-    for (const host of HOSTS) t.ok(await hosts.reaches(host, GUESTS.g2.ip), `${host} → g2`);
+      for (const to of [GUESTS.g2.ip, GATEWAY, NetnsHosts.outside]) t.ok(await hosts.canReach(from, to), `${from} → ${to}`);
+    for (const host of HOSTS) t.ok(await hosts.canReach(host, GUESTS.g2.ip), `${host} → g2`);
   });
 
   t.test("get their addresses by DHCP, and find each other by name", async (t) => {
-    const asked = await hosts.said("g1", ["busybox", "udhcpc", "-i", "eth0", "-f", "-n", "-q", "-t3", "-T1", "-s", "/bin/true"]);
+    const asked = await hosts.output("g1", ["busybox", "udhcpc", "-i", "eth0", "-f", "-n", "-q", "-t3", "-T1", "-s", "/bin/true"]);
     t.match(asked, /lease of 10\.200\.0\.1 obtained/);
-    t.match(await hosts.said("g1", ["busybox", "nslookup", "g3.roost.internal", GATEWAY]), /10\.200\.0\.3/);
+    t.match(await hosts.output("g1", ["busybox", "nslookup", "g3.roost.internal", GATEWAY]), /10\.200\.0\.3/);
   });
 
   t.test("send by their own addresses only", async (t) => {
     await hosts.ip("g1", "address add 10.200.0.9/16 dev eth0");
-    t.notOk((await hosts.said("g1", ["busybox", "ping", "-c1", "-W1", "-I", "10.200.0.9", GUESTS.g2.ip])).includes("1 packets received"));
+    t.notOk((await hosts.output("g1", ["busybox", "ping", "-c1", "-W1", "-I", "10.200.0.9", GUESTS.g2.ip])).includes("1 packets received"));
     await hosts.ip("g1", "address delete 10.200.0.9/16 dev eth0");
-    t.ok(await hosts.reaches("g1", GUESTS.g2.ip), "and go on with the right one");
+    t.ok(await hosts.canReach("g1", GUESTS.g2.ip), "and go on with the right one");
   });
 
   t.test("are closed as long as there are no rules for them", async (t) => {
     const [, , fabric] = fabrics;
     await fabric?.apply(wanted(3, []), false);
-    t.notOk(await hosts.reaches("g3", GUESTS.g1.ip));
+    t.notOk(await hosts.canReach("g3", GUESTS.g1.ip));
     await fabric?.apply(wanted(3, ["g3"]), false);
-    t.ok(await hosts.reaches("g3", GUESTS.g1.ip));
+    t.ok(await hosts.canReach("g3", GUESTS.g1.ip));
   });
 
   t.test("behind a firewall get what it allows, and answers to what they ask", async (t) => {
@@ -106,9 +106,9 @@ t.test("guests on three hosts", async (t) => {
     });
     await fabrics[0]?.apply(wanted(1, ["g1"], [tcp(80, null), tcp(81, [GUESTS.g2.ip])]), false);
     const servers = [80, 81, 82].map((port) => hosts.start("g1", ["busybox", "nc", "-ll", "-p", String(port), "-e", "/bin/echo", "hello"]));
-    await hosts.listens("g1", [80, 81, 82]);
+    await hosts.waitForPorts("g1", [80, 81, 82]);
     const answers = async (from: string, port: number): Promise<boolean> =>
-      (await hosts.said(from, ["busybox", "nc", "-w", "1", GUESTS.g1.ip, String(port)])).includes("hello");
+      (await hosts.output(from, ["busybox", "nc", "-w", "1", GUESTS.g1.ip, String(port)])).includes("hello");
     const cases = [
       ["g2", 80, true],
       ["g2", 81, true],
@@ -119,12 +119,12 @@ t.test("guests on three hosts", async (t) => {
       ["h1", 82, true],
     ] as const;
     for (const [from, port, isOpen] of cases) t.equal(await answers(from, port), isOpen, `${from} → ${port}`);
-    t.notOk(await hosts.reaches("g2", GUESTS.g1.ip), "no ping");
-    t.ok(await hosts.reaches("g1", PluggedHosts.outside), "but its own is answered");
-    t.match(await hosts.said("g1", ["busybox", "nslookup", "g3.roost.internal", GATEWAY]), /10\.200\.0\.3/);
+    t.notOk(await hosts.canReach("g2", GUESTS.g1.ip), "no ping");
+    t.ok(await hosts.canReach("g1", NetnsHosts.outside), "but its own is answered");
+    t.match(await hosts.output("g1", ["busybox", "nslookup", "g3.roost.internal", GATEWAY]), /10\.200\.0\.3/);
     for (const server of servers) server.kill();
     await fabrics[0]?.apply(wanted(1, ["g1"]), false);
-    t.ok(await hosts.reaches("g2", GUESTS.g1.ip), "open again");
+    t.ok(await hosts.canReach("g2", GUESTS.g1.ip), "open again");
   });
 
   t.test("keep their network when the host gets another way to its addresses; a new one is not made there", async (t) => {
@@ -140,18 +140,18 @@ t.test("guests on three hosts", async (t) => {
     };
     const problems = await fabrics[0]?.apply({ ...now, networks: [...now.networks, second] }, true);
     t.same([...(problems ?? [])], [["second", "10.50.0.0/16 overlaps 10.0.0.0/8, which this node reaches by eth0"]]);
-    t.ok(await hosts.reaches("g1", GUESTS.g2.ip));
+    t.ok(await hosts.canReach("g1", GUESTS.g2.ip));
     await hosts.ip("h1", "route delete 10.0.0.0/8 dev eth0");
   });
 
   t.test("reach each other on a host whose firewall drops all that passes, as Docker's does", async (t) => {
-    const iptables = (rule: string): Promise<string> => hosts.said("h1", ["iptables", "-w", ...rule.split(" ")]);
+    const iptables = (rule: string): Promise<string> => hosts.output("h1", ["iptables", "-w", ...rule.split(" ")]);
     await iptables("-N DOCKER-USER");
     await iptables("-A FORWARD -j DOCKER-USER");
     await iptables("-P FORWARD DROP");
-    t.notOk(await hosts.reaches("g1", PluggedHosts.outside));
+    t.notOk(await hosts.canReach("g1", NetnsHosts.outside));
     await fabrics[0]?.apply(wanted(1, ["g1"]), true);
-    for (const to of [PluggedHosts.outside, GUESTS.g2.ip]) t.ok(await hosts.reaches("g1", to), `g1 → ${to}`);
+    for (const to of [NetnsHosts.outside, GUESTS.g2.ip]) t.ok(await hosts.canReach("g1", to), `g1 → ${to}`);
     t.equal((await iptables("-S DOCKER-USER")).match(/ACCEPT/g)?.length, 2);
     await iptables("-P FORWARD ACCEPT");
     await iptables("-D FORWARD -j DOCKER-USER");
@@ -160,26 +160,26 @@ t.test("guests on three hosts", async (t) => {
   t.test("move to another host and are reached at once", async (t) => {
     await fabrics[0]?.apply(wanted(1, ["g1", "g3"]), false);
     await hosts.move("h3", "h1", BRIDGE, GUESTS.g3);
-    for (const to of [GATEWAY, PluggedHosts.outside, GUESTS.g2.ip]) t.ok(await hosts.reaches("g3", to), `g3 → ${to}`);
-    t.ok(await hosts.reaches("g2", GUESTS.g3.ip), "g2 → g3");
+    for (const to of [GATEWAY, NetnsHosts.outside, GUESTS.g2.ip]) t.ok(await hosts.canReach("g3", to), `g3 → ${to}`);
+    t.ok(await hosts.canReach("g2", GUESTS.g3.ip), "g2 → g3");
   });
 
   t.test("are reached at once where they boot again, by who knows them from before", async (t) => {
     // g2 and its host know that g1 is on h1.
-    t.ok(await hosts.reaches("g2", GUESTS.g1.ip));
+    t.ok(await hosts.canReach("g2", GUESTS.g1.ip));
     await fabrics[2]?.apply(wanted(3, ["g1"]), false);
     await hosts.move("h1", "h3", BRIDGE, GUESTS.g1);
     // A guest that boots knows nobody, and asks for the gateway first.
     await hosts.ip("g1", "neigh flush all");
-    t.ok(await hosts.reaches("g1", GATEWAY));
-    t.ok(await hosts.reaches("g2", GUESTS.g1.ip));
+    t.ok(await hosts.canReach("g1", GATEWAY));
+    t.ok(await hosts.canReach("g2", GUESTS.g1.ip));
   });
 
   t.test("nothing of a network is left when it goes", async (t) => {
-    await hosts.ip("h1", `link delete ${portOf(GUESTS.g3.ip)}`);
+    await hosts.ip("h1", `link delete ${tapName(GUESTS.g3.ip)}`);
     await fabrics[0]?.apply(nothing(0), false);
-    t.equal(await hosts.said("h1", ["iptables", "-w", "-S", "DOCKER-USER"]), "-N DOCKER-USER\n");
-    await hosts.said("h1", ["nft", "delete", "table", "ip", "filter"]);
+    t.equal(await hosts.output("h1", ["iptables", "-w", "-S", "DOCKER-USER"]), "-N DOCKER-USER\n");
+    await hosts.output("h1", ["nft", "delete", "table", "ip", "filter"]);
     t.equal(await whatIsOn(hosts, "h1"), before);
   });
 });

@@ -3,8 +3,8 @@ import { readFile, rm, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import t from "tap";
 import { bootScript } from "../../src/cli/boot-script.ts";
-import { DOMAIN, macOf, portOf } from "../../src/model/network/network.ts";
-import { PluggedHosts } from "../support/plugged-hosts.ts";
+import { DNS_DOMAIN, ipToMac, tapName } from "../../src/model/network/network.ts";
+import { NetnsHosts } from "../support/plugged-hosts.ts";
 import { INNER, Site } from "./site.ts";
 
 const GATEWAY = "10.200.0.1";
@@ -13,7 +13,7 @@ t.setTimeout(600_000);
 t.test("a network with its own gateway and DNS", async (t) => {
   const site = await Site.make(t);
   const { hosts, log } = site;
-  log.ok({ type: "network.create", network: { ...INNER, base: GATEWAY, gateway: GATEWAY, dns: [PluggedHosts.outside] } });
+  log.ok({ type: "network.create", network: { ...INNER, base: GATEWAY, gateway: GATEWAY, dns: [NetnsHosts.outside] } });
   const web = await site.guest("web", 1, { network: "inner" });
   const other = await site.guest("other", 1, { network: "inner" });
   for (const name of ["web", "other"]) await hosts.ip(name, `route add default via ${GATEWAY}`);
@@ -38,9 +38,9 @@ t.test("a network with its own gateway and DNS", async (t) => {
   t.test("the boot script gives a guest without DHCP its address, its way out and its DNS server", async (t) => {
     const ip = await site.guest("plain", 2, { network: "inner" });
     await hosts.ip("plain", "address flush dev eth0");
-    await hosts.ip("plain", `link add name eth1 address ${macOf("10.201.0.9")} type veth peer name eth2 address 52:54:00:00:00:09`);
+    await hosts.ip("plain", `link add name eth1 address ${ipToMac("10.201.0.9")} type veth peer name eth2 address 52:54:00:00:00:09`);
     const fixed = ["10.200.0.77=52:54:00:00:00:09"];
-    const told = { ...INNER, subnet: "10.200.0.0/16", gateway: GATEWAY, hostBridge: "", dns: [], domain: DOMAIN, fixed };
+    const told = { ...INNER, subnet: "10.200.0.0/16", gateway: GATEWAY, hostBridge: "", dns: [], domain: DNS_DOMAIN, fixed };
     const [script, resolver] = [join(site.folder, "boot.sh"), join(site.folder, "resolv.conf")];
     await writeFile(script, bootScript(told).replace("/etc/resolv.conf", resolver));
     t.equal(await site.sh("plain", `busybox sh ${script} && dash ${script}`), "", "also a second time, and in another shell");
@@ -51,12 +51,12 @@ t.test("a network with its own gateway and DNS", async (t) => {
     t.equal(await readFile(resolver, "utf8"), `nameserver ${GATEWAY}\nsearch roost.internal\n`);
     await hosts.ip("plain", "link delete dev eth1");
     await site.reach("plain", web);
-    await site.reach("plain", PluggedHosts.outside);
+    await site.reach("plain", NetnsHosts.outside);
   });
 
   t.test("TCP to the world works, also where br_netfilter shows the answers to NAT a second time", async (t) => {
     await site.serve(t, "lan", 80);
-    t.equal(await site.ask("web", PluggedHosts.outside, 80), "lan");
+    t.equal(await site.ask("web", NetnsHosts.outside, 80), "lan");
   });
 
   t.test("the address of a deleted VM goes to another MAC address", async (t) => {
@@ -64,7 +64,7 @@ t.test("a network with its own gateway and DNS", async (t) => {
     t.match(await site.dhcp("first"), `${ip}/16`);
     log.ok({ type: "vm.desire", vmId: "first", action: "delete", nodeId: null });
     log.done("first", "unconfigure");
-    await hosts.ip("h2", `link delete ${portOf(ip)}`);
+    await hosts.ip("h2", `link delete ${tapName(ip)}`);
     await site.apply();
     await site.guest("second", 2, { network: "inner", ip, mac: "52:54:00:00:00:02" });
     t.match(await site.sh("second", "busybox udhcpc -i eth0 -f -n -q -t8 -T1 -s /bin/true"), `lease of ${ip} obtained`);
@@ -75,7 +75,7 @@ t.test("a network with its own gateway and DNS", async (t) => {
     for (const from of ["lan", "h1", "other", "web"])
       for (const node of ["10.99.0.1", "10.99.0.2"]) t.equal(await site.ask(from, node, 2_222), "web", `${from} → ${node}`);
     await site.serve(t, "lan", 2_222);
-    t.equal(await site.ask("other", PluggedHosts.outside, 2_222), "lan", "that port of others stays theirs");
+    t.equal(await site.ask("other", NetnsHosts.outside, 2_222), "lan", "that port of others stays theirs");
   });
 
   t.test("also by UDP, at the port that roost's own DNS has in the network", async (t) => {
@@ -88,7 +88,7 @@ t.test("a network with its own gateway and DNS", async (t) => {
   t.test("the VM's firewall judges the real sender", async (t) => {
     await firewall("tcp/22@10.200.0.0/16");
     t.match(await site.ask("lan", "10.99.0.2", 2_222), "refused");
-    await firewall(`tcp/22@${PluggedHosts.outside}`);
+    await firewall(`tcp/22@${NetnsHosts.outside}`);
     t.equal(await site.ask("lan", "10.99.0.2", 2_222), "web");
     await firewall("any");
   });
@@ -105,7 +105,7 @@ t.test("a network with its own gateway and DNS", async (t) => {
   t.test("a firewall that cannot be set leaves its VM closed, and others as they are", async (t) => {
     await writeFile(join(site.folder, "nft"), "#!/bin/sh\necho out of memory >&2; exit 1\n", { mode: 0o755 });
     t.match(await firewall("tcp/22"), [/^h1 inner: .*out of memory/]);
-    t.notOk(await hosts.reaches("other", web));
+    t.notOk(await hosts.canReach("other", web));
     await site.reach("h2", other);
     await rm(join(site.folder, "nft"));
     t.same(await site.apply(), []);

@@ -4,7 +4,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import type { Test } from "tap";
 import { waitFor } from "../../scripts/lab/wait.ts";
-import { wantedNetworks } from "../../src/agent/networks/reconcile.ts";
+import { desiredNetworks } from "../../src/agent/networks/reconcile.ts";
 import { systemClock } from "../../src/base/clock.ts";
 import { silentLogger } from "../../src/base/log.ts";
 import type { NewNetwork } from "../../src/model/network/network.ts";
@@ -12,19 +12,19 @@ import type { NicDefinition } from "../../src/model/vm.ts";
 import { LinuxFabric } from "../../src/network/linux.ts";
 import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
 import { CommandLog } from "../state/log.ts";
-import { PluggedHosts } from "../support/plugged-hosts.ts";
+import { NetnsHosts } from "../support/plugged-hosts.ts";
 
 export const INNER: NewNetwork = { id: "inner", name: "inner", base: "10.200.0.0", size: 250, prefix: 16, mtu: 1_450 };
 
 /** Node n1 is on host h1, at 10.99.0.1. */
 export class Site {
   readonly log = CommandLog.withNodes(2, { level: PROGRAM_LEVEL, bridges: ["roost1", "roost2", "roost3"] });
-  readonly hosts: PluggedHosts;
+  readonly hosts: NetnsHosts;
   readonly fabrics: LinuxFabric[];
   /** Programs in it go before the machine's own. */
   readonly folder: string;
 
-  private constructor(hosts: PluggedHosts, folder: string, isPlain: boolean) {
+  private constructor(hosts: NetnsHosts, folder: string, isPlain: boolean) {
     this.hosts = hosts;
     this.folder = folder;
     this.log.ok({ type: "level.raise", level: PROGRAM_LEVEL });
@@ -42,7 +42,7 @@ export class Site {
     // The servers read their files as another user.
     await chmod(folder, 0o755);
     await writeFile(join(folder, "told"), '#!/bin/sh\n[ "$1" != bound ] || echo "told $ip/$mask via $router dns $dns"\n', { mode: 0o755 });
-    const site = new Site(await PluggedHosts.make(hosts), folder, isPlain);
+    const site = new Site(await NetnsHosts.create(hosts), folder, isPlain);
     t.teardown(async () => {
       await site.clear();
       await site.hosts.remove();
@@ -55,7 +55,7 @@ export class Site {
   async apply(): Promise<string[]> {
     const problems: string[] = [];
     for (const [i, fabric] of this.fabrics.entries()) {
-      const wanted = wantedNetworks(this.log.state, `n${i + 1}`);
+      const wanted = desiredNetworks(this.log.state, `n${i + 1}`);
       const other = `10.99.0.${2 - i}`;
       wanted.underlay = { own: `10.99.0.${i + 1}`, others: [other] };
       // The state has made-up addresses for the nodes, and nobody resolves names here.
@@ -87,23 +87,23 @@ export class Site {
   /** What DHCP tells a guest; empty: nobody answered. All guests send the same client id, as clones with one machine id do. */
   async dhcp(guest: string, tries = 8): Promise<string> {
     const options = `-i eth0 -f -n -q -t${tries} -T1 -x 61:ff0102030405 -s ${this.folder}/told`.split(" ");
-    return /told (.*)/.exec(await this.hosts.said(guest, ["busybox", "udhcpc", ...options]))?.[1] ?? "";
+    return /told (.*)/.exec(await this.hosts.output(guest, ["busybox", "udhcpc", ...options]))?.[1] ?? "";
   }
 
   async sh(name: string, script: string): Promise<string> {
-    return (await this.hosts.said(name, ["sh", "-c", script])).trim();
+    return (await this.hosts.output(name, ["sh", "-c", script])).trim();
   }
 
   /** Fails the test if no ping is ever answered. */
   async reach(from: string, to: string): Promise<void> {
-    await waitFor(`a ping from ${from} to ${to}`, () => this.hosts.reaches(from, to), 30_000);
+    await waitFor(`a ping from ${from} to ${to}`, () => this.hosts.canReach(from, to), 30_000);
   }
 
   /** Starts a server that says the name of its host or guest. */
   async serve(t: Pick<Test, "teardown">, name: string, port: number): Promise<void> {
     const server = this.hosts.start(name, ["busybox", "nc", "-ll", "-p", String(port), "-e", "/bin/echo", name]);
     t.teardown(() => void server.kill("SIGKILL"));
-    await this.hosts.listens(name, [port]);
+    await this.hosts.waitForPorts(name, [port]);
   }
 
   /** The name that the server says, or why there is none. */
@@ -115,6 +115,6 @@ export class Site {
   async dnsmasq(t: Pick<Test, "teardown">, name: string, options: readonly string[]): Promise<void> {
     const server = this.hosts.start(name, ["dnsmasq", "--no-daemon", "--conf-file=/dev/null", "--no-resolv", "--leasefile-ro", ...options]);
     t.teardown(() => void server.kill("SIGKILL"));
-    await this.hosts.listens(name, [53]);
+    await this.hosts.waitForPorts(name, [53]);
   }
 }

@@ -6,7 +6,7 @@ import t from "tap";
 import { unpackKernel } from "../../scripts/guest.ts";
 import { cpioArchive } from "../../scripts/guest/cpio.ts";
 import { run } from "../../scripts/lab/run.ts";
-import { baseSystem, fileEntry, kernelIn, withLibraries } from "../../scripts/machine/files.ts";
+import { baseSystem, fileEntry, findKernel, withLibraries } from "../../scripts/machine/files.ts";
 import { Machine } from "../../scripts/machine/machine.ts";
 
 const DRIVERS = "crc32c_generic bridge veth vxlan 8021q wireguard nf_tables nft_meta_bridge nft_ct nft_masq nft_chain_nat".split(" ");
@@ -32,7 +32,7 @@ t.test("VLANs, and the kernel's WireGuard", async (t) => {
   const system = (await baseSystem(tree, DRIVERS)).filter(({ path }) => path !== "bin/sh");
   const initrdPath = join(work, "machine.cpio");
   await writeFile(initrdPath, cpioArchive([...system, await fileEntry("scene.mjs", outfile), ...(await withLibraries(programs, tree))]));
-  const machine = await Machine.boot({ name: "host", kernelPath: await kernelIn(tree), initrdPath, cmdline: "", memoryMib: 1_024 });
+  const machine = await Machine.boot({ name: "host", kernelPath: await findKernel(tree), initrdPath, cmdline: "", memoryMib: 1_024 });
   t.teardown(() => machine.reset());
   await machine.run("mkdir -p /var/run; ln -s /proc/self/fd/0 /dev/stdin; echo nobody:x:65534:65534::/: > /etc/passwd");
   t.equal(await machine.run("node /scene.mjs > /said 2>&1; cat /said"), "all is as expected");

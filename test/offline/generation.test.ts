@@ -10,15 +10,15 @@ import { createCa } from "../../src/cluster/joining/certificates.ts";
 import { type Identity, loadIdentity, saveIdentity } from "../../src/cluster/joining/identity.ts";
 import { newIdentity } from "../../src/cluster/joining/signing.ts";
 import { StateDb } from "../../src/cluster/persistence/state-db.ts";
-import { generationProof } from "../../src/cluster/secrets/generation-proof.ts";
-import { nodeKey } from "../../src/cluster/secrets/node-key.ts";
+import { signGeneration } from "../../src/cluster/secrets/generation-proof.ts";
+import { loadOrCreateNodeKey } from "../../src/cluster/secrets/node-key.ts";
 import { newRecoveryKey } from "../../src/cluster/secrets/recovery-key.ts";
-import { newKeyring, sealedSecret, Vault } from "../../src/cluster/secrets/vault.ts";
+import { newKeyring, sealSecret, Vault } from "../../src/cluster/secrets/vault.ts";
 import { CA_KEY } from "../../src/model/keyring.ts";
-import { NO_MEMBERSHIP } from "../../src/model/membership.ts";
+import { EMPTY_MEMBERSHIP } from "../../src/model/membership.ts";
 import { recover } from "../../src/offline/recover.ts";
 import { rejoin } from "../../src/offline/rejoin.ts";
-import { isProofOf } from "../../src/raft/transport/generation.ts";
+import { verifyGenerationProof } from "../../src/raft/transport/generation.ts";
 import { testCluster } from "../support/api.ts";
 import { CommandLog } from "../state/log.ts";
 
@@ -43,10 +43,10 @@ async function workerAlone(t: Test): Promise<{ dataDir: string; caPem: string; r
   const tls = await newIdentity({ view: state, cluster: inClear, vault, own: none }, state.nodes.get("n2")!, stamp);
   const recovery = newRecoveryKey();
   const { keyring } = newKeyring("c", new Map([["n1", newKeyPair().publicKey]]), recovery.publicKey);
-  const caKey = sealedSecret({ keyring }, { place: CA_KEY, text: ca.keyPem });
+  const caKey = sealSecret({ keyring }, { place: CA_KEY, text: ca.keyPem });
   state.write({ table: "cluster", key: "self", row: { ...inClear, caKey, keyring } });
   const db = await StateDb.open(join(dataDir, "state"));
-  const position = { index: state.index, term: state.term, membership: NO_MEMBERSHIP };
+  const position = { index: state.index, term: state.term, membership: EMPTY_MEMBERSHIP };
   db.write([...state.rows()], position);
   await db.sync(position);
   await db.close();
@@ -62,8 +62,8 @@ t.test("a worker continues with the recovery key, and can then prove it", async 
   const db = await StateDb.open(join(dataDir, "state"));
   const { state } = await db.load();
   await db.close();
-  const proof = generationProof(state, new Vault("n2", await nodeKey("n2", process.env)));
-  t.ok(isProofOf(generation, proof ?? "", caPem));
+  const proof = signGeneration(state, new Vault("n2", await loadOrCreateNodeKey("n2", process.env)));
+  t.ok(verifyGenerationProof(generation, proof ?? "", caPem));
 });
 
 t.test("a worker continues without the recovery key only if somebody accepts the loss", async (t) => {

@@ -25,7 +25,7 @@ t.test("every answer keeps every rule", async (t) => {
     for (const mode of ["one-by-one", "batch"] as const) {
       for (const scoring of ["balance", "even", "consolidate"] as const) {
         const { json } = runSchedulerPlan(JSON.stringify(cluster), JSON.stringify({ vms: asked, mode, scoring, seed: `${round}` }));
-        const faults = new PlanChecker(cluster, asked, MEANINGS).faults(json, mode === "one-by-one");
+        const faults = new PlanChecker(cluster, asked, MEANINGS).validate(json, mode === "one-by-one");
         if (!t.same(faults, [], `round ${round} ${mode} ${scoring}`)) return t.comment(JSON.stringify({ cluster, asked, json }));
         placed += json.placements.length;
         rejected += json.rejections.length;
@@ -41,7 +41,7 @@ t.test("what is called proven is", async (t) => {
   let partly = 0;
   for (let round = 0; round < rounds; round++) {
     const { cluster, asked } = situation(random, 3, 6);
-    const most = new PlanChecker(cluster, asked, MEANINGS).most();
+    const most = new PlanChecker(cluster, asked, MEANINGS).maxPlaceable();
     for (const mode of ["one-by-one", "batch"] as const) {
       for (const scoring of ["balance", "consolidate"] as const) {
         const { json } = runSchedulerPlan(JSON.stringify(cluster), JSON.stringify({ vms: asked, mode, scoring, seed: `${round}` }));

@@ -3,8 +3,8 @@ import { asRoostError } from "../../src/base/errors.ts";
 import { readCluster } from "../../src/offline/planfile-read.ts";
 import { runSchedulerPlan, runSchedulerReplay } from "../../src/offline/planfile-run.ts";
 import { parseClusterText, parseRequestText } from "../../src/offline/planfile-text.ts";
-import { stateFrom } from "../../src/offline/planfile-view.ts";
-import { clusterFrom, requestFrom } from "../../src/offline/planfile.ts";
+import { buildPlanState } from "../../src/offline/planfile-view.ts";
+import { parsePlanCluster, parsePlanRequest } from "../../src/offline/planfile.ts";
 
 const TEXT = `
 # two nodes
@@ -31,10 +31,10 @@ const JSON_FORM = {
 };
 
 t.test("text and JSON are the same thing", async (t) => {
-  t.same(clusterFrom(parseClusterText(TEXT)), clusterFrom(parseClusterText(JSON.stringify(JSON_FORM))));
+  t.same(parsePlanCluster(parseClusterText(TEXT)), parsePlanCluster(parseClusterText(JSON.stringify(JSON_FORM))));
   t.same(
-    requestFrom(parseRequestText("mode batch\nscoring consolidate\nseed 7\nvm v1\nvm new cpus=1 memory=2\n")),
-    requestFrom({ mode: "batch", scoring: "consolidate", seed: "7", vms: ["v1", { name: "new", cpus: 1, memoryMib: 2 }] }),
+    parsePlanRequest(parseRequestText("mode batch\nscoring consolidate\nseed 7\nvm v1\nvm new cpus=1 memory=2\n")),
+    parsePlanRequest({ mode: "batch", scoring: "consolidate", seed: "7", vms: ["v1", { name: "new", cpus: 1, memoryMib: 2 }] }),
   );
 });
 
@@ -58,8 +58,8 @@ t.test("the smallest of both", async (t) => {
 
 t.test("null is as good as absent", async (t) => {
   const node = { name: "n1", cpus: 4, memoryMib: 2048 };
-  t.same(clusterFrom({ nodes: [{ ...node, zone: null, labels: null }] }), clusterFrom({ nodes: [node] }));
-  t.throws(() => clusterFrom({ nodes: [{ ...node, cpus: null }] }), { message: "nodes[0].cpus: is missing" });
+  t.same(parsePlanCluster({ nodes: [{ ...node, zone: null, labels: null }] }), parsePlanCluster({ nodes: [node] }));
+  t.throws(() => parsePlanCluster({ nodes: [{ ...node, cpus: null }] }), { message: "nodes[0].cpus: is missing" });
 });
 
 t.test("as editors and programs write them: byte order mark, CRLF, null lists, names of any script", async (t) => {
@@ -103,7 +103,7 @@ t.test("all faults at once, each with its place", async (t) => {
   };
   t.same(
     faults(() =>
-      clusterFrom({
+      parsePlanCluster({
         nodes: [
           { name: "n 1", cpus: 0, memoryMib: "4096" },
           { name: "n2", cpus: 1, memoryMib: 1, ram: 3 },
@@ -150,11 +150,11 @@ t.test("all faults at once, each with its place", async (t) => {
     [/^cluster: is not JSON/],
   );
   t.same(
-    faults(() => requestFrom({ vms: "all", mode: "some" })),
+    faults(() => parsePlanRequest({ vms: "all", mode: "some" })),
     ["vms: must be a list of names or VMs", "mode: must be one of one-by-one, batch"],
   );
   t.match(
-    faults(() => clusterFrom([])),
+    faults(() => parsePlanCluster([])),
     ["must be an object"].map((text) => new RegExp(text)),
   );
 });
@@ -210,7 +210,7 @@ vm b cpus=2 memory=1024 state=recovering node=n2 priority=3 partition=p cpuModel
 policy hot vmLabel.tier=db rule=prefer nodeLabel.disk=ssd weight=5
 policy near vms=a,b rule=must zones=primary
 `;
-  const state = stateFrom(readCluster(cluster), null).state;
+  const state = buildPlanState(readCluster(cluster), null).state;
   t.match(state.nodes.get("n1")?.info, {
     cpuTopology: { sockets: 2, threadsPerCore: 2, numa: [{ cpus: [0, 1, 2, 3], memoryMib: 8_192 }, { cpus: [4, 5, 6, 7] }] },
     cpuModels: ["EPYC", "qemu64"],

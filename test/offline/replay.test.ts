@@ -1,6 +1,6 @@
 /**
  * Logs that the level-4 program (commit 93cc3fa2) applied must give the same outcomes, events, rows and digests with this one. Otherwise replicas
- * diverge during a rolling upgrade. Never record the fixture again to make this pass: gate the change with `HARDENED_LEVEL` instead.
+ * diverge during a rolling upgrade. Never record the fixture again to make this pass: gate the change with `LEVEL_5` instead.
  */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";

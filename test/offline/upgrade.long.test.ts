@@ -46,7 +46,7 @@ t.test("nodes upgrade one by one, no VM restarts, and the old program is refused
   await n1.must("vdc", "create", "before");
   const upgrade = async (host: Host): Promise<void> => {
     await host.must("down");
-    await host.ended();
+    await host.waitForExit();
     host.program = roostCommand();
     await host.up();
     await host.until("able to commit", async () => (await host.roost("token", "create", "--timeout", "3s")).code === 0);
@@ -73,7 +73,7 @@ t.test("nodes upgrade one by one, no VM restarts, and the old program is refused
   await n3.kill();
   n3.program = old;
   n3.log = "";
-  t.equal(await n3.upToItsEnd(), 1);
+  t.equal(await n3.runUntilExit(), 1);
   t.match(n3.log, /was written by a newer roost/);
   t.match(n3.log, /nothing is damaged/);
 });

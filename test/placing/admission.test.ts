@@ -2,9 +2,9 @@
 import t from "tap";
 import { seededRandom } from "../../src/base/random.ts";
 import { replay } from "../../src/placing/replay.ts";
-import { Supposed } from "../../src/placing/supposed.ts";
-import { toleranceOf } from "../../src/scheduler/tolerance.ts";
-import { placingCluster } from "../support/placing.ts";
+import { PlacementOverlay } from "../../src/placing/supposed.ts";
+import { checkTolerance } from "../../src/scheduler/tolerance.ts";
+import { placementCluster } from "../support/placing.ts";
 import { fencing } from "../state/log.ts";
 
 const seed = Number(process.env["ROOST_SEED"] ?? 411);
@@ -12,7 +12,7 @@ const rounds = Number(process.env["ROOST_ROUNDS"] ?? 4);
 t.comment(`seed ${seed}, ${rounds} rounds`);
 
 async function tolerating(nodes: number, tolerate: number) {
-  const cluster = await placingCluster(nodes);
+  const cluster = await placementCluster(nodes);
   await cluster.as("n1", { type: "setting.update", key: "ha.tolerate", value: tolerate });
   return cluster;
 }
@@ -28,7 +28,7 @@ t.test("a VM that takes the room of a failure waits, with the numbers, and is pl
   const [waits] = [...store.view().vms.values()].filter((one) => one.claim === null);
   t.equal(waits?.state, "pending");
   t.match(waits?.pendingReasons, [{ code: "ha-reserve", nodes: 3, detail: /room is kept: if n\d died, .* would need \d+ MiB/ }]);
-  t.equal(toleranceOf(store.view(), { nodes: 1, zones: false }).verdict, "protected");
+  t.equal(checkTolerance(store.view(), { nodes: 1, zones: false }).verdict, "protected");
   await addNode("n4");
   await run();
   t.ok(vm(waits!.id).claim !== null, "at once");
@@ -37,7 +37,7 @@ t.test("a VM that takes the room of a failure waits, with the numbers, and is pl
 t.test("another node is taken where one would break it", async (t) => {
   // n1 has 8192 MiB, n2 4096. a (3072, under HA) goes to n1: (1 + 3072/8192) is less than n2's. b (2048, not under HA) is better on n2, 2048/4096
   // against 5120/8192, but then a would find 2048 there if n1 died.
-  const { store, create, run, vm, as, hello, addNode } = await placingCluster(1);
+  const { store, create, run, vm, as, hello, addNode } = await placementCluster(1);
   await hello("n1", { memoryMib: 8_192, cpus: 8 });
   await addNode("n2", { cpus: 8 });
   await create("a", { memoryMib: 3_072 });
@@ -120,7 +120,7 @@ t.test("whatever is created in whatever batches: never overcommitted, none refus
         if (store.view().vms.get(vm.id)?.claim !== null) await gone(vm.id, "destroyed");
       }
       await run(random.below(3) * 20_000);
-      const now = toleranceOf(store.view(), goal);
+      const now = checkTolerance(store.view(), goal);
       if (!t.not(now.verdict, "overcommitted", `round ${round}, ${i}: ${JSON.stringify(now.impossible)}`)) return;
     }
     // What was too much at once is asked again.
@@ -134,8 +134,8 @@ t.test("whatever is created in whatever batches: never overcommitted, none refus
           .filter((one) => one.claim?.nodeId === node.id)
           .reduce((sum, one) => sum + one.definition.memoryMib, 0);
         if (used + vm.definition.memoryMib > node.info!.memoryMib) continue;
-        const supposed = new Supposed(view, [{ vmId: vm.id, nodeId: node.id }]);
-        const there = toleranceOf(supposed.view, goal);
+        const supposed = new PlacementOverlay(view, [{ vmId: vm.id, nodeId: node.id }]);
+        const there = checkTolerance(supposed.view, goal);
         if (
           !t.equal(
             there.verdict,

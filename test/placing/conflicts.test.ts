@@ -9,17 +9,17 @@ import { RoostError } from "../../src/base/errors.ts";
 import { seededRandom } from "../../src/base/random.ts";
 import type { Random } from "../../src/base/random.ts";
 import type { Store } from "../../src/cluster/store.ts";
-import { limitsOf, nodeUsage } from "../../src/model/placement/capacity.ts";
-import { checkPlacement, settingsOf } from "../../src/model/placement/placement.ts";
-import { placingService } from "../../src/placing/loop.ts";
-import { placingCluster } from "../support/placing.ts";
+import { getNodeLimits, nodeUsage } from "../../src/model/placement/capacity.ts";
+import { checkPlacement, getSettings } from "../../src/model/placement/placement.ts";
+import { placementService } from "../../src/placing/loop.ts";
+import { placementCluster } from "../support/placing.ts";
 import type { Command } from "../../src/state/commands.ts";
 
 const seed = Number(process.env["ROOST_SEED"] ?? 77);
 const rounds = Number(process.env["ROOST_ROUNDS"] ?? 8);
 t.comment(`seed ${seed}, ${rounds} rounds`);
 
-type Cluster = Awaited<ReturnType<typeof placingCluster>>;
+type Cluster = Awaited<ReturnType<typeof placementCluster>>;
 
 /** A plan on its way. */
 interface Late {
@@ -47,7 +47,7 @@ function lateStore(cluster: Cluster, late: Late[], leads: () => boolean): Store 
 }
 
 async function live(random: Random, where: string, fail: (text: string) => void): Promise<{ conflicts: number; placed: number }> {
-  const cluster = await placingCluster(2 + random.below(3));
+  const cluster = await placementCluster(2 + random.below(3));
   const { store } = cluster;
   let nowMs = 0;
   const clock: Clock = { ...placedClock(), monotonicMs: () => nowMs, wallMs: () => store.nowMs };
@@ -55,7 +55,7 @@ async function live(random: Random, where: string, fail: (text: string) => void)
   let leader = 0;
   let ids = 0;
   const services = [0, 1].map((i) =>
-    placingService(
+    placementService(
       lateStore(cluster, late, () => leader === i),
       { clock, newId: () => `s${++ids}` },
     ),
@@ -80,7 +80,7 @@ async function live(random: Random, where: string, fail: (text: string) => void)
       given.set(right, vm.claim?.nodeId ?? "");
     }
     for (const nodeId of new Set(command.placements.filter(({ vmId }) => landed.includes(vmId)).map((one) => one.nodeId))) {
-      const limits = limitsOf(store.view().nodes.get(nodeId)!, settingsOf(store.view()));
+      const limits = getNodeLimits(store.view().nodes.get(nodeId)!, getSettings(store.view()));
       const used = nodeUsage(store.state.usage, nodeId);
       if (used.memoryMib > limits.memoryMib || used.cpus > limits.cpus)
         fail(`${where}: ${nodeId} holds ${used.memoryMib} of ${limits.memoryMib} MiB`);

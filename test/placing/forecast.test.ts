@@ -2,13 +2,13 @@
 import t from "tap";
 import { MIN_LEVEL } from "../../src/model/feature-level.ts";
 import { seededRandom } from "../../src/base/random.ts";
-import { whyNoExpiry } from "../../src/model/proof.ts";
+import { checkExpirable } from "../../src/model/proof.ts";
 import type { PoolMount } from "../../src/model/storage/mount.ts";
-import { forecast } from "../../src/placing/forecast.ts";
+import { forecastFailure } from "../../src/placing/forecast.ts";
 import { parseWhatIf } from "../../src/placing/what-if-script.ts";
 import { whatIf } from "../../src/placing/what-if.ts";
 import { diskIn } from "../state/log.ts";
-import { placingCluster } from "../support/placing.ts";
+import { placementCluster } from "../support/placing.ts";
 
 const seed = Number(process.env["ROOST_SEED"] ?? 77);
 t.comment(`seed ${seed}`);
@@ -18,7 +18,7 @@ t.test("who recovers, and how many do not, as in a what-if", async (t) => {
   let stayed = 0;
   for (let round = 0; round < 12; round++) {
     const random = seededRandom(seed + round);
-    const { store, create, run } = await placingCluster(3 + random.below(3));
+    const { store, create, run } = await placementCluster(3 + random.below(3));
     const { state } = store;
     for (const node of state.nodes.values()) state.write({ table: "nodes", key: node.id, row: { ...node, role: "voter" } });
     for (let i = 0; i < 12; i++) {
@@ -28,7 +28,7 @@ t.test("who recovers, and how many do not, as in a what-if", async (t) => {
     }
     await run();
     for (const id of [...state.nodes.keys()].slice(0, 2)) {
-      const { fates, quorum } = forecast(state, [id], { zone: null, leaderId: null, whyNoExpiry });
+      const { fates, quorum } = forecastFailure(state, [id], { zone: null, leaderId: null, whyNoExpiry: checkExpirable });
       const played = whatIf(state, parseWhatIf(`fail ${id}`), []);
       const really = played.steps[0]!.moves.filter(({ from, to }) => from === id && to !== null).map(({ vmId }) => vmId);
       const said = fates.filter(({ fate }) => fate === "recovers").map(({ vmId }) => vmId);
@@ -43,14 +43,14 @@ t.test("who recovers, and how many do not, as in a what-if", async (t) => {
 });
 
 t.test("why not: no room with numbers, no guardian, keep, not under HA, no quorum", async (t) => {
-  const { store, create, run, as, hello } = await placingCluster(1);
+  const { store, create, run, as, hello } = await placementCluster(1);
   const { state } = store;
   await create("a", { memoryMib: 1_024 });
   await create("b", { memoryMib: 512, ha: { enabled: false, priority: 0, onQuorumLoss: "stop" } });
   await create("c", { memoryMib: 256, ha: { enabled: true, priority: 0, onQuorumLoss: "keep" } });
   await run();
-  const about = { zone: null, leaderId: "n1", whyNoExpiry };
-  const why = () => forecast(state, ["n1"], about).fates.map(({ vmId, fate, why }) => `${vmId} ${fate}: ${why}`);
+  const about = { zone: null, leaderId: "n1", whyNoExpiry: checkExpirable };
+  const why = () => forecastFailure(state, ["n1"], about).fates.map(({ vmId, fate, why }) => `${vmId} ${fate}: ${why}`);
   state.write({ table: "nodes", key: "n1", row: { ...state.nodes.get("n1")!, role: "voter" } });
   t.match(why()[0], /^a waits: the cluster would lose quorum/);
   await as("n1", { type: "token.create", id: "t", secretHash: "h", ttlMs: 60_000, uses: 1 });
@@ -69,7 +69,7 @@ t.test("why not: no room with numbers, no guardian, keep, not under HA, no quoru
     "b stays-down: HA is turned off for it",
     "c waits: on-quorum-loss is keep: only a release, a fence or an operator frees it",
   ]);
-  t.match(forecast(state, ["n1"], about), {
+  t.match(forecastFailure(state, ["n1"], about), {
     leader: true,
     quorum: true,
     fates: [{ reasons: [{ detail: /n2: needs 1024 MiB, 512 MiB free of 512/ }] }],
@@ -79,7 +79,7 @@ t.test("why not: no room with numbers, no guardian, keep, not under HA, no quoru
 });
 
 t.test("a dead node's locks on an NFS server are waited for, or are there until it is back", async (t) => {
-  const { store, create, run, as, hello } = await placingCluster(3);
+  const { store, create, run, as, hello } = await placementCluster(3);
   const { state } = store;
   for (const node of state.nodes.values()) state.write({ table: "nodes", key: node.id, row: { ...node, role: "voter" } });
   await as("n1", { type: "pool.create", pool: { id: "p", name: "nfs", kind: "dir", path: "/nfs", shared: true } });
@@ -92,7 +92,7 @@ t.test("a dead node's locks on an NFS server are waited for, or are there until 
   await create("a", { disks: [diskIn("nfs")] });
   await run();
   const of = state.vms.get("a")!.claim!.nodeId;
-  const fate = () => forecast(state, [of], { zone: null, leaderId: null, whyNoExpiry }).fates[0];
+  const fate = () => forecastFailure(state, [of], { zone: null, leaderId: null, whyNoExpiry: checkExpirable }).fates[0];
   // The lease of 90 s, and 10 s until the next try has started it.
   t.match(fate(), { fate: "recovers", lockedMs: 100_000, why: "its disk in pool nfs may stay locked for 1m40s" });
   await mounted({ ...nfs, type: "nfs", options: "rw,vers=3" });

@@ -8,9 +8,9 @@ import { asRoostError } from "../../src/base/errors.ts";
 import { newId, newRequestId } from "../../src/base/ids.ts";
 import { silentLogger } from "../../src/base/log.ts";
 import { runWhileLeading } from "../../src/cluster/leadership.ts";
-import { limitsOf, nodeUsage } from "../../src/model/placement/capacity.ts";
-import { settingsOf } from "../../src/model/placement/placement.ts";
-import { placingService } from "../../src/placing/loop.ts";
+import { getNodeLimits, nodeUsage } from "../../src/model/placement/capacity.ts";
+import { getSettings } from "../../src/model/placement/placement.ts";
+import { placementService } from "../../src/placing/loop.ts";
 import { replay } from "../../src/placing/replay.ts";
 import type { State } from "../../src/state/state.ts";
 import { TestCluster, type TestNode, until } from "../support/replicas.ts";
@@ -25,7 +25,7 @@ t.test("the leader dies in between", async (t) => {
   t.teardown(() => cluster.close());
   const stops = new Map<TestNode, () => void>();
   const schedule = (node: TestNode): void => {
-    const service = placingService(node.replica, { clock: systemClock, newId });
+    const service = placementService(node.replica, { clock: systemClock, newId });
     stops.set(node, runWhileLeading(node.replica, [service], { clock: systemClock, log: silentLogger }));
   };
   for (const node of cluster.nodes) schedule(node);
@@ -43,7 +43,7 @@ t.test("the leader dies in between", async (t) => {
       given += events.filter((event) => event.kind === "vm.placed").length;
       for (const row of view.nodes.values()) {
         const used = nodeUsage((view as State).usage, row.id).memoryMib;
-        if (used > limitsOf(row, settingsOf(view)).memoryMib) t.fail(`${node.name} at ${view.index}: ${row.name} holds ${used} MiB`);
+        if (used > getNodeLimits(row, getSettings(view)).memoryMib) t.fail(`${node.name} at ${view.index}: ${row.name} holds ${used} MiB`);
       }
     });
   };

@@ -2,11 +2,11 @@
 import t from "tap";
 import type { NodeInfo } from "../../src/model/node.ts";
 import type { VmDefinition } from "../../src/model/vm.ts";
-import { placingCluster } from "../support/placing.ts";
+import { placementCluster } from "../support/placing.ts";
 import { definition, diskIn, fencing, INFO, pool } from "../state/log.ts";
 
 t.test("what waits is placed in one plan; nothing to do is nothing said", async (t) => {
-  const { run, create, plans, vm } = await placingCluster();
+  const { run, create, plans, vm } = await placementCluster();
   await run();
   t.equal(plans.length, 0);
   await create("a");
@@ -19,7 +19,7 @@ t.test("what waits is placed in one plan; nothing to do is nothing said", async 
 });
 
 t.test("a VM that fits nowhere: its reasons are written once, it blocks nobody, and it is placed when there is room", async (t) => {
-  const { run, create, plans, vm, addNode } = await placingCluster();
+  const { run, create, plans, vm, addNode } = await placementCluster();
   await create("big", { memoryMib: 8_192 });
   await create("small");
   await run();
@@ -40,7 +40,7 @@ t.test("a VM that fits nowhere: its reasons are written once, it blocks nobody, 
 });
 
 t.test("room that another VM leaves is seen", async (t) => {
-  const { run, create, vm, gone } = await placingCluster();
+  const { run, create, vm, gone } = await placementCluster();
   await create("a", { memoryMib: 4_096, restart: "never" });
   await run();
   await create("b", { memoryMib: 4_096 });
@@ -60,7 +60,7 @@ t.test("whatever could make room is a reason to look again before the retry time
     ["the architecture", { arch: "aarch64" }, {}, { arch: "aarch64" }],
   ];
   for (const [what, wanted, before, after] of changes) {
-    const { run, create, vm, as, hello } = await placingCluster();
+    const { run, create, vm, as, hello } = await placementCluster();
     await as("n1", pool("shared", true));
     await hello("n1", before);
     await create("v", wanted);
@@ -73,7 +73,7 @@ t.test("whatever could make room is a reason to look again before the retry time
 });
 
 t.test("a VM that somebody asks for again is looked at again, whatever it waited for", async (t) => {
-  const { run, create, vm, as } = await placingCluster(2);
+  const { run, create, vm, as } = await placementCluster(2);
   await create("v");
   await as("n1", { type: "node.enable", nodeId: "n1", enabled: false });
   await as("n1", { type: "vm.desire", vmId: "v", action: "deploy", nodeId: "n1" });
@@ -85,7 +85,7 @@ t.test("a VM that somebody asks for again is looked at again, whatever it waited
 });
 
 t.test("held VMs wait for their deploy", async (t) => {
-  const { run, create, vm, as, plans } = await placingCluster();
+  const { run, create, vm, as, plans } = await placementCluster();
   await create("v", {}, true);
   await run();
   t.equal(plans.length, 0);
@@ -95,7 +95,7 @@ t.test("held VMs wait for their deploy", async (t) => {
 });
 
 t.test("back-off: not before its time, and then in place; elsewhere after ha.restartsInPlace failures (HA-12)", async (t) => {
-  const { run, create, vm, gone, as } = await placingCluster(2);
+  const { run, create, vm, gone, as } = await placementCluster(2);
   await as("n1", { type: "setting.update", key: "ha.maxFailures", value: 20 });
   await create("v");
   await run();
@@ -119,7 +119,7 @@ t.test("back-off: not before its time, and then in place; elsewhere after ha.res
 });
 
 t.test("the only node is better than none", async (t) => {
-  const { run, create, vm, gone, as } = await placingCluster();
+  const { run, create, vm, gone, as } = await placementCluster();
   await as("n1", { type: "setting.update", key: "ha.restartsInPlace", value: 0 });
   await create("v");
   await run();
@@ -129,7 +129,7 @@ t.test("the only node is better than none", async (t) => {
 });
 
 t.test("a dead node's VMs are recovered before others are started, by priority, then number (HA-11)", async (t) => {
-  const { run, create, vm, as, plans } = await placingCluster(2);
+  const { run, create, vm, as, plans } = await placementCluster(2);
   await as("n1", { type: "node.enable", nodeId: "n1", enabled: false });
   // 4 × 1024 MiB fill n2; n1 can take them all but then nothing more.
   const priorities = [0, 5, 0, 9];
@@ -169,7 +169,7 @@ t.test("a dead node's VMs are recovered before others are started, by priority, 
 });
 
 t.test("more than one plan's worth of VMs that fit nowhere block nobody behind them", async (t) => {
-  const { run, as, vm, hello } = await placingCluster();
+  const { run, as, vm, hello } = await placementCluster();
   const vms = Array.from({ length: 600 }, (_, i) => ({
     id: `big${i}`,
     definition: definition(`big${i}`, { memoryMib: 99_999 }),
@@ -188,7 +188,7 @@ t.test("more than one plan's worth of VMs that fit nowhere block nobody behind t
 });
 
 t.test("switched off, it leaves pending VMs to a scheduler outside and goes on recovering", async (t) => {
-  const { run, create, vm, as } = await placingCluster(2);
+  const { run, create, vm, as } = await placementCluster(2);
   await create("ha");
   await run();
   const home = vm("ha").claim!.nodeId;
@@ -212,7 +212,7 @@ t.test("switched off, it leaves pending VMs to a scheduler outside and goes on r
 });
 
 t.test("each decision is kept with its VM: where, why there, why not elsewhere (SCH-17)", async (t) => {
-  const { run, create, vm, store, addNode } = await placingCluster(1);
+  const { run, create, vm, store, addNode } = await placementCluster(1);
   await create("a", { memoryMib: 3_072 });
   await create("b", { memoryMib: 2_048 });
   await run();

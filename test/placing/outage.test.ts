@@ -1,14 +1,14 @@
 /** All hosts were off at once, and boot one after the other: VMs start where they ran (HOST-8). */
 import t from "tap";
 import { silentLogger } from "../../src/base/log.ts";
-import { bootsOf } from "../../src/model/outage.ts";
-import { OUTAGE_LIMIT_MS, outageService } from "../../src/placing/outage.ts";
+import { getBootIds } from "../../src/model/outage.ts";
+import { OUTAGE_TIMEOUT_MS, outageService } from "../../src/placing/outage.ts";
 import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
-import { placingCluster } from "../support/placing.ts";
+import { placementCluster } from "../support/placing.ts";
 
 /** `v1` ran on n1, and so on. Now the power is back, n1 leads, and no node has reported yet. */
 async function powerIsBack(boot = "second") {
-  const cluster = await placingCluster(3);
+  const cluster = await placementCluster(3);
   const { store, as, create, run, work, hello, vm } = cluster;
   const ids = ["n1", "n2", "n3"] as const;
   for (const id of ids) await hello(id, { bootId: "first", level: PROGRAM_LEVEL });
@@ -23,7 +23,7 @@ async function powerIsBack(boot = "second") {
   store.leads = { ...store.leads, term: store.term };
   const time = { ms: 0 };
   const clock = { monotonicMs: () => time.ms, wallMs: () => store.nowMs, after: () => () => {} };
-  const leader = outageService(store, { nodeId: "n1", bootId: boot, before: bootsOf(store.view()) }, { clock, log: silentLogger });
+  const leader = outageService(store, { nodeId: "n1", bootId: boot, before: getBootIds(store.view()) }, { clock, log: silentLogger });
   /** The host is on, and its agent reports that its VM is gone. */
   const back = async (id: (typeof ids)[number]): Promise<void> => {
     const found = vm(homes[id] ?? "");
@@ -69,7 +69,7 @@ t.test("a node that does not come back is waited for in vain no longer than the 
     await back("n2");
     await lost("n3");
     await later(0);
-    await later(OUTAGE_LIMIT_MS - 1);
+    await later(OUTAGE_TIMEOUT_MS - 1);
     t.same(where(), ["n1", "n2", undefined]);
     if (end === "operator") await as("n1", { type: "cluster.start" });
     await later(end === "limit" ? 1 : 0);

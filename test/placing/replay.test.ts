@@ -5,10 +5,10 @@
 import t from "tap";
 import { seededRandom } from "../../src/base/random.ts";
 import { replay } from "../../src/placing/replay.ts";
-import { plan } from "../../src/scheduler/plan.ts";
-import { certificateOf } from "../../src/scheduler/record.ts";
+import { planPlacements } from "../../src/scheduler/plan.ts";
+import { toCertificate } from "../../src/scheduler/record.ts";
 import { State } from "../../src/state/state.ts";
-import { placingCluster } from "../support/placing.ts";
+import { placementCluster } from "../support/placing.ts";
 
 const seed = Number(process.env["ROOST_SEED"] ?? 9_001);
 const rounds = Number(process.env["ROOST_ROUNDS"] ?? 6);
@@ -17,7 +17,7 @@ t.comment(`seed ${seed}, ${rounds} rounds`);
 t.test("every kept plan gives the same bytes again", async (t) => {
   for (let round = 0; round < rounds; round++) {
     const random = seededRandom(seed + round);
-    const cluster = await placingCluster(3 + random.below(4));
+    const cluster = await placementCluster(3 + random.below(4));
     for (let step = 0; step < 60; step++) await cluster.randomStep(random);
     const again = replay(cluster.store.state, { from: 0, to: Infinity });
     t.ok(again.length > 10, `round ${round}: ${again.length} plans`);
@@ -45,7 +45,7 @@ t.test("every kept plan gives the same bytes again", async (t) => {
 });
 
 t.test("another policy is a diff: who goes elsewhere, and who would not fit", async (t) => {
-  const cluster = await placingCluster(2);
+  const cluster = await placementCluster(2);
   for (const id of ["a", "b", "c", "d"]) await cluster.create(id, { memoryMib: 1_024 });
   await cluster.run();
   const [same] = replay(cluster.store.state, { from: 0, to: Infinity });
@@ -62,7 +62,7 @@ t.test("another policy is a diff: who goes elsewhere, and who would not fit", as
 });
 
 t.test("past retention it says so", async (t) => {
-  const cluster = await placingCluster(1);
+  const cluster = await placementCluster(1);
   await cluster.create("a");
   await cluster.run();
   const kept = [...cluster.store.state.history.values()];
@@ -77,17 +77,17 @@ t.test("past retention it says so", async (t) => {
 });
 
 t.test("CPUs promised by plans on their way are promised at the replay, too", async (t) => {
-  const cluster = await placingCluster(1);
+  const cluster = await placementCluster(1);
   const numa = [{ id: 0, cpus: [0, 1, 2, 3, 4, 5, 6, 7], memoryMib: 4_096 }];
   await cluster.hello("n1", { cpus: 8, cpuTopology: { sockets: 1, coresPerSocket: 8, threadsPerCore: 1, numa } });
   await cluster.create("pinned", { cpus: 2, memoryMib: 512, cpuPinning: { numa: "any" } });
   const promised = { memoryMib: 1_024, cpus: 3, pinned: [{ cpus: [0, 1, 2], memoryMib: 1_024 }] };
   const { state } = cluster.store;
   const request = { vms: ["pinned"], mode: "batch", kind: "start", scoring: null, inFlight: new Map([["n1", promised]]) } as const;
-  const made = plan(state, request, "seed");
+  const made = planPlacements(state, request, "seed");
   // 0 to 2 are promised; without that, it would have 0 and 1.
   t.match(made.placements, [{ vmId: "pinned", nodeId: "n1", cpus: [3, 4] }]);
-  const certificate = certificateOf(made, request);
+  const certificate = toCertificate(made, request);
   const placements = made.placements.map((placement) => ({ ...placement, generation: cluster.vm(placement.vmId).generation }));
   await cluster.as("n1", { type: "vm.place", placements, rejections: [], certificate });
   t.same(cluster.vm("pinned").claim?.cpus, [3, 4]);

@@ -1,17 +1,17 @@
 /** The cluster goes off and on again: whichever node is switched on first, what ran runs, in order of priority, and nothing else. */
 import t from "tap";
 import { silentLogger } from "../../src/base/log.ts";
-import { endsWithCluster } from "../../src/model/shutdown.ts";
-import { AWAY_LIMIT_MS, shutdownService } from "../../src/placing/shutdown.ts";
+import { shouldStopWithCluster } from "../../src/model/shutdown.ts";
+import { BOOT_WAIT_MS, shutdownService } from "../../src/placing/shutdown.ts";
 import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
-import { placingCluster } from "../support/placing.ts";
+import { placementCluster } from "../support/placing.ts";
 import { INFO } from "../state/log.ts";
 
 const LIMIT_MS = 60_000;
 
 /** VMs `high` (priority 9), `low1` and `low2` (1) run on three nodes; `off` does not. */
 async function running() {
-  const cluster = await placingCluster(3);
+  const cluster = await placementCluster(3);
   const { store, as, create, run, work, vm } = cluster;
   let boots = 0;
   const boot = (id: string): Promise<void> => {
@@ -44,7 +44,7 @@ async function running() {
   const wanted = (): string[] => [...store.view().vms.values()].filter(({ desired }) => desired.power === "on").map(({ id }) => id);
   const phase = (): string | undefined => store.view().cluster?.shutdown?.phase;
   const shutDown = (): Promise<void> => as("n1", { type: "cluster.shut-down", limitMs: LIMIT_MS });
-  const ends = (nodeId: string): boolean => endsWithCluster(store.view(), { nodeId, run: store.view().nodes.get(nodeId)?.run ?? "" });
+  const ends = (nodeId: string): boolean => shouldStopWithCluster(store.view(), { nodeId, run: store.view().nodes.get(nodeId)?.run ?? "" });
   return { ...cluster, boot, time, leader, wanted, phase, shutDown, ends, vm };
 }
 
@@ -128,10 +128,10 @@ t.test("a node that does not come back holds up nobody for ever", async (t) => {
   const service = leader();
   await service.run(1);
   await as("n1", { type: "node.suspect", nodeId: "n3", silentMs: 1_500 });
-  time.ms = AWAY_LIMIT_MS - 1;
+  time.ms = BOOT_WAIT_MS - 1;
   await service.run(1);
   t.equal(phase(), "off");
-  time.ms = AWAY_LIMIT_MS;
+  time.ms = BOOT_WAIT_MS;
   await service.run(1);
   t.equal(phase(), "starting");
   t.equal(store.view().cluster?.shutdown?.vms.length, 3);

@@ -1,9 +1,9 @@
 import t from "tap";
-import { BackOff } from "../../src/tasks/back-off.ts";
-import { usageOf } from "../../src/model/placement/capacity.ts";
+import { Backoff } from "../../src/tasks/back-off.ts";
+import { computeUsage } from "../../src/model/placement/capacity.ts";
 import type { View } from "../../src/model/view.ts";
 import type { Vm } from "../../src/model/vm.ts";
-import { Waiting } from "../../src/placing/waiting.ts";
+import { PendingQueue } from "../../src/placing/waiting.ts";
 import { testNode, testView, testVm } from "../support/world.ts";
 
 const NOW_MS = 1_000;
@@ -13,8 +13,8 @@ const wanted = testVm("x", {}).desired;
 const names = (vms: Vm[]): string => vms.map((one) => one.id).join(" ");
 const reason = (code: string) => [{ code, nodes: 1, detail: "" }];
 
-function waitingFor(view: View): Waiting {
-  const waiting = new Waiting();
+function waitingFor(view: View): PendingQueue {
+  const waiting = new PendingQueue();
   waiting.reset(view);
   return waiting;
 }
@@ -65,7 +65,7 @@ t.test("back-off: 1, 2, 4, 8, 16 s, then every scheduler.retryMs, and no jitter 
   const waits: number[] = [];
   let nowMs = 0;
   for (let i = 0; i < 8; i++) {
-    waiting.refused(view.vms.get("v")!, reason("memory"), nowMs, LONGEST_MS);
+    waiting.onRejected(view.vms.get("v")!, reason("memory"), nowMs, LONGEST_MS);
     const from = nowMs;
     while (waiting.due(view, "pending", nowMs).length === 0) nowMs += 250;
     waits.push(nowMs - from);
@@ -85,8 +85,8 @@ t.test("only those are woken whose reasons could have changed", (t) => {
     testVm("apart", {}, { number: 5 }),
   ];
   const before = testView([node], [there, ...vms]);
-  const usage = usageOf(before);
-  const refuseAll = (): Waiting => {
+  const usage = computeUsage(before);
+  const refuseAll = (): PendingQueue => {
     const waiting = waitingFor({ ...before, usage });
     for (const [id, code] of [
       ["big", "memory"],
@@ -94,12 +94,12 @@ t.test("only those are woken whose reasons could have changed", (t) => {
       ["arch", "architecture"],
       ["apart", "vm-policy"],
     ] as const)
-      waiting.refused(before.vms.get(id)!, reason(code), 0, LONGEST_MS);
+      waiting.onRejected(before.vms.get(id)!, reason(code), 0, LONGEST_MS);
     return waiting;
   };
   const woken = (after: View, changed: string[]): string => {
     const waiting = refuseAll();
-    waiting.note({ ...after, usage: usageOf(after) }, changed);
+    waiting.update({ ...after, usage: computeUsage(after) }, changed);
     return names(waiting.due(after, "pending", 1));
   };
   t.equal(woken(before, ["n1", "there"]), "", "nothing changed");
@@ -124,11 +124,11 @@ t.test("only those are woken whose reasons could have changed", (t) => {
 t.test("who is asked for anew, or conflicted at commit, does not wait long", (t) => {
   const view = testView([testNode("n1", {})], [vm("v"), vm("w", { number: 2 })]);
   const waiting = waitingFor(view);
-  for (const id of ["v", "w"]) waiting.refused(view.vms.get(id)!, reason("memory"), 0, LONGEST_MS);
+  for (const id of ["v", "w"]) waiting.onRejected(view.vms.get(id)!, reason("memory"), 0, LONGEST_MS);
   const asked = { ...view, vms: new Map(view.vms).set("v", vm("v", { desired: { ...wanted, nodeId: "n1" } })) };
   t.equal(names(waiting.due(asked, "pending", 1)), "v");
   const other = waitingFor(view);
-  for (const id of ["v", "w"]) other.conflicted(view.vms.get(id)!, 0, LONGEST_MS);
+  for (const id of ["v", "w"]) other.onConflict(view.vms.get(id)!, 0, LONGEST_MS);
   t.equal(names(other.due(view, "pending", 49)), "");
   t.equal(names(other.due(view, "pending", 50)), "v w");
   t.end();
@@ -141,8 +141,8 @@ t.test("clocks an hour apart: a leader waits as long as was meant, from when it 
   for (const offMs of [-HOUR_MS, 0, HOUR_MS]) {
     const setAtMs = EPOCH_MS + offMs;
     const view = testView([], [vm("v", { stateSinceMs: setAtMs, retryAtMs: setAtMs + 8_000 }), vm("new", { number: 2 })]);
-    const backOff = new BackOff();
-    const waiting = new Waiting(backOff);
+    const backOff = new Backoff();
+    const waiting = new PendingQueue(backOff);
     waiting.reset(view);
     const due = (nowMs: number): string => names(waiting.due(view, "pending", nowMs));
     t.equal(due(500), "new", `${offMs}: not at once`);
@@ -159,7 +159,7 @@ t.test("clocks an hour apart: a leader waits as long as was meant, from when it 
   }
   // A row that was set by one clock and moved by another: no longer than the longest back-off there is.
   const odd = testView([], [vm("v", { stateSinceMs: EPOCH_MS - HOUR_MS, retryAtMs: EPOCH_MS })]);
-  const waiting = new Waiting(new BackOff());
+  const waiting = new PendingQueue(new Backoff());
   waiting.reset(odd);
   t.equal(names(waiting.due(odd, "pending", 0)), "");
   t.equal(names(waiting.due(odd, "pending", 60_000)), "v");
@@ -169,7 +169,7 @@ t.test("clocks an hour apart: a leader waits as long as was meant, from when it 
 t.test("thousands that failed wait once: that many more fail later does not hold them back again", (t) => {
   const failed = (i: number): Vm => vm(`v${i}`, { number: i + 1, stateSinceMs: 1_000, retryAtMs: 3_000 });
   const some = Array.from({ length: 2_000 }, (_, i) => failed(i));
-  const waiting = new Waiting(new BackOff());
+  const waiting = new PendingQueue(new Backoff());
   const look = (vms: readonly Vm[], nowMs: number): number => {
     const view = testView([], [...vms]);
     waiting.reset(view);

@@ -3,11 +3,11 @@ import { asRoostError } from "../../src/base/errors.ts";
 import { runWhatIf } from "../../src/offline/planfile-run.ts";
 import { parseWhatIf } from "../../src/placing/what-if-script.ts";
 import { whatIf } from "../../src/placing/what-if.ts";
-import { clusterFrom } from "../../src/offline/planfile.ts";
+import { parsePlanCluster } from "../../src/offline/planfile.ts";
 import { parseClusterText } from "../../src/offline/planfile-text.ts";
 import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
 import { CommandLog } from "../state/log.ts";
-import { stateFrom } from "../../src/offline/planfile-view.ts";
+import { buildPlanState } from "../../src/offline/planfile-view.ts";
 
 const CLUSTER = `
 node n1 cpus=8 memory=4096 zone=a
@@ -133,7 +133,7 @@ node n3 cpus=8 memory=1024
 });
 
 t.test("the state asked is left alone", async (t) => {
-  const { state } = stateFrom(clusterFrom(parseClusterText(CLUSTER)), null);
+  const { state } = buildPlanState(parsePlanCluster(parseClusterText(CLUSTER)), null);
   const before = JSON.stringify([...state.rows()]);
   whatIf(state, parseWhatIf("fail n1; drain n2; set scheduler.cpuRatio 1; remove web"), []);
   t.equal(JSON.stringify([...state.rows()]), before);
@@ -141,7 +141,7 @@ t.test("the state asked is left alone", async (t) => {
 });
 
 t.test("a definition of a file is a model, too", async (t) => {
-  const { state } = stateFrom(clusterFrom(parseClusterText(CLUSTER)), null);
+  const { state } = buildPlanState(parsePlanCluster(parseClusterText(CLUSTER)), null);
   const model = { ...state.vms.get("web")!.definition, name: "cache", memoryMib: 64 };
   const { steps } = whatIf(state, parseWhatIf("add 2 cache"), [model]);
   t.same(

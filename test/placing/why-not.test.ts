@@ -2,15 +2,15 @@
 import t from "tap";
 import { seededRandom } from "../../src/base/random.ts";
 import type { Random } from "../../src/base/random.ts";
-import { limitsOf, nodeUsage } from "../../src/model/placement/capacity.ts";
-import { settingsOf } from "../../src/model/placement/placement.ts";
+import { getNodeLimits, nodeUsage } from "../../src/model/placement/capacity.ts";
+import { getSettings } from "../../src/model/placement/placement.ts";
 import type { Vm } from "../../src/model/vm.ts";
 import { readPlanFiles, runSchedulerExplain } from "../../src/offline/planfile-run.ts";
-import { whyNot } from "../../src/placing/why-not.ts";
-import type { Change } from "../../src/placing/why-not.ts";
-import { plan } from "../../src/scheduler/plan.ts";
+import { explainWhyNot } from "../../src/placing/why-not.ts";
+import type { SuggestedChange } from "../../src/placing/why-not.ts";
+import { planPlacements } from "../../src/scheduler/plan.ts";
 import type { State } from "../../src/state/state.ts";
-import { scratchOf } from "../../src/state/history.ts";
+import { cloneSchedulerState } from "../../src/state/history.ts";
 import { MIXED_CLUSTER as CLUSTER } from "../support/mixed-cluster.ts";
 
 const seed = Number(process.env["ROOST_SEED"] ?? 1_812);
@@ -47,7 +47,7 @@ t.test("by example", async (t) => {
 
 t.test("a full pool takes no new disks, and does not hold back VMs whose disks exist", async (t) => {
   const { view, request } = readPlanFiles("node n1 cpus=4 memory=4096\n", "vm x cpus=1 memory=64 pools=fast\n");
-  const state = scratchOf(view as State);
+  const state = cloneSchedulerState(view as State);
   const node = [...state.nodes.values()][0]!;
   const pools = node.info!.pools.map((pool) => ({ ...pool, totalBytes: 100, freeBytes: 4 }));
   state.write({ table: "nodes", key: node.id, row: { ...node, info: { ...node.info!, pools } } });
@@ -55,11 +55,15 @@ t.test("a full pool takes no new disks, and does not hold back VMs whose disks e
   const disks = vm.definition.disks.map((disk) => ({ ...disk, source: null }));
   const fresh: Vm = { ...vm, definition: { ...vm.definition, disks }, written: {} };
   state.write({ table: "vms", key: vm.id, row: fresh });
-  t.match(plan(state, request, "s").rejections, [{ reasons: [{ code: "pool-full", detail: "n1: pool fast is too full for new disks" }] }]);
-  t.match(whyNot(state, vm.id, null), [{ fits: false, possible: true, changes: [{ text: /^free up space on n1, where pool fast/ }] }]);
-  t.same(plan(state, { ...request, kind: "recover" }, "s").rejections, [], "failover");
+  t.match(planPlacements(state, request, "s").rejections, [
+    { reasons: [{ code: "pool-full", detail: "n1: pool fast is too full for new disks" }] },
+  ]);
+  t.match(explainWhyNot(state, vm.id, null), [
+    { fits: false, possible: true, changes: [{ text: /^free up space on n1, where pool fast/ }] },
+  ]);
+  t.same(planPlacements(state, { ...request, kind: "recover" }, "s").rejections, [], "failover");
   state.write({ table: "vms", key: vm.id, row: { ...fresh, written: { [disks[0]!.target]: 1 } } });
-  t.same(plan(state, request, "s").rejections, [], "restart");
+  t.same(planPlacements(state, request, "s").rejections, [], "restart");
 });
 
 t.test("in a large cluster only the nearest nodes are searched, and each of the others when it is asked for", async (t) => {
@@ -118,12 +122,15 @@ function randomCluster(random: Random): { state: State; vm: Vm } {
 }
 
 /** The production planner's answer for this node, after the edits. */
-function fitsAfter(state: State, edits: Change["edit"][], nodeId: string): boolean {
-  const copy = scratchOf(state);
+function fitsAfter(state: State, edits: SuggestedChange["edit"][], nodeId: string): boolean {
+  const copy = cloneSchedulerState(state);
   for (const edit of edits) copy.write(edit(copy));
   const vm = copy.vms.get("x")!;
   copy.write({ table: "vms", key: "x", row: { ...vm, desired: { ...vm.desired, nodeId } } });
-  return plan(copy, { vms: ["x"], mode: "one-by-one", kind: "start", scoring: null, manual: true }, "s").placements[0]?.nodeId === nodeId;
+  return (
+    planPlacements(copy, { vms: ["x"], mode: "one-by-one", kind: "start", scoring: null, manual: true }, "s").placements[0]?.nodeId ===
+    nodeId
+  );
 }
 
 t.test("what is answered makes it fit, and no less of it does", async (t) => {
@@ -132,7 +139,7 @@ t.test("what is answered makes it fit, and no less of it does", async (t) => {
   for (let round = 0; round < rounds; round++) {
     const { state, vm } = randomCluster(random);
     const before = JSON.stringify([...state.rows()]);
-    for (const one of whyNot(state, "x", null)) {
+    for (const one of explainWhyNot(state, "x", null)) {
       const where = `round ${round}, ${one.nodeName}`;
       // A node asked for by name counts as a refusal of the others; where it is the one meant, planning for it is no change.
       const requested = vm.desired.nodeId === null || vm.desired.nodeId === one.nodeId;
@@ -164,7 +171,7 @@ t.test("what is answered makes it fit, and no less of it does", async (t) => {
         for (const { kind, memoryMib } of set) {
           // One MiB or vCPU more does not fit.
           if (kind === "shrink") {
-            const larger: Change["edit"] = (now) => {
+            const larger: SuggestedChange["edit"] = (now) => {
               const row = now.vms.get("x")!;
               const { definition } = row;
               const more = memoryMib > 0 ? { memoryMib: definition.memoryMib + 1 } : { cpus: definition.cpus + 1 };
@@ -176,11 +183,11 @@ t.test("what is answered makes it fit, and no less of it does", async (t) => {
           // No smaller VM of the node, moved or stopped alone, would do.
           if (set.length === 1 && kind === "stop") {
             const node = state.nodes.get(one.nodeId)!;
-            const free = limitsOf(node, settingsOf(state)).memoryMib - nodeUsage(state.usage, node.id).memoryMib;
+            const free = getNodeLimits(node, getSettings(state)).memoryMib - nodeUsage(state.usage, node.id).memoryMib;
             for (const id of state.claimsByNode.get(node.id) ?? []) {
               const other = state.vms.get(id)!;
               if (other.definition.memoryMib >= memoryMib || free + other.definition.memoryMib < vm.definition.memoryMib) continue;
-              const gone: Change["edit"] = () => ({ table: "vms", key: id, row: { ...other, claim: null, state: "stopped" } });
+              const gone: SuggestedChange["edit"] = () => ({ table: "vms", key: id, row: { ...other, claim: null, state: "stopped" } });
               if (!t.notOk(fitsAfter(state, [gone], one.nodeId), `${where}: not by stopping ${id}`)) return;
             }
           }

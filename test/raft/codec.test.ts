@@ -2,9 +2,9 @@ import t from "tap";
 import { seededRandom } from "../../src/base/random.ts";
 import { RoostError } from "../../src/base/errors.ts";
 import { decodeMessage, encodeMessage } from "../../src/raft/codec.ts";
-import { message } from "../../src/raft/core/message.ts";
+import { newMessage } from "../../src/raft/core/message.ts";
 import { APPEND_THREAD } from "../../src/raft/core/types.ts";
-import { madeRaftMessage } from "../support/made-frames.ts";
+import { randomRaftMessage } from "../support/made-frames.ts";
 
 const seed = Number(process.env["ROOST_SEED"] ?? 1);
 console.log(`# seed ${seed}`);
@@ -12,7 +12,7 @@ console.log(`# seed ${seed}`);
 t.test("every message survives the way through bytes", async (t) => {
   const random = seededRandom(seed);
   for (let i = 0; i < 5000; i++) {
-    const m = madeRaftMessage(random);
+    const m = randomRaftMessage(random);
     const bytes = encodeMessage(m);
     const back = decodeMessage(bytes);
     if (JSON.stringify(back, asArrays) !== JSON.stringify(m, asArrays)) t.strictSame(back, m, `message ${i}`);
@@ -37,7 +37,7 @@ t.test("cut, changed or made-up bytes are refused as damaged or decode to someth
     }
   };
   for (let i = 0; i < 3000; i++) {
-    const bytes = encodeMessage(madeRaftMessage(random));
+    const bytes = encodeMessage(randomRaftMessage(random));
     attempt(bytes.slice(0, random.below(bytes.length)));
     const flipped = bytes.slice();
     const at = random.below(flipped.length);
@@ -53,7 +53,7 @@ t.test("cut, changed or made-up bytes are refused as damaged or decode to someth
 t.test("every cut of a message is refused", async (t) => {
   const random = seededRandom(seed + 2);
   for (let i = 0; i < 200; i++) {
-    const bytes = encodeMessage(madeRaftMessage(random));
+    const bytes = encodeMessage(randomRaftMessage(random));
     for (let length = 0; length < bytes.length; length++) {
       try {
         decodeMessage(bytes.slice(0, length));
@@ -67,12 +67,12 @@ t.test("every cut of a message is refused", async (t) => {
 });
 
 t.test("common messages are small", async (t) => {
-  const heartbeat = message("heartbeat", 2, 1);
+  const heartbeat = newMessage("heartbeat", 2, 1);
   heartbeat.term = 7;
   heartbeat.commit = 100_000;
   // type 1 + fields 1 + to 1 + from 1 + term 1 + commit 3
   t.equal(encodeMessage(heartbeat).length, 8);
-  const append = message("append", 2, 1);
+  const append = newMessage("append", 2, 1);
   append.term = append.logTerm = 7;
   append.index = 100_000;
   append.commit = 100_000;
@@ -82,9 +82,9 @@ t.test("common messages are small", async (t) => {
 });
 
 t.test("what belongs to one peer does not get a form on the wire", async (t) => {
-  t.throws(() => encodeMessage(message("storage-append", APPEND_THREAD, 1)));
-  t.throws(() => encodeMessage(message("campaign")));
-  t.throws(() => encodeMessage({ ...message("append", 2, 1), responses: [message("append-reply", 1)] }));
+  t.throws(() => encodeMessage(newMessage("storage-append", APPEND_THREAD, 1)));
+  t.throws(() => encodeMessage(newMessage("campaign")));
+  t.throws(() => encodeMessage({ ...newMessage("append", 2, 1), responses: [newMessage("append-reply", 1)] }));
 });
 
 function asArrays(_key: string, value: unknown): unknown {

@@ -1,7 +1,7 @@
 import t from "tap";
 import { runSchedulerExplain, readPlanFiles, runSchedulerPlan } from "../../src/offline/planfile-run.ts";
-import { explain } from "../../src/scheduler/explain.ts";
-import { plan } from "../../src/scheduler/plan.ts";
+import { explainPlacement } from "../../src/scheduler/explain.ts";
+import { planPlacements } from "../../src/scheduler/plan.ts";
 import { MIXED_CLUSTER as CLUSTER } from "../support/mixed-cluster.ts";
 
 t.test("every node's verdict at the moment of the decision", async (t) => {
@@ -27,9 +27,9 @@ t.test("explanations agree with the plan's certificate", async (t) => {
     CLUSTER,
     "mode batch\nvm x cpus=1 memory=512\nvm y cpus=1 memory=512\nvm z cpus=1 memory=4096\nvm w cpus=9 memory=1\n",
   );
-  const found = plan(files.view, files.request, files.seed);
+  const found = planPlacements(files.view, files.request, files.seed);
   for (const decision of found.certificate.decisions) {
-    const told = explain(files.view, files.request, files.seed, decision.vmId);
+    const told = explainPlacement(files.view, files.request, files.seed, decision.vmId);
     t.equal(told.nodeId, decision.nodeId, decision.vmId);
     const passed = told.verdicts.filter(({ score }) => score !== null).map(({ nodeId, score }) => ({ nodeId, score }));
     t.same(passed.slice(0, 5), decision.top);

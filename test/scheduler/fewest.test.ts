@@ -1,7 +1,7 @@
 // A packing batch uses few nodes, and says that it could not be fewer only where that is so: against trying everything.
 import t from "tap";
 import { seededRandom } from "../../src/base/random.ts";
-import { plan } from "../../src/scheduler/plan.ts";
+import { planPlacements } from "../../src/scheduler/plan.ts";
 import { plantedFlavours, plantedMemory, plantedPerfect, verify, viewOf } from "../bench/scheduler/instances.ts";
 import type { Instance } from "../bench/scheduler/instances.ts";
 import { testNode, testView, testVm } from "../support/world.ts";
@@ -25,7 +25,11 @@ t.test("against trying everything", async (t) => {
       [],
       { "scheduler.cpuRatio": 1 },
     );
-    const found = plan(view, { vms: vms.map((_, i) => `v${i}`), mode: "batch", kind: "start", scoring: "consolidate" }, `${round}`);
+    const found = planPlacements(
+      view,
+      { vms: vms.map((_, i) => `v${i}`), mode: "batch", kind: "start", scoring: "consolidate" },
+      `${round}`,
+    );
     const free = nodes.map((node, i) => ({
       memory: node.memoryMib - (holder === 0 && i === 0 ? 2 : 0),
       cpus: node.cpus - (holder === 0 && i === 0 ? 1 : 0),
@@ -53,7 +57,7 @@ for (const [instance, optimum] of rows) {
   t.test(`${instance.name}: twice the nodes that are needed`, async (t) => {
     const wide = { ...instance, nodes: [...instance.nodes, ...instance.nodes] };
     const view = viewOf(wide);
-    const found = plan(view, { vms: [...view.vms.keys()], mode: "batch", kind: "start", scoring: "consolidate" }, "f");
+    const found = planPlacements(view, { vms: [...view.vms.keys()], mode: "batch", kind: "start", scoring: "consolidate" }, "f");
     const worth = verify(wide, found.placements);
     t.equal(worth.placed, 1);
     t.ok(worth.nodesUsed <= 1.02 * optimum, `${worth.nodesUsed} nodes, ${optimum} would do`);

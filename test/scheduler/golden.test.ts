@@ -4,7 +4,7 @@ import { readFileSync, readdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import t from "tap";
 import { readPlanFiles } from "../../src/offline/planfile-run.ts";
-import { plan } from "../../src/scheduler/plan.ts";
+import { planPlacements } from "../../src/scheduler/plan.ts";
 import type { Plan } from "../../src/scheduler/types.ts";
 
 const FOLDER = join(import.meta.dirname, "../golden/scheduler");
@@ -19,11 +19,15 @@ for (const file of readdirSync(FOLDER).filter((name) => name.endsWith(".txt"))) 
       string,
     ];
     const files = readPlanFiles(cluster, request);
-    const said = print(plan(files.view, files.request, files.seed));
+    const said = print(planPlacements(files.view, files.request, files.seed));
     if (process.env["ROOST_GOLDEN"] === "write")
       writeFileSync(path, `${head}--- cluster\n${cluster}--- request\n${request}--- plan\n${said}`);
     else t.equal(said, expected);
-    t.matchOnly(plan(files.view, files.request, files.seed), plan(files.view, files.request, files.seed), "the same again");
+    t.matchOnly(
+      planPlacements(files.view, files.request, files.seed),
+      planPlacements(files.view, files.request, files.seed),
+      "the same again",
+    );
   });
 }
 

@@ -1,12 +1,12 @@
 // What a planner keeps from plan to plan must not show: on a changing cluster every plan is the fresh one, byte for byte.
 import t from "tap";
 import { seededRandom } from "../../src/base/random.ts";
-import { usageOf } from "../../src/model/placement/capacity.ts";
+import { computeUsage } from "../../src/model/placement/capacity.ts";
 import type { Cluster } from "../../src/model/cluster.ts";
 import type { Node } from "../../src/model/node.ts";
 import type { Vm } from "../../src/model/vm.ts";
-import { Kept } from "../../src/scheduler/kept.ts";
-import { plan } from "../../src/scheduler/plan.ts";
+import { PlannerCache } from "../../src/scheduler/kept.ts";
+import { planPlacements } from "../../src/scheduler/plan.ts";
 import type { PlanRequest } from "../../src/scheduler/types.ts";
 import { testNode, testView, testVm } from "../support/world.ts";
 
@@ -25,7 +25,7 @@ for (const count of [12, 240]) {
     const vms = new Map<string, Vm>();
     const settings = { "scheduler.cpuRatio": 2 };
     const clusters = new Map<number, Cluster | null>();
-    const kept = new Kept();
+    const kept = new PlannerCache();
     let next = 0;
     for (let round = 0; round < 40; round++) {
       // Nodes come, go, change their state, their zone and what they have; VMs come and go.
@@ -59,9 +59,9 @@ for (const count of [12, 240]) {
         searchSteps: 2_000,
         inFlight: new Map(random.below(3) === 0 ? [[some, { memoryMib: 512, cpus: 1 }]] : []),
       };
-      const usage = usageOf(view);
-      const found = plan(view, request, `${round}`, usage, kept);
-      if (!t.equal(JSON.stringify(found), JSON.stringify(plan(view, request, `${round}`)), `round ${round}`)) return;
+      const usage = computeUsage(view);
+      const found = planPlacements(view, request, `${round}`, usage, kept);
+      if (!t.equal(JSON.stringify(found), JSON.stringify(planPlacements(view, request, `${round}`)), `round ${round}`)) return;
       for (const { vmId, nodeId } of found.placements) {
         const vm = vms.get(vmId)!;
         vms.set(vmId, { ...vm, state: "running", claim: { nodeId, generation: 2, deadline: true, sinceMs: 0 } });

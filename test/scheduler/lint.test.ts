@@ -3,9 +3,9 @@ import t from "tap";
 import { seededRandom } from "../../src/base/random.ts";
 import type { Policy, PolicyTarget } from "../../src/model/placement/policy.ts";
 import type { View } from "../../src/model/view.ts";
-import { lint, violationsOf } from "../../src/scheduler/lint.ts";
+import { lint, findPolicyViolations } from "../../src/scheduler/lint.ts";
 import type { Finding } from "../../src/scheduler/lint.ts";
-import { plan } from "../../src/scheduler/plan.ts";
+import { planPlacements } from "../../src/scheduler/plan.ts";
 import { testNode, testView, testVm } from "../support/world.ts";
 
 function policy(id: string, members: string[], target: PolicyTarget, strength: Policy["strength"] = "must"): Policy {
@@ -97,7 +97,7 @@ t.test("the budget is kept, and said", async (t) => {
 });
 
 t.test("running VMs that a policy does not agree with", async (t) => {
-  const ids = (one: Policy): string[] => violationsOf(world(), one).map(({ vm, node }) => `${vm.id}@${node.id}`);
+  const ids = (one: Policy): string[] => findPolicyViolations(world(), one).map(({ vm, node }) => `${vm.id}@${node.id}`);
   t.same(ids(policy("x", ["a", "b"], on("n1"))), ["b@n2"]);
   t.same(ids(policy("x", ["a", "b"], on("n1"), "must-not")), ["a@n1"]);
   t.same(ids(policy("x", ["a", "b"], SAME)), ["a@n1", "b@n2"]);
@@ -134,7 +134,7 @@ t.test("random policies: without any one of a finding's set it does not happen",
       const rest: View = { ...view, nodes: new Map(nodes.filter((node) => !gone.has(node.id)).map((node) => [node.id, node])) };
       const members = vmIds.filter((id) => policies.some((one) => one.members.includes(id)));
       const waits = (set: readonly Policy[]): boolean =>
-        plan(
+        planPlacements(
           { ...rest, policies: new Map(set.map((one) => [one.id, one])) },
           { vms: members, mode: "batch", kind: "recover", scoring: null, manual: true, searchSteps: 2_000 },
           "policy lint",

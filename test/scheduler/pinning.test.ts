@@ -1,13 +1,13 @@
 // SCH-4: CPUs that are one VM's alone. Which it gets, what is left for the others, and that no CPU is ever given twice.
 import t from "tap";
 import { seededRandom } from "../../src/base/random.ts";
-import { replaceVm, usageOf } from "../../src/model/placement/capacity.ts";
+import { replaceVm, computeUsage } from "../../src/model/placement/capacity.ts";
 import type { Reservation } from "../../src/model/placement/capacity.ts";
 import type { CpuTopology, Node } from "../../src/model/node.ts";
-import { chooseCpus, numaMemoryOf } from "../../src/model/placement/pinning.ts";
-import { checkPlaced } from "../../src/model/placement/placement.ts";
+import { chooseCpus, numaMemoryMib } from "../../src/model/placement/pinning.ts";
+import { verifyPlacement } from "../../src/model/placement/placement.ts";
 import type { Vm } from "../../src/model/vm.ts";
-import { plan } from "../../src/scheduler/plan.ts";
+import { planPlacements } from "../../src/scheduler/plan.ts";
 import type { PlanRequest } from "../../src/scheduler/types.ts";
 import { testNode, testView, testVm } from "../support/world.ts";
 
@@ -48,7 +48,7 @@ t.test("which CPUs", async (t) => {
 t.test("a user's VM waits, HA's goes without and says so", async (t) => {
   const view = testView([pinnedNode("n1", 4), testNode("n2", { cpus: 8 })], [pinnedVm("a", 2), pinnedVm("b", 2)]);
   const request: PlanRequest = { vms: ["a", "b"], mode: "batch", kind: "start", scoring: null };
-  const started = plan(view, request, "s");
+  const started = planPlacements(view, request, "s");
   t.same(started.placements.length, 1, "of 4 CPUs one stays with the host: 2 and no 2 more");
   t.same(started.placements[0]?.cpus, [0, 1]);
   const [rejected] = started.rejections;
@@ -58,7 +58,7 @@ t.test("a user's VM waits, HA's goes without and says so", async (t) => {
     "counted with the node that has not said what CPUs it has",
   );
   t.equal(rejected?.reasons[0]?.nodes, 2);
-  const recovered = plan(view, { ...request, kind: "recover" }, "s");
+  const recovered = planPlacements(view, { ...request, kind: "recover" }, "s");
   t.same(
     recovered.placements.map(({ cpus, unpinned }) => [cpus, unpinned !== undefined]).toSorted((a, b) => Number(b[1]) - Number(a[1])),
     [
@@ -78,7 +78,7 @@ t.test("what is given away is not shared", async (t) => {
   };
   const others = ["a", "b", "c", "d", "e"].map((id, k) => testVm(id, { cpus: 1, memoryMib: 10 }, { number: k + 2 }));
   const view = testView([node], [owner, ...others], [], { "scheduler.cpuRatio": 2 });
-  const found = plan(view, { vms: ["a", "b", "c", "d", "e"], mode: "one-by-one", kind: "start", scoring: null }, "s");
+  const found = planPlacements(view, { vms: ["a", "b", "c", "d", "e"], mode: "one-by-one", kind: "start", scoring: null }, "s");
   t.equal(found.placements.length, 4);
   t.match(found.rejections[0]?.reasons[0], { code: "cpus", detail: "n1: needs 1 vCPUs, 0 free of 6" });
 });
@@ -103,16 +103,16 @@ t.test("never two VMs on one CPU, whoever planned", async (t) => {
       const state = kind === "recover" ? "recovering" : "pending";
       const some = vms.filter((vm) => vm.state === state && random.below(4) > 0).map((vm) => vm.id);
       const scoring = random.below(2) === 0 ? ("consolidate" as const) : null;
-      return plan(view, { vms: some, mode: random.below(2) === 0 ? "batch" : "one-by-one", kind, scoring }, `${round}/${k}`);
+      return planPlacements(view, { vms: some, mode: random.below(2) === 0 ? "batch" : "one-by-one", kind, scoring }, `${round}/${k}`);
     });
     for (const [k, { placements }] of plans.entries()) {
       const inFlight = new Map<string, Reservation>();
-      const usage = usageOf(view);
+      const usage = computeUsage(view);
       const applied: Vm[] = [];
       for (const { vmId, nodeId, cpus, unpinned } of placements) {
         const vm = view.vms.get(vmId)!;
         const problem =
-          vm.claim !== null ? "placed" : checkPlaced(view, vm, view.nodes.get(nodeId)!, { cpus, unpinned }, { usage, inFlight });
+          vm.claim !== null ? "placed" : verifyPlacement(view, vm, view.nodes.get(nodeId)!, { cpus, unpinned }, { usage, inFlight });
         if (k === 0 && !t.equal(problem, null, `round ${round}: ${vmId} on ${nodeId}, the first to be applied`)) return;
         if (problem !== null) {
           refused++;
@@ -121,7 +121,7 @@ t.test("never two VMs on one CPU, whoever planned", async (t) => {
         if (cpus !== undefined) given++;
         if (unpinned !== undefined) without++;
         const held = inFlight.get(nodeId) ?? { memoryMib: 0, cpus: 0 };
-        const pinned = [...(held.pinned ?? []), ...(cpus === undefined ? [] : [{ cpus, memoryMib: numaMemoryOf(vm) }])];
+        const pinned = [...(held.pinned ?? []), ...(cpus === undefined ? [] : [{ cpus, memoryMib: numaMemoryMib(vm) }])];
         inFlight.set(nodeId, { memoryMib: held.memoryMib + vm.definition.memoryMib, cpus: held.cpus + vm.definition.cpus, pinned });
         const claim = {
           nodeId,

@@ -3,17 +3,17 @@
 import t from "tap";
 import { seededRandom } from "../../src/base/random.ts";
 import type { Random } from "../../src/base/random.ts";
-import { emptyUsage, limitsOf, nodeUsage, replaceVm, usageOf } from "../../src/model/placement/capacity.ts";
-import { checkPlacement, settingsOf } from "../../src/model/placement/placement.ts";
+import { emptyUsage, getNodeLimits, nodeUsage, replaceVm, computeUsage } from "../../src/model/placement/capacity.ts";
+import { checkPlacement, getSettings } from "../../src/model/placement/placement.ts";
 import type { Node } from "../../src/model/node.ts";
 import type { Policy, PolicyTarget } from "../../src/model/placement/policy.ts";
 import type { View } from "../../src/model/view.ts";
 import type { Vm } from "../../src/model/vm.ts";
 import type { Reservation } from "../../src/model/placement/capacity.ts";
-import { plan, solve } from "../../src/scheduler/plan.ts";
-import { reasonsOf } from "../../src/scheduler/reasons.ts";
+import { planPlacements, solve } from "../../src/scheduler/plan.ts";
+import { countReasons } from "../../src/scheduler/reasons.ts";
 import type { PlanRequest } from "../../src/scheduler/types.ts";
-import { seenPool, testNode, testPool, testView, testVm } from "../support/world.ts";
+import { poolStatus, testNode, testPool, testView, testVm } from "../support/world.ts";
 
 const seed = Number(process.env["ROOST_SEED"] ?? 4_711);
 const rounds = Number(process.env["ROOST_ROUNDS"] ?? 400);
@@ -23,9 +23,9 @@ t.test("never overbooked, and the same again", async (t) => {
   const random = seededRandom(seed);
   for (let round = 0; round < rounds; round++) {
     const { view, request } = situation(random);
-    const found = plan(view, request, `r${round}`);
+    const found = planPlacements(view, request, `r${round}`);
     const where = `round ${round}`;
-    const again = plan(shuffled(random, view), request, `r${round}`, usageOf(view));
+    const again = planPlacements(shuffled(random, view), request, `r${round}`, computeUsage(view));
     if (!t.equal(JSON.stringify(again), JSON.stringify(found), `${where}: same bytes, whatever the order of rows`)) return;
 
     const answered = [...found.placements, ...found.rejections].map(({ vmId }) => vmId).sort();
@@ -53,13 +53,13 @@ t.test("never overbooked, and the same again", async (t) => {
         inFlight.set(placement.nodeId, { memoryMib: sum.memoryMib + memoryMib, cpus: sum.cpus + cpus });
         where.set(placement.vmId, placement.nodeId);
       }
-      if (!t.same(reasonsOf({ ...solved.context, inFlight, where }, item.vm), reasons, `round ${round}: reasons of ${vmId}`)) return;
+      if (!t.same(countReasons({ ...solved.context, inFlight, where }, item.vm), reasons, `round ${round}: reasons of ${vmId}`)) return;
     }
 
     // As apply does it: row after row, each checked against the sums as they are then.
     const after = new Map(view.vms);
     const now: View = { ...view, vms: after };
-    const usage = usageOf(view);
+    const usage = computeUsage(view);
     for (const { vmId, nodeId } of found.placements) {
       const vm = after.get(vmId)!;
       const refusal = checkPlacement(now, vm, view.nodes.get(nodeId)!, { usage, inFlight: request.inFlight });
@@ -69,7 +69,7 @@ t.test("never overbooked, and the same again", async (t) => {
       replaceVm(usage, vm, placed);
     }
     for (const node of view.nodes.values()) {
-      const limits = limitsOf(node, settingsOf(view));
+      const limits = getNodeLimits(node, getSettings(view));
       const took = found.placements.some(({ nodeId }) => nodeId === node.id);
       const memoryMib = nodeUsage(usage, node.id).memoryMib + (request.inFlight?.get(node.id)?.memoryMib ?? 0);
       if (took && !t.ok(memoryMib <= limits.memoryMib, `${where}: ${node.id} holds ${memoryMib} of ${limits.memoryMib}`)) return;
@@ -118,8 +118,8 @@ t.test("a batch places no fewer than one by one, and proofs hold against trying 
     const view = testView(nodes, vms, [], { "scheduler.cpuRatio": random.below(2) });
     const kind = random.below(2) === 0 ? "start" : "recover";
     const request: PlanRequest = { vms: vms.map((vm) => vm.id), mode: "batch", kind, scoring: null };
-    const found = plan(view, request, `b${round}`);
-    const single = plan(view, { ...request, mode: "one-by-one" }, `b${round}`);
+    const found = planPlacements(view, request, `b${round}`);
+    const single = planPlacements(view, { ...request, mode: "one-by-one" }, `b${round}`);
     const best = bestByTryingAll(view, vms, kind === "recover");
     const mine = worth(vms, new Set(found.placements.map(({ vmId }) => vmId)), kind === "recover");
     if (found.method === "search") searched++;
@@ -152,11 +152,15 @@ t.test("planners that know nothing of each other never overbook, and nothing is 
     const nodes = Array.from({ length: 2 + random.below(4) }, (_, i) => testNode(`n${i}`, { memoryMib: 10 + random.below(10), cpus: 8 }));
     const vms = Array.from({ length: 12 }, (_, i) => testVm(`v${i}`, { memoryMib: 1 + random.below(6), cpus: 1 }, { number: i + 1 }));
     let view = testView(nodes, vms);
-    const usage = usageOf(view);
+    const usage = computeUsage(view);
     // Leaders of old and new terms plan on views of different age; their plans are applied in any order.
     const planned = [0, 1, 2].map((k) => {
       const some = vms.filter(() => random.below(3) > 0).map((vm) => vm.id);
-      return plan(view, { vms: some, mode: random.below(2) === 0 ? "batch" : "one-by-one", kind: "start", scoring: null }, `${round}/${k}`);
+      return planPlacements(
+        view,
+        { vms: some, mode: random.below(2) === 0 ? "batch" : "one-by-one", kind: "start", scoring: null },
+        `${round}/${k}`,
+      );
     });
     for (const { placements } of planned) {
       for (const { vmId, nodeId } of placements) {
@@ -173,10 +177,15 @@ t.test("planners that know nothing of each other never overbook, and nothing is 
     }
     for (const node of nodes) {
       const held = nodeUsage(usage, node.id).memoryMib;
-      if (!t.ok(held <= limitsOf(node, settingsOf(view)).memoryMib, `round ${round}: ${node.id} holds ${held}`)) return;
+      if (!t.ok(held <= getNodeLimits(node, getSettings(view)).memoryMib, `round ${round}: ${node.id} holds ${held}`)) return;
     }
     const left = [...view.vms.values()].filter((vm) => vm.claim === null);
-    const again = plan(view, { vms: left.map((vm) => vm.id), mode: "batch", kind: "start", scoring: null }, `${round}/again`, usage);
+    const again = planPlacements(
+      view,
+      { vms: left.map((vm) => vm.id), mode: "batch", kind: "start", scoring: null },
+      `${round}/again`,
+      usage,
+    );
     if (!t.equal(again.placements.length + again.rejections.length, left.length, `round ${round}: what lost is planned again`)) return;
   }
   t.ok(conflicts > rounds, `plans did conflict: ${conflicts} times`);
@@ -188,8 +197,8 @@ function worth(vms: readonly Vm[], placed: ReadonlySet<string>, byPriority: bool
 }
 
 function bestByTryingAll(view: View, vms: readonly Vm[], byPriority: boolean): number {
-  const settings = settingsOf(view);
-  const free = [...view.nodes.values()].map((node) => limitsOf(node, settings));
+  const settings = getSettings(view);
+  const free = [...view.nodes.values()].map((node) => getNodeLimits(node, settings));
   const visit = (k: number): number => {
     const vm = vms[k];
     if (vm === undefined) return 0;
@@ -216,7 +225,7 @@ function situation(random: Random): { view: View; request: PlanRequest } {
       memoryMib: 1000 + 500 * random.below(6),
       reserveMib: 100 * random.below(3),
       cpus: 1 + random.below(8),
-      pools: [seenPool("s", random.below(5) > 0), seenPool("l", true)],
+      pools: [poolStatus("s", random.below(5) > 0), poolStatus("l", true)],
       bridges: random.below(3) === 0 ? ["br0"] : ["br0", "br1"],
     }),
   );

@@ -1,7 +1,7 @@
 // How much of clusters that can be filled to the last unit a batch fills; fixed seeds, so a fall is a change of the scheduler.
 import t from "tap";
 import type { Policy } from "../../src/model/placement/policy.ts";
-import { plan } from "../../src/scheduler/plan.ts";
+import { planPlacements } from "../../src/scheduler/plan.ts";
 import type { PlanRequest } from "../../src/scheduler/types.ts";
 import { fragmented, plantedFlavours, plantedMemory, plantedPerfect, verify, viewOf } from "../bench/scheduler/instances.ts";
 import type { Instance } from "../bench/scheduler/instances.ts";
@@ -18,7 +18,7 @@ const rows: [instance: Instance, options: Pick<PlanRequest, "mode" | "scoring">,
 for (const [instance, options, placed, memory] of rows) {
   t.test(`${instance.name}, ${options.mode}, ${options.scoring}`, async (t) => {
     const view = viewOf(instance);
-    const found = plan(view, { vms: [...view.vms.keys()], kind: "start", ...options }, "q");
+    const found = planPlacements(view, { vms: [...view.vms.keys()], kind: "start", ...options }, "q");
     const worth = verify(instance, found.placements);
     t.ok(worth.placed >= placed, `${worth.placed} of the VMs, at least ${placed}`);
     t.ok(worth.memory >= memory, `${worth.memory} of the memory, at least ${memory}`);
@@ -50,7 +50,7 @@ t.test("exchanges leave policies between VMs alone", async (t) => {
   );
   const view = { ...bare, policies };
   const request = { vms: ids, kind: "start", mode: "batch", scoring: "balance" } as const;
-  const found = plan(view, request, "p");
+  const found = planPlacements(view, request, "p");
   t.equal(found.method, "compact", "there was something to exchange");
   verify(instance, found.placements);
   const nodeOf = new Map(found.placements.map(({ vmId, nodeId }) => [vmId, nodeId]));

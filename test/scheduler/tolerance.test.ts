@@ -7,13 +7,13 @@ import { seededRandom } from "../../src/base/random.ts";
 import type { Random } from "../../src/base/random.ts";
 import type { Policy } from "../../src/model/placement/policy.ts";
 import type { ToleranceGoal } from "../../src/model/placement/tolerance.ts";
-import { faultsOfProof } from "../../src/model/placement/tolerance-check.ts";
-import { describeImpossible } from "../../src/model/placement/tolerance-text.ts";
+import { validateToleranceProof } from "../../src/model/placement/tolerance-check.ts";
+import { describeShortfall } from "../../src/model/placement/tolerance-text.ts";
 import type { View } from "../../src/model/view.ts";
 import type { Vm } from "../../src/model/vm.ts";
-import { toleranceOf } from "../../src/scheduler/tolerance.ts";
+import { checkTolerance } from "../../src/scheduler/tolerance.ts";
 import { diskIn } from "../state/log.ts";
-import { seenPool, testNode, testPool, testView, testVm } from "../support/world.ts";
+import { poolStatus, testNode, testPool, testView, testVm } from "../support/world.ts";
 
 const seed = Number(process.env["ROOST_SEED"] ?? 20_260);
 const rounds = Number(process.env["ROOST_ROUNDS"] ?? 800);
@@ -32,7 +32,7 @@ function randomCase(random: Random): Case {
     ...testNode(`n${i}`, {
       memoryMib: 4 + random.below(9),
       cpus: 2 + random.below(4),
-      pools: [seenPool("local", true), seenPool("shared", random.below(12) > 0)],
+      pools: [poolStatus("local", true), poolStatus("shared", random.below(12) > 0)],
       state: random.below(10) === 0 ? pick(["disabled", "unreachable", "fenced", "maintenance"] as const) : "ready",
     }),
     zone: zones ? pick(["east", "west"]) : "",
@@ -160,7 +160,7 @@ t.test("against trying everything: no false safe, no false refused", async (t) =
   for (let round = 0; round < rounds; round++) {
     const made = randomCase(random);
     const { view, goal } = made;
-    const answer = toleranceOf(view, goal);
+    const answer = checkTolerance(view, goal);
     verdicts[answer.verdict]++;
     const all = losses(made);
     const dead = all.filter((lost) => !survives(view, lost));
@@ -174,7 +174,7 @@ t.test("against trying everything: no false safe, no false refused", async (t) =
     for (const one of answer.evidence) kinds.set(one.kind, (kinds.get(one.kind) ?? 0) + 1);
     if (answer.verdict !== "protected") continue;
     const proof = { viewIndex: view.index, goal, evidence: answer.evidence };
-    if (!t.same(faultsOfProof(view, proof), [], `the checker agrees; ${about}`)) return;
+    if (!t.same(validateToleranceProof(view, proof), [], `the checker agrees; ${about}`)) return;
     if (!tampered(t, view, proof, random)) return;
   }
   t.comment(JSON.stringify({ ...verdicts, kinds: Object.fromEntries(kinds) }));
@@ -184,20 +184,20 @@ t.test("against trying everything: no false safe, no false refused", async (t) =
 });
 
 /** Takes something away or puts it wrong: the checker must notice. */
-function tampered(t: Test, view: View, proof: Parameters<typeof faultsOfProof>[1], random: Random): boolean {
+function tampered(t: Test, view: View, proof: Parameters<typeof validateToleranceProof>[1], random: Random): boolean {
   const k = random.below(Math.max(1, proof.evidence.length));
   const one = proof.evidence[k];
   if (one === undefined) return true;
   const without = { ...proof, evidence: proof.evidence.filter((_, i) => i !== k) };
   const about = `${JSON.stringify(proof)} without ${k}`;
   // Another arithmetic may cover the same loss; a place list never does by chance.
-  if (one.kind === "places" && !t.not(faultsOfProof(view, without).length, 0, about)) return false;
+  if (one.kind === "places" && !t.not(validateToleranceProof(view, without).length, 0, about)) return false;
   if (one.kind !== "places" || one.moves.length === 0) return true;
   const [[vmId]] = [one.moves[0]!];
   const onDead = { ...one, moves: [[vmId, one.lost[0]!] as const, ...one.moves.slice(1)] };
   const fewer = { ...one, moves: one.moves.slice(1) };
   return [onDead, fewer].every((wrong) =>
-    t.not(faultsOfProof(view, { ...proof, evidence: proof.evidence.with(k, wrong) }).length, 0, `tampered: ${about}`),
+    t.not(validateToleranceProof(view, { ...proof, evidence: proof.evidence.with(k, wrong) }).length, 0, `tampered: ${about}`),
   );
 }
 
@@ -211,18 +211,18 @@ t.test("arithmetic that is one MiB short is no evidence", async (t) => {
     );
   const goal = { nodes: 1, zones: false };
   const room = { kind: "room", losses: { all: [], among: ["n1", "n2", "n3"], more: 1 } } as const;
-  t.same(toleranceOf(world(4), goal).evidence, [room]);
-  t.same(faultsOfProof(world(4), { viewIndex: 7, goal, evidence: [room] }), []);
-  t.same(faultsOfProof(world(5), { viewIndex: 7, goal, evidence: [room] }), [
+  t.same(checkTolerance(world(4), goal).evidence, [room]);
+  t.same(validateToleranceProof(world(4), { viewIndex: 7, goal, evidence: [room] }), []);
+  t.same(validateToleranceProof(world(5), { viewIndex: 7, goal, evidence: [room] }), [
     "room after the loss of 1 of 3 nodes: not enough for VMs such as v-n1",
   ]);
   t.same(
-    toleranceOf(world(5), goal).evidence.map(({ kind }) => kind),
+    checkTolerance(world(5), goal).evidence.map(({ kind }) => kind),
     ["places", "places", "places"],
     "they fit all the same: 5 + 5 = 10",
   );
   // 6 + 6 > 10 on either survivor.
-  const { verdict, impossible } = toleranceOf(world(6), goal);
+  const { verdict, impossible } = checkTolerance(world(6), goal);
   t.equal(verdict, "overcommitted");
   t.same(impossible[0], {
     lost: ["n1"],
@@ -238,13 +238,13 @@ t.test("arithmetic that is one MiB short is no evidence", async (t) => {
 
 t.test("the checker takes VMs as alike only if the same nodes may run them", async (t) => {
   const nodes = ["n1", "n2", "n3"].map((id) =>
-    testNode(id, { memoryMib: 100, pools: [seenPool("local", true), seenPool("own", id === "n1")] }),
+    testNode(id, { memoryMib: 100, pools: [poolStatus("local", true), poolStatus("own", id === "n1")] }),
   );
   const goal = { nodes: 1, zones: false };
   const room = { kind: "room", losses: { all: [], among: ["n1", "n2", "n3"], more: 1 } } as const;
   const faults = (changes: Partial<Vm["definition"]>): string[] => {
     const vms = [testVm("a", { memoryMib: 1 }, { claim: "n1" }), testVm("b", { memoryMib: 1, ...changes }, { claim: "n1" })];
-    return faultsOfProof(testView(nodes, vms, [testPool("own", true)]), { viewIndex: 7, goal, evidence: [room] });
+    return validateToleranceProof(testView(nodes, vms, [testPool("own", true)]), { viewIndex: 7, goal, evidence: [room] });
   };
   t.same(faults({ description: "another one" }), []);
   t.match(faults({ disks: [diskIn("own")] }), [/such as b/]);
@@ -255,10 +255,10 @@ t.test("a loss that is impossible by slots: enough in all, and not in any place"
   // n1's four VMs of 3 MiB: 12 ≤ 3 × 5 free, but ⌊5 / 3⌋ = 1 a node.
   const nodes = [testNode("n1", { memoryMib: 12 }), ...["n2", "n3", "n4"].map((id) => testNode(id, { memoryMib: 5 }))];
   const vms = Array.from({ length: 4 }, (_, i) => testVm(`v${i}`, { memoryMib: 3 }, { claim: "n1" }));
-  const { impossible } = toleranceOf(testView(nodes, vms), { nodes: 1, zones: false });
+  const { impossible } = checkTolerance(testView(nodes, vms), { nodes: 1, zones: false });
   t.match(impossible, [{ lost: ["n1"], kind: "slots", resource: "memory", needed: 4, available: 3, size: 3 }]);
   t.equal(
-    describeImpossible(testView(nodes, vms), impossible[0]!),
+    describeShortfall(testView(nodes, vms), impossible[0]!),
     "if n1 died, 4 VMs (v0, v1, v2, …) would need 3 MiB or more each, with room for 3 of them",
   );
 });
@@ -266,7 +266,7 @@ t.test("a loss that is impossible by slots: enough in all, and not in any place"
 t.test("beyond the budget nothing is called safe", async (t) => {
   const nodes = Array.from({ length: 6 }, (_, i) => testNode(`n${i}`, { memoryMib: 10 }));
   const vms = nodes.map(({ id }, i) => testVm(`v${i}`, { memoryMib: 5 }, { claim: id }));
-  const { verdict, openCount, planned } = toleranceOf(testView(nodes, vms), { nodes: 2, zones: false }, { plans: 4 });
+  const { verdict, openCount, planned } = checkTolerance(testView(nodes, vms), { nodes: 2, zones: false }, { plans: 4 });
   // C(6, 2) = 15 losses, 4 of them planned.
   t.same({ verdict, openCount, planned }, { verdict: "unproven", openCount: 11, planned: 4 });
 });
@@ -282,12 +282,12 @@ t.test("out of work it stops, says what is open, and still knows what all losses
   );
   const goal = { nodes: 2, zones: false };
   const whole = { left: 1e9 };
-  const all = toleranceOf(view, goal, { work: whole, plans: Infinity });
+  const all = checkTolerance(view, goal, { work: whole, plans: Infinity });
   t.equal(all.verdict, "protected");
   const needed = 1e9 - whole.left;
   for (const part of [0, 0.1, 0.2, 0.5]) {
     const work = { left: needed * part };
-    const { verdict, openCount, evidence, planned } = toleranceOf(view, goal, { work, plans: Infinity });
+    const { verdict, openCount, evidence, planned } = checkTolerance(view, goal, { work, plans: Infinity });
     t.equal(verdict, "unproven", `${part}`);
     const shown = evidence.reduce((sum, one) => sum + (one.kind === "room" ? one.losses.among.length || 1 : 1), 0);
     t.equal(shown + openCount, 780, `${part}: each loss is shown or open`);
@@ -298,6 +298,6 @@ t.test("out of work it stops, says what is open, and still knows what all losses
   // Eight MiB more on every node: 38 are left, and more than 100 are lost with any two.
   const more = Array.from({ length: 40 }, (_, n) => testVm(`w${n}`, { memoryMib: 8 }, { claim: `n${n}` }));
   const fuller = testView([...view.nodes.values()], [...view.vms.values(), ...more]);
-  const { verdict, impossible } = toleranceOf(fuller, goal, { work: { left: 0 } });
+  const { verdict, impossible } = checkTolerance(fuller, goal, { work: { left: 0 } });
   t.match({ verdict, impossible }, { verdict: "overcommitted", impossible: [{ kind: "sum", lost: { length: 2 } }] });
 });

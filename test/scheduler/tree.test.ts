@@ -1,15 +1,15 @@
 // The tournament trees must give exactly the scan's answer, whatever happens in between.
 import t from "tap";
 import { seededRandom } from "../../src/base/random.ts";
-import { arenaOf, mark, rewind, shift } from "../../src/scheduler/arena.ts";
+import { buildArena, markArena, rewindArena, adjustUsage } from "../../src/scheduler/arena.ts";
 import type { Item } from "../../src/scheduler/items.ts";
 import type { Arena, ArenaMark } from "../../src/scheduler/arena.ts";
-import { pick, roomFor, tieBefore } from "../../src/scheduler/pick.ts";
+import { pickNode, fitsOnNode, winsTie } from "../../src/scheduler/pick.ts";
 import { scoreRunning, scoreStopped } from "../../src/scheduler/scorers.ts";
 import type { Scorer } from "../../src/scheduler/scorers.ts";
-import { survey } from "../../src/scheduler/survey.ts";
+import { surveyNodes } from "../../src/scheduler/survey.ts";
 import type { Survey } from "../../src/scheduler/survey.ts";
-import { pickerFor } from "../../src/scheduler/tree.ts";
+import { createPicker } from "../../src/scheduler/tree.ts";
 import { testNode, testView, testVm } from "../support/world.ts";
 
 const seed = Number(process.env["ROOST_SEED"] ?? 77);
@@ -19,12 +19,12 @@ t.comment(`seed ${seed}`);
 function surveyBySorting(arena: Arena, item: Item, score: Scorer): Survey {
   const { memory, cpus } = item;
   const eligible = [...item.class.eligible];
-  const open = eligible.filter((i) => roomFor(arena, i, memory, cpus));
+  const open = eligible.filter((i) => fitsOnNode(arena, i, memory, cpus));
   const top = open
     .map((node) => ({ node, tier: 0, score: score(arena, node, memory, cpus) }))
-    .toSorted((a, b) => a.score - b.score || (tieBefore(arena, item.tie, a.node, b.node) ? -1 : 1))
+    .toSorted((a, b) => a.score - b.score || (winsTie(arena, item.tie, a.node, b.node) ? -1 : 1))
     .slice(0, 5);
-  const small = eligible.filter((i) => !roomFor(arena, i, memory, 0)).length;
+  const small = eligible.filter((i) => !fitsOnNode(arena, i, memory, 0)).length;
   return { top, refused: { memory: small, cpus: eligible.length - open.length - small, pinning: 0, "vm-policy": 0 } };
 }
 
@@ -38,7 +38,7 @@ for (const nodes of [193, 256, 1000]) {
       [],
       { "scheduler.cpuRatio": 2 },
     );
-    const arena = arenaOf(view);
+    const arena = buildArena(view);
     // Two nodes of one hash: the order of ids decides.
     arena.hash[7] = arena.hash[3]!;
     arena.totalCpus = 5000;
@@ -56,7 +56,7 @@ for (const nodes of [193, 256, 1000]) {
       cpus: 1 + random.below(3),
     }));
     const vm = testVm("v", {});
-    const picker = pickerFor(arena);
+    const picker = createPicker(arena);
     const held: { i: number; memory: number; cpus: number }[] = [];
     let start: { mark: ArenaMark; held: typeof held } | null = null;
     for (let step = 0; step < 6_000; step++) {
@@ -65,22 +65,22 @@ for (const nodes of [193, 256, 1000]) {
       const item: Item = { ...size, vm, tie: random.below(2 ** 32), rank: 0, overlay: null, pinning: null, score: null };
       const score = [scoreStopped, scoreRunning][random.below(step < 3_000 ? 1 : 2)]!;
       // Another function with the same answers, so that neither the tree nor the loop written out for the formula is asked.
-      const expected = pick(arena, item, (...args) => score(...args));
-      if (pick(arena, item, score) !== expected) t.fail(`step ${step}: the loop for the formula`);
+      const expected = pickNode(arena, item, (...args) => score(...args));
+      if (pickNode(arena, item, score) !== expected) t.fail(`step ${step}: the loop for the formula`);
       if (!t.equal(picker(item, score), expected, `step ${step}`)) return;
       if (step % 40 === 0)
-        t.same(survey(arena, item, score, 5), surveyBySorting(arena, item, score), `step ${step}: what the decision saw`);
+        t.same(surveyNodes(arena, item, score, 5), surveyBySorting(arena, item, score), `step ${step}: what the decision saw`);
       if (expected !== -1) {
-        shift(arena, expected, item.memory, item.cpus, 1);
+        adjustUsage(arena, expected, item.memory, item.cpus, 1);
         held.push({ i: expected, memory: item.memory, cpus: item.cpus });
       }
       if (held.length > nodes * 2 || (expected === -1 && held.length > 0)) {
         const [gone] = held.splice(random.below(held.length), 1);
-        shift(arena, gone!.i, gone!.memory, gone!.cpus, -1);
+        adjustUsage(arena, gone!.i, gone!.memory, gone!.cpus, -1);
       }
-      if (step % 1_500 === 700) start = { mark: mark(arena), held: [...held] };
+      if (step % 1_500 === 700) start = { mark: markArena(arena), held: [...held] };
       if (step % 1_500 === 1_400) {
-        rewind(arena, start!.mark);
+        rewindArena(arena, start!.mark);
         held.splice(0, held.length, ...start!.held);
       }
     }

@@ -3,24 +3,24 @@ import { mkdirSync, utimesSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import t from "tap";
 import { whichRoost } from "../../scripts/lab/agent.ts";
-import { built } from "../../scripts/lab/built.ts";
+import { binaryStatus } from "../../scripts/lab/built.ts";
 
 t.test("a binary is stale when anything it is made of changed after it", async (t) => {
   const checkout = t.testdir({ src: { base: { "a.ts": "" } }, proto: {}, docs: { "b.md": "" }, dist: {} });
   const binary = join(checkout, "dist", "roost");
-  t.equal(built(binary, checkout), "absent");
+  t.equal(binaryStatus(binary, checkout), "absent");
   writeFileSync(binary, "");
   const set = (path: string, atS: number): void => utimesSync(join(checkout, path), atS, atS);
   set("src/base/a.ts", 1_000);
   set("docs/b.md", 3_000);
   set("dist/roost", 2_000);
-  t.equal(built(binary, checkout), "fresh");
+  t.equal(binaryStatus(binary, checkout), "fresh");
   set("src/base/a.ts", 2_001);
-  t.equal(built(binary, checkout), "stale");
+  t.equal(binaryStatus(binary, checkout), "stale");
   set("src/base/a.ts", 1_000);
   mkdirSync(join(checkout, "proto", "v1"));
   writeFileSync(join(checkout, "proto", "v1", "c.proto"), "");
-  t.equal(built(binary, checkout), "stale");
+  t.equal(binaryStatus(binary, checkout), "stale");
 });
 
 t.test("a stale binary is refused unless it is asked for", async (t) => {

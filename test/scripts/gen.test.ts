@@ -1,6 +1,6 @@
 import t from "tap";
 import { join } from "node:path";
-import { compareFolders, generate } from "../../scripts/gen.ts";
+import { compareDirs, generate } from "../../scripts/gen.ts";
 
 t.test("differences between what is generated and what is there are named", (t) => {
   const folder = t.testdir({
@@ -8,9 +8,9 @@ t.test("differences between what is generated and what is there are named", (t) 
     there: { "a.ts": "1", sub: { "b.ts": "old" }, "gone.ts": "4" },
   });
   const at = (name: string): string => join(folder, name);
-  t.same(compareFolders(at("fresh"), at("there")), ["sub/c.ts is missing", "gone.ts is not generated any more", "sub/b.ts is out of date"]);
-  t.same(compareFolders(at("fresh"), at("fresh")), []);
-  t.equal(compareFolders(at("fresh"), at("nowhere")).length, 3);
+  t.same(compareDirs(at("fresh"), at("there")), ["sub/c.ts is missing", "gone.ts is not generated any more", "sub/b.ts is out of date"]);
+  t.same(compareDirs(at("fresh"), at("fresh")), []);
+  t.equal(compareDirs(at("fresh"), at("nowhere")).length, 3);
   t.end();
 });
 
@@ -18,6 +18,6 @@ t.test("generating twice gives the same", (t) => {
   const folder = t.testdir({ one: {}, two: {} });
   generate(join(folder, "one"));
   generate(join(folder, "two"));
-  t.same(compareFolders(join(folder, "one"), join(folder, "two")), []);
+  t.same(compareDirs(join(folder, "one"), join(folder, "two")), []);
   t.end();
 });

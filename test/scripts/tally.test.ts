@@ -1,12 +1,12 @@
 import t from "tap";
 import type { Outcome } from "../../scripts/tests/command.ts";
 import { runCommand } from "../../scripts/tests/command.ts";
-import { closingLine, failedAssertions, type Judgement, tierOf, judgeTest, worthReading } from "../../scripts/tests/tally.ts";
+import { summaryLine, failedAssertions, type TestVerdict, getTier, judgeTest, filterFailureOutput } from "../../scripts/tests/tally.ts";
 
 const outcome = (stdout: string, ending = "exit 0"): Outcome => ({ stdout, stderr: "", ending, tookMs: 1 });
 
 /** Judges what tap itself prints for a test file. */
-async function judge(source: string): Promise<Judgement> {
+async function judge(source: string): Promise<TestVerdict> {
   const command = [process.execPath, "--input-type=module", "-e", `import t from "tap"; ${source}`];
   return judgeTest(await runCommand(command, { cwd: import.meta.dirname, env: { ...process.env, TAP: "1" }, timeoutMs: 120_000 }));
 }
@@ -47,7 +47,7 @@ t.test("a test file is good only if it ended well and asserted something", (t) =
 
 t.test("failures are told without what passed", (t) => {
   t.equal(
-    worthReading("# Subtest: a\n    ok 1 - x\n    not ok 2 - y\n      ---\n      at: z\n    1..2\nnot ok 1 - a\n"),
+    filterFailureOutput("# Subtest: a\n    ok 1 - x\n    not ok 2 - y\n      ---\n      at: z\n    1..2\nnot ok 1 - a\n"),
     "# Subtest: a\n    not ok 2 - y\n      ---\n      at: z\nnot ok 1 - a\n",
   );
   t.end();
@@ -61,16 +61,16 @@ t.test("failed assertions by name, innermost", (t) => {
 });
 
 t.test("the real tier is known by place or name", (t) => {
-  t.equal(tierOf("test/e2e/failover.test.ts"), "real");
-  t.equal(tierOf("test/lab/nodes.test.ts"), "real");
-  t.equal(tierOf("test/hypervisor/libvirt.real.test.ts"), "real");
-  t.equal(tierOf("test/hypervisor/libvirt.test.ts"), "fast");
-  t.equal(tierOf("test/e2e/failover.long.test.ts"), "long");
+  t.equal(getTier("test/e2e/failover.test.ts"), "real");
+  t.equal(getTier("test/lab/nodes.test.ts"), "real");
+  t.equal(getTier("test/hypervisor/libvirt.real.test.ts"), "real");
+  t.equal(getTier("test/hypervisor/libvirt.test.ts"), "fast");
+  t.equal(getTier("test/e2e/failover.long.test.ts"), "long");
   t.end();
 });
 
 t.test("the closing line", (t) => {
-  t.equal(closingLine({ passed: 12, failed: 3 }), "12 passed, 3 failed");
+  t.equal(summaryLine({ passed: 12, failed: 3 }), "12 passed, 3 failed");
   t.end();
 });
 

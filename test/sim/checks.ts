@@ -21,7 +21,7 @@ export class Checks {
    * Election safety, and leader completeness: at most one leader a term, and it has everything that was committed in terms before it.
    * A vote that a slow disk held up may make a leader when later terms have long committed more, also entries older than its term.
    */
-  leads(id: PeerId, term: number, log: RaftLog): void {
+  checkLeader(id: PeerId, term: number, log: RaftLog): void {
     const other = this.leaders.get(term);
     if (other === id) return;
     if (other !== undefined) throw new Violation(`election safety: ${other} and ${id} lead in term ${term}`);
@@ -35,7 +35,7 @@ export class Checks {
   }
 
   /** State machine safety: nobody applies another entry at the same index, and nobody leaves one out. `term`: the one that `id` is in. */
-  applies(id: PeerId, previous: number, entry: Entry, term: number): void {
+  checkApply(id: PeerId, previous: number, entry: Entry, term: number): void {
     if (entry.index !== previous + 1) throw new Violation(`state machine safety: ${id} applies ${entry.index} after ${previous}`);
     this.committedIn[entry.index] = Math.min(term, this.committedIn[entry.index] ?? Infinity);
     const known = this.applied[entry.index];
@@ -60,7 +60,7 @@ export class Checks {
   }
 
   /** Linearizable reads: one that was asked for when `before` was applied somewhere sees that. */
-  reads(id: PeerId, before: number, index: number): void {
+  checkRead(id: PeerId, before: number, index: number): void {
     if (index < before) throw new Violation(`read at ${id} sees ${index}, but ${before} was applied when it was asked for`);
   }
 }

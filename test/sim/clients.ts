@@ -2,7 +2,7 @@
  * Clients of the cluster: each does one thing after the other at random nodes, gives up waiting, asks elsewhere under the same
  * request id, and writes down what it was told.
  */
-import { type Fault, RoostError } from "../../src/base/errors.ts";
+import { type ErrorInfo, RoostError } from "../../src/base/errors.ts";
 import type { Random } from "../../src/base/random.ts";
 import type { Replica } from "../../src/cluster/replica.ts";
 import type { Command } from "../../src/state/commands.ts";
@@ -10,7 +10,7 @@ import type { CommandResult } from "../../src/state/outcome.ts";
 import type { State } from "../../src/state/state.ts";
 import type { Operation, RegisterInput, RegisterOutput } from "../support/linearizable.ts";
 import { Violation } from "./checks.ts";
-import { type Invariants, valueOf } from "./invariants.ts";
+import { type Invariants, registerValue } from "./invariants.ts";
 import type { SimNode } from "./node.ts";
 import type { EventQueue } from "./queue.ts";
 import type { Trace } from "./trace.ts";
@@ -28,7 +28,7 @@ export interface ClientWorld {
 }
 
 /** null: nobody knows what came of it. */
-type Answer<T> = { value: T } | { fault: Fault } | null;
+type Answer<T> = { value: T } | { fault: ErrorInfo } | null;
 
 const REGISTERS = ["a", "b", "c"];
 const POOLS = ["pool x", "pool y"];
@@ -106,7 +106,7 @@ export class Clients {
       let seen: string | null = null;
       const answer = await this.call(node, async (replica) => {
         // Read in the same turn: tables go on.
-        seen = valueOf(await this.#read(replica, CALL_MS), key);
+        seen = registerValue(await this.#read(replica, CALL_MS), key);
       });
       return answer !== null && "value" in answer ? seen : undefined;
     });
@@ -209,7 +209,7 @@ export class Clients {
 }
 
 /** A refusal by the applied command itself; anything else says nothing about what will come of it. */
-function decided(fault: Fault): boolean {
+function decided(fault: ErrorInfo): boolean {
   return fault.kind === "exists" || fault.kind === "not-found";
 }
 

@@ -10,9 +10,9 @@ export interface World {
   send(m: Message): void;
   /** Calls back after a while, unless the peer has crashed by then. */
   later(peer: SimPeer, kind: "disk" | "apply", action: () => void): void;
-  leads(peer: SimPeer): void;
-  applies(peer: SimPeer, previous: number, entry: Entry): void;
-  reads(peer: SimPeer, context: Uint8Array, index: number): void;
+  onLeader(peer: SimPeer): void;
+  onApply(peer: SimPeer, previous: number, entry: Entry): void;
+  onRead(peer: SimPeer, context: Uint8Array, index: number): void;
 }
 
 /** Faults of the driver that the checkers must find; see mutations.ts. */
@@ -89,8 +89,8 @@ export class SimPeer {
   pump(): void {
     while (this.node?.hasReady() === true) {
       const ready = this.node.ready();
-      if (ready.soft?.role === "leader" || this.node.soft.role === "leader") this.world.leads(this);
-      for (const { index, context } of ready.readStates) this.world.reads(this, context, index);
+      if (ready.soft?.role === "leader" || this.node.soft.role === "leader") this.world.onLeader(this);
+      for (const { index, context } of ready.readStates) this.world.onRead(this, context, index);
       if (this.config.asyncStorageWrites === true) for (const m of ready.messages) this.route(m);
       else this.synchronously(ready);
     }
@@ -181,7 +181,7 @@ export class SimPeer {
     if (entry.kind.startsWith("conf") && !this.faults.changeBeforeCommitIsDurable) this.commitDurably(entry.index);
     // A checkpoint has overtaken what was handed out before it.
     if (entry.index <= this.restored) return;
-    this.world.applies(this, this.applied, entry);
+    this.world.onApply(this, this.applied, entry);
     if (entry.kind.startsWith("conf")) this.changesApplied.set(entry.index, entry.term);
     this.applied = entry.index;
     if (entry.kind === "normal") for (const byte of entry.data) this.digest = (Math.imul(this.digest, 31) + byte) >>> 0;

@@ -174,21 +174,21 @@ class CoreSimulation implements World {
     });
   }
 
-  leads(peer: SimPeer): void {
+  onLeader(peer: SimPeer): void {
     const raft = peer.raft!;
     this.terms.add(raft.term);
-    this.checks.leads(peer.id, raft.term, raft.log);
+    this.checks.checkLeader(peer.id, raft.term, raft.log);
   }
 
-  applies(peer: SimPeer, previous: number, entry: Entry): void {
-    this.checks.applies(peer.id, previous, entry, peer.raft!.term);
+  onApply(peer: SimPeer, previous: number, entry: Entry): void {
+    this.checks.checkApply(peer.id, previous, entry, peer.raft!.term);
   }
 
-  reads(peer: SimPeer, context: Uint8Array, index: number): void {
+  onRead(peer: SimPeer, context: Uint8Array, index: number): void {
     const before = this.pendingReads.get(new TextDecoder().decode(context));
     if (before === undefined) return;
     this.counts.reads++;
-    this.checks.reads(peer.id, before, index);
+    this.checks.checkRead(peer.id, before, index);
   }
 
   private every(mean: number, action: () => void): void {

@@ -7,7 +7,7 @@ import { crc32 } from "node:zlib";
 import type { Random } from "../../src/base/random.ts";
 import type { KeyRange, StateDatabase } from "../../src/cluster/persistence/state-database.ts";
 import { HALF_KEY } from "../../src/cluster/persistence/state-rows.ts";
-import type { AcknowledgedMark, LogDatabase } from "../../src/raft/storage/database.ts";
+import type { AckMark, LogDatabase } from "../../src/raft/storage/database.ts";
 import { MemoryInbox } from "../support/inbox.ts";
 import type { EventQueue } from "./queue.ts";
 import type { SimThread } from "./thread.ts";
@@ -16,7 +16,7 @@ import type { SimThread } from "./thread.ts";
 type Writes = [key: string, value: Uint8Array | null][];
 
 /** Rules of a disk that mutations break. */
-export interface DiskViolations {
+export interface SimDiskFaults {
   /** `sync` returns without having done anything. */
   skipFsync?: boolean;
   /** The same for the state's database only. */
@@ -44,11 +44,11 @@ export class SimDisk {
   failed = false;
   /** The file that names the last acknowledged record: what is in it, and what it was before. */
   marks: number[] = [0];
-  readonly faults: DiskViolations;
+  readonly faults: SimDiskFaults;
   readonly queue: EventQueue;
   readonly random: Random;
 
-  constructor(queue: EventQueue, random: Random, faults: DiskViolations) {
+  constructor(queue: EventQueue, random: Random, faults: SimDiskFaults) {
     this.queue = queue;
     this.random = random;
     this.faults = faults;
@@ -61,7 +61,7 @@ export class SimDisk {
     this.log.crash(random, power, faults.tornBatches === true);
     this.state.crash(random, power, faults.tornBatches === true);
     // An older one may come back, or a torn one, which counts as none.
-    if (power && random.below(2) === 0) void this.inbox.tidy();
+    if (power && random.below(2) === 0) void this.inbox.clear();
     if (power) this.marks = [random.below(5) === 0 ? 0 : this.marks[random.below(this.marks.length)]!];
   }
 
@@ -80,12 +80,12 @@ export class SimDisk {
     return Math.max(0, this.stuckUntilMs - queue.now) + 0.05 + random.unit() * this.slowMs;
   }
 
-  openMark(thread: SimThread): AcknowledgedMark {
+  openMark(thread: SimThread): AckMark {
     let waits = false;
     let noted = this.marks.at(-1)!;
     return {
       atOpen: noted,
-      note: (seq) => {
+      record: (seq) => {
         noted = Math.max(noted, seq);
         if (waits) return;
         waits = true;

@@ -5,7 +5,7 @@ import { StateDb } from "../../src/cluster/persistence/state-db.ts";
 import type { NodeInfo } from "../../src/model/node.ts";
 import { LevelLog } from "../../src/raft/storage/level.ts";
 import type { Peer } from "../../src/raft/transport/links.ts";
-import { applySound } from "../support/apply.ts";
+import { applyStrict } from "../support/apply.ts";
 import type { Command } from "../../src/state/commands.ts";
 import { State } from "../../src/state/state.ts";
 import { seededRandom } from "../../src/base/random.ts";
@@ -15,7 +15,7 @@ import { SimThread } from "./thread.ts";
 
 export const TOKEN = { id: "token", secretHash: "hash" };
 
-export function peerOf(number: number): Peer {
+export function simPeer(number: number): Peer {
   return { peerId: number, nodeId: `node-${number}`, address: `10.0.0.${number}:7000` };
 }
 
@@ -48,7 +48,7 @@ const NODE_INFO: NodeInfo = {
   bridges: [],
 };
 
-export function helloOf(peer: Peer): Command {
+export function helloCommand(peer: Peer): Command {
   return {
     type: "node.hello",
     nodeId: peer.nodeId,
@@ -62,20 +62,20 @@ export function helloOf(peer: Peer): Command {
 /** By number of voters: the same for every seed. */
 const made = new Map<number, Promise<SimDisk>>();
 
-export function founded(voters: number): Promise<SimDisk> {
+export function bootstrapDisk(voters: number): Promise<SimDisk> {
   const disk = made.get(voters) ?? found(voters);
   made.set(voters, disk);
   return disk;
 }
 
 async function found(voters: number): Promise<SimDisk> {
-  const peers = Array.from({ length: voters }, (_, i) => peerOf(i + 1));
+  const peers = Array.from({ length: voters }, (_, i) => simPeer(i + 1));
   const members = { voters: peers.map((peer) => peer.peerId), outgoing: [], learners: [], learnersNext: [], autoLeave: false };
   const state = new State();
   let index = 1;
   const run = (command: Command, origin = "node-1"): void => {
     const envelope = { requestId: `found ${index}@1800000000000`, origin, atMs: 1_800_000_000_000, actor: "sim", term: 0, command };
-    const { outcome } = applySound(state, envelope, { index: ++index, term: 1 });
+    const { outcome } = applyStrict(state, envelope, { index: ++index, term: 1 });
     if (!outcome.ok) throw new Error(`founding failed: ${JSON.stringify(outcome.fault)}`);
   };
   const first = peers[0]!;
@@ -95,7 +95,7 @@ async function found(voters: number): Promise<SimDisk> {
     run({ type: "node.join-confirm", nodeId: peer.nodeId });
   }
   for (const [key, row] of state.nodes) state.write({ table: "nodes", key, row: { ...row, role: "voter" } });
-  for (const peer of peers) run(helloOf(peer), peer.nodeId);
+  for (const peer of peers) run(helloCommand(peer), peer.nodeId);
 
   const queue = new EventQueue();
   const disk = new SimDisk(queue, seededRandom(1), {});
@@ -107,7 +107,7 @@ async function found(voters: number): Promise<SimDisk> {
     await db.sync(position);
     await db.close();
     const bootstrap = { index, term: 1, confState: members };
-    const log = await LevelLog.over(disk.openLog(thread), disk.openMark(thread), "raft", { bootstrap });
+    const log = await LevelLog.fromDatabase(disk.openLog(thread), disk.openMark(thread), "raft", { bootstrap });
     await log.close();
   };
   let ended = false;

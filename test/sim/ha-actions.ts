@@ -1,8 +1,8 @@
 /** What the executor does on a simulated host, operation by operation. */
-import type { KeeperAnswer, KeeperRequest } from "../../src/agent/keeper/protocol.ts";
-import type { Memory } from "../../src/agent/vms/memory.ts";
+import type { KeeperResponse, KeeperRequest } from "../../src/agent/keeper/protocol.ts";
+import type { ReconcileCache } from "../../src/agent/vms/memory.ts";
 import { type Action, jobId, type Plan } from "../../src/agent/vms/reconcile.ts";
-import { claimOn } from "../../src/model/claims.ts";
+import { findClaim } from "../../src/model/claims.ts";
 import type { TaskError } from "../../src/model/task/task.ts";
 import type { Command } from "../../src/state/commands.ts";
 import { push } from "./ha-migration.ts";
@@ -14,10 +14,10 @@ export type Failure = null | "claim lost" | "dead" | "refused" | "passing" | "fa
 interface Tools {
   host: SimHost;
   shared: Shared;
-  memory: Memory;
+  memory: ReconcileCache;
   /** Of the agent. */
   run: string;
-  ask: (request: KeeperRequest, done: (answer: KeeperAnswer) => void) => void;
+  ask: (request: KeeperRequest, done: (answer: KeeperResponse) => void) => void;
   /** Until there is an outcome. */
   reliably(attempt: (heard: () => void) => void): void;
   resume(domain: Domain): void;
@@ -33,7 +33,7 @@ export function act(tools: Tools, action: Action, plan: Plan, done: (failure: Fa
   const vm = host.peer.state.vms.get(vmId);
   const afterRun = host.peer.state.nodes.get(nodeId)?.run ?? null;
   const claimed = vm?.claim?.nodeId === nodeId && vm.claim.generation === generation;
-  const replied = (answer: KeeperAnswer): void => {
+  const replied = (answer: KeeperResponse): void => {
     if (answer.ok) return done(null);
     done(answer.reason === "dead" ? "dead" : answer.reason === "invalid" || answer.reason === "frozen" ? "passing" : "refused");
   };
@@ -51,7 +51,7 @@ export function act(tools: Tools, action: Action, plan: Plan, done: (failure: Fa
   const domain = host.domains.get(vmId);
   switch (action.op) {
     case "register": {
-      const held = vm === undefined ? null : claimOn(vm, nodeId);
+      const held = vm === undefined ? null : findClaim(vm, nodeId);
       if (held?.generation !== generation) return done("claim lost");
       const revision = Math.max(1, host.peer.state.nodes.get(nodeId)?.claimRevision ?? 0);
       const recipe = { kind: "file" as const, path: "x", vmId, generation };
@@ -84,7 +84,7 @@ export function act(tools: Tools, action: Action, plan: Plan, done: (failure: Fa
       return push(shared, host, target, about, (ok) => done(ok ? null : "failed"));
     }
     case "resume":
-      Object.assign(memory.of(plan), { resumed: true, ended: false });
+      Object.assign(memory.entry(plan), { resumed: true, ended: false });
       if (domain?.generation !== generation || domain.incoming) return done("failed");
       if (vm?.state === "migrating" && !domain.ran) shared.migrated();
       tools.resume(domain);
@@ -96,7 +96,7 @@ export function act(tools: Tools, action: Action, plan: Plan, done: (failure: Fa
     case "destroy":
       host.end(vmId, generation);
       return host.lastWrites.whenEnded(vmId, () => {
-        memory.of(plan).ended = true;
+        memory.entry(plan).ended = true;
         done(null);
       });
     case "unregister":
@@ -131,13 +131,13 @@ export function act(tools: Tools, action: Action, plan: Plan, done: (failure: Fa
     case "clean-disks":
       return done(null);
     case "shutdown":
-      memory.of(plan).shutdownAskedMs = host.bootMs();
+      memory.entry(plan).shutdownAskedMs = host.bootMs();
       host.end(vmId, generation);
       return done(null);
     case "reboot":
     case "reset": {
       if (job === null) return done("failed");
-      memory.job(plan, job).acted = true;
+      memory.trackJob(plan, job).acted = true;
       shared.acted(jobId(job.key));
       return done(null);
     }
@@ -145,7 +145,7 @@ export function act(tools: Tools, action: Action, plan: Plan, done: (failure: Fa
 }
 
 /** As the executor: what follows a failure, or null for another look. */
-export function afterFailure(memory: Memory, plan: Plan, action: Action, failure: string): Plan | null {
+export function afterFailure(memory: ReconcileCache, plan: Plan, action: Action, failure: string): Plan | null {
   const { job, goal } = plan;
   if (goal !== "job" && goal !== "adopt") return null;
   const refused = failure === "refused" && (action.op === "confirm" || goal === "adopt");

@@ -3,13 +3,13 @@
  * committed at the instant a majority has taken it in its term; a new leader has every committed entry. The Raft that keeps
  * these promises has its own simulation.
  */
-import { NO_MEMBERSHIP } from "../../src/model/membership.ts";
+import { EMPTY_MEMBERSHIP } from "../../src/model/membership.ts";
 import type { Membership } from "../../src/model/membership.ts";
-import { applyMembership, applyNothing } from "../../src/state/apply.ts";
-import { applySound } from "../support/apply.ts";
+import { applyMembership, applyNoOp } from "../../src/state/apply.ts";
+import { applyStrict } from "../support/apply.ts";
 import type { Command, Envelope } from "../../src/state/commands.ts";
 import type { Outcome } from "../../src/state/outcome.ts";
-import { ownRequestId } from "../../src/state/requests.ts";
+import { nodeRequestId } from "../../src/state/requests.ts";
 import { State } from "../../src/state/state.ts";
 import { Process } from "./ha-world.ts";
 import type { World } from "./ha-world.ts";
@@ -90,7 +90,7 @@ export class Consensus {
   }
 
   /** Raft lets a peer go: a configuration entry that counts once it is committed. */
-  letGo(gone: Peer): void {
+  removePeer(gone: Peer): void {
     gone.member = false;
     gone.leading = false;
     this.#reconfigure();
@@ -103,7 +103,7 @@ export class Consensus {
   }
 
   #reconfigure(): void {
-    const membership = { ...NO_MEMBERSHIP, voters: this.members.map(({ id }) => id) };
+    const membership = { ...EMPTY_MEMBERSHIP, voters: this.members.map(({ id }) => id) };
     this.append({ term: Math.max(...this.peers.map(({ term }) => term)), envelope: null, membership });
     for (const peer of this.members) this.#tell(peer, this.log.length);
   }
@@ -113,7 +113,7 @@ export class Consensus {
   }
 
   /** What a peer has on its disk, known to be committed or not. */
-  logOf(peer: Peer): LogEntry[] {
+  peerLog(peer: Peer): LogEntry[] {
     const offered = [...this.#offered];
     const uncertain = offered.slice(0, offered.findLastIndex(({ taken }) => taken.has(peer)) + 1);
     const last = uncertain.length > 0 ? this.log.length : this.log.findLastIndex(({ taken }) => taken?.has(peer) === true) + 1;
@@ -238,12 +238,12 @@ export class Consensus {
       const position = { index: entry.index, term: entry.term };
       if (entry.recovery !== undefined) entry.recovery(peer.state);
       else if (entry.membership !== undefined) applyMembership(peer.state, entry.membership, position);
-      else if (entry.envelope === null) applyNothing(peer.state, position);
+      else if (entry.envelope === null) applyNoOp(peer.state, position);
       else {
         const envelope = structuredClone(entry.envelope);
         if (this.looseTerms && envelope.command.type === "node.expire") envelope.term = envelope.command.proof.term = entry.term;
         this.before(peer.state, envelope, entry.term);
-        const { outcome } = applySound(peer.state, envelope, position);
+        const { outcome } = applyStrict(peer.state, envelope, position);
         this.after(peer.state, envelope);
         peer.waiting.get(entry.envelope.requestId)?.(outcome);
         peer.waiting.delete(entry.envelope.requestId);
@@ -256,7 +256,7 @@ export class Consensus {
 
   /** Asks whoever leads; no answer is an answer too. */
   propose(peer: Peer, command: Command, options: { term?: number; requestId?: string }, done: (outcome: Outcome) => void): string {
-    const requestId = options.requestId ?? ownRequestId(peer.state.index, `r${++this.#requests}`);
+    const requestId = options.requestId ?? nodeRequestId(peer.state.index, `r${++this.#requests}`);
     const envelope: Envelope = {
       requestId,
       origin: peer.nodeId,

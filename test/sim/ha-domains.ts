@@ -1,6 +1,6 @@
 /** What a simulated host's keeper does to domains: it ends, freezes and thaws them, as src/hypervisor/kill.ts and freeze.ts do on a real one. */
 import type { KeeperEffect, KeeperInput } from "../../src/agent/keeper/machine.ts";
-import type { Freeze } from "../../src/hypervisor/freeze.ts";
+import type { FreezeResult } from "../../src/hypervisor/freeze.ts";
 import type { DomainStatus } from "../../src/hypervisor/driver.ts";
 import type { Shared, SimHost } from "./ha-node.ts";
 import { cutOff } from "./ha-trouble.ts";
@@ -44,7 +44,7 @@ export function newDomain(vmId: string, generation: number, incoming: boolean): 
   return { vmId, generation, incoming, ...nothing };
 }
 
-export function stateOf({ running, halted }: Domain, adoptsFrozen: boolean): Pick<DomainStatus, "state" | "stoppedBy"> {
+export function domainState({ running, halted }: Domain, adoptsFrozen: boolean): Pick<DomainStatus, "state" | "stoppedBy"> {
   if (running) return { state: "running" };
   return { state: "paused", ...(halted && !adoptsFrozen ? { stoppedBy: "freeze" } : {}) };
 }
@@ -70,14 +70,14 @@ function end(host: SimHost, { world }: Shared, { vmId, generation }: KeeperEffec
 function freeze(host: SimHost, shared: Shared, { vmId, generation }: KeeperEffect & { kind: "freeze" }, tell: Tell): void {
   const { world, mutation } = shared;
   const domain = host.domains.get(vmId);
-  const answer = (outcome: Freeze["outcome"], ran: boolean): void => tell({ kind: "froze", vmId, generation, outcome, ran });
+  const answer = (outcome: FreezeResult["outcome"], ran: boolean): void => tell({ kind: "froze", vmId, generation, outcome, ran });
   const step = (leastMs: number, mostMs: number, run: (one: Domain) => void): void =>
     world.afterIn(host.keeperProcess, world.between(leastMs, mostMs), () => {
       if (domain === undefined || host.domains.get(vmId) !== domain) return answer("untouched", false);
       run(domain);
     });
   step(1, 5, (one) => {
-    const moves = one.pushed || host.isAtWork(vmId, "emigrate");
+    const moves = one.pushed || host.isBusy(vmId, "emigrate");
     if (one.generation !== generation || (!one.running && !one.pushed) || (moves && mutation !== "freeze-migrating"))
       return answer("untouched", false);
     // A disk that does not answer holds it up.

@@ -8,7 +8,7 @@ import type { PowerFence } from "../../src/fencing/driver.ts";
 import { FenceExecutor } from "../../src/ha/fence-executor.ts";
 import { fencerService } from "../../src/ha/fencer.ts";
 import type { Command } from "../../src/state/commands.ts";
-import { beginHistory, type History, notLive } from "./ha.ts";
+import { beginHistory, type History, checkLiveness } from "./ha.ts";
 import type { Mutation } from "./ha-mutations.ts";
 import type { SimHost } from "./ha-node.ts";
 import { SimPower } from "./ha-power.ts";
@@ -166,7 +166,7 @@ export async function runFencingSeed(seed: number, mutation: Mutation = null): P
   for (const one of power.values()) one.heal();
   await world.drainUntil(TROUBLE_MS + HEAL_MS, isOver);
   result.starts = history.starts;
-  result.fault = history.violation ?? (mutation === null ? notLive(leaders) : null);
+  result.fault = history.violation ?? (mutation === null ? checkLiveness(leaders) : null);
   return result;
 }
 

@@ -2,13 +2,13 @@
  * Acknowledging only who hears: a node that is heard and hears nobody loses its claims as soon as one that is silent, and nobody
  * who hears late or with pauses loses any. Here what one direction carries arrives for ever; TCP's window would end it after a second.
  */
-import { beginHistory, type History, notLive } from "./ha.ts";
+import { beginHistory, type History, checkLiveness } from "./ha.ts";
 import { CLAIM_MS, HEARTBEAT_MS, RATE_ERROR } from "./ha-node.ts";
 import type { SimHost } from "./ha-node.ts";
 import type { Mutation } from "./ha-mutations.ts";
 
-export const HARDSHIPS = ["deaf", "deaf-leader", "slow", "pauses", "leader-pauses"] as const;
-type Hardship = (typeof HARDSHIPS)[number];
+export const LINK_FAULTS = ["deaf", "deaf-leader", "slow", "pauses", "leader-pauses"] as const;
+type Hardship = (typeof LINK_FAULTS)[number];
 
 const MARGIN_MS = 250;
 const SLACK_MS = 600;
@@ -27,7 +27,7 @@ export function runHearingSeed(seed: number, hardship: Hardship, mutation: Mutat
   const { world, leaders, hosts } = history;
   const isOver = (): boolean => history.violation !== null;
   world.runUntil(BEGIN_MS, isOver);
-  const calm = history.violation ?? notLive(leaders);
+  const calm = history.violation ?? checkLiveness(leaders);
   if (calm !== null) return `before anything happened: ${calm}`;
   const victim = chosen(history, hardship.includes("leader"));
   if (victim === null) return null;
@@ -48,7 +48,7 @@ export function runHearingSeed(seed: number, hardship: Hardship, mutation: Mutat
   if (missing.length > 0) return `${missing.join(" ")} of ${nodeId} run nowhere ${START_MS} ms after its claims had ended`;
   world.cut.clear();
   world.runUntil(world.nowMs + 10_000, isOver);
-  return history.violation ?? notLive(leaders);
+  return history.violation ?? checkLiveness(leaders);
 }
 
 /** Nothing ends and nothing moves. */
@@ -74,7 +74,7 @@ function stays(history: History, victim: SimHost, hardship: Hardship): string | 
   if (history.violation !== null) return history.violation;
   const expiries = leaders.reduce((sum, leader) => sum + leader.expiries, 0);
   if (expiries > 0 || history.starts > starts) return `${victim.describe()}: ${expiries} expiries, ${history.starts - starts} more starts`;
-  return notLive(leaders);
+  return checkLiveness(leaders);
 }
 
 /** One that runs VMs. */

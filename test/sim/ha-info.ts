@@ -1,5 +1,5 @@
 /** What a simulated host says of itself. */
-import { heldMs } from "../../src/agent/node/hello.ts";
+import { remainingHoldMs } from "../../src/agent/node/hello.ts";
 import { deadlineMs } from "../../src/agent/keeper/machine.ts";
 import type { NodeInfo } from "../../src/model/node.ts";
 import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
@@ -8,7 +8,7 @@ import type { SimHost } from "./ha-node.ts";
 import type { Command } from "../../src/state/commands.ts";
 
 /** As agent/node/hello.ts. */
-export function helloOf(host: SimHost, run: string, mutation: Mutation): Command<"node.hello"> {
+export function hostHello(host: SimHost, run: string, mutation: Mutation): Command<"node.hello"> {
   const { bootId, guarded, keeper, peer } = host;
   const { nodeId } = peer;
   const { run: afterRun = null, parkRevision = 0, leftOut } = peer.state.nodes.get(nodeId) ?? {};
@@ -22,7 +22,7 @@ export function helloOf(host: SimHost, run: string, mutation: Mutation): Command
     parkRevision,
     apiAddress: `${nodeId}:1`,
     peerAddress: `${nodeId}:2`,
-    ...(knowsHeld ? { heldMs: heldMs({ deadlineMs: deadlineMs(keeper), nowMs: host.bootMs() }) } : {}),
+    ...(knowsHeld ? { heldMs: remainingHoldMs({ deadlineMs: deadlineMs(keeper), nowMs: host.bootMs() }) } : {}),
   };
 }
 

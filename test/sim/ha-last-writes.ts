@@ -4,7 +4,7 @@
  */
 import type { Process, World } from "./ha-world.ts";
 
-export class LastWrites {
+export class PendingWrites {
   readonly #world: World;
   readonly #kernel: Process;
   readonly #isAsked: boolean;
@@ -34,7 +34,7 @@ export class LastWrites {
     return this.#waiting.keys();
   }
 
-  areUnderWay(vmId: string): boolean {
+  isPending(vmId: string): boolean {
     return this.#waiting.has(vmId);
   }
 

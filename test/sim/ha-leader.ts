@@ -1,20 +1,20 @@
 /** The leader's part of the HA simulation: the real detector and acknowledgements, and small stand-ins for what places and moves VMs. */
 import { ClaimFeed } from "../../src/cluster/claim-feed.ts";
-import { Acks } from "../../src/cluster/consensus/acks.ts";
-import { Accounted } from "../../src/ha/accounted.ts";
-import { expiryOf, detect } from "../../src/ha/detector.ts";
+import { AckTracker } from "../../src/cluster/consensus/acks.ts";
+import { ExclusionTracker } from "../../src/ha/accounted.ts";
+import { computeExpiry, detectFailures } from "../../src/ha/detector.ts";
 import type { Decision, DetectorInput, NodeBeat } from "../../src/ha/detector.ts";
-import { Waiting } from "../../src/placing/waiting.ts";
-import { orchestrate, Turns } from "../../src/tasks/orchestrate.ts";
+import { PendingQueue } from "../../src/placing/waiting.ts";
+import { orchestrate, RoundRobin } from "../../src/tasks/orchestrate.ts";
 import type { Beat } from "../../src/agent/keeper/protocol.ts";
 import type { Command } from "../../src/state/commands.ts";
 import { clusterLevel, PROGRAM_LEVEL } from "../../src/state/levels.ts";
 import type { Vm } from "../../src/model/vm.ts";
-import { claimOn } from "../../src/model/claims.ts";
+import { findClaim } from "../../src/model/claims.ts";
 import { CLAIM_MS } from "./ha-node.ts";
 import type { Shared, SimHost } from "./ha-node.ts";
 import { heldClaims } from "./ha-promises.ts";
-import { TROUBLE_MS } from "./ha-trouble.ts";
+import { FAULT_PHASE_MS } from "./ha-trouble.ts";
 
 /** The leader's part: acknowledgements, detector, a placer. One for each peer; it works while its peer believes that it leads. */
 export class Leader {
@@ -23,14 +23,14 @@ export class Leader {
   #term = -1;
   readonly #claims = new ClaimFeed();
   #claimsAt = -1;
-  #acks: Acks;
+  #acks: AckTracker;
   readonly #stopped = new Set<string>();
   readonly #expiring = new Set<string>();
   readonly #parks = new Map<string, { revision: number; sinceMs: number }>();
   readonly #busy = new Set<string>();
-  readonly #accounted = new Accounted();
+  readonly #accounted = new ExclusionTracker();
   #electedMs = 0;
-  #turns = new Turns();
+  #turns = new RoundRobin();
   #migrateMs = 5_000;
   expiries = 0;
 
@@ -44,7 +44,7 @@ export class Leader {
     if (this.#term === this.host.peer.term) return;
     this.#term = this.host.peer.term;
     this.#electedMs = this.host.monotonicMs();
-    this.#turns = new Turns();
+    this.#turns = new RoundRobin();
     for (const table of [this.#stopped, this.#expiring, this.#parks, this.#busy, this.#accounted]) table.clear();
   }
 
@@ -62,13 +62,13 @@ export class Leader {
     this.#acks.beat(from.peer.nodeId, mutation === "ack-the-deaf" ? { ...beat, heard: beat.seq } : beat);
   }
 
-  #newAcks(): Acks {
+  #newAcks(): AckTracker {
     const { peer } = this.host;
     const { world, mutation } = this.#shared;
     const { consensus } = peer;
-    return new Acks({
+    return new AckTracker({
       nowMs: () => this.host.monotonicMs(),
-      mayAcknowledge: () => peer.leading && (peer.effective || mutation === "ack-before-own-term"),
+      canAcknowledge: () => peer.leading && (peer.effective || mutation === "ack-before-own-term"),
       term: () => (peer.leading ? peer.term : 0),
       afterQuorumRound: (end) => {
         if (mutation === "ack-without-quorum") end();
@@ -100,7 +100,7 @@ export class Leader {
     const { peer } = this.host;
     if (!peer.leading || !peer.effective || peer.state.cluster === null) return;
     this.#enterTerm();
-    for (const decision of detect(this.#input())) this.#carryOut(decision);
+    for (const decision of detectFailures(this.#input())) this.#carryOut(decision);
     this.#place();
     this.#migrate();
     this.#letGo();
@@ -112,7 +112,7 @@ export class Leader {
     const { world } = this.#shared;
     const { consensus } = peer;
     if (this.#busy.has("dispatch")) return;
-    const sends = orchestrate(peer.state, { inFlight: [], turns: this.#turns, atMs: world.nowMs, max: 100 });
+    const sends = orchestrate(peer.state, { inFlight: [], roundRobin: this.#turns, atMs: world.nowMs, max: 100 });
     if (sends.length === 0) return;
     this.#busy.add("dispatch");
     const clear = (): void => void this.#busy.delete("dispatch");
@@ -124,7 +124,7 @@ export class Leader {
     const { state } = this.host.peer;
     const { mutation } = this.#shared;
     const nowMs = this.host.monotonicMs();
-    const accountedMs = this.#accounted.look(state, nowMs);
+    const accountedMs = this.#accounted.update(state, nowMs);
     const settings = state.cluster?.settings;
     const parkedSinceMs = new Map<string, number>();
     for (const node of state.nodes.values()) {
@@ -137,7 +137,7 @@ export class Leader {
       }
     }
     const holders = [...state.claimsByNode].filter(([nodeId, vmIds]) =>
-      [...vmIds].some((vmId) => claimOn(state.vms.get(vmId) ?? { claim: null }, nodeId)?.deadline === true),
+      [...vmIds].some((vmId) => findClaim(state.vms.get(vmId) ?? { claim: null }, nodeId)?.deadline === true),
     );
     return {
       nowMs,
@@ -234,7 +234,7 @@ export class Leader {
     const { peer } = this.host;
     const { world } = this.#shared;
     const { consensus } = peer;
-    if (!this.#shared.moving || world.nowMs > TROUBLE_MS || world.nowMs < this.#migrateMs) return;
+    if (!this.#shared.moving || world.nowMs > FAULT_PHASE_MS || world.nowMs < this.#migrateMs) return;
     this.#migrateMs = world.nowMs + world.between(500, 2_500);
     const { state } = peer;
     if (clusterLevel(state) < PROGRAM_LEVEL) {
@@ -257,7 +257,7 @@ export class Leader {
     const { state } = this.host.peer;
     // Nearly always nobody waits, and this is asked at every look.
     if (![...state.vms.values()].some((vm) => vm.state === "recovering" && vm.claim === null)) return [];
-    const due = new Waiting();
+    const due = new PendingQueue();
     due.reset(state);
     return due.due(state, "recovering", this.#shared.world.nowMs);
   }
@@ -271,7 +271,7 @@ export class Leader {
     const leaving = [...peer.state.nodes.values()].find((node) => node.removing !== undefined && node.state !== "removed");
     if (leaving === undefined) return;
     const gone = consensus.peers.find(({ nodeId }) => nodeId === leaving.id);
-    if (gone?.member === true) consensus.letGo(gone);
+    if (gone?.member === true) consensus.removePeer(gone);
     this.#busy.add("let-go");
     const clear = (): void => void this.#busy.delete("let-go");
     world.afterIn(peer.process, 1_000, clear);
@@ -282,6 +282,6 @@ export class Leader {
   describe(): string {
     if (!this.host.peer.leading || this.host.peer.state.cluster === null) return "";
     const input = this.#input();
-    return `leader ${this.host.peer.nodeId} term ${this.#term} expiries due in ${[...this.host.peer.state.nodes.values()].map((node) => `${node.id}: ${Math.round(expiryOf(node, input).atMs - input.nowMs)} (${node.state})`).join(", ")}`;
+    return `leader ${this.host.peer.nodeId} term ${this.#term} expiries due in ${[...this.host.peer.state.nodes.values()].map((node) => `${node.id}: ${Math.round(computeExpiry(node, input).atMs - input.nowMs)} (${node.state})`).join(", ")}`;
   }
 }

@@ -31,7 +31,7 @@ export function push(
   limit();
   const complete = (): void => toTarget(() => target.arrived(vmId, incoming) && toSource(() => end(true)));
   toTarget(() =>
-    target.immigrate(source, vmId, incoming, () =>
+    target.migrateIn(source, vmId, incoming, () =>
       toSource(() => {
         // QEMU goes on with it whatever becomes of the agent.
         world.afterIn(source.hostProcess, world.chance(0.1) ? world.between(500, 2_500) : world.between(20, 300), () => {
@@ -52,7 +52,7 @@ export function watchSource(world: World, source: SimHost, target: SimHost, vmId
     if (!isOpen()) return;
     if (world.nowMs - heardMs > SILENT_MS) return gone();
     world.send(target.peer.id, source.peer.id, source.peer.process, () => {
-      if (source.isAtWork(vmId, "emigrate")) world.send(source.peer.id, target.peer.id, target.peer.process, () => (heardMs = world.nowMs));
+      if (source.isBusy(vmId, "emigrate")) world.send(source.peer.id, target.peer.id, target.peer.process, () => (heardMs = world.nowMs));
     });
     world.afterIn(target.peer.process, PING_MS, look);
   };

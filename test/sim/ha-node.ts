@@ -1,25 +1,25 @@
 /** One simulated host: clock with a rate error, hypervisor, guardian, keeper (the real machine), agent (the real reconcile). */
-import { deadlineMs, startKeeper, step, wakeAtMs } from "../../src/agent/keeper/machine.ts";
+import { deadlineMs, initialKeeperState, step, wakeAtMs } from "../../src/agent/keeper/machine.ts";
 import type { Feed, KeeperInput, KeeperState } from "../../src/agent/keeper/machine.ts";
 import type { Acknowledgement } from "../../src/model/heartbeat.ts";
-import type { Beat, KeeperAnswer, KeeperRequest, RegisteredVm } from "../../src/agent/keeper/protocol.ts";
-import { Memory } from "../../src/agent/vms/memory.ts";
+import type { Beat, KeeperResponse, KeeperRequest, RegisteredVm } from "../../src/agent/keeper/protocol.ts";
+import { ReconcileCache } from "../../src/agent/vms/memory.ts";
 import { isStillWanted, isUnguarded, jobId, planCancel, reconcile } from "../../src/agent/vms/reconcile.ts";
 import type { Action, Plan } from "../../src/agent/vms/reconcile.ts";
-import { sentJobs } from "../../src/agent/vms/sent-jobs.ts";
+import { listDispatchedJobs } from "../../src/agent/vms/sent-jobs.ts";
 import type { DomainStatus } from "../../src/hypervisor/driver.ts";
-import { claimOn } from "../../src/model/claims.ts";
+import { findClaim } from "../../src/model/claims.ts";
 import { deadlineRules } from "../../src/model/freeze.ts";
 import type { Peer } from "./ha-consensus.ts";
 import { act, afterFailure, type Failure } from "./ha-actions.ts";
-import { actOnDomain, type Domain, newDomain, stateOf } from "./ha-domains.ts";
-import { helloOf } from "./ha-info.ts";
+import { actOnDomain, type Domain, newDomain, domainState } from "./ha-domains.ts";
+import { hostHello } from "./ha-info.ts";
 import { watchSource } from "./ha-migration.ts";
-import { LastWrites } from "./ha-last-writes.ts";
+import { PendingWrites } from "./ha-last-writes.ts";
 import type { Mutation } from "./ha-mutations.ts";
-import { type HeldClaims, keptUnknown, revivedBy } from "./ha-promises.ts";
+import { type HeldClaims, checkUnknownClaims, checkNotRevived } from "./ha-promises.ts";
 import { loseAgent } from "./ha-trouble.ts";
-import { weakened } from "./ha-weakened.ts";
+import { weakenKeeper } from "./ha-weakened.ts";
 import { Process } from "./ha-world.ts";
 import type { World } from "./ha-world.ts";
 
@@ -79,7 +79,7 @@ export class SimHost {
   readonly keeperProcess = new Process();
   /** Kernel, hypervisor and guardian. */
   readonly hostProcess = new Process();
-  readonly lastWrites: LastWrites;
+  readonly lastWrites: PendingWrites;
   readonly #shared: Shared;
   keeper: KeeperState | null = null;
   feed: { bootId: string; feed: Feed } | null = null;
@@ -110,7 +110,7 @@ export class SimHost {
     this.peer = peer;
     this.#shared = shared;
     const { world } = shared;
-    this.lastWrites = new LastWrites(world, this.hostProcess, shared.mutation !== "forget-last-writes");
+    this.lastWrites = new PendingWrites(world, this.hostProcess, shared.mutation !== "forget-last-writes");
     this.rate = [1 - RATE_ERROR, 1, 1 + RATE_ERROR, 1 + world.between(-RATE_ERROR, RATE_ERROR)][world.random.below(4)] as number;
     this.#bootedAtMs = -world.between(10_000, 1_000_000);
   }
@@ -221,9 +221,9 @@ export class SimHost {
     });
   }
 
-  #freshMemory(): Memory {
+  #freshMemory(): ReconcileCache {
     const wallMs = (): number => this.#shared.world.nowMs;
-    return new Memory({ monotonicMs: () => this.bootMs(), wallMs, after: () => () => {} });
+    return new ReconcileCache({ monotonicMs: () => this.bootMs(), wallMs, after: () => () => {} });
   }
 
   killKeeper(): void {
@@ -272,20 +272,20 @@ export class SimHost {
       if (world.chance(0.3)) loseAgent(world, this, 9_000);
     }
     const feed = this.feed?.bootId === this.bootId ? this.feed.feed : null;
-    this.keeper = startKeeper({ bootId: this.bootId, nonce: `${this.peer.id}-${++this.#nonces}`, killLeadMs: KILL_LEAD_MS, feed });
+    this.keeper = initialKeeperState({ bootId: this.bootId, nonce: `${this.peer.id}-${++this.#nonces}`, killLeadMs: KILL_LEAD_MS, feed });
     this.#keeperStep({ kind: "tick" });
   }
 
-  #keeperStep(input: KeeperInput): KeeperAnswer | null {
+  #keeperStep(input: KeeperInput): KeeperResponse | null {
     const { world, mutation } = this.#shared;
     if (this.keeper === null) return null;
     const nowMs = this.bootMs();
-    const given = weakened({ state: this.keeper, input, nowMs }, mutation);
+    const given = weakenKeeper({ state: this.keeper, input, nowMs }, mutation);
     const before = given.state;
     const result = step(before, given.input, given.nowMs);
     this.keeper = result.state;
     if (input.kind === "request" && input.request.op === "ack") {
-      const revived = revivedBy(before, result.state, nowMs);
+      const revived = checkNotRevived(before, result.state, nowMs);
       if (revived !== null) this.#shared.broken(`${revived} ran out on ${this.describe()} and an acknowledgement revived it`);
     }
     for (const effect of result.effects) {
@@ -305,10 +305,10 @@ export class SimHost {
   }
 
   /** A call over the unix socket. A stopped keeper answers when it goes on, a dead one never. */
-  #ask(request: KeeperRequest, done: (answer: KeeperAnswer) => void): void {
+  #ask(request: KeeperRequest, done: (answer: KeeperResponse) => void): void {
     const { world } = this.#shared;
     let over = false;
-    const finish = (answer: KeeperAnswer): void => {
+    const finish = (answer: KeeperResponse): void => {
       if (!over) done(answer);
       over = true;
     };
@@ -355,7 +355,7 @@ export class SimHost {
   /** As cluster/consensus/heartbeats.ts. */
   acknowledge(ack: Acknowledgement, held: HeldClaims): void {
     this.#ask({ op: "ack", ...ack }, ({ ok }) => {
-      const kept = ok && this.keeper !== null ? keptUnknown(this.keeper, held) : null;
+      const kept = ok && this.keeper !== null ? checkUnknownClaims(this.keeper, held) : null;
       if (kept !== null) this.#shared.broken(`${kept} of a generation before was extended on ${this.describe()}`);
       if (ack.seq >= this.#sentSeq || this.#isPrompted) return;
       this.#isPrompted = true;
@@ -405,23 +405,23 @@ export class SimHost {
     const adoptsFrozen = mutation === "adopt-frozen";
     const domains = [...this.domains.values()].map((domain): DomainStatus => {
       const { vmId, generation } = domain;
-      return { vmId, generation, clusterId, name: vmId, ...stateOf(domain, adoptsFrozen) };
+      return { vmId, generation, clusterId, name: vmId, ...domainState(domain, adoptsFrozen) };
     });
     const nowMs = this.bootMs();
     const { nodeId } = peer;
     const memory = this.#memory;
     const run = this.#agentRun;
-    const jobs = sentJobs(peer.state, nodeId);
+    const jobs = listDispatchedJobs(peer.state, nodeId);
     const { vms } = peer.state;
-    for (const [vmId, job] of jobs) if (job.name === "wait-for-power-off") memory.job({ vmId, generation: job.generation }, job);
+    for (const [vmId, job] of jobs) if (job.name === "wait-for-power-off") memory.trackJob({ vmId, generation: job.generation }, job);
     const input = { clusterId, nodeId, run, fresh: this.#fresh, notReady: null, nowMs, vms, jobs, domains, registered, memory: memory.vms };
     const plans = reconcile(input);
     const isWriting = [...plans, ...[...this.#busy.values()].map((work) => work.plan)].some((plan) => isUnguarded(plan, input));
     for (const plan of plans) {
-      if (this.#busy.has(plan.vmId) || memory.isResting(plan.vmId)) continue;
+      if (this.#busy.has(plan.vmId) || memory.isBackingOff(plan.vmId)) continue;
       const work: Work = { plan, cancel: null };
       this.#busy.set(plan.vmId, work);
-      if (plan.job !== null) memory.job(plan, plan.job);
+      if (plan.job !== null) memory.trackJob(plan, plan.job);
       this.#carryOut(work, 0);
     }
     for (const [vmId, work] of this.#busy) {
@@ -436,7 +436,7 @@ export class SimHost {
     }
     const known = (domain: Domain): boolean => {
       const vm = peer.state.vms.get(domain.vmId);
-      const held = vm === undefined ? null : claimOn(vm, nodeId);
+      const held = vm === undefined ? null : findClaim(vm, nodeId);
       return held?.generation === domain.generation && registered.get(domain.vmId)?.generation === domain.generation;
     };
     if (!this.#fresh || (isWriting && mutation !== "settle-while-writing") || ![...this.domains.values()].every(known)) return;
@@ -447,7 +447,7 @@ export class SimHost {
       const isLeftOut = peer.state.nodes.get(nodeId)?.leftOut !== undefined;
       if ((!answer.ok && !isLeftOut) || !this.#needsHello) return;
       this.#needsHello = false;
-      const command = helloOf(this, this.#agentRun, this.#shared.mutation);
+      const command = hostHello(this, this.#agentRun, this.#shared.mutation);
       this.#reliably((done) =>
         consensus.propose(peer, command, {}, ({ ok }) => {
           this.#needsHello ||= !ok;
@@ -474,7 +474,7 @@ export class SimHost {
     const { plan } = work;
     const action = plan.actions[at];
     if (action === undefined || (work.unwanted === true && plan.goal === "emigrate")) {
-      this.#memory.of(plan).failures = 0;
+      this.#memory.entry(plan).failures = 0;
       if (plan.goal === "end") this.#memory.delete(plan.vmId);
       this.#busy.delete(plan.vmId);
       return this.#lookSoon();
@@ -541,7 +541,7 @@ export class SimHost {
 
   // Live migration; the messages between are in ha-migration.ts.
 
-  isAtWork(vmId: string, goal: Plan["goal"]): boolean {
+  isBusy(vmId: string, goal: Plan["goal"]): boolean {
     return this.#busy.get(vmId)?.plan.goal === goal;
   }
 
@@ -554,9 +554,9 @@ export class SimHost {
   }
 
   /** A source's call. `ready`: it may send. */
-  immigrate(source: SimHost, vmId: string, generation: number, ready: () => void): void {
+  migrateIn(source: SimHost, vmId: string, generation: number, ready: () => void): void {
     const vm = this.peer.state.vms.get(vmId);
-    const wanted = vm?.migration?.phase === "incoming" && claimOn(vm, this.peer.nodeId)?.generation === generation;
+    const wanted = vm?.migration?.phase === "incoming" && findClaim(vm, this.peer.nodeId)?.generation === generation;
     if (!wanted || !this.#fresh || this.#needsHello || this.#busy.has(vmId) || this.domains.has(vmId)) return;
     const plan: Plan = { vmId, generation, goal: "immigrate", job: null, actions: [] };
     const work: Work = { plan, cancel: null };
@@ -574,7 +574,7 @@ export class SimHost {
   /** All of it is here. */
   arrived(vmId: string, generation: number): boolean {
     const domain = this.domains.get(vmId);
-    if (domain?.generation !== generation || !this.isAtWork(vmId, "immigrate")) return false;
+    if (domain?.generation !== generation || !this.isBusy(vmId, "immigrate")) return false;
     domain.incoming = false;
     if (this.#shared.mutation === "resume-before-release") this.run(domain);
     return true;

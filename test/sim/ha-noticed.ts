@@ -6,7 +6,7 @@ import type { Mutation } from "./ha-mutations.ts";
 import { runRecoverSeed } from "./ha-recover.ts";
 
 /** What a history of that seed shows of the mutation, or null. */
-export async function noticed(mutation: NonNullable<Mutation>, seed: number): Promise<string | null> {
+export async function detectMutation(mutation: NonNullable<Mutation>, seed: number): Promise<string | null> {
   switch (mutation) {
     case "ack-the-deaf":
       return runHearingSeed(seed, "deaf", mutation);

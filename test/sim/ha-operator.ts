@@ -4,10 +4,10 @@
  */
 import { RoostError } from "../../src/base/errors.ts";
 import { rebuild } from "../../src/cluster/persistence/rebuild.ts";
-import { leftOutNodes } from "../../src/model/node.ts";
-import { type Inspected, refuseIfWrong } from "../../src/offline/survivors.ts";
+import { listExcludedNodes } from "../../src/model/node.ts";
+import { type PeerReport, requireRecoverable } from "../../src/offline/survivors.ts";
 import { apply } from "../../src/state/apply.ts";
-import { ownRequestId } from "../../src/state/requests.ts";
+import { nodeRequestId } from "../../src/state/requests.ts";
 import type { State } from "../../src/state/state.ts";
 import { Consensus, type LogEntry, Peer } from "./ha-consensus.ts";
 import type { History } from "./ha.ts";
@@ -98,7 +98,7 @@ export class Operator {
   #goOn(host: SimHost): boolean {
     const { world, hosts } = this.#history;
     const { peer } = host;
-    const log = peer.consensus.logOf(peer);
+    const log = peer.consensus.peerLog(peer);
     const { index, term } = log.at(-1) as LogEntry;
     const consensus = new Consensus(world, log);
     const { state } = consensus.applyTo(new Peer(peer.id, consensus), log.length);
@@ -107,7 +107,7 @@ export class Operator {
     const others = hosts.filter((other) => other !== host && state.nodes.get(other.peer.nodeId)?.state !== "removed");
     const seen = new Map(others.map((other) => [other.peer.nodeId, this.#inspect(host, other)]));
     try {
-      refuseIfWrong(state, peer.nodeId, { lastIndex: index, lastTerm: term }, seen, { acceptLoss: world.chance(0.3) });
+      requireRecoverable(state, peer.nodeId, { lastIndex: index, lastTerm: term }, seen, { acceptLoss: world.chance(0.3) });
     } catch (thrown) {
       if (thrown instanceof RoostError) return false;
       throw thrown;
@@ -120,7 +120,7 @@ export class Operator {
       if (mutation === "revisions-go-on") {
         const at = { index: of.index + 1, term: Math.max(of.term, by.lastTerm) + 1 };
         const envelope = {
-          requestId: ownRequestId(of.index, "recover"),
+          requestId: nodeRequestId(of.index, "recover"),
           origin: peer.nodeId,
           atMs: by.nowMs,
           actor: by.actor,
@@ -149,10 +149,10 @@ export class Operator {
     return true;
   }
 
-  #inspect(from: SimHost, { peer }: SimHost): Inspected | null {
+  #inspect(from: SimHost, { peer }: SimHost): PeerReport | null {
     if (!peer.process.works || !this.#reaches(from, peer.id)) return null;
     const { consensus, nodeId } = peer;
-    const { index, term } = consensus.logOf(peer).at(-1) as LogEntry;
+    const { index, term } = consensus.peerLog(peer).at(-1) as LogEntry;
     const hasQuorum = consensus.peers.some((other) => other.leading && other.process.works && consensus.linked(other, peer));
     return { name: nodeId, generation: this.#generations.indexOf(consensus) + 1, lastIndex: index, lastTerm: term, hasQuorum };
   }
@@ -230,7 +230,7 @@ export class Operator {
     let isOver = !world.chance(0.7);
     consensus.before = (state, { command }) => {
       if (isOver || this.#calm || command.type !== "node.hello") return;
-      const missing = leftOutNodes(state);
+      const missing = listExcludedNodes(state);
       if (missing.length !== 1 || missing[0]?.id !== command.nodeId) return;
       isOver = true;
       const id = hosts.find(({ peer }) => peer.nodeId === command.nodeId)?.peer.id ?? 0;
@@ -261,7 +261,7 @@ export class Operator {
   }
 
   /** From here on nothing goes wrong, and everybody is taken in. */
-  mend(): void {
+  heal(): void {
     this.#calm = true;
     this.#apart = [];
     // Nobody got as far as going on without them.

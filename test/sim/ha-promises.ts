@@ -2,7 +2,7 @@
 import { deadlineMs } from "../../src/agent/keeper/machine.ts";
 import type { KeeperState } from "../../src/agent/keeper/machine.ts";
 import type { Phase } from "../../src/agent/keeper/protocol.ts";
-import { claimOn } from "../../src/model/claims.ts";
+import { findClaim } from "../../src/model/claims.ts";
 import type { View } from "../../src/model/view.ts";
 
 const PER_CLUSTER_GENERATION = 2 ** 32;
@@ -16,12 +16,12 @@ export interface HeldClaims {
 export function heldClaims(view: View, nodeId: string): HeldClaims {
   const claims = new Map<string, number>();
   for (const vmId of view.claimsByNode.get(nodeId) ?? [])
-    claims.set(vmId, claimOn(view.vms.get(vmId) ?? { claim: null }, nodeId)?.generation ?? 0);
+    claims.set(vmId, findClaim(view.vms.get(vmId) ?? { claim: null }, nodeId)?.generation ?? 0);
   return { clusterGeneration: view.cluster?.generation ?? 1, claims };
 }
 
 /** What had run out when an acknowledgement came is not brought back by it (rule 4). The VM, or null. */
-export function revivedBy(before: KeeperState, after: KeeperState, nowMs: number): string | null {
+export function checkNotRevived(before: KeeperState, after: KeeperState, nowMs: number): string | null {
   if (nowMs < deadlineMs(before) - before.killLeadMs) return null;
   for (const { vmId, generation, deadline, phase } of before.vms.values()) {
     const now = after.vms.get(vmId);
@@ -36,7 +36,7 @@ function mayRun(phase: Phase): boolean {
 }
 
 /** What those before a recover gave, and the state of who acknowledges does not know, ends with its first acknowledgement (rule 15). */
-export function keptUnknown(keeper: KeeperState, { clusterGeneration, claims }: HeldClaims): string | null {
+export function checkUnknownClaims(keeper: KeeperState, { clusterGeneration, claims }: HeldClaims): string | null {
   for (const { vmId, generation, phase } of keeper.vms.values()) {
     const isOfBefore = generation < clusterGeneration * PER_CLUSTER_GENERATION;
     if (isOfBefore && (mayRun(phase) || phase === "frozen") && claims.get(vmId) !== generation) return vmId;

@@ -2,10 +2,10 @@
  * Never twice when the quorum is lost and somebody goes on with what is left (rules 13 to 15): the others are dead, or live on behind a
  * cut as the majority that they are, and come back one by one, as they were or anew, while whatever else goes wrong goes wrong.
  */
-import { beginHistory, type History, notLive } from "./ha.ts";
+import { beginHistory, type History, checkLiveness } from "./ha.ts";
 import type { Mutation } from "./ha-mutations.ts";
 import { Operator } from "./ha-operator.ts";
-import { heal, TROUBLE_MS, trouble } from "./ha-trouble.ts";
+import { heal, FAULT_PHASE_MS, injectFaults } from "./ha-trouble.ts";
 
 export interface RecoverResult {
   /** What went wrong, or null. */
@@ -31,15 +31,15 @@ export function runRecoverSeed(seed: number, mutation: Mutation = null): Recover
   const operator = new Operator(history, mutation);
   operators.push(operator);
   const isOver = (): boolean => history.violation !== null;
-  world.after(6_000, () => trouble(world, hosts, mutation));
+  world.after(6_000, () => injectFaults(world, hosts, mutation));
   world.after(world.between(9_000, 25_000), () => operator.loseQuorum());
-  world.runUntil(TROUBLE_MS, isOver);
-  operator.mend();
+  world.runUntil(FAULT_PHASE_MS, isOver);
+  operator.heal();
   heal(world, hosts);
-  world.runUntil(TROUBLE_MS + HEAL_MS, isOver);
+  world.runUntil(FAULT_PHASE_MS + HEAL_MS, isOver);
   const { recoveries, rejoined } = operator;
   return {
-    fault: history.violation ?? (mutation === null ? notLive(history.leaders) : null),
+    fault: history.violation ?? (mutation === null ? checkLiveness(history.leaders) : null),
     recoveries,
     rejoined,
     starts: history.starts,

@@ -4,11 +4,11 @@ import type { SimHost } from "./ha-node.ts";
 import type { World } from "./ha-world.ts";
 
 /** Faults come for so long. */
-export const TROUBLE_MS = 60_000;
+export const FAULT_PHASE_MS = 60_000;
 
 /** One fault after the other, several at once; each ends by itself. */
-export function trouble(world: World, hosts: SimHost[], mutation: Mutation): void {
-  if (world.nowMs > TROUBLE_MS - 5_000) return;
+export function injectFaults(world: World, hosts: SimHost[], mutation: Mutation): void {
+  if (world.nowMs > FAULT_PHASE_MS - 5_000) return;
   const host = hosts[world.random.below(hosts.length)] as SimHost;
   const leading = hosts.find((candidate) => candidate.peer.leading) ?? host;
   const victim = world.chance(0.4) ? leading : host;
@@ -72,7 +72,7 @@ export function trouble(world: World, hosts: SimHost[], mutation: Mutation): voi
   else if (world.chance(0.5)) victim.park(world.between(3_000, 9_000));
   else for (const { vmId, generation } of [...victim.domains.values()].slice(0, 2)) victim.end(vmId, generation);
   world.lossRate = world.chance(0.2) ? 0.2 : 0.01;
-  world.after(world.between(300, 6_000), () => trouble(world, hosts, mutation));
+  world.after(world.between(300, 6_000), () => injectFaults(world, hosts, mutation));
 }
 
 /** Its network fails at a bad moment: nobody hears it, and it hears nobody. */

@@ -1,6 +1,6 @@
 /** Guards of the keeper that a mutation takes away: what it is told, or what it knows, is changed before its step. */
 import { deadlineMs } from "../../src/agent/keeper/machine.ts";
-import type { KeeperInput, KeeperState, KeptVm } from "../../src/agent/keeper/machine.ts";
+import type { KeeperInput, KeeperState, TrackedVm } from "../../src/agent/keeper/machine.ts";
 import type { Mutation } from "./ha-mutations.ts";
 
 interface Step {
@@ -9,7 +9,7 @@ interface Step {
   nowMs: number;
 }
 
-export function weakened(step: Step, mutation: Mutation): Step {
+export function weakenKeeper(step: Step, mutation: Mutation): Step {
   const { state, input, nowMs } = step;
   const request = input.kind === "request" && input.request.op === "ack" ? input.request : null;
   const runsOutMs = deadlineMs(state) - state.killLeadMs;
@@ -32,7 +32,7 @@ export function weakened(step: Step, mutation: Mutation): Step {
     }
     case "thaw-late": {
       if (nowMs < runsOutMs) return step;
-      const spared = (vm: KeptVm): KeptVm => (vm.phase === "thawing" ? { ...vm, phase: "frozen" } : vm);
+      const spared = (vm: TrackedVm): TrackedVm => (vm.phase === "thawing" ? { ...vm, phase: "frozen" } : vm);
       return { ...step, state: { ...state, vms: new Map([...state.vms].map(([vmId, vm]) => [vmId, spared(vm)])) } };
     }
     default:

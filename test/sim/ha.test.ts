@@ -1,9 +1,9 @@
 // @lane background
 import t from "tap";
 import { runFencingSeed } from "./ha-fencing.ts";
-import { HARDSHIPS, runHearingSeed } from "./ha-hearing.ts";
+import { LINK_FAULTS, runHearingSeed } from "./ha-hearing.ts";
 import { FREEZE_MUTATIONS, HA_MUTATIONS } from "./ha-mutations.ts";
-import { noticed } from "./ha-noticed.ts";
+import { detectMutation } from "./ha-noticed.ts";
 import { runRecoverSeed } from "./ha-recover.ts";
 import { runHaSeed } from "./ha.ts";
 
@@ -42,7 +42,7 @@ t.test("the same seed is the same history", async (t) => {
   t.strictSame(runHaSeed(7), runHaSeed(7));
 });
 
-for (const hardship of HARDSHIPS) {
+for (const hardship of LINK_FAULTS) {
   t.test(`who hears and who does not: ${hardship}`, async (t) => {
     for (let seed = 1; seed <= 30; seed++) {
       const fault = runHearingSeed(seed, hardship);
@@ -80,8 +80,8 @@ const PATIENCE = 400;
 for (const { name, takes, seed: first } of [...HA_MUTATIONS, ...FREEZE_MUTATIONS]) {
   t.test(`some seed notices that it lacks ${takes}`, async (t) => {
     let seed: number = first;
-    let found = await noticed(name, seed);
-    while (found === null && seed < first + PATIENCE) found = await noticed(name, ++seed);
+    let found = await detectMutation(name, seed);
+    while (found === null && seed < first + PATIENCE) found = await detectMutation(name, ++seed);
     t.not(found, null, `${name}: seed ${seed}: ${found}`);
     if (seed !== first) t.comment(`seed ${seed} finds ${name} now, not ${first}`);
   });

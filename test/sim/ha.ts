@@ -4,15 +4,15 @@
  */
 import { MIN_LEVEL } from "../../src/model/feature-level.ts";
 import type { Command } from "../../src/state/commands.ts";
-import { NO_MEMBERSHIP } from "../../src/model/membership.ts";
-import { ownRequestId } from "../../src/state/requests.ts";
+import { EMPTY_MEMBERSHIP } from "../../src/model/membership.ts";
+import { nodeRequestId } from "../../src/state/requests.ts";
 import { Consensus, Peer } from "./ha-consensus.ts";
 import { Leader } from "./ha-leader.ts";
 import type { Domain } from "./ha-domains.ts";
 import { FREEZE_MUTATIONS, type Mutation } from "./ha-mutations.ts";
 import { SimHost } from "./ha-node.ts";
 import type { Shared } from "./ha-node.ts";
-import { heal, TROUBLE_MS, trouble } from "./ha-trouble.ts";
+import { heal, FAULT_PHASE_MS, injectFaults } from "./ha-trouble.ts";
 import { World } from "./ha-world.ts";
 
 export interface HaResult {
@@ -89,7 +89,7 @@ export function beginHistory(seed: number, mutation: Mutation, wish: Wish): Hist
     started: (vmId, generation, host, again) => {
       history.starts++;
       if (!again) startsOf.set(vmId, (startsOf.get(vmId) ?? 0) + 1);
-      const mayWriteThere = (there: SimHost): boolean => mayWrite(there.domains.get(vmId)) || there.lastWrites.areUnderWay(vmId);
+      const mayWriteThere = (there: SimHost): boolean => mayWrite(there.domains.get(vmId)) || there.lastWrites.isPending(vmId);
       const other = leaders.find((leader) => leader.host !== host && mayWriteThere(leader.host));
       const at = `at ${Math.round(world.nowMs)} ms`;
       if (other !== undefined)
@@ -106,7 +106,7 @@ export function beginHistory(seed: number, mutation: Mutation, wish: Wish): Hist
     isLockedElsewhere: (vmId, host) =>
       mutation !== "ignore-the-lock" &&
       leaders.some(
-        ({ host: other }) => other !== host && other.held.has(vmId) && (other.domains.has(vmId) || other.lastWrites.areUnderWay(vmId)),
+        ({ host: other }) => other !== host && other.held.has(vmId) && (other.domains.has(vmId) || other.lastWrites.isPending(vmId)),
       ),
     sendBeat: (host, beat) => {
       for (const leader of leaders) {
@@ -154,15 +154,15 @@ export function runHaSeed(seed: number, mutation: Mutation = null): HaResult {
   const lingers = mutation === null ? seed % 5 === 4 : mutation === "forget-last-writes" || mutation === "settle-while-writing";
   const history = beginHistory(seed, mutation, { moving: seed % 3 === 0, freezes, lingers, witnesses: true, placesFromMs: 0 });
   const { world, leaders, hosts } = history;
-  world.after(6_000, () => trouble(world, hosts, mutation));
-  world.runUntil(TROUBLE_MS, () => history.violation !== null);
+  world.after(6_000, () => injectFaults(world, hosts, mutation));
+  world.runUntil(FAULT_PHASE_MS, () => history.violation !== null);
   heal(world, hosts);
-  world.runUntil(TROUBLE_MS + HEAL_MS, () => history.violation !== null);
+  world.runUntil(FAULT_PHASE_MS + HEAL_MS, () => history.violation !== null);
   const { starts, migrations, thaws } = history;
   const expiries = leaders.reduce((sum, leader) => sum + leader.expiries, 0);
   const resets = leaders.reduce((sum, leader) => sum + leader.host.resets, 0);
   // What was wrongly adopted stands still for ever.
-  const dead = history.violation ?? (mutation === null || mutation === "adopt-frozen" ? notLive(leaders) : null);
+  const dead = history.violation ?? (mutation === null || mutation === "adopt-frozen" ? checkLiveness(leaders) : null);
   return {
     ok: dead === null,
     detail: dead ?? `${starts} starts, ${migrations} migrations, ${thaws} thaws, ${expiries} expiries, ${resets} resets`,
@@ -236,10 +236,10 @@ function found(consensus: Consensus, witness: boolean, { keep, commands: more }:
   commands.forEach((command, i) => {
     consensus.append({
       term: 0,
-      envelope: { requestId: ownRequestId(0, `found${i}`), origin: "n1", atMs: 0, actor: "sim", term: 0, command },
+      envelope: { requestId: nodeRequestId(0, `found${i}`), origin: "n1", atMs: 0, actor: "sim", term: 0, command },
     });
   });
-  consensus.append({ term: 0, envelope: null, membership: { ...NO_MEMBERSHIP, voters: consensus.peers.map(({ id }) => id) } });
+  consensus.append({ term: 0, envelope: null, membership: { ...EMPTY_MEMBERSHIP, voters: consensus.peers.map(({ id }) => id) } });
   for (const peer of consensus.peers) {
     consensus.applyTo(peer, consensus.log.length);
     if (peer.state.nodes.size !== consensus.peers.length || peer.state.vms.size !== VMS)
@@ -248,7 +248,7 @@ function found(consensus: Consensus, witness: boolean, { keep, commands: more }:
 }
 
 /** After healing, every VM that shall run runs where its claim is, exactly once. */
-export function notLive(leaders: Leader[]): string | null {
+export function checkLiveness(leaders: Leader[]): string | null {
   const newest = leaders.reduce((best, leader) => (leader.host.peer.applied > best.host.peer.applied ? leader : best));
   const { state } = newest.host.peer;
   for (const vm of state.vms.values()) {

@@ -1,9 +1,9 @@
 /** A follower in an attacker's hands. It has a valid certificate, sees every node's log, and keeps posing as the leader. */
 import type { Random } from "../../src/base/random.ts";
-import type { Hint, VoterProof } from "../../src/cluster/consensus/follow-frames.ts";
+import type { LeaderHint, VoterProof } from "../../src/cluster/consensus/follow-frames.ts";
 import { decodeFrame, encodeFrame, type PeerFrame } from "../../src/cluster/consensus/frames.ts";
-import { firstMembership } from "../../src/model/membership.ts";
-import { message, NO_DATA } from "../../src/raft/core/message.ts";
+import { initialMembership } from "../../src/model/membership.ts";
+import { newMessage, NO_DATA } from "../../src/raft/core/message.ts";
 import type { EntryId, Message } from "../../src/raft/core/types.ts";
 import type { Peer, PeerLinks } from "../../src/raft/transport/links.ts";
 import type { SimNetwork } from "./network.ts";
@@ -35,11 +35,11 @@ export class HostileFollower {
     this.#world = world;
     this.#random = random;
     this.#links = world.network.open(peer, new SimThread(world.queue, () => {}), {
-      frame: (from, payload) => this.#answer(from, decodeFrame(payload)),
-      checkpoint: async function* () {},
-      broken: () => {},
-      gone: () => {},
-      removed: () => {},
+      onFrame: (from, payload) => this.#answer(from, decodeFrame(payload)),
+      onCheckpointRequest: async function* () {},
+      onBroken: () => {},
+      onGone: () => {},
+      onRemoved: () => {},
     });
   }
 
@@ -67,7 +67,7 @@ export class HostileFollower {
   #forgeMessage(type: Message["type"], to: Peer, { index, term }: EntryId): Message {
     const entries = type === "append" ? [{ term: FORGED_TERM, index: index + 1, kind: "normal" as const, data: NO_DATA }] : [];
     return {
-      ...message(type, to.peerId, this.#peer.peerId),
+      ...newMessage(type, to.peerId, this.#peer.peerId),
       term: FORGED_TERM,
       logTerm: term,
       index,
@@ -77,12 +77,12 @@ export class HostileFollower {
   }
 
   /** Claims to be the only voter, with a genuine proof that is either replayed or altered to name this node. */
-  #forgeHint(): Hint {
+  #forgeHint(): LeaderHint {
     const voters = [this.#peer];
     const committed = { index: 1_000_000, term: FORGED_TERM };
     const genuine = this.#proofs[this.#random.below(Math.max(1, this.#proofs.length))] ?? { index: 1, voters, signature: "" };
     const proof = this.#random.below(2) === 0 ? genuine : { ...genuine, index: committed.index, voters };
-    const membership = firstMembership(this.#peer.peerId);
+    const membership = initialMembership(this.#peer.peerId);
     return { leader: this.#peer, term: FORGED_TERM, heardAgoMs: 0, refusal: null, committed, changedAt: null, membership, voters, proof };
   }
 

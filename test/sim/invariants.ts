@@ -7,8 +7,8 @@ import type { Raft } from "../../src/raft/core/raft.ts";
 import type { Entry } from "../../src/raft/core/types.ts";
 import { decodeEnvelope } from "../../src/state/codec.ts";
 import type { Command } from "../../src/state/commands.ts";
-import { CALLERS_KEPT } from "../../src/state/caller-answers.ts";
-import { isReport } from "../../src/state/rights.ts";
+import { MAX_CALLER_RESULTS } from "../../src/state/caller-answers.ts";
+import { isNodeReport } from "../../src/state/rights.ts";
 import type { State } from "../../src/state/state.ts";
 import { Checks, Violation } from "./checks.ts";
 import type { SimNode } from "./node.ts";
@@ -57,13 +57,13 @@ export class Invariants {
     this.#voters = peerIds;
   }
 
-  leads(node: SimNode, raft: Raft): void {
+  checkLeader(node: SimNode, raft: Raft): void {
     this.terms.add(raft.term);
-    this.#checks.leads(node.peer.peerId, raft.term, raft.log);
+    this.#checks.checkLeader(node.peer.peerId, raft.term, raft.log);
   }
 
   /** A vote on its way to a candidate: one in each term, also over a restart (paper section 5.2). */
-  votes(from: number, to: number, term: number): void {
+  checkVote(from: number, to: number, term: number): void {
     const key = `${from} in ${term}`;
     const before = this.#votes.get(key) ?? to;
     this.#votes.set(key, to);
@@ -71,13 +71,13 @@ export class Invariants {
   }
 
   /** An entry on its way to the tables of a node. */
-  commits(node: SimNode, committed: CommittedEntry): void {
+  checkCommit(node: SimNode, committed: CommittedEntry): void {
     const { index, term, data, membership } = committed;
     const entry: Entry = { index, term, kind: data === null ? "conf" : "normal", data: data ?? NO_DATA };
     // A change that a checkpoint has overtaken comes without its membership, so only commands are compared byte by byte.
     // Who is no Raft peer knows of no term.
     const seenIn = node.raft?.term ?? Infinity;
-    this.#checks.applies(node.peer.peerId, index - 1, membership === null && data === null ? { ...entry, kind: "conf" } : entry, seenIn);
+    this.#checks.checkApply(node.peer.peerId, index - 1, membership === null && data === null ? { ...entry, kind: "conf" } : entry, seenIn);
     // Of what a checkpoint skipped here, others were told.
     if (data !== null && index > this.#known) this.#replay(index, data);
     if (membership !== null && index > this.#known) this.setVoters([...membership.voters, ...membership.outgoing]);
@@ -90,7 +90,7 @@ export class Invariants {
     if (this.#first.has(requestId) || this.#removed.has(origin)) return;
     // A node that does not vote may only report about itself.
     const votes = this.#nodes().some(({ peer }) => peer.nodeId === origin && this.#voters.includes(peer.peerId));
-    if (!votes && !isReport(command.type)) return;
+    if (!votes && !isNodeReport(command.type)) return;
     this.#first.set(requestId, index);
     if (command.type === "node.removed") this.#removed.add(command.nodeId);
     const change = this.#effect(command);
@@ -122,22 +122,22 @@ export class Invariants {
   }
 
   /** After a node has applied: its registers are as the one history has them at its index. */
-  holds(node: SimNode): void {
+  checkRegisters(node: SimNode): void {
     const state = node.replica!.view() as State;
     for (const [key, versions] of this.#versions) {
       const expected = at(versions, state.index);
-      const found = valueOf(state, key);
+      const found = registerValue(state, key);
       const index = key.startsWith("pool ") ? expected.index : (state.bench.get(key)?.index ?? 0);
       if (found !== expected.value || index !== expected.index)
         throw new Violation(
           `state machine safety: ${key} on node ${node.peer.peerId} at index ${state.index} is ${found} of ${index}, should be ${expected.value} of ${expected.index}`,
         );
     }
-    if (state.index % 64 === 0) this.sameTables(node);
+    if (state.index % 64 === 0) this.checkSameTables(node);
   }
 
   /** All tables of all nodes at one index are the same bytes (STA-1). */
-  sameTables(node: SimNode): void {
+  checkSameTables(node: SimNode): void {
     const state = node.replica!.view() as State;
     const rows = [...state.rows()].map((row) => JSON.stringify(row));
     const known = this.#tables.get(state.index);
@@ -172,7 +172,7 @@ export class Invariants {
     if (view.index < before) throw new Violation(`stale read at node ${peer.peerId} goes back from index ${before} to ${view.index}`);
     this.#seen.set(who, view.index);
     const expected = at(this.#versions.get(key) ?? [], view.index);
-    const found = valueOf(view, key);
+    const found = registerValue(view, key);
     if (found !== expected.value)
       throw new Violation(`stale read of ${key} at index ${view.index} is ${found}, should be ${expected.value}`);
     // A leader finds out within two election times that nobody hears it; all others have heard of a leader no later than of anybody.
@@ -187,17 +187,22 @@ export class Invariants {
   }
 
   /** Nothing that was acknowledged is missing from a node that has everything. */
-  nothingLost(node: SimNode): void {
+  checkNothingLost(node: SimNode): void {
     const state = node.replica!.view() as State;
     for (const [requestId, index] of this.#acknowledged) {
-      if (index > state.index || state.requests.has(requestId) || state.callers.has(requestId) || this.#acknowledged.size > CALLERS_KEPT)
+      if (
+        index > state.index ||
+        state.requests.has(requestId) ||
+        state.callers.has(requestId) ||
+        this.#acknowledged.size > MAX_CALLER_RESULTS
+      )
         continue;
       throw new Violation(`durability: ${requestId} was acknowledged at index ${index} and is gone from node ${node.peer.peerId}`);
     }
   }
 }
 
-export function valueOf(state: State, key: string): string | null {
+export function registerValue(state: State, key: string): string | null {
   if (!key.startsWith("pool ")) {
     const row = state.bench.get(key);
     return row === undefined ? null : textOf(row.value);

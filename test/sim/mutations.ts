@@ -5,7 +5,7 @@
  */
 import { Follower } from "../../src/cluster/consensus/follower.ts";
 import { LeaderDiscovery } from "../../src/cluster/consensus/leader-discovery.ts";
-import { Rounds } from "../../src/cluster/consensus/rounds.ts";
+import { QuorumRounds } from "../../src/cluster/consensus/rounds.ts";
 import type { FromConsensus, ToConsensus } from "../../src/cluster/consensus/protocol.ts";
 import { VoterTrust } from "../../src/cluster/consensus/voter-trust.ts";
 import { decodeConfChange } from "../../src/raft/core/confdata.ts";
@@ -18,7 +18,7 @@ import { Tracker } from "../../src/raft/core/tracker.ts";
 import type { Entry } from "../../src/raft/core/types.ts";
 import { Unstable } from "../../src/raft/core/unstable.ts";
 import { LevelLog } from "../../src/raft/storage/level.ts";
-import { firstMembership } from "../../src/model/membership.ts";
+import { initialMembership } from "../../src/model/membership.ts";
 import { State } from "../../src/state/state.ts";
 import type { SimFaults } from "./raft-options.ts";
 import { simulateRaft } from "./raft.ts";
@@ -88,7 +88,7 @@ export const MUTATIONS: readonly Mutation<SimFaults>[] = [
   {
     name: "take an older round's answer for this one's",
     seed: 32,
-    break: replace(Rounds.prototype, "join", (original) => joinLate(original)),
+    break: replace(QuorumRounds.prototype, "join", (original) => joinLate(original)),
   },
   { name: "read before the tables are there", seed: 3, faults: { hears: (_, message) => [readsAtOnce(message)] } },
   { name: "call a stale read linearizable", seed: 2, faults: { read: (replica) => Promise.resolve(replica.view() as State) } },
@@ -227,9 +227,9 @@ function hearEverybody(original: RaftNode["step"]): RaftNode["step"] {
   };
 }
 
-function joinLate(original: Rounds["join"]): Rounds["join"] {
-  let answered: { rounds: Rounds; index: number } | null = null;
-  return function (this: Rounds, nowMs, end) {
+function joinLate(original: QuorumRounds["join"]): QuorumRounds["join"] {
+  let answered: { rounds: QuorumRounds; index: number } | null = null;
+  return function (this: QuorumRounds, nowMs, end) {
     if (answered?.rounds === this) {
       const { index } = answered;
       answered = null;
@@ -247,7 +247,7 @@ function trustAfterSilence(): () => void {
   const repairs = [
     replace(
       LeaderDiscovery.prototype,
-      "look",
+      "tick",
       (original) =>
         function (this: LeaderDiscovery, lead, heardMs) {
           leaderlessTicks.set(this, lead === 0 ? (leaderlessTicks.get(this) ?? 0) + 1 : 0);
@@ -287,11 +287,11 @@ function skipEntry(message: FromConsensus): FromConsensus {
 }
 
 function founderOnly(message: ToConsensus): ToConsensus {
-  return message.kind === "checkpoint" ? { ...message, membership: firstMembership(1) } : message;
+  return message.kind === "checkpoint" ? { ...message, membership: initialMembership(1) } : message;
 }
 
 /** Runs a seed with the rule broken; what the checks said, or null if they saw nothing. */
-export async function runBroken(mutation: Mutation<SimFaults>, seed: number): Promise<string | null> {
+export async function runMutation(mutation: Mutation<SimFaults>, seed: number): Promise<string | null> {
   const repair = mutation.break?.() ?? ((): void => undefined);
   try {
     await simulateRaft(seed, { quiet: true, ...(mutation.faults === undefined ? {} : { faults: mutation.faults }) });

@@ -2,7 +2,7 @@
 import type { Random } from "../../src/base/random.ts";
 import { RoostError } from "../../src/base/errors.ts";
 import type { CheckpointRequest, Lane, LinkEvents, Peer, PeerLinks, WireChunk } from "../../src/raft/transport/links.ts";
-import { TAKE_LIMIT_MS } from "../../src/raft/transport/chunks.ts";
+import { STALL_TIMEOUT_MS } from "../../src/raft/transport/chunks.ts";
 import type { EventQueue } from "./queue.ts";
 import type { SimThread } from "./thread.ts";
 
@@ -90,7 +90,7 @@ export class SimNetwork {
   refuse(at: number, peerId: number): void {
     const end = this.#ends.get(at);
     const peer = end?.peers.get(peerId);
-    if (end !== undefined && peer !== undefined) end.thread.run(() => end.events.gone(peer));
+    if (end !== undefined && peer !== undefined) end.thread.run(() => end.events.onGone(peer));
   }
 
   cut(from: number, to: number): void {
@@ -116,7 +116,7 @@ export class SimNetwork {
     this.#queue.after(this.#random.unit() * withinMs, () => {
       const end = this.#ends.get(at);
       const peer = end?.peers.get(peerId);
-      if (end !== undefined && peer !== undefined) end.thread.run(() => end.events.broken(peer));
+      if (end !== undefined && peer !== undefined) end.thread.run(() => end.events.onBroken(peer));
     });
   }
 
@@ -156,7 +156,7 @@ export class SimNetwork {
   #turnedAway(sender: End, by: number): void {
     this.#queue.after(this.quality.delayMs, () => {
       const peer = sender.peers.get(by);
-      if (peer !== undefined && !this.#cut.has(`${by}>${sender.peer.peerId}`)) sender.thread.run(() => sender.events.removed(peer));
+      if (peer !== undefined && !this.#cut.has(`${by}>${sender.peer.peerId}`)) sender.thread.run(() => sender.events.onRemoved(peer));
     });
   }
 
@@ -166,14 +166,14 @@ export class SimNetwork {
     const both = [to.peer.peerId, from] as const;
     if (source === undefined) throw broken();
     await this.#hop(...both, source, signal);
-    const chunks = source.events.checkpoint(to.peer.nodeId, request)[Symbol.asyncIterator]();
+    const chunks = source.events.onCheckpointRequest(to.peer.nodeId, request)[Symbol.asyncIterator]();
     let cutOff = false;
     try {
       while (!cutOff) {
         const next = await Promise.race([chunks.next(), given(signal)]);
         if (next.done === true) return;
         // Of a taker that has died nothing below comes back: only the other side can end it.
-        const taken = source.thread.after(TAKE_LIMIT_MS, () => {
+        const taken = source.thread.after(STALL_TIMEOUT_MS, () => {
           cutOff = true;
           void chunks.return?.();
         });
@@ -210,7 +210,7 @@ export class SimNetwork {
       if (peer === undefined) return;
       this.#heardMs.set(to, this.#queue.now);
       this.#trace(from, to, "takes", payload);
-      end.events.frame(peer, payload);
+      end.events.onFrame(peer, payload);
     });
   }
 }

@@ -6,8 +6,8 @@ import { asRoostError, type RoostError } from "../../src/base/errors.ts";
 import { silentLogger } from "../../src/base/log.ts";
 import type { Random } from "../../src/base/random.ts";
 import { ConsensusDriver } from "../../src/cluster/consensus/driver.ts";
-import { FAILED_TEXT } from "../../src/cluster/refusals.ts";
-import { openLogFor } from "../../src/cluster/consensus/open-log.ts";
+import { APPLY_FAILED_MESSAGE } from "../../src/cluster/refusals.ts";
+import { openRaftLog } from "../../src/cluster/consensus/open-log.ts";
 import type { ConsensusConfig, FromConsensus, ToConsensus } from "../../src/cluster/consensus/protocol.ts";
 import { joiningService } from "../../src/cluster/joining/service.ts";
 import { runWhileLeading } from "../../src/cluster/leadership.ts";
@@ -184,7 +184,7 @@ export class SimNode {
       log: {
         ...silentLogger,
         error: (message, fields) => {
-          if (message === FAILED_TEXT) fatal(new Error(`${message}: ${String(fields?.["reason"])}`));
+          if (message === APPLY_FAILED_MESSAGE) fatal(new Error(`${message}: ${String(fields?.["reason"])}`));
         },
       },
       newId: () => this.#random.hex(16),
@@ -231,7 +231,7 @@ export class SimNode {
   ): Promise<ConsensusDriver> {
     const { network, queue } = this.#world;
     const open = this.disk.openLog(thread);
-    const raftLog = await openLogFor(config, (options) => LevelLog.over(open, this.disk.openMark(thread), "raft", options));
+    const raftLog = await openRaftLog(config, (options) => LevelLog.fromDatabase(open, this.disk.openMark(thread), "raft", options));
     const driver = new ConsensusDriver(config, {
       log: silentLogger,
       clock: nodeClock(queue, thread, this.skew),

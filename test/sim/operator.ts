@@ -1,17 +1,17 @@
 /** What operators do to the cluster meanwhile: nodes join, are removed for good, and who shall vote is set. */
-import { mayElsewhere } from "../../src/base/errors.ts";
+import { canTryOtherNode } from "../../src/base/errors.ts";
 import type { Random } from "../../src/base/random.ts";
 import type { Peer } from "../../src/raft/transport/links.ts";
 import type { Command } from "../../src/state/commands.ts";
 import type { State } from "../../src/state/state.ts";
 import { Violation } from "./checks.ts";
 import type { Clients } from "./clients.ts";
-import { helloOf, joiningNode, peerOf, TOKEN } from "./founding.ts";
+import { helloCommand, joiningNode, simPeer, TOKEN } from "./founding.ts";
 import type { SimNode } from "./node.ts";
 import type { EventQueue } from "./queue.ts";
 import type { Trace } from "./trace.ts";
 
-const HOSTILE = peerOf(99);
+const HOSTILE = simPeer(99);
 
 export interface OperatorWorld {
   readonly queue: EventQueue;
@@ -70,7 +70,7 @@ export class Operator {
       const sender = only === null ? { actor: "sim", requestId } : { actor: `node:${only.peer.nodeId}` };
       const answer = await this.#clients.call(node, (replica) => replica.propose(command, { ...sender, timeoutMs: 3_000 }));
       if (answer !== null && "value" in answer && node !== null && node.replica !== null) return node.replica.view() as State;
-      if (answer !== null && "fault" in answer && !mayElsewhere(answer.fault))
+      if (answer !== null && "fault" in answer && !canTryOtherNode(answer.fault))
         throw new Violation(`${text}: ${JSON.stringify(answer.fault)}`);
       await this.#clients.sleep(200);
     }
@@ -93,7 +93,7 @@ export class Operator {
   /** A new node comes as `roost join` does it, each step until it is done. */
   async #join(number: number): Promise<void> {
     const { trace } = this.#world;
-    const peer = peerOf(number);
+    const peer = simPeer(number);
     const view = await this.#command(`join ${number}`, {
       type: "node.join",
       tokenId: TOKEN.id,
@@ -110,7 +110,7 @@ export class Operator {
     trace.add(`${minted} joins`);
     node.start();
     await this.#command(`confirm ${number}`, { type: "node.join-confirm", nodeId: peer.nodeId });
-    await this.#command(`hello ${number}`, helloOf(peer), node);
+    await this.#command(`hello ${number}`, helloCommand(peer), node);
     this.joined++;
     this.settled.add(node);
   }

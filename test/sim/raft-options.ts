@@ -2,11 +2,11 @@
 import type { FromConsensus, ToConsensus } from "../../src/cluster/consensus/protocol.ts";
 import type { Raft } from "../../src/raft/core/raft.ts";
 import type { Reader } from "./clients.ts";
-import type { DiskViolations } from "./disk.ts";
+import type { SimDiskFaults } from "./disk.ts";
 import type { SimNode } from "./node.ts";
 
 /** Rules that mutations break; see mutations.ts. */
-export interface SimFaults extends DiskViolations {
+export interface SimFaults extends SimDiskFaults {
   hears?(node: SimNode, message: FromConsensus): FromConsensus[];
   says?(node: SimNode, message: ToConsensus): ToConsensus[];
   read?: Reader;

@@ -7,7 +7,7 @@ import { asRoostError, type RoostError } from "../../src/base/errors.ts";
 import { type Random, seededRandom } from "../../src/base/random.ts";
 import { decodeFrame } from "../../src/cluster/consensus/frames.ts";
 import type { FromConsensus, ToConsensus } from "../../src/cluster/consensus/protocol.ts";
-import { settingsOf } from "../../src/model/placement/placement.ts";
+import { getSettings } from "../../src/model/placement/placement.ts";
 import { RaftNode } from "../../src/raft/core/node.ts";
 import type { Raft } from "../../src/raft/core/raft.ts";
 import type { State } from "../../src/state/state.ts";
@@ -15,7 +15,7 @@ import { checkLinearizable, REGISTER } from "../support/linearizable.ts";
 import { Violation } from "./checks.ts";
 import { type ClientWorld, Clients } from "./clients.ts";
 import { SimDisk } from "./disk.ts";
-import { founded, helloOf, peerOf } from "./founding.ts";
+import { bootstrapDisk, helloCommand, simPeer } from "./founding.ts";
 import { FORGED_TERM, HostileFollower } from "./hostile.ts";
 import { Invariants } from "./invariants.ts";
 import { PERFECT, SimNetwork } from "./network.ts";
@@ -106,7 +106,7 @@ class RaftSimulation implements NodeWorld, ClientWorld, OperatorWorld {
     const watch = this.#watchCores();
     try {
       const voters = [1, 3, 3, 3, 5][random.below(5)]!;
-      const image = await founded(voters);
+      const image = await bootstrapDisk(voters);
       this.invariants.setVoters(Array.from({ length: voters }, (_, i) => i + 1));
       this.network.quality = this.#someQuality();
       for (let number = 1; number <= voters; number++) {
@@ -174,7 +174,7 @@ class RaftSimulation implements NodeWorld, ClientWorld, OperatorWorld {
     const who = node.peer.peerId;
     switch (message.kind) {
       case "apply":
-        for (const entry of message.entries) this.invariants.commits(node, entry);
+        for (const entry of message.entries) this.invariants.checkCommit(node, entry);
         this.trace.detail(
           message.batch,
           () => `${who} applies ${message.entries.map((entry) => `${entry.term}/${entry.index}`).join(" ")}`,
@@ -207,7 +207,7 @@ class RaftSimulation implements NodeWorld, ClientWorld, OperatorWorld {
     if (message.kind === "installed" || message.kind === "durable") this.#cutSoon(node);
     if (message.kind === "installed") {
       // The tables are the checkpoint's from here on.
-      this.invariants.holds(node);
+      this.invariants.checkRegisters(node);
     } else if (message.kind === "change-membership") {
       const changes = message.changes.map(({ kind, peerId }) => `${kind} ${peerId}`).join(", ");
       this.trace.add(`${node.peer.peerId} wants ${changes}`);
@@ -216,7 +216,7 @@ class RaftSimulation implements NodeWorld, ClientWorld, OperatorWorld {
   }
 
   applied(node: SimNode): void {
-    if (node.replica !== null) this.invariants.holds(node);
+    if (node.replica !== null) this.invariants.checkRegisters(node);
   }
 
   serves(node: SimNode): void {
@@ -256,7 +256,7 @@ class RaftSimulation implements NodeWorld, ClientWorld, OperatorWorld {
     const frame = decodeFrame(payload);
     if (frame.kind !== "raft" || frame.message.type !== "vote-reply" || frame.message.reject || frame.message.term === FORGED_TERM) return;
     try {
-      this.invariants.votes(from, to, frame.message.term);
+      this.invariants.checkVote(from, to, frame.message.term);
     } catch (thrown) {
       this.fail(thrown);
     }
@@ -270,7 +270,7 @@ class RaftSimulation implements NodeWorld, ClientWorld, OperatorWorld {
       this.#faults.core?.(core, node);
     }
     try {
-      if (core.role === "leader") this.invariants.leads(node, core);
+      if (core.role === "leader") this.invariants.checkLeader(node, core);
     } catch (thrown) {
       this.fail(thrown);
     }
@@ -298,7 +298,7 @@ class RaftSimulation implements NodeWorld, ClientWorld, OperatorWorld {
     disk.slowMs = this.#slowMs;
     const rate = this.#clockSpread ** (random.unit() - 0.5);
     const limits = { maxEntries: [40, 150, 1_000][random.below(3)]!, keepEntries: [0, 10, 30][random.below(3)]! };
-    const node = new SimNode(peerOf(number), this, { disk, random: seededRandom(this.#seed * 37 + number), rate, limits });
+    const node = new SimNode(simPeer(number), this, { disk, random: seededRandom(this.#seed * 37 + number), rate, limits });
     this.nodes.push(node);
     return node;
   }
@@ -492,7 +492,7 @@ class RaftSimulation implements NodeWorld, ClientWorld, OperatorWorld {
     const members = leader.raft!.tracker;
     if (members.isJoint() || members.peers().length !== this.nodes.length || members.confState().learners.length > 0) return;
     // Who is silent for so long would be replaced, and the leader may be one of those who change places.
-    if (settingsOf(leader.replica!.view())["raft.replaceVoterMs"] < 10_000) return;
+    if (getSettings(leader.replica!.view())["raft.replaceVoterMs"] < 10_000) return;
     const node = others[random.below(others.length)]!;
     const way = random.below(5);
     const term = leader.raft!.term;
@@ -548,7 +548,7 @@ class RaftSimulation implements NodeWorld, ClientWorld, OperatorWorld {
               { type: "bench.put", key: `end ${peerId}`, value: new Uint8Array([120]) },
               { actor: "sim", requestId: this.#clients.requestId(`end ${peerId} ${i}`), timeoutMs: 3_000 },
             )
-          : replica.propose(helloOf(node.peer), { actor: `node:${nodeId}`, timeoutMs: 3_000 }),
+          : replica.propose(helloCommand(node.peer), { actor: `node:${nodeId}`, timeoutMs: 3_000 }),
       );
       const read = await this.#clients.call(node, (replica) => replica.read({ timeoutMs: 3_000 }));
       if (written !== null && "value" in written && read !== null && "value" in read) return;
@@ -561,9 +561,9 @@ class RaftSimulation implements NodeWorld, ClientWorld, OperatorWorld {
     invariants.compare(this.nodes);
     for (const node of this.nodes) {
       if (!node.serving) continue;
-      invariants.holds(node);
-      invariants.sameTables(node);
-      invariants.nothingLost(node);
+      invariants.checkRegisters(node);
+      invariants.checkSameTables(node);
+      invariants.checkNothingLost(node);
     }
     const { bad } = checkLinearizable(REGISTER, this.#clients.history);
     if (bad === null) return;

@@ -41,7 +41,7 @@ t.test("frozen rows are those of that moment, in order of the keys", (t) => {
   const rows = new BenchRows();
   rows.write("b", { value: bytes(2), index: 1 });
   rows.write("a", { value: bytes(300), index: 2 });
-  const { keys, row } = rows.frozen();
+  const { keys, row } = rows.snapshot();
   rows.write("b", { value: bytes(3, 7), index: 3 });
   rows.write("a", null);
   rows.write("c", { value: bytes(1), index: 4 });

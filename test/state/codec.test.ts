@@ -1,7 +1,7 @@
 /** What a command may look like on its way into the log and out of it. */
 import t from "tap";
 import { encodeValue } from "../../src/base/values.ts";
-import { COMMAND_MAX_BYTES, decodeEnvelope, encodeEnvelope } from "../../src/state/codec.ts";
+import { MAX_COMMAND_BYTES, decodeEnvelope, encodeEnvelope } from "../../src/state/codec.ts";
 import type { Envelope } from "../../src/state/commands.ts";
 
 /** With lists in each other, within the two objects that each envelope has. */
@@ -25,7 +25,7 @@ t.test("a command that would not fit between peers is not made: nothing could be
     const command = { type: "bench.put", key: '"'.repeat(bytes / 2), value: new Uint8Array() } as const;
     return { requestId: "#1.a", origin: "n1", atMs: 1, actor: "admin", term: 1, command };
   };
-  t.ok(encodeEnvelope(long(COMMAND_MAX_BYTES - 1_000)).length > COMMAND_MAX_BYTES - 1_000, "a quote takes two bytes");
-  t.throws(() => encodeEnvelope(long(COMMAND_MAX_BYTES)), /takes 6291\d\d\d bytes in the log, more than 6291456/);
+  t.ok(encodeEnvelope(long(MAX_COMMAND_BYTES - 1_000)).length > MAX_COMMAND_BYTES - 1_000, "a quote takes two bytes");
+  t.throws(() => encodeEnvelope(long(MAX_COMMAND_BYTES)), /takes 6291\d\d\d bytes in the log, more than 6291456/);
   t.end();
 });

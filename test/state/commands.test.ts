@@ -2,7 +2,7 @@
 import t from "tap";
 import { MIN_LEVEL } from "../../src/model/feature-level.ts";
 import { applyMembership } from "../../src/state/apply.ts";
-import { defaultSettings, SETTING_PROFILES, type Settings, settingsConflict } from "../../src/model/settings.ts";
+import { defaultSettings, SETTING_PROFILES, type Settings, findSettingsConflict } from "../../src/model/settings.ts";
 import type { Command } from "../../src/state/commands.ts";
 import { CommandLog, definition, diskIn, expiry, fencing, INFO, joining, pool } from "./log.ts";
 
@@ -70,7 +70,7 @@ t.test("settings.profile: all at once, checked together", (t) => {
   const log = CommandLog.withNodes(1);
   for (const [profile, { values }] of Object.entries(SETTING_PROFILES)) {
     const settings: Settings = { ...defaultSettings(), ...values };
-    t.equal(settingsConflict(settings), null, profile);
+    t.equal(findSettingsConflict(settings), null, profile);
     // A guardian that looks every 50 ms: the bound on clock rates stays above 3.5 %.
     t.ok((settings["ha.marginMs"] - 50) / settings["ha.claimMs"] > 0.035, `${profile}: its margin bounds clock rates`);
   }

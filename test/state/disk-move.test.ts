@@ -1,6 +1,6 @@
 /** A VM that is off gets its disks in another pool (STO-9): it has the old ones until all copies are whole, and the old files are kept after that. */
 import t from "tap";
-import { referenceTo } from "../../src/model/storage/volume.ts";
+import { volumeReference } from "../../src/model/storage/volume.ts";
 import type { VmDefinition } from "../../src/model/vm.ts";
 import type { Command } from "../../src/state/commands.ts";
 import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
@@ -36,7 +36,7 @@ const volumes = (log: CommandLog): string[] =>
   [...log.state.volumes.values()]
     .map(
       (row) =>
-        `${referenceTo(row).replace(/vol-[\w-]{36}/, "vol-ID")} ${row.removed === undefined ? row.state : "trash"} ${row.vmId ?? row.nodeId ?? "-"}`,
+        `${volumeReference(row).replace(/vol-[\w-]{36}/, "vol-ID")} ${row.removed === undefined ? row.state : "trash"} ${row.vmId ?? row.nodeId ?? "-"}`,
     )
     .toSorted();
 
@@ -91,7 +91,7 @@ t.test("what is refused at once", async (t) => {
   t.match(log.refused(to("shared")), { reason: /n2 cannot reach pool shared/ });
   t.match(log.refused(to("other")), { kind: "exhausted", reason: /pool other is 100 % full/ });
   log.hello("n2", { level: PROGRAM_LEVEL, pools: POOLS });
-  log.create("guest", { disks: [{ ...diskIn("local"), source: referenceTo(log.volume("v")), clone: false }] }, "off");
+  log.create("guest", { disks: [{ ...diskIn("local"), source: volumeReference(log.volume("v")), clone: false }] }, "off");
   t.match(log.refused(to("shared")), { reason: /is in use by guest/ });
   t.match(log.refused({ type: "vm.move-disks", vmId: "guest", pool: "shared" }), { reason: /no disk of its own/ });
   log.ok(desire("start"));
@@ -170,7 +170,7 @@ t.test("no file of the VM gets the name of an old one, which the trash would del
   copy(log, ["vda", "nvram"]);
   t.match(log.refused(to("local")), { reason: `still have the names that it needs: local/${file}` });
   const deleteFile = (reference: string): void => {
-    const volumeId = log.state.volumes.named(reference)[0]!.id;
+    const volumeId = log.state.volumes.findByReference(reference)[0]!.id;
     log.ok({ type: "volume.delete", volumeId });
     log.done(volumeId, "remove-volume");
   };

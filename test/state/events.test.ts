@@ -4,7 +4,7 @@ import { applyMembership } from "../../src/state/apply.ts";
 import { eventKey, EventRing } from "../../src/state/events.ts";
 import type { Event } from "../../src/state/outcome.ts";
 import { State } from "../../src/state/state.ts";
-import { NO_MEMBERSHIP } from "../../src/model/membership.ts";
+import { EMPTY_MEMBERSHIP } from "../../src/model/membership.ts";
 import { checkpointText, CommandLog, decodeCheckpoint, encodeCheckpoint, faultOf } from "./log.ts";
 
 t.test("every event is kept in the order of the log, and what is dropped is refused with the oldest that is kept", (t) => {
@@ -25,9 +25,9 @@ t.test("every event is kept in the order of the log, and what is dropped is refu
   );
   t.same(events.since(log.state.index + 1, Infinity), []);
   const rebuilt = new State();
-  for (const row of decodeCheckpoint(encodeCheckpoint(log.state, { index: log.state.index, term: 1, membership: NO_MEMBERSHIP })).rows)
+  for (const row of decodeCheckpoint(encodeCheckpoint(log.state, { index: log.state.index, term: 1, membership: EMPTY_MEMBERSHIP })).rows)
     rebuilt.write(row);
-  rebuilt.moveTo(log.state);
+  rebuilt.setPosition(log.state);
   t.equal(rebuilt.events.from, events.from, "after a checkpoint too");
   t.same(rebuilt.events.since(0, Infinity), events.since(0, Infinity));
   t.equal(checkpointText(log.replayed()), checkpointText(log.state));
@@ -54,7 +54,7 @@ t.test("pages are whole revisions, and one follows the other without a gap", (t)
   }
   t.same(read, all);
   const whole = all.filter(({ revision }) => revision >= 200);
-  const surplus = Array.from(ring.surplus(whole.length, 0));
+  const surplus = Array.from(ring.evictable(whole.length, 0));
   for (const row of surplus) ring.write(eventKey(row.revision), null);
   t.ok(ring.count >= whole.length && ring.count < whole.length + 7, "no more is dropped than must be");
   t.same(ring.since(ring.from, Infinity), all.slice(-ring.count));
@@ -67,8 +67,8 @@ t.test("what a change of membership tells does not depend on the order in which 
   const rows = [...state.rows()];
   for (const row of rows.toReversed()) if (row.table === "nodes") shuffled.write(row);
   for (const row of rows) if (row.table !== "nodes") shuffled.write(row);
-  shuffled.moveTo(state);
-  const membership = { ...NO_MEMBERSHIP, voters: [3, 1, 5, 2, 4] };
+  shuffled.setPosition(state);
+  const membership = { ...EMPTY_MEMBERSHIP, voters: [3, 1, 5, 2, 4] };
   const index = state.index + 1;
   const tell = (of: State): Event[] => applyMembership(of, membership, { index, term: 1 }).events;
   const events = tell(state);

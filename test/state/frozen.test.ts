@@ -1,7 +1,7 @@
 /** VMs that stand still without a quorum (HA-19): which do, and what the cluster keeps of it. */
 import t from "tap";
-import { deadlineRules, whyEnded } from "../../src/model/freeze.ts";
-import { emigrationBlocker } from "../../src/model/placement/migration.ts";
+import { deadlineRules, checkFreezable } from "../../src/model/freeze.ts";
+import { findSourceBlocker } from "../../src/model/placement/migration.ts";
 import type { DiskDefinition, HaDefinition } from "../../src/model/vm.ts";
 import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
 import { CommandLog, diskIn, pool } from "./log.ts";
@@ -35,7 +35,7 @@ t.test("a disk that the host caches would take too long", async (t) => {
   const why = (where: string, disk: Partial<DiskDefinition>): string | null => {
     const name = `${where} ${disk.cache}`;
     log.create(name, { ...ha("stop"), disks: [{ ...diskIn(where), ...disk }] });
-    return whyEnded(log.state, log.vm(name), "n1");
+    return checkFreezable(log.state, log.vm(name), "n1");
   };
   log.ok(pool("shared", true));
   log.ok(pool("local", false));
@@ -61,7 +61,7 @@ t.test("a pause stands in the VM's history, once", async (t) => {
 
   log.report("v", { kind: "paused", signal: true });
   t.match(log.vm("v"), { state: "paused", reason: /SIGSTOP/ });
-  t.match(emigrationBlocker(log.state, log.vm("v")), { detail: /SIGSTOP/ }, "a refused migration names the cause");
+  t.match(findSourceBlocker(log.state, log.vm("v")), { detail: /SIGSTOP/ }, "a refused migration names the cause");
 });
 
 t.test("a cluster freezes its VMs by default", async (t) => {

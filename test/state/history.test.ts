@@ -4,9 +4,9 @@ import { seededRandom } from "../../src/base/random.ts";
 import type { Command } from "../../src/state/commands.ts";
 import { decodeEnvelope } from "../../src/state/codec.ts";
 import { apply } from "../../src/state/apply.ts";
-import { historyBegins, Past } from "../../src/state/history.ts";
+import { oldestHistoryIndex, HistoryCursor } from "../../src/state/history.ts";
 import { State } from "../../src/state/state.ts";
-import { NO_MEMBERSHIP } from "../../src/model/membership.ts";
+import { EMPTY_MEMBERSHIP } from "../../src/model/membership.ts";
 import { CommandLog, decodeCheckpoint, definition, encodeCheckpoint, INFO, pool } from "./log.ts";
 
 const seed = Number(process.env["ROOST_SEED"] ?? 20_261);
@@ -106,7 +106,7 @@ function randomWalk(steps: number, walkSeed: number): { log: CommandLog; at: Map
 t.test("every index within retention can be had again, row for row and sum for sum", (t) => {
   for (let walk = 0; walk < 10; walk++) {
     const { log, at } = randomWalk(300, seed + walk);
-    const past = new Past(log.state);
+    const past = new HistoryCursor(log.state);
     for (const [index, text] of [...at].toReversed()) {
       const state = past.at(index);
       if (state === null || inputs(state) !== text)
@@ -121,7 +121,7 @@ t.test("every index within retention can be had again, row for row and sum for s
 t.test("replicas agree on it, and a checkpoint carries it", (t) => {
   const { log } = randomWalk(200, seed);
   t.same([...log.replayed().history], [...log.state.history]);
-  const { rows } = decodeCheckpoint(encodeCheckpoint(log.state, { index: log.state.index, term: 1, membership: NO_MEMBERSHIP }));
+  const { rows } = decodeCheckpoint(encodeCheckpoint(log.state, { index: log.state.index, term: 1, membership: EMPTY_MEMBERSHIP }));
   const copy = new State();
   for (const row of rows) copy.write(row);
   t.same([...copy.history], [...log.state.history]);
@@ -150,14 +150,14 @@ t.test("retention: bytes by setting, oldest first, nothing at 0, and the same on
     const sum = [...log.state.history.values()].reduce((bytes, row) => bytes + row.bytes, 0);
     if (sum > limit || sum !== log.state.history.bytes) return t.fail(`${sum} of ${limit} bytes, counted ${log.state.history.bytes}`);
   }
-  const begins = historyBegins(log.state);
+  const begins = oldestHistoryIndex(log.state);
   t.ok(begins > 100 && begins < log.state.index - 10, `begins at ${begins} of ${log.state.index}`);
-  t.ok(new Past(log.state).at(begins));
-  t.equal(new Past(log.state).at(begins - 1), null);
+  t.ok(new HistoryCursor(log.state).at(begins));
+  t.equal(new HistoryCursor(log.state).at(begins - 1), null);
   log.ok({ type: "setting.update", key: "scheduler.historyMib", value: 0 });
   for (let i = 0; i < 10; i++) log.create(`w${i}`);
   t.equal(log.state.history.size, 0);
-  t.equal(new Past(log.state).at(log.state.index - 1), null);
+  t.equal(new HistoryCursor(log.state).at(log.state.index - 1), null);
   const again = new State();
   for (const { data, index, term } of log.entries) apply(again, decodeEnvelope(data), { index, term });
   t.equal(again.history.bytes, 0);

@@ -5,13 +5,13 @@
 import t from "tap";
 import { type Random, seededRandom } from "../../src/base/random.ts";
 import { encodeValue } from "../../src/base/values.ts";
-import { type Applied, apply } from "../../src/state/apply.ts";
+import { type ApplyResult, apply } from "../../src/state/apply.ts";
 import { decodeEnvelope } from "../../src/state/codec.ts";
-import { type Command, commandFault, COMMANDS, type CommandType, type Envelope } from "../../src/state/commands.ts";
+import { type Command, validateCommand, COMMANDS, type CommandType, type Envelope } from "../../src/state/commands.ts";
 import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
-import { markOf, ownRequestId } from "../../src/state/requests.ts";
+import { nodeIdSuffix, nodeRequestId } from "../../src/state/requests.ts";
 import type { State } from "../../src/state/state.ts";
-import { madeValue, spoiled } from "../support/made-values.ts";
+import { randomValue, mutateValue } from "../support/made-values.ts";
 import { checkpointText, CommandLog, diskIn, pool, reread, tables } from "./log.ts";
 
 const seed = Number(process.env["ROOST_SEED"] ?? 1);
@@ -56,7 +56,7 @@ function envelopeOf(command: unknown, log: CommandLog, random: Random): Envelope
   const origin = random.below(2) === 0 && typeof own === "string" && log.state.nodes.has(own) ? own : "n1";
   const { index } = log.state;
   return {
-    requestId: ownRequestId(index, `${markOf(origin)}${index}`),
+    requestId: nodeRequestId(index, `${nodeIdSuffix(origin)}${index}`),
     origin,
     atMs: log.nowMs + random.below(10_000),
     actor: `node:${origin}`,
@@ -65,7 +65,7 @@ function envelopeOf(command: unknown, log: CommandLog, random: Random): Envelope
   };
 }
 
-const said = ({ outcome, events, changes }: Applied): string => JSON.stringify([outcome, events, changes]);
+const said = ({ outcome, events, changes }: ApplyResult): string => JSON.stringify([outcome, events, changes]);
 
 /** Where it was thrown, not by whose assertion. */
 function placeOf({ stack = "" }: Error): string {
@@ -82,8 +82,8 @@ t.test("replicas stay the same, and go on", (t) => {
     let twin = log.replayed();
     for (let i = 0; i < ROUND && n < count; i++, n++) {
       const type = TYPES[n % TYPES.length] as CommandType;
-      const whole = { ...(madeValue(COMMANDS[type].fields, random, textsOf(state, random)) as object), type };
-      const command = random.below(3) === 0 ? { ...(spoiled(whole, random) as object), type } : whole;
+      const whole = { ...(randomValue(COMMANDS[type].fields, random, textsOf(state, random)) as object), type };
+      const command = random.below(3) === 0 ? { ...(mutateValue(whole, random) as object), type } : whole;
       const data = encodeValue(envelopeOf(command, log, random));
       const at = { index: state.index + 1, term: log.term };
       const envelope = decodeEnvelope(data);
@@ -92,7 +92,7 @@ t.test("replicas stay the same, and go on", (t) => {
       if (random.below(100) === 0) twin = reread(twin);
       const same = said(applied) === said(apply(twin, decodeEnvelope(data), at));
       if (!same) return void t.fail(`command ${n}, ${type}: the replicas say different things`);
-      const fault = commandFault(envelope.command);
+      const fault = validateCommand(envelope.command);
       if (fault !== null) outcomes.illFormed += 1;
       else if (applied.outcome.ok) outcomes.done += 1;
       else outcomes.refused += 1;
@@ -109,7 +109,7 @@ t.test("replicas stay the same, and go on", (t) => {
 });
 
 /** A command that came into the log past the check at its proposer. */
-function applyRaw(log: CommandLog, command: unknown): Applied {
+function applyRaw(log: CommandLog, command: unknown): ApplyResult {
   const data = encodeValue(envelopeOf(command, log, seededRandom(1)));
   return apply(log.state, decodeEnvelope(data), { index: log.state.index + 1, term: log.term });
 }

@@ -1,6 +1,6 @@
 /** Images: volumes with a name that the whole cluster knows. */
 import t from "tap";
-import { imageSources, imagesIn, wantedCopies } from "../../src/model/storage/image.ts";
+import { imageSources, groupImageCopies, listMissingCopies } from "../../src/model/storage/image.ts";
 import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
 import { CommandLog, diskIn, pool } from "./log.ts";
 
@@ -46,7 +46,7 @@ t.test("an import that fails leaves no image", async (t) => {
   const log = withPools();
   log.ok({ type: "volume.import", volume: IMAGE, nodeId: "n1" });
   log.ok({ type: "task.cancel", taskId: log.head("i1").id });
-  t.equal(imagesIn(log.state).size, 0);
+  t.equal(groupImageCopies(log.state).size, 0);
   log.ok({ type: "volume.import", volume: { ...IMAGE, id: "i2" }, nodeId: "n1" });
 });
 
@@ -68,14 +68,14 @@ t.test("an image in the nodes' own pools: two nodes keep it, and others get it w
   const log = withPools(3);
   const copy = (volumeId: string, nodeId: string) => log.ok({ type: "image.copy", volumeId, name: "debian", nodeId });
   log.ok({ type: "volume.import", volume: { ...IMAGE, pool: "local" }, nodeId: "n1" });
-  t.same(wantedCopies(log.state), [], "not before it is whole");
+  t.same(listMissingCopies(log.state), [], "not before it is whole");
   log.done("i1", "copy-image");
-  t.same(wantedCopies(log.state), [{ name: "debian", nodeId: "n2" }]);
+  t.same(listMissingCopies(log.state), [{ name: "debian", nodeId: "n2" }]);
   copy("i2", "n2");
   t.match(log.state.volumes.get("i2"), { state: "making", copy: true, nodeId: "n2", source: IMAGE.source, image: "debian" });
   t.equal(log.head("i2").action, "copy-image", "lists of tasks show it as a copy, not as a second import");
   t.same(copy("other", "n2").ids, ["i2"], "asked twice, made once");
-  t.same(wantedCopies(log.state), []);
+  t.same(listMissingCopies(log.state), []);
 
   log.create("v", { disks: [{ ...diskIn("local"), source: "local/image-debian", sizeBytes: null }] });
   t.same(
@@ -84,12 +84,12 @@ t.test("an image in the nodes' own pools: two nodes keep it, and others get it w
     "no start waits for a copy on another node, which may be dead",
   );
   log.place("v", "n3");
-  t.same(wantedCopies(log.state), [{ name: "debian", nodeId: "n3" }]);
+  t.same(listMissingCopies(log.state), [{ name: "debian", nodeId: "n3" }]);
   copy("i3", "n3");
   for (const id of ["i2", "i3"]) log.done(id, "copy-image");
   log.done("v", "power-on");
   t.equal(log.ok({ type: "image.delete", name: "debian" }).taskIds?.length, 3, "all copies go together");
-  t.same(wantedCopies(log.state), [], "and none comes back");
+  t.same(listMissingCopies(log.state), [], "and none comes back");
 });
 
 t.test("a running VM gets the image of a new CD to its node", (t) => {
@@ -110,7 +110,7 @@ t.test("a running VM gets the image of a new CD to its node", (t) => {
   } as const;
   log.ok({ type: "vm.change", vmId: "v", definition: { ...log.vm("v").definition, disks: [{ ...cd, readonly: true }] } });
   log.send("v");
-  t.same(wantedCopies(log.state), [{ name: "debian", nodeId: "n3" }]);
+  t.same(listMissingCopies(log.state), [{ name: "debian", nodeId: "n3" }]);
   t.end();
 });
 

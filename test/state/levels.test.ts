@@ -3,9 +3,9 @@ import t from "tap";
 import { MIN_LEVEL } from "../../src/model/feature-level.ts";
 import type { Command } from "../../src/state/commands.ts";
 import { apply } from "../../src/state/apply.ts";
-import { settingsOf } from "../../src/model/placement/placement.ts";
+import { getSettings } from "../../src/model/placement/placement.ts";
 import { defaultSettings } from "../../src/model/settings.ts";
-import { heldBackBy, PROGRAM_LEVEL, requireSupportedLevel, whyNotYet } from "../../src/state/levels.ts";
+import { listNodesBelowLevel, PROGRAM_LEVEL, requireSupportedLevel, checkCommandLevel } from "../../src/state/levels.ts";
 import { State } from "../../src/state/state.ts";
 import { CommandLog, faultOf, joining } from "./log.ts";
 
@@ -14,12 +14,12 @@ const ask: Command = { type: "session.end", id: "s", endsMs: 1 };
 t.test("the level is raised when every node can apply it, and not before", (t) => {
   const log = CommandLog.withNodes(2, { level: 5 });
   log.join("n3");
-  t.same(heldBackBy(log.state, 5), [{ name: "n3", level: 0 }], "a node that has not said what it can holds it back");
+  t.same(listNodesBelowLevel(log.state, 5), [{ name: "n3", level: 0 }], "a node that has not said what it can holds it back");
   log.hello("n3");
-  t.same(heldBackBy(log.state, 5), [{ name: "n3", level: 4 }]);
+  t.same(listNodesBelowLevel(log.state, 5), [{ name: "n3", level: 4 }]);
   t.match(log.refused({ type: "level.raise", level: 5 }), { kind: "precondition", reason: "n3 cannot apply level 5" });
   t.match(log.refused(ask), { kind: "precondition", reason: "session.end needs level 5, the cluster is at level 4: n3 cannot do more" });
-  t.match(whyNotYet(log.state, "session.end")?.hint, /upgrade roost on n3/);
+  t.match(checkCommandLevel(log.state, "session.end")?.hint, /upgrade roost on n3/);
   log.hello("n3", { level: 5 });
   log.ok({ type: "level.raise", level: 5 });
   t.equal(log.state.cluster?.level, 5);
@@ -32,9 +32,9 @@ t.test("all parts of the program find the default of a setting that nobody set, 
   for (const level of [MIN_LEVEL, PROGRAM_LEVEL]) {
     const log = CommandLog.withNodes(1, { level });
     log.ok({ type: "level.raise", level });
-    t.same(settingsOf(log.state), defaultSettings());
+    t.same(getSettings(log.state), defaultSettings());
     log.ok({ type: "setting.update", key: "trash.keepMs", value: 5_000 });
-    t.equal(settingsOf(log.state)["trash.keepMs"], 5_000);
+    t.equal(getSettings(log.state)["trash.keepMs"], 5_000);
   }
   t.end();
 });

@@ -1,12 +1,12 @@
 /** A replicated log without Raft: commands applied one by one, kept so that a test can apply them again elsewhere. */
 import { MIN_LEVEL } from "../../src/model/feature-level.ts";
-import { apply, type Applied } from "../../src/state/apply.ts";
-import { applySound } from "../support/apply.ts";
+import { apply, type ApplyResult } from "../../src/state/apply.ts";
+import { applyStrict } from "../support/apply.ts";
 import {
-  decodeCheckpointHead,
+  decodeCheckpointHeader,
   decodeCheckpointRows,
   decodeEnvelope,
-  encodeCheckpointHead,
+  encodeCheckpointHeader,
   encodeEnvelope,
   RowsWriter,
 } from "../../src/state/codec.ts";
@@ -14,15 +14,15 @@ import type { Command, Envelope } from "../../src/state/commands.ts";
 import type { JoiningNode } from "../../src/state/commands/node.ts";
 import type { CommandResult, Event } from "../../src/state/outcome.ts";
 import type { Position, RowChange } from "../../src/state/state.ts";
-import { asRoostError, type Fault } from "../../src/base/errors.ts";
+import { asRoostError, type ErrorInfo } from "../../src/base/errors.ts";
 import { encodeValue } from "../../src/base/values.ts";
-import { NO_MEMBERSHIP } from "../../src/model/membership.ts";
+import { EMPTY_MEMBERSHIP } from "../../src/model/membership.ts";
 import type { NodeInfo } from "../../src/model/node.ts";
-import { isSent, type JobName, type Task } from "../../src/model/task/task.ts";
-import { candidates } from "../../src/tasks/candidates.ts";
+import { isDispatched, type JobName, type Task } from "../../src/model/task/task.ts";
+import { listJobCandidates } from "../../src/tasks/candidates.ts";
 import { findAttachedVolume, type Volume } from "../../src/model/storage/volume.ts";
-import { definitionsOf, type Vm, type VmDefinition } from "../../src/model/vm.ts";
-import { ownRequestId, packed } from "../../src/state/requests.ts";
+import { listDefinitions, type Vm, type VmDefinition } from "../../src/model/vm.ts";
+import { nodeRequestId, packResult } from "../../src/state/requests.ts";
 import { changedObjects, State } from "../../src/state/state.ts";
 
 export interface Said {
@@ -43,9 +43,9 @@ export class CommandLog {
   nowMs = 1_000_000;
   #requests = 0;
 
-  apply(command: Command, said: Said = {}): Applied {
+  apply(command: Command, said: Said = {}): ApplyResult {
     const envelope: Envelope = {
-      requestId: said.requestId ?? ownRequestId(this.state.index, `r${++this.#requests}`),
+      requestId: said.requestId ?? nodeRequestId(this.state.index, `r${++this.#requests}`),
       origin: said.origin ?? "n1",
       atMs: this.nowMs,
       actor: said.actor ?? (said.origin === undefined ? "user:test" : `node:${said.origin}`),
@@ -57,7 +57,7 @@ export class CommandLog {
     const position = { index: this.state.index + 1, term: this.term };
     this.entries.push({ data, ...position });
     // As on a replica: what is applied is what the bytes say.
-    const applied = applySound(this.state, decodeEnvelope(data), position);
+    const applied = applyStrict(this.state, decodeEnvelope(data), position);
     this.events.push(...applied.events);
     return applied;
   }
@@ -69,7 +69,7 @@ export class CommandLog {
   }
 
   /** The fault of a command that must be refused and must not change a thing but the kept answers. */
-  refused(command: Command, said: Said = {}): Fault {
+  refused(command: Command, said: Said = {}): ErrorInfo {
     const before = tables(this.state);
     const { outcome, events, changes } = this.apply(command, said);
     if (outcome.ok) throw new Error(`${command.type} was not refused`);
@@ -96,7 +96,7 @@ export class CommandLog {
 
   /** The volume of a disk that the VM has or is about to get. */
   volume(vmId: string, target = "vda"): Volume {
-    const disks = definitionsOf(this.state.trash.get(vmId)?.vm ?? this.vm(vmId)).flatMap((one) => one.disks);
+    const disks = listDefinitions(this.state.trash.get(vmId)?.vm ?? this.vm(vmId)).flatMap((one) => one.disks);
     const [volume] = disks.flatMap((disk) => (disk.target === target ? (findAttachedVolume(this.state, vmId, disk) ?? []) : []));
     if (volume === undefined) throw new Error(`${target} of ${vmId} has no volume`);
     return volume;
@@ -176,7 +176,7 @@ export class CommandLog {
 
   /** As the orchestrator does: the next job of the VM's task goes to its node. */
   send(vmId: string): CommandResult {
-    const send = [...candidates(this.state, this.nowMs)].find(({ task }) => task.object.id === vmId)?.send;
+    const send = [...listJobCandidates(this.state, this.nowMs)].find(({ task }) => task.object.id === vmId)?.send;
     if (send === undefined) throw new Error(`nothing of ${vmId} can be sent: ${JSON.stringify(this.state.tasksByObject.get(vmId))}`);
     return this.ok({ type: "task.dispatch", sends: [send] }, { term: this.term, actor: "orchestrator" });
   }
@@ -184,7 +184,7 @@ export class CommandLog {
   /** What the worker says of the job that was sent. */
   answer(vmId: string, outcome: Command<"task.answer">["outcome"] = { ok: true }): void {
     const task = this.head(vmId);
-    const job = task.jobs.find(isSent);
+    const job = task.jobs.find(isDispatched);
     if (job === undefined || job.nodeId === null) throw new Error(`no job of ${task.id} is sent`);
     const { path, attempt, nodeId, generation } = job;
     this.ok({ type: "task.answer", taskId: task.id, path, attempt, nodeId, generation, outcome, steps: [] }, { origin: nodeId });
@@ -206,8 +206,8 @@ export class CommandLog {
 
   /** The next job is sent, if none is. @returns its name. */
   sent(vmId: string): JobName {
-    if (!this.head(vmId).jobs.some(isSent)) this.send(vmId);
-    const job = this.head(vmId).jobs.find(isSent);
+    if (!this.head(vmId).jobs.some(isDispatched)) this.send(vmId);
+    const job = this.head(vmId).jobs.find(isDispatched);
     if (job === undefined) throw new Error(`no job of ${vmId} was sent`);
     return job.name;
   }
@@ -298,32 +298,32 @@ export function tables(state: State): string {
 export function reread(state: State): State {
   const again = new State();
   for (const row of state.rows()) again.write(row);
-  again.moveTo(state);
+  again.setPosition(state);
   return again;
 }
 
 export function checkpointText(state: State): string {
-  return new TextDecoder("latin1").decode(encodeCheckpoint(state, { index: state.index, term: state.term, membership: NO_MEMBERSHIP }));
+  return new TextDecoder("latin1").decode(encodeCheckpoint(state, { index: state.index, term: state.term, membership: EMPTY_MEMBERSHIP }));
 }
 
 /** A checkpoint in one piece: the head's line, then the rows. */
 export function encodeCheckpoint(state: State, position: Position): Uint8Array {
   const written = new RowsWriter();
   for (const { table, key, row } of state.rows()) {
-    const stored = table === "requests" && row !== null ? [packed(row)] : row;
+    const stored = table === "requests" && row !== null ? [packResult(row)] : row;
     written.add(table, key, encodeValue(stored));
   }
-  return Buffer.concat([encodeCheckpointHead(position), Buffer.from("\n"), written.take()]);
+  return Buffer.concat([encodeCheckpointHeader(position), Buffer.from("\n"), written.take()]);
 }
 
 export function decodeCheckpoint(bytes: Uint8Array): { position: Position; rows: RowChange[] } {
   const at = bytes.indexOf(10);
   const end = at < 0 ? bytes.length : at;
-  return { position: decodeCheckpointHead(bytes.subarray(0, end)), rows: decodeCheckpointRows(bytes.subarray(end + 1)) };
+  return { position: decodeCheckpointHeader(bytes.subarray(0, end)), rows: decodeCheckpointRows(bytes.subarray(end + 1)) };
 }
 
 /** What a call throws; null if it does not. */
-export function faultOf(call: () => unknown): Fault | null {
+export function faultOf(call: () => unknown): ErrorInfo | null {
   try {
     call();
     return null;

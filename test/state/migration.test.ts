@@ -2,7 +2,7 @@
 import t from "tap";
 import type { Command } from "../../src/state/commands.ts";
 import type { VmObservation } from "../../src/state/commands/vm.ts";
-import { sentJobs } from "../../src/agent/vms/sent-jobs.ts";
+import { listDispatchedJobs } from "../../src/agent/vms/sent-jobs.ts";
 import type { Task } from "../../src/model/task/task.ts";
 import { explainVm } from "../../src/placing/explain.ts";
 import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
@@ -265,7 +265,7 @@ t.test("its task: sent with the row, handed over, done when the target is heard 
       targetNodeId: "n2",
       jobs: [{ state: "sent", attempt: 1, nodeId: "n1", slot: null }],
     });
-    t.same(sentJobs(log.state, "n1").size, 0, "no agent is sent it");
+    t.same(listDispatchedJobs(log.state, "n1").size, 0, "no agent is sent it");
     const { id, jobs } = task(log) as Task;
     const answer = { taskId: id, path: "0", attempt: 1, nodeId: "n1", generation: jobs[0]?.generation ?? 0, steps: [] };
     t.match(log.refused({ type: "task.answer", ...answer, outcome: { ok: true } }, { origin: "n1" }), { reason: /nobody's to answer/ });

@@ -1,14 +1,14 @@
 /** Nodes that answer and on which no VM can be started (HOST-3), and VMs that only one node will do for. */
 import t from "tap";
-import type { NodeInfo, NotReady } from "../../src/model/node.ts";
+import type { NodeInfo, NotReadyReason } from "../../src/model/node.ts";
 import { CommandLog, definition } from "./log.ts";
 
-const BLIND: NotReady = { why: "libvirtd does not answer", blind: true };
+const BLIND: NotReadyReason = { why: "libvirtd does not answer", blind: true };
 
 function cluster() {
   const log = CommandLog.withNodes(3);
   const info = (nodeId: string): NodeInfo => log.state.nodes.get(nodeId)!.info!;
-  const says = (nodeId: string, notReady: NotReady | null): void => {
+  const says = (nodeId: string, notReady: NotReadyReason | null): void => {
     const { notReady: _, ...rest } = info(nodeId);
     log.ok({ type: "node.info", nodeId, info: { ...rest, ...(notReady === null ? {} : { notReady }) } }, { origin: nodeId });
   };

@@ -1,6 +1,6 @@
 /** No change of a VM, image, network or node takes data away that somebody still needs, or gives them to somebody else. */
 import t from "tap";
-import { wantedCopies } from "../../src/model/storage/image.ts";
+import { listMissingCopies } from "../../src/model/storage/image.ts";
 import type { DiskDefinition, VmDefinition } from "../../src/model/vm.ts";
 import type { Command } from "../../src/state/commands.ts";
 import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
@@ -48,11 +48,11 @@ t.test("a new disk that replaces a file used in place gets a row, so that it cou
   const log = cluster();
   log.running("v", "n1", { disks: [vda, inPlace("shared/old.raw")] });
   log.ok(to(log, "v", { disks: [vda, vdb] }));
-  t.match([log.volume("v", "vdb"), log.state.volumes.named("shared/old.raw").length], [{ state: "planned" }, 1]);
+  t.match([log.volume("v", "vdb"), log.state.volumes.findByReference("shared/old.raw").length], [{ state: "planned" }, 1]);
   used(log, "w", { disks: [vda, inPlace("shared/other.raw")] });
   log.ok(to(log, "w", { disks: [vda, vdb] }));
   t.same(
-    [log.volume("w", "vdb").vmId, log.state.volumes.named("shared/other.raw")],
+    [log.volume("w", "vdb").vmId, log.state.volumes.findByReference("shared/other.raw")],
     ["w", []],
     "a VM that is off has let go of the file at once",
   );
@@ -111,7 +111,7 @@ t.test("the node of a running VM gets the image from which its new disk is copie
   log.running("v", "n3", { disks: [vda] });
   log.ok(to(log, "v", { disks: [vda, { ...vdb, source: "local/image-gold" }] }));
   log.sent("v");
-  t.same(wantedCopies(log.state)[0], { name: "gold", nodeId: "n3" });
+  t.same(listMissingCopies(log.state)[0], { name: "gold", nodeId: "n3" });
 });
 
 t.test("a tenant's image does not get a name that VMs of other vdcs copy from", async (t) => {

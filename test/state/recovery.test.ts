@@ -1,15 +1,15 @@
 /** Going on from one replica (RAFT-6, RAFT-8): what is kept, and what must not start before it is known what others run. */
 import t from "tap";
-import { reconcile, type SentJob } from "../../src/agent/vms/reconcile.ts";
-import { sentJobs } from "../../src/agent/vms/sent-jobs.ts";
-import { startKeeper, step } from "../../src/agent/keeper/machine.ts";
-import type { KeeperAnswer, KeeperRequest } from "../../src/agent/keeper/protocol.ts";
+import { reconcile, type DispatchedJob } from "../../src/agent/vms/reconcile.ts";
+import { listDispatchedJobs } from "../../src/agent/vms/sent-jobs.ts";
+import { initialKeeperState, step } from "../../src/agent/keeper/machine.ts";
+import type { KeeperResponse, KeeperRequest } from "../../src/agent/keeper/protocol.ts";
 import { rebuild } from "../../src/cluster/persistence/rebuild.ts";
-import { whyNoExpiry } from "../../src/model/proof.ts";
+import { checkExpirable } from "../../src/model/proof.ts";
 import type { KillRecipe } from "../../src/hypervisor/driver.ts";
-import { leftOutNodes } from "../../src/model/node.ts";
+import { listExcludedNodes } from "../../src/model/node.ts";
 import { decodeMessage, encodeMessage } from "../../src/raft/codec.ts";
-import { message } from "../../src/raft/core/message.ts";
+import { newMessage } from "../../src/raft/core/message.ts";
 import { CommandLog, expiry, fencing } from "./log.ts";
 
 const G = 2 ** 32;
@@ -43,7 +43,7 @@ t.test("the rest is left out: VMs stay, nothing is placed, and time proves nothi
   const log = recovered();
   t.equal(log.state.cluster?.generation, 2);
   t.same(
-    leftOutNodes(log.state).map(({ id }) => id),
+    listExcludedNodes(log.state).map(({ id }) => id),
     ["n2", "n3"],
   );
   t.match(log.state.nodes.get("n2"), { state: "unreachable", role: "none", leftOut: 2 });
@@ -56,7 +56,7 @@ t.test("the rest is left out: VMs stay, nothing is placed, and time proves nothi
   };
   t.match(log.refused(placing), { kind: "precondition", reason: "nothing is placed before it is known what runs on n2, n3" });
   t.match(log.refused(expiry("n2", log.term), { term: log.term }), { kind: "precondition", reason: /time proves nothing/ });
-  t.match(whyNoExpiry(log.state.nodes.get("n2")!), /left out/);
+  t.match(checkExpirable(log.state.nodes.get("n2")!), /left out/);
 
   log.suspect("n2");
   log.ok(fencing("n2"));
@@ -67,7 +67,7 @@ t.test("the rest is left out: VMs stay, nothing is placed, and time proves nothi
   t.equal(log.state.nodes.get("n3")?.role, "follower");
   t.match(log.refused(placing), { reason: /runs on n3/ }, "a confirmation accounts for nothing");
   log.hello("n3");
-  t.same(leftOutNodes(log.state), []);
+  t.same(listExcludedNodes(log.state), []);
   log.ok(placing);
   t.equal(log.vm("waits").claim?.generation, 2 * G + 1, "above all that a generation of before can have given");
   t.ok(log.expire("n3"), "time proves again");
@@ -114,8 +114,8 @@ t.test("a start that those of before may have carried on is not begun again: its
   log.done("starts", "configure");
   log.send("starts");
   log.send("configures");
-  const plans = (change: Partial<SentJob> = {}): Record<string, string[]> => {
-    const jobs = new Map([...sentJobs(log.state, "n2")].map(([vmId, job]) => [vmId, { ...job, ...change }]));
+  const plans = (change: Partial<DispatchedJob> = {}): Record<string, string[]> => {
+    const jobs = new Map([...listDispatchedJobs(log.state, "n2")].map(([vmId, job]) => [vmId, { ...job, ...change }]));
     const here = { domains: [], registered: new Map(), memory: new Map() };
     const found = reconcile({
       clusterId: "c",
@@ -157,8 +157,8 @@ t.test("nothing that those of before counted looks newer than what comes here", 
   t.ok(claimRevision > theirs, "the first acknowledgement here carries n2's claims as they are here");
 
   const granted = { bootId: "b", nonce: "n", grantedMs: 4_000 };
-  let keeper = startKeeper({ bootId: "b", nonce: "n", killLeadMs: 500, feed: null });
-  const ask = (request: KeeperRequest): KeeperAnswer | null => {
+  let keeper = initialKeeperState({ bootId: "b", nonce: "n", killLeadMs: 500, feed: null });
+  const ask = (request: KeeperRequest): KeeperResponse | null => {
     const { state, answer } = step(keeper, { kind: "request", request }, 1_000);
     keeper = state;
     return answer;
@@ -176,7 +176,7 @@ t.test("nothing that those of before counted looks newer than what comes here", 
 
 t.test("nodes that are off by the operator's word: their HA VMs are recovered", (t) => {
   const log = recovered(["n2", "n3"]);
-  t.same(leftOutNodes(log.state), []);
+  t.same(listExcludedNodes(log.state), []);
   t.match(log.vm("there"), { state: "recovering", failover: { proof: { kind: "operator", user: "root" } } });
   log.place("there", "n1");
   t.equal(log.vm("there").generation, 2 * G + 1);
@@ -198,11 +198,11 @@ t.test("a restore on a new node, or as one of before; never into a generation th
   last.running("v", "n1");
   const { position } = rebuild(last.state, { generation: 2 ** 17 - 1, keepNodeId: "n1", node: null, off: [], why: "" }, by);
   t.ok(Number.isSafeInteger(position.index + 2 ** 35), "and there is room for many more entries");
-  t.same(decodeMessage(encodeMessage({ ...message("append", 1, 2), index: position.index })).index, position.index);
+  t.same(decodeMessage(encodeMessage({ ...newMessage("append", 1, 2), index: position.index })).index, position.index);
   const { peerId } = rebuild(fresh.state, { generation: 2, keepNodeId: "n9", node: node("n9", "new"), off: [], why: "" }, by);
   t.same([peerId, fresh.state.cluster?.nextPeerId], [3, 4], "a peer id is never given twice");
   t.same(
-    leftOutNodes(fresh.state).map(({ id }) => id),
+    listExcludedNodes(fresh.state).map(({ id }) => id),
     ["n1", "n2"],
   );
 

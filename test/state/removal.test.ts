@@ -2,8 +2,8 @@
 import t from "tap";
 import { applyMembership } from "../../src/state/apply.ts";
 import { rebuild } from "../../src/cluster/persistence/rebuild.ts";
-import { leftOutNodes } from "../../src/model/node.ts";
-import { ownRequestId } from "../../src/state/requests.ts";
+import { listExcludedNodes } from "../../src/model/node.ts";
+import { nodeRequestId } from "../../src/state/requests.ts";
 import { CommandLog, diskIn, joining, pool } from "./log.ts";
 
 const NOBODY = { outgoing: [], learners: [], learnersNext: [], autoLeave: false };
@@ -35,7 +35,7 @@ t.test("alive", (t) => {
     reason: /was removed/,
   });
   const token = { type: "token.create", id: "late", secretHash: "h", ttlMs: 60_000, uses: 1 } as const;
-  const requestId = ownRequestId(log.state.index, "late");
+  const requestId = nodeRequestId(log.state.index, "late");
   t.match(log.refused(token, { origin: "n3", requestId }), { reason: /was removed/ }, "nor does anybody get in through it");
   t.same(log.ok(token, { requestId }), { ids: ["late"] }, "whoever asked has the same done by another node");
 
@@ -94,7 +94,7 @@ t.test("left out by a recover: what it runs is not known, so only a word lets it
   t.match(log.refused(dead), { kind: "precondition", reason: /left out in generation 2: it may run/ });
   t.match(log.refused({ type: "node.removed", nodeId: "n3" }), { kind: "precondition", reason: /left out in generation 2/ });
   t.same(
-    leftOutNodes(log.state).map(({ id }) => id),
+    listExcludedNodes(log.state).map(({ id }) => id),
     ["n2", "n3"],
     "and nothing is placed",
   );

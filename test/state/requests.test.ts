@@ -6,11 +6,11 @@ import { seededRandom } from "../../src/base/random.ts";
 import { apply } from "../../src/state/apply.ts";
 import type { Command, Envelope } from "../../src/state/commands.ts";
 import type { Outcome } from "../../src/state/outcome.ts";
-import { CALLERS_KEPT } from "../../src/state/caller-answers.ts";
-import { AHEAD_MAX_MS, OWN_KEPT_REVISIONS, ownRequestId, requestTime } from "../../src/state/requests.ts";
+import { MAX_CALLER_RESULTS } from "../../src/state/caller-answers.ts";
+import { MAX_CLOCK_AHEAD_MS, NODE_RESULT_REVISIONS, nodeRequestId, requestTime } from "../../src/state/requests.ts";
 import { decodeEnvelope, encodeEnvelope } from "../../src/state/codec.ts";
 import { State } from "../../src/state/state.ts";
-import { NO_MEMBERSHIP } from "../../src/model/membership.ts";
+import { EMPTY_MEMBERSHIP } from "../../src/model/membership.ts";
 import { checkpointText, CommandLog, decodeCheckpoint, encodeCheckpoint, faultOf, tables } from "./log.ts";
 
 const token = (id: string): Command => ({ type: "token.create", id, secretHash: "x", ttlMs: 60_000, uses: 1 });
@@ -20,7 +20,7 @@ t.test("a repeated request gets the first answer and does nothing", (t) => {
   const log = CommandLog.withNodes(1);
   for (const [same, refused] of [
     [`same${AT}`, `refused${AT}`],
-    [ownRequestId(1, "same"), ownRequestId(1, "refused")],
+    [nodeRequestId(1, "same"), nodeRequestId(1, "refused")],
   ] as const) {
     const first = log.apply(token(`a${same}`), { requestId: same });
     const before = tables(log.state);
@@ -50,7 +50,7 @@ t.test("an id says when it was made, or is refused", (t) => {
   const log = CommandLog.withNodes(1);
   t.match(log.apply(token("a"), { requestId: "r1" }).outcome, { ok: false, fault: { kind: "expired" } });
   // The log's clock stands at 1,000,000.
-  const ahead = `x@${String(1_000_000 + AHEAD_MAX_MS + 1).padStart(12, "0")}`;
+  const ahead = `x@${String(1_000_000 + MAX_CLOCK_AHEAD_MS + 1).padStart(12, "0")}`;
   t.match(log.apply(token("a"), { requestId: ahead }).outcome, { ok: false, fault: { kind: "expired" } });
   t.notOk(log.state.tokens.has("a"));
   t.end();
@@ -111,20 +111,20 @@ t.test("never twice, whatever is repeated when", (t) => {
       }
       const id =
         dice < 6
-          ? ownRequestId(Math.max(0, index - 1 - random.below(500)), `${step}`)
+          ? nodeRequestId(Math.max(0, index - 1 - random.below(500)), `${step}`)
           : // Callers' clocks differ by a minute, and 10 ms pass a step.
             `c${step}@${1_999_000_000_000 + step * 10 + random.below(60_000)}`;
       ids.push(id);
       run(id, index);
     }
     t.ok(expired > 100 && repeats > 1_000 && executed.size > 20_000, `${executed.size} executed, ${repeats} repeated, ${expired} refused`);
-    t.ok(state.callers.answers <= CALLERS_KEPT, `${state.callers.answers} callers' answers`);
-    t.ok([...state.requests.keys()].every((id) => (state.requests.get(id)?.revision ?? 0) > index - OWN_KEPT_REVISIONS));
+    t.ok(state.callers.resultCount <= MAX_CALLER_RESULTS, `${state.callers.resultCount} callers' answers`);
+    t.ok([...state.requests.keys()].every((id) => (state.requests.get(id)?.revision ?? 0) > index - NODE_RESULT_REVISIONS));
     // A replica that begins with a checkpoint refuses and answers as the others do.
     const rebuilt = new State();
-    const { rows, position } = decodeCheckpoint(encodeCheckpoint(state, { index, term: 1, membership: NO_MEMBERSHIP }));
+    const { rows, position } = decodeCheckpoint(encodeCheckpoint(state, { index, term: 1, membership: EMPTY_MEMBERSHIP }));
     for (const row of rows) rebuilt.write(row);
-    rebuilt.moveTo(position);
+    rebuilt.setPosition(position);
     for (let i = 0; i < 500; i++) {
       const requestId = ids[random.below(ids.length)] as string;
       const envelope = envelopeOf(requestId, token("z"));
@@ -168,8 +168,8 @@ t.test("bytes", (t) => {
     );
 
   const log = CommandLog.withNodes(2);
-  const whole = encodeCheckpoint(log.state, { index: 9, term: 2, membership: NO_MEMBERSHIP });
-  t.same(decodeCheckpoint(whole).position, { index: 9, term: 2, membership: NO_MEMBERSHIP });
+  const whole = encodeCheckpoint(log.state, { index: 9, term: 2, membership: EMPTY_MEMBERSHIP });
+  t.same(decodeCheckpoint(whole).position, { index: 9, term: 2, membership: EMPTY_MEMBERSHIP });
   t.match(
     faultOf(() => decodeCheckpoint(whole.subarray(0, whole.length - 2))),
     { kind: "damaged" },
@@ -207,13 +207,13 @@ t.test("of two requests made in one ms the forgotten one is not executed again w
     ).outcome;
   const twins = [id("a", MADE_MS), id("b", MADE_MS)];
   for (const twin of twins) run(twin);
-  for (let i = 1; i <= CALLERS_KEPT - 2; i++) {
+  for (let i = 1; i <= MAX_CALLER_RESULTS - 2; i++) {
     const requestId = id(`c${i}`, MADE_MS + i);
     state.write({ table: "callers", key: requestId, row: { requestId, madeMs: MADE_MS + i, outcome: { ok: true, result: {} } } });
   }
   // One of the two goes for it.
   run(id("last", MADE_MS + 50_000));
-  t.equal(state.callers.answers, CALLERS_KEPT);
+  t.equal(state.callers.resultCount, MAX_CALLER_RESULTS);
   const [forgotten] = twins.filter((twin) => !state.callers.has(twin));
   t.match(run(forgotten!), { ok: false, fault: { kind: "expired" } });
   t.end();
@@ -243,11 +243,11 @@ t.test("who fills the store of answers loses his own, not others'", (t) => {
   };
   t.ok(ask("user:alice", "before", 990_000).ok);
   // Dated ahead of all that others can ask for now.
-  for (let i = 0; i < CALLERS_KEPT + 10; i++) {
+  for (let i = 0; i < MAX_CALLER_RESULTS + 10; i++) {
     const requestId = `flood${i}@${String(1_100_000 + i).padStart(12, "0")}`;
     log.apply({ type: "token.revoke", id: "none" }, { requestId, actor: "user:mallory", asked: requestId });
   }
-  t.equal(log.state.callers.answers, CALLERS_KEPT);
+  t.equal(log.state.callers.resultCount, MAX_CALLER_RESULTS);
   t.ok(ask("user:alice", "now", 1_000_000).ok, "others go on");
   t.ok(ask("user:bob", "first", 1_000_000).ok);
   t.same(ask("user:alice", "before", 990_000), { ok: true, result: { ids: ["before@000000990000"] } }, "and have their answers");

@@ -2,7 +2,7 @@
 import t from "tap";
 import type { Command } from "../../src/state/commands.ts";
 import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
-import { markOf } from "../../src/state/requests.ts";
+import { nodeIdSuffix } from "../../src/state/requests.ts";
 import { CommandLog, diskIn, fencing, pool } from "./log.ts";
 
 /** n1 votes, n2 does not. */
@@ -54,7 +54,7 @@ t.test("a VM's life on a node that does not vote", (t) => {
   log.ok(pool("shared", true));
   log.running("v1", "n2", { disks: [diskIn("shared")] });
   t.equal(log.vm("v1").state, "running");
-  t.equal(markOf("0123456789abcdef"), "89abcdef:");
+  t.equal(nodeIdSuffix("0123456789abcdef"), "89abcdef:");
   t.end();
 });
 

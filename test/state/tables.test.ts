@@ -5,9 +5,9 @@
 import { existsSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import t from "tap";
-import type { Fault } from "../../src/base/errors.ts";
-import { legalActions, TRANSITIONS } from "../../src/model/lifecycle.ts";
-import type { Desired, Vm, VmDefinition, VmState } from "../../src/model/vm.ts";
+import type { ErrorInfo } from "../../src/base/errors.ts";
+import { allowedActions, TRANSITIONS } from "../../src/model/lifecycle.ts";
+import type { DesiredState, Vm, VmDefinition, VmState } from "../../src/model/vm.ts";
 import type { Command } from "../../src/state/commands.ts";
 import type { VmObservation } from "../../src/state/commands/vm.ts";
 import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
@@ -31,13 +31,18 @@ const ACTIONS: readonly Command<"vm.desire">["action"][] = [
 /** A VM `v` in a state, with its claim on n2 where the state has one. */
 function vmIn(
   state: VmState,
-  changes: { desired?: Partial<Desired>; restart?: VmDefinition["restart"]; home?: string | null; stateSinceMs?: number } = {},
+  changes: { desired?: Partial<DesiredState>; restart?: VmDefinition["restart"]; home?: string | null; stateSinceMs?: number } = {},
 ): CommandLog {
   const log = CommandLog.withNodes(2);
   log.running("v", "n2", { restart: changes.restart ?? "on-failure" });
   log.nowMs += 1_000;
   const vm = log.vm("v");
-  const desired: Desired = { ...vm.desired, power: OFF.includes(state) ? "off" : "on", deleted: state === "epilog", ...changes.desired };
+  const desired: DesiredState = {
+    ...vm.desired,
+    power: OFF.includes(state) ? "off" : "on",
+    deleted: state === "epilog",
+    ...changes.desired,
+  };
   const claim = WITH_CLAIM.includes(state) ? vm.claim : null;
   const homeNodeId = changes.home === undefined ? vm.homeNodeId : changes.home;
   const stateSinceMs = changes.stateSinceMs ?? vm.stateSinceMs;
@@ -54,7 +59,7 @@ function outcome(log: CommandLog, command: Command, origin?: string): string {
   return describe(before, after, log.nowMs);
 }
 
-function faultText(fault: Fault): string {
+function faultText(fault: ErrorInfo): string {
   if (fault.kind !== "precondition") return fault.kind;
   return fault.legal === undefined ? fault.reason : `legal: ${fault.legal.join(", ") || "nothing"}`;
 }
@@ -92,7 +97,7 @@ t.test("actions", (t) => {
       const text = outcome(log, { type: "vm.desire", vmId: "v", action, nodeId: null });
       lines.push(row(state, action, text));
       // Legal means that it is taken (VM-7); what is not may still hold already.
-      if (legalActions(state).includes(action)) t.notMatch(text, /^refused/, `${action} is legal in ${state}`);
+      if (allowedActions(state).includes(action)) t.notMatch(text, /^refused/, `${action} is legal in ${state}`);
     }
   }
   lines.push(
@@ -127,7 +132,7 @@ t.test("observations", (t) => {
     "# The end of a claim: what was wanted comes first, then the restart policy.",
     row("wanted", "cause, restart policy", "outcome"),
   );
-  const wishes: [string, Partial<Desired>][] = [
+  const wishes: [string, Partial<DesiredState>][] = [
     ["on", {}],
     ["off", { power: "off" }],
     ["deleted", { power: "off", how: "force", deleted: true }],

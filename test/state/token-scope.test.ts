@@ -3,10 +3,10 @@ import t from "tap";
 import type { TokenScope } from "../../src/model/cluster.ts";
 import type { Command } from "../../src/state/commands.ts";
 import type { JoiningNode } from "../../src/state/commands/node.ts";
-import { HARDENED_LEVEL } from "../../src/state/levels.ts";
+import { LEVEL_5 } from "../../src/state/levels.ts";
 import { CommandLog } from "./log.ts";
 
-function createCluster(nodes: number, level = HARDENED_LEVEL): CommandLog {
+function createCluster(nodes: number, level = LEVEL_5): CommandLog {
   const log = CommandLog.withNodes(nodes, { level });
   log.ok({ type: "level.raise", level });
   return log;
@@ -17,7 +17,7 @@ function createToken(log: CommandLog, scope: Partial<TokenScope> = {}): void {
 }
 
 function join(id: string, changes: Partial<JoiningNode> = {}): Command {
-  const node = { id, name: id, zone: "", labels: {}, apiAddress: `${id}:1`, peerAddress: `${id}:2`, level: HARDENED_LEVEL, ...changes };
+  const node = { id, name: id, zone: "", labels: {}, apiAddress: `${id}:1`, peerAddress: `${id}:2`, level: LEVEL_5, ...changes };
   return { type: "node.join", tokenId: "t", secretHash: "h", node };
 }
 
@@ -37,7 +37,7 @@ t.test("a plain token gives a vote to the first three nodes only", async (t) => 
   for (const id of ["n2", "n3", "n4"]) log.ok(join(id));
   t.same(nonVoters(log), ["n4"]);
   log.ok({ type: "node.join-confirm", nodeId: "n4" });
-  log.hello("n4", { level: HARDENED_LEVEL });
+  log.hello("n4", { level: LEVEL_5 });
   t.match(log.refused(setVoter("n4", true), { origin: "n4" }), { reason: /does not vote/ });
   t.same(nonVoters(log), ["n4"], "the node cannot change it");
   t.match(log.refused(setVoter("n1", false)), { reason: /too few other nodes/ });

@@ -1,10 +1,10 @@
 /** Changing a VM (VM-19): what it takes at once, what waits for its next start, and what is refused. */
 import t from "tap";
 import { chooseMachineType, countSockets } from "../../src/model/machine.ts";
-import { allowedTo } from "../../src/model/network/firewall.ts";
+import { listParsedRules } from "../../src/model/network/firewall.ts";
 import type { Node } from "../../src/model/node.ts";
 import { checkPlacement } from "../../src/model/placement/placement.ts";
-import { claimedOn, nodeUsage, usageOf } from "../../src/model/placement/capacity.ts";
+import { sumClaims, nodeUsage, computeUsage } from "../../src/model/placement/capacity.ts";
 import type { VmDefinition } from "../../src/model/vm.ts";
 import type { Command } from "../../src/state/commands.ts";
 import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
@@ -73,7 +73,7 @@ t.test("a VM that gets another name stays behind the firewalls that name it", as
   log.running("v", "n1");
   log.ok({ type: "firewall.set", firewall: { name: "f", vms: ["a", "v"], labels: {}, allow: ["tcp/22"] } });
   log.ok(to(log, "v", { name: "web" }));
-  t.equal(allowedTo(log.state, log.vm("v").definition)?.length, 1);
+  t.equal(listParsedRules(log.state, log.vm("v").definition)?.length, 1);
   t.same(log.state.firewalls.get("f")?.vms, ["a", "web"]);
 });
 
@@ -164,12 +164,16 @@ t.test("a running VM gets and loses disks, and what was removed is kept in the t
   log.ok(to(log, "v", { disks: [disk, more, other] }));
   const { id, file, state } = log.volume("v", "vdb");
   t.equal(state, "planned");
-  t.same([log.state.volumes.named("shared/a.iso").length, log.state.volumes.named("shared/b.iso").length], [1, 1], "both are in use");
+  t.same(
+    [log.state.volumes.findByReference("shared/a.iso").length, log.state.volumes.findByReference("shared/b.iso").length],
+    [1, 1],
+    "both are in use",
+  );
   t.match(log.refused({ type: "pool.delete", name: "shared" }), { kind: "precondition" });
   plug(log, "v");
   t.match(log.vm("v"), { definition: { disks: [disk, more, other] }, written: { vda: Number, vdb: Number } });
   t.notOk("nextDefinition" in log.vm("v") || "plugging" in log.vm("v"));
-  t.same([log.state.volumes.named("shared/a.iso").length, log.state.volumes.named("shared/b.iso").length], [0, 1]);
+  t.same([log.state.volumes.findByReference("shared/a.iso").length, log.state.volumes.findByReference("shared/b.iso").length], [0, 1]);
 
   log.ok(to(log, "v", { disks: [disk] }));
   plug(log, "v", ["vdb"]);
@@ -300,10 +304,10 @@ t.test("while a change waits for a restart, the larger size counts in all sums o
   const { memoryMib, cpus } = log.vm("v").definition;
   log.ok(to(log, "v", { memoryMib: memoryMib + 512, cpus: cpus + 1 }));
   t.match(nodeUsage(log.state.usage, "n1"), { memoryMib: memoryMib + 512, cpus: cpus + 1 });
-  t.match(claimedOn(log.state, "n1"), { memoryMib: memoryMib + 512, cpus: cpus + 1 });
+  t.match(sumClaims(log.state, "n1"), { memoryMib: memoryMib + 512, cpus: cpus + 1 });
   log.ok(to(log, "v", { memoryMib: memoryMib - 1, cpus }));
   t.match(nodeUsage(log.state.usage, "n1"), { memoryMib, cpus }, "a smaller one counts when it holds");
-  t.same(log.state.usage, usageOf(log.state));
+  t.same(log.state.usage, computeUsage(log.state));
   t.end();
 });
 

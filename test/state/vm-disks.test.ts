@@ -1,6 +1,6 @@
 /** What rows remember of disks: whose data may be the only copy, and what it takes to give them up. */
 import t from "tap";
-import { isSent } from "../../src/model/task/task.ts";
+import { isDispatched } from "../../src/model/task/task.ts";
 import { isWritten } from "../../src/model/storage/written.ts";
 import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
 import { CommandLog, diskIn, expiry, pool } from "./log.ts";
@@ -17,7 +17,7 @@ function cluster(): CommandLog {
 function begin(log: CommandLog): void {
   while (log.sent("v") !== "power-on") log.answer("v");
   const { id: taskId, jobs } = log.head("v");
-  const job = jobs.find(isSent);
+  const job = jobs.find(isDispatched);
   if (job === undefined || job.nodeId === null) throw new Error("no job is sent");
   const { path, attempt, nodeId } = job;
   log.ok({ type: "task.begin", taskId, path, attempt, nodeId, run: "run" }, { origin: nodeId });

@@ -1,6 +1,6 @@
 /** Volumes that belong to no VM, and tasks that are about them: who waits for whom. */
 import t from "tap";
-import { NO_MEMBERSHIP } from "../../src/model/membership.ts";
+import { EMPTY_MEMBERSHIP } from "../../src/model/membership.ts";
 import type { Task } from "../../src/model/task/task.ts";
 import { applyMembership } from "../../src/state/apply.ts";
 import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
@@ -140,7 +140,7 @@ t.test("each disk of a VM has a row, from its creation to its deletion", async (
 
 t.test("a removed node takes the volumes of its own pools with it, and nobody waits for it", async (t) => {
   const log = withPools(3);
-  applyMembership(log.state, { ...NO_MEMBERSHIP, voters: [1, 2] }, { index: log.state.index + 1, term: 1 });
+  applyMembership(log.state, { ...EMPTY_MEMBERSHIP, voters: [1, 2] }, { index: log.state.index + 1, term: 1 });
   log.ok({ type: "volume.import", volume: { ...VOLUME, pool: "local" }, nodeId: "n3" });
   made(log);
   log.ok({ type: "volume.import", volume: { ...VOLUME, id: "late", file: "late.raw" }, nodeId: "n3" });

@@ -1,15 +1,15 @@
 /** Random commands, sensible and not, and what must hold after each of them. A failing seed is printed; run it alone with ROOST_SEED. */
 import t from "tap";
 import { seededRandom, type Random } from "../../src/base/random.ts";
-import { legalActions, mayMove, type VmAction } from "../../src/model/lifecycle.ts";
-import { type NodeUsage, usageOf } from "../../src/model/placement/capacity.ts";
-import { isSent, type Job, type Task } from "../../src/model/task/task.ts";
-import { isEnd, isStart, placeOf } from "../../src/model/task/task-flow.ts";
-import { orchestrate, Turns } from "../../src/tasks/orchestrate.ts";
-import { Ready } from "../../src/tasks/ready.ts";
+import { allowedActions, canTransition, type VmAction } from "../../src/model/lifecycle.ts";
+import { type NodeUsage, computeUsage } from "../../src/model/placement/capacity.ts";
+import { isDispatched, type Job, type Task } from "../../src/model/task/task.ts";
+import { isStopTask, isStartTask, findPlaceJob } from "../../src/model/task/task-flow.ts";
+import { orchestrate, RoundRobin } from "../../src/tasks/orchestrate.ts";
+import { ReadyQueue } from "../../src/tasks/ready.ts";
 import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
 import type { Vm, VmDefinition } from "../../src/model/vm.ts";
-import { type Applied, apply } from "../../src/state/apply.ts";
+import { type ApplyResult, apply } from "../../src/state/apply.ts";
 import { decodeEnvelope } from "../../src/state/codec.ts";
 import type { Command } from "../../src/state/commands.ts";
 import type { VmObservation } from "../../src/state/commands/vm.ts";
@@ -82,7 +82,7 @@ function randomStep(random: Random, log: CommandLog, minted: () => string): Step
     case 2:
     case 38:
     case 39: {
-      const legal = legalActions(vm?.state ?? "deleted").filter((action) => !/delete|shutdown/.test(action) || random.below(4) === 0);
+      const legal = allowedActions(vm?.state ?? "deleted").filter((action) => !/delete|shutdown/.test(action) || random.below(4) === 0);
       const any: VmAction[] = ["start", "deploy", "shutdown", "force-shutdown", "pause", "unpause", "restart", "force-restart", "delete"];
       const action = random.below(4) === 0 || legal.length === 0 ? pick(any) : pick(legal);
       return by("n1", { type: "vm.desire", vmId, action, nodeId: wrong ? "n9" : null });
@@ -134,21 +134,21 @@ function randomStep(random: Random, log: CommandLog, minted: () => string): Step
     case 23:
     case 24:
     case 25: {
-      const turns = new Turns();
-      const sends = orchestrate(log.state, { inFlight: [], turns, atMs: log.nowMs, max: 1 + random.below(4) });
+      const turns = new RoundRobin();
+      const sends = orchestrate(log.state, { inFlight: [], roundRobin: turns, atMs: log.nowMs, max: 1 + random.below(4) });
       return by("n1", {
         type: "task.dispatch",
         sends: wrong ? sends.map((send) => ({ ...send, attempt: send.attempt + random.below(2), nodeId: pick(NODES) })) : sends,
       });
     }
     case 26: {
-      const working = [...log.state.tasks.values()].filter((one) => one.jobs.some(isSent));
+      const working = [...log.state.tasks.values()].filter((one) => one.jobs.some(isDispatched));
       const resets = working.filter((one) => one.action === "restart" || one.action === "force-restart");
       const runs = vms.find((one) => one.state === "running" && !log.state.tasksByObject.has(one.id));
       if (resets.length === 0 && runs !== undefined && random.below(2) === 0)
         return by("n1", { type: "vm.desire", vmId: runs.id, action: pick(["restart", "force-restart"]), nodeId: null });
       const task = pick(resets.length > 0 ? resets : working);
-      const job = task?.jobs.find(isSent);
+      const job = task?.jobs.find(isDispatched);
       if (task === undefined || job === undefined) return by("n1", { type: "vm.retry", vmId });
       const key = { taskId: task.id, path: job.path, attempt: job.attempt, nodeId: job.nodeId ?? "" };
       if (resets.length > 0 || random.below(4) === 0) return by(key.nodeId, { type: "task.begin", ...key, run: pick(["r1", "r2"]) });
@@ -163,7 +163,7 @@ function randomStep(random: Random, log: CommandLog, minted: () => string): Step
     case 33:
     case 34:
     case 35: {
-      const sent = [...log.state.tasks.values()].flatMap((task) => task.jobs.filter(isSent).map((job) => ({ task, job })));
+      const sent = [...log.state.tasks.values()].flatMap((task) => task.jobs.filter(isDispatched).map((job) => ({ task, job })));
       if (sent.length === 0) return by("n1", { type: "vm.retry", vmId });
       const { task, job } = pick(sent);
       const code = pick(["broken", "disk-held", "unknown", "cancelled", "timeout"]);
@@ -257,8 +257,8 @@ function indexFaults(state: State): string[] {
   // A node that holds nothing any more may keep a row of zeros.
   const busy = (nodes: ReadonlyMap<string, NodeUsage>): [string, unknown][] =>
     sorted([...nodes].filter(([, usage]) => Object.values(usage).some((n) => n !== 0)));
-  same("usage", busy(state.usage.nodes), busy(usageOf(state).nodes));
-  same("totalCpus", state.usage.totalCpus, usageOf(state).totalCpus);
+  same("usage", busy(state.usage.nodes), busy(computeUsage(state).nodes));
+  same("totalCpus", state.usage.totalCpus, computeUsage(state).totalCpus);
   const tasks = new State();
   for (const [key, row] of [...state.tasks].toReversed()) tasks.write({ table: "tasks", key, row });
   same("tasksByObject", sorted(state.tasksByObject), sorted(tasks.tasksByObject));
@@ -344,28 +344,28 @@ function taskFaults(log: CommandLog): string[] {
   const { state } = log;
   for (const vm of state.vms.values()) {
     const open = (state.tasksByObject.get(vm.id) ?? []).map((id) => state.tasks.get(id)).filter((task) => task !== undefined);
-    const starts = open.filter(isStart);
+    const starts = open.filter(isStartTask);
     const waits = vm.state === "pending" || vm.state === "recovering";
     if (starts.length > 1) faults.push(`${vm.id} has ${starts.length} starts`);
-    if (waits && (open[0] === undefined || !isStart(open[0]) || placeOf(open[0])?.state !== "waiting"))
+    if (waits && (open[0] === undefined || !isStartTask(open[0]) || findPlaceJob(open[0])?.state !== "waiting"))
       faults.push(`${vm.id} is ${vm.state} and no start of it waits for a place`);
-    if (!waits && starts.some((task) => placeOf(task)?.state === "waiting"))
+    if (!waits && starts.some((task) => findPlaceJob(task)?.state === "waiting"))
       faults.push(`${vm.id} is ${vm.state}, and a start of it waits`);
     if ((vm.state === "prolog" || vm.state === "boot") && starts.length === 0) faults.push(`${vm.id} is ${vm.state} without a start`);
-    if ((vm.state === "shutdown" || vm.state === "epilog") && !open.some(isEnd))
+    if ((vm.state === "shutdown" || vm.state === "epilog") && !open.some(isStopTask))
       faults.push(`${vm.id} is ${vm.state} without a task that ends it`);
     if (vm.state === "stopped" || vm.state === "failed")
       for (const task of open) faults.push(`${vm.id} is ${vm.state} and ${task.id} (${task.action}) is ${task.state}`);
     if (vm.desired.power === "off" && vm.claim !== null && open.length === 0) faults.push(`${vm.id} is to be off, and no task does it`);
     if (vm.claim !== null && open[0] !== undefined) {
-      const stranger = open[0].jobs.find((job) => isSent(job) && job.generation !== vm.claim?.generation);
+      const stranger = open[0].jobs.find((job) => isDispatched(job) && job.generation !== vm.claim?.generation);
       if (stranger !== undefined) faults.push(`${open[0].id}: ${stranger.name} is sent under another generation`);
     }
   }
   for (const [id, ids] of state.tasksByObject) {
     if (!state.vms.has(id)) faults.push(`tasks of ${id}, which is gone, are unfinished: ${ids.join()}`);
     for (const one of ids.slice(1))
-      if (state.tasks.get(one)?.jobs.some(isSent) === true) faults.push(`${one} has a job sent before its turn`);
+      if (state.tasks.get(one)?.jobs.some(isDispatched) === true) faults.push(`${one} has a job sent before its turn`);
   }
   for (const [key, used] of state.slots) if (used > 2) faults.push(`${used} of 2 slots of ${key} are in use`);
   const finished = [...state.tasks.values()].filter((task) => task.endedRevision !== null).length;
@@ -389,7 +389,7 @@ function vmFaults(
       continue;
     }
     if (is === was) continue;
-    if (is.state !== was.state && !mayMove(was.state, is.state)) faults.push(`${id}: ${was.state} → ${is.state}`);
+    if (is.state !== was.state && !canTransition(was.state, is.state)) faults.push(`${id}: ${was.state} → ${is.state}`);
     if (was.claim !== null && is.claim === null && !mayEndClaim(step, was, log, tasks, heard))
       faults.push(`${id}: its claim ended by ${step.command.type}`);
     if (was.claim !== null && is.claim !== null && JSON.stringify(was.claim) !== JSON.stringify(is.claim))
@@ -431,18 +431,18 @@ function fromCheckpoint(state: State): State {
   const twin = new State();
   for (const row of [...rows.filter(({ table }) => !ordered.has(table)).toReversed(), ...rows.filter(({ table }) => ordered.has(table))])
     twin.write(row);
-  twin.moveTo(state);
+  twin.setPosition(state);
   return twin;
 }
 
 /** In what order rows are written does not matter. */
-function saidText(applied: Applied): string {
+function saidText(applied: ApplyResult): string {
   return JSON.stringify({ ...applied, changes: applied.changes.map((change) => JSON.stringify(change)).toSorted() });
 }
 
 /** What waits, followed change by change, and looked for anew. */
-function readyText({ atOnce, pools }: Ready): string {
-  const all = [["", atOnce] as const, ...pools].flatMap(([pool, waiting]) => [...waiting].map((one) => JSON.stringify([pool, one])));
+function readyText({ immediate, pools }: ReadyQueue): string {
+  const all = [["", immediate] as const, ...pools].flatMap(([pool, waiting]) => [...waiting].map((one) => JSON.stringify([pool, one])));
   return all.toSorted().join("\n");
 }
 
@@ -465,7 +465,7 @@ function walk(seed: number): { faults: string[]; log: CommandLog; seen: Set<stri
   for (const nodeId of NODES) log.ok({ type: "fencing.set", nodeId, device });
   let ids = 0;
   let twin = fromCheckpoint(log.state);
-  const ready = Ready.of(log.state, log.nowMs);
+  const ready = ReadyQueue.fromView(log.state, log.nowMs);
   const changed = new Set<string>();
   for (let i = 0; i < STEPS; i++) {
     log.nowMs += random.below(3_000);
@@ -489,9 +489,10 @@ function walk(seed: number): { faults: string[]; log: CommandLog; seen: Set<stri
     for (const id of changedObjects(changes)) changed.add(id);
     // Not at each step, so that changes and time gather.
     if (i % 3 > 0) {
-      ready.follow(log.state, changed, log.nowMs);
+      ready.update(log.state, changed, log.nowMs);
       changed.clear();
-      if (i % 7 === 0 && readyText(ready) !== readyText(Ready.of(log.state, log.nowMs))) faults.push("what waits was not followed");
+      if (i % 7 === 0 && readyText(ready) !== readyText(ReadyQueue.fromView(log.state, log.nowMs)))
+        faults.push("what waits was not followed");
     }
     if (!outcome.ok && (tables(log.state) !== text || changes.some((change) => !KEPT.has(change.table))))
       faults.push("a refused command changed something");
@@ -522,7 +523,7 @@ t.test("random walks", (t) => {
     const decoded = decodeCheckpoint(encodeCheckpoint(log.state, position));
     const rebuilt = new State();
     for (const row of decoded.rows) rebuilt.write(row);
-    rebuilt.moveTo(decoded.position);
+    rebuilt.setPosition(decoded.position);
     if (JSON.stringify(decoded.position) !== JSON.stringify(position)) t.fail(`seed ${seed}: the position changed on its way`);
     if (checkpointText(rebuilt) !== text) t.fail(`seed ${seed}: a checkpoint gave another state`);
     if (indexFaults(rebuilt).length > 0) t.fail(`seed ${seed}: ${indexFaults(rebuilt).join()}`);

@@ -7,7 +7,7 @@ import { dirname, join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { createInterface } from "node:readline";
 import t from "tap";
-import { imageAt } from "../../src/storage/image.ts";
+import { openHostImage } from "../../src/storage/image.ts";
 import { openPool } from "../../src/storage/open.ts";
 import type { StoragePool } from "../../src/storage/pool.ts";
 import { poolContract } from "../contract/pool.ts";
@@ -138,11 +138,11 @@ await t.test("a qcow2 image that is cut short is not imported", async (t) => {
   const path = join(root, "image.qcow2");
   execFileSync("qemu-img", ["convert", "-O", "qcow2", join(root, "full.raw"), path]);
   const folders = { allowed: [root], data: "/nowhere" };
-  t.match(await imageAt(path, folders), { format: "qcow2" });
+  t.match(await openHostImage(path, folders), { format: "qcow2" });
   const half = (await readFile(path)).subarray(0, 2 ** 20);
   await writeFile(path, half);
   const refusal = { message: /is cut short or damaged/ };
-  t.match(await errorOf(imageAt(path, folders)), refusal, "as a file of the node");
+  t.match(await errorOf(openHostImage(path, folders)), refusal, "as a file of the node");
   const { uploads, downloads } = await shared(join(root, "pool"));
   await uploads!.add("u", { offset: 0, data: half });
   t.match(await errorOf(uploads!.get("u", { bytes: half.length, checksum: null })), refusal, "as an upload");
@@ -151,12 +151,12 @@ await t.test("a qcow2 image that is cut short is not imported", async (t) => {
   t.match(await errorOf(downloads!.get("d", { url, checksum: null })), refusal, "from an address");
 
   await writeFile(path, half.subarray(0, 80));
-  t.match(await errorOf(imageAt(path, folders)), { message: /could not be checked|cut short/ }, "qemu-img cannot open it");
+  t.match(await errorOf(openHostImage(path, folders)), { message: /could not be checked|cut short/ }, "qemu-img cannot open it");
   await writeFile(join(root, "qemu-img"), "#!/bin/sh\nkill -9 $$\n", { mode: 0o755 });
   const { PATH } = process.env;
   process.env["PATH"] = `${root}:${PATH}`;
   t.teardown(() => void (process.env["PATH"] = PATH));
-  t.match(await errorOf(imageAt(path, folders)), { fault: { kind: "unavailable" } }, "qemu-img does not run");
+  t.match(await errorOf(openHostImage(path, folders)), { fault: { kind: "unavailable" } }, "qemu-img does not run");
 });
 
 await t.test("images that refer to other files, and foreign formats", async (t) => {

@@ -3,7 +3,7 @@ import { createHash } from "node:crypto";
 import { readdir, readFile } from "node:fs/promises";
 import t from "tap";
 import { RoostError } from "../../src/base/errors.ts";
-import { FolderDownloads } from "../../src/storage/downloads.ts";
+import { DirDownloads } from "../../src/storage/downloads.ts";
 import { openPool } from "../../src/storage/open.ts";
 import type { Downloads } from "../../src/storage/pool.ts";
 import { OLD, serveImage, SIZE } from "../support/image-server.ts";
@@ -166,11 +166,11 @@ t.test("a download that would fill the pool ends", async (t) => {
   site.stalls = true;
   site.cuts = [100_000];
   const asked: number[] = [];
-  const pool = new FolderDownloads({
+  const pool = new DirDownloads({
     path: t.testdir(),
     nodeId: "a",
-    within: (_work, act) => act(),
-    needRoom: (bytes) => {
+    withPool: (_work, act) => act(),
+    requireSpace: (bytes) => {
       asked.push(bytes);
       return Promise.reject(new RoostError({ kind: "exhausted", reason: "the pool is 94 % full" }));
     },

@@ -1,8 +1,8 @@
 /** A second driver beside `dir`, to keep the contract honest: its volumes are no files, and its pools have no folder. */
 import t from "tap";
-import { OpenPools } from "../../src/agent/jobs/pools.ts";
+import { PoolManager } from "../../src/agent/jobs/pools.ts";
 import { decryptPoolSecrets } from "../../src/cluster/secrets/pool-secrets.ts";
-import { sealAnew } from "../../src/cluster/secrets/vault.ts";
+import { buildResealCommand } from "../../src/cluster/secrets/vault.ts";
 import { systemClock } from "../../src/base/clock.ts";
 import { silentLogger } from "../../src/base/log.ts";
 import { KnownPools } from "../../src/agent/jobs/known-pools.ts";
@@ -11,7 +11,7 @@ import type { PoolDriver } from "../../src/storage/pool.ts";
 import { poolContract } from "../contract/pool.ts";
 import { storageFenceContract } from "../contract/storage-fence.ts";
 import { guestBytes, MemoryPool, Shelf } from "../faults/memory-pool.ts";
-import { faultOf, LIMITS, opened } from "../support/users.ts";
+import { catchError, LIMITS, openTestApi } from "../support/users.ts";
 import { poolRow } from "./support.ts";
 
 const atOnce = async <T>(_operation: string, _subject: string, change: () => T): Promise<T> => change();
@@ -21,8 +21,8 @@ const received: unknown[] = [];
 const MEMORY: PoolDriver = {
   about: "volumes in memory",
   settings: {
-    monitors: { about: "who knows where volumes are", fault: (text) => (text === "" ? "expected HOST,…" : null) },
-    key: { about: "the access key", isSecret: true, fault: () => null },
+    monitors: { about: "who knows where volumes are", validate: (text) => (text === "" ? "expected HOST,…" : null) },
+    key: { about: "the access key", isSecret: true, validate: () => null },
   },
   async open(pool, { nodeId, secrets }) {
     received.push(await secrets?.());
@@ -42,11 +42,11 @@ await storageFenceContract(t, { open, connect: async (_at, holder) => async () =
 await t.test("a new driver needs one line in the table, and its secret settings reach only the driver", async (t) => {
   POOL_DRIVERS.set("memory", MEMORY);
   t.teardown(() => POOL_DRIVERS.delete("memory"));
-  const { root, cluster, client } = await opened(t, 2);
+  const { root, cluster, client } = await openTestApi(t, 2);
   const { store, nodeIds, server } = cluster;
   const [voter = "", follower = ""] = nodeIds;
   const rotateKey = () => {
-    const command = sealAnew(
+    const command = buildResealCommand(
       store.view(),
       (secret) => server.vault.open(store.view(), secret),
       new Map([[voter, server.vault.own.publicKey]]),
@@ -57,7 +57,7 @@ await t.test("a new driver needs one line in the table, and its secret settings 
   await rotateKey();
   const create = (fields: object) => root.call("ResourceService", "CreatePool", { name: "fast", driver: "memory", ...fields }, LIMITS);
 
-  t.match(await faultOf(create({ settings: { monitor: "m1", key: "hunter2" }, path: "/srv" })), {
+  t.match(await catchError(create({ settings: { monitor: "m1", key: "hunter2" }, path: "/srv" })), {
     violations: [
       { field: "path", message: "the memory driver has no such setting; it takes monitors, key" },
       { field: "monitor" },
@@ -78,19 +78,19 @@ await t.test("a new driver needs one line in the table, and its secret settings 
   const asFollower = client(await cluster.identity({ kind: "node", nodeId: follower }));
   const read = async () => (await asFollower.call("PoolService", "GetPoolSecrets", { poolId }, LIMITS)).secrets;
   t.same(await read(), { key: "hunter2" });
-  t.match(await faultOf(root.call("PoolService", "GetPoolSecrets", { poolId }, LIMITS)), { kind: "denied" }, "not even an admin can");
+  t.match(await catchError(root.call("PoolService", "GetPoolSecrets", { poolId }, LIMITS)), { kind: "denied" }, "not even an admin can");
   await root.call("ResourceService", "UpdatePool", { name: "fast", secrets: { key: "hunter3" } }, LIMITS);
   await rotateKey();
   t.same(await read(), { key: "hunter3" }, "after an update and a key rotation");
 
   const directory = t.testdir();
-  const pools = new OpenPools(voter, store, {
+  const pools = new PoolManager(voter, store, {
     known: await KnownPools.open(directory),
     folders: { allowed: [], data: directory },
     readSecrets: async (pool) => decryptPoolSecrets(server.vault, store.view(), pool),
     clock: systemClock,
     log: silentLogger,
   });
-  t.match(await (await pools.opened())[0]?.status(), { available: true });
+  t.match(await (await pools.listOpen())[0]?.status(), { available: true });
   t.same(received, [{ key: "hunter3" }]);
 });

@@ -1,7 +1,7 @@
 /** The kernel's words about mounts, as a Debian 12 client of a Debian 12 NFS server has them. */
 import { join } from "node:path";
 import t from "tap";
-import { readMount, whyUnmounted } from "../../src/storage/mount.ts";
+import { readMount, checkMounted } from "../../src/storage/mount.ts";
 
 const MOUNTINFO = `22 1 254:0 / / rw,relatime shared:1 - ext4 /dev/vda1 rw,errors=remount-ro
 41 22 0:37 / /mnt/vms rw,relatime shared:21 - nfs4 san:/vms rw,vers=4.2,hard,proto=tcp,timeo=600,retrans=2,local_lock=none,addr=10.0.0.1
@@ -42,7 +42,7 @@ t.test("a folder whose file system is to be mounted and is not", async (t) => {
     "UUID=2 none swap sw 0 0",
   ];
   const folder = t.testdir({ mountinfo: MOUNTINFO, fstab: fstab.join("\n") });
-  const why = (path: string): Promise<string | null> => whyUnmounted(path, join(folder, "fstab"), folder);
+  const why = (path: string): Promise<string | null> => checkMounted(path, join(folder, "fstab"), folder);
   t.equal(await why("/mnt/vms/pool"), null, "mounted");
   t.equal(await why("/srv/vms"), null, "on the root's file system, as it shall be");
   t.equal(
@@ -51,7 +51,7 @@ t.test("a folder whose file system is to be mounted and is not", async (t) => {
   );
   t.match(await why("/srv/ssd"), /mount \/srv\/ssd$/);
   t.match(await why("/srv/two words/x"), /mount \/srv\/two words$/);
-  t.equal(await whyUnmounted("/srv/ssd", join(folder, "none"), folder), null, "a host without the table");
+  t.equal(await checkMounted("/srv/ssd", join(folder, "none"), folder), null, "a host without the table");
 });
 
 t.test("this machine's own", async (t) => {

@@ -1,8 +1,8 @@
 import t from "tap";
-import { asRoostError, type Fault } from "../../src/base/errors.ts";
+import { asRoostError, type ErrorInfo } from "../../src/base/errors.ts";
 import { checkFileName, checkVolumeName, parseVolumeReference } from "../../src/storage/names.ts";
 
-function thrown(work: () => unknown): Fault | null {
+function thrown(work: () => unknown): ErrorInfo | null {
   try {
     work();
     return null;

@@ -1,9 +1,9 @@
 /** Helpers of the storage tests. */
-import { type Fault, RoostError } from "../../src/base/errors.ts";
+import { type ErrorInfo, RoostError } from "../../src/base/errors.ts";
 import type { Pool } from "../../src/model/storage/pool.ts";
 
 /** The fault a promise ends with; throws if it ends well or with anything but a RoostError. */
-export async function faultOf(promise: Promise<unknown>): Promise<Fault> {
+export async function faultOf(promise: Promise<unknown>): Promise<ErrorInfo> {
   return (await errorOf(promise)).fault;
 }
 

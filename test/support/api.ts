@@ -4,13 +4,13 @@ import { splitListen } from "../../src/base/config.ts";
 import { newId, newSecret } from "../../src/base/ids.ts";
 import { RoostError } from "../../src/base/errors.ts";
 import { silentLogger } from "../../src/base/log.ts";
-import { type Identity, rootOn } from "../../src/api/identity.ts";
+import { type Identity, localRootIdentity } from "../../src/api/identity.ts";
 import type { CallContext, FencingHook, ServerContext } from "../../src/api/context.ts";
-import { storeFor } from "../../src/api/vdc-scope.ts";
-import { addressesOf, movedTo } from "../../src/cluster/joining/addresses.ts";
-import { chainOf, createCa, createKeyAndRequest, issue } from "../../src/cluster/joining/certificates.ts";
+import { scopeStore } from "../../src/api/vdc-scope.ts";
+import { resolveAddresses, withNewAddress } from "../../src/cluster/joining/addresses.ts";
+import { buildChain, createCa, createKeyAndRequest, issueCertificate } from "../../src/cluster/joining/certificates.ts";
 import type { Ca } from "../../src/cluster/joining/certificates.ts";
-import { freeze } from "../../src/cluster/persistence/digest.ts";
+import { snapshotTables } from "../../src/cluster/persistence/digest.ts";
 import { newKeyPair } from "../../src/base/sealed.ts";
 import { Vault } from "../../src/cluster/secrets/vault.ts";
 import { MemoryStore } from "./memory-store.ts";
@@ -56,7 +56,7 @@ export interface TestCluster {
   /** A call's context for somebody; the local root by default. */
   as(identity?: Identity): CallContext;
   /** TLS files of a node or user, signed by this cluster's CA. */
-  identity(subject: Parameters<typeof issue>[2]["subject"], ttlMs?: number): Promise<TlsIdentity>;
+  identity(subject: Parameters<typeof issueCertificate>[2]["subject"], ttlMs?: number): Promise<TlsIdentity>;
 }
 
 function nothing(nodeId: string): Inspection {
@@ -123,7 +123,7 @@ export async function testCluster(nodes = 1, id: () => string = newId, nowMs = D
   }
   const stops: TestCluster["stops"] = [];
   const inspections: TestCluster["inspections"] = new Map();
-  const fencing: TestCluster["fencing"] = { faults: () => Promise.resolve([]), power: () => Promise.resolve("on") };
+  const fencing: TestCluster["fencing"] = { validate: () => Promise.resolve([]), power: () => Promise.resolve("on") };
   const notes: AuditEntry[] = [];
   const server: ServerContext = {
     store,
@@ -134,20 +134,20 @@ export async function testCluster(nodes = 1, id: () => string = newId, nowMs = D
     newSecret,
     vault: new Vault(first, newKeyPair()),
     log: silentLogger,
-    notes: { add: (entry) => void notes.push(entry), read: () => Promise.resolve(notes) },
+    localAudit: { add: (entry) => void notes.push(entry), read: () => Promise.resolve(notes) },
     hooks: {
       ...IDLE_HOOKS,
       lastEntry: async () => ({ lastIndex: store.state.index, lastTerm: store.state.term }),
-      clockOf: async () => server.nowMs(),
+      readRemoteClock: async () => server.nowMs(),
       findPublished: ({ folder, file, maker }) =>
         Promise.resolve({ source: folder + file("amd64"), checksum: "ab".repeat(32), trust: `the checksum is from ${maker}'s list` }),
-      fencing: { faults: (...asked) => fencing.faults(...asked), power: (...asked) => fencing.power(...asked) },
+      fencing: { validate: (...asked) => fencing.validate(...asked), power: (...asked) => fencing.power(...asked) },
       async *readLog({ lines }) {
         for (let i = 1; i <= Math.min(lines, 3); i++) yield { timeMs: i * 1_000, level: "info", text: `line ${i}` };
       },
-      freeze: () => freeze(store.state),
+      snapshotTables: () => snapshotTables(store.state),
       inspect: async () => inspections.get(first) ?? nothing(first),
-      inspectOther: async (apiAddress) => {
+      inspectRemote: async (apiAddress) => {
         const id = nodeIds[Number(apiAddress.split(":")[0]?.split(".")[3]) - 1] ?? "";
         const found = inspections.get(id) ?? nothing(id);
         return {
@@ -163,9 +163,9 @@ export async function testCluster(nodes = 1, id: () => string = newId, nowMs = D
       },
       upload: ({ offset, data }) => Promise.resolve(offset + data.length),
       stopAgent: async (request) => void stops.push(request),
-      describeForeign: (name) => Promise.reject(new RoostError({ kind: "not-found", what: "domain", name })),
-      move: async (address, { check, commit }) => {
-        const to = movedTo(addressesOf(splitListen("10.0.0.1"), splitListen("10.0.0.1")), address);
+      describeUnmanaged: (name) => Promise.reject(new RoostError({ kind: "not-found", what: "domain", name })),
+      readdress: async (address, { check, commit }) => {
+        const to = withNewAddress(resolveAddresses(splitListen("10.0.0.1"), splitListen("10.0.0.1")), address);
         await check(to);
         await commit(to);
       },
@@ -180,12 +180,12 @@ export async function testCluster(nodes = 1, id: () => string = newId, nowMs = D
     inspections,
     fencing,
     server,
-    as: (identity = rootOn(store.view(), first)) => ({
+    as: (identity = localRootIdentity(store.view(), first)) => ({
       ...server,
-      store: storeFor(store, identity, "this"),
+      store: scopeStore(store, identity, "this"),
       identity,
       from: "",
-      asked: () => "asked",
+      fingerprint: () => "asked",
       deadlineMs: Infinity,
       signal: new AbortController().signal,
     }),
@@ -193,8 +193,8 @@ export async function testCluster(nodes = 1, id: () => string = newId, nowMs = D
       const { keyPem, requestPem } = await createKeyAndRequest();
       const row = subject.kind === "node" ? store.view().nodes.get(subject.nodeId) : undefined;
       const names = ["127.0.0.1", ...(row === undefined ? [] : [splitListen(row.apiAddress).host])];
-      const cert = await issue(ca, requestPem, { subject, names, nowMs: Date.now(), ttlMs, serial: newSecret(16) });
-      return { ca: ca.certificatePem, cert: chainOf(cert, ca.certificatePem), key: keyPem };
+      const cert = await issueCertificate(ca, requestPem, { subject, names, nowMs: Date.now(), ttlMs, serial: newSecret(16) });
+      return { ca: ca.certificatePem, cert: buildChain(cert, ca.certificatePem), key: keyPem };
     },
   };
 }

@@ -1,8 +1,8 @@
 /** Applying as replicas do, where nothing may fail that was not meant to. */
-import { type Applied, apply } from "../../src/state/apply.ts";
+import { type ApplyResult, apply } from "../../src/state/apply.ts";
 
 /** @throws what an applier threw: a replica would refuse the command and go on (SEC-6), a test must not. */
-export function applySound(...args: Parameters<typeof apply>): Applied {
+export function applyStrict(...args: Parameters<typeof apply>): ApplyResult {
   const applied = apply(...args);
   if (applied.failure !== undefined) throw applied.failure;
   return applied;

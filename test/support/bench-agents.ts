@@ -9,7 +9,7 @@ import { performance } from "node:perf_hooks";
 import { promisify } from "node:util";
 import grpc from "@grpc/grpc-js";
 import { roostCommand } from "../../scripts/lab/agent.ts";
-import { processesOfFolder } from "../../scripts/lab/processes.ts";
+import { listDirProcesses } from "../../scripts/lab/processes.ts";
 import { waitFor } from "../../scripts/lab/wait.ts";
 import { serviceDefinition } from "../../src/base/rpc/rpc.ts";
 
@@ -128,7 +128,7 @@ export class BenchAgents {
 
   async close(): Promise<void> {
     for (const name of this.#agents.keys()) {
-      for (const { pid } of processesOfFolder(this.dataOf(name))) process.kill(pid, "SIGKILL");
+      for (const { pid } of listDirProcesses(this.dataOf(name))) process.kill(pid, "SIGKILL");
     }
     for (const agent of this.#agents.values()) agent.kill("SIGKILL");
     await rm(this.root, { recursive: true, force: true });

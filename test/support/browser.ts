@@ -4,9 +4,9 @@ import axeCore from "axe-core";
 import { type Browser, chromium, type Page } from "playwright-core";
 import type tap from "tap";
 import { userService } from "../../src/api/services/user.ts";
-import { writePage } from "../../scripts/ui.ts";
+import { writeUiBundle } from "../../scripts/ui.ts";
 import type { TestCluster } from "./api.ts";
-import { webDoor } from "./web.ts";
+import { startTestWeb } from "./web.ts";
 
 const CHROMIUM = "/usr/bin/chromium";
 const WAIT_MS = 60_000;
@@ -18,7 +18,7 @@ export interface Tab {
   complaints: string[];
 }
 
-export interface Look {
+export interface Viewport {
   width: number;
   dark: boolean;
 }
@@ -28,7 +28,7 @@ export interface Site {
   /** A new link that logs a browser in. */
   link(): Promise<string>;
   /** A browser at the overview, logged in unless it is to be a stranger's. */
-  open(look?: Look, isKnown?: boolean): Promise<Tab>;
+  open(look?: Viewport, isKnown?: boolean): Promise<Tab>;
   /** Tabs that stay open follow every event, and slow the next tests down. */
   closeAll: () => Promise<void>;
 }
@@ -45,10 +45,10 @@ export async function startBrowser(t: Ends): Promise<Browser> {
 }
 
 /** Serves the page of this source tree, and starts a browser. */
-export async function site(t: Ends, cluster: TestCluster): Promise<Site> {
+export async function serveSite(t: Ends, cluster: TestCluster): Promise<Site> {
   const browser = await startBrowser(t);
-  await writePage("dist");
-  const { port } = await webDoor(t, cluster);
+  await writeUiBundle("dist");
+  const { port } = await startTestWeb(t, cluster);
   const origin = `https://127.0.0.1:${port}`;
   const link = async (): Promise<string> => {
     const { url } = await userService.CreateLoginLink({}, cluster.as());
@@ -68,13 +68,13 @@ export async function site(t: Ends, cluster: TestCluster): Promise<Site> {
 }
 
 /** Until the page has drawn all that it reads. */
-export async function settled(page: Page): Promise<void> {
+export async function waitForRender(page: Page): Promise<void> {
   await page.waitForSelector("main h1");
   await page.locator("[aria-busy]").first().waitFor({ state: "detached" });
 }
 
 /** What axe finds, with the elements, and whether the page scrolls sideways. */
-export async function flawsOf(page: Page): Promise<string[]> {
+export async function findA11yProblems(page: Page): Promise<string[]> {
   if (await page.evaluate("typeof axe === 'undefined'")) await page.evaluate(axeCore.source);
   const { violations } = await page.evaluate<{ violations: { id: string; nodes: { html: string }[] }[] }>(
     "axe.run({ resultTypes: ['violations'] })",
@@ -93,18 +93,18 @@ export async function fillForm(page: Page, values: Record<string, string>): Prom
 }
 
 /** The texts that can be copied, in that part of the page. */
-export async function codesIn(page: Page, part: string): Promise<string[]> {
+export async function codeBlocks(page: Page, part: string): Promise<string[]> {
   return (await page.locator(`${part} .code`).allTextContents()).map((text) => text.replace(/Copy$/, ""));
 }
 
-export async function sendForm(page: Page, values: Record<string, string> = {}): Promise<void> {
+export async function submitForm(page: Page, values: Record<string, string> = {}): Promise<void> {
   await fillForm(page, values);
   await page.click("dialog button.main");
   await page.locator("dialog button.main").waitFor({ state: "detached" });
 }
 
 /** With cookies of its own. */
-export async function newTab(browser: Browser, origin: string, { width, dark }: Look = { width: 1440, dark: false }): Promise<Tab> {
+export async function newTab(browser: Browser, origin: string, { width, dark }: Viewport = { width: 1440, dark: false }): Promise<Tab> {
   const context = await browser.newContext({
     ignoreHTTPSErrors: true,
     viewport: { width, height: 900 },

@@ -3,7 +3,7 @@ import { readdir, readFile, stat } from "node:fs/promises";
 import { join } from "node:path";
 
 /** Paths of all files at or below `path` that have the secret: as it is, in hex, or within something in base64, such as a key in PEM. */
-export async function filesWith(path: string, secret: Uint8Array): Promise<string[]> {
+export async function findFilesContaining(path: string, secret: Uint8Array): Promise<string[]> {
   const forms = [Buffer.from(secret), Buffer.from(secret).toString("hex"), ...withinBase64(secret)];
   const found: string[] = [];
   const entries = (await stat(path)).isDirectory() ? await readdir(path, { recursive: true, withFileTypes: true }) : null;

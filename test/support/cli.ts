@@ -8,10 +8,10 @@ import { startApi } from "../../src/api/server.ts";
 import type { Handlers } from "../../src/cli/handlers.ts";
 import type { Io } from "../../src/cli/io.ts";
 import { runProgram } from "../../src/cli/program.ts";
-import { isSent, type Job, type Task } from "../../src/model/task/task.ts";
+import { isDispatched, type Job, type Task } from "../../src/model/task/task.ts";
 import { JOBS } from "../../src/model/task/task-definitions.ts";
 import type { Command } from "../../src/state/commands.ts";
-import { orchestrate, Turns } from "../../src/tasks/orchestrate.ts";
+import { orchestrate, RoundRobin } from "../../src/tasks/orchestrate.ts";
 import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
 import { testCluster } from "./api.ts";
 import type { TestCluster } from "./api.ts";
@@ -19,7 +19,7 @@ import type { TestCluster } from "./api.ts";
 // Tables print local time; golden files are the same everywhere.
 process.env["TZ"] = "UTC";
 
-export interface Ran {
+export interface CliResult {
   out: string;
   err: string;
   code: number;
@@ -33,7 +33,7 @@ export interface CliHost {
   /** Calls of handlers, as they came. */
   handled: unknown[][];
   files: Map<string, string>;
-  run(words: string[], changes?: Partial<Io>, others?: Partial<Handlers>): Promise<Ran>;
+  run(words: string[], changes?: Partial<Io>, others?: Partial<Handlers>): Promise<CliResult>;
   close(): Promise<void>;
 }
 
@@ -92,7 +92,7 @@ export async function cliHost(nodes = 1, foundedMs = 1_000_000): Promise<CliHost
     },
     install: async () => (await note("install")(), ["installed"]),
     uninstall: async () => (await note("uninstall")(), ["gone"]),
-    succeedUpgrade: async (data, pid) => void (await note("succeedUpgrade")(data, pid)),
+    superviseUpgrade: async (data, pid) => void (await note("succeedUpgrade")(data, pid)),
     upgrade: async (file, data) => (await note("upgrade")(file, data), { node: "n1", from: "0.1.0 (a)", to: "0.2.0 (b)", isSame: false }),
     openToSend: () => Promise.reject(new Error("not here")),
     licenses: () => Promise.resolve("yaml 2.9.1  ISC\n"),
@@ -147,7 +147,7 @@ export async function cliHost(nodes = 1, foundedMs = 1_000_000): Promise<CliHost
     newId: () => `cli-${++requests}@000001000000`,
     readFile: async (path) => files.get(path) ?? (await readFile(path, "utf8")),
     writeFile: async (path, text) => void files.set(path, text),
-    isOpenToOthers: () => false,
+    isWorldReadable: () => false,
     createFile: async (path) => {
       const parts: Uint8Array[] = [];
       return {
@@ -157,7 +157,7 @@ export async function cliHost(nodes = 1, foundedMs = 1_000_000): Promise<CliHost
       };
     },
     readStdin: async () => files.get("-") ?? "",
-    raw: { async *input() {}, write: async () => {}, takeKeys: () => null },
+    raw: { async *input() {}, write: async () => {}, enterRawMode: () => null },
     run: async () => 0,
     ownProgram: ["roost"],
     askSecret: null,
@@ -174,7 +174,7 @@ export async function cliHost(nodes = 1, foundedMs = 1_000_000): Promise<CliHost
     handled,
     files,
     async run(words, changes = {}, others = {}) {
-      const ran: Ran = { out: "", err: "", code: 0 };
+      const ran: CliResult = { out: "", err: "", code: 0 };
       const own: Io = { ...io, out: (text) => void (ran.out += text), err: (text) => void (ran.err += text), ...changes };
       ran.code = await runProgram(words, {
         io: own,
@@ -197,16 +197,20 @@ export function listCommands(command: CliCommand, path: string[] = []): [string,
 }
 
 /** What agents answer; null leaves the job sent. */
-export type Answers = (task: Task, job: Job) => Command<"task.answer">["outcome"] | null;
+export type JobResponder = (task: Task, job: Job) => Command<"task.answer">["outcome"] | null;
 
 /** Ends the players when called; `quiet` resolves when they have nothing left to do. */
-export type Players = (() => void) & { quiet: () => Promise<void> };
+export type FakeAgents = (() => void) & { quiet: () => Promise<void> };
 
 /** Plays scheduler, orchestrator and agents: what waits is placed and sent, what is sent is done, or as `answers` says. */
-export function playAgents(cluster: TestCluster, nodeId = cluster.nodeIds[0] ?? "", answers: Answers = () => ({ ok: true })): Players {
+export function startFakeAgents(
+  cluster: TestCluster,
+  nodeId = cluster.nodeIds[0] ?? "",
+  answers: JobResponder = () => ({ ok: true }),
+): FakeAgents {
   const { store } = cluster;
   const [leaderId = ""] = cluster.nodeIds;
-  const turns = new Turns();
+  const turns = new RoundRobin();
   const as = async (origin: string, command: Command): Promise<void> => {
     // Applied at once: what the command line asks meanwhile comes from its own node.
     const usual = store.origin;
@@ -231,12 +235,12 @@ export function playAgents(cluster: TestCluster, nodeId = cluster.nodeIds[0] ?? 
       if ((vm.state !== "pending" && vm.state !== "recovering") || vm.desired.hold || vm.retryAtMs > store.nowMs) continue;
       await as(leaderId, { type: "vm.place", placements: [{ vmId: vm.id, nodeId, generation: vm.generation }], rejections: [] });
     }
-    const sends = orchestrate(store.view(), { inFlight: [], turns, atMs: store.nowMs, max: 100 });
+    const sends = orchestrate(store.view(), { inFlight: [], roundRobin: turns, atMs: store.nowMs, max: 100 });
     if (sends.length > 0) await as(leaderId, { type: "task.dispatch", sends });
     for (const ids of store.view().tasksByNode.values()) {
       for (const task of [...ids].flatMap((id) => store.view().tasks.get(id) ?? [])) {
         for (const job of task.jobs) {
-          const outcome = isSent(job) ? answers(task, job) : null;
+          const outcome = isDispatched(job) ? answers(task, job) : null;
           if (outcome === null || job.nodeId === null) continue;
           const key = { taskId: task.id, path: job.path, attempt: job.attempt };
           if (!JOBS[job.name].repeatable) await as(job.nodeId, { type: "task.begin", ...key, nodeId: job.nodeId, run: "run-1" });

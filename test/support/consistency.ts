@@ -7,7 +7,7 @@ import { readFile } from "node:fs/promises";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { parse } from "yaml";
-import { answering, formCluster, roostOn } from "../../scripts/lab/cluster.ts";
+import { waitForAgent, formCluster, roostOn } from "../../scripts/lab/cluster.ts";
 import { Lab, type LabNode } from "../../scripts/lab/lab.ts";
 import { RoostError } from "../../src/base/errors.ts";
 import { type Random, seededRandom } from "../../src/base/random.ts";
@@ -21,7 +21,7 @@ export interface ConsistencyOptions {
   faults: boolean;
   /** Reads whatever a node has and calls it linearizable: the checker must see it. */
   staleReads: boolean;
-  say(line: string): void;
+  log(line: string): void;
 }
 
 export interface ConsistencyResult {
@@ -79,7 +79,7 @@ export async function runConsistency(lab: Lab, options: ConsistencyOptions): Pro
   if (options.faults)
     await breakThings(lab, random, over, (what) => {
       faults.push(what);
-      options.say(`${((performance.now() - began) / 1_000).toFixed(1).padStart(6)} s  ${what}`);
+      options.log(`${((performance.now() - began) / 1_000).toFixed(1).padStart(6)} s  ${what}`);
     });
   await Promise.all(clients);
   const observed = new Set(history.map(({ ended }) => ended?.output));
@@ -188,7 +188,7 @@ async function breakThings(lab: Lab, random: Random, over: () => boolean, say: (
   };
   // Each has nodes of its own, so that two never meet on one.
   await Promise.all(Array.from({ length: atOnce }, (_, i) => worker(lab.nodes.filter((_, at) => at % atOnce === i))));
-  await Promise.all(lab.nodes.map((node) => answering(node)));
+  await Promise.all(lab.nodes.map((node) => waitForAgent(node)));
 }
 
 type Fault = (node: LabNode, forMs: number, say: (what: string) => void) => Promise<void>;

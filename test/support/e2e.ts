@@ -8,7 +8,7 @@ import type { Failover__Output } from "../../src/gen/roost/v1/cluster.ts";
 import type { Node__Output } from "../../src/gen/roost/v1/node.ts";
 import type { Vm__Output } from "../../src/gen/roost/v1/vm.ts";
 import { roostCommand } from "../../scripts/lab/agent.ts";
-import { answering, formCluster } from "../../scripts/lab/cluster.ts";
+import { waitForAgent, formCluster } from "../../scripts/lab/cluster.ts";
 import { Lab, waitFor, type LabNode } from "../../scripts/lab/lab.ts";
 import { tryRun, type RunResult } from "../../scripts/lab/run.ts";
 import { bootSector, BOOT_SECTOR_DISK_BYTES } from "../../scripts/guest/boot-sector.ts";
@@ -135,17 +135,17 @@ export class Cluster {
     const file = names.map((name) => guestDefinition(name, `shared/${name}.img`, more)).join("---\n");
     await this.must(["vm", "create", "-f", "-", "--wait", "--timeout", "60s"], { input: file });
     const rows = await this.until("running", names, (vm) => vm.state === "running");
-    for (const vm of rows) await this.marksOn(this.lab.node(vm.node), vm.name);
+    for (const vm of rows) await this.waitForMarks(this.lab.node(vm.node), vm.name);
     return rows;
   }
 
   /** The image of a guest that powers off when the power button is pressed, as `shared/button.img`. */
-  async layButtonImage(): Promise<void> {
+  async writeButtonImage(): Promise<void> {
     await writeFile(join(this.lab.sharedDir, "button.img"), guestDisk());
   }
 
   /** Until a guest has printed a mark on a node after `sinceMs`, host time: an earlier boot there may have left its own. */
-  async marksOn(node: LabNode, name: string, sinceMs = 0): Promise<Serial> {
+  async waitForMarks(node: LabNode, name: string, sinceMs = 0): Promise<Serial> {
     return await waitFor(
       `a mark of ${name} on ${node.name}`,
       async (saw) => {
@@ -162,12 +162,12 @@ export class Cluster {
    * That each VM went from one node to where its row says, by what the guests themselves print: the new one began after the old one was dead, and
    * finds on its disk what that had written last. Gives the new ones' marks by VM name.
    */
-  async takenOver(t: Test, from: LabNode, rows: readonly VmRow[]): Promise<Map<string, Serial>> {
+  async assertFailedOver(t: Test, from: LabNode, rows: readonly VmRow[]): Promise<Map<string, Serial>> {
     const taken = new Map<string, Serial>();
     for (const { name, node } of rows) {
       const to = this.lab.node(node);
       const old = await readSerial(from, name);
-      const now = await this.marksOn(to, name, old?.lastMs);
+      const now = await this.waitForMarks(to, name, old?.lastMs);
       t.ok(
         old !== null && old.marks > 0 && old.lastMs < now.firstMs,
         `${name}: its last mark on ${from.name} is before its first on ${to.name}`,
@@ -180,7 +180,7 @@ export class Cluster {
   }
 
   /** Until a VM's guest prints more than it has until now. */
-  async untilItTicks(node: LabNode, name: string): Promise<void> {
+  async waitForOutput(node: LabNode, name: string): Promise<void> {
     const before = (await readSerial(node, name))?.lastN ?? -1;
     await waitFor(
       `another mark of ${name} on ${node.name} after ${before}`,
@@ -206,7 +206,7 @@ export class Cluster {
   }
 
   /** True if no guest of the node runs: each has ended, or is frozen. */
-  runsNothing(node: LabNode): boolean {
+  hasNoRunningGuests(node: LabNode): boolean {
     return node.qemuProcesses().every(({ state }) => state === "T");
   }
 
@@ -218,7 +218,7 @@ export class Cluster {
   /** Powers a dead node on, until the cluster calls it ready. */
   async powerOn(node: LabNode): Promise<void> {
     await node.powerOn();
-    await answering(node);
+    await waitForAgent(node);
   }
 
   /** What a node would have to show for itself after a failure, for a failed test's output. */

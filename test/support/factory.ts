@@ -6,7 +6,7 @@ import { MIN_LEVEL } from "../../src/model/feature-level.ts";
 import type { NodeInfo } from "../../src/model/node.ts";
 import type { PoolKind } from "../../src/model/task/job-rule.ts";
 import { JOBS } from "../../src/model/task/task-definitions.ts";
-import { isSent, type JobName, type Task, type TaskAction, type TaskError } from "../../src/model/task/task.ts";
+import { isDispatched, type JobName, type Task, type TaskAction, type TaskError } from "../../src/model/task/task.ts";
 import type { Command } from "../../src/state/commands.ts";
 import { enqueue } from "../../src/state/tasks/queue.ts";
 import { Transaction } from "../../src/state/transaction.ts";
@@ -112,7 +112,7 @@ export class Factory {
     const tx = new Transaction(state, envelope, position);
     enqueue(tx, { action, vm, cause: "asked", connection });
     for (const change of tx.changes()) state.write(change);
-    this.store.tell(tx.changes());
+    this.store.notify(tx.changes());
   }
 
   /** Until nothing is left to do, or that time has come. */
@@ -147,7 +147,7 @@ export class Factory {
       const task = state.tasks.get(id);
       for (const job of task?.jobs ?? []) {
         const key = `${id} ${job.path} ${job.attempt}`;
-        if (task === undefined || !isSent(job) || job.nodeId === null || this.#working.has(key)) continue;
+        if (task === undefined || !isDispatched(job) || job.nodeId === null || this.#working.has(key)) continue;
         const { pool } = JOBS[job.name];
         if (pool === null || job.name === "migrate" || this.#options.idle?.(pool) === true) continue;
         this.#working.add(key);

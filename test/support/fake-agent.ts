@@ -11,7 +11,7 @@ export interface FakeAgent {
   set(power: "on" | "off", fault: string | null): void;
   power(): "on" | "off";
   /** Actions it was asked for. */
-  asked(): string[];
+  actions(): string[];
   remove(): void;
 }
 
@@ -33,7 +33,7 @@ export function fakeAgent(): FakeAgent {
     plug,
     set,
     power: () => (readFileSync(join(plug, "power"), "utf8").trim() === "off" ? "off" : "on"),
-    asked: () => readFileSync(join(plug, "asked"), "utf8").split("\n").filter(Boolean),
+    actions: () => readFileSync(join(plug, "asked"), "utf8").split("\n").filter(Boolean),
     remove: () => rmSync(folder, { recursive: true }),
   };
 }

@@ -2,7 +2,7 @@
 import { createServer, type Server } from "node:https";
 import type { AddressInfo } from "node:net";
 import { X509Certificate } from "node:crypto";
-import { createCa, createKeyAndRequest, issue } from "../../src/cluster/joining/certificates.ts";
+import { createCa, createKeyAndRequest, issueCertificate } from "../../src/cluster/joining/certificates.ts";
 import { newSecret } from "../../src/base/ids.ts";
 import { PASSWORD, type PowerFault } from "../contract/power-fence.ts";
 
@@ -23,7 +23,7 @@ export async function fakeBmc(): Promise<FakeBmc> {
   const ca = await createCa({ clusterId: "bmc", nowMs, serial: newSecret(16) });
   const { keyPem, requestPem } = await createKeyAndRequest();
   const subject = { kind: "node", nodeId: "bmc" } as const;
-  const cert = await issue(ca, requestPem, { subject, names: ["127.0.0.1"], nowMs, ttlMs: 3_600_000, serial: newSecret(16) });
+  const cert = await issueCertificate(ca, requestPem, { subject, names: ["127.0.0.1"], nowMs, ttlMs: 3_600_000, serial: newSecret(16) });
   const state: FakeBmc["state"] = { power: "On", fault: null, systems: ["1"] };
   const asked: string[] = [];
   const authorization = `Basic ${Buffer.from(`roost:${PASSWORD}`).toString("base64")}`;

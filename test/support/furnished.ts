@@ -6,14 +6,14 @@ import type { Command } from "../../src/state/commands.ts";
 import { usageService } from "../../src/api/services/usage.ts";
 import { vmService } from "../../src/api/services/vm.ts";
 import { definition, diskIn } from "../state/log.ts";
-import type { LivingCluster } from "./living.ts";
+import type { AutoCluster } from "./living.ts";
 
 const BOOTED = ["Started systemd-logind.service", "Started ssh.service", "Started cloud-final.service", "Reached target multi-user.target"]
   .map((line) => `[\u001b[32m  OK  \u001b[0m] ${line}.\r\n`)
   .join("");
 
 /** Waves, so that charts and meters have something to draw. */
-function madeUsage({ store }: LivingCluster): UsageSource {
+function madeUsage({ store }: AutoCluster): UsageSource {
   const ratesAt = (step: number): Rates => {
     const share = 0.35 + 0.2 * Math.sin(step / 40) + 0.08 * Math.sin(step / 7) + 0.04 * Math.sin(step);
     const rate = share * 2 ** 24;
@@ -30,7 +30,7 @@ function madeUsage({ store }: LivingCluster): UsageSource {
 }
 
 /** @param text stands wherever people can write what they like */
-export async function furnish(cluster: LivingCluster, text = "the people of the shop"): Promise<void> {
+export async function seedCluster(cluster: AutoCluster, text = "the people of the shop"): Promise<void> {
   const { store } = cluster;
   const lead = (command: Command): Promise<unknown> => store.propose(command, { actor: "test", term: store.term });
   const shop = { name: "shop", description: text, quota: { vms: 20, memoryMib: 65_536 } };
@@ -46,9 +46,9 @@ export async function furnish(cluster: LivingCluster, text = "the people of the 
     power: "on" as const,
   }));
   await store.propose({ type: "vm.create", vms }, { actor: "user:ann" });
-  await cluster.live();
+  await cluster.settle();
   await vmService.DeleteVm({ vm: "old", now: false, force: false, keepVolumes: false, revision: 0, requestId: "" }, cluster.as());
-  await cluster.live();
+  await cluster.settle();
   const { hooks } = cluster.server;
   hooks.usage = madeUsage(cluster);
   hooks.consoles.serial = async function* ({ definition: { name } }) {

@@ -5,11 +5,11 @@ import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { roostCommand } from "../../scripts/lab/agent.ts";
-import { environmentForLong } from "../../src/base/process/environment.ts";
+import { daemonEnvironment } from "../../src/base/process/environment.ts";
 
 const START_LIMIT_MS = 60_000;
 
-export interface Ran {
+export interface HostResult {
   code: number;
   out: string;
   err: string;
@@ -91,7 +91,7 @@ export class Host {
   }
 
   /** `roost join` on a node that has its identity already. */
-  async joinAgain(...flags: string[]): Promise<void> {
+  async rejoin(...flags: string[]): Promise<void> {
     await this.#start(["join", ...this.#place(), ...flags]);
   }
 
@@ -103,13 +103,13 @@ export class Host {
   }
 
   /** Resolves with the exit code of an agent that ends by itself. */
-  async upToItsEnd(): Promise<number> {
+  async runUntilExit(): Promise<number> {
     const child = this.#spawn(["up", ...this.#place()]);
     return await new Promise((resolve) => child.once("exit", (code) => resolve(code ?? -1)));
   }
 
   /** Resolves with the exit code of the agent that runs, once it has ended by itself. */
-  async ended(): Promise<number> {
+  async waitForExit(): Promise<number> {
     const child = this.#process;
     if (child === null) throw new Error(`${this.name}: no agent was started`);
     if (child.exitCode === null) await new Promise((resolve) => child.once("exit", resolve));
@@ -129,13 +129,13 @@ export class Host {
     return this.#place();
   }
 
-  async roost(...words: string[]): Promise<Ran> {
+  async roost(...words: string[]): Promise<HostResult> {
     const [program, ...before] = this.program;
     const child = spawn(program ?? "", [...before, ...words], {
       env: { ...process.env, ROOST_DATA: this.data, ROOST_ETC: `${this.data}-etc`, NODE_OPTIONS: "--disable-warning=ExperimentalWarning" },
       stdio: ["ignore", "pipe", "pipe"],
     });
-    const ran: Ran = { code: -1, out: "", err: "" };
+    const ran: HostResult = { code: -1, out: "", err: "" };
     child.stdout.on("data", (data: Buffer) => (ran.out += data.toString()));
     child.stderr.on("data", (data: Buffer) => (ran.err += data.toString()));
     ran.code = await new Promise((resolve) => child.once("close", (code) => resolve(code ?? -1)));
@@ -188,7 +188,7 @@ export class Host {
     // What comes last counts.
     const all = [...before, command, "--foreground", "--driver", "simulated", "--guardian", "none", ...flags];
     const child = spawn(program ?? "", all, {
-      env: { ...environmentForLong(process.env), ROOST_ETC: `${this.data}-etc`, NODE_OPTIONS: "--disable-warning=ExperimentalWarning" },
+      env: { ...daemonEnvironment(process.env), ROOST_ETC: `${this.data}-etc`, NODE_OPTIONS: "--disable-warning=ExperimentalWarning" },
       stdio: ["ignore", "pipe", "pipe"],
     });
     const note = (data: Buffer): void => void (this.log += data.toString());

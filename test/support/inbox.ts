@@ -37,7 +37,7 @@ export class MemoryInbox implements CheckpointInbox {
     };
   }
 
-  async tidy(): Promise<void> {
+  async clear(): Promise<void> {
     this.#parts.clear();
     this.files.clear();
   }

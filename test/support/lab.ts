@@ -3,7 +3,7 @@ import { mkdtemp } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { Lab, type LabNode, type LabOptions } from "../../scripts/lab/lab.ts";
-import { namespacesRefused } from "../../scripts/lab/namespaces.ts";
+import { checkNamespaces } from "../../scripts/lab/namespaces.ts";
 
 /** Part of tap's `t` that is needed here. */
 interface Teardown {
@@ -11,8 +11,8 @@ interface Teardown {
 }
 
 /** Why tests on real nodes cannot run here, for `t.skip`-options; false if they can. */
-export async function labRefused(): Promise<string | false> {
-  return (await namespacesRefused()) ?? false;
+export async function labSkipReason(): Promise<string | false> {
+  return (await checkNamespaces()) ?? false;
 }
 
 /** A new lab in a folder of its own, taken down after the test whatever happens. */

@@ -102,7 +102,7 @@ export class PrivateLibvirtd {
 }
 
 /** A new folder for files that guests use. The caller deletes it. */
-export function guestFolder(name: string): Promise<string> {
+export function createGuestDir(name: string): Promise<string> {
   return openToQemu(mkdtempSync(join(tmpdir(), `roost-${name}-`)));
 }
 
@@ -111,7 +111,7 @@ export async function startLibvirtd(host = 1): Promise<PrivateLibvirtd | { skip:
   if (process.getuid?.() !== 0) return { skip: "not root: no namespaces, no libvirtd" };
   const missing = TOOLS.filter((path) => !existsSync(path));
   if (missing.length > 0) return { skip: `not installed: ${missing.join(", ")}` };
-  const folder = await guestFolder("libvirtd");
+  const folder = await createGuestDir("libvirtd");
   // QEMU's capabilities take libvirtd seconds to find out: kept between runs.
   const cache = join(tmpdir(), "roost-libvirtd-cache");
   for (const name of ["etc", "lib", "log", "run"]) mkdirSync(join(folder, name));

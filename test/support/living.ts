@@ -1,32 +1,32 @@
 /** A cluster in memory that lives: the real scheduler places its VMs, and every job that is sent to a node succeeds at once. */
 import { systemClock } from "../../src/base/clock.ts";
-import { settingsOf } from "../../src/model/placement/placement.ts";
-import { placingService } from "../../src/placing/loop.ts";
+import { getSettings } from "../../src/model/placement/placement.ts";
+import { placementService } from "../../src/placing/loop.ts";
 import type { Command } from "../../src/state/commands.ts";
 import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
-import { orchestrate, Turns } from "../../src/tasks/orchestrate.ts";
+import { orchestrate, RoundRobin } from "../../src/tasks/orchestrate.ts";
 import { definition } from "../state/log.ts";
 import { nodeInfo, type TestCluster, testCluster } from "./api.ts";
 
 /** GiB by name. */
 const IMAGES = { "debian-13": 3, "ubuntu-26.04": 3.5, "alpine-3.23": 0.2 };
 
-export interface LivingCluster extends TestCluster {
+export interface AutoCluster extends TestCluster {
   /** Creates VMs with these sizes, MiB by name. */
   create(sizes: Readonly<Record<string, number>>): Promise<void>;
   /** Places what waits and does all jobs. To be called after each change. */
-  live(): Promise<void>;
+  settle(): Promise<void>;
   /** A node falls silent, its time runs out, and its VMs are recovered. */
-  die(nodeId: string): Promise<void>;
+  failNode(nodeId: string): Promise<void>;
 }
 
 /** @param memoryMib of each node; 256 are the node's own */
-export async function livingCluster(nodes: number, memoryMib: number): Promise<LivingCluster> {
+export async function autoCluster(nodes: number, memoryMib: number): Promise<AutoCluster> {
   // Among equal nodes the scheduler decides by ids. With these, each run has the same VMs on the same nodes.
   let made = 0;
   const cluster = await testCluster(nodes, () => `${String(++made).padStart(8, "0")}-0000-4000-8000-${String(made).padStart(12, "0")}`);
   const { store, nodeIds, server } = cluster;
-  const service = placingService(store, { clock: systemClock, newId: server.newId });
+  const service = placementService(store, { clock: systemClock, newId: server.newId });
   const as = async (nodeId: string, command: Command): Promise<void> => {
     store.origin = nodeId;
     await store.propose(command, { actor: `node:${nodeId}` });
@@ -56,7 +56,7 @@ export async function livingCluster(nodes: number, memoryMib: number): Promise<L
   }
   const work = async (): Promise<void> => {
     for (;;) {
-      const sends = orchestrate(store.view(), { inFlight: [], turns: new Turns(), atMs: store.nowMs, max: 100 });
+      const sends = orchestrate(store.view(), { inFlight: [], roundRobin: new RoundRobin(), atMs: store.nowMs, max: 100 });
       if (sends.length === 0) return;
       await store.propose({ type: "task.dispatch", sends }, { actor: "test", term: store.term });
       for (const { taskId, path, attempt, nodeId, generation } of sends)
@@ -71,9 +71,9 @@ export async function livingCluster(nodes: number, memoryMib: number): Promise<L
   const lead = (command: Command): Promise<unknown> => store.propose(command, { actor: "test", term: store.term });
   return {
     ...cluster,
-    live,
-    async die(nodeId) {
-      const { "ha.suspectMs": silentMs, "ha.claimMs": grantedMs, "ha.marginMs": marginMs } = settingsOf(store.state);
+    settle: live,
+    async failNode(nodeId) {
+      const { "ha.suspectMs": silentMs, "ha.claimMs": grantedMs, "ha.marginMs": marginMs } = getSettings(store.state);
       const diedMs = Date.now() - grantedMs - marginMs;
       store.nowMs = diedMs + silentMs;
       await lead({ type: "node.suspect", nodeId, silentMs });

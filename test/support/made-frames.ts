@@ -1,9 +1,9 @@
 /** Frames as nodes send them to each other, at random. */
 import type { Random } from "../../src/base/random.ts";
 import { encodeFrame, type PeerFrame } from "../../src/cluster/consensus/frames.ts";
-import { message } from "../../src/raft/core/message.ts";
+import { newMessage } from "../../src/raft/core/message.ts";
 import type { ConfState, Entry, EntryKind, Message, MessageType } from "../../src/raft/core/types.ts";
-import { spoiled } from "./made-values.ts";
+import { mutateValue } from "./made-values.ts";
 
 const TYPES: MessageType[] = [
   "append",
@@ -34,8 +34,8 @@ function someBytes(random: Random): Uint8Array {
 }
 
 /** A message of Raft with any numbers. */
-export function madeRaftMessage(random: Random): Message {
-  const m = message(TYPES[random.below(TYPES.length)]!, someNumber(random), someNumber(random));
+export function randomRaftMessage(random: Random): Message {
+  const m = newMessage(TYPES[random.below(TYPES.length)]!, someNumber(random), someNumber(random));
   m.term = someNumber(random);
   m.logTerm = someNumber(random);
   m.index = someNumber(random);
@@ -70,7 +70,7 @@ export function madeRaftMessage(random: Random): Message {
 }
 
 /** @param peers ids of who sends it and who gets it, which Raft's messages name */
-export function madeFrame(random: Random, peers: { from: number; to: number }): Uint8Array {
+export function randomFrame(random: Random, peers: { from: number; to: number }): Uint8Array {
   const extremes = [-1, 2 ** 32, Number.MAX_SAFE_INTEGER, Number.MIN_SAFE_INTEGER];
   const small = (): number => random.below(50);
   const any = (): number => (random.below(2) === 0 ? small() : extremes[random.below(extremes.length)]!);
@@ -83,16 +83,16 @@ export function madeFrame(random: Random, peers: { from: number; to: number }): 
   const frames: readonly (() => PeerFrame)[] = [
     () => ({
       kind: "raft",
-      message: { ...madeRaftMessage(random), ...peers, ...(random.below(2) === 0 ? { term: small(), index: small() } : {}) },
+      message: { ...randomRaftMessage(random), ...peers, ...(random.below(2) === 0 ? { term: small(), index: small() } : {}) },
     }),
     () => ({ kind: "beat", beat: { ...own, heard: any() } }),
     () => ({ kind: "ack", ack: { ...own, grantedMs: 60_000, claims: null } }),
     () => ({ kind: "follow", follow: { session: any(), cursor: id } }),
-    () => ({ kind: "feed", feed: { leader, term: any(), heardAgoMs: any(), session: any(), append: madeRaftMessage(random) } }),
+    () => ({ kind: "feed", feed: { leader, term: any(), heardAgoMs: any(), session: any(), append: randomRaftMessage(random) } }),
     () => ({ kind: "ask" }),
     () => ({ kind: "hint", hint: { leader, term: small(), heardAgoMs: 1, refusal: null, committed, changedAt, membership, voters: [] } }),
   ];
   const frame = frames[random.below(2) === 0 ? 0 : random.below(frames.length)]!();
   const isOdd = frame.kind !== "raft" && frame.kind !== "feed" && frame.kind !== "ask" && random.below(3) === 0;
-  return encodeFrame(isOdd ? ({ ...(spoiled(frame, random) as PeerFrame), kind: frame.kind } as PeerFrame) : frame);
+  return encodeFrame(isOdd ? ({ ...(mutateValue(frame, random) as PeerFrame), kind: frame.kind } as PeerFrame) : frame);
 }

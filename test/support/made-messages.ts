@@ -17,11 +17,11 @@ const NUMBERS = [0, 1, 1, 1, 2, 3, 64, 512, 60_000, -1, 2 ** 31 - 1, Number.MAX_
 const BYTES_MAX = 300;
 
 /** @param texts what a field of that name may mean */
-export function madeMessage(type: string, random: Random, texts: (field: string) => readonly string[]): Record<string, unknown> {
+export function randomMessage(type: string, random: Random, texts: (field: string) => readonly string[]): Record<string, unknown> {
   const pick = <T>(some: readonly T[]): T => some[random.below(some.length)] as T;
   const one = (name: string, of: string): unknown => {
     const own = TYPES[of.replace(/^.*\./, "")];
-    if (own !== undefined) return "values" in own ? pick(Object.keys(own.values)) : madeMessage(of, random, texts);
+    if (own !== undefined) return "values" in own ? pick(Object.keys(own.values)) : randomMessage(of, random, texts);
     if (of === "string") return pick(texts(name));
     if (of === "bool") return random.below(2) === 0;
     if (of === "bytes") return new Uint8Array(random.below(BYTES_MAX));
@@ -40,7 +40,7 @@ export function madeMessage(type: string, random: Random, texts: (field: string)
 }
 
 /** The bytes with some of them changed, left out, doubled or added. */
-export function spoiledBytes(bytes: Uint8Array, random: Random): Uint8Array {
+export function mutateBytes(bytes: Uint8Array, random: Random): Uint8Array {
   const out = [...bytes];
   for (let i = random.below(4); i >= 0; i--) {
     const at = random.below(out.length + 1);

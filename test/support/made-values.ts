@@ -1,20 +1,20 @@
 /** Values by their schema, at random; and the same with one thing wrong. */
 import type { Random } from "../../src/base/random.ts";
-import type { Form } from "../../src/base/schema.ts";
+import type { SchemaNode } from "../../src/base/schema.ts";
 
 const NUMBERS = [0, 1, 1, 2, 2, 3, -1, 512, 60_000, 2 ** 31, Number.MAX_SAFE_INTEGER];
 const ODD = [null, "", 0, -1, 0.5, 1e300, true, [], {}, [null], "\ud800", { kind: "operator" }, "__proto__", new Uint8Array(3)];
 
 /** @param texts for a field of that name: mostly ids and names that mean something there. */
-export function madeValue(
-  form: Form,
+export function randomValue(
+  form: SchemaNode,
   random: Random,
   texts: (field: string) => readonly string[],
   field = "",
   numbers: readonly number[] = NUMBERS,
 ): unknown {
   const pick = <T>(some: readonly T[]): T => some[random.below(some.length)] as T;
-  const made = (of: Form, name = field): unknown => madeValue(of, random, texts, name, numbers);
+  const made = (of: SchemaNode, name = field): unknown => randomValue(of, random, texts, name, numbers);
   const some = <T>(make: () => T): T[] => Array.from({ length: random.below(4) }, make);
   switch (form.kind) {
     case "text":
@@ -53,13 +53,13 @@ export function madeValue(
 }
 
 /** The value with something in it taken away, or another thing in its place. */
-export function spoiled(value: unknown, random: Random): unknown {
+export function mutateValue(value: unknown, random: Random): unknown {
   const odd = ODD[random.below(ODD.length)];
   if (typeof value !== "object" || value === null || value instanceof Uint8Array || random.below(6) === 0) return odd;
   const names = Object.keys(value);
   const name = names[random.below(names.length)];
   if (name === undefined) return odd;
-  if (Array.isArray(value)) return value.map((item: unknown, i) => (String(i) === name ? spoiled(item, random) : item));
+  if (Array.isArray(value)) return value.map((item: unknown, i) => (String(i) === name ? mutateValue(item, random) : item));
   const { [name]: field, ...others } = value as Record<string, unknown>;
-  return random.below(4) === 0 ? others : { ...others, [name]: spoiled(field, random) };
+  return random.below(4) === 0 ? others : { ...others, [name]: mutateValue(field, random) };
 }

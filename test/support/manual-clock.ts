@@ -19,7 +19,7 @@ export class ManualClock implements Clock {
     return () => (this.#timers = this.#timers.filter((other) => other !== timer));
   }
 
-  pass(ms: number): void {
+  advance(ms: number): void {
     const endMs = this.#nowMs + ms;
     for (;;) {
       const next = this.#timers.filter(({ atMs }) => atMs <= endMs).toSorted((a, b) => a.atMs - b.atMs)[0];

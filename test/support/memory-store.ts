@@ -1,12 +1,12 @@
 /** A Store of one process that applies at once: for tests of what stands on a Store. */
 import { RoostError } from "../../src/base/errors.ts";
 import type { View } from "../../src/model/view.ts";
-import { applySound } from "./apply.ts";
-import { isReport } from "../../src/state/rights.ts";
+import { applyStrict } from "./apply.ts";
+import { isNodeReport } from "../../src/state/rights.ts";
 import type { Command } from "../../src/state/commands.ts";
 import { decodeEnvelope, encodeEnvelope } from "../../src/state/codec.ts";
 import type { CommandResult, Event } from "../../src/state/outcome.ts";
-import { ownRequestId } from "../../src/state/requests.ts";
+import { nodeRequestId } from "../../src/state/requests.ts";
 import { changedObjects, type RowChange, State } from "../../src/state/state.ts";
 import type { Change, Leadership, ProposeOptions, Store } from "../../src/cluster/store.ts";
 
@@ -36,27 +36,27 @@ export class MemoryStore implements Store {
   }
 
   propose(command: Command, options: ProposeOptions): Promise<CommandResult> {
-    const requestId = options.requestId ?? ownRequestId(this.state.index, `request-${++this.#requests}`);
+    const requestId = options.requestId ?? nodeRequestId(this.state.index, `request-${++this.#requests}`);
     // Through the codec's form, so that nothing survives here that would not survive replication.
     const bytes = encodeEnvelope({
       requestId,
       origin: this.origin,
       atMs: this.nowMs,
       // A node that does not vote may only report as itself.
-      actor: options.actor === "test" && isReport(command.type) ? `node:${this.origin}` : options.actor,
+      actor: options.actor === "test" && isNodeReport(command.type) ? `node:${this.origin}` : options.actor,
       term: options.term ?? 0,
       ...(options.asked === undefined ? {} : { asked: options.asked }),
       ...(options.via === undefined ? {} : { via: options.via }),
       command,
     });
-    const applied = applySound(this.state, decodeEnvelope(bytes), { index: this.state.index + 1, term: this.term });
-    this.tell(applied.changes, applied.events);
+    const applied = applyStrict(this.state, decodeEnvelope(bytes), { index: this.state.index + 1, term: this.term });
+    this.notify(applied.changes, applied.events);
     const { outcome } = applied;
     return outcome.ok ? Promise.resolve(outcome.result) : Promise.reject(new RoostError(outcome.fault, outcome.hint));
   }
 
   /** To be called by who writes rows itself. */
-  tell(changes: readonly RowChange[], events: readonly Event[] = []): void {
+  notify(changes: readonly RowChange[], events: readonly Event[] = []): void {
     const changedIds = changedObjects(changes);
     for (const listener of this.#listeners) listener({ view: this.state, events, changedIds });
   }

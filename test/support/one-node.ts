@@ -2,10 +2,10 @@
 import { MIN_LEVEL } from "../../src/model/feature-level.ts";
 import { Agent } from "../../src/agent/agent.ts";
 import type { Keeper, KeeperReply } from "../../src/agent/keeper/client.ts";
-import { startKeeper, statusOf, step } from "../../src/agent/keeper/machine.ts";
+import { initialKeeperState, keeperStatus, step } from "../../src/agent/keeper/machine.ts";
 import type { KeeperState } from "../../src/agent/keeper/machine.ts";
-import type { KeeperAnswer, KeeperRequest } from "../../src/agent/keeper/protocol.ts";
-import type { Volumes } from "../../src/agent/vms/operations.ts";
+import type { KeeperResponse, KeeperRequest } from "../../src/agent/keeper/protocol.ts";
+import type { VmVolumes } from "../../src/agent/vms/operations.ts";
 import { systemClock } from "../../src/base/clock.ts";
 import { silentLogger } from "../../src/base/log.ts";
 import { MemoryDomainStore } from "../../src/hypervisor/simulated-store.ts";
@@ -22,11 +22,11 @@ const AGENT_SPEED = 8;
 
 /** The real machine without a process; its time is set by the test. */
 export class TestKeeper implements Keeper {
-  state: KeeperState = startKeeper({ bootId: "b", nonce: "n1", killLeadMs: 500, feed: null });
+  state: KeeperState = initialKeeperState({ bootId: "b", nonce: "n1", killLeadMs: 500, feed: null });
   nowMs = 1_000;
   guardian: string | null = "file";
   asked: string[] = [];
-  #ask(request: KeeperRequest): KeeperAnswer {
+  #ask(request: KeeperRequest): KeeperResponse {
     this.asked.push(request.op);
     const result = step(this.state, { kind: "request", request }, this.nowMs);
     this.state = result.state;
@@ -61,7 +61,7 @@ export class TestKeeper implements Keeper {
   settled: Keeper["settled"] = async () => void (await this.#reply({ op: "settled" }));
   park: Keeper["park"] = (seq, durationMs) => this.#reply({ op: "park", seq, durationMs });
   unpark: Keeper["unpark"] = () => this.#reply({ op: "unpark" });
-  list: Keeper["list"] = () => Promise.resolve(statusOf(this.state, this.nowMs, { pid: 1, guardian: this.guardian }));
+  list: Keeper["list"] = () => Promise.resolve(keeperStatus(this.state, this.nowMs, { pid: 1, guardian: this.guardian }));
   shutdown: Keeper["shutdown"] = () => this.#reply({ op: "shutdown" });
   close(): void {}
 }
@@ -88,7 +88,7 @@ export async function oneNode(t: { teardown: (end: () => Promise<void>) => void 
     prepared: Promise.resolve(),
     infos: 0,
     /** What else preparing disks does. */
-    prepare: (_vm: Vm, _call: Parameters<Volumes["prepare"]>[1]): Promise<void> => Promise.resolve(),
+    prepare: (_vm: Vm, _call: Parameters<VmVolumes["prepare"]>[1]): Promise<void> => Promise.resolve(),
     /** Resolves when a VM's last writes have ended. */
     written: (): Promise<void> => Promise.resolve(),
     /** The pools of a VM that a disk stopped. */
@@ -122,19 +122,19 @@ export async function oneNode(t: { teardown: (end: () => Promise<void>) => void 
                 },
                 disks: [],
               })),
-          takeBack: (vm) => Promise.resolve(void done.push(`take back ${vm.id}`)),
-          arriving: () => Promise.resolve({ boot: null, disks: [] }),
+          rollbackPrepare: (vm) => Promise.resolve(void done.push(`take back ${vm.id}`)),
+          prepareIncoming: () => Promise.resolve({ boot: null, disks: [] }),
           clean: (vm) => Promise.resolve(void done.push(`clean ${vm.id}`)),
           detach: () => Promise.resolve(),
-          areWell: () => Promise.resolve(tuned.areWell()),
-          written: () => tuned.written(),
+          poolsHealthy: () => Promise.resolve(tuned.areWell()),
+          waitForWrites: () => tuned.written(),
         },
         nodeInfo: () => {
           tuned.infos++;
           return Promise.resolve({ ...nodeInfo("b"), guardian: keeper.guardian });
         },
         serialLogPath: () => null,
-        isHostEnding: () => Promise.resolve(tuned.hostEnds),
+        isHostShuttingDown: () => Promise.resolve(tuned.hostEnds),
         identity: () => ({ ca: "", cert: "", key: "" }),
       },
     );

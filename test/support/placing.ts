@@ -6,14 +6,14 @@ import { RoostError } from "../../src/base/errors.ts";
 import type { Command } from "../../src/state/commands.ts";
 import type { NodeInfo } from "../../src/model/node.ts";
 import type { Vm, VmDefinition } from "../../src/model/vm.ts";
-import { placingService } from "../../src/placing/loop.ts";
-import { orchestrate, Turns } from "../../src/tasks/orchestrate.ts";
+import { placementService } from "../../src/placing/loop.ts";
+import { orchestrate, RoundRobin } from "../../src/tasks/orchestrate.ts";
 import { MemoryStore } from "./memory-store.ts";
 import { definition, fencing, INFO, joining } from "../state/log.ts";
 
 const actor = { actor: "test" };
 
-export async function placingCluster(nodes = 1) {
+export async function placementCluster(nodes = 1) {
   const store = new MemoryStore("n1");
   const time = { monotonicMs: 0 };
   const clock: Clock = { monotonicMs: () => time.monotonicMs, wallMs: () => store.nowMs, after: () => () => {} };
@@ -25,7 +25,7 @@ export async function placingCluster(nodes = 1) {
     return propose(command, options);
   };
   let ids = 0;
-  const service = placingService(store, { clock, newId: () => `seed-${++ids}` });
+  const service = placementService(store, { clock, newId: () => `seed-${++ids}` });
   const as = async (origin: string, command: Command): Promise<void> => {
     store.origin = origin;
     // Only n1 votes.
@@ -64,7 +64,7 @@ export async function placingCluster(nodes = 1) {
   /** All jobs are sent, and succeed: what is placed runs. */
   const work = async (): Promise<void> => {
     for (;;) {
-      const sends = orchestrate(store.view(), { inFlight: [], turns: new Turns(), atMs: store.nowMs, max: 100 });
+      const sends = orchestrate(store.view(), { inFlight: [], roundRobin: new RoundRobin(), atMs: store.nowMs, max: 100 });
       if (sends.length === 0) return;
       await store.propose({ type: "task.dispatch", sends }, { ...actor, term: store.term });
       for (const { taskId, path, attempt, nodeId, generation } of sends)

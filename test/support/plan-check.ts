@@ -79,7 +79,7 @@ export class PlanChecker {
   }
 
   /** Every rule that the answer breaks, in words; empty if it is right. */
-  faults(answer: CheckAnswer, inOrder: boolean): string[] {
+  validate(answer: CheckAnswer, inOrder: boolean): string[] {
     const faults: string[] = [];
     const answered = [...answer.placements, ...answer.rejections].map(({ vm }) => vm).sort();
     const wanted = this.asked.map(({ name }) => name).sort();
@@ -88,24 +88,24 @@ export class PlanChecker {
     for (const { vm, node } of answer.placements) {
       const [asked, there] = [this.vms.get(vm), this.cluster.nodes.find(({ name }) => name === node)];
       if (asked === undefined || there === undefined) return [...faults, `${vm} on ${node}: no such thing`];
-      const why = this.refusals(where, asked, there);
+      const why = this.rejections(where, asked, there);
       if (why.length > 0) faults.push(`${vm} on ${node}: ${why.join()}`);
       // Only one by one is every VM placed on the cluster as those before it in the answer left it.
-      else if (inOrder) faults.push(...this.preferenceFaults(where, asked, there));
+      else if (inOrder) faults.push(...this.validatePreferences(where, asked, there));
       where.set(vm, node);
     }
-    for (const { vm, reasons } of answer.rejections) faults.push(...this.rejectionFaults(where, this.vms.get(vm)!, reasons));
+    for (const { vm, reasons } of answer.rejections) faults.push(...this.validateRejection(where, this.vms.get(vm)!, reasons));
     return faults;
   }
 
   /** As many of the VMs as any plan can place, by trying everything. */
-  most(): number {
+  maxPlaceable(): number {
     const visit = (k: number, where: Where): number => {
       const vm = this.asked[k];
       if (vm === undefined) return 0;
       let best = visit(k + 1, where);
       for (const node of this.cluster.nodes) {
-        if (this.refusals(where, vm, node).length > 0) continue;
+        if (this.rejections(where, vm, node).length > 0) continue;
         where.set(vm.name, node.name);
         best = Math.max(best, 1 + visit(k + 1, where));
         where.delete(vm.name);
@@ -119,21 +119,21 @@ export class PlanChecker {
     return new Map(this.cluster.vms.flatMap(({ name, node }) => (node === undefined ? [] : [[name, node] as const])));
   }
 
-  private rejectionFaults(where: Where, vm: CheckVm, reasons: CheckAnswer["rejections"][number]["reasons"]): string[] {
+  private validateRejection(where: Where, vm: CheckVm, reasons: CheckAnswer["rejections"][number]["reasons"]): string[] {
     const faults: string[] = [];
     const counted = reasons.reduce((sum, { nodes }) => sum + nodes, 0);
     if (counted < this.cluster.nodes.length) faults.push(`${vm.name}: reasons of ${counted} nodes of ${this.cluster.nodes.length}`);
     for (const node of this.cluster.nodes) {
-      if (this.refusals(where, vm, node).length === 0) faults.push(`${vm.name}: rejected, and fits ${node.name}`);
+      if (this.rejections(where, vm, node).length === 0) faults.push(`${vm.name}: rejected, and fits ${node.name}`);
     }
     for (const { code, nodes, detail } of reasons) {
       // A node counts for its first reason, and once more where a policy speaks against it anyway.
-      const really = this.cluster.nodes.filter((node) => this.refusals(where, vm, node).includes(code));
+      const really = this.cluster.nodes.filter((node) => this.rejections(where, vm, node).includes(code));
       if (nodes < 1 || nodes > really.length) faults.push(`${vm.name}: ${code} on ${nodes} nodes, it is true of ${really.length}`);
       const named = this.cluster.nodes.find(({ name }) => detail.startsWith(`${name}: `));
       if (named === undefined || !really.includes(named)) faults.push(`${vm.name}: ${code} is not true of the node in "${detail}"`);
       else if (code === "memory" || code === "cpus") {
-        const { limit, used, asked } = this.room(where, vm, named, code);
+        const { limit, used, asked } = this.capacity(where, vm, named, code);
         const numbers = /needs (\d+) \w+, (\d+) (?:\w+ )?free of (\d+)/.exec(detail)?.slice(1).map(Number);
         const right = [asked, Math.max(0, limit - used), limit];
         if (JSON.stringify(numbers) !== JSON.stringify(right)) faults.push(`${vm.name}: "${detail}", it is ${right.join()}`);
@@ -143,7 +143,7 @@ export class PlanChecker {
   }
 
   /** Every code that speaks against the node. */
-  private refusals(where: Where, vm: CheckVm, node: CheckNode): string[] {
+  private rejections(where: Where, vm: CheckVm, node: CheckNode): string[] {
     const codes: string[] = [];
     const all = (needed: string[] | undefined, there: string[] | undefined): boolean =>
       there === undefined || (needed ?? []).every((one) => there.includes(one));
@@ -155,17 +155,17 @@ export class PlanChecker {
     if (!all(vm.pools, node.pools)) codes.push("pool");
     if (vm.requirements !== undefined && this.meanings.get(vm.requirements)?.(node) !== true) codes.push("requirements");
     for (const code of ["memory", "cpus"] as const) {
-      const { limit, used, asked } = this.room(where, vm, node, code);
+      const { limit, used, asked } = this.capacity(where, vm, node, code);
       if (used + asked > limit) codes.push(code);
     }
-    for (const policy of this.policiesOf(vm)) {
-      if (!policy.rule.startsWith("must") || this.agrees(where, policy, vm, node)) continue;
+    for (const policy of this.listPolicies(vm)) {
+      if (!policy.rule.startsWith("must") || this.satisfies(where, policy, vm, node)) continue;
       codes.push(policy.place === undefined ? "policy" : "vm-policy");
     }
     return codes;
   }
 
-  private room(where: Where, vm: CheckVm, node: CheckNode, what: "memory" | "cpus"): { limit: number; used: number; asked: number } {
+  private capacity(where: Where, vm: CheckVm, node: CheckNode, what: "memory" | "cpus"): { limit: number; used: number; asked: number } {
     const { memoryRatio, cpuRatio, reserveMib } = this.cluster.settings;
     const size = (one: CheckVm): number => (what === "memory" ? one.memoryMib : one.cpus);
     let used = 0;
@@ -179,7 +179,7 @@ export class PlanChecker {
     return { limit, used, asked: size(vm) };
   }
 
-  private policiesOf(vm: CheckVm): CheckPolicy[] {
+  private listPolicies(vm: CheckVm): CheckPolicy[] {
     return this.cluster.policies.filter((policy) => policy.enabled !== false && this.isMember(policy, vm));
   }
 
@@ -187,7 +187,7 @@ export class PlanChecker {
     return policy.vms.includes(vm.name) || has(vm.labels, policy.vmLabels);
   }
 
-  private agrees(where: Where, policy: CheckPolicy, vm: CheckVm, node: CheckNode): boolean {
+  private satisfies(where: Where, policy: CheckPolicy, vm: CheckVm, node: CheckNode): boolean {
     if (policy.zones !== undefined) return policy.zones.some((zone) => zone === node.zone || zone === this.roles.get(node.zone ?? ""));
     if (policy.place !== undefined) {
       const others = new Set<string>();
@@ -202,16 +202,16 @@ export class PlanChecker {
   }
 
   /** A preferred node that would have done, where another was taken. */
-  private preferenceFaults(where: Where, vm: CheckVm, chosen: CheckNode): string[] {
-    const preferences = this.policiesOf(vm)
+  private validatePreferences(where: Where, vm: CheckVm, chosen: CheckNode): string[] {
+    const preferences = this.listPolicies(vm)
       .filter(({ rule }) => rule.startsWith("prefer"))
       .sort((a, b) => (b.weight ?? 1) - (a.weight ?? 1) || (a.name < b.name ? -1 : 1));
-    let left = this.cluster.nodes.filter((node) => this.refusals(where, vm, node).length === 0);
+    let left = this.cluster.nodes.filter((node) => this.rejections(where, vm, node).length === 0);
     for (const policy of preferences) {
-      const preferred = left.filter((node) => this.agrees(where, policy, vm, node));
+      const preferred = left.filter((node) => this.satisfies(where, policy, vm, node));
       if (preferred.length > 0) left = preferred;
     }
-    if (this.roles.size > 0 && !this.policiesOf(vm).some((policy) => policy.zones !== undefined)) {
+    if (this.roles.size > 0 && !this.listPolicies(vm).some((policy) => policy.zones !== undefined)) {
       const primary = left.filter((node) => this.roles.get(node.zone ?? "") === "primary");
       if (primary.length > 0) left = primary;
     }

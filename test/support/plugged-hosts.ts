@@ -2,7 +2,7 @@
 import { type ChildProcess, spawn } from "node:child_process";
 import { run, tryRun } from "../../scripts/lab/run.ts";
 import { waitFor } from "../../scripts/lab/wait.ts";
-import { portOf } from "../../src/model/network/network.ts";
+import { tapName } from "../../src/model/network/network.ts";
 
 export interface Guest {
   ip: string;
@@ -10,7 +10,7 @@ export interface Guest {
 }
 
 /** Addresses on the LAN: 10.99.0.1 and so on for the hosts, and `outside`, which is their gateway. */
-export class PluggedHosts {
+export class NetnsHosts {
   static readonly outside = "10.99.0.254";
   readonly #prefix: string;
   readonly #namespaces = new Set<string>();
@@ -19,19 +19,19 @@ export class PluggedHosts {
     this.#prefix = prefix;
   }
 
-  static async make(count: number): Promise<PluggedHosts> {
-    const hosts = new PluggedHosts(`rt${process.pid}-`);
+  static async create(count: number): Promise<NetnsHosts> {
+    const hosts = new NetnsHosts(`rt${process.pid}-`);
     await hosts.#add("lan");
     await hosts.ip("lan", "link add name br0 type bridge");
     await hosts.ip("lan", "link set br0 up");
-    await hosts.ip("lan", `address add ${PluggedHosts.outside}/24 dev br0`);
+    await hosts.ip("lan", `address add ${NetnsHosts.outside}/24 dev br0`);
     for (let i = 1; i <= count; i++) {
       await hosts.#add(`h${i}`);
       await hosts.ip("lan", `link add name u${i} type veth peer name eth0 netns ${hosts.#prefix}h${i}`);
       await hosts.ip("lan", `link set u${i} master br0 up`);
       await hosts.ip(`h${i}`, `address add 10.99.0.${i}/24 dev eth0`);
       await hosts.ip(`h${i}`, "link set eth0 up");
-      await hosts.ip(`h${i}`, `route add default via ${PluggedHosts.outside}`);
+      await hosts.ip(`h${i}`, `route add default via ${NetnsHosts.outside}`);
     }
     return hosts;
   }
@@ -51,7 +51,7 @@ export class PluggedHosts {
   }
 
   /** What a command prints there; it may fail. */
-  async said(name: string, command: readonly string[]): Promise<string> {
+  async output(name: string, command: readonly string[]): Promise<string> {
     const { stdout, stderr } = await tryRun([...this.enter(name), ...command], { timeoutMs: 10_000 });
     return stdout + stderr;
   }
@@ -62,12 +62,12 @@ export class PluggedHosts {
     return spawn(program, args, { stdio: "ignore" });
   }
 
-  async listens(name: string, ports: readonly number[]): Promise<void> {
+  async waitForPorts(name: string, ports: readonly number[]): Promise<void> {
     const all = ports.map((port) => port.toString(16).toUpperCase().padStart(4, "0"));
     await waitFor(
       `ports ${ports.join(", ")} of ${name}`,
       async () => {
-        const sockets = await this.said(name, ["cat", "/proc/net/tcp", "/proc/net/tcp6"]);
+        const sockets = await this.output(name, ["cat", "/proc/net/tcp", "/proc/net/tcp6"]);
         return all.every((port) => new RegExp(`:${port} [0:]+ 0A`).test(sockets));
       },
       10_000,
@@ -78,7 +78,7 @@ export class PluggedHosts {
   /** Plugs a guest into a bridge of a host as a hypervisor does; it keeps its MAC address, and asks nobody for its own. */
   async plug(guest: string, host: string, bridge: string, { ip, mac }: Guest, as = ip): Promise<void> {
     await this.#add(guest);
-    const port = portOf(ip);
+    const port = tapName(ip);
     await this.ip(host, `link add name ${port} type veth peer name eth0 netns ${this.#prefix}${guest}`);
     await this.ip(guest, `link set eth0 address ${mac} up`);
     if (as !== "") await this.ip(guest, `address add ${as}/16 dev eth0`);
@@ -87,13 +87,13 @@ export class PluggedHosts {
 
   /** The guest goes on at another host, with all that it knows of its neighbours. */
   async move(from: string, to: string, bridge: string, { ip }: Guest): Promise<void> {
-    const port = portOf(ip);
+    const port = tapName(ip);
     await this.ip(from, `link set ${port} netns ${this.#prefix}${to}`);
     await this.ip(to, `link set ${port} master ${bridge} up`);
   }
 
   /** Whether an answer comes. */
-  async reaches(name: string, address: string): Promise<boolean> {
+  async canReach(name: string, address: string): Promise<boolean> {
     const { code } = await tryRun([...this.enter(name), "busybox", "ping", "-c1", "-W1", address], { timeoutMs: 5_000 });
     return code === 0;
   }

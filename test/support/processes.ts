@@ -1,7 +1,7 @@
 import { readFileSync } from "node:fs";
 
 /** Resolves when no process of that id runs. One that has ended counts, though nobody has asked for its exit code yet. */
-export async function gone(pid: number): Promise<void> {
+export async function waitForProcessExit(pid: number): Promise<void> {
   const runs = (): boolean => {
     try {
       return readFileSync(`/proc/${pid}/cmdline`, "latin1") !== "";

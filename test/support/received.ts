@@ -2,7 +2,7 @@ import type { DefinitionInput, ReceivedDefinition } from "../../src/base/definit
 import { serviceDefinition } from "../../src/base/rpc/rpc.ts";
 
 /** What a server receives when a caller sends this definition: what the caller left out is there, empty. */
-export function received(sent: DefinitionInput): ReceivedDefinition {
+export function asReceived(sent: DefinitionInput): ReceivedDefinition {
   const method = serviceDefinition("roost.v1.VmService")["CreateVm"]!;
   const request = method.requestDeserialize(method.requestSerialize({ definitions: [sent] })) as { definitions: [ReceivedDefinition] };
   return request.definitions[0];

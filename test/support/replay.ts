@@ -59,5 +59,5 @@ export function replayEntry(program: Program, state: states.State, entry: Entry)
 /** The digests that `roost cluster verify` compares between replicas. */
 export async function tableDigests(program: Program, state: states.State): Promise<TableDigest[]> {
   const stoppedClock = { monotonicMs: () => 0 } as Clock;
-  return (await program.digestOf(program.freeze(state), stoppedClock, new AbortController().signal)) ?? [];
+  return (await program.computeDigests(program.snapshotTables(state), stoppedClock, new AbortController().signal)) ?? [];
 }

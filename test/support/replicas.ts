@@ -10,14 +10,21 @@ import { newId, newSecret } from "../../src/base/ids.ts";
 import { silentLogger } from "../../src/base/log.ts";
 import type { TlsIdentity } from "../../src/base/rpc/rpc.ts";
 import { startWorker } from "../../src/base/process/worker.ts";
-import { type Ca, chainOf, createCa, createKeyAndRequest, issue, NODE_TTL_MS } from "../../src/cluster/joining/certificates.ts";
+import {
+  type Ca,
+  buildChain,
+  createCa,
+  createKeyAndRequest,
+  issueCertificate,
+  NODE_TTL_MS,
+} from "../../src/cluster/joining/certificates.ts";
 import { consensusPort } from "../../src/cluster/consensus/port.ts";
 import type { ConsensusConfig } from "../../src/cluster/consensus/protocol.ts";
 import { joiningService } from "../../src/cluster/joining/service.ts";
 import { runWhileLeading } from "../../src/cluster/leadership.ts";
 import { Replica } from "../../src/cluster/replica.ts";
 import { StateDb } from "../../src/cluster/persistence/state-db.ts";
-import { firstMembership } from "../../src/model/membership.ts";
+import { initialMembership } from "../../src/model/membership.ts";
 import type { NodeInfo } from "../../src/model/node.ts";
 import { readCheckpointFile } from "../../src/raft/transport/checkpoint-file.ts";
 import type { Peer } from "../../src/raft/transport/links.ts";
@@ -135,7 +142,7 @@ export class TestCluster {
     const db = await StateDb.open(`${folder}-state`);
     const loaded = await db.load();
     if (options.bootstrap) {
-      loaded.position = { index: 1, term: 1, membership: firstMembership(1) };
+      loaded.position = { index: 1, term: 1, membership: initialMembership(1) };
       loaded.state.index = 1;
       db.write([], loaded.position);
       await db.sync(loaded.position);
@@ -206,16 +213,16 @@ export class TestCluster {
   }
 
   /** TLS files of a node or user, signed by this cluster's CA. */
-  async identity(subject: Parameters<typeof issue>[2]["subject"]): Promise<TlsIdentity> {
+  async identity(subject: Parameters<typeof issueCertificate>[2]["subject"]): Promise<TlsIdentity> {
     const { keyPem, requestPem } = await createKeyAndRequest();
-    const leaf = await issue(this.#ca, requestPem, {
+    const leaf = await issueCertificate(this.#ca, requestPem, {
       subject,
       names: ["127.0.0.1"],
       nowMs: Date.now(),
       ttlMs: NODE_TTL_MS,
       serial: newSecret(16),
     });
-    return { ca: this.#ca.certificatePem, cert: chainOf(leaf, this.#ca.certificatePem), key: keyPem };
+    return { ca: this.#ca.certificatePem, cert: buildChain(leaf, this.#ca.certificatePem), key: keyPem };
   }
 }
 

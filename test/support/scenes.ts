@@ -1,8 +1,8 @@
 /** Clusters in memory to look at: on a usual day, on the first one, with many nodes and long names, and on bad ones. */
 import type { Node } from "../../src/model/node.ts";
 import { definition, diskIn } from "../state/log.ts";
-import { furnish } from "./furnished.ts";
-import { type LivingCluster, livingCluster } from "./living.ts";
+import { seedCluster } from "./furnished.ts";
+import { type AutoCluster, autoCluster } from "./living.ts";
 
 const GIB = 1024;
 const DAY_MS = 86_400_000;
@@ -12,7 +12,7 @@ const VMS =
   "dns1 0.5, vpn 1, db2 8, build2 6, logs 6, api2 4, cache1 4, mail 4, web2 2, wiki 2";
 
 /** A VM as people make them: with a disk, and an address. */
-export function usualVm(cluster: LivingCluster, name: string, memoryMib: number) {
+export function typicalVm(cluster: AutoCluster, name: string, memoryMib: number) {
   const disks = [{ ...diskIn("default"), sizeBytes: 2 ** 33 }];
   const nics = [{ network: "default", bridge: "", mac: "", model: "virtio" } as const];
   const cpus = Math.ceil(memoryMib / (2 * GIB));
@@ -25,38 +25,38 @@ export function usualVm(cluster: LivingCluster, name: string, memoryMib: number)
   };
 }
 
-async function create(cluster: LivingCluster, sizes: readonly (readonly [name: string, gib: number])[]): Promise<void> {
-  const vms = sizes.map(([name, gib]) => usualVm(cluster, name, gib * GIB));
+async function create(cluster: AutoCluster, sizes: readonly (readonly [name: string, gib: number])[]): Promise<void> {
+  const vms = sizes.map(([name, gib]) => typicalVm(cluster, name, gib * GIB));
   await cluster.store.propose({ type: "vm.create", vms }, { actor: "user:ann" });
-  await cluster.live();
+  await cluster.settle();
 }
 
-function changeNodes({ store: { state }, nodeIds }: LivingCluster, change: (node: Node, i: number) => Partial<Node>): void {
+function changeNodes({ store: { state }, nodeIds }: AutoCluster, change: (node: Node, i: number) => Partial<Node>): void {
   for (const [i, key] of nodeIds.entries()) {
     const node = state.nodes.get(key)!;
     state.write({ table: "nodes", key, row: { ...node, stateSinceMs: Date.now() - 34 * DAY_MS, ...change(node, i) } });
   }
 }
 
-export function nodeOfVm({ store }: LivingCluster, name: string): string {
+export function vmNodeId({ store }: AutoCluster, name: string): string {
   return store.state.vms.get(store.state.vmIdByName.get(name)!)!.claim!.nodeId;
 }
 
-async function usual(): Promise<LivingCluster> {
-  const cluster = await livingCluster(5, 26 * GIB + 256);
+async function usual(): Promise<AutoCluster> {
+  const cluster = await autoCluster(5, 26 * GIB + 256);
   changeNodes(cluster, () => ({}));
   await create(
     cluster,
     VMS.split(", ").map((vm) => [vm.split(" ")[0]!, Number(vm.split(" ")[1])]),
   );
   await create(cluster, [["reports", 16]]);
-  await furnish(cluster);
+  await seedCluster(cluster);
   return cluster;
 }
 
 /** Three zones. The first node and the first VM have the longest name that there can be. */
-async function large(): Promise<LivingCluster> {
-  const cluster = await livingCluster(48, 128 * GIB);
+async function large(): Promise<AutoCluster> {
+  const cluster = await autoCluster(48, 128 * GIB);
   const long = "w".repeat(62);
   changeNodes(cluster, (_node, i) => ({
     name: i === 0 ? `a${long}` : `${"abc"[i % 3]}${Math.floor(i / 3) + 1}`,
@@ -68,25 +68,25 @@ async function large(): Promise<LivingCluster> {
     Array.from({ length: 400 }, (_, i) => [i === 0 ? `v${long}` : `vm${i}`, [16, 2, 4, 8, 0.5][i % 5]!]),
   );
   await create(cluster, [[`x${long}`, 120]]);
-  await furnish(cluster, `"><img src=x>${long}${long}`);
+  await seedCluster(cluster, `"><img src=x>${long}${long}`);
   return cluster;
 }
 
 /** One node has died, and another one is silent. */
-async function broken(): Promise<LivingCluster> {
+async function broken(): Promise<AutoCluster> {
   const cluster = await usual();
-  await cluster.die(nodeOfVm(cluster, "wiki"));
+  await cluster.failNode(vmNodeId(cluster, "wiki"));
   await cluster.store.propose(
-    { type: "node.suspect", nodeId: nodeOfVm(cluster, "db2"), silentMs: 1_500 },
+    { type: "node.suspect", nodeId: vmNodeId(cluster, "db2"), silentMs: 1_500 },
     { actor: "test", term: cluster.store.term },
   );
   return cluster;
 }
 
-async function alone(): Promise<LivingCluster> {
+async function alone(): Promise<AutoCluster> {
   const cluster = await usual();
   cluster.store.leads = { leading: false, leaderNodeId: null, term: 1, silentMs: 40_000, ageMs: 40_000 };
   return cluster;
 }
 
-export const SCENES = { usual, empty: () => livingCluster(1, 16 * GIB), large, broken, alone };
+export const SCENES = { usual, empty: () => autoCluster(1, 16 * GIB), large, broken, alone };

@@ -4,7 +4,7 @@ import { type ApiServer, startApi } from "../../src/api/server.ts";
 import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
 import type { TestCluster } from "./api.ts";
 
-export async function servedWithVdc(t: Pick<typeof tap, "teardown">, cluster: TestCluster): Promise<ApiServer> {
+export async function serveWithVdc(t: Pick<typeof tap, "teardown">, cluster: TestCluster): Promise<ApiServer> {
   const { store } = cluster;
   store.nowMs = Date.now();
   store.state.write({ table: "cluster", key: "self", row: { ...store.state.cluster!, level: PROGRAM_LEVEL } });

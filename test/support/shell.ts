@@ -4,16 +4,16 @@ import { join } from "node:path";
 import type tap from "tap";
 import { startApi } from "../../src/api/server.ts";
 import type { TestCluster } from "./api.ts";
-import { cliHost, type Ran } from "./cli.ts";
+import { cliHost, type CliResult } from "./cli.ts";
 
 /** A real shell splits the line, so its quoting is tested, too. */
 const ROOST = String.raw`roost() { printf '%s\0' "$@"; cat; }`;
 
 /** Returns a function that runs one line with one `roost` command, and says yes to its questions. `input` is for a line that has none of its own. */
-export async function shellOn(
+export async function createShell(
   t: Pick<typeof tap, "teardown">,
   cluster: TestCluster,
-): Promise<(line: string, input?: string) => Promise<Ran>> {
+): Promise<(line: string, input?: string) => Promise<CliResult>> {
   const host = await cliHost();
   const socketPath = join(host.folder, "other.sock");
   const api = await startApi(cluster.server, { socketPath, tls: null });

@@ -1,13 +1,13 @@
 /** A test cluster that takes uploads into a real folder. */
 import { readFile } from "node:fs/promises";
-import { uploadOf } from "../../src/model/storage/volume.ts";
+import { parseUploadSource } from "../../src/model/storage/volume.ts";
 import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
 import { openPool } from "../../src/storage/open.ts";
 import type { Uploads } from "../../src/storage/pool.ts";
 import { poolRow } from "../storage/support.ts";
 import { nodeInfo, type TestCluster } from "./api.ts";
 
-export interface UploadFolder {
+export interface UploadDir {
   uploads: Uploads;
   /** Where the pieces began that came to the node. */
   offsets: number[];
@@ -17,16 +17,16 @@ export interface UploadFolder {
   arrived: () => Promise<Buffer>;
 }
 
-export async function takeUploads({ store, nodeIds: [nodeId = ""], server }: TestCluster, folder: string): Promise<UploadFolder> {
+export async function acceptUploads({ store, nodeIds: [nodeId = ""], server }: TestCluster, folder: string): Promise<UploadDir> {
   const { uploads } = await openPool(poolRow(folder), { nodeId: "a", mayInitialise: true });
   if (uploads === undefined) throw new Error("a folder takes uploads");
-  const taken: UploadFolder = {
+  const taken: UploadDir = {
     uploads,
     offsets: [],
     after: () => {},
     async arrived() {
       const volume = [...store.view().volumes!.values()].at(-1)!;
-      const { name, bytes } = uploadOf(volume.source)!;
+      const { name, bytes } = parseUploadSource(volume.source)!;
       const at = await uploads.get(name, { bytes, checksum: volume.checksum ?? null });
       if (at.kind !== "file") throw new Error("expected a file");
       return await readFile(at.path);

@@ -4,7 +4,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import type tap from "tap";
 import { startApi } from "../../src/api/server.ts";
-import type { Fault, RoostError } from "../../src/base/errors.ts";
+import type { ErrorInfo, RoostError } from "../../src/base/errors.ts";
 import { createKeyAndRequest } from "../../src/base/key-request.ts";
 import { createClient, type RpcClient } from "../../src/base/rpc/rpc-client.ts";
 import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
@@ -22,12 +22,12 @@ interface Door {
   /** With a certificate that `by` issues. */
   certified: (user: string, by?: RpcClient, ttlMs?: number) => Promise<RpcClient>;
   /** With a token that `by` makes. */
-  withToken: (request: Parameters<typeof tokenOf>[1], by?: RpcClient) => Promise<RpcClient>;
+  withToken: (request: Parameters<typeof createApiToken>[1], by?: RpcClient) => Promise<RpcClient>;
 }
 
 let tokens = 0;
 
-export async function tokenOf(
+export async function createApiToken(
   by: RpcClient,
   request: { user: string; role?: string; vdcs?: Record<string, string>; only?: string[] },
 ): Promise<string> {
@@ -41,7 +41,7 @@ export async function tokenOf(
   return made.token;
 }
 
-export async function opened(t: Pick<typeof tap, "teardown">, nodes = 1): Promise<Door> {
+export async function openTestApi(t: Pick<typeof tap, "teardown">, nodes = 1): Promise<Door> {
   const cluster = await testCluster(nodes);
   cluster.store.nowMs = Date.now();
   cluster.store.state.write({ table: "cluster", key: "self", row: { ...cluster.store.state.cluster!, level: PROGRAM_LEVEL } });
@@ -68,11 +68,11 @@ export async function opened(t: Pick<typeof tap, "teardown">, nodes = 1): Promis
       const issued = await by.call("ClusterService", "IssueCertificate", { user, certificateRequest, ttlMs }, LIMITS);
       return client({ cert: issued.certificate, key });
     },
-    withToken: async (request, by = root) => client({ token: await tokenOf(by, request) }),
+    withToken: async (request, by = root) => client({ token: await createApiToken(by, request) }),
   };
 }
 
-export async function faultOf(call: Promise<unknown>): Promise<(Fault & { hint?: string | undefined }) | null> {
+export async function catchError(call: Promise<unknown>): Promise<(ErrorInfo & { hint?: string | undefined }) | null> {
   return await call.then(
     () => null,
     (thrown: unknown) => ({ ...(thrown as RoostError).fault, hint: (thrown as RoostError).hint }),

@@ -4,41 +4,41 @@ import type { IncomingMessage } from "node:http";
 import type tap from "tap";
 import type { Identity } from "../../src/api/identity.ts";
 import { userService } from "../../src/api/services/user.ts";
-import { makeWeb } from "../../src/web/server.ts";
+import { createWebServer } from "../../src/web/server.ts";
 import type { TestCluster } from "./api.ts";
-import { servedWithVdc } from "./served.ts";
+import { serveWithVdc } from "./served.ts";
 
-export interface WebAnswer {
+export interface WebResponse {
   status: number;
   headers: IncomingMessage["headers"];
   /** Parsed, if it is JSON. */
   body: unknown;
 }
 
-export interface WebDoor {
+export interface TestWebServer {
   cluster: TestCluster;
   port: number;
   ca: string;
   open: (verb: string, path: string, headers?: Record<string, string>, body?: unknown) => Promise<IncomingMessage>;
-  call: (verb: string, path: string, headers?: Record<string, string>, body?: unknown) => Promise<WebAnswer>;
+  call: (verb: string, path: string, headers?: Record<string, string>, body?: unknown) => Promise<WebResponse>;
   /** Logs in by a link, as a browser does; root of the node by default. Returns the cookie. */
   login: (identity?: Identity) => Promise<string>;
 }
 
-export async function webDoor(t: Pick<typeof tap, "teardown">, cluster: TestCluster): Promise<WebDoor> {
-  const api = await servedWithVdc(t, cluster);
+export async function startTestWeb(t: Pick<typeof tap, "teardown">, cluster: TestCluster): Promise<TestWebServer> {
+  const api = await serveWithVdc(t, cluster);
   const identity = await cluster.identity({ kind: "node", nodeId: cluster.nodeIds[0]! });
-  const web = makeWeb(api.calls, { identity, elsewhere: () => null });
+  const web = createWebServer(api.calls, { identity, proxyTargets: () => null });
   t.teardown(() => web.close());
   const port = await web.listenAt(["127.0.0.1:0"]);
-  const open: WebDoor["open"] = (method, path, headers = {}, body) =>
+  const open: TestWebServer["open"] = (method, path, headers = {}, body) =>
     new Promise((resolve, reject) => {
       const options: RequestOptions = { host: "127.0.0.1", port, method, path, headers, ca: identity.ca, agent: false };
       const request = httpsRequest(options, resolve);
       request.on("error", reject);
       request.end(body === undefined || body instanceof Uint8Array ? body : JSON.stringify(body));
     });
-  const call: WebDoor["call"] = async (...asked) => {
+  const call: TestWebServer["call"] = async (...asked) => {
     const response = await open(...asked);
     const parts: Buffer[] = [];
     for await (const part of response as AsyncIterable<Buffer>) parts.push(part);

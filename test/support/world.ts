@@ -7,11 +7,11 @@ import type { Settings } from "../../src/model/settings.ts";
 import { EMPTY_TABLES, type View } from "../../src/model/view.ts";
 import type { Vm, VmDefinition, VmState } from "../../src/model/vm.ts";
 
-export interface NodeWish extends Partial<NodeInfo> {
+export interface TestNodeOptions extends Partial<NodeInfo> {
   state?: NodeState;
 }
 
-export function testNode(id: string, { state, ...info }: NodeWish): Node {
+export function testNode(id: string, { state, ...info }: TestNodeOptions): Node {
   return {
     id,
     peerId: 1,
@@ -49,7 +49,7 @@ export function testNode(id: string, { state, ...info }: NodeWish): Node {
   };
 }
 
-export interface VmWish {
+export interface TestVmOptions {
   claim?: string | null;
   home?: string | null;
   state?: VmState;
@@ -58,7 +58,7 @@ export interface VmWish {
   number?: number;
 }
 
-export function testVm(id: string, definition: Partial<VmDefinition>, wish: VmWish = {}): Vm {
+export function testVm(id: string, definition: Partial<VmDefinition>, wish: TestVmOptions = {}): Vm {
   const claim = wish.claim ?? null;
   return {
     id,
@@ -100,7 +100,7 @@ export function testPool(name: string, shared: boolean): Pool {
 }
 
 /** Pool `name` as a node sees it. */
-export function seenPool(name: string, available: boolean): NodeInfo["pools"][number] {
+export function poolStatus(name: string, available: boolean): NodeInfo["pools"][number] {
   return { poolId: `p-${name}`, available, problem: available ? "" : "not mounted", totalBytes: 0, freeBytes: 0 };
 }
 

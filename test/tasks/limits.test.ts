@@ -1,9 +1,9 @@
 /** The cases of LIM-7, each with a trace of who worked when that proves what overlapped and what did not; and LIM-1 to LIM-6, LIM-8. */
 import t from "tap";
 import { seededRandom } from "../../src/base/random.ts";
-import { ignoredLimits, limitKey, parseLimit } from "../../src/model/task/limit-settings.ts";
+import { ignoredLimits, parseLimitKey, parseLimit } from "../../src/model/task/limit-settings.ts";
 import type { NodeInfo } from "../../src/model/node.ts";
-import { explainLimits, poolsOf } from "../../src/tasks/queue-view.ts";
+import { explainLimits, listSlotPools } from "../../src/tasks/queue-view.ts";
 import { Factory, overlap, peak, trace, type FactoryOptions, type Span } from "../support/factory.ts";
 
 const VCD: Partial<NodeInfo> = { driver: "vcd", vdcs: true };
@@ -166,9 +166,9 @@ t.test("LIM-2: the platform's value, a kind's own, live", async (t) => {
   await factory.run();
   t.equal(peak(factory.spans), 2, "and the platform's again");
 
-  t.same(limitKey("vcd.openSession"), { kind: "vcd", base: "openSession" });
-  t.same(limitKey("nsx.device.openSession.byvdc"), { kind: "nsx", base: "device.openSession.byvdc" });
-  t.same(limitKey("veeam.backup.openSession"), { kind: "veeam", base: "backup.openSession" });
+  t.same(parseLimitKey("vcd.openSession"), { kind: "vcd", base: "openSession" });
+  t.same(parseLimitKey("nsx.device.openSession.byvdc"), { kind: "nsx", base: "device.openSession.byvdc" });
+  t.same(parseLimitKey("veeam.backup.openSession"), { kind: "veeam", base: "backup.openSession" });
   for (const none of [
     "openSession",
     "device.openSession",
@@ -177,7 +177,7 @@ t.test("LIM-2: the platform's value, a kind's own, live", async (t) => {
     "nsx.device.openSession.faststatechanges",
     "Vcd.openSession",
   ])
-    t.equal(limitKey(none), null, none);
+    t.equal(parseLimitKey(none), null, none);
   t.match(parseLimit("vcd.openSession", "0"), { ok: false, expected: /from 1/ });
   t.match(parseLimit("vcd.openSession.byvdc", "yes"), { ok: false });
 });
@@ -282,7 +282,7 @@ t.test("recoveries have slots of their own: a busy node takes a dead one's VMs a
   const before = factory.spans.length;
   await factory.run(factory.nowMs + 50);
   t.match(
-    poolsOf(state, factory.store.nowMs)
+    listSlotPools(state, factory.store.nowMs)
       .filter(({ connection }) => connection === "n2")
       .map(({ key, limit, why, holders }) => [key, limit, why, holders.length]),
     [
@@ -307,7 +307,7 @@ t.test("LIM-8: who holds, who waits at which place, and for about how long", asy
   factory.deploy("n2", "blue", 3, "there");
   await factory.run(factory.nowMs + 10);
   const { state, nowMs } = factory.store;
-  const pools = poolsOf(state, nowMs);
+  const pools = listSlotPools(state, nowMs);
   t.same(
     pools.map(({ key, connection, vdc, limit, why, holders, waiting }) => [
       key,

@@ -1,12 +1,12 @@
 /** What could be sent, followed change by change: what a random walk (test/state/walk.test.ts) meets too seldom. */
 import t from "tap";
 import type { Command } from "../../src/state/commands.ts";
-import { Ready } from "../../src/tasks/ready.ts";
+import { ReadyQueue } from "../../src/tasks/ready.ts";
 import { changedObjects } from "../../src/state/state.ts";
 import { CommandLog } from "../state/log.ts";
 
-const keys = ({ atOnce, pools }: Ready): string[] =>
-  [...atOnce.keys(), ...[...pools.values()].flatMap((pool) => [...pool.keys()])].toSorted();
+const keys = ({ immediate, pools }: ReadyQueue): string[] =>
+  [...immediate.keys(), ...[...pools.values()].flatMap((pool) => [...pool.keys()])].toSorted();
 
 t.test("a task that ended and was forgotten since the last look: the next one of its VM has its turn", (t) => {
   for (const resets of [false, true]) {
@@ -21,14 +21,14 @@ t.test("a task that ended and was forgotten since the last look: the next one of
       for (const id of changedObjects(applied.changes)) changed.add(id);
       return applied;
     };
-    const ready = Ready.of(log.state, log.nowMs);
+    const ready = ReadyQueue.fromView(log.state, log.nowMs);
     const desire = (vmId: string, action: "restart" | "pause"): Command => ({ type: "vm.desire", vmId, action, nodeId: null });
     log.ok(desire("v", "restart"));
     const first = log.head("v").id;
     log.ok(desire("v", "pause"));
     log.sent("v");
     if (resets) ready.reset(log.state, log.nowMs);
-    else ready.follow(log.state, changed, log.nowMs);
+    else ready.update(log.state, changed, log.nowMs);
     t.same(keys(ready), [], "the first one is under way, and the second one waits for it");
     changed.clear();
 
@@ -39,8 +39,8 @@ t.test("a task that ended and was forgotten since the last look: the next one of
     }
     t.notOk(log.state.tasks.has(first), "forgotten");
     t.notOk(changed.has("v"), "the VM itself did not change");
-    ready.follow(log.state, changed, log.nowMs);
-    t.same(keys(ready), keys(Ready.of(log.state, log.nowMs)));
+    ready.update(log.state, changed, log.nowMs);
+    t.same(keys(ready), keys(ReadyQueue.fromView(log.state, log.nowMs)));
     t.equal(keys(ready).length, 1);
   }
   t.end();

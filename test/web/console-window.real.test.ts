@@ -2,17 +2,17 @@
 import "../support/own-network.ts";
 import t from "tap";
 import { RoostError } from "../../src/base/errors.ts";
-import { flawsOf, site, type Tab } from "../support/browser.ts";
-import { livingCluster } from "../support/living.ts";
+import { findA11yProblems, serveSite, type Tab } from "../support/browser.ts";
+import { autoCluster } from "../support/living.ts";
 import { redScreen } from "../support/vnc-screen.ts";
 
 t.setTimeout(240_000);
-const cluster = await livingCluster(1, 4 * 1024);
+const cluster = await autoCluster(1, 4 * 1024);
 await cluster.create({ web1: 512 });
-const web = await site(t, cluster);
+const web = await serveSite(t, cluster);
 
 async function isTidy(t: Tap, { page, complaints }: Tab): Promise<void> {
-  t.same(await flawsOf(page), []);
+  t.same(await findA11yProblems(page), []);
   t.same(complaints, []);
 }
 type Tap = Pick<typeof t, "same">;

@@ -4,10 +4,10 @@ import type { IncomingMessage } from "node:http";
 import { Duplex } from "node:stream";
 import { setImmediate as nextTurn } from "node:timers/promises";
 import t from "tap";
-import type { Calls } from "../../src/api/server.ts";
+import type { ApiDispatcher } from "../../src/api/server.ts";
 import { serveConsole } from "../../src/web/console.ts";
 import { testCluster } from "../support/api.ts";
-import { webDoor } from "../support/web.ts";
+import { startTestWeb } from "../support/web.ts";
 
 // Node's WebSocket has no other way to trust the test's certificate.
 process.env["NODE_TLS_REJECT_UNAUTHORIZED"] = "0";
@@ -40,7 +40,7 @@ function browser(url: string, headers: Record<string, string>): Browser {
 }
 
 t.test("a browser shows a ticket once, then both sides talk", async (t) => {
-  const { cluster, call, login, port } = await webDoor(t, await testCluster());
+  const { cluster, call, login, port } = await startTestWeb(t, await testCluster());
   const cookie = await login();
   await call("POST", "/v1/vms", { cookie }, { definitions: [{ name: "web", cpus: 1, memoryMib: 64, noNics: true }], hold: true });
   const { state } = cluster.store;
@@ -99,11 +99,11 @@ function openConsole(output: readonly Buffer[] = []) {
   const method = { kind: "duplex", decode: () => ({}), call: (requests: never) => ({ answers: guest(requests), check() {} }) };
   const calls = {
     methods: { get: () => method },
-    faultOf: (thrown: unknown) => (faults.push(thrown), { fault: { kind: "internal", reason: "" } }),
+    toCallerError: (thrown: unknown) => (faults.push(thrown), { fault: { kind: "internal", reason: "" } }),
   };
   const headers = { upgrade: "websocket", "sec-websocket-key": Buffer.alloc(16).toString("base64"), "sec-websocket-version": "13" };
   const request = { method: "GET", headers, socket } as unknown as IncomingMessage;
-  const ended = serveConsole(calls as unknown as Calls, request, { socket, head: Buffer.alloc(0), token: null, ticket: "" });
+  const ended = serveConsole(calls as unknown as ApiDispatcher, request, { socket, head: Buffer.alloc(0), token: null, ticket: "" });
   return { socket, written, typed, faults, printed: printed.promise, ended };
 }
 

@@ -6,19 +6,22 @@ import { connect as connectTls } from "node:tls";
 import { gunzipSync } from "node:zlib";
 import t from "tap";
 import { UNAUTHENTICATED } from "../../src/base/rpc/connection-limits.ts";
-import { makeWeb } from "../../src/web/server.ts";
+import { createWebServer } from "../../src/web/server.ts";
 import { testCluster } from "../support/api.ts";
-import { servedWithVdc } from "../support/served.ts";
-import { webDoor } from "../support/web.ts";
+import { serveWithVdc } from "../support/served.ts";
+import { startTestWeb } from "../support/web.ts";
 
 t.test("a node that does not vote passes browsers on, and never sees what they send", async (t) => {
-  const { cluster, port, ca, login } = await webDoor(t, await testCluster(2));
+  const { cluster, port, ca, login } = await startTestWeb(t, await testCluster(2));
   const cookie = await login();
   const [, worker = ""] = cluster.nodeIds;
-  const calls = { methods: new Map(), userOf: () => t.fail("the worker reads a request") };
+  const calls = { methods: new Map(), identifyUser: () => t.fail("the worker reads a request") };
   // The first one does not answer any more.
   const elsewhere = (): string[] => ["127.0.0.1:1", `127.0.0.1:${port}`];
-  const web = makeWeb(calls as never, { identity: await cluster.identity({ kind: "node", nodeId: worker }), elsewhere });
+  const web = createWebServer(calls as never, {
+    identity: await cluster.identity({ kind: "node", nodeId: worker }),
+    proxyTargets: elsewhere,
+  });
   t.teardown(() => web.close());
   const there = await web.listenAt(["127.0.0.1:0"]);
   const status = await new Promise((resolve, reject) => {
@@ -31,7 +34,7 @@ t.test("a node that does not vote passes browsers on, and never sees what they s
 });
 
 t.test("strangers may log in, with small requests, few at the same time", async (t) => {
-  const { call, login } = await webDoor(t, await testCluster());
+  const { call, login } = await startTestWeb(t, await testCluster());
   const large = { user: "ann", password: "x".repeat(UNAUTHENTICATED.requestBytes) };
   t.match(await call("POST", "/v1/session", {}, large), { status: 400, body: { detail: /larger than 16384 bytes/ } });
   t.match(await call("POST", "/v1/session", { cookie: await login() }, large), {
@@ -43,7 +46,7 @@ t.test("strangers may log in, with small requests, few at the same time", async 
 });
 
 t.test("the connection of a stranger ends after some hundred requests", async (t) => {
-  const { port, ca } = await webDoor(t, await testCluster());
+  const { port, ca } = await startTestWeb(t, await testCluster());
   const client = http2.connect(`https://127.0.0.1:${port}`, { ca });
   client.on("error", () => {});
   let answered = 0;
@@ -60,7 +63,7 @@ t.test("the connection of a stranger ends after some hundred requests", async (t
 });
 
 t.test("long answers are compressed", async (t) => {
-  const { call, open, login } = await webDoor(t, await testCluster());
+  const { call, open, login } = await startTestWeb(t, await testCluster());
   const cookie = await login();
   const plain = await call("GET", "/v1/settings", { cookie });
   const response = await open("GET", "/v1/settings", { cookie, "accept-encoding": "gzip, br" });
@@ -73,10 +76,10 @@ t.test("long answers are compressed", async (t) => {
 t.test("two nodes that each believe that the other one votes do not pass a connection on for ever", async (t) => {
   const cluster = await testCluster(1);
   const identity = await cluster.identity({ kind: "node", nodeId: cluster.nodeIds[0]! });
-  const { calls } = await servedWithVdc(t, cluster);
+  const { calls } = await serveWithVdc(t, cluster);
   let passed = 0;
   const ports = [0, 0];
-  const doors = [1, 0].map((other) => makeWeb(calls, { identity, elsewhere: () => [`127.0.0.1:${(passed++, ports[other])}`] }));
+  const doors = [1, 0].map((other) => createWebServer(calls, { identity, proxyTargets: () => [`127.0.0.1:${(passed++, ports[other])}`] }));
   t.teardown(() => doors.forEach((door) => door.close()));
   for (const [i, door] of doors.entries()) ports[i] = await door.listenAt(["127.0.0.1:0"]);
   const socket = connect(ports[0]!, "127.0.0.1");
@@ -87,7 +90,7 @@ t.test("two nodes that each believe that the other one votes do not pass a conne
 });
 
 t.test("a refused WebSocket upgrade frees its socket and the user's quota", async (t) => {
-  const { port, ca, call, login } = await webDoor(t, await testCluster());
+  const { port, ca, call, login } = await startTestWeb(t, await testCluster());
   const cookie = await login();
   const head = `GET /v1/console HTTP/1.1\r\nhost: a\r\ncookie: ${cookie}\r\nconnection: upgrade\r\nupgrade: websocket\r\n\r\n`;
   for (let i = 0; i < 100; i++) {

@@ -2,17 +2,17 @@
 import t from "tap";
 import { userService } from "../../src/api/services/user.ts";
 import type { DryRunResult } from "../../src/base/dry-run-result.ts";
-import { furnish } from "../support/furnished.ts";
-import { livingCluster } from "../support/living.ts";
-import { webDoor } from "../support/web.ts";
+import { seedCluster } from "../support/furnished.ts";
+import { autoCluster } from "../support/living.ts";
+import { startTestWeb } from "../support/web.ts";
 
-const cluster = await livingCluster(3, 8 * 1024 + 256);
+const cluster = await autoCluster(3, 8 * 1024 + 256);
 const { store } = cluster;
-await furnish(cluster);
+await seedCluster(cluster);
 // Each node has one of the first three, so none has room for the last.
 for (const name of ["web1", "web2", "web3"]) await cluster.create({ [name]: 2048 });
 await cluster.create({ large: 8 * 1024 });
-const { call, login } = await webDoor(t, cluster);
+const { call, login } = await startTestWeb(t, cluster);
 const cookie = await login();
 const vmNamed = (name: string) => store.state.vms.get(store.state.vmIdByName.get(name)!)!;
 const nodeOf = (name: string) => store.state.nodes.get(vmNamed(name).claim!.nodeId)!;
@@ -62,20 +62,20 @@ t.test("a dry run says what follows for which VMs", async (t) => {
 });
 
 t.test("the dry run of a move of disks says how the VM is afterwards", async (t) => {
-  const own = await livingCluster(2, 8 * 1024);
+  const own = await autoCluster(2, 8 * 1024);
   await own.store.propose(
     { type: "pool.create", pool: { id: "l", name: "local", kind: "dir", path: "/l", shared: false } },
     { actor: "test" },
   );
-  await furnish(own);
+  await seedCluster(own);
   const { state } = own.store;
   const { id: vmId, homeNodeId } = state.vms.get(state.vmIdByName.get("shop1")!)!;
   const node = state.nodes.get(homeNodeId!)!;
   const pools = [...node.info!.pools, { ...node.info!.pools[0]!, poolId: "l" }];
   state.write({ table: "nodes", key: node.id, row: { ...node, info: { ...node.info!, pools } } });
   await own.store.propose({ type: "vm.desire", vmId, action: "force-shutdown", nodeId: null }, { actor: "test" });
-  await own.live();
-  const door = await webDoor(t, own);
+  await own.settle();
+  const door = await startTestWeb(t, own);
   const { body } = await door.call("POST", "/v1/dry-run/vms/shop1/move-disks", { cookie: await door.login() }, { pool: "local" });
   t.match(body, {
     effects: [

@@ -4,12 +4,12 @@
  */
 import t from "tap";
 import { type Random, seededRandom } from "../../src/base/random.ts";
-import { typesOf } from "../../src/base/rpc/json.ts";
+import { getMethodTypes } from "../../src/base/rpc/json.ts";
 import { hasBody, type Route, ROUTES } from "../../src/web/routes.ts";
 import { testCluster } from "../support/api.ts";
-import { madeMessage } from "../support/made-messages.ts";
-import { spoiled } from "../support/made-values.ts";
-import { webDoor } from "../support/web.ts";
+import { randomMessage } from "../support/made-messages.ts";
+import { mutateValue } from "../support/made-values.ts";
+import { startTestWeb } from "../support/web.ts";
 
 const seed = Number(process.env["ROOST_SEED"] ?? 1);
 const count = Number(process.env["ROOST_REQUESTS"] ?? 300);
@@ -55,15 +55,15 @@ function queryOf(fields: Record<string, unknown>): string {
 const SLOW = /StopAgent|Fencing|WatchLog|VerifyCluster|SetNodeAddress|DownloadStateBackup/;
 
 t.test("each request gets an answer, and none shows a bug", { timeout: 30_000 + count * 100 }, async (t) => {
-  const { cluster, open, login } = await webDoor(t, await testCluster(2));
+  const { cluster, open, login } = await startTestWeb(t, await testCluster(2));
   const random: Random = seededRandom(seed);
   const cookie = await login();
   const routes = ROUTES.filter(({ path }) => !SLOW.test(path));
   const statuses = new Map<number, number>();
   for (let i = 0; i < count; i++) {
     const route = routes[random.below(routes.length)]!;
-    const made = madeMessage(typesOf(route.path).request.name, random, () => TEXTS);
-    const fields = random.below(3) === 0 ? spoiled(made, random) : made;
+    const made = randomMessage(getMethodTypes(route.path).request.name, random, () => TEXTS);
+    const fields = random.below(3) === 0 ? mutateValue(made, random) : made;
     const isObject = typeof fields === "object" && fields !== null;
     const address = addressOf(route, isObject ? (fields as Record<string, unknown>) : {});
     const inPath = route.segments.flatMap((segment) => /^\{(\w+)\}$/.exec(segment)?.[1] ?? []);

@@ -12,7 +12,7 @@ import { roostCommand } from "../../scripts/lab/agent.ts";
 import { waitFor } from "../../scripts/lab/lab.ts";
 import { run } from "../../scripts/lab/run.ts";
 import { ensurePackage } from "../../scripts/packages.ts";
-import { codesIn, fillForm, flawsOf, newTab, sendForm, settled, startBrowser } from "../support/browser.ts";
+import { codeBlocks, fillForm, findA11yProblems, newTab, submitForm, waitForRender, startBrowser } from "../support/browser.ts";
 import { clusterForTest, guestDefinition, readSerial, SOON_MS } from "../support/e2e.ts";
 
 t.setTimeout(2_400_000);
@@ -40,7 +40,7 @@ const running = (...names: string[]) => cluster.until("running", names, ({ state
 
 async function open(path: string, on = page): Promise<void> {
   await on.goto(origin + path);
-  await settled(on);
+  await waitForRender(on);
 }
 
 async function timed(what: string, aimMs: number, step: () => Promise<unknown>): Promise<void> {
@@ -53,7 +53,7 @@ async function flaws(name: string, on = page): Promise<string[]> {
   const folder = process.env["PICTURES"];
   const file = `${name.replaceAll(/\W+/g, "-")}-${on.viewportSize()?.width === 390 ? "phone" : "wide"}.png`;
   if (folder !== undefined) await on.screenshot({ path: join(folder, file) });
-  return await flawsOf(on);
+  return await findA11yProblems(on);
 }
 
 /** Goes there by the Tab key, and presses Enter, or types over what is there. */
@@ -135,10 +135,10 @@ await t.test("by keyboard alone: create, console, stop, start; the form's YAML a
   await byKeys("#disk", "1");
   await sees("Runs on n");
   await sees(/size: 1GiB.*will print/s);
-  const [yaml] = await codesIn(page, "main");
+  const [yaml] = await codeBlocks(page, "main");
   await byKeys("a:text-is('Command')");
   await sees("roost vm create --file");
-  const [command] = await codesIn(page, "main");
+  const [command] = await codeBlocks(page, "main");
   await byKeys("button.main");
   await page.waitForSelector(".st:text-is('runs')");
   const [window] = await Promise.all([page.waitForEvent("popup"), byKeys("button:text-is('Console')")]);
@@ -159,7 +159,7 @@ await t.test("by keyboard alone: create, console, stop, start; the form's YAML a
 });
 
 await t.test("a VM that the command line creates appears; it waits, says what would help, and runs when that is done", async (t) => {
-  await cluster.layButtonImage();
+  await cluster.writeButtonImage();
   await open("/vms");
   await shell("roost node disable n1 n2 n3");
   await create(guestDefinition("picky", "shared/button.img"));
@@ -170,7 +170,7 @@ await t.test("a VM that the command line creates appears; it waits, says what wo
   const [, node] = /What would make (n\d) take it.*enable/s.exec(await page.innerText("main")) ?? [];
   await press(`Let ${node} take new VMs`);
   await sees(`picky would start on ${node}`);
-  await sendForm(page);
+  await submitForm(page);
   t.match(await running("picky"), [{ node }]);
   await shell("roost node enable n1 n2 n3");
 });
@@ -190,7 +190,7 @@ await t.test("serial: keys reach a guest on another node, a second window sees t
   await press("Move");
   await fillForm(page, { node: "n3" });
   await sees("talk would move to n3");
-  await sendForm(page);
+  await submitForm(page);
   await bothSee("talk on n3");
   await windows[1].keyboard.type("after-it-moved\n");
   await bothSee("after-it-moved");
@@ -269,7 +269,7 @@ await t.test(
     const password = "a long enough password";
     await open("/users?q=vera");
     await press("Password");
-    await sendForm(page, { password });
+    await submitForm(page, { password });
     const { page: hers } = await newTab(browser, origin);
     await hers.goto(`${origin}/vms/web1`);
     await hers.fill("#user", "vera");

@@ -1,12 +1,12 @@
 /** What Prometheus is told, and where to ask. scripts/monitoring.ts asks a real Prometheus. */
 import t from "tap";
 import type { Node__Output } from "../../src/gen/roost/v1/node.ts";
-import { targetsOf } from "../../src/web/metrics.ts";
+import { listScrapeTargets } from "../../src/web/metrics.ts";
 import { testCluster } from "../support/api.ts";
-import { webDoor } from "../support/web.ts";
+import { startTestWeb } from "../support/web.ts";
 
 t.test("metrics and the list of nodes need a login", async (t) => {
-  const { call, login } = await webDoor(t, await testCluster(2));
+  const { call, login } = await startTestWeb(t, await testCluster(2));
   t.equal((await call("GET", "/metrics")).status, 401);
   const cookie = await login();
   const own = await call("GET", "/metrics", { cookie });
@@ -39,7 +39,7 @@ t.test("a node that does not vote is asked through a voter that answers", (t) =>
     node(6, "none"),
   ];
   t.strictSame(
-    targetsOf(nodes).map(({ targets, labels }) => `${labels["instance"]} at ${targets.join()}`),
+    listScrapeTargets(nodes).map(({ targets, labels }) => `${labels["instance"]} at ${targets.join()}`),
     ["n1 at 10.0.0.1:7712", "n2 at 10.0.0.2:7712", "n3 at 10.0.0.3:7712", "n4 at 10.0.0.3:7712", "n6 at 10.0.0.2:7712"],
   );
   t.end();

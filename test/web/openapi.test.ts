@@ -1,8 +1,8 @@
 /** The OpenAPI document says what the API does: every answer to a GET is as its schema says. */
 import t from "tap";
-import { openApi } from "../../src/web/openapi.ts";
+import { buildOpenApi } from "../../src/web/openapi.ts";
 import { testCluster } from "../support/api.ts";
-import { webDoor } from "../support/web.ts";
+import { startTestWeb } from "../support/web.ts";
 
 interface Schema {
   $ref?: string;
@@ -22,7 +22,7 @@ interface Operation {
   responses: { 200: { content: Record<string, { schema?: Schema }> } };
 }
 
-const document = openApi() as {
+const document = buildOpenApi() as {
   paths: Record<string, Record<string, Operation>>;
   components: { schemas: Record<string, Schema> };
 };
@@ -50,7 +50,7 @@ function faults(value: unknown, schema: Schema, place: string): string[] {
 }
 
 t.test("every GET without a name in its address answers as its schema says", async (t) => {
-  const { call, login } = await webDoor(t, await testCluster(2));
+  const { call, login } = await startTestWeb(t, await testCluster(2));
   const cookie = await login();
   await call("POST", "/v1/vms", { cookie }, { definitions: [{ name: "web", cpus: 1, memoryMib: 128, labels: { a: "b" }, context: {} }] });
   let answered = 0;

@@ -2,14 +2,14 @@
 import { join } from "node:path";
 import { gunzipSync } from "node:zlib";
 import t from "tap";
-import { licensesOf } from "../../scripts/bundle/licenses.ts";
-import { buildPage, writePage } from "../../scripts/ui.ts";
-import { pageFile } from "../../src/web/page-files.ts";
+import { collectLicenses } from "../../scripts/bundle/licenses.ts";
+import { buildUi, writeUiBundle } from "../../scripts/ui.ts";
+import { findUiAsset } from "../../src/web/page-files.ts";
 
 const MOST_BYTES = 60 * 1024;
 
-await writePage(join(import.meta.dirname, "../../dist"));
-const text = (path: string): string => gunzipSync(pageFile(path).body).toString();
+await writeUiBundle(join(import.meta.dirname, "../../dist"));
+const text = (path: string): string => gunzipSync(findUiAsset(path).body).toString();
 
 /** What a browser loads at first: the document, what it names, and what that imports at once. */
 function firstLoad(): string[] {
@@ -20,16 +20,16 @@ function firstLoad(): string[] {
 }
 
 t.test("the first page has at most 60 KiB, compressed", (t) => {
-  const sizes = firstLoad().map((path) => ({ path, bytes: pageFile(path).body.length }));
+  const sizes = firstLoad().map((path) => ({ path, bytes: findUiAsset(path).body.length }));
   t.ok(sizes.length >= 4);
   t.ok(sizes.reduce((sum, { bytes }) => sum + bytes, 0) <= MOST_BYTES, JSON.stringify(sizes));
   t.end();
 });
 
 t.test("places in the page get its document, files get themselves", (t) => {
-  t.equal(pageFile("/vms/web1"), pageFile("/index.html"));
-  t.match(pageFile("/app.js").type, /^text\/javascript/);
-  t.not(pageFile("/app.js").etag, pageFile("/app.css").etag);
+  t.equal(findUiAsset("/vms/web1"), findUiAsset("/index.html"));
+  t.match(findUiAsset("/app.js").type, /^text\/javascript/);
+  t.not(findUiAsset("/app.js").etag, findUiAsset("/app.css").etag);
   t.end();
 });
 
@@ -40,7 +40,7 @@ t.test("nothing is loaded from elsewhere, and nothing is inline, which the conte
 });
 
 t.test("the licences of all packages in the page, and of what these have in them, are known", async (t) => {
-  const text = licensesOf(join(import.meta.dirname, "../.."), (await buildPage()).inputs);
+  const text = collectLicenses(join(import.meta.dirname, "../.."), (await buildUi()).inputs);
   t.match(text, /^@novnc\/novnc \S+ +MPL-2\.0$/m);
   t.match(text, /^@xterm\/xterm \S+ +MIT$/m);
   t.match(text, "Copyright (C) 2014-2016 by Vitaly Puzrin", "pako, a copy of which is in noVNC");

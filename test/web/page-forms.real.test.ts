@@ -8,20 +8,20 @@ import { join } from "node:path";
 import t from "tap";
 import { RoostError } from "../../src/base/errors.ts";
 import type { Problem } from "../../src/model/alert.ts";
-import { concerning } from "../../src/model/doctor.ts";
+import { findingSubject } from "../../src/model/doctor.ts";
 import type { Command } from "../../src/state/commands.ts";
-import { codesIn, fillForm, flawsOf, site } from "../support/browser.ts";
-import { furnish } from "../support/furnished.ts";
-import { livingCluster } from "../support/living.ts";
-import { shellOn } from "../support/shell.ts";
+import { codeBlocks, fillForm, findA11yProblems, serveSite } from "../support/browser.ts";
+import { seedCluster } from "../support/furnished.ts";
+import { autoCluster } from "../support/living.ts";
+import { createShell } from "../support/shell.ts";
 
 t.setTimeout(400_000);
-const cluster = await livingCluster(3, 8 * 1024);
-await furnish(cluster);
+const cluster = await autoCluster(3, 8 * 1024);
+await seedCluster(cluster);
 const { store, server } = cluster;
 const { state } = store;
-const web = await site(t, cluster);
-const shell = await shellOn(t, cluster);
+const web = await serveSite(t, cluster);
+const shell = await createShell(t, cluster);
 const { page } = await web.open({ width: 390, dark: true });
 
 const KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIOMqqnkVzrm0SdG6UOoqKLsabgH5C9okWi0dh2l9GKJl ada";
@@ -41,7 +41,7 @@ async function must(...lines: string[]): Promise<void> {
   for (const line of lines) {
     const { code, err } = await shell(line);
     if (code !== 0) throw new Error(`${line}: ${err}`);
-    await cluster.live();
+    await cluster.settle();
   }
 }
 async function tellOf(name: string, more: object): Promise<void> {
@@ -64,14 +64,14 @@ const guest = {
   setPassword: async (...all: unknown[]) => note(all.slice(0, 2)),
   changeKeys: async (...all: unknown[]) => note(all.slice(0, 3)),
 };
-server.hooks.guests = { of: () => guest as never };
+server.hooks.guests = { get: () => guest as never };
 // The answer to a removal waits until Raft has let the node go.
 store.subscribe(() => {
   const node = [...state.nodes.values()].find(({ removing, state }) => removing !== undefined && state !== "removed");
   if (node !== undefined) state.write({ table: "nodes", key: node.id, row: { ...node, state: "removed" } });
 });
 const foreign = { id: "f", name: "legacy", cpus: 1, memoryMib: 512 };
-server.hooks.describeForeign = async () => ({
+server.hooks.describeUnmanaged = async () => ({
   ...foreign,
   arch: "x86_64",
   isLocalTime: false,
@@ -151,7 +151,7 @@ const CASES: Record<string, Case> = {
     shows: "golden",
   },
   replaceDisk: {
-    before: () => alert({ code: "lost-volume", ...concerning("vm", "shop1") }),
+    before: () => alert({ code: "lost-volume", ...findingSubject("vm", "shop1") }),
     at: "/alerts",
     press: ["Give up the disk of shop1"],
     fill: { confirmation: "shop1" },
@@ -160,7 +160,7 @@ const CASES: Record<string, Case> = {
   startVm: {
     async before() {
       state.write({ table: "vms", key: vmNamed("shop1").id, row: { ...vmNamed("shop1"), state: "failed", homeNodeId: null } });
-      await alert({ code: "vm-failed", ...concerning("vm", "shop1") });
+      await alert({ code: "vm-failed", ...findingSubject("vm", "shop1") });
     },
     at: "/alerts",
     press: ["Start shop1"],
@@ -180,7 +180,7 @@ const CASES: Record<string, Case> = {
   unpauseVm: {
     async before() {
       await must("roost vm pause guest");
-      await alert({ code: "disk-trouble", ...concerning("vm", "guest") });
+      await alert({ code: "disk-trouble", ...findingSubject("vm", "guest") });
     },
     at: "/alerts",
     press: ["Let guest continue"],
@@ -411,7 +411,7 @@ const CASES: Record<string, Case> = {
     async before() {
       await must("roost node enable n3", "roost vm create last --disk 1GiB --memory 128MiB --node n3");
       await lead({ type: "node.suspect", nodeId: nodeNamed("n3").id, silentMs: 2_000 });
-      await alert({ code: "node", where: "n3", ...concerning("node", "n3") });
+      await alert({ code: "node", where: "n3", ...findingSubject("node", "n3") });
     },
     at: "/",
     press: ["Fence n3"],
@@ -467,8 +467,8 @@ for (const [name, one] of Object.entries(CASES))
     await fillForm(page, fill);
     if (would !== null) await page.locator("dialog [role=status]", { hasText: would }).waitFor();
     t.equal(state.index, index, "the plan changes nothing");
-    if (name === "changeVm" || name === "fenceNode") t.same(await flawsOf(page), []);
-    const texts = await codesIn(page, "dialog");
+    if (name === "changeVm" || name === "fenceNode") t.same(await findA11yProblems(page), []);
+    const texts = await codeBlocks(page, "dialog");
     t.notMatch(texts.join(), SECRET);
     const byLines = [];
     for (const line of texts.slice(0, -1)) {
@@ -482,7 +482,7 @@ for (const [name, one] of Object.entries(CASES))
       await button.waitForElementState("hidden");
     }, false);
     for (const { line, asked } of byLines) t.same(asked, byClick, line);
-    if (one.isLeft !== true) await cluster.live();
+    if (one.isLeft !== true) await cluster.settle();
     if (one.shows !== undefined) await page.locator("body", { hasText: one.shows }).waitFor();
   });
 

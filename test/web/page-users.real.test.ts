@@ -2,18 +2,18 @@
 import "../support/own-network.ts";
 import t from "tap";
 import { userService } from "../../src/api/services/user.ts";
-import { site } from "../support/browser.ts";
+import { serveSite } from "../support/browser.ts";
 import { identityProvider } from "../support/identity-provider.ts";
-import { livingCluster } from "../support/living.ts";
+import { autoCluster } from "../support/living.ts";
 
 const PASSWORD = "a long enough password";
 /** Pages about the whole cluster. */
 const OF_CLUSTER = /^\/(nodes|alerts|audit|failovers|what-if|policies|users|settings)\b/;
 
 t.setTimeout(240_000);
-const cluster = await livingCluster(3, 4 * 1024 + 256);
+const cluster = await autoCluster(3, 4 * 1024 + 256);
 await cluster.create({ theirs: 1024 });
-const web = await site(t, cluster);
+const web = await serveSite(t, cluster);
 for (const [name, grants] of Object.entries({ ann: { role: "admin", vdcs: {} }, carl: { role: "", vdcs: { web: "operator" } } }))
   await userService.CreateUser({ name, description: "", grants, requestId: "" }, cluster.as());
 await userService.SetPassword({ user: "carl", password: PASSWORD, oldPassword: "" }, cluster.as());
@@ -27,7 +27,7 @@ t.test("who has a role in one vdc works with its VMs, and sees nothing of the no
   await page.fill("#name", "mine");
   await page.click("text=Create mine");
   await page.waitForSelector("h1:text-is('mine')");
-  await cluster.live();
+  await cluster.settle();
   await page.waitForSelector(".st:text-is('runs')");
   complaints.length = 0;
 

@@ -3,11 +3,11 @@ import "../support/own-network.ts";
 import t from "tap";
 import { userService } from "../../src/api/services/user.ts";
 import { definition } from "../state/log.ts";
-import { codesIn, flawsOf, settled, site, type Tab } from "../support/browser.ts";
-import { furnish } from "../support/furnished.ts";
-import { livingCluster } from "../support/living.ts";
+import { codeBlocks, findA11yProblems, waitForRender, serveSite, type Tab } from "../support/browser.ts";
+import { seedCluster } from "../support/furnished.ts";
+import { autoCluster } from "../support/living.ts";
 import { SCENES } from "../support/scenes.ts";
-import { shellOn } from "../support/shell.ts";
+import { createShell } from "../support/shell.ts";
 
 /** Every page, of things that are there and of things that are not. */
 const PATHS = [
@@ -55,7 +55,7 @@ const HOSTILE = `"><img src=x onerror=alert(1)>${"long".repeat(60)}`;
 const GIB = 1024;
 
 t.setTimeout(540_000);
-const cluster = await livingCluster(5, 16 * GIB + 256);
+const cluster = await autoCluster(5, 16 * GIB + 256);
 await cluster.create({ web1: 2 * GIB, web2: 2 * GIB, db1: 8 * GIB, reports: 40 * GIB });
 const [web1] = cluster.store.state.vms.values();
 cluster.store.state.write({
@@ -63,14 +63,14 @@ cluster.store.state.write({
   key: web1!.id,
   row: { ...web1!, definition: { ...web1!.definition, description: HOSTILE, labels: { note: HOSTILE } } },
 });
-await furnish(cluster, HOSTILE.slice(0, 200));
-const web = await site(t, cluster);
+await seedCluster(cluster, HOSTILE.slice(0, 200));
+const web = await serveSite(t, cluster);
 
 t.afterEach(web.closeAll);
 
 async function goTo({ page }: Tab, path: string): Promise<void> {
   await page.goto(web.origin + path);
-  await settled(page);
+  await waitForRender(page);
 }
 
 t.test("no page has a complaint of axe, of the browser or of the content security policy, and none scrolls sideways", async (t) => {
@@ -79,7 +79,7 @@ t.test("no page has a complaint of axe, of the browser or of the content securit
     for (const path of PATHS) {
       const name = `${path} ${look.width} ${look.dark ? "dark" : "light"}`;
       await goTo(tab, path);
-      t.same(await flawsOf(tab.page), [], name);
+      t.same(await findA11yProblems(tab.page), [], name);
       const broken = '[...document.querySelectorAll("td time")].filter((time) => time.getClientRects().length > 1).length';
       t.equal(await tab.page.evaluate(broken), 0, `${name} has each time of day on one line`);
     }
@@ -115,7 +115,7 @@ t.test("a VM is stopped by keyboard alone", async () => {
   await tab.page.focus("button:text-is('Stop')");
   await tab.page.keyboard.press("Enter");
   await tab.page.waitForSelector("button:text-is('Start')");
-  await cluster.live();
+  await cluster.settle();
   await tab.page.waitForSelector(".st:text-is('stopped')");
 });
 
@@ -148,7 +148,7 @@ t.test("keys walk through rows, choose and open them, and ? lists them", async (
   t.equal(await page.getAttribute("tbody :checked", "aria-label"), "db1", "reports comes first, because it waits");
   await page.keyboard.type("?");
   await page.waitForSelector("dialog[open] dd:text-is('Failover')");
-  t.same(await flawsOf(page), []);
+  t.same(await findA11yProblems(page), []);
   await page.keyboard.press("Escape");
   await page.keyboard.type("fweb1");
   await page.locator("a:text-is('db1')").waitFor({ state: "detached" });
@@ -201,13 +201,13 @@ t.test("a VM is created by the form, whose YAML is its export; the command and t
   await tab.page.fill("#name", "web9");
   await tab.page.fill("#key", "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIOMqqnkVzrm0SdG6UOoqKLsabgH5C9okWi0dh2l9GKJl ada");
   await tab.page.waitForSelector(".code:has-text('ip: '):has-text('ada')");
-  const [yaml] = await codesIn(tab.page, "main");
+  const [yaml] = await codeBlocks(tab.page, "main");
   await tab.page.click("a:text-is('Command')");
   await tab.page.waitForSelector(".code:has-text('--file')");
-  const [command] = await codesIn(tab.page, "main");
+  const [command] = await codeBlocks(tab.page, "main");
   await tab.page.click("a:text-is('curl')");
   const [, body] = /--json '(.*)'/.exec((await tab.page.textContent(".code:has-text('--json')"))!)!;
-  const shell = await shellOn(t, cluster);
+  const shell = await createShell(t, cluster);
   const ways = {
     async form() {
       await tab.page.click("text=Create web9");
@@ -222,7 +222,7 @@ t.test("a VM is created by the form, whose YAML is its export; the command and t
     t.equal((await shell("roost vm export web9")).out, yaml, way);
     // Its name and its address are free for the next one.
     await shell("roost vm delete web9 --now");
-    await cluster.live();
+    await cluster.settle();
   }
 });
 
@@ -280,7 +280,7 @@ t.test("a node that dies draws its failover, with the times of `roost ha show`",
   );
   await tab.page.waitForSelector(".lanes li:has-text('db1') :text('would start on')");
   t.match(await tab.page.textContent("h1"), /is silent/);
-  await cluster.die(db1.claim!.nodeId);
+  await cluster.failNode(db1.claim!.nodeId);
   await tab.page.waitForSelector("h1:text-matches('^n\\\\d died')");
   const { failover } = cluster.store.state.vms.get(db1.id)!;
   const seconds = ((failover!.runningMs! - failover!.lastHeartbeatMs) / 1000).toFixed(2);
@@ -291,7 +291,7 @@ t.test("a node that dies draws its failover, with the times of `roost ha show`",
   t.match(await tab.page.textContent("h1"), `${name} is off.`);
   const phone = await web.open({ width: 390, dark: false });
   await goTo(phone, "/vms/reports?tab=where");
-  t.same(await flawsOf(phone.page), [], "the long reason of a dead node fits on a phone");
+  t.same(await findA11yProblems(phone.page), [], "the long reason of a dead node fits on a phone");
 });
 
 t.test("of 10,000 VMs only those in the window are drawn, and the filter finds one", async (t) => {
@@ -317,18 +317,18 @@ t.test("of 10,000 VMs only those in the window are drawn, and the filter finds o
 });
 
 t.test("with many nodes, zones and the longest names no page scrolls sideways, and the loss of a zone is drawn", async (t) => {
-  const large = await site(t, await SCENES.large());
+  const large = await serveSite(t, await SCENES.large());
   const long = "w".repeat(62);
   const paths = [`/vms/x${long}?tab=where`, `/nodes/a${long}`, "/what-if?do=fail zone a", "/?loss=zone b"];
   for (const look of LOOKS) {
     const { page, complaints } = await large.open(look);
     for (const path of paths) {
       await page.goto(large.origin + path);
-      await settled(page);
+      await waitForRender(page);
       t.ok(await page.evaluate("document.documentElement.scrollWidth <= innerWidth"), `${path} ${look.width}`);
     }
     t.equal(await page.textContent("#room"), "All running VMs are HA-protected");
     t.equal(await page.locator(".map .gone").count(), 16);
-    t.same([...complaints, ...(await flawsOf(page))], []);
+    t.same([...complaints, ...(await findA11yProblems(page))], []);
   }
 });

@@ -8,7 +8,7 @@ import { unpackPackages } from "../../scripts/guest.ts";
 import { run, tryRun } from "../../scripts/lab/run.ts";
 import { waitFor } from "../../scripts/lab/wait.ts";
 import { clusterForTest, SOON_MS } from "../support/e2e.ts";
-import { labRefused } from "../support/lab.ts";
+import { labSkipReason } from "../support/lab.ts";
 
 const DOCS = join(import.meta.dirname, "../../docs");
 const PORT = 19_090;
@@ -37,7 +37,7 @@ function queries(): { where: string; query: string }[] {
 t.setTimeout(900_000);
 t.test(
   "Prometheus finds the nodes, has what rules and dashboard ask for, and notices a node that dies",
-  { skip: await labRefused() },
+  { skip: await labSkipReason() },
   async (t) => {
     // Installed, it would run as a service of this machine.
     const bin = join(await unpackPackages(t.testdir(), ["prometheus"]), "usr/bin");

@@ -7,7 +7,7 @@ import { newRequestId } from "../../src/base/ids.ts";
 import { ROUTES } from "../../src/web/routes.ts";
 import { testCluster } from "../support/api.ts";
 import { identityProvider } from "../support/identity-provider.ts";
-import { webDoor } from "../support/web.ts";
+import { startTestWeb } from "../support/web.ts";
 
 t.test("no two methods have the same address", (t) => {
   const addresses = ROUTES.map(({ verb, segments }) => `${verb} /${segments.join("/")}`);
@@ -16,7 +16,7 @@ t.test("no two methods have the same address", (t) => {
 });
 
 t.test("a link logs a browser in once", async (t) => {
-  const { cluster, call, login } = await webDoor(t, await testCluster());
+  const { cluster, call, login } = await startTestWeb(t, await testCluster());
   t.match(await call("GET", "/ca.pem"), { status: 200, body: cluster.ca.certificatePem });
   t.match(await call("GET", "/v1/vms"), {
     status: 401,
@@ -51,7 +51,7 @@ t.test("a link logs a browser in once", async (t) => {
 });
 
 t.test("the tasks of a VM are below its address", async (t) => {
-  const { call, login } = await webDoor(t, await testCluster());
+  const { call, login } = await startTestWeb(t, await testCluster());
   const cookie = await login();
   await call("POST", "/v1/vms", { cookie }, { definitions: ["web", "db"].map((name) => ({ name, cpus: 1, memoryMib: 128 })) });
   const { body } = await call("GET", "/v1/vms/db/tasks", { cookie });
@@ -60,7 +60,7 @@ t.test("the tasks of a VM are below its address", async (t) => {
 });
 
 t.test("a browser logs in at the identity provider", async (t) => {
-  const { call, login, port } = await webDoor(t, await testCluster());
+  const { call, login, port } = await startTestWeb(t, await testCluster());
   const done = `https://127.0.0.1:${port}/login/provider`;
   const { issuer, people, browse } = await identityProvider(t, "secret", done);
   const cookie = await login();
@@ -84,7 +84,7 @@ t.test("a browser logs in at the identity provider", async (t) => {
 });
 
 t.test("requests and answers are JSON, and each wrong field is named", async (t) => {
-  const { cluster, call, login } = await webDoor(t, await testCluster());
+  const { cluster, call, login } = await startTestWeb(t, await testCluster());
   const cookie = await login();
   const headers = { cookie, "idempotency-key": newRequestId(Date.now()) };
   const body = { definitions: [{ name: "web", cpus: 1, memory_mib: 128, labels: { tier: "front" } }], hold: true };
@@ -118,7 +118,7 @@ t.test("requests and answers are JSON, and each wrong field is named", async (t)
 });
 
 t.test("an answer has only the fields that were asked for", async (t) => {
-  const { call, login } = await webDoor(t, await testCluster());
+  const { call, login } = await startTestWeb(t, await testCluster());
   const cookie = await login();
   await call("POST", "/v1/vms", { cookie }, { definitions: [{ name: "web", cpus: 2, memoryMib: 128 }] });
   const only = async (fields: string): Promise<unknown> => (await call("GET", `/v1/vms?fields=${fields}`, { cookie })).body;
@@ -132,7 +132,7 @@ t.test("an answer has only the fields that were asked for", async (t) => {
 });
 
 t.test("pages of other sites are refused, whatever cookie the browser sends", async (t) => {
-  const { call, login, port } = await webDoor(t, await testCluster());
+  const { call, login, port } = await startTestWeb(t, await testCluster());
   const cookie = await login();
   const own = `https://127.0.0.1:${port}`;
   t.match(await call("GET", "/v1/vms", { cookie, origin: own, "sec-fetch-site": "same-origin" }), { status: 200 });
@@ -141,7 +141,7 @@ t.test("pages of other sites are refused, whatever cookie the browser sends", as
 });
 
 t.test("a viewer is told which right is missing, and it is in the audit log", async (t) => {
-  const { cluster, call, login } = await webDoor(t, await testCluster());
+  const { cluster, call, login } = await startTestWeb(t, await testCluster());
   const admin = await login();
   for (const [name, role] of [
     ["ann", "admin"],
@@ -153,11 +153,11 @@ t.test("a viewer is told which right is missing, and it is in the audit log", as
     status: 403,
     body: { detail: /DeletePool needs admin in the cluster; vic has viewer/ },
   });
-  t.match((await cluster.server.notes.read()).at(-1), { actor: "user:vic", action: "DeletePool", refused: /needs admin/ });
+  t.match((await cluster.server.localAudit.read()).at(-1), { actor: "user:vic", action: "DeletePool", refused: /needs admin/ });
 });
 
 t.test("HTTP/2 gets the same", async (t) => {
-  const { port, ca, login } = await webDoor(t, await testCluster());
+  const { port, ca, login } = await startTestWeb(t, await testCluster());
   const cookie = await login();
   const client = http2.connect(`https://127.0.0.1:${port}`, { ca });
   t.teardown(() => client.close());
@@ -197,7 +197,7 @@ async function read(response: IncomingMessage, isLast: (told: Told) => boolean):
 }
 
 t.test("events go on where the client was, each exactly once", async (t) => {
-  const { cluster, call, open, login } = await webDoor(t, await testCluster());
+  const { cluster, call, open, login } = await startTestWeb(t, await testCluster());
   const cookie = await login();
   const create = (name: string): Promise<unknown> =>
     call("POST", "/v1/vms", { cookie }, { definitions: [{ name, cpus: 1, memoryMib: 128 }] });

@@ -3,8 +3,8 @@ import "../support/own-network.ts";
 import t from "tap";
 import { RoostError } from "../../src/base/errors.ts";
 import { testCluster } from "../support/api.ts";
-import { site } from "../support/browser.ts";
-import { takeUploads } from "../support/uploads.ts";
+import { serveSite } from "../support/browser.ts";
+import { acceptUploads } from "../support/uploads.ts";
 
 t.setTimeout(120_000);
 
@@ -12,8 +12,8 @@ const BYTES = 9 * 2 ** 20;
 
 t.test("a file that is dropped becomes an image with its name; after a cut and after a reload only the rest is sent", async (t) => {
   const cluster = await testCluster();
-  const node = await takeUploads(cluster, t.testdir());
-  const web = await site(t, cluster);
+  const node = await acceptUploads(cluster, t.testdir());
+  const web = await serveSite(t, cluster);
   const { page } = await web.open();
   const drop = async (): Promise<void> => {
     await page.goto(`${web.origin}/images`);

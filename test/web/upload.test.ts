@@ -3,23 +3,23 @@ import { request } from "node:https";
 import t from "tap";
 import { userService } from "../../src/api/services/user.ts";
 import { RoostError } from "../../src/base/errors.ts";
-import { imagesIn } from "../../src/model/storage/image.ts";
+import { groupImageCopies } from "../../src/model/storage/image.ts";
 import { testCluster } from "../support/api.ts";
-import { takeUploads } from "../support/uploads.ts";
-import { type WebAnswer, webDoor } from "../support/web.ts";
+import { acceptUploads } from "../support/uploads.ts";
+import { type WebResponse, startTestWeb } from "../support/web.ts";
 
 t.setTimeout(120_000);
 const IMAGE = Buffer.alloc(9 * 2 ** 20 + 7, "an image that is longer than any other request may be, ");
 const UPLOADS = "/v1/image-uploads";
 
 const cluster = await testCluster();
-const node = await takeUploads(cluster, t.testdir());
-const { call, login, port, ca } = await webDoor(t, cluster);
+const node = await acceptUploads(cluster, t.testdir());
+const { call, login, port, ca } = await startTestWeb(t, cluster);
 const tus = { cookie: await login(), "tus-resumable": "1.0.0" };
 const at = (offset: number) => ({ ...tus, "content-type": "application/offset+octet-stream", "upload-offset": String(offset) });
-const hasImage = (name: string): boolean => imagesIn(cluster.store.view()).has(name);
+const hasImage = (name: string): boolean => groupImageCopies(cluster.store.view()).has(name);
 
-function create(about: Record<string, string>, bytes = IMAGE.length, headers = {}): Promise<WebAnswer> {
+function create(about: Record<string, string>, bytes = IMAGE.length, headers = {}): Promise<WebResponse> {
   const pairs = Object.entries(about).map(([key, text]) => `${key} ${btoa(text)}`);
   return call("POST", UPLOADS, { ...tus, "upload-length": String(bytes), "upload-metadata": pairs.join(","), ...headers });
 }

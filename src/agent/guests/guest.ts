@@ -4,19 +4,19 @@ import { asRoostError, RoostError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import type { DomainRef } from "../../hypervisor/driver.ts";
 import { GuestAgentError, type GuestAgents } from "../../hypervisor/guest-agents.ts";
-import { keptAddresses, type Quiesced } from "../../model/guest.ts";
+import { filterGuestAddresses, type QuiesceRequest } from "../../model/guest.ts";
 import type { View } from "../../model/view.ts";
 import type { Vm } from "../../model/vm.ts";
 import type { Command } from "../../state/commands.ts";
 import type { Propose } from "../vms/telling.ts";
 
 /** A guest is asked again after a tenth of the time in which nothing has happened, within these limits. */
-const ASK_MS = { least: 3_000, most: 60_000 };
+const POLL_MS = { least: 3_000, most: 60_000 };
 /** Each report is an entry of the cluster's log. A guest may cause a few at once, and then one in this time. */
-const REPORTS = { atOnce: 5, everyMs: 600_000 };
+const REPORT_RATE = { atOnce: 5, everyMs: 600_000 };
 /** For so long after a pause the node tries to set the clock. */
-const CLOCK_PATIENCE_MS = 600_000;
-const MAX_WAITING = 3;
+const CLOCK_SYNC_WINDOW_MS = 600_000;
+const MAX_QUEUED = 3;
 
 export interface GuestDeps {
   agents: GuestAgents;
@@ -27,7 +27,7 @@ export interface GuestDeps {
 }
 
 /** What this process knows of the `quiesced` in the VM's row. */
-interface Hold {
+interface QuiesceHold {
   index: number;
   endsMs: number;
   outcome: "unknown" | "quiesced" | "failed";
@@ -37,39 +37,39 @@ interface Hold {
 export class Guest {
   readonly ref: DomainRef;
   readonly #deps: GuestDeps;
-  #last: Promise<unknown> = Promise.resolve();
-  #waiting = 0;
-  #newsMs: number;
-  #askMs: number;
-  /** From then on it may cause all of `REPORTS.atOnce` again. */
-  #restedMs = -Infinity;
+  #queueTail: Promise<unknown> = Promise.resolve();
+  #queued = 0;
+  #lastChangeMs: number;
+  #nextPollMs: number;
+  /** From then on it may cause all of `REPORT_RATE.atOnce` again. */
+  #rateResetMs = -Infinity;
   #pauses: string;
   /** When it was seen to stand still; null: its clock needs nothing. */
-  #lateMs: number | null = null;
-  #hold: Hold | null = null;
+  #clockStaleSinceMs: number | null = null;
+  #hold: QuiesceHold | null = null;
   #unquiesceMs = -Infinity;
 
   constructor(vm: Vm, generation: number, deps: GuestDeps) {
     this.ref = { vmId: vm.id, generation };
     this.#deps = deps;
-    this.#newsMs = this.#nowMs;
-    this.#askMs = this.#nowMs + ASK_MS.least;
-    this.#pauses = pausesOf(vm);
+    this.#lastChangeMs = this.#nowMs;
+    this.#nextPollMs = this.#nowMs + POLL_MS.least;
+    this.#pauses = pauseFingerprint(vm);
   }
 
-  /** Notes what has happened to the VM, and ends a quiesce whose time is over. Returns since when `ask` is due; null if it is not. */
-  look(vm: Vm): number | null {
+  /** Notes what has happened to the VM, and ends a quiesce whose time is over. Returns since when `poll` is due; null if it is not. */
+  update(vm: Vm): number | null {
     const nowMs = this.#nowMs;
-    const pauses = pausesOf(vm);
-    if (vm.state === "paused" || pauses !== this.#pauses) this.#lateMs = this.#newsMs = this.#askMs = nowMs;
+    const pauses = pauseFingerprint(vm);
+    if (vm.state === "paused" || pauses !== this.#pauses) this.#clockStaleSinceMs = this.#lastChangeMs = this.#nextPollMs = nowMs;
     this.#pauses = pauses;
-    if (this.#waiting > 0 || vm.state === "paused") return null;
+    if (this.#queued > 0 || vm.state === "paused") return null;
     const quiesced = vm.guest?.quiesced;
-    if (quiesced === undefined) return vm.state === "running" && nowMs >= this.#askMs ? this.#askMs : null;
-    const hold = this.#holdOf(quiesced);
+    if (quiesced === undefined) return vm.state === "running" && nowMs >= this.#nextPollMs ? this.#nextPollMs : null;
+    const hold = this.#getHold(quiesced);
     if (nowMs >= Math.max(hold.endsMs, this.#unquiesceMs)) {
-      this.#inTurn(() => this.#end(hold, hold.outcome === "failed" ? "failed" : "expired")).catch((thrown: unknown) => {
-        this.#unquiesceMs = this.#againMs(hold.endsMs);
+      this.#enqueue(() => this.#thaw(hold, hold.outcome === "failed" ? "failed" : "expired")).catch((thrown: unknown) => {
+        this.#unquiesceMs = this.#pollDelayMs(hold.endsMs);
         this.#deps.log.warn("a guest may still be quiesced", { vm: vm.definition.name, reason: asRoostError(thrown).message });
       });
     }
@@ -77,25 +77,25 @@ export class Guest {
   }
 
   /** Sets the guest's clock if it is late, and tells the cluster if its addresses have changed. Never throws. */
-  async ask(): Promise<void> {
-    await this.#inTurn(async (vm) => {
+  async poll(): Promise<void> {
+    await this.#enqueue(async (vm) => {
       await this.#setClock(vm);
-      await this.#tellAddresses(vm);
+      await this.#reportAddresses(vm);
     }).catch(() => {}); // many guests have no agent
-    this.#askMs = this.#againMs(this.#newsMs);
+    this.#nextPollMs = this.#pollDelayMs(this.#lastChangeMs);
   }
 
   setPassword(user: string, password: string): Promise<void> {
-    return this.#inTurn(() => this.#deps.agents.setPassword(this.ref, user, password));
+    return this.#enqueue(() => this.#deps.agents.setPassword(this.ref, user, password));
   }
 
   changeKeys(user: string, change: { keys: string[]; remove: boolean }): Promise<void> {
-    return this.#inTurn(() => this.#deps.agents.changeKeys(this.ref, user, change));
+    return this.#enqueue(() => this.#deps.agents.changeKeys(this.ref, user, change));
   }
 
   /** Only while the VM's row asks for it, so that somebody ends it if this process does not. May be repeated. */
   quiesce(): Promise<void> {
-    return this.#inTurn(async (vm) => {
+    return this.#enqueue(async (vm) => {
       const hold = this.#requireHold(vm);
       if (hold.outcome === "quiesced") return;
       try {
@@ -105,7 +105,7 @@ export class Guest {
         // A slow guest may still do it, so it is taken back.
         hold.outcome = "failed";
         hold.endsMs = this.#nowMs;
-        if (error instanceof GuestAgentError && error.trouble === "absent") await this.#tellEnd(hold, "failed");
+        if (error instanceof GuestAgentError && error.trouble === "absent") await this.#reportThaw(hold, "failed");
         throw error;
       }
     });
@@ -113,10 +113,10 @@ export class Guest {
 
   /** Throws unless the file systems have stood still until now. */
   unquiesce(): Promise<void> {
-    return this.#inTurn(async (vm) => {
+    return this.#enqueue(async (vm) => {
       const hold = this.#requireHold(vm);
       hold.endsMs = this.#nowMs;
-      if (!(await this.#end(hold, "asked"))) throw notQuiesced(vm);
+      if (!(await this.#thaw(hold, "asked"))) throw notQuiescedError(vm);
     });
   }
 
@@ -124,27 +124,27 @@ export class Guest {
     return this.#deps.clock.monotonicMs();
   }
 
-  #againMs(sinceMs: number): number {
-    return this.#nowMs + Math.min(ASK_MS.most, Math.max(ASK_MS.least, (this.#nowMs - sinceMs) / 10));
+  #pollDelayMs(sinceMs: number): number {
+    return this.#nowMs + Math.min(POLL_MS.most, Math.max(POLL_MS.least, (this.#nowMs - sinceMs) / 10));
   }
 
-  async #inTurn<T>(work: (vm: Vm) => Promise<T>): Promise<T> {
-    if (this.#waiting >= MAX_WAITING)
-      throw new RoostError({ kind: "exhausted", reason: `${MAX_WAITING} calls wait for this guest agent already` }, "try it again");
-    this.#waiting++;
-    const done = this.#last.then(() => {
+  async #enqueue<T>(work: (vm: Vm) => Promise<T>): Promise<T> {
+    if (this.#queued >= MAX_QUEUED)
+      throw new RoostError({ kind: "exhausted", reason: `${MAX_QUEUED} calls wait for this guest agent already` }, "try it again");
+    this.#queued++;
+    const done = this.#queueTail.then(() => {
       const vm = this.#deps.view().vms.get(this.ref.vmId);
-      if (vm?.claim?.generation !== this.ref.generation) throw hasLeft();
+      if (vm?.claim?.generation !== this.ref.generation) throw vmGoneError();
       return work(vm);
     });
-    this.#last = done.catch(() => {}); // its caller gets the error
-    return await done.finally(() => this.#waiting--);
+    this.#queueTail = done.catch(() => {}); // its caller gets the error
+    return await done.finally(() => this.#queued--);
   }
 
   async #setClock({ definition: { name } }: Vm): Promise<void> {
     const { agents, log } = this.#deps;
-    const lateMs = this.#lateMs;
-    if (lateMs === null || this.#nowMs - lateMs > CLOCK_PATIENCE_MS) return;
+    const lateMs = this.#clockStaleSinceMs;
+    if (lateMs === null || this.#nowMs - lateMs > CLOCK_SYNC_WINDOW_MS) return;
     try {
       await agents.setClock(this.ref);
       log.info("a guest's clock was set after its pause", { vm: name });
@@ -153,23 +153,23 @@ export class Guest {
       log.warn("a guest's clock may be late after its pause", { vm: name, reason: error.message });
     }
     // It may have stood still again meanwhile.
-    if (this.#lateMs === lateMs) this.#lateMs = null;
+    if (this.#clockStaleSinceMs === lateMs) this.#clockStaleSinceMs = null;
   }
 
-  async #tellAddresses({ definition: { nics }, guest }: Vm): Promise<void> {
+  async #reportAddresses({ definition: { nics }, guest }: Vm): Promise<void> {
     const { agents, propose } = this.#deps;
-    const restedMs = Math.max(this.#restedMs, this.#nowMs) + REPORTS.everyMs;
-    const isTooSoon = restedMs - this.#nowMs > REPORTS.atOnce * REPORTS.everyMs;
+    const restedMs = Math.max(this.#rateResetMs, this.#nowMs) + REPORT_RATE.everyMs;
+    const isTooSoon = restedMs - this.#nowMs > REPORT_RATE.atOnce * REPORT_RATE.everyMs;
     if (nics.length === 0 || isTooSoon) return;
-    const addresses = keptAddresses(nics, await agents.addresses(this.ref));
-    if (guest?.addresses !== undefined && JSON.stringify(addresses) === JSON.stringify(keptAddresses(nics, guest.addresses))) return;
+    const addresses = filterGuestAddresses(nics, await agents.addresses(this.ref));
+    if (guest?.addresses !== undefined && JSON.stringify(addresses) === JSON.stringify(filterGuestAddresses(nics, guest.addresses))) return;
     await propose({ type: "guest.addresses", ...this.ref, addresses });
-    this.#restedMs = restedMs;
-    this.#newsMs = this.#nowMs;
+    this.#rateResetMs = restedMs;
+    this.#lastChangeMs = this.#nowMs;
   }
 
   /** Another node's clock has written the row. However wrong that is, the guest waits no longer than `forMs` from now. */
-  #holdOf({ index, sinceMs, forMs }: Quiesced): Hold {
+  #getHold({ index, sinceMs, forMs }: QuiesceRequest): QuiesceHold {
     if (this.#hold?.index !== index) {
       const leftMs = Math.max(0, Math.min(forMs, sinceMs + forMs - this.#deps.clock.wallMs()));
       this.#hold = { index, endsMs: this.#nowMs + leftMs, outcome: "unknown" };
@@ -177,35 +177,35 @@ export class Guest {
     return this.#hold;
   }
 
-  #requireHold(vm: Vm): Hold {
-    const hold = vm.guest?.quiesced === undefined ? null : this.#holdOf(vm.guest.quiesced);
-    if (hold === null || this.#nowMs >= hold.endsMs) throw notQuiesced(vm);
+  #requireHold(vm: Vm): QuiesceHold {
+    const hold = vm.guest?.quiesced === undefined ? null : this.#getHold(vm.guest.quiesced);
+    if (hold === null || this.#nowMs >= hold.endsMs) throw notQuiescedError(vm);
     return hold;
   }
 
-  async #end(hold: Hold, why: Command<"guest.unquiesced">["why"]): Promise<boolean> {
+  async #thaw(hold: QuiesceHold, why: Command<"guest.unquiesced">["why"]): Promise<boolean> {
     const wasQuiesced = await this.#deps.agents.unquiesce(this.ref);
-    await this.#tellEnd(hold, why);
+    await this.#reportThaw(hold, why);
     return wasQuiesced;
   }
 
-  async #tellEnd({ index }: Hold, why: Command<"guest.unquiesced">["why"]): Promise<void> {
+  async #reportThaw({ index }: QuiesceHold, why: Command<"guest.unquiesced">["why"]): Promise<void> {
     await this.#deps.propose({ type: "guest.unquiesced", ...this.ref, index, why });
   }
 }
 
 /** A text that changes whenever the VM was frozen or paused. */
-function pausesOf({ frozen, history }: Vm): string {
+function pauseFingerprint({ frozen, history }: Vm): string {
   return `${frozen?.endedMs} ${history.findLast(({ state }) => state === "paused")?.atMs}`;
 }
 
-function notQuiesced({ definition: { name } }: Vm): RoostError {
+function notQuiescedError({ definition: { name } }: Vm): RoostError {
   return new RoostError(
     { kind: "precondition", reason: `${name} is not quiesced` },
     "if you had asked for it, it has ended before: do not trust a copy that was made meanwhile, and give --for more time",
   );
 }
 
-export function hasLeft(): RoostError {
+export function vmGoneError(): RoostError {
   return new RoostError({ kind: "unavailable", reason: "the VM has left this node" });
 }

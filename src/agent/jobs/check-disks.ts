@@ -5,7 +5,7 @@ import { isOwnDisk } from "../../model/storage/written.ts";
 import type { JobResult } from "../../model/task/worker-jobs.ts";
 import type { DiskDefinition, Vm } from "../../model/vm.ts";
 import { parseVolumeReference } from "../../storage/names.ts";
-import { poolNamed } from "../vms/disks.ts";
+import { requirePool } from "../vms/disks.ts";
 import { type JobContext, type JobHandler, requireVm } from "./handler.ts";
 
 type DiskReport = JobResult<"check-disks">["disks"][number];
@@ -26,7 +26,7 @@ export const checkDisksJob: JobHandler<"check-disks"> = {
 async function findReplacedDisks({ hypervisor, job }: JobContext, vm: Vm): Promise<string[]> {
   if (vm.claim === null) return [];
   const ref = { vmId: vm.id, generation: job.generation };
-  const disks = await hypervisor.inSession((call) => call("checking open disks", async (session) => await session.detachedDisks?.(ref)));
+  const disks = await hypervisor.withSession((call) => call("checking open disks", async (session) => await session.detachedDisks?.(ref)));
   return (disks ?? []).map(({ target }) => target);
 }
 
@@ -34,7 +34,7 @@ async function checkDisk({ pools, view }: JobContext, vm: Vm, disk: DiskDefiniti
   const { pool, file } = isOwnDisk(disk)
     ? { pool: disk.pool, file: diskFileName(view(), vm.id, disk) }
     : parseVolumeReference(disk.source ?? "");
-  const info = await poolNamed(pools, pool, `disk ${disk.target}`).stat(file);
+  const info = await requirePool(pools, pool, `disk ${disk.target}`).stat(file);
   const absence = isOwnDisk(disk) && !mayHoldData(view(), vm, disk) ? "not-created" : "missing";
   return {
     target: disk.target,

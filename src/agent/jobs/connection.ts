@@ -1,6 +1,6 @@
 /** Runs a job on a network device or a backup manager, in a session of its own. */
 import { asRoostError, RoostError } from "../../base/errors.ts";
-import { within } from "../../base/time-limit.ts";
+import { withTimeout } from "../../base/time-limit.ts";
 import { JOBS } from "../../model/task/task-definitions.ts";
 import type { JobContext } from "./handler.ts";
 
@@ -13,13 +13,13 @@ async function callDriver({ task, job, drivers, signal, step, clock, log }: JobC
   const { pool } = JOBS[job.name];
   const driver = drivers.find((one) => one.pool === pool && one.name === task.connection);
   if (driver === undefined) throw new RoostError({ kind: "precondition", reason: `this node has no ${pool} ${task.connection ?? ""}` });
-  const session = await within(driver.login(), SESSION_TIMEOUT_MS, `logging in to ${pool} ${driver.name}`, clock);
+  const session = await withTimeout(driver.login(), SESSION_TIMEOUT_MS, `logging in to ${pool} ${driver.name}`, clock);
   try {
     await session[method]({ job: job.name, taskId: task.id, vmId: task.object.id, vmName: task.object.name, vdc: task.vdc, signal, step });
     return {};
   } finally {
     // The driver keeps counting a session that does not end. The job's outcome does not depend on it.
-    await within(session.logout(), SESSION_TIMEOUT_MS, `logging out of ${pool} ${driver.name}`, clock).catch((thrown: unknown) =>
+    await withTimeout(session.logout(), SESSION_TIMEOUT_MS, `logging out of ${pool} ${driver.name}`, clock).catch((thrown: unknown) =>
       log.warn("could not end a session", { name: driver.name, reason: asRoostError(thrown).message }),
     );
   }

@@ -4,26 +4,26 @@
  */
 import { RoostError } from "../../base/errors.ts";
 import { formatBytes } from "../../base/units.ts";
-import { poolOfReference } from "../../model/placement/placement.ts";
-import { toMove } from "../../model/storage/disk-move.ts";
+import { parsePoolName } from "../../model/placement/placement.ts";
+import { listDisksToMove } from "../../model/storage/disk-move.ts";
 import { isNvram } from "../../model/storage/nvram.ts";
-import { placeOf } from "../../model/storage/pool.ts";
+import { poolLocation } from "../../model/storage/pool.ts";
 import { diskFileName, mayHoldData } from "../../model/storage/volume.ts";
 import { isOwnDisk } from "../../model/storage/written.ts";
 import { STEPS } from "../../model/task/task-steps.ts";
 import type { View } from "../../model/view.ts";
-import { definitionsOf, type DiskDefinition, type Vm } from "../../model/vm.ts";
+import { listDefinitions, type DiskDefinition, type Vm } from "../../model/vm.ts";
 import type { StoragePool } from "../../storage/pool.ts";
-import { lost, ownerOf, poolNamed, type Pools, type VolumeCall } from "../vms/disks.ts";
+import { diskLostError, vmOwner, requirePool, type Pools, type VolumeCall } from "../vms/disks.ts";
 import { type JobHandler, requireVm } from "./handler.ts";
 
 export const copyDisksJob: JobHandler<"copy-disks"> = {
   async run(context, { pool }) {
-    const target = poolNamed(context.pools, pool, "for the copies");
+    const target = requirePool(context.pools, pool, "for the copies");
     return { copied: await copyDisks(context.view(), requireVm(context), context.job.generation, target, context) };
   },
   async undo(context, { pool }) {
-    const target = poolNamed(context.pools, pool, "for the copies");
+    const target = requirePool(context.pools, pool, "for the copies");
     const { id } = requireVm(context);
     await deleteCopies(id, context.job.generation, target, context);
     await unmarkIfUnused(context.view(), id, target);
@@ -41,20 +41,20 @@ export async function copyDisks(
   to: StoragePool,
   call: VolumeCall & { pools: Pools },
 ): Promise<string[]> {
-  const owner = ownerOf(vm.id);
+  const owner = vmOwner(vm.id);
   const making = { ...(await to.marks.add(owner, generation)).making };
   const copied: string[] = [];
-  for (const disk of toMove(vm.definition, to.pool.name)) {
+  for (const disk of listDisksToMove(vm.definition, to.pool.name)) {
     const { target, format } = disk;
     const name = diskFileName(view, vm.id, disk);
     if ((await to.stat(name)) !== null) {
-      if (!Object.hasOwn(making, name)) throw inTheWay(to, name);
+      if (!Object.hasOwn(making, name)) throw fileExistsError(to, name);
       copied.push(target);
       continue;
     }
-    const from = poolNamed(call.pools, disk.pool, `disk ${target}`);
+    const from = requirePool(call.pools, disk.pool, `disk ${target}`);
     if ((await from.stat(name)) === null) {
-      if (mustExist(view, vm, disk)) throw lost(vm, { disk, pool: from, name });
+      if (mustExist(view, vm, disk)) throw diskLostError(vm, { disk, pool: from, name });
       continue;
     }
     const source = await from.attach(name, { format, exclusive: true }, call);
@@ -86,16 +86,16 @@ function mustExist(view: Pick<View, "volumes">, vm: Vm, disk: DiskDefinition): b
   return !isNvram(disk) && mayHoldData(view, vm, disk) && vm.givenUp?.includes(disk.target) !== true;
 }
 
-function inTheWay({ pool }: StoragePool, name: string): RoostError {
+function fileExistsError({ pool }: StoragePool, name: string): RoostError {
   return new RoostError(
-    { kind: "precondition", reason: `${placeOf(pool)}/${name} exists already, and this move has not made it` },
+    { kind: "precondition", reason: `${poolLocation(pool)}/${name} exists already, and this move has not made it` },
     "look whether somebody needs its data, then delete or rename that file",
   );
 }
 
 /** Deletes the copies that the move of this generation has made. For a shared pool any node can do it. */
 export async function deleteCopies(vmId: string, generation: number, pool: StoragePool, call: VolumeCall): Promise<void> {
-  const { making = {} } = (await pool.marks.read(ownerOf(vmId), generation)) ?? {};
+  const { making = {} } = (await pool.marks.read(vmOwner(vmId), generation)) ?? {};
   for (const [name, stamp] of Object.entries(making))
     if (await pool.delete(name, { signal: call.signal, stamp })) call.step?.(STEPS.diskDeleted, `${pool.pool.name}/${name}`);
 }
@@ -103,11 +103,11 @@ export async function deleteCopies(vmId: string, generation: number, pool: Stora
 /** Deletes the VM's marks in a pool in which it has no disk. Nobody else would: a VM that is deleted is cleaned up only in the pools that it has then. */
 export async function unmarkIfUnused(view: View, vmId: string, pool: StoragePool): Promise<void> {
   const vm = view.vms.get(vmId) ?? view.trash.get(vmId)?.vm;
-  if (vm === undefined) return await pool.marks.remove(ownerOf(vmId), Number.MAX_SAFE_INTEGER);
-  const pools = definitionsOf(vm).flatMap(({ disks }) =>
-    disks.map((disk) => (isOwnDisk(disk) ? disk.pool : poolOfReference(disk.source ?? ""))),
+  if (vm === undefined) return await pool.marks.remove(vmOwner(vmId), Number.MAX_SAFE_INTEGER);
+  const pools = listDefinitions(vm).flatMap(({ disks }) =>
+    disks.map((disk) => (isOwnDisk(disk) ? disk.pool : parsePoolName(disk.source ?? ""))),
   );
   const arriving = (view.tasksByObject.get(vmId) ?? []).map((id) => view.tasks.get(id)).filter((task) => task?.state !== "rolling-back");
   if (pools.includes(pool.pool.name) || arriving.some((task) => task?.targetPool === pool.pool.name)) return;
-  await pool.marks.remove(ownerOf(vmId), vm.generation);
+  await pool.marks.remove(vmOwner(vmId), vm.generation);
 }

@@ -14,11 +14,11 @@ import type { Pools } from "../vms/disks.ts";
 
 /** What the node offers to every job. */
 export interface NodeServices {
-  hypervisor: Pick<Hypervisor, "inSession">;
+  hypervisor: Pick<Hypervisor, "withSession">;
   /** The drivers of network devices and backup managers. */
   drivers: readonly ConnectionDriver[];
   /** Locates an image file that is stored on this node, outside its pools. */
-  imageAt: (path: string) => Promise<VolumeLocation>;
+  openHostImage: (path: string) => Promise<VolumeLocation>;
   /** Streams the volume's image from another node, starting at this byte. */
   readImage: (volume: Volume, from: number, signal: AbortSignal | undefined) => AsyncIterable<FilePart>;
   clock: Clock;

@@ -7,12 +7,12 @@ import { join } from "node:path";
 import { writeDurably } from "../../base/durable-file.ts";
 
 export class KnownPools {
-  readonly #folder: string;
+  readonly #dir: string;
   /** By pool: the Raft index of the last take-over on this node; 0 for none. */
   readonly #pools: Map<string, number>;
 
   private constructor(folder: string, pools: Map<string, number>) {
-    this.#folder = folder;
+    this.#dir = folder;
     this.#pools = pools;
   }
 
@@ -28,17 +28,17 @@ export class KnownPools {
     return this.#pools.get(poolId) ?? null;
   }
 
-  async remember(poolId: string, takenOverAt: number): Promise<void> {
+  async add(poolId: string, takenOverAt: number): Promise<void> {
     if (this.#pools.get(poolId) === takenOverAt) return;
-    await writeDurably(join(this.#folder, poolId), `${takenOverAt}\n`);
+    await writeDurably(join(this.#dir, poolId), `${takenOverAt}\n`);
     this.#pools.set(poolId, takenOverAt);
   }
 
   /** Forgets all pools but these. */
-  async keep(poolIds: ReadonlyMap<string, unknown>): Promise<void> {
+  async retain(poolIds: ReadonlyMap<string, unknown>): Promise<void> {
     for (const id of this.#pools.keys()) {
       if (poolIds.has(id)) continue;
-      await rm(join(this.#folder, id), { force: true });
+      await rm(join(this.#dir, id), { force: true });
       this.#pools.delete(id);
     }
   }

@@ -3,37 +3,37 @@ import { asRoostError } from "../../base/errors.ts";
 import type { Clock } from "../../base/clock.ts";
 import type { Logger } from "../../base/log.ts";
 import type { Store } from "../../cluster/store.ts";
-import { isAnswering, type PoolStatus } from "../../model/node.ts";
-import { poolsOf } from "../../model/placement/placement.ts";
-import { type Pool, placeOf } from "../../model/storage/pool.ts";
+import { isResponsive, type PoolStatus } from "../../model/node.ts";
+import { listRequiredPools } from "../../model/placement/placement.ts";
+import { type Pool, poolLocation } from "../../model/storage/pool.ts";
 import { listRawFiles } from "../../model/storage/raw-files.ts";
 import { isWritten } from "../../model/storage/written.ts";
 import type { View } from "../../model/view.ts";
 import type { Vm } from "../../model/vm.ts";
-import type { HostFolders } from "../../storage/folders.ts";
+import type { HostDirs } from "../../storage/folders.ts";
 import { openPool } from "../../storage/open.ts";
 import type { StoragePool, VolumeInfo } from "../../storage/pool.ts";
 import type { Pools } from "../vms/disks.ts";
 import type { KnownPools } from "./known-pools.ts";
 
 /** When to check a pool again that is not available. At first another node may still be marking the folder; later a person must create it. */
-const YOUNG_MS = 60_000;
-const LOOK_MS = { young: 500, old: 5_000 };
+const NEW_POOL_MS = 60_000;
+const RETRY_MS = { young: 500, old: 5_000 };
 
-const PROMISED_MS = 60_000;
+const PROVISIONED_TTL_MS = 60_000;
 
 interface Effects {
   /** The pools that this node had before its agent started. */
   known: KnownPools;
   /** What the host lets the API reach. */
-  folders: HostFolders;
+  folders: HostDirs;
   readSecrets?: (pool: Pool) => Promise<Record<string, string>>;
   clock: Clock;
   log: Logger;
 }
 
 /** Attached volumes may grow to their full size. Other files keep theirs. */
-function promisedBytes(view: View, pool: Pool, volumes: readonly VolumeInfo[]): number {
+function provisionedBytes(view: View, pool: Pool, volumes: readonly VolumeInfo[]): number {
   const attached = new Set([...view.volumes.values()].flatMap((row) => (row.vmId !== null && row.pool === pool.name ? row.file : [])));
   const most = ({ name, sizeBytes, allocatedBytes }: VolumeInfo): number =>
     attached.has(name) ? Math.max(sizeBytes, allocatedBytes) : allocatedBytes;
@@ -41,12 +41,12 @@ function promisedBytes(view: View, pool: Pool, volumes: readonly VolumeInfo[]): 
 }
 
 /** What the node may do with a pool's folder that has no marker. */
-type Marking = "never" | "if-unmarked" | "take-over";
+type MarkerPolicy = "never" | "if-unmarked" | "take-over";
 
-export class OpenPools {
+export class PoolManager {
   readonly #nodeId: string;
   readonly #known: KnownPools;
-  readonly #folders: HostFolders;
+  readonly #allowedDirs: HostDirs;
   readonly #readSecrets: Effects["readSecrets"];
   readonly #store: Store;
   readonly #clock: Clock;
@@ -54,13 +54,13 @@ export class OpenPools {
   readonly #opened = new Map<string, { revision: number; pool: StoragePool }>();
   readonly byName = new Map<string, StoragePool>();
   /** By pool, as last counted. */
-  readonly #promised = new Map<string, { bytes: number; atMs: number }>();
+  readonly #provisioned = new Map<string, { bytes: number; atMs: number }>();
   #refreshing: Promise<void> = Promise.resolve();
 
   constructor(nodeId: string, store: Store, effects: Effects) {
     this.#nodeId = nodeId;
     this.#known = effects.known;
-    this.#folders = effects.folders;
+    this.#allowedDirs = effects.folders;
     this.#readSecrets = effects.readSecrets;
     this.#store = store;
     this.#clock = effects.clock;
@@ -81,26 +81,26 @@ export class OpenPools {
     return this.byName;
   }
 
-  async opened(): Promise<StoragePool[]> {
+  async listOpen(): Promise<StoragePool[]> {
     await this.refresh();
     return [...this.#opened.values()].map(({ pool }) => pool);
   }
 
   /** The state of each pool, for the node's report. */
   async statuses(): Promise<PoolStatus[]> {
-    return await Promise.all((await this.opened()).map((pool) => this.#status(pool)));
+    return await Promise.all((await this.listOpen()).map((pool) => this.#status(pool)));
   }
 
   /** To sum up the reserved space, every volume must be read. So for a shared pool only one node does this, and seldom. */
   async #status(pool: StoragePool): Promise<PoolStatus> {
     const status = await pool.status();
-    if (!status.available || (pool.pool.shared && !this.#isFirst())) return status;
-    const known = this.#promised.get(pool.pool.id);
+    if (!status.available || (pool.pool.shared && !this.#isFirstNode())) return status;
+    const known = this.#provisioned.get(pool.pool.id);
     const nowMs = this.#clock.monotonicMs();
-    if (known !== undefined && nowMs - known.atMs < PROMISED_MS) return { ...status, promisedBytes: known.bytes };
+    if (known !== undefined && nowMs - known.atMs < PROVISIONED_TTL_MS) return { ...status, promisedBytes: known.bytes };
     try {
-      const bytes = promisedBytes(this.#store.view(), pool.pool, await pool.list());
-      this.#promised.set(pool.pool.id, { bytes, atMs: nowMs });
+      const bytes = provisionedBytes(this.#store.view(), pool.pool, await pool.list());
+      this.#provisioned.set(pool.pool.id, { bytes, atMs: nowMs });
       return { ...status, promisedBytes: bytes };
     } catch (error) {
       this.#log.debug("the volumes of a pool could not be counted", { pool: pool.pool.name, reason: asRoostError(error).message });
@@ -109,14 +109,14 @@ export class OpenPools {
   }
 
   /** When to check the pools again, because one may become available; null if all are. */
-  async lookAgainMs(): Promise<number | null> {
+  async retryDelayMs(): Promise<number | null> {
     await this.refresh();
     let soonMs: number | null = null;
     for (const { pool } of this.#opened.values()) {
       const row = this.#store.view().pools.get(pool.pool.id);
       if (row === undefined || (await pool.status()).available) continue;
-      if (this.#clock.wallMs() - row.createdAtMs < YOUNG_MS) return LOOK_MS.young;
-      soonMs = LOOK_MS.old;
+      if (this.#clock.wallMs() - row.createdAtMs < NEW_POOL_MS) return RETRY_MS.young;
+      soonMs = RETRY_MS.old;
     }
     return soonMs;
   }
@@ -126,28 +126,28 @@ export class OpenPools {
     for (const pool of view.pools.values()) {
       const opened = this.#opened.get(pool.id);
       const isOpen = opened?.revision === pool.revision;
-      const marking = this.#marking(pool);
+      const marking = this.#markerPolicy(pool);
       if (isOpen && marking === "never") continue;
       // If there is nothing in the pool yet, no work can be under way. So the pool is opened again until its folder exists and can be marked.
       if (!isOpen || !(await opened.pool.status()).available) await this.#open(pool, marking);
-      if (!isOpen) this.#log.info("pool opened", { pool: pool.name, place: placeOf(pool) });
+      if (!isOpen) this.#log.info("pool opened", { pool: pool.name, place: poolLocation(pool) });
       if ((await this.#opened.get(pool.id)?.pool.status())?.available !== true) continue;
       const done = pool.takeOver?.nodeId === this.#nodeId ? pool.takeOver.index : 0;
-      await this.#known.remember(pool.id, Math.max(done, this.#known.takenOverAt(pool.id) ?? 0));
+      await this.#known.add(pool.id, Math.max(done, this.#known.takenOverAt(pool.id) ?? 0));
     }
-    await this.#known.keep(view.pools);
+    await this.#known.retain(view.pools);
     for (const id of this.#opened.keys()) if (!view.pools.has(id)) this.#opened.delete(id);
     for (const name of this.byName.keys()) if (!view.poolIdByName.has(name)) this.byName.delete(name);
   }
 
-  async #open(pool: Pool, marking: Marking): Promise<void> {
+  async #open(pool: Pool, marking: MarkerPolicy): Promise<void> {
     const named = (row: { name: string; state?: string } | undefined): string | null =>
       row === undefined || row.state === "removed" ? null : row.name;
     const storage = await openPool(pool, {
       nodeId: this.#nodeId,
       mayInitialise: marking !== "never",
       takeOver: marking === "take-over",
-      folders: this.#folders,
+      folders: this.#allowedDirs,
       secrets: async () => (await this.#readSecrets?.(pool)) ?? {},
       rawFiles: () => listRawFiles(this.#store.view(), pool, this.#nodeId),
       nodeName: (id) => named(this.#store.view().nodes.get(id)),
@@ -157,21 +157,21 @@ export class OpenPools {
     this.byName.set(pool.name, storage);
   }
 
-  #marking(pool: Pool): Marking {
+  #markerPolicy(pool: Pool): MarkerPolicy {
     const knownSince = this.#known.takenOverAt(pool.id);
     if (pool.takeOver?.nodeId === this.#nodeId && pool.takeOver.index > (knownSince ?? 0)) return "take-over";
-    return (pool.shared ? this.#marks(pool) : knownSince === null && !this.#hasDisksIn(pool)) ? "if-unmarked" : "never";
+    return (pool.shared ? this.#shouldMark(pool) : knownSince === null && !this.#hasDisksIn(pool)) ? "if-unmarked" : "never";
   }
 
   /** From the state, because agents of older versions did not record their pools. */
   #hasDisksIn({ name }: Pool): boolean {
     const written = (vm: Vm): boolean => vm.homeNodeId === this.#nodeId && vm.definition.disks.some(({ target }) => isWritten(vm, target));
-    return [...this.#store.view().vms.values()].some((vm) => written(vm) && poolsOf(vm.definition).includes(name));
+    return [...this.#store.view().vms.values()].some((vm) => written(vm) && listRequiredPools(vm.definition).includes(name));
   }
 
   /** One of the nodes that answer and run VMs. It does the work that only one node shall do. */
-  #isFirst(): boolean {
-    const nodes = [...this.#store.view().nodes.values()].filter((node) => isAnswering(node) && node.witness !== true);
+  #isFirstNode(): boolean {
+    const nodes = [...this.#store.view().nodes.values()].filter((node) => isResponsive(node) && node.witness !== true);
     return nodes.toSorted((a, b) => a.peerId - b.peerId)[0]?.id === this.#nodeId;
   }
 
@@ -180,11 +180,11 @@ export class OpenPools {
    * Then a missing marker means a missing mount. Before that it may be marked twice, because the share may be mounted later over the folder that was
    * marked.
    */
-  #marks(pool: Pool): boolean {
+  #shouldMark(pool: Pool): boolean {
     if (pool.proven === true) return false;
-    if (!this.#isFirst()) return false;
+    if (!this.#isFirstNode()) return false;
     const { vms, volumes } = this.#store.view();
     if ([...volumes.values()].some((one) => one.pool === pool.name && one.state === "ready" && one.inPlace !== true)) return false;
-    return ![...vms.values()].some((vm) => vm.homeNodeId !== null && poolsOf(vm.definition).includes(pool.name));
+    return ![...vms.values()].some((vm) => vm.homeNodeId !== null && listRequiredPools(vm.definition).includes(pool.name));
   }
 }

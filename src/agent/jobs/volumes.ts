@@ -4,14 +4,21 @@
  */
 import { RoostError } from "../../base/errors.ts";
 import { formatBytes } from "../../base/units.ts";
-import type { Volume, VolumeFacts } from "../../model/storage/volume.ts";
-import { capturedFrom, findLastVmId, isAddress, referenceTo, sourceText, uploadOf } from "../../model/storage/volume.ts";
-import { STEPS } from "../../model/task/task-steps.ts";
-import { checksumOf } from "../../storage/checksum.ts";
+import type { Volume, VolumeMetadata } from "../../model/storage/volume.ts";
 import {
-  type MakeOptions,
+  parseCaptureSource,
+  findLastVmId,
+  isUrlSource,
+  volumeReference,
+  formatSource,
+  parseUploadSource,
+} from "../../model/storage/volume.ts";
+import { STEPS } from "../../model/task/task-steps.ts";
+import { computeChecksum } from "../../storage/checksum.ts";
+import {
+  type CreateVolumeOptions,
   type StoragePool,
-  unsupported,
+  unsupportedError,
   type VolumeFormat,
   type VolumeInfo,
   type VolumeLocation,
@@ -27,7 +34,7 @@ export const copyImageJob: JobHandler<"copy-image"> = {
   async run(call) {
     const [volume, pool] = findVolume(call);
     const facts = await copyImage(volume, pool, call);
-    await dropArrived(volume, pool);
+    await deleteStagedSource(volume, pool);
     return { volume: facts };
   },
   undo: (call) => undoCopyImage(...findVolume(call), call),
@@ -53,26 +60,26 @@ function findVolume({ task, view, pools }: Call): [Volume, StoragePool] {
 const GENERATION = 1;
 
 /** The end of the file's name says the format. Otherwise it stays as it was. */
-function formatOf(file: string): VolumeFormat | null {
+function formatFromName(file: string): VolumeFormat | null {
   return file.endsWith(".raw") ? "raw" : file.endsWith(".qcow2") ? "qcow2" : null;
 }
 
 /** Throws `exists` if there is a file of that name that this volume's task did not make. */
-async function copyImage(volume: Volume, pool: StoragePool, call: Call): Promise<VolumeFacts> {
+async function copyImage(volume: Volume, pool: StoragePool, call: Call): Promise<VolumeMetadata> {
   const { file } = volume;
-  const source = sourceText(volume.source);
-  const at = referenceTo(volume);
+  const source = formatSource(volume.source);
+  const at = volumeReference(volume);
   const owner = volumeMarkOwner(volume);
   await pool.marks.add(owner, GENERATION);
   const mark = await pool.marks.read(owner, GENERATION);
   const there = await pool.stat(file);
-  if (there !== null && mark !== null && Object.hasOwn(mark.making, file)) return await factsOf(volume, pool, there, call);
-  const from = await arrived(volume, pool, call);
+  if (there !== null && mark !== null && Object.hasOwn(mark.making, file)) return await readMetadata(volume, pool, there, call);
+  const from = await fetchSource(volume, pool, call);
   call.step?.(STEPS.copyStarted, `${source} to ${at}`);
   const made = await pool.clone(
     from,
     file,
-    { format: formatOf(file) ?? from.format, sizeBytes: null },
+    { format: formatFromName(file) ?? from.format, sizeBytes: null },
     {
       signal: call.signal,
       confirm: (stamp) => pool.marks.record(owner, GENERATION, { volumes: [], making: { [file]: stamp } }),
@@ -80,23 +87,23 @@ async function copyImage(volume: Volume, pool: StoragePool, call: Call): Promise
     },
   );
   call.step?.(STEPS.copyFinished, `${at}, ${formatBytes(made.allocatedBytes)}`);
-  return await factsOf(volume, pool, made, call);
+  return await readMetadata(volume, pool, made, call);
 }
 
 /** The data of the volume, when all of them are on this node. */
-async function arrived(volume: Volume, pool: StoragePool, call: Call): Promise<VolumeLocation> {
+async function fetchSource(volume: Volume, pool: StoragePool, call: Call): Promise<VolumeLocation> {
   const { source, checksum = null } = volume;
-  if (volume.copy === true || isAddress(source)) return await download(volume, pool, call);
-  const captured = capturedFrom(source);
-  if (captured !== null) return await unusedVolume(captured.reference, call);
-  const upload = uploadOf(source);
-  if (upload === null) return await call.imageAt(source);
-  if (pool.uploads === undefined) throw unsupported(pool.pool, "an upload");
+  if (volume.copy === true || isUrlSource(source)) return await download(volume, pool, call);
+  const captured = parseCaptureSource(source);
+  if (captured !== null) return await requireUnusedVolume(captured.reference, call);
+  const upload = parseUploadSource(source);
+  if (upload === null) return await call.openHostImage(source);
+  if (pool.uploads === undefined) throw unsupportedError(pool.pool, "an upload");
   return await pool.uploads.get(upload.name, { bytes: upload.bytes, checksum }, call);
 }
 
 /** Throws `conflict` if somebody has the volume open, because the copy would be of no single moment. */
-async function unusedVolume(reference: string, call: Call): Promise<VolumeLocation> {
+async function requireUnusedVolume(reference: string, call: Call): Promise<VolumeLocation> {
   const { pool: name, file } = parseVolumeReference(reference);
   const pool = call.pools.get(name);
   if (pool === undefined) throw new RoostError({ kind: "not-found", what: "pool", name });
@@ -104,18 +111,18 @@ async function unusedVolume(reference: string, call: Call): Promise<VolumeLocati
 }
 
 /** The volume has a copy, or is not made. */
-async function dropArrived(volume: Volume, pool: StoragePool): Promise<void> {
+async function deleteStagedSource(volume: Volume, pool: StoragePool): Promise<void> {
   await pool.downloads?.drop(volumeMarkOwner(volume));
-  const upload = volume.copy === true ? null : uploadOf(volume.source);
+  const upload = volume.copy === true ? null : parseUploadSource(volume.source);
   if (upload !== null) await pool.uploads?.drop(upload.name);
 }
 
 /** After a crash it goes on where it stopped. */
 async function download(volume: Volume, pool: StoragePool, call: Call): Promise<VolumeLocation> {
-  if (pool.downloads === undefined) throw unsupported(pool.pool, "a download");
+  if (pool.downloads === undefined) throw unsupportedError(pool.pool, "a download");
   const { source: url, checksum = null, image = "" } = volume;
   const what = volume.copy === true ? `image ${image}` : url;
-  const options: MakeOptions = {
+  const options: CreateVolumeOptions = {
     signal: call.signal,
     progress: (done, total) => call.progress?.({ what: `download of ${what}`, done, total, unit: "bytes" }),
   };
@@ -135,8 +142,8 @@ async function undoCopyImage(volume: Volume, pool: StoragePool, call: VolumeCall
   const owner = volumeMarkOwner(volume);
   const stamp = (await pool.marks.read(owner, GENERATION))?.making[volume.file];
   if (stamp !== undefined && (await pool.delete(volume.file, { signal: call.signal, stamp })))
-    call.step?.(STEPS.diskDeleted, referenceTo(volume));
-  await dropArrived(volume, pool);
+    call.step?.(STEPS.diskDeleted, volumeReference(volume));
+  await deleteStagedSource(volume, pool);
   await pool.marks.remove(owner, GENERATION);
 }
 
@@ -148,14 +155,18 @@ async function removeVolume(volume: Volume, pool: StoragePool, call: Call): Prom
   // A leftover of a move is deleted only by its stamp, never by its name.
   if (moveGeneration !== undefined && vmId !== undefined) await deleteCopies(vmId, moveGeneration, pool, call);
   if (moveGeneration === undefined && (await pool.delete(volume.file, { signal: call.signal })))
-    call.step?.(STEPS.diskDeleted, referenceTo(volume));
+    call.step?.(STEPS.diskDeleted, volumeReference(volume));
   await pool.marks.remove(volumeMarkOwner(volume), generation);
   if (vmId !== undefined) await unmarkIfUnused(call.view(), vmId, pool);
 }
 
-async function factsOf(volume: Volume, pool: StoragePool, { format, sizeBytes }: VolumeInfo, call: Call): Promise<VolumeFacts> {
+async function readMetadata(volume: Volume, pool: StoragePool, { format, sizeBytes }: VolumeInfo, call: Call): Promise<VolumeMetadata> {
   if (volume.image === undefined || volume.checksum !== undefined) return { format, sizeBytes };
   const at = await pool.attach(volume.file, { format, exclusive: false }, call);
   if (at.kind === "network") return { format, sizeBytes };
-  return { format, sizeBytes, checksum: await checksumOf(at.path, "sha256", `making the checksum of ${referenceTo(volume)}`, call) };
+  return {
+    format,
+    sizeBytes,
+    checksum: await computeChecksum(at.path, "sha256", `making the checksum of ${volumeReference(volume)}`, call),
+  };
 }

@@ -3,23 +3,23 @@
  * job's timeout, reports its progress, and repeats its answer until the cluster has it. If the agent dies, the next one runs the same attempt again.
  */
 import { asRoostError, isRetryable, RoostError } from "../../base/errors.ts";
-import { within } from "../../base/time-limit.ts";
+import { withTimeout } from "../../base/time-limit.ts";
 import type { Store } from "../../cluster/store.ts";
 import type { NodeConnection } from "../../model/node.ts";
-import { settingsOf } from "../../model/placement/placement.ts";
-import { isHypervisors, JOBS } from "../../model/task/task-definitions.ts";
-import { jobAt } from "../../model/task/task-flow.ts";
-import { isSent, TASK_LIMITS, type Job, type JobProgress, type Step, type Task, type TaskError } from "../../model/task/task.ts";
+import { getSettings } from "../../model/placement/placement.ts";
+import { isHypervisorJob, JOBS } from "../../model/task/task-definitions.ts";
+import { findJob } from "../../model/task/task-flow.ts";
+import { isDispatched, TASK_LIMITS, type Job, type JobProgress, type Step, type Task, type TaskError } from "../../model/task/task.ts";
 import type { View } from "../../model/view.ts";
 import type { Command } from "../../state/commands.ts";
-import { clusterLevel, HARDENED_LEVEL } from "../../state/levels.ts";
+import { clusterLevel, LEVEL_5 } from "../../state/levels.ts";
 import type { Pools } from "../vms/disks.ts";
 import type { NodeServices } from "./handler.ts";
 import { runHandler } from "./handlers.ts";
 
-const TELL_AGAIN_MS = 500;
+const REPORT_RETRY_MS = 500;
 /** The progress of a long job is reported at this interval. */
-const TELL_MS = 1_000;
+const PROGRESS_INTERVAL_MS = 1_000;
 
 interface Effects extends NodeServices {
   /** The node's pools at this moment, by name. */
@@ -27,10 +27,10 @@ interface Effects extends NodeServices {
 }
 
 /** What becomes of a job. */
-type Said = Pick<Command<"task.answer">, "outcome" | "result">;
+type JobReport = Pick<Command<"task.answer">, "outcome" | "result">;
 
 /** A job under way. */
-interface Work {
+interface ActiveJob {
   task: Task;
   job: Job;
   abort: AbortController;
@@ -43,7 +43,7 @@ export class JobWorker {
   readonly #store: Store;
   readonly #effects: Effects;
   /** By task and path, so that an attempt starts only after the previous one has stopped here. */
-  readonly #working = new Map<string, Work>();
+  readonly #active = new Map<string, ActiveJob>();
   #stop: () => void = () => {};
   #running = false;
 
@@ -55,15 +55,15 @@ export class JobWorker {
 
   start(): void {
     this.#running = true;
-    this.#stop = this.#store.subscribe(() => this.#look());
-    this.#look();
+    this.#stop = this.#store.subscribe(() => this.#poll());
+    this.#poll();
   }
 
   /** Logs out of the sessions. Jobs that are under way are not answered. */
   stop(): void {
     this.#running = false;
     this.#stop();
-    for (const { abort } of this.#working.values()) abort.abort();
+    for (const { abort } of this.#active.values()) abort.abort();
   }
 
   /** For the node's report, because the cluster counts the slots of each connection. */
@@ -71,40 +71,40 @@ export class JobWorker {
     return this.#effects.drivers.map(({ pool, name, kind, maxSessions, vdcs }) => ({ pool, name, driver: kind, maxSessions, vdcs }));
   }
 
-  #look(): void {
+  #poll(): void {
     const view = this.#store.view();
-    for (const work of this.#working.values()) if (!isWanted(view, work)) work.abort.abort();
+    for (const work of this.#active.values()) if (!isWanted(view, work)) work.abort.abort();
     for (const taskId of view.tasksByNode.get(this.#nodeId) ?? []) {
       const task = view.tasks.get(taskId);
       for (const job of task?.jobs ?? []) {
-        if (task === undefined || !isSent(job) || job.nodeId !== this.#nodeId || isHypervisors(job.name)) continue;
+        if (task === undefined || !isDispatched(job) || job.nodeId !== this.#nodeId || isHypervisorJob(job.name)) continue;
         const key = `${task.id} ${job.path}`;
-        if (!this.#working.has(key)) void this.#run(key, task, job);
+        if (!this.#active.has(key)) void this.#run(key, task, job);
       }
     }
   }
 
   async #run(key: string, task: Task, job: Job): Promise<void> {
-    const work: Work = { task, job, abort: new AbortController(), steps: [], progress: null };
-    this.#working.set(key, work);
-    const stopTelling = this.#tellWhile(work);
-    let said: Said;
+    const work: ActiveJob = { task, job, abort: new AbortController(), steps: [], progress: null };
+    this.#active.set(key, work);
+    const stopTelling = this.#startProgressReports(work);
+    let said: JobReport;
     try {
       const result = await this.#callHandler(work);
-      const hasResults = clusterLevel(this.#store.view()) >= HARDENED_LEVEL;
+      const hasResults = clusterLevel(this.#store.view()) >= LEVEL_5;
       said = { outcome: { ok: true }, ...(hasResults && result !== undefined ? { result } : result) };
     } catch (thrown) {
       const isCancelled = work.abort.signal.aborted && task.cancel === null && this.#isCancelled(task);
-      said = { outcome: { ok: false, error: isCancelled ? CANCELLED : errorOf(thrown) } };
+      said = { outcome: { ok: false, error: isCancelled ? CANCELLED : toTaskError(thrown) } };
     }
     stopTelling();
     try {
-      if (this.#running) await this.#tell(work, said);
+      if (this.#running) await this.#reportResult(work, said);
     } finally {
-      this.#working.delete(key);
+      this.#active.delete(key);
     }
     // A later attempt may have been waiting for this one.
-    if (this.#running && findCurrent(this.#store.view(), work)?.attempt !== job.attempt) this.#look();
+    if (this.#running && findCurrent(this.#store.view(), work)?.attempt !== job.attempt) this.#poll();
   }
 
   #isCancelled({ id }: Task): boolean {
@@ -112,7 +112,7 @@ export class JobWorker {
   }
 
   /** Settles only after the handler has, even on a timeout, so that the undo finds nothing that is still changing. */
-  async #callHandler(work: Work): Promise<object | undefined> {
+  async #callHandler(work: ActiveJob): Promise<object | undefined> {
     const { task, job, steps, abort } = work;
     const done = runHandler({
       ...this.#effects,
@@ -127,19 +127,19 @@ export class JobWorker {
       progress: (progress) => void (work.progress = progress),
     });
     try {
-      return await this.#inTime(work, done);
+      return await this.#withJobTimeout(work, done);
     } finally {
-      await done.catch(() => {}); // `#inTime` has thrown this error, or the timeout
+      await done.catch(() => {}); // `#withJobTimeout` has thrown this error, or the timeout
     }
   }
 
   /** Aborts a job that takes too long, and names the setting. */
-  async #inTime<T>({ job, abort }: Work, done: Promise<T>): Promise<T> {
+  async #withJobTimeout<T>({ job, abort }: ActiveJob, done: Promise<T>): Promise<T> {
     const setting = JOBS[job.name].limit ?? "vm.operationTimeoutMs";
-    const limitMs = Number(settingsOf(this.#store.view())[setting]);
+    const limitMs = Number(getSettings(this.#store.view())[setting]);
     const what = `${job.state === "undo-sent" ? "the undo of " : ""}${job.name}`;
     try {
-      return await within(done, limitMs, what, this.#effects.clock);
+      return await withTimeout(done, limitMs, what, this.#effects.clock);
     } catch (thrown) {
       const { fault } = asRoostError(thrown);
       abort.abort();
@@ -148,13 +148,13 @@ export class JobWorker {
   }
 
   /** Reports the progress of the job when it has changed. Returns a function that stops this. */
-  #tellWhile(work: Work): () => void {
+  #startProgressReports(work: ActiveJob): () => void {
     const { clock, log } = this.#effects;
     const { task, job, steps } = work;
     let told: JobProgress | null = null;
     let cancel = (): void => {};
     const again = (): void => {
-      cancel = clock.after(TELL_MS, () => {
+      cancel = clock.after(PROGRESS_INTERVAL_MS, () => {
         const { progress } = work;
         again();
         if (progress === told) return;
@@ -171,7 +171,7 @@ export class JobWorker {
   }
 
   /** Repeats the answer until the cluster has it, or does not need it any more. */
-  async #tell({ task, job, steps }: Work, said: Said): Promise<void> {
+  async #reportResult({ task, job, steps }: ActiveJob, said: JobReport): Promise<void> {
     const { path, attempt, generation } = job;
     const command = { type: "task.answer", taskId: task.id, path, attempt, nodeId: this.#nodeId, generation, ...said, steps } as const;
     while (this.#running) {
@@ -184,27 +184,27 @@ export class JobWorker {
           this.#effects.log.debug("an answer came too late", { task: task.id, path, reason: asRoostError(thrown).message });
           return;
         }
-        await new Promise<void>((resolve) => this.#effects.clock.after(TELL_AGAIN_MS, resolve));
+        await new Promise<void>((resolve) => this.#effects.clock.after(REPORT_RETRY_MS, resolve));
       }
     }
   }
 }
 
-function findCurrent(view: View, { task, job }: Work): Job | undefined {
+function findCurrent(view: View, { task, job }: ActiveJob): Job | undefined {
   const current = view.tasks.get(task.id);
-  return current === undefined ? undefined : jobAt(current, job.path);
+  return current === undefined ? undefined : findJob(current, job.path);
 }
 
 /** False once the attempt was cancelled, given up, or recalled because its VM has moved. */
-function isWanted(view: View, work: Work): boolean {
+function isWanted(view: View, work: ActiveJob): boolean {
   const job = findCurrent(view, work);
-  if (job?.attempt !== work.job.attempt || !isSent(job)) return false;
+  if (job?.attempt !== work.job.attempt || !isDispatched(job)) return false;
   return job.state === "undo-sent" || view.tasks.get(work.task.id)?.cancel === null;
 }
 
 const CANCELLED: TaskError = { code: "cancelled", message: "cancelled", hint: "" };
 
-function errorOf(thrown: unknown): TaskError {
+function toTaskError(thrown: unknown): TaskError {
   const { fault, message, hint } = asRoostError(thrown);
   return { code: fault.kind, message, hint: hint ?? "" };
 }

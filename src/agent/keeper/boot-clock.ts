@@ -3,7 +3,7 @@
  * can set it, so deadlines are counted on it and never on wall clocks (HA-2).
  */
 import { readFileSync } from "node:fs";
-import { startTicks } from "../../base/process/start-ticks.ts";
+import { readStartTicks } from "../../base/process/start-ticks.ts";
 
 export interface BootClock {
   /** ms since boot, with suspended time; resolution 10 ms, rounded down. */
@@ -20,7 +20,7 @@ export interface BootClock {
 export function openBootClock(procPath = "/proc"): BootClock {
   const kernelBootId = readFileSync(`${procPath}/sys/kernel/random/boot_id`, "utf8").trim();
   return {
-    bootId: `${kernelBootId}:${startTicks(1, procPath) ?? "0"}`,
+    bootId: `${kernelBootId}:${readStartTicks(1, procPath) ?? "0"}`,
     nowMs: () => {
       const text = readFileSync(`${procPath}/uptime`, "latin1");
       const nowMs = Math.round(Number(text.slice(0, text.indexOf(" "))) * 1_000);

@@ -9,9 +9,9 @@ import { LineReader } from "./lines.ts";
 import { keeperPaths } from "./process.ts";
 import type { DeadlineRules } from "../../model/freeze.ts";
 import type { Acknowledgement, VmGeneration } from "../../model/heartbeat.ts";
-import type { AnswerFrame, Beat, KeeperAnswer, KeeperRequest, KeeperStatus, RefusalReason, Registration } from "./protocol.ts";
+import type { ResponseFrame, Beat, KeeperResponse, KeeperRequest, KeeperStatus, RejectReason, Registration } from "./protocol.ts";
 
-export type KeeperReply = { ok: true; deadlineMs: number } | { ok: false; reason: RefusalReason; detail: string };
+export type KeeperReply = { ok: true; deadlineMs: number } | { ok: false; reason: RejectReason; detail: string };
 
 /** The keeper's operations, as agents call them. Calls throw `unavailable` or `timeout`. A refusal is an answer, not an error. */
 export interface Keeper {
@@ -29,94 +29,94 @@ export interface Keeper {
   close(): void;
 }
 
-interface Waiting {
-  resolve: (answer: KeeperAnswer) => void;
+interface PendingCall {
+  resolve: (answer: KeeperResponse) => void;
   reject: (error: RoostError) => void;
   timer: NodeJS.Timeout;
 }
 
-const MAX_WAITING = 1_024;
+const MAX_PENDING = 1_024;
 
 export class KeeperClient implements Keeper {
   readonly #path: string;
-  readonly #limitMs: number;
-  readonly #waiting = new Map<number, Waiting>();
+  readonly #timeoutMs: number;
+  readonly #pending = new Map<number, PendingCall>();
   #socket: Socket | null = null;
   #lastId = 0;
 
-  /** `limitMs`: time limit of each call, connecting included. */
+  /** `timeoutMs`: time limit of each call, connecting included. */
   constructor(options: { dataDir: string; limitMs?: number }) {
     this.#path = keeperPaths(options.dataDir).socket;
-    this.#limitMs = options.limitMs ?? 1_000;
+    this.#timeoutMs = options.limitMs ?? 1_000;
   }
 
   async hello(rules: DeadlineRules): Promise<KeeperReply> {
-    return reply(await this.#call({ op: "hello", ...rules }));
+    return toReply(await this.#call({ op: "hello", ...rules }));
   }
 
   async beat(): Promise<Beat> {
     const answer = await this.#call({ op: "beat" });
-    if (!("beat" in answer)) throw unexpected(answer);
+    if (!("beat" in answer)) throw unexpectedReplyError(answer);
     return answer.beat;
   }
 
   async ack(acknowledgement: Acknowledgement): Promise<KeeperReply> {
-    return reply(await this.#call({ op: "ack", ...acknowledgement }));
+    return toReply(await this.#call({ op: "ack", ...acknowledgement }));
   }
 
   async register(registration: Registration): Promise<KeeperReply> {
-    return reply(await this.#call({ op: "register", ...registration }));
+    return toReply(await this.#call({ op: "register", ...registration }));
   }
 
   async confirm({ vmId, generation }: VmGeneration): Promise<KeeperReply> {
-    return reply(await this.#call({ op: "confirm", vmId, generation }));
+    return toReply(await this.#call({ op: "confirm", vmId, generation }));
   }
 
   async unregister({ vmId, generation }: VmGeneration): Promise<KeeperReply> {
-    return reply(await this.#call({ op: "unregister", vmId, generation }));
+    return toReply(await this.#call({ op: "unregister", vmId, generation }));
   }
 
   async settled(): Promise<void> {
     const answer = await this.#call({ op: "settled" });
-    if (!answer.ok) throw unexpected(answer);
+    if (!answer.ok) throw unexpectedReplyError(answer);
   }
 
   async park(seq: number, durationMs: number): Promise<KeeperReply> {
-    return reply(await this.#call({ op: "park", seq, durationMs }));
+    return toReply(await this.#call({ op: "park", seq, durationMs }));
   }
 
   async unpark(): Promise<KeeperReply> {
-    return reply(await this.#call({ op: "unpark" }));
+    return toReply(await this.#call({ op: "unpark" }));
   }
 
   async list(): Promise<KeeperStatus> {
     const answer = await this.#call({ op: "list" });
-    if (!("status" in answer)) throw unexpected(answer);
+    if (!("status" in answer)) throw unexpectedReplyError(answer);
     return answer.status;
   }
 
   async shutdown(): Promise<KeeperReply> {
-    return reply(await this.#call({ op: "shutdown" }));
+    return toReply(await this.#call({ op: "shutdown" }));
   }
 
   close(): void {
-    this.#drop("the client was closed");
+    this.#disconnect("the client was closed");
   }
 
-  #call(request: KeeperRequest): Promise<KeeperAnswer> {
+  #call(request: KeeperRequest): Promise<KeeperResponse> {
     return new Promise((resolve, reject) => {
-      if (this.#waiting.size >= MAX_WAITING) {
-        reject(new RoostError({ kind: "exhausted", reason: `${MAX_WAITING} calls to the keeper wait for an answer` }));
+      if (this.#pending.size >= MAX_PENDING) {
+        reject(new RoostError({ kind: "exhausted", reason: `${MAX_PENDING} calls to the keeper wait for an answer` }));
         return;
       }
       const id = ++this.#lastId;
       // A keeper that does not answer in time is stuck; the next call opens a fresh connection.
       const timer = setTimeout(() => {
-        this.#waiting.delete(id);
-        reject(new RoostError({ kind: "timeout", what: `the keeper's answer to ${request.op}`, afterMs: this.#limitMs }));
-        this.#drop(`no answer to ${request.op} within ${this.#limitMs} ms`);
-      }, this.#limitMs);
-      this.#waiting.set(id, { resolve, reject, timer });
+        this.#pending.delete(id);
+        reject(new RoostError({ kind: "timeout", what: `the keeper's answer to ${request.op}`, afterMs: this.#timeoutMs }));
+        this.#disconnect(`no answer to ${request.op} within ${this.#timeoutMs} ms`);
+      }, this.#timeoutMs);
+      this.#pending.set(id, { resolve, reject, timer });
       // While the socket still connects, it keeps what is written to it.
       (this.#socket ??= this.#connect()).write(`${JSON.stringify({ id, request })}\n`);
     });
@@ -125,9 +125,9 @@ export class KeeperClient implements Keeper {
   #connect(): Socket {
     const socket = createConnection(this.#path);
     const gone = (reason: string): void => {
-      if (this.#socket === socket) this.#drop(reason);
+      if (this.#socket === socket) this.#disconnect(reason);
     };
-    const reader = new LineReader((value) => this.#take(value));
+    const reader = new LineReader((value) => this.#onFrame(value));
     socket.on("data", (chunk: Buffer) => {
       const fault = reader.push(chunk);
       if (fault !== null) gone(fault);
@@ -137,33 +137,33 @@ export class KeeperClient implements Keeper {
     return socket;
   }
 
-  #take(value: unknown): void {
-    const frame = value as AnswerFrame;
-    const waiting = this.#waiting.get(frame.id);
+  #onFrame(value: unknown): void {
+    const frame = value as ResponseFrame;
+    const waiting = this.#pending.get(frame.id);
     if (waiting === undefined) return; // the answer came after the time limit
-    this.#waiting.delete(frame.id);
+    this.#pending.delete(frame.id);
     clearTimeout(waiting.timer);
     waiting.resolve(frame.answer);
   }
 
-  #drop(reason: string): void {
+  #disconnect(reason: string): void {
     const socket = this.#socket;
     this.#socket = null;
     socket?.destroy();
-    for (const waiting of this.#waiting.values()) {
+    for (const waiting of this.#pending.values()) {
       clearTimeout(waiting.timer);
       waiting.reject(new RoostError({ kind: "unavailable", reason: `the keeper on ${this.#path} cannot be reached: ${reason}` }));
     }
-    this.#waiting.clear();
+    this.#pending.clear();
   }
 }
 
-function reply(answer: KeeperAnswer): KeeperReply {
+function toReply(answer: KeeperResponse): KeeperReply {
   if (!answer.ok) return answer;
   return { ok: true, deadlineMs: "deadlineMs" in answer ? answer.deadlineMs : 0 };
 }
 
-function unexpected(answer: KeeperAnswer): RoostError {
+function unexpectedReplyError(answer: KeeperResponse): RoostError {
   const reason = answer.ok ? "the keeper's answer has the wrong shape" : `the keeper refused: ${answer.detail}`;
   return new RoostError({ kind: "internal", reason });
 }

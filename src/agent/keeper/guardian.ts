@@ -67,7 +67,7 @@ export interface GuardianOptions {
   feedPath: string;
   bootId: string;
   /** A watchdog with a longer time-out is not used. */
-  roomMs: number;
+  maxTimeoutMs: number;
   /** What an earlier keeper of this boot told the guardian. */
   inherited: Feed;
   log: Logger;
@@ -81,7 +81,7 @@ export interface GuardianOptions {
  * the deadline from it. Only for kind `file` must another process poll it.
  */
 export function openGuardian(kind: GuardianKind, options: GuardianOptions): Guardian {
-  const { feedPath, bootId, roomMs, inherited, nowMs, log } = options;
+  const { feedPath, bootId, maxTimeoutMs, inherited, nowMs, log } = options;
   const fd = openFeedFile(feedPath);
   const write = (feed: Feed): void => {
     const written = writeSync(fd, formatFeed(bootId, feed), 0, "latin1");
@@ -92,13 +92,14 @@ export function openGuardian(kind: GuardianKind, options: GuardianOptions): Guar
     const { device } = kind;
     const sysFolder = `${options.sysPath ?? "/sys/class/watchdog"}/${basename(device) === "watchdog" ? "watchdog0" : basename(device)}`;
     const timeoutMs = readTimeoutMs(sysFolder);
-    if (timeoutMs !== null && timeoutMs <= roomMs) return new Watchdog({ device, sysFolder, timeoutMs, inherited, file, nowMs, log });
+    if (timeoutMs !== null && timeoutMs <= maxTimeoutMs)
+      return new Watchdog({ device, sysDir: sysFolder, timeoutMs, inherited, file, nowMs, log });
     log.error(
       "NO GUARDIAN: the watchdog's time-out is unknown or longer than a claim allows, so VMs of this node are not recovered by expiry",
       {
         device,
         timeoutMs,
-        atMostMs: roomMs,
+        atMostMs: maxTimeoutMs,
         todo: "make it shorter (modprobe softdog soft_margin=3) and restart the keeper",
       },
     );
@@ -114,12 +115,12 @@ export function isLocked(path: string): boolean {
   // so compare with the files that the process has open.
   for (const line of readFileSync("/proc/locks", "latin1").split("\n")) {
     const [, pid, inode] = /^\d+: FLOCK +\S+ +\S+ +(\d+) [^:]+:[^:]+:(\d+) /.exec(line) ?? [];
-    if (inode === String(file.ino) && pid !== undefined && hasOpen(pid, file)) return true;
+    if (inode === String(file.ino) && pid !== undefined && hasFileOpen(pid, file)) return true;
   }
   return false;
 }
 
-function hasOpen(pid: string, file: { dev: bigint; ino: bigint }): boolean {
+function hasFileOpen(pid: string, file: { dev: bigint; ino: bigint }): boolean {
   const folder = `/proc/${pid}/fd`;
   try {
     return readdirSync(folder).some((fd) => {
@@ -138,7 +139,7 @@ class PolledGuardian implements Guardian {
   readonly feed: (feed: Feed) => void;
   readonly close: () => void;
   /** The last state written to the log. */
-  #said: boolean | null = null;
+  #lastLogged: boolean | null = null;
 
   constructor(feedPath: string, log: Logger, write: (feed: Feed) => void, close: () => void) {
     this.#feedPath = feedPath;
@@ -153,8 +154,8 @@ class PolledGuardian implements Guardian {
 
   pet(): void {
     const isPolled = this.#isPolled();
-    if (isPolled === this.#said) return;
-    this.#said = isPolled;
+    if (isPolled === this.#lastLogged) return;
+    this.#lastLogged = isPolled;
     if (isPolled) return this.#log.info("the guardian is there", { file: this.#feedPath });
     this.#log.error(
       "NO GUARDIAN: no program that reads the feed file holds a lock on it, so VMs of this node are not recovered by expiry",

@@ -2,12 +2,12 @@
 import { MAX_LINE_BYTES } from "./protocol.ts";
 
 export class LineReader {
-  readonly #take: (value: unknown) => void;
+  readonly #onValue: (value: unknown) => void;
   #parts: Buffer[] = [];
   #bytes = 0;
 
   constructor(take: (value: unknown) => void) {
-    this.#take = take;
+    this.#onValue = take;
   }
 
   /** Passes on every complete line. Returns what is wrong with the stream, or null. After a fault, close the stream. */
@@ -27,7 +27,7 @@ export class LineReader {
       } catch {
         return "a line that is not JSON";
       }
-      this.#take(value);
+      this.#onValue(value);
     }
     this.#parts.push(rest);
     this.#bytes += rest.length;

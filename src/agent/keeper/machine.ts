@@ -6,27 +6,27 @@
  * late acknowledgement could extend the deadline (docs/never-twice.md, rule 4).
  */
 import type { KillRecipe } from "../../hypervisor/driver.ts";
-import { PARK_MAX_MS } from "../../model/node.ts";
+import { MAX_PARK_MS } from "../../model/node.ts";
 import { WATCHDOG_PET_MS } from "../../model/watchdog.ts";
 import { KEEPER_VERSION, MAX_GRANTED_MS, MAX_REGISTERED } from "./protocol.ts";
 import { isRecoveredSince } from "../../model/heartbeat.ts";
 import type { Acknowledgement, VmGeneration } from "../../model/heartbeat.ts";
-import type { Freeze } from "../../hypervisor/freeze.ts";
-import type { EndReason, KeeperAnswer, KeeperRequest, KeeperStatus, Pause, Phase, RefusalReason, Registration } from "./protocol.ts";
+import type { FreezeResult } from "../../hypervisor/freeze.ts";
+import type { EndReason, KeeperResponse, KeeperRequest, KeeperStatus, Pause, Phase, RejectReason, Registration } from "./protocol.ts";
 
 /** Heartbeats whose mint time is remembered. At the shortest interval (100 ms) they cover acknowledgements that take up to 25 s. */
-const MINTS_KEPT = 256;
+const MAX_TRACKED_BEATS = 256;
 /** Dead generations that are remembered after they were unregistered. With more, the oldest is forgotten; the claim sets still leave it out. */
-const DEAD_KEPT = 16_384;
+const MAX_TOMBSTONES = 16_384;
 const KILL_RETRY_MS = 100;
 /** How often the keeper looks again for a generation that ran out, as long as it is registered: a start may have been under way. */
-const KILL_AGAIN_MS = 1_000;
+const KILL_RECHECK_MS = 1_000;
 /** Freezing begins so much of the granted time before killing would, and never earlier than one kill lead. A thaw needs as much again. */
-const FREEZE_SHARE = 1 / 8;
+const FREEZE_LEAD_RATIO = 1 / 8;
 /** `unpark` is accepted only if at least this much acknowledged time is left before killing would begin. */
 const UNPARK_SLACK_MS = 500;
 
-export interface KeptVm extends Registration {
+export interface TrackedVm extends Registration {
   phase: Phase;
   why: EndReason;
   /** When the VM must be gone. The guardian's deadline is never later. Infinity for one that was frozen: nothing of it can write. */
@@ -67,7 +67,7 @@ export interface KeeperState {
   readonly unparkedSeq: number;
   readonly claimRevision: number;
   readonly claims: ReadonlyMap<string, number>;
-  readonly vms: ReadonlyMap<string, KeptVm>;
+  readonly vms: ReadonlyMap<string, TrackedVm>;
   /** For each VM, the highest generation that ran out on this node. */
   readonly dead: ReadonlyMap<string, number>;
   readonly settled: boolean;
@@ -90,7 +90,7 @@ export type KeeperInput =
   /** A kill has ended. `gone`: no process of the VM runs any more. */
   | ({ kind: "killed"; gone: boolean } & VmGeneration)
   /** What became of a `freeze`. */
-  | ({ kind: "froze" } & Freeze & VmGeneration)
+  | ({ kind: "froze" } & FreezeResult & VmGeneration)
   /** What became of a `thaw`. `frozen`: nothing was done, and it can be tried again. */
   | ({ kind: "thawed"; outcome: "runs" | "frozen" | "failed" } & VmGeneration);
 
@@ -109,14 +109,14 @@ export interface StepResult {
   state: KeeperState;
   effects: KeeperEffect[];
   /** The answer to a request; null for other inputs. */
-  answer: KeeperAnswer | null;
+  answer: KeeperResponse | null;
 }
 
 /**
  * The first state of a new keeper. `feed` is what an earlier keeper of this boot told the guardian; null if
  * there is none, or if it is from another boot, of which nothing runs any more.
  */
-export function startKeeper(options: {
+export function initialKeeperState(options: {
   bootId: string;
   nonce: string;
   killLeadMs: number;
@@ -155,18 +155,18 @@ export function deadlineMs(state: KeeperState): number {
 }
 
 export function step(before: KeeperState, input: KeeperInput, nowMs: number): StepResult {
-  let state = runOut(before, nowMs);
-  let answer: KeeperAnswer | null = null;
+  let state = expireVms(before, nowMs);
+  let answer: KeeperResponse | null = null;
   const effects: KeeperEffect[] = [];
-  if (input.kind === "killed") state = afterKill(state, input, nowMs);
-  if (input.kind === "froze") state = afterFreeze(state, input);
-  if (input.kind === "thawed") state = afterThaw(state, input, nowMs);
+  if (input.kind === "killed") state = onKillResult(state, input, nowMs);
+  if (input.kind === "froze") state = onFreezeResult(state, input);
+  if (input.kind === "thawed") state = onThawResult(state, input, nowMs);
   if (input.kind === "request") {
     // An agent that asks for more than a list relies on this keeper: stay.
     if (input.request.op !== "list") state = { ...state, leaving: false };
     ({ state, answer } = handle(state, input.request, nowMs));
   }
-  state = act(state, before, nowMs, effects);
+  state = deriveEffects(state, before, nowMs, effects);
   if (state.leaving && !isNeeded(state)) effects.push({ kind: "exit" });
   return { state, effects, answer };
 }
@@ -177,12 +177,12 @@ export function wakeAtMs(state: KeeperState): number {
   for (const vm of state.vms.values()) {
     if (vm.phase === "frozen") wake = Math.min(wake, vm.frozenMs + state.freezeMs);
     else if (vm.phase === "dying" || vm.phase === "gone") wake = vm.killing ? wake : Math.min(wake, vm.nextKillMs);
-    else if (vm.deadline) wake = Math.min(wake, mayFreeze(state, vm) ? freezeAtMs(state) : deadlineMs(state) - state.killLeadMs);
+    else if (vm.deadline) wake = Math.min(wake, canFreeze(state, vm) ? freezeAtMs(state) : deadlineMs(state) - state.killLeadMs);
   }
   return wake;
 }
 
-export function statusOf(state: KeeperState, nowMs: number, extra: { pid: number; guardian: string | null }): KeeperStatus {
+export function keeperStatus(state: KeeperState, nowMs: number, extra: { pid: number; guardian: string | null }): KeeperStatus {
   return {
     bootId: state.bootId,
     nonce: state.nonce,
@@ -208,7 +208,7 @@ export function statusOf(state: KeeperState, nowMs: number, extra: { pid: number
 }
 
 function freezeLeadMs({ killLeadMs, grantedMs }: KeeperState): number {
-  return Math.min(killLeadMs, grantedMs * FREEZE_SHARE);
+  return Math.min(killLeadMs, grantedMs * FREEZE_LEAD_RATIO);
 }
 
 /** Before killing would begin. So a freeze that fails leaves the whole time for killing. */
@@ -216,26 +216,26 @@ function freezeAtMs(state: KeeperState): number {
   return deadlineMs(state) - state.killLeadMs - freezeLeadMs(state);
 }
 
-function mayFreeze(state: KeeperState, vm: KeptVm): boolean {
+function canFreeze(state: KeeperState, vm: TrackedVm): boolean {
   return vm.phase === "live" && vm.deadline && state.freezable.has(vm.vmId) && vm.triedMs < deadlineMs(state);
 }
 
 /** Freezes the VMs whose time runs out, and marks those whose time has run out. Nothing that comes later revives the latter. */
-function runOut(before: KeeperState, nowMs: number): KeeperState {
+function expireVms(before: KeeperState, nowMs: number): KeeperState {
   const due = deadlineMs(before);
-  const isOver = (vm: KeptVm): boolean => vm.phase === "frozen" && nowMs >= vm.frozenMs + before.freezeMs;
-  const state = condemn(before, isOver, "frozen-too-long", due, nowMs);
+  const isOver = (vm: TrackedVm): boolean => vm.phase === "frozen" && nowMs >= vm.frozenMs + before.freezeMs;
+  const state = markForKill(before, isOver, "frozen-too-long", due, nowMs);
   // A thaw cannot be called back, and a freeze that is not complete proves nothing.
-  if (nowMs >= due - state.killLeadMs) return condemn(state, (vm) => vm.deadline && vm.phase !== "frozen", "deadline", due, nowMs);
+  if (nowMs >= due - state.killLeadMs) return markForKill(state, (vm) => vm.deadline && vm.phase !== "frozen", "deadline", due, nowMs);
   if (nowMs < freezeAtMs(state)) return state;
-  let vms: Map<string, KeptVm> | null = null;
+  let vms: Map<string, TrackedVm> | null = null;
   for (const vm of state.vms.values())
-    if (mayFreeze(state, vm)) (vms ??= new Map(state.vms)).set(vm.vmId, { ...vm, phase: "freezing", triedMs: due, frozenMs: nowMs });
+    if (canFreeze(state, vm)) (vms ??= new Map(state.vms)).set(vm.vmId, { ...vm, phase: "freezing", triedMs: due, frozenMs: nowMs });
   return vms === null ? state : { ...state, vms };
 }
 
-function condemn(state: KeeperState, which: (vm: KeptVm) => boolean, why: EndReason, dueMs: number, nowMs: number): KeeperState {
-  let vms: Map<string, KeptVm> | null = null;
+function markForKill(state: KeeperState, which: (vm: TrackedVm) => boolean, why: EndReason, dueMs: number, nowMs: number): KeeperState {
+  let vms: Map<string, TrackedVm> | null = null;
   let dead: Map<string, number> | null = null;
   for (const vm of state.vms.values()) {
     if (vm.phase === "dying" || vm.phase === "gone" || !which(vm)) continue;
@@ -249,27 +249,27 @@ function condemn(state: KeeperState, which: (vm: KeptVm) => boolean, why: EndRea
   }
   if (vms === null || dead === null) return state;
   for (const vmId of dead.keys()) {
-    if (dead.size <= DEAD_KEPT) break;
+    if (dead.size <= MAX_TOMBSTONES) break;
     dead.delete(vmId);
   }
   return { ...state, vms, dead };
 }
 
-function afterKill(state: KeeperState, result: VmGeneration & { gone: boolean }, nowMs: number): KeeperState {
+function onKillResult(state: KeeperState, result: VmGeneration & { gone: boolean }, nowMs: number): KeeperState {
   const vm = state.vms.get(result.vmId);
   if (vm === undefined || vm.generation !== result.generation || !vm.killing) return state;
   // Once `gone`, a VM stays so. If a start that was under way brings it up afterwards, it is paused and is killed again, and needs no guardian.
   const phase = result.gone ? "gone" : vm.phase;
-  return withVm(state, { ...vm, phase, killing: false, nextKillMs: nowMs + (result.gone ? KILL_AGAIN_MS : KILL_RETRY_MS) });
+  return withVm(state, { ...vm, phase, killing: false, nextKillMs: nowMs + (result.gone ? KILL_RECHECK_MS : KILL_RETRY_MS) });
 }
 
-function afterFreeze(state: KeeperState, result: Freeze & VmGeneration): KeeperState {
+function onFreezeResult(state: KeeperState, result: FreezeResult & VmGeneration): KeeperState {
   const vm = state.vms.get(result.vmId);
   if (vm === undefined || vm.generation !== result.generation || vm.phase !== "freezing") return state;
   return withVm(state, { ...vm, phase: result.outcome === "untouched" ? "live" : result.outcome, ran: result.ran });
 }
 
-function afterThaw(state: KeeperState, result: KeeperInput & { kind: "thawed" }, nowMs: number): KeeperState {
+function onThawResult(state: KeeperState, result: KeeperInput & { kind: "thawed" }, nowMs: number): KeeperState {
   const vm = state.vms.get(result.vmId);
   if (vm === undefined || vm.generation !== result.generation || vm.phase !== "thawing") return state;
   switch (result.outcome) {
@@ -280,30 +280,33 @@ function afterThaw(state: KeeperState, result: KeeperInput & { kind: "thawed" },
       return withVm(state, { ...vm, phase: "frozen" });
     case "failed":
       // Some of its disks may be open again.
-      return condemn(state, (one) => one === vm, "not-thawed", deadlineMs(state), nowMs);
+      return markForKill(state, (one) => one === vm, "not-thawed", deadlineMs(state), nowMs);
   }
 }
 
-function withVm(state: KeeperState, vm: KeptVm): KeeperState {
+function withVm(state: KeeperState, vm: TrackedVm): KeeperState {
   const vms = new Map(state.vms);
   vms.set(vm.vmId, vm);
   return { ...state, vms };
 }
 
-interface Handled {
+interface HandleResult {
   state: KeeperState;
-  answer: KeeperAnswer | null;
+  answer: KeeperResponse | null;
 }
 
-const refuse = (state: KeeperState, reason: RefusalReason, detail: string): Handled => ({ state, answer: { ok: false, reason, detail } });
-const accept = (state: KeeperState): Handled => ({ state, answer: { ok: true } });
-const acceptUntil = (state: KeeperState): Handled => ({ state, answer: { ok: true, deadlineMs: deadlineMs(state) } });
+const reject = (state: KeeperState, reason: RejectReason, detail: string): HandleResult => ({
+  state,
+  answer: { ok: false, reason, detail },
+});
+const accept = (state: KeeperState): HandleResult => ({ state, answer: { ok: true } });
+const acceptWithDeadline = (state: KeeperState): HandleResult => ({ state, answer: { ok: true, deadlineMs: deadlineMs(state) } });
 
-function handle(state: KeeperState, request: KeeperRequest, nowMs: number): Handled {
+function handle(state: KeeperState, request: KeeperRequest, nowMs: number): HandleResult {
   switch (request.op) {
     case "hello":
-      // A longer lead takes effect with the next `runOut`. It can only kill earlier.
-      return acceptUntil({
+      // A longer lead takes effect with the next `expireVms`. It can only kill earlier.
+      return acceptWithDeadline({
         ...state,
         killLeadMs: request.killLeadMs,
         freezeMs: request.freezeMs,
@@ -326,64 +329,64 @@ function handle(state: KeeperState, request: KeeperRequest, nowMs: number): Hand
     case "unpark":
       return unpark(state, nowMs);
     case "list":
-      // The process answers this itself, because it knows its pid and guardian (statusOf).
+      // The process answers this itself, because it knows its pid and guardian (keeperStatus).
       return { state, answer: null };
     case "shutdown":
       return accept({ ...state, leaving: true });
   }
 }
 
-function beat(state: KeeperState, nowMs: number): Handled {
+function beat(state: KeeperState, nowMs: number): HandleResult {
   const seq = state.seq + 1;
   const mints = new Map(state.mints);
   mints.set(seq, nowMs);
-  mints.delete(seq - MINTS_KEPT);
+  mints.delete(seq - MAX_TRACKED_BEATS);
   const { bootId, nonce, claimRevision, heard } = state;
   return { state: { ...state, seq, mints }, answer: { ok: true, beat: { bootId, nonce, seq, mintedAtMs: nowMs, claimRevision, heard } } };
 }
 
-function acknowledge(state: KeeperState, ack: Acknowledgement, nowMs: number): Handled {
+function acknowledge(state: KeeperState, ack: Acknowledgement, nowMs: number): HandleResult {
   if (ack.bootId !== state.bootId || ack.nonce !== state.nonce)
-    return refuse(state, "stranger", "acknowledges a heartbeat of another boot or keeper");
+    return reject(state, "stranger", "acknowledges a heartbeat of another boot or keeper");
   const mintedAtMs = state.mints.get(ack.seq);
-  if (mintedAtMs === undefined) return refuse(state, "unknown-seq", `heartbeat ${ack.seq} was not minted here lately`);
-  if (ack.grantedMs > MAX_GRANTED_MS) return refuse(state, "invalid", `grants ${ack.grantedMs} ms, more than ${MAX_GRANTED_MS}`);
+  if (mintedAtMs === undefined) return reject(state, "unknown-seq", `heartbeat ${ack.seq} was not minted here lately`);
+  if (ack.grantedMs > MAX_GRANTED_MS) return reject(state, "invalid", `grants ${ack.grantedMs} ms, more than ${MAX_GRANTED_MS}`);
   // Without the newer claim set, the longer deadline would also apply to generations that the cluster has placed elsewhere.
   if (ack.claimRevision > state.claimRevision && ack.claims === null) {
-    return refuse(state, "claims-missing", `names claim set ${ack.claimRevision}, only ${state.claimRevision} is known`);
+    return reject(state, "claims-missing", `names claim set ${ack.claimRevision}, only ${state.claimRevision} is known`);
   }
   let next = state;
   if (ack.claims !== null && ack.claimRevision > state.claimRevision) {
     const claims = new Map(ack.claims.map((item) => [item.vmId, item.generation]));
     const dueMs = Math.max(nowMs, deadlineMs(state));
     next = { ...state, claims, claimRevision: ack.claimRevision };
-    next = condemn(next, (vm) => vm.revision <= ack.claimRevision && claims.get(vm.vmId) !== vm.generation, "left-out", dueMs, nowMs);
+    next = markForKill(next, (vm) => vm.revision <= ack.claimRevision && claims.get(vm.vmId) !== vm.generation, "left-out", dueMs, nowMs);
     // The state that the cluster continued from may be older than another node's run of the VM, which has written to its disks.
-    const isOutdated = (vm: KeptVm): boolean => vm.phase === "frozen" && isRecoveredSince(vm.revision, ack.claimRevision);
-    next = condemn(next, isOutdated, "recovered", dueMs, nowMs);
+    const isOutdated = (vm: TrackedVm): boolean => vm.phase === "frozen" && isRecoveredSince(vm.revision, ack.claimRevision);
+    next = markForKill(next, isOutdated, "recovered", dueMs, nowMs);
   }
   const heard = Math.max(next.heard, ack.seq);
   const grantedMs = ack.grantedMs > 0 ? ack.grantedMs : next.grantedMs;
   const untilMs = mintedAtMs + ack.grantedMs;
   // A watchdog cannot be petted for a deadline that is nearer than its time-out. It would reset the host before the VMs are frozen.
   const isTooLate = state.watchdogMs > 0 && untilMs < nowMs + state.watchdogMs + WATCHDOG_PET_MS;
-  return acceptUntil({ ...next, heard, grantedMs, ackedMs: isTooLate ? next.ackedMs : Math.max(next.ackedMs, untilMs) });
+  return acceptWithDeadline({ ...next, heard, grantedMs, ackedMs: isTooLate ? next.ackedMs : Math.max(next.ackedMs, untilMs) });
 }
 
-function register(state: KeeperState, asked: Registration, nowMs: number): Handled {
+function register(state: KeeperState, asked: Registration, nowMs: number): HandleResult {
   const { vmId, generation } = asked;
-  if ((state.dead.get(vmId) ?? -1) >= generation) return refuse(state, "dead", `generation ${generation} ran out here`);
+  if ((state.dead.get(vmId) ?? -1) >= generation) return reject(state, "dead", `generation ${generation} ran out here`);
   if (asked.revision <= state.claimRevision && state.claims.get(vmId) !== generation) {
-    return refuse(state, "left-out", `claim set ${state.claimRevision} does not have generation ${generation}`);
+    return reject(state, "left-out", `claim set ${state.claimRevision} does not have generation ${generation}`);
   }
   if (asked.deadline && nowMs >= deadlineMs(state) - state.killLeadMs)
-    return refuse(state, "expired", "the node holds no acknowledged time");
+    return reject(state, "expired", "the node holds no acknowledged time");
   const here = state.vms.get(vmId);
   if (here !== undefined && here.generation !== generation)
-    return refuse(state, "busy", `generation ${here.generation} is still registered`);
-  if (here === undefined && state.vms.size >= MAX_REGISTERED) return refuse(state, "limit", `${MAX_REGISTERED} VMs are registered`);
+    return reject(state, "busy", `generation ${here.generation} is still registered`);
+  if (here === undefined && state.vms.size >= MAX_REGISTERED) return reject(state, "limit", `${MAX_REGISTERED} VMs are registered`);
   const { revision, deadline, recipe } = asked;
-  const fresh: KeptVm = {
+  const fresh: TrackedVm = {
     vmId,
     generation,
     revision,
@@ -399,53 +402,53 @@ function register(state: KeeperState, asked: Registration, nowMs: number): Handl
     frozenMs: 0,
     ran: false,
   };
-  return acceptUntil(
+  return acceptWithDeadline(
     withVm(state, here === undefined ? fresh : { ...here, revision: Math.max(here.revision, revision), deadline, recipe }),
   );
 }
 
-function confirm(state: KeeperState, asked: VmGeneration): Handled {
+function confirm(state: KeeperState, asked: VmGeneration): HandleResult {
   const vm = state.vms.get(asked.vmId);
   if (vm === undefined || vm.generation !== asked.generation)
-    return refuse(state, "not-registered", `generation ${asked.generation} is not registered`);
-  if (vm.phase === "live") return acceptUntil(state);
+    return reject(state, "not-registered", `generation ${asked.generation} is not registered`);
+  if (vm.phase === "live") return acceptWithDeadline(state);
   if (vm.phase === "dying" || vm.phase === "gone")
-    return refuse(state, "dead", `generation ${asked.generation} ${vm.why === "left-out" ? "was left out of the claim set" : "ran out"}`);
-  return refuse(state, "frozen", "it is frozen until the node holds acknowledged time again");
+    return reject(state, "dead", `generation ${asked.generation} ${vm.why === "left-out" ? "was left out of the claim set" : "ran out"}`);
+  return reject(state, "frozen", "it is frozen until the node holds acknowledged time again");
 }
 
-function unregister(state: KeeperState, asked: VmGeneration): Handled {
+function unregister(state: KeeperState, asked: VmGeneration): HandleResult {
   const vm = state.vms.get(asked.vmId);
   if (vm === undefined || vm.generation !== asked.generation) return accept(state);
-  if (vm.phase === "dying") return refuse(state, "not-gone", "it is being killed and was not seen gone yet");
+  if (vm.phase === "dying") return reject(state, "not-gone", "it is being killed and was not seen gone yet");
   const vms = new Map(state.vms);
   vms.delete(asked.vmId);
   return accept({ ...state, vms });
 }
 
-function park(state: KeeperState, { seq, durationMs }: { seq: number; durationMs: number }, nowMs: number): Handled {
+function park(state: KeeperState, { seq, durationMs }: { seq: number; durationMs: number }, nowMs: number): HandleResult {
   const mintedAtMs = state.mints.get(seq);
-  if (mintedAtMs === undefined) return refuse(state, "unknown-seq", `heartbeat ${seq} was not minted here lately`);
-  if (durationMs > PARK_MAX_MS) return refuse(state, "invalid", `parks for ${durationMs} ms, more than ${PARK_MAX_MS}`);
+  if (mintedAtMs === undefined) return reject(state, "unknown-seq", `heartbeat ${seq} was not minted here lately`);
+  if (durationMs > MAX_PARK_MS) return reject(state, "invalid", `parks for ${durationMs} ms, more than ${MAX_PARK_MS}`);
   // The hello that followed may have ended this park in the cluster, although the agent passes it on only now.
-  if (seq <= state.unparkedSeq) return refuse(state, "unparked", `the node has given up its parks since heartbeat ${seq}`);
+  if (seq <= state.unparkedSeq) return reject(state, "unparked", `the node has given up its parks since heartbeat ${seq}`);
   // The cluster may have given them to other nodes since. Only an acknowledgement shows that it has not.
   if (nowMs >= deadlineMs(state) && [...state.vms.values()].some((vm) => vm.phase === "frozen"))
-    return refuse(state, "expired", "the time of frozen VMs is over, and a park does not bring it back");
-  return acceptUntil({ ...state, parkedMs: Math.max(state.parkedMs, mintedAtMs + durationMs) });
+    return reject(state, "expired", "the time of frozen VMs is over, and a park does not bring it back");
+  return acceptWithDeadline({ ...state, parkedMs: Math.max(state.parkedMs, mintedAtMs + durationMs) });
 }
 
-function unpark(state: KeeperState, nowMs: number): Handled {
-  const needed = [...state.vms.values()].some((vm) => vm.deadline && mayRun(vm)) || state.inheritedMs > 0;
+function unpark(state: KeeperState, nowMs: number): HandleResult {
+  const needed = [...state.vms.values()].some((vm) => vm.deadline && mayBeRunning(vm)) || state.inheritedMs > 0;
   if (needed && state.ackedMs - state.killLeadMs < nowMs + UNPARK_SLACK_MS) {
-    return refuse(state, "expired", "no acknowledged time to fall back to yet; ask again after the next acknowledgement");
+    return reject(state, "expired", "no acknowledged time to fall back to yet; ask again after the next acknowledgement");
   }
-  return acceptUntil({ ...state, parkedMs: 0, unparkedSeq: state.seq });
+  return acceptWithDeadline({ ...state, parkedMs: 0, unparkedSeq: state.seq });
 }
 
 /** Derives the effects from the state: what is frozen, thawed and killed now, lines for the log, the guardian's feed. */
-function act(state: KeeperState, before: KeeperState, nowMs: number, effects: KeeperEffect[]): KeeperState {
-  let vms: Map<string, KeptVm> | null = null;
+function deriveEffects(state: KeeperState, before: KeeperState, nowMs: number, effects: KeeperEffect[]): KeeperState {
+  let vms: Map<string, TrackedVm> | null = null;
   const thaws: KeeperEffect[] = [];
   for (const vm of state.vms.values()) {
     const { vmId, generation, recipe } = vm;
@@ -474,15 +477,15 @@ function act(state: KeeperState, before: KeeperState, nowMs: number, effects: Ke
     if (next !== vm) (vms ??= new Map(state.vms)).set(vmId, next);
   }
   const acted = vms === null ? state : { ...state, vms };
-  const feed = feedOf(acted);
-  const isNew = !sameFeed(feed, acted.fed);
+  const feed = computeFeed(acted);
+  const isNew = !isSameFeed(feed, acted.fed);
   if (isNew) effects.push({ kind: "feed", feed });
   effects.push(...thaws);
   return isNew ? { ...acted, fed: feed } : acted;
 }
 
 /** False for one that is gone, or frozen, or that was frozen when its end was decided. */
-function mayRun({ phase, dueMs }: KeptVm): boolean {
+function mayBeRunning({ phase, dueMs }: TrackedVm): boolean {
   return phase !== "gone" && phase !== "frozen" && dueMs !== Infinity;
 }
 
@@ -490,12 +493,12 @@ function mayRun({ phase, dueMs }: KeptVm): boolean {
  * The guardian is armed while a VM with a deadline may run. A generation that was seen gone needs no guardian,
  * even if a start was under way: the VM comes up paused and is never confirmed.
  */
-function feedOf(state: KeeperState): Feed {
+function computeFeed(state: KeeperState): Feed {
   // Only the agent knows which domains the earlier keeper was responsible for. Until it has registered them, their deadline is not extended.
   let armed = state.inheritedMs > 0;
   let until = armed ? Math.min(deadlineMs(state), state.inheritedMs) : deadlineMs(state);
   for (const vm of state.vms.values()) {
-    if (!vm.deadline || !mayRun(vm)) continue;
+    if (!vm.deadline || !mayBeRunning(vm)) continue;
     armed = true;
     if (vm.phase === "dying") until = Math.min(until, vm.dueMs);
   }
@@ -507,6 +510,6 @@ function isNeeded(state: KeeperState): boolean {
   return state.fed.armed || [...state.vms.values()].some((vm) => vm.phase === "dying" || vm.phase === "frozen");
 }
 
-function sameFeed(a: Feed, b: Feed): boolean {
+function isSameFeed(a: Feed, b: Feed): boolean {
   return a.armed === b.armed && (!a.armed || !b.armed || a.deadlineMs === b.deadlineMs);
 }

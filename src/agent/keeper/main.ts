@@ -10,9 +10,9 @@ import { asRoostError, RoostError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import type { KillRecipe } from "../../hypervisor/driver.ts";
 import { freeze, thaw } from "../../hypervisor/freeze.ts";
-import type { Freeze } from "../../hypervisor/freeze.ts";
-import { isGone, kill, noteProcesses } from "../../hypervisor/kill.ts";
-import { watchdogRoomMs } from "../../model/watchdog.ts";
+import type { FreezeResult } from "../../hypervisor/freeze.ts";
+import { isGone, kill, refreshProcesses } from "../../hypervisor/kill.ts";
+import { maxWatchdogTimeoutMs } from "../../model/watchdog.ts";
 import { openGuardian, readFeed } from "./guardian.ts";
 import type { Guardian, GuardianKind } from "./guardian.ts";
 import { RunLog } from "../runs/log.ts";
@@ -20,11 +20,11 @@ import type { Stamp } from "../runs/records.ts";
 import { openBootClock } from "./boot-clock.ts";
 import type { BootClock } from "./boot-clock.ts";
 import { LineReader } from "./lines.ts";
-import { deadlineMs, startKeeper, statusOf, step, wakeAtMs } from "./machine.ts";
+import { deadlineMs, initialKeeperState, keeperStatus, step, wakeAtMs } from "./machine.ts";
 import type { Feed, KeeperEffect, KeeperInput, KeeperState } from "./machine.ts";
 import { keeperPaths, killStaleKeeper, pingKeeper } from "./process.ts";
 import { parseRequest } from "./protocol.ts";
-import type { AnswerFrame, KeeperAnswer } from "./protocol.ts";
+import type { ResponseFrame, KeeperResponse } from "./protocol.ts";
 
 export interface KeeperOptions {
   dataDir: string;
@@ -39,32 +39,32 @@ export interface KeeperEffects {
   log: Logger;
   /** The two below are replaced in tests. */
   clock?: BootClock;
-  domains?: Domains;
+  domains?: DomainControl;
 }
 
 /** What a keeper does to domains. */
-export interface Domains {
+export interface DomainControl {
   /** `again`: it was seen gone before. */
-  end(recipe: KillRecipe, again: boolean): Promise<boolean>;
-  freeze(recipe: KillRecipe): Promise<Freeze>;
+  kill(recipe: KillRecipe, again: boolean): Promise<boolean>;
+  freeze(recipe: KillRecipe): Promise<FreezeResult>;
   thaw(recipe: KillRecipe, run: boolean): Promise<void>;
 }
 
 /** After this time the process is killed, whatever libvirt does. Short compared with the default lead of 500 ms. */
 const LIBVIRT_TIMEOUT_MS = 200;
-const KILL_LIMIT_MS = 2_000;
+const KILL_TIMEOUT_MS = 2_000;
 /**
  * A disk that does not answer holds a freeze or a thaw up. That harms nobody as long as time is acknowledged; when it runs out, the VM is killed,
  * whatever is under way.
  */
-const FREEZE_LIMIT_MS = 30_000;
+const FREEZE_TIMEOUT_MS = 30_000;
 /** Pause before the guardian is asked again to watch over a VM that could go on. */
 const THAW_RETRY_MS = 100;
 const MAX_CONNECTIONS = 32;
 /** Default of `ha.claimMs`. */
-const CLAIM_MS = 4_000;
+const DEFAULT_CLAIM_MS = 4_000;
 /** How often the keeper looks up the emulators' pids while VMs are registered. It also does so whenever one starts. */
-const NOTE_MS = 5_000;
+const PID_REFRESH_MS = 5_000;
 /** Longest sleep of the timer while VMs are registered. It limits the harm if a wake-up time is wrong. */
 const MAX_SLEEP_MS = 250;
 /** Longest sleep while no VM is registered and the guardian is disarmed. After it, the keeper notices if another one has taken its socket. */
@@ -74,7 +74,7 @@ export interface RunningKeeper {
   /** Resolves when the agent has stopped and no VM with a deadline is left, or when another keeper took the socket and no VM is registered. */
   done: Promise<void>;
   /** Asks the keeper to end. It does so as soon as no VM here has a deadline. Until then it goes on and ends VMs whose time is over. */
-  leave(): void;
+  shutdown(): void;
   /** For tests: ends the keeper as SIGKILL would, without disarming the guardian. */
   abandon(): void;
 }
@@ -93,12 +93,12 @@ export async function runKeeper(options: KeeperOptions, effects: KeeperEffects):
   const guardian = openGuardian(options.guardian, {
     feedPath: paths.feed,
     bootId: clock.bootId,
-    roomMs: watchdogRoomMs({ "ha.claimMs": options.claimMs ?? CLAIM_MS, "ha.killLeadMs": options.killLeadMs }),
+    maxTimeoutMs: maxWatchdogTimeoutMs({ "ha.claimMs": options.claimMs ?? DEFAULT_CLAIM_MS, "ha.killLeadMs": options.killLeadMs }),
     inherited: feed ?? { armed: false },
     nowMs: () => clock.nowMs(),
     log: effects.log,
   });
-  const state = startKeeper({
+  const state = initialKeeperState({
     bootId: clock.bootId,
     nonce: randomBytes(16).toString("hex"),
     killLeadMs: options.killLeadMs,
@@ -106,27 +106,27 @@ export async function runKeeper(options: KeeperOptions, effects: KeeperEffects):
     feed,
   });
   const runs = new RunLog({ path: paths.runs, log: effects.log });
-  const keeper = new Keeper(state, clock, guardian, effects.log, effects.domains ?? realDomains(effects.log), paths.socket, runs);
+  const keeper = new Keeper(state, clock, guardian, effects.log, effects.domains ?? createDomainControl(effects.log), paths.socket, runs);
   await keeper.listen();
-  writeFileSync(paths.pid, `${process.pid} ${ownTicks()}\n`, { mode: 0o600 });
-  return { done: keeper.done, leave: () => keeper.leave(), abandon: () => keeper.close() };
+  writeFileSync(paths.pid, `${process.pid} ${ownStartTicks()}\n`, { mode: 0o600 });
+  return { done: keeper.done, shutdown: () => keeper.shutdown(), abandon: () => keeper.close() };
 }
 
-function ownTicks(): string {
+function ownStartTicks(): string {
   const stat = readFileSync("/proc/self/stat", "latin1");
   return stat.slice(stat.lastIndexOf(")") + 2).split(" ")[19] ?? "0";
 }
 
-function realDomains(log: Logger): Domains {
+function createDomainControl(log: Logger): DomainControl {
   return {
-    async end(recipe, again) {
+    async kill(recipe, again) {
       // To see that the VM has not come back, a look at /proc is enough. Ask libvirt only if it has.
       if (again && (await isGone(recipe))) return true;
-      await kill(recipe, { libvirtTimeoutMs: LIBVIRT_TIMEOUT_MS, limitMs: KILL_LIMIT_MS, log });
+      await kill(recipe, { libvirtTimeoutMs: LIBVIRT_TIMEOUT_MS, timeoutMs: KILL_TIMEOUT_MS, log });
       return true;
     },
-    freeze: (recipe) => freeze(recipe, { limitMs: FREEZE_LIMIT_MS, log }),
-    thaw: (recipe, run) => thaw(recipe, run, { limitMs: FREEZE_LIMIT_MS, log }),
+    freeze: (recipe) => freeze(recipe, { timeoutMs: FREEZE_TIMEOUT_MS, log }),
+    thaw: (recipe, run) => thaw(recipe, run, { timeoutMs: FREEZE_TIMEOUT_MS, log }),
   };
 }
 
@@ -137,7 +137,7 @@ class Keeper {
   readonly #clock: BootClock;
   readonly #guardian: Guardian;
   readonly #log: Logger;
-  readonly #domains: Domains;
+  readonly #domains: DomainControl;
   readonly #socketPath: string;
   /** Written in the background, because a disk that hangs must not delay a kill. */
   readonly #runs: RunLog;
@@ -146,10 +146,18 @@ class Keeper {
   #socketInode = 0;
   #timer: NodeJS.Timeout | undefined;
   #petTimer: NodeJS.Timeout | undefined;
-  #noteTimer: NodeJS.Timeout | undefined;
+  #pidTimer: NodeJS.Timeout | undefined;
   #closed = false;
 
-  constructor(state: KeeperState, clock: BootClock, guardian: Guardian, log: Logger, domains: Domains, socketPath: string, runs: RunLog) {
+  constructor(
+    state: KeeperState,
+    clock: BootClock,
+    guardian: Guardian,
+    log: Logger,
+    domains: DomainControl,
+    socketPath: string,
+    runs: RunLog,
+  ) {
     this.#runs = runs;
     this.#state = state;
     this.#clock = clock;
@@ -174,7 +182,7 @@ class Keeper {
     this.#socketInode = statSync(this.#socketPath).ino;
     this.#server.on("error", (error) => this.#log.error("the keeper's socket failed", { reason: error.message }));
     if (this.#guardian.pet !== undefined) this.#petTimer = setInterval(() => this.#pet(), this.#guardian.petMs);
-    this.#noteTimer = setInterval(() => this.#note(), NOTE_MS);
+    this.#pidTimer = setInterval(() => this.#refreshPids(), PID_REFRESH_MS);
     this.#log.info("keeper started", {
       nonce: this.#state.nonce.slice(0, 8),
       bootId: this.#state.bootId,
@@ -183,7 +191,7 @@ class Keeper {
     this.#step({ kind: "tick" });
   }
 
-  leave(): void {
+  shutdown(): void {
     this.#log.info("told to end: the keeper stays as long as a VM here has a deadline", { deadlineMs: deadlineMs(this.#state) });
     this.#step({ kind: "request", request: { op: "shutdown" } });
   }
@@ -193,7 +201,7 @@ class Keeper {
     this.#closed = true;
     clearTimeout(this.#timer);
     clearInterval(this.#petTimer);
-    clearInterval(this.#noteTimer);
+    clearInterval(this.#pidTimer);
     for (const socket of this.#connections) socket.destroy();
     this.#server.close();
     this.#guardian.close();
@@ -210,14 +218,14 @@ class Keeper {
   }
 
   /** Looks up the pids of running VMs before they have to be killed. So a kill need not search all of /proc first. */
-  #note(): void {
+  #refreshPids(): void {
     if (![...this.#state.vms.values()].some(({ recipe }) => "processMark" in recipe)) return;
-    noteProcesses().catch((error: unknown) =>
+    refreshProcesses().catch((error: unknown) =>
       this.#log.warn("the host's processes could not be looked at", { reason: asRoostError(error).message }),
     );
   }
 
-  #step(input: KeeperInput): KeeperAnswer | null {
+  #step(input: KeeperInput): KeeperResponse | null {
     const nowMs = this.#clock.nowMs();
     const result = step(this.#state, input, nowMs);
     const before = this.#state;
@@ -226,7 +234,7 @@ class Keeper {
     let isGuarded = true;
     for (const effect of result.effects) {
       if (effect.kind === "thaw") this.#thaw(effect, isGuarded);
-      else if (effect.kind !== "feed") this.#do(effect, before);
+      else if (effect.kind !== "feed") this.#runEffect(effect, before);
       else if (!this.#feed(effect.feed)) {
         isGuarded = false;
         // The next step tries again. A VM for which the guardian was to be armed must not run without it, so refuse the request.
@@ -271,7 +279,7 @@ class Keeper {
     }
   }
 
-  #do(effect: Exclude<KeeperEffect, { kind: "feed" | "thaw" }>, before: KeeperState): void {
+  #runEffect(effect: Exclude<KeeperEffect, { kind: "feed" | "thaw" }>, before: KeeperState): void {
     switch (effect.kind) {
       case "kill":
         this.#kill(effect, before.vms.get(effect.vmId)?.phase === "gone");
@@ -288,7 +296,7 @@ class Keeper {
           generation: effect.generation,
           guardian: this.#guardian.name ?? "none: nothing resets this host",
         });
-        this.#runs.note({ op: "overdue", vmId: effect.vmId, generation: effect.generation, ...this.#now() });
+        this.#runs.record({ op: "overdue", vmId: effect.vmId, generation: effect.generation, ...this.#now() });
         return;
       case "exit":
         setImmediate(() => this.close());
@@ -298,10 +306,10 @@ class Keeper {
   #kill(effect: KeeperEffect & { kind: "kill" }, again: boolean): void {
     const { vmId, generation } = effect;
     const ended = (gone: boolean): void => {
-      if (gone && !again) this.#noteEnd(vmId, generation);
+      if (gone && !again) this.#recordEnd(vmId, generation);
       if (!this.#closed) this.#step({ kind: "killed", vmId, generation, gone });
     };
-    this.#domains.end(effect.recipe, again).then(ended, (error: unknown) => {
+    this.#domains.kill(effect.recipe, again).then(ended, (error: unknown) => {
       this.#log.error("a VM could not be ended; trying again", { vmId, generation, reason: asRoostError(error).message });
       ended(false);
     });
@@ -312,7 +320,7 @@ class Keeper {
     const result = await this.#domains.freeze(recipe);
     const tookMs = Math.round(performance.now() - startedMs);
     this.#log.warn("no acknowledged time is left: a VM was to stand still", { vmId, generation, outcome: result.outcome, tookMs });
-    if (result.outcome === "frozen") this.#runs.note({ op: "paused", vmId, generation, ...this.#now() });
+    if (result.outcome === "frozen") this.#runs.record({ op: "paused", vmId, generation, ...this.#now() });
     if (!this.#closed) this.#step({ kind: "froze", vmId, generation, ...result });
   }
 
@@ -322,7 +330,7 @@ class Keeper {
       if (!this.#closed) this.#step({ kind: "thawed", vmId, generation, outcome });
     };
     if (!isGuarded) return void setTimeout(() => thawed("frozen"), THAW_RETRY_MS);
-    if (run) this.#runs.note({ op: "begin", vmId, generation, ...this.#now() });
+    if (run) this.#runs.record({ op: "begin", vmId, generation, ...this.#now() });
     this.#domains.thaw(recipe, run).then(
       () => {
         this.#log.info("time is acknowledged again: a VM goes on", { vmId, generation });
@@ -335,8 +343,8 @@ class Keeper {
     );
   }
 
-  #noteEnd(vmId: string, generation: number): void {
-    this.#runs.note({ op: "end", vmId, generation, how: "ended by the keeper", ...this.#now() });
+  #recordEnd(vmId: string, generation: number): void {
+    this.#runs.record({ op: "end", vmId, generation, how: "ended by the keeper", ...this.#now() });
   }
 
   #now(): Stamp {
@@ -345,7 +353,7 @@ class Keeper {
 
   #accept(socket: Socket): void {
     this.#connections.add(socket);
-    const reader = new LineReader((value) => this.#answer(socket, value));
+    const reader = new LineReader((value) => this.#handleRequest(socket, value));
     socket.on("data", (chunk: Buffer) => {
       const fault = reader.push(chunk);
       if (fault === null) return;
@@ -356,22 +364,22 @@ class Keeper {
     socket.on("close", () => this.#connections.delete(socket));
   }
 
-  #answer(socket: Socket, value: unknown): void {
+  #handleRequest(socket: Socket, value: unknown): void {
     const frame = value as { id?: unknown; request?: unknown } | null;
     const id = frame !== null && typeof frame === "object" && typeof frame.id === "number" ? frame.id : 0;
     const request = parseRequest(frame?.request);
-    let answer: KeeperAnswer;
+    let answer: KeeperResponse;
     if (request === null) answer = { ok: false, reason: "invalid", detail: "not a request of this protocol" };
     else if (request.op === "list") {
       this.#step({ kind: "tick" });
-      answer = { ok: true, status: statusOf(this.#state, this.#clock.nowMs(), { pid: process.pid, guardian: this.#guardian.name }) };
+      answer = { ok: true, status: keeperStatus(this.#state, this.#clock.nowMs(), { pid: process.pid, guardian: this.#guardian.name }) };
     } else {
       answer = this.#step({ kind: "request", request }) ?? { ok: true };
       // The VM was started paused or found running, so its process exists by now.
-      if (answer.ok && (request.op === "confirm" || request.op === "register")) this.#note();
+      if (answer.ok && (request.op === "confirm" || request.op === "register")) this.#refreshPids();
       if (!answer.ok) this.#log.debug("refused", { op: request.op, reason: answer.reason, detail: answer.detail });
     }
-    const reply: AnswerFrame = { id, answer };
+    const reply: ResponseFrame = { id, answer };
     socket.write(`${JSON.stringify(reply)}\n`);
   }
 }

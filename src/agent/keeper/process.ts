@@ -3,8 +3,8 @@ import { mkdirSync, readFileSync } from "node:fs";
 import { createConnection } from "node:net";
 import { join } from "node:path";
 import { type DetachedProcess, startDetached } from "../../base/process/detached.ts";
-import { NO_OTHER_CAS } from "../../base/process/environment.ts";
-import { startTicks } from "../../base/process/start-ticks.ts";
+import { NO_EXTRA_CAS } from "../../base/process/environment.ts";
+import { readStartTicks } from "../../base/process/start-ticks.ts";
 import { RoostError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 
@@ -63,7 +63,7 @@ export function killStaleKeeper(dataDir: string, log: Logger): void {
   }
   const match = /^(\d+) (\d+)\n?$/.exec(text);
   const pid = Number(match?.[1]);
-  if (match === null || pid === process.pid || startTicks(pid) !== match[2]) return;
+  if (match === null || pid === process.pid || readStartTicks(pid) !== match[2]) return;
   log.warn("killing a keeper that does not answer", { pid });
   try {
     process.kill(pid, "SIGKILL");
@@ -76,18 +76,18 @@ export function killStaleKeeper(dataDir: string, log: Logger): void {
  * Environment of a keeper's process, to keep it small: one heap of the allocator for all
  * threads, and few threads, save megabytes. Four threads suffice even if two hang.
  */
-const SMALL = { MALLOC_ARENA_MAX: "1", UV_THREADPOOL_SIZE: "4", ...NO_OTHER_CAS };
+const LOW_MEMORY_ENV = { MALLOC_ARENA_MAX: "1", UV_THREADPOOL_SIZE: "4", ...NO_EXTRA_CAS };
 
 /** Has the host's service manager run a command, with this beside its usual environment; resolves once it has started. */
-export type AsService = (command: readonly string[], env: Readonly<Record<string, string>>) => Promise<DetachedProcess>;
+export type ServiceRunner = (command: readonly string[], env: Readonly<Record<string, string>>) => Promise<DetachedProcess>;
 
 export interface SpawnOptions {
   dataDir: string;
   /** Program and arguments of `roost keeper …`. */
   command: readonly [string, ...string[]];
   /** Absent: the keeper is a process that its parent has left. */
-  asService?: AsService;
-  limitMs: number;
+  asService?: ServiceRunner;
+  timeoutMs: number;
   log: Logger;
 }
 
@@ -98,18 +98,19 @@ export interface SpawnOptions {
  */
 export async function ensureKeeper(options: SpawnOptions): Promise<"kept" | "started"> {
   const { dataDir, log } = options;
-  if (await pingKeeper(dataDir, Math.min(1_000, options.limitMs))) return "kept";
+  if (await pingKeeper(dataDir, Math.min(1_000, options.timeoutMs))) return "kept";
   killStaleKeeper(dataDir, log);
   const paths = keeperPaths(dataDir);
   mkdirSync(paths.runDir, { recursive: true, mode: 0o700 });
   const { asService, command } = options;
-  const keeper = await (asService?.(command, SMALL) ?? startDetached(command, { logPath: paths.log, env: { ...process.env, ...SMALL } }));
-  const endMs = performance.now() + options.limitMs;
-  while (performance.now() < endMs && keeper.ended() === null) {
+  const keeper = await (asService?.(command, LOW_MEMORY_ENV) ??
+    startDetached(command, { logPath: paths.log, env: { ...process.env, ...LOW_MEMORY_ENV } }));
+  const endMs = performance.now() + options.timeoutMs;
+  while (performance.now() < endMs && keeper.exitReason() === null) {
     if (await pingKeeper(dataDir, 500)) return "started";
     await new Promise((resolve) => setTimeout(resolve, 20));
   }
-  const ended = keeper.ended();
+  const ended = keeper.exitReason();
   if (ended !== null) throw new RoostError({ kind: "unavailable", reason: `the keeper ${ended}` }, `its log is ${paths.log}`);
-  throw new RoostError({ kind: "timeout", what: "starting the keeper", afterMs: options.limitMs });
+  throw new RoostError({ kind: "timeout", what: "starting the keeper", afterMs: options.timeoutMs });
 }

@@ -44,7 +44,7 @@ export type KeeperRequest =
   /** The agent stops. The keeper ends once no VM with a deadline is left, unless an agent calls it before. */
   | { op: "shutdown" };
 
-export type RefusalReason =
+export type RejectReason =
   /** The acknowledgement is for another boot or another keeper. */
   | "stranger"
   /** No heartbeat with this sequence number was minted, or it was long ago. */
@@ -120,23 +120,23 @@ export interface KeeperStatus {
   vms: RegisteredVm[];
 }
 
-export type KeeperAnswer =
+export type KeeperResponse =
   | { ok: true }
   | { ok: true; beat: Beat }
   | { ok: true; deadlineMs: number }
   | { ok: true; status: KeeperStatus }
-  | { ok: false; reason: RefusalReason; detail: string };
+  | { ok: false; reason: RejectReason; detail: string };
 
-export interface AnswerFrame {
+export interface ResponseFrame {
   id: number;
-  answer: KeeperAnswer;
+  answer: KeeperResponse;
 }
 
 type Fields = Record<string, unknown>;
-const isText = (value: unknown): value is string => typeof value === "string" && value.length > 0 && value.length <= 4_096;
+const isString = (value: unknown): value is string => typeof value === "string" && value.length > 0 && value.length <= 4_096;
 const isCount = (value: unknown): value is number => typeof value === "number" && Number.isSafeInteger(value) && value >= 0;
-const isFields = (value: unknown): value is Fields => typeof value === "object" && value !== null && !Array.isArray(value);
-const isVm = (value: unknown): value is Fields & VmGeneration => isFields(value) && isText(value["vmId"]) && isCount(value["generation"]);
+const isRecord = (value: unknown): value is Fields => typeof value === "object" && value !== null && !Array.isArray(value);
+const isVm = (value: unknown): value is Fields & VmGeneration => isRecord(value) && isString(value["vmId"]) && isCount(value["generation"]);
 
 const RECIPE_TEXT_FIELDS: Record<KillRecipe["kind"], readonly string[]> = {
   libvirt: ["socketPath", "uri", "uuid", "processMark"],
@@ -146,16 +146,16 @@ const RECIPE_TEXT_FIELDS: Record<KillRecipe["kind"], readonly string[]> = {
 const isRecipeKind = (kind: string): kind is KillRecipe["kind"] => Object.hasOwn(RECIPE_TEXT_FIELDS, kind);
 
 function isRecipe(value: unknown): value is KillRecipe {
-  if (!isFields(value)) return false;
+  if (!isRecord(value)) return false;
   const { disks } = value;
-  if (disks !== undefined && !(Array.isArray(disks) && disks.every(isText))) return false;
+  if (disks !== undefined && !(Array.isArray(disks) && disks.every(isString))) return false;
   const kind = String(value["kind"]);
-  return isRecipeKind(kind) && RECIPE_TEXT_FIELDS[kind].every((field) => isText(value[field])) && (kind !== "file" || isVm(value));
+  return isRecipeKind(kind) && RECIPE_TEXT_FIELDS[kind].every((field) => isString(value[field])) && (kind !== "file" || isVm(value));
 }
 
 /** Checks a request from the socket; null if it is not valid. */
 export function parseRequest(value: unknown): KeeperRequest | null {
-  if (!isFields(value)) return null;
+  if (!isRecord(value)) return null;
   switch (value["op"]) {
     case "beat":
     case "settled":
@@ -166,7 +166,7 @@ export function parseRequest(value: unknown): KeeperRequest | null {
     case "hello": {
       // An agent of an older version says only the first.
       const { killLeadMs, freezeMs = 0, freezable = [] } = value;
-      if (!isCount(killLeadMs) || !isCount(freezeMs) || !Array.isArray(freezable) || !freezable.every(isText)) return null;
+      if (!isCount(killLeadMs) || !isCount(freezeMs) || !Array.isArray(freezable) || !freezable.every(isString)) return null;
       return { op: "hello", killLeadMs, freezeMs, freezable };
     }
     case "confirm":
@@ -183,7 +183,7 @@ export function parseRequest(value: unknown): KeeperRequest | null {
     }
     case "ack": {
       const { bootId, nonce, seq, grantedMs, claimRevision, claims } = value;
-      if (!isText(bootId) || !isText(nonce) || !isCount(seq) || !isCount(grantedMs) || !isCount(claimRevision)) return null;
+      if (!isString(bootId) || !isString(nonce) || !isCount(seq) || !isCount(grantedMs) || !isCount(claimRevision)) return null;
       if (claims === null) return { op: "ack", bootId, nonce, seq, grantedMs, claimRevision, claims };
       if (!Array.isArray(claims) || !claims.every(isVm)) return null;
       const items = claims.map(({ vmId, generation }) => ({ vmId, generation }));

@@ -11,7 +11,7 @@ import type { Hypervisor } from "../hypervisor.ts";
 import type { Keeper } from "./client.ts";
 import { KEEPER_VERSION, type KeeperStatus } from "./protocol.ts";
 
-export interface UpkeepDeps {
+export interface KeeperSupervisorDeps {
   nodeId: string;
   keeper: Keeper;
   /** Starts or replaces the keeper's process; resolves when it answers. */
@@ -19,20 +19,20 @@ export interface UpkeepDeps {
   hypervisor: Hypervisor;
   view: () => View;
   /** Makes the agent check all VMs: the keeper is new and knows less than before, or it has ended a VM. */
-  look: () => void;
+  requestReconcile: () => void;
   clock: Clock;
   log: Logger;
 }
 
-export class KeeperUpkeep {
-  readonly #deps: UpkeepDeps;
+export class KeeperSupervisor {
+  readonly #deps: KeeperSupervisorDeps;
   /** The keeper's last answer, and when it was asked for. */
   #last: { status: KeeperStatus; atMs: number } | null = null;
   /** Nonce of the keeper that was told what to do at the deadline, and what it was told. */
-  #greeted = "";
+  #configuredNonce = "";
   #restoring: Promise<void> | null = null;
 
-  constructor(deps: UpkeepDeps) {
+  constructor(deps: KeeperSupervisorDeps) {
     this.#deps = deps;
   }
 
@@ -44,9 +44,9 @@ export class KeeperUpkeep {
     this.#last = { status, atMs };
     const rules = deadlineRules(view(), this.#deps.nodeId);
     const greeting = `${status.nonce} ${JSON.stringify(rules)}`;
-    if (rules !== null && this.#greeted !== greeting) {
+    if (rules !== null && this.#configuredNonce !== greeting) {
       await keeper.hello(rules);
-      this.#greeted = greeting;
+      this.#configuredNonce = greeting;
     }
     return status;
   }
@@ -60,7 +60,7 @@ export class KeeperUpkeep {
         // A new keeper knows none of the domains. And VMs that the keeper has ended must be reported.
         // One that was frozen and goes on is in the state before or in this one.
         const changes = [...(before?.vms ?? []), ...status.vms].some((vm) => vm.phase !== "live");
-        if (status.nonce !== before?.nonce || changes) this.#deps.look();
+        if (status.nonce !== before?.nonce || changes) this.#deps.requestReconcile();
         // An older keeper exits once no VM needs it, and the next check starts the current one.
         if ((status.version ?? 0) < KEEPER_VERSION && !status.armed && status.vms.length === 0) await this.#deps.keeper.shutdown();
         return status;
@@ -75,19 +75,19 @@ export class KeeperUpkeep {
   }
 
   async #restore(): Promise<void> {
-    const { ensureKeeper, look, log } = this.#deps;
+    const { ensureKeeper, requestReconcile, log } = this.#deps;
     log.warn("the keeper does not answer; starting another");
     try {
       await ensureKeeper();
-      look();
+      requestReconcile();
     } catch (error) {
       log.error("no keeper could be started", { reason: asRoostError(error).message });
-      await this.#endInItsPlace();
+      await this.#enforceDeadline();
     }
   }
 
   /** Ends the VMs with a deadline once the deadline is reached: without a keeper nothing renews it. */
-  async #endInItsPlace(): Promise<void> {
+  async #enforceDeadline(): Promise<void> {
     const { clock, hypervisor, log } = this.#deps;
     const { cluster, vms } = this.#deps.view();
     const leadMs = cluster?.settings["ha.killLeadMs"] ?? 500;
@@ -99,7 +99,7 @@ export class KeeperUpkeep {
     );
     if (domains.length === 0) return;
     log.error("the deadline passed without a keeper: ending its VMs", { vms: domains.length });
-    const ends = await hypervisor.inSession((call) =>
+    const ends = await hypervisor.withSession((call) =>
       Promise.allSettled(domains.map((domain) => call("ending a domain", (session) => session.destroy(domain)))),
     );
     for (const end of ends)

@@ -11,7 +11,7 @@ import type { Feed } from "./machine.ts";
 export interface WatchdogOptions {
   device: string;
   /** The device's folder in /sys/class/watchdog. */
-  sysFolder: string;
+  sysDir: string;
   timeoutMs: number;
   /** What an earlier keeper of this boot told the guardian. Its VMs may still run. */
   inherited: Feed;
@@ -23,11 +23,11 @@ export interface WatchdogOptions {
 
 /** The device's time-out, ms; null if its driver does not say it. The keeper cannot change it, because Node has no ioctl. */
 export function readTimeoutMs(sysFolder: string): number | null {
-  const timeoutMs = Number(attribute(sysFolder, "timeout")) * 1_000;
+  const timeoutMs = Number(readAttribute(sysFolder, "timeout")) * 1_000;
   return timeoutMs > 0 ? timeoutMs : null;
 }
 
-function attribute(sysFolder: string, name: string): string | null {
+function readAttribute(sysFolder: string, name: string): string | null {
   try {
     return readFileSync(`${sysFolder}/${name}`, "latin1").trim();
   } catch {
@@ -41,10 +41,10 @@ export class Watchdog {
   #feed: Feed;
   #fd: number | null = null;
   /** When the device resets the host without another pet; null while this keeper cannot rely on it. */
-  #actsMs: number | null = null;
+  #resetAtMs: number | null = null;
   #stopsAtClose = false;
   /** The last trouble that was written to the log. */
-  #said = "";
+  #lastLogged = "";
 
   constructor(options: WatchdogOptions) {
     this.#options = options;
@@ -53,7 +53,7 @@ export class Watchdog {
   }
 
   get name(): string | null {
-    return this.#actsMs === null ? null : `watchdog:${this.#options.device}`;
+    return this.#resetAtMs === null ? null : `watchdog:${this.#options.device}`;
   }
 
   get watchdogMs(): number {
@@ -66,11 +66,11 @@ export class Watchdog {
     this.#feed = feed;
     // At once: when the last VM has gone just in time, the device is about to act.
     const isPetted = this.pet();
-    if (isPetted || !feed.armed || this.#actsMs === null) return;
-    if (before.armed && this.#actsMs <= feed.deadlineMs) return;
+    if (isPetted || !feed.armed || this.#resetAtMs === null) return;
+    if (before.armed && this.#resetAtMs <= feed.deadlineMs) return;
     // Only a pet arms the device, because the last one was a `V`. One that is armed keeps the earlier deadline, so that no pet follows after it.
     if (!before.armed) this.feed(before);
-    throw new Error(`the watchdog would act at ${this.#actsMs}, after ${feed.deadlineMs}`);
+    throw new Error(`the watchdog would act at ${this.#resetAtMs}, after ${feed.deadlineMs}`);
   }
 
   /** False if the device cannot be opened, or if a pet would let the host live past the deadline. */
@@ -85,9 +85,9 @@ export class Watchdog {
     // This may be the last pet that is allowed. If the device stayed open, the death of this process would be a later one.
     const isLast = leftMs < 2 * WATCHDOG_PET_MS;
     if (isLast) this.#release();
-    this.#actsMs = nowMs() + timeoutMs;
-    this.#stopsAtClose = isLast && attribute(this.#options.sysFolder, "state") === "inactive";
-    if (this.#stopsAtClose) this.#giveUp("its driver stops it when the keeper ends");
+    this.#resetAtMs = nowMs() + timeoutMs;
+    this.#stopsAtClose = isLast && readAttribute(this.#options.sysDir, "state") === "inactive";
+    if (this.#stopsAtClose) this.#fail("its driver stops it when the keeper ends");
     return true;
   }
 
@@ -99,11 +99,11 @@ export class Watchdog {
   #open(): number | null {
     try {
       const fd = openSync(this.#options.device, constants.O_WRONLY | constants.O_APPEND);
-      this.#said = "";
+      this.#lastLogged = "";
       return fd;
     } catch (error) {
       const isTaken = (error as NodeJS.ErrnoException).code === "EBUSY";
-      this.#giveUp(isTaken ? "another program has it, such as systemd with RuntimeWatchdogSec" : asRoostError(error).message);
+      this.#fail(isTaken ? "another program has it, such as systemd with RuntimeWatchdogSec" : asRoostError(error).message);
       return null;
     }
   }
@@ -113,11 +113,11 @@ export class Watchdog {
     this.#fd = null;
   }
 
-  #giveUp(reason: string): void {
+  #fail(reason: string): void {
     const { device, log } = this.#options;
-    this.#actsMs = null;
-    if (reason !== this.#said)
+    this.#resetAtMs = null;
+    if (reason !== this.#lastLogged)
       log.error("NO GUARDIAN: the watchdog cannot be used, so VMs of this node are not recovered by expiry", { device, reason });
-    this.#said = reason;
+    this.#lastLogged = reason;
   }
 }

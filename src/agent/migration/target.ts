@@ -9,11 +9,11 @@ import { RoostError, asRoostError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import { abortable } from "../../base/time-limit.ts";
 import type { Attachments, DomainRef, DomainSpec, Session } from "../../hypervisor/driver.ts";
-import { settingsOf } from "../../model/placement/placement.ts";
+import { getSettings } from "../../model/placement/placement.ts";
 import type { View } from "../../model/view.ts";
 import type { Vm } from "../../model/vm.ts";
-import type { NicsUp } from "../networks/nic-scripts.ts";
-import { Wire } from "./wire.ts";
+import type { NicUpHook } from "../networks/nic-scripts.ts";
+import { MigrationWire } from "./wire.ts";
 
 export interface TargetDeps {
   nodeId: string;
@@ -23,30 +23,33 @@ export interface TargetDeps {
    * Does `run` as the only work for the VM here; returns false if there is other work. `register` registers the VM with the keeper, before anything
    * of it exists.
    */
-  occupy(ref: DomainRef, run: (tools: { session: Session; signal: AbortSignal; register: () => Promise<void> }) => Promise<void>): boolean;
-  arriving(vm: Vm, signal: AbortSignal): Promise<Attachments>;
+  runExclusive(
+    ref: DomainRef,
+    run: (tools: { session: Session; signal: AbortSignal; register: () => Promise<void> }) => Promise<void>,
+  ): boolean;
+  prepareIncoming(vm: Vm, signal: AbortSignal): Promise<Attachments>;
   spec(vm: Vm, ref: DomainRef, attachments: Attachments): DomainSpec;
-  nicsUp?: NicsUp | undefined;
+  nicsUp?: NicUpHook | undefined;
   log: Logger;
 }
 
-const OFFER_MS = 10_000;
+const OFFER_TIMEOUT_MS = 10_000;
 
 /**
  * In the serial log, behind what the guest has printed on another node. It is a command (OSC) that no terminal knows, so nobody sees it. Whoever
  * compares the logs of several nodes can tell copies from what was printed here.
  */
-const ARRIVED = Buffer.from("\x1b]7701;arrived\x07");
+const MIGRATED_BANNER = Buffer.from("\x1b]7701;arrived\x07");
 
 /** @param caller the node whose certificate was used for the call */
-export async function immigrate(deps: TargetDeps, caller: string, stream: Duplex): Promise<void> {
-  const wire = new Wire(stream);
+export async function receiveMigration(deps: TargetDeps, caller: string, stream: Duplex): Promise<void> {
+  const wire = new MigrationWire(stream);
   const fail = (error: unknown): void => {
-    wire.say({ say: "failed", fault: asRoostError(error).fault });
+    wire.send({ say: "failed", fault: asRoostError(error).fault });
     wire.close();
   };
   try {
-    const { vmId, generation, offer } = await wire.hear("offer", OFFER_MS);
+    const { vmId, generation, offer } = await wire.receive("offer", OFFER_TIMEOUT_MS);
     const view = await deps.read();
     const vm = view.vms.get(vmId);
     const { migration } = vm ?? {};
@@ -58,32 +61,32 @@ export async function immigrate(deps: TargetDeps, caller: string, stream: Duplex
     if (!wanted) throw new RoostError({ kind: "conflict", reason: "the cluster's state has no such migration to this node" });
     const ref = { vmId, generation };
     const log = deps.log.child("migration", { vmId, from: caller });
-    const timeoutMs = settingsOf(view)["vm.migrateTimeoutMs"];
-    const taken = deps.occupy(ref, async ({ session, signal, register }) => {
+    const timeoutMs = getSettings(view)["vm.migrateTimeoutMs"];
+    const taken = deps.runExclusive(ref, async ({ session, signal, register }) => {
       try {
         await register();
-        const attachments = await deps.arriving({ ...vm, claim: migration.claim }, signal);
+        const attachments = await deps.prepareIncoming({ ...vm, claim: migration.claim }, signal);
         const spec = deps.spec(vm, ref, attachments);
         const immigration = await session.immigrate(spec, Buffer.from(offer, "base64"));
-        const ended = AbortSignal.any([signal, wire.gone]);
+        const ended = AbortSignal.any([signal, wire.closed]);
         try {
           await deps.nicsUp?.(vm, vm.definition.nics, () => session.devices(ref), ended);
-          wire.say({ say: "ticket", ticket: Buffer.from(immigration.ticket).toString("base64") });
+          wire.send({ say: "ticket", ticket: Buffer.from(immigration.ticket).toString("base64") });
           // QEMU sees from the data where they end, and may close the stream first. `complete` says whether everything has arrived.
           const carried = Promise.allSettled([
             pipeline(wire.body, immigration.stream, { end: true, signal: ended }),
             pipeline(immigration.stream, wire.body, { end: false, signal: ended }),
           ]);
-          const { receipt, printed = "" } = await abortable(wire.hear("receipt", timeoutMs), ended);
+          const { receipt, printed = "" } = await abortable(wire.receive("receipt", timeoutMs), ended);
           // Before the guest prints here, so that a console goes on where it was.
           if (spec.serialLogPath !== null) {
-            const before = Buffer.concat([Buffer.from(printed, "base64"), ARRIVED]);
+            const before = Buffer.concat([Buffer.from(printed, "base64"), MIGRATED_BANNER]);
             await appendFile(spec.serialLogPath, before).catch((thrown: unknown) =>
               log.warn("what the guest has printed before could not be kept", { reason: asRoostError(thrown).message }),
             );
           }
           await immigration.complete(Buffer.from(receipt, "base64"));
-          wire.say({ say: "complete" });
+          wire.send({ say: "complete" });
           log.info("the guest has arrived, and waits for the hand-over");
           // The VM's row says which node has it, and this ends the wait. If the source has gone, the next look finds out.
           if (!ended.aborted) await once(ended, "abort");

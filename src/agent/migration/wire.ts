@@ -4,61 +4,61 @@
  */
 import { Duplex } from "node:stream";
 import { RoostError, asRoostError } from "../../base/errors.ts";
-import type { Fault } from "../../base/errors.ts";
-import { frame, MessageReader } from "../../base/rpc/grpc-call.ts";
-import { within } from "../../base/time-limit.ts";
+import type { ErrorInfo } from "../../base/errors.ts";
+import { frameMessage, MessageReader } from "../../base/rpc/grpc-call.ts";
+import { withTimeout } from "../../base/time-limit.ts";
 
 /** Looks like a gRPC method. Only nodes may call it. */
-export const IMMIGRATE_METHOD = "/roost.agent.Migration/Immigrate";
+export const MIGRATION_METHOD = "/roost.agent.Migration/Immigrate";
 
 /** Largest message: a definition and a cookie, or a console's last output, in base64. */
 const MAX_MESSAGE_BYTES = 2 ** 20;
 const CHUNK_BYTES = 256 * 1024;
-const WORDS_WAITING_MAX = 16;
+const MAX_QUEUED_MESSAGES = 16;
 
-const KIND = { word: 0, bytes: 1, bytesEnd: 2 } as const;
+const FRAME_KIND = { word: 0, bytes: 1, bytesEnd: 2 } as const;
 
 /** What each side says, in this order. `over` and `failed` may come at any time. */
-export type Word =
+export type WireMessage =
   | { say: "offer"; vmId: string; generation: number; offer: string }
   | { say: "ticket"; ticket: string }
   /** With the last output on its serial console. Versions before level 4 do not send it. */
   | { say: "receipt"; receipt: string; printed?: string }
   | { say: "complete" }
-  | { say: "failed"; fault: Fault };
+  | { say: "failed"; fault: ErrorInfo };
 
-export class Wire {
+export class MigrationWire {
   /** The bytes between the two hypervisors. */
   readonly body: Duplex;
   /** Given when the other side has gone, or this one was closed. */
-  readonly gone: AbortSignal;
+  readonly closed: AbortSignal;
   readonly #stream: Duplex;
-  readonly #gone = new AbortController();
-  readonly #words: Word[] = [];
-  #heard: () => void = () => {};
+  readonly #closed = new AbortController();
+  readonly #inbox: WireMessage[] = [];
+  #wake: () => void = () => {};
 
   constructor(stream: Duplex) {
     this.#stream = stream;
-    this.gone = this.#gone.signal;
+    this.closed = this.#closed.signal;
     const reader = new MessageReader(MAX_MESSAGE_BYTES);
     this.body = new Duplex({
       allowHalfOpen: true,
       read: () => void stream.resume(),
-      write: (chunk: Uint8Array, _encoding, done) => this.#send(KIND.bytes, chunk, done),
-      final: (done) => this.#send(KIND.bytesEnd, new Uint8Array(0), done),
+      write: (chunk: Uint8Array, _encoding, done) => this.#writeFrame(FRAME_KIND.bytes, chunk, done),
+      final: (done) => this.#writeFrame(FRAME_KIND.bytesEnd, new Uint8Array(0), done),
     });
     this.body.on("error", () => {}); // told to whoever reads or writes
     const lost = (why: string): void => {
-      if (this.gone.aborted) return;
-      this.#gone.abort(new RoostError({ kind: "unavailable", reason: why }));
-      this.#heard();
-      this.body.destroy(asRoostError(this.gone.reason));
+      if (this.closed.aborted) return;
+      this.#closed.abort(new RoostError({ kind: "unavailable", reason: why }));
+      this.#wake();
+      this.body.destroy(asRoostError(this.closed.reason));
     };
     stream.on("data", (chunk: Buffer) => {
       const messages = reader.push(chunk);
       if (!Array.isArray(messages)) return this.close(`the other node sent something that is not a migration: ${messages.details}`);
       for (const message of messages) {
-        const fault = this.#take(message);
+        const fault = this.#onFrame(message);
         if (fault !== null) return this.close(fault);
       }
     });
@@ -68,71 +68,71 @@ export class Wire {
     stream.once("end", () => lost("the other node ended the connection"));
   }
 
-  say(word: Word): void {
-    if (!this.gone.aborted) this.#send(KIND.word, Buffer.from(JSON.stringify(word)), () => {});
+  send(word: WireMessage): void {
+    if (!this.closed.aborted) this.#writeFrame(FRAME_KIND.word, Buffer.from(JSON.stringify(word)), () => {});
   }
 
   /**
    * Returns the next message, which must be `expected`. Throws the error that the other side has sent, `unavailable` if it has gone, or `timeout`.
    */
-  async hear<S extends Word["say"]>(expected: S, limitMs: number): Promise<Extract<Word, { say: S }>> {
-    const word = await within(this.#next(), limitMs, `waiting for the other node's ${expected}`);
+  async receive<S extends WireMessage["say"]>(expected: S, limitMs: number): Promise<Extract<WireMessage, { say: S }>> {
+    const word = await withTimeout(this.#next(), limitMs, `waiting for the other node's ${expected}`);
     if (word.say === "failed") throw new RoostError(word.fault);
     if (word.say !== expected) throw new RoostError({ kind: "internal", reason: `the other node says ${word.say}, not ${expected}` });
-    return word as Extract<Word, { say: S }>;
+    return word as Extract<WireMessage, { say: S }>;
   }
 
   close(why = "closed here"): void {
-    if (!this.gone.aborted) this.#gone.abort(new RoostError({ kind: "unavailable", reason: why }));
-    this.#heard();
+    if (!this.closed.aborted) this.#closed.abort(new RoostError({ kind: "unavailable", reason: why }));
+    this.#wake();
     this.body.destroy();
     // The last message must still be sent. If the other side does not take it, the connection is cut.
     this.#stream.end();
     setTimeout(() => this.#stream.destroy(), 1_000).unref();
   }
 
-  async #next(): Promise<Word> {
+  async #next(): Promise<WireMessage> {
     for (;;) {
-      const word = this.#words.shift();
+      const word = this.#inbox.shift();
       if (word !== undefined) return word;
-      if (this.gone.aborted) throw asRoostError(this.gone.reason);
-      await new Promise<void>((resolve) => (this.#heard = resolve));
+      if (this.closed.aborted) throw asRoostError(this.closed.reason);
+      await new Promise<void>((resolve) => (this.#wake = resolve));
     }
   }
 
-  #take(message: Buffer): string | null {
+  #onFrame(message: Buffer): string | null {
     const rest = message.subarray(1);
-    if (message[0] === KIND.bytes) {
+    if (message[0] === FRAME_KIND.bytes) {
       if (!this.body.push(rest)) this.#stream.pause();
       return null;
     }
-    if (message[0] === KIND.bytesEnd) {
+    if (message[0] === FRAME_KIND.bytesEnd) {
       this.body.push(null);
       return null;
     }
-    if (this.#words.length >= WORDS_WAITING_MAX) return "the other node's message is too long";
+    if (this.#inbox.length >= MAX_QUEUED_MESSAGES) return "the other node's message is too long";
     try {
-      this.#words.push(JSON.parse(rest.toString()) as Word);
+      this.#inbox.push(JSON.parse(rest.toString()) as WireMessage);
     } catch {
       return "the other node's message cannot be read";
     }
-    this.#heard();
+    this.#wake();
     return null;
   }
 
-  #send(kind: number, payload: Uint8Array, done: (error?: Error | null) => void): void {
-    if (this.gone.aborted) return done(asRoostError(this.gone.reason));
+  #writeFrame(kind: number, payload: Uint8Array, done: (error?: Error | null) => void): void {
+    if (this.closed.aborted) return done(asRoostError(this.closed.reason));
     const parts = Math.max(1, Math.ceil(payload.length / CHUNK_BYTES));
     for (let i = 0; i < parts; i++) {
-      const part = kind === KIND.word ? payload : payload.subarray(i * CHUNK_BYTES, (i + 1) * CHUNK_BYTES);
+      const part = kind === FRAME_KIND.word ? payload : payload.subarray(i * CHUNK_BYTES, (i + 1) * CHUNK_BYTES);
       const message = Buffer.allocUnsafe(1 + part.length);
       message[0] = kind;
       message.set(part, 1);
-      if (kind === KIND.word || i === parts - 1) {
-        this.#stream.write(frame(message), (error) => done(error));
+      if (kind === FRAME_KIND.word || i === parts - 1) {
+        this.#stream.write(frameMessage(message), (error) => done(error));
         return;
       }
-      this.#stream.write(frame(message));
+      this.#stream.write(frameMessage(message));
     }
   }
 }

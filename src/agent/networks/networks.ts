@@ -2,16 +2,16 @@
 import type { Clock } from "../../base/clock.ts";
 import { asRoostError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
-import { someOf } from "../../base/some-of.ts";
-import { within } from "../../base/time-limit.ts";
+import { formatList } from "../../base/some-of.ts";
+import { withTimeout } from "../../base/time-limit.ts";
 import type { Change, Store } from "../../cluster/store.ts";
 import { parseIp } from "../../model/network/address.ts";
-import { bridgeOf } from "../../model/network/bridge.ts";
+import { networkBridgeName } from "../../model/network/bridge.ts";
 
 import type { NetworkStatus } from "../../model/node.ts";
 import type { Fabric, NodeNetworks } from "../../network/fabric.ts";
 import type { Event } from "../../state/outcome.ts";
-import { describeIgnoredForwards, wantedNetworks } from "./reconcile.ts";
+import { describeIgnoredForwards, desiredNetworks } from "./reconcile.ts";
 
 export interface NetworksDeps {
   nodeId: string;
@@ -24,13 +24,13 @@ export interface NetworksDeps {
 }
 
 /** So often the host is looked at although the state says nothing new. */
-const LOOK_MS = 30_000;
+const RESYNC_MS = 30_000;
 /** So long after something went wrong; twice as long each time that it is still wrong. */
-const AGAIN_MS = 2_000;
+const RETRY_MS = 2_000;
 const FIRST_LOOKUP_MS = 1_000;
 
 /** Events after which the node's networks may have to be others. */
-const ABOUT: ReadonlySet<Event["kind"]> = new Set<Event["kind"]>([
+const RELEVANT_EVENTS: ReadonlySet<Event["kind"]> = new Set<Event["kind"]>([
   "network.created",
   "network.changed",
   "network.deleted",
@@ -49,7 +49,7 @@ const ABOUT: ReadonlySet<Event["kind"]> = new Set<Event["kind"]>([
   "node.edited",
 ]);
 
-export class Networks {
+export class NetworkReconciler {
   readonly #deps: NetworksDeps;
   #statuses: NetworkStatus[] = [];
   /**
@@ -68,14 +68,14 @@ export class Networks {
   /** What each node last reported that affects this node's networks, by node id. */
   readonly #reports = new Map<string, string>();
   #ownKey: string | undefined;
-  #againMs = AGAIN_MS;
-  #again = false;
+  #retryMs = RETRY_MS;
+  #dirty = false;
   /** The next pass compares the host, too, even if the state says nothing new. */
-  #looksAnew = false;
-  readonly #ending = new AbortController();
-  #changed = (): void => {};
+  #fullResync = false;
+  readonly #stopping = new AbortController();
+  #notifyChange = (): void => {};
   #stop = (): void => {};
-  #cancelLook = (): void => {};
+  #cancelResync = (): void => {};
 
   constructor(deps: NetworksDeps) {
     this.#deps = deps;
@@ -83,23 +83,23 @@ export class Networks {
 
   /** Calls back when `statuses` or `wireguardKey` says something else. */
   onChange(listener: () => void): void {
-    this.#changed = listener;
+    this.#notifyChange = listener;
   }
 
   /** Resolves when the networks that the local state knows are there. From then on they follow the state. */
   async start(): Promise<void> {
     this.#stop = this.#deps.store.subscribe((change) => {
-      if (this.#hasNewReports(change) || change.events.some(({ kind }) => ABOUT.has(kind))) void this.#follow();
+      if (this.#hasNewReports(change) || change.events.some(({ kind }) => RELEVANT_EVENTS.has(kind))) void this.#reconcile();
     });
-    void this.#deps.fabric.watch?.(() => this.#look(), this.#ending.signal);
-    await this.#follow();
+    void this.#deps.fabric.watch?.(() => this.#resync(), this.#stopping.signal);
+    await this.#reconcile();
   }
 
   /** VMs keep their networks while no agent is there. */
   async stop(): Promise<void> {
-    this.#ending.abort();
+    this.#stopping.abort();
     this.#stop();
-    this.#cancelLook();
+    this.#cancelResync();
     await this.#running;
   }
 
@@ -122,7 +122,7 @@ export class Networks {
     const { networks } = this.#deps.store.view();
     return this.#statuses.flatMap(({ networkId }) => {
       const network = networks.get(networkId);
-      return network === undefined || !this.#usable.has(networkId) ? [] : [bridgeOf(network)];
+      return network === undefined || !this.#usable.has(networkId) ? [] : [networkBridgeName(network)];
     });
   }
 
@@ -149,35 +149,35 @@ export class Networks {
   }
 
   /** One pass at a time; what comes meanwhile is looked at in one more. */
-  async #follow(): Promise<void> {
-    this.#again = true;
-    await (this.#running ??= this.#passes());
+  async #reconcile(): Promise<void> {
+    this.#dirty = true;
+    await (this.#running ??= this.#reconcileLoop());
   }
 
-  async #passes(): Promise<void> {
+  async #reconcileLoop(): Promise<void> {
     // Whoever calls in this turn of the event loop finds it running.
     await Promise.resolve();
-    while (this.#again && !this.#ending.signal.aborted) {
-      this.#again = false;
-      await this.#pass();
+    while (this.#dirty && !this.#stopping.signal.aborted) {
+      this.#dirty = false;
+      await this.#reconcileOnce();
     }
     this.#running = null;
   }
 
-  async #pass(): Promise<void> {
+  async #reconcileOnce(): Promise<void> {
     const { store, nodeId, fabric, log } = this.#deps;
-    const named = wantedNetworks(store.view(), nodeId);
-    const { wanted, unknown } = await this.#resolved(named);
+    const named = desiredNetworks(store.view(), nodeId);
+    const { wanted, unknown } = await this.#resolveHosts(named);
     const names = (named.restricted ?? []).flatMap(({ addresses }) => addresses.filter((host) => this.#unresolved.has(host)));
     const unresolved =
       names.length === 0
         ? ""
-        : `VMs are not blocked from ${someOf(names)}: the name has no IPv4 address on this node; add it to DNS or /etc/hosts`;
+        : `VMs are not blocked from ${formatList(names)}: the name has no IPv4 address on this node; add it to DNS or /etc/hosts`;
     const ignored = describeIgnoredForwards(store.view(), nodeId);
     const text = JSON.stringify([wanted, [...ignored], unresolved]);
-    const looksAnew = this.#looksAnew || this.#applied === null;
+    const looksAnew = this.#fullResync || this.#applied === null;
     if (text === this.#applied && !looksAnew) return;
-    this.#looksAnew = false;
+    this.#fullResync = false;
     const problems = await fabric.apply(wanted, looksAnew);
     this.#applied = problems.size === 0 && unknown === "" ? text : null;
     const statuses = wanted.networks.map(({ id, own, lan }): NetworkStatus => {
@@ -191,17 +191,17 @@ export class Networks {
         problem: problem === "" ? (fabric.warnings?.get(id) ?? ignored.get(id) ?? (unknown || unresolved)) : problem,
       };
     });
-    if (statuses.length > 0) this.#lookAgain(this.#applied === null ? this.#againMs : LOOK_MS);
-    this.#againMs = this.#applied === null ? Math.min(2 * this.#againMs, LOOK_MS) : AGAIN_MS;
+    if (statuses.length > 0) this.#scheduleResync(this.#applied === null ? this.#retryMs : RESYNC_MS);
+    this.#retryMs = this.#applied === null ? Math.min(2 * this.#retryMs, RESYNC_MS) : RETRY_MS;
     if (JSON.stringify(statuses) === JSON.stringify(this.#statuses) && fabric.wireguardKey === this.#ownKey) return;
     this.#ownKey = fabric.wireguardKey;
     this.#statuses = statuses;
     for (const { networkId, problem } of statuses) if (problem !== "") log.warn("a network is not as it should be", { networkId, problem });
-    this.#changed();
+    this.#notifyChange();
   }
 
   /** Nodes are called by name or address; a name that nobody knows leaves its node out. */
-  async #resolved(wanted: NodeNetworks): Promise<{ wanted: NodeNetworks; unknown: string }> {
+  async #resolveHosts(wanted: NodeNetworks): Promise<{ wanted: NodeNetworks; unknown: string }> {
     // As long as a node joins, it is not in the state, and nothing is asked of it.
     if (wanted.networks.length === 0) return { wanted: { ...wanted, underlay: { own: "", others: [] } }, unknown: "" };
     const unknown: string[] = [];
@@ -237,7 +237,7 @@ export class Networks {
     if (parseIp(host) !== null) return [host];
     const { clock, resolve } = this.#deps;
     const known = this.#addresses.get(host) ?? [];
-    if (clock.monotonicMs() - (this.#lookedUpMs.get(host) ?? -Infinity) < LOOK_MS) return known;
+    if (clock.monotonicMs() - (this.#lookedUpMs.get(host) ?? -Infinity) < RESYNC_MS) return known;
     const isFirstLookup = !this.#lookedUpMs.has(host);
     this.#lookedUpMs.set(host, Infinity);
     const refresh = async (): Promise<void> => {
@@ -246,22 +246,22 @@ export class Networks {
       if (found.length > 0) this.#addresses.set(host, found);
       if (found.length === 0) this.#unresolved.add(host);
       else this.#unresolved.delete(host);
-      void this.#follow();
+      void this.#reconcile();
     };
     const refreshed = refresh();
     // Otherwise a restarted agent would briefly replace its predecessor's rules with ones that lack this host.
-    if (isFirstLookup) await within(refreshed, FIRST_LOOKUP_MS, `resolving ${host}`, clock).catch(() => {});
+    if (isFirstLookup) await withTimeout(refreshed, FIRST_LOOKUP_MS, `resolving ${host}`, clock).catch(() => {});
     return this.#addresses.get(host) ?? [];
   }
 
-  #lookAgain(afterMs: number): void {
-    this.#cancelLook();
-    if (this.#ending.signal.aborted) return;
-    this.#cancelLook = this.#deps.clock.after(afterMs, () => this.#look());
+  #scheduleResync(afterMs: number): void {
+    this.#cancelResync();
+    if (this.#stopping.signal.aborted) return;
+    this.#cancelResync = this.#deps.clock.after(afterMs, () => this.#resync());
   }
 
-  #look(): void {
-    this.#looksAnew = true;
-    void this.#follow();
+  #resync(): void {
+    this.#fullResync = true;
+    void this.#reconcile();
   }
 }

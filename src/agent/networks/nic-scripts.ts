@@ -3,27 +3,32 @@ import { stat } from "node:fs/promises";
 import { join } from "node:path";
 import { asRoostError, type RoostError, precondition } from "../../base/errors.ts";
 import { cleanEnvironment, runProgram } from "../../base/process/run.ts";
-import { whyNotTrusted } from "../../base/process/trusted.ts";
+import { checkTrustedFile } from "../../base/process/trusted.ts";
 import type { DomainDevices } from "../../hypervisor/driver.ts";
 import { isScriptName } from "../../model/definition.ts";
 import type { NicDefinition, Vm } from "../../model/vm.ts";
 
-const LIMIT_MS = 10_000;
+const TIMEOUT_MS = 10_000;
 
 /**
  * Throws `precondition` if a script is missing or fails.
  * @param devices asks the hypervisor, which knows the interfaces that it has made
  */
-export type NicsUp = (vm: Vm, nics: readonly NicDefinition[], devices: () => Promise<DomainDevices>, signal: AbortSignal) => Promise<void>;
+export type NicUpHook = (
+  vm: Vm,
+  nics: readonly NicDefinition[],
+  devices: () => Promise<DomainDevices>,
+  signal: AbortSignal,
+) => Promise<void>;
 
-export function scriptsIn(folder: string): NicsUp {
+export function createNicUpHook(folder: string): NicUpHook {
   return async (vm, nics, devices, signal) => {
     for (const { script, mac, ip = "", network = "" } of nics) {
       if (script === undefined) continue;
       const path = join(folder, script);
       const refusal = (why: string): RoostError => precondition(`the script of NIC ${mac}: ${why}`, `check ${path} on the node`);
       const file = isScriptName(script) ? await stat(path).catch(() => null) : null;
-      const why = file === null ? "there is no such file" : whyNotTrusted(file);
+      const why = file === null ? "there is no such file" : checkTrustedFile(file);
       if (why !== null) throw refusal(`${path}: ${why}`);
       const made = (await devices()).nics.find((nic) => nic.mac === mac);
       const env = {
@@ -36,7 +41,7 @@ export function scriptsIn(folder: string): NicsUp {
         ROOST_NETWORK: network,
         ROOST_IP: ip,
       };
-      await runProgram(path, [], { timeoutMs: LIMIT_MS, signal, cwd: folder, env }).catch((thrown: unknown) => {
+      await runProgram(path, [], { timeoutMs: TIMEOUT_MS, signal, cwd: folder, env }).catch((thrown: unknown) => {
         throw signal.aborted ? thrown : refusal(asRoostError(thrown).message);
       });
     }

@@ -1,57 +1,57 @@
 /** What networks this node shall have, as the cluster's state says (NET-10). Pure. */
 import { parseIp } from "../../model/network/address.ts";
-import { type Allowed, allowedTo, parseAllowed, splitRules } from "../../model/network/firewall.ts";
-import { findPortConflict, type Forward } from "../../model/network/forward.ts";
+import { type FirewallRule, listParsedRules, parseFirewallRule, splitRules } from "../../model/network/firewall.ts";
+import { findPortConflict, type ForwardedPort } from "../../model/network/forward.ts";
 import { ALLOW_SETTINGS, type InfrastructureGroup, listInfrastructureHosts } from "../../model/network/infrastructure.ts";
 import type { Lease } from "../../model/network/lease.ts";
 import {
   findDefaultRouteNic,
-  gatewayOf,
-  nameServersOf,
+  getGateway,
+  getNameServers,
   type Network,
   nodeAddresses,
-  portOf,
-  subnetText,
+  tapName,
+  formatSubnet,
 } from "../../model/network/network.ts";
 import type { Node } from "../../model/node.ts";
-import { allSettings } from "../../model/settings.ts";
+import { resolveSettings } from "../../model/settings.ts";
 import { listResources } from "../../model/resource.ts";
 import { PORT_FORWARD, type PortForward } from "../../model/resources/port-forward.ts";
 import type { View } from "../../model/view.ts";
-import { vdcOf } from "../../model/vdc.ts";
-import { DEFAULT_VDC, definitionsOf, type Vm } from "../../model/vm.ts";
-import type { GuestNic, LocalForward, LocalNetwork, NodeNetworks, Passage, RestrictedHosts, Tunnel } from "../../network/fabric.ts";
+import { getVdcName } from "../../model/vdc.ts";
+import { DEFAULT_VDC, listDefinitions, type Vm } from "../../model/vm.ts";
+import type { GuestNic, LocalForward, LocalNetwork, NodeNetworks, IngressRule, RestrictedHosts, Tunnel } from "../../network/fabric.ts";
 
 /** `underlay` are the addresses of the nodes, still as their operators wrote them: names too. */
-export function wantedNetworks(view: View, nodeId: string): NodeNetworks {
+export function desiredNetworks(view: View, nodeId: string): NodeNetworks {
   const nodes = [...view.nodes.values()].filter((node) => node.state !== "removed");
   const me = nodes.find(({ id }) => id === nodeId);
   const hosts = nodes.filter((node) => node.witness !== true);
   // A witness runs no VMs, and a node that was removed is no part of the cluster any more.
   const networks = me === undefined || me.witness === true ? [] : [...view.networks.values()].toSorted((a, b) => a.number - b.number);
-  const isEncrypted = me !== undefined && networks.length > 0 && allSettings(view.cluster)["network.encryption"] === "wireguard";
+  const isEncrypted = me !== undefined && networks.length > 0 && resolveSettings(view.cluster)["network.encryption"] === "wireguard";
   const leases = Map.groupBy(view.leases.values(), ({ networkId }) => networkId);
   return {
     networks: networks.map((network) =>
-      localNetwork(view, network, { nodeId, own: nodeAddresses(network, hosts).get(nodeId) ?? null }, leases.get(network.id) ?? []),
+      buildLocalNetwork(view, network, { nodeId, own: nodeAddresses(network, hosts).get(nodeId) ?? null }, leases.get(network.id) ?? []),
     ),
-    nics: networks.length === 0 ? [] : nicsOn(view, nodeId, networks, hosts),
+    nics: networks.length === 0 ? [] : listGuestNics(view, nodeId, networks, hosts),
     ...(networks.length === 0 ? {} : { restricted: listRestrictedHosts(view) }),
-    ...(isEncrypted ? { tunnel: tunnelOf(me, hosts) } : {}),
+    ...(isEncrypted ? { tunnel: buildTunnel(me, hosts) } : {}),
     underlay: {
-      own: hostOf(me?.peerAddress ?? ""),
-      others: hosts.flatMap(({ id, peerAddress }) => (id === nodeId ? [] : [hostOf(peerAddress)])).toSorted(),
+      own: stripPort(me?.peerAddress ?? ""),
+      others: hosts.flatMap(({ id, peerAddress }) => (id === nodeId ? [] : [stripPort(peerAddress)])).toSorted(),
     },
   };
 }
 
 /** The addresses may still be host names. */
 function listRestrictedHosts(view: View): RestrictedHosts[] {
-  const settings = allSettings(view.cluster);
+  const settings = resolveSettings(view.cluster);
   return (Object.entries(listInfrastructureHosts(view)) as [InfrastructureGroup, string[]][]).map(([group, addresses]) => {
-    const rules = splitRules(settings[ALLOW_SETTINGS[group]]).flatMap((rule) => parseAllowed(rule) ?? []);
+    const rules = splitRules(settings[ALLOW_SETTINGS[group]]).flatMap((rule) => parseFirewallRule(rule) ?? []);
     // Tenants choose their own labels, so only labels in the default vdc count.
-    return { group, addresses, allow: rules.map((rule) => passageOf(view, rule, DEFAULT_VDC)) };
+    return { group, addresses, allow: rules.map((rule) => toIngressRule(view, rule, DEFAULT_VDC)) };
   });
 }
 
@@ -68,7 +68,7 @@ export function describeIgnoredForwards(view: View, nodeId: string): Map<string,
 }
 
 /** Only this node's ports count. Nodes report their own ports, so otherwise any of them could disable a port forward on all the others. */
-function findLocalPortConflict(view: View, nodeId: string, forward: Forward): string | null {
+function findLocalPortConflict(view: View, nodeId: string, forward: ForwardedPort): string | null {
   const node = view.nodes.get(nodeId);
   return findPortConflict(forward, node === undefined ? [] : [node]);
 }
@@ -76,12 +76,12 @@ function findLocalPortConflict(view: View, nodeId: string, forward: Forward): st
 /** 32 bytes in base64. A key goes into a file of settings, so nothing else is believed. */
 const WIREGUARD_KEY = /^[A-Za-z0-9+/]{42}[AEIMQUYcgkosw048]=$/;
 
-function tunnelOf(me: Node, hosts: readonly Node[]): Tunnel {
-  const all = hosts.map(({ peerId, peerAddress, info }) => ({ peerId, host: hostOf(peerAddress), key: info?.wireguardKey ?? "" }));
+function buildTunnel(me: Node, hosts: readonly Node[]): Tunnel {
+  const all = hosts.map(({ peerId, peerAddress, info }) => ({ peerId, host: stripPort(peerAddress), key: info?.wireguardKey ?? "" }));
   return { peerId: me.peerId, peers: all.filter(({ peerId, key }) => peerId !== me.peerId && WIREGUARD_KEY.test(key)) };
 }
 
-function localNetwork(
+function buildLocalNetwork(
   view: View,
   network: Network,
   { nodeId, own }: { nodeId: string; own: string | null },
@@ -92,17 +92,17 @@ function localNetwork(
     .map((lease) => ({ lease, order: parseIp(lease.ip) ?? 0 }))
     .toSorted((a, b) => a.order - b.order)
     .map(({ lease }) => lease);
-  const dns = lan === undefined ? network.dns : nameServersOf(network);
+  const dns = lan === undefined ? network.dns : getNameServers(network);
   const forwardsByIp = groupForwardsByIp(view);
-  const forwards = sorted.flatMap((lease) => forwardsOf(view, nodeId, lease, forwardsByIp.get(lease.ip)));
+  const forwards = sorted.flatMap((lease) => listPortForwards(view, nodeId, lease, forwardsByIp.get(lease.ip)));
   return {
     id,
     name,
     number,
     prefix,
     mtu,
-    subnet: subnetText(network),
-    gateway: gatewayOf(network),
+    subnet: formatSubnet(network),
+    gateway: getGateway(network),
     own,
     hosts: sorted.map(({ ip, mac, vmId }) => {
       const vm = view.vms.get(vmId);
@@ -121,7 +121,7 @@ function localNetwork(
 
 function isSecondaryNic(view: View, vm: Vm, ip: string): boolean {
   // A NIC that is being added is not in the current definition yet.
-  const nics = definitionsOf(vm).find((definition) => definition.nics.some((nic) => nic.ip === ip))?.nics ?? [];
+  const nics = listDefinitions(vm).find((definition) => definition.nics.some((nic) => nic.ip === ip))?.nics ?? [];
   return nics.length > 1 && findDefaultRouteNic(view, nics)?.ip !== ip;
 }
 
@@ -129,63 +129,67 @@ function groupForwardsByIp(view: View): Map<string, PortForward[]> {
   return Map.groupBy(listResources(PORT_FORWARD, view), ({ ip }) => ip);
 }
 
-function forwardsOf(view: View, nodeId: string, { ip, vmId }: Lease, forwards: readonly Forward[] | undefined): LocalForward[] {
+function listPortForwards(view: View, nodeId: string, { ip, vmId }: Lease, forwards: readonly ForwardedPort[] | undefined): LocalForward[] {
   const vm = view.vms.get(vmId);
   if (forwards === undefined || vm === undefined) return [];
-  const allow = passagesTo(view, vm);
+  const allow = listIngressRules(view, vm);
   const usable = forwards.filter((forward) => findLocalPortConflict(view, nodeId, forward) === null);
   return usable.map((forward) => {
-    const sources = allow?.filter((passage) => opens(passage, forward)).map(({ from }) => from) ?? [null];
+    const sources = allow?.filter((passage) => allowsForward(passage, forward)).map(({ from }) => from) ?? [null];
     const { protocol, port, vmPort } = forward;
     return { protocol, port, vmPort, ip, from: sources.includes(null) ? null : [...new Set(sources.flatMap((from) => from ?? []))] };
   });
 }
 
-function opens({ protocol, ports }: Passage, forward: Forward): boolean {
+function allowsForward({ protocol, ports }: IngressRule, forward: ForwardedPort): boolean {
   return (
     (protocol === "any" || protocol === forward.protocol) && (ports === null || (ports[0] <= forward.vmPort && forward.vmPort <= ports[1]))
   );
 }
 
 /** Of all VMs that run here, or are on their way. */
-function nicsOn(view: View, nodeId: string, networks: readonly Network[], hosts: readonly Node[]): GuestNic[] {
+function listGuestNics(view: View, nodeId: string, networks: readonly Network[], hosts: readonly Node[]): GuestNic[] {
   const byName = new Map(networks.map((network) => [network.name, network]));
   const vms = [...(view.claimsByNode.get(nodeId) ?? [])].toSorted().map((id) => view.vms.get(id));
   const forwardsByIp = groupForwardsByIp(view);
   const nicsOf = (vm: Vm): GuestNic[] => {
-    const allow = passagesTo(view, vm);
+    const allow = listIngressRules(view, vm);
     // Also those that it is about to get, so that they are never without rules.
-    const nics = new Map(definitionsOf(vm).flatMap((definition) => definition.nics.map((nic) => [nic.ip, nic])));
+    const nics = new Map(listDefinitions(vm).flatMap((definition) => definition.nics.map((nic) => [nic.ip, nic])));
     return [...nics.values()].flatMap(({ network: name = "", ip, mac }) => {
       const network = byName.get(name);
       if (network === undefined || ip === undefined) return [];
       // What is forwarded comes from a node, which has judged the real sender already.
       const forwarded = (forwardsByIp.get(ip) ?? [])
-        .filter((forward) => allow?.some((passage) => opens(passage, forward)) === true)
-        .map(({ protocol, vmPort }): Passage => ({ protocol, ports: [vmPort, vmPort], from: [...nodeAddresses(network, hosts).values()] }));
-      return [{ port: portOf(ip), number: network.number, mac, ip, allow: allow === null ? null : [...allow, ...forwarded] }];
+        .filter((forward) => allow?.some((passage) => allowsForward(passage, forward)) === true)
+        .map(({ protocol, vmPort }): IngressRule => ({
+          protocol,
+          ports: [vmPort, vmPort],
+          from: [...nodeAddresses(network, hosts).values()],
+        }));
+      return [{ port: tapName(ip), number: network.number, mac, ip, allow: allow === null ? null : [...allow, ...forwarded] }];
     });
   };
   return vms.flatMap((vm) => (vm === undefined ? [] : nicsOf(vm)));
 }
 
 /** Null: the VM is behind no firewall. */
-function passagesTo(view: View, { definition }: Vm): Passage[] | null {
-  return allowedTo(view, definition)?.map((allowed) => passageOf(view, allowed, vdcOf(definition))) ?? null;
+function listIngressRules(view: View, { definition }: Vm): IngressRule[] | null {
+  return listParsedRules(view, definition)?.map((allowed) => toIngressRule(view, allowed, getVdcName(definition))) ?? null;
 }
 
 /** Labels stand for the addresses that VMs with them have now. Those of other tenants do not count, because a tenant chooses his labels himself. */
-function passageOf(view: View, { protocol, ports, from }: Allowed, vdc: string): Passage {
+function toIngressRule(view: View, { protocol, ports, from }: FirewallRule, vdc: string): IngressRule {
   if (from === null) return { protocol, ports, from };
   if ("block" in from) return { protocol, ports, from: [from.block] };
   const [key, value] = from.label;
   const vms = [...view.vms.values()].filter(
-    ({ definition }) => definition.labels[key] === value && [vdc, DEFAULT_VDC].includes(vdcOf(definition)),
+    ({ definition }) => definition.labels[key] === value && [vdc, DEFAULT_VDC].includes(getVdcName(definition)),
   );
   return { protocol, ports, from: vms.flatMap(({ definition }) => definition.nics.flatMap(({ ip }) => ip ?? [])).toSorted() };
 }
 
 /** `host:port` without the port. */
-function hostOf(address: string): string {
+function stripPort(address: string): string {
   return address.slice(0, address.lastIndexOf(":"));
 }

@@ -9,32 +9,32 @@ import type { Keeper } from "../keeper/client.ts";
 import type { KeeperStatus } from "../keeper/protocol.ts";
 import type { Propose } from "../vms/telling.ts";
 
-export interface HelloOptions {
+export interface NodeReporterOptions {
   nodeId: string;
   run: string;
   apiAddress: string;
   peerAddress: string;
 }
 
-export interface HelloDeps {
+export interface NodeReporterDeps {
   keeper: Keeper;
   nodeInfo: () => Promise<NodeInfo>;
   propose: Propose;
   log: Logger;
 }
 
-export class Hello {
-  #options: HelloOptions;
-  readonly #deps: HelloDeps;
+export class NodeReporter {
+  #options: NodeReporterOptions;
+  readonly #deps: NodeReporterDeps;
   #due = true;
   /** The node's information as it was last reported, as text. */
-  #told = "";
+  #lastReported = "";
   /** Reports are sent one after the other. Otherwise an older one could be applied last, and stay. */
   #reporting: Promise<void> = Promise.resolve();
   /** The keeper, and its guardian, at the time of the last report. */
   #keeper = "";
 
-  constructor(options: HelloOptions, deps: HelloDeps) {
+  constructor(options: NodeReporterOptions, deps: NodeReporterDeps) {
     this.#options = options;
     this.#deps = deps;
   }
@@ -45,11 +45,11 @@ export class Hello {
   }
 
   /** The cluster's information about this node is wrong, and another hello corrects it. */
-  again(): void {
+  invalidate(): void {
     this.#due = true;
   }
 
-  isAt({ apiAddress, peerAddress }: Pick<HelloOptions, "apiAddress" | "peerAddress">): void {
+  setAddresses({ apiAddress, peerAddress }: Pick<NodeReporterOptions, "apiAddress" | "peerAddress">): void {
     this.#options = { ...this.#options, apiAddress, peerAddress };
   }
 
@@ -57,7 +57,7 @@ export class Hello {
    * Says hello. All VMs that run here must be registered with the keeper, and nothing older may be left. Returns false if the keeper does not accept
    * this yet.
    */
-  async say(node: Node): Promise<boolean> {
+  async sendHello(node: Node): Promise<boolean> {
     const { keeper, propose, nodeInfo, log } = this.#deps;
     // The node must give up a park before the cluster forgets it (docs/never-twice.md, rule 9). A node that was left out gets no time before it is
     // accounted for. It reports the time that its keeper still has.
@@ -65,10 +65,10 @@ export class Hello {
     if (!reply.ok && node.leftOut === undefined) return false;
     const info = await nodeInfo();
     // The node cannot know how much time others than the present leader have granted.
-    const held = node.leftOut === undefined ? {} : { heldMs: heldMs(await keeper.list()) };
+    const held = node.leftOut === undefined ? {} : { heldMs: remainingHoldMs(await keeper.list()) };
     const who = { ...this.#options, afterRun: node.run ?? null };
     await propose({ type: "node.hello", ...who, info, parkRevision: node.parkRevision, ...held });
-    this.#told = JSON.stringify(info);
+    this.#lastReported = JSON.stringify(info);
     this.#due = false;
     log.info("ready", { nodeId: node.id });
     return true;
@@ -85,9 +85,9 @@ export class Hello {
     if (this.#due) return;
     const info = await this.#deps.nodeInfo();
     const text = JSON.stringify(info);
-    if (text === this.#told) return;
+    if (text === this.#lastReported) return;
     await this.#deps.propose({ type: "node.info", nodeId: this.#options.nodeId, info });
-    this.#told = text;
+    this.#lastReported = text;
   }
 
   /**
@@ -110,18 +110,18 @@ export class Hello {
     const beat = await keeper.beat();
     await propose({ type: "node.park", nodeId: this.#options.nodeId, durationMs }).catch((thrown: unknown) => {
       // The park may still take effect, but this agent stays. The next hello ends the park.
-      this.again();
+      this.invalidate();
       throw thrown;
     });
     const reply = await keeper.park(beat.seq, durationMs);
     if (reply.ok) return;
     // The cluster relies on a park that the keeper does not have. The next hello ends the park.
-    this.again();
+    this.invalidate();
     throw new RoostError({ kind: "conflict", reason: `the keeper refused to park: ${reply.detail}` });
   }
 }
 
 /** How long the keeper still lets VMs run, rounded up, ms. */
-export function heldMs({ deadlineMs, nowMs }: Pick<KeeperStatus, "deadlineMs" | "nowMs">): number {
+export function remainingHoldMs({ deadlineMs, nowMs }: Pick<KeeperStatus, "deadlineMs" | "nowMs">): number {
   return Math.max(0, Math.ceil(deadlineMs - nowMs));
 }

@@ -1,7 +1,7 @@
 /** Collects what is on this node, for `roost doctor`. Each part is asked separately. So if one does not answer, the others are still shown. */
 import { runsOnHost } from "../../hypervisor/drivers.ts";
 import { asRoostError } from "../../base/errors.ts";
-import { within } from "../../base/time-limit.ts";
+import { withTimeout } from "../../base/time-limit.ts";
 import type { Driver } from "../../hypervisor/driver.ts";
 import type { Inspection } from "../../model/doctor.ts";
 import type { StoragePool } from "../../storage/pool.ts";
@@ -17,17 +17,17 @@ export interface InspectDeps {
   pools: () => Promise<readonly StoragePool[]>;
 }
 
-const LIMIT_MS = 5_000;
+const TIMEOUT_MS = 5_000;
 
 /** @param onlyVmId check only this VM's disk files, and list no volumes */
 export async function inspectNode({ nodeId, driver, silence = null, keeper, pools }: InspectDeps, onlyVmId = ""): Promise<Inspection> {
   const isFull = onlyVmId === "";
   const sessions = driver?.sessions() ?? 0;
   const [domains, kept, stored, detached] = await Promise.all([
-    silence === null ? attempt([], "listing domains", () => listDomains(driver)) : { value: [], problem: silence },
-    attempt([], "asking the keeper", async () => (await keeper.list()).vms),
-    attempt({ volumes: [], missingPools: [] }, "listing volumes", async () => listVolumes(isFull ? await pools() : [])),
-    attempt([], "checking disk files", () => listDetachedDisks(silence === null ? driver : null, onlyVmId)),
+    silence === null ? tryInspect([], "listing domains", () => listDomains(driver)) : { value: [], problem: silence },
+    tryInspect([], "asking the keeper", async () => (await keeper.list()).vms),
+    tryInspect({ volumes: [], missingPools: [] }, "listing volumes", async () => listVolumes(isFull ? await pools() : [])),
+    tryInspect([], "checking disk files", () => listDetachedDisks(silence === null ? driver : null, onlyVmId)),
   ]);
   return {
     nodeId,
@@ -41,9 +41,9 @@ export async function inspectNode({ nodeId, driver, silence = null, keeper, pool
   };
 }
 
-async function attempt<T>(otherwise: T, what: string, work: () => Promise<T>): Promise<{ value: T; problem: string }> {
+async function tryInspect<T>(otherwise: T, what: string, work: () => Promise<T>): Promise<{ value: T; problem: string }> {
   try {
-    return { value: await within(work(), LIMIT_MS, what), problem: "" };
+    return { value: await withTimeout(work(), TIMEOUT_MS, what), problem: "" };
   } catch (thrown) {
     return { value: otherwise, problem: asRoostError(thrown).message };
   }
@@ -82,7 +82,7 @@ async function listVolumes(pools: readonly StoragePool[]): Promise<Pick<Inspecti
       missingPools.push(status);
       continue;
     }
-    const listed = await attempt([], `listing pool ${storage.pool.name}`, () => storage.list());
+    const listed = await tryInspect([], `listing pool ${storage.pool.name}`, () => storage.list());
     if (listed.problem !== "") missingPools.push({ ...status, available: false, problem: listed.problem });
     for (const { name, allocatedBytes } of listed.value) volumes.push({ poolId: storage.pool.id, name, allocatedBytes });
   }

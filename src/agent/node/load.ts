@@ -13,42 +13,42 @@ const CPU_STEP = 10;
 /** A step of memory is this part of the total. */
 const MEMORY_STEPS = 16;
 
-interface Times {
+interface CpuTimes {
   busyMs: number;
   allMs: number;
 }
 
 /** Remembers the last values. A value changes only if the new one is at least a whole step away. */
 export class LoadMeter {
-  #last: Times = cpuTimes();
-  #said: Load | null = null;
+  #last: CpuTimes = readCpuTimes();
+  #lastReported: Load | null = null;
 
   async sample(memoryMib: number, meminfo = "/proc/meminfo"): Promise<Load | null> {
     const text = await readFile(meminfo, "utf8").catch(() => "");
     const available = /^MemAvailable:\s+(\d+) kB$/m.exec(text)?.[1];
     if (available === undefined) return null;
-    const now = cpuTimes();
+    const now = readCpuTimes();
     const allMs = now.allMs - this.#last.allMs;
-    const percent = allMs <= 0 ? (this.#said?.cpuUsedPercent ?? 0) : (100 * (now.busyMs - this.#last.busyMs)) / allMs;
+    const percent = allMs <= 0 ? (this.#lastReported?.cpuUsedPercent ?? 0) : (100 * (now.busyMs - this.#last.busyMs)) / allMs;
     this.#last = now;
     // Nodes that share a machine have only a part of its memory.
     const freeMib = Math.min(Number(available) / 1024, memoryMib);
     const memoryStep = Math.max(1, Math.floor(memoryMib / MEMORY_STEPS));
-    this.#said = {
-      freeMemoryMib: stepped(freeMib, memoryStep, this.#said?.freeMemoryMib),
-      cpuUsedPercent: stepped(percent, CPU_STEP, this.#said?.cpuUsedPercent),
+    this.#lastReported = {
+      freeMemoryMib: quantize(freeMib, memoryStep, this.#lastReported?.freeMemoryMib),
+      cpuUsedPercent: quantize(percent, CPU_STEP, this.#lastReported?.cpuUsedPercent),
     };
-    return this.#said;
+    return this.#lastReported;
   }
 }
 
 /** Returns the nearest step; the last one again if the value is less than a step away from it. */
-export function stepped(value: number, step: number, last: number | undefined): number {
+export function quantize(value: number, step: number, last: number | undefined): number {
   if (last !== undefined && Math.abs(value - last) < step) return last;
   return Math.round(value / step) * step;
 }
 
-function cpuTimes(): Times {
+function readCpuTimes(): CpuTimes {
   let busyMs = 0;
   let allMs = 0;
   for (const { times } of cpus()) {

@@ -12,7 +12,7 @@ export interface ProbeOptions {
   /** Memory of the node, MiB; null: that of the machine. Set it if several nodes share a machine. */
   memoryMib: number | null;
   /** The folder that describes network interfaces, `/sys/class/net`. It must belong to the agent's own network namespace. */
-  netFolder?: string;
+  netDir?: string;
 }
 
 export async function probeNode(options: ProbeOptions): Promise<NodeProbe> {
@@ -25,7 +25,7 @@ export async function probeNode(options: ProbeOptions): Promise<NodeProbe> {
     cpuModel: processors[0]?.model.trim() ?? "unknown",
     memoryMib,
     reserveMib: options.reserveMib ?? defaultReserveMib(memoryMib),
-    bridges: await bridges(options.netFolder ?? "/sys/class/net"),
+    bridges: await listBridges(options.netDir ?? "/sys/class/net"),
   };
 }
 
@@ -35,9 +35,9 @@ export function defaultReserveMib(memoryMib: number): number {
 }
 
 /** Names of the bridges, sorted. An interface is one if the kernel gives it a `bridge` folder (Documentation/ABI/testing/sysfs-class-net). */
-async function bridges(netFolder: string): Promise<string[]> {
+async function listBridges(netFolder: string): Promise<string[]> {
   const found: string[] = [];
-  for (const name of await namesIn(netFolder)) {
+  for (const name of await listDir(netFolder)) {
     try {
       if ((await stat(join(netFolder, name, "bridge"))).isDirectory()) found.push(name);
     } catch {
@@ -47,7 +47,7 @@ async function bridges(netFolder: string): Promise<string[]> {
   return found.sort();
 }
 
-async function namesIn(folder: string): Promise<string[]> {
+async function listDir(folder: string): Promise<string[]> {
   try {
     return await readdir(folder);
   } catch {

@@ -6,7 +6,7 @@ import { type FileHandle, mkdir, open, readFile, rename } from "node:fs/promises
 import { dirname } from "node:path";
 import { asRoostError, nullIfMissing } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
-import { within } from "../../base/time-limit.ts";
+import { withTimeout } from "../../base/time-limit.ts";
 import { parseRecord, type RunRecord } from "./records.ts";
 
 export interface RunLogOptions {
@@ -20,14 +20,14 @@ export interface RunLogOptions {
 
 const MAX_BYTES = 4 * 2 ** 20;
 /** Most lines that wait for a disk that does not answer. Later lines are dropped and counted. */
-const MAX_WAITING = 10_000;
-const SYNC_LIMIT_MS = 1_000;
+const MAX_QUEUED = 10_000;
+const SYNC_TIMEOUT_MS = 1_000;
 
 export class RunLog {
   readonly #options: RunLogOptions;
   #file: FileHandle | null = null;
   #bytes = 0;
-  #waiting: { record: RunRecord; done: () => void }[] = [];
+  #queue: { record: RunRecord; done: () => void }[] = [];
   #writing: Promise<void> | null = null;
   #lost = 0;
 
@@ -36,14 +36,14 @@ export class RunLog {
   }
 
   /** Written some time soon. */
-  note(record: RunRecord): void {
+  record(record: RunRecord): void {
     this.#add(record, () => {});
   }
 
   /** Resolves when the record is on the disk, or the disk is too slow for this. */
   async sync(record: RunRecord): Promise<void> {
     const written = new Promise<void>((resolve) => this.#add(record, resolve));
-    await within(written, SYNC_LIMIT_MS, "writing a run down").catch((thrown: unknown) =>
+    await withTimeout(written, SYNC_TIMEOUT_MS, "writing a run down").catch((thrown: unknown) =>
       this.#options.log.warn("the record of a run is not on the disk yet; the VM starts nevertheless", {
         reason: asRoostError(thrown).message,
       }),
@@ -57,24 +57,24 @@ export class RunLog {
   }
 
   async close(): Promise<void> {
-    await within(this.#writing ?? Promise.resolve(), SYNC_LIMIT_MS, "writing runs down").catch(() => {});
+    await withTimeout(this.#writing ?? Promise.resolve(), SYNC_TIMEOUT_MS, "writing runs down").catch(() => {});
     await this.#file?.close();
     this.#file = null;
   }
 
   #add(record: RunRecord, done: () => void): void {
-    if (this.#waiting.length >= MAX_WAITING) {
+    if (this.#queue.length >= MAX_QUEUED) {
       this.#lost += 1;
       done();
       return;
     }
-    this.#waiting.push({ record, done });
+    this.#queue.push({ record, done });
     this.#writing ??= this.#write();
   }
 
   async #write(): Promise<void> {
-    for (let batch = this.#waiting; batch.length > 0; batch = this.#waiting) {
-      this.#waiting = [];
+    for (let batch = this.#queue; batch.length > 0; batch = this.#queue) {
+      this.#queue = [];
       const first = batch[0]!.record;
       const lost = this.#lost;
       const records = batch.map(({ record }) => record);

@@ -7,7 +7,7 @@ import type { DomainEvent, DomainRef, DomainStatus, Driver, Session } from "../.
 import type { NodeRuns } from "../../model/run.ts";
 import type { BootClock } from "../keeper/boot-clock.ts";
 import { readRecords, RunLog } from "./log.ts";
-import { type RunRecord, runsOf, type Stamp } from "./records.ts";
+import { type RunRecord, buildRuns, type Stamp } from "./records.ts";
 
 export interface RunRecorderOptions {
   clusterId: string;
@@ -33,11 +33,11 @@ export class RunRecorder {
   /** By `VM generation`. */
   readonly #open = new Map<string, OpenRun>();
   /** When runs ended, bootMs. Kept as long as a list that was made before may still arrive. */
-  readonly #over = new Map<string, number>();
+  readonly #endedAt = new Map<string, number>();
   /** VMs that were sent to another node. They are paused here, whatever a list says, until they are resumed. */
-  readonly #moved = new Set<string>();
+  readonly #migratedOut = new Set<string>();
   /** VMs that have arrived completely by live migration, and have not run here yet. */
-  readonly #arrived = new Set<string>();
+  readonly #migratedIn = new Set<string>();
 
   private constructor(options: RunRecorderOptions) {
     this.#options = options;
@@ -50,12 +50,12 @@ export class RunRecorder {
     const now = recorder.now();
     for (const record of await recorder.#log.read()) {
       if (record.bootId !== now.bootId) continue;
-      if (record.op === "arrived") recorder.#arrived.add(keyOf(record));
-      else if (record.op === "begin" || record.op === "runs") recorder.#opened(record, record).pausedMs = null;
-      else if (record.op === "paused") recorder.#paused(record, record.bootMs);
-      else if (record.op === "end") recorder.#open.delete(keyOf(record));
+      if (record.op === "arrived") recorder.#migratedIn.add(runKey(record));
+      else if (record.op === "begin" || record.op === "runs") recorder.#trackRun(record, record).pausedMs = null;
+      else if (record.op === "paused") recorder.#markPaused(record, record.bootMs);
+      else if (record.op === "end") recorder.#open.delete(runKey(record));
     }
-    recorder.#log.note({ op: "agent", ...now });
+    recorder.#log.record({ op: "agent", ...now });
     return recorder;
   }
 
@@ -67,7 +67,7 @@ export class RunRecorder {
   /** All that is on record here. */
   async runs(): Promise<NodeRuns> {
     const sightings = new Map([...this.#open].flatMap(([key, { seenMs }]) => (seenMs === null ? [] : [[key, seenMs]])));
-    return runsOf([await this.#log.read(), await readRecords(this.#options.keeperPath)], this.now(), sightings);
+    return buildRuns([await this.#log.read(), await readRecords(this.#options.keeperPath)], this.now(), sightings);
   }
 
   close(): Promise<void> {
@@ -75,33 +75,33 @@ export class RunRecorder {
   }
 
   /** Returns the same driver, with its domains recorded. */
-  over(driver: Driver): Driver {
+  wrap(driver: Driver): Driver {
     driver.watch((event) => this.#onEvent(event));
-    return overlay(driver, { login: async (how) => this.#overSession(await driver.login(how)) });
+    return overlay(driver, { login: async (how) => this.#wrapSession(await driver.login(how)) });
   }
 
-  #overSession(session: Session): Session {
+  #wrapSession(session: Session): Session {
     return overlay(session, {
       start: async (ref, options) => {
-        if (!options.paused) await this.#begins(ref);
+        if (!options.paused) await this.#onStart(ref);
         await session.start(ref, options);
-        if (!options.paused) this.#seen(ref);
+        if (!options.paused) this.#markSeen(ref);
       },
       resume: async (ref) => {
-        await this.#begins(ref);
+        await this.#onStart(ref);
         await session.resume(ref);
-        this.#seen(ref);
+        this.#markSeen(ref);
       },
       destroy: async (ref) => {
         await session.destroy(ref);
-        this.#ended(ref, "ended by the agent");
+        this.#onEnd(ref, "ended by the agent");
       },
       emigrate: async (ref) => {
         const emigration = await session.emigrate(ref);
         return overlay(emigration, {
           push: async (ticket, stream, options) => {
             const receipt = await emigration.push(ticket, stream, options);
-            await this.#pushed(ref, options.generation);
+            await this.#onMigratedOut(ref, options.generation);
             return receipt;
           },
         });
@@ -111,7 +111,7 @@ export class RunRecorder {
         return overlay(immigration, {
           complete: async (receipt) => {
             await immigration.complete(receipt);
-            this.#arrived.add(keyOf(spec));
+            this.#migratedIn.add(runKey(spec));
             await this.#log.sync({ op: "arrived", vmId: spec.vmId, generation: spec.generation, ...this.now() });
           },
         });
@@ -119,72 +119,73 @@ export class RunRecorder {
       list: async () => {
         const askedMs = this.#options.clock.nowMs();
         const domains = await session.list();
-        this.#listed(domains, askedMs);
+        this.#onList(domains, askedMs);
         return domains;
       },
     });
   }
 
-  async #begins(ref: DomainRef): Promise<void> {
-    this.#moved.delete(keyOf(ref));
-    const known = this.#open.get(keyOf(ref));
+  async #onStart(ref: DomainRef): Promise<void> {
+    this.#migratedOut.delete(runKey(ref));
+    const known = this.#open.get(runKey(ref));
     if (known !== undefined && known.pausedMs === null) return;
     // Also if the VM only continues after a pause. Otherwise it would count as paused since then.
-    const arrived = this.#arrived.delete(keyOf(ref)) ? ({ arrived: true } as const) : {};
+    const arrived = this.#migratedIn.delete(runKey(ref)) ? ({ arrived: true } as const) : {};
     const record: RunRecord = { op: "begin", vmId: ref.vmId, generation: ref.generation, ...arrived, ...this.now() };
-    this.#opened(ref, record).pausedMs = null;
+    this.#trackRun(ref, record).pausedMs = null;
     await this.#log.sync(record);
   }
 
   #onEvent(event: DomainEvent): void {
     if (event.kind === "resumed") {
-      this.#moved.delete(keyOf(event));
+      this.#migratedOut.delete(runKey(event));
       // This agent did not start it: it migrated to here, or somebody resumed it by hand.
-      if (!this.#open.has(keyOf(event))) this.#opened(event, this.#write("begin", event));
-      this.#seen(event);
-    } else if (event.kind === "gone") this.#ended(event, event.detail === "" ? HOW[event.cause] : event.detail);
-    else if (event.kind === "paused" && this.#open.has(keyOf(event))) this.#paused(event, this.#write("paused", event).bootMs);
+      if (!this.#open.has(runKey(event))) this.#trackRun(event, this.#write("begin", event));
+      this.#markSeen(event);
+    } else if (event.kind === "gone") this.#onEnd(event, event.detail === "" ? END_REASONS[event.cause] : event.detail);
+    else if (event.kind === "paused" && this.#open.has(runKey(event))) this.#markPaused(event, this.#write("paused", event).bootMs);
   }
 
-  #listed(domains: readonly DomainStatus[], askedMs: number): void {
+  #onList(domains: readonly DomainStatus[], askedMs: number): void {
     const there = new Set<string>();
     for (const domain of domains) {
       if (domain.clusterId !== this.#options.clusterId || domain.state === "defined" || domain.state === "gone") continue;
-      there.add(keyOf(domain));
+      there.add(runKey(domain));
       // A list shows some moment after it was asked for. If the VM has ended since, that is newer.
       const runs = domain.state !== "paused" && domain.state !== "unseen";
-      if (runs && !this.#moved.has(keyOf(domain)) && (this.#over.get(keyOf(domain)) ?? -1) < askedMs) this.#seen(domain, askedMs);
+      if (runs && !this.#migratedOut.has(runKey(domain)) && (this.#endedAt.get(runKey(domain)) ?? -1) < askedMs)
+        this.#markSeen(domain, askedMs);
     }
-    for (const key of this.#moved) if (!there.has(key)) this.#moved.delete(key);
-    for (const [key, atMs] of this.#over) if (askedMs - atMs > LIST_LIMIT_MS) this.#over.delete(key);
+    for (const key of this.#migratedOut) if (!there.has(key)) this.#migratedOut.delete(key);
+    for (const [key, atMs] of this.#endedAt) if (askedMs - atMs > LIST_TIMEOUT_MS) this.#endedAt.delete(key);
     // A VM that started while the list was made may be missing in it.
     for (const [key, run] of this.#open)
-      if (!there.has(key) && Math.max(run.begin.bootMs, run.seenMs ?? 0) < askedMs) this.#ended(run, "found gone");
+      if (!there.has(key) && Math.max(run.begin.bootMs, run.seenMs ?? 0) < askedMs) this.#onEnd(run, "found gone");
   }
 
   /** @param atMs a time when it certainly ran, bootMs */
-  #seen(ref: DomainRef, atMs = this.#options.clock.nowMs()): void {
-    const known = this.#open.get(keyOf(ref));
+  #markSeen(ref: DomainRef, atMs = this.#options.clock.nowMs()): void {
+    const known = this.#open.get(runKey(ref));
     const seenMs = Math.max(atMs, known?.begin.bootMs ?? 0);
     const goesOn = known !== undefined && known.pausedMs !== null && known.pausedMs < seenMs;
     const record = known === undefined || known.seenMs === null || goesOn ? this.#write("runs", ref, seenMs) : known.begin;
-    const run = this.#opened(ref, record);
+    const run = this.#trackRun(ref, record);
     if (goesOn) run.pausedMs = null;
     run.seenMs = Math.max(run.seenMs ?? 0, seenMs);
   }
 
-  #ended(ref: DomainRef, how: string): void {
-    this.#arrived.delete(keyOf(ref));
+  #onEnd(ref: DomainRef, how: string): void {
+    this.#migratedIn.delete(runKey(ref));
     const record = this.#close(ref, how);
-    if (record !== null) this.#log.note(record);
+    if (record !== null) this.#log.record(record);
   }
 
   /**
    * The VM is paused and is about to continue elsewhere. If this is taken back, its run begins again. The record is on the disk before anybody is
    * told.
    */
-  async #pushed(ref: DomainRef, movedTo: number): Promise<void> {
-    this.#moved.add(keyOf(ref));
+  async #onMigratedOut(ref: DomainRef, movedTo: number): Promise<void> {
+    this.#migratedOut.add(runKey(ref));
     const record = this.#close(ref, "moved on by live migration", movedTo);
     if (record !== null) await this.#log.sync(record);
   }
@@ -192,11 +193,11 @@ export class RunRecorder {
   /** Null if it is not known that the VM ran. */
   #close(ref: DomainRef, how: string, movedTo?: number): RunRecord | null {
     const { vmId, generation } = ref;
-    const known = this.#open.get(keyOf(ref));
+    const known = this.#open.get(runKey(ref));
     if (known === undefined) return null;
-    this.#open.delete(keyOf(ref));
+    this.#open.delete(runKey(ref));
     const now = this.now();
-    this.#over.set(keyOf(ref), now.bootMs);
+    this.#endedAt.set(runKey(ref), now.bootMs);
     const seen = known.seenMs === null ? {} : { seenMs: known.seenMs };
     return { op: "end", vmId, generation, how, ...seen, ...(movedTo === undefined ? {} : { movedTo }), ...now };
   }
@@ -206,29 +207,29 @@ export class RunRecorder {
     const now = this.now();
     const at = { ...now, bootMs: atMs ?? now.bootMs, wallMs: now.wallMs - (now.bootMs - (atMs ?? now.bootMs)) };
     const record: RunRecord = { op, vmId: ref.vmId, generation: ref.generation, ...at };
-    this.#log.note(record);
+    this.#log.record(record);
     return record;
   }
 
-  #opened(ref: DomainRef, begin: RunRecord): OpenRun {
-    let run = this.#open.get(keyOf(ref));
+  #trackRun(ref: DomainRef, begin: RunRecord): OpenRun {
+    let run = this.#open.get(runKey(ref));
     if (run === undefined) {
       run = { vmId: ref.vmId, generation: ref.generation, begin, seenMs: null, pausedMs: null };
-      this.#open.set(keyOf(ref), run);
+      this.#open.set(runKey(ref), run);
     }
     return run;
   }
 
-  #paused(ref: DomainRef, atMs: number): void {
-    const run = this.#open.get(keyOf(ref));
+  #markPaused(ref: DomainRef, atMs: number): void {
+    const run = this.#open.get(runKey(ref));
     if (run !== undefined) run.pausedMs ??= atMs;
   }
 }
 
 /** Longer than a list may take before the agent stops waiting for it. */
-const LIST_LIMIT_MS = 60_000;
+const LIST_TIMEOUT_MS = 60_000;
 
-const HOW = {
+const END_REASONS = {
   shutdown: "powered off by its guest",
   host: "ended by its host",
   destroyed: "ended by force",
@@ -236,7 +237,7 @@ const HOW = {
   unknown: "ended",
 } as const;
 
-function keyOf({ vmId, generation }: DomainRef): string {
+function runKey({ vmId, generation }: DomainRef): string {
   return `${vmId} ${generation}`;
 }
 

@@ -58,7 +58,7 @@ export function parseRecord(line: string): RunRecord | null {
  * them gone.
  * @param agent the agent's records, at least one of each boot
  */
-export function resetForWhom(agent: readonly RunRecord[], keeper: readonly RunRecord[], bootId: string): string[] {
+export function listResetCauses(agent: readonly RunRecord[], keeper: readonly RunRecord[], bootId: string): string[] {
   const before = agent.findLast((record) => record.bootId !== bootId)?.bootId;
   const alive = new Set<string>();
   for (const record of keeper) {
@@ -72,7 +72,7 @@ export function resetForWhom(agent: readonly RunRecord[], keeper: readonly RunRe
 /** /proc/uptime counts in hundredths of a second, rounded down. So a run that has ended may have lasted that much longer. */
 const TICK_MS = 10;
 
-interface Building {
+interface PartialRun {
   vmId: string;
   generation: number;
   from: Stamp;
@@ -89,23 +89,24 @@ interface Building {
  * @param files the records of each file, in the order in which they were written
  * @param sightings when the present agent last saw each VM run, bootMs by `VM generation`. A generation runs at most once on a node.
  */
-export function runsOf(files: readonly (readonly RunRecord[])[], now: Stamp, sightings: ReadonlyMap<string, number>): NodeRuns {
-  const all = files.flat().toSorted(byTime);
-  const building = new Map<string, Building>();
+export function buildRuns(files: readonly (readonly RunRecord[])[], now: Stamp, sightings: ReadonlyMap<string, number>): NodeRuns {
+  const all = files.flat().toSorted(compareStamps);
+  const building = new Map<string, PartialRun>();
   let lost = 0;
   for (const record of all) {
     if (record.op === "lost") lost += record.count;
     if (record.op === "lost" || record.op === "agent" || record.op === "arrived" || record.op === "overdue") continue;
-    take(building, record);
+    applyRecord(building, record);
   }
-  const boots = firstOfBoots(all);
+  const boots = firstStampPerBoot(all);
   const wallOf = (stamp: Stamp): number => (stamp.bootId === now.bootId ? now.wallMs - (now.bootMs - stamp.bootMs) : stamp.wallMs);
   const runs = [...building.values()].map((one): NodeRun => {
     const seen = sightings.get(`${one.vmId} ${one.generation}`);
-    if (seen !== undefined && one.from.bootId === now.bootId) saw(one, { ...now, bootMs: seen, wallMs: now.wallMs - (now.bootMs - seen) });
+    if (seen !== undefined && one.from.bootId === now.bootId)
+      markSeen(one, { ...now, bootMs: seen, wallMs: now.wallMs - (now.bootMs - seen) });
     const sureTo = one.sureTo ?? one.from;
     // If another record shows the VM running later, this was not its end.
-    const end = one.ends.find(({ at }) => byTime(at, sureTo) >= 0);
+    const end = one.ends.find(({ at }) => compareStamps(at, sureTo) >= 0);
     const { vmId, generation, sawBegin, arrived } = one;
     const base = {
       vmId,
@@ -126,7 +127,7 @@ export function runsOf(files: readonly (readonly RunRecord[])[], now: Stamp, sig
   return { runs, sinceMs: all[0] === undefined ? 0 : wallOf(all[0]), lost };
 }
 
-function take(building: Map<string, Building>, record: RunRecord & { op: "begin" | "runs" | "paused" | "end" }): void {
+function applyRecord(building: Map<string, PartialRun>, record: RunRecord & { op: "begin" | "runs" | "paused" | "end" }): void {
   const { vmId, generation } = record;
   const key = `${vmId} ${generation}`;
   let one = building.get(key);
@@ -144,26 +145,26 @@ function take(building: Map<string, Building>, record: RunRecord & { op: "begin"
     one.ends = [];
   } else if (record.op === "runs") {
     one.paused = null;
-    saw(one, record);
+    markSeen(one, record);
   } else if (record.op === "paused") one.paused ??= record;
   else if (record.op === "end") {
     if (record.seenMs !== undefined)
-      saw(one, { ...record, bootMs: record.seenMs, wallMs: record.wallMs - (record.bootMs - record.seenMs) });
+      markSeen(one, { ...record, bootMs: record.seenMs, wallMs: record.wallMs - (record.bootMs - record.seenMs) });
     one.ends.push({ at: record, how: record.how, pausedAt: one.paused, movedTo: record.movedTo ?? null });
   }
 }
 
-function saw(one: Building, at: Stamp): void {
-  if (one.sureFrom === null || byTime(at, one.sureFrom) < 0) one.sureFrom = at;
-  if (one.sureTo === null || byTime(at, one.sureTo) > 0) one.sureTo = at;
+function markSeen(one: PartialRun, at: Stamp): void {
+  if (one.sureFrom === null || compareStamps(at, one.sureFrom) < 0) one.sureFrom = at;
+  if (one.sureTo === null || compareStamps(at, one.sureTo) > 0) one.sureTo = at;
 }
 
 /** Compares two moments: within a boot by its clock, between boots by the wall clock. */
-function byTime(a: Stamp, b: Stamp): number {
+function compareStamps(a: Stamp, b: Stamp): number {
   return a.bootId === b.bootId ? a.bootMs - b.bootMs : a.wallMs - b.wallMs;
 }
 
-function firstOfBoots(sorted: readonly Stamp[]): Stamp[] {
+function firstStampPerBoot(sorted: readonly Stamp[]): Stamp[] {
   const first = new Map<string, Stamp>();
   for (const stamp of sorted) if (!first.has(stamp.bootId)) first.set(stamp.bootId, stamp);
   return [...first.values()];

@@ -11,7 +11,7 @@ export interface HostCounters extends Counters {
 }
 
 /** @param root for tests: the folder that has `proc` and `sys` */
-export async function readHost(root = ""): Promise<HostCounters> {
+export async function readHostCounters(root = ""): Promise<HostCounters> {
   const read = (path: string): Promise<string> => readFile(`${root}/${path}`, "utf8").catch(() => "");
   const [meminfo, diskstats, netdev] = await Promise.all([read("proc/meminfo"), read("proc/diskstats"), read("proc/net/dev")]);
   const kib = (name: string): number => Number(new RegExp(`^${name}:\\s+(\\d+) kB$`, "m").exec(meminfo)?.[1] ?? 0);
@@ -20,8 +20,8 @@ export async function readHost(root = ""): Promise<HostCounters> {
     const [name, counts] = line.split(":");
     return counts === undefined || name === undefined ? [] : [[name.trim(), ...counts.trim().split(/\s+/)]];
   });
-  const realDisks = await realOnes(disks, ([, , name = ""]) => `${root}/sys/block/${name}`);
-  const realCards = await realOnes(cards, ([name = ""]) => `${root}/sys/class/net/${name}`);
+  const realDisks = await filterPhysical(disks, ([, , name = ""]) => `${root}/sys/block/${name}`);
+  const realCards = await filterPhysical(cards, ([name = ""]) => `${root}/sys/class/net/${name}`);
   // A host that is a container has only virtual cards.
   const counted = realCards.length > 0 ? realCards : cards.filter(([name = ""]) => /^(?:eth|en)/.test(name));
   const sum = (rows: readonly string[][], column: number): number => rows.reduce((total, row) => total + Number(row[column] ?? 0), 0);
@@ -39,7 +39,7 @@ export async function readHost(root = ""): Promise<HostCounters> {
 }
 
 /** Partitions, RAIDs, bridges and the like would count the same bytes again. */
-async function realOnes(rows: readonly string[][], pathOf: (row: string[]) => string): Promise<string[][]> {
+async function filterPhysical(rows: readonly string[][], pathOf: (row: string[]) => string): Promise<string[][]> {
   const isReal = await Promise.all(
     rows.map(async (row) => {
       const target = await readlink(pathOf(row)).catch(() => "/virtual/");

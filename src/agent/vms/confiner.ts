@@ -4,76 +4,78 @@
  */
 import { asRoostError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
-import { claimOn } from "../../model/claims.ts";
+import { findClaim } from "../../model/claims.ts";
 import type { View } from "../../model/view.ts";
 import { sharedCpus } from "./cpu-placement.ts";
 import type { Hypervisor } from "../hypervisor.ts";
 
-interface ConfinerDeps {
+interface CpuConfinerDeps {
   nodeId: string;
   hypervisor: Hypervisor;
   log: Logger;
 }
 
-interface Wish {
+interface CpuAffinity {
   vmId: string;
   generation: number;
   vcpus: number;
   cpus: number[];
 }
 
-export class Confiner {
-  readonly #deps: ConfinerDeps;
+export class CpuConfiner {
+  readonly #deps: CpuConfinerDeps;
   /** The CPUs that the hypervisor was told for each VM, by `VM generation`. */
-  readonly #told = new Map<string, string>();
+  readonly #applied = new Map<string, string>();
   /** False until a pinned VM was seen here. Until then no VM has been confined, so the hypervisor need not be asked. */
   #needed = false;
   #busy = false;
-  #again: View | null = null;
+  #dirty: View | null = null;
 
-  constructor(deps: ConfinerDeps) {
+  constructor(deps: CpuConfinerDeps) {
     this.#deps = deps;
   }
 
   /** Notes where the VMs are now. Changes are made in the background, and tried again at the next call. */
-  follow(view: View): void {
+  update(view: View): void {
     if (this.#busy) {
-      this.#again = view;
+      this.#dirty = view;
       return;
     }
-    const wishes = this.#wishes(view);
+    const wishes = this.#desiredAffinities(view);
     if (wishes.length === 0) return;
     this.#busy = true;
-    void this.#tell(wishes).then(() => {
+    void this.#apply(wishes).then(() => {
       this.#busy = false;
-      const next = this.#again;
-      this.#again = null;
-      if (next !== null) this.follow(next);
+      const next = this.#dirty;
+      this.#dirty = null;
+      if (next !== null) this.update(next);
     });
   }
 
-  #wishes(view: View): Wish[] {
+  #desiredAffinities(view: View): CpuAffinity[] {
     const { nodeId } = this.#deps;
     const all = (view.nodes.get(nodeId)?.info?.cpuTopology?.numa ?? []).flatMap((node) => node.cpus).toSorted((a, b) => a - b);
     const vms = [...(view.claimsByNode.get(nodeId) ?? [])].flatMap((id) => view.vms.get(id) ?? []);
-    this.#needed ||= vms.some((vm) => claimOn(vm, nodeId)?.cpus !== undefined);
+    this.#needed ||= vms.some((vm) => findClaim(vm, nodeId)?.cpus !== undefined);
     if (!this.#needed || all.length === 0) return [];
     const present = new Set(vms.map((vm) => `${vm.id} ${vm.claim?.generation ?? 0}`));
-    for (const key of this.#told.keys()) if (!present.has(key)) this.#told.delete(key);
+    for (const key of this.#applied.keys()) if (!present.has(key)) this.#applied.delete(key);
     const cpus = sharedCpus(view, nodeId) ?? all;
     return vms.flatMap((vm) => {
       if (vm.claim?.nodeId !== nodeId || vm.claim.cpus !== undefined || (vm.state !== "running" && vm.state !== "paused")) return [];
       const { generation } = vm.claim;
-      return this.#told.get(`${vm.id} ${generation}`) === cpus.join() ? [] : [{ vmId: vm.id, generation, vcpus: vm.definition.cpus, cpus }];
+      return this.#applied.get(`${vm.id} ${generation}`) === cpus.join()
+        ? []
+        : [{ vmId: vm.id, generation, vcpus: vm.definition.cpus, cpus }];
     });
   }
 
-  async #tell(wishes: readonly Wish[]): Promise<void> {
+  async #apply(wishes: readonly CpuAffinity[]): Promise<void> {
     try {
-      await this.#deps.hypervisor.inSession(async (call) => {
+      await this.#deps.hypervisor.withSession(async (call) => {
         for (const { vmId, generation, vcpus, cpus } of wishes) {
           await call("confining a domain", (session) => session.confine({ vmId, generation }, { vcpus, cpus }));
-          this.#told.set(`${vmId} ${generation}`, cpus.join());
+          this.#applied.set(`${vmId} ${generation}`, cpus.join());
         }
       });
     } catch (error) {

@@ -2,13 +2,13 @@
 import type { Duplex } from "node:stream";
 import { asRoostError, RoostError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
-import { within } from "../../base/time-limit.ts";
+import { withTimeout } from "../../base/time-limit.ts";
 import type { DomainRef, Driver, Session } from "../../hypervisor/driver.ts";
 import type { View } from "../../model/view.ts";
 import type { Vm } from "../../model/vm.ts";
-import { type OutputWish, serialOutput } from "./serial-output.ts";
+import { type OutputOptions, streamSerialOutput } from "./serial-output.ts";
 
-const OPEN_MS = 5_000;
+const OPEN_TIMEOUT_MS = 5_000;
 
 export interface ConsoleDeps {
   nodeId: string;
@@ -26,18 +26,18 @@ export class Consoles {
   }
 
   /** What the guest prints. What is `typed` goes to the guest, as long as the output is read. An error of `typed` ends both. */
-  async *serial(vm: Vm, wish: OutputWish, typed: AsyncIterable<Uint8Array>, signal: AbortSignal): AsyncGenerator<Buffer> {
+  async *serial(vm: Vm, wish: OutputOptions, typed: AsyncIterable<Uint8Array>, signal: AbortSignal): AsyncGenerator<Buffer> {
     const over = new AbortController();
     const ended = AbortSignal.any([signal, over.signal]);
     let fault: unknown = null;
     if (wish.follow) {
-      this.#type(vm.id, typed, ended).catch((thrown: unknown) => {
+      this.#forwardInput(vm.id, typed, ended).catch((thrown: unknown) => {
         fault = thrown;
         over.abort();
       });
     }
     try {
-      yield* serialOutput(this.#deps.serialLogPath(vm), wish, ended);
+      yield* streamSerialOutput(this.#deps.serialLogPath(vm), wish, ended);
     } finally {
       over.abort();
     }
@@ -55,17 +55,17 @@ export class Consoles {
   }
 
   /** A guest that was restarted has another line. What is typed while there is none is lost, as with a cable that is not plugged in. */
-  async #type(vmId: string, typed: AsyncIterable<Uint8Array>, signal: AbortSignal): Promise<void> {
+  async #forwardInput(vmId: string, typed: AsyncIterable<Uint8Array>, signal: AbortSignal): Promise<void> {
     // Opened now, because QEMU takes up to a second to notice.
-    let line = await this.#line(vmId, signal);
+    let line = await this.#openSerial(vmId, signal);
     for await (const bytes of typed) {
       if (signal.aborted) return;
-      if (line === null || line.destroyed) line = await this.#line(vmId, signal);
-      if (line?.write(bytes) === false) await drained(line);
+      if (line === null || line.destroyed) line = await this.#openSerial(vmId, signal);
+      if (line?.write(bytes) === false) await waitForDrain(line);
     }
   }
 
-  async #line(vmId: string, signal: AbortSignal): Promise<Duplex | null> {
+  async #openSerial(vmId: string, signal: AbortSignal): Promise<Duplex | null> {
     try {
       const line = await this.#open(vmId, (session, ref) => session.openSerial(ref));
       line.on("error", () => {}); // it closes, too
@@ -86,16 +86,16 @@ export class Consoles {
     const { nodeId, view, driver } = this.#deps;
     const vm = view().vms.get(vmId);
     if (vm?.claim?.nodeId !== nodeId) throw new RoostError({ kind: "unavailable", reason: "the VM is on another node now" });
-    const session = await within(driver.login(), OPEN_MS, "logging in to the hypervisor");
+    const session = await withTimeout(driver.login(), OPEN_TIMEOUT_MS, "logging in to the hypervisor");
     try {
-      return await within(door(session, { vmId, generation: vm.claim.generation }), OPEN_MS, "opening the VM's console");
+      return await withTimeout(door(session, { vmId, generation: vm.claim.generation }), OPEN_TIMEOUT_MS, "opening the VM's console");
     } finally {
       await session.logout();
     }
   }
 }
 
-function drained(stream: Duplex): Promise<void> {
+function waitForDrain(stream: Duplex): Promise<void> {
   return new Promise((resolve) => {
     stream.once("drain", resolve);
     stream.once("close", resolve);

@@ -6,26 +6,26 @@ import type { Clock } from "../../base/clock.ts";
 import { asRoostError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import type { DomainEvent } from "../../hypervisor/driver.ts";
-import { isSame } from "../../model/definition.ts";
+import { isDeepEqual } from "../../model/definition.ts";
 import type { View } from "../../model/view.ts";
 import type { Vm } from "../../model/vm.ts";
-import { whyNotYet } from "../../state/levels.ts";
+import { checkCommandLevel } from "../../state/levels.ts";
 import type { Hypervisor } from "../hypervisor.ts";
 import type { Propose } from "./telling.ts";
 
 interface DeviceWatcherDeps {
   nodeId: string;
-  hypervisor: Pick<Hypervisor, "inSession">;
+  hypervisor: Pick<Hypervisor, "withSession">;
   view: () => View;
   propose: Propose;
   /** Asks the agent to call `check` again after this delay. */
-  checkIn: (delayMs: number) => void;
+  scheduleCheck: (delayMs: number) => void;
   clock: Clock;
   log: Logger;
 }
 
 /** After a failed check, and after a lost device, so that a guest that keeps ejecting one cannot flood the log with tasks. */
-const PAUSE_MS = 5_000;
+const BACKOFF_MS = 5_000;
 
 export class DeviceWatcher {
   readonly #deps: DeviceWatcherDeps;
@@ -39,7 +39,7 @@ export class DeviceWatcher {
     this.#deps = deps;
   }
 
-  notice(event: DomainEvent): void {
+  onEvent(event: DomainEvent): void {
     if (event.kind === "resync") this.#checked.clear();
     if (event.kind === "devices-changed") this.#checked.delete(event.vmId);
   }
@@ -52,7 +52,7 @@ export class DeviceWatcher {
   }
 
   async #checkAll(): Promise<void> {
-    const { clock, checkIn, log } = this.#deps;
+    const { clock, scheduleCheck, log } = this.#deps;
     for (let vm = this.#next(); vm !== undefined; vm = this.#next()) {
       this.#checked.set(vm.id, vm.revision);
       try {
@@ -61,8 +61,8 @@ export class DeviceWatcher {
         this.#checked.delete(vm.id);
         log.info("could not report the devices of a VM", { vmId: vm.id, reason: asRoostError(error).message });
       }
-      this.#notBeforeMs.set(vm.id, clock.monotonicMs() + PAUSE_MS);
-      checkIn(PAUSE_MS + 5);
+      this.#notBeforeMs.set(vm.id, clock.monotonicMs() + BACKOFF_MS);
+      scheduleCheck(BACKOFF_MS + 5);
     }
     this.#busy = false;
   }
@@ -70,7 +70,7 @@ export class DeviceWatcher {
   #next(): Vm | undefined {
     const { nodeId, clock } = this.#deps;
     const view = this.#deps.view();
-    if (whyNotYet(view, "vm.devices") !== null) return undefined;
+    if (checkCommandLevel(view, "vm.devices") !== null) return undefined;
     for (const [vmId, atMs] of this.#notBeforeMs) if (atMs <= clock.monotonicMs()) this.#notBeforeMs.delete(vmId);
     for (const vmId of this.#checked.keys()) if (view.vms.get(vmId)?.claim?.nodeId !== nodeId) this.#checked.delete(vmId);
     for (const vmId of view.claimsByNode.get(nodeId) ?? []) {
@@ -85,7 +85,7 @@ export class DeviceWatcher {
   /** Returns true if the guest has lost a device since the last report. */
   async #report(vm: Vm): Promise<boolean> {
     const ref = { vmId: vm.id, generation: vm.claim?.generation ?? 0 };
-    const { disks, nics, layout } = await this.#deps.hypervisor.inSession((call) =>
+    const { disks, nics, layout } = await this.#deps.hypervisor.withSession((call) =>
       call("reading the devices of a domain", async (session) => ({
         ...(await session.devices(ref)),
         layout: await session.layout?.(ref),
@@ -99,8 +99,8 @@ export class DeviceWatcher {
     const isLayoutKnown =
       layout === undefined ||
       (missing.length > 0 && vm.layout !== undefined) ||
-      isSame(vm.layout, { ...layout, generation: ref.generation });
-    if (isLayoutKnown && isSame(missing, known)) return false;
+      isDeepEqual(vm.layout, { ...layout, generation: ref.generation });
+    if (isLayoutKnown && isDeepEqual(missing, known)) return false;
     await this.#deps.propose({ type: "vm.devices", ...ref, revision: vm.revision, missing, ...(layout === undefined ? {} : { layout }) });
     return missing.some((name) => !known.includes(name));
   }

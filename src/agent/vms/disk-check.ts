@@ -18,11 +18,11 @@ export async function checkDisks(
 ): Promise<Violation[][]> {
   const free = new Map<StoragePool, number>();
   const faults: Violation[][] = [];
-  for (const vm of vms) faults.push(await faultsOf(vm, pools, free, options));
+  for (const vm of vms) faults.push(await validateVmDisks(vm, pools, free, options));
   return faults;
 }
 
-async function faultsOf(
+async function validateVmDisks(
   vm: Pick<Vm, "id" | "definition">,
   pools: Pools,
   free: Map<StoragePool, number>,

@@ -9,11 +9,11 @@ import { formatBytes, formatGeneration } from "../../base/units.ts";
 import type { Attachments, DirectBoot, DiskAttachment } from "../../hypervisor/driver.ts";
 import { FIRMWARE_FILES } from "../../hypervisor/firmware.ts";
 import { withNewTpm } from "../../hypervisor/tpm.ts";
-import { addressText } from "../../model/storage/address.ts";
-import { cacheOf } from "../../model/storage/cache.ts";
-import { formerNvramsOf, isNvram, isOfTpm, nvramsOf } from "../../model/storage/nvram.ts";
-import { placeOf } from "../../model/storage/pool.ts";
-import { roomOf } from "../../model/storage/room.ts";
+import { formatDiskAddress } from "../../model/storage/address.ts";
+import { getCacheMode } from "../../model/storage/cache.ts";
+import { listPossibleNvramDisks, isNvram, isTpmState, listNvramDisks } from "../../model/storage/nvram.ts";
+import { poolLocation } from "../../model/storage/pool.ts";
+import { getSpaceLevel } from "../../model/storage/room.ts";
 import { diskFileName, findAttachedVolume, mayHoldData, type Volume } from "../../model/storage/volume.ts";
 import { isOwnDisk } from "../../model/storage/written.ts";
 import type { View } from "../../model/view.ts";
@@ -22,8 +22,8 @@ import { STEPS } from "../../model/task/task-steps.ts";
 import type { JobProgress } from "../../model/task/task.ts";
 import { parseVolumeReference } from "../../storage/names.ts";
 import type { Mark } from "../../storage/generation-marks.ts";
-import type { CallOptions, DeleteOptions, MakeOptions, StoragePool, VolumeHolder, VolumeLocation } from "../../storage/pool.ts";
-import { DiskHeld, fenceEarlierGenerations } from "./pool-access.ts";
+import type { CallOptions, DeleteOptions, CreateVolumeOptions, StoragePool, VolumeHolder, VolumeLocation } from "../../storage/pool.ts";
+import { DiskLockedError, fenceEarlierGenerations } from "./pool-access.ts";
 
 /** Opened pools by name. */
 export type Pools = ReadonlyMap<string, StoragePool>;
@@ -49,10 +49,10 @@ export type PrepareOptions = VolumeCall & {
 };
 
 /** The volume does not exist, or does not contain what the guest wrote last. No new volume is made in its place, and no older data are used. */
-export class DiskLost extends RoostError {}
+export class DiskLostError extends RoostError {}
 
 /** A disk, with everything that its definition refers to. */
-interface Plan {
+interface DiskPlan {
   disk: DiskDefinition;
   field: string;
   pool: StoragePool;
@@ -70,10 +70,10 @@ interface Plan {
  * `arriving`: the VM comes by live migration. Its disks are open on the source node, and a missing one is never made.
  *
  * @throws RoostError `invalid` with all wrong fields, before anything is made; `conflict` if this node's generation is too old, or if a disk is still
- * open elsewhere (try again later); DiskLost if a volume that once existed is missing
+ * open elsewhere (try again later); DiskLostError if a volume that once existed is missing
  */
-export async function prepare(view: Rows, vm: Vm, pools: Pools, options?: PrepareOptions): Promise<Attachments> {
-  const generation = generationOf(vm);
+export async function prepareDisks(view: Rows, vm: Vm, pools: Pools, options?: PrepareOptions): Promise<Attachments> {
+  const generation = claimGeneration(vm);
   if (vm.claim === null) throw precondition(`VM ${vm.definition.name} has no claim on this node, so its disks are not prepared here`);
   const { definition } = vm;
   const only = options?.only;
@@ -85,15 +85,15 @@ export async function prepare(view: Rows, vm: Vm, pools: Pools, options?: Prepar
   const { boot, plans } = await planVolumes(asked, nameFile, pools, options);
 
   const marks = new Map<StoragePool, Mark>();
-  for (const pool of markedPools(plans)) marks.set(pool, await pool.marks.add(ownerOf(vm.id), generation, lastAbandonedGeneration(vm)));
+  for (const pool of writablePools(plans)) marks.set(pool, await pool.marks.add(vmOwner(vm.id), generation, lastAbandonedGeneration(vm)));
   for (const { volume, pool } of volumes) await markVolume(volume, pool);
   const arriving = options?.arriving === true;
-  const holder = { owner: ownerOf(vm.id), generation };
+  const holder = { owner: vmOwner(vm.id), generation };
   // The source of a live migration is still writing, and must be able to continue if the migration fails.
   if (!arriving) for (const pool of marks.keys()) await fenceEarlierGenerations(pool, holder, options);
-  const missing = new Set<Plan>();
+  const missing = new Set<DiskPlan>();
   /** The user wants them larger than they are. */
-  const small = new Set<Plan>();
+  const small = new Set<DiskPlan>();
   for (const step of plans) {
     if (!step.own) continue;
     const there = await step.pool.stat(step.name);
@@ -105,7 +105,7 @@ export async function prepare(view: Rows, vm: Vm, pools: Pools, options?: Prepar
     const { target } = step.disk;
     const wasThere = marks.get(step.pool)?.volumes.includes(step.name) === true || mayHoldData(view, vm, step.disk);
     // A firmware without its settings finds the system by itself.
-    if (wasThere && !(isNvram(step.disk) && !isOfTpm(step.disk)) && vm.givenUp?.includes(target) !== true) throw lost(vm, step);
+    if (wasThere && !(isNvram(step.disk) && !isTpmState(step.disk)) && vm.givenUp?.includes(target) !== true) throw diskLostError(vm, step);
     missing.add(step);
   }
 
@@ -114,16 +114,16 @@ export async function prepare(view: Rows, vm: Vm, pools: Pools, options?: Prepar
   for (const step of plans) {
     // Recorded before the volume is made. So wherever this stops, an undo recognises the volume.
     const record = async (stamp: string): Promise<void> => {
-      const mark = await step.pool.marks.read(ownerOf(vm.id), generation);
+      const mark = await step.pool.marks.read(vmOwner(vm.id), generation);
       const making = { ...mark?.making, [step.name]: stamp };
-      await step.pool.marks.record(ownerOf(vm.id), generation, { volumes: mark?.volumes ?? [], making });
+      await step.pool.marks.record(vmOwner(vm.id), generation, { volumes: mark?.volumes ?? [], making });
     };
-    if (missing.has(step)) await make(step, record, options);
-    const source = await attach(step, holder, marks.get(step.pool), options);
+    if (missing.has(step)) await createVolume(step, record, options);
+    const source = await attachVolume(step, holder, marks.get(step.pool), options);
     // Only now is it known that nobody has it open.
-    if (small.has(step)) await grow(step, options);
+    if (small.has(step)) await growVolume(step, options);
     if (isNvram(step.disk)) {
-      Object.assign(nvrams, nvramAt(definition, step.disk, source));
+      Object.assign(nvrams, nvramAttachment(definition, step.disk, source));
       continue;
     }
     const { target, bus, device, readonly, shareable } = step.disk;
@@ -134,38 +134,38 @@ export async function prepare(view: Rows, vm: Vm, pools: Pools, options?: Prepar
       device,
       readonly,
       ...(shareable === true ? { shareable } : {}),
-      cache: cacheOf(step.disk, step.pool.pool),
+      cache: getCacheMode(step.disk, step.pool.pool),
     });
   }
   // Disks that were removed from the VM are not missed.
-  const own = new Set([...definition.disks, ...nvramsOf(definition)].filter(isOwnDisk).map(nameFile));
+  const own = new Set([...definition.disks, ...listNvramDisks(definition)].filter(isOwnDisk).map(nameFile));
   for (const [pool, mark] of marks) {
     const kept = mark.volumes.filter((name) => own.has(name));
     const made = plans.filter((step) => step.own && step.pool === pool).map((step) => step.name);
-    const making = (await pool.marks.read(ownerOf(vm.id), generation))?.making ?? {};
-    await pool.marks.record(ownerOf(vm.id), generation, { volumes: [...new Set([...kept, ...made])], making });
+    const making = (await pool.marks.read(vmOwner(vm.id), generation))?.making ?? {};
+    await pool.marks.record(vmOwner(vm.id), generation, { volumes: [...new Set([...kept, ...made])], making });
   }
   return { boot, disks, ...nvrams };
 }
 
 /**
- * Undoes what `prepare` did under the VM's present generation: deletes the volumes that it made, and its mark if no other generation has one. Volumes
+ * Undoes what `prepareDisks` did under the VM's present generation: deletes the volumes that it made, and its mark if no other generation has one. Volumes
  * of older generations stay. So do volumes that somebody has replaced or written to since, because they may be the only copy.
  *
  * @throws RoostError `conflict` if a higher generation has been here, or a disk is still open
  */
-export async function takeBack(view: Rows, vm: Vm, pools: Pools, options?: VolumeCall): Promise<void> {
-  const generation = generationOf(vm);
-  const owner = ownerOf(vm.id);
+export async function rollbackPrepare(view: Rows, vm: Vm, pools: Pools, options?: VolumeCall): Promise<void> {
+  const generation = claimGeneration(vm);
+  const owner = vmOwner(vm.id);
   await requireCurrentRows(findVolumes(view, vm.id, vm.definition.disks, pools));
-  for (const pool of new Set(vm.definition.disks.map((disk) => pools.get(poolNameOf(disk))))) {
+  for (const pool of new Set(vm.definition.disks.map((disk) => pools.get(diskPoolName(disk))))) {
     const mark = (await pool?.marks.read(owner, generation)) ?? null;
     if (pool === undefined || mark === null) continue;
     const volumes = mark.volumes.filter((name) => !Object.hasOwn(mark.making, name));
     // First take the volume out of the mark, then delete it. In the other order a crash in between would leave a missing volume that looks lost.
     await pool.marks.record(owner, generation, { volumes, making: mark.making });
     for (const [name, stamp] of Object.entries(mark.making)) {
-      const deleted = await remove(pool, name, { ...options, stamp });
+      const deleted = await removeVolume(pool, name, { ...options, stamp });
       if (!deleted && (await pool.stat(name)) !== null) volumes.push(name);
     }
     if (volumes.length === 0 && mark.previous === null) await pool.marks.remove(owner, generation);
@@ -173,33 +173,33 @@ export async function takeBack(view: Rows, vm: Vm, pools: Pools, options?: Volum
   }
 }
 
-async function remove(pool: StoragePool, name: string, options: (VolumeCall & DeleteOptions) | undefined): Promise<boolean> {
+async function removeVolume(pool: StoragePool, name: string, options: (VolumeCall & DeleteOptions) | undefined): Promise<boolean> {
   const deleted = await pool.delete(name, options);
   if (deleted) options?.step?.(STEPS.diskDeleted, `${pool.pool.name}/${name}`);
   return deleted;
 }
 
 /**
- * Deletes the volumes that `prepare` made for the VM, and its marks. Standalone volumes and sources that are used in place stay.
+ * Deletes the volumes that `prepareDisks` made for the VM, and its marks. Standalone volumes and sources that are used in place stay.
  *
  * @throws RoostError `conflict` if a higher generation has been here, or a disk is still open
  */
-export async function clean(view: Rows, vm: Vm, pools: Pools, options?: VolumeCall): Promise<void> {
-  const generation = generationOf(vm);
-  const owner = ownerOf(vm.id);
+export async function cleanDisks(view: Rows, vm: Vm, pools: Pools, options?: VolumeCall): Promise<void> {
+  const generation = claimGeneration(vm);
+  const owner = vmOwner(vm.id);
   // A source that is used in place may not exist any more, and neither may its pool. At most a mark of ours is there.
-  const inPlace = vm.definition.disks.filter((disk) => !isOwnDisk(disk)).map((disk) => pools.get(poolNameOf(disk)));
+  const inPlace = vm.definition.disks.filter((disk) => !isOwnDisk(disk)).map((disk) => pools.get(diskPoolName(disk)));
   const { disks } = vm.definition;
-  const own = [...disks, ...formerNvramsOf(disks)]
+  const own = [...disks, ...listPossibleNvramDisks(disks)]
     .filter(isOwnDisk)
-    .map((disk) => ({ disk, pool: poolNamed(pools, disk.pool, `VM ${vm.definition.name}, disk ${disk.target}`) }));
+    .map((disk) => ({ disk, pool: requirePool(pools, disk.pool, `VM ${vm.definition.name}, disk ${disk.target}`) }));
   const marked = new Set([...own.map((step) => step.pool), ...inPlace.filter((pool) => pool !== undefined)]);
   for (const pool of marked) await pool.marks.check(owner, generation, "none above");
   await requireCurrentRows(findVolumes(view, vm.id, disks, pools));
   for (const { disk, pool } of own) {
     const volume = findAttachedVolume(view, vm.id, disk);
     const isKept = disk.volumeId !== undefined && (volume === undefined || volume.standalone === true);
-    if (!isKept) await remove(pool, diskFileName(view, vm.id, disk), options);
+    if (!isKept) await removeVolume(pool, diskFileName(view, vm.id, disk), options);
   }
   // Delete the marks last. After a crash in between they still turn away a node with an old generation.
   for (const pool of marked) await pool.marks.remove(owner, generation);
@@ -233,28 +233,28 @@ export function volumeMarkOwner({ id }: Volume): string {
 }
 
 /** True if the pools of the VM's disks are available, and have room for what its guest writes. */
-export async function areWell(vm: Pick<Vm, "definition">, pools: Pools): Promise<boolean> {
-  for (const pool of new Set(vm.definition.disks.map((disk) => pools.get(poolNameOf(disk))))) {
+export async function poolsHealthy(vm: Pick<Vm, "definition">, pools: Pools): Promise<boolean> {
+  for (const pool of new Set(vm.definition.disks.map((disk) => pools.get(diskPoolName(disk))))) {
     const status = await pool?.status();
-    if (status?.available !== true || roomOf(status) === "full") return false;
+    if (status?.available !== true || getSpaceLevel(status) === "full") return false;
   }
   return true;
 }
 
-/** Looks up everything that the VM's disks refer to, and makes nothing. Throws the same errors as `prepare`. */
+/** Looks up everything that the VM's disks refer to, and makes nothing. Throws the same errors as `prepareDisks`. */
 export async function planVolumes(
   definition: Vm["definition"],
   nameFile: NameFile,
   pools: Pools,
   options: CallOptions | undefined,
-): Promise<{ boot: DirectBoot | null; plans: Plan[] }> {
+): Promise<{ boot: DirectBoot | null; plans: DiskPlan[] }> {
   const violations: Violation[] = [];
   const hints = new Set<string>();
   const attempt = async <T>(field: string, work: () => Promise<T>): Promise<T | null> => {
     try {
       return await work();
     } catch (error) {
-      const wrong = wrongField(field, error);
+      const wrong = toViolation(field, error);
       if (wrong === null) throw error;
       violations.push(wrong);
       if (error instanceof RoostError && error.hint !== undefined) hints.add(error.hint);
@@ -265,19 +265,19 @@ export async function planVolumes(
   const { boot, disks } = definition;
   const file = async (reference: string): Promise<string> => {
     const { pool, file: name } = parseVolumeReference(reference);
-    return await poolNamed(pools, pool, reference).file(name);
+    return await requirePool(pools, pool, reference).file(name);
   };
   const kernelPath = boot === null ? null : await attempt("boot.kernel", () => file(boot.kernel));
   const initrd = boot?.initrd ?? null;
   const initrdPath = initrd === null ? null : await attempt("boot.initrd", () => file(initrd));
-  const plans: Plan[] = [];
+  const plans: DiskPlan[] = [];
   for (const [i, disk] of disks.entries()) {
     const field = `disks[${i}]`;
     const planned = await attempt(disk.source === null ? field : `${field}.source`, () => planDisk(nameFile, disk, field, pools, options));
     if (planned !== null) plans.push(planned);
   }
-  for (const disk of nvramsOf(definition)) {
-    const field = isOfTpm(disk) ? "tpm" : "firmware";
+  for (const disk of listNvramDisks(definition)) {
+    const field = isTpmState(disk) ? "tpm" : "firmware";
     const planned = await attempt(field, () => planNvram(definition, nameFile(disk), disk, field, pools));
     if (planned !== null) plans.push(planned);
   }
@@ -291,14 +291,14 @@ async function planDisk(
   field: string,
   pools: Pools,
   options: CallOptions | undefined,
-): Promise<Plan> {
+): Promise<DiskPlan> {
   if (disk.source === null) {
     if (disk.sizeBytes === null && disk.volumeId === undefined)
       throw invalid("sizeBytes", "an empty disk needs a size", "give it a size, or a source to copy");
-    return { disk, field, pool: poolNamed(pools, disk.pool, "the disk's pool"), name: nameFile(disk), own: true, source: null };
+    return { disk, field, pool: requirePool(pools, disk.pool, "the disk's pool"), name: nameFile(disk), own: true, source: null };
   }
   const reference = parseVolumeReference(disk.source);
-  const sourcePool = poolNamed(pools, reference.pool, disk.source);
+  const sourcePool = requirePool(pools, reference.pool, disk.source);
   if (!disk.clone) {
     const info = await sourcePool.stat(reference.file);
     await sourcePool.attach(reference.file, { format: disk.format, exclusive: false }, options);
@@ -311,7 +311,7 @@ async function planDisk(
     }
     return { disk, field, pool: sourcePool, name: reference.file, own: false, source: null };
   }
-  const pool = poolNamed(pools, disk.pool, "the disk's pool");
+  const pool = requirePool(pools, disk.pool, "the disk's pool");
   const name = nameFile(disk);
   // When the copy exists, its source is no longer needed, and may have been deleted.
   const source =
@@ -320,48 +320,54 @@ async function planDisk(
 }
 
 /** A firmware begins with the settings that came with it, and a TPM is made new. */
-async function planNvram({ firmware }: Vm["definition"], name: string, disk: DiskDefinition, field: string, pools: Pools): Promise<Plan> {
-  const pool = poolNamed(pools, disk.pool, `the VM's ${field}`);
-  const isCopied = !isOfTpm(disk) && firmware !== undefined && (await pool.stat(name)) === null;
+async function planNvram(
+  { firmware }: Vm["definition"],
+  name: string,
+  disk: DiskDefinition,
+  field: string,
+  pools: Pools,
+): Promise<DiskPlan> {
+  const pool = requirePool(pools, disk.pool, `the VM's ${field}`);
+  const isCopied = !isTpmState(disk) && firmware !== undefined && (await pool.stat(name)) === null;
   const source: VolumeLocation | null = isCopied ? { kind: "file", path: FIRMWARE_FILES[firmware].settings, format: "raw" } : null;
   return { disk, field, pool, name, own: true, source };
 }
 
-function nvramAt({ firmware }: Vm["definition"], disk: DiskDefinition, at: VolumeLocation): Pick<Attachments, "firmware" | "tpm"> {
+function nvramAttachment({ firmware }: Vm["definition"], disk: DiskDefinition, at: VolumeLocation): Pick<Attachments, "firmware" | "tpm"> {
   if (at.kind !== "file")
-    throw new RoostError({ kind: "unsupported", what: `a VM's firmware or TPM with its state on ${addressText(at)}` });
-  if (isOfTpm(disk)) return { tpm: { statePath: at.path } };
+    throw new RoostError({ kind: "unsupported", what: `a VM's firmware or TPM with its state on ${formatDiskAddress(at)}` });
+  if (isTpmState(disk)) return { tpm: { statePath: at.path } };
   return firmware === undefined ? {} : { firmware: { kind: firmware, nvramPath: at.path } };
 }
 
-export function lost(vm: Vm, { disk, pool, name }: Pick<Plan, "disk" | "pool" | "name">): DiskLost {
+export function diskLostError(vm: Vm, { disk, pool, name }: Pick<DiskPlan, "disk" | "pool" | "name">): DiskLostError {
   const vmName = vm.definition.name;
-  return new DiskLost(
+  return new DiskLostError(
     {
       kind: "precondition",
-      reason: `disk ${disk.target} of VM ${vmName} is lost: its volume ${placeOf(pool.pool)}/${name} does not exist any more`,
+      reason: `disk ${disk.target} of VM ${vmName} is lost: its volume ${poolLocation(pool.pool)}/${name} does not exist any more`,
     },
-    isOfTpm(disk)
+    isTpmState(disk)
       ? `restore that file, then: roost vm start ${vmName}. If it is lost for good, start the VM once without tpm and then again with it: its guest then asks for its recovery keys`
       : `restore that file, then: roost vm start ${vmName}. If its data are lost for good: roost vm replace-disk ${vmName} ${disk.target}`,
   );
 }
 
 /** @param record stores the stamp of the volume that is made; refuses if this node's generation is too old */
-async function make(step: Plan, record: (stamp: string) => Promise<void>, options: VolumeCall | undefined): Promise<void> {
+async function createVolume(step: DiskPlan, record: (stamp: string) => Promise<void>, options: VolumeCall | undefined): Promise<void> {
   const { disk, pool, name } = step;
   const at = `${pool.pool.name}/${name}`;
   const from = disk.source ?? "the firmware's settings";
   if (disk.source !== null && step.source === null) {
     throw new RoostError({ kind: "conflict", reason: `volume ${name} went away while it was being prepared` }, "it is tried again");
   }
-  const making: MakeOptions = {
+  const making: CreateVolumeOptions = {
     signal: options?.signal,
     confirm: record,
     progress: (done, total) => options?.progress?.({ what: `copy of ${from} to ${at}`, done, total, unit: "bytes" }),
   };
   try {
-    if (isOfTpm(disk)) {
+    if (isTpmState(disk)) {
       const want = { format: disk.format, sizeBytes: null };
       await withNewTpm(options?.signal, (path) => pool.clone({ kind: "file", path, format: "raw" }, name, want, making));
       options?.step?.(STEPS.diskMade, `${at}, for a new TPM`);
@@ -376,20 +382,20 @@ async function make(step: Plan, record: (stamp: string) => Promise<void>, option
   } catch (error) {
     // Another run of this same step was faster. Its volume can be used.
     if (error instanceof RoostError && error.fault.kind === "exists") return;
-    const wrong = wrongField(step.field, error);
+    const wrong = toViolation(step.field, error);
     throw wrong === null
       ? error
       : new RoostError({ kind: "invalid", violations: [wrong] }, error instanceof RoostError ? error.hint : undefined, { cause: error });
   }
 }
 
-async function grow({ disk, pool, name }: Plan, options: VolumeCall | undefined): Promise<void> {
+async function growVolume({ disk, pool, name }: DiskPlan, options: VolumeCall | undefined): Promise<void> {
   const { sizeBytes } = await pool.resize(name, disk.sizeBytes ?? 0, options);
   options?.step?.(STEPS.diskGrown, `${pool.pool.name}/${name}, ${formatBytes(sizeBytes)}`);
 }
 
-async function attach(
-  step: Plan,
+async function attachVolume(
+  step: DiskPlan,
   holder: VolumeHolder,
   mark: Mark | undefined,
   options: PrepareOptions | undefined,
@@ -399,26 +405,27 @@ async function attach(
     const exclusive = !disk.readonly && disk.shareable !== true && options?.arriving !== true;
     return await pool.attach(name, { format: disk.format, exclusive, holder }, options);
   } catch (error) {
-    if (error instanceof RoostError && error.fault.kind === "precondition") throw new DiskLost(error.fault, error.hint, { cause: error });
+    if (error instanceof RoostError && error.fault.kind === "precondition")
+      throw new DiskLostError(error.fault, error.hint, { cause: error });
     if (!(error instanceof RoostError) || error.fault.kind !== "conflict") throw error;
     // Name the node of the generation before: it probably has the disk open.
     const before = mark?.previous ?? null;
     const who = before === null ? "" : `; before, node ${before.nodeId} had it (generation ${formatGeneration(before.generation)})`;
-    throw new DiskHeld({ kind: "conflict", reason: `${error.message}${who}` }, error.hint, { cause: error });
+    throw new DiskLockedError({ kind: "conflict", reason: `${error.message}${who}` }, error.hint, { cause: error });
   }
 }
 
 /** Pools with writable volumes of the VM. Only there can a node with an old generation do harm. */
-function markedPools(plans: readonly Plan[]): Set<StoragePool> {
+function writablePools(plans: readonly DiskPlan[]): Set<StoragePool> {
   return new Set(plans.filter((step) => step.own || !step.disk.readonly).map((step) => step.pool));
 }
 
 /** The pool of a disk's volume. For a source that is used in place, the pool of the source. */
-function poolNameOf(disk: DiskDefinition): string {
+function diskPoolName(disk: DiskDefinition): string {
   return disk.source === null || disk.clone ? disk.pool : parseVolumeReference(disk.source).pool;
 }
 
-export function ownerOf(vmId: string): string {
+export function vmOwner(vmId: string): string {
   return `vm-${vmId}`;
 }
 
@@ -430,11 +437,11 @@ function lastAbandonedGeneration({ migration, generation }: Vm): number {
   return migration?.phase === "incoming" ? migration.claim.generation - 1 : generation;
 }
 
-function generationOf(vm: Vm): number {
+function claimGeneration(vm: Vm): number {
   return vm.claim?.generation ?? vm.generation;
 }
 
-export function poolNamed(pools: Pools, name: string, usedBy: string): StoragePool {
+export function requirePool(pools: Pools, name: string, usedBy: string): StoragePool {
   const pool = pools.get(name);
   if (pool === undefined) {
     throw new RoostError(
@@ -446,7 +453,7 @@ export function poolNamed(pools: Pools, name: string, usedBy: string): StoragePo
 }
 
 /** The violation, if the user must correct the definition. Null if the problem is the pool or the moment. */
-function wrongField(field: string, error: unknown): Violation | null {
+function toViolation(field: string, error: unknown): Violation | null {
   if (!(error instanceof RoostError)) return null;
   switch (error.fault.kind) {
     case "invalid":

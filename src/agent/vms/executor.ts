@@ -8,16 +8,16 @@ import type { Session } from "../../hypervisor/driver.ts";
 import { STEPS } from "../../model/task/task-steps.ts";
 import type { TaskError } from "../../model/task/task.ts";
 import type { VmObservation } from "../../state/commands/vm.ts";
-import { untold } from "./memory.ts";
-import { ClaimLost, JobOverdue, type OperationDeps, Operations, Refused } from "./operations.ts";
-import { type Action, NOBODY_KNOWS, overdue, type Plan, type SentJob } from "./reconcile.ts";
-import { DiskLost } from "./disks.ts";
-import { DiskHeld } from "./pool-access.ts";
+import { unreportedSteps } from "./memory.ts";
+import { ClaimLostError, JobTimeoutError, type OperationDeps, Operations, KeeperRejectedError } from "./operations.ts";
+import { type Action, OUTCOME_UNKNOWN, jobTimeoutError, type Plan, type DispatchedJob } from "./reconcile.ts";
+import { DiskLostError } from "./disks.ts";
+import { DiskLockedError } from "./pool-access.ts";
 
 export interface ExecutorDeps extends OperationDeps {
   log: Logger;
   /** Called when a plan has ended: the VM must be looked at again. */
-  ended(vmId: string): void;
+  onPlanDone(vmId: string): void;
 }
 
 export interface ExecutorOptions {
@@ -26,18 +26,18 @@ export interface ExecutorOptions {
 }
 
 /** The progress of a long job is reported at this interval. */
-const TELL_MS = 1_000;
+const PROGRESS_INTERVAL_MS = 1_000;
 
-interface Work {
+interface ActivePlan {
   plan: Plan;
   /** Runs instead of the plan's actions, for work that a call of another agent began. */
-  run: ((tools: Tools) => Promise<void>) | null;
+  run: ((tools: PlanContext) => Promise<void>) | null;
   abort: AbortController;
   /** The plan that replaces this one, and starts when this one has ended. */
   next: Plan | null;
 }
 
-interface Tools {
+interface PlanContext {
   session: Session;
   signal: AbortSignal;
   /** With the keeper. */
@@ -47,9 +47,9 @@ interface Tools {
 export class Executor {
   readonly #deps: ExecutorDeps;
   readonly #options: ExecutorOptions;
-  readonly #working = new Map<string, Work>();
+  readonly #active = new Map<string, ActivePlan>();
   /** Plans that wait for a free place. There is at most one for each VM. */
-  readonly #waiting = new Map<string, Plan>();
+  readonly #queue = new Map<string, Plan>();
   #stopped = false;
   #idle: (() => void)[] = [];
 
@@ -60,15 +60,15 @@ export class Executor {
 
   /** By VM: the plan that runs or waits. */
   get busy(): ReadonlyMap<string, Plan> {
-    const plans = new Map(this.#waiting);
-    for (const [vmId, work] of this.#working) plans.set(vmId, work.next ?? work.plan);
+    const plans = new Map(this.#queue);
+    for (const [vmId, work] of this.#active) plans.set(vmId, work.next ?? work.plan);
     return plans;
   }
 
   /** Takes a plan. The same plan for a VM that is already at work changes nothing. */
   submit(plan: Plan): void {
     if (this.#stopped) return;
-    const work = this.#working.get(plan.vmId);
+    const work = this.#active.get(plan.vmId);
     if (work !== undefined) {
       if (work.plan.goal === plan.goal && work.plan.generation === plan.generation) return;
       // Other plans are ignored. The VM is looked at again when the present plan ends.
@@ -77,59 +77,59 @@ export class Executor {
       work.abort.abort(new RoostError({ kind: "conflict", reason: `overtaken: ${plan.goal}` }));
       return;
     }
-    this.#waiting.set(plan.vmId, plan);
-    this.#fill();
+    this.#queue.set(plan.vmId, plan);
+    this.#startQueued();
   }
 
   /**
    * Does `run` as the only work for the VM; returns false if the VM already has work. The next look finds what `run` leaves behind. `run` must end
    * when the signal is given.
    */
-  occupy(plan: Plan, run: (tools: Tools) => Promise<void>): boolean {
-    if (this.#stopped || this.#working.has(plan.vmId) || this.#waiting.has(plan.vmId)) return false;
-    const work: Work = { plan, run, abort: new AbortController(), next: null };
-    this.#working.set(plan.vmId, work);
-    void this.#work(work);
+  runExclusive(plan: Plan, run: (tools: PlanContext) => Promise<void>): boolean {
+    if (this.#stopped || this.#active.has(plan.vmId) || this.#queue.has(plan.vmId)) return false;
+    const work: ActivePlan = { plan, run, abort: new AbortController(), next: null };
+    this.#active.set(plan.vmId, work);
+    void this.#runPlan(work);
     return true;
   }
 
   /** Ends work that is no longer wanted. The next look decides what follows. */
   interrupt(unwanted: (plan: Plan) => boolean): void {
-    for (const work of this.#working.values()) {
+    for (const work of this.#active.values()) {
       if (unwanted(work.plan)) work.abort.abort(new RoostError({ kind: "conflict", reason: `${work.plan.goal} is over` }));
     }
   }
 
   /** The reason for the plan no longer exists. The next look finds what is left. */
   drop(vmId: string, why: string): void {
-    if (this.#waiting.delete(vmId)) this.#deps.ended(vmId);
-    this.#working.get(vmId)?.abort.abort(new ClaimLost({ kind: "conflict", reason: why }));
+    if (this.#queue.delete(vmId)) this.#deps.onPlanDone(vmId);
+    this.#active.get(vmId)?.abort.abort(new ClaimLostError({ kind: "conflict", reason: why }));
   }
 
   /** Takes no more plans, aborts the present ones and waits for them. The VMs stay as they are. */
   async stop(): Promise<void> {
     this.#stopped = true;
-    this.#waiting.clear();
-    for (const work of this.#working.values()) {
+    this.#queue.clear();
+    for (const work of this.#active.values()) {
       work.next = null;
       work.abort.abort(new RoostError({ kind: "unavailable", reason: "the agent stops" }));
     }
-    if (this.#working.size > 0) await new Promise<void>((resolve) => this.#idle.push(resolve));
+    if (this.#active.size > 0) await new Promise<void>((resolve) => this.#idle.push(resolve));
   }
 
-  #fill(): void {
-    for (const [vmId, plan] of this.#waiting) {
-      if (this.#working.size >= this.#options.parallel) return;
-      this.#waiting.delete(vmId);
-      const work: Work = { plan, run: null, abort: new AbortController(), next: null };
-      this.#working.set(vmId, work);
-      void this.#work(work);
+  #startQueued(): void {
+    for (const [vmId, plan] of this.#queue) {
+      if (this.#active.size >= this.#options.parallel) return;
+      this.#queue.delete(vmId);
+      const work: ActivePlan = { plan, run: null, abort: new AbortController(), next: null };
+      this.#active.set(vmId, work);
+      void this.#runPlan(work);
     }
   }
 
-  async #work(work: Work): Promise<void> {
+  async #runPlan(work: ActivePlan): Promise<void> {
     const { plan } = work;
-    const { memory } = this.#deps;
+    const { cache } = this.#deps;
     const log = this.#deps.log.child("executor", {
       vmId: plan.vmId,
       generation: plan.generation,
@@ -137,37 +137,37 @@ export class Executor {
       ...(plan.job === null ? {} : { job: plan.job.name, undo: plan.job.undo, task: plan.job.key.taskId }),
     });
     const operations = new Operations(plan, this.#deps, work.abort.signal);
-    if (plan.job !== null) memory.job(plan, plan.job);
-    const stopTelling = plan.job === null ? (): void => {} : this.#tellWhile(plan, plan.job, log);
+    if (plan.job !== null) cache.trackJob(plan, plan.job);
+    const stopTelling = plan.job === null ? (): void => {} : this.#startProgressReports(plan, plan.job, log);
     try {
       const { signal } = work.abort;
-      const register = (): Promise<void> => operations.do({ op: "register" });
+      const register = (): Promise<void> => operations.run({ op: "register" });
       if (work.run !== null) await work.run({ session: await operations.session(), signal, register });
-      else await this.#carryOut(work, operations, log);
-      memory.of(plan).failures = 0;
-      if (plan.goal === "end") memory.delete(plan.vmId);
+      else await this.#execute(work, operations, log);
+      cache.entry(plan).failures = 0;
+      if (plan.goal === "end") cache.delete(plan.vmId);
     } catch (error) {
       const reason = asRoostError(error).message;
       // Each migration ends in this way on its source.
       if (work.abort.signal.aborted) log.info("a plan was stopped", { reason });
       else log.warn("a plan failed", { reason });
       if (plan.job !== null && !work.abort.signal.aborted) {
-        memory.job(plan, plan.job).lastProblem = reason;
-        memory.step(plan, plan.job, STEPS.waits, reason);
-        void this.#tellProgress(plan, plan.job, log);
+        cache.trackJob(plan, plan.job).lastProblem = reason;
+        cache.step(plan, plan.job, STEPS.waits, reason);
+        void this.#reportProgress(plan, plan.job, log);
       }
-      if (work.next === null) memory.retryLater(plan);
+      if (work.next === null) cache.retryLater(plan);
     }
     stopTelling();
     await operations.close().catch((error: unknown) => log.warn("logging out failed", { reason: asRoostError(error).message }));
-    this.#working.delete(plan.vmId);
-    if (work.next !== null && !this.#stopped) this.#waiting.set(plan.vmId, work.next);
-    this.#fill();
-    if (this.#working.size === 0) for (const resolve of this.#idle.splice(0)) resolve();
-    if (!this.#stopped && work.next === null) this.#deps.ended(plan.vmId);
+    this.#active.delete(plan.vmId);
+    if (work.next !== null && !this.#stopped) this.#queue.set(plan.vmId, work.next);
+    this.#startQueued();
+    if (this.#active.size === 0) for (const resolve of this.#idle.splice(0)) resolve();
+    if (!this.#stopped && work.next === null) this.#deps.onPlanDone(plan.vmId);
   }
 
-  async #carryOut(work: Work, operations: Operations, log: Logger): Promise<void> {
+  async #execute(work: ActivePlan, operations: Operations, log: Logger): Promise<void> {
     const { plan } = work;
     const last = plan.actions.at(-1);
     for (const action of plan.actions) {
@@ -175,14 +175,14 @@ export class Executor {
         work.abort.signal.throwIfAborted();
         // The keeper now forgets why the VM ended. If the report fails, the next look makes it again from this memory.
         if (action.op === "unregister" && last?.op === "report" && last.observed.kind === "gone")
-          this.#deps.memory.of(plan).gone = last.observed;
-        await operations.do(action);
+          this.#deps.cache.entry(plan).gone = last.observed;
+        await operations.run(action);
       } catch (error) {
-        if (action.op === "push") return await this.#notMigrated(work, operations, error, log);
+        if (action.op === "push") return await this.#onMigrationFailed(work, operations, error, log);
         // Another plan replaces this one, or the agent stops. The next plan, or the next agent, continues from what it finds.
-        if (work.abort.signal.aborted && !(error instanceof ClaimLost)) throw error;
+        if (work.abort.signal.aborted && !(error instanceof ClaimLostError)) throw error;
         log.warn("could not be done", { op: action.op, reason: asRoostError(error).message });
-        await this.#failed(plan, action, operations, error);
+        await this.#onFailure(plan, action, operations, error);
         return;
       }
     }
@@ -192,53 +192,53 @@ export class Executor {
    * The source keeps its VM, and the cluster tells the target. This is not done after an abort, which has told the target already, or when the agent
    * stops.
    */
-  async #notMigrated(work: Work, operations: Operations, error: unknown, log: Logger): Promise<void> {
+  async #onMigrationFailed(work: ActivePlan, operations: Operations, error: unknown, log: Logger): Promise<void> {
     const { message } = asRoostError(error);
     log.warn("a VM was not migrated", { reason: message });
-    if (!work.abort.signal.aborted) await operations.do({ op: "report", observed: { kind: "not-migrated", detail: message } });
+    if (!work.abort.signal.aborted) await operations.run({ op: "report", observed: { kind: "not-migrated", detail: message } });
   }
 
   /** Decides what a failure means. Throws it again if the VM shall be planned again from what is found then. */
-  async #failed(plan: Plan, action: Action, operations: Operations, error: unknown): Promise<void> {
+  async #onFailure(plan: Plan, action: Action, operations: Operations, error: unknown): Promise<void> {
     const { job, goal } = plan;
     if (goal !== "job" && goal !== "adopt") throw error;
     // A VM that may not run here any more is ended at once, without waiting for the next look.
-    if (error instanceof ClaimLost && job?.name === "power-on") await this.#end(operations);
-    if (error instanceof Refused && isFatal(error, action, goal)) {
+    if (error instanceof ClaimLostError && job?.name === "power-on") await this.#tearDown(operations);
+    if (error instanceof KeeperRejectedError && isFatal(error, action, goal)) {
       const cause = error.reply.reason === "limit" ? "failed" : "fenced";
-      return await this.#gone(plan, operations, { kind: "gone", cause, detail: error.message });
+      return await this.#cleanUpAndReport(plan, operations, { kind: "gone", cause, detail: error.message });
     }
     if (job === null) throw error;
-    const { acted } = this.#deps.memory.job(plan, job);
-    if (isPassing(action, error, acted)) throw error;
-    const failure = errorOf(job, error, acted);
-    this.#deps.memory.fail(plan, job, failure);
-    await operations.do({ op: "answer", error: failure });
+    const { acted } = this.#deps.cache.trackJob(plan, job);
+    if (isTransient(action, error, acted)) throw error;
+    const failure = toTaskError(job, error, acted);
+    this.#deps.cache.fail(plan, job, failure);
+    await operations.run({ op: "answer", error: failure });
   }
 
   /** Nothing of the VM may stay here, and the cluster is told. */
-  async #gone(plan: Plan, operations: Operations, observed: VmObservation & { kind: "gone" }): Promise<void> {
-    const { memory } = this.#deps;
-    await this.#end(operations);
+  async #cleanUpAndReport(plan: Plan, operations: Operations, observed: VmObservation & { kind: "gone" }): Promise<void> {
+    const { cache } = this.#deps;
+    await this.#tearDown(operations);
     // Kept until the cluster has the report. If this one fails, the next look makes it again.
-    memory.of(plan).gone = observed;
-    await operations.do({ op: "report", observed }, true);
-    memory.delete(plan.vmId);
+    cache.entry(plan).gone = observed;
+    await operations.run({ op: "report", observed }, true);
+    cache.delete(plan.vmId);
   }
 
-  async #end(operations: Operations): Promise<void> {
-    await operations.do({ op: "destroy" }, true);
-    await operations.do({ op: "undefine" }, true);
-    await operations.do({ op: "unregister" }, true);
+  async #tearDown(operations: Operations): Promise<void> {
+    await operations.run({ op: "destroy" }, true);
+    await operations.run({ op: "undefine" }, true);
+    await operations.run({ op: "unregister" }, true);
   }
 
   /** Reports the progress of a job while it takes long. Returns a function that stops this. */
-  #tellWhile(plan: Plan, job: SentJob, log: Logger): () => void {
+  #startProgressReports(plan: Plan, job: DispatchedJob, log: Logger): () => void {
     const { clock } = this.#deps;
     let stopped = false;
     let cancel = (): void => {};
     const again = (): void => {
-      if (!stopped) cancel = clock.after(TELL_MS, () => void this.#tellProgress(plan, job, log).then(again));
+      if (!stopped) cancel = clock.after(PROGRESS_INTERVAL_MS, () => void this.#reportProgress(plan, job, log).then(again));
     };
     again();
     return () => {
@@ -248,15 +248,15 @@ export class Executor {
   }
 
   /** This is only information, so a failed report does no harm. */
-  async #tellProgress(plan: Plan, job: SentJob, log: Logger): Promise<void> {
-    const { memory, tell } = this.#deps;
-    const record = memory.job(plan, job);
+  async #reportProgress(plan: Plan, job: DispatchedJob, log: Logger): Promise<void> {
+    const { cache, reporter } = this.#deps;
+    const record = cache.trackJob(plan, job);
     const news = JSON.stringify([record.steps.length, record.progress]);
     if (record.told === news) return;
     record.told = news;
     try {
       const count = record.steps.length;
-      await tell.progress(job, untold(record), record.progress);
+      await reporter.progress(job, unreportedSteps(record), record.progress);
       record.toldSteps = count;
     } catch (error) {
       log.debug("the progress of a job could not be reported", { reason: asRoostError(error).message });
@@ -265,16 +265,16 @@ export class Executor {
 }
 
 /** True if the keeper will not accept the VM, now or later: the time of this generation is over, or the keeper has no room. */
-function isFatal({ reply }: Refused, action: Action, goal: Plan["goal"]): boolean {
+function isFatal({ reply }: KeeperRejectedError, action: Action, goal: Plan["goal"]): boolean {
   if (action.op === "confirm" || goal === "adopt") return true;
   return action.op === "register" && (reply.reason === "dead" || reply.reason === "limit");
 }
 
 /** True if the same operation may succeed in a moment, because the cluster, the keeper or the hypervisor's daemon did not answer. */
-function isPassing(action: Action, error: unknown, acted: boolean): boolean {
+function isTransient(action: Action, error: unknown, acted: boolean): boolean {
   // It is not known whether the guest runs. The next look finds out. An undo now could delete what the guest has written.
-  if (action.op === "resume" && error instanceof JobOverdue) return true;
-  if (error instanceof JobOverdue || acted) return false;
+  if (action.op === "resume" && error instanceof JobTimeoutError) return true;
+  if (error instanceof JobTimeoutError || acted) return false;
   switch (action.op) {
     case "register":
     case "begin":
@@ -290,7 +290,7 @@ function isPassing(action: Action, error: unknown, acted: boolean): boolean {
     case "prepare-disks":
     case "clean-made":
     case "clean-disks":
-      return error instanceof ClaimLost;
+      return error instanceof ClaimLostError;
     case "reboot":
     case "reset":
     case "define":
@@ -300,7 +300,7 @@ function isPassing(action: Action, error: unknown, acted: boolean): boolean {
     case "shutdown":
     case "destroy":
     case "undefine": {
-      if (error instanceof ClaimLost) return true;
+      if (error instanceof ClaimLostError) return true;
       const { fault } = asRoostError(error);
       return fault.kind === "unavailable" || fault.kind === "timeout";
     }
@@ -308,12 +308,12 @@ function isPassing(action: Action, error: unknown, acted: boolean): boolean {
 }
 
 /** @param acted an operation that must not be repeated was tried */
-function errorOf(job: SentJob, thrown: unknown, acted: boolean): TaskError {
+function toTaskError(job: DispatchedJob, thrown: unknown, acted: boolean): TaskError {
   const error = asRoostError(thrown);
-  if (acted && (error instanceof JobOverdue || isRetryable(error.fault)))
-    return { ...NOBODY_KNOWS, message: `${error.message}: it is not known whether it happened, and it is not repeated` };
-  if (error instanceof JobOverdue) return overdue(job, error.fault.kind === "timeout" ? error.fault.what : error.message);
-  if (error instanceof DiskLost) return { code: "disk-lost", message: error.message, hint: error.hint ?? "" };
-  if (error instanceof DiskHeld) return { code: "disk-held", message: error.message, hint: error.hint ?? "" };
+  if (acted && (error instanceof JobTimeoutError || isRetryable(error.fault)))
+    return { ...OUTCOME_UNKNOWN, message: `${error.message}: it is not known whether it happened, and it is not repeated` };
+  if (error instanceof JobTimeoutError) return jobTimeoutError(job, error.fault.kind === "timeout" ? error.fault.what : error.message);
+  if (error instanceof DiskLostError) return { code: "disk-lost", message: error.message, hint: error.hint ?? "" };
+  if (error instanceof DiskLockedError) return { code: "disk-held", message: error.message, hint: error.hint ?? "" };
   return { code: error.fault.kind, message: error.message, hint: error.hint ?? "" };
 }

@@ -2,19 +2,19 @@
 import { unavailable } from "../../base/errors.ts";
 import { abortable } from "../../base/time-limit.ts";
 import type { Store } from "../../cluster/store.ts";
-import { imagesFor, imagesIn } from "../../model/storage/image.ts";
+import { listRequiredImages, groupImageCopies } from "../../model/storage/image.ts";
 import type { Vm } from "../../model/vm.ts";
 
 /**
  * Resolves when this node has all images that the VM's disks are yet to be copied from. The leader sees that they are missing, and has them copied
  * here (src/tasks/images.ts). Throws `unavailable` if that failed.
  */
-export async function imagesArrived(store: Pick<Store, "view" | "subscribe">, nodeId: string, vm: Vm, signal?: AbortSignal): Promise<void> {
+export async function waitForImages(store: Pick<Store, "view" | "subscribe">, nodeId: string, vm: Vm, signal?: AbortSignal): Promise<void> {
   const coming = new Set<string>();
   /** True when nothing is missing. */
   const look = (): boolean => {
     const view = store.view();
-    const missing = imagesFor(view, imagesIn(view), vm, nodeId).filter(({ here }) => here?.state !== "ready");
+    const missing = listRequiredImages(view, groupImageCopies(view), vm, nodeId).filter(({ here }) => here?.state !== "ready");
     for (const { name, here } of missing) {
       if (here !== undefined) coming.add(name);
       else if (coming.has(name)) throw unavailable(`image ${name} could not be copied to this node`, "roost task list says why");

@@ -2,24 +2,24 @@
  * A VM that has ended may still have writes under way to disks that other nodes write to next (HA-20). The VM counts as gone only after these writes.
  */
 import { dirname, join } from "node:path";
-import { writesEnded } from "../../base/writes-ended.ts";
-import { nvramsOf } from "../../model/storage/nvram.ts";
+import { waitForWrites } from "../../base/writes-ended.ts";
+import { listNvramDisks } from "../../model/storage/nvram.ts";
 import { vmFileName } from "../../model/storage/volume-names.ts";
 import type { View } from "../../model/view.ts";
 import type { Vm } from "../../model/vm.ts";
 import { FileGuard } from "../../storage/file-guard.ts";
 import { parseVolumeReference } from "../../storage/names.ts";
 
-const LIMIT_MS = 10_000;
+const TIMEOUT_MS = 10_000;
 
 /**
  * Paths of the VM's disks that other nodes can write to. They follow from the cluster's rows, so it does not matter which pools this node has open.
  */
-export function sharedDisks(
+export function sharedDiskPaths(
   view: Pick<View, "pools" | "poolIdByName" | "volumes">,
   { id, definition, plugging }: Pick<Vm, "id" | "definition" | "plugging">,
 ): string[] {
-  const paths = [...definition.disks, ...nvramsOf(definition), ...(plugging?.disks ?? [])].flatMap((disk) => {
+  const paths = [...definition.disks, ...listNvramDisks(definition), ...(plugging?.disks ?? [])].flatMap((disk) => {
     const inPlace = disk.source !== null && !disk.clone ? parseVolumeReference(disk.source) : null;
     const pool = view.pools.get(view.poolIdByName.get(inPlace?.pool ?? disk.pool) ?? "");
     // A device or network disk has no page cache on this node. Its writes ended with the process.
@@ -31,10 +31,10 @@ export function sharedDisks(
 }
 
 /** Resolves when none of this node's writes to these files is under way any more. Throws `timeout` or `unavailable` if that is not known. */
-export async function lastWritesEnded(paths: readonly string[]): Promise<void> {
+export async function waitForPendingWrites(paths: readonly string[]): Promise<void> {
   for (const path of paths) {
     const folder = dirname(path);
-    const guard = new FileGuard({ limitMs: LIMIT_MS, where: folder, path: folder });
-    await guard.run(`waiting for the last writes to ${path}`, () => writesEnded(path));
+    const guard = new FileGuard({ limitMs: TIMEOUT_MS, where: folder, path: folder });
+    await guard.run(`waiting for the last writes to ${path}`, () => waitForWrites(path));
   }
 }

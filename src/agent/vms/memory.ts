@@ -3,13 +3,13 @@ import type { Clock } from "../../base/clock.ts";
 import type { DomainRef } from "../../hypervisor/driver.ts";
 import { TASK_LIMITS, type JobProgress, type Step, type TaskError } from "../../model/task/task.ts";
 import type { VmObservation } from "../../state/commands/vm.ts";
-import { jobId, type JobMemory, type SentJob, type VmMemory } from "./reconcile.ts";
+import { jobId, type JobCacheEntry, type DispatchedJob, type VmCacheEntry } from "./reconcile.ts";
 
 /** The pause after a temporary failure. It doubles with each failure in a row, from the first value to the last. */
-const RETRY_FIRST_MS = 500;
-const RETRY_LAST_MS = 5_000;
+const RETRY_MIN_MS = 500;
+const RETRY_MAX_MS = 5_000;
 
-interface JobRecord extends JobMemory {
+interface JobRecord extends JobCacheEntry {
   steps: Step[];
   progress: JobProgress | null;
   /** How many of the steps the cluster is known to have. */
@@ -18,28 +18,28 @@ interface JobRecord extends JobMemory {
   told: string;
 }
 
-interface Remembered extends VmMemory {
+interface CacheEntry extends VmCacheEntry {
   job: JobRecord | null;
   /** Number of temporary failures in a row. */
   failures: number;
 }
 
-export class Memory {
+export class ReconcileCache {
   readonly #clock: Clock;
-  readonly #vms = new Map<string, Remembered>();
+  readonly #vms = new Map<string, CacheEntry>();
 
   constructor(clock: Clock) {
     this.#clock = clock;
   }
 
-  get vms(): ReadonlyMap<string, VmMemory> {
+  get vms(): ReadonlyMap<string, VmCacheEntry> {
     return this.#vms;
   }
 
-  of({ vmId, generation }: DomainRef): Remembered {
+  entry({ vmId, generation }: DomainRef): CacheEntry {
     const known = this.#vms.get(vmId);
     if (known?.generation === generation) return known;
-    const fresh: Remembered = {
+    const fresh: CacheEntry = {
       generation,
       gone: null,
       shutdownAskedMs: null,
@@ -54,8 +54,8 @@ export class Memory {
   }
 
   /** Work on a job has begun. Its time counts from the first call. */
-  job(ref: DomainRef, { key }: SentJob): JobRecord {
-    const memory = this.of(ref);
+  trackJob(ref: DomainRef, { key }: DispatchedJob): JobRecord {
+    const memory = this.entry(ref);
     const id = jobId(key);
     if (memory.job?.id === id) return memory.job;
     memory.job = {
@@ -72,33 +72,33 @@ export class Memory {
     return memory.job;
   }
 
-  step(ref: DomainRef, job: SentJob, name: string, detail: string): void {
-    const { steps } = this.job(ref, job);
+  step(ref: DomainRef, job: DispatchedJob, name: string, detail: string): void {
+    const { steps } = this.trackJob(ref, job);
     const last = steps.at(-1);
     // The same reason for waiting need not be reported again.
     if (last?.name === name && last.detail === detail) return;
     if (steps.length < TASK_LIMITS.stepsPerJob) steps.push({ atMs: Math.floor(this.#clock.wallMs()), name, detail });
   }
 
-  fail(ref: DomainRef, job: SentJob, error: TaskError): void {
-    this.job(ref, job).failed = error;
+  fail(ref: DomainRef, job: DispatchedJob, error: TaskError): void {
+    this.trackJob(ref, job).failed = error;
   }
 
   /** Leaves the VM alone for a while, longer each time. */
   retryLater(ref: DomainRef): void {
-    const memory = this.of(ref);
-    const pauseMs = Math.min(RETRY_LAST_MS, RETRY_FIRST_MS * 2 ** memory.failures);
+    const memory = this.entry(ref);
+    const pauseMs = Math.min(RETRY_MAX_MS, RETRY_MIN_MS * 2 ** memory.failures);
     memory.failures = Math.min(memory.failures + 1, 10);
     memory.notBeforeMs = this.#clock.monotonicMs() + pauseMs;
   }
 
   /** Notes how a domain ended. The first reason counts. */
-  gone(ref: DomainRef, observed: VmObservation & { kind: "gone" }): void {
-    this.of(ref).gone ??= observed;
+  recordGone(ref: DomainRef, observed: VmObservation & { kind: "gone" }): void {
+    this.entry(ref).gone ??= observed;
   }
 
   /** True after a temporary failure, for some time. */
-  isResting(vmId: string): boolean {
+  isBackingOff(vmId: string): boolean {
     return (this.#vms.get(vmId)?.notBeforeMs ?? 0) > this.#clock.monotonicMs();
   }
 
@@ -112,12 +112,12 @@ export class Memory {
   }
 
   /** Forgets everything about VMs that have neither a claim nor work here any more. */
-  forget(keep: (vmId: string, generation: number) => boolean): void {
+  prune(keep: (vmId: string, generation: number) => boolean): void {
     for (const [vmId, { generation }] of this.#vms) if (!keep(vmId, generation)) this.#vms.delete(vmId);
   }
 }
 
 /** Steps that the cluster may not have received. */
-export function untold({ steps, toldSteps }: { steps: readonly Step[]; toldSteps: number }): Step[] {
+export function unreportedSteps({ steps, toldSteps }: { steps: readonly Step[]; toldSteps: number }): Step[] {
   return steps.slice(toldSteps);
 }

@@ -1,47 +1,47 @@
 /** The single operations of a plan, each with a time limit. They do not know the reason for the plan. */
-import { asRoostError, type Fault, isRetryable, RoostError } from "../../base/errors.ts";
+import { asRoostError, type ErrorInfo, isRetryable, RoostError } from "../../base/errors.ts";
 import type { Clock } from "../../base/clock.ts";
 import type { Attachments, DiskAttachment, DomainRef, DomainSpec, Driver, NicAttachment, Session } from "../../hypervisor/driver.ts";
-import { isSame } from "../../model/definition.ts";
+import { isDeepEqual } from "../../model/definition.ts";
 import { chooseMachineType, countSockets } from "../../model/machine.ts";
-import { networkNamed, portOf } from "../../model/network/network.ts";
+import { findNetworkByName, tapName } from "../../model/network/network.ts";
 import { STEPS } from "../../model/task/task-steps.ts";
 import type { JobProgress } from "../../model/task/task.ts";
 import type { View } from "../../model/view.ts";
-import { claimOn, getsDeadline } from "../../model/claims.ts";
+import { findClaim, hasDeadline } from "../../model/claims.ts";
 import type { Claim, NicDefinition, Vm } from "../../model/vm.ts";
-import { whyNotYet } from "../../state/levels.ts";
+import { checkCommandLevel } from "../../state/levels.ts";
 import type { Hypervisor } from "../hypervisor.ts";
 import type { Keeper, KeeperReply } from "../keeper/client.ts";
-import type { NicsUp } from "../networks/nic-scripts.ts";
-import { cpuPlacementOf } from "./cpu-placement.ts";
-import { sharedDisks } from "./last-writes.ts";
-import { untold } from "./memory.ts";
-import type { Memory } from "./memory.ts";
-import { type DeviceChanges, deviceChanges, filterAttached, planUnplugs } from "./plugging.ts";
+import type { NicUpHook } from "../networks/nic-scripts.ts";
+import { computeCpuPlacement } from "./cpu-placement.ts";
+import { sharedDiskPaths } from "./last-writes.ts";
+import { unreportedSteps } from "./memory.ts";
+import type { ReconcileCache } from "./memory.ts";
+import { type DeviceChanges, diffDevices, filterAttached, planUnplugs } from "./plugging.ts";
 import type { Action, Plan } from "./reconcile.ts";
-import { refuseIfDetached } from "../../model/storage/detached.ts";
-import type { Telling } from "./telling.ts";
+import { requireNoDetached } from "../../model/storage/detached.ts";
+import type { StatusReporter } from "./telling.ts";
 
 /** Prepares and deletes a VM's disks, with the help of the pools. All methods can be repeated. */
-export interface Volumes {
+export interface VmVolumes {
   prepare(vm: Vm, call: VolumeCall & { only?: string }): Promise<Attachments>;
   /** Deletes what was made under the VM's present generation. */
-  takeBack(vm: Vm, call: VolumeCall): Promise<void>;
+  rollbackPrepare(vm: Vm, call: VolumeCall): Promise<void>;
   /** Deletes clones and swap, and never a disk that was not made for the VM. */
   clean(vm: Vm, call: VolumeCall): Promise<void>;
-  /** Releases what `prepare` or `arriving` has set up on this node for the generation. Never throws. */
+  /** Releases what `prepare` or `prepareIncoming` has set up on this node for the generation. Never throws. */
   detach(ref: DomainRef): Promise<void>;
   /** Resolves when none of this node's writes to these files is under way any more. */
-  written(paths: readonly string[]): Promise<void>;
+  waitForWrites(paths: readonly string[]): Promise<void>;
   /** True if the VM's pools are available, and have room for what its guest writes. */
-  areWell(vm: Vm): Promise<boolean>;
+  poolsHealthy(vm: Vm): Promise<boolean>;
   /** Returns the disks of a VM that arrives by live migration. They are open on another node, and a missing one is never made. */
-  arriving(vm: Vm, signal: AbortSignal): Promise<Attachments>;
+  prepareIncoming(vm: Vm, signal: AbortSignal): Promise<Attachments>;
 }
 
 /** Moves a running domain to the node of `migration`. Resolves when the domain is paused here and complete there. `over` ends the connection. */
-export type Push = (session: Session, vm: Vm, ref: DomainRef, signal: AbortSignal) => Promise<{ over(): void }>;
+export type SendMigration = (session: Session, vm: Vm, ref: DomainRef, signal: AbortSignal) => Promise<{ over(): void }>;
 
 interface VolumeCall {
   signal: AbortSignal;
@@ -52,33 +52,33 @@ interface VolumeCall {
 export interface OperationDeps {
   clusterId: string;
   nodeId: string;
-  hypervisor: Pick<Hypervisor, "login" | "doubt">;
+  hypervisor: Pick<Hypervisor, "login" | "reportStartFailure">;
   killRecipe: NonNullable<Driver["killRecipe"]>;
   keeper: Keeper;
-  volumes: Volumes;
-  push: Push;
-  tell: Telling;
-  memory: Memory;
+  volumes: VmVolumes;
+  push: SendMigration;
+  reporter: StatusReporter;
+  cache: ReconcileCache;
   /** The newest local state. */
   view: () => View;
   /** The file for the serial console; null for none. */
   serialLogPath: (vm: Vm) => string | null;
-  nicsUp?: NicsUp | undefined;
+  nicsUp?: NicUpHook | undefined;
   clock: Clock;
 }
 
-type OnVolumes = <T>(what: string, run: (call: VolumeCall) => Promise<T>) => Promise<T>;
+type VolumeRunner = <T>(what: string, run: (call: VolumeCall) => Promise<T>) => Promise<T>;
 
-const NOT_WHILE_RUNNING: Fault = { kind: "precondition", reason: "this cannot be changed while the VM runs" };
+const NOT_WHILE_RUNNING: ErrorInfo = { kind: "precondition", reason: "this cannot be changed while the VM runs" };
 
 /** Time limit for operations that belong to no job, or that must finish in any case. */
-export const QUICK_MS = 15_000;
+export const SHORT_TIMEOUT_MS = 15_000;
 
 /** How long the hypervisor's daemon may take to end a domain. After that its process is killed without the daemon. */
-const DAEMON_END_MS = 5_000;
+const DESTROY_TIMEOUT_MS = 5_000;
 
 /** A refusal of the keeper. */
-export class Refused extends RoostError {
+export class KeeperRejectedError extends RoostError {
   readonly reply: KeeperReply & { ok: false };
   constructor(reply: KeeperReply & { ok: false }) {
     super({ kind: "conflict", reason: `the keeper refused: ${reply.detail}` });
@@ -87,13 +87,13 @@ export class Refused extends RoostError {
 }
 
 /** This node no longer has the claim for which the plan was made. */
-export class ClaimLost extends RoostError {}
+export class ClaimLostError extends RoostError {}
 
 /** The job's time is over. The message says which operation took so long. */
-export class JobOverdue extends RoostError {}
+export class JobTimeoutError extends RoostError {}
 
 /** The limit in ms, or the rest of the job's time if that is less. */
-type Limit = number | "job";
+type Timeout = number | "job";
 
 /** The session of one plan, and the results that its operations pass on. */
 export class Operations {
@@ -103,12 +103,12 @@ export class Operations {
   /** Also a session that is still being opened. If the plan is replaced meanwhile, the session must still be closed. */
   #session: Promise<Session> | null = null;
   /** Stays open until the plan has ended. By its end the other side learns that nothing more will come. */
-  #pushed: { over(): void } | null = null;
+  #migration: { over(): void } | null = null;
   #attachments: Attachments | null = null;
   /** Disks for a VM that runs. */
   #newDisks: DiskAttachment[] = [];
   /** Targets and MAC addresses of devices that the VM gets or loses only when it starts again. */
-  readonly #left = new Set<string>();
+  readonly #skippedDevices = new Set<string>();
 
   constructor(plan: Plan, deps: OperationDeps, signal: AbortSignal) {
     this.#plan = plan;
@@ -121,34 +121,34 @@ export class Operations {
   }
 
   /** @param always the operation must be done even if another plan replaces this one */
-  async do(action: Action, always = false): Promise<void> {
-    const { hypervisor: daemon, keeper, killRecipe, volumes, tell, memory } = this.#deps;
+  async run(action: Action, always = false): Promise<void> {
+    const { hypervisor: daemon, keeper, killRecipe, volumes, reporter, cache } = this.#deps;
     const { ref } = this;
     const { job } = this.#plan;
-    const limit: Limit = always || job === null ? QUICK_MS : "job";
-    const told = (what: Promise<void>): Promise<void> => this.#limited("telling the cluster", QUICK_MS, null, () => what);
+    const limit: Timeout = always || job === null ? SHORT_TIMEOUT_MS : "job";
+    const told = (what: Promise<void>): Promise<void> => this.#withTimeout("telling the cluster", SHORT_TIMEOUT_MS, null, () => what);
     const hypervisor = async (what: string, run: (session: Session) => Promise<void>): Promise<void> => {
-      await this.#limited(what, limit, always ? null : this.#signal, async () => run(await this.session()));
+      await this.#withTimeout(what, limit, always ? null : this.#signal, async () => run(await this.session()));
     };
     const onVolumes = async <T>(what: string, run: (call: VolumeCall) => Promise<T>): Promise<T> => {
       const progress = (now: JobProgress): void => {
-        if (job !== null) memory.job(ref, job).progress = now;
+        if (job !== null) cache.trackJob(ref, job).progress = now;
       };
       const step = (name: string, detail: string): void => this.#step(name, detail);
-      return await this.#limited(what, limit, this.#signal, () => run({ signal: this.#signal, step, progress }));
+      return await this.#withTimeout(what, limit, this.#signal, () => run({ signal: this.#signal, step, progress }));
     };
     switch (action.op) {
       case "prepare-disks":
-        this.#attachments = await onVolumes("preparing disks", (call) => volumes.prepare(this.#row(), call));
+        this.#attachments = await onVolumes("preparing disks", (call) => volumes.prepare(this.#requireVm(), call));
         if (job?.name === "configure") this.#step(STEPS.disksReady, this.#attachments.disks.map(({ target }) => target).join(", "));
         return;
       case "prepare-devices":
         return await this.#prepareDevices(onVolumes);
       case "plug":
-        return await hypervisor("changing its devices", (session) => this.#plug(session));
+        return await hypervisor("changing its devices", (session) => this.#hotplug(session));
       case "clean-made":
         await volumes.detach(ref);
-        await onVolumes("taking disks back", (call) => volumes.takeBack(this.#row(), call));
+        await onVolumes("taking disks back", (call) => volumes.rollbackPrepare(this.#requireVm(), call));
         return this.#step(STEPS.disksDeleted, "those made by this start");
       case "clean-disks": {
         const vm = this.#deps.view().vms.get(ref.vmId);
@@ -157,20 +157,20 @@ export class Operations {
       }
       case "register": {
         const vm = this.#deps.view().vms.get(ref.vmId);
-        const deadline = this.#held().deadline || (vm !== undefined && getsDeadline(this.#deps.view(), vm, this.#deps.nodeId));
+        const deadline = this.#requireClaim().deadline || (vm !== undefined && hasDeadline(this.#deps.view(), vm, this.#deps.nodeId));
         const node = this.#deps.view().nodes.get(this.#deps.nodeId);
         // At least 1. A keeper that does not know a claim set yet (revision 0) believes the agent until it gets the first one.
         const revision = Math.max(1, node?.claimRevision ?? 0);
         const recipe = { ...killRecipe(ref), disks: this.#sharedDisks() };
-        await this.#ask(keeper.register({ ...ref, revision, deadline, recipe }));
+        await this.#callKeeper(keeper.register({ ...ref, revision, deadline, recipe }));
         return this.#step(STEPS.registered, "");
       }
       case "begin":
         if (job === null) throw new RoostError({ kind: "internal", reason: "there is no job to begin" });
-        await told(tell.begin(job));
+        await told(reporter.begin(job));
         return this.#step(STEPS.begun, "");
       case "define": {
-        const vm = this.#row();
+        const vm = this.#requireVm();
         await hypervisor("defining the domain", (session) => session.define(this.#spec(vm)));
         return this.#step(STEPS.defined, "");
       }
@@ -178,19 +178,19 @@ export class Operations {
         try {
           await hypervisor("starting the domain", (session) => session.start(ref, { paused: true }));
         } catch (error) {
-          daemon.doubt();
+          daemon.reportStartFailure();
           throw error;
         }
         if (this.#deps.nicsUp !== undefined)
-          await hypervisor("running the scripts of its NICs", (session) => this.#nicsUp(session, this.#row().definition.nics));
+          await hypervisor("running the scripts of its NICs", (session) => this.#nicsUp(session, this.#requireVm().definition.nics));
         return this.#step(STEPS.startedPaused, "");
       case "confirm":
-        this.#row();
-        await this.#ask(keeper.confirm(ref));
+        this.#requireVm();
+        await this.#callKeeper(keeper.confirm(ref));
         return this.#step(STEPS.confirmed, "");
       case "resume":
         await hypervisor("resuming the domain", (session) => {
-          Object.assign(memory.of(ref), { resumed: true, ended: false });
+          Object.assign(cache.entry(ref), { resumed: true, ended: false });
           return session.resume(ref);
         });
         return this.#step(STEPS.resumed, "");
@@ -198,31 +198,31 @@ export class Operations {
         await hypervisor("pausing the domain", (session) => session.pause(ref));
         return this.#step(STEPS.paused, "");
       case "shutdown":
-        memory.of(ref).shutdownAskedMs = this.#deps.clock.monotonicMs();
+        cache.entry(ref).shutdownAskedMs = this.#deps.clock.monotonicMs();
         await hypervisor("asking the guest to shut down", async (session) => {
           // Drains and cluster shutdowns do not pass the API's check.
           if (job?.name === "shutdown")
-            refuseIfDetached(this.#row().definition.name, (await session.detachedDisks?.(ref).catch(() => [])) ?? []);
+            requireNoDetached(this.#requireVm().definition.name, (await session.detachedDisks?.(ref).catch(() => [])) ?? []);
           await session.shutdown(ref);
         });
         return this.#step(STEPS.askedToPowerOff, "");
       case "reboot":
         await hypervisor("asking the guest to reboot", (session) => {
-          if (job !== null) memory.job(ref, job).acted = true;
+          if (job !== null) cache.trackJob(ref, job).acted = true;
           return session.reboot(ref);
         });
         return this.#step(STEPS.askedToReboot, "");
       case "reset":
         await hypervisor("resetting the domain", (session) => {
-          if (job !== null) memory.job(ref, job).acted = true;
+          if (job !== null) cache.trackJob(ref, job).acted = true;
           return session.reset(ref);
         });
         return this.#step(STEPS.reset, "");
       case "destroy": {
         const was = await this.#destroy(limit, always ? null : this.#signal);
         const disks = this.#sharedDisks();
-        await this.#limited("waiting for its last writes", limit, always ? null : this.#signal, () => volumes.written(disks));
-        memory.of(ref).ended = true;
+        await this.#withTimeout("waiting for its last writes", limit, always ? null : this.#signal, () => volumes.waitForWrites(disks));
+        cache.entry(ref).ended = true;
         if (was) this.#step(STEPS.ended, "");
         return;
       }
@@ -230,29 +230,29 @@ export class Operations {
         await hypervisor("forgetting the domain", (session) => session.undefine(ref));
         return await volumes.detach(ref);
       case "unregister":
-        await this.#ask(keeper.unregister(ref));
+        await this.#callKeeper(keeper.unregister(ref));
         return this.#step(STEPS.unregistered, "");
       case "push": {
-        const vm = this.#row();
-        this.#pushed = await this.#deps.push(await this.session(), vm, ref, this.#signal);
+        const vm = this.#requireVm();
+        this.#migration = await this.#deps.push(await this.session(), vm, ref, this.#signal);
         return;
       }
       case "report":
-        return await told(tell.report(ref.vmId, ref.generation, action.observed));
+        return await told(reporter.report(ref.vmId, ref.generation, action.observed));
       case "answer":
         if (job === null) throw new RoostError({ kind: "internal", reason: "there is no job to answer" });
-        return await told(tell.answer(job, action.error, untold(memory.job(ref, job)), [...this.#left]));
+        return await told(reporter.finish(job, action.error, unreportedSteps(cache.trackJob(ref, job)), [...this.#skippedDevices]));
     }
   }
 
-  async #prepareDevices(onVolumes: OnVolumes): Promise<void> {
-    const vm = this.#row();
+  async #prepareDevices(onVolumes: VolumeRunner): Promise<void> {
+    const vm = this.#requireVm();
     const { addedDisks } = await this.#deviceChanges(await this.session());
     const { definition, plugging = definition } = vm;
     const others = definition.disks.filter(({ target }) => !plugging.disks.some((disk) => disk.target === target));
     const whole: Vm = { ...vm, definition: { ...definition, disks: [...plugging.disks, ...others] } };
     for (const { target } of addedDisks)
-      await this.#orLeave(target, async () => {
+      await this.#tryOrSkip(target, async () => {
         const { disks } = await onVolumes(`preparing disk ${target}`, (call) =>
           this.#deps.volumes.prepare(whole, { ...call, only: target }),
         );
@@ -260,19 +260,19 @@ export class Operations {
       });
   }
 
-  async #plug(session: Session): Promise<void> {
+  async #hotplug(session: Session): Promise<void> {
     const { ref } = this;
     const changes = await this.#deviceChanges(session);
     const { removedDisks, removedNics, grownDisks, addedNics, left } = changes;
-    const { endangered, blocked, pending } = planUnplugs(this.#row(), await session.devices(ref), changes);
+    const { endangered, blocked, pending } = planUnplugs(this.#requireVm(), await session.devices(ref), changes);
     const reason = `a hot plug now would make the guest release ${endangered.join(", ")}, whose cancelled removal is still pending`;
     const change = (name: string, step: string, work: () => Promise<void>): Promise<void> =>
-      this.#orLeave(name, async () => {
+      this.#tryOrSkip(name, async () => {
         if (blocked.includes(name)) throw new RoostError({ kind: "precondition", reason });
         await work();
         this.#step(step, name);
       });
-    for (const target of left) await this.#orLeave(target, () => Promise.reject(new RoostError(NOT_WHILE_RUNNING)));
+    for (const target of left) await this.#tryOrSkip(target, () => Promise.reject(new RoostError(NOT_WHILE_RUNNING)));
     await this.#recordUnplugs(pending);
     for (const disk of removedDisks) await change(disk, STEPS.unplugged, () => session.unplug(ref, { disk }));
     for (const nic of removedNics) await change(nic, STEPS.unplugged, () => session.unplug(ref, { nic }));
@@ -280,19 +280,19 @@ export class Operations {
     for (const disk of grownDisks) await change(disk.target, STEPS.diskGrown, () => session.grow(ref, disk));
     for (const disk of this.#newDisks) await change(disk.target, STEPS.plugged, () => session.plug(ref, { disk }));
     // One with the same address may still be there.
-    for (const nic of addedNics.filter(({ mac }) => !this.#left.has(mac)))
+    for (const nic of addedNics.filter(({ mac }) => !this.#skippedDevices.has(mac)))
       await change(nic.mac, STEPS.plugged, () => this.#plugNic(session, nic));
   }
 
   async #recordUnplugs(devices: readonly string[]): Promise<void> {
-    const { view, tell } = this.#deps;
-    if (whyNotYet(view(), "vm.unplugs") !== null || isSame(devices, this.#row().pendingUnplugs ?? [])) return;
-    await tell.pendingUnplugs(this.ref.vmId, this.ref.generation, devices);
+    const { view, reporter } = this.#deps;
+    if (checkCommandLevel(view(), "vm.unplugs") !== null || isDeepEqual(devices, this.#requireVm().pendingUnplugs ?? [])) return;
+    await reporter.pendingUnplugs(this.ref.vmId, this.ref.generation, devices);
   }
 
   /** A NIC whose script fails is taken out again. */
   async #plugNic(session: Session, nic: NicAttachment): Promise<void> {
-    const asked = this.#row().plugging?.nics.filter(({ mac }) => mac === nic.mac) ?? [];
+    const asked = this.#requireVm().plugging?.nics.filter(({ mac }) => mac === nic.mac) ?? [];
     await session.plug(this.ref, { nic });
     try {
       await this.#nicsUp(session, asked);
@@ -303,28 +303,28 @@ export class Operations {
   }
 
   async #nicsUp(session: Session, nics: readonly NicDefinition[]): Promise<void> {
-    await this.#deps.nicsUp?.(this.#row(), nics, () => session.devices(this.ref), this.#signal);
+    await this.#deps.nicsUp?.(this.#requireVm(), nics, () => session.devices(this.ref), this.#signal);
   }
 
   async #deviceChanges(session: Session): Promise<DeviceChanges> {
     const { view, nodeId } = this.#deps;
-    return deviceChanges(this.#row(), await session.devices(this.ref), (nic) => nicOf(view(), nodeId, nic));
+    return diffDevices(this.#requireVm(), await session.devices(this.ref), (nic) => toNicAttachment(view(), nodeId, nic));
   }
 
   /** A device that cannot be changed now keeps no others from it. */
-  async #orLeave(name: string, work: () => Promise<void>): Promise<void> {
+  async #tryOrSkip(name: string, work: () => Promise<void>): Promise<void> {
     try {
       await work();
     } catch (thrown) {
       const error = asRoostError(thrown);
       if (isRetryable(error.fault) || this.#signal.aborted) throw thrown;
-      this.#left.add(name);
+      this.#skippedDevices.add(name);
       this.#step(STEPS.left, `${name}: ${error.message}`);
     }
   }
 
   /** Ends the domain through the daemon, but does not wait for a daemon that does not answer in time. Returns true if there was a domain. */
-  async #destroy(limit: Limit, signal: AbortSignal | null): Promise<boolean> {
+  async #destroy(limit: Timeout, signal: AbortSignal | null): Promise<boolean> {
     const { ref } = this;
     const end = async (session: Session): Promise<boolean> => {
       const status = this.#plan.job === null ? null : await session.state(ref);
@@ -332,12 +332,12 @@ export class Operations {
       return status !== null && status.state !== "defined";
     };
     try {
-      return await this.#limited("ending the domain", DAEMON_END_MS, signal, async () => end(await this.session()));
+      return await this.#withTimeout("ending the domain", DESTROY_TIMEOUT_MS, signal, async () => end(await this.session()));
     } catch (error) {
       if (signal?.aborted === true || !isRetryable(asRoostError(error).fault)) throw error;
       const session = await this.#deps.hypervisor.login("direct");
       try {
-        return await this.#limited("ending the domain's process", limit, signal, () => end(session));
+        return await this.#withTimeout("ending the domain's process", limit, signal, () => end(session));
       } finally {
         await session.logout();
       }
@@ -346,10 +346,10 @@ export class Operations {
 
   /** Logs out of the hypervisor, if the plan had logged in (VM-16). */
   async close(): Promise<void> {
-    this.#pushed?.over();
+    this.#migration?.over();
     const session = await this.#session?.catch(() => null);
     this.#session = null;
-    if (session) await this.#limited("logging out of the hypervisor", QUICK_MS, null, () => session.logout());
+    if (session) await this.#withTimeout("logging out of the hypervisor", SHORT_TIMEOUT_MS, null, () => session.logout());
   }
 
   async session(): Promise<Session> {
@@ -367,55 +367,56 @@ export class Operations {
   #sharedDisks(): string[] {
     const view = this.#deps.view();
     const vm = view.vms.get(this.ref.vmId);
-    return vm === undefined ? [] : sharedDisks(view, vm);
+    return vm === undefined ? [] : sharedDiskPaths(view, vm);
   }
 
   #step(name: string, detail: string): void {
     const { job } = this.#plan;
-    if (job !== null) this.#deps.memory.step(this.ref, job, name, detail);
+    if (job !== null) this.#deps.cache.step(this.ref, job, name, detail);
   }
 
-  async #ask(asked: Promise<KeeperReply>): Promise<void> {
+  async #callKeeper(asked: Promise<KeeperReply>): Promise<void> {
     const reply = await asked;
-    if (!reply.ok) throw new Refused(reply);
+    if (!reply.ok) throw new KeeperRejectedError(reply);
   }
 
   /** What this node has of the VM in this generation: a claim, or an incoming one. */
-  #held(): Claim {
+  #requireClaim(): Claim {
     const { vmId, generation } = this.ref;
     const vm = this.#deps.view().vms.get(vmId);
-    const held = vm === undefined ? null : claimOn(vm, this.#deps.nodeId);
+    const held = vm === undefined ? null : findClaim(vm, this.#deps.nodeId);
     if (held?.generation === generation) return held;
-    throw new ClaimLost({ kind: "conflict", reason: `generation ${generation} is no longer this node's` });
+    throw new ClaimLostError({ kind: "conflict", reason: `generation ${generation} is no longer this node's` });
   }
 
   /** The VM's row, if this node still has the claim of this generation. An incoming claim does not count. */
-  #row(): Vm {
+  #requireVm(): Vm {
     const { vmId, generation } = this.ref;
     const vm = this.#deps.view().vms.get(vmId);
     if (vm?.claim?.nodeId !== this.#deps.nodeId || vm.claim.generation !== generation) {
-      throw new ClaimLost({ kind: "conflict", reason: `generation ${generation} is no longer claimed by this node` });
+      throw new ClaimLostError({ kind: "conflict", reason: `generation ${generation} is no longer claimed by this node` });
     }
     return vm;
   }
 
   #spec(vm: Vm): DomainSpec {
     if (this.#attachments === null) throw new RoostError({ kind: "internal", reason: "a domain is defined before its disks are prepared" });
-    return specOf(vm, this.ref, this.#attachments, this.#deps);
+    return buildDomainSpec(vm, this.ref, this.#attachments, this.#deps);
   }
 
   /** Waits until the limit, or until the signal is given. The work itself may go on; the next look finds its result. */
-  async #limited<T>(what: string, limit: Limit, signal: AbortSignal | null, run: () => Promise<T>): Promise<T> {
-    const { clock, memory } = this.#deps;
+  async #withTimeout<T>(what: string, limit: Timeout, signal: AbortSignal | null, run: () => Promise<T>): Promise<T> {
+    const { clock, cache } = this.#deps;
     const { job } = this.#plan;
-    const ofJob = limit === "job" && job !== null ? { ...job, sinceMs: memory.job(this.ref, job).sinceMs } : null;
-    const afterMs = limit !== "job" ? limit : ofJob === null ? QUICK_MS : Math.max(1, ofJob.sinceMs + ofJob.limitMs - clock.monotonicMs());
+    const ofJob = limit === "job" && job !== null ? { ...job, sinceMs: cache.trackJob(this.ref, job).sinceMs } : null;
+    const afterMs =
+      limit !== "job" ? limit : ofJob === null ? SHORT_TIMEOUT_MS : Math.max(1, ofJob.sinceMs + ofJob.limitMs - clock.monotonicMs());
     let cancel = (): void => {};
     let onAbort = (): void => {};
     const guard = new Promise<never>((_, reject) => {
       cancel = clock.after(afterMs, () => {
         if (ofJob === null) reject(new RoostError({ kind: "timeout", what, afterMs }));
-        else reject(new JobOverdue({ kind: "timeout", what, afterMs: ofJob.limitMs, setting: ofJob.setting }));
+        else reject(new JobTimeoutError({ kind: "timeout", what, afterMs: ofJob.limitMs, setting: ofJob.setting }));
       });
       onAbort = (): void => reject(asRoostError(signal?.reason));
       signal?.addEventListener("abort", onAbort, { once: true });
@@ -432,7 +433,7 @@ export class Operations {
 }
 
 /** What the driver is told of a VM. */
-export function specOf(
+export function buildDomainSpec(
   vm: Vm,
   { vmId, generation }: DomainRef,
   attachments: Attachments,
@@ -451,7 +452,7 @@ export function specOf(
     ...(machineType === null ? {} : { machineType }),
     ...(vm.layout === undefined ? {} : { layout: vm.layout }),
     cpu: vm.definition.cpu ?? null,
-    cpuPlacement: cpuPlacementOf(view(), vm, nodeId),
+    cpuPlacement: computeCpuPlacement(view(), vm, nodeId),
     ...(vm.definition.bootOrder === undefined ? {} : { bootOrder: vm.definition.bootOrder }),
     ...(vm.definition.clock === undefined ? {} : { clock: vm.definition.clock }),
     ...(vm.definition.os === undefined ? {} : { os: vm.definition.os }),
@@ -460,16 +461,16 @@ export function specOf(
     // Whoever gives a kernel has its output on the serial console. All others must see what the firmware and an installer show.
     ...(vm.definition.boot === null ? { screen: true as const } : {}),
     ...attachments,
-    nics: nics.map((nic) => nicOf(view(), nodeId, nic)),
+    nics: nics.map((nic) => toNicAttachment(view(), nodeId, nic)),
     ...(vm.hardware === undefined ? {} : { hardware: vm.hardware }),
     serialLogPath: serialLogPath(vm),
   };
 }
 
 /** As the node has its network. */
-function nicOf(view: View, nodeId: string, { network: name, ip, mac, bridge, model }: NicDefinition): NicAttachment {
-  const network = name === undefined ? null : networkNamed(view, name);
+function toNicAttachment(view: View, nodeId: string, { network: name, ip, mac, bridge, model }: NicDefinition): NicAttachment {
+  const network = name === undefined ? null : findNetworkByName(view, name);
   if (network === null || ip === undefined) return { mac, bridge, model };
   const status = view.nodes.get(nodeId)?.info?.networks?.find(({ networkId }) => networkId === network.id);
-  return status?.mode === "outgoing" ? { mac, bridge: null, model } : { mac, bridge, model, port: portOf(ip), mtu: network.mtu };
+  return status?.mode === "outgoing" ? { mac, bridge: null, model } : { mac, bridge, model, port: tapName(ip), mtu: network.mtu };
 }

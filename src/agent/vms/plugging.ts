@@ -3,7 +3,7 @@
  * can be worked out again after a crash at any point. Devices that the row does not know, such as the seed or what somebody else has added, stay.
  */
 import type { DomainDevices, NicAttachment } from "../../hypervisor/driver.ts";
-import { isSame } from "../../model/definition.ts";
+import { isDeepEqual } from "../../model/definition.ts";
 import { isOwnDisk } from "../../model/storage/written.ts";
 import type { DiskDefinition, NicDefinition, Vm } from "../../model/vm.ts";
 
@@ -21,7 +21,7 @@ export interface DeviceChanges {
 }
 
 /** @param attachmentOf how the node connects a network card */
-export function deviceChanges(
+export function diffDevices(
   vm: Pick<Vm, "definition" | "plugging">,
   has: DomainDevices,
   attachmentOf: (nic: NicDefinition) => NicAttachment,
@@ -34,10 +34,10 @@ export function deviceChanges(
     const { target, sizeBytes } = disk;
     const before = definition.disks.find((one) => one.target === target);
     if (!has.disks.includes(target)) changes.addedDisks.push(disk);
-    else if (before === undefined || isSame(before, disk)) continue;
-    else if (before.device === "cdrom" && isSame({ ...before, source: "", pool: "" }, { ...disk, source: "", pool: "" }))
+    else if (before === undefined || isDeepEqual(before, disk)) continue;
+    else if (before.device === "cdrom" && isDeepEqual({ ...before, source: "", pool: "" }, { ...disk, source: "", pool: "" }))
       changes.addedDisks.push(disk);
-    else if (isOwnDisk(disk) && sizeBytes !== null && isSame({ ...before, sizeBytes }, disk))
+    else if (isOwnDisk(disk) && sizeBytes !== null && isDeepEqual({ ...before, sizeBytes }, disk))
       changes.grownDisks.push({ target, sizeBytes });
     else changes.left.push(target);
   }

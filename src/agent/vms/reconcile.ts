@@ -6,10 +6,10 @@
  */
 import type { DomainStatus } from "../../hypervisor/driver.ts";
 import { needsDeadline } from "../../model/claims.ts";
-import { staysPaused } from "../../model/paused.ts";
+import { shouldStayPaused } from "../../model/paused.ts";
 import { JOBS } from "../../model/task/task-definitions.ts";
 import type { HypervisorJob, JobKey, TaskError } from "../../model/task/task.ts";
-import type { DiskTrouble } from "../../model/storage/disk-trouble.ts";
+import type { DiskIoError } from "../../model/storage/disk-trouble.ts";
 import type { Claim, Migration, Vm, VmState } from "../../model/vm.ts";
 import type { VmObservation } from "../../state/commands/vm.ts";
 import type { RegisteredVm } from "../keeper/protocol.ts";
@@ -61,12 +61,12 @@ export interface Plan {
   /**
    * The job that the plan works on. Null: the plan belongs to no job. It ends what may not run here, or reports what happened, and waits for nothing.
    */
-  job: SentJob | null;
+  job: DispatchedJob | null;
   actions: Action[];
 }
 
 /** A job that waits for this node's answer, or its undo. A VM has at most one. */
-export interface SentJob {
+export interface DispatchedJob {
   key: JobKey;
   name: HypervisorJob;
   undo: boolean;
@@ -82,7 +82,7 @@ export interface SentJob {
 }
 
 /** What the agent remembers about a VM between two looks. It is lost at a restart, and safety does not depend on it. */
-export interface VmMemory {
+export interface VmCacheEntry {
   generation: number;
   /** How its domain ended, according to the driver's event. Kept until the cluster knows it. */
   gone: (VmObservation & { kind: "gone" }) | null;
@@ -91,14 +91,14 @@ export interface VmMemory {
   /** This run of the agent has let the VM's CPUs run, or tried to. */
   resumed: boolean;
   /** The job that was worked on last. */
-  job: JobMemory | null;
+  job: JobCacheEntry | null;
   /** After a temporary failure: no plan is begun before this time, monotonic ms. */
   notBeforeMs: number;
   /** Its domain has gone, and so have its last writes. */
   ended: boolean;
 }
 
-export interface JobMemory {
+export interface JobCacheEntry {
   /** jobId of its key. */
   id: string;
   /** First worked on, monotonic ms. */
@@ -131,24 +131,24 @@ export interface ReconcileInput {
   /** The VMs to look at: those with a claim, a job or a domain here, and those registered with the keeper. */
   vms: ReadonlyMap<string, Vm>;
   /** By VM. */
-  jobs: ReadonlyMap<string, SentJob>;
+  jobs: ReadonlyMap<string, DispatchedJob>;
   /** All domains the driver lists. */
   domains: readonly DomainStatus[];
   registered: ReadonlyMap<string, RegisteredVm>;
-  memory: ReadonlyMap<string, VmMemory>;
+  memory: ReadonlyMap<string, VmCacheEntry>;
   /** VMs that were paused because of a disk whose pool works again. Absent: none. */
   helped?: ReadonlySet<string>;
 }
 
 /** A guest may ignore the power button while it boots. It is asked again after this time. */
-export const SHUTDOWN_AGAIN_MS = 15_000;
+export const SHUTDOWN_RETRY_MS = 15_000;
 
 export function jobId({ taskId, path, attempt }: JobKey): string {
   return `${taskId} ${path} ${attempt}`;
 }
 
 /** For people: `power-on`, `undo of configure`. */
-export function jobText({ name, undo }: Pick<SentJob, "name" | "undo">): string {
+export function formatJob({ name, undo }: Pick<DispatchedJob, "name" | "undo">): string {
   return undo ? `undo of ${name}` : name;
 }
 
@@ -166,9 +166,9 @@ export function reconcile(input: ReconcileInput): Plan[] {
 }
 
 /** The job that is being worked on although its task was told to end. Null if the work may go on. */
-export function planCancel(vmId: string, job: SentJob): Plan | null {
+export function planCancel(vmId: string, job: DispatchedJob): Plan | null {
   if (!isCancelled(job)) return null;
-  return { vmId, generation: job.generation, goal: "cancel", job, actions: [answer(CANCELLED)] };
+  return { vmId, generation: job.generation, goal: "cancel", job, actions: [reportAction(CANCELLED)] };
 }
 
 /**
@@ -194,36 +194,36 @@ export function isUnguarded(plan: Plan, { registered, memory }: Pick<ReconcileIn
   return registered.get(plan.vmId)?.generation !== plan.generation && plan.actions.some(({ op }) => op === "destroy");
 }
 
-const UNDO: readonly Action[] = [{ op: "destroy" }, { op: "undefine" }, { op: "unregister" }];
+const TEARDOWN: readonly Action[] = [{ op: "destroy" }, { op: "undefine" }, { op: "unregister" }];
 
 const CANCELLED: TaskError = { code: "cancelled", message: "cancelled", hint: "" };
 
-function answer(error: TaskError | null): Action {
+function reportAction(error: TaskError | null): Action {
   return { op: "answer", error };
 }
 
 /** Whether the job ends because its task was cancelled. A job that cannot be undone or repeated runs to its end. */
-function isCancelled({ cancel, undo, name }: SentJob): boolean {
+function isCancelled({ cancel, undo, name }: DispatchedJob): boolean {
   return cancel && !undo && JOBS[name].onFailure === "rollback" && JOBS[name].repeatable;
 }
 
 /** The reason if a job can only fail now; null: continue with it. */
-function failureOf(job: SentJob, memory: VmMemory | null, nowMs: number): TaskError | null {
+function findJobFailure(job: DispatchedJob, memory: VmCacheEntry | null, nowMs: number): TaskError | null {
   const worked = memory?.job?.id === jobId(job.key) ? memory.job : null;
   if (worked !== null && worked.failed !== null) return worked.failed;
   if (isCancelled(job)) return CANCELLED;
-  return worked !== null && nowMs - worked.sinceMs >= job.limitMs ? overdue(job, worked.lastProblem) : null;
+  return worked !== null && nowMs - worked.sinceMs >= job.limitMs ? jobTimeoutError(job, worked.lastProblem) : null;
 }
 
 /** The error of a job that took longer than its setting allows. */
-export function overdue(job: SentJob, lastProblem: string): TaskError {
+export function jobTimeoutError(job: DispatchedJob, lastProblem: string): TaskError {
   const limit = `${job.limitMs} ms (setting ${job.setting})`;
   if (job.name === "wait-for-power-off") {
     const hint = "force-shutdown ends it without asking the guest; if the guest needs longer, raise the setting and shut down again";
     return { code: "timeout", message: `the guest did not shut down within ${limit}`, hint };
   }
   const last = lastProblem === "" ? "" : `; at last: ${lastProblem}`;
-  return { code: "timeout", message: `${jobText(job)} took longer than ${limit}${last}`, hint: "" };
+  return { code: "timeout", message: `${formatJob(job)} took longer than ${limit}${last}`, hint: "" };
 }
 
 function planVm(vmId: string, domain: DomainStatus | null, input: ReconcileInput): Plan | null {
@@ -233,40 +233,40 @@ function planVm(vmId: string, domain: DomainStatus | null, input: ReconcileInput
   const claim = vm?.claim?.nodeId === input.nodeId ? vm.claim : null;
   const migration = vm?.migration?.claim.nodeId === input.nodeId ? vm.migration : null;
   const held = claim ?? migration?.claim ?? null;
-  const leftover = (generation: number): Plan => ({ vmId, generation, goal: "leftover", job: null, actions: [...UNDO] });
+  const leftover = (generation: number): Plan => ({ vmId, generation, goal: "leftover", job: null, actions: [...TEARDOWN] });
 
   if (domain !== null && domain.generation !== held?.generation) return input.fresh ? leftover(domain.generation) : null;
   if (kept !== null && domain === null && kept.generation !== held?.generation) return input.fresh ? leftover(kept.generation) : null;
   if (vm === null) return null;
-  if (claim === null && migration !== null) return whileIncoming(vm, migration, domain, kept, input);
+  if (claim === null && migration !== null) return planIncoming(vm, migration, domain, kept, input);
   const sent = input.jobs.get(vmId) ?? null;
-  if (claim === null) return input.fresh && sent !== null ? withoutClaim(vm, sent, memory, input.nowMs) : null;
+  if (claim === null) return input.fresh && sent !== null ? planUnclaimed(vm, sent, memory, input.nowMs) : null;
   const job = sent?.generation === claim.generation ? sent : null;
   const ours = memory?.generation === claim.generation ? memory : null;
-  const at: At = { vm, claim, kept, memory: ours, job, input };
-  if (domain === null || domain.state === "defined") return input.fresh ? withoutDomain(at) : null;
-  return withDomain(at, domain.state, domain.stoppedBy);
+  const at: VmContext = { vm, claim, kept, memory: ours, job, input };
+  if (domain === null || domain.state === "defined") return input.fresh ? planWithoutDomain(at) : null;
+  return planWithDomain(at, domain.state, domain.stoppedBy);
 }
 
-interface At {
+interface VmContext {
   vm: Vm;
   claim: Claim;
   kept: RegisteredVm | null;
-  memory: VmMemory | null;
-  job: SentJob | null;
+  memory: VmCacheEntry | null;
+  job: DispatchedJob | null;
   input: ReconcileInput;
 }
 
 /** No node has a claim. A node that reaches the VM's volumes deletes them. */
-function withoutClaim(vm: Vm, job: SentJob, memory: VmMemory | null, nowMs: number): Plan | null {
+function planUnclaimed(vm: Vm, job: DispatchedJob, memory: VmCacheEntry | null, nowMs: number): Plan | null {
   // The VM was handed over since, during a reset. A reset can neither be undone nor passed on.
   if (vm.claim !== null && !JOBS[job.name].repeatable) {
-    const error = job.begunBy === null ? MOVED_ON : NOBODY_KNOWS;
-    return { vmId: vm.id, generation: job.generation, goal: "job", job, actions: [answer(error)] };
+    const error = job.begunBy === null ? MIGRATED_ERROR : OUTCOME_UNKNOWN;
+    return { vmId: vm.id, generation: job.generation, goal: "job", job, actions: [reportAction(error)] };
   }
   if (vm.claim !== null || vm.migration !== undefined || job.name !== "unconfigure" || job.generation !== vm.generation) return null;
-  const failed = failureOf(job, memory?.generation === vm.generation ? memory : null, nowMs);
-  const actions: Action[] = failed === null ? [{ op: "clean-disks" }, answer(null)] : [answer(failed)];
+  const failed = findJobFailure(job, memory?.generation === vm.generation ? memory : null, nowMs);
+  const actions: Action[] = failed === null ? [{ op: "clean-disks" }, reportAction(null)] : [reportAction(failed)];
   return { vmId: vm.id, generation: vm.generation, goal: "job", job, actions };
 }
 
@@ -274,7 +274,7 @@ function withoutClaim(vm: Vm, job: SentJob, memory: VmMemory | null, nowMs: numb
  * The target of a live migration, without any work for it here. The connection to the source was lost, or never existed. What has arrived is
  * destroyed only when the cluster's state says that the migration was given up. Before that, the source may have handed the VM over.
  */
-function whileIncoming(
+function planIncoming(
   vm: Vm,
   migration: Migration,
   domain: DomainStatus | null,
@@ -288,20 +288,20 @@ function whileIncoming(
   const ended = domain === null && kept !== null && kept.phase !== "live";
   if (migration.phase === "aborting" || ended) {
     const detail = ended ? "its deadline passed on the target node" : "";
-    return plan("end", [...UNDO, { op: "report", observed: { kind: "incoming-gone", detail } }]);
+    return plan("end", [...TEARDOWN, { op: "report", observed: { kind: "incoming-gone", detail } }]);
   }
   if (domain === null && kept === null) return null; // the source has not come yet
   return plan("settle", [{ op: "report", observed: { kind: "not-migrated", detail: "the target lost its connection to the source" } }]);
 }
 
 /** There is a claim, but no domain. */
-function withoutDomain({ vm, claim, kept, memory, job, input }: At): Plan | null {
+function planWithoutDomain({ vm, claim, kept, memory, job, input }: VmContext): Plan | null {
   const plan = (goal: Goal, actions: Action[]): Plan => ({ vmId: vm.id, generation: claim.generation, goal, job, actions });
   const gone = (observed: VmObservation & { kind: "gone" }): Plan => ({
-    ...plan("end", [...UNDO, { op: "report", observed }]),
+    ...plan("end", [...TEARDOWN, { op: "report", observed }]),
     job: null,
   });
-  if (kept !== null && kept.phase !== "live") return gone({ kind: "gone", cause: "fenced", detail: ENDED_BECAUSE[kept.why] });
+  if (kept !== null && kept.phase !== "live") return gone({ kind: "gone", cause: "fenced", detail: END_REASONS[kept.why] });
   const ended = (otherwise: VmObservation & { kind: "gone" }): Plan => gone(memory?.gone ?? otherwise);
   const crashed = (): Plan => ended({ kind: "gone", cause: "crashed", detail: "its domain is gone" });
   if (job === null) {
@@ -326,13 +326,13 @@ function withoutDomain({ vm, claim, kept, memory, job, input }: At): Plan | null
         return crashed();
     }
   }
-  const failed = failureOf(job, memory, input.nowMs);
+  const failed = findJobFailure(job, memory, input.nowMs);
   if (job.undo) {
     switch (job.name) {
       case "configure":
-        return plan("job", configure(job, failed));
+        return plan("job", configureActions(job, failed));
       case "power-on":
-        return plan("job", failed === null ? [...UNDO, answer(null)] : [answer(failed)]);
+        return plan("job", failed === null ? [...TEARDOWN, reportAction(null)] : [reportAction(failed)]);
       case "pause":
       case "unpause":
       case "reconfigure":
@@ -345,21 +345,21 @@ function withoutDomain({ vm, claim, kept, memory, job, input }: At): Plan | null
       case "reboot":
       case "reset":
       case "migrate":
-        return plan("job", [answer(unknownTo(job))]);
+        return plan("job", [reportAction(unsupportedJobError(job))]);
     }
   }
   switch (job.name) {
     case "configure":
-      return failed === null && input.notReady !== null ? gone(notHere(input.notReady)) : plan("job", configure(job, failed));
+      return failed === null && input.notReady !== null ? gone(startRejected(input.notReady)) : plan("job", configureActions(job, failed));
     case "power-on":
       if (mayHaveRun(job, memory, input)) return ended(INTERRUPTED);
-      if (failed === null && input.notReady !== null) return gone(notHere(input.notReady));
-      return plan("job", failed === null ? start(job) : [answer(failed)]);
+      if (failed === null && input.notReady !== null) return gone(startRejected(input.notReady));
+      return plan("job", failed === null ? startActions(job) : [reportAction(failed)]);
     case "shutdown":
     case "wait-for-power-off":
     case "power-off":
       // Not `failed`, because the wanted state is reached.
-      return plan("job", [...UNDO, answer(null)]);
+      return plan("job", [...TEARDOWN, reportAction(null)]);
     case "pause":
     case "unpause":
     case "reconfigure":
@@ -369,11 +369,11 @@ function withoutDomain({ vm, claim, kept, memory, job, input }: At): Plan | null
     case "place":
     case "unconfigure":
     case "migrate":
-      return plan("job", [answer(unknownTo(job))]);
+      return plan("job", [reportAction(unsupportedJobError(job))]);
   }
 }
 
-const ENDED_BECAUSE: Record<RegisteredVm["why"], string> = {
+const END_REASONS: Record<RegisteredVm["why"], string> = {
   "": "its process ended while it was frozen",
   deadline: "its deadline passed without an acknowledgement",
   "left-out": "it was left out of the node's claims",
@@ -383,29 +383,29 @@ const ENDED_BECAUSE: Record<RegisteredVm["why"], string> = {
 };
 
 /** A generation runs only once. If its CPUs may have run, the disks stay as the guest has written them, and the claim ends. */
-function mayHaveRun(job: SentJob, memory: VmMemory | null, { run }: ReconcileInput): boolean {
+function mayHaveRun(job: DispatchedJob, memory: VmCacheEntry | null, { run }: ReconcileInput): boolean {
   return memory?.resumed === true || (job.begunBy !== null && job.begunBy !== run);
 }
 
 const INTERRUPTED = { kind: "gone", cause: "failed", detail: "its start was interrupted" } as const;
 
 /** The start is given back, and the cluster tries it on another node. */
-function notHere(why: string): VmObservation & { kind: "gone" } {
+function startRejected(why: string): VmObservation & { kind: "gone" } {
   return { kind: "gone", cause: "never-started", detail: why };
 }
 
-function configure(job: SentJob, failed: TaskError | null): Action[] {
-  if (failed !== null) return [answer(failed)];
-  if (job.undo) return [...cleanMade(job), answer(null)];
-  return [{ op: "prepare-disks" }, answer(null)];
+function configureActions(job: DispatchedJob, failed: TaskError | null): Action[] {
+  if (failed !== null) return [reportAction(failed)];
+  if (job.undo) return [...cleanupActions(job), reportAction(null)];
+  return [{ op: "prepare-disks" }, reportAction(null)];
 }
 
 /** The guest may have written to its disks, so they stay, although this agent knows nothing about the VM. */
-function cleanMade({ begunBy }: SentJob): Action[] {
+function cleanupActions({ begunBy }: DispatchedJob): Action[] {
   return begunBy === null ? [{ op: "clean-made" }] : [];
 }
 
-function start(job: SentJob): Action[] {
+function startActions(job: DispatchedJob): Action[] {
   return [
     // Again, because it is not stored where the disks are. Existing disks stay as they are.
     { op: "prepare-disks" },
@@ -415,22 +415,26 @@ function start(job: SentJob): Action[] {
     { op: "start-paused" },
     { op: "confirm" },
     { op: "resume" },
-    answer(null),
+    reportAction(null),
   ];
 }
 
 /** A domain that is there. */
-type Seen = "running" | "paused" | "shutting-down" | "unseen" | "gone";
+type LiveState = "running" | "paused" | "shutting-down" | "unseen" | "gone";
 
 /** There is a claim, and a domain of its generation. */
-function withDomain({ vm, claim, kept, memory, job, input }: At, domain: Seen, stoppedBy: DomainStatus["stoppedBy"]): Plan | null {
+function planWithDomain(
+  { vm, claim, kept, memory, job, input }: VmContext,
+  domain: LiveState,
+  stoppedBy: DomainStatus["stoppedBy"],
+): Plan | null {
   const plan = (goal: Goal, actions: Action[]): Plan => ({ vmId: vm.id, generation: claim.generation, goal, job, actions });
   // What runs is registered before anything else: agent or keeper are new here.
   if (kept === null || kept.generation !== claim.generation) {
     if (domain !== "paused" || stoppedBy !== "freeze") return { ...plan("adopt", [{ op: "register" }]), job: null };
     // An earlier keeper froze it, and nobody knows when.
     const observed: VmObservation = { kind: "gone", cause: "fenced", detail: "it was frozen, and its keeper has ended since" };
-    return input.fresh ? { ...plan("end", [...UNDO, { op: "report", observed }]), job: null } : null;
+    return input.fresh ? { ...plan("end", [...TEARDOWN, { op: "report", observed }]), job: null } : null;
   }
   if (!input.fresh) return null;
   // The keeper lets it go on, or ends it.
@@ -444,59 +448,63 @@ function withDomain({ vm, claim, kept, memory, job, input }: At, domain: Seen, s
     if (migration?.phase === "incoming") {
       const giveUp = (detail: string): Plan => plan("settle", [{ op: "report", observed: { kind: "not-migrated", detail } }]);
       // The complete guest had arrived, but the source does not answer any more. Only the cluster's state can say whether the VM was handed over.
-      const isReady = domain === "running" || (domain === "paused" && stoppedBy === undefined && staysPaused(vm));
+      const isReady = domain === "running" || (domain === "paused" && stoppedBy === undefined && shouldStayPaused(vm));
       if (stoppedBy === "signal") return giveUp("its QEMU process was stopped by a signal (SIGSTOP)");
       if (!isReady) return giveUp(input.notReady ?? "the source's agent was restarted");
       const done: VmObservation = { kind: "handed-over", generation: migration.claim.generation };
-      return plan("emigrate", [{ op: "push" }, { op: "report", observed: done }, ...UNDO]);
+      return plan("emigrate", [{ op: "push" }, { op: "report", observed: done }, ...TEARDOWN]);
     }
     // The VM was handed over to this node, or stays with it after all. The claim decides who lets it run. Another node may still have its disks open
     // for a moment. A transfer that was cancelled may still come to its end, and pause a VM that was seen running long ago.
     if (domain === "unseen" && input.givenUp?.has(vm.id) === true)
-      return plan("end", [...UNDO, { op: "report", observed: { kind: "gone", cause: "fenced", detail: "its node was told to end it" } }]);
-    const before = stateBefore(vm);
+      return plan("end", [
+        ...TEARDOWN,
+        { op: "report", observed: { kind: "gone", cause: "fenced", detail: "its node was told to end it" } },
+      ]);
+    const before = lastKnownState(vm);
     // QEMU reopens and locks its disks only on resume. Without that, the next migration or disk resize would crash it.
-    if (before === "migrating" && staysPaused(vm) && (domain === "paused" || domain === "running"))
+    if (before === "migrating" && shouldStayPaused(vm) && (domain === "paused" || domain === "running"))
       return plan("settle", [{ op: "confirm" }, { op: "resume" }, { op: "pause" }, { op: "report", observed: { kind: "paused" } }]);
     const goesOn = plan("settle", [{ op: "confirm" }, { op: "resume" }, { op: "report", observed: { kind: "running" } }]);
     if (domain === "paused" && (before === "migrating" || (before === "running" && stoppedBy === "migration"))) return goesOn;
     const trouble = typeof stoppedBy === "string" ? undefined : stoppedBy;
     // Only VMs that were paused because of a disk. A VM that somebody has paused since then stays paused.
     if (domain === "paused" && trouble !== undefined && vm.diskTrouble !== undefined && input.helped?.has(vm.id) === true) return goesOn;
-    const seen = stoppedBy === "signal" ? stoppedBySignal(vm) : (observed(vm, domain, trouble) ?? wasFrozen(vm, claim, domain, kept));
+    const seen =
+      stoppedBy === "signal" ? observeSigstop(vm) : (observeChange(vm, domain, trouble) ?? observeFreeze(vm, claim, domain, kept));
     if (seen !== null) return plan("settle", [{ op: "report", observed: seen }]);
     // The VM gained HA while running. The keeper must enforce the deadline before the cluster may rely on it.
     const isArmed = !needsDeadline(vm) || input.keeperCannotKill === true || (claim.deadline && kept.deadline);
     return isArmed ? null : plan("settle", [{ op: "register" }, { op: "report", observed: { kind: "deadline-armed" } }]);
   }
-  if (domain === "unseen") return withProcess({ vm, claim, kept, memory, job, input }, job);
-  const failed = failureOf(job, memory, input.nowMs);
+  if (domain === "unseen") return planWithoutDaemon({ vm, claim, kept, memory, job, input }, job);
+  const failed = findJobFailure(job, memory, input.nowMs);
   /** The plan for the job: only its answer if it is done or has failed, else the actions and then the answer. */
   const unless = (done: boolean, actions: Action[]): Plan =>
-    plan("job", done ? [answer(null)] : failed === null ? [...actions, answer(null)] : [answer(failed)]);
+    plan("job", done ? [reportAction(null)] : failed === null ? [...actions, reportAction(null)] : [reportAction(failed)]);
   const cpusRun: Action[] = [{ op: "confirm" }, { op: "resume" }];
   switch (job.name) {
     case "configure":
       // Usually there is no domain during this job. If there is one, it ends before its disks are deleted.
-      return job.undo ? unless(false, [...UNDO, ...cleanMade(job)]) : unless(true, []);
+      return job.undo ? unless(false, [...TEARDOWN, ...cleanupActions(job)]) : unless(true, []);
     case "power-on":
-      if (job.undo) return unless(false, [...UNDO]);
+      if (job.undo) return unless(false, [...TEARDOWN]);
       return unless(domain !== "paused", cpusRun);
     case "power-off":
-      return unless(false, [...UNDO]);
+      return unless(false, [...TEARDOWN]);
     case "shutdown":
-      if (domain === "paused") return plan("job", [answer(failed ?? PAUSED)]);
+      if (domain === "paused") return plan("job", [reportAction(failed ?? PAUSED_ERROR)]);
       return unless(domain === "shutting-down", [{ op: "shutdown" }]);
     case "wait-for-power-off": {
-      if (failed !== null) return plan("job", [answer(failed)]);
+      if (failed !== null) return plan("job", [reportAction(failed)]);
       const askedMs = memory?.shutdownAskedMs ?? null;
-      if (domain !== "running" || (askedMs !== null && input.nowMs - askedMs < SHUTDOWN_AGAIN_MS)) return null;
+      if (domain !== "running" || (askedMs !== null && input.nowMs - askedMs < SHUTDOWN_RETRY_MS)) return null;
       return plan("job", [{ op: "shutdown" }]);
     }
     case "pause":
     case "unpause":
       if ((job.name === "pause") === job.undo) return unless(domain !== "paused", cpusRun);
-      if (domain === "shutting-down") return plan("job", [answer(failed ?? SHUTTING_DOWN)]);
+      if (domain === "shutting-down") return plan("job", [reportAction(failed ?? SHUTTING_DOWN_ERROR)]);
       return unless(domain === "paused", [{ op: "pause" }]);
     case "reconfigure":
       // The keeper must know the disks before the guest can write to them.
@@ -509,87 +517,87 @@ function withDomain({ vm, claim, kept, memory, job, input }: At, domain: Seen, s
     case "reboot":
     case "reset": {
       const act: Action = { op: job.name };
-      if (job.undo) return plan("job", [answer(unknownTo(job))]);
+      if (job.undo) return plan("job", [reportAction(unsupportedJobError(job))]);
       const acted = memory?.job?.id === jobId(job.key) && memory.job.acted;
-      if (failed !== null) return plan("job", [answer(failed)]);
-      if (job.begunBy === null) return plan("job", [{ op: "begin" }, act, answer(null)]);
+      if (failed !== null) return plan("job", [reportAction(failed)]);
+      if (job.begunBy === null) return plan("job", [{ op: "begin" }, act, reportAction(null)]);
       // Nobody can see from outside whether it happened, and doing it twice would do harm.
-      return plan("job", job.begunBy !== input.run || acted ? [answer(NOBODY_KNOWS)] : [act, answer(null)]);
+      return plan("job", job.begunBy !== input.run || acted ? [reportAction(OUTCOME_UNKNOWN)] : [act, reportAction(null)]);
     }
     case "place":
     case "unconfigure":
     case "migrate":
-      return plan("job", [answer(unknownTo(job))]);
+      return plan("job", [reportAction(unsupportedJobError(job))]);
   }
 }
 
 /** The hypervisor's daemon does not answer. The VM can still be ended. Everything else waits for the daemon, within the job's time limit. */
-function withProcess({ vm, claim, memory, input }: At, job: SentJob): Plan | null {
+function planWithoutDaemon({ vm, claim, memory, input }: VmContext, job: DispatchedJob): Plan | null {
   const plan = (actions: Action[]): Plan => ({ vmId: vm.id, generation: claim.generation, goal: "job", job, actions });
-  const gone = (observed: VmObservation): Plan => ({ ...plan([...UNDO, { op: "report", observed }]), goal: "end", job: null });
-  const failed = failureOf(job, memory, input.nowMs);
+  const gone = (observed: VmObservation): Plan => ({ ...plan([...TEARDOWN, { op: "report", observed }]), goal: "end", job: null });
+  const failed = findJobFailure(job, memory, input.nowMs);
   const why = input.notReady ?? "the hypervisor does not answer";
   switch (job.name) {
     case "configure":
-      return plan(job.undo ? [...UNDO, ...cleanMade(job), answer(null)] : [answer(null)]);
+      return plan(job.undo ? [...TEARDOWN, ...cleanupActions(job), reportAction(null)] : [reportAction(null)]);
     case "power-on":
-      if (job.undo) return plan([...UNDO, answer(null)]);
+      if (job.undo) return plan([...TEARDOWN, reportAction(null)]);
       if (mayHaveRun(job, memory, input)) return gone(INTERRUPTED);
-      return failed === null ? gone(notHere(why)) : plan([answer(failed)]);
+      return failed === null ? gone(startRejected(why)) : plan([reportAction(failed)]);
     case "power-off":
-      return plan([...UNDO, answer(null)]);
+      return plan([...TEARDOWN, reportAction(null)]);
     case "reboot":
     case "reset":
-      if (job.begunBy !== null) return plan([answer(NOBODY_KNOWS)]);
+      if (job.begunBy !== null) return plan([reportAction(OUTCOME_UNKNOWN)]);
       break;
     default:
   }
   if (failed === null) return null;
   const hint = "force-shutdown and delete work without it";
-  return plan([answer(failed.code === "timeout" ? { code: "unavailable", message: why, hint } : failed)]);
+  return plan([reportAction(failed.code === "timeout" ? { code: "unavailable", message: why, hint } : failed)]);
 }
 
 /** `unknown` says nothing about the VM itself. The state before it says whether its CPUs shall run. */
-function stateBefore(vm: Vm): VmState {
+function lastKnownState(vm: Vm): VmState {
   return vm.state === "unknown" ? (vm.history.findLast(({ state }) => state !== "unknown")?.state ?? "unknown") : vm.state;
 }
 
 /** News about a VM without a job that the cluster does not have yet; null: none. */
-function observed(vm: Vm, domain: Seen, trouble?: DiskTrouble): VmObservation | null {
+function observeChange(vm: Vm, domain: LiveState, trouble?: DiskIoError): VmObservation | null {
   if (domain === "running") return vm.state === "paused" || vm.state === "unknown" || vm.state === "migrating" ? { kind: "running" } : null;
   if (domain !== "paused" || (vm.state !== "running" && vm.state !== "unknown")) return null;
   return { kind: "paused", ...(trouble === undefined ? {} : { trouble }) };
 }
 
 /** Somebody sent its process SIGSTOP: to the hypervisor's daemon it runs. */
-function stoppedBySignal(vm: Vm): VmObservation | null {
+function observeSigstop(vm: Vm): VmObservation | null {
   return vm.state === "running" || vm.state === "unknown" ? { kind: "paused", signal: true } : null;
 }
 
 /** A pause that the cluster has not been told of. Guests notice shorter ones no more than a busy host. */
-function wasFrozen(vm: Vm, { generation }: Claim, domain: Seen, { pause }: RegisteredVm): VmObservation | null {
-  if (domain !== "running" || pause === undefined || pause.lastedMs < PAUSE_TOLD_MS) return null;
+function observeFreeze(vm: Vm, { generation }: Claim, domain: LiveState, { pause }: RegisteredVm): VmObservation | null {
+  if (domain !== "running" || pause === undefined || pause.lastedMs < MIN_REPORTED_PAUSE_MS) return null;
   return vm.frozen?.generation === generation && vm.frozen.endedMs === pause.endedMs ? null : { kind: "running", pause };
 }
 
-const PAUSE_TOLD_MS = 1_000;
+const MIN_REPORTED_PAUSE_MS = 1_000;
 
-const PAUSED: TaskError = {
+const PAUSED_ERROR: TaskError = {
   code: "precondition",
   message: "the VM is paused: its guest cannot be asked to shut down",
   hint: "unpause it first, or force-shutdown",
 };
 
-const MOVED_ON: TaskError = { code: "lost", message: "the VM moved to another node before it was done", hint: "ask again" };
+const MIGRATED_ERROR: TaskError = { code: "lost", message: "the VM moved to another node before it was done", hint: "ask again" };
 
-const SHUTTING_DOWN: TaskError = { code: "precondition", message: "the guest is shutting down", hint: "" };
+const SHUTTING_DOWN_ERROR: TaskError = { code: "precondition", message: "the guest is shutting down", hint: "" };
 
-export const NOBODY_KNOWS: TaskError = {
+export const OUTCOME_UNKNOWN: TaskError = {
   code: "unknown",
   message: "the agent ended between the decision to act and its answer: it is not known whether it happened, and it is not repeated",
   hint: "look at the guest, for example at its uptime; then ask again if necessary",
 };
 
-function unknownTo(job: SentJob): TaskError {
-  return { code: "unsupported", message: `this node's program cannot do the job ${jobText(job)}`, hint: "upgrade it" };
+function unsupportedJobError(job: DispatchedJob): TaskError {
+  return { code: "unsupported", message: `this node's program cannot do the job ${formatJob(job)}`, hint: "upgrade it" };
 }

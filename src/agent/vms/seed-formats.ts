@@ -13,7 +13,7 @@ export interface SeedNic {
   subnets: { type: string; address?: string; gateway?: string; dns_nameservers?: string[]; dns_search?: string[] }[];
 }
 
-export interface Told {
+export interface SeedData {
   /** cloud-init does its work once for each. */
   instanceId: string;
   hostname: string;
@@ -29,35 +29,37 @@ interface SeedFormat {
   label: string;
   folder: readonly string[];
   /** Texts by file name. */
-  files: (told: Told) => Record<string, string>;
+  files: (told: SeedData) => Record<string, string>;
 }
 
 export const SEED_FORMATS: Record<"nocloud" | "configdrive", SeedFormat> = {
-  nocloud: { label: "cidata", folder: [], files: noCloud },
-  configdrive: { label: "config-2", folder: ["openstack", "latest"], files: configDrive },
+  nocloud: { label: "cidata", folder: [], files: noCloudFiles },
+  configdrive: { label: "config-2", folder: ["openstack", "latest"], files: configDriveFiles },
 };
 
 /** Host names that YAML may take for a number, a date or a truth value. */
-const NO_TEXT = /^(?:\d.*|y|n|yes|no|on|off|true|false|null)$/i;
+const YAML_NON_STRING = /^(?:\d.*|y|n|yes|no|on|off|true|false|null)$/i;
 
-function noCloud({ instanceId, hostname, sshKeys, nics, userData, vendorData }: Told): Record<string, string> {
+function noCloudFiles({ instanceId, hostname, sshKeys, nics, userData, vendorData }: SeedData): Record<string, string> {
   const keys = sshKeys.length === 0 ? "" : `public-keys: ${JSON.stringify(sshKeys)}\n`;
   return {
-    "meta-data": `instance-id: ${instanceId}\nlocal-hostname: ${NO_TEXT.test(hostname) ? `"${hostname}"` : hostname}\n${keys}`,
+    "meta-data": `instance-id: ${instanceId}\nlocal-hostname: ${YAML_NON_STRING.test(hostname) ? `"${hostname}"` : hostname}\n${keys}`,
     "network-config": JSON.stringify({ version: 1, config: nics }),
     "user-data": userData,
     "vendor-data": vendorData,
   };
 }
 
-function configDrive({ instanceId, hostname, sshKeys, nics, userData, vendorData }: Told): Record<string, string> {
+function configDriveFiles({ instanceId, hostname, sshKeys, nics, userData, vendorData }: SeedData): Record<string, string> {
   const keys = Object.fromEntries(sshKeys.map((key, i) => [`key${i}`, key]));
   const servers = new Set(nics.flatMap(({ subnets }) => subnets.flatMap((subnet) => subnet.dns_nameservers ?? [])));
   return {
     "meta_data.json": JSON.stringify({ uuid: instanceId, name: hostname, hostname, public_keys: keys }),
     "network_data.json": JSON.stringify({
       links: nics.map(({ name, mac_address }) => ({ id: name, name, type: "phy", ethernet_mac_address: mac_address })),
-      networks: nics.flatMap(({ name, subnets }) => subnets.map((subnet, i) => ({ id: `${name}-${i}`, link: name, ...networkOf(subnet) }))),
+      networks: nics.flatMap(({ name, subnets }) =>
+        subnets.map((subnet, i) => ({ id: `${name}-${i}`, link: name, ...toNetworkData(subnet) })),
+      ),
       services: [...servers].map((address) => ({ type: "dns", address })),
     }),
     user_data: userData,
@@ -65,7 +67,7 @@ function configDrive({ instanceId, hostname, sshKeys, nics, userData, vendorData
   };
 }
 
-function networkOf({ address, gateway, dns_nameservers, dns_search }: SeedNic["subnets"][number]): object {
+function toNetworkData({ address, gateway, dns_nameservers, dns_search }: SeedNic["subnets"][number]): object {
   if (address === undefined) return { type: "ipv4_dhcp" };
   const [ip, prefix] = address.split("/");
   const routes = gateway === undefined ? [] : [{ network: "0.0.0.0", netmask: "0.0.0.0", gateway }];

@@ -4,11 +4,11 @@
  */
 import { mkdir, readdir, rm, stat, writeFile } from "node:fs/promises";
 import { join } from "node:path";
-import { isoImage } from "../../base/iso9660.ts";
-import { keyLines } from "../../base/key-lines.ts";
+import { buildIsoImage } from "../../base/iso9660.ts";
+import { parseKeyLines } from "../../base/key-lines.ts";
 import type { DiskAttachment } from "../../hypervisor/driver.ts";
-import { DOMAIN, findDefaultRouteNic, gatewayOf, nameServersOf, networkNamed } from "../../model/network/network.ts";
-import { allSettings } from "../../model/settings.ts";
+import { DNS_DOMAIN, findDefaultRouteNic, getGateway, getNameServers, findNetworkByName } from "../../model/network/network.ts";
+import { resolveSettings } from "../../model/settings.ts";
 import type { View } from "../../model/view.ts";
 import type { ContextDefinition, NicDefinition, Vm } from "../../model/vm.ts";
 import { SEED_FORMATS, type SeedNic } from "./seed-formats.ts";
@@ -16,17 +16,17 @@ import { SEED_FORMATS, type SeedNic } from "./seed-formats.ts";
 /**
  * The last possible target, so that later disks do not take its place. Virtio, because Debian's kernel for clouds has no drivers for SATA and IDE.
  */
-const TARGET = "vdz";
+const SEED_TARGET = "vdz";
 
 /** Texts by file name. */
 export function seedFiles(view: View, nodeId: string, { id, definition }: Pick<Vm, "id" | "definition">): Map<string, string> {
   const { context = {}, name, nics } = definition;
-  const sshKeys = [...new Set([...(context.sshKeys ?? []), ...keyLines(allSettings(view.cluster)["vm.sshKeys"])])];
+  const sshKeys = [...new Set([...(context.sshKeys ?? []), ...parseKeyLines(resolveSettings(view.cluster)["vm.sshKeys"])])];
   const files = SEED_FORMATS[context.format ?? "nocloud"].files({
     instanceId: context.reruns === undefined ? id : `${id}-${context.reruns}`,
     hostname: context.hostname ?? name,
     sshKeys: context.user === undefined ? sshKeys : [],
-    nics: nics.map((nic, i) => interfaceOf(view, nodeId, nic, i, nic === findDefaultRouteNic(view, nics))),
+    nics: nics.map((nic, i) => toSeedNic(view, nodeId, nic, i, nic === findDefaultRouteNic(view, nics))),
     // The owner's own text stays as it is, and counts more than what roost adds.
     userData: context.userData ?? "#cloud-config\n{}\n",
     vendorData: `#cloud-config\n${JSON.stringify(cloudConfig({ ...context, sshKeys }))}\n`,
@@ -60,23 +60,23 @@ function cloudConfig({ user, sshKeys = [], password, files = {} }: ContextDefini
 }
 
 /** Version 1 of network-config, because cloud-init makes working files of it for every distribution, which it does not of version 2. */
-function interfaceOf(
+function toSeedNic(
   view: View,
   nodeId: string,
   { network: name, ip, mac }: NicDefinition,
   index: number,
   hasDefaultRoute: boolean,
 ): SeedNic {
-  const network = name === undefined ? null : networkNamed(view, name);
+  const network = name === undefined ? null : findNetworkByName(view, name);
   const status = view.nodes.get(nodeId)?.info?.networks?.find(({ networkId }) => networkId === network?.id);
   const isFixed = network !== null && ip !== undefined && status?.mode !== "outgoing";
-  const gateway = network === null ? null : gatewayOf(network);
+  const gateway = network === null ? null : getGateway(network);
   const subnet = isFixed
     ? {
         type: "static",
         address: `${ip}/${network.prefix}`,
-        dns_nameservers: nameServersOf(network),
-        dns_search: network.lan === undefined ? [DOMAIN] : [],
+        dns_nameservers: getNameServers(network),
+        dns_search: network.lan === undefined ? [DNS_DOMAIN] : [],
         // One way out is enough.
         ...(hasDefaultRoute && gateway !== null ? { gateway } : {}),
       }
@@ -87,29 +87,29 @@ function interfaceOf(
 function buildImage(view: View, nodeId: string, vm: Vm): Uint8Array {
   const files = new Map([...seedFiles(view, nodeId, vm)].map(([name, text]) => [name, Buffer.from(text)]));
   const { label, folder } = SEED_FORMATS[vm.definition.context?.format ?? "nocloud"];
-  return isoImage(label, files, vm.createdAtMs, folder);
+  return buildIsoImage(label, files, vm.createdAtMs, folder);
 }
 
 /** The seeds of the VMs on this node, one file for each. */
-export class Seeds {
-  readonly #folder: string;
+export class SeedStore {
+  readonly #dir: string;
   /** The NICs that each seed was last refreshed for, as JSON, by VM id. */
   readonly #nics = new Map<string, string>();
 
   /** @param folder the hypervisor opens the files as another user. Whoever can read a file there sees what its VM is told. */
   constructor(folder: string) {
-    this.#folder = folder;
+    this.#dir = folder;
   }
 
   /** Makes the disk for the VM again; null if the VM gets no seed. */
-  async make(view: View, nodeId: string, vm: Vm): Promise<DiskAttachment | null> {
+  async create(view: View, nodeId: string, vm: Vm): Promise<DiskAttachment | null> {
     if (vm.definition.context === undefined) return null;
-    await mkdir(this.#folder, { recursive: true, mode: 0o711 });
-    const path = join(this.#folder, `${vm.id}.iso`);
+    await mkdir(this.#dir, { recursive: true, mode: 0o711 });
+    const path = join(this.#dir, `${vm.id}.iso`);
     await writeFile(path, buildImage(view, nodeId, vm), { mode: 0o600 });
     return {
       source: { kind: "file", path, format: "raw" },
-      target: TARGET,
+      target: SEED_TARGET,
       bus: "virtio",
       device: "disk",
       readonly: true,
@@ -122,7 +122,7 @@ export class Seeds {
     const nics = JSON.stringify(vm.definition.nics);
     if (vm.definition.context === undefined || this.#nics.get(vm.id) === nics) return;
     this.#nics.set(vm.id, nics);
-    const path = join(this.#folder, `${vm.id}.iso`);
+    const path = join(this.#dir, `${vm.id}.iso`);
     const image = buildImage(view, nodeId, vm);
     const file = await stat(path).catch(() => null);
     // The guest's disk cannot grow. A larger seed has to wait for the VM's next start.
@@ -130,10 +130,10 @@ export class Seeds {
   }
 
   /** Deletes the seeds of VMs that do not exist any more. `view` must have all VMs that run here. */
-  async forget(view: () => Pick<View, "vms">): Promise<void> {
-    const names = await readdir(this.#folder).catch(() => []);
+  async prune(view: () => Pick<View, "vms">): Promise<void> {
+    const names = await readdir(this.#dir).catch(() => []);
     const { vms } = view();
     for (const id of this.#nics.keys()) if (!vms.has(id)) this.#nics.delete(id);
-    for (const name of names) if (!vms.has(name.replace(/\.iso$/, ""))) await rm(join(this.#folder, name), { force: true });
+    for (const name of names) if (!vms.has(name.replace(/\.iso$/, ""))) await rm(join(this.#dir, name), { force: true });
   }
 }

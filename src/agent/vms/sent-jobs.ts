@@ -1,29 +1,30 @@
 /** The jobs that wait for this node's answer, in the form that reconcile needs. */
 import { GENERATIONS_PER_CLUSTER_GENERATION } from "../../model/cluster.ts";
-import { isHypervisors, JOBS } from "../../model/task/task-definitions.ts";
-import { TOLD } from "../../model/task/task-flow.ts";
-import { type HypervisorJob, isSent, type Job, type Task } from "../../model/task/task.ts";
+import { isHypervisorJob, JOBS } from "../../model/task/task-definitions.ts";
+import { WORKERLESS_JOBS } from "../../model/task/task-flow.ts";
+import { type HypervisorJob, isDispatched, type Job, type Task } from "../../model/task/task.ts";
 import type { View } from "../../model/view.ts";
-import type { SentJob } from "./reconcile.ts";
+import type { DispatchedJob } from "./reconcile.ts";
 
 /** Stands for a run of the agent that this state does not know. */
-const BEFORE_THE_RECOVER = "before the recover";
+const PRE_RECOVERY_RUN = "before the recover";
 
 /** By VM. The tasks of an object run one after the other, and at most one job of a task at a time is for the hypervisor. */
-export function sentJobs(view: View, nodeId: string): Map<string, SentJob> {
-  const jobs = new Map<string, SentJob>();
+export function listDispatchedJobs(view: View, nodeId: string): Map<string, DispatchedJob> {
+  const jobs = new Map<string, DispatchedJob>();
   for (const taskId of view.tasksByNode.get(nodeId) ?? []) {
     const task = view.tasks.get(taskId);
     for (const job of task?.jobs ?? []) {
       const { name } = job;
-      if (task === undefined || !isSent(job) || job.nodeId !== nodeId || !isHypervisors(name) || TOLD.has(name)) continue;
-      jobs.set(task.object.id, sentJob(view, task, { ...job, name }));
+      if (task === undefined || !isDispatched(job) || job.nodeId !== nodeId || !isHypervisorJob(name) || WORKERLESS_JOBS.has(name))
+        continue;
+      jobs.set(task.object.id, toDispatchedJob(view, task, { ...job, name }));
     }
   }
   return jobs;
 }
 
-function sentJob(view: View, task: Task, job: Job & { name: HypervisorJob }): SentJob {
+function toDispatchedJob(view: View, task: Task, job: Job & { name: HypervisorJob }): DispatchedJob {
   const setting = JOBS[job.name].limit ?? "vm.operationTimeoutMs";
   const limit = view.cluster?.settings[setting];
   return {
@@ -31,7 +32,7 @@ function sentJob(view: View, task: Task, job: Job & { name: HypervisorJob }): Se
     name: job.name,
     undo: job.state === "undo-sent",
     generation: job.generation,
-    begunBy: job.begunBy ?? (mayHaveBegun(view, job) ? BEFORE_THE_RECOVER : null),
+    begunBy: job.begunBy ?? (mayHaveBegun(view, job) ? PRE_RECOVERY_RUN : null),
     cancel: task.cancel !== null,
     limitMs: typeof limit === "number" ? limit : 15_000,
     setting,

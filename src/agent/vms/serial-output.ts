@@ -5,7 +5,7 @@
 import { watch } from "node:fs";
 import { type FileHandle, open, stat } from "node:fs/promises";
 import { basename, dirname } from "node:path";
-import { Bell } from "../../base/bell.ts";
+import { Notifier } from "../../base/bell.ts";
 import { RoostError, nullIfMissing } from "../../base/errors.ts";
 
 /** What a reader gets of the past (CON-3). */
@@ -14,7 +14,7 @@ export const BACKLOG_BYTES = 256 * 1024;
 const SCREEN_BYTES = 4 * 1024;
 const CHUNK_BYTES = 64 * 1024;
 
-export interface OutputWish {
+export interface OutputOptions {
   /** Goes on with what the guest prints from now on, until the signal. */
   follow: boolean;
   /** The last bytes that the reader has got; empty: it begins. */
@@ -22,15 +22,15 @@ export interface OutputWish {
 }
 
 /** @param path of the VM's serial log, which need not be there yet (serial-logs.ts) */
-export async function* serialOutput(path: string, { follow, after }: OutputWish, signal: AbortSignal): AsyncGenerator<Buffer> {
-  const bell = new Bell(signal);
+export async function* streamSerialOutput(path: string, { follow, after }: OutputOptions, signal: AbortSignal): AsyncGenerator<Buffer> {
+  const bell = new Notifier(signal);
   // The folder, because the file is replaced when it grows too long.
-  const watcher = follow ? watchFolder(path, () => bell.ring()) : null;
+  const watcher = follow ? watchDir(path, () => bell.notify()) : null;
   let file: FileHandle | null = null;
   try {
     file = await nullIfMissing(open(path, "r"));
     const size = (await file?.stat())?.size ?? 0;
-    yield* pieces(newOf(await outputUpTo(size, file, path), after));
+    yield* toChunks(sliceAfter(await readTail(size, file, path), after));
     let position = size;
     while (follow && !signal.aborted) {
       const chunk: Buffer = await readAt(file, position, CHUNK_BYTES);
@@ -39,11 +39,11 @@ export async function* serialOutput(path: string, { follow, after }: OutputWish,
       else if (file !== null && (await file.stat()).size < position) position = 0;
       else if (await isReplaced(path, file)) {
         // The guest may have printed to the old file after the last look at it.
-        yield* restOf(file, position);
+        yield* readToEnd(file, position);
         await file?.close();
         file = await nullIfMissing(open(path, "r"));
         position = 0;
-      } else await bell.rung();
+      } else await bell.wait();
     }
   } finally {
     watcher?.close();
@@ -51,7 +51,7 @@ export async function* serialOutput(path: string, { follow, after }: OutputWish,
   }
 }
 
-function watchFolder(path: string, changed: () => void): { close(): void } {
+function watchDir(path: string, changed: () => void): { close(): void } {
   const name = basename(path);
   try {
     return watch(dirname(path), (_event, file) => {
@@ -77,7 +77,7 @@ async function readAt(file: FileHandle | null, position: number, bytes: number):
   return buffer.subarray(0, bytesRead);
 }
 
-async function* restOf(file: FileHandle | null, from: number): AsyncGenerator<Buffer> {
+async function* readToEnd(file: FileHandle | null, from: number): AsyncGenerator<Buffer> {
   for (let position = from; ;) {
     const chunk = await readAt(file, position, CHUNK_BYTES);
     if (chunk.length === 0) return;
@@ -87,34 +87,34 @@ async function* restOf(file: FileHandle | null, from: number): AsyncGenerator<Bu
 }
 
 /** The last 256 KiB that the guest has printed here; empty if there is nothing. */
-export async function lastOutput(path: string): Promise<Buffer> {
+export async function readBacklog(path: string): Promise<Buffer> {
   await using file = await nullIfMissing(open(path, "r"));
-  return await outputUpTo((await file?.stat())?.size ?? 0, file, path);
+  return await readTail((await file?.stat())?.size ?? 0, file, path);
 }
 
 /** The last lines before this place in the file, with those of the older file if they are needed. */
-async function outputUpTo(size: number, file: FileHandle | null, path: string): Promise<Buffer> {
+async function readTail(size: number, file: FileHandle | null, path: string): Promise<Buffer> {
   const end = await readAt(file, Math.max(0, size - BACKLOG_BYTES), Math.min(size, BACKLOG_BYTES));
   const missing = BACKLOG_BYTES - end.length;
-  if (missing === 0) return fromLine(end);
+  if (missing === 0) return trimPartialLine(end);
   await using before = await nullIfMissing(open(`${path}.0`, "r"));
   const length = (await before?.stat())?.size ?? 0;
   const part = await readAt(before, Math.max(0, length - missing), Math.min(length, missing));
-  return Buffer.concat([part.length < length ? fromLine(part) : part, end]);
+  return Buffer.concat([part.length < length ? trimPartialLine(part) : part, end]);
 }
 
 /** Without the beginning of a line that was cut, because half of a terminal's control sequence would garble the rest. */
-function fromLine(text: Buffer): Buffer {
+function trimPartialLine(text: Buffer): Buffer {
   return text.subarray(text.indexOf("\n") + 1);
 }
 
-function newOf(text: Buffer, after: Uint8Array): Buffer {
+function sliceAfter(text: Buffer, after: Uint8Array): Buffer {
   if (after.length === 0) return text;
   const at = text.lastIndexOf(after);
   if (at >= 0) return text.subarray(at + after.length);
-  return text.length <= SCREEN_BYTES ? text : fromLine(text.subarray(-SCREEN_BYTES));
+  return text.length <= SCREEN_BYTES ? text : trimPartialLine(text.subarray(-SCREEN_BYTES));
 }
 
-function* pieces(text: Buffer): Generator<Buffer> {
+function* toChunks(text: Buffer): Generator<Buffer> {
   for (let at = 0; at < text.length; at += CHUNK_BYTES) yield text.subarray(at, at + CHUNK_BYTES);
 }

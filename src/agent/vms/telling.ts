@@ -4,30 +4,30 @@ import type { Logger } from "../../base/log.ts";
 import type { JobProgress, Step, TaskError } from "../../model/task/task.ts";
 import type { Command } from "../../state/commands.ts";
 import type { VmObservation } from "../../state/commands/vm.ts";
-import type { SentJob } from "./reconcile.ts";
+import type { DispatchedJob } from "./reconcile.ts";
 
 /** Proposes in the node's name. Resolves when the local state has the change. */
 export type Propose = (command: Command) => Promise<unknown>;
 
 /** Each resolves when the local state has the change. */
-export interface Telling {
+export interface StatusReporter {
   report(vmId: string, generation: number, observed: VmObservation): Promise<void>;
   /** This run of the agent is about to act for the job. Throws if the job does not belong to it any more. */
-  begin(job: SentJob): Promise<void>;
+  begin(job: DispatchedJob): Promise<void>;
   /** An answer that comes too late is not an error. `left`: devices that the VM gets or loses only when it starts again. */
-  answer(job: SentJob, error: TaskError | null, steps: Step[], left?: readonly string[]): Promise<void>;
+  finish(job: DispatchedJob, error: TaskError | null, steps: Step[], left?: readonly string[]): Promise<void>;
   /** Throws unless the list is committed, because the guest must not be asked before that. */
   pendingUnplugs(vmId: string, generation: number, devices: readonly string[]): Promise<void>;
-  progress(job: SentJob, steps: Step[], progress: JobProgress | null): Promise<void>;
+  progress(job: DispatchedJob, steps: Step[], progress: JobProgress | null): Promise<void>;
 }
 
 /** @param afterRun the earlier run that, according to the state, is known to be over */
-export function tellingBy(
+export function createStatusReporter(
   { nodeId, run }: { nodeId: string; run: string },
   afterRun: () => string | null,
   propose: Propose,
   log: Logger,
-): Telling {
+): StatusReporter {
   const by = (): { nodeId: string; run: string; afterRun: string | null } => ({ nodeId, run, afterRun: afterRun() });
   /** The row has changed since: the claim ended, or the task is finished. Nobody needs the report any more. */
   const unlessLate = async (what: string, command: Command): Promise<void> => {
@@ -42,7 +42,7 @@ export function tellingBy(
   return {
     report: (vmId, generation, observed) => unlessLate("a report", { type: "vm.report", vmId, generation, ...by(), observed }),
     begin: async ({ key }) => void (await propose({ type: "task.begin", ...key, ...by() })),
-    answer: ({ key, generation }, error, steps, left = []) =>
+    finish: ({ key, generation }, error, steps, left = []) =>
       unlessLate("an answer", {
         type: "task.answer",
         ...key,

@@ -1,17 +1,17 @@
 /** Alerts, and who receives them. Secrets of receivers are in no answer. */
-import { testMessage } from "../../alerts/message.ts";
+import { testNotification } from "../../alerts/message.ts";
 import { invalid, notFound } from "../../base/errors.ts";
 import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import type { Alert as AlertMessage } from "../../gen/roost/v1/alert.ts";
 import type { Alert, Receiver } from "../../model/alert.ts";
-import { receiverPlace } from "../../model/keyring.ts";
-import { remediesOf } from "../../model/remedy.ts";
+import { receiverSecretPath } from "../../model/keyring.ts";
+import { listRemedies } from "../../model/remedy.ts";
 import { RECEIVER } from "../../model/resources/receiver.ts";
 import type { View } from "../../model/view.ts";
 import { type CallContext, propose, readState } from "../context.ts";
 import { toFinding } from "./doctor.ts";
 
-const PAUSE_MAX_MS = 365 * 86_400_000;
+const MAX_PAUSE_MS = 365 * 86_400_000;
 
 export const alertService: ServiceMethods<"AlertService", CallContext> = {
   async ListAlerts(request, context) {
@@ -25,21 +25,22 @@ export const alertService: ServiceMethods<"AlertService", CallContext> = {
 
   async TestReceiver({ name }, context) {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
-    const receiver = needReceiver(view, name);
-    const secret = receiver.secret === undefined ? null : context.vault.open(view, { place: receiverPlace(name), text: receiver.secret });
-    await context.hooks.sendAlert(receiver, secret, testMessage(view.cluster ?? { name: "" }, context.newId()));
+    const receiver = requireReceiver(view, name);
+    const secret =
+      receiver.secret === undefined ? null : context.vault.open(view, { place: receiverSecretPath(name), text: receiver.secret });
+    await context.hooks.sendAlert(receiver, secret, testNotification(view.cluster ?? { name: "" }, context.newId()));
     return {};
   },
 
   async PauseReceiver({ name, pauseMs, requestId }, context) {
-    if (pauseMs < 0 || pauseMs > PAUSE_MAX_MS) throw invalid("pause_ms", "expected up to a year");
+    if (pauseMs < 0 || pauseMs > MAX_PAUSE_MS) throw invalid("pause_ms", "expected up to a year");
     const untilMs = pauseMs === 0 ? null : context.nowMs() + pauseMs;
     await propose(context, { type: "receiver.pause", name, untilMs }, requestId);
-    return { receiver: RECEIVER.toMessage(needReceiver(context.store.view(), name), context.store.view()) };
+    return { receiver: RECEIVER.toMessage(requireReceiver(context.store.view(), name), context.store.view()) };
   },
 };
 
-function needReceiver(view: View, name: string): Receiver {
+function requireReceiver(view: View, name: string): Receiver {
   const receiver = view.receivers.get(name);
   if (receiver === undefined) throw notFound("receiver", name, "roost receiver list shows them");
   return receiver;
@@ -53,6 +54,6 @@ function toAlert(view: View, alert: Alert): AlertMessage {
     startedAtMs: beganAtMs,
     endedAtMs,
     notified: Object.keys(told).toSorted(),
-    remedies: endedAtMs === 0 ? remediesOf(view, alert) : [],
+    remedies: endedAtMs === 0 ? listRemedies(view, alert) : [],
   };
 }

@@ -4,62 +4,62 @@ import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import type { AuditEntry as EntryMessage } from "../../gen/roost/v1/audit.ts";
 import type { AuditEntry } from "../../model/access/audit.ts";
 import type { Node } from "../../model/node.ts";
-import { needsVoter } from "../../state/rights.ts";
+import { voterRequiredError } from "../../state/rights.ts";
 import { type CallContext, nodeCaller, timeLeftMs } from "../context.ts";
-import { withNames } from "../convert.ts";
+import { resolveNodeNames } from "../convert.ts";
 
-const MOST = 1_000;
-const NODE_LIMIT_MS = 5_000;
+const MAX_ENTRIES = 1_000;
+const NODE_TIMEOUT_MS = 5_000;
 
-interface Wanted {
+interface AuditFilter {
   user: string;
   sinceMs: number;
   limit: number;
 }
 
 /** What a user did, with his tokens too, and who tried to log in as him. */
-function isWanted({ actor, action, subject, atMs }: AuditEntry, { user, sinceMs }: Wanted): boolean {
+function matchesFilter({ actor, action, subject, atMs }: AuditEntry, { user, sinceMs }: AuditFilter): boolean {
   if (atMs < sinceMs) return false;
   return user === "" || actor === `user:${user}` || actor.startsWith(`user:${user}/`) || (action === "Login" && subject === user);
 }
 
-function newest(entries: EntryMessage[], { limit }: Wanted): EntryMessage[] {
+function selectNewest(entries: EntryMessage[], { limit }: AuditFilter): EntryMessage[] {
   return entries
     .toSorted((a, b) => (a.atMs ?? 0) - (b.atMs ?? 0) || (a.revision ?? 0) - (b.revision ?? 0))
-    .slice(-(limit === 0 ? MOST : limit));
+    .slice(-(limit === 0 ? MAX_ENTRIES : limit));
 }
 
-function checked({ user, sinceMs, limit }: Wanted): Wanted {
-  if (limit < 0 || limit > MOST) throw invalid("limit", `expected at most ${MOST}`);
+function validateFilter({ user, sinceMs, limit }: AuditFilter): AuditFilter {
+  if (limit < 0 || limit > MAX_ENTRIES) throw invalid("limit", `expected at most ${MAX_ENTRIES}`);
   return { user, sinceMs, limit };
 }
 
-async function notesOf(context: CallContext, wanted: Wanted): Promise<EntryMessage[]> {
-  const own = (await context.notes.read()).filter((entry) => isWanted(entry, wanted));
+async function readLocalEntries(context: CallContext, wanted: AuditFilter): Promise<EntryMessage[]> {
+  const own = (await context.localAudit.read()).filter((entry) => matchesFilter(entry, wanted));
   const node = context.store.view().nodes.get(context.nodeId)?.name ?? context.nodeId;
-  return newest(
+  return selectNewest(
     own.map(({ done, refused, ...entry }) => ({ ...entry, result: done, error: refused, node })),
     wanted,
   );
 }
 
-async function askOther(context: CallContext, node: Node, wanted: Wanted): Promise<EntryMessage[]> {
-  const limits = { timeoutMs: Math.min(NODE_LIMIT_MS, timeLeftMs(context)), signal: context.signal };
+async function fetchRemoteEntries(context: CallContext, node: Node, wanted: AuditFilter): Promise<EntryMessage[]> {
+  const limits = { timeoutMs: Math.min(NODE_TIMEOUT_MS, timeLeftMs(context)), signal: context.signal };
   return (await nodeCaller(context.hooks, node)("AuditService", "GetAuditNotes", wanted, limits)).entries;
 }
 
 export const auditLogMethods: Pick<ServiceMethods<"AuditService", CallContext>, "ListAuditEntries" | "GetAuditNotes"> = {
   async ListAuditEntries(request, context) {
-    const wanted = checked(request);
+    const wanted = validateFilter(request);
     // A stale read: what happened must be found out without a quorum, too.
     const view = context.store.view();
     if (view.nodes.get(context.nodeId)?.role !== "voter")
-      throw needsVoter(view, context.nodeId, "the other nodes do not tell it what they have noted");
-    const changes = [...view.audit.values()].filter((entry) => isWanted(entry, wanted));
+      throw voterRequiredError(view, context.nodeId, "the other nodes do not tell it what they have noted");
+    const changes = [...view.audit.values()].filter((entry) => matchesFilter(entry, wanted));
     const entries: EntryMessage[] = changes.map(({ done, refused, ...entry }) => ({
       ...entry,
-      actor: withNames(view, entry.actor),
-      result: withNames(view, done),
+      actor: resolveNodeNames(view, entry.actor),
+      result: resolveNodeNames(view, done),
       error: refused,
     }));
     const silent: { node: string; reason: string }[] = [];
@@ -67,16 +67,18 @@ export const auditLogMethods: Pick<ServiceMethods<"AuditService", CallContext>, 
     await Promise.all(
       nodes.map(async (node) => {
         try {
-          entries.push(...(await (node.id === context.nodeId ? notesOf(context, wanted) : askOther(context, node, wanted))));
+          entries.push(
+            ...(await (node.id === context.nodeId ? readLocalEntries(context, wanted) : fetchRemoteEntries(context, node, wanted))),
+          );
         } catch (thrown) {
           silent.push({ node: node.name, reason: asRoostError(thrown).message });
         }
       }),
     );
-    return { entries: newest(entries, wanted), unreachableNodes: silent.toSorted((a, b) => (a.node < b.node ? -1 : 1)) };
+    return { entries: selectNewest(entries, wanted), unreachableNodes: silent.toSorted((a, b) => (a.node < b.node ? -1 : 1)) };
   },
 
   async GetAuditNotes(request, context) {
-    return { entries: await notesOf(context, checked(request)) };
+    return { entries: await readLocalEntries(context, validateFilter(request)) };
   },
 };

@@ -14,7 +14,7 @@ import { auditLogMethods } from "./audit-log.ts";
 
 /** Number of round trips to a node. The shortest says how wrong its clock's offset can be. */
 const ROUND_TRIPS = 5;
-const NODE_LIMIT_MS = 5_000;
+const NODE_TIMEOUT_MS = 5_000;
 
 const SLACK_MS = 60_000;
 
@@ -24,7 +24,7 @@ interface Range {
   toMs: number;
 }
 
-interface Asked {
+interface NodeResponse {
   node: Node;
   records: NodeRecords | null;
   problem: string;
@@ -38,9 +38,9 @@ export const auditService: ServiceMethods<"AuditService", CallContext> = {
     if (fromMs < 0 || toMs < 0 || (toMs !== 0 && toMs < fromMs)) throw invalid("to_ms", "expected a time after from_ms");
     // A stale read, because it is only needed for names, and the audit must work without a quorum.
     const view = context.store.view();
-    const wanted = new Set(request.vms.map((text) => vmIdOf(view, text)));
+    const wanted = new Set(request.vms.map((text) => resolveVmId(view, text)));
     const nodes = [...view.nodes.values()].filter((node) => node.state !== "removed" && node.state !== "joining");
-    const asked = await Promise.all(nodes.map((node) => ask(context, node, { fromMs, toMs })));
+    const asked = await Promise.all(nodes.map((node) => queryNode(context, node, { fromMs, toMs })));
     const nowMs = context.nowMs();
     const answered = asked.flatMap(({ records }) => records ?? []);
     const audits = auditRuns(answered, { fromMs, toMs: toMs === 0 ? Infinity : toMs, nowMs }).filter(
@@ -61,7 +61,7 @@ export const auditService: ServiceMethods<"AuditService", CallContext> = {
       vms: audits.map((audit) => toVm(view, audit)),
       overlaps: count("overlap"),
       uncertain: count("unsure"),
-      warnings: unknownOf(view, asked, audits, { fromMs, wanted }),
+      warnings: listUnverified(view, asked, audits, { fromMs, wanted }),
     };
   },
 
@@ -79,18 +79,18 @@ export const auditService: ServiceMethods<"AuditService", CallContext> = {
 };
 
 /** For a deleted VM only the id is known. */
-function vmIdOf(view: View, text: string): string {
+function resolveVmId(view: View, text: string): string {
   return /^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/.test(text) ? text : findVm(view, text).id;
 }
 
-async function ask(context: CallContext, node: Node, range: Range): Promise<Asked> {
+async function queryNode(context: CallContext, node: Node, range: Range): Promise<NodeResponse> {
   if (node.id === context.nodeId) {
     const own = await context.hooks.runs();
     return { node, records: { nodeId: node.id, offsetMs: 0, offsetBoundMs: 0, ...own }, problem: "" };
   }
   const client = context.hooks.nodeClient(node.id, node.apiAddress);
   try {
-    return { node, records: await recordsOf(context, client, node.id, range), problem: "" };
+    return { node, records: await fetchRecords(context, client, node.id, range), problem: "" };
   } catch (thrown) {
     return { node, records: null, problem: asRoostError(thrown).message };
   } finally {
@@ -98,8 +98,8 @@ async function ask(context: CallContext, node: Node, range: Range): Promise<Aske
   }
 }
 
-async function recordsOf(context: CallContext, client: RpcClient, nodeId: string, range: Range): Promise<NodeRecords> {
-  const limits = { timeoutMs: Math.min(NODE_LIMIT_MS, timeLeftMs(context)), signal: context.signal };
+async function fetchRecords(context: CallContext, client: RpcClient, nodeId: string, range: Range): Promise<NodeRecords> {
+  const limits = { timeoutMs: Math.min(NODE_TIMEOUT_MS, timeLeftMs(context)), signal: context.signal };
   let offsetMs = 0;
   let offsetBoundMs = Infinity;
   for (let i = 0; i < ROUND_TRIPS; i++) {
@@ -125,9 +125,9 @@ async function recordsOf(context: CallContext, client: RpcClient, nodeId: string
 }
 
 /** What the audit could not check. */
-function unknownOf(
+function listUnverified(
   view: View,
-  asked: readonly Asked[],
+  asked: readonly NodeResponse[],
   audits: readonly VmAudit[],
   want: { fromMs: number; wanted: ReadonlySet<string> },
 ): string[] {

@@ -11,11 +11,11 @@ function isEnabled(view: View): boolean {
   return view.cluster?.settings["bench.enabled"] === "true";
 }
 
-function refuse(): never {
+function throwDisabled(): never {
   throw precondition("roost.v1.BenchService is switched off", "roost settings set bench.enabled true");
 }
 
-function check(key: string, value: Uint8Array): void {
+function validateEntry(key: string, value: Uint8Array): void {
   const violations: Violation[] = [];
   const keyBytes = Buffer.byteLength(key);
   if (keyBytes === 0 || keyBytes > BENCH_LIMITS.keyBytes)
@@ -27,15 +27,15 @@ function check(key: string, value: Uint8Array): void {
   if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
 }
 
-const NOTHING = new Uint8Array(0);
+const EMPTY_BYTES = new Uint8Array(0);
 
 export const benchService: ServiceMethods<"BenchService", CallContext> = {
   async Put(request, context) {
-    check(request.key, request.value);
+    validateEntry(request.key, request.value);
     // This node may not know yet that it was switched on. If it is off, nothing may reach the log.
     if (!isEnabled(context.store.view())) {
       const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
-      if (!isEnabled(view)) refuse();
+      if (!isEnabled(view)) throwDisabled();
     }
     const { key, value } = request;
     const result = await propose(context, { type: "bench.put", key, value }, request.requestId);
@@ -43,9 +43,9 @@ export const benchService: ServiceMethods<"BenchService", CallContext> = {
   },
 
   async Get(request, context) {
-    check(request.key, NOTHING);
+    validateEntry(request.key, EMPTY_BYTES);
     const { view } = await readState(context, request.stale ? "CONSISTENCY_STALE" : "CONSISTENCY_LINEARIZABLE");
-    if (!isEnabled(view)) refuse();
+    if (!isEnabled(view)) throwDisabled();
     const row = view.bench.get(request.key);
     if (row === undefined) return { value: Buffer.alloc(0), index: 0, found: false, revision: view.index };
     const { buffer, byteOffset, length } = row.value;

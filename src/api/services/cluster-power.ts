@@ -1,17 +1,21 @@
 /** Switches the whole cluster off and on again (HOST-8). */
-import { awaiting, notBack, type Outage } from "../../model/outage.ts";
-import { isOff, nodesAway } from "../../model/shutdown.ts";
+import { listVmsAwaitingHome, listMissingNodes, type Outage } from "../../model/outage.ts";
+import { isVmInactive, listNodesStillDown } from "../../model/shutdown.ts";
 import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import type { ClusterShutdown } from "../../gen/roost/v1/cluster.ts";
 import type { Sent } from "../../gen/message.ts";
 import type { View } from "../../model/view.ts";
 import { type CallContext, propose } from "../context.ts";
 
-const LIMIT_MS = 2 * 60_000;
+const DEFAULT_TIMEOUT_MS = 2 * 60_000;
 
 export const powerMethods: Pick<ServiceMethods<"ClusterService", CallContext>, "ShutdownCluster" | "StartCluster"> = {
   async ShutdownCluster(request, context) {
-    await propose(context, { type: "cluster.shut-down", limitMs: request.limitMs === 0 ? LIMIT_MS : request.limitMs }, request.requestId);
+    await propose(
+      context,
+      { type: "cluster.shut-down", limitMs: request.limitMs === 0 ? DEFAULT_TIMEOUT_MS : request.limitMs },
+      request.requestId,
+    );
     return { shutdown: toShutdown(context.store.view()) };
   },
   async StartCluster(request, context) {
@@ -31,12 +35,19 @@ export function toShutdown(view: View): Sent<ClusterShutdown> | null {
     actor,
     startedAtMs: beganMs,
     vms: rows.length,
-    running: rows.filter((vm) => !isOff(view, vm)).map((vm) => vm.definition.name),
-    offlineNodes: phase === "off" ? nodesAway(view, shutdown).map((node) => node.name) : [],
+    running: rows.filter((vm) => !isVmInactive(view, vm)).map((vm) => vm.definition.name),
+    offlineNodes: phase === "off" ? listNodesStillDown(view, shutdown).map((node) => node.name) : [],
   };
 }
 
 function toOutage(view: View, outage: Outage): Sent<ClusterShutdown> {
-  const away = notBack(view, outage).map((node) => node.name);
-  return { phase: "outage", actor: "", startedAtMs: outage.sinceMs, vms: awaiting(view).length, running: [], offlineNodes: away };
+  const away = listMissingNodes(view, outage).map((node) => node.name);
+  return {
+    phase: "outage",
+    actor: "",
+    startedAtMs: outage.sinceMs,
+    vms: listVmsAwaitingHome(view).length,
+    running: [],
+    offlineNodes: away,
+  };
 }

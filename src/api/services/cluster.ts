@@ -3,37 +3,37 @@ import { denied, invalid, notFound, precondition, RoostError, unavailable } from
 import type { Violation } from "../../base/errors.ts";
 import { parseAddress } from "../../base/host-port.ts";
 import type { ServiceMethods } from "../../base/rpc/rpc.ts";
-import { expiresAtMs, fingerprint, fingerprints, issue, USER_TTL_MS } from "../../cluster/joining/certificates.ts";
+import { expiresAtMs, fingerprint, fingerprints, issueCertificate, USER_TTL_MS } from "../../cluster/joining/certificates.ts";
 import { certificateFindings } from "../../cluster/joining/renewal.ts";
 import { secretsFindings } from "../../cluster/secrets/findings.ts";
-import { namesOf, nodeLifeMs, signFor, signForOther } from "../../cluster/joining/signing.ts";
-import { formatToken, hashSecret, joiningId, secretText } from "../../cluster/joining/tokens.ts";
+import { subjectAltNames, nodeCertificateTtlMs, signNodeCertificate, handleSigningRequest } from "../../cluster/joining/signing.ts";
+import { formatToken, hashSecret, deriveNodeId, encodeSecret } from "../../cluster/joining/tokens.ts";
 import { type Cluster, type JoinToken, type TokenScope, trustedCas } from "../../model/cluster.ts";
 import { didYouMean } from "../../base/suggest.ts";
-import { MIN_DESTROYED_PREFIX } from "../../base/ids.ts";
+import { MIN_DESTRUCTIVE_PREFIX } from "../../base/ids.ts";
 import { formatDuration } from "../../base/units.ts";
-import { newestBackup } from "../../model/backup.ts";
-import { electionFault, electionRoomMs } from "../../model/elections.ts";
-import { watchdogFault, watchdogRoomMs } from "../../model/watchdog.ts";
-import { isName, labelFaults, NAME_RULE } from "../../model/definition.ts";
+import { latestStateBackup } from "../../model/backup.ts";
+import { checkElectionTiming, electionBudgetMs } from "../../model/elections.ts";
+import { checkWatchdogTiming, maxWatchdogTimeoutMs } from "../../model/watchdog.ts";
+import { isValidName, validateLabels, NAME_RULE } from "../../model/definition.ts";
 import {
-  allSettings,
+  resolveSettings,
   isUnsettable,
   parseSetting,
   SETTING_KEYS,
   SETTING_PROFILES,
   SETTING_RULES,
-  settingsConflict,
-  vdcSettingFault,
+  findSettingsConflict,
+  validateVdcSetting,
 } from "../../model/settings.ts";
-import { limitKey, parseLimit } from "../../model/task/limit-settings.ts";
+import { parseLimitKey, parseLimit } from "../../model/task/limit-settings.ts";
 import type { SettingKey, Settings } from "../../model/settings.ts";
-import { describeImpossible } from "../../model/placement/tolerance-text.ts";
-import { goalOf } from "../../model/placement/tolerance.ts";
-import { toleranceOf } from "../../scheduler/tolerance.ts";
+import { describeShortfall } from "../../model/placement/tolerance-text.ts";
+import { getToleranceGoal } from "../../model/placement/tolerance.ts";
+import { checkTolerance } from "../../scheduler/tolerance.ts";
 import { requireUsable } from "../../state/appliers/token.ts";
-import { clusterLevel, HARDENED_LEVEL, whyBelow } from "../../state/levels.ts";
-import { LOST_ADDRESS } from "../../model/node.ts";
+import { clusterLevel, LEVEL_5, checkFeatureLevel } from "../../state/levels.ts";
+import { ADDRESS_LOST_PREFIX } from "../../model/node.ts";
 import { lacksVoters } from "../../model/voters.ts";
 import type { View } from "../../model/view.ts";
 import type {
@@ -44,18 +44,18 @@ import type {
 } from "../../gen/roost/v1/cluster.ts";
 import type { Command } from "../../state/commands.ts";
 import { powerMethods, toShutdown } from "./cluster-power.ts";
-import { endpointsOf } from "../endpoints.ts";
-import { actorOf } from "../identity.ts";
-import { certifiedUser, endOf } from "../about-users.ts";
-import { answeredBefore, propose, readState, timeLeftMs } from "../context.ts";
-import { refuseApiToken, requireProof } from "../auth.ts";
+import { listEndpoints } from "../endpoints.ts";
+import { actorName } from "../identity.ts";
+import { certificateSubject, computeExpiryMs } from "../about-users.ts";
+import { findCachedResult, propose, readState, timeLeftMs } from "../context.ts";
+import { rejectApiToken, requireStrongAuth } from "../auth.ts";
 import type { CallContext } from "../context.ts";
 import { nodeName, toEvent, toFailover, toLimit, toSetting, toToken } from "../convert.ts";
-import { isSeen } from "../vdc-scope.ts";
-import { eventsFrom } from "../watch.ts";
+import { isEventVisible } from "../vdc-scope.ts";
+import { watchEvents } from "../watch.ts";
 import { secretsMethods, toCaChange } from "./secrets.ts";
-import { QUORUM_SILENCE_MS, alarmsOf, levelHeldBackBy, stateMethods } from "./state.ts";
-import { nextRevisionOf } from "./subscription.ts";
+import { QUORUM_TIMEOUT_MS, listAlarms, listOutdatedNodes, stateMethods } from "./state.ts";
+import { nextUnackedRevision } from "./subscription.ts";
 import type { Node } from "../../model/node.ts";
 
 const HOUR_MS = 3_600_000;
@@ -64,31 +64,31 @@ const MAX_TOKEN_MS = 7 * 24 * HOUR_MS;
 const MIN_TOKEN_MS = 1_000;
 const MAX_USES = 1_000;
 
-function clusterOf(view: View): Cluster {
+function requireCluster(view: View): Cluster {
   if (view.cluster === null) throw unavailable("the cluster's state is not here yet", "try again in a moment");
   return view.cluster;
 }
 
-function checkJoin(request: JoinRequest__Output): void {
+function validateJoin(request: JoinRequest__Output): void {
   const violations: Violation[] = [];
   if (request.tokenId === "" || request.tokenSecret === "")
     violations.push({ field: "token", message: "expected the id and secret of a join token" });
-  if (!isName(request.nodeName)) violations.push({ field: "node_name", message: `expected ${NAME_RULE}` });
+  if (!isValidName(request.nodeName)) violations.push({ field: "node_name", message: `expected ${NAME_RULE}` });
   if (parseAddress(request.apiAddress) === null) violations.push({ field: "api_address", message: "expected host:port" });
   if (parseAddress(request.peerAddress) === null) violations.push({ field: "peer_address", message: "expected host:port" });
-  if (request.zone !== "" && !isName(request.zone)) violations.push({ field: "zone", message: `expected ${NAME_RULE}` });
-  violations.push(...labelFaults(request.labels, "labels"));
+  if (request.zone !== "" && !isValidName(request.zone)) violations.push({ field: "zone", message: `expected ${NAME_RULE}` });
+  violations.push(...validateLabels(request.labels, "labels"));
   if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
 }
 
 /** A token from before the upgrade to level 5 would let its holder choose a zone and become a voter. */
 function requireScoped(view: View, { scope }: JoinToken): void {
-  if (scope === undefined && clusterLevel(view) >= HARDENED_LEVEL)
+  if (scope === undefined && clusterLevel(view) >= LEVEL_5)
     throw denied("this join token was created before the cluster was upgraded", "create a new one with `roost token create`");
 }
 
 /** A join token gives the place of a node only if its own certificate opens nothing any more. Otherwise its thief could be a voter at once. */
-function requireShutOut({ name, lapsed, info }: Node, cluster: Cluster): void {
+function requireCertificateInvalid({ name, lapsed, info }: Node, cluster: Cluster): void {
   const own = info?.cas?.own;
   if (lapsed !== undefined || (own !== undefined && !fingerprints(trustedCas(cluster)).includes(own))) return;
   throw denied(
@@ -98,16 +98,16 @@ function requireShutOut({ name, lapsed, info }: Node, cluster: Cluster): void {
 }
 
 /** New nodes could not find these nodes. */
-function lostAddresses(view: View): string[] {
+function listLostAddresses(view: View): string[] {
   return [...view.nodes.values()].flatMap(({ name, state, info }) =>
-    state === "removed" || info?.problems?.some((problem) => problem.startsWith(LOST_ADDRESS)) !== true
+    state === "removed" || info?.problems?.some((problem) => problem.startsWith(ADDRESS_LOST_PREFIX)) !== true
       ? []
       : [`${name} cannot be reached at the address in this token: \`roost node set ${name} --address ADDRESS\`, then make another token`],
   );
 }
 
 function apiAddresses(view: View, nodeId: string): string[] {
-  return endpointsOf(view, nodeId).map(({ address }) => address);
+  return listEndpoints(view, nodeId).map(({ address }) => address);
 }
 
 /** A concurrency limit of one kind of driver (LIM-2). */
@@ -130,26 +130,26 @@ async function updateLimit(request: UpdateSettingRequest__Output, context: CallC
 /** The setting is refused if it is proven to be impossible (HA-16), but not if this is only unknown. */
 function requireTolerable(view: View, settings: Settings, key: SettingKey): void {
   if (key !== "ha.tolerate" && key !== "ha.tolerateZones") return;
-  if (settings[key] <= clusterOf(view).settings[key]) return;
-  const [impossible] = toleranceOf(view, goalOf(settings), { first: true }).impossible;
+  if (settings[key] <= requireCluster(view).settings[key]) return;
+  const [impossible] = checkTolerance(view, getToleranceGoal(settings), { first: true }).impossible;
   if (impossible === undefined) return;
   throw precondition(
-    `${key} ${settings[key]} is not possible: ${describeImpossible(view, impossible)}`,
+    `${key} ${settings[key]} is not possible: ${describeShortfall(view, impossible)}`,
     "make room first; `roost ha show --tolerate N` says what prevents it",
   );
 }
 
 /** Shorter claims must leave enough time for an election and for the watchdogs. Claims that are too short already may be made longer step by step. */
-function requireLongClaims(view: View, settings: Settings): void {
-  const before = clusterOf(view).settings;
+function requireClaimTiming(view: View, settings: Settings): void {
+  const before = requireCluster(view).settings;
   const fault =
-    (electionRoomMs(settings) < electionRoomMs(before) ? electionFault(view, settings) : null) ??
-    (watchdogRoomMs(settings) < watchdogRoomMs(before) ? watchdogFault(view, settings) : null);
+    (electionBudgetMs(settings) < electionBudgetMs(before) ? checkElectionTiming(view, settings) : null) ??
+    (maxWatchdogTimeoutMs(settings) < maxWatchdogTimeoutMs(before) ? checkWatchdogTiming(view, settings) : null);
   if (fault !== null) throw precondition(fault.reason, fault.todo);
 }
 
-function toBackup(view: View): StateBackup | null {
-  const newest = newestBackup(view);
+function toStateBackup(view: View): StateBackup | null {
+  const newest = latestStateBackup(view);
   if (newest?.last === undefined) return null;
   const { atMs, bytes } = newest.last;
   return { node: nodeName(view, newest.nodeId), destination: newest.place, atMs, bytes };
@@ -162,7 +162,7 @@ export const clusterService: ServiceMethods<"ClusterService", CallContext> = {
 
   async GetCluster(request, context) {
     const { view, info } = await readState(context, request.consistency);
-    const cluster = clusterOf(view);
+    const cluster = requireCluster(view);
     const { leading, leaderNodeId, term, silentMs } = context.store.leadership();
     const nodes = [...view.nodes.values()].filter((node) => node.state !== "removed");
     return {
@@ -175,12 +175,12 @@ export const clusterService: ServiceMethods<"ClusterService", CallContext> = {
       voters: nodes.filter((node) => node.role === "voter").length,
       nodes: nodes.length,
       vms: [...view.vms.values()].filter((vm) => vm.state !== "deleted").length,
-      hasQuorum: info.linearizable === true || leading || (leaderNodeId !== null && silentMs < QUORUM_SILENCE_MS),
+      hasQuorum: info.linearizable === true || leading || (leaderNodeId !== null && silentMs < QUORUM_TIMEOUT_MS),
       read: info,
       level: clusterLevel(view),
-      outdatedNodes: levelHeldBackBy(view),
+      outdatedNodes: listOutdatedNodes(view),
       alarms: [
-        ...alarmsOf(view, context.hooks.leftOut()).map(({ text }) => text),
+        ...listAlarms(view, context.hooks.excludedInGeneration()).map(({ text }) => text),
         ...[...certificateFindings(view, context.nowMs()), ...secretsFindings(view)].map(
           ({ where, subject, what, do: todo }) => `${where}: ${subject} ${what}: ${todo}`,
         ),
@@ -190,25 +190,25 @@ export const clusterService: ServiceMethods<"ClusterService", CallContext> = {
       caFingerprint: fingerprint(cluster.formerCa ?? cluster.caCertificate),
       shutdown: toShutdown(view),
       caRotation: toCaChange(view),
-      stateBackup: toBackup(view),
+      stateBackup: toStateBackup(view),
       hasRecoveryKey: cluster.keyring?.recovery !== undefined,
     };
   },
 
   async Join(request, context) {
-    checkJoin(request);
+    validateJoin(request);
     const shown = { tokenId: request.tokenId, secretHash: hashSecret(request.tokenSecret) };
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
-    const cluster = clusterOf(view);
-    const nodeId = joiningId(request.certificateRequest, request.tokenSecret);
+    const cluster = requireCluster(view);
+    const nodeId = deriveNodeId(request.certificateRequest, request.tokenSecret);
     // A token that is not valid must cost neither a signature nor an entry in the log (SEC-8).
     if (!view.nodes.has(nodeId)) requireScoped(view, requireUsable(view.tokens.get(request.tokenId), shown, context.nowMs()));
     // Sign before the token is used up, so that a bad request changes nothing. Hand the certificate out only afterwards.
-    const certificate = await issue(context.vault.ca(view, cluster), request.certificateRequest, {
+    const certificate = await issueCertificate(context.vault.ca(view, cluster), request.certificateRequest, {
       subject: { kind: "node", nodeId },
-      names: namesOf({ ...request, name: request.nodeName }),
+      names: subjectAltNames({ ...request, name: request.nodeName }),
       nowMs: context.nowMs(),
-      ttlMs: nodeLifeMs(cluster),
+      ttlMs: nodeCertificateTtlMs(cluster),
       serial: context.newSecret(16),
     });
     const result = await propose(
@@ -248,7 +248,7 @@ export const clusterService: ServiceMethods<"ClusterService", CallContext> = {
   async ConfirmJoin(request, context) {
     const { identity } = context;
     if (identity.kind !== "node" || identity.nodeId !== request.nodeId)
-      throw denied(`only node ${request.nodeId} itself may confirm its join, not ${actorOf(identity)}`);
+      throw denied(`only node ${request.nodeId} itself may confirm its join, not ${actorName(identity)}`);
     await propose(context, { type: "node.join-confirm", nodeId: request.nodeId }, "");
     return {};
   },
@@ -266,17 +266,17 @@ export const clusterService: ServiceMethods<"ClusterService", CallContext> = {
 
   async RenewCertificate(request, context) {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
-    const state = { view, cluster: clusterOf(view), vault: context.vault };
+    const state = { view, cluster: requireCluster(view), vault: context.vault };
     const stamp = { nowMs: context.nowMs(), serial: context.newSecret(16) };
-    if (request.tokenId === "") return await signForOther(request, state, stamp);
+    if (request.tokenId === "") return await handleSigningRequest(request, state, stamp);
     const { nodeId, tokenId, tokenSecret } = request;
     const shown = { tokenId, secretHash: hashSecret(tokenSecret) };
     requireScoped(view, requireUsable(view.tokens.get(tokenId), shown, context.nowMs()));
     const node = view.nodes.get(nodeId);
     if (node === undefined) throw denied(`this cluster has no node ${nodeId}`);
-    requireShutOut(node, state.cluster);
+    requireCertificateInvalid(node, state.cluster);
     // Signed before the token is used up, and handed out only after it.
-    const signed = await signFor(node, request.certificateRequest, state, stamp);
+    const signed = await signNodeCertificate(node, request.certificateRequest, state, stamp);
     await propose(context, { type: "node.recertify", nodeId, ...shown }, "");
     return signed;
   },
@@ -292,21 +292,21 @@ export const clusterService: ServiceMethods<"ClusterService", CallContext> = {
       });
     if (uses < 1 || uses > MAX_USES) violations.push({ field: "uses", message: `expected 1 to ${MAX_USES}, not ${uses}` });
     const { zone, voter } = request;
-    if (zone !== "" && !isName(zone)) violations.push({ field: "zone", message: `expected ${NAME_RULE}` });
+    if (zone !== "" && !isValidName(zone)) violations.push({ field: "zone", message: `expected ${NAME_RULE}` });
     if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
-    const cluster = clusterOf(view);
-    const tooEarly = whyBelow(view, HARDENED_LEVEL, "a join token with a zone or without a vote");
+    const cluster = requireCluster(view);
+    const tooEarly = checkFeatureLevel(view, LEVEL_5, "a join token with a zone or without a vote");
     if (tooEarly !== null && (zone !== "" || voter === false)) throw tooEarly;
     // Below level 5, every join token allows voting.
     const mayVote = tooEarly !== null || (voter ?? lacksVoters(view));
     if (mayVote)
-      refuseApiToken(context.identity, "create a join token that allows voting", tooEarly === null ? "; or pass --no-voter" : "");
+      rejectApiToken(context.identity, "create a join token that allows voting", tooEarly === null ? "; or pass --no-voter" : "");
     const scope: TokenScope = { zone, voter: voter === true ? "yes" : mayVote ? "auto" : "no" };
     const nowMs = context.nowMs();
-    const lastsMs = Math.min(ttlMs, endOf(context, request.ttlMs, DEFAULT_TOKEN_MS) - nowMs);
+    const lastsMs = Math.min(ttlMs, computeExpiryMs(context, request.ttlMs, DEFAULT_TOKEN_MS) - nowMs);
     const id = context.newId();
-    const secret = secretText(context.newSecret(32));
+    const secret = encodeSecret(context.newSecret(32));
     const result = await propose(
       context,
       { type: "token.create", id, secretHash: hashSecret(secret), ttlMs: lastsMs, uses, ...(tooEarly === null ? { scope } : {}) },
@@ -329,7 +329,7 @@ export const clusterService: ServiceMethods<"ClusterService", CallContext> = {
       clusterId: cluster.id,
     });
     const row = after.tokens.get(id);
-    return { token, info: row === undefined ? null : toToken(row), warnings: lostAddresses(after) };
+    return { token, info: row === undefined ? null : toToken(row), warnings: listLostAddresses(after) };
   },
 
   async ListTokens(_request, context) {
@@ -340,9 +340,9 @@ export const clusterService: ServiceMethods<"ClusterService", CallContext> = {
 
   async RevokeToken(request, context) {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
-    if (answeredBefore(context, view, request.requestId) !== null) return {};
+    if (findCachedResult(context, view, request.requestId) !== null) return {};
     const matches = [...view.tokens.keys()].filter(
-      (id) => id === request.id || (request.id.length >= MIN_DESTROYED_PREFIX && id.startsWith(request.id)),
+      (id) => id === request.id || (request.id.length >= MIN_DESTRUCTIVE_PREFIX && id.startsWith(request.id)),
     );
     const [id] = matches;
     if (id === undefined) throw notFound("token", request.id, "roost token list shows them");
@@ -353,7 +353,7 @@ export const clusterService: ServiceMethods<"ClusterService", CallContext> = {
 
   async ListSettings(_request, context) {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
-    const settings = allSettings(view.cluster);
+    const settings = resolveSettings(view.cluster);
     const limits = Object.keys(view.cluster?.limits ?? {}).toSorted();
     return {
       settings: [
@@ -365,7 +365,7 @@ export const clusterService: ServiceMethods<"ClusterService", CallContext> = {
 
   async UpdateSetting(request, context) {
     const { vdc } = request;
-    if (limitKey(request.key) !== null) return await updateLimit(request, context);
+    if (parseLimitKey(request.key) !== null) return await updateLimit(request, context);
     const resets = request.reset && SETTING_KEYS.some((key) => key === request.key);
     const parsed = resets
       ? parseSetting(request.key, String(SETTING_RULES[request.key as SettingKey].initial))
@@ -376,27 +376,27 @@ export const clusterService: ServiceMethods<"ClusterService", CallContext> = {
       throw invalid(
         "key",
         `there is no setting ${JSON.stringify(request.key)}${didYouMean(request.key, SETTING_KEYS)}`,
-        turnedKey(request.key) ?? "roost settings list shows them",
+        suggestSwappedKey(request.key) ?? "roost settings list shows them",
       );
     }
-    if (parsed.key === "vm.sshKeys" && context.identity.kind === "user") requireProof(context.identity, "a key for all VMs", "recent");
-    const fault = vdc === "" ? null : vdcSettingFault(parsed.key, vdc);
+    if (parsed.key === "vm.sshKeys" && context.identity.kind === "user") requireStrongAuth(context.identity, "a key for all VMs", "recent");
+    const fault = vdc === "" ? null : validateVdcSetting(parsed.key, vdc);
     if (fault !== null) throw invalid(fault.field, fault.message);
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
-    const tooEarly = whyBelow(view, SETTING_RULES[parsed.key].level ?? 0, `the setting ${parsed.key}`);
+    const tooEarly = checkFeatureLevel(view, SETTING_RULES[parsed.key].level ?? 0, `the setting ${parsed.key}`);
     if (tooEarly !== null) throw tooEarly;
-    const conflict = vdc === "" ? settingsConflict({ ...clusterOf(view).settings, [parsed.key]: parsed.value }) : null;
+    const conflict = vdc === "" ? findSettingsConflict({ ...requireCluster(view).settings, [parsed.key]: parsed.value }) : null;
     if (conflict !== null) throw precondition(conflict, "change the other setting first");
-    requireTolerable(view, { ...clusterOf(view).settings, [parsed.key]: parsed.value }, parsed.key);
-    if (vdc === "") requireLongClaims(view, { ...clusterOf(view).settings, [parsed.key]: parsed.value });
+    requireTolerable(view, { ...requireCluster(view).settings, [parsed.key]: parsed.value }, parsed.key);
+    if (vdc === "") requireClaimTiming(view, { ...requireCluster(view).settings, [parsed.key]: parsed.value });
     // Of the older settings the cluster always has a value. Their reset stores the default of today.
     const command: Command =
       request.reset && (vdc !== "" || isUnsettable(parsed.key))
         ? { type: "setting.reset", key: parsed.key, vdc }
         : { type: "setting.update", key: parsed.key, value: parsed.value, ...(vdc === "" ? {} : { vdc }) };
     await propose(context, command, request.requestId);
-    const after = clusterOf(context.store.view());
-    return { setting: toSetting(parsed.key, allSettings(after), after.vdcSettings) };
+    const after = requireCluster(context.store.view());
+    return { setting: toSetting(parsed.key, resolveSettings(after), after.vdcSettings) };
   },
 
   async ApplyProfile(request, context) {
@@ -411,11 +411,11 @@ export const clusterService: ServiceMethods<"ClusterService", CallContext> = {
     }
     let { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     if (wanted !== undefined) {
-      requireLongClaims(view, { ...clusterOf(view).settings, ...wanted.values });
+      requireClaimTiming(view, { ...requireCluster(view).settings, ...wanted.values });
       await propose(context, { type: "settings.profile", profile: request.profile, values: wanted.values }, request.requestId);
       view = context.store.view();
     }
-    const { settings } = clusterOf(view);
+    const { settings } = requireCluster(view);
     return {
       profiles: Object.entries(SETTING_PROFILES).map(([name, { about, values }]) => {
         const rows = Object.entries(values);
@@ -430,27 +430,27 @@ export const clusterService: ServiceMethods<"ClusterService", CallContext> = {
     if (ttlMs !== 0 && (ttlMs < 60_000 || ttlMs > 5 * USER_TTL_MS))
       throw invalid("ttl_ms", `expected 60000 to ${5 * USER_TTL_MS} (5 years)`);
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
-    const cluster = clusterOf(view);
-    const subject = certifiedUser(context, view, request.user);
-    const certificate = await issue(context.vault.ca(view, cluster), request.certificateRequest, {
+    const cluster = requireCluster(view);
+    const subject = certificateSubject(context, view, request.user);
+    const certificate = await issueCertificate(context.vault.ca(view, cluster), request.certificateRequest, {
       subject,
       nowMs: context.nowMs(),
-      ttlMs: endOf(context, ttlMs, USER_TTL_MS) - context.nowMs(),
+      ttlMs: computeExpiryMs(context, ttlMs, USER_TTL_MS) - context.nowMs(),
       serial: context.newSecret(16),
     });
     const nodeIds = [...view.nodes.values()].filter(({ state }) => state !== "removed").map(({ id }) => id);
-    context.log.info("certificate issued", { user: subject.name, by: actorOf(context.identity), expiresAtMs: expiresAtMs(certificate) });
+    context.log.info("certificate issued", { user: subject.name, by: actorName(context.identity), expiresAtMs: expiresAtMs(certificate) });
     return { certificate, caCertificate: trustedCas(cluster), endpoints: apiAddresses(view, context.nodeId), nodeIds };
   },
 
   async *WatchEvents(request, context) {
     const { view } = await readState(context, request.consistency);
     if (request.fromRevision < 0) throw invalid("from_revision", "expected 0 or a revision");
-    const from = Math.max(request.fromRevision, request.subscription === "" ? 0 : nextRevisionOf(context, view, request.subscription));
+    const from = Math.max(request.fromRevision, request.subscription === "" ? 0 : nextUnackedRevision(context, view, request.subscription));
     const wanted = new Set(request.subjectIds);
-    for await (const told of eventsFrom(context.store, from, !request.noFollow, context.signal)) {
+    for await (const told of watchEvents(context.store, from, !request.noFollow, context.signal)) {
       if ("upTo" in told) yield { bookmark: told.upTo };
-      else if (!isSeen(context.identity, told.event)) continue;
+      else if (!isEventVisible(context.identity, told.event)) continue;
       else if (wanted.size === 0 || wanted.has(told.event.subjectId) || wanted.has(told.event.objectId ?? ""))
         yield { event: toEvent(context.store.view(), told.event) };
     }
@@ -458,14 +458,14 @@ export const clusterService: ServiceMethods<"ClusterService", CallContext> = {
 
   async ListFailovers(request, context) {
     const { view, info } = await readState(context, request.consistency);
-    const settings = allSettings(view.cluster);
+    const settings = resolveSettings(view.cluster);
     const failovers = [...view.vms.values()].flatMap((vm) => toFailover(view, vm, settings) ?? []);
     return { failovers: failovers.toSorted((a, b) => (a.proofMs ?? 0) - (b.proofMs ?? 0)), read: info };
   },
 };
 
 /** Finds `openSession.libvirt` for `libvirt.openSession`, to tell the user how it is written; null for any other key. */
-function turnedKey(key: string): string | null {
+function suggestSwappedKey(key: string): string | null {
   const [, base, kind] = /^((?:device\.|backup\.)?openSession)\.([a-z0-9-]+)$/.exec(key) ?? [];
-  return base === undefined || limitKey(`${kind}.${base}`) === null ? null : `for one kind of driver it is ${kind}.${base}`;
+  return base === undefined || parseLimitKey(`${kind}.${base}`) === null ? null : `for one kind of driver it is ${kind}.${base}`;
 }

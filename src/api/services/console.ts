@@ -5,63 +5,63 @@
 import type { Duplex } from "node:stream";
 import { setTimeout } from "node:timers/promises";
 import { asRoostError, invalid, precondition, RoostError, unavailable } from "../../base/errors.ts";
-import { Handover } from "../../base/handover.ts";
+import { SharedIterator } from "../../base/handover.ts";
 import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import type { ConnectVmRequest__Output, ConnectVmResponse, ConsoleTarget__Output } from "../../gen/roost/v1/console.ts";
-import { allowedTo } from "../../model/network/firewall.ts";
+import { listParsedRules } from "../../model/network/firewall.ts";
 import type { Node } from "../../model/node.ts";
-import { vdcOf } from "../../model/vdc.ts";
+import { getVdcName } from "../../model/vdc.ts";
 import type { View } from "../../model/view.ts";
 import type { Claim, Vm, VmState } from "../../model/vm.ts";
-import { needsVoter } from "../../state/rights.ts";
-import { noteConnection } from "../audit-notes.ts";
-import { requireRight } from "../auth.ts";
-import { newTicket, useTicket } from "../console-tickets.ts";
-import { watched } from "../console-watchers.ts";
+import { voterRequiredError } from "../../state/rights.ts";
+import { auditConnection } from "../audit-notes.ts";
+import { requireRole } from "../auth.ts";
+import { issueTicket, redeemTicket } from "../console-tickets.ts";
+import { withViewerUpdates } from "../console-watchers.ts";
 import { type CallContext, readState } from "../context.ts";
-import { connectTo, isUnleased } from "../guest-port.ts";
-import { actorOf } from "../identity.ts";
+import { connectToGuest, hasNoLease } from "../guest-port.ts";
+import { actorName } from "../identity.ts";
 import { findVm } from "../lookup.ts";
-import { changesWhile } from "../watch.ts";
+import { waitForChange } from "../watch.ts";
 
-type Sent = ConnectVmResponse;
+type ConsoleOutput = ConnectVmResponse;
 /** What the caller sends, without the first request. */
-type Typed = Handover<ConnectVmRequest__Output>;
+type ConsoleInput = SharedIterator<ConnectVmRequest__Output>;
 
 /** A VM in these states gets a node by itself. */
-const STARTING: ReadonlySet<VmState> = new Set(["pending", "recovering"]);
+const STARTING_STATES: ReadonlySet<VmState> = new Set(["pending", "recovering"]);
 /** A node that has the VM and does not answer is asked again after this time, or when another node has the VM. */
-const AGAIN_MS = 1_000;
-const LONG_MS = 86_400_000;
+const RETRY_MS = 1_000;
+const STREAM_TIMEOUT_MS = 86_400_000;
 /** By so many of the last bytes a reader's place is found again. */
-const PLACE_BYTES = 256;
+const RESUME_MARKER_BYTES = 256;
 
 export const consoleService: ServiceMethods<"ConsoleService", CallContext> = {
   async *ConnectVm(requests, context) {
-    const typed = new Handover(requests);
+    const typed = new SharedIterator(requests);
     const { identity } = context;
-    const asked = await firstOf(typed, context.signal);
-    const wanted = asked.ticket === "" ? asked : useTicket(context, actorOf(identity), asked.ticket);
+    const asked = await readFirstRequest(typed, context.signal);
+    const wanted = asked.ticket === "" ? asked : redeemTicket(context, actorName(identity), asked.ticket);
     const door = identity.kind === "user" ? { ...wanted, watcher: identity.name } : wanted;
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const vm = findVm(view, door.vm);
-    if (identity.kind === "node") return yield* onThisNode(context, vm, { door, typed, signal: context.signal });
+    if (identity.kind === "node") return yield* streamLocal(context, vm, { door, typed, signal: context.signal });
     const { name } = vm.definition;
     requireLogin(context, view, vm);
-    noteConnection(
+    auditConnection(
       context,
       `${name} (${door.kind === "tcp" ? `port ${door.port}` : door.kind === "serial" && door.noFollow ? "last output" : door.kind})`,
     );
     switch (door.kind) {
       case "serial":
-        return yield* serial(context, vm.id, door, typed);
+        return yield* streamSerial(context, vm.id, door, typed);
       case "vnc":
       case "tcp": {
-        const { claim } = yield* running(context, vm, door.waitMs);
+        const { claim } = yield* waitForRunning(context, vm, door.waitMs);
         // This node reaches the guest wherever it is, so the connection stays when it moves. But a firewall keeps out all nodes except its own.
-        const isDirect = door.kind === "tcp" && !isUnleased(vm) && allowedTo(view, vm.definition) === null;
-        const from = nodeOf(view, isDirect ? context.nodeId : claim.nodeId);
-        return yield* atNode(context, from, vm, { door, typed, signal: context.signal });
+        const isDirect = door.kind === "tcp" && !hasNoLease(vm) && listParsedRules(view, vm.definition) === null;
+        const from = requireNode(view, isDirect ? context.nodeId : claim.nodeId);
+        return yield* streamFromNode(context, from, vm, { door, typed, signal: context.signal });
       }
       default:
         throw invalid("target.kind", `expected serial, vnc or tcp, not ${JSON.stringify(door.kind)}`);
@@ -73,14 +73,14 @@ export const consoleService: ServiceMethods<"ConsoleService", CallContext> = {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const vm = findVm(view, name);
     requireLogin(context, view, vm);
-    return newTicket(context, actorOf(context.identity), {
+    return issueTicket(context, actorName(context.identity), {
       vm: vm.id,
       kind,
       // A copy, because a part would keep the whole request in memory.
-      resumeAfter: Buffer.from(after.subarray(-PLACE_BYTES)),
+      resumeAfter: Buffer.from(after.subarray(-RESUME_MARKER_BYTES)),
       port: 0,
       noFollow: last,
-      waitMs: LONG_MS,
+      waitMs: STREAM_TIMEOUT_MS,
       ticket: "",
       watcher: "",
     });
@@ -88,11 +88,11 @@ export const consoleService: ServiceMethods<"ConsoleService", CallContext> = {
 };
 
 function requireLogin({ identity }: CallContext, view: View, { definition }: Vm): void {
-  requireRight(identity, view, { right: "operator", scope: vdcOf(definition), what: `a login to ${definition.name}` });
+  requireRole(identity, view, { right: "operator", scope: getVdcName(definition), what: `a login to ${definition.name}` });
 }
 
-async function firstOf(typed: Typed, signal: AbortSignal): Promise<ConsoleTarget__Output> {
-  for await (const { target: door } of typed.until(signal)) {
+async function readFirstRequest(typed: ConsoleInput, signal: AbortSignal): Promise<ConsoleTarget__Output> {
+  for await (const { target: door } of typed.readUntil(signal)) {
     if (door !== null) return door;
     break;
   }
@@ -101,13 +101,18 @@ async function firstOf(typed: Typed, signal: AbortSignal): Promise<ConsoleTarget
 
 interface Connection {
   door: ConsoleTarget__Output;
-  typed: Typed;
+  typed: ConsoleInput;
   /** Ends the connection. */
   signal: AbortSignal;
 }
 
 /** The serial console, wherever the VM is, until it is off. */
-async function* serial(context: CallContext, vmId: string, door: ConsoleTarget__Output, typed: Typed): AsyncGenerator<Sent> {
+async function* streamSerial(
+  context: CallContext,
+  vmId: string,
+  door: ConsoleTarget__Output,
+  typed: ConsoleInput,
+): AsyncGenerator<ConsoleOutput> {
   const { store, signal } = context;
   let after = Buffer.from(door.resumeAfter);
   while (!signal.aborted) {
@@ -116,9 +121,9 @@ async function* serial(context: CallContext, vmId: string, door: ConsoleTarget__
     if (vm === undefined) return yield { status: "the VM was deleted" };
     const { name } = vm.definition;
     const nodeId = vm.claim?.nodeId ?? null;
-    const isOver = door.noFollow || (nodeId === null && !STARTING.has(vm.state));
+    const isOver = door.noFollow || (nodeId === null && !STARTING_STATES.has(vm.state));
     if (nodeId === null && !isOver) yield { status: `${name} is ${vm.state}: waiting until it runs` };
-    const from = nodeId ?? (isOver ? lastNodeOf(vm) : null);
+    const from = nodeId ?? (isOver ? lastNodeId(vm) : null);
     if (from !== null) {
       const left = new AbortController();
       const stop = store.subscribe(({ changedIds }) => {
@@ -130,83 +135,83 @@ async function* serial(context: CallContext, vmId: string, door: ConsoleTarget__
           typed,
           signal: AbortSignal.any([signal, left.signal]),
         };
-        for await (const sent of atNode(context, nodeOf(view, from), vm, connection)) {
+        for await (const sent of streamFromNode(context, requireNode(view, from), vm, connection)) {
           const { data } = sent;
           if (data !== undefined && data !== null && data.length > 0)
-            after = Buffer.concat([after, data.slice(-PLACE_BYTES)]).subarray(-PLACE_BYTES);
+            after = Buffer.concat([after, data.slice(-RESUME_MARKER_BYTES)]).subarray(-RESUME_MARKER_BYTES);
           yield sent;
         }
       } catch (thrown) {
         const error = asRoostError(thrown);
         if (isOver || error.fault.kind !== "unavailable") throw error;
-        yield { status: `${nodeOf(view, from).name} does not answer: waiting for it, or until ${name} runs elsewhere` };
+        yield { status: `${requireNode(view, from).name} does not answer: waiting for it, or until ${name} runs elsewhere` };
       } finally {
         stop();
       }
     }
     if (isOver) return door.noFollow ? undefined : yield { status: `${name} is ${vm.state}` };
-    const untilMs = context.nowMs() + (from === null ? LONG_MS : AGAIN_MS);
-    await changesWhile(store, { untilMs, nowMs: context.nowMs, signal }, (now) => (now.vms.get(vmId) === vm ? null : true));
+    const untilMs = context.nowMs() + (from === null ? STREAM_TIMEOUT_MS : RETRY_MS);
+    await waitForChange(store, { untilMs, nowMs: context.nowMs, signal }, (now) => (now.vms.get(vmId) === vm ? null : true));
   }
 }
 
 /** Its log has what the VM has printed last. */
-function lastNodeOf(vm: Vm): string | null {
+function lastNodeId(vm: Vm): string | null {
   return vm.history.findLast(({ nodeId }) => nodeId !== null)?.nodeId ?? null;
 }
 
-function nodeOf(view: View, nodeId: string): Node {
+function requireNode(view: View, nodeId: string): Node {
   const node = view.nodes.get(nodeId);
   if (node === undefined) throw new RoostError({ kind: "internal", reason: `a VM is on a node that does not exist, ${nodeId}` });
   return node;
 }
 
 /** The console that a node has of a VM. */
-async function* atNode(context: CallContext, node: Node, vm: Vm, connection: Connection): AsyncGenerator<Sent> {
+async function* streamFromNode(context: CallContext, node: Node, vm: Vm, connection: Connection): AsyncGenerator<ConsoleOutput> {
   const { store, nodeId, hooks } = context;
-  if (node.id === nodeId) return yield* onThisNode(context, vm, connection);
+  if (node.id === nodeId) return yield* streamLocal(context, vm, connection);
   const view = store.view();
-  if (view.nodes.get(nodeId)?.role !== "voter") throw needsVoter(view, nodeId, "it shows consoles of its own VMs only");
+  if (view.nodes.get(nodeId)?.role !== "voter") throw voterRequiredError(view, nodeId, "it shows consoles of its own VMs only");
   const client = hooks.nodeClient(node.id, node.apiAddress);
   const { door, typed, signal } = connection;
   try {
-    const requests = { first: { target: { ...door, vm: vm.id } }, more: typed.until(signal) };
+    const requests = { first: { target: { ...door, vm: vm.id } }, more: typed.readUntil(signal) };
     yield* client.connect("ConsoleService", "ConnectVm", requests, { signal });
   } finally {
     client.close();
   }
 }
 
-async function* onThisNode(context: CallContext, vm: Vm, { door, typed, signal }: Connection): AsyncGenerator<Sent> {
+async function* streamLocal(context: CallContext, vm: Vm, { door, typed, signal }: Connection): AsyncGenerator<ConsoleOutput> {
   const { store, nodeId, hooks } = context;
   const where = `${vm.definition.name} on ${store.view().nodes.get(nodeId)?.name ?? nodeId}`;
   const watcher = { vmId: vm.id, name: door.watcher, where };
-  if (door.kind === "vnc") return yield* watched(watcher, through(await hooks.consoles.screen(vm), typed, signal));
+  if (door.kind === "vnc") return yield* withViewerUpdates(watcher, pipeSocket(await hooks.consoles.screen(vm), typed, signal));
   if (door.kind === "tcp") {
-    const port = yield* reached(context, vm, door);
+    const port = yield* dialGuest(context, vm, door);
     yield { status: `${vm.definition.name}, port ${door.port}` };
-    return yield* through(port, typed, signal);
+    return yield* pipeSocket(port, typed, signal);
   }
-  if (!door.noFollow) return yield* watched(watcher, printed());
+  if (!door.noFollow) return yield* withViewerUpdates(watcher, printed());
   yield { status: `the last output of ${where}` };
   yield* printed();
 
-  async function* printed(): AsyncGenerator<Sent> {
+  async function* printed(): AsyncGenerator<ConsoleOutput> {
     const wish = { follow: !door.noFollow, after: door.resumeAfter };
-    for await (const data of hooks.consoles.serial(vm, wish, dataOf(typed, signal), signal)) yield { data };
+    for await (const data of hooks.consoles.serial(vm, wish, inputChunks(typed, signal), signal)) yield { data };
   }
 }
 
-async function* dataOf(typed: Typed, signal: AbortSignal): AsyncGenerator<Uint8Array> {
-  for await (const { data } of typed.until(signal)) yield data;
+async function* inputChunks(typed: ConsoleInput, signal: AbortSignal): AsyncGenerator<Uint8Array> {
+  for await (const { data } of typed.readUntil(signal)) yield data;
 }
 
 /** Both directions of a connection. Neither side can send more than the other one takes. */
-async function* through(socket: Duplex, typed: Typed, signal: AbortSignal): AsyncGenerator<Sent> {
+async function* pipeSocket(socket: Duplex, typed: ConsoleInput, signal: AbortSignal): AsyncGenerator<ConsoleOutput> {
   const end = (): void => void socket.destroy();
   signal.addEventListener("abort", end, { once: true });
   const send = async (): Promise<void> => {
-    for await (const data of dataOf(typed, signal)) {
+    for await (const data of inputChunks(typed, signal)) {
       if (!socket.write(data)) await new Promise((resolve) => void socket.once("drain", resolve).once("close", resolve));
       if (socket.destroyed) return;
     }
@@ -227,7 +232,7 @@ async function* through(socket: Duplex, typed: Typed, signal: AbortSignal): Asyn
 }
 
 /** The VM when it runs; waits for that as long as the caller likes. */
-async function* running(context: CallContext, vm: Vm, waitMs: number): AsyncGenerator<Sent, Vm & { claim: Claim }> {
+async function* waitForRunning(context: CallContext, vm: Vm, waitMs: number): AsyncGenerator<ConsoleOutput, Vm & { claim: Claim }> {
   const withClaim = (view: View): (Vm & { claim: Claim }) | null => {
     const now = view.vms.get(vm.id);
     return now === undefined || now.claim === null ? null : { ...now, claim: now.claim };
@@ -235,30 +240,34 @@ async function* running(context: CallContext, vm: Vm, waitMs: number): AsyncGene
   const { store, nowMs, signal } = context;
   const found = withClaim(store.view());
   if (found !== null) return found;
-  if (waitMs <= 0 || !STARTING.has(vm.state)) throw notRunning(vm);
+  if (waitMs <= 0 || !STARTING_STATES.has(vm.state)) throw notRunningError(vm);
   yield { status: `${vm.definition.name} is ${vm.state}: waiting` };
-  const later = await changesWhile(store, { untilMs: nowMs() + waitMs, nowMs, signal }, withClaim);
-  if (later === null) throw notRunning(store.view().vms.get(vm.id) ?? vm);
+  const later = await waitForChange(store, { untilMs: nowMs() + waitMs, nowMs, signal }, withClaim);
+  if (later === null) throw notRunningError(store.view().vms.get(vm.id) ?? vm);
   return later;
 }
 
 /** A connection to the guest's port. While the guest boots, it is tried again as long as the caller likes. */
-async function* reached({ store, nodeId, nowMs, signal }: CallContext, vm: Vm, door: ConsoleTarget__Output): AsyncGenerator<Sent, Duplex> {
+async function* dialGuest(
+  { store, nodeId, nowMs, signal }: CallContext,
+  vm: Vm,
+  door: ConsoleTarget__Output,
+): AsyncGenerator<ConsoleOutput, Duplex> {
   const untilMs = nowMs() + door.waitMs;
   for (let told = ""; ;) {
     try {
       const view = store.view();
-      return await connectTo(view, nodeId, view.vms.get(vm.id) ?? vm, door.port);
+      return await connectToGuest(view, nodeId, view.vms.get(vm.id) ?? vm, door.port);
     } catch (thrown) {
       if (signal.aborted || nowMs() >= untilMs || !store.view().vms.get(vm.id)?.claim) throw thrown;
-      const why = isUnleased(vm) ? asRoostError(thrown).message : `${vm.definition.name} takes no connections at port ${door.port} yet`;
+      const why = hasNoLease(vm) ? asRoostError(thrown).message : `${vm.definition.name} takes no connections at port ${door.port} yet`;
       if (why !== told) yield { status: `${why}: waiting` };
       told = why;
-      await setTimeout(AGAIN_MS, undefined, { signal }).catch(() => {});
+      await setTimeout(RETRY_MS, undefined, { signal }).catch(() => {});
     }
   }
 }
 
-function notRunning({ definition: { name }, state }: Vm): RoostError {
+function notRunningError({ definition: { name }, state }: Vm): RoostError {
   return precondition(`${name} is ${state}`, `roost vm start ${name}`);
 }

@@ -1,18 +1,18 @@
 /** Doctor: asks every node what it has, compares this with the state, and says what is wrong. */
 import { asRoostError } from "../../base/errors.ts";
 import type { ServiceMethods } from "../../base/rpc/rpc.ts";
-import { someOf } from "../../base/some-of.ts";
+import { formatList } from "../../base/some-of.ts";
 import { sleep } from "../../base/sleep.ts";
 import { certificateFindings } from "../../cluster/joining/renewal.ts";
 import { secretsFindings } from "../../cluster/secrets/findings.ts";
-import { unguarded } from "../../ha/unguarded.ts";
+import { checkGuarded } from "../../ha/unguarded.ts";
 import type { Finding as FindingMessage } from "../../gen/roost/v1/doctor.ts";
 import { type Problem, problemKey } from "../../model/alert.ts";
-import { clockFindings, commonAheadMs, type NodeClock } from "../../model/clocks.ts";
-import { concerning, diagnose, findingKey } from "../../model/doctor.ts";
+import { clockFindings, medianOffsetMs, type NodeClock } from "../../model/clocks.ts";
+import { findingSubject, diagnose, findingKey } from "../../model/doctor.ts";
 import type { Finding, Inspection } from "../../model/doctor.ts";
 import type { Node } from "../../model/node.ts";
-import { remediesOf } from "../../model/remedy.ts";
+import { listRemedies } from "../../model/remedy.ts";
 import type { View } from "../../model/view.ts";
 import type { Event } from "../../state/outcome.ts";
 import type { InspectNodeResponse__Output } from "../../gen/roost/v1/node.ts";
@@ -20,12 +20,12 @@ import { readState } from "../context.ts";
 import type { CallContext } from "../context.ts";
 
 /** Time between two looks. Work that was under way in the first look is finished in the second; otherwise it is a finding. */
-const AGAIN_MS = 1_500;
-const LOOKS = 3;
-const NODE_LIMIT_MS = 7_000;
-const CLOCK_LIMIT_MS = 2_000;
+const RECHECK_MS = 1_500;
+const MAX_ROUNDS = 3;
+const NODE_TIMEOUT_MS = 7_000;
+const CLOCK_TIMEOUT_MS = 2_000;
 
-interface Look {
+interface ClusterInspection {
   view: View;
   inspections: Inspection[];
   unasked: { node: string; why: string }[];
@@ -39,24 +39,24 @@ export function toFinding({ code, severity, where, subject, what, do: hint, abou
 
 export const doctorService: ServiceMethods<"DoctorService", CallContext> = {
   async Diagnose(_request, context) {
-    let look = await lookAtAll(context);
-    const findingsOf = ({ view, inspections, clocks }: Look): Finding[] => [
+    let look = await inspectCluster(context);
+    const findingsOf = ({ view, inspections, clocks }: ClusterInspection): Finding[] => [
       // Comes first, because a wrong clock makes other things look wrong.
       ...clockFindings(clocks),
       ...diagnose(view, inspections),
       ...downFindings(view),
       ...guardianFindings(view),
       ...failedFindings(view),
-      ...certificateFindings(view, context.nowMs() + commonAheadMs(clocks)),
+      ...certificateFindings(view, context.nowMs() + medianOffsetMs(clocks)),
       ...secretsFindings(view),
       ...commandFindings(context.store.eventsSince(0)),
     ];
     let findings = findingsOf(look);
     // Only what both looks show is wrong, because nodes and state are not read at the same moment.
-    for (let i = 1; i < LOOKS && findings.length > 0; i++) {
-      await sleep(AGAIN_MS, context.signal);
+    for (let i = 1; i < MAX_ROUNDS && findings.length > 0; i++) {
+      await sleep(RECHECK_MS, context.signal);
       if (context.signal.aborted) break;
-      look = await lookAtAll(context);
+      look = await inspectCluster(context);
       const before = new Set(findings.map(findingKey));
       findings = findingsOf(look).filter((finding: Finding) => before.has(findingKey(finding)));
     }
@@ -73,7 +73,7 @@ export const doctorService: ServiceMethods<"DoctorService", CallContext> = {
     );
     const asked = look.inspections.map(({ nodeId }) => name(nodeId));
     return {
-      findings: findings.map((finding) => ({ ...toFinding(finding), remedies: remediesOf(look.view, finding) })),
+      findings: findings.map((finding) => ({ ...toFinding(finding), remedies: listRemedies(look.view, finding) })),
       checkedNodes: asked,
       unreachableNodes: unasked,
       // A node that was not asked may still have the problem.
@@ -112,15 +112,15 @@ function commandFindings(events: readonly Event[]): Finding[] {
   return [...found.values()];
 }
 
-async function lookAtAll(context: CallContext): Promise<Look> {
+async function inspectCluster(context: CallContext): Promise<ClusterInspection> {
   const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
   const inspections: Inspection[] = [];
-  const unasked: Look["unasked"] = [];
+  const unasked: ClusterInspection["unasked"] = [];
   const nodes = [...view.nodes.values()].filter((node) => node.state !== "removed" && node.state !== "joining");
   const clocks: NodeClock[] = [];
   await Promise.all(
     nodes.map(async (node) => {
-      const clock = clockOf(context, node);
+      const clock = readNodeClock(context, node);
       try {
         inspections.push(await inspect(context, node));
       } catch (thrown) {
@@ -138,10 +138,12 @@ async function lookAtAll(context: CallContext): Promise<Look> {
 }
 
 /** Empty if it does not say. */
-async function clockOf(context: CallContext, node: Node): Promise<NodeClock[]> {
+async function readNodeClock(context: CallContext, node: Node): Promise<NodeClock[]> {
   if (node.id === context.nodeId) return [{ node: node.name, aheadMs: 0, boundMs: 0 }];
   const beganMs = context.nowMs();
-  const saidMs = await context.hooks.clockOf(node.apiAddress, { timeoutMs: CLOCK_LIMIT_MS, signal: context.signal }).catch(() => null);
+  const saidMs = await context.hooks
+    .readRemoteClock(node.apiAddress, { timeoutMs: CLOCK_TIMEOUT_MS, signal: context.signal })
+    .catch(() => null);
   const tookMs = context.nowMs() - beganMs;
   return saidMs === null ? [] : [{ node: node.name, aheadMs: saidMs - beganMs - tookMs / 2, boundMs: tookMs / 2 + 500 }];
 }
@@ -162,7 +164,7 @@ export function downFindings(view: View): Finding[] {
         code: "node-down",
         severity: "error",
         where: node.name,
-        subject: `${subject} ${someOf(names)}`,
+        subject: `${subject} ${formatList(names)}`,
         about: { kind: "node", name: node.name },
         what,
         do: todo,
@@ -176,7 +178,7 @@ export function guardianFindings(view: View): Finding[] {
   const nodes = [...view.nodes.values()].filter((node) => node.state !== "removed" && node.state !== "joining" && node.witness !== true);
   if (nodes.length < 2) return [];
   return nodes.flatMap((node): Finding[] => {
-    const found = unguarded(view, node);
+    const found = checkGuarded(view, node);
     if (found === null || found.todo === "") return [];
     const what = `are not recovered by themselves if it dies: ${found.why}`;
     return [
@@ -204,7 +206,7 @@ export function failedFindings(view: View): Finding[] {
         code: "vm-failed",
         severity: "error",
         where: "cluster",
-        ...concerning("vm", name),
+        ...findingSubject("vm", name),
         what: `is off: ${vm.reason ?? "it failed"}`,
         do: todo,
       },
@@ -225,7 +227,7 @@ export function unprotectedFindings(view: View): Finding[] {
       code: "not-protected",
       severity: "warning",
       where: "cluster",
-      subject: someOf(names.toSorted()),
+      subject: formatList(names.toSorted()),
       what: `not protected: ${names.length === 1 ? "it has disks" : "they have disks"} on one node only, and cannot run elsewhere when that node fails`,
       do: `${first}shut each down, and move its disks to a shared pool: roost vm move-disks VM --pool POOL; if you accept the risk: roost vm set VM --ha off`,
     },
@@ -234,7 +236,7 @@ export function unprotectedFindings(view: View): Finding[] {
 
 async function inspect(context: CallContext, node: Node): Promise<Inspection> {
   if (node.id === context.nodeId) return await context.hooks.inspect();
-  const answer = await context.hooks.inspectOther(node.apiAddress, { timeoutMs: NODE_LIMIT_MS, signal: context.signal });
+  const answer = await context.hooks.inspectRemote(node.apiAddress, { timeoutMs: NODE_TIMEOUT_MS, signal: context.signal });
   return fromMessage(answer);
 }
 

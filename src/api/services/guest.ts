@@ -2,130 +2,130 @@
 import { findDriver } from "../../hypervisor/drivers.ts";
 import type { Guest } from "../../agent/guests/guest.ts";
 import { invalid, precondition, RoostError } from "../../base/errors.ts";
-import { isPlain } from "../../base/plain-text.ts";
+import { isPrintable } from "../../base/plain-text.ts";
 import type { RpcClient } from "../../base/rpc/rpc-client.ts";
 import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { QUIESCE_MS, quiescedUntilMs } from "../../model/guest.ts";
-import { keyFaults } from "../../model/guest-context.ts";
+import { validateSshKeys } from "../../model/guest-context.ts";
 import type { Node } from "../../model/node.ts";
-import { vdcOf } from "../../model/vdc.ts";
+import { getVdcName } from "../../model/vdc.ts";
 import type { Vm } from "../../model/vm.ts";
-import { needsVoter } from "../../state/rights.ts";
-import { noted } from "../audit-notes.ts";
-import { requireRight } from "../auth.ts";
+import { voterRequiredError } from "../../state/rights.ts";
+import { auditOutcome } from "../audit-notes.ts";
+import { requireRole } from "../auth.ts";
 import { type CallContext, propose, readState, timeLeftMs } from "../context.ts";
-import { actorOf } from "../identity.ts";
+import { actorName } from "../identity.ts";
 import { findVm } from "../lookup.ts";
 
 /** Of Linux or Windows. The guest gives `USER:PASSWORD` to chpasswd, where a colon or a new line would begin something else. */
-const ACCOUNT = /^[\p{L}\d_][\p{L}\d_.@ -]{0,63}$/u;
-const PASSWORD_CHARACTERS = 256;
+const ACCOUNT_PATTERN = /^[\p{L}\d_][\p{L}\d_.@ -]{0,63}$/u;
+const MAX_PASSWORD_LENGTH = 256;
 
 export const guestService: ServiceMethods<"GuestService", CallContext> = {
   async SetGuestPassword({ vm: name, user, password }, context) {
-    const place = await placeOf(context, name);
+    const place = await locateGuest(context, name);
     requireAccount(place.vm, user);
-    if (password === "" || password.length > PASSWORD_CHARACTERS || !isPlain(password))
-      throw invalid("password", `expected 1 to ${PASSWORD_CHARACTERS} characters in one line`);
-    const done = atGuest(context, place, {
-      here: (guest) => guest.setPassword(user, password),
-      there: (client, vm, limits) => client.call("GuestService", "SetGuestPassword", { vm, user, password }, limits),
+    if (password === "" || password.length > MAX_PASSWORD_LENGTH || !isPrintable(password))
+      throw invalid("password", `expected 1 to ${MAX_PASSWORD_LENGTH} characters in one line`);
+    const done = callGuest(context, place, {
+      local: (guest) => guest.setPassword(user, password),
+      remote: (client, vm, limits) => client.call("GuestService", "SetGuestPassword", { vm, user, password }, limits),
     });
-    await noted(context, { action: "SetGuestPassword", subject: `${place.vm.definition.name} (${user})` }, done);
+    await auditOutcome(context, { action: "SetGuestPassword", subject: `${place.vm.definition.name} (${user})` }, done);
     return {};
   },
 
   async ChangeGuestKeys({ vm: name, user, sshKeys, remove }, context) {
-    const place = await placeOf(context, name);
+    const place = await locateGuest(context, name);
     requireAccount(place.vm, user);
     const keys = sshKeys.map((key) => key.trim());
-    const violations = keys.length === 0 ? [{ field: "ssh-keys", message: "expected at least one key" }] : keyFaults(keys);
+    const violations = keys.length === 0 ? [{ field: "ssh-keys", message: "expected at least one key" }] : validateSshKeys(keys);
     if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
-    const done = atGuest(context, place, {
-      here: (guest) => guest.changeKeys(user, { keys, remove }),
-      there: (client, vm, limits) => client.call("GuestService", "ChangeGuestKeys", { vm, user, sshKeys, remove }, limits),
+    const done = callGuest(context, place, {
+      local: (guest) => guest.changeKeys(user, { keys, remove }),
+      remote: (client, vm, limits) => client.call("GuestService", "ChangeGuestKeys", { vm, user, sshKeys, remove }, limits),
     });
     const subject = `${place.vm.definition.name} (${remove ? "removed from" : "added to"} ${user})`;
-    await noted(context, { action: "ChangeGuestKeys", subject }, done);
+    await auditOutcome(context, { action: "ChangeGuestKeys", subject }, done);
     return {};
   },
 
   async QuiesceVm({ vm: name, durationMs: forMs, requestId }, context) {
-    const place = await placeOf(context, name);
+    const place = await locateGuest(context, name);
     const vmId = place.vm.id;
     if (context.identity.kind !== "node")
       await propose(context, { type: "guest.quiesce", vmId, forMs: forMs === 0 ? QUIESCE_MS.usual : forMs }, requestId);
     const untilMs = quiescedUntilMs(context.store.view().vms.get(vmId)?.guest);
-    await atGuest(context, place, {
-      here: (guest) => guest.quiesce(),
-      there: (client, vm, limits) => client.call("GuestService", "QuiesceVm", { vm }, limits),
+    await callGuest(context, place, {
+      local: (guest) => guest.quiesce(),
+      remote: (client, vm, limits) => client.call("GuestService", "QuiesceVm", { vm }, limits),
     });
     return { untilMs };
   },
 
   async UnquiesceVm({ vm: asked }, context) {
-    const place = await placeOf(context, asked);
+    const place = await locateGuest(context, asked);
     const { name } = place.vm.definition;
     const owner = place.vm.guest?.quiesced?.owner;
-    if (context.identity.kind !== "node" && owner !== undefined && owner !== actorOf(context.identity))
+    if (context.identity.kind !== "node" && owner !== undefined && owner !== actorName(context.identity))
       throw precondition(
         `${name} was quiesced by ${owner}, who may be copying its disks`,
         `it goes on by itself; roost vm show ${name} says when`,
       );
-    const done = atGuest(context, place, {
-      here: (guest) => guest.unquiesce(),
-      there: (client, vm, limits) => client.call("GuestService", "UnquiesceVm", { vm }, limits),
+    const done = callGuest(context, place, {
+      local: (guest) => guest.unquiesce(),
+      remote: (client, vm, limits) => client.call("GuestService", "UnquiesceVm", { vm }, limits),
     });
-    await noted(context, { action: "UnquiesceVm", subject: name }, done);
+    await auditOutcome(context, { action: "UnquiesceVm", subject: name }, done);
     return {};
   },
 };
 
-interface Place {
+interface GuestLocation {
   vm: Vm;
   node: Node;
 }
 
 /** Throws unless the VM runs, and the caller may operate it. */
-async function placeOf(context: CallContext, asked: string): Promise<Place> {
+async function locateGuest(context: CallContext, asked: string): Promise<GuestLocation> {
   const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
   const vm = findVm(view, asked);
   const { name } = vm.definition;
   const what = `the guest agent of ${name}`;
-  if (context.identity.kind !== "node") requireRight(context.identity, view, { right: "operator", scope: vdcOf(vm.definition), what });
+  if (context.identity.kind !== "node") requireRole(context.identity, view, { right: "operator", scope: getVdcName(vm.definition), what });
   const node = view.nodes.get(vm.claim?.nodeId ?? "");
   if (node === undefined || !["running", "migrating", "shutdown"].includes(vm.state))
     throw precondition(`${name} is ${vm.state}`, "its guest agent answers only while it runs");
-  if (findDriver(node.info?.driver ?? "")?.hasGuestAgents === false) throw noAgents(node);
+  if (findDriver(node.info?.driver ?? "")?.hasGuestAgents === false) throw noGuestAgentError(node);
   return { vm, node };
 }
 
 function requireAccount({ definition: { name }, guest }: Vm, user: string): void {
-  if (!ACCOUNT.test(user)) throw invalid("user", "expected the name of an account in the guest, such as debian or Administrator");
+  if (!ACCOUNT_PATTERN.test(user)) throw invalid("user", "expected the name of an account in the guest, such as debian or Administrator");
   if (guest?.quiesced !== undefined) throw precondition(`${name} is quiesced, and writes nothing`, `roost vm show ${name} says until when`);
 }
 
-interface Call {
-  here: (guest: Guest) => Promise<void>;
-  there: (client: RpcClient, vmId: string, limits: { timeoutMs: number; signal: AbortSignal }) => Promise<unknown>;
+interface GuestCall {
+  local: (guest: Guest) => Promise<void>;
+  remote: (client: RpcClient, vmId: string, limits: { timeoutMs: number; signal: AbortSignal }) => Promise<unknown>;
 }
 
-async function atGuest(context: CallContext, { vm, node }: Place, { here, there }: Call): Promise<void> {
+async function callGuest(context: CallContext, { vm, node }: GuestLocation, { local, remote }: GuestCall): Promise<void> {
   const { hooks, nodeId, identity, store, signal } = context;
   if (node.id === nodeId || identity.kind === "node") {
-    if (hooks.guests === null) throw noAgents(node);
-    return await here(hooks.guests.of(vm));
+    if (hooks.guests === null) throw noGuestAgentError(node);
+    return await local(hooks.guests.get(vm));
   }
   const view = store.view();
-  if (view.nodes.get(nodeId)?.role !== "voter") throw needsVoter(view, nodeId, "it reaches the guests of its own VMs only");
+  if (view.nodes.get(nodeId)?.role !== "voter") throw voterRequiredError(view, nodeId, "it reaches the guests of its own VMs only");
   const client = hooks.nodeClient(node.id, node.apiAddress);
   try {
-    await there(client, vm.id, { timeoutMs: timeLeftMs(context), signal });
+    await remote(client, vm.id, { timeoutMs: timeLeftMs(context), signal });
   } finally {
     client.close();
   }
 }
 
-function noAgents({ name }: Node): RoostError {
+function noGuestAgentError({ name }: Node): RoostError {
   return precondition(`the hypervisor of ${name} has no guest agents`);
 }

@@ -2,61 +2,61 @@
 import { invalid, notFound, RoostError } from "../../base/errors.ts";
 import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { failoverBudgetMs, proofMs } from "../../ha/budget.ts";
-import { whyNoExpiry } from "../../model/proof.ts";
-import { unguarded } from "../../ha/unguarded.ts";
-import { whyEnded } from "../../model/freeze.ts";
+import { checkExpirable } from "../../model/proof.ts";
+import { checkGuarded } from "../../ha/unguarded.ts";
+import { checkFreezable } from "../../model/freeze.ts";
 import type { Node } from "../../model/node.ts";
-import { settingsOf } from "../../model/placement/placement.ts";
-import { faultsOfProof } from "../../model/placement/tolerance-check.ts";
-import { describeImpossible, describeLoss } from "../../model/placement/tolerance-text.ts";
-import { goalOf, isAway } from "../../model/placement/tolerance.ts";
-import type { Impossible, ToleranceGoal } from "../../model/placement/tolerance.ts";
-import { lockLeftBy } from "../../model/storage/mount.ts";
+import { getSettings } from "../../model/placement/placement.ts";
+import { validateToleranceProof } from "../../model/placement/tolerance-check.ts";
+import { describeShortfall, describeFailure } from "../../model/placement/tolerance-text.ts";
+import { getToleranceGoal, isNodeDown } from "../../model/placement/tolerance.ts";
+import type { Shortfall, ToleranceGoal } from "../../model/placement/tolerance.ts";
+import { findStaleLock } from "../../model/storage/mount.ts";
 import type { View } from "../../model/view.ts";
 import type { Vm } from "../../model/vm.ts";
-import { forecast } from "../../placing/forecast.ts";
+import { forecastFailure } from "../../placing/forecast.ts";
 import type { Forecast } from "../../placing/forecast.ts";
-import { judgeCluster } from "../../placing/verdict.ts";
-import { toleranceOf } from "../../scheduler/tolerance.ts";
+import { evaluateClusterHa } from "../../placing/verdict.ts";
+import { checkTolerance } from "../../scheduler/tolerance.ts";
 import type { HaForecast, HaUnsurvivableFailure, HaPool, HaVm, HaWait } from "../../gen/roost/v1/ha.ts";
 import { readState } from "../context.ts";
 import type { CallContext } from "../context.ts";
 import { nodeName, toFailover } from "../convert.ts";
 import { findNode } from "../lookup.ts";
 import { runPacedOnce } from "../pacer.ts";
-import { waitOfNode, waitOfVm } from "../waits.ts";
+import { describeNodeWait, describeVmWait } from "../waits.ts";
 
-const NODES_MAX = 3;
-const LISTED_MAX = 1_000;
+const MAX_NODES = 3;
+const MAX_LISTED = 1_000;
 
 export const haService: ServiceMethods<"HaService", CallContext> = {
   async GetHa(request, context) {
     const { view: now, info } = await readState(context, request.consistency);
     return await runPacedOnce(context, () => {
-      const settings = settingsOf(now);
-      const set = goalOf(settings);
+      const settings = getSettings(now);
+      const set = getToleranceGoal(settings);
       const goal: ToleranceGoal = {
         nodes: request.nodes ?? (set.nodes === 0 && !set.zones ? 1 : set.nodes),
         zones: request.zones ?? set.zones,
       };
-      if (!Number.isInteger(goal.nodes) || goal.nodes < 0 || goal.nodes > NODES_MAX)
-        throw invalid("nodes", `expected 0 to ${NODES_MAX}, not ${goal.nodes}`);
+      if (!Number.isInteger(goal.nodes) || goal.nodes < 0 || goal.nodes > MAX_NODES)
+        throw invalid("nodes", `expected 0 to ${MAX_NODES}, not ${goal.nodes}`);
       const view = withDisabled(
         now,
         request.disabled.map((name) => findNode(now, name)),
       );
-      const tolerance = toleranceOf(view, goal);
+      const tolerance = checkTolerance(view, goal);
       const proof = { viewIndex: view.index, goal, evidence: tolerance.evidence };
-      const faults = tolerance.verdict === "protected" ? faultsOfProof(view, proof) : [];
+      const faults = tolerance.verdict === "protected" ? validateToleranceProof(view, proof) : [];
       // The planner alone never decides that the cluster is safe.
       if (faults.length > 0) throw new RoostError({ kind: "internal", reason: `the proof of N+k is wrong: ${faults[0]}` });
       const nodes = [...view.nodes.values()].filter((node) => node.state !== "removed").toSorted((a, b) => a.peerId - b.peerId);
-      const quorum = quorumOf(view);
+      const quorum = getQuorumStatus(view);
       const underHa = [...view.vms.values()].filter((vm) => vm.underHa && vm.claim !== null);
       const failovers = [...view.vms.values()].flatMap((vm) => toFailover(view, vm, settings) ?? []);
-      const { status, summary, running, unprotected } = judgeCluster(view);
+      const { status, summary, running, unprotected } = evaluateClusterHa(view);
       const listed = (vms: typeof unprotected): HaVm[] =>
-        vms.slice(0, LISTED_MAX).map(({ vm, code, reason }) => ({
+        vms.slice(0, MAX_LISTED).map(({ vm, code, reason }) => ({
           vm: vm.definition.name,
           node: nodeName(view, vm.claim?.nodeId ?? null),
           code,
@@ -68,8 +68,8 @@ export const haService: ServiceMethods<"HaService", CallContext> = {
         zones: goal.zones,
         tolerate: set.nodes,
         tolerateZones: set.zones,
-        unsurvivable: tolerance.impossible.map((one) => toImpossible(view, one)),
-        unproven: tolerance.open.map((lost) => describeLoss(view, { lost, zone: null })),
+        unsurvivable: tolerance.impossible.map((one) => toShortfall(view, one)),
+        unproven: tolerance.open.map((lost) => describeFailure(view, { lost, zone: null })),
         unprovenCount: tolerance.openCount,
         provenByArithmetic: tolerance.evidence.filter(({ kind }) => kind === "room").length,
         provenByPlacement: tolerance.evidence.filter(({ kind }) => kind === "places").length,
@@ -80,17 +80,17 @@ export const haService: ServiceMethods<"HaService", CallContext> = {
         withoutExpiry: nodes
           .filter((node) => node.witness !== true && node.state !== "joining")
           .flatMap((node) => {
-            const found = unguarded(view, node);
+            const found = checkGuarded(view, node);
             return found === null ? [] : [{ node: node.name, reason: found.why, hint: found.todo }];
           }),
         voters: quorum.voters,
         votersUnreachable: quorum.silent,
         votersMayFail: quorum.mayFail,
         witnesses: nodes.filter((node) => node.witness === true).map(({ name }) => name),
-        waits: waitsOf(now, nodes, context.nowMs()).slice(0, LISTED_MAX),
+        waits: listHaWaits(now, nodes, context.nowMs()).slice(0, MAX_LISTED),
         failovers: failovers.toSorted((a, b) => (a.proofMs ?? 0) - (b.proofMs ?? 0)),
-        lockedPools: lockedPools(view, underHa),
-        killedOnQuorumLoss: notFrozen(view, underHa).slice(0, LISTED_MAX),
+        lockedPools: listLockedPools(view, underHa),
+        killedOnQuorumLoss: listUnfreezableVms(view, underHa).slice(0, MAX_LISTED),
         read: info,
       };
     });
@@ -105,27 +105,27 @@ export const haService: ServiceMethods<"HaService", CallContext> = {
     const answer = (lost: readonly Node[], zone: string | null): HaForecast =>
       toForecast(
         view,
-        forecast(
+        forecastFailure(
           view,
           lost.map(({ id }) => id),
-          { zone, leaderId, whyNoExpiry },
+          { zone, leaderId, whyNoExpiry: checkExpirable },
         ),
       );
     const forecasts: HaForecast[] = [];
-    for (const { lost, zone } of lossesOf(view, request.zone, named, request.together)) {
+    for (const { lost, zone } of listScenarios(view, request.zone, named, request.together)) {
       forecasts.push(await runPacedOnce(context, () => answer(lost, zone)));
     }
     return { forecasts, read: info };
   },
 };
 
-interface Loss {
+interface FailureScenario {
   lost: Node[];
   zone: string | null;
 }
 
-function lossesOf(view: View, zone: string, named: readonly Node[], together: boolean): Loss[] {
-  const living = [...view.nodes.values()].filter((node) => node.state !== "removed" && node.state !== "joining" && !isAway(node));
+function listScenarios(view: View, zone: string, named: readonly Node[], together: boolean): FailureScenario[] {
+  const living = [...view.nodes.values()].filter((node) => node.state !== "removed" && node.state !== "joining" && !isNodeDown(node));
   const nodes = living.toSorted((a, b) => a.peerId - b.peerId);
   if (zone !== "") {
     const lost = nodes.filter((node) => node.zone === zone);
@@ -135,14 +135,16 @@ function lossesOf(view: View, zone: string, named: readonly Node[], together: bo
   if (together) return [{ lost: [...named], zone: null }];
   const zones = Map.groupBy(nodes, (node) => node.zone);
   zones.delete("");
-  const each = (named.length > 0 ? named : nodes).map((node): Loss => ({ lost: [node], zone: null }));
-  return named.length > 0 || zones.size < 2 ? each : [...each, ...[...zones].map(([name, lost]): Loss => ({ lost, zone: name }))];
+  const each = (named.length > 0 ? named : nodes).map((node): FailureScenario => ({ lost: [node], zone: null }));
+  return named.length > 0 || zones.size < 2
+    ? each
+    : [...each, ...[...zones].map(([name, lost]): FailureScenario => ({ lost, zone: name }))];
 }
 
 /** How many nodes vote, how many of them are silent, and how many more may fail before there is no quorum. */
-export function quorumOf(view: View): { voters: number; silent: number; mayFail: number } {
+export function getQuorumStatus(view: View): { voters: number; silent: number; mayFail: number } {
   const voters = [...view.nodes.values()].filter((node) => node.role === "voter" && node.state !== "removed");
-  const silent = voters.filter(isAway).length;
+  const silent = voters.filter(isNodeDown).length;
   return { voters: voters.length, silent, mayFail: Math.max(0, voters.length - silent - (Math.floor(voters.length / 2) + 1)) };
 }
 
@@ -153,31 +155,31 @@ function withDisabled(view: View, nodes: readonly Node[]): View {
   return { ...view, nodes: rows };
 }
 
-function notFrozen(view: View, vms: readonly Vm[]): HaVm[] {
+function listUnfreezableVms(view: View, vms: readonly Vm[]): HaVm[] {
   return vms.flatMap((vm) => {
-    const why = vm.claim?.deadline === true ? whyEnded(view, vm, vm.claim.nodeId) : null;
+    const why = vm.claim?.deadline === true ? checkFreezable(view, vm, vm.claim.nodeId) : null;
     return why === null ? [] : [{ vm: vm.definition.name, node: nodeName(view, vm.claim!.nodeId), reason: why }];
   });
 }
 
 /** Pools that stay locked for longer than the proof of a node's death takes. */
-function lockedPools(view: View, vms: readonly Vm[]): HaPool[] {
-  const locks = vms.flatMap((vm) => lockLeftBy(view, vm.definition, vm.claim!.nodeId) ?? []);
-  const late = locks.filter(({ ms }) => ms > proofMs(settingsOf(view), false));
+function listLockedPools(view: View, vms: readonly Vm[]): HaPool[] {
+  const locks = vms.flatMap((vm) => findStaleLock(view, vm.definition, vm.claim!.nodeId) ?? []);
+  const late = locks.filter(({ ms }) => ms > proofMs(getSettings(view), false));
   return [...Map.groupBy(late, ({ pool }) => pool)].map(([pool, of]) => {
     const ms = Math.max(...of.map((lock) => lock.ms));
     return { pool, vms: of.length, lockedMs: ms === Infinity ? 0 : ms };
   });
 }
 
-function waitsOf(view: View, nodes: readonly Node[], nowMs: number): HaWait[] {
-  const ofNodes = nodes.map((node) => ({ kind: "node" as const, name: node.name, text: waitOfNode(view, node, nowMs) }));
+function listHaWaits(view: View, nodes: readonly Node[], nowMs: number): HaWait[] {
+  const ofNodes = nodes.map((node) => ({ kind: "node" as const, name: node.name, text: describeNodeWait(view, node, nowMs) }));
   const vms = [...view.vms.values()].filter(
     (vm) => vm.underHa && (vm.state === "unknown" || vm.state === "recovering" || isRecovering(vm)),
   );
   const ofVms = vms
     .toSorted((a, b) => a.number - b.number)
-    .map((vm) => ({ kind: "vm" as const, name: vm.definition.name, text: waitOfVm(view, vm, nowMs) }));
+    .map((vm) => ({ kind: "vm" as const, name: vm.definition.name, text: describeVmWait(view, vm, nowMs) }));
   return [...ofNodes, ...ofVms].filter(({ text }) => text !== "");
 }
 
@@ -186,7 +188,7 @@ function isRecovering(vm: Vm): boolean {
   return (vm.state === "prolog" || vm.state === "boot") && vm.failover !== null && vm.failover.runningMs === null;
 }
 
-function toImpossible(view: View, one: Impossible): HaUnsurvivableFailure {
+function toShortfall(view: View, one: Shortfall): HaUnsurvivableFailure {
   return {
     failedNodes: one.lost.map((id) => nodeName(view, id)),
     zone: one.zone ?? "",
@@ -196,12 +198,12 @@ function toImpossible(view: View, one: Impossible): HaUnsurvivableFailure {
     needed: one.needed,
     available: one.available,
     size: one.size,
-    text: describeImpossible(view, one),
+    text: describeShortfall(view, one),
   };
 }
 
 function toForecast(view: View, { lost, zone, leader, quorum, fates, startMs, bootMs, measured }: Forecast): HaForecast {
-  const settings = settingsOf(view);
+  const settings = getSettings(view);
   const proved = proofMs(settings, leader);
   const lockedMs = Math.max(0, ...fates.map((fate) => fate.lockedMs));
   const count = (fate: string): number => fates.filter((one) => one.fate === fate).length;

@@ -1,6 +1,6 @@
 /** Limits: how many slots each pool has, and why a task waits for one (LIM-8). */
 import type { ServiceMethods } from "../../base/rpc/rpc.ts";
-import { explainLimits, poolsOf } from "../../tasks/queue-view.ts";
+import { explainLimits, listSlotPools } from "../../tasks/queue-view.ts";
 import type { PoolView } from "../../tasks/queue-view.ts";
 import type { LimitPool } from "../../gen/roost/v1/task.ts";
 import { readState } from "../context.ts";
@@ -15,7 +15,7 @@ export const limitService: ServiceMethods<"LimitService", CallContext> = {
     const { view, info } = await readState(context, request.consistency);
     // Sorted by the names that people know, not by the ids in the keys.
     const nameOf = ({ kind, connection, vdc }: PoolView): string => [KINDS.indexOf(kind), connection, vdc].join("\n");
-    const pools = poolsOf(view, context.nowMs()).toSorted((a, b) => (nameOf(a) < nameOf(b) ? -1 : 1));
+    const pools = listSlotPools(view, context.nowMs()).toSorted((a, b) => (nameOf(a) < nameOf(b) ? -1 : 1));
     return { pools: pools.map(toPool), read: info };
   },
 

@@ -3,20 +3,20 @@
  * that made a link knows it. So a link needs no quorum, and nobody can use it twice.
  */
 import { denied, invalid } from "../../base/errors.ts";
-import { hostPort, splitListen, webPort } from "../../base/config.ts";
+import { joinHostPort, splitListen, webPort } from "../../base/config.ts";
 import type { ServiceMethods } from "../../base/rpc/rpc.ts";
-import { isActive, rootOf, userNamed } from "../../model/access/user.ts";
+import { isActive, rootUserName, findUserByName } from "../../model/access/user.ts";
 import type { View } from "../../model/view.ts";
-import { callerOf, isBrief } from "../about-users.ts";
-import { RECENT_MS } from "../identity.ts";
+import { requireUserCaller, isShortLived } from "../about-users.ts";
+import { RECENT_LOGIN_MS } from "../identity.ts";
 import { type CallContext, readState } from "../context.ts";
-import { type Session, sessionMs } from "../session.ts";
+import { type Session, sessionTtlMs } from "../session.ts";
 import { newSession, requireVoter } from "./login.ts";
 
-const LINK_MS = 60_000;
+const LINK_TTL_MS = 60_000;
 const CODE_BYTES = 32;
 /** Limit for what callers can make this process remember. */
-const MOST = 1_000;
+const MAX_LINKS = 1_000;
 
 interface Link {
   name: string;
@@ -32,10 +32,10 @@ interface Link {
 const links = new Map<string, Link>();
 
 /** Whose session it will be. */
-function sessionOf(view: View, name: string): Session["of"] {
-  const user = userNamed(view, name);
+function sessionOwner(view: View, name: string): Session["of"] {
+  const user = findUserByName(view, name);
   if (user !== undefined && isActive(user)) return { userId: user.id, byLink: true };
-  const node = [...view.nodes.values()].find((one) => rootOf(one.name) === name);
+  const node = [...view.nodes.values()].find((one) => rootUserName(one.name) === name);
   // He has called with a certificate, and without a user: the cluster has none yet.
   return node === undefined ? { name } : { rootOf: node.id };
 }
@@ -44,20 +44,20 @@ export const loginLinkMethods: Pick<ServiceMethods<"UserService", CallContext>, 
   async CreateLoginLink(_request, context) {
     const { view } = await readState(context, "CONSISTENCY_STALE");
     requireVoter(context, view);
-    const { name, endsMs: shownEndsMs } = callerOf(context);
-    const endsMs = context.nowMs() + LINK_MS;
-    const of = sessionOf(view, name);
+    const { name, endsMs: shownEndsMs } = requireUserCaller(context);
+    const endsMs = context.nowMs() + LINK_TTL_MS;
+    const of = sessionOwner(view, name);
     // A session that is cut short counts as an old one, which gives no lasting access either.
-    const lastsMs = sessionMs(of) - (isBrief(context) ? 2 * RECENT_MS : 0);
+    const lastsMs = sessionTtlMs(of) - (isShortLived(context) ? 2 * RECENT_LOGIN_MS : 0);
     // Also for those who have logged in with their password: otherwise an old session could make itself a new one.
     const sessionEndsMs = Math.min(context.nowMs() + lastsMs, shownEndsMs);
     const link = { name, of, endsMs, sessionEndsMs, revision: view.index };
     const code = Buffer.from(context.newSecret(CODE_BYTES)).toString("base64url");
     links.set(code, link);
     const [oldest] = links.keys();
-    if (links.size > MOST && oldest !== undefined) links.delete(oldest);
+    if (links.size > MAX_LINKS && oldest !== undefined) links.delete(oldest);
     const { host, port } = splitListen(view.nodes.get(context.nodeId)?.apiAddress ?? "");
-    return { url: `https://${hostPort(host, webPort(port))}/login/${code}`, expiresAtMs: endsMs };
+    return { url: `https://${joinHostPort(host, webPort(port))}/login/${code}`, expiresAtMs: endsMs };
   },
 
   async UseLoginLink({ code }, context) {

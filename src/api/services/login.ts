@@ -1,22 +1,22 @@
 /** Login with a password (USR-2), for the command line and the web page. */
 import { denied, invalid, precondition, RoostError } from "../../base/errors.ts";
 import type { ServiceMethods } from "../../base/rpc/rpc.ts";
-import { networkOf } from "../../base/rpc/connection-limits.ts";
-import { sealedSecret } from "../../cluster/secrets/vault.ts";
+import { addressNetwork } from "../../base/rpc/connection-limits.ts";
+import { sealSecret } from "../../cluster/secrets/vault.ts";
 import { hasRole } from "../../model/access/rights.ts";
-import { type User, userNamed } from "../../model/access/user.ts";
-import { passwordPlace } from "../../model/keyring.ts";
+import { type User, findUserByName } from "../../model/access/user.ts";
+import { passwordSecretPath } from "../../model/keyring.ts";
 import type { View } from "../../model/view.ts";
-import { callerOf, findUser, requireAbout, requireLasting } from "../about-users.ts";
-import { requireProof } from "../auth.ts";
-import { noteLogin } from "../audit-notes.ts";
+import { requireUserCaller, findUser, requireSelfOrAdmin, requireLongLived } from "../about-users.ts";
+import { requireStrongAuth } from "../auth.ts";
+import { auditLogin } from "../audit-notes.ts";
 import { type CallContext, propose, readState } from "../context.ts";
 import { LoginThrottle } from "../login-throttle.ts";
-import { hashPassword, inTurn, isPassword } from "../password.ts";
-import { type Session, sessionKey, sessionMs, sessionText } from "../session.ts";
+import { hashPassword, enqueueHashing, verifyPassword } from "../password.ts";
+import { type Session, sessionKey, sessionTtlMs, encodeSession } from "../session.ts";
 
-const LEAST_PASSWORD = 10;
-const MOST_PASSWORD = 256;
+const MIN_PASSWORD_LENGTH = 10;
+const MAX_PASSWORD_LENGTH = 256;
 
 const throttle = new LoginThrottle();
 
@@ -25,21 +25,21 @@ export function requireVoter(context: CallContext, view: View): void {
   throw new RoostError({ kind: "precondition", reason: "this node does not vote, and lets nobody log in", elsewhere: true });
 }
 
-function hashOf(context: CallContext, view: View, user: User | undefined): string | undefined {
+function getPasswordHash(context: CallContext, view: View, user: User | undefined): string | undefined {
   const text = user?.passwordHash;
-  return user === undefined || text === undefined ? undefined : context.vault.open(view, { place: passwordPlace(user.id), text });
+  return user === undefined || text === undefined ? undefined : context.vault.open(view, { place: passwordSecretPath(user.id), text });
 }
 
 /** True if it is the password of that user. Throws `exhausted` after too many guesses. */
-async function knows(context: CallContext, view: View, { name, password }: { name: string; password: string }): Promise<boolean> {
+async function checkPassword(context: CallContext, view: View, { name, password }: { name: string; password: string }): Promise<boolean> {
   // Such guesses would cost no hash, and many of them would push the counts of real ones out.
-  if (password.length > MOST_PASSWORD || name.length > MOST_PASSWORD) return false;
-  const attempt = { name, network: networkOf(context.from) };
-  const known = hashOf(context, view, userNamed(view, name));
+  if (password.length > MAX_PASSWORD_LENGTH || name.length > MAX_PASSWORD_LENGTH) return false;
+  const attempt = { name, network: addressNetwork(context.from) };
+  const known = getPasswordHash(context, view, findUserByName(view, name));
   // In its turn, so that guesses which come together are counted one after the other.
-  return await inTurn(async () => {
+  return await enqueueHashing(async () => {
     throttle.check(attempt, context.nowMs());
-    const isRight = await isPassword(password, known);
+    const isRight = await verifyPassword(password, known);
     throttle.record(attempt, isRight, context.nowMs());
     return isRight;
   });
@@ -52,13 +52,13 @@ export function newSession(
   {
     name,
     of,
-    endsMs = context.nowMs() + sessionMs(of),
+    endsMs = context.nowMs() + sessionTtlMs(of),
     revision = view.index,
   }: { name: string; of: Session["of"]; endsMs?: number; revision?: number },
 ): { session: string; expiresAtMs: number } {
-  noteLogin(context, name);
+  auditLogin(context, name);
   context.log.info("login", { user: name, from: context.from });
-  return { session: sessionText({ of, revision, endsMs }, sessionKey(context.vault, view)), expiresAtMs: endsMs };
+  return { session: encodeSession({ of, revision, endsMs }, sessionKey(context.vault, view)), expiresAtMs: endsMs };
 }
 
 export const loginMethods: Pick<ServiceMethods<"UserService", CallContext>, "Login" | "EndSession" | "EndSessions" | "SetPassword"> = {
@@ -67,8 +67,8 @@ export const loginMethods: Pick<ServiceMethods<"UserService", CallContext>, "Log
     // Also without a quorum, when people want to look at what is left.
     const { view } = await readState(context, "CONSISTENCY_STALE");
     requireVoter(context, view);
-    const user = userNamed(view, name);
-    if (!(await knows(context, view, { name, password })) || user === undefined) {
+    const user = findUserByName(view, name);
+    if (!(await checkPassword(context, view, { name, password })) || user === undefined) {
       context.log.warn("wrong name or password", { from: context.from });
       throw denied("wrong name or password");
     }
@@ -76,7 +76,7 @@ export const loginMethods: Pick<ServiceMethods<"UserService", CallContext>, "Log
   },
 
   async EndSession(_request, context) {
-    const { sessionId: id, endsMs } = callerOf(context);
+    const { sessionId: id, endsMs } = requireUserCaller(context);
     if (id === undefined)
       throw precondition(
         "this call was made with a certificate or an API token, so there is no session to end",
@@ -88,30 +88,30 @@ export const loginMethods: Pick<ServiceMethods<"UserService", CallContext>, "Log
 
   async EndSessions(_request, context) {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
-    const { id: userId } = findUser(view, "", callerOf(context));
+    const { id: userId } = findUser(view, "", requireUserCaller(context));
     await propose(context, { type: "user.end-sessions", userId }, "");
     return {};
   },
 
   async SetPassword({ user: text, password, oldPassword }, context) {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
-    const caller = callerOf(context);
+    const caller = requireUserCaller(context);
     const user = findUser(view, text, caller);
-    requireAbout(context, view, user, `setting the password of ${user.name}`);
-    if (password !== "" && (password.length < LEAST_PASSWORD || password.length > MOST_PASSWORD))
-      throw invalid("password", `expected ${LEAST_PASSWORD} to ${MOST_PASSWORD} characters`);
+    requireSelfOrAdmin(context, view, user, `setting the password of ${user.name}`);
+    if (password !== "" && (password.length < MIN_PASSWORD_LENGTH || password.length > MAX_PASSWORD_LENGTH))
+      throw invalid("password", `expected ${MIN_PASSWORD_LENGTH} to ${MAX_PASSWORD_LENGTH} characters`);
     if (user.name !== caller.name || user.passwordHash === undefined)
-      requireProof(caller, `setting the password of ${user.name}`, "recent");
+      requireStrongAuth(caller, `setting the password of ${user.name}`, "recent");
     // Somebody who finds an unlocked screen must not be able to take over the account.
     if (
       user.name === caller.name &&
       user.passwordHash !== undefined &&
-      !(await knows(context, view, { name: user.name, password: oldPassword }))
+      !(await checkPassword(context, view, { name: user.name, password: oldPassword }))
     )
       throw denied("the old password is wrong", "an admin, or root on a node, can set another");
     if (user.subject !== undefined) throw precondition(`user ${user.name} logs in at the identity provider, and has no password here`);
     if (password !== "" && (user.name !== caller.name || user.passwordHash === undefined)) {
-      requireLasting(context, "a password");
+      requireLongLived(context, "a password");
       // Otherwise everybody could outlast the certificate that he was given.
       if (user.name === caller.name && !hasRole(caller.grants, "admin", null))
         throw denied(
@@ -119,8 +119,8 @@ export const loginMethods: Pick<ServiceMethods<"UserService", CallContext>, "Log
           `an admin types: roost user password ${user.name}; then you can change it`,
         );
     }
-    const seal = (text: string): string => sealedSecret(view.cluster, { place: passwordPlace(user.id), text });
-    const hash = password === "" ? null : seal(await inTurn(() => hashPassword(password)));
+    const seal = (text: string): string => sealSecret(view.cluster, { place: passwordSecretPath(user.id), text });
+    const hash = password === "" ? null : seal(await enqueueHashing(() => hashPassword(password)));
     await propose(context, { type: "user.set-password", userId: user.id, hash }, "");
     return {};
   },

@@ -2,14 +2,14 @@
 import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { parseIp } from "../../model/network/address.ts";
 import { type CallContext, readState } from "../context.ts";
-import { findNetwork, pageByText } from "../lookup.ts";
+import { findNetwork, paginateByKey } from "../lookup.ts";
 
 export const networkService: ServiceMethods<"NetworkService", CallContext> = {
   async ListLeases(request, context) {
     const { view, info } = await readState(context, request.consistency);
     const only = request.network === "" ? null : findNetwork(view, request.network).id;
     const all = [...view.leases.values()].filter(({ networkId }) => only === null || networkId === only);
-    const { rows, nextPageToken } = pageByText(all, ({ ip }) => String(parseIp(ip) ?? 0).padStart(10, "0"), request);
+    const { rows, nextPageToken } = paginateByKey(all, ({ ip }) => String(parseIp(ip) ?? 0).padStart(10, "0"), request);
     const leases = rows.map(({ ip, mac, networkId, vmId }) => {
       return { ip, mac, network: view.networks.get(networkId)?.name ?? networkId, vm: view.vms.get(vmId)?.definition.name ?? vmId, vmId };
     });

@@ -5,13 +5,13 @@ import type { CallContext } from "../context.ts";
 import { isHostRoot } from "../identity.ts";
 
 const SHA256 = /^[0-9a-f]{64}$/;
-const SIZE_MAX = 2 ** 30;
+const MAX_BINARY_BYTES = 2 ** 30;
 
 export const upgradeMethods: Pick<ServiceMethods<"NodeService", CallContext>, "SendProgram" | "UpgradeNode" | "GetUpgrade"> = {
   async SendProgram({ sha256, size, offset, data }, context) {
     requireRoot(context);
     requireHash(sha256);
-    if (size < 1 || size > SIZE_MAX) throw invalid("size", `expected 1 to ${SIZE_MAX}`);
+    if (size < 1 || size > MAX_BINARY_BYTES) throw invalid("size", `expected 1 to ${MAX_BINARY_BYTES}`);
     if (offset < 0 || offset + data.length > size) throw invalid("offset", "the part does not lie within the file");
     return { received: await context.hooks.upgrades.receive({ sha256, size, offset, data }) };
   },

@@ -1,27 +1,27 @@
 /** Nodes: show, disable, enable and fence them, and stop the agent of this node. */
-import { clusterLevel, HARDENED_LEVEL, whyBelow } from "../../state/levels.ts";
-import { PARK_MAX_MS, PARK_MS, whyNeeded } from "../../model/node.ts";
+import { clusterLevel, LEVEL_5, checkFeatureLevel } from "../../state/levels.ts";
+import { MAX_PARK_MS, PARK_MS, checkSafeToStop } from "../../model/node.ts";
 import { invalid, precondition } from "../../base/errors.ts";
-import { someOf } from "../../base/some-of.ts";
-import { within } from "../../base/time-limit.ts";
+import { formatList } from "../../base/some-of.ts";
+import { withTimeout } from "../../base/time-limit.ts";
 import type { Change } from "../../cluster/store.ts";
 import type { ServiceMethods } from "../../base/rpc/rpc.ts";
-import { claimOn } from "../../model/claims.ts";
+import { findClaim } from "../../model/claims.ts";
 import { legacyVmId } from "../../model/storage/volume-names.ts";
 import type { View } from "../../model/view.ts";
-import { usageOf } from "../../model/placement/capacity.ts";
+import { computeUsage } from "../../model/placement/capacity.ts";
 import type { Node as NodeMessage } from "../../gen/roost/v1/node.ts";
 import type { Command } from "../../state/commands.ts";
-import { refuseApiToken, requireProof } from "../auth.ts";
-import { callerOf } from "../about-users.ts";
-import { actorOf } from "../identity.ts";
+import { rejectApiToken, requireStrongAuth } from "../auth.ts";
+import { requireUserCaller } from "../about-users.ts";
+import { actorName } from "../identity.ts";
 import { propose, readState } from "../context.ts";
 import type { CallContext } from "../context.ts";
 import { toNode } from "../convert.ts";
-import { findNode, page, type Purpose } from "../lookup.ts";
+import { findNode, paginate, type Purpose } from "../lookup.ts";
 import { planDrain } from "../../placing/drain.ts";
-import { waitOfNode } from "../waits.ts";
-import { changesOf } from "../watch.ts";
+import { describeNodeWait } from "../waits.ts";
+import { watchChanges } from "../watch.ts";
 import { fencingMethods, toFencing } from "./fencing.ts";
 import { addressMethods } from "./node-address.ts";
 import { logMethods } from "./node-log.ts";
@@ -32,7 +32,7 @@ const DEFAULT_DRAIN_PARALLEL = 2;
 const REMOVAL_WAIT_MS = 8_000;
 
 /** Finds the node, proposes the command, and returns the node as it is then. */
-async function change(
+async function changeNode(
   context: CallContext,
   { node: name, requestId }: { node: string; requestId: string },
   command: (nodeId: string) => Command,
@@ -42,11 +42,11 @@ async function change(
   const node = findNode(view, name, purpose);
   await propose(context, command(node.id), requestId);
   const after = context.store.view();
-  return { node: toNode(after, after.nodes.get(node.id) ?? node, usageOf(after), context.store.leadership().leaderNodeId) };
+  return { node: toNode(after, after.nodes.get(node.id) ?? node, computeUsage(after), context.store.leadership().leaderNodeId) };
 }
 
 /** Waits until Raft has removed the node, or until this time is over. Then the answer shows that the removal is still under way. */
-async function untilRemoved(context: CallContext, nodeId: string): Promise<void> {
+async function waitForRemoval(context: CallContext, nodeId: string): Promise<void> {
   const { store, isDryRun } = context;
   if (isDryRun) return;
   const isOver = (): boolean => store.view().nodes.get(nodeId)?.state === "removed";
@@ -54,15 +54,15 @@ async function untilRemoved(context: CallContext, nodeId: string): Promise<void>
   const { promise: over, resolve } = Promise.withResolvers<void>();
   const unsubscribe = store.subscribe(() => isOver() && resolve());
   // This is not an error, because the leader continues with the removal.
-  await within(over, REMOVAL_WAIT_MS, "Raft to let the node go").catch(() => {});
+  await withTimeout(over, REMOVAL_WAIT_MS, "Raft to let the node go").catch(() => {});
   unsubscribe();
 }
 
 /** Names of the VMs that the node's keeper must be able to end in time. */
-function withDeadline(view: View, nodeId: string): string[] {
+function listVmsWithDeadline(view: View, nodeId: string): string[] {
   return [...(view.claimsByNode.get(nodeId) ?? [])]
     .flatMap((id) => view.vms.get(id) ?? [])
-    .filter((vm) => claimOn(vm, nodeId)?.deadline === true)
+    .filter((vm) => findClaim(vm, nodeId)?.deadline === true)
     .map((vm) => vm.definition.name)
     .toSorted();
 }
@@ -75,8 +75,8 @@ export const nodeService: ServiceMethods<"NodeService", CallContext> = {
 
   async ListNodes(request, context) {
     const { view, info } = await readState(context, request.consistency);
-    const part = page([...view.nodes.values()], (node) => node.peerId, request);
-    const usage = usageOf(view);
+    const part = paginate([...view.nodes.values()], (node) => node.peerId, request);
+    const usage = computeUsage(view);
     const { leaderNodeId } = context.store.leadership();
     return { nodes: part.rows.map((node) => toNode(view, node, usage, leaderNodeId)), nextPageToken: part.nextPageToken, read: info };
   },
@@ -84,8 +84,8 @@ export const nodeService: ServiceMethods<"NodeService", CallContext> = {
   async GetNode(request, context) {
     const { view, info } = await readState(context, request.consistency);
     const node = findNode(view, request.node);
-    const message = toNode(view, node, usageOf(view), context.store.leadership().leaderNodeId, true);
-    return { node: { ...message, waitingFor: waitOfNode(view, node, context.nowMs()) }, read: info };
+    const message = toNode(view, node, computeUsage(view), context.store.leadership().leaderNodeId, true);
+    return { node: { ...message, waitingFor: describeNodeWait(view, node, context.nowMs()) }, read: info };
   },
 
   async *WatchNode(request, context) {
@@ -98,11 +98,11 @@ export const nodeService: ServiceMethods<"NodeService", CallContext> = {
       const { vms } = context.store.view();
       return [...changedIds].some((one) => there.has(one) || vms.get(one)?.claim?.nodeId === id);
     };
-    for await (const now of changesOf(context.store, concerns, context.signal)) {
+    for await (const now of watchChanges(context.store, concerns, context.signal)) {
       const node = now.nodes.get(id);
       if (node === undefined) return;
       there = new Set([...now.vms.values()].filter((vm) => vm.claim?.nodeId === id).map((vm) => vm.id));
-      const message = toNode(now, node, usageOf(now), context.store.leadership().leaderNodeId, true);
+      const message = toNode(now, node, computeUsage(now), context.store.leadership().leaderNodeId, true);
       const fencing = now.fencing.get(id);
       const told = { node: message, fencing: fencing === undefined ? null : toFencing(now, fencing) };
       const text = JSON.stringify(told);
@@ -112,8 +112,8 @@ export const nodeService: ServiceMethods<"NodeService", CallContext> = {
     }
   },
 
-  DisableNode: (request, context) => change(context, request, (nodeId) => ({ type: "node.enable", nodeId, enabled: false })),
-  EnableNode: (request, context) => change(context, request, (nodeId) => ({ type: "node.enable", nodeId, enabled: true })),
+  DisableNode: (request, context) => changeNode(context, request, (nodeId) => ({ type: "node.enable", nodeId, enabled: false })),
+  EnableNode: (request, context) => changeNode(context, request, (nodeId) => ({ type: "node.enable", nodeId, enabled: true })),
 
   async UpdateNode(request, context) {
     const twice = request.removeLabels.find((key) => Object.hasOwn(request.setLabels, key));
@@ -124,14 +124,14 @@ export const nodeService: ServiceMethods<"NodeService", CallContext> = {
     const voter = request.voter ?? null;
     if (Object.keys(labels).length === 0 && zone === null && partition === null && voter === null)
       throw invalid("set_labels", "expected a label, a zone or a partition to change");
-    const tooEarly = voter === null ? null : whyBelow(context.store.view(), HARDENED_LEVEL, "changing whether a node may vote");
+    const tooEarly = voter === null ? null : checkFeatureLevel(context.store.view(), LEVEL_5, "changing whether a node may vote");
     if (tooEarly !== null) throw tooEarly;
     if (voter === true) {
-      refuseApiToken(context.identity, "allow a node to vote");
-      requireProof(callerOf(context), "allowing a node to vote", "recent");
+      rejectApiToken(context.identity, "allow a node to vote");
+      requireStrongAuth(requireUserCaller(context), "allowing a node to vote", "recent");
     }
     const edit = { labels, zone, partition, ...(voter === null ? {} : { voter }) };
-    return await change(context, request, (nodeId) => ({ type: "node.edit", nodeId, ...edit }));
+    return await changeNode(context, request, (nodeId) => ({ type: "node.edit", nodeId, ...edit }));
   },
 
   async DrainNode(request, context) {
@@ -145,7 +145,7 @@ export const nodeService: ServiceMethods<"NodeService", CallContext> = {
       reasons,
     }));
     const parallel = request.parallel === 0 ? DEFAULT_DRAIN_PARALLEL : request.parallel;
-    const answer = await change(context, request, (nodeId) => ({
+    const answer = await changeNode(context, request, (nodeId) => ({
       type: "node.drain",
       nodeId,
       limitMs,
@@ -155,16 +155,16 @@ export const nodeService: ServiceMethods<"NodeService", CallContext> = {
     return { ...answer, steps };
   },
   UndrainNode: (request, context) =>
-    change(context, request, (nodeId) => ({
+    changeNode(context, request, (nodeId) => ({
       type: "node.undrain",
       nodeId,
-      why: `ended by ${actorOf(context.identity)}`,
+      why: `ended by ${actorName(context.identity)}`,
     })),
 
   async FenceNode(request, context) {
-    const user = actorOf(context.identity);
+    const user = actorName(context.identity);
     if (request.confirmed) {
-      const { node } = await change(
+      const { node } = await changeNode(
         context,
         request,
         (nodeId) => ({ type: "node.fence", nodeId, proof: { kind: "operator", nodeId, user } }),
@@ -172,7 +172,7 @@ export const nodeService: ServiceMethods<"NodeService", CallContext> = {
       );
       return { node, attempt: 0 };
     }
-    const { node } = await change(
+    const { node } = await changeNode(
       context,
       request,
       (nodeId) => ({ type: "fence.begin", nodeId, why: `ordered by ${user}`, auto: false }),
@@ -189,8 +189,8 @@ export const nodeService: ServiceMethods<"NodeService", CallContext> = {
         "a living node reports itself what runs there: remove it without --confirmed",
       );
     }
-    const user = actorOf(context.identity);
-    const answer = await change(
+    const user = actorName(context.identity);
+    const answer = await changeNode(
       context,
       request,
       (nodeId) => ({
@@ -202,10 +202,10 @@ export const nodeService: ServiceMethods<"NodeService", CallContext> = {
       "destroy",
     );
     const nodeId = answer.node.id ?? "";
-    await untilRemoved(context, nodeId);
+    await waitForRemoval(context, nodeId);
     const after = context.store.view();
     const row = after.nodes.get(nodeId);
-    return row === undefined ? answer : { node: toNode(after, row, usageOf(after), context.store.leadership().leaderNodeId) };
+    return row === undefined ? answer : { node: toNode(after, row, computeUsage(after), context.store.leadership().leaderNodeId) };
   },
 
   async InspectNode({ onlyVmId }, context) {
@@ -215,27 +215,27 @@ export const nodeService: ServiceMethods<"NodeService", CallContext> = {
     const view = context.store.view();
     // A doctor of feature level 4 would report every other file as an orphan.
     const volumes =
-      clusterLevel(view) >= HARDENED_LEVEL
+      clusterLevel(view) >= LEVEL_5
         ? found.volumes
         : found.volumes.map((file) => ({ ...file, vmId: legacyVmId(file.name) ?? "" })).filter(({ vmId }) => vmId !== "");
     return { ...found, volumes, missingPools, revision: view.index };
   },
 
-  DescribeForeign: ({ name }, context) => context.hooks.describeForeign(name),
+  DescribeForeign: ({ name }, context) => context.hooks.describeUnmanaged(name),
 
   async StopAgent(request, context) {
-    if (request.parkMs < 0 || request.parkMs > PARK_MAX_MS) throw invalid("park_ms", `expected 0 to ${PARK_MAX_MS}`);
+    if (request.parkMs < 0 || request.parkMs > MAX_PARK_MS) throw invalid("park_ms", `expected 0 to ${MAX_PARK_MS}`);
     if (request.withoutParking && request.parkMs !== 0) throw invalid("park_ms", "cannot be combined with without_parking");
     const parkMs = request.parkMs === 0 ? PARK_MS : request.parkMs;
     const parkedMs = request.withoutParking ? 0 : parkMs;
-    const keptVms = withDeadline(context.store.view(), context.nodeId);
+    const keptVms = listVmsWithDeadline(context.store.view(), context.nodeId);
     if (request.all && keptVms.length > 0)
       throw precondition(
-        `the keeper must stay because of the VMs under HA that run here: ${someOf(keptVms)}`,
+        `the keeper must stay because of the VMs under HA that run here: ${formatList(keptVms)}`,
         "`roost node drain` moves them away; without --all the keeper stays as long as they need it",
       );
-    const quorumEnds = whyNeeded(context.store.view().nodes.values(), context.nodeId) !== null;
-    await context.hooks.stopAgent({ parkMs: parkedMs, actor: actorOf(context.identity) });
+    const quorumEnds = checkSafeToStop(context.store.view().nodes.values(), context.nodeId) !== null;
+    await context.hooks.stopAgent({ parkMs: parkedMs, actor: actorName(context.identity) });
     return { parkedMs, losesQuorum: quorumEnds, haVms: keptVms };
   },
 };

@@ -3,8 +3,8 @@ import { invalid, notFound, RoostError, type Violation } from "../../base/errors
 import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { didYouMean } from "../../base/suggest.ts";
 import type { PolicyFinding, Zone } from "../../gen/roost/v1/policy.ts";
-import { zonesOf } from "../../model/placement/policy-check.ts";
-import { readPolicy } from "../../model/resources/policy.ts";
+import { listZones } from "../../model/placement/policy-check.ts";
+import { parsePolicy } from "../../model/resources/policy.ts";
 import type { View } from "../../model/view.ts";
 import { type Finding, lint } from "../../scheduler/lint.ts";
 import { type CallContext, propose, readState } from "../context.ts";
@@ -37,7 +37,7 @@ export const policyService: ServiceMethods<"PolicyService", CallContext> = {
     const drafts = request.drafts.map((draft, i) => {
       // A draft with the name of an existing policy replaces that policy.
       const before = view.policies.get(view.policyIdByName.get(draft.name) ?? "");
-      const { policy, violations } = readPolicy(draft, { ...newSpecContext(view, context), before });
+      const { policy, violations } = parsePolicy(draft, { ...newSpecContext(view, context), before });
       faults.push(...violations.map(({ field, message }) => ({ field: `drafts[${i}].${field}`, message })));
       return { ...policy, revision: 0 };
     });
@@ -54,7 +54,7 @@ export const policyService: ServiceMethods<"PolicyService", CallContext> = {
 
   async ListZones(request, context) {
     const { view, info } = await readState(context, request.consistency);
-    return { zones: [...zonesOf(view)].toSorted().map((name) => toZone(view, name)), read: info };
+    return { zones: [...listZones(view)].toSorted().map((name) => toZone(view, name)), read: info };
   },
 
   async SetZone(request, context) {
@@ -62,7 +62,7 @@ export const policyService: ServiceMethods<"PolicyService", CallContext> = {
     if (role === null && request.role !== "none" && request.role !== "")
       throw invalid("role", `expected one of ${[...ROLES, "none"].join(", ")}, not ${JSON.stringify(request.role)}`);
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
-    const names = [...zonesOf(view)].toSorted();
+    const names = [...listZones(view)].toSorted();
     if (!names.includes(request.zone))
       throw notFound(
         "zone",

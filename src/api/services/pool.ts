@@ -2,13 +2,13 @@
 import { denied, invalid, notFound } from "../../base/errors.ts";
 import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { decryptPoolSecrets } from "../../cluster/secrets/pool-secrets.ts";
-import { isAnswering } from "../../model/node.ts";
+import { isResponsive } from "../../model/node.ts";
 import { POOL } from "../../model/resources/pool.ts";
 import { POOL_DRIVERS } from "../../storage/open.ts";
 import { type CallContext, propose, readState } from "../context.ts";
 import { findNode } from "../lookup.ts";
 import { hasPool } from "../resource-hooks.ts";
-import { seenByNodes } from "../seen.ts";
+import { waitForNodes } from "../seen.ts";
 
 export const poolService: ServiceMethods<"PoolService", CallContext> = {
   async GetPoolSecrets({ poolId }, context) {
@@ -40,10 +40,10 @@ export const poolService: ServiceMethods<"PoolService", CallContext> = {
     const id = view.poolIdByName.get(request.name) ?? "";
     const isShared = view.pools.get(id)?.shared === true;
     if (request.node === "" && !isShared) throw invalid("node", "expected the name of the node with the folder", "--node NODE");
-    const [first] = [...view.nodes.values()].filter((node) => isAnswering(node) && node.witness !== true);
+    const [first] = [...view.nodes.values()].filter((node) => isResponsive(node) && node.witness !== true);
     const nodeId = request.node === "" && first !== undefined ? first.id : findNode(view, request.node).id;
     await propose(context, { type: "pool.take-over", name: request.name, nodeId }, request.requestId);
-    await seenByNodes(context, (node) => hasPool(node, id), nodeId);
+    await waitForNodes(context, (node) => hasPool(node, id), nodeId);
     const after = context.store.view();
     const pool = after.pools.get(id);
     return { pool: pool === undefined ? null : POOL.toMessage(pool, after) };

@@ -2,10 +2,10 @@
 import { invalid, RoostError } from "../../base/errors.ts";
 import type { Violation } from "../../base/errors.ts";
 import type { ServiceMethods } from "../../base/rpc/rpc.ts";
-import { checkDefinition } from "../../model/definition.ts";
+import { validateDefinition } from "../../model/definition.ts";
 import { defaultNetwork, withBridges } from "../../model/network/network.ts";
 import { imageSources } from "../../model/storage/image.ts";
-import { usualPool } from "../../model/storage/pool.ts";
+import { preferredPool } from "../../model/storage/pool.ts";
 import { explainVm } from "../../placing/explain.ts";
 import { exportPlanFile } from "../../placing/export.ts";
 import { replay } from "../../placing/replay.ts";
@@ -13,19 +13,19 @@ import { parseWhatIf } from "../../placing/what-if-script.ts";
 import { whatIfInSteps } from "../../placing/what-if.ts";
 import { whyNotInSteps } from "../../placing/why-not.ts";
 import { rebalance } from "../../scheduler/rebalance.ts";
-import { historyBegins } from "../../state/history.ts";
+import { oldestHistoryIndex } from "../../state/history.ts";
 import { readState } from "../context.ts";
 import type { CallContext } from "../context.ts";
-import { toDecision, toRebalance, toReplayed, toVerdict, toWhatIf, toWhyNot } from "../convert-scheduler.ts";
+import { toDecision, toRebalance, toReplayedPlan, toVerdict, toWhatIf, toWhyNot } from "../convert-scheduler.ts";
 import { nodeName } from "../convert.ts";
-import { findNode, findVm, stateOf } from "../lookup.ts";
+import { findNode, findVm, asState } from "../lookup.ts";
 import { runPaced, runPacedOnce } from "../pacer.ts";
 import { parseSettings } from "../../model/parse-settings.ts";
 
 export const schedulerService: ServiceMethods<"SchedulerService", CallContext> = {
   async ExplainVm(request, context) {
     const { view, info } = await readState(context, request.consistency);
-    const state = stateOf(view);
+    const state = asState(view);
     const vm = findVm(view, request.vm);
     if (request.revision < 0) throw invalid("revision", "expected 0 or a revision");
     const answer = await runPacedOnce(context, () => explainVm(state, vm, request.revision === 0 ? null : request.revision));
@@ -47,12 +47,12 @@ export const schedulerService: ServiceMethods<"SchedulerService", CallContext> =
 
   async ReplayPlans(request, context) {
     const { view, info } = await readState(context, request.consistency);
-    const state = stateOf(view);
+    const state = asState(view);
     const { fromRevision: from, toRevision: to } = request;
     if (from < 0 || to < 0) throw invalid("from_revision", "expected revisions");
     const settings = parseSettings(request.settings, "settings.");
     const plans = await runPacedOnce(context, () => replay(state, { from, to: to === 0 ? Infinity : to, settings }));
-    return { plans: plans.map((one) => toReplayed(view, one)), oldestRevision: historyBegins(state), read: info };
+    return { plans: plans.map((one) => toReplayedPlan(view, one)), oldestRevision: oldestHistoryIndex(state), read: info };
   },
 
   async WhatIf(request, context) {
@@ -60,19 +60,19 @@ export const schedulerService: ServiceMethods<"SchedulerService", CallContext> =
     const { view, info } = await readState(context, request.consistency);
     const faults: Violation[] = [];
     const models = request.definitions.flatMap((input, i) => {
-      const checked = checkDefinition(input, {
+      const checked = validateDefinition(input, {
         vmId: context.newId(),
         arch: context.arch,
         network: defaultNetwork(view),
         images: imageSources(view),
-        pool: usualPool(view),
+        pool: preferredPool(view),
       });
       if (checked.ok) return [withBridges(view, checked.definition)];
       faults.push(...checked.violations.map(({ field, message }) => ({ field: `definitions[${i}].${field}`, message })));
       return [];
     });
     if (faults.length > 0) throw new RoostError({ kind: "invalid", violations: faults });
-    return { ...toWhatIf(view, await runPaced(context, whatIfInSteps(stateOf(view), statements, models))), read: info };
+    return { ...toWhatIf(view, await runPaced(context, whatIfInSteps(asState(view), statements, models))), read: info };
   },
 
   async PlanRebalance({ maxMib = null, maxSteps = null, minGain, consistency }, context) {
@@ -89,6 +89,6 @@ export const schedulerService: ServiceMethods<"SchedulerService", CallContext> =
 
   async ExportPlanFile(request, context) {
     const { view, info } = await readState(context, request.consistency);
-    return { text: await runPacedOnce(context, () => exportPlanFile(stateOf(view), { history: request.history })), read: info };
+    return { text: await runPacedOnce(context, () => exportPlanFile(asState(view), { history: request.history })), read: info };
   },
 };

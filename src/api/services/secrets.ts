@@ -2,29 +2,29 @@
 import { denied, precondition, RoostError, unavailable } from "../../base/errors.ts";
 import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { createCa } from "../../cluster/joining/certificates.ts";
-import { caChange, issueByNext } from "../../cluster/secrets/ca-service.ts";
+import { getCaRotation, buildCaIssueCommand } from "../../cluster/secrets/ca-service.ts";
 import { newRecoveryKey, openRecovery } from "../../cluster/secrets/recovery-key.ts";
-import { copyFor, sealedSecret } from "../../cluster/secrets/vault.ts";
+import { wrapClusterKey, sealSecret } from "../../cluster/secrets/vault.ts";
 import type { Cluster } from "../../model/cluster.ts";
 import { type Keyring, NEXT_CA_KEY } from "../../model/keyring.ts";
 import type { View } from "../../model/view.ts";
 import type { Sent } from "../../gen/message.ts";
 import type { CaRotation } from "../../gen/roost/v1/cluster.ts";
-import { answeredBefore, type CallContext, propose, readState } from "../context.ts";
+import { findCachedResult, type CallContext, propose, readState } from "../context.ts";
 import { isHostRoot } from "../identity.ts";
 
 export const secretsMethods: Pick<ServiceMethods<"ClusterService", CallContext>, "RotateCa" | "CreateRecoveryKey" | "UseRecoveryKey"> = {
   async RotateCa({ finish, requestId }, context) {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
-    const { cluster } = keyringOf(view);
-    const change = caChange(view);
-    if (answeredBefore(context, view, requestId) !== null) return { rotation: toCaChange(view) };
+    const { cluster } = requireKeyring(view);
+    const change = getCaRotation(view);
+    if (findCachedResult(context, view, requestId) !== null) return { rotation: toCaChange(view) };
     if (!finish) {
       if (change === null) await beginRotation(context, cluster, requestId);
     } else if (change === null) {
       throw precondition("the CA is not being replaced", "`roost cluster rotate-ca` begins");
     } else if (change.phase === "trust") {
-      const command = issueByNext(view, context.vault);
+      const command = buildCaIssueCommand(view, context.vault);
       if (command !== null) await propose(context, command, requestId);
     } else {
       const without = change.missing.map(({ id }) => id);
@@ -38,26 +38,26 @@ export const secretsMethods: Pick<ServiceMethods<"ClusterService", CallContext>,
 
   async CreateRecoveryKey({ requestId, currentKey }, context) {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
-    if (answeredBefore(context, view, requestId) !== null)
+    if (findCachedResult(context, view, requestId) !== null)
       throw new RoostError(
         { kind: "conflict", reason: "this request has replaced the recovery key already, and it is shown only once" },
         "ask for another one with a new request",
       );
-    const { cluster, keyring } = keyringOf(view);
-    const key = context.vault.needKey(view);
+    const { cluster, keyring } = requireKeyring(view);
+    const key = context.vault.requireKey(view);
     authorizeReplacement(context, cluster, currentKey);
     const recovery = newRecoveryKey();
-    const copy = copyFor(recovery.publicKey, key, cluster.id);
+    const copy = wrapClusterKey(recovery.publicKey, key, cluster.id);
     await propose(context, { type: "secrets.recovery", publicKey: keyring.publicKey, copy }, requestId);
     return { recoveryKey: recovery.text };
   },
 
   async UseRecoveryKey({ recoveryKey, requestId }, context) {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
-    const { cluster, keyring } = keyringOf(view);
+    const { cluster, keyring } = requireKeyring(view);
     const key = openRecovery(cluster, recoveryKey);
     const holders = [...view.nodes.values()].filter(({ role, info }) => role === "voter" && info?.publicKey !== undefined);
-    const copies = holders.map(({ id, info }) => [id, copyFor(info?.publicKey ?? "", key, cluster.id)] as const);
+    const copies = holders.map(({ id, info }) => [id, wrapClusterKey(info?.publicKey ?? "", key, cluster.id)] as const);
     await propose(context, { type: "secrets.share", publicKey: keyring.publicKey, copies: Object.fromEntries(copies) }, requestId);
     return { nodes: holders.map(({ name }) => name).toSorted() };
   },
@@ -78,16 +78,16 @@ function authorizeReplacement({ identity }: CallContext, cluster: Cluster, curre
 
 async function beginRotation(context: CallContext, cluster: Cluster, requestId: string): Promise<void> {
   const ca = await createCa({ clusterId: cluster.id, nowMs: context.nowMs(), serial: context.newSecret(16) });
-  const key = sealedSecret(cluster, { place: NEXT_CA_KEY, text: ca.keyPem });
+  const key = sealSecret(cluster, { place: NEXT_CA_KEY, text: ca.keyPem });
   await propose(context, { type: "ca.rotate", certificate: ca.certificatePem, key }, requestId);
 }
 
 export function toCaChange(view: View): Sent<CaRotation> | null {
-  const change = caChange(view);
+  const change = getCaRotation(view);
   return change === null ? null : { phase: change.phase, pendingNodes: change.missing.map(({ name }) => name) };
 }
 
-function keyringOf(view: View): { cluster: Cluster; keyring: Keyring } {
+function requireKeyring(view: View): { cluster: Cluster; keyring: Keyring } {
   const { cluster } = view;
   if (cluster?.keyring !== undefined) return { cluster, keyring: cluster.keyring };
   throw unavailable("the cluster's secrets are not encrypted yet", "they are within seconds; try again");

@@ -1,48 +1,48 @@
 /** The replicated state as a whole: compares the replicas, makes backups, and shows what a replica has. */
 import { VERSION } from "../../base/version.ts";
 import type { ServiceMethods } from "../../base/rpc/rpc.ts";
-import { backupOf } from "../../cluster/persistence/backup.ts";
+import { encodeStateBackup } from "../../cluster/persistence/backup.ts";
 import { RoostError, unavailable } from "../../base/errors.ts";
-import { someOf } from "../../base/some-of.ts";
-import { type Verdict, verdict } from "../../model/digest.ts";
-import { electionFault } from "../../model/elections.ts";
-import { watchdogFault } from "../../model/watchdog.ts";
-import { isAnswering, leftOutNodes } from "../../model/node.ts";
+import { formatList } from "../../base/some-of.ts";
+import { type DigestVerdict, getDigestVerdict } from "../../model/digest.ts";
+import { checkElectionTiming } from "../../model/elections.ts";
+import { checkWatchdogTiming } from "../../model/watchdog.ts";
+import { isResponsive, listExcludedNodes } from "../../model/node.ts";
 import type { View } from "../../model/view.ts";
-import { clusterLevel, heldBackBy, PROGRAM_LEVEL } from "../../state/levels.ts";
+import { clusterLevel, listNodesBelowLevel, PROGRAM_LEVEL } from "../../state/levels.ts";
 import { type CallContext, propose, readState, timeLeftMs } from "../context.ts";
-import { changesWhile } from "../watch.ts";
+import { waitForChange } from "../watch.ts";
 
 /** The part of a call's time that is kept for sending its answer. */
-const ANSWER_MS = 200;
+const REPLY_MARGIN_MS = 200;
 
 /** After this silence of the leader a node says that there is no quorum, ms. Longer than the longest election. */
-export const QUORUM_SILENCE_MS = 3_000;
+export const QUORUM_TIMEOUT_MS = 3_000;
 
 export const stateMethods: Pick<
   ServiceMethods<"ClusterService", CallContext>,
   "VerifyCluster" | "DownloadStateBackup" | "InspectReplica"
 > = {
   async VerifyCluster(request, context) {
-    const untilMs = context.nowMs() + timeLeftMs(context) - ANSWER_MS;
+    const untilMs = context.nowMs() + timeLeftMs(context) - REPLY_MARGIN_MS;
     const { index = 0 } = await propose(context, { type: "digest.ask", why: "verify" }, request.requestId);
-    const found = await changesWhile(context.store, { untilMs, nowMs: context.nowMs, signal: context.signal }, (view) => {
-      const now = verdict(view);
+    const found = await waitForChange(context.store, { untilMs, nowMs: context.nowMs, signal: context.signal }, (view) => {
+      const now = getDigestVerdict(view);
       if (now === null || now.asked.revision !== index) return null;
       // A node that is known to be silent would use up all of the call's time.
-      return now.missing.some((id) => isAnswering(view.nodes.get(id)!)) ? null : now;
+      return now.missing.some((id) => isResponsive(view.nodes.get(id)!)) ? null : now;
     });
     const view = context.store.view();
-    const last = found ?? verdict(view);
+    const last = found ?? getDigestVerdict(view);
     if (last === null || last.asked.revision !== index)
       throw new RoostError({ kind: "conflict", reason: "another comparison was started meanwhile" }, "try again");
-    return toVerified(view, last);
+    return toVerifyResponse(view, last);
   },
 
   async *DownloadStateBackup(request, context) {
     await readState(context, request.consistency);
     const view = context.store.view();
-    const tables = context.hooks.freeze();
+    const tables = context.hooks.snapshotTables();
     const { cluster } = view;
     if (cluster === null) throw unavailable("the cluster's state is not here yet", "try again in a moment");
     const head = {
@@ -55,7 +55,7 @@ export const stateMethods: Pick<
       createdAtMs: context.nowMs(),
       version: VERSION,
     };
-    for (const data of backupOf(head, tables)) {
+    for (const data of encodeStateBackup(head, tables)) {
       if (context.signal.aborted) return;
       yield { data };
     }
@@ -73,12 +73,12 @@ export const stateMethods: Pick<
       lastIndex,
       appliedIndex: view.index,
       // A follower names the last leader that it was told about, even if that one has gone.
-      hasQuorum: leading || (leaderNodeId !== null && silentMs < QUORUM_SILENCE_MS),
+      hasQuorum: leading || (leaderNodeId !== null && silentMs < QUORUM_TIMEOUT_MS),
     };
   },
 };
 
-function toVerified(view: View, { asked, tables, agreeing, differing, missing }: Verdict) {
+function toVerifyResponse(view: View, { asked, tables, agreeing, differing, missing }: DigestVerdict) {
   const name = (id: string): string => view.nodes.get(id)?.name ?? id;
   const nodes = [
     ...agreeing.map((id) => ({ node: name(id), result: "same" as const, differences: [] })),
@@ -103,7 +103,7 @@ export interface Alarm {
 }
 
 /** What an operator must know about the state as a whole, in words. */
-export function alarmsOf(view: View, leftOut: number | null): Alarm[] {
+export function listAlarms(view: View, leftOut: number | null): Alarm[] {
   const alarms: Alarm[] = [];
   const name = (id: string): string => view.nodes.get(id)?.name ?? id;
   if (leftOut !== null)
@@ -111,26 +111,26 @@ export function alarmsOf(view: View, leftOut: number | null): Alarm[] {
       about: "this node",
       text: `this node was left out when the cluster was recovered (generation ${leftOut}): roost cluster rejoin`,
     });
-  const unknown = leftOutNodes(view).map((node) => node.name);
+  const unknown = listExcludedNodes(view).map((node) => node.name);
   if (unknown.length > 0)
     alarms.push({
       about: "nodes that were left out",
-      text: `it is not known what runs on ${someOf(unknown)}, so no VM is placed until each of them has rejoined or is confirmed off (roost node fence)`,
+      text: `it is not known what runs on ${formatList(unknown)}, so no VM is placed until each of them has rejoined or is confirmed off (roost node fence)`,
     });
-  const compared = verdict(view);
+  const compared = getDigestVerdict(view);
   for (const { nodeId, table, otherId } of compared?.differing ?? [])
     alarms.push({
       about: `the state on ${name(nodeId)}, table ${table}`,
       text: `${name(nodeId)} differs from ${name(otherId)} in table ${table} at revision ${compared?.asked.revision ?? 0}: remove it and join it again`,
     });
-  const elections = view.cluster === null ? null : electionFault(view, view.cluster.settings);
+  const elections = view.cluster === null ? null : checkElectionTiming(view, view.cluster.settings);
   if (elections !== null) alarms.push({ about: "elections", text: `${elections.reason}; ${elections.todo}` });
-  const watchdogs = view.cluster === null ? null : watchdogFault(view, view.cluster.settings);
+  const watchdogs = view.cluster === null ? null : checkWatchdogTiming(view, view.cluster.settings);
   if (watchdogs !== null) alarms.push({ about: "watchdogs", text: `${watchdogs.reason}; ${watchdogs.todo}` });
   return alarms;
 }
 
 /** Names of the nodes that prevent the cluster from reaching the level of this program. */
-export function levelHeldBackBy(view: View): string[] {
-  return clusterLevel(view) >= PROGRAM_LEVEL ? [] : heldBackBy(view, clusterLevel(view) + 1).map(({ name }) => name);
+export function listOutdatedNodes(view: View): string[] {
+  return clusterLevel(view) >= PROGRAM_LEVEL ? [] : listNodesBelowLevel(view, clusterLevel(view) + 1).map(({ name }) => name);
 }

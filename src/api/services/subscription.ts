@@ -10,7 +10,7 @@ import { findVisible } from "../resources.ts";
 export const subscriptionService: ServiceMethods<"SubscriptionService", CallContext> = {
   async AcknowledgeEvents({ subscription: name, revision }, context) {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
-    const subscription = find(context, view, name);
+    const subscription = findSubscription(context, view, name);
     if (revision < 0 || revision > view.index) throw invalid("revision", `expected one that has happened: the newest is ${view.index}`);
     // Each write is a new revision. A reader that acknowledges those, too, would write for ever.
     if (revision > subscription.acknowledged && subscriptionState(view, subscription) !== "current")
@@ -23,8 +23,8 @@ export const subscriptionService: ServiceMethods<"SubscriptionService", CallCont
  * The first revision that its reader has not dealt with.
  * @throws RoostError `not-found`; `precondition` if events were dropped that he has not seen
  */
-export function nextRevisionOf(context: CallContext, view: View, name: string): number {
-  const subscription = find(context, view, name);
+export function nextUnackedRevision(context: CallContext, view: View, name: string): number {
+  const subscription = findSubscription(context, view, name);
   if (subscriptionState(view, subscription) !== "overrun") return subscription.acknowledged + 1;
   const lost = view.events.from - 1;
   throw precondition(
@@ -33,6 +33,6 @@ export function nextRevisionOf(context: CallContext, view: View, name: string): 
   );
 }
 
-function find(context: CallContext, view: View, name: string): Subscription {
+function findSubscription(context: CallContext, view: View, name: string): Subscription {
   return findVisible(SUBSCRIPTION as unknown as ResourceKind, name, view, context) as Subscription;
 }

@@ -1,17 +1,17 @@
 /** Tasks: list, show, follow and cancel them. */
 import { invalid, notFound } from "../../base/errors.ts";
 import type { ServiceMethods } from "../../base/rpc/rpc.ts";
-import { faultOf } from "../../base/schema.ts";
+import { validateSchema } from "../../base/schema.ts";
 import { isVmJob, listParams, VM_JOBS } from "../../model/task/worker-jobs.ts";
-import { FINISHED, isTaskId } from "../../model/task/task.ts";
+import { FINISHED_STATES, isTaskId } from "../../model/task/task.ts";
 import type { Task, TaskState } from "../../model/task/task.ts";
 import type { View } from "../../model/view.ts";
 import type { Task as TaskMessage } from "../../gen/roost/v1/task.ts";
 import { propose, readState } from "../context.ts";
 import type { CallContext } from "../context.ts";
 import { toTask } from "../convert-task.ts";
-import { findDeletion, findNode, findVm, page } from "../lookup.ts";
-import { changesOf } from "../watch.ts";
+import { findDeletion, findNode, findVm, paginate } from "../lookup.ts";
+import { watchChanges } from "../watch.ts";
 
 const STATES: readonly TaskState[] = ["waiting", "running", "rolling-back", "done", "failed", "cancelled", "unknown"];
 
@@ -23,12 +23,12 @@ export function findTask(view: View, text: string): Task {
   throw notFound("task", text, "roost task list shows those that are kept (setting tasks.kept)");
 }
 
-function statesOf(texts: readonly string[]): ReadonlySet<TaskState> | null {
+function parseStates(texts: readonly string[]): ReadonlySet<TaskState> | null {
   if (texts.length === 0) return null;
   const wanted = new Set<TaskState>();
   texts.forEach((text, i) => {
     const state = STATES.find((one) => one === text);
-    if (text === "open") for (const one of STATES) if (!FINISHED.has(one)) wanted.add(one);
+    if (text === "open") for (const one of STATES) if (!FINISHED_STATES.has(one)) wanted.add(one);
     if (state !== undefined) wanted.add(state);
     else if (text !== "open") throw invalid(`states[${i}]`, `expected one of ${STATES.join(", ")}, or open, not ${JSON.stringify(text)}`);
   });
@@ -36,7 +36,7 @@ function statesOf(texts: readonly string[]): ReadonlySet<TaskState> | null {
 }
 
 /** The id of the VM, also of a deleted one. */
-function vmIdOf(view: View, text: string): string {
+function resolveVmId(view: View, text: string): string {
   const deletion = view.vmIdByName.has(text) ? undefined : findDeletion(view, text);
   if (deletion !== undefined) return deletion.object.id;
   if (!view.vms.has(text) && [...view.tasks.values()].some((task) => task.object.id === text)) return text;
@@ -51,7 +51,7 @@ function parseParams(job: string, given: Readonly<Record<string, string>>): obje
     const form = declared.get(name);
     if (form === undefined) throw invalid(`params.${name}`, "this job has no such parameter", "roost task start --help lists them");
     try {
-      return [name, faultOf(form, value) === null ? value : JSON.parse(value)];
+      return [name, validateSchema(form, value) === null ? value : JSON.parse(value)];
     } catch {
       return [name, value];
     }
@@ -62,8 +62,8 @@ function parseParams(job: string, given: Readonly<Record<string, string>>): obje
 export const taskService: ServiceMethods<"TaskService", CallContext> = {
   async ListTasks(request, context) {
     const { view, info } = await readState(context, request.consistency);
-    const states = statesOf(request.states);
-    const vmId = request.vm === "" ? null : vmIdOf(view, request.vm);
+    const states = parseStates(request.states);
+    const vmId = request.vm === "" ? null : resolveVmId(view, request.vm);
     const nodeId = request.node === "" ? null : findNode(view, request.node).id;
     const rows = [...view.tasks.values()].filter(
       (task) =>
@@ -72,7 +72,7 @@ export const taskService: ServiceMethods<"TaskService", CallContext> = {
         (nodeId === null || task.jobs.some((job) => job.nodeId === nodeId)),
     );
     // The newest first. The numbers fall from page to page, so new tasks do not move the others.
-    const part = page(rows, (task) => -task.number, request);
+    const part = paginate(rows, (task) => -task.number, request);
     const nowMs = context.nowMs();
     return { tasks: part.rows.map((task) => toTask(view, task, nowMs)), nextPageToken: part.nextPageToken, read: info };
   },
@@ -86,14 +86,14 @@ export const taskService: ServiceMethods<"TaskService", CallContext> = {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const command = { type: "task.start", vmId: findVm(view, vm).id, job, params: parseParams(job, params) } as const;
     const { taskIds = [] } = await propose(context, command, requestId);
-    return { task: latest(context, findTask(context.store.view(), taskIds[0] ?? "")) };
+    return { task: latestTask(context, findTask(context.store.view(), taskIds[0] ?? "")) };
   },
 
   async CancelTask(request, context) {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const task = findTask(view, request.task);
     await propose(context, { type: "task.cancel", taskId: task.id }, request.requestId);
-    return { task: latest(context, task) };
+    return { task: latestTask(context, task) };
   },
 
   async *WatchTask(request, context) {
@@ -102,7 +102,7 @@ export const taskService: ServiceMethods<"TaskService", CallContext> = {
     let last: Task | null = null;
     let lastRevision = 0;
     // The VM's row says why the scheduler has found no node.
-    for await (const now of changesOf(context.store, [id, object.id], context.signal)) {
+    for await (const now of watchChanges(context.store, [id, object.id], context.signal)) {
       const task = now.tasks.get(id);
       if (task === undefined) return;
       const revision = now.vms.get(object.id)?.revision ?? 0;
@@ -110,12 +110,12 @@ export const taskService: ServiceMethods<"TaskService", CallContext> = {
       last = task;
       lastRevision = revision;
       yield { task: toTask(now, task, context.nowMs()) };
-      if (FINISHED.has(task.state)) return;
+      if (FINISHED_STATES.has(task.state)) return;
     }
   },
 };
 
-function latest(context: CallContext, task: Task): TaskMessage {
+function latestTask(context: CallContext, task: Task): TaskMessage {
   const view = context.store.view();
   return toTask(view, view.tasks.get(task.id) ?? task, context.nowMs());
 }

@@ -1,23 +1,23 @@
 /** The trash: deleted VMs that can be brought back (VM-20). */
 import { invalid, notFound } from "../../base/errors.ts";
-import { MIN_DESTROYED_PREFIX } from "../../base/ids.ts";
+import { MIN_DESTRUCTIVE_PREFIX } from "../../base/ids.ts";
 import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import type { TrashedVm as TrashedVmMessage } from "../../gen/roost/v1/vm.ts";
-import { isName, NAME_RULE } from "../../model/definition.ts";
-import { settingsOf } from "../../model/placement/placement.ts";
+import { isValidName, NAME_RULE } from "../../model/definition.ts";
+import { getSettings } from "../../model/placement/placement.ts";
 import type { TrashedVm } from "../../model/storage/trash.ts";
-import { referenceTo } from "../../model/storage/volume.ts";
-import { vdcOf } from "../../model/vdc.ts";
+import { volumeReference } from "../../model/storage/volume.ts";
+import { getVdcName } from "../../model/vdc.ts";
 import type { View } from "../../model/view.ts";
-import { answeredBefore, propose, readState } from "../context.ts";
+import { findCachedResult, propose, readState } from "../context.ts";
 import type { CallContext } from "../context.ts";
-import { toVm, withNames } from "../convert.ts";
+import { toVm, resolveNodeNames } from "../convert.ts";
 
 /** Finds the deleted VM. If several had the same name, the user must say which. */
 function findTrashed(view: View, text: string): TrashedVm {
   const all = [...view.trash.values()];
   const named = all.filter(({ vm }) => vm.definition.name === text || vm.id === text);
-  const found = named.length > 0 || text.length < MIN_DESTROYED_PREFIX ? named : all.filter(({ vm }) => vm.id.startsWith(text));
+  const found = named.length > 0 || text.length < MIN_DESTRUCTIVE_PREFIX ? named : all.filter(({ vm }) => vm.id.startsWith(text));
   const [first] = found;
   if (first === undefined) throw notFound("deleted vm", text, "roost trash list shows those that can be brought back");
   if (found.length === 1) return first;
@@ -30,20 +30,20 @@ function toTrashed(view: View, { vm, atMs, by }: TrashedVm): TrashedVmMessage {
   return {
     id: vm.id,
     name: vm.definition.name,
-    vdc: vdcOf(vm.definition),
+    vdc: getVdcName(vm.definition),
     deletedAtMs: atMs,
-    deletedBy: withNames(view, by),
-    expiresAtMs: atMs + settingsOf(view)["trash.keepMs"],
-    volumes: volumes.map(referenceTo),
+    deletedBy: resolveNodeNames(view, by),
+    expiresAtMs: atMs + getSettings(view)["trash.keepMs"],
+    volumes: volumes.map(volumeReference),
     sizeBytes: volumes.reduce((sum, { sizeBytes }) => sum + (sizeBytes ?? 0), 0),
   };
 }
 
 export const trashMethods: Pick<ServiceMethods<"VmService", CallContext>, "UndeleteVm" | "ListTrash" | "EmptyTrash"> = {
   async UndeleteVm({ vm, name, requestId }, context) {
-    if (name !== "" && !isName(name)) throw invalid("name", `expected ${NAME_RULE}`);
+    if (name !== "" && !isValidName(name)) throw invalid("name", `expected ${NAME_RULE}`);
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
-    const first = answeredBefore(context, view, requestId);
+    const first = findCachedResult(context, view, requestId);
     const id = first?.ids?.[0] ?? findTrashed(view, vm).vm.id;
     if (first === null) await propose(context, { type: "vm.undelete", vmId: id, name: name === "" ? null : name }, requestId);
     const after = context.store.view();
@@ -59,7 +59,7 @@ export const trashMethods: Pick<ServiceMethods<"VmService", CallContext>, "Undel
 
   async EmptyTrash({ vms, requestId }, context) {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
-    const first = answeredBefore(context, view, requestId);
+    const first = findCachedResult(context, view, requestId);
     if (first !== null) return { tasks: first.taskIds ?? [] };
     const vmIds = vms.length === 0 ? [...view.trash.keys()] : vms.map((text) => findTrashed(view, text).vm.id);
     if (vmIds.length === 0) return { tasks: [] };

@@ -3,30 +3,30 @@ import { asRoostError, invalid } from "../../base/errors.ts";
 import type { RpcClient } from "../../base/rpc/rpc-client.ts";
 import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import type { GetUsageHistoryResponse, ListUsageResponse, Usage, UsagePoint__Output } from "../../gen/roost/v1/usage.ts";
-import { isAnswering, type Node } from "../../model/node.ts";
-import { type Rates, stepFor, USAGE_KEPT_MS } from "../../model/usage.ts";
+import { isResponsive, type Node } from "../../model/node.ts";
+import { type Rates, resolutionMs, USAGE_RETENTION_MS } from "../../model/usage.ts";
 import type { View } from "../../model/view.ts";
 import type { Vm } from "../../model/vm.ts";
-import { requireRight } from "../auth.ts";
+import { requireRole } from "../auth.ts";
 import { type CallContext, nodeCaller, timeLeftMs } from "../context.ts";
 import { renderMetrics } from "../metrics.ts";
 import { findNode, findVm } from "../lookup.ts";
-import { seenVdcs } from "../vdc-scope.ts";
+import { visibleVdcs } from "../vdc-scope.ts";
 
-const NODE_LIMIT_MS = 3_000;
+const NODE_TIMEOUT_MS = 3_000;
 const HOUR_MS = 3_600_000;
 
 export const usageService: ServiceMethods<"UsageService", CallContext> = {
   async ListUsage(request, context) {
     // Stale on purpose: nodes use as much without a quorum.
     const view = context.store.view();
-    const seesNodes = seenVdcs(context.identity) === null;
-    if (request.localOnly) return { ...ownUsage(context, view), ...(seesNodes ? {} : { nodes: [] }) };
+    const seesNodes = visibleVdcs(context.identity) === null;
+    if (request.localOnly) return { ...localUsage(context, view), ...(seesNodes ? {} : { nodes: [] }) };
     const wanted = request.nodes.map((name) => findNode(view, name));
-    const nodes = wanted.length > 0 ? wanted : membersOf(view);
-    const answers = await askEach(context, nodes, async (client) => {
-      if (client === null) return ownUsage(context, view);
-      return await client.call("UsageService", "ListUsage", { localOnly: true }, limitsOf(context));
+    const nodes = wanted.length > 0 ? wanted : listMembers(view);
+    const answers = await queryNodes(context, nodes, async (client) => {
+      if (client === null) return localUsage(context, view);
+      return await client.call("UsageService", "ListUsage", { localOnly: true }, callLimits(context));
     });
     // While a VM migrates, two nodes have it.
     const isThere = (node: Node, vmId: string): boolean => view.vms.get(vmId)?.claim?.nodeId === node.id;
@@ -41,31 +41,31 @@ export const usageService: ServiceMethods<"UsageService", CallContext> = {
     const view = context.store.view();
     if ((request.vm === "") === (request.node === "")) throw invalid("vm", "expected the name of a VM or of a node, and not both");
     const windowMs = request.windowMs === 0 ? HOUR_MS : request.windowMs;
-    if (windowMs < 0 || windowMs > USAGE_KEPT_MS) throw invalid("window_ms", `expected up to ${USAGE_KEPT_MS}, which is a day`);
+    if (windowMs < 0 || windowMs > USAGE_RETENTION_MS) throw invalid("window_ms", `expected up to ${USAGE_RETENTION_MS}, which is a day`);
     const vm = request.vm === "" ? null : findVm(view, request.vm);
-    if (vm === null && seenVdcs(context.identity) !== null)
-      requireRight(context.identity, view, { right: "viewer", scope: null, what: "looking at what a node uses" });
+    if (vm === null && visibleVdcs(context.identity) !== null)
+      requireRole(context.identity, view, { right: "viewer", scope: null, what: "looking at what a node uses" });
     const own = (): GetUsageHistoryResponse => ({
-      stepMs: stepFor(windowMs),
+      stepMs: resolutionMs(windowMs),
       points: context.hooks.usage
         .since(vm?.id ?? null, context.nowMs() - windowMs)
         .map(({ atMs, ...rates }) => ({ atMs, usage: toUsage(rates) })),
     });
     if (request.localOnly) return own();
-    const nodes = vm === null ? [findNode(view, request.node)] : nodesOf(view, vm);
-    const answers = await askEach(context, nodes, async (client) => {
+    const nodes = vm === null ? [findNode(view, request.node)] : listHistoryNodes(view, vm);
+    const answers = await queryNodes(context, nodes, async (client) => {
       if (client === null) return own();
       const asked = vm === null ? { node: request.node } : { vm: vm.id };
-      return await client.call("UsageService", "GetUsageHistory", { ...asked, windowMs, localOnly: true }, limitsOf(context));
+      return await client.call("UsageService", "GetUsageHistory", { ...asked, windowMs, localOnly: true }, callLimits(context));
     });
     const points = answers.flatMap(({ answer }) => (answer?.points ?? []) as UsagePoint__Output[]);
-    return { stepMs: stepFor(windowMs), points: points.toSorted((a, b) => a.atMs - b.atMs) };
+    return { stepMs: resolutionMs(windowMs), points: points.toSorted((a, b) => a.atMs - b.atMs) };
   },
 
   async GetMetrics(request, context) {
     const { store, nodeId, hooks } = context;
     const node = request.node === "" ? null : findNode(store.view(), request.node);
-    if (node !== null && node.id !== nodeId) return await nodeCaller(hooks, node)("UsageService", "GetMetrics", {}, limitsOf(context));
+    if (node !== null && node.id !== nodeId) return await nodeCaller(hooks, node)("UsageService", "GetMetrics", {}, callLimits(context));
     const { user, system } = process.cpuUsage();
     const own = {
       cpuSeconds: (user + system) / 1e6,
@@ -78,7 +78,7 @@ export const usageService: ServiceMethods<"UsageService", CallContext> = {
   },
 };
 
-function ownUsage({ hooks, nodeId }: CallContext, view: View): ListUsageResponse {
+function localUsage({ hooks, nodeId }: CallContext, view: View): ListUsageResponse {
   const node = view.nodes.get(nodeId)?.name ?? nodeId;
   const used = hooks.usage.node();
   return {
@@ -109,18 +109,18 @@ function toUsage(rates: Rates): Usage {
   };
 }
 
-function membersOf(view: View): Node[] {
+function listMembers(view: View): Node[] {
   const nodes = [...view.nodes.values()].filter((node) => node.state !== "removed" && node.state !== "joining");
   return nodes.toSorted((a, b) => a.peerId - b.peerId);
 }
 
 /** The nodes that may remember the VM. */
-function nodesOf(view: View, { claim, history }: Vm): Node[] {
+function listHistoryNodes(view: View, { claim, history }: Vm): Node[] {
   const ids = new Set([claim?.nodeId, ...history.map(({ nodeId }) => nodeId)]);
-  return membersOf(view).filter(({ id }) => ids.has(id));
+  return listMembers(view).filter(({ id }) => ids.has(id));
 }
 
-interface Answered<T> {
+interface NodeResponse<T> {
   node: Node;
   answer: T | null;
   /** Empty if it answered. */
@@ -128,16 +128,16 @@ interface Answered<T> {
 }
 
 /** @param ask gets null for the answering node itself */
-async function askEach<T>(
+async function queryNodes<T>(
   context: CallContext,
   nodes: readonly Node[],
   ask: (client: RpcClient | null) => Promise<T>,
-): Promise<Answered<T>[]> {
+): Promise<NodeResponse<T>[]> {
   return await Promise.all(
-    nodes.map(async (node): Promise<Answered<T>> => {
+    nodes.map(async (node): Promise<NodeResponse<T>> => {
       if (node.id === context.nodeId) return { node, answer: await ask(null), why: "" };
       // It would use up the call's time.
-      if (!isAnswering(node)) return { node, answer: null, why: `is ${node.state}` };
+      if (!isResponsive(node)) return { node, answer: null, why: `is ${node.state}` };
       const client = context.hooks.nodeClient(node.id, node.apiAddress);
       try {
         return { node, answer: await ask(client), why: "" };
@@ -150,6 +150,6 @@ async function askEach<T>(
   );
 }
 
-function limitsOf(context: CallContext): { timeoutMs: number; signal: AbortSignal } {
-  return { timeoutMs: Math.min(NODE_LIMIT_MS, timeLeftMs(context)), signal: context.signal };
+function callLimits(context: CallContext): { timeoutMs: number; signal: AbortSignal } {
+  return { timeoutMs: Math.min(NODE_TIMEOUT_MS, timeLeftMs(context)), signal: context.signal };
 }

@@ -2,50 +2,50 @@
 import type { ReceivedDefinition } from "../../base/definition.ts";
 import { invalid, RoostError, type Violation } from "../../base/errors.ts";
 import type { UpdateVmRequest__Output, UpdateVmResponse } from "../../gen/roost/v1/vm.ts";
-import { checkDefinition, isCopyOfImage } from "../../model/definition.ts";
-import { faultsInView } from "../../model/definition-view.ts";
-import { doneOnce } from "../../model/guest-context.ts";
+import { validateDefinition, isImageCopy } from "../../model/definition.ts";
+import { createViewValidator } from "../../model/definition-view.ts";
+import { diffFirstBootFields } from "../../model/guest-context.ts";
 import { defaultNetwork, withBridges } from "../../model/network/network.ts";
 import { imageSources } from "../../model/storage/image.ts";
-import { usualPool } from "../../model/storage/pool.ts";
+import { preferredPool } from "../../model/storage/pool.ts";
 import { inheritVolumeIds, type Volume } from "../../model/storage/volume.ts";
-import { isOwnDisk, lostDisks } from "../../model/storage/written.ts";
+import { isOwnDisk, listRemovedDisks } from "../../model/storage/written.ts";
 import type { View } from "../../model/view.ts";
-import { definitionsOf, type DiskDefinition, type Vm, type VmDefinition } from "../../model/vm.ts";
+import { listDefinitions, type DiskDefinition, type Vm, type VmDefinition } from "../../model/vm.ts";
 import { definitionObstacle } from "../../placing/forecast.ts";
 import type { Command } from "../../state/commands.ts";
-import { checkMacs, requireLevels, unknownBridges } from "../candidates.ts";
+import { checkMacs, requireLevels, warnUnknownBridges } from "../candidates.ts";
 import { validateCloudConfig } from "../cloud-config.ts";
-import { answeredBefore, type CallContext, propose, readState } from "../context.ts";
+import { findCachedResult, type CallContext, propose, readState } from "../context.ts";
 import { toVm } from "../convert.ts";
-import { faultsAtOnce } from "../create-plan.ts";
-import { describeHaLosses } from "../ha-verdicts.ts";
-import { findVm, lookUpVolume, stateOf } from "../lookup.ts";
+import { precheckDisks } from "../create-plan.ts";
+import { describeHaRegressions } from "../ha-verdicts.ts";
+import { findVm, tryFindVolume, asState } from "../lookup.ts";
 import { requireDisksInPlace } from "../detached-disks.ts";
 import { requireInVdcs } from "../vdc-scope.ts";
 
-const NOTHING = "nothing was changed";
+const UNCHANGED_HINT = "nothing was changed";
 
 export async function changeVm(request: UpdateVmRequest__Output, context: CallContext): Promise<UpdateVmResponse> {
   const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
   const vm = findVm(view, request.vm);
-  const before = answeredBefore(context, view, request.requestId);
+  const before = findCachedResult(context, view, request.requestId);
   if (before !== null) return { vm: toVm(view, vm, context.identity), task: before.taskIds?.[0] ?? "" };
   if (request.definition === null) throw invalid("definition", "expected the whole definition that the VM shall have");
 
-  const candidate = { id: vm.id, definition: withReruns(vm, check(view, vm, request.definition)) };
+  const candidate = { id: vm.id, definition: withReruns(vm, validateChange(view, vm, request.definition)) };
   const warnings = [
-    ...checkMacs(view, [candidate], NOTHING),
-    ...unknownBridges(view, [candidate]),
-    ...needsRerun(vm, candidate.definition),
+    ...checkMacs(view, [candidate], UNCHANGED_HINT),
+    ...warnUnknownBridges(view, [candidate]),
+    ...rerunWarnings(vm, candidate.definition),
   ];
   requireLevels(view, [candidate]);
   const seen = request.revision === 0 ? {} : { revision: request.revision };
   const command: Command<"vm.change"> = { type: "vm.change", vmId: vm.id, definition: candidate.definition, ...seen };
-  const faults = await faultsOfNewDisks(context, view, vm, candidate.definition);
+  const faults = await validateNewDisks(context, view, vm, candidate.definition);
   // Who may not use a file must not learn whether it exists.
   if (faults.length > 0) requireInVdcs(context.identity, view, { command, what: "UpdateVm" });
-  if (faults.length > 0) throw new RoostError({ kind: "invalid", violations: faults }, NOTHING);
+  if (faults.length > 0) throw new RoostError({ kind: "invalid", violations: faults }, UNCHANGED_HINT);
   const removed = vm.definition.disks
     .map(({ target }) => target)
     .filter((target) => !candidate.definition.disks.some((disk) => disk.target === target));
@@ -54,46 +54,46 @@ export async function changeVm(request: UpdateVmRequest__Output, context: CallCo
   const { taskIds } = await propose(context, command, request.requestId);
   const after = context.store.view();
   // Only a dry run has both states, and so can also name the other VMs that would lose HA protection.
-  if (context.isDryRun) warnings.push(...describeHaLosses(context, view, stateOf(after)));
+  if (context.isDryRun) warnings.push(...describeHaRegressions(context, view, asState(after)));
   const obstacle = obstacleBefore === null && !context.isDryRun ? definitionObstacle(after, after.vms.get(vm.id) ?? vm) : null;
   if (obstacle !== null) warnings.push(`${candidate.definition.name}: no longer HA-protected after this change: ${obstacle.why}`);
   return { vm: toVm(after, after.vms.get(vm.id) ?? vm, context.identity), warnings, task: taskIds?.[0] ?? "" };
 }
 
-const rerunsOf = (definition?: VmDefinition): number => definition?.context?.reruns ?? 0;
+const rerunCount = (definition?: VmDefinition): number => definition?.context?.reruns ?? 0;
 
 /** Files that people keep do not have the number, or an old one. That must not let cloud-init run again. */
 function withReruns(vm: Vm, wanted: VmDefinition): VmDefinition {
   const { context } = wanted;
-  const reruns = Math.max(rerunsOf(wanted), rerunsOf(vm.nextDefinition), rerunsOf(vm.definition));
+  const reruns = Math.max(rerunCount(wanted), rerunCount(vm.nextDefinition), rerunCount(vm.definition));
   return context === undefined || reruns === 0 ? wanted : { ...wanted, context: { ...context, reruns } };
 }
 
 /** A warning, if a restart is not enough for the change. */
-function needsRerun(vm: Vm, wanted: VmDefinition): string[] {
+function rerunWarnings(vm: Vm, wanted: VmDefinition): string[] {
   const before = (vm.nextDefinition ?? vm.definition).context;
   const hasBooted = vm.history.some(({ state }) => state === "running");
-  if (!hasBooted || before === undefined || wanted.context === undefined || rerunsOf(wanted) > rerunsOf(vm.definition)) return [];
-  const fields = doneOnce(before, wanted.context).join(", ");
+  if (!hasBooted || before === undefined || wanted.context === undefined || rerunCount(wanted) > rerunCount(vm.definition)) return [];
+  const fields = diffFirstBootFields(before, wanted.context).join(", ");
   const { name } = wanted;
   return fields === "" ? [] : [`${name}: cloud-init takes ${fields} at the first boot only; to repeat that: roost vm set ${name} --rerun`];
 }
 
 /** A disk that cannot be made would keep the VM from starting again. */
-async function faultsOfNewDisks(context: CallContext, view: View, vm: Vm, definition: VmDefinition): Promise<Violation[]> {
-  const present = definitionsOf(vm).flatMap(({ disks }) => disks);
+async function validateNewDisks(context: CallContext, view: View, vm: Vm, definition: VmDefinition): Promise<Violation[]> {
+  const present = listDefinitions(vm).flatMap(({ disks }) => disks);
   const isNew = ({ target, source }: DiskDefinition): boolean => !present.some((disk) => disk.target === target && disk.source === source);
   const disks = definition.disks.filter(isNew);
   if (disks.length === 0) return [];
   const node = view.nodes.get(vm.claim?.nodeId ?? vm.homeNodeId ?? "") ?? null;
-  const [faults = []] = await faultsAtOnce(context, view, [{ ...definition, boot: null, disks }], node);
+  const [faults = []] = await precheckDisks(context, view, [{ ...definition, boot: null, disks }], node);
   // They were counted among the new disks only.
   const place = (_all: string, index: string): string => `disks[${definition.disks.indexOf(disks[Number(index)]!)}]`;
   return faults.map(({ field, message }) => ({ field: field.replace(/^disks\[(\d+)\]/, place), message }));
 }
 
 /** Finds all faults at once, as for a new VM (VM-5). */
-function check(view: View, vm: Vm, said: ReceivedDefinition): VmDefinition {
+function validateChange(view: View, vm: Vm, said: ReceivedDefinition): VmDefinition {
   const present = vm.nextDefinition ?? vm.definition;
   const network = defaultNetwork(view);
   const images = imageSources(
@@ -104,18 +104,18 @@ function check(view: View, vm: Vm, said: ReceivedDefinition): VmDefinition {
   const keptTargets = [...view.volumes.values()]
     .flatMap(({ id, vmId }) => (vmId === null && id.startsWith(`${vm.id}-`) ? id.slice(vm.id.length + 1) : []))
     .filter((kept) => !present.disks.some(({ target }) => target === kept));
-  const asked = withPools(withAddresses(said, present, network), present);
-  const findVolume = (text: string): Volume | undefined => lookUpVolume(view, text);
-  const checked = checkDefinition(asked, {
+  const asked = inheritPools(inheritAddresses(said, present, network), present);
+  const findVolume = (text: string): Volume | undefined => tryFindVolume(view, text);
+  const checked = validateDefinition(asked, {
     vmId: vm.id,
     arch: present.arch,
     network,
     images,
-    keptTargets,
-    pool: usualPool(view),
+    existingTargets: keptTargets,
+    pool: preferredPool(view),
     findVolume,
   });
-  const own = checked.ok ? unclearDisks(said, present, checked.definition) : checked.violations;
+  const own = checked.ok ? validateDiskIdentity(said, present, checked.definition) : checked.violations;
   const userData = checked.ok ? checked.definition.context?.userData : undefined;
   // User data that the VM already has must not block an unrelated change.
   if (userData !== present.context?.userData) own.push(...validateCloudConfig(userData));
@@ -126,13 +126,17 @@ function check(view: View, vm: Vm, said: ReceivedDefinition): VmDefinition {
   if (vm.hardware !== undefined && said.bootOrder.length > 0)
     own.push({ field: "boot-order", message: "cannot be given to an adopted VM, which keeps the order that it had" });
   const fields = new Set(own.map(({ field }) => field));
-  const others = faultsInView(view, null)(checked.ok ? checked.definition : checked.partial).filter(({ field }) => !fields.has(field));
-  if (!checked.ok || own.length + others.length > 0) throw new RoostError({ kind: "invalid", violations: [...own, ...others] }, NOTHING);
+  const others = createViewValidator(
+    view,
+    null,
+  )(checked.ok ? checked.definition : checked.partial).filter(({ field }) => !fields.has(field));
+  if (!checked.ok || own.length + others.length > 0)
+    throw new RoostError({ kind: "invalid", violations: [...own, ...others] }, UNCHANGED_HINT);
   return withBridges(
     view,
     inheritVolumeIds(
       checked.definition,
-      definitionsOf(vm).flatMap(({ disks }) => disks),
+      listDefinitions(vm).flatMap(({ disks }) => disks),
     ),
   );
 }
@@ -141,8 +145,8 @@ function check(view: View, vm: Vm, said: ReceivedDefinition): VmDefinition {
  * A disk without a target is known by its place in the list. If the first of two such disks is taken out of a file, the second takes its place, and the
  * VM would lose the wrong one.
  */
-function unclearDisks(said: ReceivedDefinition, present: VmDefinition, wanted: VmDefinition): Violation[] {
-  const lost = lostDisks(present.disks, wanted.disks);
+function validateDiskIdentity(said: ReceivedDefinition, present: VmDefinition, wanted: VmDefinition): Violation[] {
+  const lost = listRemovedDisks(present.disks, wanted.disks);
   return wanted.disks.flatMap((disk, i) => {
     const other = lost.find(({ source }) => isOwnDisk(disk) && disk.volumeId === undefined && source === disk.source);
     if (other === undefined || said.disks[i]?.target !== "") return [];
@@ -152,9 +156,9 @@ function unclearDisks(said: ReceivedDefinition, present: VmDefinition, wanted: V
 }
 
 /** A disk that names no pool stays in its own. */
-function withPools(said: ReceivedDefinition, present: VmDefinition): ReceivedDefinition {
+function inheritPools(said: ReceivedDefinition, present: VmDefinition): ReceivedDefinition {
   const disks = said.disks.map((disk, i) => {
-    if (disk.pool !== "" || disk.volumeId !== "" || (disk.image !== "" && !isCopyOfImage(disk))) return disk;
+    if (disk.pool !== "" || disk.volumeId !== "" || (disk.image !== "" && !isImageCopy(disk))) return disk;
     const has = disk.target === "" ? present.disks[i] : present.disks.find(({ target }) => target === disk.target);
     // The copy of a file may have moved away from that file's pool.
     if (disk.source !== "" && (has?.source !== disk.source || !has.clone || disk.clone === false)) return disk;
@@ -164,7 +168,7 @@ function withPools(said: ReceivedDefinition, present: VmDefinition): ReceivedDef
 }
 
 /** Files that people keep do not name the addresses that roost has chosen. So a NIC that names none has those of the NIC in its place, unless another one names them. */
-function withAddresses(said: ReceivedDefinition, present: VmDefinition, standard: string | null): ReceivedDefinition {
+function inheritAddresses(said: ReceivedDefinition, present: VmDefinition, standard: string | null): ReceivedDefinition {
   // As for a new VM, who says nothing about NICs gets one on the standard network.
   const isUnsaid = said.nics.length === 0 && !said.noNics && standard !== null;
   const all = isUnsaid ? [{ network: standard, ip: "", bridge: "", mac: "", model: "", script: "" }] : said.nics;

@@ -2,42 +2,42 @@
 import { invalid, precondition, RoostError } from "../../base/errors.ts";
 import type { Violation } from "../../base/errors.ts";
 import type { ServiceMethods } from "../../base/rpc/rpc.ts";
-import { checkDefinition } from "../../model/definition.ts";
-import { faultsInView } from "../../model/definition-view.ts";
+import { validateDefinition } from "../../model/definition.ts";
+import { createViewValidator } from "../../model/definition-view.ts";
 import type { Node } from "../../model/node.ts";
 import type { View } from "../../model/view.ts";
 import type { DiskDefinition, Vm } from "../../model/vm.ts";
 import { newVm } from "../../model/new-vm.ts";
-import { planMoves } from "../../placing/moves.ts";
-import { passedOver, refusedBy } from "../../scheduler/manual.ts";
+import { planMigrations } from "../../placing/moves.ts";
+import { listUnmetPreferences, listHardRejections } from "../../scheduler/manual.ts";
 import type { CreateVmRequest__Output, CreateVmResponse, MigrateVmRequest__Output, Vm as VmMessage } from "../../gen/roost/v1/vm.ts";
 import type { CommandResult } from "../../state/outcome.ts";
-import { actorOf } from "../identity.ts";
-import { answeredBefore, propose, readState } from "../context.ts";
+import { actorName } from "../identity.ts";
+import { findCachedResult, propose, readState } from "../context.ts";
 import { validateCloudConfig } from "../cloud-config.ts";
 import type { CallContext } from "../context.ts";
 import { nodeName, toDefinition, toHistory, toVm } from "../convert.ts";
-import { faultsAtOnce, planCreate } from "../create-plan.ts";
-import { findDeletion, findNode, findVm, lookUpVolume, page, stateOf } from "../lookup.ts";
+import { precheckDisks, planCreate } from "../create-plan.ts";
+import { findDeletion, findNode, findVm, tryFindVolume, paginate, asState } from "../lookup.ts";
 import { trashMethods } from "./trash.ts";
 import { adoptMethods } from "./vm-adopt.ts";
 import { changeVm } from "./vm-change.ts";
-import { type Candidate, checkMacs, requireLevels, unknownBridges } from "../candidates.ts";
-import { waitOfVm } from "../waits.ts";
+import { type VmCandidate, checkMacs, requireLevels, warnUnknownBridges } from "../candidates.ts";
+import { describeVmWait } from "../waits.ts";
 import { requireInVdcs } from "../vdc-scope.ts";
-import { changesOf } from "../watch.ts";
+import { watchChanges } from "../watch.ts";
 import type { VmAction } from "../../model/lifecycle.ts";
 import { defaultNetwork, withBridges } from "../../model/network/network.ts";
-import { localPool } from "../../model/placement/placement.ts";
-import { wayOut } from "../../model/storage/disk-move.ts";
+import { findLocalPool } from "../../model/placement/placement.ts";
+import { localPoolHint } from "../../model/storage/disk-move.ts";
 import { imageSources } from "../../model/storage/image.ts";
-import { usualPool } from "../../model/storage/pool.ts";
-import { createHaJudge } from "../../placing/verdict.ts";
-import { clusterLevel, HARDENED_LEVEL, whyBelow } from "../../state/levels.ts";
+import { preferredPool } from "../../model/storage/pool.ts";
+import { createHaEvaluator } from "../../placing/verdict.ts";
+import { clusterLevel, LEVEL_5, checkFeatureLevel } from "../../state/levels.ts";
 import { requireDisksInPlace } from "../detached-disks.ts";
 import { isStoppedBySignal } from "../../model/paused.ts";
 import type { Command } from "../../state/commands.ts";
-import { addHaVerdicts, describeHaLosses } from "../ha-verdicts.ts";
+import { addHaVerdicts, describeHaRegressions } from "../ha-verdicts.ts";
 
 /** How many VMs one request can create. The command must stay far below the largest size of a Raft entry. */
 export const MAX_BATCH = 500;
@@ -46,17 +46,17 @@ export const MAX_BATCH = 500;
  * Checks all definitions, and returns all their faults (VM-5). Each names the field of the definition. With several definitions `definitions[i].`
  * comes before it.
  */
-function checkAll(request: CreateVmRequest__Output, view: View, only: Node | null, context: CallContext): Candidate[] {
+function validateAll(request: CreateVmRequest__Output, view: View, only: Node | null, context: CallContext): VmCandidate[] {
   const { definitions } = request;
   if (definitions.length === 0) throw invalid("definitions", "expected at least one definition");
   if (definitions.length > MAX_BATCH)
     throw invalid("definitions", `expected at most ${MAX_BATCH} definitions at once, not ${definitions.length}`);
   const faults: Violation[] = [];
-  const candidates: Candidate[] = [];
+  const candidates: VmCandidate[] = [];
   const firstWithName = new Map<string, number>();
-  const faultsHere = faultsInView(view, only);
+  const faultsHere = createViewValidator(view, only);
   const images = imageSources(view);
-  const pool = usualPool(view);
+  const pool = preferredPool(view);
   definitions.forEach((input, i) => {
     const add = (violation: Violation): void => {
       faults.push({
@@ -69,13 +69,13 @@ function checkAll(request: CreateVmRequest__Output, view: View, only: Node | nul
       add({ field: "name", message: `${JSON.stringify(input.name)} is the name of definition ${other + 1} of this request already` });
     else firstWithName.set(input.name, i);
     const id = context.newId();
-    const checked = checkDefinition(input, {
+    const checked = validateDefinition(input, {
       vmId: id,
       arch: only?.info?.arch ?? context.arch,
       network: defaultNetwork(view),
       images,
       pool,
-      findVolume: (text) => lookUpVolume(view, text),
+      findVolume: (text) => tryFindVolume(view, text),
     });
     if (!checked.ok) {
       const said = new Set(checked.violations.map((violation) => violation.field));
@@ -101,8 +101,8 @@ function checkAll(request: CreateVmRequest__Output, view: View, only: Node | nul
 }
 
 /** If only a preference speaks against the node, the user must say --force (SCH-16). */
-function requireUnforced(view: View, vm: Vm, node: Node | null, force: boolean): void {
-  const reasons = node === null || force ? [] : passedOver(view, vm, node.id);
+function requirePreferencesMet(view: View, vm: Vm, node: Node | null, force: boolean): void {
+  const reasons = node === null || force ? [] : listUnmetPreferences(view, vm, node.id);
   if (reasons.length === 0 || node === null) return;
   throw precondition(
     `${node.name} is not a node that vm ${vm.definition.name} prefers: ${reasons.join("; ")}`,
@@ -111,27 +111,27 @@ function requireUnforced(view: View, vm: Vm, node: Node | null, force: boolean):
 }
 
 /** If the node cannot take the VM, the user must learn this at once (SCH-16). */
-function requireTaken(view: View, vm: Vm, node: Node | null, force: boolean): void {
+function requirePlaceable(view: View, vm: Vm, node: Node | null, force: boolean): void {
   const { name } = vm.definition;
-  const reasons = node === null ? [] : refusedBy(view, vm, node);
-  const isTied = vm.homeNodeId !== null && vm.homeNodeId !== node?.id && localPool(view, vm.definition) !== null;
+  const reasons = node === null ? [] : listHardRejections(view, vm, node);
+  const isTied = vm.homeNodeId !== null && vm.homeNodeId !== node?.id && findLocalPool(view, vm.definition) !== null;
   if (node !== null && reasons.length > 0)
     throw precondition(
       `${node.name} cannot take vm ${name} now: ${reasons.join("; ")}`,
       isTied
-        ? wayOut(view, vm.definition, vm.desired.power === "on")
+        ? localPoolHint(view, vm.definition, vm.desired.power === "on")
         : "remove the reason, name another node, or leave out --node; --force does not help here",
     );
-  requireUnforced(view, vm, node, force);
+  requirePreferencesMet(view, vm, node, force);
 }
 
 /** A view that contains the VM, as if it had just been created. */
-function viewWith(view: View, vm: Vm): View {
+function viewWithVm(view: View, vm: Vm): View {
   return { ...view, vms: new Map([...view.vms, [vm.id, vm]]) };
 }
 
 /** Each VM is checked alone. If it does not fit together with the others of the request, it waits and says so. */
-function requireTakenNew(view: View, candidates: readonly Candidate[], node: Node | null, request: CreateVmRequest__Output): void {
+function requireNewPlaceable(view: View, candidates: readonly VmCandidate[], node: Node | null, request: CreateVmRequest__Output): void {
   const { cluster } = view;
   if (node === null || cluster === null) return;
   const starts = !request.hold && !request.stopped;
@@ -141,16 +141,16 @@ function requireTakenNew(view: View, candidates: readonly Candidate[], node: Nod
     const by = { cluster, atMs: 0, index: view.index, actor: "" };
     const vm = newVm({ id, number: 0, definition, hold: false, nodeId: node.id, power: "on" }, [], by);
     // Only policies look up this VM in the view.
-    const there = view.policies.size === 0 ? view : viewWith(view, vm);
-    if (starts) requireTaken(there, vm, node, request.force);
-    else requireUnforced(there, vm, node, request.force);
+    const there = view.policies.size === 0 ? view : viewWithVm(view, vm);
+    if (starts) requirePlaceable(there, vm, node, request.force);
+    else requirePreferencesMet(there, vm, node, request.force);
   }
 }
 
 async function migrate(request: MigrateVmRequest__Output, context: CallContext): Promise<{ vm: VmMessage; task: string }> {
   const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
-  const first = answeredBefore(context, view, request.requestId);
-  if (first !== null) return asBefore(context, view, { name: request.vm, first });
+  const first = findCachedResult(context, view, request.requestId);
+  if (first !== null) return cachedResponse(context, view, { name: request.vm, first });
   const vm = findVm(view, request.vm);
   const { mode } = request;
   if (mode !== "" && mode !== "live" && mode !== "cold") throw invalid("mode", `expected live or cold, not ${JSON.stringify(mode)}`);
@@ -163,7 +163,7 @@ async function migrate(request: MigrateVmRequest__Output, context: CallContext):
   }
   if (request.node === "") throw invalid("node", "expected the node to which the stopped VM shall move");
   const node = findNode(view, request.node);
-  requireUnforced(view, vm, node, request.force);
+  requirePreferencesMet(view, vm, node, request.force);
   await propose(context, { type: "vm.rehome", vmId: vm.id, nodeId: node.id }, request.requestId);
   return { vm: currentVm(context, vm), task: "" };
 }
@@ -177,26 +177,26 @@ async function migrateLive(
   const node = request.node === "" ? null : findNode(view, request.node);
   // If the command has nothing left to do, this is found out when it is applied.
   const isThere = node !== null && (vm.claim?.nodeId === node.id || vm.migration?.claim.nodeId === node.id);
-  if (!isThere) requireUnforced(view, vm, node, request.force);
-  const { moves, blocked } = isThere ? { moves: [], blocked: [] } : planMoves(view, [vm.id], { seed: vm.id, only: node?.id ?? null });
+  if (!isThere) requirePreferencesMet(view, vm, node, request.force);
+  const { moves, blocked } = isThere ? { moves: [], blocked: [] } : planMigrations(view, [vm.id], { seed: vm.id, only: node?.id ?? null });
   const [move] = moves;
   const why = blocked[0]?.reasons.join("; ") ?? "";
   if (!isThere && move === undefined)
     throw precondition(
       `vm ${vm.definition.name} cannot migrate: ${why === "" ? "no node takes it" : why}`,
-      localPool(view, vm.definition) === null ? undefined : wayOut(view, vm.definition, vm.desired.power === "on"),
+      findLocalPool(view, vm.definition) === null ? undefined : localPoolHint(view, vm.definition, vm.desired.power === "on"),
     );
   if (!isThere && !request.force) await requireDisksInPlace(context, view, vm);
-  const force = request.force && clusterLevel(view) >= HARDENED_LEVEL ? { force: true as const } : {};
+  const force = request.force && clusterLevel(view) >= LEVEL_5 ? { force: true as const } : {};
   const chosen = move ?? { nodeId: node?.id ?? "", generation: vm.claim?.generation ?? 0 };
   const { taskIds } = await propose(context, { type: "vm.migrate", vmId: vm.id, ...chosen, ...force, why: "" }, request.requestId);
   return { vm: currentVm(context, vm), task: taskIds?.[0] ?? "" };
 }
 
 /** The guest loses its memory, or the whole VM is deleted. */
-const ENDING: ReadonlySet<string> = new Set<VmAction>(["delete", "force-shutdown", "force-restart"]);
+const DESTRUCTIVE_ACTIONS: ReadonlySet<string> = new Set<VmAction>(["delete", "force-shutdown", "force-restart"]);
 
-async function desire(
+async function requestAction(
   context: CallContext,
   name: string,
   action: VmAction | "auto-start",
@@ -210,13 +210,13 @@ async function desire(
   }: { node?: string; force?: boolean; revision?: number; keepDisks?: boolean; keepVolumes?: boolean } = {},
 ): Promise<{ vm: VmMessage; task: string }> {
   const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
-  const first = answeredBefore(context, view, requestId);
-  if (first !== null) return asBefore(context, view, { name, first });
-  const vm = findVm(view, name, ENDING.has(action) ? "destroy" : "use");
+  const first = findCachedResult(context, view, requestId);
+  if (first !== null) return cachedResponse(context, view, { name, first });
+  const vm = findVm(view, name, DESTRUCTIVE_ACTIONS.has(action) ? "destroy" : "use");
   const node = only === "" ? null : findNode(view, only);
   const nodeId = node?.id ?? null;
-  if (vm.claim === null) requireTaken(view, vm, node, force);
-  else if (node !== null) requireThere(view, vm, vm.claim.nodeId, node);
+  if (vm.claim === null) requirePlaceable(view, vm, node, force);
+  else if (node !== null) requireOnNode(view, vm, vm.claim.nodeId, node);
   if (!force && (action === "shutdown" || action === "restart" || action === "delete")) await requireDisksInPlace(context, view, vm);
   if (action === "unpause" && isStoppedBySignal(vm))
     throw precondition(`vm ${vm.definition.name}: ${vm.reason ?? ""}`, "roost doctor shows the command");
@@ -224,7 +224,7 @@ async function desire(
   // node or to remove the wish for one.
   const asksAnew = vm.desired.hold || (vm.state === "pending" && nodeId !== vm.desired.nodeId);
   const resolved = action === "auto-start" ? (asksAnew ? "deploy" : "start") : action;
-  const notYet = keepVolumes ? whyBelow(view, HARDENED_LEVEL, "--keep-volumes") : null;
+  const notYet = keepVolumes ? checkFeatureLevel(view, LEVEL_5, "--keep-volumes") : null;
   if (notYet !== null) throw notYet;
   const wish = { ...(revision === 0 ? {} : { revision }), ...(keepDisks ? { keepDisks } : {}), ...(keepVolumes ? { keepVolumes } : {}) };
   const command = { type: "vm.desire", vmId: vm.id, action: resolved, nodeId, ...wish } as const;
@@ -233,7 +233,7 @@ async function desire(
 }
 
 /** A start does not move a VM. If the user names another node than that of the VM, the answer says how to move it. */
-function requireThere(view: View, vm: Vm, hereId: string, wanted: Node): void {
+function requireOnNode(view: View, vm: Vm, hereId: string, wanted: Node): void {
   if (hereId === wanted.id) return;
   const { name } = vm.definition;
   throw precondition(
@@ -243,7 +243,7 @@ function requireThere(view: View, vm: Vm, hereId: string, wanted: Node): void {
 }
 
 /** The answer to a repeated request, with the VM as it is now. */
-function asBefore(
+function cachedResponse(
   { identity }: CallContext,
   view: View,
   { name, first: { ids = [], taskIds = [] } }: { name: string; first: CommandResult },
@@ -256,16 +256,16 @@ function asBefore(
 /** The VM as it is after a command. */
 function currentVm({ store, identity }: CallContext, vm: Vm): VmMessage {
   const view = store.view();
-  return toVm(view, view.vms.get(vm.id) ?? gone(vm), identity);
+  return toVm(view, view.vms.get(vm.id) ?? asDeleted(vm), identity);
 }
 
 /** A VM that was deleted at once has no row any more. */
-function gone(vm: Vm): Vm {
+function asDeleted(vm: Vm): Vm {
   return { ...vm, state: "deleted", claim: null, desired: { ...vm.desired, deleted: true } };
 }
 
 /** A VM that was deleted before is left out, together with its task. */
-function asCreated({ identity }: CallContext, view: View, { ids = [], taskIds = [] }: CommandResult): CreateVmResponse {
+function toCreateResponse({ identity }: CallContext, view: View, { ids = [], taskIds = [] }: CommandResult): CreateVmResponse {
   const made = ids.flatMap((id, i) => {
     const vm = view.vms.get(id);
     return vm === undefined ? [] : [{ vm: toVm(view, vm, identity), task: taskIds[i] ?? "" }];
@@ -274,7 +274,7 @@ function asCreated({ identity }: CallContext, view: View, { ids = [], taskIds = 
 }
 
 /** @param faults of each definition of the request */
-function refuseFaulty(faults: readonly Violation[][]): void {
+function throwIfInvalid(faults: readonly Violation[][]): void {
   const violations = faults.flatMap((own, i) =>
     own.map(({ field, message }) => ({ field: faults.length === 1 ? field : `definitions[${i}].${field}`, message })),
   );
@@ -282,15 +282,15 @@ function refuseFaulty(faults: readonly Violation[][]): void {
 }
 
 /** What a create would do. Faults that only the nodes can see are refused like all others. */
-async function answerPlan(
+async function dryRunCreate(
   context: CallContext,
   view: View,
   command: Command<"vm.create">,
   request: CreateVmRequest__Output,
 ): Promise<CreateVmResponse> {
-  const { vms, state, faults, unknown } = await planCreate(context, stateOf(context.store.view()), command);
-  refuseFaulty(faults);
-  const judge = createHaJudge(state);
+  const { vms, state, faults, unknown } = await planCreate(context, asState(context.store.view()), command);
+  throwIfInvalid(faults);
+  const judge = createHaEvaluator(state);
   // The real request gets other ids for its new volumes.
   const withoutPlannedId = ({ volumeId, ...disk }: DiskDefinition): DiskDefinition =>
     volumeId !== undefined && view.volumes.has(volumeId) ? { ...disk, volumeId } : disk;
@@ -306,7 +306,7 @@ async function answerPlan(
     warnings: vm.warnings,
     ha: judge(vm),
   }));
-  return { vms: planned, revision: view.index, skippedChecks: unknown, warnings: describeHaLosses(context, view, state) };
+  return { vms: planned, revision: view.index, skippedChecks: unknown, warnings: describeHaRegressions(context, view, state) };
 }
 
 function parseLabels(texts: string[]): [string, string][] {
@@ -320,14 +320,14 @@ function parseLabels(texts: string[]): [string, string][] {
 export const vmService: ServiceMethods<"VmService", CallContext> = {
   async CreateVm(request, context) {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
-    const first = answeredBefore(context, view, request.requestId);
-    if (first !== null) return asCreated(context, view, first);
+    const first = findCachedResult(context, view, request.requestId);
+    if (first !== null) return toCreateResponse(context, view, first);
     const only = request.node === "" ? null : findNode(view, request.node);
     if (only?.state === "removed") throw invalid("node", `node ${only.name} was removed`);
-    const candidates = checkAll(request, view, only, context);
-    const warnings = [...checkMacs(view, candidates, "nothing was created"), ...unknownBridges(view, candidates)];
+    const candidates = validateAll(request, view, only, context);
+    const warnings = [...checkMacs(view, candidates, "nothing was created"), ...warnUnknownBridges(view, candidates)];
     requireLevels(view, candidates);
-    requireTakenNew(view, candidates, only, request);
+    requireNewPlaceable(view, candidates, only, request);
     const power = request.stopped ? "off" : "on";
     const command: Command<"vm.create"> = {
       type: "vm.create",
@@ -335,25 +335,25 @@ export const vmService: ServiceMethods<"VmService", CallContext> = {
     };
     if (context.isDryRun) {
       await propose(context, command, "");
-      const planned = await answerPlan(context, view, command, request);
+      const planned = await dryRunCreate(context, view, command, request);
       return { ...planned, warnings: [...warnings, ...(planned.warnings ?? [])] };
     }
     // Who creates VMs that are not to start may still bring their disks.
     if (power === "on" && !request.hold) {
       const definitions = candidates.map(({ definition }) => definition);
-      const faults = await faultsAtOnce(context, view, definitions, only);
+      const faults = await precheckDisks(context, view, definitions, only);
       // Who may not use a file must not learn whether it exists.
       if (faults.some((own) => own.length > 0)) requireInVdcs(context.identity, view, { command, what: "CreateVm" });
-      refuseFaulty(faults);
+      throwIfInvalid(faults);
     }
     const result = await propose(context, command, request.requestId);
-    return { ...asCreated(context, context.store.view(), result), warnings };
+    return { ...toCreateResponse(context, context.store.view(), result), warnings };
   },
 
   async CheckDisks({ definitions }, context) {
     const vms = definitions.map((input) => {
       // These definitions were checked when they were sent. Nothing has to be chosen for them any more.
-      const checked = checkDefinition(input, { vmId: "", arch: context.arch });
+      const checked = validateDefinition(input, { vmId: "", arch: context.arch });
       if (!checked.ok) throw new RoostError({ kind: "invalid", violations: checked.violations });
       return checked.definition;
     });
@@ -369,7 +369,7 @@ export const vmService: ServiceMethods<"VmService", CallContext> = {
     let rows = all.filter((vm) => vm.state !== "deleted");
     if (nodeId !== null) rows = rows.filter((vm) => vm.claim?.nodeId === nodeId);
     if (wanted.length > 0) rows = rows.filter((vm) => wanted.every(([key, value]) => vm.definition.labels[key] === value));
-    const part = page(rows, (vm) => vm.number, request);
+    const part = paginate(rows, (vm) => vm.number, request);
     const vms = part.rows.map((vm) => toVm(view, vm, context.identity));
     return { vms: request.withHa === true ? await addHaVerdicts(context, view, vms) : vms, nextPageToken: part.nextPageToken, read: info };
   },
@@ -377,7 +377,7 @@ export const vmService: ServiceMethods<"VmService", CallContext> = {
   async GetVm(request, context) {
     const { view, info } = await readState(context, request.consistency);
     const vm = findVm(view, request.vm);
-    const message = { ...toVm(view, vm, context.identity), waitingFor: waitOfVm(view, vm, context.nowMs()) };
+    const message = { ...toVm(view, vm, context.identity), waitingFor: describeVmWait(view, vm, context.nowMs()) };
     return { vm: request.withHa === true ? (await addHaVerdicts(context, view, [message]))[0]! : message, read: info };
   },
 
@@ -392,17 +392,18 @@ export const vmService: ServiceMethods<"VmService", CallContext> = {
   },
 
   UpdateVm: changeVm,
-  StartVm: (request, context) => desire(context, request.vm, "auto-start", request.requestId, { node: request.node, force: request.force }),
+  StartVm: (request, context) =>
+    requestAction(context, request.vm, "auto-start", request.requestId, { node: request.node, force: request.force }),
   MigrateVm: migrate,
   async AbortMigration(request, context) {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const vm = findVm(view, request.vm);
-    await propose(context, { type: "vm.migrate-abort", vmId: vm.id, why: `by ${actorOf(context.identity)}` }, request.requestId);
+    await propose(context, { type: "vm.migrate-abort", vmId: vm.id, why: `by ${actorName(context.identity)}` }, request.requestId);
     return { vm: currentVm(context, vm) };
   },
-  ShutdownVm: (request, context) => desire(context, request.vm, request.force ? "force-shutdown" : "shutdown", request.requestId),
+  ShutdownVm: (request, context) => requestAction(context, request.vm, request.force ? "force-shutdown" : "shutdown", request.requestId),
   DeleteVm: ({ vm, requestId, revision, now, force, keepVolumes }, context) =>
-    desire(context, vm, "delete", requestId, { revision, force, keepDisks: !now && !keepVolumes, keepVolumes }),
+    requestAction(context, vm, "delete", requestId, { revision, force, keepDisks: !now && !keepVolumes, keepVolumes }),
 
   ...trashMethods,
   ...adoptMethods,
@@ -412,9 +413,9 @@ export const vmService: ServiceMethods<"VmService", CallContext> = {
     await propose(context, { type: "vm.protect", vmId: vm.id, protected: request.protected }, request.requestId);
     return { vm: currentVm(context, vm) };
   },
-  PauseVm: (request, context) => desire(context, request.vm, "pause", request.requestId),
-  UnpauseVm: (request, context) => desire(context, request.vm, "unpause", request.requestId),
-  RestartVm: (request, context) => desire(context, request.vm, request.force ? "force-restart" : "restart", request.requestId),
+  PauseVm: (request, context) => requestAction(context, request.vm, "pause", request.requestId),
+  UnpauseVm: (request, context) => requestAction(context, request.vm, "unpause", request.requestId),
+  RestartVm: (request, context) => requestAction(context, request.vm, request.force ? "force-restart" : "restart", request.requestId),
 
   async ReplaceDisks(request, context) {
     if (request.disks.length === 0) throw invalid("disks", "expected at least one disk", "vda, as `roost vm show` names it");
@@ -435,12 +436,12 @@ export const vmService: ServiceMethods<"VmService", CallContext> = {
   async *WatchVm(request, context) {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const { id } = findVm(view, request.vm);
-    context.log.debug("watch begins", { vm: id, actor: actorOf(context.identity) });
+    context.log.debug("watch begins", { vm: id, actor: actorName(context.identity) });
     let last: Vm | null = null;
-    for await (const now of changesOf(context.store, [id], context.signal)) {
+    for await (const now of watchChanges(context.store, [id], context.signal)) {
       const vm = now.vms.get(id);
       if (vm === undefined || vm.state === "deleted") {
-        yield { vm: last === null ? null : toVm(now, gone(vm ?? last), context.identity), deleted: true };
+        yield { vm: last === null ? null : toVm(now, asDeleted(vm ?? last), context.identity), deleted: true };
         return;
       }
       if (vm === last) continue;

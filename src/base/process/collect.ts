@@ -7,7 +7,7 @@ type Gc = (options: { type: "major"; execution: "sync"; flavor: "last-resort" })
 let gc: Gc | null = null;
 
 /** Collects this thread's garbage and returns the memory to the system. Takes about 100 ms, and 1 s for each 200 MB of live data. */
-export function collectAll(): void {
+export function collectGarbage(): void {
   if (gc === null) {
     setFlagsFromString("--expose-gc");
     gc = runInNewContext("gc") as Gc;
@@ -27,12 +27,12 @@ export function collectAll(): void {
  * - By default V8 drops compiled code if two collections found none of the objects that it was made for. The objects of a request live for a
  *   millisecond, so here the code is kept for longer.
  * - By default V8 collects some seconds after a busy time to save memory, which drops all of this at once. Here idle-memory.ts decides when to
- *   collect. `--no-memory-reducer` would hold only until the first `collectAll`.
+ *   collect. `--no-memory-reducer` would hold only until the first `collectGarbage`.
  *
  * Applies to all threads. Call it after the process has started: V8 does not use cached code
  * that was compiled with other options, so starting would take twice as long.
  */
-export function runForLong(): void {
+export function tuneV8ForDaemon(): void {
   for (const flag of [
     "--heap-growing-percent=300",
     "--incremental-marking-hard-trigger=10",

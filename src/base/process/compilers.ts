@@ -9,7 +9,7 @@ let cancel = (): void => {};
  * Code that is compiled already stays fast. Functions that are called often meanwhile are compiled some calls
  * later. V8 reads these options at each decision, so they may change at any time.
  */
-export function compileLater(clock: Pick<Clock, "after">, ms: number): void {
+export function deferOptimization(clock: Pick<Clock, "after">, ms: number): void {
   cancel();
   // Switch Turbofan off first. Without Maglev all functions would go to Turbofan, which costs more.
   for (const flag of ["--no-turbofan", "--no-maglev"]) setFlagsFromString(flag);

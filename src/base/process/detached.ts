@@ -4,7 +4,7 @@ import { closeSync, openSync } from "node:fs";
 
 export interface DetachedProcess {
   /** How it ended, for people; null while it runs. */
-  ended(): string | null;
+  exitReason(): string | null;
 }
 
 /** Its output is appended to the log file: a pipe would break when this process ends. */
@@ -19,5 +19,5 @@ export function startDetached(
   child.once("exit", (code, signal) => (ended ??= `ended with ${signal ?? `exit code ${code}`}`));
   child.once("error", (error) => (ended = `cannot be run: ${error.message}`));
   child.unref();
-  return { pid: child.pid, ended: () => ended };
+  return { pid: child.pid, exitReason: () => ended };
 }

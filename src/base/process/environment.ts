@@ -5,14 +5,14 @@
  * unused memory stays behind in them. With fixed limits, big blocks come from the kernel and go back to it. Otherwise glibc raises both
  * limits when the first big block is freed. Then big and small blocks share heaps, which grow and take long to search.
  */
-const MALLOC = { MALLOC_ARENA_MAX: "2", MALLOC_TRIM_THRESHOLD_: "131072", MALLOC_MMAP_THRESHOLD_: "131072" };
+const MALLOC_ENV = { MALLOC_ARENA_MAX: "2", MALLOC_TRIM_THRESHOLD_: "131072", MALLOC_MMAP_THRESHOLD_: "131072" };
 
 /**
  * Node reads the certificates of all public authorities from this file at every start, and keeps them. Roost trusts only its cluster's authority.
  */
-export const NO_OTHER_CAS = { NODE_EXTRA_CA_CERTS: "" };
+export const NO_EXTRA_CAS = { NODE_EXTRA_CA_CERTS: "" };
 
 /** The environment for a process that runs for months. What `parent` sets overrides the settings of malloc. */
-export function environmentForLong<V extends string | undefined>(parent: Readonly<Record<string, V>>): Record<string, V | string> {
-  return { ...MALLOC, ...parent, ...NO_OTHER_CAS };
+export function daemonEnvironment<V extends string | undefined>(parent: Readonly<Record<string, V>>): Record<string, V | string> {
+  return { ...MALLOC_ENV, ...parent, ...NO_EXTRA_CAS };
 }

@@ -4,33 +4,33 @@
  */
 import type { Clock } from "../clock.ts";
 
-const LOOK_MS = 1_000;
+const SAMPLE_INTERVAL_MS = 1_000;
 /** How many looks together decide whether the process is idle. */
-const LOOKS = 4;
+const IDLE_SAMPLES = 4;
 /**
  * A process is idle if it works for less than this part of the time. A leader's
  * ticks alone take 3 %, a single client that writes without pause takes 13 %.
  */
-const IDLE = 0.1;
+const IDLE_CPU_RATIO = 0.1;
 /**
  * A core is free if the host's cores were idle for at least this part of one
  * core's time. Not for all of it, because this process uses a little itself.
  */
-const FREE = 0.9;
+const FREE_CORE_RATIO = 0.9;
 /** So much memory must have gathered since the last collection. */
-const WORTH_BYTES = 12 * 2 ** 20;
+const MIN_GROWTH_BYTES = 12 * 2 ** 20;
 /**
- * After a minute without work, `WORTH_BYTES` are enough to collect. More memory is collected sooner: 180 MiB after 4 s. A collection also drops
+ * After a minute without work, `MIN_GROWTH_BYTES` are enough to collect. More memory is collected sooner: 180 MiB after 4 s. A collection also drops
  * compiled code, so the next requests are slower. So do not collect a little memory in each pause between two requests.
  */
-const PATIENCE_MS = 60_000;
+const LONG_IDLE_MS = 60_000;
 /**
  * For this long after its start the process is being set up, and nodes join it. During this time it collects without waiting, and a quarter of
- * `WORTH_BYTES` is enough. Later it may be in use, and would have to compile its code again after each pause.
+ * `MIN_GROWTH_BYTES` is enough. Later it may be in use, and would have to compile its code again after each pause.
  */
-const NEW_MS = 20_000;
+const WARMUP_MS = 20_000;
 /** Collecting may take this part of the time. */
-const COST = 0.02;
+const MAX_GC_RATIO = 0.02;
 
 export interface IdleMemoryEffects {
   clock: Pick<Clock, "monotonicMs" | "after">;
@@ -61,7 +61,7 @@ export function collectWhenIdle(effects: IdleMemoryEffects, heapMaxBytes: number
   const sample = (): Sample => ({ atMs: clock.monotonicMs(), cpuMs: effects.cpuMs(), hostIdleMs: effects.hostIdleMs() });
   /** The last samples since a collection, oldest first. */
   let samples = [sample()];
-  const newUntilMs = samples[0]!.atMs + NEW_MS;
+  const newUntilMs = samples[0]!.atMs + WARMUP_MS;
   let idleSinceMs: number | null = null;
   let leftBytes = -Infinity;
   let notBeforeMs = 0;
@@ -80,23 +80,23 @@ export function collectWhenIdle(effects: IdleMemoryEffects, heapMaxBytes: number
     return samples[0]!.cpuMs - now.cpuMs;
   };
   const look = (): void => {
-    cancel = clock.after(LOOK_MS, look);
+    cancel = clock.after(SAMPLE_INTERVAL_MS, look);
     const now = sample();
     const last = samples.at(-1)!;
-    if (othersWait && !isBusy(last, now) && now.hostIdleMs - last.hostIdleMs >= (now.atMs - last.atMs) * FREE) {
+    if (othersWait && !isBusy(last, now) && now.hostIdleMs - last.hostIdleMs >= (now.atMs - last.atMs) * FREE_CORE_RATIO) {
       othersWait = false;
       effects.collectOthers();
     }
     if (firstCostMs !== null) {
       samples = [now];
       if (isBusy(last, now)) return;
-      notBeforeMs = now.atMs + (firstCostMs + collect(now)) / COST;
+      notBeforeMs = now.atMs + (firstCostMs + collect(now)) / MAX_GC_RATIO;
       leftBytes = memory().residentBytes;
       firstCostMs = null;
       return;
     }
     samples.push(now);
-    if (samples.length <= LOOKS) return;
+    if (samples.length <= IDLE_SAMPLES) return;
     const since = samples.shift()!;
     idleSinceMs = isBusy(since, now) ? null : (idleSinceMs ?? since.atMs);
     if (idleSinceMs === null || now.atMs < notBeforeMs) return;
@@ -104,14 +104,14 @@ export function collectWhenIdle(effects: IdleMemoryEffects, heapMaxBytes: number
     const gatheredBytes = residentBytes - leftBytes;
     const isWorth =
       now.atMs < newUntilMs
-        ? gatheredBytes >= WORTH_BYTES / 4
-        : gatheredBytes >= WORTH_BYTES && gatheredBytes * (now.atMs - idleSinceMs) >= WORTH_BYTES * PATIENCE_MS;
+        ? gatheredBytes >= MIN_GROWTH_BYTES / 4
+        : gatheredBytes >= MIN_GROWTH_BYTES && gatheredBytes * (now.atMs - idleSinceMs) >= MIN_GROWTH_BYTES * LONG_IDLE_MS;
     if (isWorth && heapBytes <= heapMaxBytes) firstCostMs = collect(now);
   };
-  let cancel = clock.after(LOOK_MS, look);
+  let cancel = clock.after(SAMPLE_INTERVAL_MS, look);
   return () => cancel();
 }
 
 function isBusy(since: Sample, now: Sample): boolean {
-  return now.cpuMs - since.cpuMs >= (now.atMs - since.atMs) * IDLE;
+  return now.cpuMs - since.cpuMs >= (now.atMs - since.atMs) * IDLE_CPU_RATIO;
 }

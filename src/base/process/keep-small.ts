@@ -2,17 +2,17 @@
 import { readFileSync } from "node:fs";
 import { getHeapStatistics } from "node:v8";
 import type { Clock } from "../clock.ts";
-import { collectAll } from "./collect.ts";
+import { collectGarbage } from "./collect.ts";
 import { collectWhenIdle } from "./idle-memory.ts";
 
 /** Collecting a heap of this size takes as long as callers of the API can wait. */
-const HEAP_MAX_BYTES = 256 * 2 ** 20;
+const MAX_HEAP_BYTES = 256 * 2 ** 20;
 
 /**
  * From now on, collects whenever the process is idle and enough memory has gathered. Returns
  * a function that stops it. `collectOthers` is explained in idle-memory.ts.
  */
-export function keepSmall(clock: Clock, collectOthers: () => void): () => void {
+export function startIdleGc(clock: Clock, collectOthers: () => void): () => void {
   const effects = {
     clock,
     cpuMs() {
@@ -22,8 +22,8 @@ export function keepSmall(clock: Clock, collectOthers: () => void): () => void {
     // /proc/uptime holds the seconds since the host started, and the seconds that its cores were idle.
     hostIdleMs: () => Number(readFileSync("/proc/uptime", "latin1").split(" ")[1]) * 1_000,
     memory: () => ({ residentBytes: process.memoryUsage.rss(), heapBytes: getHeapStatistics().used_heap_size }),
-    collect: collectAll,
+    collect: collectGarbage,
     collectOthers,
   };
-  return collectWhenIdle(effects, HEAP_MAX_BYTES);
+  return collectWhenIdle(effects, MAX_HEAP_BYTES);
 }

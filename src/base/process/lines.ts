@@ -2,25 +2,25 @@
 import { spawn } from "node:child_process";
 import { createInterface } from "node:readline";
 import { RoostError } from "../errors.ts";
-import { cleanEnvironment, endGroup, lastWords } from "./run.ts";
+import { cleanEnvironment, killProcessGroup, lastOutputLine } from "./run.ts";
 
-const KEPT_CHARACTERS = 2_000;
+const MAX_STDERR_LENGTH = 2_000;
 
 /**
  * The program ends when nobody reads any more, and at the signal.
  * @throws RoostError `unavailable` if it cannot be run, or fails
  */
-export async function* linesOf(program: string, args: readonly string[], signal: AbortSignal): AsyncGenerator<string> {
+export async function* streamLines(program: string, args: readonly string[], signal: AbortSignal): AsyncGenerator<string> {
   const child = spawn(program, args, { cwd: "/", env: cleanEnvironment(), detached: true, stdio: ["ignore", "pipe", "pipe"] });
   let said = "";
-  child.stderr.on("data", (part: Buffer) => (said = (said + part.toString("utf8")).slice(-KEPT_CHARACTERS)));
+  child.stderr.on("data", (part: Buffer) => (said = (said + part.toString("utf8")).slice(-MAX_STDERR_LENGTH)));
   const ended = new Promise<string | null>((resolve) => {
     child.once("error", (error) => resolve(error.message));
     child.once("close", (code, by) =>
-      resolve(code === 0 || signal.aborted ? null : lastWords(said) || `it ended with ${by ?? `code ${code}`}`),
+      resolve(code === 0 || signal.aborted ? null : lastOutputLine(said) || `it ended with ${by ?? `code ${code}`}`),
     );
   });
-  const end = (): void => endGroup(child.pid, "SIGTERM");
+  const end = (): void => killProcessGroup(child.pid, "SIGTERM");
   signal.addEventListener("abort", end, { once: true });
   try {
     yield* createInterface({ input: child.stdout, crlfDelay: Infinity });

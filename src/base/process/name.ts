@@ -2,7 +2,7 @@
 import { writeFileSync } from "node:fs";
 
 /** @param name at most 15 characters; the command line stays as it is */
-export function nameProcess(name: string): void {
+export function setProcessName(name: string): void {
   try {
     writeFileSync("/proc/self/comm", name);
   } catch {

@@ -15,7 +15,7 @@ export interface RunOptions {
   /** Default: a PATH and a locale, nothing else of the agent's environment. */
   env?: NodeJS.ProcessEnv;
   /** Exit codes that are answers. With others the program has failed. Default: 0 only. */
-  answers?: readonly number[];
+  okExitCodes?: readonly number[];
   /** Limit of the standard output. Default: 1 MiB. */
   maxBytes?: number;
   /** At a time limit or an abort: how long the program may clean up after SIGTERM. Default: it gets SIGKILL at once. */
@@ -31,7 +31,7 @@ export interface RunOptions {
 /** Nothing runs without a limit: a time, a signal, or both. An aborted run rejects with the signal's reason, if it has one. */
 export type RunLimit = { timeoutMs: number; signal?: AbortSignal | undefined } | { timeoutMs?: undefined; signal: AbortSignal };
 
-export interface Finished {
+export interface RunResult {
   code: number;
   stdout: string;
   /** The end of it. */
@@ -53,19 +53,19 @@ export class ProgramError extends RoostError {
 
 const MAX_BYTES = 2 ** 20;
 /** Of the standard error. */
-const KEPT_CHARACTERS = 4_000;
-const LAST_WORDS_CHARACTERS = 300;
+const MAX_STDERR_LENGTH = 4_000;
+const MAX_LAST_LINE_LENGTH = 300;
 /** A process that hangs in the kernel does not die of SIGKILL. This long after it, nobody waits for it any more. */
-const GIVE_UP_MS = 2_000;
+const KILL_TIMEOUT_MS = 2_000;
 /** Tools for administrators lie where a user's PATH may not lead. */
 const SYSTEM_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 /**
  * @throws ProgramError `unavailable` if it is not installed, failed, was stopped or printed too much; `timeout`
  */
-export function runProgram(program: string, args: readonly string[], options: RunOptions & RunLimit): Promise<Finished> {
-  const { what = nameOf(program), signal, timeoutMs, graceMs = 0, maxBytes = MAX_BYTES, answers = [0], secrets = [] } = options;
-  if (signal?.aborted === true) return Promise.reject(abortedBy(signal, what));
+export function runProgram(program: string, args: readonly string[], options: RunOptions & RunLimit): Promise<RunResult> {
+  const { what = programName(program), signal, timeoutMs, graceMs = 0, maxBytes = MAX_BYTES, okExitCodes = [0], secrets = [] } = options;
+  if (signal?.aborted === true) return Promise.reject(abortError(signal, what));
   return new Promise((resolve, reject) => {
     const child = spawn(program, args, {
       cwd: options.cwd ?? "/",
@@ -75,7 +75,7 @@ export function runProgram(program: string, args: readonly string[], options: Ru
     });
     let stderr = "";
     const failure = (fault: RoostError["fault"], exit: ProgramError["exit"] = null, cause?: unknown): ProgramError =>
-      new ProgramError(fault, { exit, stderr: masked(stderr, secrets) }, undefined, { cause });
+      new ProgramError(fault, { exit, stderr: maskSecrets(stderr, secrets) }, undefined, { cause });
     const timers = new Set<NodeJS.Timeout>();
     const settle = (end: () => void): void => {
       for (const timer of timers) clearTimeout(timer);
@@ -85,17 +85,17 @@ export function runProgram(program: string, args: readonly string[], options: Ru
 
     let ending: Error | null = null;
     const kill = (): void => {
-      endGroup(child.pid, "SIGKILL");
-      timers.add(setTimeout(() => settle(() => reject(ending!)), GIVE_UP_MS));
+      killProcessGroup(child.pid, "SIGKILL");
+      timers.add(setTimeout(() => settle(() => reject(ending!)), KILL_TIMEOUT_MS));
     };
     const stop = (why: Error): void => {
       if (ending !== null) return;
       ending = why;
       if (graceMs === 0) return kill();
-      endGroup(child.pid, "SIGTERM");
+      killProcessGroup(child.pid, "SIGTERM");
       timers.add(setTimeout(kill, graceMs));
     };
-    const onAbort = (): void => stop(abortedBy(signal!, what));
+    const onAbort = (): void => stop(abortError(signal!, what));
     signal?.addEventListener("abort", onAbort, { once: true });
     if (timeoutMs !== undefined) {
       timers.add(setTimeout(() => stop(failure({ kind: "timeout", what, afterMs: timeoutMs })), timeoutMs));
@@ -110,15 +110,15 @@ export function runProgram(program: string, args: readonly string[], options: Ru
       options.onOutput?.(chunk.toString("utf8"));
     });
     child.stderr!.on("data", (chunk: Buffer) => {
-      stderr = (stderr + chunk.toString("utf8")).slice(-KEPT_CHARACTERS);
+      stderr = (stderr + chunk.toString("utf8")).slice(-MAX_STDERR_LENGTH);
     });
-    child.once("error", (error: NodeJS.ErrnoException) => settle(() => reject(notRun(program, options, error))));
+    child.once("error", (error: NodeJS.ErrnoException) => settle(() => reject(spawnError(program, options, error))));
     child.once("close", (code, by) => {
       settle(() => {
         if (ending !== null) return reject(ending);
-        if (code !== null && answers.includes(code)) return resolve({ code, stdout: Buffer.concat(out).toString("utf8"), stderr });
+        if (code !== null && okExitCodes.includes(code)) return resolve({ code, stdout: Buffer.concat(out).toString("utf8"), stderr });
         const end = code === null ? `was ended by ${String(by)}` : `ended with exit code ${code}`;
-        const words = lastWords(masked(stderr, secrets));
+        const words = lastOutputLine(maskSecrets(stderr, secrets));
         const reason = `${what} ${end}${words === "" ? "" : `: ${words}`}`;
         reject(failure({ kind: "unavailable", reason }, code ?? by));
       });
@@ -135,7 +135,7 @@ export function cleanEnvironment(): NodeJS.ProcessEnv {
 }
 
 /** Ends a process and all that it started, if it leads a group. */
-export function endGroup(pid: number | undefined, signal: NodeJS.Signals): void {
+export function killProcessGroup(pid: number | undefined, signal: NodeJS.Signals): void {
   if (pid === undefined) return;
   try {
     process.kill(-pid, signal);
@@ -145,31 +145,31 @@ export function endGroup(pid: number | undefined, signal: NodeJS.Signals): void 
 }
 
 /** The last line that says anything. */
-export function lastWords(text: string): string {
-  return (text.trim().split("\n").at(-1) ?? "").trim().slice(0, LAST_WORDS_CHARACTERS);
+export function lastOutputLine(text: string): string {
+  return (text.trim().split("\n").at(-1) ?? "").trim().slice(0, MAX_LAST_LINE_LENGTH);
 }
 
-function notRun(program: string, { what, package: packageName }: RunOptions, error: NodeJS.ErrnoException): ProgramError {
+function spawnError(program: string, { what, package: packageName }: RunOptions, error: NodeJS.ErrnoException): ProgramError {
   const isMissing = error.code === "ENOENT" && !program.includes("/");
   const forWhat = what === undefined ? "" : `${what} needs `;
   const reason = isMissing
     ? `${forWhat}${program}${what === undefined ? " is" : ", which is"} not installed on this node`
-    : `${what ?? nameOf(program)} cannot be run: ${error.message}`;
+    : `${what ?? programName(program)} cannot be run: ${error.message}`;
   const hint = isMissing && packageName !== undefined ? `install it: apt-get install ${packageName}` : undefined;
   return new ProgramError({ kind: "unavailable", reason }, { exit: null, stderr: "" }, hint, { cause: error });
 }
 
 /** The reason that was given with the abort, where there is one: who aborts knows best why. */
-function abortedBy(signal: AbortSignal, what: string): Error {
+function abortError(signal: AbortSignal, what: string): Error {
   const reason: unknown = signal.reason;
   if (reason instanceof Error && reason.name !== "AbortError") return reason;
   return new ProgramError({ kind: "unavailable", reason: `${what} was stopped` }, { exit: null, stderr: "" });
 }
 
-function nameOf(program: string): string {
+function programName(program: string): string {
   return program.slice(program.lastIndexOf("/") + 1);
 }
 
-function masked(text: string, secrets: readonly string[]): string {
+function maskSecrets(text: string, secrets: readonly string[]): string {
   return secrets.reduce((shown, secret) => (secret === "" ? shown : shown.replaceAll(secret, "***")), text);
 }

@@ -1,7 +1,7 @@
 import { readFileSync } from "node:fs";
 
 /** Start time of a process: field 22 of /proc/PID/stat. Together with the pid it identifies the process. Null if there is no such process. */
-export function startTicks(pid: number, procPath = "/proc"): string | null {
+export function readStartTicks(pid: number, procPath = "/proc"): string | null {
   try {
     const stat = readFileSync(`${procPath}/${pid}/stat`, "latin1");
     // The second field is the command in parentheses. It may contain blanks and parentheses itself.

@@ -5,10 +5,10 @@ import { dirname } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Clock } from "../clock.ts";
 import type { Logger } from "../log.ts";
-import { cleanEnvironment, endGroup, lastWords } from "./run.ts";
-import { startTicks } from "./start-ticks.ts";
+import { cleanEnvironment, killProcessGroup, lastOutputLine } from "./run.ts";
+import { readStartTicks } from "./start-ticks.ts";
 
-export interface WatchedOptions {
+export interface SupervisedOptions {
   /** For the log and for people: `the DHCP server of network default`. */
   what: string;
   program: string;
@@ -19,24 +19,24 @@ export interface WatchedOptions {
 }
 
 /** Between an end and the next start, ms; doubled after each end that comes soon after a start. */
-const AGAIN_MS = { first: 1_000, most: 60_000 };
+const RESTART_DELAY_MS = { first: 1_000, most: 60_000 };
 /** After SIGTERM the program gets SIGKILL. */
 const GRACE_MS = 3_000;
-const LOOK_MS = 20;
-const KEPT_CHARACTERS = 2_000;
+const POLL_MS = 20;
+const MAX_STDERR_LENGTH = 2_000;
 
 /** Starts the program again whenever it ends, until `stop`. */
-export class WatchedProgram {
-  readonly #options: WatchedOptions;
+export class SupervisedProcess {
+  readonly #options: SupervisedOptions;
   readonly #effects: { clock: Clock; log: Logger };
   #child: ChildProcess | null = null;
-  #ended: Promise<void> = Promise.resolve();
+  #exited: Promise<void> = Promise.resolve();
   #problem: string | null = null;
-  #againMs = AGAIN_MS.first;
+  #restartDelayMs = RESTART_DELAY_MS.first;
   #cancel = (): void => {};
-  #wanted = false;
+  #shouldRun = false;
 
-  constructor(options: WatchedOptions, effects: { clock: Clock; log: Logger }) {
+  constructor(options: SupervisedOptions, effects: { clock: Clock; log: Logger }) {
     this.#options = options;
     this.#effects = effects;
   }
@@ -48,9 +48,9 @@ export class WatchedProgram {
 
   /** Resolves when the program was started for the first time. Whether it can do its work shows later, in `problem`. */
   async start(): Promise<void> {
-    this.#wanted = true;
-    await endLeftover(this.#options.pidPath);
-    if (this.#wanted) await this.#start();
+    this.#shouldRun = true;
+    await killStaleProcess(this.#options.pidPath);
+    if (this.#shouldRun) await this.#start();
   }
 
   /** Sends SIGHUP, at which many programs read their files again. One that is not running reads them when it starts. */
@@ -60,12 +60,12 @@ export class WatchedProgram {
 
   /** Resolves when nothing of it runs any more. */
   async stop(): Promise<void> {
-    this.#wanted = false;
+    this.#shouldRun = false;
     this.#cancel();
     const pid = this.#child?.pid;
-    endGroup(pid, "SIGTERM");
-    const cancel = this.#effects.clock.after(GRACE_MS, () => endGroup(pid, "SIGKILL"));
-    await this.#ended;
+    killProcessGroup(pid, "SIGTERM");
+    const cancel = this.#effects.clock.after(GRACE_MS, () => killProcessGroup(pid, "SIGKILL"));
+    await this.#exited;
     cancel();
     await rm(this.#options.pidPath, { force: true });
   }
@@ -78,15 +78,15 @@ export class WatchedProgram {
     this.#child = child;
     this.#problem = null;
     let said = "";
-    const listen = (chunk: Buffer): void => void (said = (said + chunk.toString("utf8")).slice(-KEPT_CHARACTERS));
+    const listen = (chunk: Buffer): void => void (said = (said + chunk.toString("utf8")).slice(-MAX_STDERR_LENGTH));
     child.stdout.on("data", listen);
     child.stderr.on("data", listen);
-    this.#ended = new Promise((resolve) => {
+    this.#exited = new Promise((resolve) => {
       const end = (how: string): void => {
         this.#child = null;
         // What it started must not keep its ports and files.
-        endGroup(child.pid, "SIGKILL");
-        if (this.#wanted) this.#startAgain(how, lastWords(said), clock.monotonicMs() - startedMs);
+        killProcessGroup(child.pid, "SIGKILL");
+        if (this.#shouldRun) this.#scheduleRestart(how, lastOutputLine(said), clock.monotonicMs() - startedMs);
         resolve();
       };
       child.once("error", (error) =>
@@ -96,14 +96,14 @@ export class WatchedProgram {
     });
     if (child.pid === undefined) return;
     await mkdir(dirname(pidPath), { recursive: true, mode: 0o700 });
-    await writeFile(pidPath, `${child.pid} ${startTicks(child.pid) ?? ""}\n`);
+    await writeFile(pidPath, `${child.pid} ${readStartTicks(child.pid) ?? ""}\n`);
   }
 
-  #startAgain(how: string, words: string, ranMs: number): void {
+  #scheduleRestart(how: string, words: string, ranMs: number): void {
     const { clock, log } = this.#effects;
-    if (ranMs > AGAIN_MS.most) this.#againMs = AGAIN_MS.first;
-    const againMs = this.#againMs;
-    this.#againMs = Math.min(AGAIN_MS.most, againMs * 2);
+    if (ranMs > RESTART_DELAY_MS.most) this.#restartDelayMs = RESTART_DELAY_MS.first;
+    const againMs = this.#restartDelayMs;
+    this.#restartDelayMs = Math.min(RESTART_DELAY_MS.most, againMs * 2);
     this.#problem = `${this.#options.what} ${how}${words === "" ? "" : `: ${words}`}`;
     log.warn("a program ended, and is started again", { reason: this.#problem, afterMs: againMs });
     this.#cancel = clock.after(againMs, () => {
@@ -113,12 +113,12 @@ export class WatchedProgram {
 }
 
 /** Ends the process that the file names, with all it started. Its pid may belong to another process by now, which is left alone. */
-export async function endLeftover(pidPath: string): Promise<void> {
+export async function killStaleProcess(pidPath: string): Promise<void> {
   const text = await readFile(pidPath, "utf8").catch(() => "");
   const [, pidText, ticks] = /^(\d+) (\d+)\n$/.exec(text) ?? [];
   const pid = Number(pidText);
-  const runs = (): boolean => ticks !== undefined && startTicks(pid) === ticks;
+  const runs = (): boolean => ticks !== undefined && readStartTicks(pid) === ticks;
   if (!runs()) return;
-  endGroup(pid, "SIGKILL");
-  for (let waitedMs = 0; runs() && waitedMs < GRACE_MS; waitedMs += LOOK_MS) await sleep(LOOK_MS);
+  killProcessGroup(pid, "SIGKILL");
+  for (let waitedMs = 0; runs() && waitedMs < GRACE_MS; waitedMs += POLL_MS) await sleep(POLL_MS);
 }

@@ -8,20 +8,20 @@ import type { Socket } from "node:net";
 import type { TLSSocket } from "node:tls";
 import { systemClock } from "../clock.ts";
 import { asRoostError, type RoostError } from "../errors.ts";
-import { certificateOf, nodeCertificateOf } from "./client-certificate.ts";
+import { getClientCertificate, getNodeCertificate } from "./client-certificate.ts";
 import { ConnectionLimits, UNAUTHENTICATED } from "./connection-limits.ts";
-import { Call, type CallInfo, type ClientCertificate, CODE, isGrpc, QUOTA_EXCEEDED, refuse, type Status } from "./grpc-call.ts";
-import { certificatesIn, isSignedBy } from "./node-certificate.ts";
+import { Call, type CallInfo, type ClientCertificate, CODE, isGrpc, QUOTA_EXCEEDED, sendError, type Status } from "./grpc-call.ts";
+import { splitPem, isSignedBy } from "./node-certificate.ts";
 import { listenUnix, TcpListeners } from "./rpc-listen.ts";
 import type { TlsIdentity } from "./rpc.ts";
-import { SHARE, type Share, Shares } from "./shares.ts";
+import { CALLER_QUOTA, type CallerQuota, CallerQuotas } from "./shares.ts";
 
 export interface CallListenerOptions {
   /** Called before any of the request is read. A status, or a RoostError thrown, refuses the call; null accepts it. */
   admit: (info: CallInfo, headers: IncomingHttpHeaders) => Status | null;
-  statusOf: (error: RoostError, info: CallInfo) => Status;
+  toStatus: (error: RoostError, info: CallInfo) => Status;
   /** Whose quota this call's connection uses; null: it has no limit; undefined: it is unauthenticated. Default: the certificate's name. */
-  callerOf?: (info: CallInfo) => string | null | undefined;
+  quotaKey?: (info: CallInfo) => string | null | undefined;
   /** Whether a node of the cluster has this IP address. Members have connection slots that nobody else can use up. */
   isMember?: (address: string) => boolean;
   /** Accept only clients with a node's certificate, even an expired one (node-certificate.ts). Otherwise a certificate is optional. */
@@ -39,7 +39,7 @@ export const MAX_SESSION_MIB = 256;
 /** Large enough that requests of many callers on one connection do not wait for each other. */
 export const STREAM_WINDOW_BYTES = 2 ** 20;
 const SESSION_WINDOW_BYTES = 8 * 2 ** 20;
-const PING_EVERY_MS = 10_000;
+const PING_INTERVAL_MS = 10_000;
 const PING_TIMEOUT_MS = 5_000;
 /** How long a live client needs at most to close its side. */
 export const LINGER_MS = 500;
@@ -48,11 +48,11 @@ export class CallListener {
   protected readonly options: CallListenerOptions;
   readonly #routes = new Map<string, { quotaBytes: number; handle: StreamHandler }>();
   readonly #limits: ConnectionLimits;
-  readonly #shares = new Shares();
+  readonly #quotas = new CallerQuotas();
   readonly #sessions = new Set<ServerHttp2Session>();
   readonly #sockets = new Set<Socket>();
   readonly #tcp = new TcpListeners((socket) =>
-    this.#limits.take(socket, () => {
+    this.#limits.accept(socket, () => {
       this.#secure?.emit("connection", socket);
       socket.resume();
     }),
@@ -80,9 +80,9 @@ export class CallListener {
       this.#secure = this.createHttp2Server({ ...tls, ...identity, minVersion: "TLSv1.2" }) as Http2SecureServer;
       this.#cas = identity.ca;
       this.#watch(this.#secure, (session) => {
-        const certificate = this.options.nodesOnly === true ? nodeCertificateOf(session, this.#cas) : certificateOf(session);
+        const certificate = this.options.nodesOnly === true ? getNodeCertificate(session, this.#cas) : getClientCertificate(session);
         if (this.options.nodesOnly === true && certificate === null) return session.destroy();
-        this.#serve(session, certificate, this.options.callerOf ?? (() => certificate?.name));
+        this.#serve(session, certificate, this.options.quotaKey ?? (() => certificate?.name));
       });
     }
     return this.#tcp.listenAt(addresses);
@@ -99,7 +99,7 @@ export class CallListener {
   /** New connections get the new certificate. Open ones continue, unless the client's CA is no longer accepted. */
   updateIdentity(identity: TlsIdentity): void {
     this.#secure?.setSecureContext({ ...identity, minVersion: "TLSv1.2" });
-    const isCaRemoved = certificatesIn(this.#cas).some((ca) => !identity.ca.includes(ca));
+    const isCaRemoved = splitPem(this.#cas).some((ca) => !identity.ca.includes(ca));
     this.#cas = identity.ca;
     for (const session of isCaRemoved ? this.#sessions : []) {
       if (session.destroyed || session.encrypted !== true) continue;
@@ -142,7 +142,7 @@ export class CallListener {
     });
     // The calls of a broken connection learn of it from their streams.
     server.on("sessionError", () => {});
-    this.#pings ??= setInterval(() => this.#ping(), PING_EVERY_MS).unref();
+    this.#pings ??= setInterval(() => this.#ping(), PING_INTERVAL_MS).unref();
   }
 
   #ping(): void {
@@ -154,14 +154,14 @@ export class CallListener {
   }
 
   /** Until a client authenticates, it may only join or log in, which takes a few short calls. */
-  #serve(session: ServerHttp2Session, certificate: ClientCertificate | null, callerOf: NonNullable<CallListenerOptions["callerOf"]>): void {
+  #serve(session: ServerHttp2Session, certificate: ClientCertificate | null, callerOf: NonNullable<CallListenerOptions["quotaKey"]>): void {
     const from = session.socket.remoteAddress ?? "";
-    const authenticate = (call: Call): Share | null => {
+    const authenticate = (call: Call): CallerQuota | null => {
       const caller = callerOf(call);
       if (caller === undefined) return null;
-      const share = this.#shares.of(caller);
-      if (!share.hold(session, SHARE.connection)) return null;
-      this.#limits.authenticated(session.socket);
+      const share = this.#quotas.get(caller);
+      if (!share.hold(session, CALLER_QUOTA.connection)) return null;
+      this.#limits.markAuthenticated(session.socket);
       session.setLocalWindowSize(SESSION_WINDOW_BYTES);
       return share;
     };
@@ -173,10 +173,10 @@ export class CallListener {
       if (session.destroyed) return;
       const call = new Call(headers, certificate, from);
       share ??= authenticate(call);
-      if (share !== null) return this.#dispatch(stream, call.within(share), headers);
+      if (share !== null) return this.#dispatch(stream, call.withQuota(share), headers);
       if (++calls > UNAUTHENTICATED.calls || ++open > UNAUTHENTICATED.callsAtOnce) return session.destroy();
       stream.once("close", () => (open -= 1));
-      if (callerOf(call) !== undefined) return refuse(stream, QUOTA_EXCEEDED);
+      if (callerOf(call) !== undefined) return sendError(stream, QUOTA_EXCEEDED);
       this.#dispatch(stream, call, headers);
     });
   }
@@ -187,14 +187,14 @@ export class CallListener {
     if (!isGrpc(headers[":method"], headers["content-type"])) return stream.respond({ ":status": 415 }, { endStream: true });
     try {
       const refusal = this.options.admit(call, headers);
-      if (refusal !== null) return refuse(stream, refusal);
+      if (refusal !== null) return sendError(stream, refusal);
       const route = this.#routes.get(call.path);
-      if (route === undefined) return refuse(stream, { code: CODE.unimplemented, details: `there is no method ${call.path}` });
-      if (!call.share.hold(stream, route.quotaBytes)) return refuse(stream, QUOTA_EXCEEDED);
+      if (route === undefined) return sendError(stream, { code: CODE.unimplemented, details: `there is no method ${call.path}` });
+      if (!call.quota.hold(stream, route.quotaBytes)) return sendError(stream, QUOTA_EXCEEDED);
       stream.once("close", () => call.cancel());
       route.handle(stream, call, headers);
     } catch (thrown) {
-      refuse(stream, this.options.statusOf(asRoostError(thrown), call));
+      sendError(stream, this.options.toStatus(asRoostError(thrown), call));
     }
   }
 }

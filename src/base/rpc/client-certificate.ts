@@ -2,10 +2,10 @@
 import type { ServerHttp2Session } from "node:http2";
 import type { TLSSocket } from "node:tls";
 import type { ClientCertificate } from "./grpc-call.ts";
-import { nodeOfCertificate } from "./node-certificate.ts";
+import { certificateNodeId } from "./node-certificate.ts";
 
 /** A serial number as 32 hexadecimal digits in lower case. Other programs write it with colons, or without zeros in front. */
-export function serialOf(text: string): string {
+export function normalizeSerial(text: string): string {
   return text.toLowerCase().replaceAll(":", "").padStart(32, "0");
 }
 
@@ -13,7 +13,7 @@ export function serialOf(text: string): string {
  * The client's certificate; null unless OpenSSL has verified one against the cluster's CA. `authorized` alone is not enough: a
  * resumed TLS 1.3 session counts as authorized even if the client never showed a certificate. So check that there is one, too.
  */
-export function certificateOf(session: ServerHttp2Session): ClientCertificate | null {
+export function getClientCertificate(session: ServerHttp2Session): ClientCertificate | null {
   const socket = session.socket as TLSSocket;
   if (!socket.authorized) return null;
   const certificate = socket.getPeerCertificate();
@@ -25,13 +25,13 @@ export function certificateOf(session: ServerHttp2Session): ClientCertificate | 
   return {
     name,
     unit: typeof unit === "string" ? unit : "",
-    serial: serialOf(certificate.serialNumber),
+    serial: normalizeSerial(certificate.serialNumber),
     endsMs: Date.parse(certificate.valid_to),
   };
 }
 
 /** A node's certificate, whatever the time is; null for any other client. */
-export function nodeCertificateOf(session: ServerHttp2Session, ca: string): ClientCertificate | null {
-  const nodeId = nodeOfCertificate((session.socket as TLSSocket).getPeerX509Certificate(), ca);
+export function getNodeCertificate(session: ServerHttp2Session, ca: string): ClientCertificate | null {
+  const nodeId = certificateNodeId((session.socket as TLSSocket).getPeerX509Certificate(), ca);
   return nodeId === null ? null : { name: `node:${nodeId}`, unit: "", endsMs: Infinity };
 }

@@ -6,7 +6,7 @@ import { invalid, RoostError } from "../errors.ts";
  * Returns milliseconds since 1970, with an error of half a second. They come from the date header that every HTTP answer has, even a refusal. The
  * node's certificate is not checked, because a wrong clock may be the reason why it would fail. So use the answer only to inform people.
  */
-export function clockOf(address: string, limits: { timeoutMs: number; signal: AbortSignal }): Promise<number> {
+export function readRemoteClock(address: string, limits: { timeoutMs: number; signal: AbortSignal }): Promise<number> {
   return new Promise((resolve, reject) => {
     const session = connect(`https://${address}`, { rejectUnauthorized: false });
     const over = AbortSignal.any([limits.signal, AbortSignal.timeout(limits.timeoutMs)]);

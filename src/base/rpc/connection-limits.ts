@@ -48,18 +48,18 @@ export class ConnectionLimits {
    * @param socket just accepted, and paused
    * @param serve called when the connection is admitted
    */
-  take(socket: Socket, serve: () => void): void {
+  accept(socket: Socket, serve: () => void): void {
     const address = (socket.remoteAddress ?? "").replace(/^::ffff:/, "");
     const { members, recent, others } = this.#pools;
     // Members often share an IPv6 /64, so they are counted by address.
-    if (this.#isMember(address)) return members.take({ socket, serve, from: address });
-    const from = networkOf(socket.remoteAddress ?? "");
-    (this.#recent.has(from) ? recent : others).take({ socket, serve, from });
+    if (this.#isMember(address)) return members.accept({ socket, serve, from: address });
+    const from = addressNetwork(socket.remoteAddress ?? "");
+    (this.#recent.has(from) ? recent : others).accept({ socket, serve, from });
   }
 
   /** Frees the connection's slot, and gives later connections from its network the reserved pool. */
-  authenticated(socket: Remote): void {
-    const network = networkOf(socket.remoteAddress ?? "");
+  markAuthenticated(socket: Remote): void {
+    const network = addressNetwork(socket.remoteAddress ?? "");
     this.#recent.delete(network);
     this.#recent.add(network);
     if (this.#recent.size > MAX_RECENT_NETWORKS) this.#recent.delete(this.#recent.values().next().value ?? "");
@@ -68,7 +68,7 @@ export class ConnectionLimits {
 
   /** Frees the slot of a connection that is limited elsewhere from now on. */
   release(socket: Remote): void {
-    for (const pool of Object.values(this.#pools)) pool.release(keyOf(socket));
+    for (const pool of Object.values(this.#pools)) pool.release(connectionKey(socket));
   }
 
   close(): void {
@@ -94,9 +94,9 @@ class Pool {
     this.#clock = clock;
   }
 
-  take(connection: Connection): void {
+  accept(connection: Connection): void {
     const { socket, from } = connection;
-    const key = keyOf(socket);
+    const key = connectionKey(socket);
     // Until the connection is served, nobody else handles its errors.
     socket.on("error", () => {});
     socket.once("close", () => {
@@ -173,12 +173,12 @@ class Pool {
   }
 }
 
-function keyOf({ remoteAddress = "", remotePort = 0 }: Remote): string {
+function connectionKey({ remoteAddress = "", remotePort = 0 }: Remote): string {
   return `${remoteAddress} ${remotePort}`;
 }
 
 /** Counts IPv6 addresses by their /64 network, because whoever has one such address has 2^64 of them. */
-export function networkOf(address: string): string {
+export function addressNetwork(address: string): string {
   if (!address.includes(":") || address.startsWith("::ffff:")) return address;
   const [front = [], back = []] = address.split("::").map((part) => (part === "" ? [] : part.split(":")));
   const zeros = Array.from({ length: 8 - front.length - back.length }, () => "0");

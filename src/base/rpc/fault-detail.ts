@@ -2,15 +2,15 @@
 import grpc from "@grpc/grpc-js";
 import protobuf from "protobufjs";
 import type { ErrorDetail, ErrorDetail__Output } from "../../gen/roost/v1/common.ts";
-import { describe, isRetryable, mayElsewhere, RoostError } from "../errors.ts";
-import type { Fault } from "../errors.ts";
+import { describeError, isRetryable, canTryOtherNode, RoostError } from "../errors.ts";
+import type { ErrorInfo } from "../errors.ts";
 import { messageType } from "./message-types.ts";
 
 export const ERROR_TRAILER = "roost-error-bin";
 /** Read by generic gRPC tools: https://cloud.google.com/apis/design/errors */
 export const STATUS_TRAILER = "grpc-status-details-bin";
 
-const REASONS: Record<Fault["kind"], ErrorDetail__Output["reason"]> = {
+const REASONS: Record<ErrorInfo["kind"], ErrorDetail__Output["reason"]> = {
   invalid: "INVALID",
   "not-found": "NOT_FOUND",
   exists: "EXISTS",
@@ -46,14 +46,14 @@ const GOOGLE_RPC = {
 const google = protobuf.Root.fromJSON(GOOGLE_RPC);
 const detailType = messageType("roost.v1.ErrorDetail");
 
-export function toDetail(fault: Fault, hint?: string): ErrorDetail {
+export function toDetail(fault: ErrorInfo, hint?: string): ErrorDetail {
   return {
     reason: REASONS[fault.kind],
-    message: messageOf(fault),
+    message: detailMessage(fault),
     hint: hint ?? "",
     violations: fault.kind === "invalid" ? fault.violations : [],
     retryable: isRetryable(fault),
-    retryElsewhere: mayElsewhere(fault),
+    retryElsewhere: canTryOtherNode(fault),
     allowedActions: fault.kind === "precondition" ? (fault.legal ?? []) : [],
     objectKind: "what" in fault ? fault.what : "",
     name: "name" in fault ? fault.name : "",
@@ -62,17 +62,17 @@ export function toDetail(fault: Fault, hint?: string): ErrorDetail {
   };
 }
 
-function messageOf(fault: Fault): string {
+function detailMessage(fault: ErrorInfo): string {
   if (fault.kind === "precondition") return fault.reason;
   // The faults themselves are in `violations`. Trailers are too small to repeat them.
-  return fault.kind === "invalid" && fault.violations.length > 1 ? `${fault.violations.length} faults` : describe(fault);
+  return fault.kind === "invalid" && fault.violations.length > 1 ? `${fault.violations.length} faults` : describeError(fault);
 }
 
 function fromDetail(detail: ErrorDetail__Output): RoostError {
-  return new RoostError(faultOf(detail), detail.hint === "" ? undefined : detail.hint);
+  return new RoostError(toErrorInfo(detail), detail.hint === "" ? undefined : detail.hint);
 }
 
-function faultOf(detail: ErrorDetail__Output): Fault {
+function toErrorInfo(detail: ErrorDetail__Output): ErrorInfo {
   const reason = detail.message;
   switch (detail.reason) {
     case "INVALID":
@@ -118,7 +118,7 @@ function faultOf(detail: ErrorDetail__Output): Fault {
  * Makes trailers with the fault in roost's own form and in google.rpc's.
  * @param code the gRPC status that was chosen for the fault
  */
-export function faultTrailers(fault: Fault, hint: string | undefined, code: number): grpc.Metadata {
+export function errorTrailers(fault: ErrorInfo, hint: string | undefined, code: number): grpc.Metadata {
   const detail = toDetail(fault, hint);
   const bytes = detailType.encode(detailType.fromObject(detail)).finish();
   const trailers = new grpc.Metadata();
@@ -132,13 +132,13 @@ export function faultTrailers(fault: Fault, hint: string | undefined, code: numb
     details.push(pack("BadRequest", { fieldViolations: fault.violations.map(({ field, message }) => ({ field, description: message })) }));
   }
   const status = google.lookupType("Status");
-  const packed = status.encode(status.fromObject({ code, message: describe(fault).slice(0, 1_024), details })).finish();
+  const packed = status.encode(status.fromObject({ code, message: describeError(fault).slice(0, 1_024), details })).finish();
   trailers.set(STATUS_TRAILER, Buffer.from(packed));
   return trailers;
 }
 
 /** The fault that the server sent, or else the fault that is nearest to the gRPC status. */
-export function faultFromService(error: grpc.ServiceError, context: { endpoint: string; timeoutMs: number }): RoostError {
+export function fromServiceError(error: grpc.ServiceError, context: { endpoint: string; timeoutMs: number }): RoostError {
   const raw = error.metadata?.get(ERROR_TRAILER)[0];
   if (raw instanceof Buffer) {
     const detail = detailType.toObject(detailType.decode(raw), { defaults: true, longs: Number }) as ErrorDetail__Output;

@@ -2,7 +2,7 @@
 import type { IncomingHttpHeaders, ServerHttp2Stream } from "node:http2";
 import type { Writable } from "node:stream";
 import { UNAUTHENTICATED } from "./connection-limits.ts";
-import { SHARE, type Share, SHARE_USED, Shares, shareUsed } from "./shares.ts";
+import { CALLER_QUOTA, type CallerQuota, QUOTA_EXCEEDED_MESSAGE, CallerQuotas, quotaExceededError } from "./shares.ts";
 
 /** What the client's certificate says, once TLS has verified it. */
 export interface ClientCertificate {
@@ -53,7 +53,7 @@ export const CODE = {
   unauthenticated: 16,
 } as const;
 
-export const QUOTA_EXCEEDED: Status = { code: CODE.resourceExhausted, details: SHARE_USED };
+export const QUOTA_EXCEEDED: Status = { code: CODE.resourceExhausted, details: QUOTA_EXCEEDED_MESSAGE };
 
 /**
  * Largest request that the server accepts, and largest answer that a client
@@ -65,8 +65,8 @@ export const MAX_RESPONSE_BYTES = 64 * 2 ** 20;
 const UNIT_MS: Record<string, number> = { H: 3_600_000, M: 60_000, S: 1_000, m: 1, u: 1e-3, n: 1e-6 };
 const CONTENT_TYPE = "application/grpc";
 /** Each message begins with one byte that says whether it is compressed, and four bytes for its length. */
-const HEAD_BYTES = 5;
-const UNLIMITED = new Shares().of(null);
+const HEADER_BYTES = 5;
+const UNLIMITED = new CallerQuotas().get(null);
 
 /** The abort signal is made only when a handler asks for it, because most calls end before anybody could cancel them. */
 export class Call implements CallInfo {
@@ -76,9 +76,9 @@ export class Call implements CallInfo {
   readonly from: string;
   readonly deadlineMs: number;
   #abort: AbortController | null = null;
-  #over = false;
+  #done = false;
   /** For what this call keeps in memory. */
-  share = UNLIMITED;
+  quota = UNLIMITED;
   maxRequestBytes: number = UNAUTHENTICATED.requestBytes;
 
   constructor(headers: IncomingHttpHeaders, certificate: ClientCertificate | null, from: string) {
@@ -87,30 +87,30 @@ export class Call implements CallInfo {
     this.certificate = certificate;
     this.token = /^bearer +(\S{1,512})$/i.exec(headers.authorization ?? "")?.[1] ?? null;
     const timeout = headers["grpc-timeout"];
-    this.deadlineMs = typeof timeout === "string" ? Date.now() + timeoutMs(timeout) : Infinity;
+    this.deadlineMs = typeof timeout === "string" ? Date.now() + parseTimeoutMs(timeout) : Infinity;
   }
 
   get signal(): AbortSignal {
     this.#abort ??= new AbortController();
-    if (this.#over) this.#abort.abort();
+    if (this.#done) this.#abort.abort();
     return this.#abort.signal;
   }
 
   /** Marks the call's connection as authenticated. */
-  within(share: Share): this {
+  withQuota(share: CallerQuota): this {
     this.maxRequestBytes = MAX_REQUEST_BYTES;
-    this.share = share;
+    this.quota = share;
     return this;
   }
 
   cancel(): void {
-    this.#over = true;
+    this.#done = true;
     this.#abort?.abort();
   }
 }
 
 /** https://github.com/grpc/grpc/blob/master/doc/PROTOCOL-HTTP2.md: at most eight digits and a unit. Anything else counts as no limit. */
-function timeoutMs(text: string): number {
+function parseTimeoutMs(text: string): number {
   const match = /^(\d{1,8})([HMSmun])$/.exec(text);
   return match === null ? Infinity : Number(match[1]) * (UNIT_MS[match[2] ?? ""] ?? Infinity);
 }
@@ -121,7 +121,7 @@ export class MessageReader {
   #parts: Buffer[] = [];
   #bytes = 0;
   /** How many bytes must have arrived before the next message can be cut. */
-  #wanted = HEAD_BYTES;
+  #neededBytes = HEADER_BYTES;
 
   constructor(maxBytes: number) {
     this.#maxBytes = maxBytes;
@@ -133,14 +133,14 @@ export class MessageReader {
   }
 
   /** Length of the incomplete message with its head, bytes; 0 as long as it is unknown. */
-  get coming(): number {
-    return this.#wanted > HEAD_BYTES ? this.#wanted : 0;
+  get pendingBytes(): number {
+    return this.#neededBytes > HEADER_BYTES ? this.#neededBytes : 0;
   }
 
   /** Returns the messages that are complete with this chunk, or why the call cannot go on. They may be views of larger buffers. */
   push(chunk: Buffer): Buffer[] | Status {
-    const messages = this.#cut(chunk);
-    if (this.#bytes > 0) this.#settle();
+    const messages = this.#split(chunk);
+    if (this.#bytes > 0) this.#compact();
     return messages;
   }
 
@@ -148,18 +148,18 @@ export class MessageReader {
    * Copies the bytes of an incomplete message, so that they keep little memory. A chunk is a view of all that was read with it, up to 64 KiB, and
    * there may be thousands of chunks of one byte.
    */
-  #settle(): void {
+  #compact(): void {
     const last = this.#parts.pop()!;
     const before = this.#parts.at(-1);
-    if (before !== undefined && before.length + last.length <= SMALL_BYTES) this.#parts[this.#parts.length - 1] = joined(before, last);
-    else this.#parts.push(2 * last.length < last.buffer.byteLength ? joined(last) : last);
+    if (before !== undefined && before.length + last.length <= SMALL_BYTES) this.#parts[this.#parts.length - 1] = concatCopy(before, last);
+    else this.#parts.push(2 * last.length < last.buffer.byteLength ? concatCopy(last) : last);
   }
 
-  #cut(chunk: Buffer): Buffer[] | Status {
+  #split(chunk: Buffer): Buffer[] | Status {
     this.#parts.push(chunk);
     this.#bytes += chunk.length;
     const messages: Buffer[] = [];
-    while (this.#bytes >= this.#wanted) {
+    while (this.#bytes >= this.#neededBytes) {
       const bytes = this.#parts.length === 1 ? this.#parts[0]! : Buffer.concat(this.#parts, this.#bytes);
       this.#parts = [bytes];
       if (bytes[0] !== 0)
@@ -174,12 +174,12 @@ export class MessageReader {
           code: CODE.resourceExhausted,
           details: `a message of ${length} bytes is too large: at most ${this.#maxBytes} are accepted`,
         };
-      this.#wanted = HEAD_BYTES + length;
-      if (this.#bytes < this.#wanted) break;
-      messages.push(bytes.subarray(HEAD_BYTES, this.#wanted));
-      this.#bytes -= this.#wanted;
-      this.#parts = this.#bytes === 0 ? [] : [bytes.subarray(this.#wanted)];
-      this.#wanted = HEAD_BYTES;
+      this.#neededBytes = HEADER_BYTES + length;
+      if (this.#bytes < this.#neededBytes) break;
+      messages.push(bytes.subarray(HEADER_BYTES, this.#neededBytes));
+      this.#bytes -= this.#neededBytes;
+      this.#parts = this.#bytes === 0 ? [] : [bytes.subarray(this.#neededBytes)];
+      this.#neededBytes = HEADER_BYTES;
     }
     return messages;
   }
@@ -188,18 +188,18 @@ export class MessageReader {
 const SMALL_BYTES = 4_096;
 
 /** Joins the parts in memory of their own. */
-function joined(...parts: readonly Buffer[]): Buffer {
+function concatCopy(...parts: readonly Buffer[]): Buffer {
   const whole = Buffer.allocUnsafeSlow(parts.reduce((sum, { length }) => sum + length, 0));
   let at = 0;
   for (const part of parts) at += part.copy(whole, at);
   return whole;
 }
 
-export function frame(message: Uint8Array): Buffer {
-  const out = Buffer.allocUnsafe(HEAD_BYTES + message.length);
+export function frameMessage(message: Uint8Array): Buffer {
+  const out = Buffer.allocUnsafe(HEADER_BYTES + message.length);
   out[0] = 0;
   out.writeUInt32BE(message.length, 1);
-  out.set(message, HEAD_BYTES);
+  out.set(message, HEADER_BYTES);
   return out;
 }
 
@@ -210,27 +210,27 @@ const OK_TRAILERS = { "grpc-status": "0" };
 export function beginResponse(stream: ServerHttp2Stream, statusOf: () => Status | null): void {
   stream.once("wantTrailers", () => {
     const status = statusOf();
-    stream.sendTrailers(status === null ? OK_TRAILERS : trailersOf(status));
+    stream.sendTrailers(status === null ? OK_TRAILERS : toTrailers(status));
   });
   // To respond to a caller who has left already would throw.
   if (!stream.destroyed && !stream.closed) stream.respond(HEADERS, { waitForTrailers: true });
 }
 
 /** Ends a call for which nothing was sent yet. What the caller still sends is not read. */
-export function refuse(stream: ServerHttp2Stream, status: Status): void {
+export function sendError(stream: ServerHttp2Stream, status: Status): void {
   // A stream that is paused would never close.
   if (stream.isPaused()) stream.resume();
   if (stream.destroyed || stream.closed || stream.headersSent) return;
-  stream.respond({ ...HEADERS, ...trailersOf(status) }, { endStream: true });
+  stream.respond({ ...HEADERS, ...toTrailers(status) }, { endStream: true });
   if (!stream.readableEnded) stream.close();
 }
 
-function trailersOf({ code, details, trailers }: Status): Record<string, string | string[]> {
-  return { ...trailers, "grpc-status": String(code), ...(details === "" ? {} : { "grpc-message": escaped(details) }) };
+function toTrailers({ code, details, trailers }: Status): Record<string, string | string[]> {
+  return { ...trailers, "grpc-status": String(code), ...(details === "" ? {} : { "grpc-message": percentEncode(details) }) };
 }
 
 /** Writes bytes outside of printable ASCII, and the percent sign, as %XX of their UTF-8. */
-function escaped(text: string): string {
+function percentEncode(text: string): string {
   return text.toWellFormed().replaceAll(/[^\u0020-\u007e]+|%/gu, (part) => encodeURIComponent(part));
 }
 
@@ -243,13 +243,13 @@ export function isGrpc(method: unknown, contentType: unknown): boolean {
  * Resolves when the message has been sent or the call is cancelled. Until then a large message counts toward the caller's quota.
  * @throws RoostError `exhausted` if the quota is used up
  */
-export async function writeWithinQuota(out: Writable, message: Buffer, { signal, share }: Call): Promise<void> {
-  const bytes = message.length > SHARE.call ? message.length : 0;
-  if (!share.take(bytes)) throw shareUsed();
+export async function writeWithinQuota(out: Writable, message: Buffer, { signal, quota }: Call): Promise<void> {
+  const bytes = message.length > CALLER_QUOTA.call ? message.length : 0;
+  if (!quota.acquire(bytes)) throw quotaExceededError();
   const { promise, resolve } = Promise.withResolvers<unknown>();
   signal.addEventListener("abort", resolve);
   out.write(message, resolve);
   await promise;
   signal.removeEventListener("abort", resolve);
-  share.free(bytes);
+  quota.release(bytes);
 }

@@ -11,17 +11,17 @@ import {
   type Call,
   type CallInfo,
   CODE,
-  frame,
+  frameMessage,
   MAX_REQUEST_BYTES,
   MAX_RESPONSE_BYTES,
   MessageReader,
   QUOTA_EXCEEDED,
-  refuse,
+  sendError,
   type Status,
   writeWithinQuota,
 } from "./grpc-call.ts";
 import { type LargeRequest, RequestMemory } from "./request-memory.ts";
-import { SHARE } from "./shares.ts";
+import { CALLER_QUOTA } from "./shares.ts";
 
 export type Method = { decode(bytes: Buffer): unknown; encode(value: unknown): Buffer } & (
   | { kind: "unary"; call(request: unknown, info: CallInfo): Promise<unknown> }
@@ -49,7 +49,7 @@ const GRPC_TYPE = { unary: "unary", stream: "serverStream", duplex: "bidi" } as 
 const CALL_ID = "roost-call-id";
 const MAX_DUPLEX_MESSAGE_BYTES = 256 * 1024;
 /** How soon a duplex call ends after its caller has lost permission. */
-const CHECK_EVERY_MS = 1_000;
+const REAUTH_INTERVAL_MS = 1_000;
 /** Time for the rest of a request to arrive. */
 const REQUEST_TIMEOUT_MS = 30_000;
 /** grpc-js ends a call at once if its deadline does not fit a timer. */
@@ -89,14 +89,16 @@ export class GrpcServer extends CallListener {
       if (open === undefined) return;
       grpcCall.once("cancelled", () => open.call.cancel());
       open.done =
-        method.kind === "unary" ? this.#answer(open, method, requestOf(grpcCall), respond) : this.#answerStream(open, method, grpcCall);
+        method.kind === "unary"
+          ? this.#handleUnary(open, method, readRequest(grpcCall), respond)
+          : this.#handleStream(open, method, grpcCall);
     };
     // The handlers decode and encode, because grpc-js would report a malformed request as an internal error.
     const unchanged = (bytes: Buffer): Buffer => bytes;
     this.#server.register(path, handle as grpc.handleUnaryCall<Buffer, Buffer>, unchanged, unchanged, GRPC_TYPE[method.kind]);
-    this.route(path, method.kind === "duplex" ? SHARE.pipe : SHARE.call, (stream, call, headers) => {
+    this.route(path, method.kind === "duplex" ? CALLER_QUOTA.pipe : CALLER_QUOTA.call, (stream, call, headers) => {
       const id = String(++this.#lastCallId);
-      const open: OpenCall = { call, stream, bufferedBytes: 0, fail: (status) => refuse(stream, status) };
+      const open: OpenCall = { call, stream, bufferedBytes: 0, fail: (status) => sendError(stream, status) };
       this.#open.set(id, open);
       stream.once("close", () => this.#open.delete(id));
       // grpc-js leaves a finished call open for as long as the client does.
@@ -132,27 +134,27 @@ export class GrpcServer extends CallListener {
       if (!Array.isArray(messages)) return open.fail(messages);
       count += messages.length;
       if (count > (reader.empty ? 1 : 0)) return open.fail({ code: CODE.unimplemented, details: `${call.path} takes one request` });
-      if (messages[0] !== undefined) return pass(frame(messages[0]));
+      if (messages[0] !== undefined) return pass(frameMessage(messages[0]));
       if (late === undefined) {
         const incomplete = { code: CODE.deadlineExceeded, details: "the request is incomplete" };
         late = setTimeout(() => open.fail(stream.isPaused() ? TOO_MANY_LARGE : incomplete), REQUEST_TIMEOUT_MS);
         for (const event of ["end", "close"]) stream.once(event, () => clearTimeout(late));
       }
-      if (large !== undefined || reader.coming === 0) return;
+      if (large !== undefined || reader.pendingBytes === 0) return;
       stream.pause();
       const read = (): void => {
         late?.refresh();
         stream.resume();
       };
       const caller = call.token ?? call.certificate?.name ?? call.from;
-      const request = (large = { caller, bytes: reader.coming, aheadBytes: STREAM_WINDOW_BYTES, read });
-      if (!this.#memory.take(request)) return open.fail(TOO_MANY_LARGE);
+      const request = (large = { caller, bytes: reader.pendingBytes, aheadBytes: STREAM_WINDOW_BYTES, read });
+      if (!this.#memory.acquire(request)) return open.fail(TOO_MANY_LARGE);
       // grpc-js keeps the request until the stream closes, and the method keeps it until it returns.
-      stream.once("close", () => void Promise.resolve(open.done).then(() => this.#memory.free(request)));
+      stream.once("close", () => void Promise.resolve(open.done).then(() => this.#memory.release(request)));
     });
   }
 
-  async #answer(
+  async #handleUnary(
     { call, stream }: OpenCall,
     method: Method & { kind: "unary" },
     bytes: Buffer,
@@ -162,14 +164,14 @@ export class GrpcServer extends CallListener {
       const value = await method.call(decode(method, bytes), call);
       if (stream.destroyed || stream.closed) return;
       const message = encode(method, value);
-      if (message.length > SHARE.call && !call.share.hold(stream, message.length)) return respond(toGrpcStatus(QUOTA_EXCEEDED));
+      if (message.length > CALLER_QUOTA.call && !call.quota.hold(stream, message.length)) return respond(toGrpcStatus(QUOTA_EXCEEDED));
       respond(null, message);
     } catch (thrown) {
-      respond(toGrpcStatus(this.options.statusOf(asRoostError(thrown), call)));
+      respond(toGrpcStatus(this.options.toStatus(asRoostError(thrown), call)));
     }
   }
 
-  async #answerStream(open: OpenCall, method: Exclude<Method, { kind: "unary" }>, out: ResponseStream): Promise<void> {
+  async #handleStream(open: OpenCall, method: Exclude<Method, { kind: "unary" }>, out: ResponseStream): Promise<void> {
     const { call } = open;
     let checks: NodeJS.Timeout | undefined;
     const end = (status: Status | null): void => {
@@ -179,9 +181,9 @@ export class GrpcServer extends CallListener {
       if (status === null) out.end();
       else out.emit("error", toGrpcStatus(status));
     };
-    const endWithError = (thrown: unknown): void => end(this.options.statusOf(asRoostError(thrown), call));
+    const endWithError = (thrown: unknown): void => end(this.options.toStatus(asRoostError(thrown), call));
     const start = (): AsyncIterable<unknown> => {
-      if (method.kind === "stream") return method.call(decode(method, requestOf(out)), call);
+      if (method.kind === "stream") return method.call(decode(method, readRequest(out)), call);
       const { answers, check } = method.call(readRequests(open, out as grpc.ServerDuplexStream<Buffer, Buffer>, method), call);
       checks = setInterval(() => {
         try {
@@ -189,7 +191,7 @@ export class GrpcServer extends CallListener {
         } catch (thrown) {
           endWithError(thrown);
         }
-      }, CHECK_EVERY_MS);
+      }, REAUTH_INTERVAL_MS);
       return answers;
     };
     open.fail = end;
@@ -217,15 +219,15 @@ function takeListener(emitter: NodeJS.EventEmitter, event: string): (...args: un
 function limitDuplexInput(open: OpenCall, pass: (bytes: Buffer) => void): void {
   const { call, stream } = open;
   const reader = new MessageReader(Math.min(call.maxRequestBytes, MAX_DUPLEX_MESSAGE_BYTES));
-  stream.once("close", () => call.share.free(open.bufferedBytes));
+  stream.once("close", () => call.quota.release(open.bufferedBytes));
   stream.on("data", (chunk: Buffer) => {
     if (call.signal.aborted) return;
     const messages = reader.push(chunk);
     if (!Array.isArray(messages)) return open.fail(messages);
     for (const message of messages) {
-      if (!call.share.take(message.length)) return open.fail(QUOTA_EXCEEDED);
+      if (!call.quota.acquire(message.length)) return open.fail(QUOTA_EXCEEDED);
       open.bufferedBytes += message.length;
-      pass(frame(message));
+      pass(frameMessage(message));
     }
   });
 }
@@ -237,7 +239,7 @@ async function* readRequests(open: OpenCall, input: grpc.ServerDuplexStream<Buff
     for await (const message of input.iterator({ destroyOnReturn: false }) as AsyncIterable<Buffer>) {
       if (call.signal.aborted) return;
       open.bufferedBytes -= message.length;
-      call.share.free(message.length);
+      call.quota.release(message.length);
       yield decode(method, message);
     }
   } catch (thrown) {
@@ -245,7 +247,7 @@ async function* readRequests(open: OpenCall, input: grpc.ServerDuplexStream<Buff
   }
 }
 
-function requestOf(grpcCall: ResponseStream): Buffer {
+function readRequest(grpcCall: ResponseStream): Buffer {
   return (grpcCall as grpc.ServerWritableStream<Buffer, Buffer>).request;
 }
 

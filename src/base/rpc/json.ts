@@ -5,7 +5,7 @@
 import { isObject } from "../shape.ts";
 import protobuf from "protobufjs";
 import { invalid, RoostError, type Violation } from "../errors.ts";
-import { requireFewParts } from "./request-parts.ts";
+import { checkJsonPartLimit } from "./request-parts.ts";
 import { didYouMean } from "../suggest.ts";
 import { messageType, serviceMethods } from "./message-types.ts";
 
@@ -20,7 +20,7 @@ export interface MethodTypes {
 }
 
 /** @param path `/roost.v1.VmService/ListVms` */
-export function typesOf(path: string): MethodTypes {
+export function getMethodTypes(path: string): MethodTypes {
   const [, service = "", method = ""] = path.split("/");
   const declared = serviceMethods(service)[method];
   if (declared === undefined) throw new Error(`proto/ has no ${path}`);
@@ -28,32 +28,33 @@ export function typesOf(path: string): MethodTypes {
 }
 
 /** The fields of a message that somebody wants. Null in place of a mask: all fields. */
-export type Mask = Map<protobuf.Field, Mask | null>;
+export type FieldMask = Map<protobuf.Field, FieldMask | null>;
 
 /** In the query of a GET it names the fields of the answer. */
-export const FIELDS = "fields";
+export const FIELDS_PARAM = "fields";
 
 /**
  * @param paths `vms.name,vms.definition.cpus,nextPageToken`
  * @throws RoostError `invalid` for a field that does not exist
  */
-export function maskOf(type: protobuf.Type, paths: string): Mask {
-  const mask: Mask = new Map();
-  for (const path of paths.split(",")) addTo(mask, type, path.split("."), path);
+export function parseFieldMask(type: protobuf.Type, paths: string): FieldMask {
+  const mask: FieldMask = new Map();
+  for (const path of paths.split(",")) addMaskPath(mask, type, path.split("."), path);
   return mask;
 }
 
-function addTo(mask: Mask, type: unknown, [name = "", ...rest]: readonly string[], path: string): void {
-  if (!(type instanceof protobuf.Type)) throw invalid(FIELDS, `${shown(path)}: there is no such field`);
-  const field = fieldOf(type, camelCase(name));
-  if (field === undefined) throw invalid(FIELDS, `${shown(path)}: there is no such field${didYouMean(name, Object.keys(type.fields))}`);
-  const inner = mask.get(field) ?? new Map<protobuf.Field, Mask | null>();
-  if (rest.length > 0) addTo(inner, field.resolvedType, rest, path);
+function addMaskPath(mask: FieldMask, type: unknown, [name = "", ...rest]: readonly string[], path: string): void {
+  if (!(type instanceof protobuf.Type)) throw invalid(FIELDS_PARAM, `${formatValue(path)}: there is no such field`);
+  const field = findField(type, camelCase(name));
+  if (field === undefined)
+    throw invalid(FIELDS_PARAM, `${formatValue(path)}: there is no such field${didYouMean(name, Object.keys(type.fields))}`);
+  const inner = mask.get(field) ?? new Map<protobuf.Field, FieldMask | null>();
+  if (rest.length > 0) addMaskPath(inner, field.resolvedType, rest, path);
   mask.set(field, rest.length === 0 || mask.get(field) === null ? null : inner);
 }
 
 /** @param message as a service returns it, with fields left out */
-export function toJson(type: protobuf.Type, message: object, mask: Mask | null = null): Record<string, unknown> {
+export function toJson(type: protobuf.Type, message: object, mask: FieldMask | null = null): Record<string, unknown> {
   const given = message as Record<string, unknown>;
   const json: Record<string, unknown> = {};
   for (const field of mask?.keys() ?? type.fieldsArray)
@@ -61,14 +62,14 @@ export function toJson(type: protobuf.Type, message: object, mask: Mask | null =
   return json;
 }
 
-function fieldToJson(field: protobuf.Field, value: unknown, mask: Mask | null): unknown {
-  if (field.repeated) return ((value ?? []) as unknown[]).map((one) => oneToJson(field, one, mask));
-  if (field.map) return Object.fromEntries(Object.entries(value ?? {}).map(([key, one]) => [key, oneToJson(field, one, mask)]));
-  if (value !== null) return oneToJson(field, value, mask);
-  return field.resolvedType instanceof protobuf.Type || field.partOf !== null ? null : EMPTY[kindOf(field)];
+function fieldToJson(field: protobuf.Field, value: unknown, mask: FieldMask | null): unknown {
+  if (field.repeated) return ((value ?? []) as unknown[]).map((one) => valueToJson(field, one, mask));
+  if (field.map) return Object.fromEntries(Object.entries(value ?? {}).map(([key, one]) => [key, valueToJson(field, one, mask)]));
+  if (value !== null) return valueToJson(field, value, mask);
+  return field.resolvedType instanceof protobuf.Type || field.partOf !== null ? null : EMPTY[scalarKind(field)];
 }
 
-function oneToJson({ type, resolvedType }: protobuf.Field, value: unknown, mask: Mask | null): unknown {
+function valueToJson({ type, resolvedType }: protobuf.Field, value: unknown, mask: FieldMask | null): unknown {
   if (resolvedType instanceof protobuf.Type) return toJson(resolvedType, value as object, mask);
   if (type === "bytes") return Buffer.from(value as Uint8Array).toString("base64");
   // As in protocol buffers, a whole number has no fraction.
@@ -78,7 +79,7 @@ function oneToJson({ type, resolvedType }: protobuf.Field, value: unknown, mask:
 const EMPTY = { text: "", flag: false, number: 0 } as const;
 
 /** No answer has an enum. */
-function kindOf({ type }: protobuf.Field): keyof typeof EMPTY {
+function scalarKind({ type }: protobuf.Field): keyof typeof EMPTY {
   return type === "string" || type === "bytes" ? "text" : type === "bool" ? "flag" : "number";
 }
 
@@ -95,67 +96,68 @@ export function encodeRequest(type: protobuf.Type, fields: Record<string, unknow
   return type.encode(type.fromObject(read)).finish();
 }
 
-interface Reading {
+interface ReadContext {
   /** `definitions[0].` */
   place: string;
   from: "body" | "query";
   violations: Violation[];
 }
 
-function readMessage(type: protobuf.Type, value: unknown, reading: Reading): Record<string, unknown> {
-  if (!isObject(value)) return fault(reading, `expected an object, not ${shown(value)}`) ?? {};
+function readMessage(type: protobuf.Type, value: unknown, reading: ReadContext): Record<string, unknown> {
+  if (!isObject(value)) return addViolation(reading, `expected an object, not ${formatValue(value)}`) ?? {};
   const read: Record<string, unknown> = {};
   for (const [key, one] of Object.entries(value)) {
     const inner = { ...reading, place: `${reading.place}${key}` };
     // Programs that have read proto/ write memory_mib, which is as right (https://protobuf.dev/programming-guides/json/).
-    const field = fieldOf(type, key) ?? fieldOf(type, camelCase(key));
-    if (field === undefined) fault(inner, `there is no such field${didYouMean(key, Object.keys(type.fields))}`);
+    const field = findField(type, key) ?? findField(type, camelCase(key));
+    if (field === undefined) addViolation(inner, `there is no such field${didYouMean(key, Object.keys(type.fields))}`);
     else if (one !== null) read[field.name] = readField(field, one, inner);
   }
   return read;
 }
 
-function fieldOf(type: protobuf.Type, name: string): protobuf.Field | undefined {
+function findField(type: protobuf.Type, name: string): protobuf.Field | undefined {
   return Object.hasOwn(type.fields, name) ? type.fields[name] : undefined;
 }
 
-function readField(field: protobuf.Field, value: unknown, reading: Reading): unknown {
+function readField(field: protobuf.Field, value: unknown, reading: ReadContext): unknown {
   const { place, from } = reading;
   if (field.map) {
-    if (!isObject(value)) return fault(reading, `expected an object, not ${shown(value)}`);
+    if (!isObject(value)) return addViolation(reading, `expected an object, not ${formatValue(value)}`);
     return Object.fromEntries(
-      Object.entries(value).map(([key, one]) => [key, readOne(field, one, { ...reading, place: `${place}.${key}` })]),
+      Object.entries(value).map(([key, one]) => [key, readValue(field, one, { ...reading, place: `${place}.${key}` })]),
     );
   }
-  if (!field.repeated) return readOne(field, value, reading);
+  if (!field.repeated) return readValue(field, value, reading);
   const list = from === "query" && !Array.isArray(value) ? [value] : value;
-  if (!Array.isArray(list)) return fault(reading, `expected a list, not ${shown(value)}`);
-  return list.map((one, i) => readOne(field, one, { ...reading, place: `${place}[${i}]` }));
+  if (!Array.isArray(list)) return addViolation(reading, `expected a list, not ${formatValue(value)}`);
+  return list.map((one, i) => readValue(field, one, { ...reading, place: `${place}[${i}]` }));
 }
 
-function readOne({ type, resolvedType }: protobuf.Field, value: unknown, reading: Reading): unknown {
+function readValue({ type, resolvedType }: protobuf.Field, value: unknown, reading: ReadContext): unknown {
   if (resolvedType instanceof protobuf.Type) return readMessage(resolvedType, value, { ...reading, place: `${reading.place}.` });
   if (resolvedType instanceof protobuf.Enum) return readEnum(resolvedType, value, reading);
-  if (type === "string") return typeof value === "string" ? value : fault(reading, `expected a text, not ${shown(value)}`);
+  if (type === "string") return typeof value === "string" ? value : addViolation(reading, `expected a text, not ${formatValue(value)}`);
   if (type === "bytes") {
     // They came as they are.
     if (value instanceof Uint8Array) return value;
     const isBase64 = typeof value === "string" && /^[A-Za-z0-9+/]*={0,2}$/.test(value);
-    return isBase64 ? Buffer.from(value, "base64") : fault(reading, `expected bytes in base64, not ${shown(value)}`);
+    return isBase64 ? Buffer.from(value, "base64") : addViolation(reading, `expected bytes in base64, not ${formatValue(value)}`);
   }
-  const given = reading.from === "query" && typeof value === "string" && value !== "" ? parsed(value) : value;
-  if (type === "bool") return typeof given === "boolean" ? given : fault(reading, `expected true or false, not ${shown(value)}`);
+  const given = reading.from === "query" && typeof value === "string" && value !== "" ? tryParseJson(value) : value;
+  if (type === "bool")
+    return typeof given === "boolean" ? given : addViolation(reading, `expected true or false, not ${formatValue(value)}`);
   if (type === "double" || type === "float")
-    return typeof given === "number" ? given : fault(reading, `expected a number, not ${shown(value)}`);
+    return typeof given === "number" ? given : addViolation(reading, `expected a number, not ${formatValue(value)}`);
   const limit = type.endsWith("64") ? Number.MAX_SAFE_INTEGER : 2 ** 31 - 1;
   const isWhole = Number.isInteger(given) && Math.abs(given as number) <= limit;
-  return isWhole ? given : fault(reading, `expected a whole number of at most ${limit}, not ${shown(value)}`);
+  return isWhole ? given : addViolation(reading, `expected a whole number of at most ${limit}, not ${formatValue(value)}`);
 }
 
-function readEnum(type: protobuf.Enum, value: unknown, reading: Reading): unknown {
+function readEnum(type: protobuf.Enum, value: unknown, reading: ReadContext): unknown {
   const names = Object.keys(type.values);
   const found = names.find((one) => one === value || shortName(type, one) === value);
-  return found ?? fault(reading, `expected one of ${shortNames(type).join(", ")}, not ${shown(value)}`);
+  return found ?? addViolation(reading, `expected one of ${shortNames(type).join(", ")}, not ${formatValue(value)}`);
 }
 
 /** In JSON `CONSISTENCY_STALE` is written `stale`. */
@@ -170,19 +172,19 @@ function shortName({ name }: protobuf.Enum, value: string): string {
 }
 
 /** Nobody reads more, and the answer would be many times as large as the request. */
-const FAULTS_MOST = 1_000;
+const MAX_VIOLATIONS = 1_000;
 
-function fault({ place, violations }: Reading, message: string): undefined {
-  if (violations.length < FAULTS_MOST) violations.push({ field: place.replace(/\.$/, ""), message });
+function addViolation({ place, violations }: ReadContext, message: string): undefined {
+  if (violations.length < MAX_VIOLATIONS) violations.push({ field: place.replace(/\.$/, ""), message });
 }
 
-function parsed(text: string): unknown {
+function tryParseJson(text: string): unknown {
   if (text === "true" || text === "false") return text === "true";
   const number = Number(text);
   return Number.isFinite(number) ? number : text;
 }
 
-function shown(value: unknown): string {
+function formatValue(value: unknown): string {
   const text = JSON.stringify(value);
   return text.length > 100 ? `${text.slice(0, 100)}…` : text;
 }
@@ -195,7 +197,7 @@ function camelCase(text: string): string {
 export function parseBody(bytes: Buffer): Record<string, unknown> {
   if (bytes.length === 0) return {};
   const text = bytes.toString("utf8");
-  requireFewParts(text);
+  checkJsonPartLimit(text);
   try {
     const value: unknown = JSON.parse(text);
     if (isObject(value)) return value;

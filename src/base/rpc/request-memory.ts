@@ -22,20 +22,20 @@ export interface LargeRequest {
 }
 
 export class RequestMemory {
-  readonly #held = new Sums();
-  readonly #waits = new Sums();
+  readonly #inUse = new ByteCounts();
+  readonly #waits = new ByteCounts();
   /** The oldest first. */
   readonly #waiting = new Set<LargeRequest>();
 
   /** Calls `read` at once or later. Returns false if it never will. */
-  take(request: LargeRequest): boolean {
+  acquire(request: LargeRequest): boolean {
     const { caller } = request;
-    if (this.#hasRoom(request)) {
+    if (this.#hasCapacity(request)) {
       this.#read(request);
       return true;
     }
     const bytes = waitingBytes(request);
-    if (this.#waits.of(caller) + bytes > REQUEST_MEMORY.waitingMostOfOne || this.#waits.all + bytes > REQUEST_MEMORY.waitingMost)
+    if (this.#waits.get(caller) + bytes > REQUEST_MEMORY.waitingMostOfOne || this.#waits.all + bytes > REQUEST_MEMORY.waitingMost)
       return false;
     this.#waits.add(caller, bytes);
     this.#waiting.add(request);
@@ -43,23 +43,23 @@ export class RequestMemory {
   }
 
   /** The call is over, or its caller has left while it waited. To be called once for each request that was taken. */
-  free(request: LargeRequest): void {
+  release(request: LargeRequest): void {
     if (this.#waiting.delete(request)) return this.#waits.add(request.caller, -waitingBytes(request));
-    this.#held.add(request.caller, -request.bytes);
+    this.#inUse.add(request.caller, -request.bytes);
     for (const next of this.#waiting) {
-      if (!this.#hasRoom(next)) continue;
+      if (!this.#hasCapacity(next)) continue;
       this.#waiting.delete(next);
       this.#waits.add(next.caller, -waitingBytes(next));
       this.#read(next);
     }
   }
 
-  #hasRoom({ caller, bytes }: LargeRequest): boolean {
-    return this.#held.of(caller) + bytes <= REQUEST_MEMORY.mostOfOne && this.#held.all + bytes <= REQUEST_MEMORY.most;
+  #hasCapacity({ caller, bytes }: LargeRequest): boolean {
+    return this.#inUse.get(caller) + bytes <= REQUEST_MEMORY.mostOfOne && this.#inUse.all + bytes <= REQUEST_MEMORY.most;
   }
 
   #read(request: LargeRequest): void {
-    this.#held.add(request.caller, request.bytes);
+    this.#inUse.add(request.caller, request.bytes);
     request.read();
   }
 }
@@ -69,17 +69,17 @@ function waitingBytes({ bytes, aheadBytes }: LargeRequest): number {
 }
 
 /** Sums for each caller, and of all. */
-class Sums {
+class ByteCounts {
   readonly #byCaller = new Map<string, number>();
   all = 0;
 
-  of(caller: string): number {
+  get(caller: string): number {
     return this.#byCaller.get(caller) ?? 0;
   }
 
   add(caller: string, bytes: number): void {
     this.all += bytes;
-    const sum = this.of(caller) + bytes;
+    const sum = this.get(caller) + bytes;
     if (sum === 0) this.#byCaller.delete(caller);
     else this.#byCaller.set(caller, sum);
   }

@@ -3,14 +3,14 @@ import protobuf from "protobufjs";
 import { invalid, type RoostError } from "../errors.ts";
 
 /** Messages and numbers. A text counts a fifth. 500 definitions with 40 labels each are well below it. */
-const PARTS_MOST = 50_000;
-const TEXT_PART = 0.2;
-const DEPTH_MOST = 32;
+const MAX_PARTS = 50_000;
+const STRING_WEIGHT = 0.2;
+const MAX_DEPTH = 32;
 
-function tooMany(): RoostError {
+function tooManyPartsError(): RoostError {
   return invalid(
     "",
-    `expected a request of at most ${PARTS_MOST} parts, at most ${DEPTH_MOST} within each other`,
+    `expected a request of at most ${MAX_PARTS} parts, at most ${MAX_DEPTH} within each other`,
     "send fewer things at once",
   );
 }
@@ -22,24 +22,24 @@ class CountingReader extends protobuf.BufferReader {
   /** Each part begins with its tag, and most go on with a length or a number. */
   override uint32(): number {
     this.#parts += 0.5;
-    if (this.#parts > PARTS_MOST) throw tooMany();
+    if (this.#parts > MAX_PARTS) throw tooManyPartsError();
     return super.uint32();
   }
 
   override string(): string {
-    this.#parts -= 1 - TEXT_PART;
+    this.#parts -= 1 - STRING_WEIGHT;
     return super.string();
   }
 }
 
 /** The same decoder, which throws `invalid` at a request of too many parts. */
-export function countingParts<T>(decode: (bytes: Buffer) => T): (bytes: Buffer) => T {
+export function withPartLimit<T>(decode: (bytes: Buffer) => T): (bytes: Buffer) => T {
   // The decoders of protobufjs take a reader in place of the bytes.
-  return (bytes) => decode(bytes.length < PARTS_MOST ? bytes : (new CountingReader(bytes) as unknown as Buffer));
+  return (bytes) => decode(bytes.length < MAX_PARTS ? bytes : (new CountingReader(bytes) as unknown as Buffer));
 }
 
 /** The same check for JSON, before it is parsed. */
-export function requireFewParts(json: string): void {
+export function checkJsonPartLimit(json: string): void {
   let [parts, depth, isText] = [0, 0, false];
   for (let i = 0; i < json.length; i++) {
     const sign = json[i];
@@ -48,7 +48,7 @@ export function requireFewParts(json: string): void {
     else if (sign === "," || sign === "{" || sign === "[") {
       parts += 0.5;
       if (sign !== ",") depth += 1;
-      if (parts > PARTS_MOST || depth > DEPTH_MOST) throw tooMany();
+      if (parts > MAX_PARTS || depth > MAX_DEPTH) throw tooManyPartsError();
     } else if (sign === "}" || sign === "]") depth -= 1;
   }
 }

@@ -1,8 +1,8 @@
 /** The gRPC client: tries several endpoints, sets a deadline for every call, and turns faults back into RoostErrors. */
 import { checkServerIdentity, type PeerCertificate } from "node:tls";
 import grpc from "@grpc/grpc-js";
-import { asRoostError, mayElsewhere, RoostError } from "../errors.ts";
-import { faultFromService } from "./fault-detail.ts";
+import { asRoostError, canTryOtherNode, RoostError } from "../errors.ts";
+import { fromServiceError } from "./fault-detail.ts";
 import { MAX_REQUEST_BYTES, MAX_RESPONSE_BYTES } from "./grpc-call.ts";
 import { KEEPALIVE, SERVER_NAME, serviceDefinition } from "./rpc.ts";
 import type { DuplexMethod, MethodName, Request, ResponseOut, ServiceName, StreamMethod, UnaryMethod } from "./rpc.ts";
@@ -59,16 +59,16 @@ export interface RpcClient {
   close(): void;
 }
 
-const CONNECT_MS = 3_000;
+const CONNECT_TIMEOUT_MS = 3_000;
 /** If an endpoint is silent for this long, the next one is tried at the same time. To connect takes some ms, and 200 ms across an ocean. */
-const SILENT_MS = 250;
+const HEDGE_DELAY_MS = 250;
 
 export function isSocketPath(endpoint: string): boolean {
   return endpoint.startsWith("/") || endpoint.startsWith(".");
 }
 
 /** @param refused called with the reason if the node that answers is not accepted */
-function open(endpoint: string, options: ClientOptions, refused: (why: string) => void): grpc.Client {
+function openChannel(endpoint: string, options: ClientOptions, refused: (why: string) => void): grpc.Client {
   const channelOptions: grpc.ChannelOptions = {
     ...KEEPALIVE,
     "grpc.max_receive_message_length": MAX_RESPONSE_BYTES,
@@ -89,7 +89,7 @@ function open(endpoint: string, options: ClientOptions, refused: (why: string) =
     cert === undefined ? null : Buffer.from(cert),
     {
       checkServerIdentity: (name, certificate) => {
-        const error = checkServerIdentity(name, certificate) ?? whyNotOf(options.nodes, certificate);
+        const error = checkServerIdentity(name, certificate) ?? checkServerNode(options.nodes, certificate);
         if (error !== undefined) refused(error.message);
         return error;
       },
@@ -98,14 +98,14 @@ function open(endpoint: string, options: ClientOptions, refused: (why: string) =
   return new grpc.Client(endpoint, credentials, { ...channelOptions, "grpc.ssl_target_name_override": options.serverName ?? SERVER_NAME });
 }
 
-function whyNotOf(nodes: readonly string[] | undefined, { subject }: PeerCertificate): Error | undefined {
+function checkServerNode(nodes: readonly string[] | undefined, { subject }: PeerCertificate): Error | undefined {
   return nodes === undefined || nodes.some((id) => subject.CN === `node:${id}`)
     ? undefined
     : new Error(`the node that answers there, ${String(subject.CN)}, is not a known node of the cluster`);
 }
 
 /** What is sent with each call. */
-function metadataOf({ token }: ClientOptions): grpc.Metadata {
+function buildMetadata({ token }: ClientOptions): grpc.Metadata {
   const metadata = new grpc.Metadata();
   if (token !== undefined) metadata.set("authorization", `Bearer ${token}`);
   return metadata;
@@ -119,7 +119,7 @@ export function createClient(options: ClientOptions): RpcClient {
   let first = 0;
   const clientOf = (endpoint: string): grpc.Client => {
     let client = clients.get(endpoint);
-    if (client === undefined) clients.set(endpoint, (client = open(endpoint, options, (why) => refusals.set(endpoint, why))));
+    if (client === undefined) clients.set(endpoint, (client = openChannel(endpoint, options, (why) => refusals.set(endpoint, why))));
     return client;
   };
   const order = (): string[] => [...options.endpoints.slice(first), ...options.endpoints.slice(0, first)];
@@ -142,10 +142,10 @@ export function createClient(options: ClientOptions): RpcClient {
         clearTimeout(timer);
         const endpoint = endpoints[next++];
         if (over || endpoint === undefined) return;
-        timer = setTimeout(begin, SILENT_MS);
-        const untilMs = Math.min(deadlineMs, Date.now() + (options.connectMs ?? CONNECT_MS));
+        timer = setTimeout(begin, HEDGE_DELAY_MS);
+        const untilMs = Math.min(deadlineMs, Date.now() + (options.connectMs ?? CONNECT_TIMEOUT_MS));
         // grpc-js throws for an endpoint that it cannot parse, and this may run in a timer.
-        const dial = async (): Promise<void> => await ready(clientOf(endpoint), endpoint, untilMs, () => refusals.get(endpoint));
+        const dial = async (): Promise<void> => await waitForReady(clientOf(endpoint), endpoint, untilMs, () => refusals.get(endpoint));
         dial().then(
           () => finish(endpoint),
           (error: unknown) => {
@@ -175,7 +175,7 @@ export function createClient(options: ClientOptions): RpcClient {
         first = options.endpoints.indexOf(endpoint);
         return answer;
       } catch (error) {
-        if (!(error instanceof RoostError) || !mayElsewhere(error.fault)) throw error;
+        if (!(error instanceof RoostError) || !canTryOtherNode(error.fault)) throw error;
         failures.set(endpoint, error);
         if (Date.now() >= deadlineMs) break;
       }
@@ -198,7 +198,7 @@ export function createClient(options: ClientOptions): RpcClient {
   ): AsyncGenerator<T, void> {
     const { stream, head, begun } = await tryEach(Math.min(deadlineMs, Date.now() + 60_000), async (client, endpoint) => {
       const opened = open(client, endpoint);
-      const answers = answersOf(opened.call, endpoint, signal);
+      const answers = readResponses(opened.call, endpoint, signal);
       return { stream: answers, head: await answers.next(), begun: opened.begun };
     });
     if (head.done === true) return;
@@ -215,23 +215,23 @@ export function createClient(options: ClientOptions): RpcClient {
     call(service, method, request, limits) {
       const deadlineMs = Date.now() + limits.timeoutMs;
       return tryEach(deadlineMs, (client, endpoint) =>
-        unary(client, endpoint, service, method, request, { ...limits, deadlineMs, metadata: metadataOf(options) }),
+        unary(client, endpoint, service, method, request, { ...limits, deadlineMs, metadata: buildMetadata(options) }),
       );
     },
     watch(service, method, request, { signal, timeoutMs }) {
       const deadline = timeoutMs === undefined ? Infinity : Date.now() + timeoutMs;
-      const { path, requestSerialize, responseDeserialize } = methodOf(service, method);
+      const { path, requestSerialize, responseDeserialize } = getMethodCodec(service, method);
       const open = (client: grpc.Client): { call: grpc.ClientReadableStream<object> } => ({
-        call: client.makeServerStreamRequest(path, requestSerialize, responseDeserialize, request as object, metadataOf(options), {
+        call: client.makeServerStreamRequest(path, requestSerialize, responseDeserialize, request as object, buildMetadata(options), {
           deadline,
         }),
       });
       return streamOf(deadline, open, signal) as AsyncIterable<never>;
     },
     connect(service, method, { first: greeting, more }, { signal }) {
-      const { path, requestSerialize, responseDeserialize } = methodOf(service, method);
+      const { path, requestSerialize, responseDeserialize } = getMethodCodec(service, method);
       const open = (client: grpc.Client): { call: grpc.ClientReadableStream<object>; begun: () => void } => {
-        const call = client.makeBidiStreamRequest<object, object>(path, requestSerialize, responseDeserialize, metadataOf(options));
+        const call = client.makeBidiStreamRequest<object, object>(path, requestSerialize, responseDeserialize, buildMetadata(options));
         call.write(greeting as object);
         return { call, begun: () => void sendAll(more as AsyncIterable<object>, call).catch(() => call.cancel()) };
       };
@@ -247,7 +247,7 @@ export function createClient(options: ClientOptions): RpcClient {
 /** Hint for the error that nothing answers on this host's socket. */
 export const NO_AGENT_HINT = "is the roost agent of this machine running (roost up)? is --socket or ROOST_SOCKET right?";
 
-function ready(client: grpc.Client, endpoint: string, untilMs: number, refusal: () => string | undefined): Promise<void> {
+function waitForReady(client: grpc.Client, endpoint: string, untilMs: number, refusal: () => string | undefined): Promise<void> {
   return new Promise((resolve, reject) => {
     const channel = client.getChannel();
     const fail = (reason: string): void =>
@@ -264,15 +264,15 @@ function ready(client: grpc.Client, endpoint: string, untilMs: number, refusal: 
   });
 }
 
-interface Encoded {
+interface MethodCodec {
   path: string;
   requestSerialize: (value: object) => Buffer;
   responseDeserialize: (bytes: Buffer) => object;
 }
 
 /** Leaves the types, here only: grpc-js needs codecs, and the mapped types above have checked that they match. */
-function methodOf<S extends ServiceName>(service: S, method: MethodName<S>): Encoded {
-  const definition = serviceDefinition(`roost.v1.${service}`) as unknown as Record<string, Encoded | undefined>;
+function getMethodCodec<S extends ServiceName>(service: S, method: MethodName<S>): MethodCodec {
+  const definition = serviceDefinition(`roost.v1.${service}`) as unknown as Record<string, MethodCodec | undefined>;
   const found = definition[method];
   if (found === undefined) throw new RoostError({ kind: "internal", reason: `${service} has no method ${method}` });
   return found;
@@ -286,7 +286,7 @@ function unary<S extends ServiceName, M extends UnaryMethod<S>>(
   request: Request<S, M>,
   limits: CallLimits & { deadlineMs: number; metadata: grpc.Metadata },
 ): Promise<ResponseOut<S, M>> {
-  const { path, requestSerialize, responseDeserialize } = methodOf(service, method);
+  const { path, requestSerialize, responseDeserialize } = getMethodCodec(service, method);
   return new Promise((resolve, reject) => {
     const call = client.makeUnaryRequest<object, object>(
       path,
@@ -297,7 +297,7 @@ function unary<S extends ServiceName, M extends UnaryMethod<S>>(
       { deadline: limits.deadlineMs },
       (error, answer) => {
         limits.signal?.removeEventListener("abort", cancel);
-        if (error !== null) reject(faultFromService(error, { endpoint, timeoutMs: limits.timeoutMs }));
+        if (error !== null) reject(fromServiceError(error, { endpoint, timeoutMs: limits.timeoutMs }));
         else resolve(answer as ResponseOut<S, M>);
       },
     );
@@ -308,7 +308,7 @@ function unary<S extends ServiceName, M extends UnaryMethod<S>>(
 }
 
 /** The messages of a stream. Its call is cancelled by the signal, and when the caller leaves the loop. */
-async function* answersOf<T>(
+async function* readResponses<T>(
   call: grpc.ClientReadableStream<T>,
   endpoint: string,
   signal: AbortSignal | undefined,
@@ -322,7 +322,7 @@ async function* answersOf<T>(
   } catch (error) {
     const failed = error as grpc.ServiceError;
     if (failed.code === grpc.status.CANCELLED && signal?.aborted === true) return;
-    throw faultFromService(failed, { endpoint, timeoutMs: Date.now() - startedMs });
+    throw fromServiceError(failed, { endpoint, timeoutMs: Date.now() - startedMs });
   } finally {
     signal?.removeEventListener("abort", cancel);
     call.cancel();

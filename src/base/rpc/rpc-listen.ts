@@ -34,7 +34,7 @@ export class TcpListeners {
         await once(server.listen(splitListen(address)), "listening");
       } catch (thrown) {
         this.#keepOnly(before);
-        throw cannotListen(address, thrown as Error);
+        throw listenError(address, thrown as Error);
       }
       // A failed accept, for lack of file descriptors for example, must not end the process.
       this.#byAddress.set(
@@ -60,7 +60,7 @@ export class TcpListeners {
   }
 }
 
-export function cannotListen(address: string, error: Error & { code?: string }): RoostError {
+export function listenError(address: string, error: Error & { code?: string }): RoostError {
   return precondition(
     `cannot listen on ${address}: ${error.message}`,
     error.code === "EADDRNOTAVAIL"
@@ -74,7 +74,7 @@ export function cannotListen(address: string, error: Error & { code?: string }):
  * which others could connect. Returns a function that removes it.
  */
 export async function listenUnix(listener: Server, path: string): Promise<() => Promise<void>> {
-  if (await answers(path)) {
+  if (await isListening(path)) {
     throw precondition(`another roost agent uses ${path}`, "stop it first (roost down), or use another --data folder");
   }
   const folder = await mkdtemp(join(dirname(path), ".socket-"));
@@ -89,7 +89,7 @@ export async function listenUnix(listener: Server, path: string): Promise<() => 
 }
 
 /** True if a process accepts connections there. A socket that a dead process left behind refuses them. */
-function answers(path: string): Promise<boolean> {
+function isListening(path: string): Promise<boolean> {
   return new Promise((resolve) => {
     const socket = connect(path);
     const done = (answer: boolean): void => {

@@ -5,7 +5,7 @@
 import { RoostError } from "../errors.ts";
 
 /** Bytes. Except for the first they are estimates of what each thing takes: `npm run bench -- floods` shows the sum. */
-export const SHARE = {
+export const CALLER_QUOTA = {
   most: 24 * 2 ** 20,
   connection: 96 * 1024,
   call: 16 * 1024,
@@ -13,27 +13,28 @@ export const SHARE = {
   pipe: 256 * 1024,
 } as const;
 
-export const SHARE_USED = "this caller has too many connections, calls or unread answers at this node: end some, and call again";
+export const QUOTA_EXCEEDED_MESSAGE =
+  "this caller has too many connections, calls or unread answers at this node: end some, and call again";
 
-export function shareUsed(): RoostError {
-  return new RoostError({ kind: "exhausted", reason: SHARE_USED });
+export function quotaExceededError(): RoostError {
+  return new RoostError({ kind: "exhausted", reason: QUOTA_EXCEEDED_MESSAGE });
 }
 
 /** A connection, a stream or an answer. */
-interface Closing {
+interface Closable {
   once(event: "close", listener: () => void): unknown;
 }
 
-export class Shares {
+export class CallerQuotas {
   readonly #used = new Map<string, number>();
 
   /** @param caller null: there is no limit */
-  of(caller: string | null): Share {
-    return new Share(this.#used, caller);
+  get(caller: string | null): CallerQuota {
+    return new CallerQuota(this.#used, caller);
   }
 }
 
-export class Share {
+export class CallerQuota {
   readonly #used: Map<string, number>;
   readonly #caller: string | null;
 
@@ -43,14 +44,14 @@ export class Share {
   }
 
   /** False if nothing is left. The last thing may exceed the share, so that a single large answer is never refused. */
-  take(bytes: number): boolean {
+  acquire(bytes: number): boolean {
     if (this.#caller === null || bytes === 0) return true;
     const used = this.#used.get(this.#caller) ?? 0;
-    if (used < SHARE.most) this.#used.set(this.#caller, used + bytes);
-    return used < SHARE.most;
+    if (used < CALLER_QUOTA.most) this.#used.set(this.#caller, used + bytes);
+    return used < CALLER_QUOTA.most;
   }
 
-  free(bytes: number): void {
+  release(bytes: number): void {
     if (this.#caller === null) return;
     const used = (this.#used.get(this.#caller) ?? 0) - bytes;
     if (used > 0) this.#used.set(this.#caller, used);
@@ -58,10 +59,10 @@ export class Share {
   }
 
   /** Takes until the thing closes. It must not have closed yet. */
-  hold(thing: Closing, bytes: number): boolean {
+  hold(thing: Closable, bytes: number): boolean {
     if (this.#caller === null) return true;
-    if (!this.take(bytes)) return false;
-    thing.once("close", () => this.free(bytes));
+    if (!this.acquire(bytes)) return false;
+    thing.once("close", () => this.release(bytes));
     return true;
   }
 }

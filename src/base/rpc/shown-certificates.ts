@@ -2,7 +2,7 @@
 import { X509Certificate } from "node:crypto";
 import { connect as connectTls } from "node:tls";
 import type { DetailedPeerCertificate } from "node:tls";
-import { nodeOfCertificate } from "./node-certificate.ts";
+import { certificateNodeId } from "./node-certificate.ts";
 import { parseAddress } from "../host-port.ts";
 import { SERVER_NAME } from "./rpc.ts";
 
@@ -10,7 +10,7 @@ import { SERVER_NAME } from "./rpc.ts";
  * Returns the chain in DER, the server's own certificate first. Nothing is verified, except that the server has the key of its own
  * certificate. No data is sent over the connection.
  */
-export function shownCertificates(address: string, timeoutMs: number): Promise<Uint8Array[]> {
+export function fetchServerChain(address: string, timeoutMs: number): Promise<Uint8Array[]> {
   const { host, port } = parseAddress(address) ?? { host: "", port: 0 };
   return new Promise((resolve, reject) => {
     const socket = connectTls({ host, port, rejectUnauthorized: false, ALPNProtocols: ["h2"] });
@@ -35,16 +35,16 @@ export function shownCertificates(address: string, timeoutMs: number): Promise<U
 }
 
 /** Returns the id of the node that listens there, even if its certificate has ended; null if there is none of this CA. */
-export async function nodeAt(address: string, caPem: string, timeoutMs: number): Promise<string | null> {
-  const [own] = await shownCertificates(address, timeoutMs).catch(() => []);
-  return own === undefined ? null : nodeOfCertificate(new X509Certificate(own), caPem);
+export async function identifyNode(address: string, caPem: string, timeoutMs: number): Promise<string | null> {
+  const [own] = await fetchServerChain(address, timeoutMs).catch(() => []);
+  return own === undefined ? null : certificateNodeId(new X509Certificate(own), caPem);
 }
 
 /** What is wrong with a certificate of the right CA that has ended, or for a client whose clock is wrong. */
-const OUT_OF_TIME: ReadonlySet<string> = new Set(["CERT_HAS_EXPIRED", "CERT_NOT_YET_VALID"]);
+const VALIDITY_ERRORS: ReadonlySet<string> = new Set(["CERT_HAS_EXPIRED", "CERT_NOT_YET_VALID"]);
 
 /** Whether somebody answers there with a certificate that these CAs did not sign. False if nobody answers in time. */
-export function isDistrusted(address: string, caPem: string, timeoutMs: number): Promise<boolean> {
+export function hasCaMismatch(address: string, caPem: string, timeoutMs: number): Promise<boolean> {
   const { host, port } = parseAddress(address) ?? { host: "", port: 0 };
   return new Promise((resolve) => {
     const socket = connectTls({ host, port, ca: caPem, servername: SERVER_NAME, rejectUnauthorized: false, ALPNProtocols: ["h2"] });
@@ -54,6 +54,6 @@ export function isDistrusted(address: string, caPem: string, timeoutMs: number):
     };
     socket.setTimeout(timeoutMs, () => end(false));
     socket.once("error", () => end(false));
-    socket.once("secureConnect", () => end(!socket.authorized && !OUT_OF_TIME.has(String(socket.authorizationError))));
+    socket.once("secureConnect", () => end(!socket.authorized && !VALIDITY_ERRORS.has(String(socket.authorizationError))));
   });
 }

@@ -3,16 +3,16 @@ import { invalid } from "../../base/errors.ts";
 import { parseDuration } from "../../base/units.ts";
 import type { Alert__Output } from "../../gen/roost/v1/alert.ts";
 import type { RoostCommand } from "../command.ts";
-import { type Io, paint } from "../io.ts";
-import { timeText } from "../moment.ts";
+import { type Io, colorize } from "../io.ts";
+import { formatTime } from "../moment.ts";
 import type { Column } from "../output.ts";
-import { eachItem, type Session } from "../session.ts";
+import { forEachItem, type Session } from "../session.ts";
 
 function alertColumns(io: Io): Column<Alert__Output>[] {
   return [
-    { header: "SINCE", cell: ({ startedAtMs: beganAtMs }) => timeText(beganAtMs) },
-    { header: "UNTIL", cell: ({ endedAtMs }) => (endedAtMs === 0 ? "-" : timeText(endedAtMs)) },
-    { header: "SEVERITY", cell: ({ severity }) => paint(io, severity === "error" ? "red" : "yellow", severity) },
+    { header: "SINCE", cell: ({ startedAtMs: beganAtMs }) => formatTime(beganAtMs) },
+    { header: "UNTIL", cell: ({ endedAtMs }) => (endedAtMs === 0 ? "-" : formatTime(endedAtMs)) },
+    { header: "SEVERITY", cell: ({ severity }) => colorize(io, severity === "error" ? "red" : "yellow", severity) },
     { header: "WHERE", cell: ({ location: where }) => where },
     { header: "SUBJECT", cell: ({ subject }) => subject },
     { header: "WHAT", cell: ({ message: what }) => what },
@@ -21,7 +21,7 @@ function alertColumns(io: Io): Column<Alert__Output>[] {
   ];
 }
 
-function durationOf(flag: string, text: string): number {
+function parseDurationFlag(flag: string, text: string): number {
   const parsed = parseDuration(text);
   if (!parsed.ok) throw invalid(flag, `expected ${parsed.expected}, not ${JSON.stringify(text)}`);
   return parsed.value;
@@ -46,23 +46,23 @@ export function addReceiverVerbs(group: RoostCommand, io: Io): void {
     .command("test <receiver...>")
     .description("send a test message now, and say whether it was accepted")
     .sessionAction(({ call }, names: string[]) =>
-      eachItem(io, names, async (name) => {
+      forEachItem(io, names, async (name) => {
         await call("AlertService", "TestReceiver", { name });
         io.out(`${name}: the test message was accepted\n`);
       }),
     );
 
   const pause = async ({ call }: Session, names: string[], pauseMs: number): Promise<void> =>
-    await eachItem(io, names, async (name) => {
+    await forEachItem(io, names, async (name) => {
       const { receiver } = await call("AlertService", "PauseReceiver", { name, pauseMs, requestId: io.newId() });
-      io.out(pauseMs === 0 ? `${name} gets alerts again\n` : `${name} gets no alerts until ${timeText(receiver?.pausedUntilMs ?? 0)}\n`);
+      io.out(pauseMs === 0 ? `${name} gets alerts again\n` : `${name} gets no alerts until ${formatTime(receiver?.pausedUntilMs ?? 0)}\n`);
     });
   group
     .command("pause <receiver...>")
     .description("send nothing for a while; alerts that still last then are sent afterwards")
     .requiredOption("--for <duration>", "how long, such as 2h")
     .sessionAction((session, names: string[], options: { for: string }) => {
-      const pauseMs = durationOf("--for", options.for);
+      const pauseMs = parseDurationFlag("--for", options.for);
       if (pauseMs === 0) throw invalid("--for", "expected more than 0", "roost receiver resume ends a pause");
       return pause(session, names, pauseMs);
     });

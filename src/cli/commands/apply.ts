@@ -1,5 +1,5 @@
 /** roost apply and roost export: manifests with any mix of resource kinds and VMs (docs/manifests.md). */
-import { type DefinitionInput, exportDefinition, keysNotShown, readDefinition } from "../../base/definition.ts";
+import { type DefinitionInput, exportDefinition, listRedactedKeys, readDefinition } from "../../base/definition.ts";
 import { asRoostError, invalid, RoostError, type Violation } from "../../base/errors.ts";
 import { didYouMean } from "../../base/suggest.ts";
 import { findViolatedField, isUnset, listFields, readManifest, type Values, writeManifest } from "../../model/resource-fields.ts";
@@ -9,12 +9,12 @@ import type { RoostCommand } from "../command.ts";
 import { confirm, YES } from "../confirm.ts";
 import { type DefinitionFile, parseFile, splitField } from "../definition-file.ts";
 import { type Io, isDryRun } from "../io.ts";
-import { isForPeople, printValue, yamlText } from "../output.ts";
+import { isHumanFormat, printValue, toYaml } from "../output.ts";
 import { listResources, printWarnings, writeResource } from "../resource.ts";
 import { type Session, withSession } from "../session.ts";
 import { planVmChanges, REMOVE_DISKS_QUESTION } from "./vm-change.ts";
-import { located, readInput, violationsOf } from "./vm-create.ts";
-import { listAll } from "./vm-verbs.ts";
+import { locateViolations, readInput, getViolations } from "./vm-create.ts";
+import { listAllVms } from "./vm-verbs.ts";
 
 const VM = "vm";
 const KIND_NAMES = [...RESOURCE_KINDS.map(({ name }) => name), VM];
@@ -91,7 +91,7 @@ async function apply(session: Session, path: string, yes: boolean): Promise<void
   const check = (violations: Violation[]): void => {
     const hint =
       outcomes.length === 0 ? "nothing was changed" : "the documents listed above were applied; fix the rest and apply the file again";
-    if (violations.length > 0 || file.faults.length > 0) throw located(file, name, violations, hint);
+    if (violations.length > 0 || file.faults.length > 0) throw locateViolations(file, name, violations, hint);
   };
   check(findDuplicates(documents));
 
@@ -217,7 +217,7 @@ async function writeDocument(
 function toViolations(kind: ResourceKind, { index }: Indexed, error: unknown): Violation[] {
   const { fault, message: reason } = asRoostError(error);
   if (!["invalid", "precondition", "not-found", "exists", "exhausted"].includes(fault.kind)) throw error;
-  return (violationsOf(error) ?? [{ field: "", message: reason }]).map(({ field: path, message }) => {
+  return (getViolations(error) ?? [{ field: "", message: reason }]).map(({ field: path, message }) => {
     const found = findViolatedField(kind, path);
     return { field: `definitions[${index}].${found === undefined ? path : found.field.key + found.rest}`, message };
   });
@@ -228,7 +228,7 @@ function toOutcome({ kind, input }: Document, result: Outcome["result"], warning
 }
 
 async function printOutcomes({ io, format }: Session, outcomes: readonly Outcome[]): Promise<void> {
-  if (!isForPeople(format)) return await printValue(io, format, outcomes);
+  if (!isHumanFormat(format)) return await printValue(io, format, outcomes);
   for (const { kind, name, result, warnings } of outcomes) {
     const text = result === "unchecked" ? "not checked, because it may depend on the changes above" : result;
     io.out(`${kind} ${name}: ${isDryRun(io) && (result === "created" || result === "updated") ? "would be " : ""}${text}\n`);
@@ -254,14 +254,14 @@ async function exportManifest(session: Session, names: readonly string[]): Promi
   }
   if (wanted.length === 0 || wanted.includes(VM)) documents.push(...(await exportVms(session)));
   if (format === "json") return await printValue(io, format, documents);
-  io.out((await Promise.all(documents.map(yamlText))).join("---\n"));
+  io.out((await Promise.all(documents.map(toYaml))).join("---\n"));
 }
 
 async function exportVms(session: Session): Promise<Values[]> {
-  return (await listAll(session, {})).flatMap((vm) => {
+  return (await listAllVms(session, {})).flatMap((vm) => {
     const definition = vm.nextDefinition ?? vm.definition;
     if (definition === null) return [];
-    const hidden = keysNotShown(definition);
+    const hidden = listRedactedKeys(definition);
     if (hidden.length > 0) printWarnings(session.io, [`${vm.name} is exported without ${hidden.join(", ")}, which only operators can see`]);
     return [{ kind: VM, ...exportDefinition(definition) }];
   });

@@ -4,42 +4,42 @@ import type { AuditEntry__Output } from "../../gen/roost/v1/audit.ts";
 import { asRoostError, invalid, isRetryable } from "../../base/errors.ts";
 import type { RoostCommand } from "../command.ts";
 import { EXIT, Exit } from "../exit.ts";
-import { type Io, paint } from "../io.ts";
-import { parseMoment, timeText } from "../moment.ts";
-import { type Column, isForPeople, printLine } from "../output.ts";
+import { type Io, colorize } from "../io.ts";
+import { parseTime, formatTime } from "../moment.ts";
+import { type Column, isHumanFormat, printLine } from "../output.ts";
 import type { Session } from "../session.ts";
 
 const FOLLOW_MS = 2_000;
-const SHOWN = 100;
+const DEFAULT_LIMIT = 100;
 
 const COLUMNS: Column<AuditEntry__Output>[] = [
-  { header: "TIME", cell: (row) => timeText(row.atMs) },
+  { header: "TIME", cell: (row) => formatTime(row.atMs) },
   { header: "WHO", cell: (row) => row.actor.replace(/^user:/, "") },
   { header: "FROM", cell: (row) => row.from },
   { header: "ACTION", cell: (row) => row.action },
   { header: "ABOUT", cell: (row) => row.subject },
-  { header: "RESULT", cell: resultOf },
+  { header: "RESULT", cell: formatResult },
   { header: "NODE", cell: (row) => row.node, wide: true },
   { header: "REVISION", cell: (row) => (row.revision === 0 ? "" : String(row.revision)), right: true, wide: true },
 ];
 
-function resultOf({ result: done, error: refused }: AuditEntry__Output): string {
+function formatResult({ result: done, error: refused }: AuditEntry__Output): string {
   return refused === "" ? done : `refused: ${refused}`;
 }
 
-interface Wanted {
+interface AuditFilter {
   user: string;
   sinceMs: number;
   limit: number;
 }
 
 /** What a node has that does not answer is missing, and is said to be. */
-async function entriesOf({ call, io }: Session, wanted: Wanted, known: Set<string>): Promise<AuditEntry__Output[]> {
+async function fetchEntries({ call, io }: Session, wanted: AuditFilter, known: Set<string>): Promise<AuditEntry__Output[]> {
   const { entries, unreachableNodes: silent } = await call("AuditService", "ListAuditEntries", wanted);
   for (const { node, reason: problem } of silent) {
     if (known.has(node)) continue;
     known.add(node);
-    io.err(`${paint(io, "yellow", "warning:", "err")} the logins and refused calls of node ${node} are missing: ${problem}\n`);
+    io.err(`${colorize(io, "yellow", "warning:", "err")} the logins and refused calls of node ${node} are missing: ${problem}\n`);
   }
   return entries;
 }
@@ -50,22 +50,22 @@ export function addAuditLog(audit: RoostCommand, io: Io): void {
     .description("changes, logins, issued certificates, state backups and refused calls: who, from where, what, with which result")
     .option("--user <user>", "only what this user did, also with his tokens")
     .option("--since <time>", "only after this time: a time as tables print it, or how long ago, such as 2h")
-    .option("--limit <n>", `the newest ones only (default ${SHOWN}, at most 1000)`)
+    .option("--limit <n>", `the newest ones only (default ${DEFAULT_LIMIT}, at most 1000)`)
     .option("-f, --follow", "go on with what comes")
     .sessionAction(async (session, options: { user?: string; since?: string; limit?: string; follow?: boolean }) => {
-      const limit = Number(options.limit ?? SHOWN);
+      const limit = Number(options.limit ?? DEFAULT_LIMIT);
       if (!Number.isSafeInteger(limit) || limit < 1) throw invalid("--limit", "expected a number from 1 to 1000");
-      const sinceMs = options.since === undefined ? 0 : parseMoment("--since", options.since, io.nowMs());
+      const sinceMs = options.since === undefined ? 0 : parseTime("--since", options.since, io.nowMs());
       const wanted = { user: options.user ?? "", sinceMs, limit };
       const silent = new Set<string>();
-      const first = await entriesOf(session, wanted, silent);
+      const first = await fetchEntries(session, wanted, silent);
       if (options.follow !== true) return await session.printList("AuditEntry", first, COLUMNS);
       await follow(session, wanted, first, silent);
     });
 }
 
 /** Each entry once, though two may have the same time. */
-async function follow(session: Session, wanted: Wanted, first: AuditEntry__Output[], silent: Set<string>): Promise<void> {
+async function follow(session: Session, wanted: AuditFilter, first: AuditEntry__Output[], silent: Set<string>): Promise<void> {
   const { io } = session;
   let shown = new Set<string>();
   let entries = first;
@@ -73,10 +73,10 @@ async function follow(session: Session, wanted: Wanted, first: AuditEntry__Outpu
     const keys = entries.map((entry) => JSON.stringify(entry));
     entries.forEach((entry, i) => {
       if (shown.has(keys[i] ?? "")) return;
-      if (!isForPeople(session.format)) return printLine(io, session.json("AuditEntry")(entry));
+      if (!isHumanFormat(session.format)) return printLine(io, session.json("AuditEntry")(entry));
       const { atMs, actor, from, action, subject } = entry;
       io.out(
-        `${[timeText(atMs), actor.replace(/^user:/, ""), from, action, subject, resultOf(entry)].filter((text) => text !== "").join("  ")}\n`,
+        `${[formatTime(atMs), actor.replace(/^user:/, ""), from, action, subject, formatResult(entry)].filter((text) => text !== "").join("  ")}\n`,
       );
     });
     // Clocks of nodes differ a little: what comes late is looked for as well.
@@ -85,7 +85,7 @@ async function follow(session: Session, wanted: Wanted, first: AuditEntry__Outpu
     // An interrupt ends the pause.
     await sleep(FOLLOW_MS, undefined, { signal: io.signal }).catch(() => {});
     if (io.signal.aborted) break;
-    entries = await entriesOf(session, { ...wanted, sinceMs, limit: 1_000 }, silent).catch((thrown: unknown) => {
+    entries = await fetchEntries(session, { ...wanted, sinceMs, limit: 1_000 }, silent).catch((thrown: unknown) => {
       // The node that answered is gone, and another one answers soon.
       if (isRetryable(asRoostError(thrown).fault)) return [];
       throw thrown;

@@ -3,9 +3,9 @@ import { formatGeneration } from "../../base/units.ts";
 import type { AuditRunsResponse__Output, AuditedRun__Output } from "../../gen/roost/v1/audit.ts";
 import type { RoostCommand } from "../command.ts";
 import { EXIT, Exit } from "../exit.ts";
-import { type Io, paint } from "../io.ts";
-import { parseMoment, timeText } from "../moment.ts";
-import { table } from "../table.ts";
+import { type Io, colorize } from "../io.ts";
+import { parseTime, formatTime } from "../moment.ts";
+import { formatTable } from "../table.ts";
 import { addAuditLog } from "./audit-log.ts";
 
 export function addAuditCommands(program: RoostCommand, io: Io): void {
@@ -17,19 +17,19 @@ export function addAuditCommands(program: RoostCommand, io: Io): void {
     .option("--from <time>", "only runs after this time: a time as tables print it, or how long ago, such as 2h")
     .option("--to <time>", "only runs before this time")
     .sessionAction(async (session, vms: string[], options: { from?: string; to?: string }) => {
-      const fromMs = options.from === undefined ? 0 : parseMoment("--from", options.from, io.nowMs());
-      const toMs = options.to === undefined ? 0 : parseMoment("--to", options.to, io.nowMs());
+      const fromMs = options.from === undefined ? 0 : parseTime("--from", options.from, io.nowMs());
+      const toMs = options.to === undefined ? 0 : parseTime("--to", options.to, io.nowMs());
       const answer = await session.call("AuditService", "AuditRuns", { vms, fromMs, toMs });
       if (session.isStructured) await session.print(session.json("AuditRunsResponse")(answer));
-      else io.out(auditText(io, answer));
+      else io.out(formatAudit(io, answer));
       if (answer.overlaps > 0) throw new Exit(EXIT.failed);
     });
 }
 
-const seconds = (ms: number): string => `${(ms / 1_000).toFixed(3)} s`;
+const formatSeconds = (ms: number): string => `${(ms / 1_000).toFixed(3)} s`;
 
-function auditText(io: Io, answer: AuditRunsResponse__Output): string {
-  const at = (ms: number): string => timeText(ms, "milliseconds");
+function formatAudit(io: Io, answer: AuditRunsResponse__Output): string {
+  const at = (ms: number): string => formatTime(ms, "milliseconds");
   const named = (run: AuditedRun__Output | null): string =>
     run === null ? "?" : `${run.node} (generation ${formatGeneration(run.generation)})`;
   const rows = answer.vms.flatMap(({ vm, vmId, runs }) =>
@@ -46,10 +46,14 @@ function auditText(io: Io, answer: AuditRunsResponse__Output): string {
   const meetings = answer.vms.flatMap(({ vm, vmId, overlaps: met }) =>
     met.map(({ kind, earlier, later, atLeastMs, atMostMs }) => {
       const pair = `${vm === "" ? vmId : vm}: ${named(earlier)} and ${named(later)}`;
-      if (kind === "overlap") return paint(io, "red", `OVERLAP ${pair} both ran for ${seconds(atLeastMs)} or more`);
+      if (kind === "overlap") return colorize(io, "red", `OVERLAP ${pair} both ran for ${formatSeconds(atLeastMs)} or more`);
       if (kind === "by-claim")
         return `apart by its claim: ${pair}; the end of the first run was not recorded because its host went down, but its claim ended before the second run began`;
-      return paint(io, "yellow", `unsure ${pair}: by the records both may have run for up to ${seconds(atMostMs)} at the same time`);
+      return colorize(
+        io,
+        "yellow",
+        `unsure ${pair}: by the records both may have run for up to ${formatSeconds(atMostMs)} at the same time`,
+      );
     }),
   );
   const clocks = answer.nodes.map(({ node, problem, offsetMs, offsetBoundMs, sinceMs }) => [
@@ -60,13 +64,13 @@ function auditText(io: Io, answer: AuditRunsResponse__Output): string {
   ]);
   const verdict =
     answer.overlaps > 0
-      ? paint(io, "red", `${answer.overlaps} ${answer.overlaps === 1 ? "overlap" : "overlaps"}`)
+      ? colorize(io, "red", `${answer.overlaps} ${answer.overlaps === 1 ? "overlap" : "overlaps"}`)
       : `${answer.uncertain === 0 && answer.warnings.length === 0 ? "no overlap" : "no overlap in the known records"}${answer.uncertain === 0 ? "" : `, ${answer.uncertain} unsure`}`;
   return [
-    table(["VM", "NODE", "GENERATION", "FROM", "TO", "BOUND", "ENDED"], rows),
+    formatTable(["VM", "NODE", "GENERATION", "FROM", "TO", "BOUND", "ENDED"], rows),
     ...meetings.map((line) => `${line}\n`),
     "\n",
-    table(["NODE", "CLOCK", "BOUND", "RECORDS"], clocks),
+    formatTable(["NODE", "CLOCK", "BOUND", "RECORDS"], clocks),
     ...answer.warnings.map((line) => `not known: ${line}\n`),
     `\n${verdict}; times are by the clock of ${answer.node}\n`,
   ].join("");

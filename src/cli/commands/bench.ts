@@ -5,13 +5,13 @@ import { formatBytes, parseBytes } from "../../base/units.ts";
 import type { RoostCommand } from "../command.ts";
 import type { Io } from "../io.ts";
 import type { Session } from "../session.ts";
-import { facts } from "../table.ts";
-import { wholeNumber } from "../../base/whole-number.ts";
+import { formatFields } from "../table.ts";
+import { parseIntOption } from "../../base/whole-number.ts";
 
 /** Writes use only this many keys, because the rows of a benchmark stay in the state. */
 const KEYS = 1_000;
 
-interface Plan {
+interface BenchOptions {
   clients: number;
   seconds: number;
   sizeBytes: number;
@@ -27,16 +27,16 @@ export function addBenchCommand(cluster: RoostCommand, io: Io): void {
     .option("--size <size>", "size of a value, at most 1MiB; a number without a unit is bytes", "100")
     .option("--reads", "linearizable reads instead of writes")
     .sessionAction(async (session, options: { clients: string; seconds: string; size: string; reads?: boolean }) => {
-      const plan: Plan = {
-        clients: wholeNumber("--clients", options.clients, 1, 1_024),
-        seconds: wholeNumber("--seconds", options.seconds, 1, 600),
-        sizeBytes: valueSize(options.size),
+      const plan: BenchOptions = {
+        clients: parseIntOption("--clients", options.clients, 1, 1_024),
+        seconds: parseIntOption("--seconds", options.seconds, 1, 600),
+        sizeBytes: parseValueSize(options.size),
         reads: options.reads === true,
       };
       const result = await measure(session, plan);
       if (session.isStructured) return session.print(result);
       io.out(
-        facts([
+        formatFields([
           [plan.reads ? "Reads" : "Writes", `${result.perSecond.toFixed(0)} per second`],
           ["Median", `${result.p50Ms.toFixed(2)} ms`],
           ["99th percentile", `${result.p99Ms.toFixed(2)} ms`],
@@ -49,13 +49,13 @@ export function addBenchCommand(cluster: RoostCommand, io: Io): void {
     });
 }
 
-function valueSize(text: string): number {
+function parseValueSize(text: string): number {
   const parsed = parseBytes(text, "B");
   if (parsed.ok && parsed.value <= 2 ** 20) return parsed.value;
   throw invalid("--size", `expected ${parsed.ok ? "at most 1MiB" : parsed.expected}, not ${JSON.stringify(text)}`);
 }
 
-interface Result extends Plan {
+interface Result extends BenchOptions {
   requests: number;
   perSecond: number;
   p50Ms: number;
@@ -63,7 +63,7 @@ interface Result extends Plan {
   maxMs: number;
 }
 
-async function measure(session: Session, plan: Plan): Promise<Result> {
+async function measure(session: Session, plan: BenchOptions): Promise<Result> {
   const { call, io } = session;
   const value = randomBytes(plan.sizeBytes);
   const latenciesMs: number[] = [];

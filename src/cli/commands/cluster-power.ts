@@ -1,6 +1,6 @@
 /** roost cluster shutdown, start. */
 import { asRoostError, invalid } from "../../base/errors.ts";
-import { someOf } from "../../base/some-of.ts";
+import { formatList } from "../../base/some-of.ts";
 import { parseDuration } from "../../base/units.ts";
 import type { ClusterShutdown__Output } from "../../gen/roost/v1/cluster.ts";
 import type { RoostCommand } from "../command.ts";
@@ -8,7 +8,7 @@ import { confirm, YES } from "../confirm.ts";
 import type { Io } from "../io.ts";
 import type { Session } from "../session.ts";
 
-const LOOK_MS = 1_000;
+const POLL_MS = 1_000;
 
 export function addPowerCommands(cluster: RoostCommand, io: Io): void {
   cluster
@@ -35,7 +35,7 @@ Once a majority of the voters is on, the cluster waits up to 5 minutes for the o
       const { shutdown } = await session.call("ClusterService", "ShutdownCluster", { limitMs: limit?.value ?? 0, requestId: io.newId() });
       if (!options.wait)
         return io.out("the cluster shuts down; `roost cluster show` says how far it is, `roost cluster start` cancels it\n");
-      await follow(session, shutdown);
+      await waitForShutdown(session, shutdown);
     });
   cluster
     .command("start")
@@ -49,26 +49,26 @@ Once a majority of the voters is on, the cluster waits up to 5 minutes for the o
 }
 
 /** One line; empty while the cluster is on. */
-export function shutdownText(shutdown: ClusterShutdown__Output | null): string {
+export function formatShutdown(shutdown: ClusterShutdown__Output | null): string {
   if (shutdown === null) return "";
   const { phase, vms, running, offlineNodes: away } = shutdown;
   if (phase === "outage")
-    return `all hosts were off: ${vms} VMs wait for the nodes on which they ran${away.length === 0 ? "" : ` (not back: ${someOf(away)})`}; \`roost cluster start\` starts them elsewhere`;
+    return `all hosts were off: ${vms} VMs wait for the nodes on which they ran${away.length === 0 ? "" : ` (not back: ${formatList(away)})`}; \`roost cluster start\` starts them elsewhere`;
   if (phase === "stopping")
-    return running.length === 0 ? "all VMs are off" : `shutting down: ${running.length} of ${vms} VMs left: ${someOf(running)}`;
+    return running.length === 0 ? "all VMs are off" : `shutting down: ${running.length} of ${vms} VMs left: ${formatList(running)}`;
   if (phase === "starting") return `starting: ${vms} VMs to go`;
-  return `off: ${vms} VMs start when the nodes are on again${away.length === 0 ? "" : `; not yet: ${someOf(away)}`}`;
+  return `off: ${vms} VMs start when the nodes are on again${away.length === 0 ? "" : `; not yet: ${formatList(away)}`}`;
 }
 
 /** Waits until all is off. Then the agent that answers has gone, too. */
-async function follow({ io, call }: Session, first: ClusterShutdown__Output | null): Promise<void> {
+async function waitForShutdown({ io, call }: Session, first: ClusterShutdown__Output | null): Promise<void> {
   let told = "";
   for (let shutdown = first; shutdown !== null && !io.signal.aborted;) {
-    const text = shutdownText(shutdown);
+    const text = formatShutdown(shutdown);
     if (shutdown.phase === "off") break;
     if (text !== told) io.err(`${text}\n`);
     told = text;
-    await new Promise((resolve) => setTimeout(resolve, LOOK_MS));
+    await new Promise((resolve) => setTimeout(resolve, POLL_MS));
     try {
       ({ shutdown } = await call("ClusterService", "GetCluster", { consistency: "CONSISTENCY_STALE" }));
     } catch (thrown) {

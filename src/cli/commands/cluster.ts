@@ -1,23 +1,23 @@
 /** roost cluster, token, settings. */
 import { invalid, notFound } from "../../base/errors.ts";
-import { someOf } from "../../base/some-of.ts";
-import { endText, formatBytes, formatDuration, formatSetting, parseDuration } from "../../base/units.ts";
+import { formatList } from "../../base/some-of.ts";
+import { formatExpiry, formatBytes, formatDuration, formatSetting, parseDuration } from "../../base/units.ts";
 import { didYouMean } from "../../base/suggest.ts";
 import type { Setting__Output } from "../../gen/roost/v1/cluster.ts";
 import type { Node__Output } from "../../gen/roost/v1/node.ts";
 import type { RoostCommand } from "../command.ts";
-import { paint } from "../io.ts";
+import { colorize } from "../io.ts";
 import type { Handlers } from "../handlers.ts";
 import type { Io } from "../io.ts";
 import { addStateCommands } from "./state.ts";
-import { eachOf, findAll } from "../session.ts";
+import { forEachRow, findAll } from "../session.ts";
 import type { Session } from "../session.ts";
-import { facts } from "../table.ts";
+import { formatFields } from "../table.ts";
 import { addBenchCommand } from "./bench.ts";
-import { addPowerCommands, shutdownText } from "./cluster-power.ts";
+import { addPowerCommands, formatShutdown } from "./cluster-power.ts";
 import { addRecoveryKeyCommands } from "./recovery-key.ts";
 import { addRebalance } from "./rebalance.ts";
-import { addRotateCa, caChangeText } from "./rotate-ca.ts";
+import { addRotateCa, formatCaRotation } from "./rotate-ca.ts";
 import { listNodes } from "./node.ts";
 
 export function addClusterCommands(program: RoostCommand, io: Io, handlers: Handlers): void {
@@ -40,22 +40,22 @@ export function addClusterCommands(program: RoostCommand, io: Io, handlers: Hand
       if (session.isStructured) return session.print(session.json("GetClusterResponse")(cluster));
       const read = cluster.read;
       io.out(
-        facts([
+        formatFields([
           ["Name", cluster.name],
           ["Id", cluster.id],
           ["Leader", leader === "" ? "none" : `${leader}, term ${cluster.term}`],
-          ["Quorum", cluster.hasQuorum ? "yes" : paint(io, "red", "no: no changes are possible now")],
-          ["Power", shutdownText(cluster.shutdown)],
+          ["Quorum", cluster.hasQuorum ? "yes" : colorize(io, "red", "no: no changes are possible now")],
+          ["Power", formatShutdown(cluster.shutdown)],
           ["Generation", cluster.generation > 1 ? `${cluster.generation}: the cluster was recovered or restored` : ""],
           [
             "Level",
             `${cluster.level}${cluster.outdatedNodes.length === 0 ? "" : `, held back by ${cluster.outdatedNodes.join(", ")}: upgrade roost there`}`,
           ],
-          ...cluster.alarms.map((alarm): [string, string] => ["Alarm", paint(io, "red", alarm)]),
-          ["Voters", votersText(nodes)],
+          ...cluster.alarms.map((alarm): [string, string] => ["Alarm", colorize(io, "red", alarm)]),
+          ["Voters", formatVoters(nodes)],
           ["CA fingerprint", cluster.caFingerprint],
-          ["Certificates", certificatesText(cluster.caExpiresAtMs, nodes, io.nowMs())],
-          ["CA", caChangeText(cluster.caRotation)],
+          ["Certificates", formatCertificates(cluster.caExpiresAtMs, nodes, io.nowMs())],
+          ["CA", formatCaRotation(cluster.caRotation)],
           [
             "State backup",
             cluster.stateBackup === null
@@ -112,7 +112,7 @@ export function addTokenCommands(program: RoostCommand, io: Io): void {
           io.err("The cluster has enough voters, so a node that joins with this token will not vote. Use --voter to allow it.\n");
       }
       for (const warning of answer.warnings) io.err(`warning: ${warning}\n`);
-      if (io.isOpenToOthers(null)) io.err("warning: other users of this machine can read the file with this token, and join with it\n");
+      if (io.isWorldReadable(null)) io.err("warning: other users of this machine can read the file with this token, and join with it\n");
       io.out(`${answer.token}\n`);
     });
   token
@@ -144,7 +144,7 @@ export function addTokenCommands(program: RoostCommand, io: Io): void {
         if (another !== undefined) throw invalid("id", `${JSON.stringify(text)} is the beginning of several ids`, "write more of it");
         return { id: token.id, name: token.id };
       };
-      await eachOf(io, await findAll(io, ids, { what: "token", find, destroys: true }), async ({ id }) => {
+      await forEachRow(io, await findAll(io, ids, { what: "token", find, destroys: true }), async ({ id }) => {
         await session.call("ClusterService", "RevokeToken", { id, requestId: io.newId() });
         io.out(`${id}: revoked\n`);
       });
@@ -152,27 +152,27 @@ export function addTokenCommands(program: RoostCommand, io: Io): void {
 }
 
 /** When the CA ends, and the certificate of a node that ends first. Nodes renew theirs before that. */
-function certificatesText(caEndsMs: number, nodes: readonly Node__Output[], nowMs: number): string {
-  const ca = caEndsMs === 0 ? [] : [`the CA ends ${endText(caEndsMs, nowMs)}`];
+function formatCertificates(caEndsMs: number, nodes: readonly Node__Output[], nowMs: number): string {
+  const ca = caEndsMs === 0 ? [] : [`the CA ends ${formatExpiry(caEndsMs, nowMs)}`];
   const [first] = nodes
     .filter((node) => node.certificateExpiresAtMs !== 0 && node.state !== "removed")
     .toSorted((a, b) => a.certificateExpiresAtMs - b.certificateExpiresAtMs);
   return [
     ...ca,
-    ...(first === undefined ? [] : [`of the nodes' the first, ${first.name}'s, ${endText(first.certificateExpiresAtMs, nowMs)}`]),
+    ...(first === undefined ? [] : [`of the nodes' the first, ${first.name}'s, ${formatExpiry(first.certificateExpiresAtMs, nowMs)}`]),
   ].join(", ");
 }
 
 /** The voters that do not answer, and how many more may fail. */
-function votersText(nodes: readonly Node__Output[]): string {
+function formatVoters(nodes: readonly Node__Output[]): string {
   const voters = nodes.filter((node) => node.role === "voter" || node.role === "witness");
   const silent = voters.filter((node) => node.state === "unreachable" || node.state === "fenced").map((node) => node.name);
   const spare = Math.ceil(voters.length / 2) - 1 - silent.length;
   if (silent.length === 0) return `${voters.length}: ${spare > 0 ? spare : "none"} may be lost`;
-  return `${voters.length}, silent: ${someOf(silent.toSorted())}; ${spare > 0 ? spare : "none"} more may be lost`;
+  return `${voters.length}, silent: ${formatList(silent.toSorted())}; ${spare > 0 ? spare : "none"} more may be lost`;
 }
 
-function vdcText(row: Setting__Output): string {
+function formatVdcOverrides(row: Setting__Output): string {
   return Object.entries(row.vdcs)
     .map(([vdc, value]) => `${vdc}: ${value}`)
     .join(", ");
@@ -192,15 +192,15 @@ export function addSettingsCommands(program: RoostCommand, io: Io): void {
           header: "VALUE",
           cell: (row) => {
             const value = formatSetting(row.key, row.value);
-            return row.value === row.defaultValue ? value : paint(io, "bold", `${value} *`);
+            return row.value === row.defaultValue ? value : colorize(io, "bold", `${value} *`);
           },
         },
-        { header: "VDCS", cell: vdcText, wide: true },
+        { header: "VDCS", cell: formatVdcOverrides, wide: true },
         { header: "DEFAULT", cell: (row) => formatSetting(row.key, row.defaultValue) },
         { header: "EXPECTED", cell: (row) => row.expected, wide: true },
         {
           header: "ABOUT",
-          cell: (row) => (row.ignoredReason === "" ? row.description : paint(io, "yellow", `without effect: ${row.ignoredReason}`)),
+          cell: (row) => (row.ignoredReason === "" ? row.description : colorize(io, "yellow", `without effect: ${row.ignoredReason}`)),
         },
       ]),
     );
@@ -213,7 +213,7 @@ export function addSettingsCommands(program: RoostCommand, io: Io): void {
         : `${setting?.vdcs[wish.vdc] ?? `${setting?.value ?? ""} (the cluster's)`} in vdc ${wish.vdc}`;
     io.out(`${key}: ${now}\n`);
     if (setting !== null && setting.ignoredReason !== "")
-      io.err(`${paint(io, "yellow", "warning:", "err")} it has no effect: ${setting.ignoredReason}\n`);
+      io.err(`${colorize(io, "yellow", "warning:", "err")} it has no effect: ${setting.ignoredReason}\n`);
   };
   settings
     .command("set <key> <value>")
@@ -238,7 +238,7 @@ export function addSettingsCommands(program: RoostCommand, io: Io): void {
         "SettingProfile",
         profiles.filter((one) => name === undefined || one.name === name),
         [
-          { header: "PROFILE", cell: (one) => (one.current ? paint(io, "bold", `${one.name} *`) : one.name) },
+          { header: "PROFILE", cell: (one) => (one.current ? colorize(io, "bold", `${one.name} *`) : one.name) },
           {
             header: "VALUES",
             cell: (one) =>
@@ -267,12 +267,12 @@ export function addSettingsCommands(program: RoostCommand, io: Io): void {
         );
       if (session.isStructured) return session.print(session.json("Setting")(row));
       io.out(
-        `${row.description}\n\n${facts([
+        `${row.description}\n\n${formatFields([
           ["Key", row.key],
           ["Value", formatSetting(row.key, row.value)],
           ["Default", formatSetting(row.key, row.defaultValue)],
           ["Expected", row.expected],
-          ["VDCs", vdcText(row)],
+          ["VDCs", formatVdcOverrides(row)],
           ["No effect", row.ignoredReason],
         ])}`,
       );

@@ -1,8 +1,8 @@
 /** roost context …: which cluster is called from another machine, and as which user. */
 import { invalid, notFound, precondition } from "../../base/errors.ts";
-import { endText, parseDuration } from "../../base/units.ts";
+import { formatExpiry, parseDuration } from "../../base/units.ts";
 import type { RoostCommand } from "../command.ts";
-import { certificateOf, contextsDir, contextText, currentContext, readContext } from "../context.ts";
+import { readContextCertificate, contextsDir, serializeContext, currentContext, readContext } from "../context.ts";
 import type { Io } from "../io.ts";
 import { printList } from "../output.ts";
 
@@ -16,7 +16,7 @@ export function addContextCommands(program: RoostCommand, io: Io, listDir: (path
     .option("--ttl <duration>", "how long the certificate is valid (default one year)")
     .option("--endpoint <host:port...>", "addresses to call, instead of those of all nodes")
     .sessionAction(async (session, options: { out?: string; user?: string; ttl?: string; endpoint?: string[] }) => {
-      if (options.out === undefined && io.isOpenToOthers(null)) {
+      if (options.out === undefined && io.isWorldReadable(null)) {
         throw precondition(
           "other users of this machine could read the file with the key",
           "use --out FILE: it makes a file that only you can read",
@@ -34,7 +34,7 @@ export function addContextCommands(program: RoostCommand, io: Io, listDir: (path
         certificateRequest: requestPem,
         ttlMs: ttl?.value ?? 0,
       });
-      const text = await contextText({
+      const text = await serializeContext({
         name: caller.clusterName === "" ? caller.clusterId : caller.clusterName,
         endpoints: options.endpoint ?? answer.endpoints,
         ca: answer.caCertificate,
@@ -61,7 +61,7 @@ export function addContextCommands(program: RoostCommand, io: Io, listDir: (path
         files.map(async (file) => {
           const name = file.slice(0, -".yaml".length);
           const context = await readContext(io, `${contextsDir(io)}/${file}`);
-          const endsMs = (await certificateOf(context))?.endsMs ?? null;
+          const endsMs = (await readContextCertificate(context))?.endsMs ?? null;
           return { name, current: name === current, endpoints: context.endpoints, endsMs };
         }),
       );
@@ -72,7 +72,7 @@ export function addContextCommands(program: RoostCommand, io: Io, listDir: (path
         [
           { header: "NAME", cell: (row) => row.name },
           { header: "CURRENT", cell: (row) => (row.current ? "*" : "") },
-          { header: "ENDS", cell: ({ endsMs }) => (endsMs === null ? "" : endText(endsMs, io.nowMs())) },
+          { header: "ENDS", cell: ({ endsMs }) => (endsMs === null ? "" : formatExpiry(endsMs, io.nowMs())) },
           { header: "ENDPOINTS", cell: (row) => row.endpoints.join(",") },
         ],
         (row) => row,

@@ -3,17 +3,17 @@ import { Option } from "commander";
 import {
   CONFIG_KEYS,
   CONFIG_RULES,
-  configKeyOf,
+  findConfigKey,
   configPaths,
   fileKey,
   flagName,
-  KEPT_KEYS,
-  keptPath,
+  SAVED_KEYS,
+  savedOptionsPath,
   resolveConfig,
 } from "../../base/config.ts";
 import type { ConfigKey } from "../../base/config.ts";
 import { asRoostError, invalid, notFound, precondition, RoostError } from "../../base/errors.ts";
-import { someOf } from "../../base/some-of.ts";
+import { formatList } from "../../base/some-of.ts";
 import { didYouMean } from "../../base/suggest.ts";
 import { formatDuration, parseDuration } from "../../base/units.ts";
 import type { RoostCommand } from "../command.ts";
@@ -25,10 +25,10 @@ import { readToken, TOKEN_HELP } from "../join-token.ts";
 import { printList, printValue } from "../output.ts";
 import type { GlobalOptions } from "../session.ts";
 import { withSession } from "../session.ts";
-import { facts } from "../table.ts";
+import { formatFields } from "../table.ts";
 
-const KEPT_HELP = `
-Kept in the data folder once given, and used again by later starts: ${KEPT_KEYS.map(flagName).join(", ")}.
+const SAVED_OPTIONS_HELP = `
+Kept in the data folder once given, and used again by later starts: ${SAVED_KEYS.map(flagName).join(", ")}.
 A config file, the environment and a flag change them; \`default\` for one of these flags forgets what was kept. See: roost config explain
 `;
 
@@ -37,7 +37,7 @@ function withConfigOptions(command: RoostCommand): RoostCommand {
     .option("--config <file>", "config file (default: config.yaml in the data folder, or /etc/roost/config.yaml)")
     .option("--foreground", "stay in the foreground and log to standard error");
   for (const key of CONFIG_KEYS) command.addOption(new Option(CONFIG_RULES[key].flag, CONFIG_RULES[key].about));
-  return command.addHelpText("after", KEPT_HELP);
+  return command.addHelpText("after", SAVED_OPTIONS_HELP);
 }
 
 function daemonOptions(options: Record<string, unknown>): DaemonOptions {
@@ -50,7 +50,7 @@ function daemonOptions(options: Record<string, unknown>): DaemonOptions {
   return { flags, configFile: typeof configFile === "string" ? configFile : null, foreground: options["foreground"] === true };
 }
 
-async function end(code: Promise<number>): Promise<void> {
+async function exitWith(code: Promise<number>): Promise<void> {
   const got = await code;
   if (got !== EXIT.ok) throw new Exit(got);
 }
@@ -60,7 +60,7 @@ export function addDaemonCommands(program: RoostCommand, io: Io, handlers: Handl
     .option("--cluster-name <name>", "name of the new cluster")
     .action((options: Record<string, unknown>) => {
       const name = options["clusterName"];
-      return end(handlers.up({ ...daemonOptions(options), clusterName: typeof name === "string" ? name : null }));
+      return exitWith(handlers.up({ ...daemonOptions(options), clusterName: typeof name === "string" ? name : null }));
     });
 
   withConfigOptions(
@@ -79,7 +79,7 @@ export function addDaemonCommands(program: RoostCommand, io: Io, handlers: Handl
     .action(async (argument: string | undefined, options: Record<string, unknown> & { tokenFile?: string }) => {
       const token = await readToken(io, { argument, file: options.tokenFile });
       const confirmAbandon = (losses: readonly string[]): Promise<void> => confirm(io, losses, "Delete it?", options["yes"] === true);
-      return end(
+      return exitWith(
         handlers.join(token, {
           ...daemonOptions(options),
           witness: options["witness"] === true,
@@ -89,14 +89,14 @@ export function addDaemonCommands(program: RoostCommand, io: Io, handlers: Handl
     });
 
   withConfigOptions(program.command("daemon", { hidden: true })).action((options: Record<string, unknown>) =>
-    end(handlers.daemon(daemonOptions(options))),
+    exitWith(handlers.daemon(daemonOptions(options))),
   );
 
   program
     .command("keeper", { hidden: true })
     .argument("[words...]")
     .allowUnknownOption()
-    .action((words: string[]) => end(handlers.keeper(words)));
+    .action((words: string[]) => exitWith(handlers.keeper(words)));
 
   program
     .command("down")
@@ -146,7 +146,7 @@ export function addDaemonCommands(program: RoostCommand, io: Io, handlers: Handl
         );
         if (keptVms.length > 0)
           io.out(
-            `the keeper stays for the VMs under HA (${someOf(keptVms)}): if the agent is not back in time, the keeper ends them, and then itself\n`,
+            `the keeper stays for the VMs under HA (${formatList(keptVms)}): if the agent is not back in time, the keeper ends them, and then itself\n`,
           );
       });
     });
@@ -190,12 +190,12 @@ function addConfigCommands(program: RoostCommand, io: Io): void {
       if (text === null && options.config !== undefined) throw notFound("config file", path);
       const { readConfigFile } = await import("../../base/yaml.ts");
       const file = readConfigFile(path, text ?? "");
-      const kept = JSON.parse(await io.readFile(keptPath(data)).catch(() => "{}")) as Record<string, unknown>;
+      const kept = JSON.parse(await io.readFile(savedOptionsPath(data)).catch(() => "{}")) as Record<string, unknown>;
       const { values, sources } = resolveConfig({ kept, file, env: io.env, flags: options.data === undefined ? {} : { data } });
       // These options were fixed when the node was made, whatever the other sources say.
       const own = JSON.parse(await io.readFile(`${data}/identity.json`).catch(() => "{}")) as Record<string, unknown>;
       const fixed: Partial<Record<ConfigKey, unknown>> = { name: own["name"], listen: own["apiListen"], advertise: own["apiAddress"] };
-      const wanted = key === undefined ? null : configKeyOf(key);
+      const wanted = key === undefined ? null : findConfigKey(key);
       if (key !== undefined && wanted === null)
         throw notFound("option", key, `roost config explain lists them${didYouMean(key, CONFIG_KEYS.map(fileKey))}`);
       const rows = CONFIG_KEYS.filter((candidate) => wanted === null || candidate === wanted).map((name) => {
@@ -223,7 +223,7 @@ function addConfigCommands(program: RoostCommand, io: Io): void {
       }
       if (format === "json" || format === "yaml") return printValue(io, format, only);
       io.out(
-        `${only.about}\n\n${facts([
+        `${only.about}\n\n${formatFields([
           ["Key in the config file", fileKey(only.key)],
           ["Environment", only.environment],
           ["Flag", only.flag],

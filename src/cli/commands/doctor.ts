@@ -5,13 +5,13 @@ import type { RoostCommand } from "../command.ts";
 import { resolveTarget } from "../context.ts";
 import { EXIT, Exit } from "../exit.ts";
 import type { Handlers } from "../handlers.ts";
-import { paint } from "../io.ts";
+import { colorize } from "../io.ts";
 import type { Io } from "../io.ts";
 import { printValue } from "../output.ts";
 import { type GlobalOptions, withSession } from "../session.ts";
 
 /** Looking at every node twice takes longer than other calls. */
-const DOCTOR_MS = 30_000;
+const DOCTOR_TIMEOUT_MS = 30_000;
 
 export function addDoctorCommand(program: RoostCommand, io: Io, handlers: Handlers): void {
   program
@@ -27,19 +27,19 @@ export function addDoctorCommand(program: RoostCommand, io: Io, handlers: Handle
     .action((options: { host?: boolean; data?: string }, command: RoostCommand) => {
       if (options.host === true) return checkHost(io, handlers, options.data, command);
       return withSession(io, command, async (session) => {
-        const answer = await session.client.call("DoctorService", "Diagnose", {}, { ...session.limits, timeoutMs: DOCTOR_MS });
+        const answer = await session.client.call("DoctorService", "Diagnose", {}, { ...session.limits, timeoutMs: DOCTOR_TIMEOUT_MS });
         const { findings, checkedNodes: asked, unreachableNodes: unasked } = answer;
         if (session.isStructured) {
           await session.print(session.json("DiagnoseResponse")(answer));
         } else {
-          for (const finding of findings) io.out(findingText(io, finding));
-          for (const { node, reason: why } of unasked) io.err(`${paint(io, "yellow", "not asked:", "err")} ${node}: ${why}\n`);
+          for (const finding of findings) io.out(formatFinding(io, finding));
+          for (const { node, reason: why } of unasked) io.err(`${colorize(io, "yellow", "not asked:", "err")} ${node}: ${why}\n`);
           const count = findings.length === 0 ? "nothing found" : `${findings.length} found`;
           io.out(`${count} on ${asked.length === 0 ? "no node" : asked.join(", ")}\n`);
         }
         if (findings.length > 0 || unasked.length > 0) throw new Exit(EXIT.failed);
       }).catch(async (thrown: unknown) => {
-        if (!(await isNobodyHere(io, command, thrown))) throw thrown;
+        if (!(await isAgentDown(io, command, thrown))) throw thrown;
         io.err("no agent runs here (roost up): checking only this host\n");
         await checkHost(io, handlers, options.data, command);
       });
@@ -47,7 +47,7 @@ export function addDoctorCommand(program: RoostCommand, io: Io, handlers: Handle
 }
 
 /** The local socket was called, and no agent answers there. */
-async function isNobodyHere(io: Io, command: RoostCommand, thrown: unknown): Promise<boolean> {
+async function isAgentDown(io: Io, command: RoostCommand, thrown: unknown): Promise<boolean> {
   if (thrown instanceof Exit || asRoostError(thrown).fault.kind !== "unavailable") return false;
   const { tls, endpoints } = await resolveTarget(io, command.optsWithGlobals<GlobalOptions>());
   return tls === undefined && asRoostError(thrown).message.startsWith(`${endpoints[0]}: `);
@@ -60,7 +60,7 @@ async function checkHost(io: Io, handlers: Handlers, data: string | undefined, c
     await printValue(io, format, { findings: findings.map(({ what, do: hint, ...rest }) => ({ ...rest, message: what, hint })) });
   else {
     for (const { severity, code, what, do: todo } of findings)
-      io.out(`${markOf(io, severity)} ${code}: ${what}
+      io.out(`${severityLabel(io, severity)} ${code}: ${what}
   ${todo}
 `);
     io.out(findings.length === 0 ? "no problems found on this host\n" : `${findings.length} found on this host\n`);
@@ -68,10 +68,10 @@ async function checkHost(io: Io, handlers: Handlers, data: string | undefined, c
   if (findings.length > 0) throw new Exit(EXIT.failed);
 }
 
-function findingText(io: Io, finding: Finding__Output): string {
-  return `${markOf(io, finding.severity)} ${finding.location}: ${finding.subject}: ${finding.message}\n  ${finding.code}; ${finding.hint}\n`;
+function formatFinding(io: Io, finding: Finding__Output): string {
+  return `${severityLabel(io, finding.severity)} ${finding.location}: ${finding.subject}: ${finding.message}\n  ${finding.code}; ${finding.hint}\n`;
 }
 
-function markOf(io: Io, severity: string): string {
-  return severity === "error" ? paint(io, "red", "✗") : paint(io, "yellow", "!");
+function severityLabel(io: Io, severity: string): string {
+  return severity === "error" ? colorize(io, "red", "✗") : colorize(io, "yellow", "!");
 }

@@ -1,14 +1,14 @@
 /** roost node drain, undrain: empties a node for maintenance, and ends this again. */
 import { invalid, notFound } from "../../base/errors.ts";
-import { someOf } from "../../base/some-of.ts";
+import { formatList } from "../../base/some-of.ts";
 import { formatDuration, parseDuration } from "../../base/units.ts";
 import type { DrainStep__Output, Drain__Output, Node__Output } from "../../gen/roost/v1/node.ts";
 import type { RoostCommand } from "../command.ts";
 import { EXIT, Exit } from "../exit.ts";
-import { paint } from "../io.ts";
+import { colorize } from "../io.ts";
 import type { Io } from "../io.ts";
 import type { Session } from "../session.ts";
-import { watching } from "../watching.ts";
+import { watchWithRetry } from "../watching.ts";
 
 interface DrainOptions {
   dryRun?: boolean;
@@ -20,9 +20,9 @@ interface DrainOptions {
   watch?: boolean;
 }
 
-type Change = (session: Session, names: string[], call: (id: string) => Promise<{ node: Node__Output | null }>) => Promise<void>;
+type NodeAction = (session: Session, names: string[], call: (id: string) => Promise<{ node: Node__Output | null }>) => Promise<void>;
 
-export function addDrainCommands(node: RoostCommand, io: Io, change: Change): void {
+export function addDrainCommands(node: RoostCommand, io: Io, change: NodeAction): void {
   const undrain = (session: Session, names: string[]): Promise<void> =>
     change(session, names, (id) => session.call("NodeService", "UndrainNode", { node: id, requestId: io.newId() }));
   node
@@ -46,7 +46,7 @@ export function addDrainCommands(node: RoostCommand, io: Io, change: Change): vo
       const answer = await session.call("NodeService", "DrainNode", wish);
       if (options.dryRun === true) return await printSteps(session, answer.steps);
       const waits = options.wait === true || options.watch === true;
-      if (waits) await untilEmpty(session, name);
+      if (waits) await waitForDrained(session, name);
       const now = waits ? await getNode(session, name) : answer.node;
       if (now === null) return;
       if (session.isStructured) return await session.print(session.json("Node")(now));
@@ -58,7 +58,7 @@ export function addDrainCommands(node: RoostCommand, io: Io, change: Change): vo
     .sessionAction((session, names: string[]) => undrain(session, names));
 }
 
-export function drainText(drain: Drain__Output, nowMs: number): string {
+export function formatDrain(drain: Drain__Output, nowMs: number): string {
   const by = `by ${drain.actor}, for ${formatDuration(Math.max(0, nowMs - drain.startedAtMs))}`;
   const limit = drain.limitMs === 0 ? "" : ` of ${formatDuration(drain.limitMs)}`;
   const blocked = drain.blocked.map(({ vm, reasons }) => `${vm} cannot leave: ${reasons.join("; ")}`);
@@ -85,16 +85,16 @@ export async function getNode(session: Session, name: string): Promise<Node__Out
 }
 
 /** Prints each change: which VMs are left, and what prevents them from moving. */
-async function untilEmpty(session: Session, name: string): Promise<void> {
+async function waitForDrained(session: Session, name: string): Promise<void> {
   const { io } = session;
   const deadlineMs = io.nowMs() + session.waitMs;
   let told = "";
-  for await (const { node } of watching(session, deadlineMs, (limits) =>
+  for await (const { node } of watchWithRetry(session, deadlineMs, (limits) =>
     session.client.watch("NodeService", "WatchNode", { node: name }, limits),
   )) {
     if (node === null) continue;
     if (node.drain === null) {
-      io.err(`${paint(io, "red", "error:", "err")} the drain of ${name} has ended: ${node.stateReason}\n`);
+      io.err(`${colorize(io, "red", "error:", "err")} the drain of ${name} has ended: ${node.stateReason}\n`);
       throw new Exit(EXIT.goal);
     }
     if (node.drain.done) return;
@@ -104,11 +104,13 @@ async function untilEmpty(session: Session, name: string): Promise<void> {
     told = line;
     const stay = node.drain.blocked.filter(({ permanent: stays }) => stays).map(({ vm }) => vm);
     if (stay.length === 0 || stay.length < node.vms) continue;
-    io.err(`${paint(io, "red", "error:", "err")} ${name} does not get empty by waiting: only ${name} has the disks of ${someOf(stay)}\n`);
+    io.err(
+      `${colorize(io, "red", "error:", "err")} ${name} does not get empty by waiting: only ${name} has the disks of ${formatList(stay)}\n`,
+    );
     const todo = `move the disks as said above, or shut down: roost vm shutdown ${stay.join(" ")}; the drain continues until roost node undrain ${name}`;
-    io.err(`${paint(io, "cyan", "hint:", "err")} ${todo}\n`);
+    io.err(`${colorize(io, "cyan", "hint:", "err")} ${todo}\n`);
     throw new Exit(EXIT.goal);
   }
-  io.err(`${paint(io, "red", "error:", "err")} ${name} is not empty yet; the drain continues\n`);
+  io.err(`${colorize(io, "red", "error:", "err")} ${name} is not empty yet; the drain continues\n`);
   throw new Exit(EXIT.goal);
 }

@@ -4,11 +4,11 @@ import type { Event__Output } from "../../gen/roost/v1/cluster.ts";
 import type { RpcClient } from "../../base/rpc/rpc-client.ts";
 import { sleep } from "../../base/sleep.ts";
 import type { RoostCommand } from "../command.ts";
-import { connectLasting } from "../context.ts";
-import { clientFor } from "../plain-client.ts";
-import { paint } from "../io.ts";
+import { connectWithFailover } from "../context.ts";
+import { sanitizingClient } from "../plain-client.ts";
+import { colorize } from "../io.ts";
 import type { Io } from "../io.ts";
-import { timeText } from "../moment.ts";
+import { formatTime } from "../moment.ts";
 import { printLine, printValue } from "../output.ts";
 import type { GlobalOptions, Session } from "../session.ts";
 
@@ -42,23 +42,23 @@ export function addEventCommands(program: RoostCommand, io: Io): void {
         const tell = (event: Event__Output): void => {
           if (isLines) printLine(io, session.json("Event")(event));
           else if (structured) rows.push(session.json("Event")(event));
-          else io.out(line(io, event));
+          else io.out(formatEvent(io, event));
         };
         const printed = async (client: RpcClient, revision: number): Promise<void> => {
           if (subscription !== "" && ack)
             await client.call("SubscriptionService", "AcknowledgeEvents", { subscription, revision }, session.limits);
         };
-        const reader = { fromRevision: revisionIn("--from", from), subscription, tell, printed };
+        const reader = { fromRevision: parseRevision("--from", from), subscription, onEvent: tell, onPrinted: printed };
         let upTo = 0;
         if (options.follow === true) await followEvents(session, command.optsWithGlobals<GlobalOptions>(), reader);
-        else upTo = await eventsOnce(session, reader);
+        else upTo = await readEvents(session, reader);
         if (structured && !isLines) await printValue(io, session.format === "yaml" ? "yaml" : "json", rows);
         if (upTo > 0) await printed(session.client, upTo);
       },
     );
 }
 
-export function revisionIn(field: string, text: string): number {
+export function parseRevision(field: string, text: string): number {
   if (!/^\d{1,15}$/.test(text)) throw invalid(field, `expected a revision, not ${JSON.stringify(text)}`);
   return Number(text);
 }
@@ -67,19 +67,19 @@ interface Reader {
   fromRevision: number;
   /** Empty: none. */
   subscription: string;
-  tell: (event: Event__Output) => void;
+  onEvent: (event: Event__Output) => void;
   /** All events up to this revision are printed. */
-  printed: (client: RpcClient, revision: number) => Promise<void>;
+  onPrinted: (client: RpcClient, revision: number) => Promise<void>;
 }
 
 /** Returns the revision up to which it has told all. */
-async function eventsOnce(session: Session, { fromRevision, subscription, tell }: Reader): Promise<number> {
+async function readEvents(session: Session, { fromRevision, subscription, onEvent }: Reader): Promise<number> {
   const limits = { signal: session.io.signal, timeoutMs: session.limits.timeoutMs };
   const request = { fromRevision, subscription, noFollow: true, consistency: session.consistency };
   let upTo = 0;
   for await (const { event, bookmark } of session.client.watch("ClusterService", "WatchEvents", request, limits)) {
     if (event === null) upTo = bookmark;
-    else tell(event);
+    else onEvent(event);
   }
   return upTo;
 }
@@ -87,7 +87,11 @@ async function eventsOnce(session: Session, { fromRevision, subscription, tell }
 /**
  * Follows the events until it is interrupted. After a lost connection it continues after the last bookmark, and leaves out what was printed already.
  */
-async function followEvents(session: Session, flags: GlobalOptions, { fromRevision, subscription, tell, printed }: Reader): Promise<void> {
+async function followEvents(
+  session: Session,
+  flags: GlobalOptions,
+  { fromRevision, subscription, onEvent, onPrinted }: Reader,
+): Promise<void> {
   const { io } = session;
   let next = fromRevision;
   let told = { revision: -1, position: -1 };
@@ -96,19 +100,19 @@ async function followEvents(session: Session, flags: GlobalOptions, { fromRevisi
   while (!io.signal.aborted) {
     try {
       // Asks the node for the others while it still answers, to be able to continue without it.
-      lasting ??= clientFor(session.format, await connectLasting(io, flags, session));
+      lasting ??= sanitizingClient(session.format, await connectWithFailover(io, flags, session));
       const request = { fromRevision: next, subscription, noFollow: false, consistency: session.consistency };
       const stream = lasting.watch("ClusterService", "WatchEvents", request, { signal: io.signal });
       for await (const { event, bookmark } of stream) {
         cutMs = null;
         if (event === null) {
           next = Math.max(next, bookmark + 1);
-          await printed(lasting, bookmark);
+          await onPrinted(lasting, bookmark);
           continue;
         }
         if (event.revision < told.revision || (event.revision === told.revision && event.position <= told.position)) continue;
         told = { revision: event.revision, position: event.position };
-        tell(event);
+        onEvent(event);
       }
       // A node that stops ends its streams properly.
       cutMs ??= io.nowMs();
@@ -125,11 +129,11 @@ async function followEvents(session: Session, flags: GlobalOptions, { fromRevisi
   lasting?.close();
 }
 
-function line(io: Io, event: Event__Output): string {
+function formatEvent(io: Io, event: Event__Output): string {
   const name = event.subjectName === "" ? event.subjectId : event.subjectName;
   // The event of a task names the object of the task.
   const subject = /^(?:task|job)\./.test(event.kind) ? `${name} ${event.subjectId}` : name;
   // Raft's own entries have no time.
-  const time = event.atMs === 0 ? "-".padEnd(timeText(io.nowMs()).length) : timeText(event.atMs);
-  return `${time}  ${paint(io, "cyan", event.kind)}  ${subject}  ${event.message}  ${paint(io, "dim", `[${event.actor} @${event.revision}]`)}\n`;
+  const time = event.atMs === 0 ? "-".padEnd(formatTime(io.nowMs()).length) : formatTime(event.atMs);
+  return `${time}  ${colorize(io, "cyan", event.kind)}  ${subject}  ${event.message}  ${colorize(io, "dim", `[${event.actor} @${event.revision}]`)}\n`;
 }

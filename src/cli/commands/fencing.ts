@@ -4,11 +4,11 @@ import { parseDuration } from "../../base/units.ts";
 import type { NodeFencing__Output, TestedFenceDevice__Output, WatchNodeResponse__Output } from "../../gen/roost/v1/node.ts";
 import type { RoostCommand } from "../command.ts";
 import { EXIT, Exit } from "../exit.ts";
-import { paint, type Io } from "../io.ts";
-import { timeText } from "../moment.ts";
+import { colorize, type Io } from "../io.ts";
+import { formatTime } from "../moment.ts";
 import { type Column, printList } from "../output.ts";
 import type { Session } from "../session.ts";
-import { watching } from "../watching.ts";
+import { watchWithRetry } from "../watching.ts";
 
 interface SetOptions {
   agent: string;
@@ -21,7 +21,7 @@ interface SetOptions {
 }
 
 /** Reads `k=v` pairs; `k=@FILE` reads the value from a file. */
-async function pairs(io: Io, texts: readonly string[]): Promise<Record<string, string>> {
+async function readPairs(io: Io, texts: readonly string[]): Promise<Record<string, string>> {
   const found: Record<string, string> = {};
   for (const text of texts) {
     const at = text.indexOf("=");
@@ -41,7 +41,7 @@ async function readText(io: Io, path: string): Promise<string> {
 }
 
 /** Reads lines `key=value`. Empty lines and those with # are left out. Errors do not show the text of a line. */
-async function secretsOf(io: Io, path: string): Promise<Record<string, string>> {
+async function readSecrets(io: Io, path: string): Promise<Record<string, string>> {
   const found: Record<string, string> = {};
   for (const [i, line] of (await readText(io, path)).split(/\r?\n/).entries()) {
     if (line.trim() === "" || line.startsWith("#")) continue;
@@ -58,15 +58,15 @@ interface DeviceRow {
   first: boolean;
 }
 
-function optionsText({ options, secretNames }: DeviceRow["device"]): string {
+function formatOptions({ options, secretNames }: DeviceRow["device"]): string {
   const shown = Object.entries(options).map(([key, value]) => `${key}=${value.includes("\n") ? "…" : value}`);
   return [...shown, ...secretNames.map((key) => `${key}=***`)].join(" ");
 }
 
-function attemptText(io: Io, { attempt }: NodeFencing__Output): string {
+function formatAttempt(io: Io, { attempt }: NodeFencing__Output): string {
   if (attempt === null) return "never";
   const colour = attempt.state === "done" ? "green" : attempt.state === "failed" ? "red" : "yellow";
-  return `${paint(io, colour, attempt.state)} ${timeText(attempt.startedAtMs)}`;
+  return `${colorize(io, colour, attempt.state)} ${formatTime(attempt.startedAtMs)}`;
 }
 
 function columns(io: Io): Column<DeviceRow>[] {
@@ -75,9 +75,9 @@ function columns(io: Io): Column<DeviceRow>[] {
     { header: "LEVEL", cell: ({ device }) => String(device.level), right: true },
     { header: "DEVICE", cell: ({ device }) => device.name },
     { header: "AGENT", cell: ({ device }) => device.agent },
-    { header: "OPTIONS", cell: ({ device }) => optionsText(device) },
+    { header: "OPTIONS", cell: ({ device }) => formatOptions(device) },
     { header: "LIMIT", cell: ({ device }) => `${device.timeoutMs / 1000}s`, right: true, wide: true },
-    { header: "LAST FENCING", cell: ({ fencing, first }) => (first ? attemptText(io, fencing) : "") },
+    { header: "LAST FENCING", cell: ({ fencing, first }) => (first ? formatAttempt(io, fencing) : "") },
   ];
 }
 
@@ -91,12 +91,12 @@ async function followAttempt(session: Session, node: string, attempt: number): P
   const { io } = session;
   const startMs = io.nowMs();
   const tell = (text: string): void =>
-    io.err(`${paint(io, "dim", `+${((io.nowMs() - startMs) / 1000).toFixed(1)}s`, "err")} ${node}: ${text}\n`);
+    io.err(`${colorize(io, "dim", `+${((io.nowMs() - startMs) / 1000).toFixed(1)}s`, "err")} ${node}: ${text}\n`);
   let told = 0;
   let executor = "";
   const open = (limits: { signal: AbortSignal; timeoutMs: number }): AsyncIterable<WatchNodeResponse__Output> =>
     session.client.watch("NodeService", "WatchNode", { node }, limits);
-  for await (const { fencing } of watching(session, startMs + session.waitMs, open)) {
+  for await (const { fencing } of watchWithRetry(session, startMs + session.waitMs, open)) {
     const now = fencing?.attempt ?? null;
     if (now === null || now.id !== attempt) {
       io.err(`${node}: another attempt has begun, or its devices were unset\n`);
@@ -157,7 +157,7 @@ export function addFencingCommands(node: RoostCommand, io: Io): void {
       await printList(io, session.format, rows, columns(io), (row) => session.json("NodeFencing")(row.fencing));
       if (name === undefined) return;
       for (const step of found[0]?.attempt?.steps ?? [])
-        io.out(`  ${timeText(step.atMs)}  ${step.node === "" ? "" : `${step.node}: `}${step.text}\n`);
+        io.out(`  ${formatTime(step.atMs)}  ${step.node === "" ? "" : `${step.node}: `}${step.text}\n`);
     });
   fencing
     .command("set <node>")
@@ -183,8 +183,8 @@ export function addFencingCommands(node: RoostCommand, io: Io): void {
         name: options.device ?? "",
         level,
         agent: options.agent,
-        options: await pairs(io, options.option ?? []),
-        secrets: options.secretFile === undefined ? {} : await secretsOf(io, options.secretFile),
+        options: await readPairs(io, options.option ?? []),
+        secrets: options.secretFile === undefined ? {} : await readSecrets(io, options.secretFile),
         timeoutMs: limit.value,
       };
       const request = { node: name, device, skipValidation: options.unchecked ?? false, requestId: io.newId() };
@@ -209,7 +209,7 @@ export function addFencingCommands(node: RoostCommand, io: Io): void {
         { header: "DEVICE", cell: (one) => one.name },
         { header: "AGENT", cell: (one) => one.agent },
         { header: "POWER", cell: (one) => one.power },
-        { header: "PROBLEM", cell: (one) => (one.problem === "" ? "" : paint(io, "red", one.problem)) },
+        { header: "PROBLEM", cell: (one) => (one.problem === "" ? "" : colorize(io, "red", one.problem)) },
       ];
       await session.printList("TestedFenceDevice", answer.devices, shown);
       if (answer.devices.some((one) => one.problem !== "")) throw new Exit(EXIT.failed);

@@ -1,7 +1,7 @@
 /** roost image …: what VMs are made from. */
 import { basename, resolve } from "node:path";
 import { invalid } from "../../base/errors.ts";
-import { imageNameFrom } from "../../base/image-name.ts";
+import { deriveImageName } from "../../base/image-name.ts";
 import { KNOWN_IMAGES } from "../../base/known-images.ts";
 import { formatBytes } from "../../base/units.ts";
 import type { Image__Output } from "../../gen/roost/v1/image.ts";
@@ -11,12 +11,12 @@ import { downloadImage } from "../download.ts";
 import { followTask } from "../follow-task.ts";
 import type { Handlers } from "../handlers.ts";
 import type { Io } from "../io.ts";
-import { timeText } from "../moment.ts";
+import { formatTime } from "../moment.ts";
 import type { Column } from "../output.ts";
-import { eachOf, findAll, showEach } from "../session.ts";
+import { forEachRow, findAll, showEach } from "../session.ts";
 import type { Session } from "../session.ts";
-import { facts } from "../table.ts";
-import { type Uploaded, uploadFile, uploadInput } from "../upload.ts";
+import { formatFields } from "../table.ts";
+import { type UploadResult, uploadFile, uploadInput } from "../upload.ts";
 
 const WAIT = ["-w, --wait", "follow to the end, up to --timeout (default 5m)"] as const;
 
@@ -25,12 +25,12 @@ const COLUMNS: Column<Image__Output>[] = [
   { header: "SIZE", cell: (row) => (row.sizeBytes === 0 ? "" : formatBytes(row.sizeBytes)), right: true },
   { header: "STATE", cell: (row) => row.state },
   { header: "POOL", cell: (row) => row.pool },
-  { header: "NODES", cell: (row) => placeOf(row) },
+  { header: "NODES", cell: (row) => formatLocation(row) },
   { header: "USED BY", cell: (row) => row.usedBy.join(",") },
   { header: "FROM", cell: (row) => row.source, wide: true },
 ];
 
-function placeOf({ nodes, state }: Image__Output): string {
+function formatLocation({ nodes, state }: Image__Output): string {
   if (state !== "ready") return "";
   return nodes.length === 0 ? "all" : nodes.join(",");
 }
@@ -45,24 +45,24 @@ export async function getImage({ call, consistency }: Session, name: string): Pr
   return image;
 }
 
-function imageText(image: Image__Output): string {
-  return facts([
+function formatImage(image: Image__Output): string {
+  return formatFields([
     ["Image", image.name],
     ["State", image.state],
     ["Size", image.sizeBytes === 0 ? "not known yet" : formatBytes(image.sizeBytes)],
     ["Format", image.format],
     ["In pool", image.pool],
-    ["On nodes", placeOf(image)],
+    ["On nodes", formatLocation(image)],
     ["Used by", image.usedBy.join(", ")],
     ["From", image.source],
     ["VDC", image.vdc === "default" ? "" : `${image.vdc}: no other may use it`],
     ["Checksum", image.checksum],
-    ["Created", timeText(image.createdAtMs)],
+    ["Created", formatTime(image.createdAtMs)],
   ]);
 }
 
 /** Where the image comes from, for ImportImage. A file of this machine is there when this resolves. */
-async function sourceOf(
+async function resolveSource(
   session: Session,
   { openToSend }: Handlers,
   { name, source }: { name: string; source: string },
@@ -80,7 +80,7 @@ async function sourceOf(
 }
 
 /** The one that the user knows says more than the one of what was sent. */
-function withChecksum(uploaded: Uploaded, checksum: string): Uploaded {
+function withChecksum(uploaded: UploadResult, checksum: string): UploadResult {
   return checksum === "" ? uploaded : { ...uploaded, checksum };
 }
 
@@ -100,7 +100,7 @@ async function captureImage(session: Session, name: string, source: string | und
   if (source !== undefined || options.checksum !== undefined || options.node !== undefined)
     throw invalid("source", "expected either --from-vm, --from-volume or another source", "the disk is copied where it is");
   const { taskId } = await call("ImageService", "CaptureImage", { name, vm, volume, allVdcs: forAll, pool, requestId: io.newId() });
-  await told(session, name, taskId, wait);
+  await reportImport(session, name, taskId, wait);
   if (vm !== "")
     io.err(
       `VMs that are made from it have the same machine id, unless you ran \`cloud-init clean --machine-id\` in ${vm} before you turned it off\n`,
@@ -108,7 +108,7 @@ async function captureImage(session: Session, name: string, source: string | und
 }
 
 /** Says what became of an import. */
-async function told(session: Session, name: string, taskId: string, wait: boolean): Promise<void> {
+async function reportImport(session: Session, name: string, taskId: string, wait: boolean): Promise<void> {
   const { io } = session;
   if (wait) await followTask(session, { id: taskId, name }, { onward: false });
   if (session.isStructured)
@@ -130,7 +130,7 @@ export function addImageCommands(program: RoostCommand, io: Io, handlers: Handle
     .alias("info")
     .description("all about images")
     .sessionAction((session, names: string[]) =>
-      showEach(session, names, { find: (name) => getImage(session, name), json: session.json("Image"), text: imageText }),
+      showEach(session, names, { find: (name) => getImage(session, name), json: session.json("Image"), text: formatImage }),
     );
 
   image
@@ -148,15 +148,15 @@ export function addImageCommands(program: RoostCommand, io: Io, handlers: Handle
     .sessionAction(async (session, first: string, second: string | undefined, options: ImportOptions) => {
       // A file or an address alone gives the image its name, too.
       const isSource = second === undefined && !KNOWN_IMAGES.has(first) && /\/|\.[a-z]/.test(first);
-      const [name, source] = isSource ? [imageNameFrom(basename(first)), first] : [first, second];
+      const [name, source] = isSource ? [deriveImageName(basename(first)), first] : [first, second];
       const { wait = false } = options;
       if (options.fromVm !== undefined || options.fromVolume !== undefined) return await captureImage(session, name, source, options);
       if (source === undefined && !KNOWN_IMAGES.has(name))
         throw invalid("source", `expected an address, a file or -; images with a known address are ${[...KNOWN_IMAGES.keys()].join(", ")}`);
-      const from = await sourceOf(session, handlers, { name, source: source ?? name }, options);
+      const from = await resolveSource(session, handlers, { name, source: source ?? name }, options);
       const { taskId, verification: trust } = await session.call("ImageService", "ImportImage", { name, ...from, requestId: io.newId() });
       if (trust !== "") io.err(`${name}: ${trust}\n`);
-      await told(session, name, taskId, wait);
+      await reportImport(session, name, taskId, wait);
     });
 
   image
@@ -192,7 +192,7 @@ export function addImageCommands(program: RoostCommand, io: Io, handlers: Handle
         "Delete?",
         yes,
       );
-      await eachOf(io, images, async ({ name }) => {
+      await forEachRow(io, images, async ({ name }) => {
         const { taskIds } = await session.call("ImageService", "DeleteImage", { image: name, requestId: io.newId() });
         if (wait) for (const id of taskIds) await followTask(session, { id, name }, { onward: false });
         io.out(`${name}: ${wait ? "deleted" : `deletion asked (${taskIds.join(", ")})`}\n`);

@@ -1,12 +1,12 @@
 /** roost limits: how many jobs may run at the same time, which do now, and which wait (LIM-8). */
-import { someOf } from "../../base/some-of.ts";
+import { formatList } from "../../base/some-of.ts";
 import type { ExplainLimitsResponse__Output, LimitHolder__Output, LimitPool__Output } from "../../gen/roost/v1/task.ts";
 import type { RoostCommand } from "../command.ts";
 import type { Io } from "../io.ts";
-import { shortTime, taskLine } from "../task-text.ts";
+import { formatElapsed, formatTaskLine } from "../task-text.ts";
 
-function names(holders: readonly LimitHolder__Output[]): string {
-  return someOf(holders.map((holder) => `${holder.objectName} ${holder.job} (${holder.task})`));
+function formatHolders(holders: readonly LimitHolder__Output[]): string {
+  return formatList(holders.map((holder) => `${holder.objectName} ${holder.job} (${holder.task})`));
 }
 
 export function poolName(pool: Pick<LimitPool__Output, "kind" | "connection" | "vdc">): string {
@@ -26,8 +26,8 @@ export function addLimitCommands(program: RoostCommand, io: Io): void {
         { header: "POOL", cell: poolName },
         { header: "USED", cell: (pool) => `${pool.holders.length}/${pool.limit}`, right: true },
         { header: "WAITING", cell: (pool) => String(pool.waiting.length), right: true },
-        { header: "HOLDERS", cell: (pool) => names(pool.holders) },
-        { header: "NEXT", cell: (pool) => names(pool.waiting) },
+        { header: "HOLDERS", cell: (pool) => formatHolders(pool.holders) },
+        { header: "NEXT", cell: (pool) => formatHolders(pool.waiting) },
         { header: "WHY", cell: (pool) => pool.reason, wide: true },
       ]);
       if (!structured && shown.length === 0) io.err("no slot is taken; roost limits --all shows every pool\n");
@@ -38,22 +38,22 @@ export function addLimitCommands(program: RoostCommand, io: Io): void {
     .sessionAction(async (session, task: string) => {
       const answer = await session.call("LimitService", "ExplainLimits", { task, consistency: session.consistency });
       if (session.isStructured) return session.print(session.json("ExplainLimitsResponse")(answer));
-      io.out(explainText(io, answer));
+      io.out(formatExplanation(io, answer));
     });
 }
 
-function explainText(io: Io, { task, jobs }: ExplainLimitsResponse__Output): string {
-  let text = task === null ? "" : `${task.id}  ${task.action} of ${task.objectName}: ${taskLine(io, task)}\n`;
+function formatExplanation(io: Io, { task, jobs }: ExplainLimitsResponse__Output): string {
+  let text = task === null ? "" : `${task.id}  ${task.action} of ${task.objectName}: ${formatTaskLine(io, task)}\n`;
   for (const job of jobs) {
     text += `\n${job.job}: ${job.state}; ${job.reason}\n`;
     if (job.pool === null) continue;
     const { pool } = job;
     text += `  pool     ${poolName(pool)}: ${pool.holders.length} of ${pool.limit} slots taken (${pool.reason})\n`;
     if (job.queuePosition > 0) {
-      text += `  place    ${job.queuePosition} of ${pool.waiting.length}${job.expectedMs < 0 ? "" : `, in about ${shortTime(job.expectedMs)}`}\n`;
+      text += `  place    ${job.queuePosition} of ${pool.waiting.length}${job.expectedMs < 0 ? "" : `, in about ${formatElapsed(job.expectedMs)}`}\n`;
     }
     for (const holder of pool.holders) {
-      text += `  holder   ${holder.objectName} ${holder.job} (${holder.task}, vdc ${holder.vdc}) for ${shortTime(io.nowMs() - holder.sinceMs)}\n`;
+      text += `  holder   ${holder.objectName} ${holder.job} (${holder.task}, vdc ${holder.vdc}) for ${formatElapsed(io.nowMs() - holder.sinceMs)}\n`;
     }
     for (const before of pool.waiting.slice(0, Math.max(0, job.queuePosition - 1))) {
       text += `  before   ${before.objectName} ${before.job} (${before.task}, vdc ${before.vdc})\n`;

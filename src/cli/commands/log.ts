@@ -1,10 +1,10 @@
 /** roost log: what a node's agent and keeper say of their work, from any node. */
 import { invalid } from "../../base/errors.ts";
-import { plain } from "../../base/plain-text.ts";
+import { sanitize } from "../../base/plain-text.ts";
 import type { RoostCommand } from "../command.ts";
 import type { Io } from "../io.ts";
-import { paint } from "../io.ts";
-import { timeText } from "../moment.ts";
+import { colorize } from "../io.ts";
+import { formatTime } from "../moment.ts";
 import { printLine } from "../output.ts";
 import type { GlobalOptions } from "../session.ts";
 
@@ -30,12 +30,14 @@ export function addLogCommand(program: RoostCommand, io: Io): void {
       for await (const { timeMs, level, text } of stream) {
         if (session.format === "json") printLine(io, { timeMs, level, text });
         else
-          io.out(`${timeMs === 0 ? "-".padEnd(timeText(io.nowMs()).length) : timeText(timeMs)}  ${painted(io, level)}  ${plain(text)}\n`);
+          io.out(
+            `${timeMs === 0 ? "-".padEnd(formatTime(io.nowMs()).length) : formatTime(timeMs)}  ${colorLevel(io, level)}  ${sanitize(text)}\n`,
+          );
       }
     });
 }
 
-function painted(io: Io, level: string): string {
+function colorLevel(io: Io, level: string): string {
   const word = level.padEnd(5);
-  return level === "error" ? paint(io, "red", word) : level === "warn" ? paint(io, "yellow", word) : word;
+  return level === "error" ? colorize(io, "red", word) : level === "warn" ? colorize(io, "yellow", word) : word;
 }

@@ -6,22 +6,30 @@ import { formatDuration } from "../../base/units.ts";
 import type { LoginResponse__Output } from "../../gen/roost/v1/user.ts";
 import type { RoostCommand } from "../command.ts";
 import { confirm } from "../confirm.ts";
-import { contextsDir, contextText, type ContextFile, currentContext, readContext, resolveTarget, type TargetFlags } from "../context.ts";
+import {
+  contextsDir,
+  serializeContext,
+  type ContextFile,
+  currentContext,
+  readContext,
+  resolveTarget,
+  type TargetFlags,
+} from "../context.ts";
 import type { Io } from "../io.ts";
 import type { GlobalOptions } from "../session.ts";
 
 /** What has to be known of a cluster to show it a password. */
-type Place = Pick<ContextFile, "endpoints" | "ca" | "voters">;
+type LoginTarget = Pick<ContextFile, "endpoints" | "ca" | "voters">;
 
 const LIMITS = { timeoutMs: 15_000 };
 
 /** The cluster at an address that nobody on this machine has called before: its CA is for a person to compare, as with ssh. */
-async function firstSight(io: Io, address: string, expected: string | undefined): Promise<Place> {
+async function trustOnFirstUse(io: Io, address: string, expected: string | undefined): Promise<LoginTarget> {
   if (parseAddress(address) === null)
     throw invalid("address", `expected HOST:PORT of a node's API, such as 10.0.0.1:7710, not ${JSON.stringify(address)}`);
   const { X509Certificate } = await import("node:crypto");
-  const { shownCertificates } = await import("../../base/rpc/shown-certificates.ts");
-  const shown = await shownCertificates(address, LIMITS.timeoutMs).catch((error: Error) => {
+  const { fetchServerChain } = await import("../../base/rpc/shown-certificates.ts");
+  const shown = await fetchServerChain(address, LIMITS.timeoutMs).catch((error: Error) => {
     throw unavailable(`${address}: ${error.message}`);
   });
   const ca = shown.map((der) => new X509Certificate(der)).find((certificate) => certificate.ca);
@@ -41,7 +49,7 @@ async function firstSight(io: Io, address: string, expected: string | undefined)
 }
 
 /** The cluster that would be called without a login. */
-async function knownPlace(io: Io, flags: TargetFlags): Promise<Place> {
+async function currentTarget(io: Io, flags: TargetFlags): Promise<LoginTarget> {
   const current = flags.context ?? io.env["ROOST_CONTEXT"] ?? (await currentContext(io));
   if (flags.socket === undefined && flags.data === undefined && current !== null && current !== "")
     return await readContext(io, current.includes("/") ? current : `${contextsDir(io)}/${current}.yaml`);
@@ -68,9 +76,9 @@ interface LoginFlags extends GlobalOptions {
   browser?: boolean;
 }
 
-type Proven = Pick<LoginResponse__Output, "session" | "expiresAtMs">;
+type LoginResult = Pick<LoginResponse__Output, "session" | "expiresAtMs">;
 
-async function byPassword(io: Io, door: RpcClient, { user: given }: LoginFlags): Promise<Proven> {
+async function loginWithPassword(io: Io, door: RpcClient, { user: given }: LoginFlags): Promise<LoginResult> {
   const user = given ?? (await io.ask?.("User: ")) ?? "";
   if (user === "") throw invalid("--user", "expected the name of a user");
   const password = await readPassword(io, `Password of ${user}: `);
@@ -78,9 +86,9 @@ async function byPassword(io: Io, door: RpcClient, { user: given }: LoginFlags):
 }
 
 /** If the browser runs on another machine, it cannot reach this one. Then the user copies the last address of the browser into the terminal. */
-async function byBrowser(io: Io, door: RpcClient): Promise<Proven> {
-  const { awaitBrowser } = await import("../browser-answer.ts");
-  const browser = await awaitBrowser();
+async function loginWithBrowser(io: Io, door: RpcClient): Promise<LoginResult> {
+  const { listenForCallback } = await import("../browser-answer.ts");
+  const browser = await listenForCallback();
   try {
     const { url, ticket } = await door.call("UserService", "BeginProviderLogin", { redirectUri: browser.redirectUri }, LIMITS);
     io.err(`Open this address in a browser and log in:\n\n  ${url}\n\n`);
@@ -93,7 +101,11 @@ async function byBrowser(io: Io, door: RpcClient): Promise<Proven> {
 }
 
 /** Keeps the session as a context, which is in use from then on. */
-async function keep(io: Io, { endpoints, ca, voters }: Place, { session: token, expiresAtMs: endsAtMs }: Proven): Promise<void> {
+async function saveSession(
+  io: Io,
+  { endpoints, ca, voters }: LoginTarget,
+  { session: token, expiresAtMs: endsAtMs }: LoginResult,
+): Promise<void> {
   const { createClient } = await import("../../base/rpc/rpc-client.ts");
   const client = createClient({ endpoints, tls: { ca }, token, ...(voters === undefined ? {} : { nodes: voters }) });
   try {
@@ -111,7 +123,7 @@ async function keep(io: Io, { endpoints, ca, voters }: Place, { session: token, 
       voters: ids,
       seenMs: io.nowMs(),
     };
-    await io.writeFile(`${contextsDir(io)}/${name}.yaml`, await contextText(context));
+    await io.writeFile(`${contextsDir(io)}/${name}.yaml`, await serializeContext(context));
     await io.writeFile(`${contextsDir(io)}/current`, `${name}\n`);
     io.out(`You are ${caller.name} for ${formatDuration(endsAtMs - io.nowMs())}; context ${name} is in use\n`);
   } finally {
@@ -120,12 +132,12 @@ async function keep(io: Io, { endpoints, ca, voters }: Place, { session: token, 
 }
 
 async function login(io: Io, address: string | undefined, flags: LoginFlags): Promise<void> {
-  const place = address === undefined ? await knownPlace(io, flags) : await firstSight(io, address, flags.fingerprint);
+  const place = address === undefined ? await currentTarget(io, flags) : await trustOnFirstUse(io, address, flags.fingerprint);
   const { createClient } = await import("../../base/rpc/rpc-client.ts");
   const { endpoints, ca, voters } = place;
   const door = createClient({ endpoints, tls: { ca }, ...(voters === undefined ? {} : { nodes: voters }) });
   try {
-    await keep(io, place, await (flags.browser === true ? byBrowser(io, door) : byPassword(io, door, flags)));
+    await saveSession(io, place, await (flags.browser === true ? loginWithBrowser(io, door) : loginWithPassword(io, door, flags)));
   } finally {
     door.close();
   }

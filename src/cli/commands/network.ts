@@ -1,5 +1,5 @@
 /** roost network boot-script and roost lease. The standard verbs of networks come from src/cli/resource.ts. */
-import { allPages } from "../../base/pages.ts";
+import { fetchAllPages } from "../../base/pages.ts";
 import type { Lease__Output } from "../../gen/roost/v1/network.ts";
 import type { RoostCommand } from "../command.ts";
 import { bootScript } from "../boot-script.ts";
@@ -31,7 +31,7 @@ export function addLeaseCommands(program: RoostCommand): void {
     .alias("ls")
     .description("list the addresses of VMs, in all networks or in one")
     .sessionAction(async ({ call, consistency, printList }, name: string | undefined) => {
-      const leases = await allPages(
+      const leases = await fetchAllPages(
         (pageToken) => call("NetworkService", "ListLeases", { network: name ?? "", consistency, pageToken }),
         (answer) => answer.leases,
       );

@@ -2,27 +2,27 @@
 import { CONFIG_RULES } from "../../base/config.ts";
 import { asRoostError, invalid, notFound, unavailable } from "../../base/errors.ts";
 import type { RoostCommand } from "../command.ts";
-import { connectTo } from "../context.ts";
+import { connectToNode } from "../context.ts";
 import type { Handlers } from "../handlers.ts";
 import type { Io } from "../io.ts";
 import { printValue } from "../output.ts";
 import type { GlobalOptions, Session } from "../session.ts";
-import { table } from "../table.ts";
+import { formatTable } from "../table.ts";
 
 /** The other nodes ask each other first. A node that nobody reaches any more must also find a leader. */
-const MOVE_MS = 30_000;
+const READDRESS_TIMEOUT_MS = 30_000;
 
 /** The node itself is asked, because only it can listen at the address, and report it. */
-export async function moveNode(session: Session, flags: GlobalOptions, name: string, address: string): Promise<void> {
+export async function readdressNode(session: Session, flags: GlobalOptions, name: string, address: string): Promise<void> {
   const { io, call, client, limits } = session;
   // The state of this node is enough, because it may be the node that nobody reaches any more.
   const { node, read } = await call("NodeService", "GetNode", { node: name, consistency: "CONSISTENCY_STALE" });
   if (node === null) throw notFound("node", name);
   io.dryRun?.()?.skip(`change the address of ${node.name} to ${address}`);
   const isHere = read?.nodeId === node.id;
-  const target = isHere ? client : await connectTo(io, flags, { client, limits }, node);
+  const target = isHere ? client : await connectToNode(io, flags, { client, limits }, node);
   try {
-    const answer = await target.call("NodeService", "SetNodeAddress", { address }, { ...limits, timeoutMs: MOVE_MS });
+    const answer = await target.call("NodeService", "SetNodeAddress", { address }, { ...limits, timeoutMs: READDRESS_TIMEOUT_MS });
     if (answer.node === null) return;
     if (session.isStructured) return await session.print(session.json("Node")(answer.node));
     io.out(`${answer.node.name}: reached at ${answer.node.apiAddress}; it also answers at ${node.apiAddress} until its agent restarts\n`);
@@ -67,7 +67,7 @@ If the agents run, move one node after the other: roost node set n1 --address 10
       if (format === "json" || format === "yaml") return printValue(io, format, answer);
       const rows = answer.nodes.map(({ name, from, to }) => [name, from, to]);
       io.out(
-        `${table(["NODE", "WAS AT", "IS AT"], rows)}\nNoted on ${answer.node}. When you have done this on all nodes, start them: roost up\n`,
+        `${formatTable(["NODE", "WAS AT", "IS AT"], rows)}\nNoted on ${answer.node}. When you have done this on all nodes, start them: roost up\n`,
       );
     });
 }

@@ -1,27 +1,27 @@
 /** roost node … */
 import { invalid } from "../../base/errors.ts";
-import { refuseShortPrefix } from "../../base/ids.ts";
-import { allPages } from "../../base/pages.ts";
-import { endText, formatBytes, formatDuration, formatMib } from "../../base/units.ts";
+import { rejectShortPrefix } from "../../base/ids.ts";
+import { fetchAllPages } from "../../base/pages.ts";
+import { formatExpiry, formatBytes, formatDuration, formatMib } from "../../base/units.ts";
 import type { Node__Output, PoolStatus__Output } from "../../gen/roost/v1/node.ts";
 import type { Usage__Output } from "../../gen/roost/v1/usage.ts";
 import type { RoostCommand } from "../command.ts";
 import { confirm, YES } from "../confirm.ts";
 import type { Handlers } from "../handlers.ts";
-import { paint, statePainter } from "../io.ts";
+import { colorize, statePainter } from "../io.ts";
 import type { Io } from "../io.ts";
-import { timeText } from "../moment.ts";
+import { formatTime } from "../moment.ts";
 import type { Column } from "../output.ts";
-import { eachOf, findAll, showEach } from "../session.ts";
+import { forEachRow, findAll, showEach } from "../session.ts";
 import type { GlobalOptions, Session } from "../session.ts";
-import { facts } from "../table.ts";
-import { usageNow, usageText } from "../usage.ts";
-import { addDrainCommands, drainText, getNode } from "./drain.ts";
+import { formatFields } from "../table.ts";
+import { fetchUsage, formatUsage } from "../usage.ts";
+import { addDrainCommands, formatDrain, getNode } from "./drain.ts";
 import { addFencingCommands } from "./fencing.ts";
-import { addReaddress, moveNode } from "./node-address.ts";
+import { addReaddress, readdressNode } from "./node-address.ts";
 import { formatPairs } from "../../base/pair.ts";
 
-const paintState = statePainter({
+const colorNodeState = statePainter({
   ready: "green",
   "not-ready": "red",
   unreachable: "red",
@@ -37,11 +37,11 @@ function isParked(io: Io, node: Node__Output): boolean {
 }
 
 /** More would tear the table apart. */
-const PROBLEM_CHARACTERS = 60;
+const MAX_PROBLEM_LENGTH = 60;
 
-function problemsInShort({ name, problems }: Node__Output): string {
+function summarizeProblems({ name, problems }: Node__Output): string {
   const text = problems.join(", ");
-  return text.length <= PROBLEM_CHARACTERS ? text : `${text.split(/[:;]/)[0]} … (roost node show ${name})`;
+  return text.length <= MAX_PROBLEM_LENGTH ? text : `${text.split(/[:;]/)[0]} … (roost node show ${name})`;
 }
 
 function columns(io: Io): Column<Node__Output>[] {
@@ -51,9 +51,9 @@ function columns(io: Io): Column<Node__Output>[] {
       header: "STATE",
       cell: (node) =>
         [
-          node.state === "not-ready" ? paint(io, "red", `not ready: ${node.stateReason}`) : paintState(io, node.state),
-          ...(isParked(io, node) ? [paint(io, "yellow", `parked until ${timeText(node.parkedUntilMs)}`)] : []),
-          ...(node.problems.length === 0 ? [] : [paint(io, "red", problemsInShort(node))]),
+          node.state === "not-ready" ? colorize(io, "red", `not ready: ${node.stateReason}`) : colorNodeState(io, node.state),
+          ...(isParked(io, node) ? [colorize(io, "yellow", `parked until ${formatTime(node.parkedUntilMs)}`)] : []),
+          ...(node.problems.length === 0 ? [] : [colorize(io, "red", summarizeProblems(node))]),
         ].join(", "),
     },
     { header: "ROLE", cell: (node) => (node.leader ? "leader" : node.role) },
@@ -71,13 +71,13 @@ function columns(io: Io): Column<Node__Output>[] {
 }
 
 export async function listNodes({ call, consistency }: Session): Promise<Node__Output[]> {
-  return await allPages(
+  return await fetchAllPages(
     (pageToken) => call("NodeService", "ListNodes", { consistency, pageToken }),
     (answer) => answer.nodes,
   );
 }
 
-function topologyText(node: Node__Output): string {
+function formatTopology(node: Node__Output): string {
   const topology = node.cpuTopology;
   if (topology === null) return "";
   const { sockets, coresPerSocket, threadsPerCore, numa } = topology;
@@ -87,7 +87,7 @@ function topologyText(node: Node__Output): string {
   return `${shape}; NUMA ${nodes}${pinned}`;
 }
 
-function loadText(node: Node__Output): string {
+function formatLoad(node: Node__Output): string {
   const { freeMemoryMib, cpuUsedPercent } = node;
   const parts = [
     ...(cpuUsedPercent === undefined ? [] : [`CPUs ${cpuUsedPercent} % busy`]),
@@ -97,24 +97,24 @@ function loadText(node: Node__Output): string {
 }
 
 /** With what it uses, if it could be asked. */
-type UsedNode = Node__Output & { usage: Usage__Output | null };
+type NodeWithUsage = Node__Output & { usage: Usage__Output | null };
 
-function nodeText(io: Io, node: UsedNode): string {
+function formatNode(io: Io, node: NodeWithUsage): string {
   const accelerated = node.hardwareAccelerated ? "hardware acceleration" : "no hardware acceleration";
   const size = (pool: PoolStatus__Output): string =>
     pool.available ? `${formatBytes(pool.freeBytes)} free of ${formatBytes(pool.totalBytes)}` : `not available: ${pool.problem}`;
   return [
-    facts([
+    formatFields([
       ["Name", node.name],
       ["Id", `${node.id}, peer ${node.peerId}`],
       [
         "State",
-        `${paintState(io, node.state)} since ${timeText(node.stateSinceMs)}${node.stateReason === "" ? "" : `: ${node.stateReason}`}`,
+        `${colorNodeState(io, node.state)} since ${formatTime(node.stateSinceMs)}${node.stateReason === "" ? "" : `: ${node.stateReason}`}`,
       ],
       [
         "Parked",
         isParked(io, node)
-          ? `until ${timeText(node.parkedUntilMs)}: a planned restart; its VMs are not recovered elsewhere before that`
+          ? `until ${formatTime(node.parkedUntilMs)}: a planned restart; its VMs are not recovered elsewhere before that`
           : "",
       ],
       ["Waiting", node.waitingFor],
@@ -125,13 +125,13 @@ function nodeText(io: Io, node: UsedNode): string {
       ["Labels", formatPairs(node.labels)],
       ["API", node.apiAddress],
       ["Peers", node.peerAddress],
-      ["Joined", timeText(node.joinedAtMs)],
+      ["Joined", formatTime(node.joinedAtMs)],
       ["Version", node.version],
-      ["Certificate", node.certificateExpiresAtMs === 0 ? "" : `ends ${endText(node.certificateExpiresAtMs, io.nowMs())}`],
+      ["Certificate", node.certificateExpiresAtMs === 0 ? "" : `ends ${formatExpiry(node.certificateExpiresAtMs, io.nowMs())}`],
       ["Driver", node.driver === "" ? "" : `${node.driver}, ${node.hypervisor}, ${accelerated}`],
       ["CPUs", node.cpus === 0 ? "" : `${node.cpus} × ${node.cpuModel} (${node.arch}), ${node.cpusUsed} vCPUs placed`],
-      ["Topology", topologyText(node)],
-      ["Load", usageText(node.usage) || loadText(node)],
+      ["Topology", formatTopology(node)],
+      ["Load", formatUsage(node.usage) || formatLoad(node)],
       ["Values", formatPairs(node.values, ", ")],
       [
         "Memory",
@@ -140,7 +140,7 @@ function nodeText(io: Io, node: UsedNode): string {
           : `${formatMib(node.memoryMib)}, ${formatMib(node.reserveMib)} kept for the node, ${formatMib(node.memoryUsedMib)} reserved for VMs`,
       ],
       ["VMs", String(node.vms)],
-      ["Drain", node.drain === null ? "" : drainText(node.drain, io.nowMs())],
+      ["Drain", node.drain === null ? "" : formatDrain(node.drain, io.nowMs())],
       [
         "Guardian",
         node.guardian === ""
@@ -149,14 +149,14 @@ function nodeText(io: Io, node: UsedNode): string {
       ],
       ["Bridges", node.bridges.join(", ")],
     ]),
-    ...node.problems.map((problem) => `${paint(io, "red", `Problem: ${problem}`)}\n`),
-    ...node.probeProblems.map((problem) => `${paint(io, "yellow", `Probe ${problem}`)}\n`),
+    ...node.problems.map((problem) => `${colorize(io, "red", `Problem: ${problem}`)}\n`),
+    ...node.probeProblems.map((problem) => `${colorize(io, "yellow", `Probe ${problem}`)}\n`),
     ...node.pools.map((pool) => `Pool ${pool.name}: ${size(pool)}\n`),
   ].join("");
 }
 
 /** Disabling or removing nodes is never refused, but then there may be too little room for HA (HA-16). */
-async function tellTolerance(session: Session): Promise<void> {
+async function warnAboutTolerance(session: Session): Promise<void> {
   const { call, consistency, io } = session;
   const { verdict, tolerate, tolerateZones, unsurvivable: impossible } = await call("HaService", "GetHa", { consistency });
   if (verdict === "protected" || (tolerate === 0 && !tolerateZones)) return;
@@ -164,7 +164,7 @@ async function tellTolerance(session: Session): Promise<void> {
 }
 
 /** `rack=r1` sets, `rack-` takes away. */
-function labelEdit(texts: readonly string[]): { setLabels: Record<string, string>; removeLabels: string[] } {
+function parseLabelEdits(texts: readonly string[]): { setLabels: Record<string, string>; removeLabels: string[] } {
   const setLabels: Record<string, string> = {};
   const removeLabels: string[] = [];
   for (const text of texts) {
@@ -195,20 +195,20 @@ export function addNodeCommands(program: RoostCommand, io: Io, handlers: Handler
     .description("all about nodes")
     .sessionAction((session, names: string[]) =>
       showEach(session, names, {
-        find: async (name): Promise<UsedNode> => {
+        find: async (name): Promise<NodeWithUsage> => {
           const found = await getNode(session, name);
-          const { nodes } = await usageNow(session, [found.id]);
+          const { nodes } = await fetchUsage(session, [found.id]);
           return { ...found, usage: nodes[0]?.usage ?? null };
         },
         json: session.json("Node"),
-        text: (found) => nodeText(io, found),
+        text: (found) => formatNode(io, found),
       }),
     );
 
   const change = async (session: Session, names: string[], call: (id: string) => Promise<{ node: Node__Output | null }>): Promise<void> => {
     const found = await findAll(io, names, { what: "node", find: (name) => getNode(session, name) });
     const done: Node__Output[] = [];
-    await eachOf(io, found, async ({ id }) => {
+    await forEachRow(io, found, async ({ id }) => {
       const answer = await call(id);
       if (answer.node === null) return;
       done.push(answer.node);
@@ -222,7 +222,7 @@ export function addNodeCommands(program: RoostCommand, io: Io, handlers: Handler
     .description("place no new VMs on nodes; VMs that run there go on")
     .sessionAction(async (session, names: string[]) => {
       await change(session, names, (id) => session.call("NodeService", "DisableNode", { node: id, requestId: io.newId() }));
-      await tellTolerance(session);
+      await warnAboutTolerance(session);
     });
   node
     .command("enable <node...>")
@@ -260,7 +260,7 @@ export function addNodeCommands(program: RoostCommand, io: Io, handlers: Handler
         const { zone, partition, voter, address } = options;
         if (address !== undefined && names.length > 1) throw invalid("--address", "can be given for one node only");
         const wish = {
-          ...labelEdit(options.label ?? []),
+          ...parseLabelEdits(options.label ?? []),
           ...(zone === undefined ? {} : { zone }),
           ...(partition === undefined ? {} : { partition }),
           ...(voter === undefined ? {} : { voter }),
@@ -268,14 +268,14 @@ export function addNodeCommands(program: RoostCommand, io: Io, handlers: Handler
         const isEdit = options.label !== undefined || zone !== undefined || partition !== undefined || voter !== undefined;
         if (address === undefined || isEdit) await edit(session, names, wish);
         if (address === undefined) return;
-        await moveNode(session, command.optsWithGlobals<GlobalOptions>(), names[0] ?? "", address);
+        await readdressNode(session, command.optsWithGlobals<GlobalOptions>(), names[0] ?? "", address);
       },
     );
   addReaddress(node, io, handlers);
   node
     .command("label <node> <labels...>")
     .description("set labels with key=value, remove them with key-")
-    .sessionAction((session, name: string, labels: string[]) => edit(session, [name], labelEdit(labels)));
+    .sessionAction((session, name: string, labels: string[]) => edit(session, [name], parseLabelEdits(labels)));
   for (const what of ["zone", "partition"] as const) {
     node
       .command(`${what} <node> <name>`)
@@ -290,7 +290,7 @@ export function addNodeCommands(program: RoostCommand, io: Io, handlers: Handler
     .option(...YES)
     .sessionAction(async (session, text: string, options: { dead?: boolean; confirmed?: boolean; yes?: boolean }) => {
       const found = await getNode(session, text);
-      refuseShortPrefix("node", text, found);
+      rejectShortPrefix("node", text, found);
       const { name } = found;
       const { dead = false, confirmed = false, yes = false } = options;
       // An operator who has checked the machine need not confirm again.

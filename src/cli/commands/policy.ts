@@ -4,12 +4,12 @@ import type { LintPoliciesResponse__Output } from "../../gen/roost/v1/policy.ts"
 import type { ResourceKind } from "../../model/resource.ts";
 import type { RoostCommand } from "../command.ts";
 import { EXIT, Exit } from "../exit.ts";
-import { type Io, paint } from "../io.ts";
-import { isForPeople, printValue } from "../output.ts";
+import { type Io, colorize } from "../io.ts";
+import { isHumanFormat, printValue } from "../output.ts";
 import { getResource, save } from "../resource.ts";
-import { eachOf, findAll, type Session } from "../session.ts";
+import { forEachRow, findAll, type Session } from "../session.ts";
 import { parseManifest } from "./apply.ts";
-import { located, readInput, violationsOf } from "./vm-create.ts";
+import { locateViolations, readInput, getViolations } from "./vm-create.ts";
 
 export function addPolicyVerbs(group: RoostCommand, io: Io, kind: ResourceKind): void {
   for (const verb of ["enable", "disable"]) {
@@ -18,7 +18,7 @@ export function addPolicyVerbs(group: RoostCommand, io: Io, kind: ResourceKind):
       .description(`${verb} policies; running VMs are not migrated`)
       .sessionAction(async (session, names: string[]) => {
         const find = async (name: string) => ({ id: name, ...(await getResource(session, kind, name)) });
-        await eachOf(io, await findAll(io, names, { what: "policy", find }), ({ id }) =>
+        await forEachRow(io, await findAll(io, names, { what: "policy", find }), ({ id }) =>
           save(session, kind, "Update", { name: id, enabled: verb === "enable" }, `${verb}d`),
         );
       });
@@ -42,20 +42,20 @@ async function lintFile(session: Session, names: string[], path: string, kind: R
   const { name, text } = await readInput(session, path);
   const file = await parseManifest(name, text, kind.name);
   const hint = "roost help manifest shows whole policies";
-  if (file.faults.length > 0) throw located(file, name, [], hint);
+  if (file.faults.length > 0) throw locateViolations(file, name, [], hint);
   const drafts = file.definitions.map(({ input }) => input);
   if (file.definitions.some((document) => document.kind !== kind)) throw invalid(name, "expected only policies");
   return await lint(session, names, drafts).catch((error: unknown) => {
-    const violations = violationsOf(error);
-    throw violations === null ? error : located(file, name, violations, hint);
+    const violations = getViolations(error);
+    throw violations === null ? error : locateViolations(file, name, violations, hint);
   });
 }
 
 async function printReport({ io, format, json }: Session, report: LintPoliciesResponse__Output): Promise<void> {
-  if (!isForPeople(format)) return await printValue(io, format, json("LintPoliciesResponse")(report));
+  if (!isHumanFormat(format)) return await printValue(io, format, json("LintPoliciesResponse")(report));
   const { findings, violations, complete } = report;
   for (const { severity, code, message, policies, vms } of findings) {
-    io.out(`${paint(io, severity === "error" ? "red" : "yellow", `${severity} ${code}`)}: ${message}\n`);
+    io.out(`${colorize(io, severity === "error" ? "red" : "yellow", `${severity} ${code}`)}: ${message}\n`);
     io.out(
       `  ${policies.length === 1 ? "policy" : "policies"} ${policies.join(", ")}${vms.length === 0 ? "" : `; VMs ${vms.join(", ")}`}\n`,
     );
@@ -85,7 +85,7 @@ export function addZoneCommands(program: RoostCommand, io: Io): void {
     .description("give a zone the role primary, secondary or none; VMs go to primary zones as long as there is room")
     .sessionAction(async (session, name: string, role: string) => {
       const answer = await session.call("PolicyService", "SetZone", { zone: name, role, requestId: io.newId() });
-      if (!isForPeople(session.format)) return session.print(answer.zone === null ? null : session.json("Zone")(answer.zone));
+      if (!isHumanFormat(session.format)) return session.print(answer.zone === null ? null : session.json("Zone")(answer.zone));
       io.out(`${name}: ${answer.zone === null || answer.zone.role === "" ? "no role" : answer.zone.role}\n`);
     });
 }

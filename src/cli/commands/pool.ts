@@ -2,7 +2,7 @@
 import { listPoolProblems } from "../../model/resources/pool.ts";
 import type { RoostCommand } from "../command.ts";
 import type { Io } from "../io.ts";
-import { isForPeople, printValue } from "../output.ts";
+import { isHumanFormat, printValue } from "../output.ts";
 
 export function addPoolVerbs(group: RoostCommand, io: Io): void {
   group
@@ -10,7 +10,7 @@ export function addPoolVerbs(group: RoostCommand, io: Io): void {
     .description("list the storage drivers and their settings")
     .sessionAction(async ({ call, format, json }) => {
       const { drivers } = await call("PoolService", "ListPoolDrivers", {});
-      if (!isForPeople(format)) return printValue(io, format, drivers.map(json("PoolDriver")));
+      if (!isHumanFormat(format)) return printValue(io, format, drivers.map(json("PoolDriver")));
       for (const driver of drivers) {
         io.out(`${driver.name}: ${driver.about}\n`);
         for (const { name, about, optional, secret } of driver.settings) {

@@ -9,7 +9,7 @@ import type { Io } from "../io.ts";
 import { printValue } from "../output.ts";
 import type { Session } from "../session.ts";
 import { withSession } from "../session.ts";
-import { facts, table } from "../table.ts";
+import { formatFields, formatTable } from "../table.ts";
 
 export interface RebalanceFlags {
   maxMib?: string;
@@ -33,13 +33,13 @@ export function addRebalanceLimits(command: RoostCommand): RoostCommand {
 
 export function rebalanceLimits({ maxMib, maxSteps, minGain }: RebalanceFlags): RebalanceLimits {
   return {
-    ...(maxMib === undefined ? {} : { maxMib: mibOf("--max-mib", maxMib) }),
-    ...(maxSteps === undefined ? {} : { maxSteps: wholeFromZero("--max-steps", maxSteps) }),
-    ...(minGain === undefined ? {} : { minGain: fromZero("--min-gain", minGain) }),
+    ...(maxMib === undefined ? {} : { maxMib: parseMibFlag("--max-mib", maxMib) }),
+    ...(maxSteps === undefined ? {} : { maxSteps: parseNonNegativeInt("--max-steps", maxSteps) }),
+    ...(minGain === undefined ? {} : { minGain: parseNonNegative("--min-gain", minGain) }),
   };
 }
 
-function mibOf(option: string, text: string): number {
+function parseMibFlag(option: string, text: string): number {
   const parsed = parseMib(text);
   if (parsed.ok) return parsed.value;
   throw invalid(option, `expected ${parsed.expected}, not ${JSON.stringify(text)}`);
@@ -68,7 +68,8 @@ export function addRebalance(cluster: RoostCommand, io: Io): void {
         const form = command.outputFormat();
         if (form === "json" || form === "yaml") return printValue(io, form, session.json("PlanRebalanceResponse")(answer));
         io.out(
-          summary(answer) + (answer.steps.length === 0 ? "" : `\n${flags.explain === true ? proofs(answer) : stepTable(answer.steps)}`),
+          formatSummary(answer) +
+            (answer.steps.length === 0 ? "" : `\n${flags.explain === true ? formatChecks(answer) : stepTable(answer.steps)}`),
         );
       });
     });
@@ -92,22 +93,22 @@ async function execute(session: Session, steps: readonly RebalanceStep__Output[]
   }
 }
 
-function summary({ steps, scoreBefore, scoreAfter, movedMib, stopReason: stopped }: PlanRebalanceResponse__Output): string {
-  return facts([
+function formatSummary({ steps, scoreBefore, scoreAfter, movedMib, stopReason: stopped }: PlanRebalanceResponse__Output): string {
+  return formatFields([
     ["Steps", steps.length === 0 ? "none" : `${steps.length}, ${movedMib} MiB to move`],
     ["Score", `${scoreBefore.toFixed(4)} → ${scoreAfter.toFixed(4)} (0 is even)`],
-    ["Stopped", STOPPED[stopped] ?? stopped],
+    ["Stopped", STOP_REASONS[stopped] ?? stopped],
   ]);
 }
 
-const STOPPED: Readonly<Record<string, string>> = {
+const STOP_REASONS: Readonly<Record<string, string>> = {
   "min-gain": "no other migration gains enough",
   "max-mib": "the migrations that gain more are beyond --max-mib",
   "max-steps": "--max-steps",
 };
 
 function stepTable(steps: readonly RebalanceStep__Output[]): string {
-  return table(
+  return formatTable(
     ["STEP", "VM", "FROM", "TO", "MIB", "BEFORE", "AFTER", "MEMORY ON THE TARGET", "VCPUS THERE"],
     steps.map((step, i) => [
       String(i + 1),
@@ -117,23 +118,23 @@ function stepTable(steps: readonly RebalanceStep__Output[]): string {
       String(step.memoryMib),
       step.scoreBefore.toFixed(4),
       step.scoreAfter.toFixed(4),
-      memoryFits(step),
-      vcpusFit(step),
+      formatMemoryCheck(step),
+      formatCpuCheck(step),
     ]),
     ["STEP", "MIB", "BEFORE", "AFTER"],
   );
 }
 
 /** A paragraph for each step: what the state's own check was asked, and what it found. */
-function proofs({ steps, viewRevision }: PlanRebalanceResponse__Output): string {
+function formatChecks({ steps, viewRevision }: PlanRebalanceResponse__Output): string {
   return steps
     .map((step, i) =>
-      facts([
+      formatFields([
         [`Step ${i + 1}`, `${step.vm}: ${step.from} → ${step.to}, ${step.memoryMib} MiB`],
         ["  View", `revision ${viewRevision}${i === 0 ? "" : ` with ${i === 1 ? "step 1" : `steps 1 to ${i}`} done`}`],
         ["  Score", `${step.scoreBefore.toFixed(6)} − ${(step.scoreBefore - step.scoreAfter).toFixed(6)} = ${step.scoreAfter.toFixed(6)}`],
-        ["  Memory", `${memoryFits(step)}, and ${step.from} keeps it until it has arrived`],
-        ["  vCPUs", vcpusFit(step)],
+        ["  Memory", `${formatMemoryCheck(step)}, and ${step.from} keeps it until it has arrived`],
+        ["  vCPUs", formatCpuCheck(step)],
         ["  CPUs", step.cpus.length === 0 ? "" : `${step.cpus.join(", ")}, its own`],
         ["  Filters", `no filter refuses ${step.to}, and the preferences are no worse there than on ${step.from}`],
       ]),
@@ -141,22 +142,22 @@ function proofs({ steps, viewRevision }: PlanRebalanceResponse__Output): string 
     .join("\n");
 }
 
-function memoryFits({ usedMib, memoryMib, limitMib }: RebalanceStep__Output): string {
+function formatMemoryCheck({ usedMib, memoryMib, limitMib }: RebalanceStep__Output): string {
   return `${usedMib} + ${memoryMib} ≤ ${limitMib} MiB`;
 }
 
-function vcpusFit({ usedVcpus, vcpus, limitVcpus }: RebalanceStep__Output): string {
+function formatCpuCheck({ usedVcpus, vcpus, limitVcpus }: RebalanceStep__Output): string {
   return `${usedVcpus} + ${vcpus}${limitVcpus === undefined ? ", no limit" : ` ≤ ${limitVcpus}`}`;
 }
 
-function fromZero(flag: string, text: string): number {
+function parseNonNegative(flag: string, text: string): number {
   const value = Number(text);
   if (text.trim() === "" || !Number.isFinite(value) || value < 0) throw invalid(flag, `must be a number from 0, not ${text}`);
   return value;
 }
 
-function wholeFromZero(flag: string, text: string): number {
-  const value = fromZero(flag, text);
+function parseNonNegativeInt(flag: string, text: string): number {
+  const value = parseNonNegative(flag, text);
   if (!Number.isSafeInteger(value)) throw invalid(flag, `must be a whole number, not ${text}`);
   return value;
 }

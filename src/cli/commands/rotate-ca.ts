@@ -1,12 +1,12 @@
 /** roost cluster rotate-ca. */
 import { RoostError } from "../../base/errors.ts";
-import { someOf } from "../../base/some-of.ts";
+import { formatList } from "../../base/some-of.ts";
 import type { CaRotation__Output } from "../../gen/roost/v1/cluster.ts";
 import type { RoostCommand } from "../command.ts";
 import { confirm, YES } from "../confirm.ts";
 import type { Session } from "../session.ts";
 
-const LOOK_MS = 500;
+const POLL_MS = 500;
 
 export function addRotateCa(cluster: RoostCommand): void {
   cluster
@@ -29,11 +29,11 @@ After a theft type --finish at once. A node that is away then needs a join token
 }
 
 /** One line for people; empty if the CA is not being replaced. */
-export function caChangeText(change: CaRotation__Output | null): string {
+export function formatCaRotation(change: CaRotation__Output | null): string {
   if (change === null) return "";
   const { phase, pendingNodes: missing } = change;
   if (missing.length > 0)
-    return `being replaced: ${someOf(missing)} ${phase === "trust" ? "must learn to trust the new one" : "must get a new certificate"}`;
+    return `being replaced: ${formatList(missing)} ${phase === "trust" ? "must learn to trust the new one" : "must get a new certificate"}`;
   return phase === "trust" ? "being replaced" : "replaced; the one of before is trusted until `roost cluster rotate-ca --finish`";
 }
 
@@ -44,7 +44,7 @@ async function begin(session: Session): Promise<void> {
   if (last === null) return io.out("somebody else has ended it: only the new CA is trusted\n");
   if (last.phase === "trust" || last.pendingNodes.length > 0)
     return io.out(
-      `it goes on by itself when ${someOf(last.pendingNodes)} can be reached; \`roost cluster rotate-ca --finish\` goes on without\n`,
+      `it goes on by itself when ${formatList(last.pendingNodes)} can be reached; \`roost cluster rotate-ca --finish\` goes on without\n`,
     );
   io.out(
     "All nodes have certificates of the new CA. Contexts get theirs when they are used again; give users a day or more for that, then: roost cluster rotate-ca --finish\n",
@@ -66,7 +66,7 @@ async function finish(session: Session, yes: boolean): Promise<void> {
     await follow(session, change, ({ pendingNodes: missing }) => missing.every((node) => away.includes(node)));
     ({ rotation: change } = await call("ClusterService", "RotateCa", { finish: true, requestId: io.newId() }));
   }
-  if (change !== null) throw new RoostError({ kind: "conflict", reason: `the CA is ${caChangeText(change)}` }, "type it again");
+  if (change !== null) throw new RoostError({ kind: "conflict", reason: `the CA is ${formatCaRotation(change)}` }, "type it again");
   io.out("only the new CA is trusted. Create a new state backup, because older ones contain the old key\n");
 }
 
@@ -81,10 +81,10 @@ async function follow(
   let told = "";
   for (let change = first; ;) {
     if (change === null || holds(change) || io.signal.aborted || io.nowMs() > endMs) return change;
-    const text = `the CA is ${caChangeText(change)}`;
+    const text = `the CA is ${formatCaRotation(change)}`;
     if (text !== told) io.err(`${text}\n`);
     told = text;
-    await new Promise((resolve) => setTimeout(resolve, LOOK_MS));
+    await new Promise((resolve) => setTimeout(resolve, POLL_MS));
     change = (await call("ClusterService", "GetCluster", {})).caRotation;
   }
 }

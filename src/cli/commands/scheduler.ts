@@ -8,14 +8,14 @@ import type {
 } from "../../gen/roost/v1/scheduler.ts";
 import type { PendingReason__Output } from "../../gen/roost/v1/vm.ts";
 import type { RoostCommand } from "../command.ts";
-import type { Handlers, OfflineAnswer } from "../handlers.ts";
-import { paint } from "../io.ts";
+import type { Handlers, OfflineResult } from "../handlers.ts";
+import { colorize } from "../io.ts";
 import type { Io } from "../io.ts";
-import { timeText } from "../moment.ts";
+import { formatTime } from "../moment.ts";
 import { printValue } from "../output.ts";
 import type { Session } from "../session.ts";
 import { withSession } from "../session.ts";
-import { facts, table } from "../table.ts";
+import { formatFields, formatTable } from "../table.ts";
 import { parseVmFile } from "../definition-file.ts";
 import { addRebalanceLimits, rebalanceLimits } from "./rebalance.ts";
 import type { RebalanceFlags } from "./rebalance.ts";
@@ -36,11 +36,11 @@ function addExplain(program: RoostCommand, io: Io): void {
     .option("--revision <n>", "an earlier decision (default: the last)")
     .addHelpText("after", "\nExamples:\n  roost explain web\n  roost explain web --why-not n3\n  roost explain web --why-not all -o json\n")
     .sessionAction(async (session, vm: string, options: { whyNot?: string; revision?: string }) => {
-      const revision = wholeNumber("--revision", options.revision ?? "0");
+      const revision = parseCount("--revision", options.revision ?? "0");
       const whyNot = options.whyNot ?? "";
       const answer = await session.call("SchedulerService", "ExplainVm", { vm, revision, whyNot, consistency: session.consistency });
       if (session.isStructured) return session.print(session.json("ExplainVmResponse")(answer));
-      io.out(whyNot === "" ? explainText(io, answer) : whyNotText(answer.whyNot));
+      io.out(whyNot === "" ? formatExplanation(io, answer) : formatWhyNot(answer.whyNot));
     });
 }
 
@@ -65,10 +65,10 @@ Examples:
 `,
     )
     .sessionAction(async (session, script: string, options: { file?: string }) => {
-      const definitions = options.file === undefined ? [] : await definitionsIn(io, options.file);
+      const definitions = options.file === undefined ? [] : await readDefinitions(io, options.file);
       const answer = await session.call("SchedulerService", "WhatIf", { script, definitions, consistency: session.consistency });
       if (session.isStructured) return session.print(session.json("WhatIfResponse")(answer));
-      io.out(whatIfText(io, answer));
+      io.out(formatWhatIf(io, answer));
     });
 }
 
@@ -95,9 +95,9 @@ function addLive(scheduler: RoostCommand, io: Io, handlers: Handlers): void {
     .option("--answer <file>", "with --request: what `scheduler plan -o json` printed earlier")
     .addHelpText("after", "\nExamples:\n  roost scheduler replay\n  roost scheduler replay --set scheduler.scoring=consolidate\n")
     .action(async (options: ReplayFlags, command: RoostCommand) => {
-      const settings = settingsOf(options.set ?? []);
-      const from = wholeNumber("--from", options.from ?? "0");
-      const to = options.to === undefined ? null : wholeNumber("--to", options.to);
+      const settings = parseSettings(options.set ?? []);
+      const from = parseCount("--from", options.from ?? "0");
+      const to = options.to === undefined ? null : parseCount("--to", options.to);
       const { cluster, request = null, answer = null } = options;
       if (cluster !== undefined) {
         if (request !== null && Object.keys(settings).length > 0)
@@ -136,11 +136,11 @@ async function replayLive(session: Session, asked: { from: number; to: number; s
   }));
   if (session.isStructured) return session.print(session.json("ReplayPlansResponse")(answer));
   io.out(
-    table(
+    formatTable(
       ["REVISION", "TIME", "KIND", "VMS", "PLACED", "AGAIN", "SAME", "DIFFERENCES"],
       rows.map((row) => [
         String(row.revision),
-        timeText(row.atMs),
+        formatTime(row.atMs),
         row.kind,
         String(row.vms),
         String(row.placed),
@@ -196,13 +196,13 @@ function addOffline(scheduler: RoostCommand, io: Io, handlers: Handlers): void {
     );
 }
 
-async function printOffline(io: Io, command: RoostCommand, answer: OfflineAnswer): Promise<void> {
+async function printOffline(io: Io, command: RoostCommand, answer: OfflineResult): Promise<void> {
   const format = command.outputFormat();
   if (format === "json" || format === "yaml") return printValue(io, format, answer.json);
-  io.out(table(answer.table.head, answer.table.rows));
+  io.out(formatTable(answer.table.head, answer.table.rows));
 }
 
-async function definitionsIn(io: Io, path: string): Promise<Awaited<ReturnType<typeof parseVmFile>>["definitions"]> {
+async function readDefinitions(io: Io, path: string): Promise<Awaited<ReturnType<typeof parseVmFile>>["definitions"]> {
   const text = path === "-" ? await io.readStdin() : await io.readFile(path);
   const file = await parseVmFile(path === "-" ? "stdin" : path, text);
   if (file.faults.length === 0) return file.definitions;
@@ -210,13 +210,13 @@ async function definitionsIn(io: Io, path: string): Promise<Awaited<ReturnType<t
   throw new RoostError({ kind: "invalid", violations });
 }
 
-function wholeNumber(option: string, text: string): number {
+function parseCount(option: string, text: string): number {
   const value = Number(text);
   if (!/^\d+$/.test(text) || !Number.isSafeInteger(value)) throw invalid(option, `expected a revision, not ${JSON.stringify(text)}`);
   return value;
 }
 
-function settingsOf(pairs: readonly string[]): Record<string, string> {
+function parseSettings(pairs: readonly string[]): Record<string, string> {
   const settings: Record<string, string> = {};
   for (const pair of pairs) {
     const equals = pair.indexOf("=");
@@ -226,25 +226,25 @@ function settingsOf(pairs: readonly string[]): Record<string, string> {
   return settings;
 }
 
-function scoreText(score: number | undefined): string {
+function formatScore(score: number | undefined): string {
   return score === undefined ? "-" : score.toFixed(4);
 }
 
-function reasonsText(reasons: readonly PendingReason__Output[]): string {
+function formatReasons(reasons: readonly PendingReason__Output[]): string {
   return reasons.map(({ code, nodes, detail }) => (nodes > 1 ? `${code} on ${nodes} nodes (${detail})` : detail)).join("; ");
 }
 
 function verdictTable(verdicts: readonly NodeVerdict__Output[]): string {
   let rank = 0;
-  return table(
+  return formatTable(
     ["NODE", "VERDICT", "RANK", "SCORE", "CPU", "MEMORY", "WHY NOT"],
     verdicts.map((one) => [
       one.node,
       one.chosen ? "chosen" : one.refusals.length > 0 ? "refused" : one.tier > 0 ? "fits, less preferred" : "fits",
       one.refusals.length > 0 ? "" : String(++rank),
-      scoreText(one.score),
-      scoreText(one.cpuScore),
-      scoreText(one.memoryScore),
+      formatScore(one.score),
+      formatScore(one.cpuScore),
+      formatScore(one.memoryScore),
       // The node's name is in its own column, so leave it out here.
       one.refusals.map(({ detail }) => detail.replace(`${one.node}: `, "")).join("; "),
     ]),
@@ -252,14 +252,14 @@ function verdictTable(verdicts: readonly NodeVerdict__Output[]): string {
   );
 }
 
-function explainText(io: Io, answer: ExplainVmResponse__Output): string {
+function formatExplanation(io: Io, answer: ExplainVmResponse__Output): string {
   const { decision } = answer;
-  let text = facts([["VM", `${answer.vm}, ${answer.state}${answer.node === "" ? "" : ` on ${answer.node}`}`]]);
+  let text = formatFields([["VM", `${answer.vm}, ${answer.state}${answer.node === "" ? "" : ` on ${answer.node}`}`]]);
   if (decision !== null) {
     const ways = [`balanced ${decision.placedBalanced}`, `compact ${decision.placedCompact}`, `search ${decision.placedSearch}`];
     const tried = ways.filter((way) => !way.endsWith(" -1")).join(", ");
-    text += facts([
-      ["Decision", `${decision.node === "" ? "no node would do" : decision.node}, ${timeText(decision.atMs)}`],
+    text += formatFields([
+      ["Decision", `${decision.node === "" ? "no node would do" : decision.node}, ${formatTime(decision.atMs)}`],
       ["Moved", decision.migrationReason === "" ? "" : `live, ${decision.migrationReason}`],
       [
         "Revision",
@@ -283,16 +283,16 @@ function explainText(io: Io, answer: ExplainVmResponse__Output): string {
           ? ""
           : answer.identical
             ? "the same, byte for byte"
-            : paint(io, "yellow", "differs from the recorded plan"),
+            : colorize(io, "yellow", "differs from the recorded plan"),
       ],
     ]);
   }
-  if (answer.problem !== "") text += facts([["Note", answer.problem]]);
+  if (answer.problem !== "") text += formatFields([["Note", answer.problem]]);
   if (answer.verdicts.length > 0) text += `\n${verdictTable(answer.verdicts)}`;
   else if (decision !== null) {
     const refused = Object.entries(decision.refused).map(([code, nodes]) => `${code} ${nodes}`);
-    text += facts([
-      ["Best then", decision.top.map(({ node, score }) => `${node} ${scoreText(score)}`).join(", ")],
+    text += formatFields([
+      ["Best then", decision.top.map(({ node, score }) => `${node} ${formatScore(score)}`).join(", ")],
       ["Refused then", refused.join(", ")],
     ]);
   }
@@ -300,9 +300,9 @@ function explainText(io: Io, answer: ExplainVmResponse__Output): string {
   return text;
 }
 
-function whyNotText(answers: readonly WhyNot__Output[]): string {
+function formatWhyNot(answers: readonly WhyNot__Output[]): string {
   const setText = (set: readonly { text: string }[]): string => set.map((one) => one.text).join(" and ");
-  return table(
+  return formatTable(
     ["NODE", "FITS", "WHAT WOULD HAVE TO CHANGE"],
     answers.flatMap((one) => [
       [
@@ -321,22 +321,22 @@ function whyNotText(answers: readonly WhyNot__Output[]): string {
   ).replaceAll(/^- +- +or /gm, (found) => " ".repeat(found.length - 3) + "or ");
 }
 
-function whatIfText(io: Io, answer: WhatIfResponse__Output): string {
+function formatWhatIf(io: Io, answer: WhatIfResponse__Output): string {
   let text = "";
   for (const step of answer.steps) {
-    text += `${paint(io, "bold", step.text)}\n`;
+    text += `${colorize(io, "bold", step.text)}\n`;
     for (const { vm, from, to } of step.moves) text += `  ${vm}: ${from || "nowhere"} → ${to || "nowhere"}\n`;
     for (const note of step.notes) text += `  ${note}\n`;
     if (step.moves.length + step.notes.length === 0) text += "  nothing moves\n";
   }
   if (answer.stranded.length > 0) {
-    text += `\n${paint(io, "yellow", "Without a node at the end:")}\n`;
-    text += table(
+    text += `\n${colorize(io, "yellow", "Without a node at the end:")}\n`;
+    text += formatTable(
       ["VM", "STATE", "HA", "WAS ON", "WHY"],
-      answer.stranded.map((one) => [one.vm, one.state, one.haEnabled ? "yes" : "no", one.from, reasonsText(one.reasons)]),
+      answer.stranded.map((one) => [one.vm, one.state, one.haEnabled ? "yes" : "no", one.from, formatReasons(one.reasons)]),
     );
   }
-  text += `\n${table(
+  text += `\n${formatTable(
     ["NODE", "STATE", "VMS", "MEMORY MIB", "OF"],
     answer.nodes.map((one) => [
       one.node,
@@ -348,8 +348,8 @@ function whatIfText(io: Io, answer: WhatIfResponse__Output): string {
   )}`;
   const percent = (share: number): string => `${(share * 100).toFixed(1)} %`;
   const { balanceBefore: before, balanceAfter: after } = answer;
-  text += `\n${facts([
-    ["HA", answer.haFailed === 0 ? "" : haText(io, answer)],
+  text += `\n${formatFields([
+    ["HA", answer.haFailed === 0 ? "" : formatHa(io, answer)],
     ["Memory in use", before === null || after === null ? "" : `mean ${percent(before.mean)} → ${percent(after.mean)}`],
     [
       "Spread",
@@ -359,7 +359,7 @@ function whatIfText(io: Io, answer: WhatIfResponse__Output): string {
   return text;
 }
 
-function haText(io: Io, { haFailed, haRecovered }: WhatIfResponse__Output): string {
+function formatHa(io: Io, { haFailed, haRecovered }: WhatIfResponse__Output): string {
   if (haRecovered === haFailed) return `all ${haFailed} HA VMs that failed run again`;
-  return paint(io, "red", `${haFailed - haRecovered} of ${haFailed} HA VMs that failed do not run again`);
+  return colorize(io, "red", `${haFailed - haRecovered} of ${haFailed} HA VMs that failed do not run again`);
 }

@@ -2,24 +2,24 @@
 import { Option } from "commander";
 import { CONFIG_RULES, type ConfigKey } from "../../base/config.ts";
 import { invalid } from "../../base/errors.ts";
-import { BACKUP_MAGIC, FrameReader } from "../../base/framed.ts";
+import { STATE_BACKUP_MAGIC, FrameReader } from "../../base/framed.ts";
 import { formatBytes } from "../../base/units.ts";
 import type { RecoverReport, RejoinReport, RestoreReport } from "../../base/offline-reports.ts";
 import type { RoostCommand } from "../command.ts";
 import { EXIT, Exit } from "../exit.ts";
 import type { Handlers } from "../handlers.ts";
-import { type Io, paint } from "../io.ts";
-import { timeText } from "../moment.ts";
+import { type Io, colorize } from "../io.ts";
+import { formatTime } from "../moment.ts";
 import { printValue } from "../output.ts";
-import { facts, table } from "../table.ts";
+import { formatFields, formatTable } from "../table.ts";
 
 /** A big state on a slow line. */
-const BACKUP_LIMIT_MS = 600_000;
+const BACKUP_TIMEOUT_MS = 600_000;
 /** Options that a restored node can get, as for `roost up`. */
-const PLACE_KEYS = ["data", "name", "listen", "advertise", "zone", "labels"] as const satisfies readonly ConfigKey[];
+const NODE_OPTION_KEYS = ["data", "name", "listen", "advertise", "zone", "labels"] as const satisfies readonly ConfigKey[];
 
 /** The information in the first part of a backup that is shown. */
-interface BackupHead {
+interface StateBackupHeader {
   clusterId: string;
   name: string;
   generation: number;
@@ -29,7 +29,7 @@ interface BackupHead {
 export function addStateCommands(program: RoostCommand, cluster: RoostCommand, io: Io, handlers: Handlers): void {
   const state = program.command("state").description("back up and restore the cluster state: everything but the disks of VMs");
   addVerify(cluster, io);
-  addBackup(state, io);
+  addStateBackup(state, io);
   addRestore(state, io, handlers);
   addRecover(cluster, io, handlers);
   addRejoin(cluster, io, handlers);
@@ -49,14 +49,14 @@ function addVerify(cluster: RoostCommand, io: Io): void {
             .map(({ table: name, keyPrefix: first }) => (first === "" ? name : `${name}, first at keys ${first}…`))
             .join("; ");
         io.out(
-          table(
+          formatTable(
             ["NODE", "RESULT", "WHERE"],
             answer.nodes.map((node) => [node.node, node.result, what(node)]),
           ),
         );
         const rows = answer.tables.reduce((sum, one) => sum + one.rows, 0);
         io.out(
-          `\n${rows} rows in ${answer.tables.length} tables at revision ${answer.revision}: ${differs ? paint(io, "red", "not the same everywhere") : "the same on all that answered"}\n`,
+          `\n${rows} rows in ${answer.tables.length} tables at revision ${answer.revision}: ${differs ? colorize(io, "red", "not the same everywhere") : "the same on all that answered"}\n`,
         );
         if (differs) io.err("hint: do not trust a node that differs: remove it and join it again; keep its data folder for a bug report\n");
       }
@@ -64,24 +64,24 @@ function addVerify(cluster: RoostCommand, io: Io): void {
     });
 }
 
-function addBackup(state: RoostCommand, io: Io): void {
+function addStateBackup(state: RoostCommand, io: Io): void {
   state
     .command("backup <file>")
     .description("write a state backup to a new file; restoring it on other hosts needs the recovery key")
     .sessionAction(async (session, path: string) => {
       const file = await io.createFile(path);
-      const reader = new FrameReader("the backup as it came", BACKUP_MAGIC);
+      const reader = new FrameReader("the backup as it came", STATE_BACKUP_MAGIC);
       let bytes = 0;
-      const heads: BackupHead[] = [];
+      const heads: StateBackupHeader[] = [];
       try {
         for await (const { data } of session.client.watch(
           "ClusterService",
           "DownloadStateBackup",
           { consistency: session.consistency },
-          { signal: io.signal, timeoutMs: BACKUP_LIMIT_MS },
+          { signal: io.signal, timeoutMs: BACKUP_TIMEOUT_MS },
         )) {
           const [first] = reader.push(data);
-          if (heads.length === 0 && first !== undefined) heads.push(JSON.parse(new TextDecoder().decode(first)) as BackupHead);
+          if (heads.length === 0 && first !== undefined) heads.push(JSON.parse(new TextDecoder().decode(first)) as StateBackupHeader);
           await file.write(data);
           bytes += data.length;
         }
@@ -116,10 +116,10 @@ function addRestore(state: RoostCommand, io: Io, handlers: Handlers): void {
       "generation of the restored cluster; must be higher than any before (default: 1 to 1000 more than the backup's)",
     )
     .option("--yes", "really do it");
-  for (const key of PLACE_KEYS) restore.addOption(new Option(CONFIG_RULES[key].flag, CONFIG_RULES[key].about));
+  for (const key of NODE_OPTION_KEYS) restore.addOption(new Option(CONFIG_RULES[key].flag, CONFIG_RULES[key].about));
   restore.action(async (file: string, options: Record<string, unknown>, command: RoostCommand) => {
     const flags: Partial<Record<ConfigKey, string>> = {};
-    for (const key of PLACE_KEYS) {
+    for (const key of NODE_OPTION_KEYS) {
       const value = options[key];
       if (typeof value === "string") flags[key] = value;
     }
@@ -131,18 +131,18 @@ function addRestore(state: RoostCommand, io: Io, handlers: Handlers): void {
       file,
       flags,
       as: typeof as === "string" ? as : null,
-      off: names(options["off"]),
-      recoveryKeyFile: fileOf(options["recoveryKeyFile"]),
+      off: splitNames(options["off"]),
+      recoveryKeyFile: optionalPath(options["recoveryKeyFile"]),
       generation,
       yes: options["yes"] === true,
     });
-    await tell(io, command, answer, restoreText(answer));
+    await printResult(io, command, answer, formatRestore(answer));
   });
 }
 
 const RECOVERY_KEY = "file with the cluster's recovery key, if this host has no key for the secrets; - reads standard input";
 
-function fileOf(option: unknown): string | null {
+function optionalPath(option: unknown): string | null {
   return typeof option === "string" ? option : null;
 }
 
@@ -163,12 +163,12 @@ function addRecover(cluster: RoostCommand, io: Io, handlers: Handlers): void {
         const { yes = false, acceptLoss = false } = options;
         const answer = await handlers.recover({
           dataDir: dataDir(io, options.data),
-          off: names(options.off),
+          off: splitNames(options.off),
           yes,
           acceptLoss,
-          recoveryKeyFile: fileOf(options.recoveryKeyFile),
+          recoveryKeyFile: optionalPath(options.recoveryKeyFile),
         });
-        await tell(io, command, answer, recoverText(answer));
+        await printResult(io, command, answer, formatRecover(answer));
       },
     );
 }
@@ -183,7 +183,7 @@ function addRejoin(cluster: RoostCommand, io: Io, handlers: Handlers): void {
     .action(async (address: string, options: { data?: string; yes?: boolean; acceptLoss?: boolean }, command: RoostCommand) => {
       const { yes = false, acceptLoss = false } = options;
       const answer = await handlers.rejoin({ dataDir: dataDir(io, options.data), address, yes, acceptLoss });
-      await tell(io, command, answer, rejoinText(answer));
+      await printResult(io, command, answer, formatRejoin(answer));
     });
 }
 
@@ -191,23 +191,23 @@ function dataDir(io: Io, flag: string | undefined): string {
   return flag ?? io.env["ROOST_DATA"] ?? CONFIG_RULES.data.initial;
 }
 
-function names(text: unknown): string[] {
+function splitNames(text: unknown): string[] {
   return typeof text === "string" && text !== "" ? text.split(",").map((name) => name.trim()) : [];
 }
 
-async function tell(io: Io, command: RoostCommand, answer: object, text: string): Promise<void> {
+async function printResult(io: Io, command: RoostCommand, answer: object, text: string): Promise<void> {
   const format = command.outputFormat();
   if (format === "json" || format === "yaml") await printValue(io, format, answer);
   else io.out(text);
 }
 
-function recoverText(answer: RecoverReport): string {
+function formatRecover(answer: RecoverReport): string {
   const place = (term: number | null, index: number | null): string => (index === null ? "no answer" : `${index} of term ${term ?? 0}`);
   const rows = answer.nodes.map((node) => [node.name, node.fate, place(node.lastTerm, node.lastIndex), String(node.vms)]);
   const unknown = answer.nodes.filter(({ fate }) => fate === "unknown").map(({ name }) => name);
   const survivors = answer.nodes.filter(({ fate }) => fate === "survives").map(({ name }) => name);
   const lines = [
-    table(["NODE", "FATE", "LOG ENDS AT", "VMS"], rows),
+    formatTable(["NODE", "FATE", "LOG ENDS AT", "VMS"], rows),
     `\nKept: everything up to entry ${answer.lastIndex} of term ${answer.lastTerm}${answer.uncertain === 0 ? "" : `, ${answer.uncertain} of them not known to be committed`}. Lost: everything that only the other nodes had.\n`,
     answer.done
       ? `${answer.node} continues alone, in generation ${answer.generation}. Start it: roost up\n`
@@ -235,7 +235,7 @@ function recoverText(answer: RecoverReport): string {
   return lines.join("");
 }
 
-function rejoinText(answer: RejoinReport): string {
+function formatRejoin(answer: RejoinReport): string {
   const { unknown } = answer;
   if (answer.generation === answer.from)
     return answer.done
@@ -250,18 +250,18 @@ function rejoinText(answer: RejoinReport): string {
     : `With --yes ${answer.node} goes from generation ${answer.from} to ${answer.generation} and begins with an empty log and state; the old ones are kept beside them. ${vms}\n`;
 }
 
-function restoreText(answer: RestoreReport): string {
+function formatRestore(answer: RestoreReport): string {
   const unknown = answer.nodes.filter(({ off }) => !off).map(({ name }) => name);
   const lines = [
-    facts([
+    formatFields([
       ["Cluster", `${answer.clusterName} (${answer.clusterId})`],
-      ["Backup of", `${timeText(answer.createdAtMs)}, revision ${answer.revision}, ${answer.vms} VMs`],
+      ["Backup of", `${formatTime(answer.createdAtMs)}, revision ${answer.revision}, ${answer.vms} VMs`],
       ["Generation", answer.generation === null ? "a later one" : String(answer.generation)],
       ["Node", answer.node],
     ]),
     answer.nodes.length === 0
       ? ""
-      : `\n${table(
+      : `\n${formatTable(
           ["NODE IN THE BACKUP", "FATE", "VMS"],
           answer.nodes.map((node) => [node.name, node.off ? "off" : "unknown", String(node.vms)]),
         )}`,

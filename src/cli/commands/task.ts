@@ -1,40 +1,40 @@
 /** roost task …, roost vm tasks: what is done, what was done, and what it waits for. */
 import { invalid } from "../../base/errors.ts";
-import { pairOf } from "../../base/pair.ts";
+import { parseKeyValue } from "../../base/pair.ts";
 import type { Task__Output } from "../../gen/roost/v1/task.ts";
 import { listParams, mapVmJobs } from "../../model/task/worker-jobs.ts";
 import type { RoostCommand } from "../command.ts";
 import { followTask } from "../follow-task.ts";
 import type { Io } from "../io.ts";
-import { timeText } from "../moment.ts";
+import { formatTime } from "../moment.ts";
 import { printValue } from "../output.ts";
 import type { Column } from "../output.ts";
-import { eachOf, findAll, showEach } from "../session.ts";
+import { forEachRow, findAll, showEach } from "../session.ts";
 import type { Session } from "../session.ts";
-import { paintTask, shortTime, taskLine, taskText, tookMs } from "../task-text.ts";
+import { colorTaskState, formatElapsed, formatTaskLine, formatTask, elapsedMs } from "../task-text.ts";
 
-const LIST_DEFAULT = 50;
+const DEFAULT_LIMIT = 50;
 
 function columns(io: Io): Column<Task__Output>[] {
   return [
     { header: "TASK", cell: (task) => task.id },
     { header: "ACTION", cell: (task) => task.action },
     { header: "OBJECT", cell: (task) => task.objectName },
-    { header: "STATE", cell: (task) => paintTask(io, task.state) },
+    { header: "STATE", cell: (task) => colorTaskState(io, task.state) },
     { header: "NODE", cell: (task) => [...new Set(task.jobs.map((job) => job.node).filter((node) => node !== ""))].join(",") },
-    { header: "CREATED", cell: (task) => timeText(task.createdAtMs) },
+    { header: "CREATED", cell: (task) => formatTime(task.createdAtMs) },
     {
       header: "TOOK",
       cell: (task) => {
-        const took = tookMs(io, task.startedAtMs, task.endedAtMs);
-        return took === null ? "" : shortTime(took);
+        const took = elapsedMs(io, task.startedAtMs, task.endedAtMs);
+        return took === null ? "" : formatElapsed(took);
       },
       right: true,
     },
     { header: "VDC", cell: (task) => task.vdc, wide: true },
     { header: "BY", cell: (task) => task.actor, wide: true },
     { header: "CAUSE", cell: (task) => task.cause, wide: true },
-    { header: "NOTE", cell: (task) => taskLine(io, task).replace(/^[a-z-]+(?:: )?/, "") },
+    { header: "NOTE", cell: (task) => formatTaskLine(io, task).replace(/^[a-z-]+(?:: )?/, "") },
   ];
 }
 
@@ -68,7 +68,7 @@ interface ListOptions {
 }
 
 async function printTasks(session: Session, options: ListOptions): Promise<void> {
-  const most = Number(options.limit ?? LIST_DEFAULT);
+  const most = Number(options.limit ?? DEFAULT_LIMIT);
   if (!Number.isSafeInteger(most) || most < 1)
     throw invalid("--limit", `expected a whole number from 1 on, not ${JSON.stringify(options.limit)}`);
   const states = [...(options.state ?? []), ...(options.open === true ? ["open"] : [])];
@@ -93,14 +93,14 @@ export function addTaskCommands(program: RoostCommand, io: Io): void {
     .option("--node <node>", "only tasks with a job on this node")
     .option("--state <state...>", "waiting, running, rolling-back, done, failed, cancelled or unknown; open means the first three")
     .option("--open", "only tasks that have not ended")
-    .option("--limit <n>", `largest number of tasks (default ${LIST_DEFAULT})`)
+    .option("--limit <n>", `largest number of tasks (default ${DEFAULT_LIMIT})`)
     .sessionAction((session, options: ListOptions) => printTasks(session, options));
 
   task
     .command("show <task...>")
     .description("what happened, what was undone, what the task waits for, and what you can do")
     .sessionAction((session, ids: string[]) =>
-      showEach(session, ids, { find: (id) => getTask(session, id), json: session.json("Task"), text: (one) => taskText(io, one) }),
+      showEach(session, ids, { find: (id) => getTask(session, id), json: session.json("Task"), text: (one) => formatTask(io, one) }),
     );
 
   task
@@ -121,7 +121,7 @@ export function addTaskCommands(program: RoostCommand, io: Io): void {
     .option("-w, --wait", "wait for the job, and print its result")
     .addHelpText("after", `\nJobs:\n${Object.values(jobs).join("\n")}`)
     .sessionAction(async (session, job: string, vm: string, pairs: string[], options: { wait?: boolean }) => {
-      const request = { vm, job, params: Object.fromEntries(pairs.map((pair) => pairOf("params", pair))), requestId: io.newId() };
+      const request = { vm, job, params: Object.fromEntries(pairs.map((pair) => parseKeyValue("params", pair))), requestId: io.newId() };
       let { task: started } = await session.call("TaskService", "StartTask", request);
       if (started === null) return;
       if (options.wait === true) {
@@ -130,7 +130,7 @@ export function addTaskCommands(program: RoostCommand, io: Io): void {
       }
       const result = started.jobs[0]?.resultJson ?? "";
       if (session.isStructured) await session.print(session.json("Task")(started));
-      else if (result === "") io.out(`${started.id}: ${taskLine(io, started)}\n`);
+      else if (result === "") io.out(`${started.id}: ${formatTaskLine(io, started)}\n`);
       else await printValue(io, "yaml", JSON.parse(result) as object);
     });
 
@@ -144,7 +144,7 @@ export function addTaskCommands(program: RoostCommand, io: Io): void {
         const { id } = await getTask(session, text);
         return { id, name: id };
       };
-      await eachOf(io, await findAll(io, ids, { what: "task", find }), async ({ id }) => {
+      await forEachRow(io, await findAll(io, ids, { what: "task", find }), async ({ id }) => {
         const answer = await session.call("TaskService", "CancelTask", { task: id, requestId: io.newId() });
         let last = answer.task;
         if (last === null) return;
@@ -153,7 +153,7 @@ export function addTaskCommands(program: RoostCommand, io: Io): void {
           last = await getTask(session, id);
         }
         done.push(last);
-        if (!session.isStructured) io.out(`${last.id}: ${taskLine(io, last)}\n`);
+        if (!session.isStructured) io.out(`${last.id}: ${formatTaskLine(io, last)}\n`);
       });
       if (session.isStructured) await session.print(done.map(session.json("Task")));
     });
@@ -163,6 +163,6 @@ export function addVmTasks(vm: RoostCommand): void {
   vm.command("tasks <vm>")
     .description("tasks of a VM, the newest first")
     .option("--open", "only tasks that have not ended")
-    .option("--limit <n>", `largest number of tasks (default ${LIST_DEFAULT})`)
+    .option("--limit <n>", `largest number of tasks (default ${DEFAULT_LIMIT})`)
     .sessionAction((session, name: string, options: ListOptions) => printTasks(session, { ...options, vm: name }));
 }

@@ -3,39 +3,39 @@ import { invalid } from "../../base/errors.ts";
 import { sleep } from "../../base/sleep.ts";
 import type { ListUsageResponse__Output, NodeUsage__Output, Usage__Output, VmUsage__Output } from "../../gen/roost/v1/usage.ts";
 import type { RoostCommand } from "../command.ts";
-import { type Io, paint } from "../io.ts";
-import { timeText } from "../moment.ts";
-import { type Column, columnsText, isForPeople } from "../output.ts";
+import { type Io, colorize } from "../io.ts";
+import { formatTime } from "../moment.ts";
+import { type Column, formatColumns, isHumanFormat } from "../output.ts";
 import type { Session } from "../session.ts";
-import { percentText, sizeText } from "../usage.ts";
+import { formatPercent, formatShortSize } from "../usage.ts";
 
-const AGAIN_MS = 5_000;
+const REFRESH_MS = 5_000;
 
-type Used = Pick<VmUsage__Output, "cpus" | "usage">;
+type UsageRow = Pick<VmUsage__Output, "cpus" | "usage">;
 
 /** What the rows are sorted by, the largest first. */
-const SORTS: Record<string, (row: Used) => number> = {
+const SORTS: Record<string, (row: UsageRow) => number> = {
   cpu: ({ cpus, usage }) => (usage?.cpuPercent ?? 0) * cpus,
   memory: ({ usage }) => usage?.memoryBytes ?? 0,
   disk: ({ usage }) => (usage?.diskReadRate ?? 0) + (usage?.diskWriteRate ?? 0),
   net: ({ usage }) => (usage?.netRxRate ?? 0) + (usage?.netTxRate ?? 0),
 };
 
-const rate = (header: string, field: keyof Usage__Output): Column<Used> => ({
+const rateColumn = (header: string, field: keyof Usage__Output): Column<UsageRow> => ({
   header,
-  cell: ({ usage }) => (usage === null ? "-" : `${sizeText(usage[field])}/s`),
+  cell: ({ usage }) => (usage === null ? "-" : `${formatShortSize(usage[field])}/s`),
   right: true,
 });
 
-const COLUMNS: Column<Used & { memoryTotalBytes: number }>[] = [
-  { header: "CPU", cell: ({ usage }) => percentText(usage), right: true },
+const COLUMNS: Column<UsageRow & { memoryTotalBytes: number }>[] = [
+  { header: "CPU", cell: ({ usage }) => formatPercent(usage), right: true },
   { header: "CPUS", cell: ({ cpus }) => String(cpus), right: true },
-  { header: "MEMORY", cell: ({ usage }) => (usage === null ? "-" : sizeText(usage.memoryBytes)), right: true },
-  { header: "OF", cell: ({ memoryTotalBytes }) => sizeText(memoryTotalBytes), right: true },
-  rate("READ", "diskReadRate"),
-  rate("WRITE", "diskWriteRate"),
-  rate("NET IN", "netRxRate"),
-  rate("NET OUT", "netTxRate"),
+  { header: "MEMORY", cell: ({ usage }) => (usage === null ? "-" : formatShortSize(usage.memoryBytes)), right: true },
+  { header: "OF", cell: ({ memoryTotalBytes }) => formatShortSize(memoryTotalBytes), right: true },
+  rateColumn("READ", "diskReadRate"),
+  rateColumn("WRITE", "diskWriteRate"),
+  rateColumn("NET IN", "netRxRate"),
+  rateColumn("NET OUT", "netTxRate"),
 ];
 
 const NODE_COLUMNS: Column<NodeUsage__Output>[] = [{ header: "NODE", cell: ({ node }) => node }, ...COLUMNS];
@@ -57,22 +57,24 @@ export function addTopCommand(program: RoostCommand, io: Io): void {
       const by = Object.hasOwn(SORTS, options.sort) ? SORTS[options.sort] : undefined;
       if (by === undefined)
         throw invalid("--sort", `expected one of ${Object.keys(SORTS).join(", ")}, not ${JSON.stringify(options.sort)}`);
-      const look = (): Promise<ListUsageResponse__Output> => sorted(session, options.node ?? [], by);
-      if (!isForPeople(session.format)) return await session.print(session.json("ListUsageResponse")(await look()));
-      if (io.screen === null || options.once === true) return io.out(pageOf(io, await look()));
+      const look = (): Promise<ListUsageResponse__Output> => fetchSorted(session, options.node ?? [], by);
+      if (!isHumanFormat(session.format)) return await session.print(session.json("ListUsageResponse")(await look()));
+      if (io.screen === null || options.once === true) return io.out(formatScreen(io, await look()));
       while (!io.signal.aborted) {
-        io.screen.show(`${paint(io, "bold", "roost top")}  ${timeText(io.nowMs())}  by ${options.sort}\n\n${pageOf(io, await look())}`);
-        await sleep(AGAIN_MS, io.signal);
+        io.screen.show(
+          `${colorize(io, "bold", "roost top")}  ${formatTime(io.nowMs())}  by ${options.sort}\n\n${formatScreen(io, await look())}`,
+        );
+        await sleep(REFRESH_MS, io.signal);
       }
     });
 }
 
-async function sorted({ call }: Session, nodes: string[], by: (row: Used) => number): Promise<ListUsageResponse__Output> {
+async function fetchSorted({ call }: Session, nodes: string[], by: (row: UsageRow) => number): Promise<ListUsageResponse__Output> {
   const answer = await call("UsageService", "ListUsage", { nodes });
   return { ...answer, nodes: answer.nodes.toSorted((a, b) => by(b) - by(a)), vms: answer.vms.toSorted((a, b) => by(b) - by(a)) };
 }
 
-function pageOf(io: Io, { nodes, vms, unreachableNodes: unasked }: ListUsageResponse__Output): string {
-  const silent = unasked.map(({ node, reason: why }) => `${paint(io, "yellow", "not measured:")} ${node}: ${why}\n`);
-  return `${columnsText(nodes, NODE_COLUMNS)}${silent.join("")}\n${columnsText(vms, VM_COLUMNS)}`;
+function formatScreen(io: Io, { nodes, vms, unreachableNodes: unasked }: ListUsageResponse__Output): string {
+  const silent = unasked.map(({ node, reason: why }) => `${colorize(io, "yellow", "not measured:")} ${node}: ${why}\n`);
+  return `${formatColumns(nodes, NODE_COLUMNS)}${silent.join("")}\n${formatColumns(vms, VM_COLUMNS)}`;
 }

@@ -5,12 +5,12 @@ import type { RoostCommand } from "../command.ts";
 import { confirm, YES } from "../confirm.ts";
 import { followTask } from "../follow-task.ts";
 import type { Io } from "../io.ts";
-import { timeText } from "../moment.ts";
+import { formatTime } from "../moment.ts";
 import { printValue } from "../output.ts";
-import { shortTime } from "../task-text.ts";
+import { formatElapsed } from "../task-text.ts";
 
 /** With several names: those that are meant; the service says which of them it does not know. */
-function chosen(vms: readonly TrashedVm__Output[], names: readonly string[]): TrashedVm__Output[] {
+function selectByName(vms: readonly TrashedVm__Output[], names: readonly string[]): TrashedVm__Output[] {
   return names.length === 0 ? [...vms] : vms.filter(({ id, name }) => names.some((text) => text === name || id.startsWith(text)));
 }
 
@@ -25,8 +25,8 @@ export function addTrashCommands(program: RoostCommand, io: Io): void {
       const { vms } = await call("VmService", "ListTrash", { consistency });
       await printList("TrashedVm", vms, [
         { header: "VM", cell: (row) => row.name },
-        { header: "DELETED", cell: (row) => timeText(row.deletedAtMs) },
-        { header: "KEPT FOR", cell: (row) => shortTime(Math.max(0, row.expiresAtMs - io.nowMs())), right: true },
+        { header: "DELETED", cell: (row) => formatTime(row.deletedAtMs) },
+        { header: "KEPT FOR", cell: (row) => formatElapsed(Math.max(0, row.expiresAtMs - io.nowMs())), right: true },
         { header: "DISKS", cell: (row) => String(row.volumes.length), right: true },
         { header: "SIZE", cell: (row) => formatBytes(row.sizeBytes), right: true },
         { header: "BY", cell: (row) => row.deletedBy, wide: true },
@@ -42,7 +42,7 @@ export function addTrashCommands(program: RoostCommand, io: Io): void {
     .sessionAction(async (session, names: string[], { yes = false, wait = false }: { yes?: boolean; wait?: boolean }) => {
       const { call, consistency } = session;
       const { vms } = await call("VmService", "ListTrash", { consistency });
-      const losses = chosen(vms, names).map(
+      const losses = selectByName(vms, names).map(
         (row) => `vm ${row.name}: ${row.volumes.length} ${row.volumes.length === 1 ? "disk" : "disks"}, ${formatBytes(row.sizeBytes)}`,
       );
       await confirm(io, losses, "Delete them? Nothing brings them back.", yes);

@@ -1,7 +1,7 @@
 /** roost ui: a link that opens the web page, logged in as the caller. */
 import type { RoostCommand } from "../command.ts";
 import type { Io } from "../io.ts";
-import { isForPeople, printValue } from "../output.ts";
+import { isHumanFormat, printValue } from "../output.ts";
 
 export function addUiCommand(program: RoostCommand, io: Io): void {
   program
@@ -10,7 +10,7 @@ export function addUiCommand(program: RoostCommand, io: Io): void {
     .option("--print", "print the link only")
     .sessionAction(async ({ call, format }, { print = false }: { print?: boolean }) => {
       const { url, expiresAtMs } = await call("UserService", "CreateLoginLink", {});
-      if (!isForPeople(format)) return await printValue(io, format, { url, expiresAtMs });
+      if (!isHumanFormat(format)) return await printValue(io, format, { url, expiresAtMs });
       if (!print) io.err("Open this link within a minute. It works once:\n");
       io.out(`${url}\n`);
     });

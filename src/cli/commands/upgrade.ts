@@ -1,31 +1,31 @@
 /** roost upgrade: another version on this host, or on all nodes, one after the other (HOST-9). */
 import { CONFIG_RULES } from "../../base/config.ts";
 import { asRoostError, precondition, RoostError, unavailable } from "../../base/errors.ts";
-import { allPages } from "../../base/pages.ts";
+import { fetchAllPages } from "../../base/pages.ts";
 import { CHECKSUMS_FILE, type ReleaseSignature, SIGNATURE_FILE } from "../../base/release.ts";
 import type { RpcClient } from "../../base/rpc/rpc-client.ts";
-import { someOf } from "../../base/some-of.ts";
+import { formatList } from "../../base/some-of.ts";
 import { formatBytes } from "../../base/units.ts";
 import type { Node__Output, Upgrade__Output } from "../../gen/roost/v1/node.ts";
 import type { RoostCommand } from "../command.ts";
-import { connectLasting, connectTo } from "../context.ts";
-import type { FileAnswer, Handlers } from "../handlers.ts";
+import { connectWithFailover, connectToNode } from "../context.ts";
+import type { UploadSource, Handlers } from "../handlers.ts";
 import type { Io } from "../io.ts";
 import { printList } from "../output.ts";
 import { type GlobalOptions, type Session, withSession } from "../session.ts";
 
 /** Half of what a call may carry. */
-const PART_BYTES = 2 * 2 ** 20;
-const PART_MS = 30_000;
+const CHUNK_BYTES = 2 * 2 ** 20;
+const CHUNK_TIMEOUT_MS = 30_000;
 /** Unpacks a package and asks the program in it. */
-const PLAN_MS = 120_000;
-const LOOK_MS = 500;
+const PLAN_TIMEOUT_MS = 120_000;
+const POLL_MS = 500;
 /** The node itself gives up earlier, and restores the earlier program. */
-const UPGRADE_MS = 15 * 60_000;
-const WHOLE_MS = 120_000;
+const UPGRADE_TIMEOUT_MS = 15 * 60_000;
+const HEALTHY_TIMEOUT_MS = 120_000;
 
 export function addUpgradeCommand(program: RoostCommand, io: Io, handlers: Handlers): void {
-  addSuccessorCommand(program, handlers);
+  addSupervisorCommand(program, handlers);
   program
     .command("upgrade <file>")
     .description("run another version of roost on this host; VMs keep running")
@@ -51,11 +51,11 @@ New features are there when all nodes have the new version. Until then every nod
 }
 
 /** For the upgrade itself, which starts this process. */
-function addSuccessorCommand(program: RoostCommand, handlers: Handlers): void {
+function addSupervisorCommand(program: RoostCommand, handlers: Handlers): void {
   program
     .command("upgrade-successor <pid>", { hidden: true })
     .requiredOption("--data <dir>")
-    .action(async (pid: string, { data }: { data: string }) => await handlers.succeedUpgrade(data, Number(pid)));
+    .action(async (pid: string, { data }: { data: string }) => await handlers.superviseUpgrade(data, Number(pid)));
 }
 
 interface Result {
@@ -91,13 +91,13 @@ interface Target {
 async function upgradeAll(session: Session, command: RoostCommand, handlers: Handlers, path: string): Promise<void> {
   const { io, format } = session;
   const flags = command.optsWithGlobals<GlobalOptions>();
-  const nodes = (await nodesOf(session.client, session)).filter(({ state }) => state !== "removed");
-  const away = nodes.filter(isAway);
+  const nodes = (await fetchNodes(session.client, session)).filter(({ state }) => state !== "removed");
+  const away = nodes.filter(isUnreachable);
   await session.call("NodeService", "GetUpgrade", {}).catch((thrown: unknown) => {
-    throw asRoostError(thrown).fault.kind === "unsupported" ? tooOld("the node that answers") : thrown;
+    throw asRoostError(thrown).fault.kind === "unsupported" ? tooOldError("the node that answers") : thrown;
   });
   io.dryRun?.()?.skip(
-    `upgrade ${inOrder(nodes.filter((one) => !isAway(one)))
+    `upgrade ${upgradeOrder(nodes.filter((one) => !isUnreachable(one)))
       .map(({ name }) => name)
       .join(", ")}, in this order`,
   );
@@ -106,12 +106,12 @@ async function upgradeAll(session: Session, command: RoostCommand, handlers: Han
   const clients: RpcClient[] = [];
   try {
     // The agent that is asked now is upgraded as well.
-    const lasting = await connectLasting(io, flags, session);
+    const lasting = await connectWithFailover(io, flags, session);
     clients.push(lasting);
     // Nothing changes before all nodes have the file and accept it.
     const targets: Target[] = [];
-    for (const node of inOrder(nodes.filter((one) => !isAway(one)))) {
-      const client = await connectTo(io, flags, session, node);
+    for (const node of upgradeOrder(nodes.filter((one) => !isUnreachable(one)))) {
+      const client = await connectToNode(io, flags, session, node);
       clients.push(client);
       targets.push({ node, client, release, planned: await send(session, { node, client, release }, file) });
     }
@@ -120,10 +120,10 @@ async function upgradeAll(session: Session, command: RoostCommand, handlers: Han
       const { node, planned } = target;
       const { from, to } = planned;
       if (planned.phase !== "same") {
-        await untilWhole(session, lasting, away);
+        await waitForHealthy(session, lasting, away);
         await upgradeOne(session, target).catch((thrown: unknown) => {
           const left = targets.slice(targets.indexOf(target)).map((one) => one.node.name);
-          throw stopped(thrown, node.name, left);
+          throw abortedError(thrown, node.name, left);
         });
         io.err(`${node.name}: ${from} → ${to}\n`);
       }
@@ -141,7 +141,7 @@ async function readSignature(handlers: Handlers, path: string): Promise<ReleaseS
   const read = async (name: string): Promise<Uint8Array> => {
     const file = await handlers.openToSend(path.replace(/[^/]*$/, name)).catch(() => null);
     try {
-      return (await file?.read(0, Math.min(file.size, PART_BYTES))) ?? new Uint8Array();
+      return (await file?.read(0, Math.min(file.size, CHUNK_BYTES))) ?? new Uint8Array();
     } finally {
       await file?.close();
     }
@@ -149,19 +149,19 @@ async function readSignature(handlers: Handlers, path: string): Promise<ReleaseS
   return { checksums: await read(CHECKSUMS_FILE), signature: await read(SIGNATURE_FILE) };
 }
 
-async function nodesOf(client: RpcClient, { limits }: Session): Promise<Node__Output[]> {
-  return await allPages(
+async function fetchNodes(client: RpcClient, { limits }: Session): Promise<Node__Output[]> {
+  return await fetchAllPages(
     (pageToken) => client.call("NodeService", "ListNodes", { pageToken }, limits),
     ({ nodes }) => nodes,
   );
 }
 
-function isAway({ state }: Node__Output): boolean {
+function isUnreachable({ state }: Node__Output): boolean {
   return state === "unreachable" || state === "fenced" || state === "joining";
 }
 
 /** Voters after the others, and the leader last: so the cluster elects another one only once. */
-function inOrder(nodes: readonly Node__Output[]): Node__Output[] {
+function upgradeOrder(nodes: readonly Node__Output[]): Node__Output[] {
   const rank = ({ leader, role }: Node__Output): number => (leader ? 2 : role === "voter" || role === "witness" ? 1 : 0);
   return nodes.toSorted((a, b) => rank(a) - rank(b));
 }
@@ -170,31 +170,31 @@ function inOrder(nodes: readonly Node__Output[]): Node__Output[] {
 async function send(
   { io }: Session,
   { node, client, release }: Omit<Target, "planned">,
-  { sha256, size, read }: FileAnswer,
+  { sha256, size, read }: UploadSource,
 ): Promise<Upgrade__Output> {
-  const limits = { timeoutMs: PART_MS, signal: io.signal };
+  const limits = { timeoutMs: CHUNK_TIMEOUT_MS, signal: io.signal };
   try {
     let { received } = await client.call("NodeService", "SendProgram", { sha256, size }, limits);
     if (received < size) io.err(`${node.name}: gets the file, ${formatBytes(size - received)}\n`);
     while (received < size) {
-      const data = await read(received, PART_BYTES);
+      const data = await read(received, CHUNK_BYTES);
       ({ received } = await client.call("NodeService", "SendProgram", { sha256, size, offset: received, data }, limits));
     }
     const { upgrade } = await client.call(
       "NodeService",
       "UpgradeNode",
       { sha256, dryRun: true, ...release },
-      { ...limits, timeoutMs: PLAN_MS },
+      { ...limits, timeoutMs: PLAN_TIMEOUT_MS },
     );
     return upgrade!;
   } catch (thrown) {
     const { fault, message, hint } = asRoostError(thrown);
-    if (fault.kind === "unsupported") throw tooOld(node.name);
+    if (fault.kind === "unsupported") throw tooOldError(node.name);
     throw precondition(`${node.name}: ${message}`, `nothing was changed${hint === undefined ? "" : `; ${hint}`}`);
   }
 }
 
-function tooOld(who: string): RoostError {
+function tooOldError(who: string): RoostError {
   return precondition(
     `${who} runs a version of roost that takes no upgrade from another node`,
     "nothing was changed; this one time copy the file to each node, one after the other, and type there: ./roost upgrade FILE",
@@ -202,39 +202,41 @@ function tooOld(who: string): RoostError {
 }
 
 /** Waits until all nodes that answered at the beginning do so again. The next one could be the one too many. */
-async function untilWhole(session: Session, client: RpcClient, away: readonly Node__Output[]): Promise<void> {
+async function waitForHealthy(session: Session, client: RpcClient, away: readonly Node__Output[]): Promise<void> {
   const { io } = session;
-  for (const endMs = io.nowMs() + WHOLE_MS; ;) {
-    const nodes = await nodesOf(client, session).catch(() => null);
-    const missing = nodes?.filter((node) => isAway(node) && !away.some(({ id }) => id === node.id)).map(({ name }) => name);
+  for (const endMs = io.nowMs() + HEALTHY_TIMEOUT_MS; ;) {
+    const nodes = await fetchNodes(client, session).catch(() => null);
+    const missing = nodes?.filter((node) => isUnreachable(node) && !away.some(({ id }) => id === node.id)).map(({ name }) => name);
     if (missing?.length === 0) return;
     if (io.nowMs() > endMs || io.signal.aborted)
       throw unavailable(
-        missing === undefined ? "the cluster does not answer" : `${someOf(missing)} cannot be reached any more`,
+        missing === undefined ? "the cluster does not answer" : `${formatList(missing)} cannot be reached any more`,
         "the upgrade has stopped; when all nodes are ready again, type the same again: it goes on where it stopped",
       );
-    await new Promise((resolve) => setTimeout(resolve, LOOK_MS));
+    await new Promise((resolve) => setTimeout(resolve, POLL_MS));
   }
 }
 
 async function upgradeOne({ io }: Session, { client, release, planned: { sha256 } }: Target): Promise<void> {
-  await client.call("NodeService", "UpgradeNode", { sha256, ...release }, { timeoutMs: PLAN_MS, signal: io.signal });
-  for (const endMs = io.nowMs() + UPGRADE_MS; ;) {
+  await client.call("NodeService", "UpgradeNode", { sha256, ...release }, { timeoutMs: PLAN_TIMEOUT_MS, signal: io.signal });
+  for (const endMs = io.nowMs() + UPGRADE_TIMEOUT_MS; ;) {
     // Meanwhile no agent answers there.
-    const { upgrade } = await client.call("NodeService", "GetUpgrade", {}, { timeoutMs: PART_MS }).catch(() => ({ upgrade: null }));
+    const { upgrade } = await client
+      .call("NodeService", "GetUpgrade", {}, { timeoutMs: CHUNK_TIMEOUT_MS })
+      .catch(() => ({ upgrade: null }));
     if (upgrade?.phase === "done") return;
     if (upgrade?.phase === "failed") throw unavailable(upgrade.reason, upgrade.hint);
-    if (io.nowMs() > endMs) throw new RoostError({ kind: "timeout", what: "the upgrade", afterMs: UPGRADE_MS });
+    if (io.nowMs() > endMs) throw new RoostError({ kind: "timeout", what: "the upgrade", afterMs: UPGRADE_TIMEOUT_MS });
     if (io.signal.aborted) throw unavailable("interrupted; the upgrade of this node goes on by itself");
-    await new Promise((resolve) => setTimeout(resolve, LOOK_MS));
+    await new Promise((resolve) => setTimeout(resolve, POLL_MS));
   }
 }
 
 /** @param left nodes that do not have the new version */
-function stopped(thrown: unknown, name: string, left: readonly string[]): RoostError {
+function abortedError(thrown: unknown, name: string, left: readonly string[]): RoostError {
   const { message, hint = "" } = asRoostError(thrown);
   return unavailable(
     `the upgrade has stopped at ${name}: ${message}`,
-    `${hint === "" ? "" : `${hint}; `}not upgraded: ${someOf(left)}. To go on, type the same again; to go back, run \`roost upgrade FILE\` with the earlier file on each upgraded host`,
+    `${hint === "" ? "" : `${hint}; `}not upgraded: ${formatList(left)}. To go on, type the same again; to go back, run \`roost upgrade FILE\` with the earlier file on each upgraded host`,
   );
 }

@@ -5,7 +5,7 @@ import type { RoostCommand } from "../command.ts";
 import type { Io } from "../io.ts";
 import { printValue } from "../output.ts";
 import type { Session } from "../session.ts";
-import { facts } from "../table.ts";
+import { formatFields } from "../table.ts";
 
 interface SetFlags {
   issuer: string;
@@ -35,7 +35,7 @@ async function show({ io, format, json }: Session, provider: Provider__Output | 
     `${role}${vdc === "" ? "" : ` in vdc ${vdc}`}`,
   ]);
   io.out(
-    facts([
+    formatFields([
       ["Issuer", provider.issuer],
       ["Client", `${provider.clientId}${provider.hasSecret ? "" : ", without a secret"}`],
       ["Scope", provider.scope],

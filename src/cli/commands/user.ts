@@ -1,16 +1,16 @@
 /** roost user …: who may do what, and with which tokens. */
 import { invalid } from "../../base/errors.ts";
-import { endText, parseDuration } from "../../base/units.ts";
+import { formatExpiry, parseDuration } from "../../base/units.ts";
 import type { Grants__Output, User__Output, UserToken__Output } from "../../gen/roost/v1/user.ts";
 import type { RoostCommand } from "../command.ts";
-import { contextText } from "../context.ts";
+import { serializeContext } from "../context.ts";
 import type { Io } from "../io.ts";
-import { timeText } from "../moment.ts";
+import { formatTime } from "../moment.ts";
 import { type Column, printValue } from "../output.ts";
 import { addProviderCommands } from "./user-provider.ts";
 import { addPasswordCommand } from "./login.ts";
-import { eachItem, type Session } from "../session.ts";
-import { facts, table } from "../table.ts";
+import { forEachItem, type Session } from "../session.ts";
+import { formatFields, formatTable } from "../table.ts";
 
 interface RoleFlags {
   role?: string;
@@ -20,7 +20,7 @@ interface RoleFlags {
 const ROLE = ["--role <role>", "viewer, operator or admin, in the whole cluster"] as const;
 const VDC = ["--vdc <name=role...>", "a role in one vdc"] as const;
 
-function grantsOf({ role = "", vdc = [] }: RoleFlags): { role: string; vdcs: Record<string, string> } {
+function parseGrants({ role = "", vdc = [] }: RoleFlags): { role: string; vdcs: Record<string, string> } {
   const vdcs = vdc.map((text) => {
     const [name = "", its = "", more] = text.split("=");
     if (name === "" || its === "" || more !== undefined)
@@ -30,7 +30,7 @@ function grantsOf({ role = "", vdc = [] }: RoleFlags): { role: string; vdcs: Rec
   return { role, vdcs: Object.fromEntries(vdcs) as Record<string, string> };
 }
 
-function grantsText(grants: Grants__Output | null): string {
+function formatGrants(grants: Grants__Output | null): string {
   const { role = "", vdcs = {} } = grants ?? {};
   return [...(role === "" ? [] : [role]), ...Object.entries(vdcs).map(([vdc, its]) => `${vdc}=${its}`)].join(", ");
 }
@@ -38,7 +38,7 @@ function grantsText(grants: Grants__Output | null): string {
 const COLUMNS: Column<User__Output>[] = [
   { header: "NAME", cell: (user) => user.name },
   { header: "ROLE", cell: (user) => user.grants?.role ?? "" },
-  { header: "VDCS", cell: ({ grants }) => grantsText({ role: "", vdcs: grants?.vdcs ?? {} }) },
+  { header: "VDCS", cell: ({ grants }) => formatGrants({ role: "", vdcs: grants?.vdcs ?? {} }) },
   { header: "TOKENS", cell: (user) => String(user.tokens.length), right: true },
   { header: "DESCRIPTION", cell: (user) => user.description },
   { header: "ID", cell: (user) => user.id, wide: true },
@@ -49,9 +49,9 @@ function tokenColumns(nowMs: number): Column<UserToken__Output>[] {
     { header: "NAME", cell: (token) => token.name },
     {
       header: "MAY",
-      cell: ({ grants, allowedMethods: only }) => grantsText(grants) + (only.length === 0 ? "" : `: only ${only.join(", ")}`),
+      cell: ({ grants, allowedMethods: only }) => formatGrants(grants) + (only.length === 0 ? "" : `: only ${only.join(", ")}`),
     },
-    { header: "ENDS", cell: (token) => endText(token.expiresAtMs, nowMs) },
+    { header: "ENDS", cell: (token) => formatExpiry(token.expiresAtMs, nowMs) },
     { header: "BY", cell: (token) => token.createdBy, wide: true },
   ];
 }
@@ -62,19 +62,19 @@ async function getUser({ call }: Session, name: string): Promise<User__Output> {
   return user;
 }
 
-function userText(user: User__Output, nowMs: number): string {
+function formatUser(user: User__Output, nowMs: number): string {
   const columns = tokenColumns(nowMs);
   return (
-    facts([
+    formatFields([
       ["User", user.name],
       ["ID", user.id],
       ["Description", user.description],
-      ["May", grantsText(user.grants) || "nothing: no role was given"],
-      ["Made", `${timeText(user.createdAtMs)} by ${user.createdBy}`],
+      ["May", formatGrants(user.grants) || "nothing: no role was given"],
+      ["Made", `${formatTime(user.createdAtMs)} by ${user.createdBy}`],
     ]) +
     (user.tokens.length === 0
       ? ""
-      : `\n${table(
+      : `\n${formatTable(
           columns.map(({ header }) => (header === "NAME" ? "TOKEN" : header)),
           user.tokens.map((token) => columns.map(({ cell }) => cell(token))),
         )}`)
@@ -87,11 +87,11 @@ async function showCaller(session: Session): Promise<void> {
   const caller = await call("UserService", "GetCaller", {});
   if (session.isStructured) return session.print(session.json("GetCallerResponse")(caller));
   io.out(
-    facts([
+    formatFields([
       ["You are", caller.name],
       ["Token", caller.token],
-      ["May", grantsText(caller.grants) || "nothing: no role was given"],
-      ["Until", caller.expiresAtMs === 0 ? "" : endText(caller.expiresAtMs, io.nowMs())],
+      ["May", formatGrants(caller.grants) || "nothing: no role was given"],
+      ["Until", caller.expiresAtMs === 0 ? "" : formatExpiry(caller.expiresAtMs, io.nowMs())],
       ["Cluster", caller.clusterName],
       ["Note", caller.hasUsers ? "" : "the cluster has no users yet: everybody with a certificate is admin (roost user create --help)"],
     ]),
@@ -115,7 +115,7 @@ export function addUserCommands(program: RoostCommand, io: Io): void {
       if (name === undefined) return showCaller(session);
       const found = await getUser(session, name);
       if (session.isStructured) return session.print(session.json("User")(found));
-      io.out(userText(found, io.nowMs()));
+      io.out(formatUser(found, io.nowMs()));
     });
   user
     .command("create <name>")
@@ -134,11 +134,13 @@ viewer looks; operator also works with VMs; admin also changes nodes, pools, set
 `,
     )
     .sessionAction(async ({ call, format, json }, name: string, options: RoleFlags & { description?: string }) => {
-      const request = { name, description: options.description ?? "", grants: grantsOf(options), requestId: io.newId() };
+      const request = { name, description: options.description ?? "", grants: parseGrants(options), requestId: io.newId() };
       const { user: made } = await call("UserService", "CreateUser", request);
       if (made === null) return;
       if (format === "json" || format === "yaml") return printValue(io, format, json("User")(made));
-      io.out(`${name}: made, ${grantsText(made.grants) || "without a role"}; roost context issue --user ${name} --out FILE gives access\n`);
+      io.out(
+        `${name}: made, ${formatGrants(made.grants) || "without a role"}; roost context issue --user ${name} --out FILE gives access\n`,
+      );
     });
   user
     .command("set <name>")
@@ -152,20 +154,20 @@ viewer looks; operator also works with VMs; admin also changes nodes, pools, set
         throw invalid("", "expected --role, --vdc or --description");
       const { user: after } = await call("UserService", "UpdateUser", {
         user: name,
-        grants: grantsOf(options),
+        grants: parseGrants(options),
         requestId: io.newId(),
         ...(description === undefined ? {} : { description }),
       });
       if (after === null) return;
       if (format === "json" || format === "yaml") return printValue(io, format, json("User")(after));
-      io.out(`${name}: ${grantsText(after.grants) || "no role"}\n`);
+      io.out(`${name}: ${formatGrants(after.grants) || "no role"}\n`);
     });
   user
     .command("revoke <name...>")
     .description("end what a user calls with, at once, on all nodes: certificates, tokens, sessions, password")
     .option("--serial <hex>", "only the certificate with this serial number, which roost audit log shows")
     .sessionAction(async ({ call }, names: string[], { serial = "" }: { serial?: string }) => {
-      await eachItem(io, names, async (name) => {
+      await forEachItem(io, names, async (name) => {
         await call("UserService", "RevokeUser", { user: name, serial, requestId: io.newId() });
         if (serial !== "")
           return io.out(`${name}: a certificate with this serial is refused from now on; what was issued with it stays good\n`);
@@ -179,7 +181,7 @@ viewer looks; operator also works with VMs; admin also changes nodes, pools, set
     .alias("rm")
     .description("a user is none any more: all certificates, tokens and sessions end at once")
     .sessionAction(async ({ call }, names: string[]) => {
-      await eachItem(io, names, async (name) => {
+      await forEachItem(io, names, async (name) => {
         await call("UserService", "DeleteUser", { user: name, requestId: io.newId() });
         io.out(`${name}: deleted\n`);
       });
@@ -217,7 +219,7 @@ For a job that may restart the VMs of one vdc and nothing else:
       const request = {
         user: options.user ?? "",
         name,
-        grants: grantsOf(options),
+        grants: parseGrants(options),
         allowedMethods: options.only ?? [],
         ttlMs: ttl?.value ?? 0,
       };
@@ -225,7 +227,7 @@ For a job that may restart the VMs of one vdc and nothing else:
       if (file !== null) {
         const { clusterName } = await call("UserService", "GetCaller", {});
         const ids = made.endpoints.map(({ nodeId }) => nodeId);
-        const text = await contextText({
+        const text = await serializeContext({
           name: clusterName,
           endpoints: made.endpoints.map(({ address }) => address),
           ca: made.caCertificate,
@@ -242,10 +244,11 @@ For a job that may restart the VMs of one vdc and nothing else:
       const { info } = made;
       if (info !== null) {
         const only = info.allowedMethods.length === 0 ? "" : `; of what changes something, only ${info.allowedMethods.join(", ")}`;
-        io.err(`Ends ${endText(info.expiresAtMs, io.nowMs())}; may: ${grantsText(info.grants)}${only}\n`);
+        io.err(`Ends ${formatExpiry(info.expiresAtMs, io.nowMs())}; may: ${formatGrants(info.grants)}${only}\n`);
       }
       if (file !== null) return;
-      if (io.isOpenToOthers(null)) io.err("warning: others on this machine can read the file that this is written to, and use the token\n");
+      if (io.isWorldReadable(null))
+        io.err("warning: others on this machine can read the file that this is written to, and use the token\n");
       io.out(`${made.token}\n`);
     });
   token
@@ -261,7 +264,7 @@ For a job that may restart the VMs of one vdc and nothing else:
     .description("end tokens at once")
     .option("--user <name>", "whose they are (default: yours)")
     .sessionAction(async ({ call }, names: string[], options: { user?: string }) => {
-      await eachItem(io, names, async (name) => {
+      await forEachItem(io, names, async (name) => {
         await call("UserService", "RevokeUserToken", { user: options.user ?? "", name, requestId: io.newId() });
         io.out(`${name}: revoked\n`);
       });

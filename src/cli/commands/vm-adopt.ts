@@ -1,6 +1,6 @@
 /** roost vm adopt, and vm list --foreign: VMs that libvirt has and roost did not make (CLU-6). */
 import { invalid, notFound } from "../../base/errors.ts";
-import { allPages } from "../../base/pages.ts";
+import { fetchAllPages } from "../../base/pages.ts";
 import { formatMib } from "../../base/units.ts";
 import type { RoostCommand } from "../command.ts";
 import { confirm, YES } from "../confirm.ts";
@@ -8,7 +8,7 @@ import type { Io } from "../io.ts";
 import { printList, printValue } from "../output.ts";
 import type { Session } from "../session.ts";
 
-interface ForeignRow {
+interface UnmanagedRow {
   name: string;
   id: string;
   node: string;
@@ -18,11 +18,11 @@ interface ForeignRow {
 }
 
 /** @param node only those on this node; empty: on all */
-export async function listForeign(session: Session, node: string): Promise<void> {
+export async function printUnmanaged(session: Session, node: string): Promise<void> {
   await printList(
     session.io,
     session.format,
-    await foreignVms(session, node),
+    await fetchUnmanaged(session, node),
     [
       { header: "NAME", cell: (vm) => vm.name },
       { header: "STATE", cell: (vm) => vm.state },
@@ -35,8 +35,8 @@ export async function listForeign(session: Session, node: string): Promise<void>
   );
 }
 
-async function foreignVms({ call, consistency }: Session, only: string): Promise<ForeignRow[]> {
-  const nodes = await allPages(
+async function fetchUnmanaged({ call, consistency }: Session, only: string): Promise<UnmanagedRow[]> {
+  const nodes = await fetchAllPages(
     (pageToken) => call("NodeService", "ListNodes", { consistency, pageToken }),
     (page) => page.nodes,
   );
@@ -44,7 +44,7 @@ async function foreignVms({ call, consistency }: Session, only: string): Promise
   return nodes
     .filter(({ name, id, state }) => state !== "removed" && (only === "" || only === name || only === id))
     .flatMap(({ name: node, foreign }) =>
-      foreign.map(({ running, ...vm }): ForeignRow => ({ ...vm, node, state: running ? "running" : "off" })),
+      foreign.map(({ running, ...vm }): UnmanagedRow => ({ ...vm, node, state: running ? "running" : "off" })),
     );
 }
 
@@ -64,7 +64,7 @@ libvirt's own definition goes away when roost starts the VM for the first time. 
     )
     .sessionAction(async (session, domain: string, options: { node?: string; name?: string; dryRun?: boolean; yes?: boolean }) => {
       const { call, format } = session;
-      const node = options.node ?? (await nodeOf(session, domain));
+      const node = options.node ?? (await findDomainNode(session, domain));
       const request = { node, domain, name: options.name ?? "" };
       const planned = await call("VmService", "AdoptVm", { ...request, dryRun: true });
       const name = planned.vm?.name ?? domain;
@@ -80,8 +80,8 @@ libvirt's own definition goes away when roost starts the VM for the first time. 
     });
 }
 
-async function nodeOf(session: Session, domain: string): Promise<string> {
-  const found = (await foreignVms(session, "")).filter(({ name, id }) => name === domain || id === domain);
+async function findDomainNode(session: Session, domain: string): Promise<string> {
+  const found = (await fetchUnmanaged(session, "")).filter(({ name, id }) => name === domain || id === domain);
   const [only] = found;
   if (only === undefined)
     throw notFound(

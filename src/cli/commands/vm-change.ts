@@ -2,35 +2,35 @@
 import { type DefinitionInput, writeDefinition } from "../../base/definition.ts";
 import { asRoostError, invalid, precondition, type Violation } from "../../base/errors.ts";
 import type { CreateVmResponse__Output, Vm__Output } from "../../gen/roost/v1/vm.ts";
-import { changesOf, wantedOf } from "../../base/definition-changes.ts";
-import { type SetOptions, withOptions } from "../../base/definition-options.ts";
-import { guestPathOf } from "../../base/disk-serial.ts";
+import { describeChanges, desiredDefinition } from "../../base/definition-changes.ts";
+import { type SetOptions, applySetOptions } from "../../base/definition-options.ts";
+import { guestDiskPath } from "../../base/disk-serial.ts";
 import type { RoostCommand } from "../command.ts";
 import { confirm, YES } from "../confirm.ts";
 import { type DefinitionFile, parseVmFile, splitField } from "../definition-file.ts";
 import { EXIT, Exit, printError } from "../exit.ts";
 import { type Draft, type Io } from "../io.ts";
 import { followTask } from "../follow-task.ts";
-import { printValue, yamlText } from "../output.ts";
+import { printValue, toYaml } from "../output.ts";
 import { printWarnings } from "../resource.ts";
-import { eachOf, type Session } from "../session.ts";
-import { located, readInput, violationsOf } from "./vm-create.ts";
-import { diskText, getVm, isOwn, listAll, namedVms } from "./vm-verbs.ts";
+import { forEachRow, type Session } from "../session.ts";
+import { locateViolations, readInput, getViolations } from "./vm-create.ts";
+import { formatDisk, getVm, isOwnedDisk, listAllVms, resolveVms } from "./vm-verbs.ts";
 import { listPlannedWarnings } from "../ha-warning.ts";
 
 /** How often a change of single values is repeated when somebody else was faster. */
-const TRIES = 5;
-const NOTHING = "nothing was changed; roost help vm-file shows a whole definition";
+const MAX_ATTEMPTS = 5;
+const UNCHANGED_HINT = "nothing was changed; roost help vm-file shows a whole definition";
 
 export const REMOVE_DISKS_QUESTION = "Continue? Removed disks are kept for a day by default; `roost volume list` shows them.";
 
-interface Sure {
+interface ConfirmFlags {
   yes?: boolean;
   force?: boolean;
   dryRun?: boolean;
 }
 
-interface ApplyOptions extends Sure {
+interface ApplyOptions extends ConfirmFlags {
   file: string;
 }
 
@@ -60,7 +60,7 @@ export function addVmChanges(vm: RoostCommand): void {
     .option("--force", "remove a disk even if QEMU holds its only copy")
     .option("--dry-run", "show what would change, and change nothing")
     .option(...YES)
-    .sessionAction((session, names: string[], options: SetOptions & Sure) => setVms(session, names, options));
+    .sessionAction((session, names: string[], options: SetOptions & ConfirmFlags) => setVms(session, names, options));
 
   vm.command("rename <vm> <name>")
     .description("give a VM another name; the same as roost vm set VM --name NAME")
@@ -78,27 +78,27 @@ export function addVmChanges(vm: RoostCommand): void {
     .sessionAction((session, options: ApplyOptions) => applyFile(session, options));
 }
 
-async function setVms(session: Session, names: string[], options: SetOptions & Sure): Promise<void> {
+async function setVms(session: Session, names: string[], options: SetOptions & ConfirmFlags): Promise<void> {
   const { dryRun = false, plan: _alias, yes = false, force = false, ...wishes } = options;
   if (Object.keys(wishes).length === 0) throw invalid("options", "expected at least one thing to change", "roost vm set --help lists them");
-  const vms = await namedVms(session, names);
+  const vms = await resolveVms(session, names);
   if (options.name !== undefined && vms.length > 1) throw invalid("--name", "is for a single VM");
   if (wishes.removeDisk !== undefined)
-    await confirmLosses(
+    await confirmDataLoss(
       session.io,
-      vms.flatMap((vm) => lostDisks(vm, withOptions(wantedOf(vm), wishes))),
+      vms.flatMap((vm) => describeRemovedDisks(vm, applySetOptions(desiredDefinition(vm), wishes))),
       yes,
     );
   const results = new Results(session, dryRun);
   try {
-    await eachOf(session.io, vms, async ({ id }) => {
+    await forEachRow(session.io, vms, async ({ id }) => {
       for (let tries = 1; ; tries++) {
         const before = await getVm(session, id);
         try {
-          return await results.change(before, withOptions(wantedOf(before), wishes), force);
+          return await results.change(before, applySetOptions(desiredDefinition(before), wishes), force);
         } catch (error) {
           // Only the values that were asked for change. So the change of somebody else stays, too.
-          if (asRoostError(error).fault.kind !== "conflict" || tries === TRIES) throw error;
+          if (asRoostError(error).fault.kind !== "conflict" || tries === MAX_ATTEMPTS) throw error;
         }
       }
     });
@@ -108,36 +108,36 @@ async function setVms(session: Session, names: string[], options: SetOptions & S
 }
 
 /** A line for each disk of its own that the VM would not have any more. A file may be older than a disk, so its writer may not know of it. */
-function lostDisks(before: Vm__Output, { disks }: DefinitionInput): string[] {
+function describeRemovedDisks(before: Vm__Output, { disks }: DefinitionInput): string[] {
   const lost = ((before.nextDefinition ?? before.definition)?.disks ?? []).filter(
-    (disk) => isOwn(disk) && !disks?.some(({ target }) => target === disk.target),
+    (disk) => isOwnedDisk(disk) && !disks?.some(({ target }) => target === disk.target),
   );
   return lost.map(
     (disk) =>
-      `vm ${before.name} loses its ${diskText(disk)}${disk.bus === "virtio" ? `; in the guest it is ${guestPathOf(disk.target)}` : ""}`,
+      `vm ${before.name} loses its ${formatDisk(disk)}${disk.bus === "virtio" ? `; in the guest it is ${guestDiskPath(disk.target)}` : ""}`,
   );
 }
 
-function confirmLosses(io: Io, losses: readonly string[], yes: boolean): Promise<void> {
+function confirmDataLoss(io: Io, losses: readonly string[], yes: boolean): Promise<void> {
   return confirm(io, losses, REMOVE_DISKS_QUESTION, yes);
 }
 
 /** Refused if somebody has changed the definition since `before`. */
-async function change(
+async function updateVm(
   { io, call }: Session,
   before: Vm__Output,
   definition: DefinitionInput,
   dryRun: boolean,
   force = false,
-): Promise<Changed> {
+): Promise<UpdateResult> {
   const request = { vm: before.id, definition, revision: before.revision, dryRun, force, requestId: dryRun ? "" : io.newId() };
   const { vm, warnings, task } = await call("VmService", "UpdateVm", request);
   return { before, after: vm ?? before, warnings, task };
 }
 
-type Created = Pick<CreateVmResponse__Output, "vms" | "warnings">;
+type CreateResult = Pick<CreateVmResponse__Output, "vms" | "warnings">;
 
-interface Changed {
+interface UpdateResult {
   before: Vm__Output;
   after: Vm__Output;
   warnings: string[];
@@ -159,25 +159,25 @@ class Results {
 
   /** Changes the VM, and waits until it has its new disks and network cards, or it is known that they wait for a restart. */
   async change(before: Vm__Output, definition: DefinitionInput, force = false): Promise<void> {
-    const changed = await change(this.#session, before, definition, this.#dryRun, force);
-    this.changed(changed);
+    const changed = await updateVm(this.#session, before, definition, this.#dryRun, force);
+    this.addUpdated(changed);
     const { after, task } = changed;
     if (task === "" || this.#dryRun) return;
     try {
       await followTask(this.#session, { id: task, name: after.name }, { onward: false });
     } finally {
-      this.changed({ before, after: await getVm(this.#session, after.id), warnings: [] });
+      this.addUpdated({ before, after: await getVm(this.#session, after.id), warnings: [] });
     }
   }
 
   /** False until a VM was changed or made. */
-  get areAny(): boolean {
+  get hasChanges(): boolean {
     return this.#rows.size > 0;
   }
 
-  changed({ before, after, warnings }: Omit<Changed, "task">): void {
+  addUpdated({ before, after, warnings }: Omit<UpdateResult, "task">): void {
     this.#warnings.push(...warnings);
-    const changes = changesOf(before, after);
+    const changes = describeChanges(before, after);
     const done = this.#dryRun ? "would be changed" : "changed";
     this.#rows.set(before.name, {
       vm: after,
@@ -186,7 +186,7 @@ class Results {
     });
   }
 
-  created({ vms, warnings }: Created): void {
+  addCreated({ vms, warnings }: CreateResult): void {
     this.#warnings.push(...warnings, ...vms.flatMap(listPlannedWarnings));
     for (const vm of vms) this.#rows.set(vm.name, { vm, result: "created", text: this.#dryRun ? "would be created" : "created" });
   }
@@ -217,7 +217,7 @@ class Results {
   }
 }
 
-const HEAD = `# Change what you want, save, and leave the editor. You see the changes before they are made.
+const EDIT_HEADER = `# Change what you want, save, and leave the editor. You see the changes before they are made.
 # Leave it as it is to change nothing.
 `;
 
@@ -229,17 +229,17 @@ async function editVm(session: Session, name: string): Promise<void> {
       "there is no terminal for an editor",
       `roost vm export ${before.name} > FILE, change the file, then: roost vm apply -f FILE`,
     );
-  const draft = await io.openDraft(`${before.name}.yaml`, HEAD + (await yamlText(writeDefinition(wantedOf(before)))));
+  const draft = await io.openDraft(`${before.name}.yaml`, EDIT_HEADER + (await toYaml(writeDefinition(desiredDefinition(before)))));
   const results = new Results(session, false);
   let isSame = false;
   try {
-    const definition = await edited(session, before, draft, io.ask);
+    const definition = await editUntilValid(session, before, draft, io.ask);
     isSame = definition === null;
     if (definition === null) io.out(`${before.name}: nothing was changed\n`);
     else await results.change(before, definition);
   } finally {
     await results.print([before.name]);
-    if (isSame || results.areAny) await draft.discard();
+    if (isSame || results.hasChanges) await draft.discard();
     else io.err(`nothing was changed; your text is kept in ${draft.path}\n`);
   }
 }
@@ -249,10 +249,15 @@ async function editVm(session: Session, name: string): Promise<void> {
  * @returns null if the text changes nothing
  * @throws Exit if he gives up
  */
-async function edited(session: Session, before: Vm__Output, draft: Draft, ask: NonNullable<Io["ask"]>): Promise<DefinitionInput | null> {
+async function editUntilValid(
+  session: Session,
+  before: Vm__Output,
+  draft: Draft,
+  ask: NonNullable<Io["ask"]>,
+): Promise<DefinitionInput | null> {
   const { io } = session;
   for (;;) {
-    const tried = await tryText(session, before, draft.path, await draft.edit());
+    const tried = await validateDraft(session, before, draft.path, await draft.edit());
     if (tried?.changes.length === 0) return null;
     for (const line of tried?.changes ?? []) io.err(`${line}\n`);
     const answer = (await ask(tried === null ? "Edit it again? [Y/n] " : "Make these changes? [y/N, e: edit again] ")).toLowerCase();
@@ -264,7 +269,7 @@ async function edited(session: Session, before: Vm__Output, draft: Draft, ask: N
 }
 
 /** Null if the text has faults; they are printed, with their lines. */
-async function tryText(
+async function validateDraft(
   session: Session,
   before: Vm__Output,
   path: string,
@@ -274,31 +279,31 @@ async function tryText(
     const file = await parseVmFile(path, text);
     const [definition, more] = file.definitions;
     if (definition === undefined || more !== undefined) throw invalid(path, "expected the definition of one VM");
-    const { after, warnings } = await change(session, before, definition, true).catch((error: unknown) => {
-      throw withLines(file, path, error);
+    const { after, warnings } = await updateVm(session, before, definition, true).catch((error: unknown) => {
+      throw withLineNumbers(file, path, error);
     });
-    if (file.faults.length > 0) throw located(file, path, [], NOTHING);
+    if (file.faults.length > 0) throw locateViolations(file, path, [], UNCHANGED_HINT);
     printWarnings(session.io, warnings);
-    return { definition, changes: changesOf(before, after) };
+    return { definition, changes: describeChanges(before, after) };
   } catch (error) {
     printError(session.io, error);
     return null;
   }
 }
 
-function withLines(file: DefinitionFile<DefinitionInput>, name: string, error: unknown): unknown {
-  const violations = violationsOf(error);
-  return violations === null ? error : located(file, name, violations, NOTHING);
+function withLineNumbers(file: DefinitionFile<DefinitionInput>, name: string, error: unknown): unknown {
+  const violations = getViolations(error);
+  return violations === null ? error : locateViolations(file, name, violations, UNCHANGED_HINT);
 }
 
 async function applyFile(session: Session, { file: path, dryRun = false, yes = false }: ApplyOptions): Promise<void> {
   const { name, text } = await readInput(session, path);
   const file = await parseVmFile(name, text);
   const plan = await planVmChanges(session, file.definitions);
-  if (plan.violations.length > 0 || file.faults.length > 0) throw located(file, name, plan.violations, NOTHING);
+  if (plan.violations.length > 0 || file.faults.length > 0) throw locateViolations(file, name, plan.violations, UNCHANGED_HINT);
   const names = file.definitions.map((definition) => definition.name ?? "");
   if (dryRun) return await plan.results.print(names);
-  await confirmLosses(session.io, plan.losses, yes);
+  await confirmDataLoss(session.io, plan.losses, yes);
   await plan.run((results) => results.print(names));
 }
 
@@ -315,11 +320,11 @@ interface VmPlan {
 /** Checks with dry runs how to create the VMs that are missing and change the others. */
 export async function planVmChanges(session: Session, wanted: readonly DefinitionInput[]): Promise<VmPlan> {
   const { io, call } = session;
-  const present = new Map((await listAll(session, {})).map((vm) => [vm.name, vm]));
+  const present = new Map((await listAllVms(session, {})).map((vm) => [vm.name, vm]));
   const all = wanted.map((definition, index) => ({ definition, index, before: present.get(definition.name ?? "") }));
   const missing = all.filter(({ before }) => before === undefined);
   const there = all.flatMap(({ before, ...one }) => (before === undefined ? [] : [{ ...one, before }]));
-  const create = async (dryRun: boolean): Promise<Created> => {
+  const create = async (dryRun: boolean): Promise<CreateResult> => {
     if (missing.length === 0) return { vms: [], warnings: [] };
     const request = { definitions: missing.map(({ definition }) => definition), dryRun, requestId: dryRun ? "" : io.newId() };
     return await call("VmService", "CreateVm", request);
@@ -329,7 +334,7 @@ export async function planVmChanges(session: Session, wanted: readonly Definitio
   const planned = new Results(session, true);
   const tryEach = async (indexes: readonly number[], run: () => Promise<void>): Promise<void> => {
     await run().catch((error: unknown) => {
-      const violations = violationsOf(error);
+      const violations = getViolations(error);
       if (violations === null) throw error;
       for (const violation of violations) {
         const { index, field } = splitField(violation.field);
@@ -339,22 +344,22 @@ export async function planVmChanges(session: Session, wanted: readonly Definitio
   };
   await tryEach(
     missing.map(({ index }) => index),
-    async () => planned.created(await create(true)),
+    async () => planned.addCreated(await create(true)),
   );
   const losses: string[] = [];
   for (const { definition, index, before } of there)
     await tryEach([index], async () => {
-      const changed = await change(session, before, definition, true);
-      planned.changed(changed);
-      losses.push(...lostDisks(before, wantedOf(changed.after)));
+      const changed = await updateVm(session, before, definition, true);
+      planned.addUpdated(changed);
+      losses.push(...describeRemovedDisks(before, desiredDefinition(changed.after)));
     });
 
   const run: VmPlan["run"] = async (report) => {
     const done = new Results(session, false);
     try {
-      done.created(await create(false));
+      done.addCreated(await create(false));
       const definitions = new Map(there.map(({ before, definition }) => [before.id, definition]));
-      await eachOf(
+      await forEachRow(
         io,
         there.map(({ before }) => before),
         async (before) => await done.change(before, definitions.get(before.id) ?? {}),

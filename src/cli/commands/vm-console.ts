@@ -1,30 +1,30 @@
 /** roost vm console: the serial console of a VM, as if this terminal were plugged into it. */
 import { setTimeout } from "node:timers/promises";
 import { asRoostError } from "../../base/errors.ts";
-import { Handover } from "../../base/handover.ts";
+import { SharedIterator } from "../../base/handover.ts";
 import type { RoostCommand } from "../command.ts";
 import type { Io } from "../io.ts";
 import type { Session } from "../session.ts";
 
 /** Ctrl-], as in telnet and virsh. */
-const LEAVE = 0x1d;
-const AGAIN_MS = 1_000;
+const ESCAPE_KEY = 0x1d;
+const RETRY_MS = 1_000;
 /** By so many of the last bytes the place is found again after a lost connection. */
-const PLACE_BYTES = 256;
+const RESUME_MARKER_BYTES = 256;
 /** What programs of the guest may have left: another screen, colours, a hidden cursor, marks around what is pasted. */
-const RESTORE = "\u001b[?1049l\u001b[0m\u001b[?25h\u001b[?2004l";
+const TERMINAL_RESET = "\u001b[?1049l\u001b[0m\u001b[?25h\u001b[?2004l";
 
 export function addConsoleCommands(vm: RoostCommand): void {
   vm.command("console <vm>")
     .description("the serial console of a VM, wherever it runs; begins with its last output; Ctrl-] leaves")
     .option("--last", "print its last output, and end")
     .sessionAction((session, name: string, { last = false }: { last?: boolean }) =>
-      last ? printLast(session, name) : attach(session, name),
+      last ? printBacklog(session, name) : attach(session, name),
     );
 }
 
-async function printLast({ io, client }: Session, vm: string): Promise<void> {
-  const requests = { first: { target: { vm, kind: "serial", noFollow: true } }, more: nothing() };
+async function printBacklog({ io, client }: Session, vm: string): Promise<void> {
+  const requests = { first: { target: { vm, kind: "serial", noFollow: true } }, more: emptyInput() };
   const decoder = new TextDecoder();
   for await (const { status, data } of client.connect("ConsoleService", "ConnectVm", requests, { signal: io.signal })) {
     if (status !== "") io.err(`${status}\n`);
@@ -36,25 +36,25 @@ async function printLast({ io, client }: Session, vm: string): Promise<void> {
   if (io.isTerminal) io.out("\u001b[0m");
 }
 
-async function* nothing(): AsyncGenerator<never> {}
+async function* emptyInput(): AsyncGenerator<never> {}
 
 async function attach({ io, client }: Session, vm: string): Promise<void> {
   const left = new AbortController();
   const signal = AbortSignal.any([io.signal, left.signal]);
-  const typed = new Handover(keys(io, () => left.abort()));
-  const giveBack = io.raw.takeKeys();
+  const typed = new SharedIterator(readKeystrokes(io, () => left.abort()));
+  const giveBack = io.raw.enterRawMode();
   let after: Buffer = Buffer.alloc(0);
   let isReached = false;
   if (giveBack !== null) io.err("Ctrl-] leaves\n");
   try {
     while (!signal.aborted) {
       try {
-        const requests = { first: { target: { vm, kind: "serial", resumeAfter: after } }, more: typed.until(signal) };
+        const requests = { first: { target: { vm, kind: "serial", resumeAfter: after } }, more: typed.readUntil(signal) };
         for await (const { status, data } of client.connect("ConsoleService", "ConnectVm", requests, { signal })) {
           isReached = true;
           if (status !== "") io.err(`[${status}]\n`);
           if (data.length === 0) continue;
-          after = Buffer.concat([after, data.subarray(-PLACE_BYTES)]).subarray(-PLACE_BYTES);
+          after = Buffer.concat([after, data.subarray(-RESUME_MARKER_BYTES)]).subarray(-RESUME_MARKER_BYTES);
           await io.raw.write(data);
         }
         return;
@@ -62,21 +62,21 @@ async function attach({ io, client }: Session, vm: string): Promise<void> {
         const error = asRoostError(thrown);
         if (!isReached || error.fault.kind !== "unavailable") throw error;
         io.err(`[${error.message}: trying again]\n`);
-        await setTimeout(AGAIN_MS, undefined, { signal }).catch(() => {});
+        await setTimeout(RETRY_MS, undefined, { signal }).catch(() => {});
       }
     }
   } finally {
     if (giveBack !== null) {
-      await io.raw.write(Buffer.from(RESTORE));
+      await io.raw.write(Buffer.from(TERMINAL_RESET));
       io.err("\n");
       giveBack();
     }
   }
 }
 
-async function* keys(io: Io, leave: () => void): AsyncGenerator<{ data: Uint8Array }> {
+async function* readKeystrokes(io: Io, leave: () => void): AsyncGenerator<{ data: Uint8Array }> {
   for await (const bytes of io.raw.input()) {
-    const end = bytes.indexOf(LEAVE);
+    const end = bytes.indexOf(ESCAPE_KEY);
     if (end !== 0) yield { data: end < 0 ? bytes : bytes.subarray(0, end) };
     if (end >= 0) return leave();
   }

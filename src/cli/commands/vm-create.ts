@@ -1,21 +1,21 @@
 /** roost vm create: shows every fault of a file with its line, both those of the file itself and those that the cluster finds. */
 import { type DefinitionInput, readDefinition } from "../../base/definition.ts";
 import { invalid, notFound, RoostError } from "../../base/errors.ts";
-import { keyLines } from "../../base/key-lines.ts";
+import { parseKeyLines } from "../../base/key-lines.ts";
 import type { Violation } from "../../base/errors.ts";
 import { formatMib } from "../../base/units.ts";
 import type { Vm__Output } from "../../gen/roost/v1/vm.ts";
 import { listPlannedWarnings } from "../ha-warning.ts";
-import { paint } from "../io.ts";
+import { colorize } from "../io.ts";
 import { followTask } from "../follow-task.ts";
-import { newVm, type NewVmOptions } from "../new-vm.ts";
-import { stateLine } from "../state-line.ts";
+import { definitionFromFlags, type NewVmOptions } from "../new-vm.ts";
+import { formatVmStatus } from "../state-line.ts";
 import { printValue } from "../output.ts";
-import { eachItem } from "../session.ts";
+import { forEachItem } from "../session.ts";
 import type { Session } from "../session.ts";
 import { parseVmFile, splitField } from "../definition-file.ts";
-import type { DefinitionFile, Place } from "../definition-file.ts";
-import { table } from "../table.ts";
+import type { DefinitionFile, FilePosition } from "../definition-file.ts";
+import { formatTable } from "../table.ts";
 
 export interface CreateOptions extends NewVmOptions {
   file?: string;
@@ -34,7 +34,7 @@ const HINT = "nothing was created; roost help vm-file shows a whole definition";
 /** @param vmName of the VM that the options describe; undefined: a file has all definitions */
 export async function createVms(session: Session, vmName: string | undefined, options: CreateOptions): Promise<void> {
   const { io, call, client } = session;
-  const { name, file } = vmName === undefined ? await definitionsIn(session, options) : await fromOptions(session, vmName, options);
+  const { name, file } = vmName === undefined ? await loadDefinitions(session, options) : await fromOptions(session, vmName, options);
   const keys = await readKeys(session, options.sshKey ?? []);
   const request = {
     definitions: file.definitions.map((definition) => withKeys(definition, keys)),
@@ -51,19 +51,19 @@ export async function createVms(session: Session, vmName: string | undefined, op
     // What could be read is checked by the cluster too, so that one look at the file is enough.
     const more = await create(true).then(
       () => [],
-      (error: unknown) => violationsOf(error) ?? [],
+      (error: unknown) => getViolations(error) ?? [],
     );
-    throw located(file, name, more, HINT);
+    throw locateViolations(file, name, more, HINT);
   }
   const answer = await create(false).catch((error: unknown) => {
-    const violations = violationsOf(error);
-    throw violations === null ? error : located(file, name, violations, HINT);
+    const violations = getViolations(error);
+    throw violations === null ? error : locateViolations(file, name, violations, HINT);
   });
   const structured = session.format === "json" || session.format === "yaml" ? session.format : null;
   if (options.dryRun === true) {
     if (structured !== null) return printValue(io, structured, answer.vms.map(session.json("Vm")));
     io.out(planTable(answer.vms));
-    const warning = paint(io, "yellow", "warning:", "err");
+    const warning = colorize(io, "yellow", "warning:", "err");
     for (const vm of answer.vms) {
       if (vm.pendingReasons.length > 0)
         io.err(`${warning} ${vm.name} would wait: ${vm.pendingReasons.map(({ detail }) => detail).join("; ")}\n`);
@@ -73,7 +73,7 @@ export async function createVms(session: Session, vmName: string | undefined, op
     io.err(`${answer.vms.length === 1 ? "1 VM" : `${answer.vms.length} VMs`} would be created; nothing was\n`);
     return;
   }
-  for (const text of answer.warnings) io.err(`${paint(io, "yellow", "warning:", "err")} ${text}\n`);
+  for (const text of answer.warnings) io.err(`${colorize(io, "yellow", "warning:", "err")} ${text}\n`);
   const taskOf = new Map(answer.vms.map((vm, i) => [vm.id, answer.tasks[i] ?? ""]));
   if (structured === null) {
     for (const vm of answer.vms) {
@@ -86,7 +86,7 @@ export async function createVms(session: Session, vmName: string | undefined, op
   let vms = answer.vms;
   try {
     if (waits)
-      await eachItem(
+      await forEachItem(
         io,
         vms.map((vm) => vm.name),
         async (name) => {
@@ -97,7 +97,7 @@ export async function createVms(session: Session, vmName: string | undefined, op
   } finally {
     if (waits) vms = await Promise.all(vms.map(async (vm) => (await call("VmService", "GetVm", { vm: vm.id })).vm ?? vm));
     if (structured !== null) await printValue(io, structured, vms.map(session.json("Vm")));
-    else if (waits) for (const vm of vms) io.out(`${vm.name}: ${stateLine(vm)}\n`);
+    else if (waits) for (const vm of vms) io.out(`${vm.name}: ${formatVmStatus(vm)}\n`);
   }
 }
 
@@ -107,7 +107,7 @@ interface Definitions {
   file: DefinitionFile<DefinitionInput>;
 }
 
-async function definitionsIn(session: Session, options: CreateOptions): Promise<Definitions> {
+async function loadDefinitions(session: Session, options: CreateOptions): Promise<Definitions> {
   const {
     file,
     node: _node,
@@ -135,7 +135,7 @@ async function definitionsIn(session: Session, options: CreateOptions): Promise<
 
 async function fromOptions(session: Session, name: string, options: CreateOptions): Promise<Definitions> {
   if (options.file !== undefined) throw invalid("", "expected either a file or the name of a VM", "the file has the names of its VMs");
-  const { input, violations } = readDefinition(await newVm(session, name, options));
+  const { input, violations } = readDefinition(await definitionFromFlags(session, name, options));
   return {
     name,
     file: {
@@ -150,7 +150,7 @@ async function fromOptions(session: Session, name: string, options: CreateOption
 export async function readKeys(session: Session, paths: readonly string[]): Promise<string[]> {
   const files = await Promise.all(paths.map((path) => readInput(session, path, "if you have no key yet: ssh-keygen -t ed25519")));
   return files.flatMap(({ name, text }) => {
-    const keys = keyLines(text);
+    const keys = parseKeyLines(text);
     if (keys.length === 0 || !keys.every((key) => /^(ssh|ecdsa|sk)-/.test(key)))
       throw invalid(name, "expected a public key, as ~/.ssh/id_ed25519.pub has it");
     return keys;
@@ -179,14 +179,14 @@ export async function readInput(
   }
 }
 
-export function violationsOf(error: unknown): Violation[] | null {
+export function getViolations(error: unknown): Violation[] | null {
   return error instanceof RoostError && error.fault.kind === "invalid" ? error.fault.violations : null;
 }
 
 /** All faults in the order of the file; what the file itself got wrong is not said twice. */
-export function located<T>(file: DefinitionFile<T>, name: string, fromCluster: Violation[], hint: string): RoostError {
-  const own = new Set(file.faults.map(({ index, field }) => `${index} ${topOf(field)}`));
-  const all: { place: Place; field: string; message: string }[] = [];
+export function locateViolations<T>(file: DefinitionFile<T>, name: string, fromCluster: Violation[], hint: string): RoostError {
+  const own = new Set(file.faults.map(({ index, field }) => `${index} ${normalizeField(field)}`));
+  const all: { place: FilePosition; field: string; message: string }[] = [];
   const add = (index: number, field: string, message: string): void => void all.push({ place: file.locate(index, field), field, message });
   for (const { index, field, message } of file.faults) add(index, field, message);
   for (const violation of fromCluster) {
@@ -194,7 +194,7 @@ export function located<T>(file: DefinitionFile<T>, name: string, fromCluster: V
     // Faults about the request as a whole (`node`, `definitions`) belong to no line.
     if (index >= file.definitions.length || violation.field === "node" || violation.field === "") {
       all.push({ place: { text: name, line: 0, column: 0 }, field: violation.field, message: violation.message });
-    } else if (!own.has(`${index} ${topOf(field)}`)) {
+    } else if (!own.has(`${index} ${normalizeField(field)}`)) {
       add(index, field, violation.message);
     }
   }
@@ -207,13 +207,13 @@ export function located<T>(file: DefinitionFile<T>, name: string, fromCluster: V
 }
 
 /** `memory` for memoryMib and memory_mib: the same thing in another spelling has the same faults. */
-function topOf(field: string): string {
+function normalizeField(field: string): string {
   return field.replace(/(?:Mib|_mib)$/, "").replace(/(?:Bytes|_bytes)$/, "");
 }
 
 /** The plan of a create for people. */
 function planTable(vms: Vm__Output[]): string {
-  return table(
+  return formatTable(
     ["NAME", "CPUS", "MEMORY", "DISKS", "NICS", "NODE"],
     vms.map((vm) => [
       vm.name,

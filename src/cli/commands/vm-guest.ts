@@ -3,11 +3,11 @@ import { invalid } from "../../base/errors.ts";
 import { parseDuration } from "../../base/units.ts";
 import type { RoostCommand } from "../command.ts";
 import type { Io } from "../io.ts";
-import { timeText } from "../moment.ts";
+import { formatTime } from "../moment.ts";
 import type { Session } from "../session.ts";
 import { readPassword } from "./login.ts";
 import { readKeys } from "./vm-create.ts";
-import { usualAccount } from "./vm-ssh.ts";
+import { defaultAccount } from "./vm-ssh.ts";
 
 const LOGIN = ["-l, --login <user>", "account in the guest (default: that of `roost vm ssh`)"] as const;
 
@@ -16,7 +16,7 @@ export function addGuestCommands(vm: RoostCommand, io: Io): void {
     .description("set a password in a VM, by its guest agent; a script gives it on standard input")
     .option(...LOGIN)
     .sessionAction(async (session, name: string, { login }: { login?: string }) => {
-      const user = login ?? (await accountOf(session, name));
+      const user = login ?? (await resolveAccount(session, name));
       const password = await readPassword(io, `New password of ${user} in ${name}: `);
       if (io.askSecret !== null && (await io.askSecret("Once more: ")) !== password)
         throw invalid("", "the two are not the same", "nothing was changed");
@@ -30,7 +30,7 @@ export function addGuestCommands(vm: RoostCommand, io: Io): void {
     .option("--remove", "take these keys away")
     .sessionAction(async (session, name: string, files: string[], { login, remove = false }: { login?: string; remove?: boolean }) => {
       const sshKeys = await readKeys(session, files);
-      const user = login ?? (await accountOf(session, name));
+      const user = login ?? (await resolveAccount(session, name));
       await session.call("GuestService", "ChangeGuestKeys", { vm: name, user, sshKeys, remove });
       io.out(`${name}: ${sshKeys.length === 1 ? "key" : "keys"} ${remove ? "removed from" : "added to"} ${user}\n`);
     });
@@ -42,7 +42,7 @@ export function addGuestCommands(vm: RoostCommand, io: Io): void {
       const time = parseDuration(options.for);
       if (!time.ok || time.value <= 0) throw invalid("--for", `expected a duration such as 30s, not ${JSON.stringify(options.for)}`);
       const { untilMs } = await call("GuestService", "QuiesceVm", { vm: name, durationMs: time.value, requestId: io.newId() });
-      io.out(`${name}: quiesced until ${timeText(untilMs)}, or until: roost vm unquiesce ${name}\n`);
+      io.out(`${name}: quiesced until ${formatTime(untilMs)}, or until: roost vm unquiesce ${name}\n`);
     });
 
   vm.command("unquiesce <vm>")
@@ -53,8 +53,8 @@ export function addGuestCommands(vm: RoostCommand, io: Io): void {
     });
 }
 
-async function accountOf(session: Session, name: string): Promise<string> {
-  const user = await usualAccount(session, name);
+async function resolveAccount(session: Session, name: string): Promise<string> {
+  const user = await defaultAccount(session, name);
   if (user === null) throw invalid("--login", `expected an account, because roost knows none of ${name}`, "such as: --login root");
   return user;
 }

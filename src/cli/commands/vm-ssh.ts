@@ -5,13 +5,13 @@ import type { Vm__Output } from "../../gen/roost/v1/vm.ts";
 import type { RoostCommand } from "../command.ts";
 import { contextsDir } from "../context.ts";
 import { EXIT, Exit } from "../exit.ts";
-import { type GuestLogin, isBeingSetUp, loginAfterRerun, loginIn, loginOf, withLogin } from "../guest-login.ts";
+import { type GuestLogin, isCloudInitRunning, parseRerunLogin, parseGuestLogin, readKnownHost, updateKnownHosts } from "../guest-login.ts";
 import type { Io } from "../io.ts";
 import type { GlobalOptions, Session } from "../session.ts";
 import { getVm } from "./vm-verbs.ts";
 
 const SSH_PORT = 22;
-const AGAIN_MS = 1_000;
+const RETRY_MS = 1_000;
 
 interface SshOptions {
   login?: string;
@@ -52,8 +52,8 @@ async function tunnel({ io, client, waitMs }: Session, vm: string, port: string)
 const isWaiting = (status: string): boolean => status.endsWith("waiting");
 
 /** Resolves when the guest takes connections at that port. */
-async function booted({ io, client, waitMs }: Session, vm: string, port: number): Promise<void> {
-  const requests = { first: { target: { vm, kind: "tcp", port, waitMs } }, more: nothing() };
+async function waitForPort({ io, client, waitMs }: Session, vm: string, port: number): Promise<void> {
+  const requests = { first: { target: { vm, kind: "tcp", port, waitMs } }, more: emptyInput() };
   for await (const { status } of client.connect("ConsoleService", "ConnectVm", requests, { signal: io.signal })) {
     if (!isWaiting(status)) return;
     io.err(`${status}\n`);
@@ -71,16 +71,20 @@ async function ssh(
   // The node that answers may be stolen, and ssh would read a dash as one of its options.
   if (![id, definition?.name ?? name].every((word) => /^\w[\w-]*$/.test(word)))
     throw new RoostError({ kind: "damaged", what: `what the node says of vm ${name}` });
-  await booted(session, id, SSH_PORT);
+  await waitForPort(session, id, SSH_PORT);
   if (io.signal.aborted) throw new Exit(EXIT.interrupted);
-  const knownHosts = knownHostsOf(io);
-  const { keys, user } = await learn(io, vm, await (options.now === true ? outputOf(session, id) : afterSetUp(session, id, name)));
+  const knownHosts = knownHostsPath(io);
+  const { keys, user } = await learnHostKeys(
+    io,
+    vm,
+    await (options.now === true ? readSerialOutput(session, id) : waitForCloudInit(session, id, name)),
+  );
   const login = options.login ?? (definition?.context?.user || user);
   const again = [...io.ownProgram, "vm", "tunnel", id, String(SSH_PORT), ...targetFlags(flags)];
   const settings = {
     // ssh replaces what follows a percent sign.
-    ProxyCommand: again.map(quoted).join(" ").replaceAll("%", "%%"),
-    HostKeyAlias: aliasOf(vm),
+    ProxyCommand: again.map(shellQuote).join(" ").replaceAll("%", "%%"),
+    HostKeyAlias: hostKeyAlias(vm),
     UserKnownHostsFile: `"${knownHosts}"`,
     GlobalKnownHostsFile: "none",
     HashKnownHosts: "no",
@@ -99,56 +103,56 @@ async function ssh(
 }
 
 /** The account that `roost vm ssh` logs in to; null: not known. */
-export async function usualAccount(session: Session, name: string): Promise<string | null> {
+export async function defaultAccount(session: Session, name: string): Promise<string | null> {
   const vm = await getVm(session, name);
   const { id, definition } = vm;
-  return definition?.context?.user || (await learn(session.io, vm, await outputOf(session, id))).user;
+  return definition?.context?.user || (await learnHostKeys(session.io, vm, await readSerialOutput(session, id))).user;
 }
 
 /** The name under which its host keys are kept. Each rerun makes new ones. */
-function aliasOf({ id, definition }: Vm__Output): string {
+function hostKeyAlias({ id, definition }: Vm__Output): string {
   const reruns = definition?.context?.reruns ?? 0;
   return reruns === 0 ? id : `${id}-${reruns}`;
 }
 
-const knownHostsOf = (io: Io): string => `${contextsDir(io)}/known_hosts`;
+const knownHostsPath = (io: Io): string => `${contextsDir(io)}/known_hosts`;
 
 /** Of the serial console. */
-async function outputOf({ io, client }: Session, vm: string): Promise<string> {
+async function readSerialOutput({ io, client }: Session, vm: string): Promise<string> {
   const parts: Buffer[] = [];
-  const requests = { first: { target: { vm, kind: "serial", noFollow: true } }, more: nothing() };
+  const requests = { first: { target: { vm, kind: "serial", noFollow: true } }, more: emptyInput() };
   for await (const { data } of client.connect("ConsoleService", "ConnectVm", requests, { signal: io.signal })) parts.push(data);
   return Buffer.concat(parts).toString();
 }
 
 /** The output when cloud-init has finished, or the time is over. */
-async function afterSetUp(session: Session, vm: string, name: string): Promise<string> {
+async function waitForCloudInit(session: Session, vm: string, name: string): Promise<string> {
   const { io, waitMs } = session;
-  for (let waitedMs = 0; ; waitedMs += AGAIN_MS) {
-    const output = await outputOf(session, vm);
-    if (!isBeingSetUp(output) || waitedMs >= waitMs) return output;
+  for (let waitedMs = 0; ; waitedMs += RETRY_MS) {
+    const output = await readSerialOutput(session, vm);
+    if (!isCloudInitRunning(output) || waitedMs >= waitMs) return output;
     if (waitedMs === 0) io.err(`cloud-init is setting ${name} up: waiting (--now does not)\n`);
-    await setTimeout(AGAIN_MS);
+    await setTimeout(RETRY_MS);
     if (io.signal.aborted) throw new Exit(EXIT.interrupted);
   }
 }
 
 /** What the guest has printed counts; otherwise what is known from before. */
-async function learn(io: Io, vm: Vm__Output, output: string): Promise<GuestLogin> {
-  const knownHosts = knownHostsOf(io);
-  const alias = aliasOf(vm);
-  const printed = alias === vm.id ? loginIn(output) : loginAfterRerun(output);
+async function learnHostKeys(io: Io, vm: Vm__Output, output: string): Promise<GuestLogin> {
+  const knownHosts = knownHostsPath(io);
+  const alias = hostKeyAlias(vm);
+  const printed = alias === vm.id ? parseGuestLogin(output) : parseRerunLogin(output);
   const before = await io.readFile(knownHosts).catch(() => null);
   const file = before ?? "";
-  const known = loginOf(file, alias);
+  const known = readKnownHost(file, alias);
   const login = printed.keys.length === 0 ? { ...known, user: printed.user ?? known.user } : printed;
-  const after = printed.keys.length === 0 ? file : withLogin(file, alias, login);
+  const after = printed.keys.length === 0 ? file : updateKnownHosts(file, alias, login);
   // ssh adds to the file, but makes no folder for it.
   if (after !== before) await io.writeFile(knownHosts, after);
   return login;
 }
 
-async function* nothing(): AsyncGenerator<never> {}
+async function* emptyInput(): AsyncGenerator<never> {}
 
 /** How the other process finds the same cluster. It inherits the environment. */
 function targetFlags({ context, socket, data, tokenFile, timeout }: GlobalOptions): string[] {
@@ -157,6 +161,6 @@ function targetFlags({ context, socket, data, tokenFile, timeout }: GlobalOption
 }
 
 /** For a shell, which takes everything between single quotes as it is. */
-function quoted(word: string): string {
+function shellQuote(word: string): string {
   return `'${word.replaceAll("'", "'\\''")}'`;
 }

@@ -1,7 +1,7 @@
 /** Commands for existing VMs, one or several at a time. All names are looked up before anything is done to the first (VM-20). */
 import { asRoostError, invalid, notFound, precondition } from "../../base/errors.ts";
-import { refuseShortPrefix } from "../../base/ids.ts";
-import { allPages } from "../../base/pages.ts";
+import { rejectShortPrefix } from "../../base/ids.ts";
+import { fetchAllPages } from "../../base/pages.ts";
 import { formatBytes } from "../../base/units.ts";
 import type { ReadInfo__Output } from "../../gen/roost/v1/common.ts";
 import type { Disk__Output, Vm__Output } from "../../gen/roost/v1/vm.ts";
@@ -10,9 +10,9 @@ import { addUndelete } from "./trash.ts";
 import { confirm, YES } from "../confirm.ts";
 import { followTask } from "../follow-task.ts";
 import type { Io } from "../io.ts";
-import { eachOf, findAll } from "../session.ts";
+import { forEachRow, findAll } from "../session.ts";
 import type { Session } from "../session.ts";
-import { stateLine } from "../state-line.ts";
+import { formatVmStatus } from "../state-line.ts";
 
 export const WAIT = ["-w, --wait", "follow to the goal, up to --timeout (default 5m)"] as const;
 
@@ -29,34 +29,34 @@ interface MigrateOptions extends VerbOptions {
 }
 
 /** A VM as a read found it. */
-export interface SeenVm extends Vm__Output {
+export interface FetchedVm extends Vm__Output {
   /** Its state is from before the node that answered lost the others. */
   isOld?: boolean;
 }
 
 /** A node that hears its leader knows its state to be younger. */
-const OLD_MS = 3_000;
+const STALE_MS = 3_000;
 
-function seen(vm: Vm__Output, read: ReadInfo__Output | null): SeenVm {
-  return read === null || read.linearizable || (read.ageMs >= 0 && read.ageMs < OLD_MS) ? vm : { ...vm, isOld: true };
+function toFetchedVm(vm: Vm__Output, read: ReadInfo__Output | null): FetchedVm {
+  return read === null || read.linearizable || (read.ageMs >= 0 && read.ageMs < STALE_MS) ? vm : { ...vm, isOld: true };
 }
 
-interface Answer {
+interface VmResponse {
   vm: Vm__Output | null;
   task?: string;
 }
 
-export async function getVm(session: Session, name: string, withHa = false): Promise<SeenVm> {
+export async function getVm(session: Session, name: string, withHa = false): Promise<FetchedVm> {
   const { vm, read } = await session.call("VmService", "GetVm", { vm: name, withHa, consistency: session.consistency });
   if (vm === null) throw invalid("vm", "the answer has no VM");
-  return seen(vm, read);
+  return toFetchedVm(vm, read);
 }
 
-export async function listAll(session: Session, filter: { labels?: string[]; node?: string; withHa?: boolean }): Promise<SeenVm[]> {
+export async function listAllVms(session: Session, filter: { labels?: string[]; node?: string; withHa?: boolean }): Promise<FetchedVm[]> {
   const { call, consistency } = session;
-  return await allPages(
+  return await fetchAllPages(
     (pageToken) => call("VmService", "ListVms", { ...filter, consistency, pageToken }),
-    ({ vms, read }) => vms.map((vm) => seen(vm, read)),
+    ({ vms, read }) => vms.map((vm) => toFetchedVm(vm, read)),
   );
 }
 
@@ -70,21 +70,21 @@ async function findVm(session: Session, id: string): Promise<Vm__Output | null> 
   }
 }
 
-export const namedVms = (session: Session, names: string[], destroys = false): Promise<Vm__Output[]> =>
+export const resolveVms = (session: Session, names: string[], destroys = false): Promise<Vm__Output[]> =>
   findAll(session.io, names, { what: "vm", find: (name) => getVm(session, name), destroys });
 
 /** Makes one call for each VM, by its id. With --wait it follows the task of each. */
-async function doToEach(
+async function forEachVm(
   session: Session,
   vms: Vm__Output[],
   options: VerbOptions,
-  call: (id: string) => Promise<Answer>,
-  says: (vm: Vm__Output) => string = stateLine,
+  call: (id: string) => Promise<VmResponse>,
+  says: (vm: Vm__Output) => string = formatVmStatus,
 ): Promise<void> {
   const { io } = session;
   const done = new Map<string, Vm__Output>();
   try {
-    await eachOf(io, vms, async ({ id, name }) => {
+    await forEachRow(io, vms, async ({ id, name }) => {
       const { vm, task = "" } = await call(id);
       if (vm === null) return;
       const waits = options.wait === true && task !== "";
@@ -112,7 +112,7 @@ export function addVmVerbs(vm: RoostCommand, io: Io): void {
     .option(...WAIT)
     .sessionAction(async (session, names: string[], options: VerbOptions) => {
       const { node = "", force = false } = options;
-      await doToEach(session, await namedVms(session, names), options, (id) =>
+      await forEachVm(session, await resolveVms(session, names), options, (id) =>
         session.call("VmService", "StartVm", { vm: id, node, force, requestId: io.newId() }),
       );
     });
@@ -133,8 +133,8 @@ export function addVmVerbs(vm: RoostCommand, io: Io): void {
       // Proxmox VE and virsh take the node as the second word.
       if (names.length === 2 && node === "" && (await findVm(session, names[1] ?? "")) === null)
         throw notFound("vm", names[1] ?? "", `if that is the node: roost vm migrate ${names.join(" --node ")}`);
-      const vms = await namedVms(session, names);
-      await doToEach(session, vms, abort ? {} : options, async (id) => {
+      const vms = await resolveVms(session, names);
+      await forEachVm(session, vms, abort ? {} : options, async (id) => {
         if (abort) return await session.call("VmService", "AbortMigration", { vm: id, requestId: io.newId() });
         return await session.call("VmService", "MigrateVm", { vm: id, node, force, mode, requestId: io.newId() });
       });
@@ -148,23 +148,23 @@ export function addVmVerbs(vm: RoostCommand, io: Io): void {
       .option(...WAIT)
       .sessionAction(async (session, names: string[], options: VerbOptions & { pool: string }) => {
         const { pool } = options;
-        await doToEach(
+        await forEachVm(
           session,
-          await namedVms(session, names),
+          await resolveVms(session, names),
           options,
           (id) => session.call("VmService", "MoveDisks", { vm: id, pool, requestId: io.newId() }),
-          (moved) => movedText(moved, pool),
+          (moved) => formatDiskMove(moved, pool),
         );
       });
 
-  for (const { verb, alias, method, force, about } of PLAIN) {
+  for (const { verb, alias, method, force, about } of SIMPLE_VERBS) {
     const command = vm.command(`${verb} <vm...>`).description(about);
     if (alias !== null) command.alias(alias);
     if (force === false) command.option("--force", `the same as force-${verb}`);
     command.option(...WAIT).sessionAction(async (session, names: string[], options: VerbOptions) => {
       const forces = force === undefined ? undefined : force || options.force === true;
-      const vms = await namedVms(session, names, forces === true);
-      await doToEach(session, vms, options, (id) =>
+      const vms = await resolveVms(session, names, forces === true);
+      await forEachVm(session, vms, options, (id) =>
         session.call("VmService", method, { vm: id, ...(forces === undefined ? {} : { force: forces }), requestId: io.newId() }),
       );
     });
@@ -178,9 +178,9 @@ export function addVmVerbs(vm: RoostCommand, io: Io): void {
     vm.command(protects ? "protect <vm...>" : "unprotect <vm...>")
       .description(protects ? "forbid that VMs are deleted" : "let protected VMs be deleted")
       .sessionAction(async (session, names: string[]) => {
-        await doToEach(
+        await forEachVm(
           session,
-          await namedVms(session, names),
+          await resolveVms(session, names),
           {},
           (id) => session.call("VmService", "ProtectVm", { vm: id, protected: protects, requestId: io.newId() }),
           () => (protects ? "protected: it cannot be deleted" : "not protected any more"),
@@ -189,13 +189,13 @@ export function addVmVerbs(vm: RoostCommand, io: Io): void {
   }
 }
 
-function movedText({ definition, warnings }: Vm__Output, pool: string): string {
-  const isThere = (definition?.disks ?? []).every((disk) => !isOwn(disk) || disk.pool === pool);
+function formatDiskMove({ definition, warnings }: Vm__Output, pool: string): string {
+  const isThere = (definition?.disks ?? []).every((disk) => !isOwnedDisk(disk) || disk.pool === pool);
   return isThere ? [`its disks are in pool ${pool}`, ...warnings].join("; ") : `its disks are being copied to pool ${pool}`;
 }
 
 /** Commands that differ only in the method that they call. */
-const PLAIN = [
+const SIMPLE_VERBS = [
   { verb: "shutdown", alias: "stop", method: "ShutdownVm", force: false, about: "ask guests to shut down" },
   { verb: "force-shutdown", alias: null, method: "ShutdownVm", force: true, about: "power VMs off at once" },
   { verb: "pause", alias: null, method: "PauseVm", force: undefined, about: "stop the CPUs of guests; their memory stays" },
@@ -215,7 +215,7 @@ function addDelete(vm: RoostCommand, io: Io): void {
     .option(...WAIT)
     .sessionAction(async (session, names: string[], options: VerbOptions & { yes?: boolean; now?: boolean; keepVolumes?: boolean }) => {
       const { now = false, keepVolumes = false } = options;
-      const vms = await namedVms(session, names, true);
+      const vms = await resolveVms(session, names, true);
       const guarded = vms.filter((one) => one.definition?.protected === true).map(({ name }) => name);
       if (guarded.length > 0) {
         throw precondition(
@@ -223,16 +223,16 @@ function addDelete(vm: RoostCommand, io: Io): void {
           `roost vm unprotect ${guarded.join(" ")} lets them be deleted`,
         );
       }
-      const losses = vms.flatMap((one) => lossOf(one) ?? []);
-      const kept = now ? [] : vms.filter((one) => lossOf(one) !== null && (one.definition?.disks ?? []).some(isOwn));
+      const losses = vms.flatMap((one) => describeDataLoss(one) ?? []);
+      const kept = now ? [] : vms.filter((one) => describeDataLoss(one) !== null && (one.definition?.disks ?? []).some(isOwnedDisk));
       const question = losses.length === 1 ? "Delete it?" : `Delete these ${losses.length} VMs?`;
       await confirm(
         io,
         losses,
-        `${question} ${keepVolumes ? "The volumes are kept." : afterwards(losses.length, kept.length)}`,
+        `${question} ${keepVolumes ? "The volumes are kept." : undeleteHint(losses.length, kept.length)}`,
         options.yes === true,
       );
-      await doToEach(session, vms, options, (id) =>
+      await forEachVm(session, vms, options, (id) =>
         session.call("VmService", "DeleteVm", { vm: id, now, keepVolumes, force: options.force === true, requestId: io.newId() }),
       );
     });
@@ -242,7 +242,7 @@ function addDelete(vm: RoostCommand, io: Io): void {
  * Says whether the VMs can be brought back.
  * @param kept VMs whose disks go into the trash
  */
-function afterwards(all: number, kept: number): string {
+function undeleteHint(all: number, kept: number): string {
   const it = all === 1 ? "it" : "them";
   if (kept === 0) return `Nothing brings ${it} back.`;
   return `roost vm undelete brings ${kept === all ? it : "those with disks of their own"} back, for a while.`;
@@ -254,7 +254,7 @@ function addReplaceDisk(vm: RoostCommand, io: Io): void {
     .option(...YES)
     .sessionAction(async (session, text: string, disk: string, options: { yes?: boolean }) => {
       const found = await getVm(session, text);
-      refuseShortPrefix("vm", text, found);
+      rejectShortPrefix("vm", text, found);
       const { id, name } = found;
       const loss = `this gives up all data that vm ${name} has written to ${disk}; if you can restore the file, do that instead`;
       await confirm(io, [loss], "Make a new disk?", options.yes === true);
@@ -265,19 +265,19 @@ function addReplaceDisk(vm: RoostCommand, io: Io): void {
 }
 
 /** What would be lost with a VM; null if it does not run and never had a disk of its own. */
-function lossOf(vm: Vm__Output): string | null {
+function describeDataLoss(vm: Vm__Output): string | null {
   const wasPlaced = vm.node !== "" || vm.homeNode !== "";
-  const disks = wasPlaced ? (vm.definition?.disks ?? []).filter(isOwn) : [];
+  const disks = wasPlaced ? (vm.definition?.disks ?? []).filter(isOwnedDisk) : [];
   if (vm.node === "" && disks.length === 0) return null;
   const where = vm.node === "" ? "" : ` on ${vm.node}`;
-  return `vm ${vm.name} is ${vm.state}${where}${disks.length === 0 ? "" : `; its data: ${disks.map(diskText).join(", ")}`}`;
+  return `vm ${vm.name} is ${vm.state}${where}${disks.length === 0 ? "" : `; its data: ${disks.map(formatDisk).join(", ")}`}`;
 }
 
 /** The volume was made for the VM, and is deleted with it. */
-export function isOwn({ clone, source }: Disk__Output): boolean {
+export function isOwnedDisk({ clone, source }: Disk__Output): boolean {
   return clone !== false || source === "";
 }
 
-export function diskText({ target, pool, sizeBytes, source }: Disk__Output): string {
+export function formatDisk({ target, pool, sizeBytes, source }: Disk__Output): string {
   return `disk ${target} (${sizeBytes === 0 ? `made from ${source}` : formatBytes(sizeBytes)} in pool ${pool})`;
 }

@@ -27,12 +27,12 @@ async function showScreen(session: Session, name: string, wanted: string | undef
     throw invalid("--port", `expected a number such as 5901, not ${JSON.stringify(wanted)}`);
   const { id } = await getVm(session, name);
   const door = { vm: id, kind: "vnc" };
-  await tryOnce(session, door);
+  await probeScreen(session, door);
   const options = { port: Number(wanted ?? 0), signal: io.signal, failed: (error: Error) => void printError(io, error, name) };
   const local = await openLocalPort(client, door, options);
   try {
     const hasDesktop = (io.env["DISPLAY"] ?? io.env["WAYLAND_DISPLAY"] ?? "") !== "";
-    if (wanted === undefined && hasDesktop && (await isShown(io, local.port))) return;
+    if (wanted === undefined && hasDesktop && (await launchViewer(io, local.port))) return;
     io.out(`the screen of ${name} is at 127.0.0.1:${local.port}, for every VNC viewer on this machine, until you interrupt this command\n`);
     if (!io.signal.aborted) await new Promise((resolve) => io.signal.addEventListener("abort", resolve, { once: true }));
   } finally {
@@ -41,14 +41,14 @@ async function showScreen(session: Session, name: string, wanted: string | undef
 }
 
 /** Throws what is wrong before a viewer is opened, because that could not say it. */
-async function tryOnce({ io, client }: Session, door: { vm: string; kind: string }): Promise<void> {
+async function probeScreen({ io, client }: Session, door: { vm: string; kind: string }): Promise<void> {
   const nothing = async function* (): AsyncGenerator<never> {};
   for await (const _ of client.connect("ConsoleService", "ConnectVm", { first: { target: door }, more: nothing() }, { signal: io.signal }))
     return;
 }
 
 /** Resolves when the viewer was closed. False if there is none. */
-async function isShown(io: Io, port: number): Promise<boolean> {
+async function launchViewer(io: Io, port: number): Promise<boolean> {
   for (const viewer of VIEWERS) {
     try {
       await io.run(viewer(port));

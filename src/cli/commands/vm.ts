@@ -3,20 +3,20 @@ import { asRoostError } from "../../base/errors.ts";
 import { formatBytes, formatDuration, formatGeneration, formatMib } from "../../base/units.ts";
 import type { Usage__Output } from "../../gen/roost/v1/usage.ts";
 import type { Nic__Output, Vm__Output } from "../../gen/roost/v1/vm.ts";
-import { changesOf } from "../../base/definition-changes.ts";
+import { describeChanges } from "../../base/definition-changes.ts";
 import type { RoostCommand } from "../command.ts";
-import { stateLine } from "../state-line.ts";
-import { paint, statePainter } from "../io.ts";
+import { formatVmStatus } from "../state-line.ts";
+import { colorize, statePainter } from "../io.ts";
 import type { Io } from "../io.ts";
-import { timeText } from "../moment.ts";
+import { formatTime } from "../moment.ts";
 import { printLine } from "../output.ts";
 import type { Column } from "../output.ts";
 import { showEach } from "../session.ts";
 import type { Session } from "../session.ts";
-import { facts } from "../table.ts";
-import { percentText, sizeText, usageNow, usageText } from "../usage.ts";
+import { formatFields } from "../table.ts";
+import { formatPercent, formatShortSize, fetchUsage, formatUsage } from "../usage.ts";
 import { addVmTasks } from "./task.ts";
-import { addAdopt, listForeign } from "./vm-adopt.ts";
+import { addAdopt, printUnmanaged } from "./vm-adopt.ts";
 import { addConsoleCommands } from "./vm-console.ts";
 import { createVms } from "./vm-create.ts";
 import type { CreateOptions } from "./vm-create.ts";
@@ -26,66 +26,66 @@ import { addVmChanges } from "./vm-change.ts";
 import { addGuestCommands } from "./vm-guest.ts";
 import { addSshCommands } from "./vm-ssh.ts";
 import { addVncCommand } from "./vm-vnc.ts";
-import { addVmVerbs, getVm, listAll, WAIT } from "./vm-verbs.ts";
-import type { SeenVm } from "./vm-verbs.ts";
+import { addVmVerbs, getVm, listAllVms, WAIT } from "./vm-verbs.ts";
+import type { FetchedVm } from "./vm-verbs.ts";
 import { formatPairs } from "../../base/pair.ts";
 
-export const paintState = statePainter({ running: "green", failed: "red", unknown: "red", recovering: "yellow", pending: "yellow" });
+export const colorVmState = statePainter({ running: "green", failed: "red", unknown: "red", recovering: "yellow", pending: "yellow" });
 
 /** Without a quorum VMs under HA do not keep running, and nobody can write down that they stopped. */
-function mayHaveEnded(vm: SeenVm): boolean {
+function mayHaveStopped(vm: FetchedVm): boolean {
   return vm.isOld === true && vm.haEnabled && vm.state === "running";
 }
 
-function stateText(io: Io, vm: SeenVm): string {
-  return mayHaveEnded(vm) ? paint(io, "yellow", "was running") : paintState(io, vm.state);
+function formatState(io: Io, vm: FetchedVm): string {
+  return mayHaveStopped(vm) ? colorize(io, "yellow", "was running") : colorVmState(io, vm.state);
 }
 
-const ENDED_NOTE = "an old state: without a quorum the VM is frozen or ended";
+const STALE_NOTE = "an old state: without a quorum the VM is frozen or ended";
 
-function columns(io: Io): Column<UsedVm>[] {
+function columns(io: Io): Column<VmWithUsage>[] {
   return [
     { header: "NAME", cell: (vm) => vm.name },
-    { header: "STATE", cell: (vm) => stateText(io, vm) },
+    { header: "STATE", cell: (vm) => formatState(io, vm) },
     { header: "NODE", cell: (vm) => vm.node },
-    { header: "ADDRESS", cell: addressOf },
+    { header: "ADDRESS", cell: primaryAddress },
     { header: "CPUS", cell: (vm) => String(vm.definition?.cpus ?? 0), right: true },
     { header: "MEMORY", cell: (vm) => formatMib(vm.definition?.memoryMib ?? 0), right: true },
-    { header: "CPU USED", cell: ({ usage }) => percentText(usage), right: true, wide: true },
-    { header: "MEMORY USED", cell: ({ usage }) => (usage ? sizeText(usage.memoryBytes) : "-"), right: true, wide: true },
-    { header: "HA", cell: (vm) => (isProtected(vm) ? "yes" : vm.ha?.code === "not-running" ? "" : "no") },
+    { header: "CPU USED", cell: ({ usage }) => formatPercent(usage), right: true, wide: true },
+    { header: "MEMORY USED", cell: ({ usage }) => (usage ? formatShortSize(usage.memoryBytes) : "-"), right: true, wide: true },
+    { header: "HA", cell: (vm) => (isHaProtected(vm) ? "yes" : vm.ha?.code === "not-running" ? "" : "no") },
     { header: "GENERATION", cell: (vm) => formatGeneration(vm.generation), right: true, wide: true },
     { header: "ID", cell: (vm) => vm.id, wide: true },
     { header: "LABELS", cell: (vm) => formatPairs(vm.definition?.labels ?? {}), wide: true },
     { header: "AGE", cell: (vm) => formatDuration(io.nowMs() - vm.createdAtMs), right: true },
-    { header: "NOTE", cell: noteOf },
+    { header: "NOTE", cell: vmNote },
   ];
 }
 
-function addressOf({ addresses }: Vm__Output): string {
+function primaryAddress({ addresses }: Vm__Output): string {
   return addresses.map(({ ip }) => ip).join(",");
 }
 
-const GUEST_SAYS: Record<string, string> = { confirmed: "confirms", guest: "says that it has", lease: "does not have" };
+const ADDRESS_SOURCES: Record<string, string> = { confirmed: "confirms", guest: "says that it has", lease: "does not have" };
 
-function guestText({ hasGuestAgent, addresses }: Vm__Output): string {
+function formatGuest({ hasGuestAgent, addresses }: Vm__Output): string {
   if (!hasGuestAgent) return "";
-  return addresses.map(({ ip, source }) => `${GUEST_SAYS[source] ?? source} ${ip}`).join(", ") || "has no address";
+  return addresses.map(({ ip, source }) => `${ADDRESS_SOURCES[source] ?? source} ${ip}`).join(", ") || "has no address";
 }
 
-function quiescedText({ quiescedBy, quiescedUntilMs }: Vm__Output): string {
-  return quiescedBy === "" ? "" : `by ${quiescedBy} until ${timeText(quiescedUntilMs)}`;
+function formatQuiesced({ quiescedBy, quiescedUntilMs }: Vm__Output): string {
+  return quiescedBy === "" ? "" : `by ${quiescedBy} until ${formatTime(quiescedUntilMs)}`;
 }
 
-function nicText({ mac, bridge, network, ip }: Nic__Output): string {
+function formatNic({ mac, bridge, network, ip }: Nic__Output): string {
   return network === "" ? `Nic ${mac}: bridge ${bridge}\n` : `Nic ${mac}: network ${network}, ${ip}\n`;
 }
 
 /** The most important information: why the VM is not in the wanted state, otherwise its first warning. */
-function noteOf(vm: SeenVm): string {
-  if (mayHaveEnded(vm)) return ENDED_NOTE;
+function vmNote(vm: FetchedVm): string {
+  if (mayHaveStopped(vm)) return STALE_NOTE;
   if (vm.desired === "deleted" && vm.state !== "deleted") return "being deleted";
-  if (vm.quiescedBy !== "") return `quiesced ${quiescedText(vm)}`;
+  if (vm.quiescedBy !== "") return `quiesced ${formatQuiesced(vm)}`;
   if (vm.hold) return `held: roost vm start ${vm.name}`;
   const first = vm.pendingReasons[0];
   if (first !== undefined && vm.requestedNode !== "")
@@ -95,27 +95,27 @@ function noteOf(vm: SeenVm): string {
   if (vm.reason !== "") return vm.reason;
   return vm.restartPendingFields.length > 0
     ? `waits for a restart: ${vm.restartPendingFields.join(", ")}`
-    : firstWords(vm.warnings[0] ?? "");
+    : shortenWarning(vm.warnings[0] ?? "");
 }
 
 /** Up to the first colon: a list has no room for a warning, which `vm show` prints in full. */
-function firstWords(warning: string): string {
+function shortenWarning(warning: string): string {
   return warning.split(": ")[0] ?? "";
 }
 
 /** A node of an older version sends no verdict. */
-function isProtected({ ha, haEnabled: underHa }: Vm__Output): boolean {
+function isHaProtected({ ha, haEnabled: underHa }: Vm__Output): boolean {
   return ha === null ? underHa : ha.code === "protected";
 }
 
-function haText(vm: Vm__Output): string {
+function formatHa(vm: Vm__Output): string {
   const priority = `priority ${vm.definition?.ha?.priority ?? 0}`;
-  if (isProtected(vm)) return `yes, ${priority}`;
+  if (isHaProtected(vm)) return `yes, ${priority}`;
   if (vm.ha?.code === "not-running") return `enabled, ${priority}`;
   return vm.ha === null ? "no" : `no: ${vm.ha.reason}`;
 }
 
-function cpuText(vm: Vm__Output): string {
+function formatCpu(vm: Vm__Output): string {
   const definition = vm.definition;
   const sockets = definition?.sockets ?? 0;
   const cpus = `${definition?.cpus ?? 0}${sockets > 1 ? ` in ${sockets} sockets` : ""}`;
@@ -126,16 +126,16 @@ function cpuText(vm: Vm__Output): string {
 }
 
 /** With what it uses, if its node could be asked. */
-type UsedVm = SeenVm & { usage?: Usage__Output | null };
+type VmWithUsage = FetchedVm & { usage?: Usage__Output | null };
 
-function vmText(io: Io, vm: UsedVm): string {
+function formatVm(io: Io, vm: VmWithUsage): string {
   const definition = vm.definition;
   return [
-    facts([
+    formatFields([
       ["Name", vm.name],
       ["Id", vm.id],
-      ["State", `${stateText(io, vm)} since ${timeText(vm.stateSinceMs)}`],
-      ["Reason", mayHaveEnded(vm) ? ENDED_NOTE : vm.reason],
+      ["State", `${formatState(io, vm)} since ${formatTime(vm.stateSinceMs)}`],
+      ["Reason", mayHaveStopped(vm) ? STALE_NOTE : vm.reason],
       ["Waits for", vm.waitingFor],
       [
         "Wanted",
@@ -145,10 +145,10 @@ function vmText(io: Io, vm: UsedVm): string {
       ],
       ["Node", vm.node === "" ? "" : `${vm.node}, generation ${formatGeneration(vm.generation)}`],
       ["Home", vm.homeNode],
-      ["Guest", guestText(vm)],
-      ["Quiesced", quiescedText(vm)],
-      ["HA", haText(vm)],
-      ["CPUs", cpuText(vm)],
+      ["Guest", formatGuest(vm)],
+      ["Quiesced", formatQuiesced(vm)],
+      ["HA", formatHa(vm)],
+      ["CPUs", formatCpu(vm)],
       ["About", (definition?.description ?? "").replaceAll(/\s+/g, " ").trim()],
       ["VDC", definition?.vdc ?? ""],
       ["Partition", definition?.partition ?? ""],
@@ -160,7 +160,7 @@ function vmText(io: Io, vm: UsedVm): string {
       ["Firmware", definition?.firmware ?? ""],
       ["TPM", definition?.tpm === true ? "yes" : ""],
       ["System", definition?.os ?? ""],
-      ["Uses", usageText(vm.usage)],
+      ["Uses", formatUsage(vm.usage)],
       ["Labels", formatPairs(definition?.labels ?? {})],
       ["Failures", vm.failures === 0 ? "" : String(vm.failures)],
       ["Tasks", vm.tasks.length === 0 ? "" : `${vm.tasks.join(", ")} (roost task show ${vm.tasks[0] ?? ""})`],
@@ -170,9 +170,9 @@ function vmText(io: Io, vm: UsedVm): string {
       (disk) =>
         `Disk ${disk.target}: pool ${disk.pool}${disk.sizeBytes === 0 ? "" : `, ${formatBytes(disk.sizeBytes)}`}${disk.source === "" ? "" : `, from ${disk.source}`}${disk.volumeId === "" ? "" : `, volume ${disk.volumeId}`}\n`,
     ),
-    ...(definition?.nics ?? []).map(nicText),
-    ...vm.warnings.map((warning) => `${paint(io, "yellow", "Warning:")} ${warning}\n`),
-    ...changesOf({ ...vm, nextDefinition: null }, vm).map((line) => `Changed: ${line}\n`),
+    ...(definition?.nics ?? []).map(formatNic),
+    ...vm.warnings.map((warning) => `${colorize(io, "yellow", "Warning:")} ${warning}\n`),
+    ...describeChanges({ ...vm, nextDefinition: null }, vm).map((line) => `Changed: ${line}\n`),
     vm.pendingReasons.length === 0 ? "" : "Why no node takes it:\n",
     ...vm.pendingReasons.map((reason) => `  ${reason.nodes} × ${reason.code}: ${reason.detail}\n`),
   ].join("");
@@ -202,8 +202,8 @@ export function addVmCommands(program: RoostCommand, io: Io): void {
     .option("-l, --label <key=value...>", "only VMs with all these labels")
     .option("--foreign", "VMs that libvirt has on the nodes and roost did not make: roost vm adopt takes them over")
     .sessionAction(async (session, options: { node?: string; label?: string[]; foreign?: boolean }) => {
-      if (options.foreign === true) return await listForeign(session, options.node ?? "");
-      const vms = await listAll(session, { labels: options.label ?? [], node: options.node ?? "", withHa: true });
+      if (options.foreign === true) return await printUnmanaged(session, options.node ?? "");
+      const vms = await listAllVms(session, { labels: options.label ?? [], node: options.node ?? "", withHa: true });
       const shown = session.format === "wide" ? await withUsage(session, vms, []) : vms;
       await session.printList("Vm", shown, columns(io));
     });
@@ -218,7 +218,7 @@ export function addVmCommands(program: RoostCommand, io: Io): void {
           return vm.node === "" ? vm : (await withUsage(session, [vm], [vm.nodeId]))[0]!;
         },
         json: session.json("Vm"),
-        text: (found) => vmText(io, found),
+        text: (found) => formatVm(io, found),
       }),
     );
 
@@ -236,8 +236,8 @@ export function addVmCommands(program: RoostCommand, io: Io): void {
       const { history, deleted, vmId } = await session.call("VmService", "GetVmHistory", { vm: name, consistency: session.consistency });
       if (deleted) io.err(`${name} was deleted; its id was ${vmId}\n`);
       await session.printList("HistoryEntry", history, [
-        { header: "TIME", cell: (entry) => timeText(entry.atMs) },
-        { header: "STATE", cell: (entry) => paintState(io, entry.state) },
+        { header: "TIME", cell: (entry) => formatTime(entry.atMs) },
+        { header: "STATE", cell: (entry) => colorVmState(io, entry.state) },
         {
           header: "FOR",
           cell: (entry) => formatDuration((history[history.indexOf(entry) + 1]?.atMs ?? io.nowMs()) - entry.atMs),
@@ -260,8 +260,8 @@ export function addVmCommands(program: RoostCommand, io: Io): void {
     .sessionAction((session, names: string[]) => watchVms(session, names));
 }
 
-async function withUsage(session: Session, vms: SeenVm[], nodes: string[]): Promise<UsedVm[]> {
-  const byId = new Map((await usageNow(session, nodes)).vms.map(({ vmId, usage }) => [vmId, usage]));
+async function withUsage(session: Session, vms: FetchedVm[], nodes: string[]): Promise<VmWithUsage[]> {
+  const byId = new Map((await fetchUsage(session, nodes)).vms.map(({ vmId, usage }) => [vmId, usage]));
   return vms.map((vm) => ({ ...vm, usage: byId.get(vm.id) ?? null }));
 }
 
@@ -271,7 +271,7 @@ async function watchVms(session: Session, names: string[]): Promise<void> {
     try {
       for await (const { vm, deleted } of session.client.watch("VmService", "WatchVm", { vm: name }, { signal: io.signal })) {
         if (session.format === "json") printLine(io, vm === null ? { name, state: "deleted" } : session.json("Vm")(vm));
-        else io.out(`${timeText(io.nowMs())}  ${vm?.name ?? name}  ${deleted || vm === null ? "deleted" : stateLine(vm)}\n`);
+        else io.out(`${formatTime(io.nowMs())}  ${vm?.name ?? name}  ${deleted || vm === null ? "deleted" : formatVmStatus(vm)}\n`);
       }
     } catch (error) {
       if (!io.signal.aborted) throw asRoostError(error);

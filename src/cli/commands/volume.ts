@@ -6,11 +6,11 @@ import type { RoostCommand } from "../command.ts";
 import { confirm, YES } from "../confirm.ts";
 import { followTask } from "../follow-task.ts";
 import type { Io } from "../io.ts";
-import { timeText } from "../moment.ts";
+import { formatTime } from "../moment.ts";
 import type { Column } from "../output.ts";
-import { eachOf, findAll, showEach } from "../session.ts";
+import { forEachRow, findAll, showEach } from "../session.ts";
 import type { Session } from "../session.ts";
-import { facts } from "../table.ts";
+import { formatFields } from "../table.ts";
 
 const WAIT = ["-w, --wait", "follow to the end, up to --timeout (default 5m)"] as const;
 
@@ -42,8 +42,8 @@ async function getVolume({ call, consistency }: Session, text: string): Promise<
   return volume;
 }
 
-function volumeText(volume: Volume__Output): string {
-  return facts([
+function formatVolume(volume: Volume__Output): string {
+  return formatFields([
     ["Volume", volume.name],
     ["ID", volume.id],
     ["State", volume.state],
@@ -56,7 +56,7 @@ function volumeText(volume: Volume__Output): string {
     ["Second copy of", volume.copyOf],
     ["VDC", volume.vdc],
     ["Copied from", volume.source],
-    ["Created", timeText(volume.createdAtMs)],
+    ["Created", formatTime(volume.createdAtMs)],
   ]);
 }
 
@@ -73,7 +73,7 @@ export function addVolumeCommands(program: RoostCommand, io: Io): void {
     .command("show <volume...>")
     .description("all about volumes")
     .sessionAction((session, names: string[]) =>
-      showEach(session, names, { find: (name) => getVolume(session, name), json: session.json("Volume"), text: volumeText }),
+      showEach(session, names, { find: (name) => getVolume(session, name), json: session.json("Volume"), text: formatVolume }),
     );
 
   volume
@@ -110,7 +110,7 @@ export function addVolumeCommands(program: RoostCommand, io: Io): void {
         "Delete?",
         yes,
       );
-      await eachOf(io, volumes, async ({ id, name }) => {
+      await forEachRow(io, volumes, async ({ id, name }) => {
         const { taskId } = await session.call("VolumeService", "DeleteVolume", { volume: id, requestId: io.newId() });
         if (wait) await followTask(session, { id: taskId, name }, { onward: false });
         io.out(`${name}: ${wait ? "deleted" : `deletion asked (${taskId})`}\n`);

@@ -4,23 +4,23 @@
  * proposed gets none (HA-4).
  */
 import type { Acknowledgement, Heartbeat } from "../../model/heartbeat.ts";
-import { GrantTracking } from "./grant-tracking.ts";
+import { GrantTracker } from "./grant-tracking.ts";
 import type { AckingStopped, BeatSettings, ClaimSet, NodeBeat } from "./protocol.ts";
 
 export interface AckEffects {
   nowMs(): number;
   /** This node leads, has applied an entry of its own term, and no transfer of leadership is pending. */
-  mayAcknowledge(): boolean;
+  canAcknowledge(): boolean;
   term(): number;
   /** Calls `end` when a quorum round that began after this call has ended. */
   afterQuorumRound(end: () => void): void;
   send(nodeId: string, ack: Acknowledgement): void;
 }
 
-interface Seen {
+interface NodeAckState {
   lastBeatMs: number;
   lastAckedMs: number | null;
-  grants: GrantTracking;
+  grants: GrantTracker;
   /** The longest granted duration that may still be in force, ms, and when it was last granted. */
   grantedMs: number;
   longestAckMs: number;
@@ -30,20 +30,20 @@ interface Seen {
  * When the granted duration was lowered, the longer one of before is remembered for this many times itself. Whatever the margin for clock
  * rates is, it has run out by then.
  */
-const FORGOTTEN_AFTER = 2;
+const GRANT_RETENTION_FACTOR = 2;
 
 /**
  * A node has this part of a heartbeat interval to confirm a grant. The next regular heartbeat comes later than that, so it must confirm it.
  * Heartbeats that arrive together after a pause come sooner, and are all acknowledged.
  */
-const PATIENCE = 0.5;
+const CONFIRM_RATIO = 0.5;
 
 const NO_CLAIMS: ClaimSet = { revision: 0, items: [] };
 
-export class Acks {
+export class AckTracker {
   readonly #effects: AckEffects;
   readonly #stopped = new Set<string>();
-  readonly #seen = new Map<string, Seen>();
+  readonly #nodes = new Map<string, NodeAckState>();
   readonly #claims = new Map<string, ClaimSet>();
   #settings: BeatSettings = { heartbeatMs: 500, claimMs: 4_000, checkpointMbps: 400 };
   #term = 0;
@@ -70,31 +70,31 @@ export class Acks {
     const effects = this.#effects;
     this.#enterTerm();
     const arrivedMs = effects.nowMs();
-    const seen = this.#seen.get(nodeId) ?? {
+    const seen = this.#nodes.get(nodeId) ?? {
       lastBeatMs: 0,
       lastAckedMs: null,
       grantedMs: 0,
       longestAckMs: 0,
-      grants: new GrantTracking(),
+      grants: new GrantTracker(),
     };
-    const hears = seen.grants.take(beat, arrivedMs, PATIENCE * this.#settings.heartbeatMs);
+    const hears = seen.grants.onHeartbeat(beat, arrivedMs, CONFIRM_RATIO * this.#settings.heartbeatMs);
     // A node that does not hear this leader counts as silent.
     if (hears) seen.lastBeatMs = arrivedMs;
-    this.#seen.set(nodeId, seen);
-    if (!effects.mayAcknowledge() || this.#stopped.has(nodeId)) return;
+    this.#nodes.set(nodeId, seen);
+    if (!effects.canAcknowledge() || this.#stopped.has(nodeId)) return;
     const term = this.#term;
     effects.afterQuorumRound(() => {
       // Check again: the quorum round took time, and meanwhile somebody may have decided to expire the node.
-      if (effects.term() !== term || !effects.mayAcknowledge() || this.#stopped.has(nodeId)) return;
+      if (effects.term() !== term || !effects.canAcknowledge() || this.#stopped.has(nodeId)) return;
       const nowMs = effects.nowMs();
       const grantedMs = hears ? this.#settings.claimMs : 0;
       if (hears) {
         seen.lastAckedMs = Math.max(seen.lastAckedMs ?? -Infinity, arrivedMs);
-        if (grantedMs >= seen.grantedMs || nowMs - seen.longestAckMs >= FORGOTTEN_AFTER * seen.grantedMs) {
+        if (grantedMs >= seen.grantedMs || nowMs - seen.longestAckMs >= GRANT_RETENTION_FACTOR * seen.grantedMs) {
           seen.grantedMs = grantedMs;
           seen.longestAckMs = nowMs;
         }
-        seen.grants.granted(beat, nowMs);
+        seen.grants.recordGrant(beat, nowMs);
       }
       const claims = this.#claims.get(nodeId) ?? NO_CLAIMS;
       effects.send(nodeId, {
@@ -113,7 +113,7 @@ export class Acks {
     this.#enterTerm();
     if (term !== this.#term) return { ok: false };
     this.#stopped.add(nodeId);
-    return { ok: true, lastAckedMs: this.#seen.get(nodeId)?.lastAckedMs ?? null };
+    return { ok: true, lastAckedMs: this.#nodes.get(nodeId)?.lastAckedMs ?? null };
   }
 
   resume(nodeId: string): void {
@@ -122,7 +122,7 @@ export class Acks {
 
   beats(): NodeBeat[] {
     this.#enterTerm();
-    return [...this.#seen].map(([nodeId, { lastBeatMs, lastAckedMs, grantedMs }]) => ({ nodeId, lastBeatMs, lastAckedMs, grantedMs }));
+    return [...this.#nodes].map(([nodeId, { lastBeatMs, lastAckedMs, grantedMs }]) => ({ nodeId, lastBeatMs, lastAckedMs, grantedMs }));
   }
 
   /** Forgets what was seen and decided in an older term: a new leader knows no history (HA-5). */
@@ -130,7 +130,7 @@ export class Acks {
     const term = this.#effects.term();
     if (term === this.#term) return;
     this.#term = term;
-    this.#seen.clear();
+    this.#nodes.clear();
     this.#stopped.clear();
   }
 }

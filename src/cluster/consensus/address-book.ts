@@ -5,44 +5,44 @@
 import type { Peer } from "../../raft/transport/links.ts";
 
 /** A node that is now at `address`, while the state still has `insteadOf`; both host:port. */
-export interface Moved {
+export interface AddressOverride {
   nodeId: string;
   address: string;
   insteadOf: string;
 }
 
 export class AddressBook {
-  readonly #moved = new Map<string, Moved>();
+  readonly #overrides = new Map<string, AddressOverride>();
   /** Nodes that did not answer at the address that they told; they are tried at the state's address. */
-  readonly #missed = new Set<string>();
+  readonly #unreachable = new Set<string>();
 
-  constructor(moved: readonly Moved[]) {
-    for (const one of moved) this.#moved.set(one.nodeId, one);
+  constructor(moved: readonly AddressOverride[]) {
+    for (const one of moved) this.#overrides.set(one.nodeId, one);
   }
 
   /**
    * The node itself told its address.
    * @param peer the node as the state has it.
    */
-  hear(peer: Peer, address: string): void {
-    this.#missed.delete(peer.nodeId);
-    if (address === peer.address) this.#moved.delete(peer.nodeId);
-    else this.#moved.set(peer.nodeId, { nodeId: peer.nodeId, address, insteadOf: peer.address });
+  learn(peer: Peer, address: string): void {
+    this.#unreachable.delete(peer.nodeId);
+    if (address === peer.address) this.#overrides.delete(peer.nodeId);
+    else this.#overrides.set(peer.nodeId, { nodeId: peer.nodeId, address, insteadOf: peer.address });
   }
 
   /**
    * To be called when a link to the node broke or could not be opened. The address that a node told may be wrong: a copy of its data folder
    * on another host speaks in its name. So both addresses are tried in turn. Returns true if the other one is next.
    */
-  miss(nodeId: string): boolean {
-    if (!this.#moved.has(nodeId)) return false;
-    if (!this.#missed.delete(nodeId)) this.#missed.add(nodeId);
+  markUnreachable(nodeId: string): boolean {
+    if (!this.#overrides.has(nodeId)) return false;
+    if (!this.#unreachable.delete(nodeId)) this.#unreachable.add(nodeId);
     return true;
   }
 
   /** Returns the node with the address to try now. */
   find(peer: Peer): Peer {
-    const moved = this.#moved.get(peer.nodeId);
-    return moved?.insteadOf === peer.address && !this.#missed.has(peer.nodeId) ? { ...peer, address: moved.address } : peer;
+    const moved = this.#overrides.get(peer.nodeId);
+    return moved?.insteadOf === peer.address && !this.#unreachable.has(peer.nodeId) ? { ...peer, address: moved.address } : peer;
   }
 }

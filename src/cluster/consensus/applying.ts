@@ -3,7 +3,7 @@
  * which replace everything before them. Knows the state's position and membership.
  */
 import { assert } from "../../base/assert.ts";
-import { PassingMap } from "../../base/passing-map.ts";
+import { ChurnMap } from "../../base/passing-map.ts";
 import type { Membership } from "../../model/membership.ts";
 import type { Checkpoint, EntryId } from "../../raft/core/types.ts";
 import type { Position } from "../../state/state.ts";
@@ -14,9 +14,9 @@ interface Batch {
   done: () => void;
 }
 
-export class Applying {
+export class ApplyPipeline {
   readonly #post: (message: FromConsensus) => void;
-  readonly #batches = new PassingMap<number, Batch>();
+  readonly #batches = new ChurnMap<number, Batch>();
   #batch = 0;
   #installed: (() => void) | null = null;
   #installing: Promise<void> = Promise.resolve();
@@ -27,7 +27,7 @@ export class Applying {
   handed: EntryId;
   membership: Membership;
   /** Where the membership last changed, if it did since the start. */
-  changedAt: EntryId | null = null;
+  membershipIndex: EntryId | null = null;
   /** Index of the last checkpoint that was installed; 0: none. It contains all entries up to there. */
   installedIndex = 0;
 
@@ -41,12 +41,12 @@ export class Applying {
   }
 
   /** Hands entries to the main thread. `done` is called when the state has applied them all. */
-  handOut(entries: CommittedEntry[], done: () => void): void {
+  deliver(entries: CommittedEntry[], done: () => void): void {
     for (const { index, term, membership } of entries) {
       this.handed = { index, term };
       if (membership === null) continue;
       this.membership = membership;
-      this.changedAt = this.handed;
+      this.membershipIndex = this.handed;
     }
     const batch = ++this.#batch;
     this.#batches.set(batch, { last: entries.at(-1) ?? null, done });
@@ -54,7 +54,7 @@ export class Applying {
   }
 
   /** The main thread has applied this batch and all before it. */
-  applied(last: number): void {
+  onApplied(last: number): void {
     assert(last <= this.#batch, `batch ${last} was never handed out`);
     for (const [id, batch] of this.#batches) {
       if (id > last) break;
@@ -74,7 +74,7 @@ export class Applying {
   }
 
   /** Resolves when no checkpoint is being installed. */
-  settled(): Promise<void> {
+  waitForInstall(): Promise<void> {
     return this.#installing;
   }
 
@@ -93,13 +93,13 @@ export class Applying {
     this.installedIndex = index;
     this.handed = { index, term };
     this.membership = confState;
-    this.changedAt = null;
+    this.membershipIndex = null;
     this.appliedIndex = index;
     this.appliedTerm = term;
   }
 
   /** The main thread has installed the checkpoint. */
-  installed(index: number): void {
+  onInstalled(index: number): void {
     this.appliedIndex = index;
     this.#installed?.();
   }

@@ -5,29 +5,29 @@
 import { asRoostError, type RoostError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import type { CheckpointInbox, CheckpointRequest, WireChunk } from "../../raft/transport/links.ts";
-import type { Lifetime } from "./effects.ts";
+import type { TimerGroup } from "./effects.ts";
 
 const RETRY_MS = 250;
 /** A transfer is given up when the peer sends nothing for this long. The peer gives up after 10 s as well (checkpoint-sender.ts). */
-const SILENT_MS = 10_000;
+const STALL_TIMEOUT_MS = 10_000;
 /** Files of transfers that were given up, and checkpoints that were not needed in the end, are deleted after this. */
-const KEEP_MS = 600_000;
+const RETENTION_MS = 600_000;
 
 export interface CheckpointReceiverEffects {
   log: Logger;
-  lifetime: Lifetime;
+  lifetime: TimerGroup;
   inbox: CheckpointInbox;
   fetch: (peerId: number, request: CheckpointRequest, signal: AbortSignal) => AsyncIterable<WireChunk>;
 }
 
 export class CheckpointReceiver {
   readonly #effects: CheckpointReceiverEffects;
-  #underWay: { id: string; abort: AbortController; ended: Promise<void> } | null = null;
-  #cancelTidy: () => void = () => {};
+  #active: { id: string; abort: AbortController; ended: Promise<void> } | null = null;
+  #cancelCleanup: () => void = () => {};
 
   constructor(effects: CheckpointReceiverEffects) {
     this.#effects = effects;
-    this.#tidyLater();
+    this.#scheduleCleanup();
   }
 
   /**
@@ -35,24 +35,24 @@ export class CheckpointReceiver {
    * transfer is given up, `arrived` is not called: the leader notices and offers again.
    */
   offer(peerId: number, id: string, arrived: (path: string) => void): void {
-    if (this.#underWay?.id === id) return;
-    const before = this.#underWay;
+    if (this.#active?.id === id) return;
+    const before = this.#active;
     before?.abort.abort();
     const abort = new AbortController();
     const ended = (before?.ended ?? Promise.resolve()).then(() => this.#run(peerId, id, abort, arrived));
-    this.#underWay = { id, abort, ended };
+    this.#active = { id, abort, ended };
   }
 
   async stop(): Promise<void> {
-    this.#underWay?.abort.abort();
-    await this.#underWay?.ended;
+    this.#active?.abort.abort();
+    await this.#active?.ended;
   }
 
   async #run(peerId: number, id: string, abort: AbortController, arrived: (path: string) => void): Promise<void> {
-    this.#cancelTidy();
+    this.#cancelCleanup();
     const path = abort.signal.aborted ? null : await this.#fetch(peerId, id, abort);
-    if (this.#underWay?.abort === abort) this.#underWay = null;
-    this.#tidyLater();
+    if (this.#active?.abort === abort) this.#active = null;
+    this.#scheduleCleanup();
     // Outside of the fetch's error handling: errors of the core are not errors of the transfer.
     if (path !== null && !abort.signal.aborted) arrived(path);
   }
@@ -94,11 +94,11 @@ export class CheckpointReceiver {
     let cancelSilence = (): void => {};
     const heard = (): void => {
       cancelSilence();
-      cancelSilence = lifetime.after(SILENT_MS, () => abort.abort());
+      cancelSilence = lifetime.after(STALL_TIMEOUT_MS, () => abort.abort());
     };
     heard();
     try {
-      while (!abort.signal.aborted && !lifetime.over) {
+      while (!abort.signal.aborted && !lifetime.stopped) {
         try {
           for await (const chunk of fetch(peerId, { id, fromChunk: partial.chunks }, abort.signal)) {
             if (chunk.bytes.length === 0) return chunk.number === partial.chunks && chunk.crc !== 0 ? chunk.crc : partial.crc;
@@ -108,7 +108,7 @@ export class CheckpointReceiver {
           }
         } catch (thrown) {
           const error = asRoostError(thrown);
-          if (isFinal(error)) throw error;
+          if (isPermanent(error)) throw error;
           log.info("a checkpoint's link broke", { from: peerId, checkpoint: id, chunks: partial.chunks, error: error.message });
         }
         // Chunks arrived before the link broke, so the peer is alive.
@@ -127,11 +127,11 @@ export class CheckpointReceiver {
     }
   }
 
-  #tidyLater(): void {
-    this.#cancelTidy();
-    this.#cancelTidy = this.#effects.lifetime.after(KEEP_MS, () => {
-      if (this.#underWay !== null) return;
-      this.#effects.inbox.tidy().catch((thrown: unknown) => {
+  #scheduleCleanup(): void {
+    this.#cancelCleanup();
+    this.#cancelCleanup = this.#effects.lifetime.after(RETENTION_MS, () => {
+      if (this.#active !== null) return;
+      this.#effects.inbox.clear().catch((thrown: unknown) => {
         this.#effects.log.warn("could not delete an old checkpoint", { error: asRoostError(thrown).message });
       });
     });
@@ -139,6 +139,6 @@ export class CheckpointReceiver {
 }
 
 /** Trying again is useless: the peer no longer has the checkpoint, this disk cannot take it, or its checksum is wrong. */
-function isFinal(error: RoostError): boolean {
+function isPermanent(error: RoostError): boolean {
   return error.fault.kind === "not-found" || error.fault.kind === "internal" || error.fault.kind === "damaged";
 }

@@ -5,18 +5,18 @@
 import { asRoostError, RoostError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import type { Clock } from "../../base/clock.ts";
-import { Pace } from "../../base/pace.ts";
+import { BandwidthLimiter } from "../../base/pace.ts";
 import type { CheckpointRequest, WireChunk } from "../../raft/transport/links.ts";
 import type { CheckpointSource } from "./checkpoint-source.ts";
-import type { Lifetime } from "./effects.ts";
+import type { TimerGroup } from "./effects.ts";
 
 /** Limit of transfers at once. They share the bandwidth. A node that is refused tries again a little later. */
-const SERVING_MAX = 3;
+const MAX_TRANSFERS = 3;
 /** An offer has failed if the peer does not begin to fetch, or does not continue, within this time. The core then asks the peer where it is. */
-const ABSENT_MS = 10_000;
+const FETCH_TIMEOUT_MS = 10_000;
 /** After the last chunk, the peer should answer the core within this time. If its answer is lost, the core asks it where it is. */
-const ANSWER_MS = 3_000;
-const LOOK_EVERY_MS = 500;
+const RESPONSE_TIMEOUT_MS = 3_000;
+const SWEEP_MS = 500;
 
 const NO_BYTES = new Uint8Array(0);
 
@@ -29,7 +29,7 @@ interface Transfer {
 
 export interface CheckpointSenderEffects {
   clock: Clock;
-  lifetime: Lifetime;
+  lifetime: TimerGroup;
   log: Logger;
   source: CheckpointSource;
   /** Tells the core how its offer to a peer ended. */
@@ -39,22 +39,22 @@ export interface CheckpointSenderEffects {
 export class CheckpointSender {
   readonly #effects: CheckpointSenderEffects;
   readonly #transfers = new Map<number, Transfer>();
-  readonly #pace: Pace;
+  readonly #limiter: BandwidthLimiter;
   #serving = 0;
   /** Megabits per second, all transfers together. */
   mbps = 400;
 
   constructor(effects: CheckpointSenderEffects) {
     this.#effects = effects;
-    this.#pace = new Pace(effects.clock);
-    effects.lifetime.every(LOOK_EVERY_MS, () => this.#look());
+    this.#limiter = new BandwidthLimiter(effects.clock);
+    effects.lifetime.every(SWEEP_MS, () => this.#sweep());
   }
 
   /**
    * The core has offered a checkpoint to the peer.
    * @param sent false if the offer could not be sent, so that the peer will not hear of it.
    */
-  offered(peerId: number, sent: boolean): void {
+  onOffered(peerId: number, sent: boolean): void {
     const lastMs = sent ? this.#nowMs() : -Infinity;
     const before = this.#transfers.get(peerId);
     this.#transfers.set(peerId, { serving: before?.serving ?? 0, whole: false, lastMs });
@@ -74,8 +74,8 @@ export class CheckpointSender {
     const { log, source } = this.#effects;
     const transfer = this.#transfers.get(peerId);
     if (transfer !== undefined) transfer.lastMs = this.#nowMs();
-    if (this.#serving >= SERVING_MAX)
-      throw new RoostError({ kind: "exhausted", reason: `${SERVING_MAX} checkpoints are being sent` }, "try again in a moment");
+    if (this.#serving >= MAX_TRANSFERS)
+      throw new RoostError({ kind: "exhausted", reason: `${MAX_TRANSFERS} checkpoints are being sent` }, "try again in a moment");
     this.#serving++;
     if (transfer !== undefined) transfer.serving++;
     try {
@@ -89,7 +89,7 @@ export class CheckpointSender {
           break;
         }
         crc = chunk.crc;
-        const waitMs = this.#pace.waitMs(chunk.bytes.length, this.mbps);
+        const waitMs = this.#limiter.waitMs(chunk.bytes.length, this.mbps);
         if (waitMs > 0) await new Promise<void>((resolve) => void this.#effects.lifetime.after(waitMs, resolve));
         yield { id, number, crc, bytes: chunk.bytes };
         if (transfer !== undefined) transfer.lastMs = this.#nowMs();
@@ -107,10 +107,10 @@ export class CheckpointSender {
     }
   }
 
-  #look(): void {
+  #sweep(): void {
     const nowMs = this.#nowMs();
     for (const [peerId, transfer] of this.#transfers) {
-      if (transfer.serving > 0 || nowMs - transfer.lastMs < (transfer.whole ? ANSWER_MS : ABSENT_MS)) continue;
+      if (transfer.serving > 0 || nowMs - transfer.lastMs < (transfer.whole ? RESPONSE_TIMEOUT_MS : FETCH_TIMEOUT_MS)) continue;
       this.#transfers.delete(peerId);
       this.#effects.report(peerId, transfer.whole);
     }

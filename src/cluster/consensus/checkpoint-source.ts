@@ -5,24 +5,24 @@
 import type { Clock } from "../../base/clock.ts";
 import { RoostError } from "../../base/errors.ts";
 import type { CheckpointChunk } from "../../raft/transport/links.ts";
-import type { Lifetime } from "./effects.ts";
-import type { FromConsensus, HeldCheckpoint, ToConsensus } from "./protocol.ts";
+import type { TimerGroup } from "./effects.ts";
+import type { FromConsensus, CheckpointHandle, ToConsensus } from "./protocol.ts";
 
 /** A checkpoint is given up if nobody has asked for a chunk of it for this long. A fresh one is better then: the log need not reach back so far. */
-const FRESH_MS = 30_000;
+const IDLE_TTL_MS = 30_000;
 /**
  * Limit of the checkpoints held at once. A new peer needs one whose membership has the new peer in it, and making that must not break off
  * another transfer. Each takes disk space.
  */
-const HELD_MAX = 2;
+const MAX_CHECKPOINTS = 2;
 /** The main thread may stand still for seconds. After this long it counts as dead. */
-const READ_LIMIT_MS = 30_000;
+const READ_TIMEOUT_MS = 30_000;
 
-interface Held extends HeldCheckpoint {
+interface CachedCheckpoint extends CheckpointHandle {
   usedMs: number;
 }
 
-interface Read {
+interface PendingRead {
   resolve: (chunk: CheckpointChunk | null) => void;
   reject: (error: RoostError) => void;
   cancel: () => void;
@@ -30,16 +30,16 @@ interface Read {
 
 export interface SourceEffects {
   clock: Clock;
-  lifetime: Lifetime;
+  lifetime: TimerGroup;
   post: (message: FromConsensus) => void;
 }
 
 export class CheckpointSource {
   readonly #effects: SourceEffects;
-  readonly #reads = new Map<number, Read>();
+  readonly #reads = new Map<number, PendingRead>();
   /** The newest first. */
-  #held: Held[] = [];
-  #asked = false;
+  #checkpoints: CachedCheckpoint[] = [];
+  #requested = false;
   #next = 0;
 
   constructor(effects: SourceEffects) {
@@ -47,16 +47,16 @@ export class CheckpointSource {
   }
 
   /** The newest checkpoint, of `minIndex` or later. null while the main thread makes one: ask again. */
-  newest(minIndex: number): HeldCheckpoint | null {
-    const held = this.#held.find((one) => one.index >= minIndex && this.#isFresh(one));
+  newest(minIndex: number): CheckpointHandle | null {
+    const held = this.#checkpoints.find((one) => one.index >= minIndex && this.#isFresh(one));
     if (held !== undefined) return held;
-    this.#ask();
+    this.#request();
     return null;
   }
 
   /** The index that the log must reach back to, so that the receivers of checkpoints can go on from there; null if none is in use. */
-  heldIndex(): number | null {
-    const fresh = this.#held.filter((one) => this.#isFresh(one));
+  retainedIndex(): number | null {
+    const fresh = this.#checkpoints.filter((one) => this.#isFresh(one));
     return fresh.length === 0 ? null : Math.min(...fresh.map((one) => one.index));
   }
 
@@ -65,13 +65,13 @@ export class CheckpointSource {
    * @throws RoostError `not-found` if the checkpoint is not held any more, `unavailable` if the main thread does not answer.
    */
   read(id: string, chunk: number): Promise<CheckpointChunk | null> {
-    const held = this.#held.find((one) => one.id === id);
+    const held = this.#checkpoints.find((one) => one.id === id);
     if (held === undefined)
       return Promise.reject(new RoostError({ kind: "not-found", what: "checkpoint", name: id }, "ask for a fresh one"));
     held.usedMs = this.#effects.clock.monotonicMs();
     const readId = ++this.#next;
     return new Promise((resolve, reject) => {
-      const cancel = this.#effects.lifetime.after(READ_LIMIT_MS, () => {
+      const cancel = this.#effects.lifetime.after(READ_TIMEOUT_MS, () => {
         this.#reads.delete(readId);
         reject(new RoostError({ kind: "unavailable", reason: "the state could not be read in time" }));
       });
@@ -82,14 +82,14 @@ export class CheckpointSource {
 
   // ---- The main thread's answers ---------------------------------------------------------------------------------
 
-  made(checkpoint: HeldCheckpoint): void {
-    this.#asked = false;
+  onCreated(checkpoint: CheckpointHandle): void {
+    this.#requested = false;
     const { index, term, membership, id } = checkpoint;
-    this.#held.unshift({ id, index, term, membership, usedMs: this.#effects.clock.monotonicMs() });
-    for (const { id: oldest } of this.#held.splice(HELD_MAX)) this.#release(oldest);
+    this.#checkpoints.unshift({ id, index, term, membership, usedMs: this.#effects.clock.monotonicMs() });
+    for (const { id: oldest } of this.#checkpoints.splice(MAX_CHECKPOINTS)) this.#release(oldest);
   }
 
-  chunkRead(message: ToConsensus & { kind: "checkpoint-chunk" }): void {
+  onChunk(message: ToConsensus & { kind: "checkpoint-chunk" }): void {
     const read = this.#reads.get(message.readId);
     if (read === undefined) return;
     this.#reads.delete(message.readId);
@@ -100,21 +100,21 @@ export class CheckpointSource {
 
   /** Releases checkpoints that nobody asks for any more, with their disk space. */
   tick(): void {
-    for (const held of this.#held.filter((one) => !this.#isFresh(one))) this.#release(held.id);
-    this.#held = this.#held.filter((one) => this.#isFresh(one));
+    for (const held of this.#checkpoints.filter((one) => !this.#isFresh(one))) this.#release(held.id);
+    this.#checkpoints = this.#checkpoints.filter((one) => this.#isFresh(one));
   }
 
-  #isFresh(held: Held): boolean {
-    return this.#effects.clock.monotonicMs() - held.usedMs < FRESH_MS;
+  #isFresh(held: CachedCheckpoint): boolean {
+    return this.#effects.clock.monotonicMs() - held.usedMs < IDLE_TTL_MS;
   }
 
   #release(id: string): void {
     this.#effects.post({ kind: "release-checkpoint", id });
   }
 
-  #ask(): void {
-    if (this.#asked) return;
-    this.#asked = true;
+  #request(): void {
+    if (this.#requested) return;
+    this.#requested = true;
     this.#effects.post({ kind: "need-checkpoint" });
   }
 }

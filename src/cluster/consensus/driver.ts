@@ -8,60 +8,60 @@ import { asRoostError, RoostError } from "../../base/errors.ts";
 import type { Acknowledgement, Heartbeat } from "../../model/heartbeat.ts";
 import { isPeer } from "../../model/membership.ts";
 import { NONE } from "../../raft/core/types.ts";
-import type { CheckpointRequest, Lane, LinkPlace, Peer, PeerLinks, WireChunk } from "../../raft/transport/links.ts";
-import { Acks } from "./acks.ts";
+import type { CheckpointRequest, Lane, LinkAddresses, Peer, PeerLinks, WireChunk } from "../../raft/transport/links.ts";
+import { AckTracker } from "./acks.ts";
 import { AddressBook } from "./address-book.ts";
-import { Applying } from "./applying.ts";
+import { ApplyPipeline } from "./applying.ts";
 import { CheckpointSource } from "./checkpoint-source.ts";
-import { type DriverEffects, Lifetime } from "./effects.ts";
+import { type DriverEffects, TimerGroup } from "./effects.ts";
 import { CheckpointReceiver } from "./checkpoint-receiver.ts";
 import { decodeFrame, encodeFrame, type PeerFrame } from "./frames.ts";
-import { Heartbeats } from "./heartbeats.ts";
-import { type Hint, isAddress, type LeaderNews } from "./follow-frames.ts";
+import { HeartbeatSender } from "./heartbeats.ts";
+import { type LeaderHint, isAddress, type LeaderInfo } from "./follow-frames.ts";
 import { Follower } from "./follower.ts";
-import { alignLog, beginAnew } from "./open-log.ts";
+import { alignLog, resetLog } from "./open-log.ts";
 import { RaftPeer } from "./peer.ts";
 import type { ConsensusConfig, ToConsensus } from "./protocol.ts";
-import { Status } from "./status.ts";
+import { StatusPublisher } from "./status.ts";
 import { VoterTrust } from "./voter-trust.ts";
 
 /** While this node leads, it reports the nodes' heartbeats to the main thread this often. */
-const BEATS_EVERY_MS = 100;
+const BEAT_REPORT_MS = 100;
 /** A node is reachable if it said something within this many election times. Peers without a leader send questions at least that often. */
 const REACHABLE_ELECTIONS = 3;
 /** Limit of `#met`: a cluster has few voters, so honest nodes name few. */
-const MET_MAX = 64;
+const MAX_DISCOVERED = 64;
 
 export class ConsensusDriver {
   readonly #config: ConsensusConfig;
   readonly #effects: DriverEffects;
-  readonly #lifetime: Lifetime;
-  readonly #applying: Applying;
-  readonly #status: Status;
+  readonly #lifetime: TimerGroup;
+  readonly #applying: ApplyPipeline;
+  readonly #status: StatusPublisher;
   readonly #trust: VoterTrust;
   /** The CAs that this node trusts, as PEM. */
   #cas: string;
   #proofRequestedMs = -Infinity;
-  readonly #heartbeats: Heartbeats;
-  readonly #acks: Acks;
+  readonly #heartbeats: HeartbeatSender;
+  readonly #acks: AckTracker;
   readonly #source: CheckpointSource;
   readonly #checkpointReceiver: CheckpointReceiver;
   /** This node's present role: Raft peer, or follower. */
-  #seat: RaftPeer | Follower;
+  #role: RaftPeer | Follower;
   /** Set while this follower is to become a peer, which waits until its state is durable up to this index. null: it stays a follower. */
-  #chosenAt: number | null = null;
+  #promotedAt: number | null = null;
   readonly #peersByNodeId = new Map<string, Peer>();
   /** Nodes that others named and that the replicated state does not have yet. */
-  readonly #met = new Map<string, Peer>();
+  readonly #discovered = new Map<string, Peer>();
   #removed: ReadonlySet<string> = new Set();
   /**
    * The cluster went on without this node (recover or restore). The node has no links to its own cluster generation, so its heartbeats are
    * not acknowledged and it starts no VM.
    */
-  #staysOut: boolean;
+  #excluded: boolean;
   /** When each peer last said something, monotonic ms. */
-  readonly #heardMs = new Map<number, number>();
-  readonly #book: AddressBook;
+  readonly #lastContactMs = new Map<number, number>();
+  readonly #addressBook: AddressBook;
   /** host:port under which others reach this node. */
   #address: string;
   #zone = "";
@@ -72,13 +72,13 @@ export class ConsensusDriver {
     const { clock, keeper, log } = effects;
     const post: DriverEffects["post"] = (message) => effects.post(message);
     this.#config = config;
-    this.#staysOut = config.leftOut !== undefined;
+    this.#excluded = config.leftOut !== undefined;
     this.#address = config.place.address;
-    this.#book = new AddressBook(config.moved);
+    this.#addressBook = new AddressBook(config.moved);
     this.#effects = effects;
-    this.#lifetime = new Lifetime(clock);
-    this.#applying = new Applying(config.position, post);
-    this.#status = new Status({ clock, post, leadsAloneMs: 2 * this.#electionMs });
+    this.#lifetime = new TimerGroup(clock);
+    this.#applying = new ApplyPipeline(config.position, post);
+    this.#status = new StatusPublisher({ clock, post, leadsAloneMs: 2 * this.#electionMs });
     this.#cas = config.identity.ca;
     this.#trust = new VoterTrust({
       log,
@@ -86,20 +86,20 @@ export class ConsensusDriver {
       generation: config.generation,
       applying: this.#applying,
       isSignedByCa: (text, signature) => effects.isSignedByCa(text, signature, this.#cas),
-      meet: (peers) => this.#meet(peers),
+      addDiscovered: (peers) => this.#addDiscovered(peers),
     });
-    this.#heartbeats = new Heartbeats(keeper, { log, lifetime: this.#lifetime, toLeader: (beat) => this.#toLeader(beat) });
+    this.#heartbeats = new HeartbeatSender(keeper, { log, lifetime: this.#lifetime, sendToLeader: (beat) => this.#sendToLeader(beat) });
     this.#source = new CheckpointSource({ clock, lifetime: this.#lifetime, post });
     this.#checkpointReceiver = new CheckpointReceiver({
       log,
       lifetime: this.#lifetime,
       inbox: effects.inbox,
-      fetch: (peerId, request, signal) => this.#linked().fetchCheckpoint(peerId, request, signal),
+      fetch: (peerId, request, signal) => this.#requireLinks().fetchCheckpoint(peerId, request, signal),
     });
-    this.#seat = isPeer(config.position.membership, config.peerId) ? this.#newPeer() : this.#newFollower(0);
-    this.#acks = new Acks({
+    this.#role = isPeer(config.position.membership, config.peerId) ? this.#newPeer() : this.#newFollower(0);
+    this.#acks = new AckTracker({
       nowMs: () => clock.monotonicMs(),
-      mayAcknowledge: () => this.#peer?.mayAcknowledge() === true,
+      canAcknowledge: () => this.#peer?.canAcknowledge() === true,
       term: () => this.#peer?.leadingTerm ?? 0,
       afterQuorumRound: (end) => this.#afterQuorumRound(end),
       send: (nodeId, ack) => this.#sendAck(nodeId, ack),
@@ -108,22 +108,22 @@ export class ConsensusDriver {
 
   async start(): Promise<void> {
     this.#links = await this.#effects.openLinks({
-      frame: (from, payload) => this.#onFrame(from, payload),
+      onFrame: (from, payload) => this.#onFrame(from, payload),
       outdated: (generation) => this.#effects.post({ kind: "left-out", generation }),
-      broken: (peer) => {
-        if (this.#lifetime.over) return;
-        this.#seat.unreachable(peer.peerId);
-        if (this.#book.miss(peer.nodeId)) this.#setLinks();
+      onBroken: (peer) => {
+        if (this.#lifetime.stopped) return;
+        this.#role.unreachable(peer.peerId);
+        if (this.#addressBook.markUnreachable(peer.nodeId)) this.#setLinks();
       },
-      gone: (peer) => {
-        if (!this.#lifetime.over) this.#peer?.gone(peer.peerId);
+      onGone: (peer) => {
+        if (!this.#lifetime.stopped) this.#peer?.onPeerGone(peer.peerId);
       },
-      isAt: (nodeId, address) => this.#onAddress(nodeId, address),
-      removed: (peer) => this.#onRemoved(peer),
-      checkpoint: (nodeId, request) => this.#serve(nodeId, request),
+      onAddress: (nodeId, address) => this.#onAddress(nodeId, address),
+      onRemoved: (peer) => this.#onRemoved(peer),
+      onCheckpointRequest: (nodeId, request) => this.#serve(nodeId, request),
     });
     this.#setPeers(this.#config.peers);
-    this.#lifetime.every(BEATS_EVERY_MS, () => {
+    this.#lifetime.every(BEAT_REPORT_MS, () => {
       this.#postBeats();
       // On followers too: this node may have made the checkpoint while it was a peer.
       this.#source.tick();
@@ -131,13 +131,13 @@ export class ConsensusDriver {
     this.#heartbeats.start();
     this.#effects.post({ kind: "started", electionMs: this.#electionMs, leaderHeard: this.#status.freshness });
     if (this.#config.leftOut !== undefined) this.#effects.post({ kind: "left-out", generation: this.#config.leftOut });
-    if (!this.#staysOut) this.#seat.start();
+    if (!this.#excluded) this.#role.start();
   }
 
   async stop(): Promise<void> {
-    if (this.#lifetime.over) return;
-    this.#lifetime.end();
-    this.#seat.stop();
+    if (this.#lifetime.stopped) return;
+    this.#lifetime.stop();
+    this.#role.stop();
     await this.#checkpointReceiver.stop();
     await this.#links?.close();
     await this.#effects.raftLog.close();
@@ -151,7 +151,7 @@ export class ConsensusDriver {
   }
 
   get #peer(): RaftPeer | null {
-    return this.#seat instanceof RaftPeer ? this.#seat : null;
+    return this.#role instanceof RaftPeer ? this.#role : null;
   }
 
   #newPeer(): RaftPeer {
@@ -169,13 +169,13 @@ export class ConsensusDriver {
       random: (limit) => this.#effects.random(limit),
       post: (message) => this.#effects.post(message),
       soon: (run) => this.#effects.soon(run),
-      hurry: () => this.#effects.hurry?.(),
+      onLeaderLost: () => this.#effects.onLeaderLost?.(),
       send: (to, lane, frame) => this.#send(to, lane, frame),
-      leaderIs: (lead) => this.#heartbeats.leaderIs(lead),
-      peers: () => this.#known(),
+      onLeaderChange: (lead) => this.#heartbeats.setLeader(lead),
+      peers: () => this.#knownPeers(),
       trust: this.#trust,
-      news: () => this.#news(),
-      out: (index) => void this.#leaveSeat(index),
+      leaderInfo: () => this.#leaderInfo(),
+      onRemoved: (index) => void this.#becomeFollower(index),
       fatal: (error) => this.#effects.fatal(error),
     });
   }
@@ -191,13 +191,13 @@ export class ConsensusDriver {
       rhythmMs: this.#lifetime.rhythmMs,
       random: (limit) => this.#effects.random(limit),
       send: (to, lane, frame) => this.#send(to, lane, frame),
-      peers: () => this.#known(),
+      peers: () => this.#knownPeers(),
       trust: this.#trust,
       zone: () => this.#zone,
-      meet: (peers) => this.#meet(peers),
-      leaderIs: (lead) => this.#heartbeats.leaderIs(lead),
-      chosen: () => {
-        this.#chosenAt = this.#applying.handed.index;
+      addDiscovered: (peers) => this.#addDiscovered(peers),
+      onLeaderChange: (lead) => this.#heartbeats.setLeader(lead),
+      onPromoted: () => {
+        this.#promotedAt = this.#applying.handed.index;
         this.#effects.post({ kind: "need-durable" });
       },
       fatal: (error) => this.#effects.fatal(error),
@@ -205,33 +205,33 @@ export class ConsensusDriver {
   }
 
   /** Turns this peer into a follower. Its log stays on disk, in case it becomes a peer again. */
-  async #leaveSeat(outAt: number): Promise<void> {
+  async #becomeFollower(outAt: number): Promise<void> {
     this.#effects.log.info("no Raft peer any more: following", { from: outAt });
-    this.#seat.stop();
-    await this.#applying.settled();
-    if (this.#lifetime.over) return;
-    this.#sit(this.#newFollower(outAt));
+    this.#role.stop();
+    await this.#applying.waitForInstall();
+    if (this.#lifetime.stopped) return;
+    this.#setRole(this.#newFollower(outAt));
   }
 
   /** Changes to the new role. Reads and heartbeats that wait for a quorum round wait for one of the new role. */
-  #sit(seat: RaftPeer | Follower): void {
-    const waiting = this.#seat.leaveRounds();
-    this.#seat = seat;
+  #setRole(seat: RaftPeer | Follower): void {
+    const waiting = this.#role.takeRounds();
+    this.#role = seat;
     seat.start();
     for (const end of waiting) seat.round(end);
   }
 
   /** Turns this follower into a peer, just as a restart on this state would. */
-  async #takeSeat(durableIndex: number): Promise<void> {
+  async #becomePeer(durableIndex: number): Promise<void> {
     const { log, raftLog } = this.#effects;
     if (durableIndex < this.#applying.handed.index) return this.#effects.post({ kind: "need-durable" });
-    this.#chosenAt = null;
+    this.#promotedAt = null;
     await alignLog(raftLog, this.#applying.position);
-    if (this.#lifetime.over) return;
+    if (this.#lifetime.stopped) return;
     log.info("a Raft peer from here on", { index: this.#applying.handed.index });
     const peer = this.#newPeer();
     if (this.#checkpointMbps !== null) peer.checkpointMbps = this.#checkpointMbps;
-    this.#sit(peer);
+    this.#setRole(peer);
   }
 
   // ---- From the main thread --------------------------------------------------------------------------------------
@@ -239,17 +239,17 @@ export class ConsensusDriver {
   onMessage(message: ToConsensus): void {
     switch (message.kind) {
       case "propose":
-        if (message.applied !== 0) this.#applying.applied(message.applied);
-        this.#seat.propose(message.data);
+        if (message.applied !== 0) this.#applying.onApplied(message.applied);
+        this.#role.propose(message.data);
         break;
       case "read":
         this.#read(message.id);
         break;
       case "applied":
-        this.#applying.applied(message.batch);
+        this.#applying.onApplied(message.batch);
         break;
       case "installed":
-        this.#applying.installed(message.index);
+        this.#applying.onInstalled(message.index);
         break;
       case "change-membership":
         this.#peer?.changeMembership(message.changes);
@@ -258,22 +258,22 @@ export class ConsensusDriver {
         this.#effects.post({ kind: "inspected", id: message.id, ...this.#lastEntry() });
         break;
       case "purge":
-        void this.#purge(message).catch((thrown: unknown) => this.#lifetime.over || this.#effects.fatal(thrown));
+        void this.#purge(message).catch((thrown: unknown) => this.#lifetime.stopped || this.#effects.fatal(thrown));
         return;
       case "place":
-        void this.#move(message.id, message.place);
+        void this.#readdress(message.id, message.place);
         return;
       case "identity":
         this.#cas = message.identity.ca;
-        this.#linked().updateIdentity(message.identity);
+        this.#requireLinks().updateIdentity(message.identity);
         return;
       case "generation-proof":
-        this.#linked().prove(message.proof);
+        this.#requireLinks().prove(message.proof);
         return;
       case "voter-proof":
         this.#trust.addProof(message.proof);
         // A new voter cannot sign until it has received the cluster's secrets, and the old voters may fail before that.
-        for (const { peerId } of message.proof.voters) this.#send(peerId, "beat", { kind: "hint", hint: this.#hint(null) });
+        for (const { peerId } of message.proof.voters) this.#send(peerId, "beat", { kind: "hint", hint: this.#buildHint(null) });
         return;
       case "transfer-leadership":
         this.#peer?.transferLeadership(message.among);
@@ -283,10 +283,10 @@ export class ConsensusDriver {
         this.#setPeers(message.peers);
         break;
       case "stay-out":
-        this.#staysOut = true;
+        this.#excluded = true;
         this.#setLinks();
         // A single voter is a majority by itself: closing its links does not stop it.
-        if (this.#applying.membership.voters.length === 1) this.#seat.stop();
+        if (this.#applying.membership.voters.length === 1) this.#role.stop();
         break;
       case "claims":
         this.#acks.updateClaims(message.sets, message.settings);
@@ -301,14 +301,14 @@ export class ConsensusDriver {
         this.#acks.resume(message.nodeId);
         break;
       case "checkpoint":
-        this.#source.made(message);
+        this.#source.onCreated(message);
         break;
       case "checkpoint-chunk":
-        this.#source.chunkRead(message);
+        this.#source.onChunk(message);
         break;
       case "durable":
-        if (this.#chosenAt === null) this.#peer?.durable(message);
-        else void this.#takeSeat(message.index).catch((thrown: unknown) => this.#effects.fatal(thrown));
+        if (this.#promotedAt === null) this.#peer?.onDurable(message);
+        else void this.#becomePeer(message.index).catch((thrown: unknown) => this.#effects.fatal(thrown));
         break;
       case "tidy":
         this.#effects.collectGarbage?.();
@@ -317,7 +317,7 @@ export class ConsensusDriver {
         void this.stop();
         return;
     }
-    this.#seat.pump();
+    this.#role.pump();
   }
 
   /** The last entry of the log. A follower writes no log: there it is the last applied entry. */
@@ -328,14 +328,14 @@ export class ConsensusDriver {
   async #purge({ id, before, position }: Extract<ToConsensus, { kind: "purge" }>): Promise<void> {
     const { raftLog } = this.#effects;
     // A follower needs none of what it has from its time as a peer.
-    const done = this.#peer === null ? await beginAnew(raftLog, position).then(() => true) : await this.#peer.forget(position, before);
+    const done = this.#peer === null ? await resetLog(raftLog, position).then(() => true) : await this.#peer.purgeLog(position, before);
     if (done) await raftLog.purge();
     this.#effects.post({ kind: "purged", id, done });
   }
 
   #read(id: number): void {
     try {
-      this.#seat.round((index) => this.#effects.post({ kind: "read-ready", id, index }));
+      this.#role.round((index) => this.#effects.post({ kind: "read-ready", id, index }));
     } catch (thrown) {
       // Too many reads wait. This one's callers have a time limit of their own.
       this.#effects.log.debug("a read is not taken", { error: asRoostError(thrown).message });
@@ -348,14 +348,14 @@ export class ConsensusDriver {
    */
   #serve(nodeId: string, request: CheckpointRequest): AsyncIterable<WireChunk> {
     const peer = this.#peer;
-    if (!this.#known().some((known) => known.nodeId === nodeId) || this.#removed.has(nodeId))
+    if (!this.#knownPeers().some((known) => known.nodeId === nodeId) || this.#removed.has(nodeId))
       throw new RoostError({ kind: "denied", reason: `node ${nodeId} is not of this cluster` });
     if (peer === null) throw new RoostError({ kind: "not-found", what: "checkpoint", name: request.id }, "ask a voter");
     return peer.serve(this.#peersByNodeId.get(nodeId)?.peerId ?? NONE, request);
   }
 
-  async #move(id: number, place: LinkPlace): Promise<void> {
-    const problem = await this.#linked()
+  async #readdress(id: number, place: LinkAddresses): Promise<void> {
+    const problem = await this.#requireLinks()
       .place(place)
       .then(() => null)
       .catch((thrown: unknown) => asRoostError(thrown).message);
@@ -363,7 +363,7 @@ export class ConsensusDriver {
     this.#effects.post({ kind: "placed", id, problem });
   }
 
-  #linked(): PeerLinks {
+  #requireLinks(): PeerLinks {
     assert(this.#links !== null, "the links are open before anything comes over them");
     return this.#links;
   }
@@ -371,38 +371,38 @@ export class ConsensusDriver {
   // ---- From other nodes ------------------------------------------------------------------------------------------
 
   #onFrame(from: Peer, payload: Uint8Array): void {
-    if (this.#lifetime.over || this.#removed.has(from.nodeId)) return;
-    this.#heardMs.set(from.peerId, this.#effects.clock.monotonicMs());
+    if (this.#lifetime.stopped || this.#removed.has(from.nodeId)) return;
+    this.#lastContactMs.set(from.peerId, this.#effects.clock.monotonicMs());
     try {
       const frame = decodeFrame(payload);
       switch (frame.kind) {
         case "raft":
-          this.#seat.step(from, frame.message);
+          this.#role.step(from, frame.message);
           break;
         case "beat":
           this.#acks.beat(from.nodeId, frame.beat);
           break;
         case "ack":
-          if (from.peerId === this.#seat.lead || this.#trust.isVoter(from.peerId)) void this.#heartbeats.acknowledged(frame.ack);
+          if (from.peerId === this.#role.lead || this.#trust.isVoter(from.peerId)) void this.#heartbeats.onAck(frame.ack);
           break;
         case "follow": {
           const refusal = this.#peer === null ? "not-a-voter" : this.#peer.follow(from, frame.follow);
           if (refusal === null) break;
-          this.#send(from.peerId, "beat", { kind: "hint", hint: this.#hint(refusal) });
+          this.#send(from.peerId, "beat", { kind: "hint", hint: this.#buildHint(refusal) });
           // A node without a state needs no proof: it was given the voters when it joined.
           if (frame.follow.cursor.index > 0) this.#requestProof();
           break;
         }
         case "feed":
-          if (this.#seat instanceof Follower) this.#seat.onFeed(from, frame.feed);
+          if (this.#role instanceof Follower) this.#role.onFeed(from, frame.feed);
           break;
         case "ask":
-          this.#send(from.peerId, "beat", { kind: "hint", hint: this.#hint(null) });
+          this.#send(from.peerId, "beat", { kind: "hint", hint: this.#buildHint(null) });
           this.#requestProof();
           break;
         case "hint":
           this.#trust.onHint(from, frame.hint);
-          this.#seat.onHint(from, frame.hint);
+          this.#role.onHint(from, frame.hint);
           break;
       }
     } catch (thrown) {
@@ -411,7 +411,7 @@ export class ConsensusDriver {
       if (error.fault.kind !== "damaged") return this.#effects.fatal(thrown);
       this.#effects.log.warn("dropped a frame", { from: from.nodeId, error: error.message });
     }
-    this.#seat.pump();
+    this.#role.pump();
   }
 
   #setPeers(peers: readonly Peer[]): void {
@@ -421,28 +421,29 @@ export class ConsensusDriver {
       else this.#peersByNodeId.set(peer.nodeId, peer);
     }
     const known = new Set(peers.flatMap(({ nodeId, peerId }) => [nodeId, peerId]));
-    for (const { nodeId, peerId } of this.#met.values())
-      if (known.has(nodeId) || known.has(peerId) || this.#removed.has(nodeId)) this.#met.delete(nodeId);
+    for (const { nodeId, peerId } of this.#discovered.values())
+      if (known.has(nodeId) || known.has(peerId) || this.#removed.has(nodeId)) this.#discovered.delete(nodeId);
     this.#setLinks();
   }
 
-  #meet(peers: readonly Peer[]): void {
-    const before = this.#met.size;
+  #addDiscovered(peers: readonly Peer[]): void {
+    const before = this.#discovered.size;
     for (const peer of peers) {
       const { nodeId, peerId } = peer;
       // A node that was only named by others must not take the place of one that we know.
-      const isKnown = peerId === this.#config.peerId || this.#known().some((known) => known.nodeId === nodeId || known.peerId === peerId);
-      if (!isKnown && !this.#removed.has(nodeId) && this.#met.size < MET_MAX) this.#met.set(nodeId, peer);
+      const isKnown =
+        peerId === this.#config.peerId || this.#knownPeers().some((known) => known.nodeId === nodeId || known.peerId === peerId);
+      if (!isKnown && !this.#removed.has(nodeId) && this.#discovered.size < MAX_DISCOVERED) this.#discovered.set(nodeId, peer);
     }
-    if (this.#met.size > before) this.#setLinks();
+    if (this.#discovered.size > before) this.#setLinks();
   }
 
   #onAddress(nodeId: string, address: string): void {
-    const peer = this.#peersByNodeId.get(nodeId) ?? this.#met.get(nodeId);
+    const peer = this.#peersByNodeId.get(nodeId) ?? this.#discovered.get(nodeId);
     if (peer === undefined || !isAddress(address)) return;
-    const before = this.#book.find(peer).address;
-    this.#book.hear(peer, address);
-    if (this.#book.find(peer).address !== before) this.#setLinks();
+    const before = this.#addressBook.find(peer).address;
+    this.#addressBook.learn(peer, address);
+    if (this.#addressBook.find(peer).address !== before) this.#setLinks();
   }
 
   /**
@@ -455,75 +456,83 @@ export class ConsensusDriver {
   }
 
   #setLinks(): void {
-    this.#links?.setPeers(this.#staysOut ? [] : this.#known(), this.#removed);
+    this.#links?.setPeers(this.#excluded ? [] : this.#knownPeers(), this.#removed);
   }
 
   #send(to: number, lane: Lane, frame: PeerFrame): boolean {
     return this.#links?.send(to, lane, encodeFrame(frame)) ?? false;
   }
 
-  #news(): LeaderNews {
-    const { lead, term } = this.#seat;
+  #leaderInfo(): LeaderInfo {
+    const { lead, term } = this.#role;
     const heardMs = this.#status.leaderHeardMs;
     if (lead === this.#config.peerId) {
       const { nodeId, peerId } = this.#config;
       return { leader: { nodeId, peerId, address: this.#address, zone: this.#zone }, term, heardAgoMs: 0 };
     }
-    const leader = this.#known().find((peer) => peer.peerId === lead) ?? null;
+    const leader = this.#knownPeers().find((peer) => peer.peerId === lead) ?? null;
     return { leader, term, heardAgoMs: heardMs === null ? null : this.#effects.clock.monotonicMs() - heardMs };
   }
 
   /** A node that asks may know none of the current voters. Followers cannot sign, so fetch a proof to relay when it asks again. */
   #requestProof(): void {
-    const { lead } = this.#seat;
+    const { lead } = this.#role;
     const nowMs = this.#effects.clock.monotonicMs();
     if (this.#peer !== null || lead === NONE || this.#trust.hasCurrentProof || nowMs - this.#proofRequestedMs < this.#electionMs) return;
     this.#proofRequestedMs = nowMs;
     this.#send(lead, "beat", { kind: "ask" });
   }
 
-  #hint(refusal: Hint["refusal"]): Hint {
-    const { handed, changedAt, membership } = this.#applying;
-    const voters = this.#known().filter((peer) => membership.voters.includes(peer.peerId));
+  #buildHint(refusal: LeaderHint["refusal"]): LeaderHint {
+    const { handed, membershipIndex, membership } = this.#applying;
+    const voters = this.#knownPeers().filter((peer) => membership.voters.includes(peer.peerId));
     const { proof } = this.#trust;
-    return { ...this.#news(), refusal, committed: handed, changedAt, membership, voters, ...(proof === undefined ? {} : { proof }) };
+    return {
+      ...this.#leaderInfo(),
+      refusal,
+      committed: handed,
+      changedAt: membershipIndex,
+      membership,
+      voters,
+      ...(proof === undefined ? {} : { proof }),
+    };
   }
 
-  #known(): Peer[] {
-    return [...this.#peersByNodeId.values(), ...this.#met.values()].map((peer) => this.#book.find(peer));
+  #knownPeers(): Peer[] {
+    return [...this.#peersByNodeId.values(), ...this.#discovered.values()].map((peer) => this.#addressBook.find(peer));
   }
 
   // ---- Heartbeats ------------------------------------------------------------------------------------------------
 
-  #toLeader(beat: Heartbeat): void {
-    const { lead } = this.#seat;
+  #sendToLeader(beat: Heartbeat): void {
+    const { lead } = this.#role;
     if (lead === this.#config.peerId) this.#acks.beat(this.#config.nodeId, beat);
     else if (lead !== NONE) this.#send(lead, "beat", { kind: "beat", beat });
-    this.#seat.pump();
+    this.#role.pump();
   }
 
   #afterQuorumRound(end: () => void): void {
     try {
-      this.#seat.round(() => end());
+      this.#role.round(() => end());
     } catch (thrown) {
       // Too many wait for a round. The node's next heartbeat may find room; if none does, its claims run out, which is safe.
       this.#effects.log.warn("a heartbeat is not acknowledged", { error: asRoostError(thrown).message });
       return;
     }
-    this.#seat.pump();
+    this.#role.pump();
   }
 
   #sendAck(nodeId: string, ack: Acknowledgement): void {
-    if (nodeId === this.#config.nodeId) return void this.#heartbeats.acknowledged(ack);
+    if (nodeId === this.#config.nodeId) return void this.#heartbeats.onAck(ack);
     const peer = this.#peersByNodeId.get(nodeId);
     if (peer !== undefined) this.#send(peer.peerId, "beat", { kind: "ack", ack });
   }
 
   #postBeats(): void {
     const peer = this.#peer;
-    const peers = peer?.peersHeard() ?? null;
+    const peers = peer?.peerContact() ?? null;
     const sinceMs = this.#effects.clock.monotonicMs() - REACHABLE_ELECTIONS * this.#electionMs;
-    this.#status.reachable([...this.#heardMs].filter(([, atMs]) => atMs > sinceMs).map(([peerId]) => peerId));
+    this.#status.setReachable([...this.#lastContactMs].filter(([, atMs]) => atMs > sinceMs).map(([peerId]) => peerId));
     if (peer === null || peers === null) return;
     this.#effects.post({
       kind: "beats",

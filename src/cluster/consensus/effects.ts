@@ -1,5 +1,5 @@
 /** What is passed into the consensus thread from outside: clock, links, log, randomness, and the way to the main thread. */
-import { type Clock, every } from "../../base/clock.ts";
+import { type Clock, runEvery } from "../../base/clock.ts";
 import type { Logger } from "../../base/log.ts";
 import type { Acknowledgement, Heartbeat } from "../../model/heartbeat.ts";
 import type { LevelLog } from "../../raft/storage/level.ts";
@@ -46,13 +46,13 @@ export interface DriverEffects {
   /** Collects this thread's garbage, which blocks it. Absent where the consensus code has no thread of its own. */
   collectGarbage?(): void;
   /** The leader is gone. For a moment this process should do nothing but find a new one. Absent where no other work can be put off. */
-  hurry?(): void;
+  onLeaderLost?(): void;
   /** Disk or code broke a promise that Raft relies on: the process must end. */
   fatal(error: unknown): void;
 }
 
-/** Timers that end together: none of them runs after `end`. */
-export class Lifetime {
+/** Timers that end together: none of them runs after `stop`. */
+export class TimerGroup {
   readonly #clock: Clock;
   readonly #cancels = new Set<() => void>();
   /**
@@ -60,7 +60,7 @@ export class Lifetime {
    * once for all of it.
    */
   readonly rhythmMs: number;
-  over = false;
+  stopped = false;
 
   constructor(clock: Clock, rhythmMs = clock.monotonicMs()) {
     this.#clock = clock;
@@ -69,10 +69,10 @@ export class Lifetime {
 
   /** The returned function cancels it. */
   after(delayMs: number, run: () => void): () => void {
-    if (this.over) return () => {};
+    if (this.stopped) return () => {};
     const cancel = this.#clock.after(delayMs, () => {
       this.#cancels.delete(cancel);
-      if (!this.over) run();
+      if (!this.stopped) run();
     });
     this.#cancels.add(cancel);
     return () => {
@@ -84,11 +84,11 @@ export class Lifetime {
   /** The first run is a period from now at the latest. */
   every(periodMs: number | (() => number), run: () => void): void {
     const clock = { monotonicMs: () => this.#clock.monotonicMs(), after: (delayMs: number, then: () => void) => this.after(delayMs, then) };
-    every(clock, { rhythmMs: this.rhythmMs, periodMs: typeof periodMs === "number" ? () => periodMs : periodMs }, run);
+    runEvery(clock, { rhythmMs: this.rhythmMs, periodMs: typeof periodMs === "number" ? () => periodMs : periodMs }, run);
   }
 
-  end(): void {
-    this.over = true;
+  stop(): void {
+    this.stopped = true;
     for (const cancel of this.#cancels) cancel();
     this.#cancels.clear();
   }

@@ -5,12 +5,12 @@
 import type { Clock } from "../../base/clock.ts";
 import type { RaftNode } from "../../raft/core/node.ts";
 import { type Message, NONE } from "../../raft/core/types.ts";
-import type { Lifetime } from "./effects.ts";
+import type { TimerGroup } from "./effects.ts";
 
 export interface FastElectionEffects {
   peerId: number;
   clock: Clock;
-  lifetime: Lifetime;
+  lifetime: TimerGroup;
   /** Time between two voters' turns, one tick: more than a question to the others and their answers take. */
   gapMs: number;
   /** The voters take turns for this long. */
@@ -19,9 +19,9 @@ export interface FastElectionEffects {
   /** Peer ids of all voters; during a change of membership, of the old and the new ones. */
   voters: () => readonly number[];
   /** False if this peer could not lead now, because its disk is stuck. */
-  mayLead: () => boolean;
+  canLead: () => boolean;
   /** Called when the search for a leader begins. */
-  hurry: () => void;
+  onLeaderLost: () => void;
   /** Sends what the core has to send. */
   pump: () => void;
 }
@@ -33,22 +33,22 @@ export class FastElection {
   /** The term in which the leader disappeared. Once this peer knows of a later term, a regular election is under way and the turns end. */
   #term = -1;
   #endMs = -Infinity;
-  #turnMs = 0;
-  #cancelTurn: () => void = () => {};
+  #slotMs = 0;
+  #cancelCampaign: () => void = () => {};
   /** This peer gives way to another that asked at the same time: it ignores the votes that it is promised. */
   #yields = false;
   /** Another voter's pre-vote that came while this peer still believed in the old leader, so that the core refused to answer. */
-  #early: { question: Message; atMs: number } | null = null;
+  #earlyPreVote: { question: Message; atMs: number } | null = null;
 
   constructor(effects: FastElectionEffects) {
     this.#effects = effects;
   }
 
   /** The peer's address refuses connections: its process has ended. If that is wrong, the next message from it counts again. */
-  gone(peerId: number): void {
-    const { clock, electionMs, gapMs, hurry, node, voters } = this.#effects;
+  onPeerGone(peerId: number): void {
+    const { clock, electionMs, gapMs, onLeaderLost, node, voters } = this.#effects;
     if (node.soft.role !== "follower" || node.soft.lead !== peerId) return;
-    hurry();
+    onLeaderLost();
     node.forgetLeader();
     this.#order = [...new Set(voters())].filter((id) => id !== peerId).toSorted((a, b) => a - b);
     const rank = this.#order.indexOf(this.#effects.peerId);
@@ -56,56 +56,56 @@ export class FastElection {
     this.#term = node.term;
     this.#endMs = clock.monotonicMs() + electionMs;
     this.#yields = false;
-    this.#turnIn(rank * gapMs);
-    const early = this.#early;
-    this.#early = null;
+    this.#scheduleCampaign(rank * gapMs);
+    const early = this.#earlyPreVote;
+    this.#earlyPreVote = null;
     // Answer a voter that noticed the end a moment sooner, so that it need not ask again.
-    if (early !== null && clock.monotonicMs() - early.atMs < gapMs && this.hears(early.question)) node.step(early.question);
+    if (early !== null && clock.monotonicMs() - early.atMs < gapMs && this.onReceive(early.question)) node.step(early.question);
   }
 
   /** To be called with each incoming message. Returns false if it must be dropped. */
-  hears(m: Message): boolean {
+  onReceive(m: Message): boolean {
     if (m.type === "pre-vote" && this.#effects.node.soft.lead !== NONE)
-      this.#early = { question: m, atMs: this.#effects.clock.monotonicMs() };
-    if (!this.#underWay) return true;
+      this.#earlyPreVote = { question: m, atMs: this.#effects.clock.monotonicMs() };
+    if (!this.#isActive) return true;
     if (m.type === "pre-vote-reply") return m.reject || !this.#yields;
     const { clock, gapMs } = this.#effects;
-    const waitMs = this.#turnMs - clock.monotonicMs();
+    const waitMs = this.#slotMs - clock.monotonicMs();
     // Another voter asks: wait with the own turn until it has its answers.
-    if (m.type === "pre-vote" && waitMs < gapMs) this.#turnIn(gapMs);
+    if (m.type === "pre-vote" && waitMs < gapMs) this.#scheduleCampaign(gapMs);
     return true;
   }
 
   /** To be called with each outgoing message. */
-  says({ type, reject, to }: Message): void {
-    if (type !== "pre-vote-reply" || !this.#underWay) return;
+  onSend({ type, reject, to }: Message): void {
+    if (type !== "pre-vote-reply" || !this.#isActive) return;
     const { gapMs, node, peerId } = this.#effects;
     // If two peers ask at the same time, both could pass the pre-vote and split the real votes. The one with the higher id gives way.
     if (!reject) this.#yields ||= node.soft.role === "pre-candidate" && to < peerId;
     // The other's log is behind this peer's, so it cannot be elected, but this peer perhaps can. Take the turn that is left without the
     // other.
-    else this.#turnIn(this.#order.filter((id) => id !== to).indexOf(peerId) * gapMs);
+    else this.#scheduleCampaign(this.#order.filter((id) => id !== to).indexOf(peerId) * gapMs);
   }
 
   /** Whether the turns go on. They end when there is a leader, when a real vote has raised the term, or after an election time. */
-  get #underWay(): boolean {
+  get #isActive(): boolean {
     const { clock, node } = this.#effects;
     return node.soft.lead === NONE && node.term === this.#term && clock.monotonicMs() < this.#endMs;
   }
 
-  #turnIn(delayMs: number): void {
+  #scheduleCampaign(delayMs: number): void {
     const { clock, lifetime } = this.#effects;
-    this.#cancelTurn();
-    this.#turnMs = clock.monotonicMs() + delayMs;
-    this.#cancelTurn = lifetime.after(delayMs, () => this.#turn());
+    this.#cancelCampaign();
+    this.#slotMs = clock.monotonicMs() + delayMs;
+    this.#cancelCampaign = lifetime.after(delayMs, () => this.#campaign());
   }
 
-  #turn(): void {
-    if (!this.#underWay) return;
-    const { gapMs, mayLead, node, pump } = this.#effects;
+  #campaign(): void {
+    if (!this.#isActive) return;
+    const { gapMs, canLead, node, pump } = this.#effects;
     this.#yields = false;
-    this.#turnIn(this.#order.length * gapMs);
-    if (!mayLead()) return;
+    this.#scheduleCampaign(this.#order.length * gapMs);
+    if (!canLead()) return;
     // This begins with a pre-vote, like every campaign: voters that still hear the leader refuse it, and no term is raised.
     node.campaign();
     pump();

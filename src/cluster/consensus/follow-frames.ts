@@ -7,14 +7,14 @@ import type { EntryId, Message } from "../../raft/core/types.ts";
 import type { Peer } from "../../raft/transport/links.ts";
 
 /** "Send me what is committed after the cursor", and at the same time "I have applied up to it". Repeated often. */
-export interface Follow {
+export interface FollowRequest {
   /** The follower takes a new number whenever it starts again at its cursor. It drops feeds of older sessions. */
   session: number;
   cursor: EntryId;
 }
 
 /** Who leads, as a voter knows it. */
-export interface LeaderNews {
+export interface LeaderInfo {
   leader: Peer | null;
   term: number;
   /** How long ago the sender last heard the leader, ms; null: never. */
@@ -22,14 +22,14 @@ export interface LeaderNews {
 }
 
 /** Committed entries that follow one another. Without entries it only brings news of the leader. */
-export interface Feed extends LeaderNews {
+export interface Feed extends LeaderInfo {
   session: number;
   /** Has the form of Raft's append: `index` and `logTerm` are of the entry before `entries`. */
   append: Message;
 }
 
 /** A node's answer when it was asked for the leader, or cannot serve a follower: entries that are certainly committed, and who votes. */
-export interface Hint extends LeaderNews {
+export interface LeaderHint extends LeaderInfo {
   /** Why the sender does not serve the follower; null if it was only asked for the leader. */
   refusal: "not-a-voter" | "full" | "other-history" | null;
   /** The last committed entry that the sender has. */
@@ -51,7 +51,7 @@ export interface VoterProof {
 }
 
 /** Limit for a list of voters. A cluster has 7 at most, so a longer list is damaged. */
-const VOTERS_MAX = 64;
+const MAX_VOTERS = 64;
 
 const encoder = new TextEncoder();
 const decoder = new TextDecoder("utf-8", { fatal: true });
@@ -72,47 +72,47 @@ export function decodeFeed(bytes: Uint8Array): Feed {
   const length = bytes.length < 4 ? 0 : view.getUint32(0);
   if (length === 0 || length > bytes.length - 4) throw new RoostError({ kind: "damaged", what: "a feed's frame" });
   const head = parseFrame(bytes.subarray(4, 4 + length)) as Omit<Feed, "append">;
-  if (!Number.isSafeInteger(head.session) || !areLeaderNews(head)) throw new RoostError({ kind: "damaged", what: "a feed's frame" });
+  if (!Number.isSafeInteger(head.session) || !isLeaderInfo(head)) throw new RoostError({ kind: "damaged", what: "a feed's frame" });
   return { ...head, append: decodeMessage(bytes.subarray(4 + length)) };
 }
 
-export function encodeJson(value: Follow | Hint): Uint8Array {
+export function encodeJson(value: FollowRequest | LeaderHint): Uint8Array {
   return encoder.encode(JSON.stringify(value));
 }
 
 /** @throws RoostError `damaged` */
-export function decodeFollow(bytes: Uint8Array): Follow {
-  const value = parseFrame(bytes) as Partial<Follow>;
+export function decodeFollow(bytes: Uint8Array): FollowRequest {
+  const value = parseFrame(bytes) as Partial<FollowRequest>;
   if (typeof value.session !== "number" || !isEntryId(value.cursor)) throw new RoostError({ kind: "damaged", what: "a follower's frame" });
-  return value as Follow;
+  return value as FollowRequest;
 }
 
 /** @throws RoostError `damaged` */
-export function decodeHint(bytes: Uint8Array): Hint {
-  const value = parseFrame(bytes) as Partial<Hint>;
+export function decodeHint(bytes: Uint8Array): LeaderHint {
+  const value = parseFrame(bytes) as Partial<LeaderHint>;
   const { committed, changedAt, membership, voters } = value;
   const isHint =
     isEntryId(committed) &&
     (changedAt === null || isEntryId(changedAt)) &&
     isMembership(membership) &&
-    areVoters(voters) &&
+    isVoterList(voters) &&
     (value.proof === undefined || isVoterProof(value.proof)) &&
-    areLeaderNews(value);
+    isLeaderInfo(value);
   if (!isHint) throw new RoostError({ kind: "damaged", what: "a hint's frame" });
-  return value as Hint;
+  return value as LeaderHint;
 }
 
-function areLeaderNews({ leader, term, heardAgoMs }: Partial<LeaderNews>): boolean {
+function isLeaderInfo({ leader, term, heardAgoMs }: Partial<LeaderInfo>): boolean {
   return (leader === null || isNode(leader)) && Number.isSafeInteger(term) && (heardAgoMs === null || Number.isFinite(heardAgoMs));
 }
 
-function areVoters(value: unknown): boolean {
-  return Array.isArray(value) && value.length <= VOTERS_MAX && value.every(isNode);
+function isVoterList(value: unknown): boolean {
+  return Array.isArray(value) && value.length <= MAX_VOTERS && value.every(isNode);
 }
 
 function isVoterProof(value: unknown): boolean {
   const { index, voters, signature } = (value ?? {}) as Partial<VoterProof>;
-  return Number.isSafeInteger(index) && areVoters(voters) && typeof signature === "string";
+  return Number.isSafeInteger(index) && isVoterList(voters) && typeof signature === "string";
 }
 
 function isMembership(value: unknown): boolean {

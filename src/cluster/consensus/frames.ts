@@ -12,18 +12,18 @@ import {
   encodeJson,
   parseFrame,
   type Feed,
-  type Follow,
-  type Hint,
+  type FollowRequest,
+  type LeaderHint,
 } from "./follow-frames.ts";
 
 export type PeerFrame =
   | { kind: "raft"; message: Message }
   | { kind: "beat"; beat: Heartbeat }
   | { kind: "ack"; ack: Acknowledgement }
-  | { kind: "follow"; follow: Follow }
+  | { kind: "follow"; follow: FollowRequest }
   | { kind: "feed"; feed: Feed }
   | { kind: "ask" }
-  | { kind: "hint"; hint: Hint };
+  | { kind: "hint"; hint: LeaderHint };
 
 const RAFT = 1;
 const BEAT = 2;
@@ -38,19 +38,19 @@ const encoder = new TextEncoder();
 export function encodeFrame(frame: PeerFrame): Uint8Array {
   switch (frame.kind) {
     case "raft":
-      return encodedRaft(frame.message);
+      return encodeRaftFrame(frame.message);
     case "beat":
-      return tagged(BEAT, encoder.encode(JSON.stringify(frame.beat)));
+      return withTag(BEAT, encoder.encode(JSON.stringify(frame.beat)));
     case "ack":
-      return tagged(ACK, encoder.encode(JSON.stringify(frame.ack)));
+      return withTag(ACK, encoder.encode(JSON.stringify(frame.ack)));
     case "follow":
-      return tagged(FOLLOW, encodeJson(frame.follow));
+      return withTag(FOLLOW, encodeJson(frame.follow));
     case "feed":
-      return tagged(FEED, encodeFeed(frame.feed));
+      return withTag(FEED, encodeFeed(frame.feed));
     case "ask":
-      return tagged(ASK, NO_DATA);
+      return withTag(ASK, NO_DATA);
     case "hint":
-      return tagged(HINT, encodeJson(frame.hint));
+      return withTag(HINT, encodeJson(frame.hint));
   }
 }
 
@@ -78,13 +78,13 @@ export function decodeFrame(bytes: Uint8Array): PeerFrame {
 }
 
 /** Raft's messages are the largest and most frequent frames, so the first byte is reserved while encoding, without a copy. */
-function encodedRaft(message: Message): Uint8Array {
+function encodeRaftFrame(message: Message): Uint8Array {
   const out = encodeMessage(message, 1);
   out[0] = RAFT;
   return out;
 }
 
-function tagged(tag: number, body: Uint8Array): Uint8Array {
+function withTag(tag: number, body: Uint8Array): Uint8Array {
   const out = new Uint8Array(body.length + 1);
   out[0] = tag;
   out.set(body, 1);
@@ -93,7 +93,7 @@ function tagged(tag: number, body: Uint8Array): Uint8Array {
 
 function decodeBeat(body: Uint8Array): Heartbeat {
   const beat = parseFrame(body) as Partial<Heartbeat>;
-  if (!isBeatsOwn(beat) || !Number.isSafeInteger(beat.heard)) throw damaged();
+  if (!hasBeatFields(beat) || !Number.isSafeInteger(beat.heard)) throw malformedError();
   return beat as Heartbeat;
 }
 
@@ -105,15 +105,15 @@ function decodeAck(body: Uint8Array): Acknowledgement {
     return typeof vmId === "string" && Number.isSafeInteger(generation);
   };
   const areClaims = claims === null || (Array.isArray(claims) && claims.every(isClaim));
-  if (!isBeatsOwn(ack) || !Number.isFinite(ack.grantedMs) || !areClaims) throw damaged();
+  if (!hasBeatFields(ack) || !Number.isFinite(ack.grantedMs) || !areClaims) throw malformedError();
   return ack as Acknowledgement;
 }
 
 /** Checks the fields that heartbeats and acknowledgements share. */
-function isBeatsOwn({ bootId, nonce, seq, claimRevision }: Partial<Heartbeat>): boolean {
+function hasBeatFields({ bootId, nonce, seq, claimRevision }: Partial<Heartbeat>): boolean {
   return typeof bootId === "string" && typeof nonce === "string" && Number.isSafeInteger(seq) && Number.isSafeInteger(claimRevision);
 }
 
-function damaged(): RoostError {
+function malformedError(): RoostError {
   return new RoostError({ kind: "damaged", what: "a heartbeat frame from a peer" });
 }

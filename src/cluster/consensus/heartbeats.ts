@@ -3,7 +3,7 @@ import { asRoostError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import type { Acknowledgement, Heartbeat } from "../../model/heartbeat.ts";
 import { NONE } from "../../raft/core/types.ts";
-import type { KeeperLink, Lifetime } from "./effects.ts";
+import type { KeeperLink, TimerGroup } from "./effects.ts";
 
 /**
  * Delay of the first heartbeat to a new leader. The leader needs about this long to apply its term's first entry, and acknowledges nothing
@@ -13,18 +13,18 @@ const FIRST_BEAT_MS = 50;
 
 export interface HeartbeatEffects {
   log: Logger;
-  lifetime: Lifetime;
-  toLeader: (beat: Heartbeat) => void;
+  lifetime: TimerGroup;
+  sendToLeader: (beat: Heartbeat) => void;
 }
 
-export class Heartbeats {
+export class HeartbeatSender {
   readonly #keeper: KeeperLink | null;
   readonly #effects: HeartbeatEffects;
   #lead = NONE;
   /** Number of the newest heartbeat that was sent. */
   #sentSeq = 0;
   /** An extra heartbeat was sent since the last regular one. */
-  #isPrompted = false;
+  #sentExtra = false;
   periodMs = 500;
 
   /** @param keeper null on a node that holds no claims: it sends no heartbeats. */
@@ -38,7 +38,7 @@ export class Heartbeats {
     this.#effects.lifetime.every(
       () => this.periodMs,
       () => {
-        this.#isPrompted = false;
+        this.#sentExtra = false;
         void this.#beat();
       },
     );
@@ -46,13 +46,13 @@ export class Heartbeats {
   }
 
   /** To be called when the leader changes. The node's claims have been running out without a leader, so a new one gets a heartbeat at once. */
-  leaderIs(lead: number): void {
+  setLeader(lead: number): void {
     const isNew = lead !== NONE && lead !== this.#lead;
     this.#lead = lead;
     if (isNew && this.#keeper !== null) this.#effects.lifetime.after(FIRST_BEAT_MS, () => void this.#beat());
   }
 
-  async acknowledged(ack: Acknowledgement): Promise<void> {
+  async onAck(ack: Acknowledgement): Promise<void> {
     try {
       await this.#keeper?.ack(ack);
     } catch (thrown) {
@@ -62,18 +62,18 @@ export class Heartbeats {
     // or after a pause of this process, claims would be renewed one heartbeat later. Do the same after an answer that grants nothing: a
     // restarted keeper inherits the deadline of the one before, and its first heartbeat cannot say which answers that one missed.
     const isTold = ack.seq >= this.#sentSeq && ack.grantedMs > 0;
-    if (isTold || this.#isPrompted) return;
-    this.#isPrompted = true;
+    if (isTold || this.#sentExtra) return;
+    this.#sentExtra = true;
     await this.#beat();
   }
 
   async #beat(): Promise<void> {
-    const { lifetime, log, toLeader } = this.#effects;
-    if (lifetime.over || this.#keeper === null) return;
+    const { lifetime, log, sendToLeader } = this.#effects;
+    if (lifetime.stopped || this.#keeper === null) return;
     try {
       const beat = await this.#keeper.beat();
       this.#sentSeq = beat.seq;
-      toLeader(beat);
+      sendToLeader(beat);
     } catch (thrown) {
       log.debug("no heartbeat", { error: asRoostError(thrown).message });
     }

@@ -2,7 +2,7 @@
  * The durable log as Raft's core reads it, with the state's position and membership and the checkpoint that this node can give to a peer.
  * Also keeps the log's length within limits.
  */
-import { type Checkpoint, type ConfState, type Entry, type HardState, type LogFault, type LogReader, NONE } from "../../raft/core/types.ts";
+import { type Checkpoint, type ConfState, type Entry, type HardState, type LogError, type LogReader, NONE } from "../../raft/core/types.ts";
 import type { LevelLog } from "../../raft/storage/level.ts";
 import type { Position } from "../../state/state.ts";
 import type { CheckpointSource } from "./checkpoint-source.ts";
@@ -26,7 +26,7 @@ export class LogView implements LogReader {
   readonly #limits: LogLimits;
   /** Index of the last change of membership that took effect. */
   membershipIndex = 0;
-  #durableAsked = false;
+  #syncRequested = false;
 
   /** @param position where the main thread's state was at the start. */
   constructor(
@@ -60,11 +60,11 @@ export class LogView implements LogReader {
     return this.#log.lastIndex();
   }
 
-  term(index: number): number | LogFault {
+  term(index: number): number | LogError {
     return this.#log.term(index);
   }
 
-  entries(from: number, to: number, maxBytes: number): readonly Entry[] | LogFault {
+  entries(from: number, to: number, maxBytes: number): readonly Entry[] | LogError {
     return this.#log.entries(from, to, maxBytes);
   }
 
@@ -77,13 +77,13 @@ export class LogView implements LogReader {
   }
 
   /** Asks the main thread to make its state durable once the log has grown too long. */
-  keepShort(appliedIndex: number): void {
+  maybeCompact(appliedIndex: number): void {
     const applied = appliedIndex - this.#log.firstIndex();
-    if (this.#durableAsked || (applied < this.#limits.maxEntries && this.#log.bytes < this.#limits.maxBytes)) return;
+    if (this.#syncRequested || (applied < this.#limits.maxEntries && this.#log.bytes < this.#limits.maxBytes)) return;
     // The log is kept for the receiver of a checkpoint: a cut could remove nothing.
-    const held = this.#source.heldIndex();
+    const held = this.#source.retainedIndex();
     if (held !== null && held <= this.#log.firstIndex() && this.#log.bytes < this.#limits.holdBytes) return;
-    this.#durableAsked = true;
+    this.#syncRequested = true;
     this.#post({ kind: "need-durable" });
   }
 
@@ -92,20 +92,20 @@ export class LogView implements LogReader {
    * knows that entries are applied, and before it campaigns it looks through the later ones for changes of membership.
    * @param before entries before this index go in any case: whoever lags behind them gets a checkpoint
    */
-  async cut({ index, term, membership }: Position, applied: number, before = 0): Promise<void> {
+  async compact({ index, term, membership }: Position, applied: number, before = 0): Promise<void> {
     try {
       // The state has just taken over a checkpoint, and the log will soon begin anew there. What the log has at this index now, if
       // anything, belongs to another branch.
       if (this.#log.term(index) !== term) return;
       await this.#log.saveCheckpoint(index, membership);
       const { keepEntries, keepBytes, holdBytes, cutEntries } = this.#limits;
-      const held = this.#log.bytes < holdBytes ? this.#source.heldIndex() : null;
+      const held = this.#log.bytes < holdBytes ? this.#source.retainedIndex() : null;
       const first = this.#log.firstIndex();
       const spared = Math.min(held ?? index, Math.max(index - keepEntries, this.#log.indexBefore(keepBytes)), first + cutEntries - 1);
       const upTo = Math.min(index, applied, Math.max(spared, before - 1));
       if (upTo >= first) await this.#log.compact(upTo);
     } finally {
-      this.#durableAsked = false;
+      this.#syncRequested = false;
     }
   }
 }

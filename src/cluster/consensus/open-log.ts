@@ -11,7 +11,7 @@ import type { ConsensusConfig } from "./protocol.ts";
  * Opens the log. A follower's log is left as it is: it needs none now, but may become a peer again.
  * @throws RoostError `damaged` if state and log do not belong together, or the only voter's state is missing.
  */
-export async function openLogFor(
+export async function openRaftLog(
   config: Pick<ConsensusConfig, "bootstrap" | "position" | "peerId">,
   open: (options: LevelLogOptions) => Promise<LevelLog>,
 ): Promise<LevelLog> {
@@ -57,11 +57,11 @@ export async function alignLog(raftLog: LevelLog, { index, term, membership }: P
       "state and log belong to different nodes: move the data folder away and join the cluster again with a new token",
     );
   }
-  await beginAnew(raftLog, { index, term, membership });
+  await resetLog(raftLog, { index, term, membership });
 }
 
 /** Deletes all entries. The log goes on after the state's position. */
-export async function beginAnew(raftLog: LevelLog, { index, term, membership }: Position): Promise<void> {
+export async function resetLog(raftLog: LevelLog, { index, term, membership }: Position): Promise<void> {
   const { hardState } = raftLog.initialState();
   const vote = hardState.term >= term ? hardState.vote : NONE;
   const beginning = { term: Math.max(hardState.term, term), vote, commit: index };

@@ -5,44 +5,44 @@
  * Gain and cost: docs/design/018-in-company.md.
  */
 import type { Message } from "../../raft/core/types.ts";
-import type { Lifetime } from "./effects.ts";
+import type { TimerGroup } from "./effects.ts";
 
 /** Nothing is held for longer than this. If a peer was told nothing for this long, its next append is sent at once. */
-const EVERY_MS = 50;
+const MAX_DELAY_MS = 50;
 /** For about this long after another node proposed something or asked for a read, nothing is held: that node waits for the commit. */
-const ASKED_MS = 50;
+const URGENT_WINDOW_MS = 50;
 /** If entries are not committed this long after they were added (at most twice that), every voter is needed: send what is held. */
-const LATE_MS = 10;
+const COMMIT_DELAY_MS = 10;
 /** How often the slow voters are determined anew. */
-const CHOOSE_EVERY_MS = 1_000;
+const RESELECT_MS = 1_000;
 /** An append with more entries than this is not held. */
-const FEW_ENTRIES = 4;
+const MAX_HELD_ENTRIES = 4;
 /** Appends that are joined while they are held stay below this size. */
-const LOT_BYTES = 64 * 1024;
+const MAX_BATCH_BYTES = 64 * 1024;
 
 export interface OutboxEffects {
-  lifetime: Lifetime;
+  lifetime: TimerGroup;
   nowMs: () => number;
   /** Peers that have not acknowledged the entry at `index`. */
-  without: (index: number) => readonly number[];
+  laggingPeers: (index: number) => readonly number[];
   send: (message: Message) => void;
 }
 
 export class Outbox {
   readonly #effects: OutboxEffects;
   /** What is held for each peer: one append, joined from all that came. */
-  readonly #held = new Map<number, Message>();
+  readonly #buffered = new Map<number, Message>();
   /** When each peer was last told the commit index, by an append without entries or by one that had been held; monotonic ms. */
-  readonly #toldMs = new Map<number, number>();
-  #askedMs = -Infinity;
+  readonly #commitSentMs = new Map<number, number>();
+  #urgentSinceMs = -Infinity;
   /**
    * The slow voters, whose entries may be held: those that had not acknowledged an entry when it was committed, though all had been sent
    * it. null: not known yet, so no entries are held.
    */
-  #spared: ReadonlySet<number> | null = null;
+  #deferredPeers: ReadonlySet<number> | null = null;
   #chosenMs = -Infinity;
   /** Last index that was sent while entries were held for some voters. Commits up to there do not show who is slow. */
-  #sparedUpTo = 0;
+  #deferredUpTo = 0;
   #committed = 0;
   /** Last index of the entries that were given to this outbox. */
   #lastIndex = 0;
@@ -54,8 +54,8 @@ export class Outbox {
   }
 
   /** Another node waits for a commit. Any peer may be the one that feeds it, so everything held is sent. */
-  asked(): void {
-    this.#askedMs = this.#effects.nowMs();
+  markUrgent(): void {
+    this.#urgentSinceMs = this.#effects.nowMs();
     this.#flush();
   }
 
@@ -64,65 +64,65 @@ export class Outbox {
     const { lifetime, nowMs, send } = this.#effects;
     const { to, index, entries } = append;
     this.#lastIndex = Math.max(this.#lastIndex, index + entries.length);
-    const held = this.#held.get(to);
-    this.#held.delete(to);
-    const both = held === undefined ? append : joined(held, append);
+    const held = this.#buffered.get(to);
+    this.#buffered.delete(to);
+    const both = held === undefined ? append : mergeAppends(held, append);
     if (held !== undefined && both === null) send(held);
     const next = both ?? append;
-    if (!this.#mayWait(append, next)) {
-      if (entries.length === 0) this.#toldMs.set(to, nowMs());
+    if (!this.#canDefer(append, next)) {
+      if (entries.length === 0) this.#commitSentMs.set(to, nowMs());
       return send(next);
     }
-    this.#held.set(to, next);
-    if (!this.#flushes) lifetime.after(EVERY_MS, () => this.#flush());
+    this.#buffered.set(to, next);
+    if (!this.#flushes) lifetime.after(MAX_DELAY_MS, () => this.#flush());
     this.#flushes = true;
     if (next.entries.length > 0) this.#watch();
   }
 
   /** The leader calls this with its commit index. */
-  committed(index: number): void {
+  onCommit(index: number): void {
     if (index <= this.#committed) return;
     this.#committed = index;
     const now = this.#effects.nowMs();
-    if (this.#spared !== null) {
-      if (now - this.#chosenMs >= CHOOSE_EVERY_MS) this.#spareNobody();
-    } else if (index > this.#sparedUpTo) {
-      this.#spared = new Set(this.#effects.without(index));
+    if (this.#deferredPeers !== null) {
+      if (now - this.#chosenMs >= RESELECT_MS) this.#stopDeferring();
+    } else if (index > this.#deferredUpTo) {
+      this.#deferredPeers = new Set(this.#effects.laggingPeers(index));
       this.#chosenMs = now;
     }
   }
 
-  #mayWait({ to, entries }: Message, whole: Message): boolean {
+  #canDefer({ to, entries }: Message, whole: Message): boolean {
     const now = this.#effects.nowMs();
-    if (now - this.#askedMs < ASKED_MS || now - (this.#toldMs.get(to) ?? -Infinity) >= EVERY_MS) return false;
+    if (now - this.#urgentSinceMs < URGENT_WINDOW_MS || now - (this.#commitSentMs.get(to) ?? -Infinity) >= MAX_DELAY_MS) return false;
     if (whole.entries.length === 0) return true;
-    return this.#spared?.has(to) === true && entries.length <= FEW_ENTRIES && bytesOf(whole) <= LOT_BYTES;
+    return this.#deferredPeers?.has(to) === true && entries.length <= MAX_HELD_ENTRIES && messageBytes(whole) <= MAX_BATCH_BYTES;
   }
 
-  /** Checks every `LATE_MS`, as long as entries are held, that commits do not need them. */
+  /** Checks every `COMMIT_DELAY_MS`, as long as entries are held, that commits do not need them. */
   #watch(): void {
     if (this.#watches) return;
     this.#watches = true;
     const last = this.#lastIndex;
-    this.#effects.lifetime.after(LATE_MS, () => {
+    this.#effects.lifetime.after(COMMIT_DELAY_MS, () => {
       this.#watches = false;
-      if (this.#committed < last) this.#spareNobody();
-      else if ([...this.#held.values()].some(({ entries }) => entries.length > 0)) this.#watch();
+      if (this.#committed < last) this.#stopDeferring();
+      else if ([...this.#buffered.values()].some(({ entries }) => entries.length > 0)) this.#watch();
     });
   }
 
-  #spareNobody(): void {
-    this.#spared = null;
-    this.#sparedUpTo = this.#lastIndex;
+  #stopDeferring(): void {
+    this.#deferredPeers = null;
+    this.#deferredUpTo = this.#lastIndex;
     this.#flush();
   }
 
   #flush(): void {
     this.#flushes = false;
-    const held = [...this.#held.values()];
-    this.#held.clear();
+    const held = [...this.#buffered.values()];
+    this.#buffered.clear();
     for (const message of held) {
-      this.#toldMs.set(message.to, this.#effects.nowMs());
+      this.#commitSentMs.set(message.to, this.#effects.nowMs());
       this.#effects.send(message);
     }
   }
@@ -132,11 +132,11 @@ export class Outbox {
  * Joins two appends into one. null if the later one does not begin where the earlier one ends: then the core has started over with that
  * peer.
  */
-function joined(earlier: Message, later: Message): Message | null {
+function mergeAppends(earlier: Message, later: Message): Message | null {
   if (later.term !== earlier.term || later.index !== earlier.index + earlier.entries.length) return null;
   return { ...earlier, entries: [...earlier.entries, ...later.entries], commit: later.commit };
 }
 
-function bytesOf({ entries }: Message): number {
+function messageBytes({ entries }: Message): number {
   return entries.reduce((sum, { data }) => sum + data.length, 0);
 }

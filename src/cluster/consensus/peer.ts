@@ -6,42 +6,42 @@ import type { Clock } from "../../base/clock.ts";
 import type { Logger } from "../../base/log.ts";
 import { RaftNode } from "../../raft/core/node.ts";
 import { isPeer } from "../../model/membership.ts";
-import { message as raftMessage } from "../../raft/core/message.ts";
+import { newMessage as raftMessage } from "../../raft/core/message.ts";
 import { APPEND_THREAD, APPLY_THREAD, type Checkpoint, type Message, NONE } from "../../raft/core/types.ts";
 import type { LevelLog } from "../../raft/storage/level.ts";
 import type { CheckpointRequest, Lane, Peer, WireChunk } from "../../raft/transport/links.ts";
 import type { Position } from "../../state/state.ts";
-import type { Applying } from "./applying.ts";
+import type { ApplyPipeline } from "./applying.ts";
 import { LeaderDiscovery } from "./leader-discovery.ts";
 import type { CheckpointSource } from "./checkpoint-source.ts";
-import { DiskWatch } from "./disk-watch.ts";
-import { type DriverEffects, Lifetime, type LogLimits } from "./effects.ts";
-import { Feeds } from "./feeds.ts";
+import { DiskMonitor } from "./disk-watch.ts";
+import { type DriverEffects, TimerGroup, type LogLimits } from "./effects.ts";
+import { FollowerFeeds } from "./feeds.ts";
 import type { CheckpointReceiver } from "./checkpoint-receiver.ts";
-import type { Follow, Hint, LeaderNews } from "./follow-frames.ts";
+import type { FollowRequest, LeaderHint, LeaderInfo } from "./follow-frames.ts";
 import type { PeerFrame } from "./frames.ts";
 import { ApplyQueue } from "./apply-queue.ts";
 import { LogView } from "./log-view.ts";
 import { CheckpointSender } from "./checkpoint-sender.ts";
 import { Outbox } from "./outbox.ts";
-import type { ConsensusConfig, FromConsensus, MembershipChange, PeersHeard } from "./protocol.ts";
-import { type RoundEnd, Rounds } from "./rounds.ts";
-import { isQuestion, refusalOf } from "./sender-check.ts";
-import type { Status } from "./status.ts";
+import type { ConsensusConfig, FromConsensus, MembershipChange, PeerContact } from "./protocol.ts";
+import { type RoundCallback, QuorumRounds } from "./rounds.ts";
+import { isLeaderQuery, checkSender } from "./sender-check.ts";
+import type { StatusPublisher } from "./status.ts";
 import { FastElection } from "./fast-election.ts";
 import type { VoterTrust } from "./voter-trust.ts";
-import { Writing } from "./writing.ts";
+import { LogWriter } from "./writing.ts";
 
 /** A peer starts as if this part of the election time had passed already. */
-const HEAD_START = 0.9;
+const HEAD_START_RATIO = 0.9;
 /** A learner may become a voter when it lacks no more than this many of the leader's entries. */
 const CAUGHT_UP_ENTRIES = 1_000;
 
 /** Limit of the proposals that wait for the leader's disk: the same as the core's limit of uncommitted entries. */
-const HELD_MAX_BYTES = 64 << 20;
+const MAX_BUFFERED_BYTES = 64 << 20;
 
 /** Messages that must not queue behind appends. */
-const BEAT_LANE: ReadonlySet<Message["type"]> = new Set([
+const BEAT_LANE_TYPES: ReadonlySet<Message["type"]> = new Set([
   "heartbeat",
   "heartbeat-reply",
   "vote",
@@ -58,24 +58,24 @@ export interface PeerEffects {
   clock: Clock;
   raftLog: LevelLog;
   logLimits?: Partial<LogLimits>;
-  applying: Applying;
+  applying: ApplyPipeline;
   source: CheckpointSource;
   checkpointReceiver: CheckpointReceiver;
-  status: Status;
-  /** The thread's common rhythm, see `Lifetime.rhythmMs`. */
+  status: StatusPublisher;
+  /** The thread's common rhythm, see `TimerGroup.rhythmMs`. */
   rhythmMs: number;
   random: (limit: number) => number;
   post: (message: FromConsensus) => void;
   soon: DriverEffects["soon"];
-  hurry: () => void;
+  onLeaderLost: () => void;
   send: (to: number, lane: Lane, frame: PeerFrame) => boolean;
-  leaderIs: (lead: number) => void;
+  onLeaderChange: (lead: number) => void;
   /** All nodes that are known. */
   peers: () => Iterable<Peer>;
   trust: VoterTrust;
-  news: () => LeaderNews;
+  leaderInfo: () => LeaderInfo;
   /** The membership at `index` does not have this node: it must become a follower. */
-  out: (index: number) => void;
+  onRemoved: (index: number) => void;
   fatal: (error: unknown) => void;
 }
 
@@ -84,37 +84,37 @@ export class RaftPeer {
   readonly #effects: PeerEffects;
   readonly #log: LogView;
   readonly #node: RaftNode;
-  readonly #rounds: Rounds;
-  readonly #writing: Writing;
+  readonly #rounds: QuorumRounds;
+  readonly #writer: LogWriter;
   readonly #outbox: Outbox;
   readonly #applyQueue: ApplyQueue;
-  readonly #feeds: Feeds;
+  readonly #feeds: FollowerFeeds;
   readonly #leaderDiscovery: LeaderDiscovery;
   readonly #fastElection: FastElection;
-  readonly #lifetime: Lifetime;
+  readonly #lifetime: TimerGroup;
   /** Proposals that wait until the leader's write under way has ended. */
-  readonly #held: (readonly Uint8Array[])[] = [];
-  #heldBytes = 0;
+  readonly #buffered: (readonly Uint8Array[])[] = [];
+  #bufferedBytes = 0;
   /**
    * A new leader's appends, which wait until its own term is on disk. They are few: one per peer and heartbeat, until a disk that hangs
    * costs it the leadership.
    */
-  readonly #early: Message[] = [];
+  readonly #earlyAppends: Message[] = [];
   readonly #checkpointSender: CheckpointSender;
   /** When each peer last said something, monotonic ms. Kept while this peer leads, for one term. */
-  readonly #heardMs = new Map<number, number>();
+  readonly #lastContactMs = new Map<number, number>();
   #heardTerm = 0;
-  readonly #disk: DiskWatch;
+  readonly #disk: DiskMonitor;
   #diskStuck = false;
   /** This leader's disk hangs: it drops all Raft messages, in and out, so that the others elect another. */
-  #silent = false;
+  #muted = false;
 
   /** @param position where the state is; the log holds what comes after, or begins there. */
   constructor(config: ConsensusConfig, position: Position, effects: PeerEffects) {
     const { applying, clock, log, random, raftLog } = effects;
     this.#config = config;
     this.#effects = effects;
-    this.#lifetime = new Lifetime(clock, effects.rhythmMs);
+    this.#lifetime = new TimerGroup(clock, effects.rhythmMs);
     this.#checkpointSender = new CheckpointSender({
       clock,
       log,
@@ -148,8 +148,8 @@ export class RaftPeer {
       stepDownOnRemoval: true,
       log: (level, text) => log[level === "warn" ? "warn" : "debug"](text),
     });
-    this.#rounds = new Rounds((context) => this.#node.readIndex(context), random(2 ** 20));
-    const over = (): boolean => this.#lifetime.over;
+    this.#rounds = new QuorumRounds((context) => this.#node.readIndex(context), random(2 ** 20));
+    const over = (): boolean => this.#lifetime.stopped;
     const failed = (thrown: unknown): void => {
       // Writes under way when the log closes are refused: nobody waits for them any more.
       if (!over()) effects.fatal(thrown);
@@ -157,14 +157,14 @@ export class RaftPeer {
     this.#outbox = new Outbox({
       lifetime: this.#lifetime,
       nowMs: () => clock.monotonicMs(),
-      without: (index) => {
+      laggingPeers: (index) => {
         const { progress } = this.#node.status();
         return progress.filter(({ match }) => match < index).map(({ id }) => id);
       },
       send: (message) => this.#sendOut(message),
     });
-    this.#disk = new DiskWatch(() => clock.monotonicMs(), config.electionTicks * config.tickMs);
-    this.#writing = new Writing({
+    this.#disk = new DiskMonitor(() => clock.monotonicMs(), config.electionTicks * config.tickMs);
+    this.#writer = new LogWriter({
       raftLog,
       disk: this.#disk,
       install: async (checkpoint) => {
@@ -172,33 +172,33 @@ export class RaftPeer {
         await applying.install(checkpoint);
         log.info("checkpoint taken over", { index: checkpoint.index });
       },
-      written: (responses) => this.#written(responses),
-      failed,
-      over,
+      onWritten: (responses) => this.#onWritten(responses),
+      onError: failed,
+      isStopped: over,
     });
     this.#applyQueue = new ApplyQueue({
       node: this.#node,
       applying,
       lifetime: this.#lifetime,
       nowMs: () => clock.monotonicMs(),
-      inHurry: () => this.leadingTerm !== 0 || this.#feeds.any,
+      isUrgent: () => this.leadingTerm !== 0 || this.#feeds.hasFollowers,
       commitTo: (index) => raftLog.commitTo(index),
-      membershipAt: (index) => (this.#log.membershipIndex = index),
-      applied: (messages) => {
+      onMembership: (index) => (this.#log.membershipIndex = index),
+      onApplied: (messages) => {
         if (over()) return;
-        if (!isPeer(applying.membership, config.peerId)) return effects.out(applying.appliedIndex);
+        if (!isPeer(applying.membership, config.peerId)) return effects.onRemoved(applying.appliedIndex);
         for (const { responses } of messages) this.#routeAll(responses);
       },
-      failed,
+      onError: failed,
     });
     const electionMs = config.electionTicks * config.tickMs;
-    this.#feeds = new Feeds({
+    this.#feeds = new FollowerFeeds({
       peerId: config.peerId,
       clock,
       log: this.#log,
       applying,
       silenceMs: electionMs,
-      news: effects.news,
+      leaderInfo: effects.leaderInfo,
       send: effects.send,
       sendCheckpoint: (to, checkpoint) => this.#sendCheckpoint(to, checkpoint),
     });
@@ -208,10 +208,10 @@ export class RaftPeer {
       clock,
       applying,
       peers: effects.peers,
-      ask: (peerId) => effects.send(peerId, "beat", { kind: "ask" }),
+      query: (peerId) => effects.send(peerId, "beat", { kind: "ask" }),
       learnCommitted: (id) => this.#node.learnCommitted(id),
       trust: effects.trust,
-      out: effects.out,
+      onRemoved: effects.onRemoved,
     });
     this.#fastElection = new FastElection({
       peerId: config.peerId,
@@ -221,8 +221,8 @@ export class RaftPeer {
       electionMs,
       node: this.#node,
       voters: () => [...applying.membership.voters, ...applying.membership.outgoing],
-      mayLead: () => !this.#disk.stuck,
-      hurry: effects.hurry,
+      canLead: () => !this.#disk.stuck,
+      onLeaderLost: effects.onLeaderLost,
       pump: () => this.pump(),
     });
   }
@@ -231,13 +231,13 @@ export class RaftPeer {
     this.#lifetime.every(this.#config.tickMs, () => {
       this.#tick();
       this.#rounds.tick(this.#effects.clock.monotonicMs());
-      this.#leaderDiscovery.look(this.lead, this.#effects.status.leaderHeardMs);
+      this.#leaderDiscovery.tick(this.lead, this.#effects.status.leaderHeardMs);
       this.pump();
-      this.#log.keepShort(this.#effects.applying.appliedIndex);
+      this.#log.maybeCompact(this.#effects.applying.appliedIndex);
     });
     // When all agents restart at once, claims run on while there is no leader. So the first election comes early: after 0.1 to 1.1 election
     // times. This does not disturb a living leader: its followers refuse the pre-vote.
-    for (let ticks = Math.floor(this.#config.electionTicks * HEAD_START); ticks > 0; ticks--) this.#node.tickQuiesced();
+    for (let ticks = Math.floor(this.#config.electionTicks * HEAD_START_RATIO); ticks > 0; ticks--) this.#node.tickQuiesced();
     // A single voter elects itself at once.
     const { voters } = this.#effects.applying.membership;
     if (voters.length === 1 && voters[0] === this.#config.peerId) this.#node.campaign();
@@ -245,12 +245,12 @@ export class RaftPeer {
   }
 
   stop(): void {
-    this.#lifetime.end();
+    this.#lifetime.stop();
   }
 
   /** Returns the callers that wait for a quorum round, so that this node's next role can ask for them. */
-  leaveRounds(): RoundEnd[] {
-    return this.#rounds.leave();
+  takeRounds(): RoundCallback[] {
+    return this.#rounds.takeWaiters();
   }
 
   /** The last entry of the log, committed or not. */
@@ -274,31 +274,31 @@ export class RaftPeer {
     const step = disk.step(this.leadingTerm !== 0 && !alone);
     if (step === "hand-over" && this.#node.status().transferee === NONE) this.transferLeadership(null);
     // The hand-over did not help. Drop all messages: the others then elect a new leader, and this one steps down by CheckQuorum.
-    this.#silent = step === "silence";
+    this.#muted = step === "silence";
     // Do not let a follower with a stuck disk campaign: it could win without its own vote, and lead without a disk.
     if (step !== "wait" || alone) this.#node.tick();
     // This peer no longer leads: pass the proposals that waited for its disk on to the new leader.
-    if (this.leadingTerm === 0) this.#proposeHeld();
+    if (this.leadingTerm === 0) this.#proposeBuffered();
   }
 
   /** Carries out what the core returns, until it returns nothing more. */
   pump(): void {
-    if (this.#lifetime.over) return;
-    const { applying, clock, fatal, leaderIs, status } = this.#effects;
+    if (this.#lifetime.stopped) return;
+    const { applying, clock, fatal, onLeaderChange, status } = this.#effects;
     try {
       while (this.#node.hasReady()) {
         const ready = this.#node.ready();
         if (ready.soft !== null) {
-          leaderIs(ready.soft.lead);
+          onLeaderChange(ready.soft.lead);
           // A new leader can serve only after it has applied all committed entries: do not delay them.
-          this.#applyQueue.asked();
+          this.#applyQueue.markUrgent();
         }
         for (const message of ready.messages) this.#route(message, ready.mustSync);
-        for (const read of ready.readStates) this.#rounds.confirmed(clock.monotonicMs(), read.context, read.index);
+        for (const read of ready.readStates) this.#rounds.onConfirmed(clock.monotonicMs(), read.context, read.index);
       }
       this.#feeds.pump();
       const { lead, role } = this.#node.soft;
-      if (role === "leader") this.#outbox.committed(this.#node.committed);
+      if (role === "leader") this.#outbox.onCommit(this.#node.committed);
       status.update({ term: this.#node.term, leading: role === "leader", role, lead, membership: applying.membership });
     } catch (thrown) {
       fatal(thrown);
@@ -309,29 +309,29 @@ export class RaftPeer {
 
   /** Proposes commands. Those that can neither be taken nor passed to a leader now are dropped; the main thread proposes them again. */
   propose(data: readonly Uint8Array[]): void {
-    if (this.#lifetime.over) return;
-    this.#applyQueue.asked();
+    if (this.#lifetime.stopped) return;
+    this.#applyQueue.markUrgent();
     // While the leader's disk writes, gather proposals and append them together: they could not be committed earlier, and one write costs
     // less.
-    if (this.leadingTerm === 0 || !this.#writing.busy) return void this.#node.proposeAll(data);
+    if (this.leadingTerm === 0 || !this.#writer.busy) return void this.#node.proposeAll(data);
     // Drop what exceeds the limit. If the disk of a single voter hangs, its callers propose the same commands again and again.
     const bytes = data.reduce((sum, { length }) => sum + length, 0);
-    if (this.#heldBytes + bytes > HELD_MAX_BYTES) return;
-    this.#held.push(data);
-    this.#heldBytes += bytes;
+    if (this.#bufferedBytes + bytes > MAX_BUFFERED_BYTES) return;
+    this.#buffered.push(data);
+    this.#bufferedBytes += bytes;
   }
 
-  #proposeHeld(): void {
-    this.#heldBytes = 0;
-    for (const data of this.#held.splice(0)) this.#node.proposeAll(data);
+  #proposeBuffered(): void {
+    this.#bufferedBytes = 0;
+    for (const data of this.#buffered.splice(0)) this.#node.proposeAll(data);
   }
 
   /**
    * Calls `end` after a quorum round that begins now or later.
    * @throws RoostError `exhausted` if too many callers wait.
    */
-  round(end: RoundEnd): void {
-    this.#applyQueue.asked();
+  round(end: RoundCallback): void {
+    this.#applyQueue.markUrgent();
     this.#rounds.join(this.#effects.clock.monotonicMs(), end);
   }
 
@@ -353,19 +353,19 @@ export class RaftPeer {
       .toSorted((a, b) => b.match - a.match)[0];
     if (target === undefined) return;
     // The target campaigns at once. Send it first what waits in the outbox, so that it knows the newest commit index.
-    this.#outbox.asked();
+    this.#outbox.markUrgent();
     this.#node.transferLeader(target.id);
   }
 
   /** Deletes all entries before this index, which must be applied. Returns false if Raft does not know yet that they are. */
-  async forget(position: Position, before: number): Promise<boolean> {
-    await this.#log.cut(position, this.#node.status().applied, before);
+  async purgeLog(position: Position, before: number): Promise<boolean> {
+    await this.#log.compact(position, this.#node.status().applied, before);
     return this.#log.firstIndex() >= before;
   }
 
-  durable(position: Position): void {
-    this.#log.cut(position, this.#node.status().applied).catch((thrown: unknown) => {
-      if (!this.#lifetime.over) this.#effects.fatal(thrown);
+  onDurable(position: Position): void {
+    this.#log.compact(position, this.#node.status().applied).catch((thrown: unknown) => {
+      if (!this.#lifetime.stopped) this.#effects.fatal(thrown);
     });
   }
 
@@ -374,23 +374,23 @@ export class RaftPeer {
    * @throws RoostError `damaged` if a proposal in it cannot be decoded.
    */
   step(from: Peer, message: Message): void {
-    if (this.#lifetime.over) return;
-    if (this.#silent || (message.type === "append" && this.#writing.full)) return;
+    if (this.#lifetime.stopped) return;
+    if (this.#muted || (message.type === "append" && this.#writer.full)) return;
     // A peer whose disk is stuck cannot write its own vote, so it must not take the leadership over.
     if (message.type === "timeout-now" && this.#disk.stuck) return;
-    const refusal = refusalOf(from, message);
+    const refusal = checkSender(from, message);
     if (refusal !== null) return this.#effects.log.warn(refusal, { from: from.nodeId, claimed: message.from });
-    const isAsking = isQuestion(message);
+    const isAsking = isLeaderQuery(message);
     // Only a leader takes questions. The core would forward this one under the asking node's name, and a leader refuses messages under
     // another's name. The asking node will soon hear who leads.
     if (isAsking && this.leadingTerm === 0) return;
     if (!isAsking && !this.#leaderDiscovery.accepts(from, message)) return;
     if (message.type === "append" || message.type === "heartbeat" || message.type === "checkpoint")
-      this.#effects.status.leaderHeard(this.#effects.applying.appliedIndex, message.type === "append" ? message.commit : null);
-    if (this.leadingTerm !== 0) this.#heardMs.set(from.peerId, this.#effects.clock.monotonicMs());
-    if (isAsking) this.#outbox.asked();
-    if (!this.#fastElection.hears(message)) return;
-    if (message.type === "checkpoint" && message.checkpoint !== null && this.#needs(message.checkpoint))
+      this.#effects.status.onLeaderContact(this.#effects.applying.appliedIndex, message.type === "append" ? message.commit : null);
+    if (this.leadingTerm !== 0) this.#lastContactMs.set(from.peerId, this.#effects.clock.monotonicMs());
+    if (isAsking) this.#outbox.markUrgent();
+    if (!this.#fastElection.onReceive(message)) return;
+    if (message.type === "checkpoint" && message.checkpoint !== null && this.#needsCheckpoint(message.checkpoint))
       this.#fetch(from, message, message.checkpoint);
     else this.#node.step(message);
   }
@@ -405,14 +405,14 @@ export class RaftPeer {
   }
 
   /** Takes a follower's request for committed entries. Returns null, or why this node does not serve it. */
-  follow(from: Peer, follow: Follow): Hint["refusal"] {
+  follow(from: Peer, follow: FollowRequest): LeaderHint["refusal"] {
     const { applying } = this.#effects;
-    if (this.#lifetime.over || !applying.membership.voters.includes(this.#config.peerId)) return "not-a-voter";
+    if (this.#lifetime.stopped || !applying.membership.voters.includes(this.#config.peerId)) return "not-a-voter";
     return this.#feeds.follow(from, follow);
   }
 
-  onHint(from: Peer, hint: Hint): void {
-    if (!this.#lifetime.over) this.#leaderDiscovery.onHint(from, hint);
+  onHint(from: Peer, hint: LeaderHint): void {
+    if (!this.#lifetime.stopped) this.#leaderDiscovery.onHint(from, hint);
   }
 
   unreachable(peerId: number): void {
@@ -420,8 +420,8 @@ export class RaftPeer {
     this.pump();
   }
 
-  gone(peerId: number): void {
-    this.#fastElection.gone(peerId);
+  onPeerGone(peerId: number): void {
+    this.#fastElection.onPeerGone(peerId);
     this.pump();
   }
 
@@ -445,39 +445,39 @@ export class RaftPeer {
    * Whether heartbeats may be acknowledged (HA-2): this peer leads, has applied an entry of its own term, and no transfer of leadership is
    * pending.
    */
-  mayAcknowledge(): boolean {
+  canAcknowledge(): boolean {
     if (this.#disk.stuck) return false;
     return this.leadingTerm !== 0 && this.#effects.applying.appliedTerm === this.leadingTerm && this.#node.status().transferee === NONE;
   }
 
   /** When this leader last heard each peer, and which learners have caught up; null unless it leads. */
-  peersHeard(): PeersHeard | null {
+  peerContact(): PeerContact | null {
     if (this.leadingTerm === 0) return null;
     const { progress, lastIndex } = this.#node.status();
     const nowMs = this.#effects.clock.monotonicMs();
-    if (this.#heardTerm !== this.leadingTerm) this.#heardMs.clear();
+    if (this.#heardTerm !== this.leadingTerm) this.#lastContactMs.clear();
     this.#heardTerm = this.leadingTerm;
     const others = progress.filter((peer) => peer.id !== this.#config.peerId);
-    for (const { id } of others) if (!this.#heardMs.has(id)) this.#heardMs.set(id, nowMs);
+    for (const { id } of others) if (!this.#lastContactMs.has(id)) this.#lastContactMs.set(id, nowMs);
     return {
       caughtUp: others
         .filter((peer) => peer.learner && peer.state === "replicate" && peer.match + CAUGHT_UP_ENTRIES >= lastIndex)
         .map((peer) => peer.id),
-      lastHeardMs: others.map(({ id }) => [id, this.#heardMs.get(id) ?? nowMs]),
+      lastHeardMs: others.map(({ id }) => [id, this.#lastContactMs.get(id) ?? nowMs]),
     };
   }
 
   // ---- Out -------------------------------------------------------------------------------------------------------
 
-  #written(responses: readonly Message[]): void {
-    if (this.#lifetime.over) return;
-    for (const message of [...responses, ...this.#early.splice(0)]) this.#route(message, false);
-    this.#proposeHeld();
+  #onWritten(responses: readonly Message[]): void {
+    if (this.#lifetime.stopped) return;
+    for (const message of [...responses, ...this.#earlyAppends.splice(0)]) this.#route(message, false);
+    this.#proposeBuffered();
     this.pump();
   }
 
   #routeAll(messages: readonly Message[]): void {
-    if (this.#lifetime.over) return;
+    if (this.#lifetime.stopped) return;
     for (const message of messages) this.#route(message, false);
     this.pump();
   }
@@ -486,7 +486,7 @@ export class RaftPeer {
     if (message.to === APPEND_THREAD) {
       // A leader writes to its own disk only after its appends have left: its followers need network and disk, and so take longer (thesis
       // 10.2.1).
-      this.#writing.add(message, sync, this.leadingTerm === 0 ? undefined : this.#effects.soon);
+      this.#writer.add(message, sync, this.leadingTerm === 0 ? undefined : this.#effects.soon);
     } else if (message.to === APPLY_THREAD) {
       this.#applyQueue.add(message);
     } else if (message.to === this.#config.peerId) {
@@ -494,7 +494,7 @@ export class RaftPeer {
     } else if (message.type === "append") {
       // The votes of others can make this peer the leader before its own vote is on disk. Hold its appends until then. Otherwise it could
       // forget the term in a power cut, lead the same term again, and put other entries at the same indexes.
-      if (message.term > this.#writing.term) this.#early.push(message);
+      if (message.term > this.#writer.term) this.#earlyAppends.push(message);
       else this.#outbox.add(message);
     } else {
       this.#sendOut(message);
@@ -502,11 +502,11 @@ export class RaftPeer {
   }
 
   #sendOut(message: Message): void {
-    if (this.#silent) return;
-    this.#fastElection.says(message);
-    const lane: Lane = BEAT_LANE.has(message.type) ? "beat" : "log";
+    if (this.#muted) return;
+    this.#fastElection.onSend(message);
+    const lane: Lane = BEAT_LANE_TYPES.has(message.type) ? "beat" : "log";
     const sent = this.#effects.send(message.to, lane, { kind: "raft", message });
-    if (message.type === "checkpoint") this.#checkpointSender.offered(message.to, sent);
+    if (message.type === "checkpoint") this.#checkpointSender.onOffered(message.to, sent);
     else if (!sent && message.type === "append") this.#node.reportUnreachable(message.to);
   }
 
@@ -520,14 +520,14 @@ export class RaftPeer {
    * Whether this peer must fetch the checkpoint: false if its entries are committed here already, or the log has the checkpoint's last
    * entry.
    */
-  #needs({ index, term }: Checkpoint): boolean {
+  #needsCheckpoint({ index, term }: Checkpoint): boolean {
     return index > this.#node.committed && this.#log.term(index) !== term;
   }
 
   /** Fetches the offered checkpoint, and gives the message to the core only when the whole file is here. */
   #fetch(from: Peer, message: Message, checkpoint: Checkpoint): void {
     this.#effects.checkpointReceiver.offer(from.peerId, new TextDecoder().decode(checkpoint.data), (path) => {
-      if (this.#lifetime.over) return;
+      if (this.#lifetime.stopped) return;
       this.#node.step({ ...message, checkpoint: { ...checkpoint, data: new TextEncoder().encode(path) } });
       this.pump();
     });

@@ -75,10 +75,10 @@ function packApply(batch: number, entries: readonly CommittedEntry[]): Block {
 
 function unpackApply(block: Block, memberships: ApplyWithMemberships["memberships"] = []): FromConsensus & { kind: "apply" } {
   const { parts, numbers } = unpack(block);
-  const firstIndex = unboxed(numbers[1]!);
+  const firstIndex = toSmallInt(numbers[1]!);
   const entries: CommittedEntry[] = parts.map((data, i) => ({
     index: firstIndex + i,
-    term: unboxed(numbers[2 + i]!),
+    term: toSmallInt(numbers[2 + i]!),
     data,
     membership: null,
   }));
@@ -90,7 +90,7 @@ function unpackApply(block: Block, memberships: ApplyWithMemberships["membership
  * Returns the same number, unboxed if it fits into 32 bits. V8 boxes every number that it reads from an array of floats. And if one object
  * has a boxed number in a field, V8 boxes that field in all objects of the same shape, such as all rows that remember their index.
  */
-function unboxed(number: number): number {
+function toSmallInt(number: number): number {
   const whole = number | 0;
   return whole === number ? whole : number;
 }

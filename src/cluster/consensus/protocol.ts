@@ -8,8 +8,8 @@ import type { Membership } from "../../model/membership.ts";
 import type { Position } from "../../state/state.ts";
 import type { TlsIdentity } from "../../base/rpc/rpc.ts";
 import type { LogLevel } from "../../base/log.ts";
-import type { CheckpointChunk, LinkPlace, Peer } from "../../raft/transport/links.ts";
-import type { Moved } from "./address-book.ts";
+import type { CheckpointChunk, LinkAddresses, Peer } from "../../raft/transport/links.ts";
+import type { AddressOverride } from "./address-book.ts";
 import type { VoterProof } from "./follow-frames.ts";
 
 /** `workerData` of the thread. */
@@ -28,9 +28,9 @@ export interface ConsensusConfig {
   logPath: string;
   /** Folder in which checkpoints are received. */
   inboxPath: string;
-  place: LinkPlace;
+  place: LinkAddresses;
   /** Nodes whose address differs from the state's, as an operator told this node. */
-  moved: readonly Moved[];
+  moved: readonly AddressOverride[];
   identity: TlsIdentity;
   peers: Peer[];
   /** True only on the node that starts a cluster, the first time. */
@@ -48,7 +48,7 @@ export interface ConsensusConfig {
 }
 
 /** A frozen state in the main thread that other nodes can fetch. */
-export interface HeldCheckpoint {
+export interface CheckpointHandle {
   id: string;
   index: number;
   term: number;
@@ -118,7 +118,7 @@ export type ToConsensus =
   | { kind: "stop-acking"; id: number; nodeId: string; term: number }
   | { kind: "resume-acking"; nodeId: string }
   /** The main thread has made a checkpoint. */
-  | ({ kind: "checkpoint" } & HeldCheckpoint)
+  | ({ kind: "checkpoint" } & CheckpointHandle)
   /** The answer to `read-checkpoint`. `chunk` null: there are no more, or `error` says why it could not be read. */
   | { kind: "checkpoint-chunk"; readId: number; chunk: CheckpointChunk | null; error: string | null }
   | { kind: "installed"; index: number }
@@ -130,7 +130,7 @@ export type ToConsensus =
   /** The state at this position survives a power cut: no entry before `before` shall be left in the log's files. */
   | { kind: "purge"; id: number; before: number; position: Position }
   /** Where this node listens for other nodes, and the address that it tells them. */
-  | { kind: "place"; id: number; place: LinkPlace }
+  | { kind: "place"; id: number; place: LinkAddresses }
   /** The node's certificate was renewed. */
   | { kind: "identity"; identity: TlsIdentity }
   /** This node can prove its cluster generation now. */
@@ -157,7 +157,7 @@ export type FromConsensus =
   /** Peer ids of the nodes that said something lately. Sent when they change. */
   | { kind: "reachable"; ids: number[] }
   /** Sent every 100 ms while this node leads. */
-  | { kind: "beats"; term: number; grantingMs: number; beats: NodeBeat[]; peers: PeersHeard }
+  | { kind: "beats"; term: number; grantingMs: number; beats: NodeBeat[]; peers: PeerContact }
   | { kind: "acking-stopped"; id: number; stopped: AckingStopped }
   /** A write of the log takes longer than it may (disk-watch.ts), or no longer does. */
   | { kind: "disk"; stuck: boolean }
@@ -179,7 +179,7 @@ export type FromConsensus =
   | { kind: "stopped" };
 
 /** What the leader knows of its peers. Times are monotonic ms of its own clock. */
-export interface PeersHeard {
+export interface PeerContact {
   /** Learners whose logs have caught up. */
   caughtUp: number[];
   /** When each other peer was last heard in this term; if it was not yet, when the term began. */
@@ -198,7 +198,7 @@ export interface ConsensusStatus {
 }
 
 /** The status of a node that has not heard of any leader yet. */
-export const NOBODY_LEADS: Omit<ConsensusStatus, "membership"> = {
+export const NO_LEADER_STATUS: Omit<ConsensusStatus, "membership"> = {
   term: 0,
   leading: false,
   leadingSinceMs: 0,

@@ -5,22 +5,22 @@
 import { RoostError } from "../../base/errors.ts";
 
 /** Limit of the callers that wait; beyond it asking fails at once. */
-const WAITING_MAX = 100_000;
+const MAX_WAITERS = 100_000;
 
 /** A round that has not ended after this (lost message, new leader) is started again with all its callers. */
 const ROUND_TIMEOUT_MS = 400;
 
-export type RoundEnd = (index: number) => void;
+export type RoundCallback = (index: number) => void;
 
-export class Rounds {
+export class QuorumRounds {
   readonly #begin: (context: Uint8Array) => void;
-  #waiting: RoundEnd[] = [];
-  #underWay: RoundEnd[] = [];
+  #waiting: RoundCallback[] = [];
+  #inFlight: RoundCallback[] = [];
   #number: number;
-  #beganMs = 0;
+  #startedMs = 0;
 
   /**
-   * @param begin asks Raft to confirm `context`. The answer is passed to `confirmed`, or never comes.
+   * @param begin asks Raft to confirm `context`. The answer is passed to `onConfirmed`, or never comes.
    * @param salt random, below 2^20, to number the rounds differently after a restart. Otherwise a leader's late answer to a round of before
    *   the restart could be taken for one to a present round, whose reads began later.
    */
@@ -33,40 +33,40 @@ export class Rounds {
    * Calls `end` with the commit index that a read must see.
    * @throws RoostError `exhausted` if too many callers wait.
    */
-  join(nowMs: number, end: RoundEnd): void {
-    if (this.#waiting.length >= WAITING_MAX)
-      throw new RoostError({ kind: "exhausted", reason: `${WAITING_MAX} reads are waiting for a quorum` });
+  join(nowMs: number, end: RoundCallback): void {
+    if (this.#waiting.length >= MAX_WAITERS)
+      throw new RoostError({ kind: "exhausted", reason: `${MAX_WAITERS} reads are waiting for a quorum` });
     this.#waiting.push(end);
-    if (this.#underWay.length === 0) this.#next(nowMs);
+    if (this.#inFlight.length === 0) this.#next(nowMs);
   }
 
-  confirmed(nowMs: number, context: Uint8Array, index: number): void {
+  onConfirmed(nowMs: number, context: Uint8Array, index: number): void {
     // Ignore answers to older rounds: they prove nothing to callers that joined later.
     if (context.length !== 8 || new DataView(context.buffer, context.byteOffset, 8).getFloat64(0) !== this.#number) return;
-    const ended = this.#underWay;
-    this.#underWay = [];
+    const ended = this.#inFlight;
+    this.#inFlight = [];
     for (const end of ended) end(index);
     if (this.#waiting.length > 0) this.#next(nowMs);
   }
 
-  /** Removes and returns all callers that wait, so that another `Rounds` can ask for them. A later round proves more, so they lose nothing. */
-  leave(): RoundEnd[] {
-    const left = [...this.#underWay, ...this.#waiting];
-    this.#underWay = [];
+  /** Removes and returns all callers that wait, so that another `QuorumRounds` can ask for them. A later round proves more, so they lose nothing. */
+  takeWaiters(): RoundCallback[] {
+    const left = [...this.#inFlight, ...this.#waiting];
+    this.#inFlight = [];
     this.#waiting = [];
     return left;
   }
 
   /** Starts a round again that takes too long. Its callers lose nothing: a later round proves more. */
   tick(nowMs: number): void {
-    if (this.#underWay.length > 0 && nowMs - this.#beganMs > ROUND_TIMEOUT_MS) this.#next(nowMs);
+    if (this.#inFlight.length > 0 && nowMs - this.#startedMs > ROUND_TIMEOUT_MS) this.#next(nowMs);
   }
 
   #next(nowMs: number): void {
-    this.#underWay = [...this.#underWay, ...this.#waiting];
+    this.#inFlight = [...this.#inFlight, ...this.#waiting];
     this.#waiting = [];
     this.#number += 1;
-    this.#beganMs = nowMs;
+    this.#startedMs = nowMs;
     const context = new Uint8Array(8);
     new DataView(context.buffer).setFloat64(0, this.#number);
     this.#begin(context);

@@ -3,7 +3,7 @@ import type { Clock } from "../../base/clock.ts";
 import type { Membership } from "../../model/membership.ts";
 import type { FromConsensus } from "./protocol.ts";
 
-export interface Standing {
+export interface RoleStatus {
   term: number;
   leading: boolean;
   /** Only used to notice a change: another role is news even if the leader is the same. */
@@ -12,11 +12,11 @@ export interface Standing {
   membership: Membership;
 }
 
-export class Status {
+export class StatusPublisher {
   readonly #clock: Clock;
   readonly #leadsAloneMs: number;
   readonly #post: (message: FromConsensus) => void;
-  #last: Standing | null = null;
+  #last: RoleStatus | null = null;
   #leadingTerm = 0;
   #leadingSinceMs = 0;
   /**
@@ -27,7 +27,7 @@ export class Status {
   readonly freshness = new SharedArrayBuffer(2 * Float64Array.BYTES_PER_ELEMENT);
   readonly #freshness = new Float64Array(this.freshness).fill(NaN);
   /** The highest commit index that a leader told. */
-  #toldIndex = 0;
+  #leaderCommit = 0;
   /** Once the state has applied `index`, it has everything that was committed at time `ms`, as far as a leader told. */
   #goal: { index: number; ms: number } | null = null;
   #reachable: number[] = [];
@@ -54,17 +54,17 @@ export class Status {
    *   missing.
    * @param atMs when any node heard the leader.
    */
-  leaderHeard(appliedIndex: number, committed: number | null, atMs = this.#clock.monotonicMs()): void {
+  onLeaderContact(appliedIndex: number, committed: number | null, atMs = this.#clock.monotonicMs()): void {
     const before = this.#freshness[0]!;
     this.#freshness[0] = Number.isNaN(before) ? atMs : Math.max(before, atMs);
-    this.#toldIndex = Math.max(this.#toldIndex, committed ?? 0);
+    this.#leaderCommit = Math.max(this.#leaderCommit, committed ?? 0);
     if (this.#goal !== null && appliedIndex >= this.#goal.index) {
       // This node may have led since: `#completeAt` keeps the later time.
       this.#completeAt(this.#goal.ms);
       this.#goal = null;
     }
     const ms = committed === null ? before : atMs;
-    if (!Number.isNaN(ms)) this.#goal ??= { index: this.#toldIndex, ms };
+    if (!Number.isNaN(ms)) this.#goal ??= { index: this.#leaderCommit, ms };
   }
 
   #completeAt(ms: number): void {
@@ -72,7 +72,7 @@ export class Status {
     this.#freshness[1] = Number.isNaN(before) ? ms : Math.max(before, ms);
   }
 
-  update({ term, leading, role, lead, membership }: Standing): void {
+  update({ term, leading, role, lead, membership }: RoleStatus): void {
     const last = this.#last;
     if (last?.term === term && last.role === role && last.lead === lead && last.membership === membership) return;
     this.#last = { term, leading, role, lead, membership };
@@ -96,7 +96,7 @@ export class Status {
   }
 
   /** @param ids peer ids of nodes that said something lately. */
-  reachable(ids: number[]): void {
+  setReachable(ids: number[]): void {
     if (ids.length === this.#reachable.length && ids.every((id) => this.#reachable.includes(id))) return;
     this.#reachable = ids;
     this.#post({ kind: "reachable", ids });

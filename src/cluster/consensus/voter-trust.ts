@@ -5,10 +5,10 @@
 import type { Clock } from "../../base/clock.ts";
 import type { Logger } from "../../base/log.ts";
 import type { Peer } from "../../raft/transport/links.ts";
-import type { Applying } from "./applying.ts";
-import type { Hint, VoterProof } from "./follow-frames.ts";
+import type { ApplyPipeline } from "./applying.ts";
+import type { LeaderHint, VoterProof } from "./follow-frames.ts";
 
-const WARN_EVERY_MS = 60_000;
+const WARN_INTERVAL_MS = 60_000;
 /** A sender's proofs are ignored for this long after a forged one, so that it cannot keep the thread busy with signature checks. */
 const FORGERY_PENALTY_MS = 1_000;
 
@@ -22,16 +22,16 @@ export interface VoterTrustEffects {
   log: Logger;
   clock: Clock;
   generation: number;
-  applying: Pick<Applying, "membership" | "handed">;
+  applying: Pick<ApplyPipeline, "membership" | "handed">;
   isSignedByCa: (text: string, signature: string) => boolean;
   /** Allows frames to and from nodes that the local state does not have yet. */
-  meet: (peers: readonly Peer[]) => void;
+  addDiscovered: (peers: readonly Peer[]) => void;
 }
 
 export class VoterTrust {
   readonly #effects: VoterTrustEffects;
   /** The newest voters learned from other nodes. They count only until this node reaches `index`, so a replayed list grants nothing. */
-  #later: { index: number; voters: readonly number[] } = { index: 0, voters: [] };
+  #learnedVoters: { index: number; voters: readonly number[] } = { index: 0, voters: [] };
   #proof: VoterProof | undefined;
   readonly #forgedMs = new Map<number, number>();
   #warnedMs = -Infinity;
@@ -57,11 +57,11 @@ export class VoterTrust {
     // A node without a state is linked only to the voters that it was given when it joined.
     if (membership.voters.length === 0) return true;
     if (membership.voters.includes(peerId) || membership.outgoing.includes(peerId)) return true;
-    return this.#later.index > handed.index && this.#later.voters.includes(peerId);
+    return this.#learnedVoters.index > handed.index && this.#learnedVoters.voters.includes(peerId);
   }
 
   /** Learns from the hint's proof, whoever sent it, and from the rest of the hint if a voter sent it. */
-  onHint(from: Peer, { proof, committed, membership, leader, voters }: Hint): void {
+  onHint(from: Peer, { proof, committed, membership, leader, voters }: LeaderHint): void {
     if (proof !== undefined && proof.index > (this.#proof?.index ?? 0) && this.#verify(from, proof)) this.addProof(proof);
     if (!this.isVoter(from.peerId)) return;
     const leaders = leader === null ? [] : [leader];
@@ -80,7 +80,7 @@ export class VoterTrust {
   /** Tells the operator that a node keeps acting as a voter without proof, while this node has no leader. */
   warnUnproven(from: Peer): void {
     const { clock, log } = this.#effects;
-    if (clock.monotonicMs() - this.#warnedMs < WARN_EVERY_MS) return;
+    if (clock.monotonicMs() - this.#warnedMs < WARN_INTERVAL_MS) return;
     this.#warnedMs = clock.monotonicMs();
     log.warn("ignoring a node that acts as a voter but has not proved that it is one", {
       node: from.nodeId,
@@ -92,10 +92,10 @@ export class VoterTrust {
   }
 
   #learn(index: number, voters: readonly number[], peers: readonly Peer[]): void {
-    const { applying, meet } = this.#effects;
-    if (index <= applying.handed.index || index < this.#later.index) return;
-    this.#later = { index, voters };
-    meet(peers);
+    const { applying, addDiscovered } = this.#effects;
+    if (index <= applying.handed.index || index < this.#learnedVoters.index) return;
+    this.#learnedVoters = { index, voters };
+    addDiscovered(peers);
   }
 
   #verify(from: Peer, proof: VoterProof): boolean {

@@ -4,33 +4,33 @@
  */
 import { type Checkpoint, type Message, NONE } from "../../raft/core/types.ts";
 import type { LevelLog } from "../../raft/storage/level.ts";
-import type { DiskWatch } from "./disk-watch.ts";
+import type { DiskMonitor } from "./disk-watch.ts";
 
 /**
  * Limit of the writes that are under way or wait. Beyond it a peer takes no more appends from its leader, which sends them again later.
  * Without the limit, a follower whose disk hangs would keep every append that its leader repeats, one per heartbeat.
  */
-const WRITES_MAX = 1_000;
+const MAX_WRITES = 1_000;
 
-export interface WritingEffects {
+export interface LogWriterEffects {
   raftLog: Pick<LevelLog, "append" | "initialState">;
-  disk: DiskWatch;
+  disk: DiskMonitor;
   /** Resolves when the state has been replaced with the checkpoint's. */
   install: (checkpoint: Checkpoint) => Promise<void>;
   /** The write is durable: messages that promise it may be sent. */
-  written: (responses: readonly Message[]) => void;
-  failed: (thrown: unknown) => void;
-  over: () => boolean;
+  onWritten: (responses: readonly Message[]) => void;
+  onError: (thrown: unknown) => void;
+  isStopped: () => boolean;
 }
 
-export class Writing {
-  readonly #effects: WritingEffects;
+export class LogWriter {
+  readonly #effects: LogWriterEffects;
   #queue: { message: Message; sync: boolean }[] = [];
   #running = false;
-  #underWay = 0;
+  #inFlight = 0;
   #term: number;
 
-  constructor(effects: WritingEffects) {
+  constructor(effects: LogWriterEffects) {
     this.#effects = effects;
     this.#term = effects.raftLog.initialState().hardState.term;
   }
@@ -42,7 +42,7 @@ export class Writing {
 
   /** An fsync is under way or waits. */
   get busy(): boolean {
-    return this.#underWay > 0 || this.#queue.length > 0;
+    return this.#inFlight > 0 || this.#queue.length > 0;
   }
 
   /**
@@ -58,29 +58,29 @@ export class Writing {
   }
 
   get full(): boolean {
-    return this.#queue.length + this.#effects.disk.underWay >= WRITES_MAX;
+    return this.#queue.length + this.#effects.disk.inFlight >= MAX_WRITES;
   }
 
   async #run(): Promise<void> {
-    const { raftLog, disk, install, written, failed, over } = this.#effects;
+    const { raftLog, disk, install, onWritten, onError, isStopped } = this.#effects;
     try {
-      for (let next = this.#queue.shift(); next !== undefined && !over(); next = this.#queue.shift()) {
+      for (let next = this.#queue.shift(); next !== undefined && !isStopped(); next = this.#queue.shift()) {
         const { message, sync } = next;
         if (message.checkpoint !== null) await install(message.checkpoint);
         const { term, vote, commit, entries, checkpoint } = message;
         const hardState = term === 0 && vote === NONE && commit === 0 ? null : { term, vote, commit };
         const mustSync = sync || checkpoint !== null;
-        if (mustSync) this.#underWay += 1;
-        disk.begun();
+        if (mustSync) this.#inFlight += 1;
+        disk.onWriteStart();
         raftLog.append({ entries, hardState, checkpoint }, mustSync).then(() => {
-          disk.ended();
-          if (mustSync) this.#underWay -= 1;
+          disk.onWriteEnd();
+          if (mustSync) this.#inFlight -= 1;
           if (hardState !== null && mustSync) this.#term = term;
-          written(message.responses);
-        }, failed);
+          onWritten(message.responses);
+        }, onError);
       }
     } catch (thrown) {
-      failed(thrown);
+      onError(thrown);
     } finally {
       this.#running = false;
     }

@@ -1,6 +1,6 @@
 /** Where a node listens, and where others reach it. Other nodes use the port after the API's. */
 import { isIPv6 } from "node:net";
-import { hostPort, isWildcard, splitListen } from "../../base/config.ts";
+import { joinHostPort, isWildcard, splitListen } from "../../base/config.ts";
 import { invalid } from "../../base/errors.ts";
 import { parseAddress } from "../../base/host-port.ts";
 import type { Identity } from "./identity.ts";
@@ -8,12 +8,12 @@ import type { Identity } from "./identity.ts";
 /** Each is host:port. */
 export type Addresses = Pick<Identity, "apiListen" | "peerListen" | "apiAddress" | "peerAddress">;
 
-export function addressesOf(listen: { host: string; port: number }, advertise: { host: string; port: number }): Addresses {
+export function resolveAddresses(listen: { host: string; port: number }, advertise: { host: string; port: number }): Addresses {
   return {
-    apiListen: hostPort(listen.host, listen.port),
-    peerListen: hostPort(listen.host, listen.port + 1),
-    apiAddress: hostPort(advertise.host, advertise.port),
-    peerAddress: hostPort(advertise.host, advertise.port + 1),
+    apiListen: joinHostPort(listen.host, listen.port),
+    peerListen: joinHostPort(listen.host, listen.port + 1),
+    apiAddress: joinHostPort(advertise.host, advertise.port),
+    peerAddress: joinHostPort(advertise.host, advertise.port + 1),
   };
 }
 
@@ -23,7 +23,7 @@ export function addressesOf(listen: { host: string; port: number }, advertise: {
  * @param text host, or host:port; without a port the node keeps its own.
  * @throws RoostError `invalid` on field `address`.
  */
-export function movedTo(now: Addresses, text: string): Addresses {
+export function withNewAddress(now: Addresses, text: string): Addresses {
   const was = splitListen(now.apiAddress);
   const listened = splitListen(now.apiListen);
   const to = isIPv6(text) ? { host: text, port: was.port } : (parseAddress(text) ?? parseAddress(`${text}:${was.port}`));
@@ -32,5 +32,5 @@ export function movedTo(now: Addresses, text: string): Addresses {
     throw invalid("address", `expected an address that other nodes can reach, with or without a port, not ${JSON.stringify(text)}`);
   const host = listened.host === was.host ? to.host : listened.host;
   const port = listened.port === was.port ? to.port : listened.port;
-  return addressesOf({ host, port }, to);
+  return resolveAddresses({ host, port }, to);
 }

@@ -7,8 +7,8 @@ import "reflect-metadata";
 import { createHash, webcrypto, X509Certificate } from "node:crypto";
 import * as x509 from "@peculiar/x509";
 import { invalid, RoostError } from "../../base/errors.ts";
-import { exportKey, generateKeys, KEY_ALGORITHM as ALGORITHM, pemText } from "../../base/key-request.ts";
-import { certificatesIn, nodeOfCertificate } from "../../base/rpc/node-certificate.ts";
+import { exportKey, generateKeys, KEY_ALGORITHM as ALGORITHM, normalizePem } from "../../base/key-request.ts";
+import { splitPem, certificateNodeId } from "../../base/rpc/node-certificate.ts";
 import { SERVER_NAME, type TlsIdentity } from "../../base/rpc/rpc.ts";
 import { defaultSettings } from "../../model/settings.ts";
 
@@ -28,14 +28,14 @@ export interface Ca {
 }
 
 /** Whose certificate it is. Stored as its common name; `unit`, what else the cluster has to know of a user's, as its organizational unit. */
-export type Subject = { kind: "node"; nodeId: string } | { kind: "user"; name: string; unit?: string };
+export type CertificateSubject = { kind: "node"; nodeId: string } | { kind: "user"; name: string; unit?: string };
 
-export function commonName(subject: Subject): string {
+export function commonName(subject: CertificateSubject): string {
   return subject.kind === "node" ? `node:${subject.nodeId}` : `user:${subject.name}`;
 }
 
 /** Reads a common name that this CA gives out; null for any other. */
-export function parseCommonName(name: string): Subject | null {
+export function parseCommonName(name: string): CertificateSubject | null {
   const match = /^(node|user):([A-Za-z0-9._@-]{1,128})$/.exec(name);
   if (match === null) return null;
   const rest = match[2] ?? "";
@@ -49,7 +49,7 @@ export function parseCommonName(name: string): Subject | null {
 export async function createCa(options: { clusterId: string; nowMs: number; serial: Uint8Array }): Promise<Ca> {
   const keys = await generateKeys();
   const certificate = await x509.X509CertificateGenerator.createSelfSigned({
-    serialNumber: serialText(options.serial),
+    serialNumber: formatSerial(options.serial),
     name: [{ CN: [`roost CA ${options.clusterId}`] }],
     notBefore: new Date(options.nowMs - BACKDATE_MS),
     notAfter: new Date(options.nowMs + CA_TTL_MS),
@@ -62,11 +62,11 @@ export async function createCa(options: { clusterId: string; nowMs: number; seri
       await x509.SubjectKeyIdentifierExtension.create(keys.publicKey),
     ],
   });
-  return { certificatePem: pemText(certificate.toString("pem")), keyPem: await exportKey(keys) };
+  return { certificatePem: normalizePem(certificate.toString("pem")), keyPem: await exportKey(keys) };
 }
 
 export interface IssueOptions {
-  subject: Subject;
+  subject: CertificateSubject;
   /** Further names of a node: IP addresses and DNS names that people may use for it. */
   names?: string[];
   nowMs: number;
@@ -78,7 +78,7 @@ export interface IssueOptions {
  * Signs the public key of a request. Nothing else is taken from the request: subject, names and uses are decided here.
  * @throws RoostError `invalid` on field certificate_request if it is no request, is not signed by its own key, or has another kind of key.
  */
-export async function issue(ca: Ca, requestPem: string, options: IssueOptions): Promise<string> {
+export async function issueCertificate(ca: Ca, requestPem: string, options: IssueOptions): Promise<string> {
   const publicKey = await readRequest(requestPem);
   const caCertificate = new x509.X509Certificate(ca.certificatePem);
   const isNode = options.subject.kind === "node";
@@ -102,7 +102,7 @@ export async function issue(ca: Ca, requestPem: string, options: IssueOptions): 
   }
   const unit = options.subject.kind === "user" && options.subject.unit !== undefined ? [{ OU: [options.subject.unit] }] : [];
   const certificate = await x509.X509CertificateGenerator.create({
-    serialNumber: serialText(options.serial),
+    serialNumber: formatSerial(options.serial),
     subject: [{ CN: [commonName(options.subject)] }, ...unit],
     issuer: caCertificate.subjectName,
     // Not the present time: if this node's clock is ahead, nobody else would accept the certificate yet.
@@ -113,7 +113,7 @@ export async function issue(ca: Ca, requestPem: string, options: IssueOptions): 
     signingAlgorithm: ALGORITHM,
     extensions,
   });
-  return pemText(certificate.toString("pem"));
+  return normalizePem(certificate.toString("pem"));
 }
 
 async function readRequest(pem: string): Promise<x509.PublicKey> {
@@ -139,19 +139,19 @@ export function fingerprint(certificate: string | Uint8Array): string {
 }
 
 /** The fingerprint of the CA that signed a node's certificate; empty if it is not trusted. */
-export function issuerOf({ ca, cert }: Pick<TlsIdentity, "ca" | "cert">): string {
+export function issuerFingerprint({ ca, cert }: Pick<TlsIdentity, "ca" | "cert">): string {
   const certificate = new X509Certificate(cert);
-  const issuer = certificatesIn(ca).find((one) => nodeOfCertificate(certificate, one) !== null);
+  const issuer = splitPem(ca).find((one) => certificateNodeId(certificate, one) !== null);
   return issuer === undefined ? "" : fingerprint(issuer);
 }
 
 /** The fingerprints of all certificates in a PEM text. */
 export function fingerprints(pem: string): string[] {
-  return certificatesIn(pem).map(fingerprint);
+  return splitPem(pem).map(fingerprint);
 }
 
 export function derToPem(der: Uint8Array): string {
-  return pemText(new x509.X509Certificate(new Uint8Array(der)).toString("pem"));
+  return normalizePem(new x509.X509Certificate(new Uint8Array(der)).toString("pem"));
 }
 
 /** When a certificate ends, wall clock, ms; of a chain, its first certificate. */
@@ -160,8 +160,8 @@ export function expiresAtMs(certificatePem: string): number {
 }
 
 /** The chain that a node shows: its own certificate, then the CA's, so that a joining node can compare the CA's fingerprint. */
-export function chainOf(certificatePem: string, caPem: string): string {
-  return pemText(certificatePem) + pemText(caPem);
+export function buildChain(certificatePem: string, caPem: string): string {
+  return normalizePem(certificatePem) + normalizePem(caPem);
 }
 
 type SigningKey = Parameters<typeof x509.X509CertificateGenerator.create>[0] extends { signingKey: infer K } ? K : never;
@@ -176,7 +176,7 @@ async function importKey(pem: string): Promise<SigningKey> {
 }
 
 /** Hex without a sign bit at the front, because X.509 wants positive serial numbers. */
-function serialText(bytes: Uint8Array): string {
+function formatSerial(bytes: Uint8Array): string {
   const hex = Buffer.from(bytes).toString("hex");
   return (Number.parseInt(hex.slice(0, 2), 16) & 0x7f).toString(16).padStart(2, "0") + hex.slice(2);
 }

@@ -4,31 +4,31 @@ import { createServer } from "node:net";
 import { hostname, networkInterfaces } from "node:os";
 import { DEFAULT_API_PORT, isWildcard, type NodeConfig, splitListen } from "../../base/config.ts";
 import { invalid } from "../../base/errors.ts";
-import { cannotListen } from "../../base/rpc/rpc-listen.ts";
+import { listenError } from "../../base/rpc/rpc-listen.ts";
 import type { KeyPair } from "../../base/sealed.ts";
 import { newId, newSecret } from "../../base/ids.ts";
-import { isOurs } from "../../network/names.ts";
-import { addressesOf } from "./addresses.ts";
-import { chainOf, createCa, createKeyAndRequest, issue, NODE_TTL_MS } from "./certificates.ts";
+import { isManagedInterface } from "../../network/names.ts";
+import { resolveAddresses } from "./addresses.ts";
+import { buildChain, createCa, createKeyAndRequest, issueCertificate, NODE_TTL_MS } from "./certificates.ts";
 import { CA_KEY } from "../../model/keyring.ts";
-import { newKeyring, sealedSecret } from "../secrets/vault.ts";
+import { newKeyring, sealSecret } from "../secrets/vault.ts";
 import { joinCluster } from "./join.ts";
 import type { Identity } from "./identity.ts";
 
-const JOIN_LIMIT_MS = 30_000;
+const JOIN_TIMEOUT_MS = 30_000;
 
-type Place = Pick<Identity, "name" | "zone" | "labels" | "apiListen" | "peerListen" | "apiAddress" | "peerAddress">;
+type NodeAttributes = Pick<Identity, "name" | "zone" | "labels" | "apiListen" | "peerListen" | "apiAddress" | "peerAddress">;
 
 /**
  * Checks that a new node can listen at its addresses, before a token is spent.
  * @throws RoostError `precondition` if it cannot.
  */
-export async function requireFree(config: NodeConfig): Promise<void> {
-  const { apiListen, peerListen } = placeOf(config);
+export async function requirePortsFree(config: NodeConfig): Promise<void> {
+  const { apiListen, peerListen } = resolveNodeAttributes(config);
   for (const listen of [apiListen, peerListen]) {
     const server = createServer();
     await once(server.listen(splitListen(listen)), "listening").catch((error: Error) => {
-      throw cannotListen(listen, error);
+      throw listenError(listen, error);
     });
     await new Promise((resolve) => server.close(resolve));
   }
@@ -39,18 +39,18 @@ export async function requireFree(config: NodeConfig): Promise<void> {
  * @param keyOf makes the key of the node with that id
  * @param recovery public key of the recovery key; undefined: there is none yet
  */
-export async function foundCluster(
+export async function bootstrapCluster(
   config: NodeConfig,
   clusterName: string | null,
   nowMs: number,
   { keyOf, recovery }: { keyOf: (nodeId: string) => Promise<KeyPair>; recovery?: string },
 ): Promise<Identity> {
-  const place = placeOf(config);
+  const place = resolveNodeAttributes(config);
   const clusterId = newId();
   const nodeId = newId();
   const ca = await createCa({ clusterId, nowMs, serial: newSecret(16) });
   const { keyPem, requestPem } = await createKeyAndRequest();
-  const leaf = await issue({ certificatePem: ca.certificatePem, keyPem: ca.keyPem }, requestPem, {
+  const leaf = await issueCertificate({ certificatePem: ca.certificatePem, keyPem: ca.keyPem }, requestPem, {
     subject: { kind: "node", nodeId },
     names: [splitListen(place.apiAddress).host],
     nowMs,
@@ -59,14 +59,14 @@ export async function foundCluster(
   });
   // Sealed before it is written anywhere: neither the data folder nor the log ever has it in clear text.
   const { keyring } = newKeyring(clusterId, new Map([[nodeId, (await keyOf(nodeId)).publicKey]]), recovery);
-  const caKey = sealedSecret({ keyring }, { place: CA_KEY, text: ca.keyPem });
+  const caKey = sealSecret({ keyring }, { place: CA_KEY, text: ca.keyPem });
   return {
     ...place,
     clusterId,
     clusterName: clusterName ?? "roost",
     nodeId,
     peerId: 1,
-    tls: { ca: ca.certificatePem, cert: chainOf(leaf, ca.certificatePem), key: keyPem },
+    tls: { ca: ca.certificatePem, cert: buildChain(leaf, ca.certificatePem), key: keyPem },
     peers: [{ peerId: 1, nodeId, address: place.peerAddress }],
     founding: { caKey, keyring },
     joining: null,
@@ -75,7 +75,7 @@ export async function foundCluster(
 
 /** Joins a cluster. Writes nothing. The node is no part of the cluster until it confirms (confirm.ts). */
 export async function joinByToken(config: NodeConfig, token: string, witness = false): Promise<Identity> {
-  const place = placeOf(config);
+  const place = resolveNodeAttributes(config);
   const { name, zone, labels, apiAddress, peerAddress } = place;
   const me = await joinCluster(token, {
     name,
@@ -84,7 +84,7 @@ export async function joinByToken(config: NodeConfig, token: string, witness = f
     apiAddress,
     peerAddress,
     witness,
-    timeoutMs: JOIN_LIMIT_MS,
+    timeoutMs: JOIN_TIMEOUT_MS,
   });
   return {
     ...place,
@@ -102,12 +102,12 @@ export async function joinByToken(config: NodeConfig, token: string, witness = f
 }
 
 /** Name and addresses as configured, or else as the host suggests. Other nodes use the port after the API's. */
-export function placeOf(config: NodeConfig): Place {
+export function resolveNodeAttributes(config: NodeConfig): NodeAttributes {
   const listen = splitListen(config.listen === "" ? `0.0.0.0:${DEFAULT_API_PORT}` : config.listen);
   const advertise =
     config.advertise !== ""
       ? splitListen(config.advertise)
-      : { host: isWildcard(listen.host) ? mainAddress() : listen.host, port: listen.port };
+      : { host: isWildcard(listen.host) ? primaryAddress() : listen.host, port: listen.port };
   return {
     name: config.name === "" ? hostNameLabel() : config.name,
     zone: config.zone,
@@ -116,13 +116,13 @@ export function placeOf(config: NodeConfig): Place {
         ? []
         : config.labels.split(",").map((pair) => [pair.slice(0, pair.indexOf("=")), pair.slice(pair.indexOf("=") + 1)]),
     ),
-    ...addressesOf(listen, advertise),
+    ...resolveAddresses(listen, advertise),
   };
 }
 
-function mainAddress(): string {
+function primaryAddress(): string {
   for (const [name, addresses] of Object.entries(networkInterfaces())) {
-    if (isOurs(name)) continue;
+    if (isManagedInterface(name)) continue;
     for (const found of addresses ?? []) if (!found.internal && found.family === "IPv4") return found.address;
   }
   return "127.0.0.1";

@@ -6,7 +6,7 @@ import { RoostError, precondition } from "../../base/errors.ts";
 import type { TlsIdentity } from "../../base/rpc/rpc.ts";
 import type { Keyring } from "../../model/keyring.ts";
 import type { Peer } from "../../raft/transport/links.ts";
-import type { Moved } from "../consensus/address-book.ts";
+import type { AddressOverride } from "../consensus/address-book.ts";
 
 export interface Identity {
   clusterId: string;
@@ -28,7 +28,7 @@ export interface Identity {
   apiAddress: string;
   peerAddress: string;
   /** Other nodes whose address differs from the state's, as an operator said. The state learns it once they have spoken. */
-  moved?: Moved[];
+  moved?: AddressOverride[];
   tls: TlsIdentity;
   /** While the CA is being replaced: the certificate of the CA of before, and its key. The API goes on showing it to users. */
   formerTls?: Pick<TlsIdentity, "cert" | "key"> | null;
@@ -88,21 +88,21 @@ async function writeIdentity(dataDir: string, identity: Identity): Promise<void>
   await writeDurably(join(dataDir, FILE), JSON.stringify(identity, null, 2));
 }
 
-let changing: Promise<unknown> = Promise.resolve();
+let updateQueue: Promise<unknown> = Promise.resolve();
 
 /** Changes some fields, one change after the other: a running node's certificate may be renewed at any time. */
-export function changeIdentity(dataDir: string, changes: Partial<Identity>): Promise<void> {
-  const changed = changing.then(async () => {
+export function updateIdentity(dataDir: string, changes: Partial<Identity>): Promise<void> {
+  const changed = updateQueue.then(async () => {
     const known = await loadIdentity(dataDir);
     if (known === null) throw precondition(`${dataDir} no longer has a node`);
     await writeIdentity(dataDir, { ...known, ...changes });
   });
-  changing = changed.catch(() => {});
+  updateQueue = changed.catch(() => {});
   return changed;
 }
 
 /** Deletes what an unfinished join wrote, so that the data folder can join again (CLU-2). */
-export async function forgetNode(dataDir: string): Promise<void> {
+export async function deleteJoinFiles(dataDir: string): Promise<void> {
   // Delete the identity last: as long as it is there, the rest is known to be of an unfinished join.
   for (const name of ["state", "raft", "raft.acked", FILE]) await rm(join(dataDir, name), { recursive: true, force: true });
 }

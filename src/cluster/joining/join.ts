@@ -6,8 +6,8 @@ import { RoostError } from "../../base/errors.ts";
 import { createClient } from "../../base/rpc/rpc-client.ts";
 import { PROGRAM_LEVEL } from "../../state/levels.ts";
 import type { TlsIdentity } from "../../base/rpc/rpc.ts";
-import { chainOf, createKeyAndRequest, derToPem, fingerprint, fingerprints } from "./certificates.ts";
-import { shownCertificates } from "../../base/rpc/shown-certificates.ts";
+import { buildChain, createKeyAndRequest, derToPem, fingerprint, fingerprints } from "./certificates.ts";
+import { fetchServerChain } from "../../base/rpc/shown-certificates.ts";
 import { parseToken } from "./tokens.ts";
 
 export interface JoinOptions {
@@ -46,7 +46,7 @@ export interface NodeIdentity {
 export async function joinCluster(tokenText: string, options: JoinOptions): Promise<NodeIdentity> {
   const token = parseToken(tokenText);
   const deadlineMs = Date.now() + options.timeoutMs;
-  const pinned = await findNode(token.addresses, token.caFingerprint, deadlineMs);
+  const pinned = await findJoinTarget(token.addresses, token.caFingerprint, deadlineMs);
   const { keyPem, requestPem } = await createKeyAndRequest();
   const endpoints = [pinned.address, ...token.addresses.filter((address) => address !== pinned.address)];
   const client = createClient({ endpoints, tls: { ca: pinned.ca } });
@@ -76,7 +76,7 @@ export async function joinCluster(tokenText: string, options: JoinOptions): Prom
       nodeId: answer.nodeId,
       peerId: answer.peerId,
       generation: Math.max(1, answer.generation),
-      tls: { ca: answer.caCertificate, cert: chainOf(answer.certificate, answer.caCertificate), key: keyPem },
+      tls: { ca: answer.caCertificate, cert: buildChain(answer.certificate, answer.caCertificate), key: keyPem },
       peers: answer.peers,
       endpoints,
     };
@@ -95,15 +95,15 @@ export async function confirmJoin(identity: NodeIdentity, limits: { timeoutMs: n
   }
 }
 
-const DIAL_MS = 5_000;
+const DIAL_TIMEOUT_MS = 5_000;
 
 /** The first node of the cluster that answers, and the CA that the token names. */
-export async function findNode(addresses: string[], wanted: string, deadlineMs: number): Promise<{ address: string; ca: string }> {
+export async function findJoinTarget(addresses: string[], wanted: string, deadlineMs: number): Promise<{ address: string; ca: string }> {
   const failures: string[] = [];
   for (const address of addresses) {
-    const leftMs = Math.min(DIAL_MS, deadlineMs - Date.now());
+    const leftMs = Math.min(DIAL_TIMEOUT_MS, deadlineMs - Date.now());
     if (leftMs <= 0) break;
-    const shown = await shownCertificates(address, leftMs).catch((error: Error) => error);
+    const shown = await fetchServerChain(address, leftMs).catch((error: Error) => error);
     if (shown instanceof Error) {
       failures.push(`${address}: ${shown.message}`);
       continue;

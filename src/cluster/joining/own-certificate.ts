@@ -1,23 +1,23 @@
 /** This node's own certificate and key, for all parts that connect or listen with it, and the CAs whose certificates it accepts. */
 import { X509Certificate } from "node:crypto";
-import { certificatesIn, isSignedBy, nodeOfCertificate } from "../../base/rpc/node-certificate.ts";
+import { splitPem, isSignedBy, certificateNodeId } from "../../base/rpc/node-certificate.ts";
 import type { TlsIdentity } from "../../base/rpc/rpc.ts";
 import { type Cluster, trustedCas } from "../../model/cluster.ts";
-import { changeIdentity, type Identity } from "./identity.ts";
+import { updateIdentity, type Identity } from "./identity.ts";
 
-export class OwnCertificate {
+export class NodeCertificate {
   readonly #dataDir: string;
   readonly #listeners: ((tls: TlsIdentity) => void)[] = [];
   #tls: TlsIdentity;
   /** Of the CA of before, while that is trusted; null: there is none. */
-  #former: Pick<TlsIdentity, "cert" | "key"> | null;
+  #previous: Pick<TlsIdentity, "cert" | "key"> | null;
   /** Resolves when the change under way is stored. */
-  #changed: Promise<void> = Promise.resolve();
+  #pendingWrite: Promise<void> = Promise.resolve();
 
   constructor(dataDir: string, { tls, formerTls = null }: Identity) {
     this.#dataDir = dataDir;
     this.#tls = tls;
-    this.#former = formerTls;
+    this.#previous = formerTls;
   }
 
   /** The present one. Ask again for each new connection. */
@@ -26,8 +26,8 @@ export class OwnCertificate {
   }
 
   /** What the API shows. While the CA is being replaced, users know only the one of before. */
-  get shown(): TlsIdentity {
-    return { ...this.#tls, ...this.#former };
+  get served(): TlsIdentity {
+    return { ...this.#tls, ...this.#previous };
   }
 
   /** For parts that listen with it. Connections that stand go on with the certificate that they were made with. */
@@ -40,20 +40,20 @@ export class OwnCertificate {
    * @param renewed null: only the CAs may have changed
    */
   replace(renewed: TlsIdentity | null, cluster: Cluster): Promise<void> {
-    const change = this.#changed.then(async () => {
+    const change = this.#pendingWrite.then(async () => {
       const { formerCa } = cluster;
-      const { cert, key } = this.shown;
-      const isOfFormerCa = formerCa !== undefined && nodeOfCertificate(new X509Certificate(cert), formerCa) !== null;
+      const { cert, key } = this.served;
+      const isOfFormerCa = formerCa !== undefined && certificateNodeId(new X509Certificate(cert), formerCa) !== null;
       const own = renewed ?? this.#tls;
       const tls = { ...own, ca: withIssuer(trustedCas(cluster), own) };
       if (renewed === null && tls.ca === this.#tls.ca) return;
       const formerTls = isOfFormerCa ? { cert, key } : null;
-      await changeIdentity(this.#dataDir, { tls, formerTls });
+      await updateIdentity(this.#dataDir, { tls, formerTls });
       this.#tls = tls;
-      this.#former = formerTls;
+      this.#previous = formerTls;
       for (const listener of this.#listeners) listener(tls);
     });
-    this.#changed = change.catch(() => {});
+    this.#pendingWrite = change.catch(() => {});
     return change;
   }
 }
@@ -64,6 +64,6 @@ export class OwnCertificate {
  */
 function withIssuer(cas: string, { ca, cert }: TlsIdentity): string {
   const certificate = new X509Certificate(cert);
-  const issuer = certificatesIn(ca).find((one) => isSignedBy(certificate, one));
+  const issuer = splitPem(ca).find((one) => isSignedBy(certificate, one));
   return issuer === undefined || cas.includes(issuer) ? cas : `${cas}${issuer}\n`;
 }

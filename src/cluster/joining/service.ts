@@ -5,7 +5,7 @@
 import type { Clock } from "../../base/clock.ts";
 import type { LeaderService } from "../leadership.ts";
 import { isPeer } from "../../model/membership.ts";
-import { settingsOf } from "../../model/placement/placement.ts";
+import { getSettings } from "../../model/placement/placement.ts";
 import { nextMembershipStep } from "../membership.ts";
 import type { Replica } from "../replica.ts";
 
@@ -17,7 +17,7 @@ export function joiningService(replica: Replica, clock: Clock): LeaderService {
   const waitingSince = new Map<string, number>();
   return {
     name: "joining",
-    everyMs: 200,
+    intervalMs: 200,
     onChange: false,
     async run(term) {
       const view = replica.view();
@@ -38,10 +38,10 @@ export function joiningService(replica: Replica, clock: Clock): LeaderService {
         if (node.removing === undefined || node.leftOut !== undefined || node.state === "removed" || isPeer(peers, node.peerId)) continue;
         await replica.propose({ type: "node.removed", nodeId: node.id }, { actor: "leader", term });
       }
-      const heard = replica.peersHeard();
+      const heard = replica.peerContact();
       const self = view.nodes.get(replica.nodeId)?.peerId;
       if (heard === null || self === undefined) return;
-      const settings = settingsOf(view);
+      const settings = getSettings(view);
       const step = nextMembershipStep({
         nodes: [...view.nodes.values()],
         membership: replica.membership(),

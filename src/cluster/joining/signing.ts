@@ -4,37 +4,37 @@
  */
 import { createSign, createVerify, X509Certificate } from "node:crypto";
 import { invalid, denied } from "../../base/errors.ts";
-import { nodeOfCertificate } from "../../base/rpc/node-certificate.ts";
+import { certificateNodeId } from "../../base/rpc/node-certificate.ts";
 import { createClient } from "../../base/rpc/rpc-client.ts";
 import { parseAddress } from "../../base/host-port.ts";
 import type { TlsIdentity } from "../../base/rpc/rpc.ts";
 import { type Cluster, trustedCas } from "../../model/cluster.ts";
-import { isAnswering, type Node } from "../../model/node.ts";
+import { isResponsive, type Node } from "../../model/node.ts";
 import type { Settings } from "../../model/settings.ts";
 import type { View } from "../../model/view.ts";
 import type { Vault } from "../secrets/vault.ts";
-import { chainOf, createKeyAndRequest, issue, NODE_TTL_MS } from "./certificates.ts";
+import { buildChain, createKeyAndRequest, issueCertificate, NODE_TTL_MS } from "./certificates.ts";
 
-const ASK_LIMIT_MS = 10_000;
+const REQUEST_TIMEOUT_MS = 10_000;
 
 /** What a signer needs besides the state: wall clock, ms, and at least 8 random bytes. */
-export interface Stamp {
+export interface SigningParams {
   nowMs: number;
   serial: Uint8Array;
 }
 
-interface Signed {
+interface SignedCertificate {
   certificate: string;
   caCertificate: string;
 }
 
 /** How long a node's new certificate is valid, ms. An old state may lack the setting. */
-export function nodeLifeMs({ settings }: { settings: Partial<Settings> }): number {
+export function nodeCertificateTtlMs({ settings }: { settings: Partial<Settings> }): number {
   return settings["node.certificateMs"] ?? NODE_TTL_MS;
 }
 
 /** Names and addresses that people may use for a node, beside its id. */
-export function namesOf({ name, apiAddress, peerAddress }: Pick<Node, "name" | "apiAddress" | "peerAddress">): string[] {
+export function subjectAltNames({ name, apiAddress, peerAddress }: Pick<Node, "name" | "apiAddress" | "peerAddress">): string[] {
   return [parseAddress(apiAddress)?.host ?? "", parseAddress(peerAddress)?.host ?? "", name];
 }
 
@@ -42,33 +42,33 @@ export function namesOf({ name, apiAddress, peerAddress }: Pick<Node, "name" | "
 export async function newIdentity(
   { view, cluster, vault, own }: { view: View; cluster: Cluster; vault: Vault; own: TlsIdentity },
   me: Node,
-  stamp: Stamp,
+  stamp: SigningParams,
 ): Promise<TlsIdentity> {
   const { keyPem, requestPem } = await createKeyAndRequest();
   const { certificate, caCertificate } = vault.canRead(view)
-    ? await signFor(me, requestPem, { view, cluster, vault }, stamp)
-    : await askVoter(view, own, requestPem);
-  return { ca: caCertificate, cert: chainOf(certificate, caCertificate), key: keyPem };
+    ? await signNodeCertificate(me, requestPem, { view, cluster, vault }, stamp)
+    : await requestFromVoter(view, own, requestPem);
+  return { ca: caCertificate, cert: buildChain(certificate, caCertificate), key: keyPem };
 }
 
 /** Signs for a node that is known to be who it says. */
-export async function signFor(
+export async function signNodeCertificate(
   node: Node,
   requestPem: string,
   { view, cluster, vault }: { view: View; cluster: Cluster; vault: Vault },
-  { nowMs, serial }: Stamp,
-): Promise<Signed> {
-  const certificate = await issue(vault.ca(view, cluster), requestPem, {
+  { nowMs, serial }: SigningParams,
+): Promise<SignedCertificate> {
+  const certificate = await issueCertificate(vault.ca(view, cluster), requestPem, {
     subject: { kind: "node", nodeId: node.id },
-    names: namesOf(node),
+    names: subjectAltNames(node),
     nowMs,
-    ttlMs: nodeLifeMs(cluster),
+    ttlMs: nodeCertificateTtlMs(cluster),
     serial,
   });
   return { certificate, caCertificate: trustedCas(cluster) };
 }
 
-async function askVoter(view: View, own: TlsIdentity, certificateRequest: string): Promise<Signed> {
+async function requestFromVoter(view: View, own: TlsIdentity, certificateRequest: string): Promise<SignedCertificate> {
   const voters = [...view.nodes.values()].filter(({ role }) => role === "voter").toSorted((a, b) => a.peerId - b.peerId);
   // Without its certificate: if that has ended, the connection would be refused.
   const client = createClient({
@@ -79,33 +79,33 @@ async function askVoter(view: View, own: TlsIdentity, certificateRequest: string
   try {
     const signature = createSign("sha256").update(certificateRequest).sign(own.key);
     const request = { certificateRequest, certificate: own.cert, signature };
-    return await client.call("ClusterService", "RenewCertificate", request, { timeoutMs: ASK_LIMIT_MS });
+    return await client.call("ClusterService", "RenewCertificate", request, { timeoutMs: REQUEST_TIMEOUT_MS });
   } finally {
     client.close();
   }
 }
 
 /**
- * Signs for another node, which asked by `askVoter`.
+ * Signs for another node, which asked by `requestFromVoter`.
  * @throws RoostError `denied` unless it is a node of this cluster that is heard of
  */
-export async function signForOther(
+export async function handleSigningRequest(
   { certificateRequest, certificate, signature }: { certificateRequest: string; certificate: string; signature: Uint8Array },
   state: { view: View; cluster: Cluster; vault: Vault },
-  stamp: Stamp,
-): Promise<Signed> {
+  stamp: SigningParams,
+): Promise<SignedCertificate> {
   let shown: X509Certificate;
   try {
     shown = new X509Certificate(certificate);
   } catch {
     throw invalid("certificate", "expected a certificate in PEM");
   }
-  const nodeId = nodeOfCertificate(shown, trustedCas(state.cluster));
+  const nodeId = certificateNodeId(shown, trustedCas(state.cluster));
   const isItsKey = createVerify("sha256").update(certificateRequest).verify(shown.publicKey, signature);
   const node = nodeId === null || !isItsKey ? undefined : state.view.nodes.get(nodeId);
   if (node === undefined) throw denied("this is not asked by a node of the cluster");
   // One that was away past the end of its certificate has to show a token first. Until it was heard, nobody can tell.
-  if (!isAnswering(node) || node.lapsed !== undefined)
+  if (!isResponsive(node) || node.lapsed !== undefined)
     throw denied(`node ${node.name} is ${node.lapsed === undefined ? node.state : "lapsed"}: no certificate for it`);
-  return await signFor(node, certificateRequest, state, stamp);
+  return await signNodeCertificate(node, certificateRequest, state, stamp);
 }

@@ -3,7 +3,7 @@ import { createHash } from "node:crypto";
 import { invalid } from "../../base/errors.ts";
 import { parseAddress } from "../../base/host-port.ts";
 
-export interface TokenText {
+export interface JoinTokenPayload {
   id: string;
   /** base64url of 32 random bytes. */
   secret: string;
@@ -18,13 +18,13 @@ export interface TokenText {
 const PREFIX = "roost1.";
 const MAX_LENGTH = 8_192;
 
-export function formatToken(token: TokenText): string {
+export function formatToken(token: JoinTokenPayload): string {
   const parts = { i: token.id, s: token.secret, f: token.caFingerprint, a: token.addresses, c: token.clusterId };
   return PREFIX + Buffer.from(JSON.stringify(parts)).toString("base64url");
 }
 
 /** True if the text can be read as a token. */
-export function isToken(text: string): boolean {
+export function isJoinToken(text: string): boolean {
   try {
     parseToken(text);
     return true;
@@ -37,7 +37,7 @@ export function isToken(text: string): boolean {
  * Reads a token's text.
  * @throws RoostError `invalid` on field `token`. The message never repeats the text itself (SEC-5).
  */
-export function parseToken(text: string): TokenText {
+export function parseToken(text: string): JoinTokenPayload {
   const hint = "copy the whole line that `roost token create` printed; it begins with roost1.";
   const trimmed = text.trim();
   if (!trimmed.startsWith(PREFIX) || trimmed.length > MAX_LENGTH) throw invalid("token", "this is not a join token", hint);
@@ -62,7 +62,7 @@ export function parseToken(text: string): TokenText {
   return { id, secret, caFingerprint, addresses, ...(typeof clusterId === "string" && { clusterId }) };
 }
 
-export function secretText(secret: Uint8Array): string {
+export function encodeSecret(secret: Uint8Array): string {
   return Buffer.from(secret).toString("base64url");
 }
 
@@ -78,7 +78,7 @@ export function hashSecret(secret: string): string {
  * The id of a joining node: a UUID (RFC 9562, version 8) made from its key and the token's secret. If the answer was lost and the node asks
  * again, it gets the same id; no other node can get it.
  */
-export function joiningId(certificateRequest: string, secret: string): string {
+export function deriveNodeId(certificateRequest: string, secret: string): string {
   const hex = createHash("sha256")
     .update(JSON.stringify([certificateRequest, secret]))
     .digest("hex");

@@ -1,18 +1,18 @@
 /** A backup: the whole state at one index, as rows, in a checked file (RAFT-8; framing in src/base/framed.ts). */
 import { open } from "node:fs/promises";
 import { RoostError } from "../../base/errors.ts";
-import { BACKUP_MAGIC, FrameReader, FrameWriter } from "../../base/framed.ts";
+import { STATE_BACKUP_MAGIC, FrameReader, FrameWriter } from "../../base/framed.ts";
 import { decodeValue, encodeValue } from "../../base/values.ts";
-import { readWrittenRows, RowsWriter, UnknownTable } from "../../state/codec.ts";
-import { ofNewerProgram, requireSupportedLevel } from "../../state/levels.ts";
-import { type AppliedRequest, packed } from "../../state/requests.ts";
+import { decodeRows, RowsWriter, UnknownTableError } from "../../state/codec.ts";
+import { newerVersionError, requireSupportedLevel } from "../../state/levels.ts";
+import { type AppliedRequest, packResult } from "../../state/requests.ts";
 import { type RowChange, State } from "../../state/state.ts";
-import type { FrozenTable } from "./digest.ts";
+import type { TableSnapshot } from "./digest.ts";
 
 const FRAME_BYTES = 256 * 1024;
 const READ_BYTES = 1 << 20;
 
-export interface BackupHead {
+export interface StateBackupHeader {
   clusterId: string;
   name: string;
   generation: number;
@@ -25,14 +25,14 @@ export interface BackupHead {
 }
 
 /** Yields the file's bytes piece by piece, as fast as the caller writes them. */
-export function* backupOf(head: BackupHead, tables: readonly FrozenTable[]): Generator<Uint8Array> {
+export function* encodeStateBackup(head: StateBackupHeader, tables: readonly TableSnapshot[]): Generator<Uint8Array> {
   const writer = new FrameWriter();
-  yield writer.begin(BACKUP_MAGIC);
+  yield writer.begin(STATE_BACKUP_MAGIC);
   yield writer.frame(encodeValue(head));
   const written = new RowsWriter();
   for (const { table, keys, row } of tables) {
     for (const [i, key] of keys.entries()) {
-      const stored = encodeValue(table === "requests" ? [packed(row(i) as AppliedRequest)] : row(i));
+      const stored = encodeValue(table === "requests" ? [packResult(row(i) as AppliedRequest)] : row(i));
       if (written.bytes > 0 && written.bytes + stored.length > FRAME_BYTES) yield writer.frame(written.take());
       written.add(table, key, stored);
     }
@@ -45,8 +45,8 @@ export function* backupOf(head: BackupHead, tables: readonly FrozenTable[]): Gen
  * Reads a backup. Returns only after the whole file was checked.
  * @throws RoostError `precondition` if it cannot be read, `damaged` with the place, `unsupported` if it is of a newer roost.
  */
-export async function readBackup(path: string): Promise<{ head: BackupHead; state: State }> {
-  const reader = new FrameReader(`backup ${path}`, BACKUP_MAGIC);
+export async function readStateBackup(path: string): Promise<{ head: StateBackupHeader; state: State }> {
+  const reader = new FrameReader(`backup ${path}`, STATE_BACKUP_MAGIC);
   const payloads: Uint8Array[] = [];
   const file = await open(path, "r").catch((thrown: Error) => {
     throw new RoostError({ kind: "precondition", reason: `cannot read ${path}: ${thrown.message}` });
@@ -63,27 +63,27 @@ export async function readBackup(path: string): Promise<{ head: BackupHead; stat
   }
   reader.finish();
   const [first, ...rest] = payloads;
-  const head = headOf(path, first ?? new Uint8Array());
+  const head = parseHeader(path, first ?? new Uint8Array());
   const state = new State();
-  for (const payload of rest) for (const row of rowsOf(path, payload)) state.write(row);
+  for (const payload of rest) for (const row of parseRows(path, payload)) state.write(row);
   requireSupportedLevel(state.cluster, `backup ${path}`);
-  state.moveTo(head);
+  state.setPosition(head);
   return { head, state };
 }
 
-function headOf(path: string, payload: Uint8Array): BackupHead {
+function parseHeader(path: string, payload: Uint8Array): StateBackupHeader {
   try {
-    return decodeValue(payload) as BackupHead;
+    return decodeValue(payload) as StateBackupHeader;
   } catch (thrown) {
     throw new RoostError({ kind: "damaged", what: `backup ${path}` }, undefined, { cause: thrown });
   }
 }
 
-function rowsOf(path: string, payload: Uint8Array): RowChange[] {
+function parseRows(path: string, payload: Uint8Array): RowChange[] {
   try {
-    return readWrittenRows(payload);
+    return decodeRows(payload);
   } catch (thrown) {
-    if (thrown instanceof UnknownTable) throw ofNewerProgram(`backup ${path}, with a table ${thrown.message}`);
+    if (thrown instanceof UnknownTableError) throw newerVersionError(`backup ${path}, with a table ${thrown.message}`);
     throw new RoostError({ kind: "damaged", what: `backup ${path}` }, undefined, { cause: thrown });
   }
 }

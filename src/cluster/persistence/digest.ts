@@ -10,26 +10,26 @@ import type { TableDigest } from "../../model/digest.ts";
 import type { Store } from "../store.ts";
 import { clusterLevel } from "../../state/levels.ts";
 import type { State } from "../../state/state.ts";
-import type { FrozenRows } from "../../state/table.ts";
-import { type TableName, tablesAt } from "../../state/tables.ts";
+import type { RowsSnapshot } from "../../state/table.ts";
+import { type TableName, tablesAtLevel } from "../../state/tables.ts";
 
 /** Longest time that the main thread is held at once, ms. */
 const SLICE_MS = 4;
 /** Pause between two slices. */
-const REST_MS = 2;
+const PAUSE_MS = 2;
 /** Rows between two looks at the clock. */
-const LOOK_EVERY = 32;
+const CLOCK_CHECK_ROWS = 32;
 
-export interface FrozenTable extends FrozenRows<unknown> {
+export interface TableSnapshot extends RowsSnapshot<unknown> {
   table: TableName;
 }
 
-export function freeze(state: State): FrozenTable[] {
-  return tablesAt(clusterLevel(state)).map((table) => ({ table, ...state.table(table).frozen() }));
+export function snapshotTables(state: State): TableSnapshot[] {
+  return tablesAtLevel(clusterLevel(state)).map((table) => ({ table, ...state.table(table).snapshot() }));
 }
 
 /** Answers `digest.ask` for this replica. A newer question ends the work for an older one. */
-export class DigestReports {
+export class DigestReporter {
   readonly #nodeId: string;
   readonly #effects: { store: Pick<Store, "propose">; clock: Clock; log: Logger };
   #work = new AbortController();
@@ -44,9 +44,9 @@ export class DigestReports {
     this.stop();
     const { store, clock, log } = this.#effects;
     const { signal } = (this.#work = new AbortController());
-    const frozen = freeze(state);
+    const frozen = snapshotTables(state);
     const run = async (): Promise<void> => {
-      const tables = await digestOf(frozen, clock, signal);
+      const tables = await computeDigests(frozen, clock, signal);
       if (tables === null) return;
       await store.propose({ type: "digest.report", nodeId: this.#nodeId, index, tables }, { actor: `node:${this.#nodeId}` });
     };
@@ -59,7 +59,7 @@ export class DigestReports {
 }
 
 /** Resolves with one digest for each table, or with null if `signal` aborts first. */
-export async function digestOf(frozen: readonly FrozenTable[], clock: Clock, signal: AbortSignal): Promise<TableDigest[] | null> {
+export async function computeDigests(frozen: readonly TableSnapshot[], clock: Clock, signal: AbortSignal): Promise<TableDigest[] | null> {
   const digests: TableDigest[] = [];
   let sliceMs = clock.monotonicMs();
   for (const { table, keys, row } of frozen) {
@@ -69,9 +69,9 @@ export async function digestOf(frozen: readonly FrozenTable[], clock: Clock, sig
       let sum = sums.get(first);
       if (sum === undefined) sums.set(first, (sum = { rows: 0, lanes: new Uint32Array(4) }));
       sum.rows += 1;
-      add(sum.lanes, hash("sha256", `${table}/${key}\n${canonical(row(i))}`, "buffer"));
-      if (i % LOOK_EVERY !== 0 || clock.monotonicMs() - sliceMs < SLICE_MS) continue;
-      await new Promise<void>((resolve) => void clock.after(REST_MS, resolve));
+      addHash(sum.lanes, hash("sha256", `${table}/${key}\n${canonicalJson(row(i))}`, "buffer"));
+      if (i % CLOCK_CHECK_ROWS !== 0 || clock.monotonicMs() - sliceMs < SLICE_MS) continue;
+      await new Promise<void>((resolve) => void clock.after(PAUSE_MS, resolve));
       if (signal.aborted) return null;
       sliceMs = clock.monotonicMs();
     }
@@ -80,20 +80,20 @@ export async function digestOf(frozen: readonly FrozenTable[], clock: Clock, sig
     digests.push({
       table,
       rows: keys.length,
-      hash: hex(whole),
+      hash: toHex(whole),
       ranges: [...sums]
-        .map(([first, sum]) => ({ first, rows: sum.rows, hash: hex(sum.lanes) }))
+        .map(([first, sum]) => ({ first, rows: sum.rows, hash: toHex(sum.lanes) }))
         .toSorted((a, b) => (a.first < b.first ? -1 : 1)),
     });
   }
   return digests;
 }
 
-function add(lanes: Uint32Array, bytes: Buffer): void {
+function addHash(lanes: Uint32Array, bytes: Buffer): void {
   for (const lane of [0, 1, 2, 3]) lanes[lane] = (lanes[lane] ?? 0) + bytes.readUInt32BE(lane * 4);
 }
 
-function hex(lanes: Uint32Array): string {
+function toHex(lanes: Uint32Array): string {
   return [...lanes].map((lane) => lane.toString(16).padStart(8, "0")).join("");
 }
 
@@ -101,30 +101,30 @@ function hex(lanes: Uint32Array): string {
  * Equal rows give equal texts, however they were made. The text is like JSON, with sorted names and without undefined fields; byte arrays
  * have a form that no other value has.
  */
-function canonical(value: unknown): string {
+function canonicalJson(value: unknown): string {
   if (typeof value === "string") return JSON.stringify(value);
   if (typeof value !== "object" || value === null) return JSON.stringify(value) ?? "null";
   if (value instanceof Uint8Array) return `<${Buffer.from(value.buffer, value.byteOffset, value.length).toString("base64")}>`;
-  if (Array.isArray(value)) return value.length === 0 ? "[]" : `[${value.map(canonical).join()}]`;
+  if (Array.isArray(value)) return value.length === 0 ? "[]" : `[${value.map(canonicalJson).join()}]`;
   let text = "{";
-  for (const name of namesOf(value)) {
+  for (const name of sortedKeys(value)) {
     const field = (value as Record<string, unknown>)[name];
-    if (field !== undefined) text += `"${name}":${canonical(field)},`;
+    if (field !== undefined) text += `"${name}":${canonicalJson(field)},`;
   }
   return `${text}}`;
 }
 
 /** Sorted names by unsorted names: most rows of a table have the same names in the same order. */
-const sorted = new Map<string, string[]>();
-const SORTED_MAX = 256;
+const sortedKeysCache = new Map<string, string[]>();
+const MAX_CACHED_KEYS = 256;
 
-function namesOf(value: object): string[] {
+function sortedKeys(value: object): string[] {
   const names = Object.keys(value);
   const mark = names.join("\u0000");
-  let known = sorted.get(mark);
+  let known = sortedKeysCache.get(mark);
   if (known === undefined) {
-    if (sorted.size >= SORTED_MAX) sorted.clear();
-    sorted.set(mark, (known = names.toSorted()));
+    if (sortedKeysCache.size >= MAX_CACHED_KEYS) sortedKeysCache.clear();
+    sortedKeysCache.set(mark, (known = names.toSorted()));
   }
   return known;
 }

@@ -4,26 +4,26 @@
  */
 import { crc32 } from "node:zlib";
 import { RoostError, unavailable, invalid } from "../../base/errors.ts";
-import { levelCode, levelReason } from "../../base/level.ts";
+import { levelErrorCode, levelErrorMessage } from "../../base/level.ts";
 import { decodeValue } from "../../base/values.ts";
-import { encodeCheckpointHead, RowsWriter } from "../../state/codec.ts";
+import { encodeCheckpointHeader, RowsWriter } from "../../state/codec.ts";
 import type { Position } from "../../state/state.ts";
 import type { CheckpointChunk } from "../../raft/transport/links.ts";
-import { type Digest, type Half, HALF_KEY, POSITION_KEY, rangeOf, readKey, unseal, withRow } from "./state-rows.ts";
-import { type DatabaseSnapshot, damagedState } from "./state-database.ts";
+import { type Digest, type Half, HALF_KEY, POSITION_KEY, halfRange, parseRowKey, stripChecksum, addToDigest } from "./state-rows.ts";
+import { type DatabaseSnapshot, corruptStateError } from "./state-database.ts";
 
 /** A chunk ends when it has this much. Rows are never cut. */
 const CHUNK_BYTES = 256 * 1024;
 
 /** Where a chunk ended: the last key in it, and the checksum of everything up to there. */
-interface Mark {
+interface ChunkBoundary {
   key: string;
   crc: number;
   /** Digest of the rows up to there. */
   digest: Digest;
 }
 
-export class FrozenState {
+export class StateSnapshot {
   readonly position: Position;
   readonly #snapshot: DatabaseSnapshot;
   readonly #path: string;
@@ -31,22 +31,22 @@ export class FrozenState {
   /** Digest of all rows. */
   readonly #digest: Digest;
   /** One for each chunk that was read. */
-  readonly #marks: Mark[] = [];
+  readonly #boundaries: ChunkBoundary[] = [];
   #closed = false;
 
-  static async of(snapshot: DatabaseSnapshot, path: string): Promise<FrozenState> {
+  static async open(snapshot: DatabaseSnapshot, path: string): Promise<StateSnapshot> {
     const one = async (key: string): Promise<unknown> => {
       for await (const [found, value] of snapshot.iterator({ gte: key, lt: `${key}\0` }))
-        return decodeValue(unseal(found.slice(-2), value));
+        return decodeValue(stripChecksum(found.slice(-2), value));
       throw unavailable(`there is no state in ${path} yet`, "ask another node");
     };
     try {
       const half = (await one(HALF_KEY)) as Half;
       const { rows, sum, ...position } = (await one(`${half}!${POSITION_KEY}`)) as Position & Digest;
-      return new FrozenState(snapshot, path, half, position, { rows, sum });
+      return new StateSnapshot(snapshot, path, half, position, { rows, sum });
     } catch (thrown) {
       await snapshot.close();
-      throw faultOf(path, thrown);
+      throw toReadError(path, thrown);
     }
   }
 
@@ -65,26 +65,27 @@ export class FrozenState {
    */
   async chunk(number: number): Promise<CheckpointChunk | null> {
     if (this.#closed) throw unavailable("the checkpoint is not held any more", "ask for a fresh one");
-    if (number === 0) return this.#made(0, `${this.#half}!${POSITION_KEY}`, encodeCheckpointHead(this.position), { rows: 0, sum: 0 });
-    const before = this.#marks[number - 1];
+    if (number === 0)
+      return this.#finishChunk(0, `${this.#half}!${POSITION_KEY}`, encodeCheckpointHeader(this.position), { rows: 0, sum: 0 });
+    const before = this.#boundaries[number - 1];
     if (before === undefined) throw invalid("chunk", `${number} before ${number - 1}`);
     const rows = new RowsWriter();
     let last = before.key;
     let { digest } = before;
     try {
-      for await (const [key, value] of this.#snapshot.iterator({ gt: last, lt: rangeOf(this.#half).lt ?? "" })) {
+      for await (const [key, value] of this.#snapshot.iterator({ gt: last, lt: halfRange(this.#half).lt ?? "" })) {
         this.#add(rows, key.slice(2), value);
-        digest = withRow(digest, value);
+        digest = addToDigest(digest, value);
         last = key;
         if (rows.bytes >= CHUNK_BYTES) break;
       }
     } catch (thrown) {
-      throw faultOf(this.#path, thrown);
+      throw toReadError(this.#path, thrown);
     }
-    if (rows.bytes > 0) return this.#made(number, last, rows.take(), digest);
+    if (rows.bytes > 0) return this.#finishChunk(number, last, rows.take(), digest);
     // LevelDB silently skips a block that it cannot read.
     if (digest.rows !== this.#digest.rows || digest.sum !== this.#digest.sum)
-      throw damagedState(this.#path, `${digest.rows} of ${this.#digest.rows} rows can be read`);
+      throw corruptStateError(this.#path, `${digest.rows} of ${this.#digest.rows} rows can be read`);
     return null;
   }
 
@@ -96,19 +97,19 @@ export class FrozenState {
   }
 
   #add(rows: RowsWriter, key: string, value: Uint8Array): void {
-    const { table, id } = readKey(key);
-    rows.add(table, id, unseal(key, value));
+    const { table, id } = parseRowKey(key);
+    rows.add(table, id, stripChecksum(key, value));
   }
 
-  #made(number: number, key: string, bytes: Uint8Array<ArrayBuffer>, digest: Digest): CheckpointChunk {
-    const crc = crc32(bytes, this.#marks[number - 1]?.crc ?? 0);
-    this.#marks[number] = { key, crc, digest };
+  #finishChunk(number: number, key: string, bytes: Uint8Array<ArrayBuffer>, digest: Digest): CheckpointChunk {
+    const crc = crc32(bytes, this.#boundaries[number - 1]?.crc ?? 0);
+    this.#boundaries[number] = { key, crc, digest };
     return { bytes, crc };
   }
 }
 
 /** A read error of the disk is no proof of damaged data: it may pass. */
-function faultOf(path: string, thrown: unknown): unknown {
-  const isOther = thrown instanceof RoostError || levelCode(thrown) === "LEVEL_IO_ERROR";
-  return isOther ? thrown : damagedState(path, levelReason(thrown), thrown);
+function toReadError(path: string, thrown: unknown): unknown {
+  const isOther = thrown instanceof RoostError || levelErrorCode(thrown) === "LEVEL_IO_ERROR";
+  return isOther ? thrown : corruptStateError(path, levelErrorMessage(thrown), thrown);
 }

@@ -1,18 +1,18 @@
 /**
  * Lets one node go on alone from a given state, for `cluster recover` and `state restore`. The result is the state with a
- * `cluster.recover` applied, at a higher index and term than any before. The node's log begins anew there when it starts (openLogFor), and
+ * `cluster.recover` applied, at a higher index and term than any before. The node's log begins anew there when it starts (openRaftLog), and
  * all other nodes get the state as a checkpoint.
  */
 import { RoostError } from "../../base/errors.ts";
 import { newId } from "../../base/ids.ts";
 import { REVISIONS_PER_GENERATION } from "../../model/heartbeat.ts";
-import { firstMembership } from "../../model/membership.ts";
+import { initialMembership } from "../../model/membership.ts";
 import { apply } from "../../state/apply.ts";
-import { ownRequestId } from "../../state/requests.ts";
+import { nodeRequestId } from "../../state/requests.ts";
 import type { Position, RowChange, State } from "../../state/state.ts";
 import type { Command } from "../../state/commands.ts";
 
-export interface Rebuilt {
+export interface RebuildResult {
   position: Position;
   changes: RowChange[];
   peerId: number;
@@ -23,13 +23,13 @@ export function rebuild(
   state: State,
   command: Omit<Command<"cluster.recover">, "type">,
   by: { lastTerm: number; nowMs: number; actor: string },
-): Rebuilt {
+): RebuildResult {
   const at = {
     index: Math.max(state.index + 1, command.generation * REVISIONS_PER_GENERATION),
     term: Math.max(state.term, by.lastTerm) + 1,
   };
   const envelope = {
-    requestId: ownRequestId(at.index - 1, newId()),
+    requestId: nodeRequestId(at.index - 1, newId()),
     origin: command.keepNodeId,
     atMs: by.nowMs,
     actor: by.actor,
@@ -39,5 +39,5 @@ export function rebuild(
   const { outcome, changes } = apply(state, envelope, at);
   if (!outcome.ok) throw new RoostError(outcome.fault, outcome.hint);
   const peerId = outcome.result.peerId ?? 0;
-  return { position: { ...at, membership: firstMembership(peerId) }, changes, peerId };
+  return { position: { ...at, membership: initialMembership(peerId) }, changes, peerId };
 }

@@ -3,7 +3,7 @@ import { open, readdir, stat } from "node:fs/promises";
 import { join } from "node:path";
 import type { Level } from "level";
 import { RoostError } from "../../base/errors.ts";
-import { compactFiles, journalsOf, REWRITES } from "../../base/level.ts";
+import { compactFiles, listJournals, COMPACTION_PASSES } from "../../base/level.ts";
 
 export type Operation = { type: "put"; key: string; value: Uint8Array } | { type: "del"; key: string };
 
@@ -39,7 +39,7 @@ export interface StateDatabase extends RowReader {
 }
 
 /** The error for a state that is not what was written, wherever that is noticed. */
-export function damagedState(path: string, detail: string, cause?: unknown): RoostError {
+export function corruptStateError(path: string, detail: string, cause?: unknown): RoostError {
   return new RoostError(
     { kind: "damaged", what: `the state in ${path} (${detail})` },
     "this node must not use it: move the data folder away and join the cluster again with a new token",
@@ -55,7 +55,7 @@ const LAST_KEY = "~";
 const READ_AHEAD_BYTES = 128 * 1024;
 
 /** Rows to write before other work gets a turn. They take the main thread about a millisecond. */
-const ROWS_AT_ONCE = 100;
+const ROWS_PER_BATCH = 100;
 
 /**
  * LevelDB starts a new journal when its buffer of 4 MiB is full. A write of this much may fill it, because rows take up to twice as much
@@ -68,7 +68,7 @@ const JOURNAL_BYTES = 2 * 2 ** 20;
  * Uses LevelDB as the state's database.
  * @param syncFolder makes durable what LevelDB has written to a folder's journals.
  */
-export function overLevel(db: Level<string, Uint8Array>, syncFolder = syncJournals): StateDatabase {
+export function wrapLevelDb(db: Level<string, Uint8Array>, syncFolder = syncJournals): StateDatabase {
   return {
     async batch(operations, options) {
       const batch = db.batch();
@@ -78,16 +78,16 @@ export function overLevel(db: Level<string, Uint8Array>, syncFolder = syncJourna
         bytes += one.key.length + (one.type === "put" ? one.value.length : 0);
         if (one.type === "put") batch.put(one.key, one.value);
         else batch.del(one.key);
-        if (++taken % ROWS_AT_ONCE === 0) await new Promise((resolve) => setImmediate(resolve));
+        if (++taken % ROWS_PER_BATCH === 0) await new Promise((resolve) => setImmediate(resolve));
       }
-      const sync = options.sync || bytes + (await unsettledBytes(db.location)) > JOURNAL_BYTES;
+      const sync = options.sync || bytes + (await journalBytes(db.location)) > JOURNAL_BYTES;
       if (sync) await syncFolder(db.location);
       await batch.write({ sync });
     },
     iterator: (range) => db.iterator({ ...range, highWaterMarkBytes: READ_AHEAD_BYTES } as object),
     clear: (range) => db.clear(range),
     async rewrite() {
-      for (let pass = 0; pass < REWRITES; pass++) {
+      for (let pass = 0; pass < COMPACTION_PASSES; pass++) {
         await db.batch([FIRST_KEY, LAST_KEY].map((key) => ({ type: "del", key })));
         await compactFiles(db, FIRST_KEY, LAST_KEY);
       }
@@ -104,8 +104,8 @@ export function overLevel(db: Level<string, Uint8Array>, syncFolder = syncJourna
 }
 
 /** Bytes in the journal that is being written; Infinity while rows of the journal before it are not in a table yet. */
-async function unsettledBytes(folder: string): Promise<number> {
-  const journals = journalsOf(await readdir(folder));
+async function journalBytes(folder: string): Promise<number> {
+  const journals = listJournals(await readdir(folder));
   const [last] = journals;
   if (last === undefined) return 0;
   return journals.length > 1 ? Infinity : (await stat(join(folder, last)).catch(() => ({ size: Infinity }))).size;
@@ -116,7 +116,7 @@ async function unsettledBytes(folder: string): Promise<number> {
  * table: a power cut would lose these rows and keep later ones.
  */
 async function syncJournals(folder: string): Promise<void> {
-  for (const name of journalsOf(await readdir(folder))) {
+  for (const name of listJournals(await readdir(folder))) {
     await using file = await open(join(folder, name), "r").catch(() => null);
     // The journal is gone: its rows are in a table, which LevelDB has synced.
     if (file === null) continue;

@@ -8,19 +8,30 @@
  */
 import { Level } from "level";
 import { asRoostError, RoostError } from "../../base/errors.ts";
-import { levelCode, levelReason } from "../../base/level.ts";
+import { levelErrorCode, levelErrorMessage } from "../../base/level.ts";
 import { decodeValue } from "../../base/values.ts";
-import { NO_MEMBERSHIP } from "../../model/membership.ts";
-import { readRows, UnknownTable } from "../../state/codec.ts";
-import { ofNewerProgram, requireSupportedLevel } from "../../state/levels.ts";
-import { packed, type PackedAnswer } from "../../state/requests.ts";
+import { EMPTY_MEMBERSHIP } from "../../model/membership.ts";
+import { readRows, UnknownTableError } from "../../state/codec.ts";
+import { newerVersionError, requireSupportedLevel } from "../../state/levels.ts";
+import { packResult, type PackedResult } from "../../state/requests.ts";
 import { State, type Position, type RowChange } from "../../state/state.ts";
-import { FrozenState } from "./frozen-state.ts";
-import { type Digest, type Half, HALF_KEY, HalfRows, otherHalf, POSITION_KEY, rangeOf, readKey, seal, unseal } from "./state-rows.ts";
-import { damagedState, type Operation, overLevel, type StateDatabase } from "./state-database.ts";
+import { StateSnapshot } from "./frozen-state.ts";
+import {
+  type Digest,
+  type Half,
+  HALF_KEY,
+  HalfRows,
+  otherHalf,
+  POSITION_KEY,
+  halfRange,
+  parseRowKey,
+  addChecksum,
+  stripChecksum,
+} from "./state-rows.ts";
+import { corruptStateError, type Operation, wrapLevelDb, type StateDatabase } from "./state-database.ts";
 
 /** Limit of what waits for the disk. Beyond it the replica reports no further batch as applied until there is room. */
-const BACKLOG_MAX_BYTES = 64 * 2 ** 20;
+const MAX_BACKLOG_BYTES = 64 * 2 ** 20;
 
 /** Small, because rows are read once from start to end, at the agent's start and for checkpoints, and not again. */
 const BLOCK_CACHE_BYTES = 256 * 1024;
@@ -31,12 +42,12 @@ const SLICES_PER_SYNC = 8;
 export class StateDb {
   readonly #db: StateDatabase;
   readonly #path: string;
-  readonly #gather: (() => Promise<void>) | null;
+  readonly #coalesce: (() => Promise<void>) | null;
   #flushWaits = false;
   #tail: Promise<void> = Promise.resolve();
   /** Callers that wait until everything is written. While there are any, writes are not delayed to gather more. */
-  #awaited = 0;
-  #endGathering: () => void = () => {};
+  #waiters = 0;
+  #endCoalescing: () => void = () => {};
   /** Resolves when the half that is not valid has been emptied. */
   #clearing: Promise<void> = Promise.resolve();
   /** The newest change of each row that is not written yet. Rows are encoded only when they are written. */
@@ -45,7 +56,7 @@ export class StateDb {
    * Answers to nodes' own proposals that are not written yet; answers never change. There is one for each proposal, and they live long
    * enough to burden the garbage collector, so they are kept packed.
    */
-  #answers: PackedAnswer[] = [];
+  #pendingResults: PackedResult[] = [];
   #pendingBytes = 0;
   #failure: unknown = null;
   #rows = new HalfRows("a");
@@ -61,7 +72,7 @@ export class StateDb {
    */
   constructor(db: StateDatabase, path: string, gather: (() => Promise<void>) | null = null) {
     this.#db = db;
-    this.#gather = gather;
+    this.#coalesce = gather;
     this.#path = path;
   }
 
@@ -70,9 +81,9 @@ export class StateDb {
     try {
       await db.open();
     } catch (thrown) {
-      throw openFault(path, thrown);
+      throw openError(path, thrown);
     }
-    return new StateDb(overLevel(db), path, gather);
+    return new StateDb(wrapLevelDb(db), path, gather);
   }
 
   /**
@@ -82,15 +93,15 @@ export class StateDb {
    */
   async load(): Promise<{ state: State; position: Position }> {
     const state = new State();
-    let position: Position = { index: 0, term: 0, membership: NO_MEMBERSHIP };
+    let position: Position = { index: 0, term: 0, membership: EMPTY_MEMBERSHIP };
     try {
-      const half = await this.#halfThatCounts();
+      const half = await this.#activeHalf();
       if (half === null) return { state, position };
       this.#marked = true;
       let digest: Digest | null = null;
-      for await (const [key, value] of this.#db.iterator(rangeOf(half))) {
+      for await (const [key, value] of this.#db.iterator(halfRange(half))) {
         const name = key.slice(2);
-        const stored = decodeValue(unseal(name, value));
+        const stored = decodeValue(stripChecksum(name, value));
         if (name === POSITION_KEY) {
           const { rows, sum, ...found } = stored as Position & Digest;
           position = found;
@@ -99,8 +110,8 @@ export class StateDb {
           this.#rows = new HalfRows(half);
           continue;
         }
-        const { table, id } = readKey(name);
-        this.#rows.found(table, id, value);
+        const { table, id } = parseRowKey(name);
+        this.#rows.addExisting(table, id, value);
         for (const row of readRows(table, id, stored)) state.write(row);
       }
       const { rows, sum } = this.#rows.digest;
@@ -112,11 +123,13 @@ export class StateDb {
       requireSupportedLevel(state.cluster, `the state in ${this.#path}`);
       this.#clear(otherHalf(half));
     } catch (thrown) {
-      if (thrown instanceof UnknownTable) throw ofNewerProgram(`the state in ${this.#path}, with a table ${thrown.message}`);
+      if (thrown instanceof UnknownTableError) throw newerVersionError(`the state in ${this.#path}, with a table ${thrown.message}`);
       if (thrown instanceof RoostError) throw thrown;
-      throw levelCode(thrown) === "LEVEL_IO_ERROR" ? openFault(this.#path, thrown) : damagedState(this.#path, levelReason(thrown), thrown);
+      throw levelErrorCode(thrown) === "LEVEL_IO_ERROR"
+        ? openError(this.#path, thrown)
+        : corruptStateError(this.#path, levelErrorMessage(thrown), thrown);
     }
-    state.moveTo(position);
+    state.setPosition(position);
     return { state, position };
   }
 
@@ -127,22 +140,22 @@ export class StateDb {
   write(changes: readonly RowChange[], position: Position, bytes = 0): void {
     for (const change of changes) {
       if (change.table !== "requests") this.#pending.set(`${change.table}/${change.key}`, change);
-      else if (change.row !== null) this.#answers.push(packed(change.row));
+      else if (change.row !== null) this.#pendingResults.push(packResult(change.row));
     }
     this.#pendingBytes += bytes;
-    this.#moveTo(position);
+    this.#setPosition(position);
     if (this.#flushWaits) return;
     this.#flushWaits = true;
     this.#tail = this.#tail.then(async () => {
-      if (this.#awaited === 0) await this.#gathered();
+      if (this.#waiters === 0) await this.#waitForBatch();
       this.#flushWaits = false;
       await this.#flush(false);
     });
   }
 
   /** Resolves when the disk has caught up enough to take more; null if it has already. */
-  room(): Promise<void> | null {
-    return this.#pendingBytes > BACKLOG_MAX_BYTES ? this.#written() : null;
+  waitForCapacity(): Promise<void> | null {
+    return this.#pendingBytes > MAX_BACKLOG_BYTES ? this.#waitForWrites() : null;
   }
 
   /**
@@ -166,42 +179,42 @@ export class StateDb {
     this.#newest = position;
     // These changes belonged to the old state.
     this.#pending.clear();
-    this.#answers = [];
+    this.#pendingResults = [];
     this.#pendingBytes = 0;
     this.#tail = this.#tail.then(() => this.#flush(true));
-    await this.#written();
-    this.#check();
+    await this.#waitForWrites();
+    this.#throwIfFailed();
     this.#clear(before);
   }
 
   /** Freezes the present state, to be read in slices while the real one goes on. It holds disk space until it is closed. */
-  async freeze(): Promise<FrozenState> {
-    await this.#written();
-    this.#check();
-    return await FrozenState.of(this.#db.snapshot(), this.#path);
+  async snapshot(): Promise<StateSnapshot> {
+    await this.#waitForWrites();
+    this.#throwIfFailed();
+    return await StateSnapshot.open(this.#db.snapshot(), this.#path);
   }
 
   /** Resolves when all that was written before survives a power cut. */
   async sync(position: Position): Promise<void> {
     this.#tail = this.#tail.then(() => {
-      // `#moveTo` ignores an older position: a checkpoint may have been installed meanwhile.
-      this.#moveTo(position);
+      // `#setPosition` ignores an older position: a checkpoint may have been installed meanwhile.
+      this.#setPosition(position);
       return this.#flush(true);
     });
-    await this.#written();
-    this.#check();
+    await this.#waitForWrites();
+    this.#throwIfFailed();
   }
 
   /** Removes from the disk what was overwritten or deleted before this call. */
   async purge(): Promise<void> {
-    await this.#written();
+    await this.#waitForWrites();
     await this.#clearing;
-    this.#check();
+    this.#throwIfFailed();
     await this.#db.rewrite();
   }
 
   async close(): Promise<void> {
-    await this.#written();
+    await this.#waitForWrites();
     await this.#clearing;
     await this.#db.close();
   }
@@ -212,51 +225,51 @@ export class StateDb {
   }
 
   /** Resolves when everything handed in so far is written, and does not wait for more to gather. */
-  async #written(): Promise<void> {
-    this.#awaited += 1;
-    this.#endGathering();
+  async #waitForWrites(): Promise<void> {
+    this.#waiters += 1;
+    this.#endCoalescing();
     await this.#tail;
-    this.#awaited -= 1;
+    this.#waiters -= 1;
   }
 
-  #gathered(): Promise<void> {
+  #waitForBatch(): Promise<void> {
     return new Promise((resolve) => {
-      this.#endGathering = resolve;
-      void (this.#gather?.() ?? Promise.resolve()).then(resolve);
+      this.#endCoalescing = resolve;
+      void (this.#coalesce?.() ?? Promise.resolve()).then(resolve);
     });
   }
 
-  async #halfThatCounts(): Promise<Half | null> {
+  async #activeHalf(): Promise<Half | null> {
     for await (const [key, value] of this.#db.iterator({})) {
       if (key !== HALF_KEY) break;
-      const half = decodeValue(unseal(HALF_KEY, value));
+      const half = decodeValue(stripChecksum(HALF_KEY, value));
       if (half !== "a" && half !== "b") throw new Error(`no half is called ${JSON.stringify(half)}`);
       return half;
     }
-    return await this.#forgetUnfinished();
+    return await this.#discardPartial();
   }
 
   /** There are rows, but no valid half: slices of a new node's first checkpoint, which it did not live to install. Deletes them. */
-  async #forgetUnfinished(): Promise<null> {
+  async #discardPartial(): Promise<null> {
     for (const half of ["a", "b"] as const) {
       const position = `${half}!${POSITION_KEY}`;
       for await (const [key] of this.#db.iterator({ gte: position, lt: `${position}\0` }))
         throw new Error(`${JSON.stringify(key)} is there, but not which half counts`);
-      await this.#db.clear(rangeOf(half)).catch((thrown: unknown) => {
+      await this.#db.clear(halfRange(half)).catch((thrown: unknown) => {
         // This is no damage: the disk may only be full.
-        throw writeFault(this.#path, thrown);
+        throw writeError(this.#path, thrown);
       });
     }
     return null;
   }
 
   #clear(half: Half): void {
-    this.#clearing = this.#db.clear(rangeOf(half)).catch((thrown: unknown) => {
+    this.#clearing = this.#db.clear(halfRange(half)).catch((thrown: unknown) => {
       this.#failure ??= thrown;
     });
   }
 
-  #moveTo(position: Position): void {
+  #setPosition(position: Position): void {
     if (this.#newest === null || position.index >= this.#newest.index) this.#newest = position;
   }
 
@@ -264,9 +277,9 @@ export class StateDb {
     if (this.#newest === null || this.#failure !== null) return;
     // Take the changes out now. Encoding goes on over several turns, and changes that come meanwhile belong to the next write, as does a
     // checkpoint.
-    const operations = written(this.#rows, [...this.#pending.values()], this.#answers, this.#newest, !this.#marked);
+    const operations = batchOperations(this.#rows, [...this.#pending.values()], this.#pendingResults, this.#newest, !this.#marked);
     this.#pending.clear();
-    this.#answers = [];
+    this.#pendingResults = [];
     this.#pendingBytes = 0;
     this.#marked = true;
     try {
@@ -276,29 +289,29 @@ export class StateDb {
     }
   }
 
-  #check(): void {
-    if (this.#failure !== null) throw writeFault(this.#path, this.#failure);
+  #throwIfFailed(): void {
+    if (this.#failure !== null) throw writeError(this.#path, this.#failure);
   }
 }
 
 /** Yields one write: the rows, and at the end the position that they lead to, with a digest of all rows. */
-function* written(
+function* batchOperations(
   rows: HalfRows,
   changes: readonly RowChange[],
-  answers: readonly PackedAnswer[],
+  answers: readonly PackedResult[],
   position: Position,
   isFirst: boolean,
 ): Generator<Operation> {
   yield* rows.operations(changes);
-  yield* rows.answers(answers);
-  yield* rows.forget(position.index);
+  yield* rows.resultOperations(answers);
+  yield* rows.evictResults(position.index);
   const { half, digest } = rows;
-  yield { type: "put", key: `${half}!${POSITION_KEY}`, value: seal(POSITION_KEY, { ...position, ...digest }) };
-  if (isFirst) yield { type: "put", key: HALF_KEY, value: seal(HALF_KEY, half) };
+  yield { type: "put", key: `${half}!${POSITION_KEY}`, value: addChecksum(POSITION_KEY, { ...position, ...digest }) };
+  if (isFirst) yield { type: "put", key: HALF_KEY, value: addChecksum(HALF_KEY, half) };
 }
 
 /** The error for a write that did not reach the disk, or may not have. */
-function writeFault(path: string, thrown: unknown): RoostError {
+function writeError(path: string, thrown: unknown): RoostError {
   return new RoostError(
     { kind: "unavailable", reason: `cannot write the state in ${path}: ${asRoostError(thrown).message}` },
     "the agent stops, nothing that was acknowledged is lost: free space on its disk (df) or replace the disk, then start the agent again",
@@ -306,17 +319,17 @@ function writeFault(path: string, thrown: unknown): RoostError {
   );
 }
 
-function openFault(path: string, thrown: unknown): RoostError {
-  const code = levelCode(thrown);
+function openError(path: string, thrown: unknown): RoostError {
+  const code = levelErrorCode(thrown);
   if (code === "LEVEL_LOCKED") {
     return new RoostError(
       { kind: "precondition", reason: `${path} is in use by another process` },
       "a roost agent is running on this data folder: `roost down` stops it, `roost down --no-park` if there is no quorum",
     );
   }
-  if (code === "LEVEL_CORRUPTION") return damagedState(path, levelReason(thrown), thrown);
+  if (code === "LEVEL_CORRUPTION") return corruptStateError(path, levelErrorMessage(thrown), thrown);
   return new RoostError(
-    { kind: "unavailable", reason: `cannot open the state in ${path}: ${levelReason(thrown)}` },
+    { kind: "unavailable", reason: `cannot open the state in ${path}: ${levelErrorMessage(thrown)}` },
     "check that the folder exists, is writable, and that its disk is not full",
     { cause: thrown },
   );

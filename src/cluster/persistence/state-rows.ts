@@ -4,13 +4,13 @@
  */
 import { crc32 } from "node:zlib";
 import { encodeValue } from "../../base/values.ts";
-import { UnknownTable } from "../../state/codec.ts";
-import { OWN_KEPT_REVISIONS, packed, type PackedAnswer, revisionOf } from "../../state/requests.ts";
+import { UnknownTableError } from "../../state/codec.ts";
+import { NODE_RESULT_REVISIONS, packResult, type PackedResult, packedRevision } from "../../state/requests.ts";
 import type { RowChange } from "../../state/state.ts";
 import { TABLE_NAMES, type TableName, TABLES } from "../../state/tables.ts";
 import type { KeyRange, Operation } from "./state-database.ts";
 
-const TABLE_OF_PREFIX: ReadonlyMap<string, TableName> = new Map(TABLE_NAMES.map((table) => [TABLES[table].prefix, table]));
+const TABLE_BY_PREFIX: ReadonlyMap<string, TableName> = new Map(TABLE_NAMES.map((table) => [TABLES[table].prefix, table]));
 export const POSITION_KEY = "01";
 /** Says which half is valid. Sorts before both halves. */
 export const HALF_KEY = "00";
@@ -28,7 +28,7 @@ export function otherHalf(half: Half): Half {
 }
 
 /** All keys of a half, which begin with its letter and `!`; `"` is the next character after `!`. */
-export function rangeOf(half: Half): KeyRange {
+export function halfRange(half: Half): KeyRange {
   return { gte: `${half}!`, lt: `${half}"` };
 }
 
@@ -38,7 +38,7 @@ const CRC_BYTES = 4;
  * Returns the CRC-32 (zlib's) of key and value, then the encoded value (src/base/values.ts). The key is included to notice a row that lies
  * under another's key.
  */
-export function seal(key: string, value: unknown): Uint8Array {
+export function addChecksum(key: string, value: unknown): Uint8Array {
   const sealed = encodeValue(value, CRC_BYTES);
   const crc = crc32(sealed.subarray(CRC_BYTES), crc32(key));
   for (let i = 0; i < CRC_BYTES; i++) sealed[i] = crc >>> (24 - 8 * i);
@@ -49,36 +49,36 @@ export function seal(key: string, value: unknown): Uint8Array {
  * Returns the value's bytes.
  * @throws Error that names the key if they are not what was sealed.
  */
-export function unseal(key: string, sealed: Uint8Array): Uint8Array {
+export function stripChecksum(key: string, sealed: Uint8Array): Uint8Array {
   const value = sealed.subarray(CRC_BYTES);
-  if (sealed.length < CRC_BYTES || crc32(value, crc32(key)) !== crcOf(sealed) >>> 0)
+  if (sealed.length < CRC_BYTES || crc32(value, crc32(key)) !== readCrc(sealed) >>> 0)
     throw new Error(`the checksum of ${JSON.stringify(key)} is wrong`);
   return value;
 }
 
 /** Returns a signed number: V8 keeps those without a box. */
-function crcOf(sealed: Uint8Array): number {
+function readCrc(sealed: Uint8Array): number {
   return (sealed[0]! << 24) | (sealed[1]! << 16) | (sealed[2]! << 8) | sealed[3]!;
 }
 
 /** Adds a row to the digest. */
-export function withRow({ rows, sum }: Digest, sealed: Uint8Array): Digest {
-  return { rows: rows + 1, sum: (sum + crcOf(sealed)) >>> 0 };
+export function addToDigest({ rows, sum }: Digest, sealed: Uint8Array): Digest {
+  return { rows: rows + 1, sum: (sum + readCrc(sealed)) >>> 0 };
 }
 
 /**
  * Returns table and id of a stored row.
  * @param key without the half.
- * @throws UnknownTable
+ * @throws UnknownTableError
  */
-export function readKey(key: string): { table: TableName; id: string } {
-  const table = TABLE_OF_PREFIX.get(key.slice(0, 2));
-  if (table === undefined) throw new UnknownTable(JSON.stringify(key.slice(0, 2)));
+export function parseRowKey(key: string): { table: TableName; id: string } {
+  const table = TABLE_BY_PREFIX.get(key.slice(0, 2));
+  if (table === undefined) throw new UnknownTableError(JSON.stringify(key.slice(0, 2)));
   return { table, id: key.slice(3) };
 }
 
 /** Limit of the answers to nodes' own proposals in one row, to keep rows short. */
-const ANSWERS_PER_ROW = 1_000;
+const RESULTS_PER_ROW = 1_000;
 
 /** What must be known of a half's rows to write more of them. */
 export class HalfRows {
@@ -91,7 +91,7 @@ export class HalfRows {
   #rows = 0;
   #sum = 0;
   /** For each row of answers its last revision, oldest first. They are deleted in that order. */
-  #answers: number[] = [];
+  #resultRows: number[] = [];
 
   constructor(half: Half) {
     this.half = half;
@@ -102,42 +102,42 @@ export class HalfRows {
   }
 
   /** Counts a row that is already stored. To be called in order of the keys, after checking the value. */
-  found(table: TableName, id: string, value: Uint8Array): void {
+  addExisting(table: TableName, id: string, value: Uint8Array): void {
     this.#count(table, id, value);
-    if (table === "requests") this.#answers.push(Number(id));
+    if (table === "requests") this.#resultRows.push(Number(id));
   }
 
   /** Yields the operations that store the changes. Answers among them must be in order of their revisions, and later than all before. */
   *operations(changes: Iterable<RowChange>): Generator<Operation> {
-    const answers: PackedAnswer[] = [];
+    const answers: PackedResult[] = [];
     for (const change of changes) {
       if (change.table !== "requests") yield this.#operation(change.table, change.key, change.row);
-      else if (change.row !== null) answers.push(packed(change.row));
+      else if (change.row !== null) answers.push(packResult(change.row));
     }
-    yield* this.answers(answers);
+    yield* this.resultOperations(answers);
   }
 
   /** Yields the operations that store answers to nodes' own proposals. They must be in order of their revisions, and later than all before. */
-  *answers(answers: readonly PackedAnswer[]): Generator<Operation> {
-    for (let at = 0; at < answers.length; at += ANSWERS_PER_ROW) {
-      const some = answers.slice(at, at + ANSWERS_PER_ROW);
-      const revision = revisionOf(some.at(-1)!);
-      this.#answers.push(revision);
-      yield this.#operation("requests", answersId(revision), some);
+  *resultOperations(answers: readonly PackedResult[]): Generator<Operation> {
+    for (let at = 0; at < answers.length; at += RESULTS_PER_ROW) {
+      const some = answers.slice(at, at + RESULTS_PER_ROW);
+      const revision = packedRevision(some.at(-1)!);
+      this.#resultRows.push(revision);
+      yield this.#operation("requests", resultsRowId(revision), some);
     }
   }
 
   /** Returns the operations that delete answers which the state itself has forgotten at `index`. */
-  forget(index: number): Operation[] {
-    const upTo = index - OWN_KEPT_REVISIONS;
+  evictResults(index: number): Operation[] {
+    const upTo = index - NODE_RESULT_REVISIONS;
     let gone = 0;
-    while (gone < this.#answers.length && (this.#answers[gone] as number) <= upTo) gone += 1;
-    return this.#answers.splice(0, gone).map((revision) => this.#operation("requests", answersId(revision), null));
+    while (gone < this.#resultRows.length && (this.#resultRows[gone] as number) <= upTo) gone += 1;
+    return this.#resultRows.splice(0, gone).map((revision) => this.#operation("requests", resultsRowId(revision), null));
   }
 
   #operation(table: TableName, id: string, row: unknown): Operation {
     const key = `${TABLES[table].prefix}!${id}`;
-    const value = row === null ? null : seal(key, row);
+    const value = row === null ? null : addChecksum(key, row);
     this.#count(table, id, value);
     const stored = `${this.half}!${key}`;
     return value === null ? { type: "del", key: stored } : { type: "put", key: stored, value };
@@ -150,7 +150,7 @@ export class HalfRows {
     this.#sum -= before ?? 0;
     if (value === null) sums.delete(id);
     else {
-      const sum = crcOf(value);
+      const sum = readCrc(value);
       this.#sum += sum;
       sums.set(id, sum);
     }
@@ -159,6 +159,6 @@ export class HalfRows {
 }
 
 /** A row of answers is named by the last revision in it, because rows are forgotten in that order. */
-function answersId(revision: number): string {
+function resultsRowId(revision: number): string {
   return String(revision).padStart(16, "0");
 }

@@ -1,25 +1,25 @@
 /** Replaces the cluster's CA step by step, and says who is not there yet (docs/design/020-secrets.md). */
-import { leftOutNodes, type Node } from "../../model/node.ts";
+import { listExcludedNodes, type Node } from "../../model/node.ts";
 import { CA_KEY, NEXT_CA_KEY } from "../../model/keyring.ts";
 import type { View } from "../../model/view.ts";
 import type { Command } from "../../state/commands.ts";
 import { fingerprint } from "../joining/certificates.ts";
 import type { LeaderService } from "../leadership.ts";
 import type { Store } from "../store.ts";
-import { sealedSecret, type Vault } from "./vault.ts";
+import { sealSecret, type Vault } from "./vault.ts";
 
 /** `trust`: nodes learn to trust the next CA. `issue`: they get certificates of it, and the one of before is still trusted. */
-export interface CaChange {
+export interface CaRotation {
   phase: "trust" | "issue";
   /** Nodes that have not done what the phase is for, by peer id. */
   missing: Node[];
 }
 
 /** null: the CA is not being replaced. */
-export function caChange(view: Pick<View, "cluster" | "nodes">): CaChange | null {
+export function getCaRotation(view: Pick<View, "cluster" | "nodes">): CaRotation | null {
   const { cluster, nodes } = view;
   if (cluster === null || (cluster.nextCa === undefined && cluster.formerCa === undefined)) return null;
-  const leftOut = new Set(leftOutNodes(view));
+  const leftOut = new Set(listExcludedNodes(view));
   const all = [...nodes.values()].filter((node) => node.state !== "removed" && node.lapsed === undefined && !leftOut.has(node));
   const missing = (hasIt: (node: Node) => boolean): Node[] => all.filter((node) => !hasIt(node)).toSorted((a, b) => a.peerId - b.peerId);
   if (cluster.nextCa !== undefined) {
@@ -31,25 +31,25 @@ export function caChange(view: Pick<View, "cluster" | "nodes">): CaChange | null
 }
 
 /** The command by which the next CA begins to sign. @throws RoostError if this node cannot read its key */
-export function issueByNext(view: View, vault: Vault): Command<"ca.issue"> | null {
+export function buildCaIssueCommand(view: View, vault: Vault): Command<"ca.issue"> | null {
   const { cluster } = view;
   if (cluster?.nextCa === undefined) return null;
   const { certificate, key } = cluster.nextCa;
   const text = vault.open(view, { place: NEXT_CA_KEY, text: key });
-  return { type: "ca.issue", certificate, key: sealedSecret(cluster, { place: CA_KEY, text }) };
+  return { type: "ca.issue", certificate, key: sealSecret(cluster, { place: CA_KEY, text }) };
 }
 
 /** The leader goes on once all nodes trust the next CA. The last step is an operator's: users need new certificates before. */
 export function caService(store: Store, vault: Vault): LeaderService {
   return {
     name: "ca",
-    everyMs: 1_000,
+    intervalMs: 1_000,
     onChange: false,
     async run(term) {
       const view = store.view();
-      const change = caChange(view);
+      const change = getCaRotation(view);
       if (change?.phase !== "trust" || change.missing.length > 0 || !vault.canRead(view)) return;
-      const command = issueByNext(view, vault);
+      const command = buildCaIssueCommand(view, vault);
       if (command !== null) await store.propose(command, { actor: "leader", term });
     },
   };

@@ -1,20 +1,20 @@
 /** What an operator must do about the key of the cluster's secrets. */
 import type { Finding } from "../../model/doctor.ts";
-import { isAnswering, type Node } from "../../model/node.ts";
+import { isResponsive, type Node } from "../../model/node.ts";
 import type { View } from "../../model/view.ts";
 
 /** Voters that answer and can read the cluster's secrets. */
-export function readers({ cluster, nodes }: Pick<View, "cluster" | "nodes">): Node[] {
+export function listKeyHolders({ cluster, nodes }: Pick<View, "cluster" | "nodes">): Node[] {
   const copies = cluster?.keyring?.copies ?? {};
   return [...nodes.values()].filter(
     (node) =>
-      node.role === "voter" && isAnswering(node) && copies[node.id] !== undefined && copies[node.id]?.publicKey === node.info?.publicKey,
+      node.role === "voter" && isResponsive(node) && copies[node.id] !== undefined && copies[node.id]?.publicKey === node.info?.publicKey,
   );
 }
 
 export function secretsFindings(view: View): Finding[] {
-  const isOneThere = [...view.nodes.values()].some((node) => node.role === "voter" && isAnswering(node) && node.info !== null);
-  if (view.cluster?.keyring === undefined || !isOneThere || readers(view).length > 0) return [];
+  const isOneThere = [...view.nodes.values()].some((node) => node.role === "voter" && isResponsive(node) && node.info !== null);
+  if (view.cluster?.keyring === undefined || !isOneThere || listKeyHolders(view).length > 0) return [];
   return [
     {
       code: "secrets",

@@ -5,7 +5,7 @@ import type { Store } from "../store.ts";
 import type { Vault } from "./vault.ts";
 
 /** Undefined if this node cannot read the CA's key, or if there is nothing to prove because no generation was before this one. */
-export function generationProof(view: View, vault: Vault): string | undefined {
+export function signGeneration(view: View, vault: Vault): string | undefined {
   const { cluster } = view;
   if (cluster === null || cluster.generation === 1 || !vault.canRead(view)) return undefined;
   return proveGeneration(cluster.generation, vault.ca(view, cluster).keyPem);
@@ -15,9 +15,9 @@ export function generationProof(view: View, vault: Vault): string | undefined {
  * Waits until this node can read the CA's key: it may begin to vote, or an operator may use the recovery key. Returns a function that ends the waiting.
  * @param tell called once at most
  */
-export function onceProven(store: Pick<Store, "subscribe">, vault: Vault, tell: (proof: string) => void): () => void {
+export function whenProofAvailable(store: Pick<Store, "subscribe">, vault: Vault, tell: (proof: string) => void): () => void {
   const stop = store.subscribe(({ view }) => {
-    const proof = generationProof(view, vault);
+    const proof = signGeneration(view, vault);
     if (proof === undefined) return;
     stop();
     tell(proof);

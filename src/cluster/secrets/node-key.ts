@@ -6,24 +6,24 @@ import { chmod, mkdir, open, readFile } from "node:fs/promises";
 import { join } from "node:path";
 import { writeDurably } from "../../base/durable-file.ts";
 import { asRoostError, RoostError, precondition, unavailable } from "../../base/errors.ts";
-import { type KeyPair, keyPairOf, newKeyPair } from "../../base/sealed.ts";
+import { type KeyPair, deriveKeyPair, newKeyPair } from "../../base/sealed.ts";
 import { HOST_TPM, isSealedByTpm, type Tpm } from "./tpm.ts";
 
 type Environment = Readonly<Record<string, string | undefined>>;
 
 /** `ROOST_ETC`: another folder than /etc/roost, for users who cannot write there. */
-function folderOf(env: Environment): string {
+function keyDir(env: Environment): string {
   return join(env["ROOST_ETC"] ?? "/etc/roost", "keys");
 }
 
 /** Reads the node's key. Makes one if there is none: the voters share their key with it again. */
-export async function nodeKey(nodeId: string, env: Environment, tpm: Tpm = HOST_TPM): Promise<KeyPair> {
-  return (await knownNodeKey(nodeId, env, tpm)) ?? (await newNodeKey(nodeId, env, tpm));
+export async function loadOrCreateNodeKey(nodeId: string, env: Environment, tpm: Tpm = HOST_TPM): Promise<KeyPair> {
+  return (await loadNodeKey(nodeId, env, tpm)) ?? (await rotateNodeKey(nodeId, env, tpm));
 }
 
 /** Null if the host has no key of that node. */
-export async function knownNodeKey(nodeId: string, env: Environment, tpm: Tpm = HOST_TPM): Promise<KeyPair | null> {
-  const path = join(folderOf(env), nodeId);
+export async function loadNodeKey(nodeId: string, env: Environment, tpm: Tpm = HOST_TPM): Promise<KeyPair | null> {
+  const path = join(keyDir(env), nodeId);
   let text: string;
   try {
     text = (await readFile(path, "utf8")).trim();
@@ -31,18 +31,18 @@ export async function knownNodeKey(nodeId: string, env: Environment, tpm: Tpm = 
     if ((thrown as NodeJS.ErrnoException).code === "ENOENT") return null;
     throw precondition(`cannot read the node's key ${path}: ${asRoostError(thrown).message}`);
   }
-  if (isSealedByTpm(text)) text = await opened(nodeId, path, text, tpm);
+  if (isSealedByTpm(text)) text = await unsealKey(nodeId, path, text, tpm);
   try {
-    return keyPairOf(text);
+    return deriveKeyPair(text);
   } catch (thrown) {
     const hint = "restore the file; or delete it, if other voters or the recovery key are there: the node then gets a new one";
     throw new RoostError({ kind: "damaged", what: `the node's key ${path}` }, hint, { cause: thrown });
   }
 }
 
-async function opened(nodeId: string, path: string, sealed: string, tpm: Tpm): Promise<string> {
+async function unsealKey(nodeId: string, path: string, sealed: string, tpm: Tpm): Promise<string> {
   try {
-    return await tpm.openOnce(nodeId, sealed);
+    return await tpm.openCached(nodeId, sealed);
   } catch (thrown) {
     const reason = `the host's TPM does not open the node's key ${path}: ${asRoostError(thrown).message}`;
     const hint = `if the TPM was replaced or cleared, move the file away and start the agent again: the node gets a new key, and other voters give it the secrets. If there are none, type \`roost cluster recovery-key use\` then`;
@@ -55,12 +55,12 @@ async function opened(nodeId: string, path: string, sealed: string, tpm: Tpm): P
  * @returns false if it was sealed before
  */
 export async function sealNodeKey(nodeId: string, env: Environment, tpm: Tpm): Promise<boolean> {
-  const path = join(folderOf(env), nodeId);
+  const path = join(keyDir(env), nodeId);
   const text = (await readFile(path, "utf8")).trim();
   if (isSealedByTpm(text)) return false;
   const sealed = await tpm.seal(text);
   if ((await tpm.open(sealed)) !== text) throw unavailable("the host's TPM gave back another key than it got");
-  await tpm.keepOpened(nodeId, sealed, text);
+  await tpm.cacheSecret(nodeId, sealed, text);
   await using before = await open(path, "r+");
   await writeDurably(path, `${sealed}\n`);
   // The file of before has no name any more, but its blocks would still have the key.
@@ -70,14 +70,14 @@ export async function sealNodeKey(nodeId: string, env: Environment, tpm: Tpm): P
 }
 
 /** Puts a new key in the place of the node's key. Nothing that was sealed to the old one can be opened any more. */
-export async function newNodeKey(nodeId: string, env: Environment, tpm: Tpm = HOST_TPM): Promise<KeyPair> {
-  const folder = folderOf(env);
+export async function rotateNodeKey(nodeId: string, env: Environment, tpm: Tpm = HOST_TPM): Promise<KeyPair> {
+  const folder = keyDir(env);
   const pair = newKeyPair();
   try {
     await mkdir(folder, { recursive: true, mode: 0o700 });
     await chmod(folder, 0o700);
     await writeDurably(join(folder, nodeId), `${pair.privateKey}\n`);
-    await tpm.forgetOpened(nodeId);
+    await tpm.clearCache(nodeId);
   } catch (thrown) {
     throw precondition(
       `cannot keep the node's key in ${folder}: ${asRoostError(thrown).message}`,

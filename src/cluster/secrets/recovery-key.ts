@@ -3,9 +3,9 @@
  * be written down: 64 hexadecimal digits in groups, because nobody takes one of these for another.
  */
 import { invalid, RoostError } from "../../base/errors.ts";
-import { type KeyPair, keyPairOf, newKeyPair } from "../../base/sealed.ts";
+import { type KeyPair, deriveKeyPair, newKeyPair } from "../../base/sealed.ts";
 import type { Cluster } from "../../model/cluster.ts";
-import { openCopy } from "./vault.ts";
+import { unwrapClusterKey } from "./vault.ts";
 
 const DIGITS = 64;
 const GROUP = 8;
@@ -27,8 +27,8 @@ export function openRecovery(cluster: Cluster, text: string): KeyPair {
   const digits = text.replaceAll(/[\s-]/g, "").toLowerCase();
   if (!/^[0-9a-f]+$/.test(digits) || digits.length !== DIGITS)
     throw invalid("recovery_key", `expected ${DIGITS} digits from 0 to 9 and a to f, in groups of ${GROUP}`);
-  const holder = keyPairOf(Buffer.from(digits, "hex").toString("base64url"));
+  const holder = deriveKeyPair(Buffer.from(digits, "hex").toString("base64url"));
   if (holder.publicKey !== copy.publicKey)
     throw invalid("recovery_key", "this is another key: it was mistyped, or replaced after this state was saved, or is another cluster's");
-  return openCopy(holder, copy, cluster.id);
+  return unwrapClusterKey(holder, copy, cluster.id);
 }

@@ -3,12 +3,12 @@
  * (SEC-9).
  */
 import type { Logger } from "../../base/log.ts";
-import { someOf } from "../../base/some-of.ts";
+import { formatList } from "../../base/some-of.ts";
 import type { Node } from "../../model/node.ts";
 import type { LeaderService } from "../leadership.ts";
 import type { Replica } from "../replica.ts";
-import { readers } from "./findings.ts";
-import { copyFor, sealAnew, type Vault } from "./vault.ts";
+import { listKeyHolders } from "./findings.ts";
+import { wrapClusterKey, buildResealCommand, type Vault } from "./vault.ts";
 
 export function secretsService(
   replica: Pick<Replica, "view" | "propose" | "transferLeadership">,
@@ -17,7 +17,7 @@ export function secretsService(
 ): LeaderService {
   return {
     name: "secrets",
-    everyMs: 1_000,
+    intervalMs: 1_000,
     onChange: false,
     async run(term) {
       const view = replica.view();
@@ -32,32 +32,32 @@ export function secretsService(
       if (keyring === undefined) {
         if (!isWhole) return;
         await replica.propose(
-          sealAnew(view, ({ text }) => text, holders, "they were in clear text"),
+          buildResealCommand(view, ({ text }) => text, holders, "they were in clear text"),
           by,
         );
         return;
       }
       const key = vault.key(view);
       if (key === null) {
-        const able = readers(view);
+        const able = listKeyHolders(view);
         if (able.length === 0) return;
-        log.info("a voter that can read the cluster's secrets is to lead", { among: someOf(able.map(({ name }) => name)) });
+        log.info("a voter that can read the cluster's secrets is to lead", { among: formatList(able.map(({ name }) => name)) });
         replica.transferLeadership(able.map(({ peerId }) => peerId));
         return;
       }
       const gone = Object.keys(keyring.copies).filter((id) => view.nodes.get(id)?.role !== "voter");
       if (gone.length > 0 && isWhole) {
         const nameOf = (id: string): string => (view.nodes.get(id) as Node | undefined)?.name ?? id;
-        const why = `${someOf(gone.map(nameOf))} ${gone.length === 1 ? "does" : "do"} not vote any more`;
+        const why = `${formatList(gone.map(nameOf))} ${gone.length === 1 ? "does" : "do"} not vote any more`;
         await replica.propose(
-          sealAnew(view, (secret) => vault.open(view, secret), holders, why),
+          buildResealCommand(view, (secret) => vault.open(view, secret), holders, why),
           by,
         );
         return;
       }
       const without = [...holders].filter(([id, publicKey]) => keyring.copies[id]?.publicKey !== publicKey);
       if (without.length === 0) return;
-      const copies = Object.fromEntries(without.map(([id, publicKey]) => [id, copyFor(publicKey, key, cluster.id)]));
+      const copies = Object.fromEntries(without.map(([id, publicKey]) => [id, wrapClusterKey(publicKey, key, cluster.id)]));
       await replica.propose({ type: "secrets.share", publicKey: keyring.publicKey, copies }, by);
     },
   };

@@ -9,14 +9,14 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { writeDurably } from "../../base/durable-file.ts";
 import { runProgram } from "../../base/process/run.ts";
-import { RUN_FOLDER } from "../../network/leftovers.ts";
+import { RUN_DIR } from "../../network/leftovers.ts";
 
 const DEVICE = "/dev/tpmrm0";
 /** `noda`: power cuts do not lock these keys. */
-const PARENT = "fixedtpm|fixedparent|sensitivedataorigin|userwithauth|noda|restricted|decrypt";
-const SEALED = "fixedtpm|fixedparent|userwithauth|noda";
+const PARENT_ATTRIBUTES = "fixedtpm|fixedparent|sensitivedataorigin|userwithauth|noda|restricted|decrypt";
+const SEALED_ATTRIBUTES = "fixedtpm|fixedparent|userwithauth|noda";
 /** For each program. A TPM is slow, and others may use it. */
-const LIMIT_MS = 30_000;
+const TIMEOUT_MS = 30_000;
 const FORMAT = /^tpm2 ([\w+/=]+) ([\w+/=]+)$/;
 
 export function isSealedByTpm(text: string): boolean {
@@ -25,15 +25,15 @@ export function isSealedByTpm(text: string): boolean {
 
 export class Tpm {
   readonly #tcti: string;
-  readonly #runFolder: string;
+  readonly #runDir: string;
 
   /**
    * @param tcti where tpm2-tools find the TPM, as their option `--tcti` says it
-   * @param runFolder is emptied when the host starts
+   * @param runDir is emptied when the host starts
    */
   constructor(tcti: string, runFolder: string) {
     this.#tcti = tcti;
-    this.#runFolder = runFolder;
+    this.#runDir = runFolder;
   }
 
   /** @param secret up to 128 bytes */
@@ -41,7 +41,11 @@ export class Tpm {
     return await this.#withParent(async (parent, folder) => {
       const [publicPart, privatePart] = [join(folder, "public"), join(folder, "private")];
       const parts = ["--public", publicPart, "--private", privatePart];
-      await this.#run("tpm2_create", ["--parent-context", parent, "--sealing-input", "-", "--attributes", SEALED, ...parts], secret);
+      await this.#run(
+        "tpm2_create",
+        ["--parent-context", parent, "--sealing-input", "-", "--attributes", SEALED_ATTRIBUTES, ...parts],
+        secret,
+      );
       return `tpm2 ${await readFile(publicPart, "base64")} ${await readFile(privatePart, "base64")}`;
     });
   }
@@ -63,27 +67,27 @@ export class Tpm {
    * The same, but asks the TPM only once after each start of the host. It may need a second, and an agent that starts again must be there before the
    * claims of its VMs end.
    */
-  async openOnce(nodeId: string, sealed: string): Promise<string> {
-    const path = this.#openedPath(nodeId);
+  async openCached(nodeId: string, sealed: string): Promise<string> {
+    const path = this.#cachePath(nodeId);
     const [of, opened] = (await readFile(path, "utf8").catch(() => "")).split("\n");
     if (of === sealed && opened !== undefined) return opened;
     const secret = await this.open(sealed);
     // If this fails, the next start asks the TPM again.
-    await this.keepOpened(nodeId, sealed, secret).catch(() => {});
+    await this.cacheSecret(nodeId, sealed, secret).catch(() => {});
     return secret;
   }
 
-  async keepOpened(nodeId: string, sealed: string, secret: string): Promise<void> {
-    await mkdir(join(this.#runFolder, nodeId), { recursive: true });
-    await writeDurably(this.#openedPath(nodeId), `${sealed}\n${secret}`);
+  async cacheSecret(nodeId: string, sealed: string, secret: string): Promise<void> {
+    await mkdir(join(this.#runDir, nodeId), { recursive: true });
+    await writeDurably(this.#cachePath(nodeId), `${sealed}\n${secret}`);
   }
 
-  async forgetOpened(nodeId: string): Promise<void> {
-    await rm(this.#openedPath(nodeId), { force: true });
+  async clearCache(nodeId: string): Promise<void> {
+    await rm(this.#cachePath(nodeId), { force: true });
   }
 
-  #openedPath(nodeId: string): string {
-    return join(this.#runFolder, nodeId, "key");
+  #cachePath(nodeId: string): string {
+    return join(this.#runDir, nodeId, "key");
   }
 
   /** The parent key is made anew each time: a TPM makes the same one until somebody clears it. */
@@ -97,7 +101,7 @@ export class Tpm {
         "--key-algorithm",
         "ecc",
         "--attributes",
-        PARENT,
+        PARENT_ATTRIBUTES,
         "--key-context",
         parent,
       ]);
@@ -108,15 +112,15 @@ export class Tpm {
   }
 
   async #run(program: string, args: readonly string[], input?: string): Promise<string> {
-    const options = { what: "the host's TPM", package: "tpm2-tools", timeoutMs: LIMIT_MS, ...(input === undefined ? {} : { input }) };
+    const options = { what: "the host's TPM", package: "tpm2-tools", timeoutMs: TIMEOUT_MS, ...(input === undefined ? {} : { input }) };
     return (await runProgram(program, ["--tcti", this.#tcti, ...args], options)).stdout;
   }
 }
 
 /** With it, files that were sealed can be opened. */
-export const HOST_TPM = new Tpm(`device:${DEVICE}`, RUN_FOLDER);
+export const HOST_TPM = new Tpm(`device:${DEVICE}`, RUN_DIR);
 
 /** Null if the host has none. */
-export function hostTpm(): Tpm | null {
+export function detectTpm(): Tpm | null {
   return existsSync(DEVICE) ? HOST_TPM : null;
 }

@@ -1,21 +1,21 @@
 /** Seals and opens the secrets of the replicated state on one node. Any node seals; only a voter opens (docs/design/020-secrets.md). */
 import { RoostError } from "../../base/errors.ts";
-import { type KeyPair, keyPairOf, newKeyPair, openSealed, sealTo } from "../../base/sealed.ts";
-import { someOf } from "../../base/some-of.ts";
+import { type KeyPair, deriveKeyPair, newKeyPair, openSealed, sealTo } from "../../base/sealed.ts";
+import { formatList } from "../../base/some-of.ts";
 import type { Cluster } from "../../model/cluster.ts";
 import type { FenceDevice } from "../../model/fencing.ts";
 import {
   CA_KEY,
-  clusterWith,
-  fencingPlace,
-  fencingWith,
+  mapClusterSecrets,
+  fencingSecretPath,
+  mapFencingSecrets,
   type KeyCopy,
   type Keyring,
-  providerWith,
+  mapProviderSecrets,
   type Secret,
-  sealedPart,
-  sealedText,
-  userWith,
+  parseSealed,
+  formatSealed,
+  mapUserSecrets,
 } from "../../model/keyring.ts";
 import { listResourcesWithSecrets } from "../../model/resources.ts";
 import type { View } from "../../model/view.ts";
@@ -23,7 +23,7 @@ import type { Command } from "../../state/commands.ts";
 import type { Ca } from "../joining/certificates.ts";
 
 /** What of the state the secrets and their keys are in. */
-type Vaulted = Pick<View, "cluster" | "nodes" | "fencing" | "users" | "provider" | "index">;
+type VaultView = Pick<View, "cluster" | "nodes" | "fencing" | "users" | "provider" | "index">;
 
 export class Vault {
   readonly #nodeId: string;
@@ -37,43 +37,43 @@ export class Vault {
   }
 
   /** The key of the cluster's secrets; null if this node does not have it. */
-  key({ cluster }: Vaulted): KeyPair | null {
+  key({ cluster }: VaultView): KeyPair | null {
     const copy = cluster?.keyring?.copies[this.#nodeId];
     if (cluster === null || copy === undefined || copy.publicKey !== this.own.publicKey) return null;
-    if (this.#opened?.copy.sealed !== copy.sealed) this.#opened = { copy, pair: openCopy(this.own, copy, cluster.id) };
+    if (this.#opened?.copy.sealed !== copy.sealed) this.#opened = { copy, pair: unwrapClusterKey(this.own, copy, cluster.id) };
     return this.#opened.pair;
   }
 
   /** @throws RoostError `precondition` if this node does not have it: another one may */
-  needKey(view: Vaulted): KeyPair {
+  requireKey(view: VaultView): KeyPair {
     const key = this.key(view);
-    if (key === null) throw this.#cannot(view);
+    if (key === null) throw this.#noKeyError(view);
     return key;
   }
 
   /** True if this node can read the secrets of the state. */
-  canRead(view: Vaulted): boolean {
+  canRead(view: VaultView): boolean {
     return view.cluster?.keyring === undefined || this.key(view) !== null;
   }
 
   /** @throws RoostError `precondition` if this node cannot read it: another one may. */
-  open(view: Vaulted, { place, text }: Secret): string {
-    const sealed = sealedPart(text);
+  open(view: VaultView, { place, text }: Secret): string {
+    const sealed = parseSealed(text);
     if (sealed === null) return text;
-    return openSealed(this.needKey(view), sealed, { use: SECRET, place });
+    return openSealed(this.requireKey(view), sealed, { use: SECRET_LABEL, place });
   }
 
   /** The CA with its key, to sign with. */
-  ca(view: Vaulted, cluster: Cluster): Ca {
+  ca(view: VaultView, cluster: Cluster): Ca {
     return { certificatePem: cluster.caCertificate, keyPem: this.open(view, { place: CA_KEY, text: cluster.caKey }) };
   }
 
   /** A power device as its agent needs it. */
-  openDevice(view: Vaulted, nodeId: string, device: FenceDevice): FenceDevice {
-    return withSecrets(device, (option, text) => this.open(view, { place: fencingPlace(nodeId, device.name, option), text }));
+  openDevice(view: VaultView, nodeId: string, device: FenceDevice): FenceDevice {
+    return mapDeviceSecrets(device, (option, text) => this.open(view, { place: fencingSecretPath(nodeId, device.name, option), text }));
   }
 
-  #cannot({ nodes }: Vaulted): RoostError {
+  #noKeyError({ nodes }: VaultView): RoostError {
     const own = nodes.get(this.#nodeId);
     const voters = [...nodes.values()]
       .filter(({ id, role }) => role === "voter" && id !== this.#nodeId)
@@ -84,27 +84,29 @@ export class Vault {
         : "does not vote, and only voters can read the cluster's secrets";
     const hint =
       voters.length > 0
-        ? `ask a node that votes: ${someOf(voters.map(({ name, apiAddress }) => `${name} (${apiAddress})`))}`
+        ? `ask a node that votes: ${formatList(voters.map(({ name, apiAddress }) => `${name} (${apiAddress})`))}`
         : "`roost cluster recovery-key use` gives it back by the recovery key";
     return new RoostError({ kind: "precondition", reason: `node ${own?.name ?? this.#nodeId} ${why}`, elsewhere: true }, hint);
   }
 }
 
 /** Of what is sealed: a secret to the cluster's key, and that key to a node's or the recovery key. */
-const SECRET = "roost secret";
-const CLUSTER_KEY = "roost cluster key";
+const SECRET_LABEL = "roost secret";
+const CLUSTER_KEY_LABEL = "roost cluster key";
 
 /** The secret as it may stand in a command. In the clear, while the cluster has programs that know no keyring. */
-export function sealedSecret(cluster: { keyring?: Keyring } | null, { place, text }: Secret): string {
+export function sealSecret(cluster: { keyring?: Keyring } | null, { place, text }: Secret): string {
   const publicKey = cluster?.keyring?.publicKey;
-  return publicKey === undefined ? text : sealedText(publicKey, sealTo(publicKey, text, { use: SECRET, place }));
+  return publicKey === undefined ? text : formatSealed(publicKey, sealTo(publicKey, text, { use: SECRET_LABEL, place }));
 }
 
-export function sealedDevice(view: Pick<View, "cluster">, nodeId: string, device: FenceDevice): FenceDevice {
-  return withSecrets(device, (option, text) => sealedSecret(view.cluster, { place: fencingPlace(nodeId, device.name, option), text }));
+export function sealDevice(view: Pick<View, "cluster">, nodeId: string, device: FenceDevice): FenceDevice {
+  return mapDeviceSecrets(device, (option, text) =>
+    sealSecret(view.cluster, { place: fencingSecretPath(nodeId, device.name, option), text }),
+  );
 }
 
-function withSecrets(device: FenceDevice, replace: (option: string, text: string) => string): FenceDevice {
+function mapDeviceSecrets(device: FenceDevice, replace: (option: string, text: string) => string): FenceDevice {
   return {
     ...device,
     secrets: Object.fromEntries(Object.entries(device.secrets).map(([option, text]) => [option, replace(option, text)])),
@@ -112,13 +114,13 @@ function withSecrets(device: FenceDevice, replace: (option: string, text: string
 }
 
 /** The cluster's private key for somebody. */
-export function copyFor(publicKey: string, { privateKey }: KeyPair, clusterId: string): KeyCopy {
-  return { publicKey, sealed: sealTo(publicKey, privateKey, { use: CLUSTER_KEY, place: clusterId }) };
+export function wrapClusterKey(publicKey: string, { privateKey }: KeyPair, clusterId: string): KeyCopy {
+  return { publicKey, sealed: sealTo(publicKey, privateKey, { use: CLUSTER_KEY_LABEL, place: clusterId }) };
 }
 
 /** @throws Error if the copy is not for this key. */
-export function openCopy(holder: KeyPair, copy: KeyCopy, clusterId: string): KeyPair {
-  return keyPairOf(openSealed(holder, copy.sealed, { use: CLUSTER_KEY, place: clusterId }));
+export function unwrapClusterKey(holder: KeyPair, copy: KeyCopy, clusterId: string): KeyPair {
+  return deriveKeyPair(openSealed(holder, copy.sealed, { use: CLUSTER_KEY_LABEL, place: clusterId }));
 }
 
 /** A new key for all who may have it. @param holders public keys by node id */
@@ -128,11 +130,11 @@ export function newKeyring(
   recovery: string | undefined,
 ): { pair: KeyPair; keyring: Keyring } {
   const pair = newKeyPair();
-  const copies = Object.fromEntries([...holders].map(([nodeId, publicKey]) => [nodeId, copyFor(publicKey, pair, clusterId)]));
+  const copies = Object.fromEntries([...holders].map(([nodeId, publicKey]) => [nodeId, wrapClusterKey(publicKey, pair, clusterId)]));
   const keyring = {
     publicKey: pair.publicKey,
     copies,
-    ...(recovery === undefined ? {} : { recovery: copyFor(recovery, pair, clusterId) }),
+    ...(recovery === undefined ? {} : { recovery: wrapClusterKey(recovery, pair, clusterId) }),
   };
   return { pair, keyring };
 }
@@ -142,7 +144,7 @@ export function newKeyring(
  * @param open reads a secret as it is now
  * @throws RoostError if one cannot be read
  */
-export function sealAnew(
+export function buildResealCommand(
   view: View,
   open: (secret: Secret) => string,
   holders: ReadonlyMap<string, string>,
@@ -153,14 +155,14 @@ export function sealAnew(
   const { keyring } = newKeyring(cluster.id, holders, cluster.keyring?.recovery?.publicKey);
   const secrets: Record<string, string> = {};
   const seal = (secret: Secret): string => {
-    const text = sealedSecret({ keyring }, { place: secret.place, text: open(secret) });
+    const text = sealSecret({ keyring }, { place: secret.place, text: open(secret) });
     secrets[secret.place] = text;
     return text;
   };
-  clusterWith(cluster, seal);
-  for (const fencing of view.fencing.values()) fencingWith(fencing, seal);
-  for (const user of view.users.values()) userWith(user, seal);
-  for (const provider of view.provider.values()) providerWith(provider, seal);
+  mapClusterSecrets(cluster, seal);
+  for (const fencing of view.fencing.values()) mapFencingSecrets(fencing, seal);
+  for (const user of view.users.values()) mapUserSecrets(user, seal);
+  for (const provider of view.provider.values()) mapProviderSecrets(provider, seal);
   for (const { mapSecrets } of listResourcesWithSecrets(view)) mapSecrets(seal);
   return { type: "secrets.seal", before: cluster.keyring?.publicKey ?? null, keyring, secrets, revision: view.index, why };
 }

@@ -3,44 +3,44 @@ import { realpath } from "node:fs/promises";
 import { join } from "node:path";
 import { Agent } from "../../agent/agent.ts";
 import { KnownPools } from "../../agent/jobs/known-pools.ts";
-import { OpenPools } from "../../agent/jobs/pools.ts";
+import { PoolManager } from "../../agent/jobs/pools.ts";
 import { JobWorker } from "../../agent/jobs/worker.ts";
-import type { Networks } from "../../agent/networks/networks.ts";
-import { scriptsIn } from "../../agent/networks/nic-scripts.ts";
+import type { NetworkReconciler } from "../../agent/networks/networks.ts";
+import { createNicUpHook } from "../../agent/networks/nic-scripts.ts";
 import { LoadMeter } from "../../agent/node/load.ts";
-import { Probes } from "../../agent/node/probes.ts";
-import { areWell, clean, ownerOf, prepare, type PrepareOptions, takeBack } from "../../agent/vms/disks.ts";
-import { lastWritesEnded } from "../../agent/vms/last-writes.ts";
-import type { Volumes } from "../../agent/vms/operations.ts";
+import { ProbeRunner } from "../../agent/node/probes.ts";
+import { poolsHealthy, cleanDisks, vmOwner, prepareDisks, type PrepareOptions, rollbackPrepare } from "../../agent/vms/disks.ts";
+import { waitForPendingWrites } from "../../agent/vms/last-writes.ts";
+import type { VmVolumes } from "../../agent/vms/operations.ts";
 import { detachVolumes } from "../../agent/vms/pool-access.ts";
-import { Seeds } from "../../agent/vms/seed.ts";
+import { SeedStore } from "../../agent/vms/seed.ts";
 import type { SerialLogs } from "../../agent/vms/serial-logs.ts";
 import { asRoostError } from "../../base/errors.ts";
 import { newId } from "../../base/ids.ts";
-import { expiresAtMs, fingerprints, issuerOf } from "../../cluster/joining/certificates.ts";
+import { expiresAtMs, fingerprints, issuerFingerprint } from "../../cluster/joining/certificates.ts";
 import type { Replica } from "../../cluster/replica.ts";
 import type { Attachments, DiskAttachment } from "../../hypervisor/driver.ts";
-import type { NodeInfo, NotReady } from "../../model/node.ts";
+import type { NodeInfo, NotReadyReason } from "../../model/node.ts";
 import type { Vm } from "../../model/vm.ts";
 import { readPoolSecrets } from "../../cluster/secrets/pool-secrets.ts";
 import type { Pool } from "../../model/storage/pool.ts";
-import type { HostFolders } from "../../storage/folders.ts";
-import { imageAt } from "../../storage/image.ts";
-import { imagesArrived } from "../../agent/vms/images.ts";
+import type { HostDirs } from "../../storage/folders.ts";
+import { openHostImage } from "../../storage/image.ts";
+import { waitForImages } from "../../agent/vms/images.ts";
 import { readImage } from "../image-copies.ts";
-import { isHostEnding } from "../service/systemd.ts";
-import { AddressWatch } from "../host-check.ts";
-import { nodeInfo } from "../node-info.ts";
-import { openFolder, type PartContext } from "./context.ts";
+import { isHostShuttingDown } from "../service/systemd.ts";
+import { AddressMonitor } from "../host-check.ts";
+import { collectNodeInfo } from "../node-info.ts";
+import { publicDir, type PartContext } from "./context.ts";
 import type { HypervisorPart } from "./hypervisor.ts";
 import type { KeeperPart } from "./keeper.ts";
 
-const PLANS_AT_ONCE = 16;
+const MAX_CONCURRENT_PLANS = 16;
 
 export interface AgentPart {
   agent: Agent;
-  pools: OpenPools;
-  folders: HostFolders;
+  pools: PoolManager;
+  folders: HostDirs;
   /** What is wrong with other parts of the agent, for people, by the part's name. The node's next report has it. */
   troubles: Map<string, string>;
   /** Names this run of the agent. */
@@ -53,16 +53,16 @@ export interface AgentPart {
   start(): void;
 }
 
-export interface AgentNeeds {
+export interface AgentPartDeps {
   replica: Replica;
   keeper: KeeperPart;
   hypervisor: HypervisorPart;
   serialLogs: SerialLogs;
-  networks: Networks;
+  networks: NetworkReconciler;
   bootId: string;
 }
 
-export async function openAgent(context: PartContext, needs: AgentNeeds): Promise<AgentPart> {
+export async function openAgent(context: PartContext, needs: AgentPartDeps): Promise<AgentPart> {
   const { config, identity, certificate, vault, stopping, clock, log } = context;
   const { replica, keeper, hypervisor, serialLogs, networks, bootId } = needs;
   const { nodeId, apiAddress, peerAddress } = identity;
@@ -70,25 +70,25 @@ export async function openAgent(context: PartContext, needs: AgentNeeds): Promis
   const folders = { allowed: config.poolFolders.split(","), data: await realpath(config.data) };
   const known = await KnownPools.open(join(config.data, "pools"));
   const readSecrets = (pool: Pool) => readPoolSecrets(vault, certificate.tls, replica.view(), pool);
-  const pools = new OpenPools(nodeId, replica, { known, folders, readSecrets, clock, log });
-  const seeds = new Seeds(join(openFolder(context), "seeds"));
+  const pools = new PoolManager(nodeId, replica, { known, folders, readSecrets, clock, log });
+  const seeds = new SeedStore(join(publicDir(context), "seeds"));
   const load = new LoadMeter();
-  const probes = new Probes(join(config.data, "probes"), { clock, log, changed: () => void report("what the probes say") });
+  const probes = new ProbeRunner(join(config.data, "probes"), { clock, log, changed: () => void report("what the probes say") });
   // roost has no drivers for network devices and backup managers yet.
   const jobs: JobWorker = new JobWorker(nodeId, replica, {
-    hypervisor: { inSession: (work) => agent.hypervisor.inSession(work) },
+    hypervisor: { withSession: (work) => agent.hypervisor.withSession(work) },
     drivers: [],
     pools: () => pools.current(),
-    imageAt: (path) => imageAt(path, folders),
+    openHostImage: (path) => openHostImage(path, folders),
     readImage: (volume, from, signal) => readImage(replica.view(), certificate.tls, volume, from, signal),
     clock,
     log: log.child("jobs"),
   });
-  const addressWatch = new AddressWatch();
+  const addressWatch = new AddressMonitor();
   const troubles = new Map<string, string>();
-  const describe = async (notReady: NotReady | null): Promise<NodeInfo> => {
+  const describe = async (notReady: NotReadyReason | null): Promise<NodeInfo> => {
     const me = replica.view().nodes.get(nodeId);
-    const info = await nodeInfo({
+    const info = await collectNodeInfo({
       notReady,
       before: me?.info ?? null,
       config,
@@ -99,14 +99,14 @@ export async function openAgent(context: PartContext, needs: AgentNeeds): Promis
       load,
       bootId,
       certificateEndsMs: expiresAtMs(certificate.tls.cert),
-      cas: { trusted: fingerprints(certificate.tls.ca), own: issuerOf(certificate.tls) },
+      cas: { trusted: fingerprints(certificate.tls.ca), own: issuerFingerprint(certificate.tls) },
       publicKey: vault.own.publicKey,
       connections: jobs.connections(),
       keeper: () => keeper.client.list(),
       wantedGuardian: keeper.guardian,
       diskStuck: replica.diskStuck,
-      troubles: troubles.values(),
-      lostAddress: addressWatch.lost(me?.apiAddress ?? apiAddress),
+      problems: troubles.values(),
+      lostAddress: addressWatch.findLost(me?.apiAddress ?? apiAddress),
       resetFor,
       isAdopted: (id) => replica.view().vms.has(id),
     });
@@ -114,20 +114,20 @@ export async function openAgent(context: PartContext, needs: AgentNeeds): Promis
   };
   const run = newId();
   const agent = new Agent(
-    { nodeId, apiAddress, peerAddress, run, parallel: PLANS_AT_ONCE },
+    { nodeId, apiAddress, peerAddress, run, parallel: MAX_CONCURRENT_PLANS },
     {
       store: replica,
       driver,
       keeper: keeper.client,
       ensureKeeper: () => keeper.ensure(),
-      volumes: volumesIn(context, replica, pools, {
-        imagesArrived: (vm, signal) => imagesArrived(replica, nodeId, vm, signal),
-        seedOf: (vm) => seeds.make(replica.view(), nodeId, vm),
+      volumes: createVmVolumes(context, replica, pools, {
+        waitForImages: (vm, signal) => waitForImages(replica, nodeId, vm, signal),
+        createSeed: (vm) => seeds.create(replica.view(), nodeId, vm),
       }),
       nodeInfo: describe,
-      serialLogPath: (vm) => serialLogs.pathOf(vm),
-      nicsUp: scriptsIn(join(config.data, "nic-scripts")),
-      isHostEnding: () => isHostEnding(),
+      serialLogPath: (vm) => serialLogs.path(vm),
+      nicsUp: createNicUpHook(join(config.data, "nic-scripts")),
+      isHostShuttingDown: () => isHostShuttingDown(),
       identity: () => certificate.tls,
       clock,
       log,
@@ -149,22 +149,22 @@ export async function openAgent(context: PartContext, needs: AgentNeeds): Promis
     run,
     report,
     start() {
-      stopping.atEnd(() => agent.stop());
+      stopping.onStop(() => agent.stop());
       agent.start();
-      stopping.atEnd(reportPools(context, { replica, pools, ready: agent.ready, report: () => report("the node's pools") }));
-      stopping.atEnd(reportStuckDisk(replica, () => void report("the node's disk")));
-      stopping.atEnd(() => jobs.stop());
+      stopping.onStop(reportPools(context, { replica, pools, ready: agent.ready, report: () => report("the node's pools") }));
+      stopping.onStop(reportStuckDisk(replica, () => void report("the node's disk")));
+      stopping.onStop(() => jobs.stop());
       jobs.start();
-      stopping.atEnd(() => probes.stop());
+      stopping.onStop(() => probes.stop());
       probes.start();
-      stopping.atEnd(forgetSeeds(replica, seeds, agent.ready));
-      stopping.atEnd(refreshSeeds(context, replica, seeds));
+      stopping.onStop(pruneSeeds(replica, seeds, agent.ready));
+      stopping.onStop(refreshSeeds(context, replica, seeds));
     },
   };
 }
 
 /** Keeps the seeds of running VMs in step with their NICs. Returns a function that stops this. */
-function refreshSeeds({ identity: { nodeId }, log }: PartContext, replica: Replica, seeds: Seeds): () => void {
+function refreshSeeds({ identity: { nodeId }, log }: PartContext, replica: Replica, seeds: SeedStore): () => void {
   return replica.subscribe(({ changedIds, view }) => {
     for (const id of changedIds) {
       const vm = view.vms.get(id);
@@ -180,15 +180,20 @@ function refreshSeeds({ identity: { nodeId }, log }: PartContext, replica: Repli
 
 interface DiskSources {
   /** Resolves when the node has what the VM's disks are copied from. */
-  imagesArrived: (vm: Vm, signal: AbortSignal | undefined) => Promise<void>;
+  waitForImages: (vm: Vm, signal: AbortSignal | undefined) => Promise<void>;
   /** Makes the disk from which a VM learns its name and addresses; null: the VM gets none. */
-  seedOf: (vm: Vm) => Promise<DiskAttachment | null>;
+  createSeed: (vm: Vm) => Promise<DiskAttachment | null>;
 }
 
-function volumesIn(context: PartContext, replica: Replica, pools: OpenPools, { imagesArrived, seedOf }: DiskSources): Volumes {
+function createVmVolumes(
+  context: PartContext,
+  replica: Replica,
+  pools: PoolManager,
+  { waitForImages: imagesArrived, createSeed }: DiskSources,
+): VmVolumes {
   const withSeed = async (vm: Vm, options: PrepareOptions): Promise<Attachments> => {
-    const prepared = await prepare(replica.view(), vm, await pools.current(), options);
-    const seed = options.only === undefined ? await seedOf(vm) : null;
+    const prepared = await prepareDisks(replica.view(), vm, await pools.current(), options);
+    const seed = options.only === undefined ? await createSeed(vm) : null;
     return seed === null ? prepared : { ...prepared, disks: [...prepared.disks, seed] };
   };
   return {
@@ -196,21 +201,21 @@ function volumesIn(context: PartContext, replica: Replica, pools: OpenPools, { i
       await imagesArrived(vm, call.signal);
       return await withSeed(vm, call);
     },
-    async arriving(vm, signal) {
+    async prepareIncoming(vm, signal) {
       await imagesArrived(vm, signal);
       return await withSeed(vm, { signal, arriving: true });
     },
-    takeBack: async (vm, call) => await takeBack(replica.view(), vm, await pools.current(), call),
-    clean: async (vm, call) => await clean(replica.view(), vm, await pools.current(), call),
-    detach: ({ vmId, generation }) => detachVolumes(pools.byName.values(), { owner: ownerOf(vmId), generation }, context),
-    areWell: (vm) => areWell(vm, pools.byName),
-    written: lastWritesEnded,
+    rollbackPrepare: async (vm, call) => await rollbackPrepare(replica.view(), vm, await pools.current(), call),
+    clean: async (vm, call) => await cleanDisks(replica.view(), vm, await pools.current(), call),
+    detach: ({ vmId, generation }) => detachVolumes(pools.byName.values(), { owner: vmOwner(vmId), generation }, context),
+    poolsHealthy: (vm) => poolsHealthy(vm, pools.byName),
+    waitForWrites: waitForPendingWrites,
   };
 }
 
 interface PoolReports {
   replica: Replica;
-  pools: OpenPools;
+  pools: PoolManager;
   /** Resolves when the cluster has heard from this node. */
   ready: Promise<void>;
   report: () => Promise<void>;
@@ -224,7 +229,7 @@ function reportPools({ clock, log }: PartContext, { replica, pools, ready, repor
   let stopLook = (): void => {};
   const lookOnce = async (): Promise<void> => {
     // Read the time before the report. So a pool that appears in between is in the report, and a later one is checked again.
-    const againMs = await pools.lookAgainMs();
+    const againMs = await pools.retryDelayMs();
     await report();
     if (againMs === null) return;
     stopLook();
@@ -243,9 +248,9 @@ function reportPools({ clock, log }: PartContext, { replica, pools, ready, repor
 }
 
 /** Deletes the seeds of VMs that do not exist any more. Returns a function that stops this. */
-function forgetSeeds(replica: Replica, seeds: Seeds, ready: Promise<void>): () => void {
+function pruneSeeds(replica: Replica, seeds: SeedStore, ready: Promise<void>): () => void {
   let isReady = false;
-  const forget = (): void => void seeds.forget(() => replica.view());
+  const forget = (): void => void seeds.prune(() => replica.view());
   // Before that the state may not have all VMs that run here.
   void ready.then(() => {
     isReady = true;

@@ -1,38 +1,38 @@
 /** Alerts. The leader sends them, or each voter if there is none. */
 import { watchForLeader } from "../../alerts/no-leader.ts";
-import { send } from "../../alerts/send.ts";
+import { sendNotification } from "../../alerts/send.ts";
 import { alertsService } from "../../alerts/service.ts";
 import type { CallContext, ServerContext } from "../../api/context.ts";
-import { rootOn } from "../../api/identity.ts";
-import { inspectProblems, problemsIn } from "../../api/problems.ts";
+import { localRootIdentity } from "../../api/identity.ts";
+import { inspectProblems, listProblems } from "../../api/problems.ts";
 import { runWhileLeading } from "../../cluster/leadership.ts";
 import type { PartContext } from "./context.ts";
 
-const INSPECT_LIMIT_MS = 60_000;
+const INSPECT_TIMEOUT_MS = 60_000;
 
 export function startAlerts({ vault, stopping, clock, log }: PartContext, server: ServerContext): void {
   const { store, hooks, nodeId, newId } = server;
   const ending = new AbortController();
-  stopping.atEnd(() => ending.abort());
+  stopping.onStop(() => ending.abort());
   /** As if root of this node had called. */
   const call = (): CallContext => ({
     ...server,
-    identity: rootOn(store.view(), nodeId),
+    identity: localRootIdentity(store.view(), nodeId),
     from: "",
-    asked: () => "",
-    deadlineMs: clock.wallMs() + INSPECT_LIMIT_MS,
+    fingerprint: () => "",
+    deadlineMs: clock.wallMs() + INSPECT_TIMEOUT_MS,
     signal: ending.signal,
   });
   const service = alertsService({
     store,
     vault,
-    problemsIn: (view) => problemsIn(view, clock.wallMs(), hooks.leftOut()),
+    listProblems: (view) => listProblems(view, clock.wallMs(), hooks.excludedInGeneration()),
     inspect: () => inspectProblems(call()),
-    send,
+    send: sendNotification,
     newId,
     clock,
     log: log.child("alerts"),
   });
-  stopping.atEnd(watchForLeader({ nodeId, store, vault, send, clock, log: log.child("alerts") }));
-  stopping.atEnd(runWhileLeading(store, [service], { clock, log }));
+  stopping.onStop(watchForLeader({ nodeId, store, vault, send: sendNotification, clock, log: log.child("alerts") }));
+  stopping.onStop(runWhileLeading(store, [service], { clock, log }));
 }

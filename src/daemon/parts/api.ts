@@ -1,8 +1,8 @@
 /** The API, and what its services may do on this node. */
 import { join } from "node:path";
-import { send } from "../../alerts/send.ts";
+import { sendNotification } from "../../alerts/send.ts";
 import type { UsageSource } from "../../agent/usage/meter.ts";
-import type { Guests } from "../../agent/guests/guests.ts";
+import type { GuestManager } from "../../agent/guests/guests.ts";
 import { inspectNode } from "../../agent/node/inspect.ts";
 import { Consoles } from "../../agent/vms/consoles.ts";
 import { checkDisks } from "../../agent/vms/disk-check.ts";
@@ -11,21 +11,21 @@ import type { Hooks, ServerContext } from "../../api/context.ts";
 import { startApi } from "../../api/server.ts";
 import { socketPath } from "../../base/config.ts";
 import { newId, newSecret } from "../../base/ids.ts";
-import { clockOf } from "../../base/rpc/clock-of.ts";
+import { readRemoteClock } from "../../base/rpc/clock-of.ts";
 import { notFound } from "../../base/errors.ts";
 import { createClient } from "../../base/rpc/rpc-client.ts";
-import { changeIdentity } from "../../cluster/joining/identity.ts";
+import { updateIdentity } from "../../cluster/joining/identity.ts";
 import { readParts } from "../../storage/files.ts";
-import { whyNoPool } from "../../storage/folders.ts";
+import { checkPoolPath } from "../../storage/folders.ts";
 import { findPublished } from "../../storage/published.ts";
-import { unsupported } from "../../storage/pool.ts";
+import { unsupportedError } from "../../storage/pool.ts";
 import { AuditFile } from "../audit-file.ts";
 import { LINGER_MS } from "../ending.ts";
-import { Mover } from "../mover.ts";
+import { Readdresser } from "../mover.ts";
 import type { AgentPart } from "./agent.ts";
 import type { Consensus } from "./consensus.ts";
 import { readLogs } from "../service/own-logs.ts";
-import { receivedUpgrades } from "../upgrade/received.ts";
+import { createUpgradesHook } from "../upgrade/received.ts";
 import { releaseKeyDirectory } from "../upgrade/verify-release.ts";
 import type { PartContext } from "./context.ts";
 import { fencingHook } from "./fencing.ts";
@@ -34,20 +34,20 @@ import type { KeeperPart } from "./keeper.ts";
 import { openWeb } from "./web.ts";
 
 /** Calls another node for a user. */
-const NODE_CONNECT_MS = 2_000;
+const CONNECT_TIMEOUT_MS = 2_000;
 
-export interface ApiNeeds {
+export interface ApiDeps {
   consensus: Consensus;
   keeper: KeeperPart;
   hypervisor: HypervisorPart;
   agent: AgentPart;
   usage: UsageSource;
-  guests: Guests | null;
+  guests: GuestManager | null;
   serialLogs: SerialLogs;
 }
 
 /** Listens on the data folder's socket, at the node's API address, and for browsers beside it. Returns what the services get, for parts that need the same. */
-export async function serveApi(context: PartContext, needs: ApiNeeds): Promise<ServerContext> {
+export async function serveApi(context: PartContext, needs: ApiDeps): Promise<ServerContext> {
   const { config, identity, certificate, vault, stopping, clock, log } = context;
   const { consensus, agent } = needs;
   const server: ServerContext = {
@@ -59,55 +59,55 @@ export async function serveApi(context: PartContext, needs: ApiNeeds): Promise<S
     newSecret,
     vault,
     log: log.child("api"),
-    notes: new AuditFile(join(config.data, "audit", "notes.log"), { log: log.child("audit") }),
-    hooks: { ...hooksOf(context, needs), move: (address, steps) => mover.move(address, steps) },
+    localAudit: new AuditFile(join(config.data, "audit", "notes.log"), { log: log.child("audit") }),
+    hooks: { ...createHooks(context, needs), readdress: (address, steps) => mover.readdress(address, steps) },
   };
   const api = await startApi(server, {
     socketPath: socketPath(config.data),
-    tls: { listen: [identity.apiListen], identity: certificate.shown },
+    tls: { listen: [identity.apiListen], identity: certificate.served },
   });
-  stopping.atEnd(() => api.close());
-  certificate.onChange(() => api.updateIdentity(certificate.shown));
+  stopping.onStop(() => api.close());
+  certificate.onChange(() => api.updateIdentity(certificate.served));
   const listenWeb = openWeb(context, consensus.replica, { calls: api.calls, troubles: agent.troubles });
   await listenWeb([identity.apiListen]);
-  const mover = new Mover(identity, {
+  const mover = new Readdresser(identity, {
     async listenApi(addresses) {
       await api.listenAt(addresses);
       await listenWeb(addresses);
     },
-    placeLinks: (place) => consensus.placeLinks(place),
-    async keep(addresses) {
-      agent.agent.isAt(addresses);
-      await changeIdentity(config.data, addresses);
+    listenPeers: (place) => consensus.listenPeers(place),
+    async save(addresses) {
+      agent.agent.setAddresses(addresses);
+      await updateIdentity(config.data, addresses);
     },
     log: log.child("address"),
   });
   return server;
 }
 
-function hooksOf(
+function createHooks(
   context: PartContext,
-  { consensus, keeper, hypervisor, serialLogs, agent: part, usage, guests }: ApiNeeds,
-): Omit<Hooks, "move"> {
+  { consensus, keeper, hypervisor, serialLogs, agent: part, usage, guests }: ApiDeps,
+): Omit<Hooks, "readdress"> {
   const { identity, certificate, stopping } = context;
   const { replica } = consensus;
   const { agent, pools, folders } = part;
   return {
     lastEntry: () => replica.lastEntry(),
-    leftOut: () => replica.leftOut(),
-    freeze: () => replica.freeze(),
+    excludedInGeneration: () => replica.excludedInGeneration(),
+    snapshotTables: () => replica.snapshotTables(),
     inspect: (onlyVmId) =>
       inspectNode(
         {
           nodeId: identity.nodeId,
           driver: identity.witness === true ? null : hypervisor.driver,
-          silence: agent.silence,
+          silence: agent.hypervisorError,
           keeper: keeper.client,
-          pools: () => pools.opened(),
+          pools: () => pools.listOpen(),
         },
         onlyVmId,
       ),
-    async inspectOther(apiAddress, limits, onlyVmId = "") {
+    async inspectRemote(apiAddress, limits, onlyVmId = "") {
       const client = createClient({ endpoints: [apiAddress], tls: certificate.tls });
       try {
         return await client.call("NodeService", "InspectNode", { onlyVmId }, limits);
@@ -115,19 +115,19 @@ function hooksOf(
         client.close();
       }
     },
-    clockOf,
+    readRemoteClock,
     // A witness has no pools.
     findPublished,
-    whyNoPool: async (path) => (identity.witness === true ? null : await whyNoPool(path, folders)),
+    checkPoolPath: async (path) => (identity.witness === true ? null : await checkPoolPath(path, folders)),
     fencing: fencingHook(context),
     async checkDisks(definitions, signal) {
       const vms = definitions.map((definition) => ({ id: newId(), definition }));
       return await checkDisks(vms, await pools.current(), { signal });
     },
-    async describeForeign(name) {
+    async describeUnmanaged(name) {
       const session = await hypervisor.driver.login();
       try {
-        return await session.describe(name);
+        return await session.describeUnmanaged(name);
       } finally {
         await session.logout();
       }
@@ -135,15 +135,15 @@ function hooksOf(
     readLog: (wish, signal) => readLogs(context.config, wish, signal),
     usage,
     guests,
-    sendAlert: send,
+    sendAlert: sendNotification,
     runs: () => hypervisor.runs(),
     nodeClient: (serverName, address) =>
-      createClient({ endpoints: [address], tls: certificate.tls, serverName, connectMs: NODE_CONNECT_MS }),
+      createClient({ endpoints: [address], tls: certificate.tls, serverName, connectMs: CONNECT_TIMEOUT_MS }),
     consoles: new Consoles({
       nodeId: identity.nodeId,
       view: () => replica.view(),
       driver: hypervisor.driver,
-      serialLogPath: (vm) => serialLogs.pathOf(vm),
+      serialLogPath: (vm) => serialLogs.path(vm),
       log: context.log.child("consoles"),
     }),
     async *readFile({ pool: name, file, from }, signal) {
@@ -154,14 +154,14 @@ function hooksOf(
     async upload({ pool: name, ...piece }) {
       const pool = (await pools.current()).get(name);
       if (pool === undefined) throw notFound("pool", name);
-      if (pool.uploads === undefined) throw unsupported(pool.pool, "an upload");
+      if (pool.uploads === undefined) throw unsupportedError(pool.pool, "an upload");
       return await pool.uploads.add(piece.name, piece);
     },
-    immigrate: (from, stream) => agent.immigrate(from, stream),
+    receiveMigration: (from, stream) => agent.receiveMigration(from, stream),
     async stopAgent({ parkMs }) {
       if (parkMs > 0) await agent.park(parkMs);
-      await stopping.stopIn(LINGER_MS);
+      await stopping.stopAfter(LINGER_MS);
     },
-    upgrades: receivedUpgrades(context.config.data, releaseKeyDirectory(process.env)),
+    upgrades: createUpgradesHook(context.config.data, releaseKeyDirectory(process.env)),
   };
 }

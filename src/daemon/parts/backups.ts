@@ -1,25 +1,25 @@
 /** Backs the cluster's own state up, off this host, if the node's options say where to (RAFT-8). */
 import { asRoostError } from "../../base/errors.ts";
 import { VERSION } from "../../base/version.ts";
-import { backupPlace, forgetUnsent } from "../../cluster/persistence/backup-place.ts";
+import { openStateBackupTarget, deleteStagedBackup } from "../../cluster/persistence/backup-place.ts";
 import type { Replica } from "../../cluster/replica.ts";
-import { isBackupDue } from "../../model/backup.ts";
+import { isStateBackupDue } from "../../model/backup.ts";
 import { clusterLevel } from "../../state/levels.ts";
 import type { PartContext } from "./context.ts";
 
-const LOOK_MS = 60_000;
+const CHECK_INTERVAL_MS = 60_000;
 /** After a failure. */
-const AGAIN_MS = 600_000;
+const RETRY_MS = 600_000;
 
-export function keepBackups({ config, identity, stopping, clock, log }: PartContext, replica: Replica, ready: Promise<void>): void {
+export function startStateBackups({ config, identity, stopping, clock, log }: PartContext, replica: Replica, ready: Promise<void>): void {
   const { nodeId } = identity;
-  const place = backupPlace(config.backupTo, config.data);
+  const place = openStateBackupTarget(config.backupTo, config.data);
   let cancel = (): void => {};
 
   const backUp = async (): Promise<void> => {
     // Both are of the same index, because nothing is applied in between.
     const view = replica.view();
-    const tables = replica.freeze();
+    const tables = replica.snapshotTables();
     const { cluster, index, term } = view;
     if (cluster === null) return;
     const { id: clusterId, name, generation } = cluster;
@@ -33,17 +33,17 @@ export function keepBackups({ config, identity, stopping, clock, log }: PartCont
   };
 
   const look = async (): Promise<void> => {
-    let nextMs = LOOK_MS;
+    let nextMs = CHECK_INTERVAL_MS;
     const view = replica.view();
     const { leading, ageMs } = replica.leadership();
     // An old state is no backup of the present one.
-    const isFresh = ageMs < LOOK_MS;
-    if (isFresh && isBackupDue(view, { nodeId, leading }, clock.wallMs())) {
+    const isFresh = ageMs < CHECK_INTERVAL_MS;
+    if (isFresh && isStateBackupDue(view, { nodeId, leading }, clock.wallMs())) {
       try {
         await backUp();
       } catch (thrown) {
         const { message, hint } = asRoostError(thrown);
-        nextMs = AGAIN_MS;
+        nextMs = RETRY_MS;
         log.warn("the cluster's state could not be backed up; trying again", { to: place.name, reason: message, hint });
         const problem = hint === undefined ? message : `${message} (${hint})`;
         await replica
@@ -51,12 +51,12 @@ export function keepBackups({ config, identity, stopping, clock, log }: PartCont
           .catch(() => {});
       }
     }
-    if (!stopping.hasBegun) cancel = clock.after(nextMs, () => void look());
+    if (!stopping.isStopping) cancel = clock.after(nextMs, () => void look());
   };
-  stopping.atEnd(() => cancel());
+  stopping.onStop(() => cancel());
   const begin = async (): Promise<void> => {
     // Also if this node makes no backups any more.
-    await forgetUnsent(config.data).catch((thrown: unknown) =>
+    await deleteStagedBackup(config.data).catch((thrown: unknown) =>
       log.warn("a copy of the state that was left by a backup cannot be deleted", { reason: asRoostError(thrown).message }),
     );
     if (config.backupTo !== "") await look();

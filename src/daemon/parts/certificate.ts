@@ -1,39 +1,39 @@
 /** Renews the node's own certificate while the agent runs (CLU-4). Nobody restarts for that. */
 import { asRoostError } from "../../base/errors.ts";
 import { newSecret } from "../../base/ids.ts";
-import { Renewal } from "../../cluster/joining/renewal.ts";
+import { CertificateRenewer } from "../../cluster/joining/renewal.ts";
 import type { Store } from "../../cluster/store.ts";
 import type { Cluster } from "../../model/cluster.ts";
 import type { PartContext } from "./context.ts";
 
-const AGAIN_MS = 5_000;
+const RETRY_MS = 5_000;
 
 /** @param ready resolves when the cluster has heard this node: only then it is known whether the node has to show a token first */
-export function renewCertificate(context: PartContext, store: Store, ready: Promise<void>): void {
+export function startCertificateRenewal(context: PartContext, store: Store, ready: Promise<void>): void {
   const { identity, certificate, vault, stopping, clock, log } = context;
-  const renewal = new Renewal({
+  const renewal = new CertificateRenewer({
     nodeId: identity.nodeId,
     store,
     vault,
     identity: () => certificate.tls,
-    take: async (renewed, cluster) => await certificate.replace(renewed, cluster),
+    install: async (renewed, cluster) => await certificate.replace(renewed, cluster),
     newSecret,
     clock,
     log: log.child("certificates"),
   });
-  stopping.atEnd(() => renewal.stop());
+  stopping.onStop(() => renewal.stop());
   let followed: Cluster | null = null;
   const followCas = (): void => {
     const { cluster } = store.view();
-    if (cluster === null || cluster === followed || stopping.hasBegun) return;
+    if (cluster === null || cluster === followed || stopping.isStopping) return;
     followed = cluster;
     certificate.replace(null, cluster).catch((thrown: unknown) => {
       log.warn("cannot store which CAs the cluster trusts; trying again", { reason: asRoostError(thrown).message });
       followed = null;
-      clock.after(AGAIN_MS, followCas);
+      clock.after(RETRY_MS, followCas);
     });
   };
-  stopping.atEnd(store.subscribe(followCas));
+  stopping.onStop(store.subscribe(followCas));
   followCas();
-  void ready.then(() => stopping.hasBegun || renewal.start());
+  void ready.then(() => stopping.isStopping || renewal.start());
 }

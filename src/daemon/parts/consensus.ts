@@ -7,17 +7,17 @@ import { newId, newSecret } from "../../base/ids.ts";
 import { startWorker } from "../../base/process/worker.ts";
 import { consensusPort } from "../../cluster/consensus/port.ts";
 import type { ConsensusConfig } from "../../cluster/consensus/protocol.ts";
-import { generationProof, onceProven } from "../../cluster/secrets/generation-proof.ts";
+import { signGeneration, whenProofAvailable } from "../../cluster/secrets/generation-proof.ts";
 import { caSigner, publishVoterProofs } from "../../cluster/secrets/voter-proof.ts";
-import { changeIdentity, type Identity } from "../../cluster/joining/identity.ts";
-import { Questions } from "../../cluster/questions.ts";
+import { updateIdentity, type Identity } from "../../cluster/joining/identity.ts";
+import { PendingRequests } from "../../cluster/questions.ts";
 import { Replica } from "../../cluster/replica.ts";
 import { ELECTION_TICKS } from "../../model/elections.ts";
 import { defaultPool } from "../../model/storage/pool.ts";
-import { makeRoom, readCheckpointFile } from "../../raft/transport/checkpoint-file.ts";
-import type { LinkPlace } from "../../raft/transport/links.ts";
+import { reclaimSpace, readCheckpointFile } from "../../raft/transport/checkpoint-file.ts";
+import type { LinkAddresses } from "../../raft/transport/links.ts";
 import { PROGRAM_LEVEL } from "../../state/levels.ts";
-import { firstNetwork } from "../first-network.ts";
+import { buildDefaultNetwork } from "../first-network.ts";
 import type { PartContext } from "./context.ts";
 import type { LoadedState } from "./state.ts";
 
@@ -35,19 +35,19 @@ export interface Consensus {
    * Listens for other nodes there, and tells them the address.
    * @throws RoostError `precondition` if an address cannot be used
    */
-  placeLinks(place: LinkPlace): Promise<void>;
+  listenPeers(place: LinkAddresses): Promise<void>;
   /** Resolves when other nodes say that the cluster has removed this one. */
   removed: Promise<void>;
   /** The agent has time now, so the thread collects its garbage. */
-  tidy(): void;
+  collectGarbage(): void;
 }
 
 /** The thread begins to read its log at once. */
 export async function openConsensus(context: PartContext, loaded: LoadedState, bootId: string): Promise<Consensus> {
   const { config, identity, certificate, stopping, clock, log, fatal } = context;
   const inboxPath = join(config.data, "checkpoints");
-  await makeRoom(inboxPath);
-  const threadConfig = configOf(context, loaded, inboxPath);
+  await reclaimSpace(inboxPath);
+  const threadConfig = consensusConfig(context, loaded, inboxPath);
   const worker = startWorker("consensus", threadConfig, HEAP_MIB);
   worker.on("error", fatal);
   const port = consensusPort(worker);
@@ -63,15 +63,15 @@ export async function openConsensus(context: PartContext, loaded: LoadedState, b
     clock,
     log: log.child("replica"),
     newId,
-    boot: { id: bootId, staysOut: (leftOut) => void changeIdentity(config.data, { leftOut }).catch(fatal) },
+    boot: { id: bootId, staysOut: (leftOut) => void updateIdentity(config.data, { leftOut }).catch(fatal) },
     onCommit: (seconds) => commitDuration.observe(seconds),
     fatal,
   });
   certificate.onChange((tls) => port.postMessage({ kind: "identity", identity: tls }));
-  const placings = new Questions<string | null>();
+  const placings = new PendingRequests<string | null>();
   const removed = new Promise<void>((resolve) => {
     port.on("message", (message) => {
-      if (message.kind === "placed") placings.answer(message.id, message.problem);
+      if (message.kind === "placed") placings.resolve(message.id, message.problem);
       if (message.kind === "fsyncs") for (const seconds of message.seconds) fsyncDuration.observe(seconds);
       if (message.kind === "removed") resolve();
     });
@@ -80,31 +80,31 @@ export async function openConsensus(context: PartContext, loaded: LoadedState, b
     replica,
     removed,
     async start() {
-      stopping.atEnd(async () => {
+      stopping.onStop(async () => {
         await replica.stop();
         await worker.terminate();
       });
       await replica.start();
       if (threadConfig.generation > 1 && threadConfig.generationProof === undefined)
-        stopping.atEnd(onceProven(replica, context.vault, (proof) => port.postMessage({ kind: "generation-proof", proof })));
-      stopping.atEnd(publishVoterProofs(replica, caSigner(context.vault), (proof) => port.postMessage({ kind: "voter-proof", proof })));
-      if (identity.founding !== null) await found(context, identity.founding, replica);
+        stopping.onStop(whenProofAvailable(replica, context.vault, (proof) => port.postMessage({ kind: "generation-proof", proof })));
+      stopping.onStop(publishVoterProofs(replica, caSigner(context.vault), (proof) => port.postMessage({ kind: "voter-proof", proof })));
+      if (identity.founding !== null) await initCluster(context, identity.founding, replica);
     },
-    async placeLinks(place) {
-      const problem = await placings.ask((id) => port.postMessage({ kind: "place", id, place }));
+    async listenPeers(place) {
+      const problem = await placings.send((id) => port.postMessage({ kind: "place", id, place }));
       if (problem !== null) throw precondition(problem);
     },
-    tidy: () => port.postMessage({ kind: "tidy" }),
+    collectGarbage: () => port.postMessage({ kind: "tidy" }),
   };
 }
 
-function configOf(
+function consensusConfig(
   { config, identity, vault }: PartContext,
   { state, position, bootstrap }: LoadedState,
   inboxPath: string,
 ): ConsensusConfig {
   const known = [...state.nodes.values()].map((node) => ({ peerId: node.peerId, nodeId: node.id, address: node.peerAddress }));
-  const proof = generationProof(state, vault);
+  const proof = signGeneration(state, vault);
   return {
     nodeId: identity.nodeId,
     peerId: identity.peerId,
@@ -130,16 +130,20 @@ function configOf(
 }
 
 /** The cluster's first command. From then on the state has the CA's key, and the identity file does not have it any more. */
-async function found({ config, identity, log }: PartContext, secrets: NonNullable<Identity["founding"]>, replica: Replica): Promise<void> {
+async function initCluster(
+  { config, identity, log }: PartContext,
+  secrets: NonNullable<Identity["founding"]>,
+  replica: Replica,
+): Promise<void> {
   const { clusterId, clusterName, nodeId, name, zone, labels, apiAddress, peerAddress, tls } = identity;
   const node = { id: nodeId, name, zone, labels, apiAddress, peerAddress };
   if (replica.view().cluster === null) {
-    const network = await firstNetwork(peerAddress, log);
+    const network = await buildDefaultNetwork(peerAddress, log);
     const founding = { clusterId, name: clusterName, caCertificate: tls.ca, ...secrets, node, level: PROGRAM_LEVEL };
     await replica.propose(
       { type: "cluster.init", ...founding, ...(network === null ? {} : { network }), pool: defaultPool(newId()) },
       { actor: `node:${nodeId}` },
     );
   }
-  await changeIdentity(config.data, { founding: null });
+  await updateIdentity(config.data, { founding: null });
 }

@@ -4,19 +4,19 @@ import type { Clock } from "../../base/clock.ts";
 import type { NodeConfig } from "../../base/config.ts";
 import type { Logger } from "../../base/log.ts";
 import type { Identity } from "../../cluster/joining/identity.ts";
-import type { OwnCertificate } from "../../cluster/joining/own-certificate.ts";
+import type { NodeCertificate } from "../../cluster/joining/own-certificate.ts";
 import type { Vault } from "../../cluster/secrets/vault.ts";
-import { RUN_FOLDER } from "../../network/leftovers.ts";
-import type { Stopping } from "./stopping.ts";
+import { RUN_DIR } from "../../network/leftovers.ts";
+import type { Lifecycle } from "./stopping.ts";
 
 export interface PartContext {
   config: NodeConfig;
   /** As it was when the agent started. The present certificate is `certificate.tls`. */
   identity: Identity;
-  certificate: OwnCertificate;
+  certificate: NodeCertificate;
   vault: Vault;
   /** Here a part says how it ends, and can ask for the end of the whole agent. */
-  stopping: Stopping;
+  stopping: Lifecycle;
   clock: Clock;
   log: Logger;
   /** Ends the process now: a promise was broken, and the agent cannot repair this. */
@@ -27,6 +27,6 @@ export interface PartContext {
  * For files of this node that programs of other users must read, because they cannot read the data folder. The files are gone when the host restarts.
  * An agent that is not root runs such programs as its own user.
  */
-export function openFolder({ config, identity }: Pick<PartContext, "config" | "identity">): string {
-  return process.getuid?.() === 0 ? join(RUN_FOLDER, identity.nodeId) : join(config.data, "run");
+export function publicDir({ config, identity }: Pick<PartContext, "config" | "identity">): string {
+  return process.getuid?.() === 0 ? join(RUN_DIR, identity.nodeId) : join(config.data, "run");
 }

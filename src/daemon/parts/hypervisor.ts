@@ -3,13 +3,13 @@ import { join } from "node:path";
 import type { BootClock } from "../../agent/keeper/boot-clock.ts";
 import { keeperPaths } from "../../agent/keeper/process.ts";
 import { readRecords } from "../../agent/runs/log.ts";
-import { resetForWhom } from "../../agent/runs/records.ts";
+import { listResetCauses } from "../../agent/runs/records.ts";
 import { RunRecorder } from "../../agent/runs/recorder.ts";
 import type { Store } from "../../cluster/store.ts";
 import type { Driver } from "../../hypervisor/driver.ts";
 import type { NodeRuns } from "../../model/run.ts";
 import { openDriver, WITNESS_DRIVER } from "../../hypervisor/drivers.ts";
-import { probedAcceleration } from "../probed.ts";
+import { probeAccelerationCached } from "../probed.ts";
 import type { PartContext } from "./context.ts";
 
 export interface HypervisorPart {
@@ -33,7 +33,7 @@ export async function openHypervisor(context: PartContext, store: Store, bootClo
     owns,
     clock,
     log: driverLog,
-    probe: (options) => probedAcceleration(options, { nowMs: () => clock.wallMs(), log: driverLog }),
+    probe: (options) => probeAccelerationCached(options, { nowMs: () => clock.wallMs(), log: driverLog }),
   });
   const path = join(config.data, "runs", "agent.log");
   const { runs: keeperPath } = keeperPaths(config.data);
@@ -45,9 +45,9 @@ export async function openHypervisor(context: PartContext, store: Store, bootClo
     wallMs: () => clock.wallMs(),
     log: log.child("runs"),
   });
-  const resetFor = resetForWhom(await readRecords(path), await readRecords(keeperPath), bootClock.bootId);
-  const recorded = recorder.over(driver);
-  stopping.atEnd(async () => {
+  const resetFor = listResetCauses(await readRecords(path), await readRecords(keeperPath), bootClock.bootId);
+  const recorded = recorder.wrap(driver);
+  stopping.onStop(async () => {
     await recorded.close();
     await recorder.close();
   });

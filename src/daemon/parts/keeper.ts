@@ -1,16 +1,16 @@
 /** This node's keeper: a process of its own that holds the claims' deadlines and ends VMs when they pass, whatever happens to the agent. */
 import { KeeperClient } from "../../agent/keeper/client.ts";
 import { parseGuardian } from "../../agent/keeper/guardian.ts";
-import { type AsService, ensureKeeper } from "../../agent/keeper/process.ts";
+import { type ServiceRunner, ensureKeeper } from "../../agent/keeper/process.ts";
 import { asRoostError, invalid } from "../../base/errors.ts";
 import type { View } from "../../model/view.ts";
-import { guardianWord } from "../host-check.ts";
-import { ownProgram } from "../../base/process/own-program.ts";
+import { resolveGuardian } from "../host-check.ts";
+import { selfCommand } from "../../base/process/own-program.ts";
 import { startUnit, isService } from "../service/systemd.ts";
 import { KEEPER_UNIT } from "../service/units.ts";
 import type { PartContext } from "./context.ts";
 
-const START_MS = 10_000;
+const START_TIMEOUT_MS = 10_000;
 
 export interface KeeperPart {
   client: KeeperClient;
@@ -22,11 +22,11 @@ export interface KeeperPart {
 
 /** @param view the state as the agent before left it */
 export async function startKeeper({ config, stopping, log }: PartContext, { cluster }: View): Promise<KeeperPart> {
-  const guardian = guardianWord(config);
+  const guardian = resolveGuardian(config);
   if (parseGuardian(guardian) === null) throw invalid("--guardian", `unknown guardian ${guardian}`);
   const client = new KeeperClient({ dataDir: config.data });
   const command: [string, ...string[]] = [
-    ...ownProgram(),
+    ...selfCommand(),
     "keeper",
     "--data",
     config.data,
@@ -36,14 +36,14 @@ export async function startKeeper({ config, stopping, log }: PartContext, { clus
     ...(cluster === null ? [] : ["--claim", String(cluster.settings["ha.claimMs"])]),
   ];
   const { ROOST_LOG_FORMAT: format } = process.env;
-  const asService: AsService = (words, env) =>
+  const asService: ServiceRunner = (words, env) =>
     startUnit(KEEPER_UNIT, words, format === undefined ? env : { ...env, ROOST_LOG_FORMAT: format });
   const how = isService(config) ? { asService } : {};
   const ensure = async (): Promise<void> => {
-    await ensureKeeper({ dataDir: config.data, command, ...how, limitMs: START_MS, log });
+    await ensureKeeper({ dataDir: config.data, command, ...how, timeoutMs: START_TIMEOUT_MS, log });
   };
   await ensure();
-  stopping.atEnd(async () => {
+  stopping.onStop(async () => {
     // It stays as long as VMs under HA run here. One that does not answer keeps nobody from ending.
     await client.shutdown().catch((thrown: unknown) => log.warn("the keeper does not answer", { reason: asRoostError(thrown).message }));
     client.close();

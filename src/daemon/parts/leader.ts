@@ -5,11 +5,11 @@ import { runWhileLeading } from "../../cluster/leadership.ts";
 import type { Replica } from "../../cluster/replica.ts";
 import { caService } from "../../cluster/secrets/ca-service.ts";
 import { secretsService } from "../../cluster/secrets/service.ts";
-import { upkeepService } from "../../cluster/upkeep.ts";
+import { maintenanceService } from "../../cluster/upkeep.ts";
 import { fencerService } from "../../ha/fencer.ts";
 import { Supervisor } from "../../ha/supervisor.ts";
 import { drainService } from "../../placing/drain.ts";
-import { placingService } from "../../placing/loop.ts";
+import { placementService } from "../../placing/loop.ts";
 import { type HostBoots, outageService } from "../../placing/outage.ts";
 import { shutdownService } from "../../placing/shutdown.ts";
 import { imagesService } from "../../tasks/images.ts";
@@ -20,15 +20,15 @@ import type { PartContext } from "./context.ts";
 export function startLeaderServices({ identity, vault, stopping, clock, log }: PartContext, replica: Replica, boots: HostBoots): void {
   const { nodeId } = identity;
   const supervisor = new Supervisor({ store: replica, source: replica, clock, log });
-  stopping.atEnd(() => supervisor.stop());
+  stopping.onStop(() => supervisor.stop());
   supervisor.start();
   const services = [
     joiningService(replica, clock),
-    upkeepService(replica, clock),
+    maintenanceService(replica, clock),
     secretsService(replica, vault, log),
     caService(replica, vault),
     outageService(replica, boots, { clock, log }),
-    placingService(replica, { clock, newId }),
+    placementService(replica, { clock, newId }),
     drainService(replica, { clock, nodeId }),
     shutdownService(replica, { clock, log, nodeId }),
     tasksService(replica, { clock }),
@@ -36,5 +36,5 @@ export function startLeaderServices({ identity, vault, stopping, clock, log }: P
     imagesService(replica, { clock, newId }),
     fencerService({ nodeId, store: replica, source: replica, clock, log }),
   ];
-  stopping.atEnd(runWhileLeading(replica, services, { clock, log }));
+  stopping.onStop(runWhileLeading(replica, services, { clock, log }));
 }

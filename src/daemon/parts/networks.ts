@@ -4,17 +4,17 @@ import { readFileSync } from "node:fs";
 import { createServer } from "node:net";
 import { join } from "node:path";
 import { runsOnHost } from "../../hypervisor/drivers.ts";
-import { Networks } from "../../agent/networks/networks.ts";
+import { NetworkReconciler } from "../../agent/networks/networks.ts";
 import { splitListen } from "../../base/config.ts";
 import { asRoostError } from "../../base/errors.ts";
-import { within } from "../../base/time-limit.ts";
+import { withTimeout } from "../../base/time-limit.ts";
 import type { Store } from "../../cluster/store.ts";
 import { parseIp } from "../../model/network/address.ts";
-import { type Fabric, outgoingFabric } from "../../network/fabric.ts";
+import { type Fabric, outboundOnlyFabric } from "../../network/fabric.ts";
 import { LinuxFabric } from "../../network/linux.ts";
-import { openFolder, type PartContext } from "./context.ts";
+import { publicDir, type PartContext } from "./context.ts";
 
-const START_LIMIT_MS = 5_000;
+const START_TIMEOUT_MS = 5_000;
 /** capabilities(7) */
 const CAP_NET_ADMIN = 1n << 12n;
 
@@ -22,39 +22,39 @@ const CAP_NET_ADMIN = 1n << 12n;
  * Resolves when this node has made the networks that the local state names.
  * @param removed resolves when the cluster has removed this node; then its networks are deleted
  */
-export async function startNetworks(context: PartContext, store: Store, removed: Promise<void>): Promise<Networks> {
+export async function startNetworks(context: PartContext, store: Store, removed: Promise<void>): Promise<NetworkReconciler> {
   const { identity, stopping, clock, log } = context;
   const { nodeId } = identity;
-  const fabric = await fabricOf(context);
-  const networks = new Networks({ nodeId, store, fabric, resolve: resolveHost, clock, log: log.child("networks") });
+  const fabric = await createFabric(context);
+  const networks = new NetworkReconciler({ nodeId, store, fabric, resolve: resolveHost, clock, log: log.child("networks") });
   let isRemoved = false;
   void removed.then(() => (isRemoved = true));
-  stopping.atEnd(async () => {
+  stopping.onStop(async () => {
     await networks.stop();
     if (isRemoved) await networks.remove();
   });
   // Programs that hang must not keep the agent from its VMs.
-  await within(networks.start(), START_LIMIT_MS, "making the node's networks", clock).catch((thrown: unknown) =>
+  await withTimeout(networks.start(), START_TIMEOUT_MS, "making the node's networks", clock).catch((thrown: unknown) =>
     log.warn("the agent starts without waiting for its networks", { reason: asRoostError(thrown).message }),
   );
   return networks;
 }
 
-async function fabricOf(context: PartContext): Promise<Fabric> {
+async function createFabric(context: PartContext): Promise<Fabric> {
   const { config, identity, stopping, clock, log } = context;
   const hasNoGuests = !runsOnHost(config.driver) || identity.witness === true;
-  if (hasNoGuests || !mayMakeBridges() || (await isLoopback(identity.peerAddress))) return outgoingFabric;
-  const release = await takeHostNetwork();
+  if (hasNoGuests || !canCreateBridges() || (await isLoopback(identity.peerAddress))) return outboundOnlyFabric;
+  const release = await lockHostNetwork();
   if (release === null) {
     log.warn("another agent makes the virtual networks of this host; VMs of this one only reach out");
-    return outgoingFabric;
+    return outboundOnlyFabric;
   }
-  stopping.atEnd(release);
-  return new LinuxFabric(join(openFolder(context), "networks"), { clock, log: log.child("networks") });
+  stopping.onStop(release);
+  return new LinuxFabric(join(publicDir(context), "networks"), { clock, log: log.child("networks") });
 }
 
 /** In a container even root may lack the right. */
-function mayMakeBridges(): boolean {
+function canCreateBridges(): boolean {
   const [, rights = "0"] = /^CapEff:\s*(\w+)/m.exec(readFileSync("/proc/self/status", "utf8")) ?? [];
   return process.getuid?.() === 0 && (BigInt(`0x${rights}`) & CAP_NET_ADMIN) !== 0n;
 }
@@ -69,7 +69,7 @@ async function isLoopback(address: string): Promise<boolean> {
  * Only one agent may change a host's network. An abstract socket belongs to a network namespace and disappears with its process (unix(7)). So it
  * works as a lock for exactly this. Null: another agent has it.
  */
-async function takeHostNetwork(): Promise<(() => void) | null> {
+async function lockHostNetwork(): Promise<(() => void) | null> {
   const server = createServer();
   return await new Promise((resolve) => {
     server.once("error", () => resolve(null));

@@ -1,23 +1,23 @@
 /** Protects what a thief could read on this node's disk (SEC-9): the node's own key, and secrets that older programs have left in clear text. */
 import { asRoostError } from "../../base/errors.ts";
-import { changeIdentity } from "../../cluster/joining/identity.ts";
-import { nodeKey, newNodeKey, sealNodeKey } from "../../cluster/secrets/node-key.ts";
-import { hostTpm, type Tpm } from "../../cluster/secrets/tpm.ts";
+import { updateIdentity } from "../../cluster/joining/identity.ts";
+import { loadOrCreateNodeKey, rotateNodeKey, sealNodeKey } from "../../cluster/secrets/node-key.ts";
+import { detectTpm, type Tpm } from "../../cluster/secrets/tpm.ts";
 import { Vault } from "../../cluster/secrets/vault.ts";
 import type { Replica } from "../../cluster/replica.ts";
 import type { Store } from "../../cluster/store.ts";
 import type { View } from "../../model/view.ts";
 import type { PartContext } from "./context.ts";
 
-const PURGE_AGAIN_MS = 5_000;
+const PURGE_RETRY_MS = 5_000;
 
 export async function openVault(nodeId: string): Promise<Vault> {
-  return new Vault(nodeId, await nodeKey(nodeId, process.env));
+  return new Vault(nodeId, await loadOrCreateNodeKey(nodeId, process.env));
 }
 
 interface KeyContext extends Pick<PartContext, "vault" | "log" | "fatal"> {
   identity: { nodeId: string };
-  stopping: Pick<PartContext["stopping"], "atEnd">;
+  stopping: Pick<PartContext["stopping"], "onStop">;
 }
 
 /**
@@ -25,17 +25,17 @@ interface KeyContext extends Pick<PartContext, "vault" | "log" | "fatal"> {
  * another key.
  * @param report tells the cluster the new key
  */
-export function keepOwnKey(
+export function maintainNodeKey(
   { identity, vault, stopping, log, fatal }: KeyContext,
   store: Pick<Store, "view" | "subscribe">,
   report: () => void,
-  tpm: Tpm | null = hostTpm(),
+  tpm: Tpm | null = detectTpm(),
 ): void {
   const { nodeId } = identity;
   const hasCopy = ({ cluster }: View): boolean => cluster?.keyring?.copies[nodeId] !== undefined;
   const votes = ({ nodes }: View): boolean => nodes.get(nodeId)?.role === "voter";
   const lose = async (): Promise<void> => {
-    vault.own = await newNodeKey(nodeId, process.env);
+    vault.own = await rotateNodeKey(nodeId, process.env);
     report();
   };
   const seal = async (by: Tpm): Promise<void> => {
@@ -66,7 +66,7 @@ export function keepOwnKey(
       writing = writing.then(lose).catch(fatal);
     }
   };
-  stopping.atEnd(store.subscribe(({ view }) => look(view)));
+  stopping.onStop(store.subscribe(({ view }) => look(view)));
   look(store.view());
 }
 
@@ -76,11 +76,11 @@ export function purgeClearText({ config, identity, stopping, clock, log }: PartC
   let isBusy = false;
   const look = async (): Promise<void> => {
     const before = replica.view().cluster?.keyring?.clearUpTo ?? 0;
-    if (isBusy || stopping.hasBegun || before <= purgedBefore) return;
+    if (isBusy || stopping.isStopping || before <= purgedBefore) return;
     isBusy = true;
     try {
       if (await replica.purge(before)) {
-        await changeIdentity(config.data, { purgedBefore: before });
+        await updateIdentity(config.data, { purgedBefore: before });
         purgedBefore = before;
         log.info("what was left of secrets in clear text is deleted", { before });
       }
@@ -88,8 +88,8 @@ export function purgeClearText({ config, identity, stopping, clock, log }: PartC
       log.warn("secrets of an older program are still on this disk in clear text; trying again", { reason: asRoostError(thrown).message });
     }
     isBusy = false;
-    if (before > purgedBefore) clock.after(PURGE_AGAIN_MS, () => void look());
+    if (before > purgedBefore) clock.after(PURGE_RETRY_MS, () => void look());
   };
-  stopping.atEnd(replica.subscribe(() => void look()));
+  stopping.onStop(replica.subscribe(() => void look()));
   void look();
 }

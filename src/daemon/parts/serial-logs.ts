@@ -10,16 +10,16 @@ export async function openSerialLogs({ config, clock, log }: PartContext): Promi
 }
 
 /** @param ready resolves when the state has all VMs that run here; before that no file is deleted */
-export function keepSerialLogs({ stopping }: PartContext, logs: SerialLogs, store: Store, ready: Promise<void>): void {
-  stopping.atEnd(() => logs.stop());
+export function maintainSerialLogs({ stopping }: PartContext, logs: SerialLogs, store: Store, ready: Promise<void>): void {
+  stopping.onStop(() => logs.stop());
   logs.start();
   void ready.then(() => {
-    const forget = (): void => void logs.forget(() => store.view());
+    const forget = (): void => void logs.prune(() => store.view());
     const unwatch = store.subscribe(({ events }) => {
       if (events.some((event) => event.kind === "vm.deleted")) forget();
     });
-    if (stopping.hasBegun) unwatch();
-    else stopping.atEnd(unwatch);
+    if (stopping.isStopping) unwatch();
+    else stopping.onStop(unwatch);
     forget();
   });
 }

@@ -3,15 +3,15 @@ import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { precondition, RoostError } from "../../base/errors.ts";
 import { StateDb } from "../../cluster/persistence/state-db.ts";
-import { firstMembership } from "../../model/membership.ts";
+import { initialMembership } from "../../model/membership.ts";
 import type { Position, State } from "../../state/state.ts";
-import { refuseToForgetVms } from "../../hypervisor/drivers.ts";
+import { checkDriverSwitch } from "../../hypervisor/drivers.ts";
 import type { PartContext } from "./context.ts";
 
 /**
  * Raft's log is durable at once. The tables are written at this interval, each changed row once. After a crash the log is applied again from there.
  */
-const GATHER_MS = 1_000;
+const COALESCE_MS = 1_000;
 
 export interface LoadedState {
   db: StateDb;
@@ -23,7 +23,7 @@ export interface LoadedState {
 
 /** @throws RoostError `damaged` or `precondition` if the data folder is incomplete, or belongs to another node */
 export async function loadState({ config, identity }: PartContext): Promise<LoadedState> {
-  const db = await StateDb.open(join(config.data, "state"), () => sleep(GATHER_MS));
+  const db = await StateDb.open(join(config.data, "state"), () => sleep(COALESCE_MS));
   const loaded = await db.load();
   const { cluster, nodes } = loaded.state;
   if (cluster !== null && cluster.id !== identity.clusterId) {
@@ -43,10 +43,10 @@ export async function loadState({ config, identity }: PartContext): Promise<Load
       `run \`roost cluster rejoin ${identity.joining?.endpoints[0] ?? "ADDRESS"} --yes\` again`,
     );
   }
-  refuseToForgetVms(config, nodes.get(identity.nodeId)?.info?.driver);
+  checkDriverSwitch(config, nodes.get(identity.nodeId)?.info?.driver);
   const bootstrap = identity.founding !== null && loaded.position.index === 0;
   if (bootstrap) {
-    loaded.position = { index: 1, term: 1, membership: firstMembership(identity.peerId) };
+    loaded.position = { index: 1, term: 1, membership: initialMembership(identity.peerId) };
     loaded.state.index = loaded.position.index;
     await db.sync(loaded.position);
   }

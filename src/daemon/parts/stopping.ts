@@ -3,31 +3,31 @@ import type { Clock } from "../../base/clock.ts";
 import type { NodeConfig } from "../../base/config.ts";
 import { asRoostError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
-import { noteAgent } from "../running.ts";
+import { recordAgent } from "../running.ts";
 
-export interface StoppingEffects {
+export interface LifecycleEffects {
   clock: Clock;
   log: Logger;
   /** Called when the end begins. */
-  begins(): void;
+  onStopping(): void;
   fatal(error: unknown): void;
 }
 
-export class Stopping {
+export class Lifecycle {
   readonly #config: NodeConfig;
-  readonly #effects: StoppingEffects;
-  readonly #ends = new AsyncDisposableStack();
+  readonly #effects: LifecycleEffects;
+  readonly #cleanups = new AsyncDisposableStack();
   #stopping: Promise<void> | null = null;
   #resolveStopped: () => void = () => {};
   /** Resolves when all parts have ended. */
   readonly stopped = new Promise<void>((resolve) => (this.#resolveStopped = resolve));
 
-  constructor(config: NodeConfig, effects: StoppingEffects) {
+  constructor(config: NodeConfig, effects: LifecycleEffects) {
     this.#config = config;
     this.#effects = effects;
   }
 
-  get hasBegun(): boolean {
+  get isStopping(): boolean {
     return this.#stopping !== null;
   }
 
@@ -35,8 +35,8 @@ export class Stopping {
    * Runs `end` when the agent stops, before everything that was registered earlier. So the parts end in the reverse order of their start. If one
    * throws, the others still end.
    */
-  atEnd(end: () => void | Promise<void>): void {
-    this.#ends.defer(end);
+  onStop(end: () => void | Promise<void>): void {
+    this.#cleanups.defer(end);
   }
 
   /** Ends all parts. Further calls wait for the same end. */
@@ -49,21 +49,21 @@ export class Stopping {
    * Stops after `delayMs`, so that pending answers are still sent. Resolves when a `roost up` that follows at once can see that the agent is
    * stopping.
    */
-  async stopIn(delayMs: number): Promise<void> {
+  async stopAfter(delayMs: number): Promise<void> {
     this.#effects.clock.after(delayMs, () => void this.stop().catch((thrown: unknown) => this.#effects.fatal(thrown)));
-    await this.#noteEnding();
+    await this.#recordStopping();
   }
 
   async #stop(): Promise<void> {
-    this.#effects.begins();
+    this.#effects.onStopping();
     this.#effects.log.info("stopping; VMs keep running");
-    await this.#noteEnding();
-    await this.#ends.disposeAsync();
+    await this.#recordStopping();
+    await this.#cleanups.disposeAsync();
     this.#resolveStopped();
   }
 
-  async #noteEnding(): Promise<void> {
-    await noteAgent(this.#config, "ending").catch((thrown: unknown) =>
+  async #recordStopping(): Promise<void> {
+    await recordAgent(this.#config, "ending").catch((thrown: unknown) =>
       this.#effects.log.warn("the data folder cannot be written", { reason: asRoostError(thrown).message }),
     );
   }

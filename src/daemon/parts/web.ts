@@ -1,19 +1,19 @@
 /** The port for browsers and REST (src/web), beside the one of the API. */
 import { readFileSync, unwatchFile, watchFile } from "node:fs";
 import { createSecureContext } from "node:tls";
-import type { Calls } from "../../api/server.ts";
-import { hostPort, splitListen, webPort } from "../../base/config.ts";
+import type { ApiDispatcher } from "../../api/server.ts";
+import { joinHostPort, splitListen, webPort } from "../../base/config.ts";
 import { asRoostError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import type { TlsIdentity } from "../../base/rpc/rpc.ts";
 import type { Store } from "../../cluster/store.ts";
-import { isAnswering, NO_WEB } from "../../model/node.ts";
+import { isResponsive, WEB_DOWN_PREFIX } from "../../model/node.ts";
 import type { View } from "../../model/view.ts";
-import { makeWeb } from "../../web/server.ts";
+import { createWebServer } from "../../web/server.ts";
 import type { PartContext } from "./context.ts";
 
 /** How often the file of the certificate is looked at. */
-const LOOK_MS = 60_000;
+const CERT_POLL_MS = 60_000;
 /** How often a port is tried that another program has. */
 const RETRY_MS = 10_000;
 
@@ -21,20 +21,20 @@ type WebContext = Pick<PartContext, "config" | "identity" | "certificate" | "sto
 
 function webAddress(apiAddress: string): string {
   const { host, port } = splitListen(apiAddress);
-  return hostPort(host, webPort(port));
+  return joinHostPort(host, webPort(port));
 }
 
 /** Null if this node votes. The leader is the first, because it is there for certain. */
-function voters({ nodes }: View, nodeId: string, leaderNodeId: string | null): string[] | null {
+function voterAddresses({ nodes }: View, nodeId: string, leaderNodeId: string | null): string[] | null {
   if (nodes.get(nodeId)?.role === "voter") return null;
   return [...nodes.values()]
-    .filter((node) => node.role === "voter" && isAnswering(node))
+    .filter((node) => node.role === "voter" && isResponsive(node))
     .toSorted((a, b) => Number(b.id === leaderNodeId) - Number(a.id === leaderNodeId))
     .map(({ apiAddress }) => webAddress(apiAddress));
 }
 
 /** With a file that cannot be used, browsers get the node's own certificate. */
-function ownCertificate(file: string, log: Logger): Partial<TlsIdentity> {
+function loadWebCertificate(file: string, log: Logger): Partial<TlsIdentity> {
   try {
     const pem = readFileSync(file, "utf8");
     createSecureContext({ cert: pem, key: pem });
@@ -46,8 +46,8 @@ function ownCertificate(file: string, log: Logger): Partial<TlsIdentity> {
   }
 }
 
-export interface WebNeeds {
-  calls: Calls;
+export interface WebDeps {
+  calls: ApiDispatcher;
   /** What is wrong with the port is told here. */
   troubles: Map<string, string>;
 }
@@ -59,22 +59,22 @@ export interface WebNeeds {
 export function openWeb(
   { config, identity, certificate, stopping, clock, log: allLog }: WebContext,
   store: Store,
-  { calls, troubles }: WebNeeds,
+  { calls, troubles }: WebDeps,
 ): (apiAddresses: readonly string[]) => Promise<void> {
   const log = allLog.child("web");
-  const elsewhere = (): string[] | null => voters(store.view(), identity.nodeId, store.leadership().leaderNodeId);
+  const elsewhere = (): string[] | null => voterAddresses(store.view(), identity.nodeId, store.leadership().leaderNodeId);
   const { webCertificate: file } = config;
-  const shown = (): TlsIdentity => ({ ...certificate.shown, ...(file === "" ? {} : ownCertificate(file, log)) });
-  const web = makeWeb(calls, { identity: shown(), elsewhere });
-  stopping.atEnd(() => web.close());
+  const shown = (): TlsIdentity => ({ ...certificate.served, ...(file === "" ? {} : loadWebCertificate(file, log)) });
+  const web = createWebServer(calls, { identity: shown(), proxyTargets: elsewhere });
+  stopping.onStop(() => web.close());
   const renew = (): void => web.updateIdentity(shown());
   certificate.onChange(renew);
   if (file !== "") {
-    watchFile(file, { interval: LOOK_MS, persistent: false }, renew);
-    stopping.atEnd(() => unwatchFile(file, renew));
+    watchFile(file, { interval: CERT_POLL_MS, persistent: false }, renew);
+    stopping.onStop(() => unwatchFile(file, renew));
   }
   let cancelRetry = (): void => {};
-  stopping.atEnd(() => cancelRetry());
+  stopping.onStop(() => cancelRetry());
   const tryAt = async (addresses: readonly string[]): Promise<void> => {
     cancelRetry();
     try {
@@ -83,7 +83,7 @@ export function openWeb(
     } catch (thrown) {
       const { message, hint = "" } = asRoostError(thrown);
       if (!troubles.has("web")) log.warn("this node serves neither the web page nor REST", { reason: message, hint });
-      troubles.set("web", `${NO_WEB}: ${message}; ${hint}`);
+      troubles.set("web", `${WEB_DOWN_PREFIX}: ${message}; ${hint}`);
       cancelRetry = clock.after(RETRY_MS, () => void listenAt(addresses));
     }
   };

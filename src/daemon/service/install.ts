@@ -5,17 +5,17 @@ import { dirname, join } from "node:path";
 import { denied, notFound, precondition, RoostError } from "../../base/errors.ts";
 import { IS_BINARY } from "../../base/version.ts";
 import { loadIdentity } from "../../cluster/joining/identity.ts";
-import { removeLeftNetworks } from "../../network/leftovers.ts";
-import { runningAgent } from "../running.ts";
-import { ADMIN_UNITS, isBooted, systemctl } from "./systemd.ts";
-import { AGENT_UNIT, agentUnit, KEEPER_UNIT, SERVICE_DATA, WATCHDOG_UNIT, WATCHDOG_UNIT_TEXT } from "./units.ts";
+import { removeStaleNetworks } from "../../network/leftovers.ts";
+import { findRunningAgent } from "../running.ts";
+import { ADMIN_UNIT_DIR, isSystemdBooted, systemctl } from "./systemd.ts";
+import { AGENT_UNIT, agentUnit, KEEPER_UNIT, SERVICE_DATA_DIR, WATCHDOG_UNIT, WATCHDOG_UNIT_TEXT } from "./units.ts";
 
-export const INSTALLED_AT = "/usr/local/bin/roost";
+export const INSTALL_PATH = "/usr/local/bin/roost";
 /** Of the Debian package. */
-export const PACKAGED_AT = "/usr/bin/roost";
-const AGENT_UNIT_AT = join(ADMIN_UNITS, AGENT_UNIT);
+export const PACKAGE_PATH = "/usr/bin/roost";
+const AGENT_UNIT_PATH = join(ADMIN_UNIT_DIR, AGENT_UNIT);
 /** Not beside the agent's unit, because `systemctl mask` needs that place. */
-const WATCHDOG_UNIT_AT = join("/usr/local/lib/systemd/system", WATCHDOG_UNIT);
+const WATCHDOG_UNIT_PATH = join("/usr/local/lib/systemd/system", WATCHDOG_UNIT);
 const ETC = "/etc/roost";
 
 /** Each line of the answers says what was done or left unchanged, for people. */
@@ -23,33 +23,33 @@ export async function install(): Promise<string[]> {
   requireRoot();
   requireSystemd();
   if (!IS_BINARY) throw precondition("these are roost's sources, not its binary", "npm run build makes dist/roost");
-  if (existsSync(PACKAGED_AT))
-    throw precondition(`the package roost is installed (${PACKAGED_AT})`, "apt upgrade, or apt remove roost first");
+  if (existsSync(PACKAGE_PATH))
+    throw precondition(`the package roost is installed (${PACKAGE_PATH})`, "apt upgrade, or apt remove roost first");
   const told: string[] = [];
-  if (process.execPath !== INSTALLED_AT) {
-    await mkdir(dirname(INSTALLED_AT), { recursive: true });
+  if (process.execPath !== INSTALL_PATH) {
+    await mkdir(dirname(INSTALL_PATH), { recursive: true });
     // A running agent keeps its old file open.
-    await copyFile(process.execPath, `${INSTALLED_AT}.new`);
-    await chmod(`${INSTALLED_AT}.new`, 0o755);
-    await rename(`${INSTALLED_AT}.new`, INSTALLED_AT);
-    told.push(`${INSTALLED_AT}: this program`);
+    await copyFile(process.execPath, `${INSTALL_PATH}.new`);
+    await chmod(`${INSTALL_PATH}.new`, 0o755);
+    await rename(`${INSTALL_PATH}.new`, INSTALL_PATH);
+    told.push(`${INSTALL_PATH}: this program`);
   }
-  await mkdir(dirname(WATCHDOG_UNIT_AT), { recursive: true });
-  await writeFile(AGENT_UNIT_AT, agentUnit(INSTALLED_AT));
-  await writeFile(WATCHDOG_UNIT_AT, WATCHDOG_UNIT_TEXT);
+  await mkdir(dirname(WATCHDOG_UNIT_PATH), { recursive: true });
+  await writeFile(AGENT_UNIT_PATH, agentUnit(INSTALL_PATH));
+  await writeFile(WATCHDOG_UNIT_PATH, WATCHDOG_UNIT_TEXT);
   await systemctl("daemon-reload");
   await systemctl("enable", AGENT_UNIT);
   return [
     ...told,
-    `${AGENT_UNIT_AT}: starts this host's node at each boot`,
-    `${WATCHDOG_UNIT_AT}: a watchdog resets this host if roost hangs, so that its VMs can start elsewhere; to refuse this: systemctl mask roost-watchdog`,
+    `${AGENT_UNIT_PATH}: starts this host's node at each boot`,
+    `${WATCHDOG_UNIT_PATH}: a watchdog resets this host if roost hangs, so that its VMs can start elsewhere; to refuse this: systemctl mask roost-watchdog`,
     `next: ${await nextStep()}`,
   ];
 }
 
 async function nextStep(): Promise<string> {
-  if ((await loadIdentity(SERVICE_DATA)) === null) return "`roost up` on the first host, `roost join` on the others";
-  if ((await runningAgent(SERVICE_DATA)) === null) return "`roost up` starts this host's node";
+  if ((await loadIdentity(SERVICE_DATA_DIR)) === null) return "`roost up` on the first host, `roost join` on the others";
+  if ((await findRunningAgent(SERVICE_DATA_DIR)) === null) return "`roost up` starts this host's node";
   // Not `systemctl restart`: the agent may have been started in a shell.
   return "`roost down && roost up` changes to this program; VMs keep running";
 }
@@ -57,35 +57,38 @@ async function nextStep(): Promise<string> {
 /** @param onlyNetworks for the Debian package, which sees to the rest itself */
 export async function uninstall({ onlyNetworks }: { onlyNetworks: boolean }): Promise<string[]> {
   requireRoot();
-  if (onlyNetworks) return await removeLeftNetworks();
+  if (onlyNetworks) return await removeStaleNetworks();
   requireSystemd();
-  const unit = await readFile(AGENT_UNIT_AT, "utf8").catch(() => "");
-  if (!unit.includes(`ExecStart=${INSTALLED_AT} `))
+  const unit = await readFile(AGENT_UNIT_PATH, "utf8").catch(() => "");
+  if (!unit.includes(`ExecStart=${INSTALL_PATH} `))
     throw notFound(
       "installation by `roost install`",
-      AGENT_UNIT_AT,
-      existsSync(PACKAGED_AT) ? "the package roost is installed: apt remove roost" : undefined,
+      AGENT_UNIT_PATH,
+      existsSync(PACKAGE_PATH) ? "the package roost is installed: apt remove roost" : undefined,
     );
   await systemctl("stop", AGENT_UNIT);
-  if ((await runningAgent(SERVICE_DATA)) !== null) throw precondition("an agent runs that was started in a shell", "`roost down` stops it");
+  if ((await findRunningAgent(SERVICE_DATA_DIR)) !== null)
+    throw precondition("an agent runs that was started in a shell", "`roost down` stops it");
   await systemctl("disable", AGENT_UNIT);
   await systemctl("stop", WATCHDOG_UNIT);
-  const told = await removeLeftNetworks();
-  for (const file of [AGENT_UNIT_AT, WATCHDOG_UNIT_AT, join(ADMIN_UNITS, WATCHDOG_UNIT), INSTALLED_AT].filter((path) => existsSync(path))) {
+  const told = await removeStaleNetworks();
+  for (const file of [AGENT_UNIT_PATH, WATCHDOG_UNIT_PATH, join(ADMIN_UNIT_DIR, WATCHDOG_UNIT), INSTALL_PATH].filter((path) =>
+    existsSync(path),
+  )) {
     await rm(file);
     told.push(`${file}: deleted`);
   }
   // They stay if something else is in them.
-  for (const folder of [dirname(WATCHDOG_UNIT_AT), dirname(dirname(WATCHDOG_UNIT_AT))]) await rmdir(folder).catch(() => {});
+  for (const folder of [dirname(WATCHDOG_UNIT_PATH), dirname(dirname(WATCHDOG_UNIT_PATH))]) await rmdir(folder).catch(() => {});
   await systemctl("daemon-reload");
-  return [...told, ...(await whatStays())];
+  return [...told, ...(await listLeftovers())];
 }
 
-async function whatStays(): Promise<string[]> {
-  const known = await loadIdentity(SERVICE_DATA);
+async function listLeftovers(): Promise<string[]> {
+  const known = await loadIdentity(SERVICE_DATA_DIR);
   const keeper = await systemctl("show", "--property=ActiveState", "--value", KEEPER_UNIT);
   const lines: [stays: boolean, why: string][] = [
-    [existsSync(SERVICE_DATA), `${SERVICE_DATA} stays: this host's node, and perhaps the only copy of VMs' disks`],
+    [existsSync(SERVICE_DATA_DIR), `${SERVICE_DATA_DIR} stays: this host's node, and perhaps the only copy of VMs' disks`],
     [existsSync(ETC), `${ETC} stays: the node's options, and its key, which opens the secrets in backups of the cluster`],
     [existsSync("/sys/module/softdog"), "the kernel's softdog stays until the next boot; it resets nothing unless a program opens it"],
     [
@@ -105,7 +108,7 @@ function requireRoot(): void {
 }
 
 function requireSystemd(): void {
-  if (!isBooted())
+  if (!isSystemdBooted())
     throw new RoostError(
       { kind: "unsupported", what: "a host without systemd" },
       "let its own service manager run `roost up --foreground`, and start it again when it ends with an error",

@@ -3,28 +3,28 @@ import { existsSync } from "node:fs";
 import { join } from "node:path";
 import type { DetachedProcess } from "../../base/process/detached.ts";
 import { runProgram } from "../../base/process/run.ts";
-import { AGENT_UNIT, SERVICE_DATA } from "./units.ts";
+import { AGENT_UNIT, SERVICE_DATA_DIR } from "./units.ts";
 
 /** The folders for units of packages, and for those of an administrator. */
-export const ADMIN_UNITS = "/etc/systemd/system";
-const UNIT_FOLDERS = [ADMIN_UNITS, "/usr/lib/systemd/system", "/lib/systemd/system"];
-const ASK_LIMIT_MS = 2_000;
+export const ADMIN_UNIT_DIR = "/etc/systemd/system";
+const UNIT_DIRS = [ADMIN_UNIT_DIR, "/usr/lib/systemd/system", "/lib/systemd/system"];
+const QUERY_TIMEOUT_MS = 2_000;
 /** If VMs under HA run here, the cluster must record a restart of the agent before it stops. */
-const JOB_LIMIT_MS = 90_000;
+const JOB_TIMEOUT_MS = 90_000;
 
 /** True if systemd runs this host. In the lab, or in a container without systemd, it does not. */
-export function isBooted(mark = "/run/systemd/system"): boolean {
+export function isSystemdBooted(mark = "/run/systemd/system"): boolean {
   return existsSync(mark);
 }
 
 /** Whether the node of this data folder is the host's service, and not a process that was started in a shell. */
 export function isService({ data }: { data: string }): boolean {
-  return data === SERVICE_DATA && isBooted() && UNIT_FOLDERS.some((folder) => existsSync(join(folder, AGENT_UNIT)));
+  return data === SERVICE_DATA_DIR && isSystemdBooted() && UNIT_DIRS.some((folder) => existsSync(join(folder, AGENT_UNIT)));
 }
 
 /** @throws RoostError `unavailable` with systemctl's own message */
 export async function systemctl(...words: string[]): Promise<string> {
-  return (await runProgram("systemctl", words, { what: `systemctl ${words.join(" ")}`, timeoutMs: JOB_LIMIT_MS })).stdout;
+  return (await runProgram("systemctl", words, { what: `systemctl ${words.join(" ")}`, timeoutMs: JOB_TIMEOUT_MS })).stdout;
 }
 
 /** 0: the unit has no process. */
@@ -35,7 +35,7 @@ export async function mainPid(unit: string): Promise<number> {
 /** The last lines that the unit has printed since then; empty if the journal cannot be read. */
 export async function unitOutput(unit: string, sinceMs: number): Promise<string> {
   const words = [`--unit=${unit}`, `--since=@${sinceMs / 1_000}`, "--lines=100", "--output=cat", "--no-pager"];
-  return await runProgram("journalctl", words, { timeoutMs: JOB_LIMIT_MS }).then(
+  return await runProgram("journalctl", words, { timeoutMs: JOB_TIMEOUT_MS }).then(
     ({ stdout }) => stdout,
     () => "",
   );
@@ -51,10 +51,10 @@ export async function stopUnit(unit: string, limitMs: number): Promise<void> {
 }
 
 /** Whether the host is shutting down. Without systemd: false. */
-export async function isHostEnding(program = "systemctl", mark?: string): Promise<boolean> {
-  if (!isBooted(mark)) return false;
+export async function isHostShuttingDown(program = "systemctl", mark?: string): Promise<boolean> {
+  if (!isSystemdBooted(mark)) return false;
   // Exit code 1 only means that the system is not "running".
-  const asked = runProgram(program, ["is-system-running"], { timeoutMs: ASK_LIMIT_MS, answers: [0, 1] });
+  const asked = runProgram(program, ["is-system-running"], { timeoutMs: QUERY_TIMEOUT_MS, okExitCodes: [0, 1] });
   return await asked.then(
     ({ stdout }) => stdout.trim() === "stopping",
     () => false,
@@ -76,7 +76,7 @@ export async function startUnit(name: string, command: readonly string[], env: R
     ...properties.map((property) => `--property=${property}`),
   ];
   const variables = Object.entries(env).map(([key, value]) => `--setenv=${key}=${value}`);
-  await runProgram("systemd-run", [...words, ...variables, "--", ...command], { what: `starting ${name}`, timeoutMs: JOB_LIMIT_MS });
+  await runProgram("systemd-run", [...words, ...variables, "--", ...command], { what: `starting ${name}`, timeoutMs: JOB_TIMEOUT_MS });
   // systemd knows whether it has ended. The caller sees that it does not answer.
-  return { ended: () => null };
+  return { exitReason: () => null };
 }

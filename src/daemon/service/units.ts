@@ -1,26 +1,26 @@
 /** The texts of systemd's units for a host. The Debian package and `roost install` write the same ones. */
 
-import { environmentForLong } from "../../base/process/environment.ts";
+import { daemonEnvironment } from "../../base/process/environment.ts";
 
 export const AGENT_UNIT = "roost.service";
 export const KEEPER_UNIT = "roost-keeper.service";
 export const WATCHDOG_UNIT = "roost-watchdog.service";
 
 /** The data folder of the node that the host's service runs. */
-export const SERVICE_DATA = "/var/lib/roost";
+export const SERVICE_DATA_DIR = "/var/lib/roost";
 
 /** How long the agent may take to stop. While the host shuts down, it first does what its VMs need (setting host.shutdownLimitMs). */
-const STOP_LIMIT = "20min";
+const STOP_TIMEOUT = "20min";
 
 /** @param program path of the installed binary */
 export function agentUnit(program: string): string {
-  const environment = Object.entries(environmentForLong({})).map(([name, value]) => `${name}=${value}`);
+  const environment = Object.entries(daemonEnvironment({})).map(([name, value]) => `${name}=${value}`);
   return `[Unit]
 Description=roost: this host's node of the VM cluster
 Documentation=man:roost(1)
 # Until \`roost up\` or \`roost join\` has made a node of this host, there is nothing to start.
-ConditionPathExists=${SERVICE_DATA}/identity.json
-RequiresMountsFor=${SERVICE_DATA}
+ConditionPathExists=${SERVICE_DATA_DIR}/identity.json
+RequiresMountsFor=${SERVICE_DATA_DIR}
 Wants=libvirtd.service virt-guest-shutdown.target ${WATCHDOG_UNIT}
 # Not network-online.target: a cable that is out would hold the agent up for two minutes. It waits for its address and for other nodes itself.
 After=network.target remote-fs.target ${WATCHDOG_UNIT}
@@ -33,13 +33,13 @@ StartLimitIntervalSec=0
 Type=exec
 # Keeps the agent's memory small.
 Environment=${environment.join(" ")}
-ExecStart=${program} daemon --data ${SERVICE_DATA}
+ExecStart=${program} daemon --data ${SERVICE_DATA_DIR}
 Restart=on-failure
 # At once, because VMs under HA here end when nobody has renewed their claims for some seconds (setting ha.claimMs).
 RestartSec=100ms
 # What the agent has started for VMs goes on without it. The keeper and the VMs have scopes of their own.
 KillMode=process
-TimeoutStopSec=${STOP_LIMIT}
+TimeoutStopSec=${STOP_TIMEOUT}
 LimitNOFILE=65536
 
 [Install]
@@ -54,7 +54,7 @@ WantedBy=multi-user.target
 export const WATCHDOG_UNIT_TEXT = `[Unit]
 Description=Watchdog of 3 s for roost: the host's own device, or softdog
 Documentation=man:roost(1)
-ConditionPathExists=${SERVICE_DATA}/identity.json
+ConditionPathExists=${SERVICE_DATA_DIR}/identity.json
 After=systemd-modules-load.service
 
 [Service]

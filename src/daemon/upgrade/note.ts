@@ -4,9 +4,9 @@ import { join } from "node:path";
 import type { UpgradeState } from "../../api/context.ts";
 import type { NodeConfig } from "../../base/config.ts";
 import { writeDurably } from "../../base/durable-file.ts";
-import { startTicks } from "../../base/process/start-ticks.ts";
+import { readStartTicks } from "../../base/process/start-ticks.ts";
 
-interface Note {
+interface UpgradeRecord {
   state: UpgradeState;
   /** The process that does it. */
   pid: number;
@@ -25,44 +25,44 @@ export interface UpgradeJob {
   agentPid: number;
 }
 
-const pathOf = (data: string): string => join(data, "upgrade", "last.json");
+const recordPath = (data: string): string => join(data, "upgrade", "last.json");
 
-export async function noteUpgrade(
+export async function recordUpgrade(
   data: string,
   state: UpgradeState,
   { pid = process.pid, job }: { pid?: number; job?: UpgradeJob } = {},
 ): Promise<UpgradeState> {
-  const note: Note = { state, pid, startTicks: startTicks(pid), ...(job === undefined ? {} : { job }) };
-  await writeDurably(pathOf(data), JSON.stringify(note));
+  const note: UpgradeRecord = { state, pid, startTicks: readStartTicks(pid), ...(job === undefined ? {} : { job }) };
+  await writeDurably(recordPath(data), JSON.stringify(note));
   return state;
 }
 
 /** An upgrade whose process is gone before its end; null if there is none. */
-export async function interruptedUpgrade(data: string): Promise<{ state: UpgradeState; job: UpgradeJob } | null> {
-  const note = await noted(data);
+export async function findInterruptedUpgrade(data: string): Promise<{ state: UpgradeState; job: UpgradeJob } | null> {
+  const note = await readRecord(data);
   if (note?.job === undefined || note.state.phase !== "running" || isAlive(note)) return null;
   return { state: note.state, job: note.job };
 }
 
 /** null: there was none. */
 export async function lastUpgrade(data: string): Promise<UpgradeState | null> {
-  const note = await noted(data);
+  const note = await readRecord(data);
   if (note === null || note.state.phase !== "running" || isAlive(note)) return note?.state ?? null;
   const hint = `its log: ${join(data, "upgrade", "log")}`;
   return { ...note.state, phase: "failed", reason: "the upgrade was interrupted", hint };
 }
 
 /** Whether another process upgrades this node now. */
-export async function isUnderWay(data: string): Promise<boolean> {
-  const note = await noted(data);
+export async function isUpgradeRunning(data: string): Promise<boolean> {
+  const note = await readRecord(data);
   return note !== null && note.state.phase === "running" && note.pid !== process.pid && isAlive(note);
 }
 
-function isAlive({ pid, startTicks: began }: Note): boolean {
-  return began !== null && startTicks(pid) === began;
+function isAlive({ pid, startTicks: began }: UpgradeRecord): boolean {
+  return began !== null && readStartTicks(pid) === began;
 }
 
-async function noted(data: string): Promise<Note | null> {
-  const text = await readFile(pathOf(data), "utf8").catch(() => "null");
-  return JSON.parse(text) as Note | null;
+async function readRecord(data: string): Promise<UpgradeRecord | null> {
+  const text = await readFile(recordPath(data), "utf8").catch(() => "null");
+  return JSON.parse(text) as UpgradeRecord | null;
 }

@@ -28,27 +28,31 @@ export interface FileToSend {
   close(): Promise<void>;
 }
 
-const ASK_MS = 20_000;
-const UNPACK_MS = 120_000;
+const VERSION_TIMEOUT_MS = 20_000;
+const UNPACK_TIMEOUT_MS = 120_000;
 /** How a Debian package begins. */
-const PACKAGE_MARK = "!<arch>\n";
+const DEB_MAGIC = "!<arch>\n";
 /** How the names of folders with unpacked packages begin. */
-export const UNPACKED = "unpacked-";
-const PACKAGED_AT = "usr/bin/roost";
+export const UNPACK_PREFIX = "unpacked-";
+const PATH_IN_PACKAGE = "usr/bin/roost";
 
 /** @param folder a package is unpacked in there; what was unpacked is deleted when the result is disposed of */
 export async function openProgramFile(path: string, folder: string): Promise<ProgramFile> {
   if (!(await isPackage(path)))
-    return { program: path, package: null, ...(await versionOf(path)), [Symbol.asyncDispose]: () => Promise.resolve() };
-  const unpacked = await mkdtemp(join(folder, UNPACKED));
+    return { program: path, package: null, ...(await readProgramVersion(path)), [Symbol.asyncDispose]: () => Promise.resolve() };
+  const unpacked = await mkdtemp(join(folder, UNPACK_PREFIX));
   const dispose = (): Promise<void> => rm(unpacked, { recursive: true, force: true });
   try {
-    await runProgram("dpkg-deb", ["--extract", path, unpacked], { what: `unpacking ${path}`, timeoutMs: UNPACK_MS, package: "dpkg" });
-    const program = join(unpacked, PACKAGED_AT);
+    await runProgram("dpkg-deb", ["--extract", path, unpacked], {
+      what: `unpacking ${path}`,
+      timeoutMs: UNPACK_TIMEOUT_MS,
+      package: "dpkg",
+    });
+    const program = join(unpacked, PATH_IN_PACKAGE);
     // apt-get refuses files with another ending. One that came from another node has its checksum as its name.
     const named = join(unpacked, "roost.deb");
     await symlink(resolve(path), named);
-    return { program, package: named, ...(await versionOf(program)), [Symbol.asyncDispose]: dispose };
+    return { program, package: named, ...(await readProgramVersion(program)), [Symbol.asyncDispose]: dispose };
   } catch (thrown) {
     await dispose();
     throw thrown;
@@ -56,8 +60,8 @@ export async function openProgramFile(path: string, folder: string): Promise<Pro
 }
 
 /** Asks a program for its version. @throws RoostError `invalid` if it is no roost for this machine */
-export async function versionOf(program: string): Promise<ProgramVersion> {
-  const { stdout } = await runProgram(program, ["version", "-o", "json"], { timeoutMs: ASK_MS }).catch((thrown: unknown) => {
+export async function readProgramVersion(program: string): Promise<ProgramVersion> {
+  const { stdout } = await runProgram(program, ["version", "-o", "json"], { timeoutMs: VERSION_TIMEOUT_MS }).catch((thrown: unknown) => {
     throw invalid(program, `is no roost that runs on this machine: ${(thrown as Error).message}`);
   });
   try {
@@ -69,7 +73,7 @@ export async function versionOf(program: string): Promise<ProgramVersion> {
   throw invalid(program, "is not roost, or is a version that is too old to report its feature level");
 }
 
-export async function sha256Of(path: string): Promise<string> {
+export async function sha256File(path: string): Promise<string> {
   const hash = createHash("sha256");
   for await (const part of createReadStream(path, { highWaterMark: 2 ** 20 })) hash.update(part as Buffer);
   return hash.digest("hex");
@@ -80,8 +84,8 @@ async function isPackage(path: string): Promise<boolean> {
     throw new RoostError({ kind: "not-found", what: "file", name: path }, undefined, { cause: thrown });
   });
   try {
-    const { buffer } = await file.read(Buffer.alloc(PACKAGE_MARK.length), 0, PACKAGE_MARK.length, 0);
-    return buffer.toString("latin1") === PACKAGE_MARK;
+    const { buffer } = await file.read(Buffer.alloc(DEB_MAGIC.length), 0, DEB_MAGIC.length, 0);
+    return buffer.toString("latin1") === DEB_MAGIC;
   } finally {
     await file.close();
   }
@@ -89,7 +93,7 @@ async function isPackage(path: string): Promise<boolean> {
 
 /** A file that is sent in parts. The caller must close it. */
 export async function openToSend(path: string): Promise<FileToSend> {
-  const sha256 = await sha256Of(path).catch((thrown: unknown) => {
+  const sha256 = await sha256File(path).catch((thrown: unknown) => {
     throw new RoostError({ kind: "not-found", what: "file", name: path }, undefined, { cause: thrown });
   });
   const file = await open(path, "r");

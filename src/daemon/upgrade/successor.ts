@@ -6,34 +6,34 @@ import { readdir, rm } from "node:fs/promises";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { asRoostError } from "../../base/errors.ts";
-import { startTicks } from "../../base/process/start-ticks.ts";
-import { startAgain } from "../detached.ts";
-import { runningAgent } from "../running.ts";
-import { interruptedUpgrade, noteUpgrade, type UpgradeJob } from "./note.ts";
-import { UNPACKED, versionOf } from "./program-file.ts";
-import { ended, exeOf, orGoBack, untilReady, upgradeFolder } from "./upgrade.ts";
+import { readStartTicks } from "../../base/process/start-ticks.ts";
+import { restartAgent } from "../detached.ts";
+import { findRunningAgent } from "../running.ts";
+import { findInterruptedUpgrade, recordUpgrade, type UpgradeJob } from "./note.ts";
+import { UNPACK_PREFIX, readProgramVersion } from "./program-file.ts";
+import { waitForAgentExit, executablePath, startOrRollBack, waitForUpgradedAgent, upgradeDir } from "./upgrade.ts";
 
-const LOOK_MS = 200;
+const POLL_MS = 200;
 
 /** Resolves when the process with this pid is gone, and an agent runs. @param pid of the upgrade */
-export async function succeedUpgrade(data: string, pid: number): Promise<void> {
-  const began = startTicks(pid);
-  while (began !== null && startTicks(pid) === began) await sleep(LOOK_MS);
-  const left = await interruptedUpgrade(data);
+export async function superviseUpgrade(data: string, pid: number): Promise<void> {
+  const began = readStartTicks(pid);
+  while (began !== null && readStartTicks(pid) === began) await sleep(POLL_MS);
+  const left = await findInterruptedUpgrade(data);
   if (left === null) return;
   const { state, job } = left;
-  await noteUpgrade(data, state, { job });
+  await recordUpgrade(data, state, { job });
   const problem = await finish(state, job).then(
     () => null,
     (thrown: unknown) => asRoostError(thrown),
   );
-  for (const name of await readdir(upgradeFolder(data)))
-    if (name.startsWith(UNPACKED)) await rm(join(upgradeFolder(data), name), { recursive: true, force: true });
-  const agent = await runningAgent(data);
-  const runs = agent === null ? "no agent" : (await versionOf(exeOf(agent))).text;
+  for (const name of await readdir(upgradeDir(data)))
+    if (name.startsWith(UNPACK_PREFIX)) await rm(join(upgradeDir(data), name), { recursive: true, force: true });
+  const agent = await findRunningAgent(data);
+  const runs = agent === null ? "no agent" : (await readProgramVersion(executablePath(agent))).text;
   const isDone = problem === null && runs === state.to;
   const reason = isDone ? "" : `the upgrade was interrupted${problem === null ? "" : `: ${problem.message}`}; now ${runs} runs here`;
-  await noteUpgrade(data, {
+  await recordUpgrade(data, {
     ...state,
     phase: isDone ? "done" : "failed",
     reason,
@@ -45,10 +45,10 @@ export async function succeedUpgrade(data: string, pid: number): Promise<void> {
 async function finish(state: { from: string; to: string }, job: UpgradeJob): Promise<void> {
   const { config, program, agentPid } = job;
   // It may have been told to stop, or not yet.
-  if ((await runningAgent(config.data))?.pid === agentPid) await ended(config).catch(() => {});
-  if ((await runningAgent(config.data))?.pid === agentPid) return;
-  await orGoBack(state, job, async () => {
-    if ((await runningAgent(config.data)) === null) await startAgain(program, config);
-    await untilReady(job);
+  if ((await findRunningAgent(config.data))?.pid === agentPid) await waitForAgentExit(config).catch(() => {});
+  if ((await findRunningAgent(config.data))?.pid === agentPid) return;
+  await startOrRollBack(state, job, async () => {
+    if ((await findRunningAgent(config.data)) === null) await restartAgent(program, config);
+    await waitForUpgradedAgent(job);
   });
 }

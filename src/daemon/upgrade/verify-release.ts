@@ -3,10 +3,10 @@ import { createPublicKey, type KeyObject, verify } from "node:crypto";
 import { readdir, readFile, stat } from "node:fs/promises";
 import { join } from "node:path";
 import { asRoostError, denied, precondition, type RoostError } from "../../base/errors.ts";
-import { whyNotTrusted } from "../../base/process/trusted.ts";
+import { checkTrustedFile } from "../../base/process/trusted.ts";
 import { CHECKSUMS_FILE, type ReleaseSignature, SIGNATURE_FILE } from "../../base/release.ts";
 
-const LOCAL_UPGRADE = "run `roost upgrade FILE` as root on that host";
+const LOCAL_UPGRADE_HINT = "run `roost upgrade FILE` as root on that host";
 /** A release also lists files that are not programs, such as its SBOM. */
 const PROGRAM_LINE = /^([0-9a-f]{64}) [ *]roost(?:_\S+\.deb)?$/gm;
 
@@ -23,10 +23,10 @@ export async function verifyRelease(sha256: string, { checksums, signature }: Re
   if (keys.length === 0)
     throw precondition(
       "this host has no release key, so it accepts no upgrade through the API",
-      `as root on each host, copy the public key that signs your releases to ${join(keyDirectory, "NAME.pem")}; or ${LOCAL_UPGRADE}`,
+      `as root on each host, copy the public key that signs your releases to ${join(keyDirectory, "NAME.pem")}; or ${LOCAL_UPGRADE_HINT}`,
     );
   const refuse = (reason: string): RoostError =>
-    denied(reason, `put the release's ${CHECKSUMS_FILE} and ${SIGNATURE_FILE} in the same directory as the file; or ${LOCAL_UPGRADE}`);
+    denied(reason, `put the release's ${CHECKSUMS_FILE} and ${SIGNATURE_FILE} in the same directory as the file; or ${LOCAL_UPGRADE_HINT}`);
   if (signature.length === 0) throw refuse("the release is not signed");
   if (!keys.some((key) => verify(null, checksums, key, signature)))
     throw refuse(`the release's signature matches no key in ${keyDirectory}`);
@@ -39,7 +39,7 @@ export async function verifyRelease(sha256: string, { checksums, signature }: Re
  * A signature never expires, so an attacker could otherwise bring back a release with a known vulnerability.
  * @param upgrade versions as `0.1.0 (abcdef0)`
  */
-export function refuseDowngrade({ from, to }: { from: string; to: string }): void {
+export function rejectDowngrade({ from, to }: { from: string; to: string }): void {
   const [running, offered] = [parseVersion(from), parseVersion(to)];
   const compare = new Intl.Collator("en", { numeric: true }).compare;
   const order =
@@ -50,7 +50,7 @@ export function refuseDowngrade({ from, to }: { from: string; to: string }): voi
   if (order >= 0) return;
   throw denied(
     `roost ${to} is older than the running ${from}, and downgrades are not accepted through the API`,
-    `to downgrade, ${LOCAL_UPGRADE}`,
+    `to downgrade, ${LOCAL_UPGRADE_HINT}`,
   );
 }
 
@@ -70,7 +70,7 @@ async function readKeys(directory: string): Promise<KeyObject[]> {
 async function readKey(directory: string, path: string): Promise<KeyObject> {
   try {
     for (const one of [directory, path])
-      if (whyNotTrusted(await stat(one)) !== null) throw new Error(`users other than root can change ${one}`);
+      if (checkTrustedFile(await stat(one)) !== null) throw new Error(`users other than root can change ${one}`);
     const key = createPublicKey(await readFile(path));
     if (key.asymmetricKeyType !== "ed25519") throw new Error(`its type is ${key.asymmetricKeyType}`);
     return key;

@@ -61,7 +61,7 @@ export class LibvirtClient {
   private failures = 0;
   private closed = false;
   /** The listener has been told that there is no connection. */
-  private told = false;
+  private disconnectNotified = false;
 
   constructor(options: LibvirtClientOptions, deps: { listener: LibvirtClientListener; log: Logger }) {
     this.options = options;
@@ -85,8 +85,8 @@ export class LibvirtClient {
     const attempt = this.open();
     this.attempt = attempt;
     attempt.then(
-      (connection) => this.opened(connection),
-      (error: unknown) => this.failed(asRoostError(error)),
+      (connection) => this.onOpen(connection),
+      (error: unknown) => this.onFailure(asRoostError(error)),
     );
     return attempt;
   }
@@ -138,7 +138,7 @@ export class LibvirtClient {
           if (event.name === "DOMAIN_EVENT_CALLBACK_DEVICE_REMOVAL_FAILED") this.listener.device?.(event.message.dom);
           if (event.name === "QEMU_DOMAIN_MONITOR_EVENT") this.listener.monitor(event.message);
         },
-        onClose: (reason) => this.lost(connection, reason),
+        onClose: (reason) => this.onClose(connection, reason),
       },
       connectTimeoutMs,
     );
@@ -165,23 +165,23 @@ export class LibvirtClient {
     }
   }
 
-  private opened(connection: Connection): void {
+  private onOpen(connection: Connection): void {
     this.attempt = null;
     if (this.closed) return;
-    if (!connection.isOpen) return this.failed(unavailable("libvirt went away while connecting"));
+    if (!connection.isOpen) return this.onFailure(unavailable("libvirt went away while connecting"));
     this.connection = connection;
     this.failures = 0;
     this.log.info("connected to libvirt", { socketPath: this.socketPath, uri: this.options.uri });
-    const wasTold = this.told;
-    this.told = false;
+    const wasTold = this.disconnectNotified;
+    this.disconnectNotified = false;
     if (wasTold) this.listener.connected();
   }
 
-  private failed(reason: RoostError): void {
+  private onFailure(reason: RoostError): void {
     this.attempt = null;
     if (this.closed) return;
     this.failures++;
-    this.tell(reason);
+    this.notifyDisconnect(reason);
     const { minMs, maxMs } = this.options.reconnect;
     // No random delay, because there is only one client and one local daemon.
     const delayMs = Math.min(maxMs, minMs * 2 ** Math.min(this.failures - 1, 20));
@@ -193,15 +193,15 @@ export class LibvirtClient {
     this.retry.unref();
   }
 
-  private lost(connection: Connection, reason: RoostError): void {
+  private onClose(connection: Connection, reason: RoostError): void {
     if (this.connection !== connection) return;
     this.connection = null;
-    this.failed(reason);
+    this.onFailure(reason);
   }
 
-  private tell(reason: RoostError): void {
-    if (this.told) return;
-    this.told = true;
+  private notifyDisconnect(reason: RoostError): void {
+    if (this.disconnectNotified) return;
+    this.disconnectNotified = true;
     this.listener.disconnected(reason);
   }
 }

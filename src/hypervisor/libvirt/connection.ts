@@ -35,7 +35,7 @@ export interface ConnectionOptions {
   onClose?: (reason: RoostError) => void;
 }
 
-interface Pending {
+interface PendingCall {
   name: keyof Calls;
   bytes: Uint8Array;
   serial: number;
@@ -50,20 +50,20 @@ export class Connection {
   private readonly options: ConnectionOptions;
   private readonly socket: Socket;
   private readonly reader = new FrameReader();
-  private readonly inFlight = new Map<number, Pending>();
-  private readonly queued: Pending[] = [];
+  private readonly inFlight = new Map<number, PendingCall>();
+  private readonly queued: PendingCall[] = [];
   private serial = 0;
   private ended: RoostError | null = null;
-  private silentIntervals = 0;
+  private missedKeepalives = 0;
   private keepaliveTimer: NodeJS.Timeout | null = null;
   private ready = false;
 
   private constructor(options: ConnectionOptions, socket: Socket) {
     this.options = options;
     this.socket = socket;
-    socket.on("data", (chunk) => this.received(chunk));
-    socket.on("error", (error) => this.end(unavailable(options.socketPath, error.message, error)));
-    socket.on("close", () => this.end(unavailable(options.socketPath, "the daemon closed the connection")));
+    socket.on("data", (chunk) => this.onData(chunk));
+    socket.on("error", (error) => this.end(unavailableError(options.socketPath, error.message, error)));
+    socket.on("close", () => this.end(unavailableError(options.socketPath, "the daemon closed the connection")));
   }
 
   /** Connects, authenticates and opens the URI, all within `timeoutMs`. Throws RoostError: unavailable, timeout, denied. */
@@ -115,8 +115,8 @@ export class Connection {
       payload,
     });
     return new Promise<Calls[K]["ret"]>((resolve, reject) => {
-      const timer = setTimeout(() => this.timedOut(pending, timeoutMs), timeoutMs);
-      const pending: Pending = { name, bytes, serial, timer, abandoned: false, resolve: resolve as (value: unknown) => void, reject };
+      const timer = setTimeout(() => this.onTimeout(pending, timeoutMs), timeoutMs);
+      const pending: PendingCall = { name, bytes, serial, timer, abandoned: false, resolve: resolve as (value: unknown) => void, reject };
       this.queued.push(pending);
       this.pump();
     });
@@ -127,7 +127,7 @@ export class Connection {
     if (this.ended !== null) return;
     this.ready = false;
     const gone = new Promise<void>((resolve) => this.socket.once("close", () => resolve()));
-    this.end(unavailable(this.options.socketPath, "the connection was closed by roost"));
+    this.end(unavailableError(this.options.socketPath, "the connection was closed by roost"));
     await gone;
   }
 
@@ -140,24 +140,24 @@ export class Connection {
     }
   }
 
-  private timedOut(pending: Pending, afterMs: number): void {
+  private onTimeout(pending: PendingCall, afterMs: number): void {
     pending.abandoned = true;
     const at = this.queued.indexOf(pending);
     if (at >= 0) this.queued.splice(at, 1);
     pending.reject(new RoostError({ kind: "timeout", what: `libvirt call ${pending.name.toLowerCase()}`, afterMs }));
     // If the daemon answers none of the calls that it accepts at the same time, this connection is useless.
     if (this.inFlight.size === MAX_IN_FLIGHT && [...this.inFlight.values()].every((call) => call.abandoned)) {
-      this.end(unavailable(this.options.socketPath, `${MAX_IN_FLIGHT} calls stayed without an answer`));
+      this.end(unavailableError(this.options.socketPath, `${MAX_IN_FLIGHT} calls stayed without an answer`));
     }
   }
 
-  private received(chunk: Uint8Array): void {
-    this.silentIntervals = 0;
+  private onData(chunk: Uint8Array): void {
+    this.missedKeepalives = 0;
     try {
       for (const frame of this.reader.push(chunk)) this.dispatch(frame);
     } catch (error) {
       this.end(
-        unavailable(
+        unavailableError(
           this.options.socketPath,
           `bad message from the daemon: ${error instanceof Error ? error.message : String(error)}`,
           error,
@@ -172,11 +172,11 @@ export class Connection {
       return;
     }
     // Streams are never asked for by this client.
-    if (frame.type === constants.VIR_NET_REPLY) this.replied(frame);
-    else if (frame.type === constants.VIR_NET_MESSAGE) this.notified(frame);
+    if (frame.type === constants.VIR_NET_REPLY) this.onReply(frame);
+    else if (frame.type === constants.VIR_NET_MESSAGE) this.onNotification(frame);
   }
 
-  private replied(frame: Frame): void {
+  private onReply(frame: Frame): void {
     const pending = this.inFlight.get(frame.serial);
     if (pending === undefined) return;
     this.inFlight.delete(frame.serial);
@@ -198,7 +198,7 @@ export class Connection {
     this.pump();
   }
 
-  private notified(frame: Frame): void {
+  private onNotification(frame: Frame): void {
     const definition = events[frame.program]?.[frame.procedure];
     if (definition === undefined || this.options.onEvent === undefined) return;
     const message = decode(schema, ["struct", definition.message], frame.payload);
@@ -209,12 +209,12 @@ export class Connection {
     const { intervalMs, count } = this.options.keepalive;
     this.keepaliveTimer = setInterval(() => {
       // If all places are taken, the daemon stops reading, even pings. Then the time limits of the calls decide.
-      if (this.inFlight.size >= MAX_IN_FLIGHT) this.silentIntervals = 0;
-      if (this.silentIntervals >= count) {
-        this.end(unavailable(this.options.socketPath, `the daemon was silent for ${intervalMs * count} ms`));
+      if (this.inFlight.size >= MAX_IN_FLIGHT) this.missedKeepalives = 0;
+      if (this.missedKeepalives >= count) {
+        this.end(unavailableError(this.options.socketPath, `the daemon was silent for ${intervalMs * count} ms`));
         return;
       }
-      this.silentIntervals++;
+      this.missedKeepalives++;
       this.sendKeepalive(constants.KEEPALIVE_PROC_PING);
     }, intervalMs);
     this.keepaliveTimer.unref();
@@ -263,12 +263,12 @@ function connectSocket(path: string, timeoutMs: number): Promise<Socket> {
     });
     socket.once("error", (error) => {
       clearTimeout(timer);
-      reject(unavailable(path, error.message, error));
+      reject(unavailableError(path, error.message, error));
     });
   });
 }
 
-function unavailable(socketPath: string, reason: string, cause?: unknown): RoostError {
+function unavailableError(socketPath: string, reason: string, cause?: unknown): RoostError {
   return new RoostError(
     { kind: "unavailable", reason: `libvirt at ${socketPath}: ${reason}` },
     "is libvirtd running on this node?",

@@ -18,13 +18,13 @@ interface Devices {
   graphics?: { "@_type"?: string; listen?: { "@_type"?: string; "@_socket"?: string }[] }[];
 }
 
-function devicesOf(xml: string): Devices {
+function parseDevices(xml: string): Devices {
   return (parser.parse(xml) as { domain?: { devices?: Devices } }).domain?.devices ?? {};
 }
 
 /** QEMU is at the other end of this pseudo terminal. */
 export async function openSerial(xml: string): Promise<Duplex> {
-  const path = devicesOf(xml).serial?.find((line) => line["@_type"] === "pty")?.source?.["@_path"];
+  const path = parseDevices(xml).serial?.find((line) => line["@_type"] === "pty")?.source?.["@_path"];
   if (path === undefined) throw new RoostError({ kind: "precondition", reason: "the VM has no serial console" });
   await using file = await open(path, constants.O_RDWR | constants.O_NOCTTY | constants.O_NONBLOCK);
   return new ReadStream(file.fd);
@@ -32,7 +32,7 @@ export async function openSerial(xml: string): Promise<Duplex> {
 
 /** The screen's unix socket. */
 export async function openScreen(xml: string): Promise<Duplex> {
-  const screen = devicesOf(xml).graphics?.find((one) => one["@_type"] === "vnc");
+  const screen = parseDevices(xml).graphics?.find((one) => one["@_type"] === "vnc");
   const path = screen?.listen?.find((one) => one["@_type"] === "socket")?.["@_socket"];
   if (path === undefined) {
     throw new RoostError(

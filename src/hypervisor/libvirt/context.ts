@@ -1,6 +1,6 @@
 import type { DomainSpec } from "../driver.ts";
 import type { LibvirtClient } from "./client.ts";
-import type { EndSigns } from "./end-signs.ts";
+import type { ExitTracker } from "./end-signs.ts";
 import type { NonnullDomain } from "./protocol.gen.ts";
 import type { Inventory } from "./inventory.ts";
 import type { ProbeResult } from "./probe.ts";
@@ -10,7 +10,7 @@ export interface LibvirtDriverContext {
   readonly clusterId: string;
   readonly client: LibvirtClient;
   readonly inventory: Inventory;
-  readonly signs: EndSigns;
+  readonly exits: ExitTracker;
   /** Defined domains by `refKey`. */
   readonly defined: Map<string, DomainSpec>;
   /** Domains that were sent to another node and are paused here, by `refKey`. A resume removes them. */
@@ -18,12 +18,12 @@ export interface LibvirtDriverContext {
   /** Domains that arrive from another node and are not complete yet, by `refKey`. */
   readonly arriving: Set<string>;
   /** Folder for the sockets of migrations and TPMs. The daemon and QEMU must see it under the same path. */
-  readonly migrationFolder: string;
+  readonly migrationDir: string;
   readonly startTimeoutMs: number;
   readonly destroyTimeoutMs: number;
   readonly emulatorPath: string;
   readonly arch: string;
   acceleration(): Promise<ProbeResult>;
   /** Called when running domains were listed, to find out once whether their processes can be seen. */
-  runs(): void;
+  onDomainsListed(): void;
 }

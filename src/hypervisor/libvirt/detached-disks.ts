@@ -2,7 +2,7 @@
 import { readdir, readlink } from "node:fs/promises";
 import { runProgram } from "../../base/process/run.ts";
 import type { DetachedDisk } from "../../model/storage/detached.ts";
-import { attributesOf, childrenOf, domainOf, find, nameOf, targetOf, textOf } from "./elements.ts";
+import { getAttributes, childElements, parseDomain, findChild, tagName, diskTarget, textContent } from "./elements.ts";
 
 const STAT_TIMEOUT_MS = 4_000;
 
@@ -27,18 +27,18 @@ export async function findDetachedDisks(xml: string, pid: number): Promise<Detac
 }
 
 function listWritableFiles(xml: string): { target: string; path: string }[] {
-  const domain = domainOf(xml);
-  const disks = childrenOf(find(domain, "devices"))
-    .filter((device) => nameOf(device) === "disk" && find(device, "readonly") === undefined)
-    .map((disk) => ({ target: targetOf(disk), path: attributesOf(find(disk, "source"))["@_file"] ?? "" }));
-  const nvram = find(find(domain, "os") ?? domain, "nvram");
-  const nvramPath = nvram === undefined ? "" : (attributesOf(find(nvram, "source"))["@_file"] ?? textOf(nvram).trim());
+  const domain = parseDomain(xml);
+  const disks = childElements(findChild(domain, "devices"))
+    .filter((device) => tagName(device) === "disk" && findChild(device, "readonly") === undefined)
+    .map((disk) => ({ target: diskTarget(disk), path: getAttributes(findChild(disk, "source"))["@_file"] ?? "" }));
+  const nvram = findChild(findChild(domain, "os") ?? domain, "nvram");
+  const nvramPath = nvram === undefined ? "" : (getAttributes(findChild(nvram, "source"))["@_file"] ?? textContent(nvram).trim());
   return [...disks, { target: "nvram", path: nvramPath }].filter(({ path }) => path !== "");
 }
 
 /** Returns `device:inode` of each path that exists. A child process does this, because a hung NFS mount would block the agent's I/O threads. */
 async function readInodes(paths: string[]): Promise<Map<string, string>> {
   const args = ["--dereference", "--cached=never", "--printf=%d:%i %n\\0", "--", ...paths];
-  const { stdout } = await runProgram("stat", args, { what: "checking disk files", timeoutMs: STAT_TIMEOUT_MS, answers: [0, 1] });
+  const { stdout } = await runProgram("stat", args, { what: "checking disk files", timeoutMs: STAT_TIMEOUT_MS, okExitCodes: [0, 1] });
   return new Map(stdout.split("\0").map((line) => [line.slice(line.indexOf(" ") + 1), line.slice(0, line.indexOf(" "))]));
 }

@@ -2,7 +2,7 @@
  * Domain definitions for libvirt (libvirt.org/formatdomain.html), and the mark that is read back from them. fast-xml-parser builds and reads the XML,
  * so no text can break it.
  */
-import { serialOf } from "../../base/disk-serial.ts";
+import { diskSerial } from "../../base/disk-serial.ts";
 import { XMLBuilder, XMLParser } from "fast-xml-parser";
 import { RoostError } from "../../base/errors.ts";
 import type { CpuDefinition } from "../../model/vm.ts";
@@ -19,7 +19,7 @@ const NAMESPACE = "urn:roost:domain:1";
 const tcgCacheMib = (memoryMib: number): number => (memoryMib < 1_024 ? 16 : Math.min(256, Math.floor(memoryMib / 8)));
 
 /** The content of the mark in a domain's metadata. */
-export interface Mark extends DomainRef {
+export interface DomainMetadata extends DomainRef {
   clusterId: string;
   nodeId?: string;
   /** The VM's name as its owner wrote it. */
@@ -62,10 +62,10 @@ export function buildDomainXml(spec: DomainSpec, options: DomainXmlOptions): str
         },
       },
       memory: { "@_unit": "MiB", "#text": String(spec.memoryMib) },
-      ...placementOf(spec),
-      os: os(spec, options),
+      ...placementXml(spec),
+      os: osXml(spec, options),
       features,
-      cpu: { ...cpuOf(spec.cpu ?? null, options.kvm), ...topology(spec) },
+      cpu: { ...cpuXml(spec.cpu ?? null, options.kvm), ...topologyXml(spec) },
       clock: {
         "@_offset": spec.clock === "local" ? "localtime" : "utc",
         ...(isForWindows ? { timer: options.kvm ? [...TIMERS, HYPER_V_CLOCK] : TIMERS } : {}),
@@ -79,18 +79,18 @@ export function buildDomainXml(spec: DomainSpec, options: DomainXmlOptions): str
         controller: [
           { "@_type": "usb", "@_model": spec.screen === true ? "qemu-xhci" : "none" },
           ...(spec.disks.some((disk) => disk.bus === "scsi") ? [SCSI_CONTROLLER] : []),
-          ...(spec.firmware === undefined ? [] : slots(spec)),
+          ...(spec.firmware === undefined ? [] : slotsXml(spec)),
         ],
         disk: spec.disks.map((one) => ({
-          ...disk(one, options.isHandedOver === true),
-          ...(spec.boot === null ? { boot: { "@_order": String(bootPlace(spec, one)) } } : {}),
+          ...diskXml(one, options.isHandedOver === true),
+          ...(spec.boot === null ? { boot: { "@_order": String(bootIndex(spec, one)) } } : {}),
         })),
-        interface: spec.nics.map(nic),
-        ...serial(spec.serialLogPath),
+        interface: spec.nics.map(nicXml),
+        ...serialXml(spec.serialLogPath),
         channel: AGENT_CHANNEL,
         ...(spec.screen === true ? SCREEN : {}),
         ...(spec.watchdog === true ? { watchdog: WATCHDOG } : {}),
-        ...(options.tpmSocket === undefined ? {} : { tpm: tpm(options.tpmSocket) }),
+        ...(options.tpmSocket === undefined ? {} : { tpm: tpmXml(options.tpmSocket) }),
         memballoon: { "@_model": "virtio" },
         // Reports a panic of the guest's kernel. Without it, a guest that has panicked would run for ever.
         ...(options.arch === "x86_64" ? { panic: { "@_model": "isa" } } : {}),
@@ -102,7 +102,7 @@ export function buildDomainXml(spec: DomainSpec, options: DomainXmlOptions): str
 
 /** A single device, for a domain that runs. */
 export function buildDeviceXml(device: Device, isHandedOver = false): string {
-  return builder.build("disk" in device ? { disk: disk(device.disk, isHandedOver) } : { interface: nic(device.nic) });
+  return builder.build("disk" in device ? { disk: diskXml(device.disk, isHandedOver) } : { interface: nicXml(device.nic) });
 }
 
 /** The drive with this target and nothing in it. */
@@ -114,7 +114,7 @@ export function emptyDriveXml(target: string, bus: string): string {
 }
 
 /** A disk, drive or network card as libvirt describes it. `null`: libvirt does not say. */
-export interface SeenDevice {
+export interface ParsedDevice {
   /** libvirt's own name for it. */
   alias: string;
   kind: "disk" | "drive" | "nic";
@@ -128,7 +128,7 @@ export interface SeenDevice {
   port: string;
 }
 
-export function readDevices(xml: string): { devices: SeenDevice[]; hasScsi: boolean } {
+export function readDevices(xml: string): { devices: ParsedDevice[]; hasScsi: boolean } {
   const devices = child(child(parser.parse(xml), "domain"), "devices");
   const all = (name: string): Record<string, unknown>[] => {
     const found = devices?.[name] ?? [];
@@ -138,7 +138,7 @@ export function readDevices(xml: string): { devices: SeenDevice[]; hasScsi: bool
     const value = element?.[`@_${name}`];
     return typeof value === "string" ? value : "";
   };
-  const disks = all("disk").map((one): SeenDevice => {
+  const disks = all("disk").map((one): ParsedDevice => {
     const target = child(one, "target");
     return {
       alias: text(child(one, "alias"), "name"),
@@ -150,7 +150,7 @@ export function readDevices(xml: string): { devices: SeenDevice[]; hasScsi: bool
       port: "",
     };
   });
-  const nics = all("interface").map((one): SeenDevice => {
+  const nics = all("interface").map((one): ParsedDevice => {
     const bridge = text(child(one, "source"), "bridge");
     return {
       alias: text(child(one, "alias"), "name"),
@@ -166,10 +166,10 @@ export function readDevices(xml: string): { devices: SeenDevice[]; hasScsi: bool
 }
 
 /** `<vcpu>`, and where the vCPUs, QEMU's own threads and the memory may be (formatdomain.html, CPU Tuning and NUMA Node Tuning). */
-function placementOf(spec: DomainSpec): Record<string, unknown> {
+function placementXml(spec: DomainSpec): Record<string, unknown> {
   const placement = spec.cpuPlacement ?? null;
   if (placement === null) return { vcpu: String(spec.cpus) };
-  const cpuset = cpuList(placement.cpus);
+  const cpuset = formatCpuList(placement.cpus);
   const vcpu = { "@_placement": "static", "@_cpuset": cpuset, "#text": String(spec.cpus) };
   if (placement.kind === "shared") return { vcpu };
   const { cpus, numaNode } = placement;
@@ -185,7 +185,7 @@ function placementOf(spec: DomainSpec): Record<string, unknown> {
 }
 
 /** `0-3,8` of numbers in any order. */
-export function cpuList(cpus: readonly number[]): string {
+export function formatCpuList(cpus: readonly number[]): string {
   const parts: string[] = [];
   const sorted = [...cpus].sort((a, b) => a - b);
   for (let i = 0; i < sorted.length;) {
@@ -198,7 +198,7 @@ export function cpuList(cpus: readonly number[]): string {
 }
 
 /** Without a wish of the user: with KVM the host's model; emulated the same model on every host. */
-function cpuOf(cpu: CpuDefinition | null, kvm: boolean): Record<string, unknown> {
+function cpuXml(cpu: CpuDefinition | null, kvm: boolean): Record<string, unknown> {
   const features = (cpu?.features ?? []).map((name) => ({ "@_policy": "require", "@_name": name }));
   const wanted = features.length === 0 ? {} : { feature: features };
   const model = cpu?.model ?? null;
@@ -217,7 +217,7 @@ function cpuOf(cpu: CpuDefinition | null, kvm: boolean): Record<string, unknown>
 }
 
 /** Without this element every vCPU is a socket, and desktop editions of Windows use only two sockets. */
-function topology({ cpus, sockets }: DomainSpec): Record<string, unknown> {
+function topologyXml({ cpus, sockets }: DomainSpec): Record<string, unknown> {
   return sockets === undefined ? {} : { topology: { "@_sockets": String(sockets), "@_cores": String(cpus / sockets), "@_threads": "1" } };
 }
 
@@ -265,17 +265,17 @@ const TIMERS = [
   { "@_name": "hpet", "@_present": "no" },
 ];
 
-function os(spec: DomainSpec, options: DomainXmlOptions): Record<string, unknown> {
+function osXml(spec: DomainSpec, options: DomainXmlOptions): Record<string, unknown> {
   // The i440fx machine boots fastest when it is emulated, and it has an IDE bus.
   const type = { type: { "@_arch": options.arch, "@_machine": "pc", "#text": "hvm" } };
-  if (spec.firmware !== undefined) return uefi(spec.firmware, options);
+  if (spec.firmware !== undefined) return uefiXml(spec.firmware, options);
   if (spec.boot === null) return type;
   const { kernelPath, initrdPath, cmdline } = spec.boot;
   return { ...type, kernel: kernelPath, ...(initrdPath === null ? {} : { initrd: initrdPath }), ...(cmdline === "" ? {} : { cmdline }) };
 }
 
 /** Secure boot needs the q35 machine. All VMs with UEFI have it, so that secure boot can be switched on later. */
-function uefi({ kind, nvramPath }: FirmwareSpec, { arch, isHandedOver }: DomainXmlOptions): Record<string, unknown> {
+function uefiXml({ kind, nvramPath }: FirmwareSpec, { arch, isHandedOver }: DomainXmlOptions): Record<string, unknown> {
   const secure = kind === "uefi-secure" ? { "@_secure": "yes" } : {};
   return {
     type: { "@_arch": arch, "@_machine": "q35", "#text": "hvm" },
@@ -284,13 +284,13 @@ function uefi({ kind, nvramPath }: FirmwareSpec, { arch, isHandedOver }: DomainX
   };
 }
 
-function tpm(socket: string): Record<string, unknown> {
+function tpmXml(socket: string): Record<string, unknown> {
   const source = { "@_type": "unix", "@_mode": "connect", "@_path": socket };
   return { "@_model": "tpm-crb", backend: { "@_type": "external", source } };
 }
 
 /** A q35 machine takes a device while it runs only where a slot is free, and it gets no slots later. */
-function slots({ disks, nics }: DomainSpec): Record<string, unknown>[] {
+function slotsXml({ disks, nics }: DomainSpec): Record<string, unknown>[] {
   const length = disks.length + nics.length + FREE_SLOTS;
   const slot = { "@_type": "pci", "@_model": "pcie-root-port" };
   return [{ "@_type": "pci", "@_index": "0", "@_model": "pcie-root" }, ...Array.from({ length }, () => slot)];
@@ -300,7 +300,7 @@ function slots({ disks, nics }: DomainSpec): Record<string, unknown>[] {
  * After what the VM names, the firmware tries all disks, and then the CD-ROMs. So an installer boots beside an empty disk, and the installed system
  * boots from then on. What has no order is never tried.
  */
-function bootPlace({ disks, bootOrder = [] }: DomainSpec, one: DiskAttachment): number {
+function bootIndex({ disks, bootOrder = [] }: DomainSpec, one: DiskAttachment): number {
   const inOrder = [...bootOrder, "disk", "cdrom"].flatMap((name) =>
     disks.filter(({ target, device }) => name === target || name === device),
   );
@@ -313,7 +313,7 @@ export function isReadonly({ readonly, device }: DiskAttachment): boolean {
   return readonly || device === "cdrom";
 }
 
-function disk(attachment: DiskAttachment, isHandedOver: boolean): Record<string, unknown> {
+function diskXml(attachment: DiskAttachment, isHandedOver: boolean): Record<string, unknown> {
   const cache = attachment.cache === "default" ? {} : { "@_cache": attachment.cache };
   const readonly = isReadonly(attachment);
   // Space that the guest frees, or fills with zeros because it cannot free it, becomes free in the pool.
@@ -323,20 +323,20 @@ function disk(attachment: DiskAttachment, isHandedOver: boolean): Record<string,
     "@_device": attachment.device,
     // If a disk fails or is full, the guest is paused instead of getting errors. So the problem is visible, and the guest can go on later.
     driver: { "@_name": "qemu", "@_type": attachment.source.format, ...cache, "@_error_policy": "stop", ...givesBack },
-    ...place(attachment.source, isHandedOver && !readonly),
+    ...sourceXml(attachment.source, isHandedOver && !readonly),
     // This prevents QEMU from reading a backing file from the image. A guest with access to the image could have written any path there after the
     // check.
     backingStore: {},
     target: { "@_dev": attachment.target, "@_bus": attachment.bus },
     // On other buses QEMU makes up a serial number, by which guests may have mounted the disk.
-    ...(attachment.bus === "virtio" ? { serial: serialOf(attachment.target) } : {}),
+    ...(attachment.bus === "virtio" ? { serial: diskSerial(attachment.target) } : {}),
     ...(readonly ? { readonly: {} } : {}),
     ...(attachment.shareable === true ? { shareable: {} } : {}),
   };
 }
 
 /** `<source>`, and `<auth>` if the storage needs a login. */
-function place(address: DiskAddress, keepsOwner: boolean): Record<string, unknown> {
+function sourceXml(address: DiskAddress, keepsOwner: boolean): Record<string, unknown> {
   if (address.kind === "file") return { source: { "@_file": address.path, ...(keepsOwner ? KEEP_OWNER : {}) } };
   if (address.kind === "block") return { source: { "@_dev": address.path } };
   const { protocol, name, hosts, auth, initiator } = address;
@@ -352,7 +352,7 @@ function place(address: DiskAddress, keepsOwner: boolean): Record<string, unknow
   };
 }
 
-function nic({ mac, bridge, model, port, mtu }: NicAttachment): Record<string, unknown> {
+function nicXml({ mac, bridge, model, port, mtu }: NicAttachment): Record<string, unknown> {
   return {
     "@_type": bridge === null ? "user" : "bridge",
     mac: { "@_address": mac },
@@ -365,7 +365,7 @@ function nic({ mac, bridge, model, port, mtu }: NicAttachment): Record<string, u
   };
 }
 
-function serial(logPath: string | null): Record<string, unknown> {
+function serialXml(logPath: string | null): Record<string, unknown> {
   const log = logPath === null ? {} : { log: { "@_file": logPath, "@_append": "on" } };
   return {
     serial: { "@_type": "pty", ...log, target: { "@_port": "0" } },
@@ -374,7 +374,7 @@ function serial(logPath: string | null): Record<string, unknown> {
 }
 
 /** The mark in a domain's XML, or null if the domain is not roost's. Throws `damaged` for a mark that cannot be read. */
-export function readMark(xml: string): Mark | null {
+export function readMark(xml: string): DomainMetadata | null {
   const metadata = child(child(parser.parse(xml), "domain"), "metadata");
   if (metadata === null) return null;
   for (const [key, value] of Object.entries(metadata)) {

@@ -4,22 +4,22 @@
  */
 import { asRoostError, unavailable } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
-import type { NotReady } from "../../model/node.ts";
+import type { NotReadyReason } from "../../model/node.ts";
 import { directSession } from "../partial-session.ts";
-import type { Capabilities, DomainEvent, DomainRef, DomainStatus, Driver, KillRecipe, Owns, Session } from "../driver.ts";
+import type { Capabilities, DomainEvent, DomainRef, DomainStatus, Driver, KillRecipe, OwnerFilter, Session } from "../driver.ts";
 import { kill, listProcesses } from "../kill.ts";
 import { refKey } from "../refs.ts";
 import { SessionCounter } from "../session-counter.ts";
 import { DEFAULT_CLIENT_OPTIONS, LibvirtClient } from "./client.ts";
 import type { LibvirtClientOptions } from "./client.ts";
-import type { Mark } from "./domain-xml.ts";
+import type { DomainMetadata } from "./domain-xml.ts";
 import { readFeatures, readGuestCpus, readHostCpu, readMachineTypes, readTopology } from "./host-xml.ts";
-import { EndSigns } from "./end-signs.ts";
+import { ExitTracker } from "./end-signs.ts";
 import { EventFeed } from "./event-feed.ts";
 import { LibvirtGuestAgents } from "./guest-agents.ts";
-import { Health } from "./health.ts";
+import { HealthChecker } from "./health.ts";
 import { Inventory } from "./inventory.ts";
-import { processMark, uuidText } from "./mark.ts";
+import { processMark, formatUuid } from "./mark.ts";
 import { probeAcceleration } from "./probe.ts";
 import { constants } from "./protocol.gen.ts";
 import type { ProbeResult } from "./probe.ts";
@@ -30,7 +30,7 @@ export interface LibvirtDriverOptions {
   /** Only domains with the mark of this cluster are seen and touched. */
   clusterId: string;
   /** The nodes whose domains are seen and touched; default: all. */
-  owns?: Owns;
+  owns?: OwnerFilter;
   /** Over DEFAULT_CLIENT_OPTIONS. */
   client?: Partial<LibvirtClientOptions>;
   /** `probe`: uses KVM if a guest really runs with it here, otherwise emulation. */
@@ -42,7 +42,7 @@ export interface LibvirtDriverOptions {
   /** Default 64. */
   maxSessions?: number;
   /** Default /run/libvirt/roost, where AppArmor lets QEMU listen. It must be short, because the whole path of a socket may have 107 bytes. */
-  migrationFolder?: string;
+  migrationDir?: string;
   /** Time limit of a start; default 60 s, for a host with a slow disk after its boot. */
   startTimeoutMs?: number;
   /** Limit of a destroy with its retries; default 30 s. */
@@ -62,7 +62,7 @@ export class LibvirtDriver implements Driver {
   private readonly log: Logger;
   private readonly feed: EventFeed;
   private readonly counter: SessionCounter;
-  private readonly health: Health;
+  private readonly health: HealthChecker;
   /**
    * Processes of domains were seen here. If libvirt has a /proc of its own, as in a container, they are never seen. Then a missing process proves
    * nothing.
@@ -82,24 +82,24 @@ export class LibvirtDriver implements Driver {
         listener: {
           lifecycle: (event) => this.feed.lifecycle(event),
           device: (dom) => this.feed.devicesChanged(dom),
-          monitor: ({ dom, event }) => signs.monitor(uuidText(dom.uuid), event),
+          monitor: ({ dom, event }) => signs.onMonitorEvent(formatUuid(dom.uuid), event),
           connected: () => {
             // When the connection ends, the daemon ends its migrations.
             this.context.pushed.clear();
-            inventory.forgetIds();
-            this.feed.enqueue({ kind: "resync" }, () => inventory.settled());
+            inventory.clearIds();
+            this.feed.enqueue({ kind: "resync" }, () => inventory.waitForReconnect());
           },
           disconnected: (reason) => {
-            signs.disconnected();
+            signs.onDisconnect();
             this.feed.enqueue({ kind: "disconnected", reason: reason.message });
           },
         },
       },
     );
-    const isOurs = ({ clusterId, nodeId }: Mark): boolean =>
+    const isOurs = ({ clusterId, nodeId }: DomainMetadata): boolean =>
       clusterId === options.clusterId && (nodeId === undefined || options.owns?.(nodeId) !== false);
     const inventory = new Inventory(client, isOurs, log);
-    const signs = new EndSigns(() => performance.now());
+    const signs = new ExitTracker(() => performance.now());
     this.feed = new EventFeed(inventory, signs, log);
     this.counter = new SessionCounter(options.maxSessions ?? 64);
     let probed: Promise<ProbeResult> | null = null;
@@ -118,17 +118,17 @@ export class LibvirtDriver implements Driver {
       clusterId: options.clusterId,
       client,
       inventory,
-      signs,
+      exits: signs,
       defined: new Map(),
       pushed: new Map(),
       arriving: new Set(),
-      migrationFolder: options.migrationFolder ?? "/run/libvirt/roost",
+      migrationDir: options.migrationDir ?? "/run/libvirt/roost",
       startTimeoutMs: options.startTimeoutMs ?? 60_000,
       destroyTimeoutMs: options.destroyTimeoutMs ?? 30_000,
       emulatorPath,
       arch,
       acceleration,
-      runs: () => {
+      onDomainsListed: () => {
         if (this.seesProcesses) return;
         listProcesses().then(
           (found) => (this.seesProcesses ||= found.length > 0),
@@ -137,11 +137,11 @@ export class LibvirtDriver implements Driver {
       },
     };
     this.guestAgents = new LibvirtGuestAgents(client);
-    this.health = new Health(client.options, this.context);
+    this.health = new HealthChecker(client.options, this.context);
   }
 
   async login(how?: "direct"): Promise<Session> {
-    const release = this.counter.take();
+    const release = this.counter.acquire();
     if (how === "direct") {
       const undefine = (ref: DomainRef): void => void this.context.defined.delete(refKey(ref));
       return directSession({ list: () => this.listDirectly(), destroy: (ref) => this.destroyDirectly(ref), undefine }, release);
@@ -155,7 +155,7 @@ export class LibvirtDriver implements Driver {
     return new LibvirtSession(this.context, release);
   }
 
-  check(how: "ask" | "start"): Promise<NotReady | null> {
+  check(how: "ask" | "start"): Promise<NotReadyReason | null> {
     return this.health.check(how);
   }
 
@@ -238,7 +238,7 @@ export class LibvirtDriver implements Driver {
     const guest = await this.guestCpus(acceleration.kvm);
     return {
       hypervisor: type.type,
-      version: versionText(Number(version.hv_ver)),
+      version: formatVersion(Number(version.hv_ver)),
       arch: cpu.arch,
       hardwareAccelerated: acceleration.kvm,
       cpus: info.cpus,
@@ -256,7 +256,7 @@ export class LibvirtDriver implements Driver {
 }
 
 /** The daemon is asked again for a moment, because it may be back. */
-const DIRECT_KILL = { libvirtTimeoutMs: 200, limitMs: 10_000 };
+const DIRECT_KILL = { libvirtTimeoutMs: 200, timeoutMs: 10_000 };
 
 /** EXPAND_FEATURES of virConnectBaselineHypervisorCPU (libvirt-host.html). */
 const EXPAND_FEATURES = 1;
@@ -270,6 +270,6 @@ async function hostMemoryKib(client: LibvirtClient): Promise<number> {
 }
 
 /** libvirt packs versions as major × 1,000,000 + minor × 1,000 + release. */
-function versionText(packed: number): string {
+function formatVersion(packed: number): string {
   return `${Math.floor(packed / 1_000_000)}.${Math.floor(packed / 1000) % 1000}.${packed % 1000}`;
 }

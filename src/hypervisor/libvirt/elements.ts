@@ -9,57 +9,57 @@ const PRESERVE = { preserveOrder: true, ignoreAttributes: false, parseTagValue: 
 const parser = new XMLParser({ ...PRESERVE, trimValues: true });
 const builder = new XMLBuilder({ ...PRESERVE, format: true, suppressEmptyNode: true, suppressBooleanAttributes: false });
 
-export function parse(xml: string): Element[] {
+export function parseXml(xml: string): Element[] {
   return parser.parse(xml) as Element[];
 }
 
-export function write(document: readonly Element[]): string {
+export function writeXml(document: readonly Element[]): string {
   return builder.build(document);
 }
 
-export function domainOf(xml: string): Element {
-  return rootOf(parse(xml));
+export function parseDomain(xml: string): Element {
+  return rootElement(parseXml(xml));
 }
 
-export function rootOf(document: Element[]): Element {
-  const domain = document.find((element) => nameOf(element) === "domain");
+export function rootElement(document: Element[]): Element {
+  const domain = document.find((element) => tagName(element) === "domain");
   if (domain === undefined) throw new RoostError({ kind: "damaged", what: "the definition of a domain" });
   return domain;
 }
 
-export function nameOf(element: Element): string {
+export function tagName(element: Element): string {
   return Object.keys(element).find((key) => key !== ":@") ?? "";
 }
 
-export function childrenOf(element: Element | undefined): Element[] {
-  const value = element === undefined ? [] : element[nameOf(element)];
+export function childElements(element: Element | undefined): Element[] {
+  const value = element === undefined ? [] : element[tagName(element)];
   return Array.isArray(value) ? (value as Element[]) : [];
 }
 
-export function find(element: Element, name: string): Element | undefined {
-  return childrenOf(element).find((child) => nameOf(child) === name);
+export function findChild(element: Element, name: string): Element | undefined {
+  return childElements(element).find((child) => tagName(child) === name);
 }
 
-export function targetOf(disk: Element): string {
-  return attributesOf(find(disk, "target"))["@_dev"] ?? "";
+export function diskTarget(disk: Element): string {
+  return getAttributes(findChild(disk, "target"))["@_dev"] ?? "";
 }
 
-export function attributesOf(element: Element | undefined): Record<string, string> {
+export function getAttributes(element: Element | undefined): Record<string, string> {
   return element?.[":@"] ?? {};
 }
 
-export function textOf(element: Element | undefined): string {
-  const [child] = childrenOf(element);
+export function textContent(element: Element | undefined): string {
+  const [child] = childElements(element);
   const text = child?.["#text"];
   return typeof text === "string" ? text : "";
 }
 
 /** Sets the file to which a serial console is written; null for none. */
 export function setLog(device: Element, path: string | null): void {
-  const rest = childrenOf(device).filter((child) => nameOf(child) !== "log");
+  const rest = childElements(device).filter((child) => tagName(child) !== "log");
   const log: Element[] = path === null ? [] : [{ log: [], ":@": { "@_file": path, "@_append": "on" } }];
   // Its place is before the target, wherever libvirt writes it.
-  const before = rest.findIndex((child) => nameOf(child) === "target");
+  const before = rest.findIndex((child) => tagName(child) === "target");
   rest.splice(before < 0 ? rest.length : before, 0, ...log);
-  device[nameOf(device)] = rest;
+  device[tagName(device)] = rest;
 }

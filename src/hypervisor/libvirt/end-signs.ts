@@ -6,9 +6,9 @@ import type { DomainEnd } from "../driver.ts";
 import { constants } from "./protocol.gen.ts";
 
 /** If a guest powers off later than this after its power button was pressed, it has another reason. libvirt-guests waits this long. */
-const OBEYS_WITHIN_MS = 300_000;
+const SHUTDOWN_WINDOW_MS = 300_000;
 
-interface Signs {
+interface ExitSignals {
   /** How often this driver pressed the button without QEMU's report yet. */
   ownPresses: number;
   /** When somebody else last pressed the power button. Null: nobody did, or this driver did after that. */
@@ -19,18 +19,18 @@ interface Signs {
   watchdog: boolean;
 }
 
-export class EndSigns {
+export class ExitTracker {
   readonly #nowMs: () => number;
   /** By domain UUID. Forgotten when the domain has ended. */
-  readonly #signs = new Map<string, Signs>();
+  readonly #signs = new Map<string, ExitSignals>();
 
   constructor(nowMs: () => number) {
     this.#nowMs = nowMs;
   }
 
   /** Runs the call that presses the power button, so that QEMU's report of it is recognised as our own. */
-  async press(uuid: string, run: () => Promise<unknown>): Promise<void> {
-    const signs = this.#of(uuid);
+  async pressPowerButton(uuid: string, run: () => Promise<unknown>): Promise<void> {
+    const signs = this.#entry(uuid);
     signs.ownPresses++;
     try {
       await run();
@@ -41,8 +41,8 @@ export class EndSigns {
   }
 
   /** Of QEMU's own events. */
-  monitor(uuid: string, event: string): void {
-    const signs = this.#of(uuid);
+  onMonitorEvent(uuid: string, event: string): void {
+    const signs = this.#entry(uuid);
     if (event === "WATCHDOG") signs.watchdog = true;
     if (event !== "POWERDOWN") return;
     signs.pressedMs = signs.ownPresses > 0 ? null : this.#nowMs();
@@ -50,19 +50,19 @@ export class EndSigns {
   }
 
   /** The domain is shutting down, and still exists. `detail` is a virDomainEventShutdownDetailType. */
-  shuttingDown(uuid: string, detail: number): void {
-    if (detail === constants.VIR_DOMAIN_EVENT_SHUTDOWN_HOST) this.#of(uuid).endedByHost = true;
+  onShutdown(uuid: string, detail: number): void {
+    if (detail === constants.VIR_DOMAIN_EVENT_SHUTDOWN_HOST) this.#entry(uuid).endedByHost = true;
   }
 
   /** The domain has gone. `detail` is a virDomainEventStoppedDetailType. */
-  endOf(uuid: string, detail: number): DomainEnd {
+  classifyExit(uuid: string, detail: number): DomainEnd {
     const signs = this.#signs.get(uuid);
     this.#signs.delete(uuid);
     switch (detail) {
       case constants.VIR_DOMAIN_EVENT_STOPPED_SHUTDOWN: {
         if (signs?.endedByHost === true) return { cause: "host", detail: "its hypervisor process was told to end" };
         const pressedMs = signs?.pressedMs ?? null;
-        if (pressedMs === null || this.#nowMs() - pressedMs > OBEYS_WITHIN_MS) return { cause: "shutdown", detail: "" };
+        if (pressedMs === null || this.#nowMs() - pressedMs > SHUTDOWN_WINDOW_MS) return { cause: "shutdown", detail: "" };
         return { cause: "host", detail: "its power button was pressed, and not by roost" };
       }
       case constants.VIR_DOMAIN_EVENT_STOPPED_DESTROYED:
@@ -78,11 +78,11 @@ export class EndSigns {
   }
 
   /** Events between two connections are lost. Earlier ones may still explain an end. */
-  disconnected(): void {
+  onDisconnect(): void {
     for (const signs of this.#signs.values()) signs.ownPresses = 0;
   }
 
-  #of(uuid: string): Signs {
+  #entry(uuid: string): ExitSignals {
     const known = this.#signs.get(uuid);
     if (known !== undefined) return known;
     const fresh = { ownPresses: 0, pressedMs: null, endedByHost: false, watchdog: false };

@@ -1,6 +1,6 @@
 /** Turns libvirt's typed errors into RoostErrors. The original stays as `cause`, so that code can check for a libvirt code. */
 import { RoostError } from "../../base/errors.ts";
-import type { Fault } from "../../base/errors.ts";
+import type { ErrorInfo } from "../../base/errors.ts";
 import { constants } from "./protocol.gen.ts";
 
 export class LibvirtFailure extends Error {
@@ -29,14 +29,14 @@ export function libvirtError(call: string, failure: LibvirtFailure): RoostError 
     closed === undefined
       ? undefined
       : `QEMU runs as a user of its own, who must be allowed to pass each folder on the way (chmod o+x): namei -l ${closed}`;
-  return new RoostError(fault(call, failure), hint, { cause: failure });
+  return new RoostError(toErrorInfo(call, failure), hint, { cause: failure });
 }
 
 /** What stands before QEMU's own words if it ends at its start: the time, and the option that it was reading. */
 const QEMU_PREFIX =
   /internal error: (?:process exited while connecting to|qemu unexpectedly closed the) monitor[^:]*: \S+Z [\w-]+: (?:-\w+ \{.*?\}: )?/i;
 
-function fault(call: string, { code, message }: LibvirtFailure): Fault {
+function toErrorInfo(call: string, { code, message }: LibvirtFailure): ErrorInfo {
   const reason = `libvirt refused ${call.toLowerCase()}: ${message.replace(QEMU_PREFIX, "QEMU: ")}`;
   switch (code) {
     case constants.VIR_ERR_NO_DOMAIN:

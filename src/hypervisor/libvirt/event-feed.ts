@@ -5,28 +5,28 @@
 import { asRoostError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import type { DomainEnd, DomainEvent } from "../driver.ts";
-import type { EndSigns } from "./end-signs.ts";
+import type { ExitTracker } from "./end-signs.ts";
 import type { Inventory } from "./inventory.ts";
-import type { Mark } from "./domain-xml.ts";
-import { uuidText } from "./mark.ts";
+import type { DomainMetadata } from "./domain-xml.ts";
+import { formatUuid } from "./mark.ts";
 import { constants } from "./protocol.gen.ts";
 import type { DomainEventLifecycleMsg, NonnullDomain } from "./protocol.gen.ts";
 
 /** How many events may wait for a lookup. Beyond that they are dropped, and the receiver is told to list again. */
-const MAX_WAITING = 1000;
+const MAX_QUEUED = 1000;
 
 export class EventFeed {
   private readonly inventory: Inventory;
-  private readonly signs: EndSigns;
+  private readonly exits: ExitTracker;
   private readonly log: Logger;
   private readonly listeners = new Set<(event: DomainEvent) => void>();
   private tail: Promise<void> = Promise.resolve();
   private waiting = 0;
   private overflowed = false;
 
-  constructor(inventory: Inventory, signs: EndSigns, log: Logger) {
+  constructor(inventory: Inventory, signs: ExitTracker, log: Logger) {
     this.inventory = inventory;
-    this.signs = signs;
+    this.exits = signs;
     this.log = log;
   }
 
@@ -49,16 +49,16 @@ export class EventFeed {
 
   lifecycle(message: DomainEventLifecycleMsg): void {
     const { dom, event, detail } = message;
-    const uuid = uuidText(dom.uuid);
-    if (event === constants.VIR_DOMAIN_EVENT_SHUTDOWN) this.signs.shuttingDown(uuid, detail);
+    const uuid = formatUuid(dom.uuid);
+    if (event === constants.VIR_DOMAIN_EVENT_SHUTDOWN) this.exits.onShutdown(uuid, detail);
     // Looked up now, not when its turn comes, because the domain may have been started again by then.
-    const end = event === constants.VIR_DOMAIN_EVENT_STOPPED ? this.signs.endOf(uuid, detail) : null;
-    if (this.waiting >= MAX_WAITING) {
+    const end = event === constants.VIR_DOMAIN_EVENT_STOPPED ? this.exits.classifyExit(uuid, detail) : null;
+    if (this.waiting >= MAX_QUEUED) {
       this.overflowed = true;
       return;
     }
     this.append(async () => {
-      const mark = await this.markOf(message);
+      const mark = await this.findMark(message);
       const told = mark === null ? null : translate(event, end, mark);
       if (mark === null || told === null) return;
       if (told.kind === "gone") this.inventory.forget(mark);
@@ -68,7 +68,7 @@ export class EventFeed {
 
   /** A domain that is not in the inventory yet needs no event, because the receiver has not read its devices either. */
   devicesChanged(dom: NonnullDomain): void {
-    const mark = this.inventory.markInMemory(dom);
+    const mark = this.inventory.cachedMark(dom);
     if (mark !== null) this.emit({ kind: "devices-changed", vmId: mark.vmId, generation: mark.generation });
   }
 
@@ -86,16 +86,16 @@ export class EventFeed {
     });
   }
 
-  private async markOf({ dom, event }: DomainEventLifecycleMsg): Promise<Mark | null> {
-    const known = this.inventory.lastMark(uuidText(dom.uuid));
+  private async findMark({ dom, event }: DomainEventLifecycleMsg): Promise<DomainMetadata | null> {
+    const known = this.inventory.lastMark(formatUuid(dom.uuid));
     // A new run may have another generation than the stored one. A domain that has ended cannot be looked up any more.
     if (event === constants.VIR_DOMAIN_EVENT_STOPPED) return known;
-    if (event === constants.VIR_DOMAIN_EVENT_STARTED || known === null) return this.inventory.markOf(dom);
+    if (event === constants.VIR_DOMAIN_EVENT_STARTED || known === null) return this.inventory.fetchMark(dom);
     return known;
   }
 }
 
-function translate(event: number, end: DomainEnd | null, mark: Mark): DomainEvent | null {
+function translate(event: number, end: DomainEnd | null, mark: DomainMetadata): DomainEvent | null {
   const ref = { vmId: mark.vmId, generation: mark.generation };
   if (end !== null) return { kind: "gone", ...end, ...ref };
   switch (event) {

@@ -1,26 +1,26 @@
 /** Domains that libvirt has and no roost made (CLU-6). They are never changed before a VM that was made of one starts. */
 import { RoostError } from "../../base/errors.ts";
-import type { DomainRef, ForeignDefinition, ForeignDomain } from "../driver.ts";
-import { readForeign } from "./adopted-xml.ts";
+import type { DomainRef, UnmanagedDefinition, UnmanagedDomain } from "../driver.ts";
+import { parseUnmanagedXml } from "./adopted-xml.ts";
 import type { LibvirtClient } from "./client.ts";
 import { hasLibvirtCode } from "./errors.ts";
-import { uuidBytes, uuidText } from "./mark.ts";
+import { uuidBytes, formatUuid } from "./mark.ts";
 import { constants, type NonnullDomain } from "./protocol.gen.ts";
 
 /** All names that mark.ts makes, also those of other clusters. */
-const MADE = /^roost-.*-[0-9a-f]{12}-g\d+$/;
+const MANAGED_NAME_PATTERN = /^roost-.*-[0-9a-f]{12}-g\d+$/;
 const UUID = /^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/;
 
-export async function listForeign(client: LibvirtClient): Promise<ForeignDomain[]> {
+export async function listUnmanaged(client: LibvirtClient): Promise<UnmanagedDomain[]> {
   const { domains } = await client.call("CONNECT_LIST_ALL_DOMAINS", { need_results: 1, flags: 0 });
   const found = await Promise.all(
     domains
-      .filter(({ name }) => !MADE.test(name))
-      .map(async (dom): Promise<ForeignDomain[]> => {
+      .filter(({ name }) => !MANAGED_NAME_PATTERN.test(name))
+      .map(async (dom): Promise<UnmanagedDomain[]> => {
         try {
           const { maxMem, nrVirtCpu } = await client.call("DOMAIN_GET_INFO", { dom });
           const memoryMib = Math.ceil(Number(maxMem) / 1024);
-          return [{ id: uuidText(dom.uuid), name: dom.name, isRunning: dom.id >= 0, memoryMib, cpus: nrVirtCpu }];
+          return [{ id: formatUuid(dom.uuid), name: dom.name, isRunning: dom.id >= 0, memoryMib, cpus: nrVirtCpu }];
         } catch (error) {
           if (hasLibvirtCode(error, constants.VIR_ERR_NO_DOMAIN)) return [];
           throw error;
@@ -30,9 +30,9 @@ export async function listForeign(client: LibvirtClient): Promise<ForeignDomain[
   return found.flat().toSorted((a, b) => (a.id < b.id ? -1 : 1));
 }
 
-export async function describeForeign(client: LibvirtClient, name: string): Promise<ForeignDefinition> {
-  const dom = await (UUID.test(name) ? byId(client, name) : byName(client, name));
-  if (dom === null || MADE.test(dom.name)) throw new RoostError({ kind: "not-found", what: "domain of libvirt", name });
+export async function describeUnmanaged(client: LibvirtClient, name: string): Promise<UnmanagedDefinition> {
+  const dom = await (UUID.test(name) ? lookupById(client, name) : lookupByName(client, name));
+  if (dom === null || MANAGED_NAME_PATTERN.test(dom.name)) throw new RoostError({ kind: "not-found", what: "domain of libvirt", name });
   const refuse = (reason: string, hint: string): never => {
     throw new RoostError({ kind: "precondition", reason: `domain ${dom.name} ${reason}` }, hint);
   };
@@ -44,7 +44,7 @@ export async function describeForeign(client: LibvirtClient, name: string): Prom
       "has snapshots, of which roost would know nothing",
       `virsh snapshot-list ${dom.name} shows them, virsh snapshot-delete removes them`,
     );
-  return await readForeign(await xmlOf(client, dom), async (network) => {
+  return await parseUnmanagedXml(await getXml(client, dom), async (network) => {
     const bridge = await client
       .call("NETWORK_LOOKUP_BY_NAME", { name: network })
       .then(({ net }) => client.call("NETWORK_GET_BRIDGE_NAME", { net }))
@@ -57,29 +57,29 @@ export async function describeForeign(client: LibvirtClient, name: string): Prom
  * Takes libvirt's own definition of an adopted VM away, because libvirt has only one for each id. The files of its firmware and TPM stay. Returns a
  * function that gives it back; null: there is none.
  */
-export async function retire(client: LibvirtClient, { vmId }: DomainRef): Promise<(() => Promise<void>) | null> {
-  const dom = await byId(client, vmId);
+export async function undefineOriginal(client: LibvirtClient, { vmId }: DomainRef): Promise<(() => Promise<void>) | null> {
+  const dom = await lookupById(client, vmId);
   if (dom === null || dom.id >= 0) return null;
-  const xml = await xmlOf(client, dom);
+  const xml = await getXml(client, dom);
   const tpm = /<tpm[ >]/.test(xml) ? constants.VIR_DOMAIN_UNDEFINE_KEEP_TPM : 0;
   await client.call("DOMAIN_UNDEFINE_FLAGS", { dom, flags: constants.VIR_DOMAIN_UNDEFINE_KEEP_NVRAM | tpm });
   return async () => void (await client.call("DOMAIN_DEFINE_XML_FLAGS", { xml, flags: 0 }));
 }
 
-async function xmlOf(client: LibvirtClient, dom: NonnullDomain): Promise<string> {
+async function getXml(client: LibvirtClient, dom: NonnullDomain): Promise<string> {
   const flags = constants.VIR_DOMAIN_XML_INACTIVE | constants.VIR_DOMAIN_XML_SECURE;
   return (await client.call("DOMAIN_GET_XML_DESC", { dom, flags })).xml;
 }
 
-async function byId(client: LibvirtClient, uuid: string): Promise<NonnullDomain | null> {
-  return await orNone(client.call("DOMAIN_LOOKUP_BY_UUID", { uuid: uuidBytes(uuid) }));
+async function lookupById(client: LibvirtClient, uuid: string): Promise<NonnullDomain | null> {
+  return await nullIfNoDomain(client.call("DOMAIN_LOOKUP_BY_UUID", { uuid: uuidBytes(uuid) }));
 }
 
-async function byName(client: LibvirtClient, name: string): Promise<NonnullDomain | null> {
-  return await orNone(client.call("DOMAIN_LOOKUP_BY_NAME", { name }));
+async function lookupByName(client: LibvirtClient, name: string): Promise<NonnullDomain | null> {
+  return await nullIfNoDomain(client.call("DOMAIN_LOOKUP_BY_NAME", { name }));
 }
 
-async function orNone(asked: Promise<{ dom: NonnullDomain }>): Promise<NonnullDomain | null> {
+async function nullIfNoDomain(asked: Promise<{ dom: NonnullDomain }>): Promise<NonnullDomain | null> {
   try {
     return (await asked).dom;
   } catch (error) {

@@ -42,42 +42,42 @@ export function encodeFrame(frame: Frame): Uint8Array {
 /** Cuts a stream of bytes into frames. Holds at most one incomplete frame. Throws FrameError for a length outside of the protocol's limits. */
 export class FrameReader {
   private chunks: Uint8Array[] = [];
-  private held = 0;
+  private bufferedBytes = 0;
   /** Total length of the frame that is arriving; 0 until its length is known. */
-  private wanted = 0;
+  private frameBytes = 0;
 
   push(chunk: Uint8Array): Frame[] {
     this.chunks.push(chunk);
-    this.held += chunk.length;
+    this.bufferedBytes += chunk.length;
     const frames: Frame[] = [];
     for (;;) {
-      if (this.wanted === 0) {
-        if (this.held < LENGTH_BYTES) return frames;
-        this.wanted = this.peekLength();
-        if (this.wanted < MIN_BYTES || this.wanted > MAX_BYTES) {
-          throw new FrameError(`frame length ${this.wanted} is outside ${MIN_BYTES}..${MAX_BYTES}`);
+      if (this.frameBytes === 0) {
+        if (this.bufferedBytes < LENGTH_BYTES) return frames;
+        this.frameBytes = this.peekLength();
+        if (this.frameBytes < MIN_BYTES || this.frameBytes > MAX_BYTES) {
+          throw new FrameError(`frame length ${this.frameBytes} is outside ${MIN_BYTES}..${MAX_BYTES}`);
         }
       }
-      if (this.held < this.wanted) return frames;
-      const all = this.joined();
-      frames.push(decodeFrame(all.subarray(0, this.wanted)));
-      const rest = all.subarray(this.wanted);
+      if (this.bufferedBytes < this.frameBytes) return frames;
+      const all = this.concat();
+      frames.push(decodeFrame(all.subarray(0, this.frameBytes)));
+      const rest = all.subarray(this.frameBytes);
       this.chunks = rest.length === 0 ? [] : [rest];
-      this.held = rest.length;
-      this.wanted = 0;
+      this.bufferedBytes = rest.length;
+      this.frameBytes = 0;
     }
   }
 
   private peekLength(): number {
-    const all = this.joined();
+    const all = this.concat();
     this.chunks = [all];
     return new DataView(all.buffer, all.byteOffset).getUint32(0);
   }
 
-  private joined(): Uint8Array {
+  private concat(): Uint8Array {
     const [first] = this.chunks;
     if (this.chunks.length === 1 && first !== undefined) return first;
-    const all = new Uint8Array(this.held);
+    const all = new Uint8Array(this.bufferedBytes);
     let at = 0;
     for (const chunk of this.chunks) {
       all.set(chunk, at);

@@ -3,7 +3,7 @@
  * all. So guests that do not answer cannot hold up the driver's own calls, and they leave threads for the keeper.
  */
 import { asRoostError } from "../../base/errors.ts";
-import { plain } from "../../base/plain-text.ts";
+import { sanitize } from "../../base/plain-text.ts";
 import type { GuestAddress } from "../../model/guest.ts";
 import type { DomainRef } from "../driver.ts";
 import { GuestAgentError, type GuestAgents } from "../guest-agents.ts";
@@ -15,10 +15,10 @@ import { nameHasMark, processMark, uuidBytes } from "./mark.ts";
 import { constants, type NonnullDomain } from "./protocol.gen.ts";
 
 /** Without this libvirt waits for ever. */
-const ANSWER_SECONDS = 3;
+const AGENT_TIMEOUT_S = 3;
 /** libvirt waits twice in a call: for a greeting, and for the answer. */
-const CALL_MS = 10_000;
-const SAID_CHARACTERS = 200;
+const CALL_TIMEOUT_MS = 10_000;
+const MAX_MESSAGE_LENGTH = 200;
 /** Codes of libvirt 11.2 and later (virterror.h). */
 const AGENT_COMMAND_TIMEOUT = 112;
 const AGENT_COMMAND_FAILED = 113;
@@ -34,38 +34,38 @@ export class LibvirtGuestAgents implements GuestAgents {
 
   async addresses(ref: DomainRef): Promise<GuestAddress[]> {
     const source = constants.VIR_DOMAIN_INTERFACE_ADDRESSES_SRC_AGENT;
-    const { ifaces } = await this.#ask(ref, (by, dom) => by.call("DOMAIN_INTERFACE_ADDRESSES", { dom, source, flags: 0 }));
+    const { ifaces } = await this.#callAgent(ref, (by, dom) => by.call("DOMAIN_INTERFACE_ADDRESSES", { dom, source, flags: 0 }));
     return ifaces.flatMap(({ hwaddr, addrs }) => addrs.map(({ addr }) => ({ mac: hwaddr ?? "", ip: addr })));
   }
 
   async setClock(ref: DomainRef): Promise<void> {
-    await this.#ask(ref, (by, dom) => {
+    await this.#callAgent(ref, (by, dom) => {
       const nowMs = Date.now();
       return by.call("DOMAIN_SET_TIME", { dom, seconds: BigInt(nowMs) / 1_000n, nseconds: (nowMs % 1_000) * 1e6, flags: 0 });
     });
   }
 
   async setPassword(ref: DomainRef, user: string, password: string): Promise<void> {
-    await this.#ask(ref, (by, dom) => by.call("DOMAIN_SET_USER_PASSWORD", { dom, user, password, flags: 0 }));
+    await this.#callAgent(ref, (by, dom) => by.call("DOMAIN_SET_USER_PASSWORD", { dom, user, password, flags: 0 }));
   }
 
   async changeKeys(ref: DomainRef, user: string, { keys, remove }: { keys: string[]; remove: boolean }): Promise<void> {
     const flags = remove ? constants.VIR_DOMAIN_AUTHORIZED_SSH_KEYS_SET_REMOVE : constants.VIR_DOMAIN_AUTHORIZED_SSH_KEYS_SET_APPEND;
-    await this.#ask(ref, async (by, dom) => {
+    await this.#callAgent(ref, async (by, dom) => {
       // The guest removes whole lines only. It may have the same key with another comment, or with options.
-      const lines = remove ? linesWith(keys, (await by.call("DOMAIN_AUTHORIZED_SSH_KEYS_GET", { dom, user, flags: 0 })).keys) : keys;
+      const lines = remove ? filterKeyLines(keys, (await by.call("DOMAIN_AUTHORIZED_SSH_KEYS_GET", { dom, user, flags: 0 })).keys) : keys;
       if (lines.length === 0) throw new GuestAgentError("refused", `${user} has no such key`);
       await by.call("DOMAIN_AUTHORIZED_SSH_KEYS_SET", { dom, user, keys: lines, flags });
     });
   }
 
   async quiesce(ref: DomainRef): Promise<void> {
-    await this.#ask(ref, (by, dom) => by.call("DOMAIN_FSFREEZE", { dom, mountpoints: [], flags: 0 }));
+    await this.#callAgent(ref, (by, dom) => by.call("DOMAIN_FSFREEZE", { dom, mountpoints: [], flags: 0 }));
   }
 
   async unquiesce(ref: DomainRef): Promise<boolean> {
     try {
-      const { filesystems } = await this.#ask(ref, (by, dom) => by.call("DOMAIN_FSTHAW", { dom, mountpoints: [], flags: 0 }));
+      const { filesystems } = await this.#callAgent(ref, (by, dom) => by.call("DOMAIN_FSTHAW", { dom, mountpoints: [], flags: 0 }));
       return filesystems > 0;
     } catch (error) {
       // An agent without these commands has quiesced nothing.
@@ -78,16 +78,16 @@ export class LibvirtGuestAgents implements GuestAgents {
     await (await this.#connection?.catch(() => null))?.close();
   }
 
-  async #ask<T>(ref: DomainRef, call: (by: Connection, dom: NonnullDomain) => Promise<T>): Promise<T> {
+  async #callAgent<T>(ref: DomainRef, call: (by: Connection, dom: NonnullDomain) => Promise<T>): Promise<T> {
     const connection = await this.#connect();
     const { dom } = await connection.call("DOMAIN_LOOKUP_BY_UUID", { uuid: uuidBytes(ref.vmId) });
     if (!nameHasMark(dom.name, processMark(ref))) throw noSuchDomain(ref);
     // libvirtd would write an error into the host's log for each call to an agent that is not there.
     const { xml } = await connection.call("DOMAIN_GET_XML_DESC", { dom, flags: 0 });
     if (!xml.includes("name='org.qemu.guest_agent.0' state='connected'")) throw new GuestAgentError("absent");
-    await connection.call("DOMAIN_AGENT_SET_RESPONSE_TIMEOUT", { dom, timeout: ANSWER_SECONDS, flags: 0 });
+    await connection.call("DOMAIN_AGENT_SET_RESPONSE_TIMEOUT", { dom, timeout: AGENT_TIMEOUT_S, flags: 0 });
     return await call(connection, dom).catch((thrown: unknown) => {
-      throw ofGuest(thrown) ?? thrown;
+      throw toGuestAgentError(thrown) ?? thrown;
     });
   }
 
@@ -98,7 +98,7 @@ export class LibvirtGuestAgents implements GuestAgents {
     // While 5 calls wait for guests, the daemon reads no ping.
     const keepalive = { intervalMs: 60_000, count: 2 };
     this.#connection = Connection.open(
-      { socketPath, uri: options.uri, callTimeoutMs: CALL_MS, keepalive, onClose },
+      { socketPath, uri: options.uri, callTimeoutMs: CALL_TIMEOUT_MS, keepalive, onClose },
       options.connectTimeoutMs,
     );
     this.#connection.catch(onClose);
@@ -106,13 +106,13 @@ export class LibvirtGuestAgents implements GuestAgents {
   }
 }
 
-function linesWith(keys: readonly string[], lines: readonly string[]): string[] {
+function filterKeyLines(keys: readonly string[], lines: readonly string[]): string[] {
   const wanted = new Set(keys.map((key) => key.split(" ")[1]));
   return lines.filter((line) => !line.startsWith("#") && line.split(/\s+/).some((word) => wanted.has(word)));
 }
 
 /** Null: the guest is not the reason. */
-function ofGuest(thrown: unknown): GuestAgentError | null {
+function toGuestAgentError(thrown: unknown): GuestAgentError | null {
   const { cause } = asRoostError(thrown);
   if (!(cause instanceof LibvirtFailure)) return null;
   switch (cause.code) {
@@ -123,7 +123,10 @@ function ofGuest(thrown: unknown): GuestAgentError | null {
     case constants.VIR_ERR_INTERNAL_ERROR:
     case AGENT_COMMAND_FAILED:
       // These words are the guest's own.
-      return new GuestAgentError("refused", plain(cause.message.replace(/^.*?agent command '[\w-]+': /, "").slice(0, SAID_CHARACTERS)));
+      return new GuestAgentError(
+        "refused",
+        sanitize(cause.message.replace(/^.*?agent command '[\w-]+': /, "").slice(0, MAX_MESSAGE_LENGTH)),
+      );
     default:
       return null;
   }

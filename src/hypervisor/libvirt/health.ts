@@ -8,8 +8,8 @@ import { access, constants as fsConstants, mkdtemp, rm } from "node:fs/promises"
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { asRoostError } from "../../base/errors.ts";
-import { within } from "../../base/time-limit.ts";
-import type { NotReady } from "../../model/node.ts";
+import { withTimeout } from "../../base/time-limit.ts";
+import type { NotReadyReason } from "../../model/node.ts";
 import type { LibvirtClientOptions } from "./client.ts";
 import { Connection } from "./connection.ts";
 import type { LibvirtDriverContext } from "./context.ts";
@@ -18,34 +18,34 @@ import { LibvirtFailure } from "./errors.ts";
 import { constants } from "./protocol.gen.ts";
 
 /** Time limit of one question. A working daemon answers in milliseconds, also while it starts domains. */
-const ASK_LIMIT_MS = 2_000;
+const PROBE_TIMEOUT_MS = 2_000;
 /** Time limit for starting an empty domain, on a host with a slow disk and many other starts. */
-const START_LIMIT_MS = 20_000;
-const TRIAL_MEMORY_MIB = 16;
+const START_TIMEOUT_MS = 20_000;
+const TEST_MEMORY_MIB = 16;
 /** Longest message of libvirt's that is passed on. */
-const WHY_LENGTH = 160;
+const MAX_REASON_LENGTH = 160;
 
-const SILENT: NotReady = { why: "libvirtd does not answer", blind: true };
+const UNRESPONSIVE: NotReadyReason = { why: "libvirtd does not answer", blind: true };
 
-export class Health {
+export class HealthChecker {
   private readonly options: LibvirtClientOptions;
   private readonly context: Pick<LibvirtDriverContext, "emulatorPath" | "arch" | "acceleration">;
   private connection: Connection | null = null;
   private closed = false;
 
-  constructor(options: LibvirtClientOptions, context: Health["context"]) {
+  constructor(options: LibvirtClientOptions, context: HealthChecker["context"]) {
     this.options = options;
     this.context = context;
   }
 
-  async check(how: "ask" | "start"): Promise<NotReady | null> {
+  async check(how: "ask" | "start"): Promise<NotReadyReason | null> {
     let connection: Connection;
     try {
-      connection = await this.ask();
+      connection = await this.probe();
     } catch (error) {
-      await this.drop();
+      await this.disconnect();
       const { fault, message } = asRoostError(error);
-      return fault.kind === "denied" ? { why: message, blind: true } : SILENT;
+      return fault.kind === "denied" ? { why: message, blind: true } : UNRESPONSIVE;
     }
     const { emulatorPath } = this.context;
     const hasEmulator = await access(emulatorPath, fsConstants.X_OK).then(
@@ -61,38 +61,38 @@ export class Health {
       const { message, cause } = asRoostError(error);
       // libvirt's own message, without the name of the call.
       const said = (cause instanceof LibvirtFailure ? cause.message : message).replace(/[\s:]+$/, "");
-      return { why: `no VM can be started: ${said}`.slice(0, WHY_LENGTH), blind: false };
+      return { why: `no VM can be started: ${said}`.slice(0, MAX_REASON_LENGTH), blind: false };
     }
   }
 
   async close(): Promise<void> {
     this.closed = true;
-    await this.drop();
+    await this.disconnect();
   }
 
-  private async drop(): Promise<void> {
+  private async disconnect(): Promise<void> {
     const { connection } = this;
     this.connection = null;
     await connection?.close();
   }
 
-  private async ask(): Promise<Connection> {
+  private async probe(): Promise<Connection> {
     const asked = (async () => {
       const connection = this.connection?.isOpen === true ? this.connection : await this.open();
-      await connection.call("CONNECT_GET_LIB_VERSION", null, { timeoutMs: ASK_LIMIT_MS });
+      await connection.call("CONNECT_GET_LIB_VERSION", null, { timeoutMs: PROBE_TIMEOUT_MS });
       return connection;
     })();
-    return await within(asked, ASK_LIMIT_MS, "asking libvirt");
+    return await withTimeout(asked, PROBE_TIMEOUT_MS, "asking libvirt");
   }
 
   private async open(): Promise<Connection> {
     const { socketPaths, uri, callTimeoutMs, keepalive } = this.options;
     const socketPath = socketPaths.find((path) => existsSync(path)) ?? socketPaths[0] ?? "";
-    const connection = await Connection.open({ socketPath, uri, callTimeoutMs, keepalive }, ASK_LIMIT_MS);
+    const connection = await Connection.open({ socketPath, uri, callTimeoutMs, keepalive }, PROBE_TIMEOUT_MS);
     // The connection may open so late that nobody waits for it any more, and another one is in use.
     await this.connection?.close();
     this.connection = connection;
-    if (this.closed) await this.drop();
+    if (this.closed) await this.disconnect();
     return connection;
   }
 
@@ -108,7 +108,7 @@ export class Health {
         clusterId: "trial",
         name: "trial",
         cpus: 1,
-        memoryMib: TRIAL_MEMORY_MIB,
+        memoryMib: TEST_MEMORY_MIB,
         boot: null,
         disks: [],
         nics: [],
@@ -116,8 +116,8 @@ export class Health {
       };
       const xml = buildDomainXml(spec, { kvm, emulatorPath, arch });
       const flags = constants.VIR_DOMAIN_START_PAUSED | constants.VIR_DOMAIN_START_AUTODESTROY;
-      const { dom } = await connection.call("DOMAIN_CREATE_XML", { xml_desc: xml, flags }, { timeoutMs: START_LIMIT_MS });
-      await connection.call("DOMAIN_DESTROY", { dom }, { timeoutMs: START_LIMIT_MS });
+      const { dom } = await connection.call("DOMAIN_CREATE_XML", { xml_desc: xml, flags }, { timeoutMs: START_TIMEOUT_MS });
+      await connection.call("DOMAIN_DESTROY", { dom }, { timeoutMs: START_TIMEOUT_MS });
     } finally {
       await rm(folder, { recursive: true, force: true });
     }

@@ -2,70 +2,70 @@
  * What in a domain's definition belongs to one host. The definition of an adopted VM comes from the node that had it, and that node may be stolen. So
  * the voter that adopts looks for itself, and lets other nodes start only a machine in which everything is known to name nothing of a host.
  */
-import { attributesOf, childrenOf, domainOf, type Element, find, nameOf, textOf } from "./elements.ts";
+import { getAttributes, childElements, parseDomain, type Element, findChild, tagName, textContent } from "./elements.ts";
 
-const words = (text: string): ReadonlySet<string> => new Set(text.split(" "));
+const wordSet = (text: string): ReadonlySet<string> => new Set(text.split(" "));
 
 /** Of `<domain>`. The first line comes from the VM's row anyway. */
-const PARTS = words(
+const PORTABLE_ELEMENTS = wordSet(
   "name uuid title description metadata memory currentMemory vcpu vcpus cputune numatune on_poweroff on_reboot on_crash " +
     "os features cpu clock pm iothreads devices",
 );
-const BOOT = words("type boot bootmenu bios smbios");
+const BOOT_ELEMENTS = wordSet("type boot bootmenu bios smbios");
 /** Devices that name nothing of a host, as long as nothing in them is a path. */
-const PLAIN = words("controller graphics input video sound audio memballoon watchdog panic hub vsock");
+const PORTABLE_DEVICES = wordSet("controller graphics input video sound audio memballoon watchdog panic hub vsock");
 /** Devices for characters, with the kinds that end in QEMU or in a socket of libvirt's own. */
-const CHARACTERS = words("serial console parallel channel redirdev");
-const CHARACTER_TYPES = words("pty null spicevmc qemu-vdagent unix");
+const CHAR_DEVICES = wordSet("serial console parallel channel redirdev");
+const CHAR_DEVICE_TYPES = wordSet("pty null spicevmc qemu-vdagent unix");
 /** Of disks and network cards; `source`, `driver` and some others are replaced by what the VM's row says. */
-const OF_DISKS = words(
+const DISK_ELEMENTS = wordSet(
   "source auth backingStore driver target address alias boot serial readonly shareable wwn vendor product iotune geometry blockio",
 );
-const OF_CARDS = words("source target virtualport portgroup mtu mac model address alias boot link bandwidth");
+const NIC_ELEMENTS = wordSet("source target virtualport portgroup mtu mac model address alias boot link bandwidth");
 
 /** @returns names such as `hostdev` or `interface script`; none if any host can start this machine */
-export function hostParts(xml: string): string[] {
-  const domain = domainOf(xml);
-  const devices = childrenOf(find(domain, "devices"));
-  const os = find(domain, "os");
+export function findHostDependencies(xml: string): string[] {
+  const domain = parseDomain(xml);
+  const devices = childElements(findChild(domain, "devices"));
+  const os = findChild(domain, "os");
   const found = [
-    ...repeatedIn(domain),
-    ...childrenOf(domain).flatMap((part) => (PARTS.has(nameOf(part)) ? [] : [nameOf(part)])),
-    ...(attributesOf(os)["@_firmware"] === undefined ? [] : ["os firmware"]),
-    ...others(os, BOOT),
-    ...["os", "features", "cpu", "clock", "pm"].flatMap((name) => (hasPath(find(domain, name)) ? [name] : [])),
-    ...devices.flatMap(ofDevice),
+    ...findRepeatedElements(domain),
+    ...childElements(domain).flatMap((part) => (PORTABLE_ELEMENTS.has(tagName(part)) ? [] : [tagName(part)])),
+    ...(getAttributes(os)["@_firmware"] === undefined ? [] : ["os firmware"]),
+    ...unknownChildren(os, BOOT_ELEMENTS),
+    ...["os", "features", "cpu", "clock", "pm"].flatMap((name) => (hasPath(findChild(domain, name)) ? [name] : [])),
+    ...devices.flatMap(deviceDependencies),
   ];
   return [...new Set(found)];
 }
 
 /** libvirt reads the devices of all such lists, and the checks here only those of the first. */
-export function repeatedIn(domain: Element): string[] {
-  const names = childrenOf(domain).map(nameOf);
+export function findRepeatedElements(domain: Element): string[] {
+  const names = childElements(domain).map(tagName);
   return ["devices", "os", "features", "cpu", "clock", "pm", "uuid"].flatMap((name) =>
     names.indexOf(name) === names.lastIndexOf(name) ? [] : [`a second ${name}`],
   );
 }
 
-function ofDevice(device: Element): string[] {
-  const name = nameOf(device);
+function deviceDependencies(device: Element): string[] {
+  const name = tagName(device);
   // Each node has its own at each start.
   if (name === "emulator") return [];
-  if (name === "disk") return others(device, OF_DISKS);
-  if (name === "interface") return others(device, OF_CARDS);
-  if (name === "rng") return textOf(find(device, "backend")) === "/dev/urandom" ? [] : [name];
-  const isPlain = PLAIN.has(name) || (CHARACTERS.has(name) && CHARACTER_TYPES.has(attributesOf(device)["@_type"] ?? ""));
+  if (name === "disk") return unknownChildren(device, DISK_ELEMENTS);
+  if (name === "interface") return unknownChildren(device, NIC_ELEMENTS);
+  if (name === "rng") return textContent(findChild(device, "backend")) === "/dev/urandom" ? [] : [name];
+  const isPlain = PORTABLE_DEVICES.has(name) || (CHAR_DEVICES.has(name) && CHAR_DEVICE_TYPES.has(getAttributes(device)["@_type"] ?? ""));
   return isPlain && !hasPath(device) ? [] : [name];
 }
 
-function others(element: Element | undefined, known: ReadonlySet<string>): string[] {
+function unknownChildren(element: Element | undefined, known: ReadonlySet<string>): string[] {
   if (element === undefined) return [];
-  return childrenOf(element).flatMap((child) => (known.has(nameOf(child)) ? [] : [`${nameOf(element)} ${nameOf(child)}`]));
+  return childElements(element).flatMap((child) => (known.has(tagName(child)) ? [] : [`${tagName(element)} ${tagName(child)}`]));
 }
 
 function hasPath(element: Element | undefined): boolean {
   if (element === undefined) return false;
   const text = element["#text"];
-  const own = [...Object.values(attributesOf(element)), ...(typeof text === "string" ? [text] : [])];
-  return own.some((value) => value.includes("/")) || childrenOf(element).some(hasPath);
+  const own = [...Object.values(getAttributes(element)), ...(typeof text === "string" ? [text] : [])];
+  return own.some((value) => value.includes("/")) || childElements(element).some(hasPath);
 }

@@ -4,12 +4,12 @@ import { isPcMachineType } from "../../model/machine.ts";
 import type { CpuTopology } from "../../model/node.ts";
 
 /** These are lists even if they have a single element. */
-const LISTS = new Set(["cell", "mode", "model", "feature"]);
+const ARRAY_ELEMENTS = new Set(["cell", "mode", "model", "feature"]);
 const parser = new XMLParser({
   ignoreAttributes: false,
   parseTagValue: false,
   parseAttributeValue: false,
-  isArray: (name, path) => LISTS.has(name) || (name === "cpu" && String(path).endsWith("cpus.cpu")),
+  isArray: (name, path) => ARRAY_ELEMENTS.has(name) || (name === "cpu" && String(path).endsWith("cpus.cpu")),
 });
 const builder = new XMLBuilder({ ignoreAttributes: false, suppressEmptyNode: true, suppressBooleanAttributes: false });
 

@@ -4,50 +4,50 @@
  */
 import { RoostError, asRoostError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
-import type { DiskTrouble } from "../../model/storage/disk-trouble.ts";
+import type { DiskIoError } from "../../model/storage/disk-trouble.ts";
 import { VM_LIMITS } from "../../model/vm.ts";
 import type { DomainRef, DomainState, DomainStatus } from "../driver.ts";
 import { isStopped } from "../kill.ts";
 import type { LibvirtClient } from "./client.ts";
 import { readMark } from "./domain-xml.ts";
-import type { Mark } from "./domain-xml.ts";
+import type { DomainMetadata } from "./domain-xml.ts";
 import { hasLibvirtCode } from "./errors.ts";
-import { processMark, uuidBytes, uuidText } from "./mark.ts";
+import { processMark, uuidBytes, formatUuid } from "./mark.ts";
 import { constants } from "./protocol.gen.ts";
 import type { NonnullDomain } from "./protocol.gen.ts";
 
 /** Time limit for one domain. If its QEMU does not answer, the others must still be listed. */
-const FOUND_LIMIT_MS = 5_000;
+const LOOKUP_TIMEOUT_MS = 5_000;
 
 /** How many domains are looked at together while listing. This keeps the connection busy without filling its queue. */
 const LIST_BATCH = 100;
 
-interface Known {
-  mark: Mark;
+interface CachedDomain {
+  mark: DomainMetadata;
   /** libvirt's id for this run of the domain; null while it is being started. */
   id: number | null;
 }
 
 export class Inventory {
   private readonly client: LibvirtClient;
-  private readonly isOurs: (mark: Mark) => boolean;
+  private readonly isOurs: (mark: DomainMetadata) => boolean;
   private readonly log: Logger;
   /** By domain UUID. Ids are unique only while the daemon runs, so they are forgotten at a reconnect. */
-  private readonly known = new Map<string, Known>();
+  private readonly known = new Map<string, CachedDomain>();
 
-  constructor(client: LibvirtClient, isOurs: (mark: Mark) => boolean, log: Logger) {
+  constructor(client: LibvirtClient, isOurs: (mark: DomainMetadata) => boolean, log: Logger) {
     this.client = client;
     this.isOurs = isOurs;
     this.log = log;
   }
 
   /** After a reconnect the ids of the old daemon mean nothing. The marks are kept, for the last event of each domain. */
-  forgetIds(): void {
+  clearIds(): void {
     for (const entry of this.known.values()) entry.id = null;
   }
 
   /** Remembers a domain that is about to start, so that its first event finds its mark. */
-  expect(mark: Mark): void {
+  expect(mark: DomainMetadata): void {
     this.known.set(mark.vmId, { mark, id: null });
   }
 
@@ -61,13 +61,13 @@ export class Inventory {
   }
 
   /** The last known mark for this UUID, also if the domain has gone. */
-  lastMark(uuid: string): Mark | null {
+  lastMark(uuid: string): DomainMetadata | null {
     return this.known.get(uuid)?.mark ?? null;
   }
 
-  /** The same as `markOf`, without asking the daemon. Null also for a domain that nobody has looked at yet. */
-  markInMemory(dom: NonnullDomain): Mark | null {
-    const known = this.known.get(uuidText(dom.uuid));
+  /** The same as `fetchMark`, without asking the daemon. Null also for a domain that nobody has looked at yet. */
+  cachedMark(dom: NonnullDomain): DomainMetadata | null {
+    const known = this.known.get(formatUuid(dom.uuid));
     return known === undefined || (known.id !== null && known.id !== dom.id) ? null : known.mark;
   }
 
@@ -77,14 +77,14 @@ export class Inventory {
   async find(ref: DomainRef, timeoutMs?: number): Promise<NonnullDomain | null> {
     const dom = await this.lookup(ref.vmId, timeoutMs);
     if (dom === null) return null;
-    const mark = await this.markOf(dom, timeoutMs);
+    const mark = await this.fetchMark(dom, timeoutMs);
     return mark !== null && mark.generation === ref.generation ? dom : null;
   }
 
   /** The domain that runs under this UUID, even if it does not belong to roost. */
   async lookup(uuid: string, timeoutMs?: number): Promise<NonnullDomain | null> {
     try {
-      const { dom } = await this.client.call("DOMAIN_LOOKUP_BY_UUID", { uuid: uuidBytes(uuid) }, limit(timeoutMs));
+      const { dom } = await this.client.call("DOMAIN_LOOKUP_BY_UUID", { uuid: uuidBytes(uuid) }, timeoutOption(timeoutMs));
       // Inactive domains have id -1. roost's domains are transient, so an inactive one was defined by somebody else.
       return dom.id < 0 ? null : dom;
     } catch (error) {
@@ -94,13 +94,13 @@ export class Inventory {
   }
 
   /** The domain's mark if it belongs to this cluster and node, otherwise null. Null also if the domain has disappeared meanwhile. */
-  async markOf(dom: NonnullDomain, timeoutMs?: number): Promise<Mark | null> {
-    const uuid = uuidText(dom.uuid);
+  async fetchMark(dom: NonnullDomain, timeoutMs?: number): Promise<DomainMetadata | null> {
+    const uuid = formatUuid(dom.uuid);
     const known = this.known.get(uuid);
     if (known !== undefined && known.id === dom.id) return known.mark;
-    let mark: Mark | null;
+    let mark: DomainMetadata | null;
     try {
-      const { xml } = await this.client.call("DOMAIN_GET_XML_DESC", { dom, flags: 0 }, limit(timeoutMs));
+      const { xml } = await this.client.call("DOMAIN_GET_XML_DESC", { dom, flags: 0 }, timeoutOption(timeoutMs));
       mark = readMark(xml);
     } catch (error) {
       if (hasLibvirtCode(error, constants.VIR_ERR_NO_DOMAIN)) return null;
@@ -118,8 +118,8 @@ export class Inventory {
    * Resolves when the daemon has reconnected to all running domains, which takes about a second after its start. If a domain ends before that, there
    * is no event for it (seen with libvirt 9.0). Calls of this kind wait until then.
    */
-  async settled(): Promise<void> {
-    const within = { timeoutMs: FOUND_LIMIT_MS };
+  async waitForReconnect(): Promise<void> {
+    const within = { timeoutMs: LOOKUP_TIMEOUT_MS };
     try {
       const flags = constants.VIR_CONNECT_LIST_DOMAINS_ACTIVE;
       const { domains } = await this.client.call("CONNECT_LIST_ALL_DOMAINS", { need_results: 1, flags }, within);
@@ -146,7 +146,7 @@ export class Inventory {
 
   /** Null if the domain does not belong to roost, or has disappeared meanwhile. */
   async status(dom: NonnullDomain): Promise<DomainStatus | null> {
-    const mark = await this.markOf(dom);
+    const mark = await this.fetchMark(dom);
     if (mark === null) return null;
     try {
       const { state, reason } = await this.client.call("DOMAIN_GET_STATE", { dom, flags: 0 });
@@ -154,7 +154,7 @@ export class Inventory {
       const isPaused = state === constants.VIR_DOMAIN_PAUSED;
       const isStill = await isStopped({ uuid: vmId, processMark: processMark(mark) });
       const stoppedBy = isStill ? (isPaused ? "freeze" : "signal") : isPaused ? await this.stoppedBy(dom, reason) : null;
-      return { vmId, generation, clusterId, name, state: domainState(state), ...(stoppedBy === null ? {} : { stoppedBy }) };
+      return { vmId, generation, clusterId, name, state: toDomainState(state), ...(stoppedBy === null ? {} : { stoppedBy }) };
     } catch (error) {
       if (hasLibvirtCode(error, constants.VIR_ERR_NO_DOMAIN)) return null;
       throw asRoostError(error);
@@ -162,7 +162,7 @@ export class Inventory {
   }
 
   /** null: somebody who wanted it so. */
-  private async stoppedBy(dom: NonnullDomain, reason: number): Promise<"migration" | "freeze" | DiskTrouble | null> {
+  private async stoppedBy(dom: NonnullDomain, reason: number): Promise<"migration" | "freeze" | DiskIoError | null> {
     if (reason === constants.VIR_DOMAIN_PAUSED_MIGRATION) return "migration";
     // Who asks libvirt to pause a domain gets another reason; a keeper asks QEMU.
     if (reason === constants.VIR_DOMAIN_PAUSED_UNKNOWN) return "freeze";
@@ -173,12 +173,12 @@ export class Inventory {
   }
 }
 
-function limit(timeoutMs: number | undefined): { timeoutMs?: number } {
+function timeoutOption(timeoutMs: number | undefined): { timeoutMs?: number } {
   return timeoutMs === undefined ? {} : { timeoutMs };
 }
 
 /** Maps virDomainState to the contract's states. Unclear states count as running, so that nobody starts the VM a second time. */
-function domainState(state: number): DomainState {
+function toDomainState(state: number): DomainState {
   switch (state) {
     case constants.VIR_DOMAIN_PAUSED:
     case constants.VIR_DOMAIN_PMSUSPENDED:

@@ -30,7 +30,7 @@ export function nameHasMark(name: string, mark: string): boolean {
 }
 
 /** Finds the domain, with its name, to which a QEMU command line belongs. Null if it does not belong to roost. */
-export function domainOfProcess(argv: readonly string[]): (DomainRef & { name: string }) | null {
+export function parseQemuArgv(argv: readonly string[]): (DomainRef & { name: string }) | null {
   const vmId = argv[argv.indexOf("-uuid") + 1];
   for (const argument of argv) {
     const found = /^guest=(roost-.*-([0-9a-f]{12})-g(\d+)),debug-threads=on/.exec(argument);
@@ -44,7 +44,7 @@ export function uuidBytes(uuid: string): Uint8Array {
   return Uint8Array.from(uuid.replaceAll("-", "").match(/../g) ?? [], (pair) => Number.parseInt(pair, 16));
 }
 
-export function uuidText(bytes: Uint8Array): string {
+export function formatUuid(bytes: Uint8Array): string {
   const hex = Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join("");
   return [hex.slice(0, 8), hex.slice(8, 12), hex.slice(12, 16), hex.slice(16, 20), hex.slice(20)].join("-");
 }

@@ -20,12 +20,12 @@ import { join } from "node:path";
 import type { Duplex } from "node:stream";
 import { RoostError, asRoostError, unavailable, precondition, invalid } from "../../base/errors.ts";
 import { parseJsonFields } from "../../base/shape.ts";
-import type { DomainRef, DomainSpec, Emigration, Immigration, PushOptions } from "../driver.ts";
+import type { DomainRef, DomainSpec, OutgoingMigration, IncomingMigration, PushOptions } from "../driver.ts";
 import { noSuchDomain, refKey } from "../refs.ts";
-import { endTpm, startTpm } from "../tpm.ts";
+import { stopTpm, startTpm } from "../tpm.ts";
 import type { LibvirtDriverContext } from "./context.ts";
 import { domainName } from "./mark.ts";
-import { migratedXml } from "./migrated-xml.ts";
+import { buildMigratedXml } from "./migrated-xml.ts";
 import { prepareHost } from "./prepare.ts";
 import { constants } from "./protocol.gen.ts";
 import type { NonnullDomain, TypedParam } from "./protocol.gen.ts";
@@ -42,28 +42,28 @@ const FLAGS =
   constants.VIR_MIGRATE_AUTO_CONVERGE;
 
 /** PERFORM has no time limit here. The caller's signal ends it. */
-const PUSH_LIMIT_MS = 2 ** 31 - 1;
-const COMPLETE_LIMIT_MS = 60_000;
-const CONNECT_LIMIT_MS = 10_000;
+const PUSH_TIMEOUT_MS = 2 ** 31 - 1;
+const COMPLETE_TIMEOUT_MS = 60_000;
+const CONNECT_TIMEOUT_MS = 10_000;
 /** After the abort was asked for. */
-const ABORT_LIMIT_MS = 15_000;
-const ABORT_AGAIN_MS = 250;
+const ABORT_TIMEOUT_MS = 15_000;
+const ABORT_RETRY_MS = 250;
 const PROGRESS_MS = 250;
 /** sun_path with its end. */
 const UNIX_PATH_MAX = 107;
 
-export async function emigrate(context: LibvirtDriverContext, ref: DomainRef): Promise<Emigration> {
+export async function migrateOut(context: LibvirtDriverContext, ref: DomainRef): Promise<OutgoingMigration> {
   const { client, inventory } = context;
   const dom = await inventory.find(ref);
   if (dom === null) throw noSuchDomain(ref);
   const begun = await client.call("DOMAIN_MIGRATE_BEGIN3_PARAMS", { dom, params: [], flags: FLAGS });
-  const offer = encodeWords({ xml: begun.xml, cookie: begun.cookie_out });
+  const offer = encodeHandshake({ xml: begun.xml, cookie: begun.cookie_out });
   let over = false;
   return {
     offer,
     push: async (ticket, stream, options) => {
       if (over) throw precondition("this migration was given up");
-      return await push(context, ref, dom, decodeWords(ticket).cookie, stream, options);
+      return await push(context, ref, dom, decodeHandshake(ticket).cookie, stream, options);
     },
     close: () => {
       // Without CHANGE_PROTECTION a BEGIN leaves nothing behind, and a migration that has ended has cleaned up.
@@ -83,33 +83,33 @@ async function push(
 ): Promise<Uint8Array> {
   const { client } = context;
   signal.throwIfAborted();
-  const place = await makePlace(context, null);
+  const place = await createSocketDir(context, null);
   const path = join(place, "out");
   let sent: Promise<void> = Promise.resolve();
   const server = await listen(path, (socket) => {
     server.close();
-    sent = carry(socket, stream);
+    sent = relay(socket, stream);
     sent.catch(() => {}); // told below, or QEMU's own failure tells more
   });
   try {
     // QEMU goes on until the rest can be sent within this time.
     await client.call("DOMAIN_MIGRATE_SET_MAX_DOWNTIME", { dom, downtime: BigInt(downtimeMs), flags: 0 });
-    const params = [text("migrate_uri", `unix://${path}`)];
+    const params = [stringParam("migrate_uri", `unix://${path}`)];
     if (bandwidthMibPerSecond !== null)
       params.push({ field: "bandwidth", value: { type: constants.VIR_TYPED_PARAM_ULLONG, value: BigInt(bandwidthMibPerSecond) } });
     const args = { dom, dconnuri: null, params, cookie_in: cookieIn, flags: FLAGS };
-    const performing = client.call("DOMAIN_MIGRATE_PERFORM3_PARAMS", args, { timeoutMs: PUSH_LIMIT_MS });
+    const performing = client.call("DOMAIN_MIGRATE_PERFORM3_PARAMS", args, { timeoutMs: PUSH_TIMEOUT_MS });
     // Noted even if nobody waits for the result, because only a migration that is known to be finished can be taken back.
     performing.then(
       () => void context.pushed.set(refKey(ref), dom),
       () => {}, // told below
     );
-    const stop = watch(context, dom, performing, progress);
+    const stop = pollProgress(context, dom, performing, progress);
     try {
-      const { cookie_out } = await untilAborted(context, dom, performing, signal);
+      const { cookie_out } = await awaitPerform(context, dom, performing, signal);
       // The receipt must not arrive before the bytes.
       await sent;
-      return encodeWords({ xml: "", cookie: cookie_out });
+      return encodeHandshake({ xml: "", cookie: cookie_out });
     } finally {
       stop();
     }
@@ -120,7 +120,7 @@ async function push(
 }
 
 /** Takes a finished migration back: the guest continues here. False if this driver knows of none. */
-export async function takeBack(context: LibvirtDriverContext, ref: DomainRef): Promise<boolean> {
+export async function rollbackMigration(context: LibvirtDriverContext, ref: DomainRef): Promise<boolean> {
   const { client, pushed, startTimeoutMs } = context;
   const dom = pushed.get(refKey(ref));
   if (dom === undefined) return false;
@@ -130,23 +130,23 @@ export async function takeBack(context: LibvirtDriverContext, ref: DomainRef): P
   return true;
 }
 
-export async function immigrate(context: LibvirtDriverContext, spec: DomainSpec, offer: Uint8Array): Promise<Immigration> {
-  const { client, inventory, arriving, startTimeoutMs, migrationFolder } = context;
+export async function migrateIn(context: LibvirtDriverContext, spec: DomainSpec, offer: Uint8Array): Promise<IncomingMigration> {
+  const { client, inventory, arriving, startTimeoutMs, migrationDir } = context;
   const other = await inventory.lookup(spec.vmId);
   if (other !== null) throw precondition(`domain ${other.name} of this VM runs already`);
-  const { xml, cookie } = decodeWords(offer);
+  const { xml, cookie } = decodeHandshake(offer);
   const host = await prepareHost(context, spec);
-  const dom_xml = migratedXml(xml, spec, host);
+  const dom_xml = buildMigratedXml(xml, spec, host);
   const { owner } = host;
-  const place = await makePlace(context, owner);
+  const place = await createSocketDir(context, owner);
   const name = domainName(spec, spec.name);
   // libvirt's AppArmor profile allows the domain's QEMU to listen at a socket with this name (virt-aa-helper.c).
   const path = join(place, `m.tunnelmigrate.dest.${name}`);
   const mark = { vmId: spec.vmId, generation: spec.generation, clusterId: spec.clusterId, name: spec.name };
   const finish = async (cookieIn: Uint8Array, cancelled: 0 | 1): Promise<void> => {
-    const params = [text("destination_name", name)];
+    const params = [stringParam("destination_name", name)];
     const args = { params, cookie_in: cookieIn, flags: FLAGS, cancelled };
-    await client.call("DOMAIN_MIGRATE_FINISH3_PARAMS", args, { timeoutMs: COMPLETE_LIMIT_MS });
+    await client.call("DOMAIN_MIGRATE_FINISH3_PARAMS", args, { timeoutMs: COMPLETE_TIMEOUT_MS });
   };
   let stage: "incoming" | "complete" | "over" = "incoming";
   const close = async (): Promise<void> => {
@@ -158,7 +158,7 @@ export async function immigrate(context: LibvirtDriverContext, spec: DomainSpec,
     await finish(new Uint8Array(0), 1).catch(() => {});
     const left = await inventory.find(spec);
     if (left !== null) await client.call("DOMAIN_DESTROY", { dom: left }).catch(() => {}); // the caller destroys what it finds
-    await endTpm(migrationFolder, spec);
+    await stopTpm(migrationDir, spec);
     inventory.forget(mark);
   };
   let stream: Socket | null = null;
@@ -166,18 +166,22 @@ export async function immigrate(context: LibvirtDriverContext, spec: DomainSpec,
     if (path.length > UNIX_PATH_MAX) throw invalid("migrationFolder", `${path} is too long for a socket`);
     inventory.expect(mark);
     arriving.add(refKey(spec));
-    const params = [text("destination_name", name), text("destination_xml", dom_xml), text("migrate_uri", `unix://${path}`)];
+    const params = [
+      stringParam("destination_name", name),
+      stringParam("destination_xml", dom_xml),
+      stringParam("migrate_uri", `unix://${path}`),
+    ];
     const args = { params, cookie_in: cookie, flags: FLAGS };
-    await startTpm(migrationFolder, spec, owner);
+    await startTpm(migrationDir, spec, owner);
     const prepared = await client.call("DOMAIN_MIGRATE_PREPARE3_PARAMS", args, { timeoutMs: startTimeoutMs });
     stream = await connect(path);
     return {
-      ticket: encodeWords({ xml: "", cookie: prepared.cookie_out }),
+      ticket: encodeHandshake({ xml: "", cookie: prepared.cookie_out }),
       stream,
       complete: async (receipt) => {
         if (stage !== "incoming") throw precondition("this migration was given up");
         try {
-          await finish(decodeWords(receipt).cookie, 0);
+          await finish(decodeHandshake(receipt).cookie, 0);
           stage = "complete";
           arriving.delete(refKey(spec));
         } catch (error) {
@@ -200,8 +204,8 @@ export async function immigrate(context: LibvirtDriverContext, spec: DomainSpec,
  * Makes a folder for one socket.
  * @param owner the user as which QEMU runs; null for the daemon itself, which is root
  */
-async function makePlace(context: LibvirtDriverContext, owner: { uid: number; gid: number } | null): Promise<string> {
-  const folder = context.migrationFolder;
+async function createSocketDir(context: LibvirtDriverContext, owner: { uid: number; gid: number } | null): Promise<string> {
+  const folder = context.migrationDir;
   await mkdir(folder, { recursive: true, mode: 0o711 });
   const place = join(folder, randomBytes(3).toString("base64url"));
   await mkdir(place, { mode: 0o700 });
@@ -219,7 +223,7 @@ async function listen(path: string, taken: (socket: Socket) => void): Promise<Se
 }
 
 async function connect(path: string): Promise<Socket> {
-  const deadlineMs = performance.now() + CONNECT_LIMIT_MS;
+  const deadlineMs = performance.now() + CONNECT_TIMEOUT_MS;
   for (;;) {
     const socket = createConnection({ path });
     const error = await once(socket, "connect").then(
@@ -236,7 +240,7 @@ async function connect(path: string): Promise<Socket> {
  * Copies QEMU's bytes into the stream, until they end, and bytes from the stream back to QEMU. Resolves when all were passed on. The other side may
  * close first, because the data themselves say where they end.
  */
-function carry(socket: Socket, stream: Duplex): Promise<void> {
+function relay(socket: Socket, stream: Duplex): Promise<void> {
   return new Promise((resolve, reject) => {
     const fail = (error: Error): void => {
       socket.destroy();
@@ -257,7 +261,7 @@ function carry(socket: Socket, stream: Duplex): Promise<void> {
 }
 
 /** Asks how far the migration is, until it has ended. */
-function watch(
+function pollProgress(
   { client }: LibvirtDriverContext,
   dom: NonnullDomain,
   performing: Promise<unknown>,
@@ -282,7 +286,7 @@ function watch(
 }
 
 /** Waits for the end of PERFORM. After `signal` it tells libvirt to stop, until it does. */
-async function untilAborted<T>(
+async function awaitPerform<T>(
   { client }: LibvirtDriverContext,
   dom: NonnullDomain,
   performing: Promise<T>,
@@ -296,9 +300,9 @@ async function untilAborted<T>(
       const again = (): void => {
         // Before the migration has really begun there is no job to abort. So this is repeated.
         client.call("DOMAIN_ABORT_JOB", { dom }).catch(() => {});
-        if (performance.now() - sinceMs > ABORT_LIMIT_MS)
-          reject(new RoostError({ kind: "timeout", what: "aborting a migration", afterMs: ABORT_LIMIT_MS }));
-        else timer = setTimeout(again, ABORT_AGAIN_MS);
+        if (performance.now() - sinceMs > ABORT_TIMEOUT_MS)
+          reject(new RoostError({ kind: "timeout", what: "aborting a migration", afterMs: ABORT_TIMEOUT_MS }));
+        else timer = setTimeout(again, ABORT_RETRY_MS);
       };
       again();
     };
@@ -316,20 +320,20 @@ async function untilAborted<T>(
   }
 }
 
-function text(field: string, value: string): TypedParam {
+function stringParam(field: string, value: string): TypedParam {
   return { field, value: { type: constants.VIR_TYPED_PARAM_STRING, value } };
 }
 
-interface Words {
+interface Handshake {
   xml: string;
   cookie: Uint8Array;
 }
 
-function encodeWords({ xml, cookie }: Words): Uint8Array {
+function encodeHandshake({ xml, cookie }: Handshake): Uint8Array {
   return new TextEncoder().encode(JSON.stringify({ libvirt: 1, xml, cookie: Buffer.from(cookie).toString("base64") }));
 }
 
-function decodeWords(bytes: Uint8Array): Words {
+function decodeHandshake(bytes: Uint8Array): Handshake {
   const { libvirt, xml, cookie } = parseJsonFields(new TextDecoder().decode(bytes));
   if (libvirt === 1 && typeof xml === "string" && typeof cookie === "string") return { xml, cookie: Buffer.from(cookie, "base64") };
   throw new RoostError({ kind: "unsupported", what: "migration between libvirt and another hypervisor driver" });

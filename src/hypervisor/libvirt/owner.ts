@@ -20,7 +20,7 @@ export async function qemuOwner(client: LibvirtClient): Promise<Owner | null> {
 }
 
 /** Gives QEMU's user the files that the guest writes. False if this is left to libvirt. */
-export async function handOver(owner: Owner | null, { disks, firmware }: Pick<DomainSpec, "disks" | "firmware">): Promise<boolean> {
+export async function chownForQemu(owner: Owner | null, { disks, firmware }: Pick<DomainSpec, "disks" | "firmware">): Promise<boolean> {
   if (owner === null || owner.uid === 0) return false;
   const paths = disks.flatMap((disk) => (disk.source.kind === "file" && !isReadonly(disk) ? disk.source.path : []));
   if (firmware !== undefined) paths.push(firmware.nvramPath);

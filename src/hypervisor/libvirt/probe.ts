@@ -26,9 +26,9 @@ export interface ProbeResult {
 }
 
 /** KVM may take this many times as long as emulation. Where it works, it is as fast. Where it does not, it is 15 times slower. */
-const SLOWER_THAN_TCG = 3;
+const MAX_KVM_SLOWDOWN = 3;
 /** KVM always gets at least this time, because the first run includes module loading and cold caches. */
-const LEAST_KVM_MS = 1_000;
+const MIN_KVM_TIMEOUT_MS = 1_000;
 
 const MARKER = "roost-probe-ok";
 
@@ -43,11 +43,11 @@ const MARKER = "roost-probe-ok";
  *   done: cli | hlt | jmp done                          fa f4 ebfc
  *     the marker and a zero byte follow at 0x7c22
  */
-const CODE = "31c08ed8be227cac84c0741288c4bafd03eca82074fb88e0baf803eeebe9faf4ebfc";
+const BOOT_CODE = "31c08ed8be227cac84c0741288c4bafd03eca82074fb88e0baf803eeebe9faf4ebfc";
 
 export function bootSector(): Uint8Array {
   const sector = new Uint8Array(512);
-  const code = Buffer.from(CODE, "hex");
+  const code = Buffer.from(BOOT_CODE, "hex");
   sector.set(code);
   sector.set(Buffer.from(`${MARKER}\n\0`, "latin1"), code.length);
   sector.set([0x55, 0xaa], 510);
@@ -68,7 +68,7 @@ export async function probeAcceleration(options: ProbeOptions): Promise<ProbeRes
         "install QEMU (Debian: qemu-system-x86, seabios) and start the agent again",
       );
     }
-    const limitMs = Math.min(options.timeoutMs, Math.max(LEAST_KVM_MS, emulated.printedMs * SLOWER_THAN_TCG));
+    const limitMs = Math.min(options.timeoutMs, Math.max(MIN_KVM_TIMEOUT_MS, emulated.printedMs * MAX_KVM_SLOWDOWN));
     const accelerated = await run("kvm", diskPath, options, limitMs);
     const result: ProbeResult =
       accelerated.printedMs === null

@@ -14,29 +14,29 @@ import type {
   DomainSpec,
   DomainStats,
   DomainStatus,
-  Emigration,
-  ForeignDefinition,
-  ForeignDomain,
-  Immigration,
+  OutgoingMigration,
+  UnmanagedDefinition,
+  UnmanagedDomain,
+  IncomingMigration,
   Session,
 } from "../driver.ts";
 import { FIRMWARE_FILES } from "../firmware.ts";
-import { killStopped, processesOf } from "../kill.ts";
-import { requireGoodSpec } from "../spec-check.ts";
+import { killStopped, findProcesses } from "../kill.ts";
+import { requireValidSpec } from "../spec-check.ts";
 import { openScreen, openSerial } from "./consoles.ts";
-import { adoptedXml } from "./adopted-xml.ts";
+import { buildAdoptedXml } from "./adopted-xml.ts";
 import { buildDomainXml } from "./domain-xml.ts";
-import { describeForeign, listForeign, retire } from "./foreign.ts";
+import { describeUnmanaged, listUnmanaged, undefineOriginal } from "./foreign.ts";
 import type { LibvirtDriverContext } from "./context.ts";
-import { devicesOf, grow, plug, unplug } from "./devices.ts";
+import { getDevices, grow, plug, unplug } from "./devices.ts";
 import { hasLibvirtCode, LibvirtFailure } from "./errors.ts";
 import { applyLayout, readLayout } from "./layout-xml.ts";
 import { processMark } from "./mark.ts";
 import { constants } from "./protocol.gen.ts";
 import type { NonnullDomain, TypedParam } from "./protocol.gen.ts";
 import { definedStatus, noSuchDomain, refKey } from "../refs.ts";
-import { endTpm, startTpm } from "../tpm.ts";
-import { emigrate, immigrate, takeBack } from "./migration.ts";
+import { stopTpm, startTpm } from "../tpm.ts";
+import { migrateOut, migrateIn, rollbackMigration } from "./migration.ts";
 import type { DetachedDisk } from "../../model/storage/detached.ts";
 import { findDetachedDisks } from "./detached-disks.ts";
 import { prepareHost } from "./prepare.ts";
@@ -57,7 +57,7 @@ export class LibvirtSession implements Session {
   async list(): Promise<DomainStatus[]> {
     this.requireOpen();
     const running = await this.context.inventory.list();
-    if (running.length > 0) this.context.runs();
+    if (running.length > 0) this.context.onDomainsListed();
     const seen = new Set(running.map(refKey));
     for (const spec of this.context.defined.values()) if (!seen.has(refKey(spec))) running.push(definedStatus(spec));
     return running;
@@ -65,7 +65,7 @@ export class LibvirtSession implements Session {
 
   async define(spec: DomainSpec): Promise<void> {
     this.requireOpen();
-    requireGoodSpec(spec, this.context.clusterId, await missingFiles(spec));
+    requireValidSpec(spec, this.context.clusterId, await validateFiles(spec));
     this.context.defined.set(refKey(spec), structuredClone(spec));
   }
 
@@ -75,23 +75,23 @@ export class LibvirtSession implements Session {
       throw new RoostError({ kind: "precondition", reason: `domain ${refKey(ref)} runs`, legal: ["shutdown", "destroy"] });
     }
     this.context.defined.delete(refKey(ref));
-    await endTpm(this.context.migrationFolder, ref);
+    await stopTpm(this.context.migrationDir, ref);
   }
 
   async start(ref: DomainRef, options: { paused: boolean }): Promise<void> {
     this.requireOpen();
-    const { client, inventory, defined, startTimeoutMs, migrationFolder } = this.context;
+    const { client, inventory, defined, startTimeoutMs, migrationDir } = this.context;
     const spec = defined.get(refKey(ref));
     if (spec === undefined) throw noSuchDomain(ref);
     const other = await inventory.lookup(ref.vmId);
     if (other !== null) throw precondition(`domain ${other.name} of this VM runs already`);
     const host = await prepareHost(this.context, spec);
-    const xml = applyLayout(spec.hardware === undefined ? buildDomainXml(spec, host) : adoptedXml(spec.hardware, spec, host), spec);
-    const giveBack = spec.hardware === undefined ? null : await retire(client, ref);
+    const xml = applyLayout(spec.hardware === undefined ? buildDomainXml(spec, host) : buildAdoptedXml(spec.hardware, spec, host), spec);
+    const giveBack = spec.hardware === undefined ? null : await undefineOriginal(client, ref);
     const expected = { vmId: spec.vmId, generation: spec.generation, clusterId: spec.clusterId, name: spec.name };
     inventory.expect(expected);
     const flags = options.paused ? constants.VIR_DOMAIN_START_PAUSED : 0;
-    if (spec.tpm !== undefined) await startTpm(migrationFolder, spec, host.owner);
+    if (spec.tpm !== undefined) await startTpm(migrationDir, spec, host.owner);
     try {
       await client.call("DOMAIN_CREATE_XML", { xml_desc: xml, flags }, { timeoutMs: startTimeoutMs });
     } catch (error) {
@@ -99,7 +99,7 @@ export class LibvirtSession implements Session {
       const isAnswer = error instanceof RoostError && error.cause instanceof LibvirtFailure;
       if (!isAnswer) throw error;
       inventory.forget(expected);
-      await endTpm(migrationFolder, ref);
+      await stopTpm(migrationDir, ref);
       await giveBack?.();
       // libvirt's final error for this start, such as "System error". Another try here would only keep the VM from other nodes.
       throw error.fault.kind === "unavailable"
@@ -110,8 +110,10 @@ export class LibvirtSession implements Session {
 
   async shutdown(ref: DomainRef): Promise<void> {
     const dom = await this.require(ref);
-    const { client, signs } = this.context;
-    await signs.press(ref.vmId, () => client.call("DOMAIN_SHUTDOWN_FLAGS", { dom, flags: constants.VIR_DOMAIN_SHUTDOWN_ACPI_POWER_BTN }));
+    const { client, exits } = this.context;
+    await exits.pressPowerButton(ref.vmId, () =>
+      client.call("DOMAIN_SHUTDOWN_FLAGS", { dom, flags: constants.VIR_DOMAIN_SHUTDOWN_ACPI_POWER_BTN }),
+    );
   }
 
   async destroy(ref: DomainRef): Promise<void> {
@@ -122,12 +124,12 @@ export class LibvirtSession implements Session {
     for (;;) {
       const leftMs = Math.max(1, Math.ceil(deadlineMs - performance.now()));
       const dom = await inventory.find(ref, leftMs);
-      if (dom === null) return await endTpm(this.context.migrationFolder, ref);
+      if (dom === null) return await stopTpm(this.context.migrationDir, ref);
       try {
         this.context.pushed.delete(refKey(ref));
         await client.call("DOMAIN_DESTROY", { dom }, { timeoutMs: leftMs });
       } catch (error) {
-        if (!isPassing(error)) throw error;
+        if (!isTransient(error)) throw error;
         if (performance.now() >= deadlineMs) {
           throw new RoostError({ kind: "timeout", what: `destroying domain ${refKey(ref)}`, afterMs: destroyTimeoutMs }, undefined, {
             cause: error,
@@ -150,8 +152,8 @@ export class LibvirtSession implements Session {
   async reboot(ref: DomainRef): Promise<void> {
     const dom = await this.require(ref);
     // libvirt presses the power button, and then starts the guest again instead of ending it. A guest agent that hangs would hold up the call.
-    const { client, signs } = this.context;
-    await signs.press(ref.vmId, () => client.call("DOMAIN_REBOOT", { dom, flags: constants.VIR_DOMAIN_REBOOT_ACPI_POWER_BTN }));
+    const { client, exits } = this.context;
+    await exits.pressPowerButton(ref.vmId, () => client.call("DOMAIN_REBOOT", { dom, flags: constants.VIR_DOMAIN_REBOOT_ACPI_POWER_BTN }));
   }
 
   async reset(ref: DomainRef): Promise<void> {
@@ -168,7 +170,7 @@ export class LibvirtSession implements Session {
     const dom = await this.require(ref);
     // libvirt would let the call wait, and then start the guest as soon as it has arrived.
     if (this.context.arriving.has(refKey(ref))) throw precondition(`domain ${refKey(ref)} is still arriving`);
-    if (await takeBack(this.context, ref)) {
+    if (await rollbackMigration(this.context, ref)) {
       if ((await this.context.inventory.status(dom))?.state === "running") return;
     }
     try {
@@ -200,10 +202,10 @@ export class LibvirtSession implements Session {
     const flags = constants.VIR_CONNECT_GET_ALL_DOMAINS_STATS_ACTIVE | constants.VIR_CONNECT_GET_ALL_DOMAINS_STATS_NOWAIT;
     const { retStats } = await client.call("CONNECT_GET_ALL_DOMAIN_STATS", { doms: [], stats, flags });
     return retStats.flatMap(({ dom, params }) => {
-      const mark = inventory.markInMemory(dom);
+      const mark = inventory.cachedMark(dom);
       // Of a domain that is busy, libvirt has only a part of the totals. Zeros in place of the others would look like leaps.
       const isWhole = params.some(({ field }) => field === "balloon.rss");
-      return mark === null || !isWhole ? [] : [{ vmId: mark.vmId, generation: mark.generation, ...countersOf(params) }];
+      return mark === null || !isWhole ? [] : [{ vmId: mark.vmId, generation: mark.generation, ...toCounters(params) }];
     });
   }
 
@@ -216,7 +218,7 @@ export class LibvirtSession implements Session {
   }
 
   async devices(ref: DomainRef): Promise<DomainDevices> {
-    return await devicesOf(this.context, await this.require(ref));
+    return await getDevices(this.context, await this.require(ref));
   }
 
   async layout(ref: DomainRef): Promise<MachineLayout> {
@@ -236,29 +238,29 @@ export class LibvirtSession implements Session {
   }
 
   async detachedDisks(ref: DomainRef): Promise<DetachedDisk[]> {
-    const [qemu] = await processesOf({ uuid: ref.vmId, processMark: processMark(ref) });
+    const [qemu] = await findProcesses({ uuid: ref.vmId, processMark: processMark(ref) });
     return qemu === undefined ? [] : await findDetachedDisks(await this.definition(ref), qemu.pid);
   }
 
-  foreign(): Promise<ForeignDomain[]> {
+  listUnmanaged(): Promise<UnmanagedDomain[]> {
     this.requireOpen();
-    return listForeign(this.context.client);
+    return listUnmanaged(this.context.client);
   }
 
-  describe(name: string): Promise<ForeignDefinition> {
+  describeUnmanaged(name: string): Promise<UnmanagedDefinition> {
     this.requireOpen();
-    return describeForeign(this.context.client, name);
+    return describeUnmanaged(this.context.client, name);
   }
 
-  emigrate(ref: DomainRef): Promise<Emigration> {
+  emigrate(ref: DomainRef): Promise<OutgoingMigration> {
     this.requireOpen();
-    return emigrate(this.context, ref);
+    return migrateOut(this.context, ref);
   }
 
-  async immigrate(spec: DomainSpec, offer: Uint8Array): Promise<Immigration> {
+  async immigrate(spec: DomainSpec, offer: Uint8Array): Promise<IncomingMigration> {
     this.requireOpen();
-    requireGoodSpec(spec, this.context.clusterId, await missingFiles(spec));
-    return await immigrate(this.context, spec, offer);
+    requireValidSpec(spec, this.context.clusterId, await validateFiles(spec));
+    return await migrateIn(this.context, spec, offer);
   }
 
   logout(): Promise<void> {
@@ -286,7 +288,7 @@ export class LibvirtSession implements Session {
 }
 
 /** A destroy failed in a way that another look or another try can solve: the domain ended by itself, or its process needs more time. */
-function isPassing(error: unknown): boolean {
+function isTransient(error: unknown): boolean {
   const codes = [
     constants.VIR_ERR_NO_DOMAIN,
     constants.VIR_ERR_OPERATION_INVALID,
@@ -296,7 +298,7 @@ function isPassing(error: unknown): boolean {
   return codes.some((code) => hasLibvirtCode(error, code));
 }
 
-function countersOf(params: readonly TypedParam[]): Counters {
+function toCounters(params: readonly TypedParam[]): Counters {
   const sum = (field: RegExp): number => params.reduce((total, one) => total + (field.test(one.field) ? Number(one.value.value) : 0), 0);
   return {
     cpus: sum(/^vcpu\.current$/),
@@ -310,7 +312,7 @@ function countersOf(params: readonly TypedParam[]): Counters {
   };
 }
 
-async function missingFiles(spec: DomainSpec): Promise<Violation[]> {
+async function validateFiles(spec: DomainSpec): Promise<Violation[]> {
   const wanted: { field: string; path: string; mode: number }[] = [];
   const { R_OK, W_OK } = fsConstants;
   if (spec.boot !== null) {

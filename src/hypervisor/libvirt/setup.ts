@@ -8,7 +8,7 @@ import { DEFAULT_CLIENT_OPTIONS } from "./client.ts";
 import { LibvirtDriver } from "./driver.ts";
 
 const EMULATOR = "/usr/bin/qemu-system-x86_64";
-const SOCKET_LIMIT_MS = 1_000;
+const SOCKET_TIMEOUT_MS = 1_000;
 /** The services of libvirt: the usual one, and the one of modular installations. */
 const LIBVIRT_DAEMONS = ["/usr/sbin/libvirtd", "/usr/sbin/virtqemud"];
 
@@ -22,9 +22,9 @@ export function openLibvirt({ config, clusterId, owns, log, probe }: DriverConte
 
 /** Why this host cannot run VMs yet, and what to do, for people. Null: it can, as far as can be seen from outside. */
 export async function checkLibvirtHost(config: Pick<NodeConfig, "libvirtUri">): Promise<string | null> {
-  const missing = missingHypervisor(config);
+  const missing = describeMissingHypervisor(config);
   if (missing !== null) return missing;
-  const answers = await Promise.all(DEFAULT_CLIENT_OPTIONS.socketPaths.map(accepts));
+  const answers = await Promise.all(DEFAULT_CLIENT_OPTIONS.socketPaths.map(isListening));
   if (answers.includes(true)) return null;
   return [
     "libvirtd does not answer, so this host cannot run VMs yet",
@@ -33,9 +33,9 @@ export async function checkLibvirtHost(config: Pick<NodeConfig, "libvirtUri">): 
   ].join("\n");
 }
 
-function accepts(socketPath: string): Promise<boolean> {
+function isListening(socketPath: string): Promise<boolean> {
   return new Promise((resolve) => {
-    const socket = createConnection({ path: socketPath, timeout: SOCKET_LIMIT_MS });
+    const socket = createConnection({ path: socketPath, timeout: SOCKET_TIMEOUT_MS });
     const end = (answers: boolean) => (): void => {
       socket.destroy();
       resolve(answers);
@@ -45,7 +45,7 @@ function accepts(socketPath: string): Promise<boolean> {
 }
 
 /** What a host lacks to run VMs, and what to do, for people. Null: nothing is missing, but its daemon may not run yet. */
-export function missingHypervisor(
+export function describeMissingHypervisor(
   { libvirtUri }: Pick<NodeConfig, "libvirtUri">,
   exists: (path: string) => boolean = existsSync,
 ): string | null {

@@ -26,6 +26,6 @@ export const AUDIT_LIMITS = { rows: 10_000, rowsOfOne: 2_500, ageMs: 400 * 86_40
 
 export const LOCAL_SOCKET = "socket";
 
-export function shortened(text: string): string {
+export function truncateAuditText(text: string): string {
   return text.length <= AUDIT_LIMITS.textLength ? text : `${text.slice(0, AUDIT_LIMITS.textLength - 1)}…`;
 }

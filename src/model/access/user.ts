@@ -1,7 +1,7 @@
 /** Users and their API tokens as the cluster keeps them (USR-1). It keeps no secret of theirs, only hashes. */
-import { like, list, number, optional, text } from "../../base/schema.ts";
+import { objectSchema, list, number, optional, text } from "../../base/schema.ts";
 import type { View } from "../view.ts";
-import { type Grants, grantsSchema, hasRole, narrowed } from "./rights.ts";
+import { type Grants, grantsSchema, hasRole, intersectGrants } from "./rights.ts";
 
 export interface User {
   id: string;
@@ -43,14 +43,14 @@ export interface ApiToken {
 }
 
 /** A session whose user logged out. It is recorded until it would have expired. */
-export interface EndedSession {
+export interface RevokedSession {
   /** The actor who ended it, such as `user:alice`. */
   by: string;
   /** Wall clock, ms. */
   endsMs: number;
 }
 
-export const apiTokenSchema = like<ApiToken>({
+export const apiTokenSchema = objectSchema<ApiToken>({
   name: text,
   secretHash: text,
   grants: grantsSchema,
@@ -73,18 +73,18 @@ const USER_NAME = /^[A-Za-z0-9][A-Za-z0-9._@-]{0,63}$/;
 export const USER_NAME_RULE = "1 to 64 letters, digits, dots, dashes, underscores and @, beginning with a letter or digit";
 
 /** Root on a node is `root@NODE` without being a user of the cluster. */
-const ROOT = "root@";
+const ROOT_PREFIX = "root@";
 
 export function isUserName(name: string): boolean {
   return USER_NAME.test(name) && !isRoot(name);
 }
 
 export function isRoot(name: string): boolean {
-  return name.startsWith(ROOT);
+  return name.startsWith(ROOT_PREFIX);
 }
 
-export function rootOf(nodeName: string): string {
-  return ROOT + nodeName;
+export function rootUserName(nodeName: string): string {
+  return ROOT_PREFIX + nodeName;
 }
 
 export function isActive({ deletedAtMs }: User): boolean {
@@ -92,13 +92,13 @@ export function isActive({ deletedAtMs }: User): boolean {
 }
 
 /** The user with this name; undefined if there is none any more. */
-export function userNamed({ users, userIdByName }: Pick<View, "users" | "userIdByName">, name: string): User | undefined {
+export function findUserByName({ users, userIdByName }: Pick<View, "users" | "userIdByName">, name: string): User | undefined {
   const user = users?.get(userIdByName?.get(name) ?? "");
   return user !== undefined && isActive(user) ? user : undefined;
 }
 
 /** Those who may give a role there, by name. */
-export function adminsIn(users: Iterable<User>, vdc: string | null): string[] {
+export function listAdmins(users: Iterable<User>, vdc: string | null): string[] {
   return [...users]
     .filter((user) => isActive(user) && hasRole(user.grants, "admin", vdc))
     .map(({ name }) => name)
@@ -107,5 +107,5 @@ export function adminsIn(users: Iterable<User>, vdc: string | null): string[] {
 
 /** What a token allows now. */
 export function tokenGrants(user: User, token: ApiToken): Grants {
-  return narrowed(user.grants, token.grants);
+  return intersectGrants(user.grants, token.grants);
 }

@@ -1,7 +1,7 @@
 /** Checks names and types in expressions, so that a mistake is refused when it is written. Otherwise it would show only when a VM stays pending. */
 import { didYouMean } from "../../base/suggest.ts";
 import { parseExpression } from "./parse.ts";
-import type { Expression, ExpressionFault } from "./parse.ts";
+import type { Expression, ExpressionError } from "./parse.ts";
 
 export type ValueType = "number" | "text" | "truth";
 
@@ -32,24 +32,24 @@ export const LOAD_VALUES: Readonly<Record<string, ValueType>> = {
   freeCpus: "number",
 };
 
-export type Checked = { ok: true; expression: Expression } | { ok: false; fault: ExpressionFault };
+export type CheckResult = { ok: true; expression: Expression } | { ok: false; fault: ExpressionError };
 
 /** Checks `requirements`, which must give true or false. */
-export function checkRequirements(text: string): Checked {
-  return checkAs(text, "truth", NODE_VALUES, "requirements must be a condition, such as cpus >= 8");
+export function checkRequirements(text: string): CheckResult {
+  return checkExpression(text, "truth", NODE_VALUES, "requirements must be a condition, such as cpus >= 8");
 }
 
 /** Checks `rank`, which must give a number. The node with the highest one wins. */
-export function checkRank(text: string): Checked {
-  return checkAs(text, "number", { ...NODE_VALUES, ...LOAD_VALUES }, "rank must be a number, such as freeMemoryMib");
+export function checkRank(text: string): CheckResult {
+  return checkExpression(text, "number", { ...NODE_VALUES, ...LOAD_VALUES }, "rank must be a number, such as freeMemoryMib");
 }
 
 /** The fault on one line, with its place: `"cpus >" at 7: a value is missing`. */
-export function printFault(text: string, fault: ExpressionFault): string {
+export function formatExpressionError(text: string, fault: ExpressionError): string {
   return `${JSON.stringify(text)} at ${fault.at + 1}: ${fault.message}`;
 }
 
-class TypeFault extends Error {
+class TypeCheckError extends Error {
   readonly at: number;
   constructor(at: number, message: string) {
     super(message);
@@ -57,46 +57,46 @@ class TypeFault extends Error {
   }
 }
 
-function checkAs(text: string, wanted: ValueType, names: Readonly<Record<string, ValueType>>, otherwise: string): Checked {
+function checkExpression(text: string, wanted: ValueType, names: Readonly<Record<string, ValueType>>, otherwise: string): CheckResult {
   const parsed = parseExpression(text);
   if (!parsed.ok) return parsed;
   try {
-    const found = typeOf(parsed.expression, names);
-    if (found !== wanted && !(wanted === "number" && labelled(parsed.expression)))
+    const found = inferType(parsed.expression, names);
+    if (found !== wanted && !(wanted === "number" && isDynamicValue(parsed.expression)))
       return { ok: false, fault: { at: 0, message: otherwise } };
     return parsed;
   } catch (problem) {
-    if (problem instanceof TypeFault) return { ok: false, fault: { at: problem.at, message: problem.message } };
+    if (problem instanceof TypeCheckError) return { ok: false, fault: { at: problem.at, message: problem.message } };
     throw problem;
   }
 }
 
 /** Labels and the values of probes are texts. Compared with a number, they count as numbers if they can be read as such. */
-function typeOf(expression: Expression, names: Readonly<Record<string, ValueType>>): ValueType {
+function inferType(expression: Expression, names: Readonly<Record<string, ValueType>>): ValueType {
   switch (expression.kind) {
     case "number":
     case "text":
     case "truth":
       return expression.kind;
     case "name": {
-      if (isOpen(expression.name)) return "text";
+      if (isDynamicName(expression.name)) return "text";
       const type = Object.hasOwn(names, expression.name) ? names[expression.name] : undefined;
       if (type !== undefined) return type;
       const known = Object.hasOwn(LOAD_VALUES, expression.name)
         ? `${expression.name} changes with every placement and is for rank only`
         : `nothing is named ${expression.name}${didYouMean(expression.name, Object.keys(names))}; there are ${Object.keys(names).join(", ")}, label.NAME and probe.NAME`;
-      throw new TypeFault(expression.at, known);
+      throw new TypeCheckError(expression.at, known);
     }
     case "not":
-      want(expression.of, "truth", names, "! goes with a condition");
+      expectType(expression.of, "truth", names, "! goes with a condition");
       return "truth";
     case "minus":
-      want(expression.of, "number", names, "- goes with a number");
+      expectType(expression.of, "number", names, "- goes with a number");
       return "number";
     case "and":
     case "or":
-      want(expression.left, "truth", names, `${expression.kind} goes with conditions`);
-      want(expression.right, "truth", names, `${expression.kind} goes with conditions`);
+      expectType(expression.left, "truth", names, `${expression.kind} goes with conditions`);
+      expectType(expression.right, "truth", names, `${expression.kind} goes with conditions`);
       return "truth";
     case "=":
     case "!=":
@@ -104,40 +104,40 @@ function typeOf(expression: Expression, names: Readonly<Record<string, ValueType
     case "<=":
     case ">":
     case ">=": {
-      const left = typeOf(expression.left, names);
-      const right = typeOf(expression.right, names);
-      const label = labelled(expression.left) || labelled(expression.right);
+      const left = inferType(expression.left, names);
+      const right = inferType(expression.right, names);
+      const label = isDynamicValue(expression.left) || isDynamicValue(expression.right);
       if (left !== right && !(label && left !== "truth" && right !== "truth")) {
-        throw new TypeFault(expression.at, `${expression.kind} compares a ${left} with a ${right}`);
+        throw new TypeCheckError(expression.at, `${expression.kind} compares a ${left} with a ${right}`);
       }
       if (left === "truth" && expression.kind !== "=" && expression.kind !== "!=")
-        throw new TypeFault(expression.at, `${expression.kind} needs numbers or texts`);
+        throw new TypeCheckError(expression.at, `${expression.kind} needs numbers or texts`);
       return "truth";
     }
     case "+":
     case "-":
     case "*":
     case "/":
-      want(expression.left, "number", names, `${expression.kind} goes with numbers`);
-      want(expression.right, "number", names, `${expression.kind} goes with numbers`);
+      expectType(expression.left, "number", names, `${expression.kind} goes with numbers`);
+      expectType(expression.right, "number", names, `${expression.kind} goes with numbers`);
       return "number";
   }
 }
 
-function want(expression: Expression, wanted: ValueType, names: Readonly<Record<string, ValueType>>, otherwise: string): void {
-  const found = typeOf(expression, names);
-  if (found !== wanted && !(wanted === "number" && labelled(expression)))
-    throw new TypeFault(expression.at, `${otherwise}, this is a ${found}`);
+function expectType(expression: Expression, wanted: ValueType, names: Readonly<Record<string, ValueType>>, otherwise: string): void {
+  const found = inferType(expression, names);
+  if (found !== wanted && !(wanted === "number" && isDynamicValue(expression)))
+    throw new TypeCheckError(expression.at, `${otherwise}, this is a ${found}`);
 }
 
 /** `label.rack` is a label, `probe.GPUS` a value that a probe printed. Null for the names in the lists above. */
-export function splitOpen(name: string): { of: "label" | "probe"; key: string } | null {
+export function parseDynamicName(name: string): { of: "label" | "probe"; key: string } | null {
   const match = /^(label|probe)\.(.+)$/.exec(name);
   return match === null ? null : { of: match[1] as "label" | "probe", key: match[2] ?? "" };
 }
 
 /** The names in a text that has been checked, with their positions. */
-export function namesIn(text: string): { name: string; at: number }[] {
+export function listIdentifiers(text: string): { name: string; at: number }[] {
   const parsed = parseExpression(text);
   const found: { name: string; at: number }[] = [];
   const visit = (expression: Expression): void => {
@@ -152,10 +152,10 @@ export function namesIn(text: string): { name: string; at: number }[] {
   return found;
 }
 
-function isOpen(name: string): boolean {
-  return splitOpen(name) !== null;
+function isDynamicName(name: string): boolean {
+  return parseDynamicName(name) !== null;
 }
 
-function labelled(expression: Expression): boolean {
-  return expression.kind === "name" && isOpen(expression.name);
+function isDynamicValue(expression: Expression): boolean {
+  return expression.kind === "name" && isDynamicName(expression.name);
 }

@@ -1,5 +1,5 @@
 /** Computes the values of checked expressions for a node. */
-import { splitOpen } from "./check.ts";
+import { parseDynamicName } from "./check.ts";
 import type { Expression } from "./parse.ts";
 import type { Node } from "../node.ts";
 
@@ -10,7 +10,7 @@ export type Lookup = (name: string) => Value;
 
 /** The node's own values (`NODE_VALUES`) and labels. */
 export function nodeValue(node: Node, name: string): Value {
-  const open = splitOpen(name);
+  const open = parseDynamicName(name);
   if (open !== null) return (open.of === "label" ? node.labels : (node.info?.values ?? {}))[open.key] ?? null;
   const topology = node.info?.cpuTopology;
   switch (name) {
@@ -44,12 +44,12 @@ export function nodeValue(node: Node, name: string): Value {
 }
 
 /** True if the condition holds. A comparison with a missing value does not hold, except with `!=`. */
-export function holds(expression: Expression, lookup: Lookup): boolean {
+export function evaluateCondition(expression: Expression, lookup: Lookup): boolean {
   return evaluate(expression, lookup) === true;
 }
 
 /** The value of a rank. It is 0 if a value is missing, is no number, or is divided by zero. */
-export function rankOf(expression: Expression, lookup: Lookup): number {
+export function evaluateRank(expression: Expression, lookup: Lookup): number {
   const value = toNumber(evaluate(expression, lookup));
   return Number.isFinite(value) ? value : 0;
 }

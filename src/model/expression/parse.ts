@@ -23,16 +23,16 @@ export type Comparison = "=" | "!=" | "<" | "<=" | ">" | ">=";
 export type Arithmetic = "+" | "-" | "*" | "/";
 
 /** What is wrong, and where: `at` is the position in the text, from 0. */
-export interface ExpressionFault {
+export interface ExpressionError {
   at: number;
   message: string;
 }
 
-export type Parsed = { ok: true; expression: Expression } | { ok: false; fault: ExpressionFault };
+export type ParseResult = { ok: true; expression: Expression } | { ok: false; fault: ExpressionError };
 
 /** Longest text that is accepted, and how deep it may nest (SEC-4). */
-export const EXPRESSION_LENGTH = 1024;
-const DEPTH = 64;
+export const MAX_EXPRESSION_LENGTH = 1024;
+const MAX_DEPTH = 64;
 
 interface Token {
   readonly kind: "number" | "text" | "name" | "sign" | "end";
@@ -42,7 +42,7 @@ interface Token {
 
 const TOKEN = /\s*(?:(\d+(?:\.\d+)?)|"([^"]*)"|'([^']*)'|([A-Za-z_][A-Za-z0-9_.-]*)|(==|!=|<=|>=|&&|\|\||[=<>&|!()+\-*/]))/y;
 
-class Fault extends Error {
+class ParseError extends Error {
   readonly at: number;
   constructor(at: number, message: string) {
     super(message);
@@ -50,18 +50,18 @@ class Fault extends Error {
   }
 }
 
-export function parseExpression(text: string): Parsed {
-  if (text.length > EXPRESSION_LENGTH)
-    return { ok: false, fault: { at: EXPRESSION_LENGTH, message: `is longer than ${EXPRESSION_LENGTH} characters` } };
+export function parseExpression(text: string): ParseResult {
+  if (text.length > MAX_EXPRESSION_LENGTH)
+    return { ok: false, fault: { at: MAX_EXPRESSION_LENGTH, message: `is longer than ${MAX_EXPRESSION_LENGTH} characters` } };
   try {
-    return { ok: true, expression: new Parser(tokens(text)).whole() };
+    return { ok: true, expression: new Parser(tokenize(text)).parse() };
   } catch (problem) {
-    if (problem instanceof Fault) return { ok: false, fault: { at: problem.at, message: problem.message } };
+    if (problem instanceof ParseError) return { ok: false, fault: { at: problem.at, message: problem.message } };
     throw problem;
   }
 }
 
-function tokens(text: string): Token[] {
+function tokenize(text: string): Token[] {
   const found: Token[] = [];
   let at = 0;
   while (text.slice(at).trim() !== "") {
@@ -69,7 +69,7 @@ function tokens(text: string): Token[] {
     const match = TOKEN.exec(text);
     const start = at + (text.slice(at).length - text.slice(at).trimStart().length);
     if (match === null)
-      throw new Fault(
+      throw new ParseError(
         start,
         text[start] === '"' || text[start] === "'" ? "the text in quotes has no end" : `${text[start]} means nothing here`,
       );
@@ -79,14 +79,14 @@ function tokens(text: string): Token[] {
     if (number !== undefined) found.push({ kind: "number", text: number, at: start });
     else if (quoted !== undefined) found.push({ kind: "text", text: quoted, at: start });
     else if (name !== undefined) found.push({ kind: "name", text: name, at: start });
-    else found.push({ kind: "sign", text: same(sign ?? ""), at: start });
+    else found.push({ kind: "sign", text: normalizeOperator(sign ?? ""), at: start });
   }
   found.push({ kind: "end", text: "the end", at: text.length });
   return found;
 }
 
 /** Reduces signs with the same meaning to one spelling. */
-function same(sign: string): string {
+function normalizeOperator(sign: string): string {
   return sign === "==" ? "=" : sign === "&&" ? "&" : sign === "||" ? "|" : sign;
 }
 
@@ -99,31 +99,31 @@ class Parser {
     this.tokens = list;
   }
 
-  whole(): Expression {
+  parse(): Expression {
     const found = this.or();
     const rest = this.peek();
-    if (rest.kind !== "end") throw new Fault(rest.at, `${rest.text} is not expected here; & or | between conditions?`);
+    if (rest.kind !== "end") throw new ParseError(rest.at, `${rest.text} is not expected here; & or | between conditions?`);
     return found;
   }
 
   private or(): Expression {
-    if (++this.depth > DEPTH) throw new Fault(this.peek().at, `nests deeper than ${DEPTH}`);
+    if (++this.depth > MAX_DEPTH) throw new ParseError(this.peek().at, `nests deeper than ${MAX_DEPTH}`);
     let left = this.and();
-    for (let at = this.sign("|"); at !== -1; at = this.sign("|")) left = { kind: "or", left, right: this.and(), at };
+    for (let at = this.accept("|"); at !== -1; at = this.accept("|")) left = { kind: "or", left, right: this.and(), at };
     this.depth--;
     return left;
   }
 
   private and(): Expression {
     let left = this.not();
-    for (let at = this.sign("&"); at !== -1; at = this.sign("&")) left = { kind: "and", left, right: this.not(), at };
+    for (let at = this.accept("&"); at !== -1; at = this.accept("&")) left = { kind: "and", left, right: this.not(), at };
     return left;
   }
 
   private not(): Expression {
-    const at = this.sign("!");
+    const at = this.accept("!");
     if (at === -1) return this.compare();
-    if (++this.depth > DEPTH) throw new Fault(at, `nests deeper than ${DEPTH}`);
+    if (++this.depth > MAX_DEPTH) throw new ParseError(at, `nests deeper than ${MAX_DEPTH}`);
     const of = this.not();
     this.depth--;
     return { kind: "not", of, at };
@@ -132,7 +132,7 @@ class Parser {
   private compare(): Expression {
     const left = this.sum();
     for (const kind of ["=", "!=", "<=", ">=", "<", ">"] as const) {
-      const at = this.sign(kind);
+      const at = this.accept(kind);
       if (at !== -1) return { kind, left, right: this.sum(), at };
     }
     return left;
@@ -141,7 +141,7 @@ class Parser {
   private sum(): Expression {
     let left = this.product();
     for (;;) {
-      const kind = this.oneOf(["+", "-"] as const);
+      const kind = this.acceptAny(["+", "-"] as const);
       if (kind === null) return left;
       left = { kind: kind.text, left, right: this.product(), at: kind.at };
     }
@@ -150,7 +150,7 @@ class Parser {
   private product(): Expression {
     let left = this.unary();
     for (;;) {
-      const kind = this.oneOf(["*", "/"] as const);
+      const kind = this.acceptAny(["*", "/"] as const);
       if (kind === null) return left;
       left = { kind: kind.text, left, right: this.unary(), at: kind.at };
     }
@@ -166,29 +166,29 @@ class Parser {
       return { kind: "name", name: token.text, at: token.at };
     }
     if (token.text === "-") {
-      if (++this.depth > DEPTH) throw new Fault(token.at, `nests deeper than ${DEPTH}`);
+      if (++this.depth > MAX_DEPTH) throw new ParseError(token.at, `nests deeper than ${MAX_DEPTH}`);
       const of = this.unary();
       this.depth--;
       return { kind: "minus", of, at: token.at };
     }
     if (token.text === "(" && token.kind === "sign") {
       const inner = this.or();
-      if (this.sign(")") === -1) throw new Fault(this.peek().at, "a ) is missing here");
+      if (this.accept(")") === -1) throw new ParseError(this.peek().at, "a ) is missing here");
       return inner;
     }
-    throw new Fault(token.at, `a value is missing before ${token.text}`);
+    throw new ParseError(token.at, `a value is missing before ${token.text}`);
   }
 
-  private oneOf<T extends string>(signs: readonly T[]): { text: T; at: number } | null {
+  private acceptAny<T extends string>(signs: readonly T[]): { text: T; at: number } | null {
     for (const text of signs) {
-      const at = this.sign(text);
+      const at = this.accept(text);
       if (at !== -1) return { text, at };
     }
     return null;
   }
 
   /** If this sign comes next, takes it and returns its position; otherwise returns -1. */
-  private sign(text: string): number {
+  private accept(text: string): number {
     const token = this.peek();
     if (token.kind !== "sign" || token.text !== text) return -1;
     this.next++;

@@ -18,20 +18,20 @@ export interface IpRange {
 }
 
 /** The block of addresses with this prefix length in which `ip` is. */
-export function blockOf(ip: number, prefix: number): IpRange {
+export function cidrRange(ip: number, prefix: number): IpRange {
   const size = 2 ** (32 - prefix);
   const first = Math.floor(ip / size) * size;
   return { first, last: first + size - 1 };
 }
 
 /** `10.0.0.0/8`; null if it is anything else. */
-export function parseBlock(text: string): IpRange | null {
+export function parseCidr(text: string): IpRange | null {
   const [address = "", length = ""] = text.split("/");
   const ip = parseIp(address);
   if (ip === null || !/^\d{1,2}$/.test(length) || Number(length) > 32) return null;
-  return blockOf(ip, Number(length));
+  return cidrRange(ip, Number(length));
 }
 
-export function overlap(a: IpRange, b: IpRange): boolean {
+export function rangesOverlap(a: IpRange, b: IpRange): boolean {
   return a.first <= b.last && b.first <= a.last;
 }

@@ -1,7 +1,7 @@
 /** Names of the bridges that nodes make for virtual networks. */
 
 /** @param number the network's own */
-export function bridgeOf({ number }: { number: number }): string {
+export function networkBridgeName({ number }: { number: number }): string {
   return `roost${number}`;
 }
 

@@ -1,37 +1,39 @@
 /** Checks a new or changed network against the other networks, the nodes and the leases. */
 import { invalid, precondition } from "../../base/errors.ts";
-import { someOf } from "../../base/some-of.ts";
-import { HARDENED_LEVEL } from "../feature-level.ts";
+import { formatList } from "../../base/some-of.ts";
+import { LEVEL_5 } from "../feature-level.ts";
 import type { Node } from "../node.ts";
 import { sortedRows } from "../resource.ts";
 import type { View } from "../view.ts";
-import { overlap } from "./address.ts";
+import { rangesOverlap } from "./address.ts";
 import type { Lease } from "./lease.ts";
-import { type NewNetwork, nodeAddresses, subnetOf, subnetText, whyNotLeased } from "./network.ts";
+import { type NewNetwork, nodeAddresses, subnetRange, formatSubnet, checkLeasable } from "./network.ts";
 
 /** @param before the network as it is now, if this is an update @throws RoostError `invalid` or `precondition` */
 export function checkNetworkConflicts(network: NewNetwork, view: View, before: NewNetwork | undefined): void {
   const nodes = sortedRows(view.nodes).filter(({ state }) => state !== "removed");
   if (before === undefined) checkOverlap(network, view);
-  else if (subnetText(network) !== subnetText(before)) throw invalid("fixed", `expected addresses in ${subnetText(before)}`);
+  else if (formatSubnet(network) !== formatSubnet(before)) throw invalid("fixed", `expected addresses in ${formatSubnet(before)}`);
   if (network.lan !== undefined) checkNodeAddresses(network, nodes);
   else if (before !== undefined) checkSpaceForNodes(network, before, nodes);
   if (before !== undefined) checkLeases(network, view);
 }
 
 function checkOverlap(network: NewNetwork, view: View): void {
-  const other = sortedRows(view.networks).find((row) => overlap(subnetOf(row), subnetOf(network)));
+  const other = sortedRows(view.networks).find((row) => rangesOverlap(subnetRange(row), subnetRange(network)));
   if (other === undefined) return;
   throw precondition(
-    `${subnetText(network)} overlaps ${subnetText(other)}, which is network ${other.name}`,
-    (view.cluster?.level ?? 0) < HARDENED_LEVEL ? "choose another --base, or a longer --prefix" : "choose another subnet",
+    `${formatSubnet(network)} overlaps ${formatSubnet(other)}, which is network ${other.name}`,
+    (view.cluster?.level ?? 0) < LEVEL_5 ? "choose another --base, or a longer --prefix" : "choose another subnet",
   );
 }
 
 /** A VM with the address of a node would cut that node off. In a routed network, each node itself refuses a subnet that it reaches elsewhere. */
 function checkNodeAddresses(network: NewNetwork, nodes: readonly Node[]): void {
   for (const { name, apiAddress, peerAddress } of nodes) {
-    const ip = [apiAddress, peerAddress].map((address) => address.split(":")[0] ?? "").find((host) => whyNotLeased(network, host) === null);
+    const ip = [apiAddress, peerAddress]
+      .map((address) => address.split(":")[0] ?? "")
+      .find((host) => checkLeasable(network, host) === null);
     if (ip === undefined) continue;
     throw precondition(`a VM would get ${ip}, which is the address of node ${name}`, "choose addresses that nobody else has");
   }
@@ -43,17 +45,17 @@ function checkSpaceForNodes(network: NewNetwork, before: NewNetwork, nodes: read
   const missing = nodeAddresses(before, hosts).size - nodeAddresses(network, hosts).size;
   if (missing <= 0) return;
   const field = network.fixed === undefined ? "size" : "fixed";
-  throw invalid(field, `expected ${missing} fewer at the end: each node needs an address in ${subnetText(network)}`);
+  throw invalid(field, `expected ${missing} fewer at the end: each node needs an address in ${formatSubnet(network)}`);
 }
 
 function checkLeases(network: NewNetwork, view: View): void {
   const isLost = ({ ip, mac }: Lease): boolean =>
-    whyNotLeased(network, ip) !== null || (network.fixed?.find((address) => address.ip === ip)?.mac ?? mac) !== mac;
+    checkLeasable(network, ip) !== null || (network.fixed?.find((address) => address.ip === ip)?.mac ?? mac) !== mac;
   const lost = sortedRows(view.leases).filter((lease) => lease.networkId === network.id && isLost(lease));
   if (lost.length === 0) return;
   const vms = lost.map(({ vmId, ip }) => `${view.vms.get(vmId)?.definition.name ?? vmId} (${ip})`);
   throw precondition(
-    `${someOf(vms)} would lose an address in network ${network.name}`,
+    `${formatList(vms)} would lose an address in network ${network.name}`,
     "keep these addresses with their MAC addresses, or take the NICs out first",
   );
 }

@@ -3,11 +3,11 @@
  * `tcp/80`, `udp/5000-5010`, `icmp`, `any`, each for everybody or for some: `tcp/22@10.0.0.0/8`, `tcp/5432@app=web`. Pure.
  */
 import type { Violation } from "../../base/errors.ts";
-import { like, list, record, text } from "../../base/schema.ts";
-import { isName, labelFaults, NAME_RULE } from "../definition.ts";
+import { objectSchema, list, record, text } from "../../base/schema.ts";
+import { isValidName, validateLabels, NAME_RULE } from "../definition.ts";
 import type { View } from "../view.ts";
 import type { VmDefinition } from "../vm.ts";
-import { parseBlock } from "./address.ts";
+import { parseCidr } from "./address.ts";
 
 export interface Firewall {
   /** Also the row's key. */
@@ -19,9 +19,9 @@ export interface Firewall {
   allow: string[];
 }
 
-export const firewallSchema = like<Firewall>({ name: text, vms: list(text), labels: record(text), allow: list(text) });
+export const firewallSchema = objectSchema<Firewall>({ name: text, vms: list(text), labels: record(text), allow: list(text) });
 
-export interface Allowed {
+export interface FirewallRule {
   protocol: "tcp" | "udp" | "icmp" | "any";
   /** First and last port; null: all. */
   ports: readonly [first: number, last: number] | null;
@@ -29,18 +29,18 @@ export interface Allowed {
   from: { block: string } | { label: readonly [key: string, value: string] } | null;
 }
 
-const MAX = { vms: 1_000, allow: 64 } as const;
-const LAST_PORT = 65_535;
+const LIMITS = { vms: 1_000, allow: 64 } as const;
+const MAX_PORT = 65_535;
 
 /** Null for anything but a rule as described above. */
-export function parseAllowed(rule: string): Allowed | null {
+export function parseFirewallRule(rule: string): FirewallRule | null {
   const [, protocol = "", first, last = first, source] = /^(tcp|udp|icmp|any)(?:\/(\d{1,5})(?:-(\d{1,5}))?)?(?:@(.+))?$/.exec(rule) ?? [];
   const hasPorts = protocol === "tcp" || protocol === "udp";
   if (protocol === "" || (first !== undefined && !hasPorts)) return null;
   const ports = first === undefined ? null : ([Number(first), Number(last)] as const);
-  if (ports !== null && (ports[0] < 1 || ports[0] > ports[1] || ports[1] > LAST_PORT)) return null;
+  if (ports !== null && (ports[0] < 1 || ports[0] > ports[1] || ports[1] > MAX_PORT)) return null;
   const from = source === undefined ? null : parseSource(source);
-  return from === undefined ? null : { protocol: protocol as Allowed["protocol"], ports, from };
+  return from === undefined ? null : { protocol: protocol as FirewallRule["protocol"], ports, from };
 }
 
 /** Splits a list of rules at spaces and commas. */
@@ -48,43 +48,44 @@ export function splitRules(rules: string): string[] {
   return rules.split(/[\s,]+/).filter((rule) => rule !== "");
 }
 
-function parseSource(source: string): Allowed["from"] | undefined {
+function parseSource(source: string): FirewallRule["from"] | undefined {
   const at = source.indexOf("=");
   if (at > 0) return { label: [source.slice(0, at), source.slice(at + 1)] };
   const block = source.includes("/") ? source : `${source}/32`;
-  return parseBlock(block) === null ? undefined : { block };
+  return parseCidr(block) === null ? undefined : { block };
 }
 
 /** Everything that is wrong with a firewall that somebody asks for. */
-export function firewallFaults({ name, vms, labels, allow }: Firewall): Violation[] {
-  const faults: Violation[] = labelFaults(labels, "labels");
-  if (!isName(name)) faults.push({ field: "name", message: `expected ${NAME_RULE}` });
+export function validateFirewall({ name, vms, labels, allow }: Firewall): Violation[] {
+  const faults: Violation[] = validateLabels(labels, "labels");
+  if (!isValidName(name)) faults.push({ field: "name", message: `expected ${NAME_RULE}` });
   if (vms.length === 0 && Object.keys(labels).length === 0)
     faults.push({ field: "vms", message: "expected names of VMs, or labels that they have" });
-  if (vms.length > MAX.vms) faults.push({ field: "vms", message: `expected at most ${MAX.vms} names; a label takes any number of VMs` });
-  if (allow.length > MAX.allow) faults.push({ field: "allow", message: `expected at most ${MAX.allow} rules` });
-  for (const [i, vm] of vms.entries()) if (!isName(vm)) faults.push({ field: `vms[${i}]`, message: "expected the name of a VM" });
+  if (vms.length > LIMITS.vms)
+    faults.push({ field: "vms", message: `expected at most ${LIMITS.vms} names; a label takes any number of VMs` });
+  if (allow.length > LIMITS.allow) faults.push({ field: "allow", message: `expected at most ${LIMITS.allow} rules` });
+  for (const [i, vm] of vms.entries()) if (!isValidName(vm)) faults.push({ field: `vms[${i}]`, message: "expected the name of a VM" });
   for (const [i, rule] of allow.entries()) {
-    if (parseAllowed(rule) !== null) continue;
+    if (parseFirewallRule(rule) !== null) continue;
     const message = `expected a rule such as tcp/80, tcp/22@10.0.0.0/8, udp/53@app=web or icmp, not ${JSON.stringify(rule.slice(0, 80))}`;
     faults.push({ field: `allow[${i}]`, message });
   }
   return faults;
 }
 
-export function isBehind({ vms, labels }: Firewall, definition: Pick<VmDefinition, "name" | "labels">): boolean {
+export function firewallAppliesTo({ vms, labels }: Firewall, definition: Pick<VmDefinition, "name" | "labels">): boolean {
   if (vms.includes(definition.name)) return true;
   const wanted = Object.entries(labels);
   return wanted.length > 0 && wanted.every(([key, value]) => definition.labels[key] === value);
 }
 
 /** The rules of all firewalls that the VM is behind; null: it is behind none, and everything may come to it. */
-export function rulesFor(view: Pick<View, "firewalls">, definition: Pick<VmDefinition, "name" | "labels">): string[] | null {
-  const firewalls = [...view.firewalls.values()].filter((firewall) => isBehind(firewall, definition));
+export function listFirewallRules(view: Pick<View, "firewalls">, definition: Pick<VmDefinition, "name" | "labels">): string[] | null {
+  const firewalls = [...view.firewalls.values()].filter((firewall) => firewallAppliesTo(firewall, definition));
   return firewalls.length === 0 ? null : [...new Set(firewalls.flatMap(({ allow }) => allow))].toSorted();
 }
 
 /** The same, parsed. */
-export function allowedTo(view: Pick<View, "firewalls">, definition: Pick<VmDefinition, "name" | "labels">): Allowed[] | null {
-  return rulesFor(view, definition)?.flatMap((rule) => parseAllowed(rule) ?? []) ?? null;
+export function listParsedRules(view: Pick<View, "firewalls">, definition: Pick<VmDefinition, "name" | "labels">): FirewallRule[] | null {
+  return listFirewallRules(view, definition)?.flatMap((rule) => parseFirewallRule(rule) ?? []) ?? null;
 }

@@ -1,5 +1,5 @@
 /** An address of a network that a VM has, from its creation until it is deleted (NET-2). */
-import type { Forward } from "./forward.ts";
+import type { ForwardedPort } from "./forward.ts";
 
 export interface Lease {
   /** Also the row's key, since no two networks overlap. */
@@ -8,5 +8,5 @@ export interface Lease {
   networkId: string;
   vmId: string;
   /** Level 4 only. Later levels store port forwards in their own table. */
-  forwards?: Forward[];
+  forwards?: ForwardedPort[];
 }

@@ -6,12 +6,12 @@
  *
  * A network on a LAN has only the range. The rest of its subnet belongs to others, and so does its gateway.
  */
-import { like, list, optional, text, whole } from "../../base/schema.ts";
-import { someOf } from "../../base/some-of.ts";
+import { objectSchema, list, optional, text, wholeNumber } from "../../base/schema.ts";
+import { formatList } from "../../base/some-of.ts";
 import type { View } from "../view.ts";
 import type { VmDefinition } from "../vm.ts";
-import { bridgeOf } from "./bridge.ts";
-import { blockOf, formatIp, type IpRange, overlap, parseIp } from "./address.ts";
+import { networkBridgeName } from "./bridge.ts";
+import { cidrRange, formatIp, type IpRange, rangesOverlap, parseIp } from "./address.ts";
 
 export interface Network {
   id: string;
@@ -53,17 +53,17 @@ export interface Lan {
 /** What is chosen when a network is made. */
 export type NewNetwork = Omit<Network, "number" | "createdAtMs" | "revision">;
 
-export const fixedAddressSchema = like<FixedAddress>({ ip: text, mac: optional(text) });
+export const fixedAddressSchema = objectSchema<FixedAddress>({ ip: text, mac: optional(text) });
 
-export const newNetworkSchema = like<NewNetwork>({
+export const newNetworkSchema = objectSchema<NewNetwork>({
   id: text,
   name: text,
   base: text,
-  size: whole,
-  prefix: whole,
-  mtu: whole,
+  size: wholeNumber,
+  prefix: wholeNumber,
+  mtu: wholeNumber,
   fixed: optional(list(fixedAddressSchema)),
-  lan: optional(like<Lan>({ bridge: text, vlan: optional(whole) })),
+  lan: optional(objectSchema<Lan>({ bridge: text, vlan: optional(wholeNumber) })),
   gateway: optional(text),
   dns: optional(list(text)),
 });
@@ -72,58 +72,59 @@ export const newNetworkSchema = like<NewNetwork>({
 export const DEFAULT_NETWORK = "default";
 
 /** VMs find each other as `web1`, or `web1.roost.internal`. ICANN keeps `internal` for private use. */
-export const DOMAIN = "roost.internal";
+export const DNS_DOMAIN = "roost.internal";
 
 /** What VXLAN over IPv4 adds to each packet, bytes (RFC 7348): outer Ethernet, IP and UDP headers, and its own. */
-export const VXLAN_BYTES = 50;
-export const MTU = { usual: 1_500 - VXLAN_BYTES, lan: 1_500, min: 576, max: 9_000 } as const;
+export const VXLAN_OVERHEAD_BYTES = 50;
+export const MTU = { usual: 1_500 - VXLAN_OVERHEAD_BYTES, lan: 1_500, min: 576, max: 9_000 } as const;
 
-export const PREFIX = { shortest: 8, longest: 30 } as const;
+export const PREFIX_LENGTH = { shortest: 8, longest: 30 } as const;
 
 /** A subnet that is chosen by roost has room for so many nodes. */
-const NODES = 254;
+const RESERVED_NODE_ADDRESSES = 254;
 /** The subnet's first address, the gateway, the broadcast address. */
-const OTHERS = 3;
+const RESERVED_ADDRESSES = 3;
 
 /** The longest prefix whose subnet has room for the range, for nodes and for the gateway; the shortest there is if none has. */
-export function prefixFor(base: number, size: number): number {
-  let prefix: number = PREFIX.longest;
-  while (prefix > PREFIX.shortest && base + size + NODES + OTHERS - 1 > blockOf(base, prefix).last) prefix--;
+export function computePrefixLength(base: number, size: number): number {
+  let prefix: number = PREFIX_LENGTH.longest;
+  while (prefix > PREFIX_LENGTH.shortest && base + size + RESERVED_NODE_ADDRESSES + RESERVED_ADDRESSES - 1 > cidrRange(base, prefix).last)
+    prefix--;
   return prefix;
 }
 
-export function subnetOf({ base, prefix }: Pick<Network, "base" | "prefix">): IpRange {
-  return blockOf(ipOf(base), prefix);
+export function subnetRange({ base, prefix }: Pick<Network, "base" | "prefix">): IpRange {
+  return cidrRange(mustParseIp(base), prefix);
 }
 
 /** `10.200.0.0/16`. */
-export function subnetText(network: Pick<Network, "base" | "prefix">): string {
-  return `${formatIp(subnetOf(network).first)}/${network.prefix}`;
+export function formatSubnet(network: Pick<Network, "base" | "prefix">): string {
+  return `${formatIp(subnetRange(network).first)}/${network.prefix}`;
 }
 
 /** From the first address that VMs get to the last. A fixed network may have gaps in it. */
-export function rangeOf({ base, size, fixed }: Pick<Network, "base" | "size" | "fixed">): IpRange {
-  return { first: ipOf(base) + 1, last: fixed === undefined ? ipOf(base) + size : ipOf(fixed.at(-1)?.ip ?? base) };
+export function leaseRange({ base, size, fixed }: Pick<Network, "base" | "size" | "fixed">): IpRange {
+  return { first: mustParseIp(base) + 1, last: fixed === undefined ? mustParseIp(base) + size : mustParseIp(fixed.at(-1)?.ip ?? base) };
 }
 
 /** The fields of a fixed network with these addresses. */
 export function fixedRange(addresses: readonly FixedAddress[]): Required<Pick<Network, "base" | "size" | "fixed">> {
-  const fixed = addresses.toSorted((a, b) => ipOf(a.ip) - ipOf(b.ip));
+  const fixed = addresses.toSorted((a, b) => mustParseIp(a.ip) - mustParseIp(b.ip));
   return { base: formatIp((parseIp(fixed[0]?.ip ?? "") ?? 1) - 1), size: fixed.length, fixed };
 }
 
 /** Why no VM can have this address in the network; null if one can. */
-export function whyNotLeased(network: NewNetwork, ip: string): string | null {
+export function checkLeasable(network: NewNetwork, ip: string): string | null {
   const listed = network.fixed?.map((address) => address.ip);
   if (listed !== undefined)
-    return listed.includes(ip) ? null : `${ip} is not among the addresses of network ${network.name}: ${someOf(listed)}`;
-  const { first, last } = rangeOf(network);
+    return listed.includes(ip) ? null : `${ip} is not among the addresses of network ${network.name}: ${formatList(listed)}`;
+  const { first, last } = leaseRange(network);
   const number = parseIp(ip) ?? -1;
   if (number >= first && number <= last) return null;
   return `${ip} is not among the addresses of network ${network.name}, ${formatIp(first)} to ${formatIp(last)}`;
 }
 
-export function networkNamed(view: Pick<View, "networks" | "networkIdByName">, name: string): Network | null {
+export function findNetworkByName(view: Pick<View, "networks" | "networkIdByName">, name: string): Network | null {
   return view.networks.get(view.networkIdByName.get(name) ?? "") ?? null;
 }
 
@@ -144,21 +145,21 @@ export function defaultNetwork(view: Pick<View, "networkIdByName">): string | nu
 /** The definition with the bridges that its virtual networks have on each node. */
 export function withBridges(view: Pick<View, "networks" | "networkIdByName">, definition: VmDefinition): VmDefinition {
   const nics = definition.nics.map((nic) => {
-    const network = nic.network === undefined ? null : networkNamed(view, nic.network);
-    return network === null ? nic : { ...nic, bridge: bridgeOf(network) };
+    const network = nic.network === undefined ? null : findNetworkByName(view, nic.network);
+    return network === null ? nic : { ...nic, bridge: networkBridgeName(network) };
   });
   return { ...definition, nics };
 }
 
 /** Null: a LAN without a way out. */
-export function gatewayOf(network: NewNetwork): string | null {
-  return network.gateway ?? (network.lan === undefined ? formatIp(subnetOf(network).last - 1) : null);
+export function getGateway(network: NewNetwork): string | null {
+  return network.gateway ?? (network.lan === undefined ? formatIp(subnetRange(network).last - 1) : null);
 }
 
 /** The DNS servers that VMs are told. */
-export function nameServersOf(network: NewNetwork): string[] {
+export function getNameServers(network: NewNetwork): string[] {
   if (network.lan !== undefined && network.dns !== undefined) return network.dns;
-  const gateway = gatewayOf(network);
+  const gateway = getGateway(network);
   return gateway === null ? [] : [gateway];
 }
 
@@ -168,8 +169,8 @@ export function nameServersOf(network: NewNetwork): string[] {
  */
 export function nodeAddresses(network: NewNetwork, nodes: Iterable<{ id: string; peerId: number }>): Map<string, string> {
   if (network.lan !== undefined) return new Map();
-  const highest = subnetOf(network).last - 2;
-  const room = Math.max(0, highest - rangeOf(network).last);
+  const highest = subnetRange(network).last - 2;
+  const room = Math.max(0, highest - leaseRange(network).last);
   const taken = new Map<number, string>();
   for (const { id, peerId } of [...nodes].toSorted((a, b) => a.peerId - b.peerId)) {
     if (taken.size === room) break;
@@ -181,28 +182,28 @@ export function nodeAddresses(network: NewNetwork, nodes: Iterable<{ id: string;
 }
 
 /** The MAC address that belongs to an IPv4 address: 02:00 and its four bytes. So 10.200.0.1 has 02:00:0a:c8:00:01, and each tells the other. */
-export function macOf(ip: string): string {
-  return `02:00:${hexOf(ip).match(/../g)?.join(":") ?? ""}`;
+export function ipToMac(ip: string): string {
+  return `02:00:${ipToHex(ip).match(/../g)?.join(":") ?? ""}`;
 }
 
-/** The IPv4 address that `macOf` made it of; null if it was made otherwise. */
-export function ipOfMac(mac: string): string | null {
+/** The IPv4 address that `ipToMac` made it of; null if it was made otherwise. */
+export function macToIp(mac: string): string | null {
   const bytes = /^02:00:((?:[0-9a-f]{2}:){3}[0-9a-f]{2})$/.exec(mac)?.[1];
   return bytes === undefined ? null : formatIp(Number.parseInt(bytes.replaceAll(":", ""), 16));
 }
 
 /** The interface that a VM with this address has on its node: no two networks overlap, so no two VMs have the same. */
-export function portOf(ip: string): string {
-  return `rg${hexOf(ip)}`;
+export function tapName(ip: string): string {
+  return `rg${ipToHex(ip)}`;
 }
 
 /** Eight hexadecimal digits. */
-function hexOf(ip: string): string {
-  return ipOf(ip).toString(16).padStart(8, "0");
+function ipToHex(ip: string): string {
+  return mustParseIp(ip).toString(16).padStart(8, "0");
 }
 
 /** Where a new cluster may have its network `default`, in this order: rarely used elsewhere. */
-const CANDIDATES = [
+const DEFAULT_SUBNETS = [
   ...Array.from({ length: 55 }, (_, i) => `10.${200 + i}.0.0`),
   ...Array.from({ length: 100 }, (_, i) => `10.${100 + i}.0.0`),
   ...Array.from({ length: 16 }, (_, i) => `172.${16 + i}.0.0`),
@@ -212,22 +213,22 @@ const DEFAULT_SIZE = 64_000;
 
 /** The range of a cluster's network `default`, where none of `taken` is; null if all is taken. */
 export function defaultRange(taken: readonly IpRange[]): Pick<Network, "base" | "size" | "prefix"> | null {
-  for (const base of CANDIDATES) {
+  for (const base of DEFAULT_SUBNETS) {
     const range = { base, size: DEFAULT_SIZE, prefix: DEFAULT_PREFIX };
-    if (!taken.some((other) => overlap(other, subnetOf(range)))) return range;
+    if (!taken.some((other) => rangesOverlap(other, subnetRange(range)))) return range;
   }
   return null;
 }
 
 /** Of a row, where it was checked. */
-function ipOf(text: string): number {
+function mustParseIp(text: string): number {
   return parseIp(text) ?? 0;
 }
 
 /** Returns the NIC that has a VM's default route: the first one that can have a gateway. On a host bridge, someone else's DHCP server provides it. */
 export function findDefaultRouteNic<Nic extends { network?: string }>(view: View, nics: readonly Nic[]): Nic | undefined {
   return nics.find(({ network: name }) => {
-    const network = name === undefined ? null : networkNamed(view, name);
-    return network === null || gatewayOf(network) !== null;
+    const network = name === undefined ? null : findNetworkByName(view, name);
+    return network === null || getGateway(network) !== null;
   });
 }

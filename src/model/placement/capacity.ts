@@ -2,12 +2,12 @@
  * How much VMs take from which node. The scheduler's filters and the check of a plan when
  * it is applied both use these functions (SCH-20), so they cannot disagree.
  */
-import { claimOn, claimsOf } from "../claims.ts";
-import { foreignUse, type Node } from "../node.ts";
-import type { Pinned } from "./pinning.ts";
+import { findClaim, listClaims } from "../claims.ts";
+import { unmanagedUsage, type Node } from "../node.ts";
+import type { PinnedCpus } from "./pinning.ts";
 import type { Settings } from "../settings.ts";
 import type { View } from "../view.ts";
-import { sizeOf, type Vm } from "../vm.ts";
+import { getVmSize, type Vm } from "../vm.ts";
 
 /** What the VMs take from one node. */
 export interface NodeUsage {
@@ -38,7 +38,7 @@ export interface Reservation {
   memoryMib: number;
   cpus: number;
   /** The CPUs of it that single VMs have for themselves; absent: none. */
-  pinned?: readonly Pinned[];
+  pinned?: readonly PinnedCpus[];
 }
 
 /** Hard limits of a node (SCH-1). */
@@ -49,40 +49,48 @@ export interface NodeLimits {
   cpus: number;
 }
 
-const NOTHING: Readonly<NodeUsage> = { vms: 0, memoryMib: 0, cpus: 0, exclusiveCpus: 0, placedVms: 0, placedMemoryMib: 0, placedCpus: 0 };
+const ZERO_USAGE: Readonly<NodeUsage> = {
+  vms: 0,
+  memoryMib: 0,
+  cpus: 0,
+  exclusiveCpus: 0,
+  placedVms: 0,
+  placedMemoryMib: 0,
+  placedCpus: 0,
+};
 
 export function emptyUsage(): Usage {
   return { nodes: new Map(), totalCpus: 0 };
 }
 
 /** Adds up a whole view. O(VMs). */
-export function usageOf(view: Pick<View, "vms">): Usage {
+export function computeUsage(view: Pick<View, "vms">): Usage {
   const usage = emptyUsage();
   for (const vm of view.vms.values()) addVm(usage, vm);
   return usage;
 }
 
 export function addVm(usage: Usage, vm: Vm): void {
-  change(usage, vm, 1);
+  adjustUsage(usage, vm, 1);
 }
 
 /** To be called when a row was written. `before` is null for a new row, `after` is null for a removed one. */
 export function replaceVm(usage: Usage, before: Vm | null, after: Vm | null): void {
-  if (before !== null) change(usage, before, -1);
-  if (after !== null) change(usage, after, 1);
+  if (before !== null) adjustUsage(usage, before, -1);
+  if (after !== null) adjustUsage(usage, after, 1);
 }
 
 export function nodeUsage(usage: Usage, nodeId: string): Readonly<NodeUsage> {
-  return usage.nodes.get(nodeId) ?? NOTHING;
+  return usage.nodes.get(nodeId) ?? ZERO_USAGE;
 }
 
 /** Sums of one node from the view's index of claims, without its stopped VMs. O(VMs on the node). For callers that keep no `Usage`. */
-export function claimedOn(view: Pick<View, "vms" | "claimsByNode">, nodeId: string): Reservation {
+export function sumClaims(view: Pick<View, "vms" | "claimsByNode">, nodeId: string): Reservation {
   const sum: Reservation = { memoryMib: 0, cpus: 0 };
   for (const id of view.claimsByNode.get(nodeId) ?? []) {
     const vm = view.vms.get(id);
-    if (vm === undefined || claimOn(vm, nodeId) === null) continue;
-    const { memoryMib, cpus } = sizeOf(vm);
+    if (vm === undefined || findClaim(vm, nodeId) === null) continue;
+    const { memoryMib, cpus } = getVmSize(vm);
     sum.memoryMib += memoryMib;
     sum.cpus += cpus;
   }
@@ -90,7 +98,7 @@ export function claimedOn(view: Pick<View, "vms" | "claimsByNode">, nodeId: stri
 }
 
 /** The node on which the VM counts for SCH-7: that of its claim or, without a claim, its home. Null if it has neither. */
-export function placeOf(vm: Vm): string | null {
+export function placedNodeId(vm: Vm): string | null {
   if (vm.state === "deleted") return null;
   return vm.claim?.nodeId ?? vm.homeNodeId;
 }
@@ -99,13 +107,13 @@ export function placeOf(vm: Vm): string | null {
  * The limits are 0 until the agent has reported what the node has. An exclusive CPU serves only one vCPU, so it lowers the limit by ratio − 1. The
  * other VMs are left with (CPUs − exclusive) × ratio.
  */
-export function limitsOf(node: Node, settings: Settings, exclusiveCpus = 0): NodeLimits {
+export function getNodeLimits(node: Node, settings: Settings, exclusiveCpus = 0): NodeLimits {
   const info = node.info;
   if (info === null) return { memoryMib: 0, cpus: 0 };
   const ratio = settings["scheduler.cpuRatio"];
-  const foreign = foreignUse(info);
-  const memoryMib = wholeUnits(Math.max(0, info.memoryMib - info.reserveMib) * settings["scheduler.memoryRatio"]);
-  const cpus = ratio === 0 ? Number.POSITIVE_INFINITY : wholeUnits((info.cpus - exclusiveCpus) * ratio) + exclusiveCpus;
+  const foreign = unmanagedUsage(info);
+  const memoryMib = floorUnits(Math.max(0, info.memoryMib - info.reserveMib) * settings["scheduler.memoryRatio"]);
+  const cpus = ratio === 0 ? Number.POSITIVE_INFINITY : floorUnits((info.cpus - exclusiveCpus) * ratio) + exclusiveCpus;
   return { memoryMib: Math.max(0, memoryMib - foreign.memoryMib), cpus: Math.max(0, cpus - foreign.cpus) };
 }
 
@@ -115,22 +123,22 @@ export function fits(used: number, asked: number, limit: number): boolean {
 }
 
 /** Rounds down, but not because of binary fractions: 100 × 1.15 = 114.99999999999999 counts as 115. */
-function wholeUnits(value: number): number {
+function floorUnits(value: number): number {
   return Math.floor(value + 1e-6);
 }
 
-function change(usage: Usage, vm: Vm, sign: 1 | -1): void {
-  const { memoryMib, cpus } = sizeOf(vm);
-  for (const claim of claimsOf(vm)) {
-    const row = rowOf(usage, claim.nodeId);
+function adjustUsage(usage: Usage, vm: Vm, sign: 1 | -1): void {
+  const { memoryMib, cpus } = getVmSize(vm);
+  for (const claim of listClaims(vm)) {
+    const row = ensureNodeUsage(usage, claim.nodeId);
     row.vms += sign;
     row.memoryMib += sign * memoryMib;
     row.cpus += sign * cpus;
     row.exclusiveCpus += sign * (claim.cpus?.length ?? 0);
   }
-  const place = placeOf(vm);
+  const place = placedNodeId(vm);
   if (place !== null) {
-    const row = rowOf(usage, place);
+    const row = ensureNodeUsage(usage, place);
     row.placedVms += sign;
     row.placedMemoryMib += sign * memoryMib;
     row.placedCpus += sign * cpus;
@@ -138,10 +146,10 @@ function change(usage: Usage, vm: Vm, sign: 1 | -1): void {
   if (vm.state !== "deleted") usage.totalCpus += sign * cpus;
 }
 
-function rowOf(usage: Usage, nodeId: string): NodeUsage {
+function ensureNodeUsage(usage: Usage, nodeId: string): NodeUsage {
   let row = usage.nodes.get(nodeId);
   if (row === undefined) {
-    row = { ...NOTHING };
+    row = { ...ZERO_USAGE };
     usage.nodes.set(nodeId, row);
   }
   return row;

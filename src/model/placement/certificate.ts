@@ -4,7 +4,7 @@
  */
 import {
   flag,
-  like,
+  objectSchema,
   nullable,
   number,
   object,
@@ -15,9 +15,9 @@ import {
   type Schema,
   text,
   tuple,
-  whole,
+  wholeNumber,
 } from "../../base/schema.ts";
-import type { Pinned } from "./pinning.ts";
+import type { PinnedCpus } from "./pinning.ts";
 
 /** Input and outcome of one plan. Node indexes point into `nodes`, VM indexes into `vms`. */
 export interface Certificate {
@@ -31,7 +31,7 @@ export interface Certificate {
   /** VM ids in the order of the request. */
   readonly vms: readonly string[];
   /** Room that was promised beyond the view: node id, MiB, vCPUs. */
-  readonly inFlight: readonly (readonly [nodeId: string, memoryMib: number, cpus: number, pinned?: readonly Pinned[] | undefined])[];
+  readonly inFlight: readonly (readonly [nodeId: string, memoryMib: number, cpus: number, pinned?: readonly PinnedCpus[] | undefined])[];
   /** Room that was kept for failures: VM indexes, node ids, why. Absent: none was asked for. */
   readonly reserve?: readonly (readonly [vms: readonly number[], nodes: readonly string[], why: string])[];
   readonly method: string;
@@ -55,26 +55,26 @@ export type CompactDecision = readonly [
   top: readonly (readonly [node: number, score: number])[],
 ];
 
-const pinnedSchema = like<Pinned>({ cpus: readonlyList(whole), memoryMib: number });
+const pinnedSchema = objectSchema<PinnedCpus>({ cpus: readonlyList(wholeNumber), memoryMib: number });
 // The compiler cannot derive the type of a tuple whose last element may be missing.
-const promisedSchema = tuple(text, number, number, optional(nullable(readonlyList(pinnedSchema)))) as unknown as Schema<
+const reservationSchema = tuple(text, number, number, optional(nullable(readonlyList(pinnedSchema)))) as unknown as Schema<
   Certificate["inFlight"][number]
 >;
-export const certificateSchema = like<Certificate>({
-  viewIndex: whole,
+export const certificateSchema = objectSchema<Certificate>({
+  viewIndex: wholeNumber,
   seed: text,
   kind: oneOf("start", "recover", "migrate"),
   mode: oneOf("one-by-one", "batch"),
   scoring: nullable(text),
   vms: readonlyList(text),
-  inFlight: readonlyList(promisedSchema),
-  reserve: optional(readonlyList(tuple(readonlyList(whole), readonlyList(text), text))),
+  inFlight: readonlyList(reservationSchema),
+  reserve: optional(readonlyList(tuple(readonlyList(wholeNumber), readonlyList(text), text))),
   method: text,
   proven: flag,
-  placed: object({ balanced: whole, compact: nullable(whole), search: nullable(whole) }),
-  searchSteps: whole,
+  placed: object({ balanced: wholeNumber, compact: nullable(wholeNumber), search: nullable(wholeNumber) }),
+  searchSteps: wholeNumber,
   nodes: readonlyList(text),
-  decisions: readonlyList(tuple(whole, whole, nullable(number), record(whole), readonlyList(tuple(whole, number)))),
+  decisions: readonlyList(tuple(wholeNumber, wholeNumber, nullable(number), record(wholeNumber), readonlyList(tuple(wholeNumber, number)))),
   digest: text,
 });
 
@@ -100,4 +100,4 @@ export interface VmDecision {
 }
 
 /** How many decisions a VM's row keeps. */
-export const VM_DECISIONS_KEPT = 3;
+export const MAX_VM_DECISIONS = 3;

@@ -2,14 +2,14 @@
  * Can this VM move to that node while it runs? Everything that prevents it is found and named before anything begins (HA-15). The usual checks say
  * whether the node has a place for the VM. This file checks what only a running guest needs.
  */
-import { clusterLevel, HARDENED_LEVEL } from "../feature-level.ts";
+import { clusterLevel, LEVEL_5 } from "../feature-level.ts";
 import type { Node } from "../node.ts";
 import { isStoppedBySignal, STOPPED_BY_SIGNAL } from "../paused.ts";
-import { localPool } from "./placement.ts";
+import { findLocalPool } from "./placement.ts";
 import type { View } from "../view.ts";
 import type { Vm } from "../vm.ts";
 
-export interface Blocker {
+export interface MigrationBlocker {
   /** Codes in addition to those of a placement. */
   code: "not-running" | "under-way" | "local-disks" | "driver" | "acceleration" | "host-cpu";
   /** For people, with names: `its disks in pool local are on n1 alone`. */
@@ -19,18 +19,18 @@ export interface Blocker {
 /** True if the VM's state allows a live migration. A QEMU that a disk error or a signal has stopped cannot send its memory. */
 export function isLiveMigratable(view: Pick<View, "cluster">, vm: Vm): boolean {
   if (vm.state !== "paused") return vm.state === "running";
-  return clusterLevel(view) >= HARDENED_LEVEL && vm.diskTrouble === undefined && !isStoppedBySignal(vm);
+  return clusterLevel(view) >= LEVEL_5 && vm.diskTrouble === undefined && !isStoppedBySignal(vm);
 }
 
 /** Why the VM cannot leave its node while it runs, whatever the target is; null if it can. */
-export function emigrationBlocker(view: View, vm: Vm): Blocker | null {
+export function findSourceBlocker(view: View, vm: Vm): MigrationBlocker | null {
   const { name } = vm.definition;
   if (vm.migration !== undefined) {
     const to = view.nodes.get(vm.migration.claim.nodeId)?.name ?? vm.migration.claim.nodeId;
     const detail = vm.migration.phase === "incoming" ? `migrates to ${to} already` : `what had arrived on ${to} is not gone yet`;
     return { code: "under-way", detail: `vm ${name} ${detail}` };
   }
-  if (isStoppedBySignal(vm) && clusterLevel(view) >= HARDENED_LEVEL)
+  if (isStoppedBySignal(vm) && clusterLevel(view) >= LEVEL_5)
     return { code: "not-running", detail: `vm ${name} is paused: ${STOPPED_BY_SIGNAL}` };
   if (vm.claim === null || !isLiveMigratable(view, vm) || vm.desired.power !== "on" || vm.desired.deleted)
     return { code: "not-running", detail: `vm ${name} is ${vm.state}: only a running VM migrates live` };
@@ -38,16 +38,16 @@ export function emigrationBlocker(view: View, vm: Vm): Blocker | null {
     const detail = `the guest of vm ${name} released ${vm.detachedDevices.join(", ")}: wait for its reconfigure task, or restart the VM`;
     return { code: "under-way", detail };
   }
-  const local = localPool(view, vm.definition);
+  const local = findLocalPool(view, vm.definition);
   if (local !== null) return { code: "local-disks", detail: `vm ${name} has disks in pool ${local}, which is local to its node` };
   const source = view.nodes.get(vm.claim.nodeId);
-  return source === undefined ? null : withoutMigrate(source);
+  return source === undefined ? null : checkMigrationSupport(source);
 }
 
 /** What the running guest needs and `target` does not have, apart from a place; null if nothing. */
-export function guestBlocker(view: View, vm: Vm, target: Node): Blocker | null {
+export function findTargetBlocker(view: View, vm: Vm, target: Node): MigrationBlocker | null {
   const source = view.nodes.get(vm.claim?.nodeId ?? "");
-  const without = withoutMigrate(target);
+  const without = checkMigrationSupport(target);
   if (without !== null) return without;
   const [from, to] = [source?.info ?? null, target.info];
   if (from === null || to === null || source === undefined) return null;
@@ -67,7 +67,7 @@ export function guestBlocker(view: View, vm: Vm, target: Node): Blocker | null {
   return null;
 }
 
-function withoutMigrate(node: Node): Blocker | null {
+function checkMigrationSupport(node: Node): MigrationBlocker | null {
   if (node.info === null) return { code: "driver", detail: `${node.name} has not reported what it has yet` };
   if (node.info.actions?.includes("migrate") === true) return null;
   return { code: "driver", detail: `${node.name}'s driver (${node.info.driver}) cannot migrate running VMs` };

@@ -3,14 +3,14 @@
  * given are still right when a plan is applied. Such a CPU counts for no other VM: the vCPU ratio applies only to the CPUs that
  * are left. One CPU is always left for the host and for VMs without pinning.
  */
-import { claimOn } from "../claims.ts";
+import { findClaim } from "../claims.ts";
 import type { Reservation } from "./capacity.ts";
 import type { Node, NumaNode } from "../node.ts";
 import type { View } from "../view.ts";
 import type { Vm } from "../vm.ts";
 
 /** CPUs of a node that one VM has for itself. */
-export interface Pinned {
+export interface PinnedCpus {
   readonly cpus: readonly number[];
   /** Memory that the VM takes from the NUMA node of these CPUs, MiB; 0 if it did not ask for a single NUMA node. */
   readonly memoryMib: number;
@@ -21,22 +21,22 @@ export function isPinned(vm: Vm): boolean {
 }
 
 /** Memory that a VM takes from the NUMA node of its CPUs, MiB. */
-export function numaMemoryOf(vm: Vm): number {
+export function numaMemoryMib(vm: Vm): number {
   return vm.definition.cpuPinning?.numa === "one" ? vm.definition.memoryMib : 0;
 }
 
 /** CPUs that VMs other than `vm` hold on the node, with those of plans on their way. O(VMs on the node). */
-export function pinnedOn(
+export function listPinnedCpus(
   view: Pick<View, "vms" | "claimsByNode">,
   vm: Vm,
   nodeId: string,
   inFlight: ReadonlyMap<string, Reservation> | undefined,
-): Pinned[] {
-  const held: Pinned[] = [...(inFlight?.get(nodeId)?.pinned ?? [])];
+): PinnedCpus[] {
+  const held: PinnedCpus[] = [...(inFlight?.get(nodeId)?.pinned ?? [])];
   for (const id of view.claimsByNode.get(nodeId) ?? []) {
     const other = view.vms.get(id);
-    const cpus = other === undefined || id === vm.id ? undefined : claimOn(other, nodeId)?.cpus;
-    if (other !== undefined && cpus !== undefined) held.push({ cpus, memoryMib: numaMemoryOf(other) });
+    const cpus = other === undefined || id === vm.id ? undefined : findClaim(other, nodeId)?.cpus;
+    if (other !== undefined && cpus !== undefined) held.push({ cpus, memoryMib: numaMemoryMib(other) });
   }
   return held;
 }
@@ -45,7 +45,7 @@ export function pinnedOn(
  * Chooses the CPUs that the VM gets, in order; null if there are not enough. If single NUMA nodes have enough, it takes the one with the fewest
  * left over, so that the others stay whole. Otherwise, if the VM allows it, it takes CPUs of several NUMA nodes, the emptiest first.
  */
-export function chooseCpus(node: Node, vm: Vm, held: readonly Pinned[]): number[] | null {
+export function chooseCpus(node: Node, vm: Vm, held: readonly PinnedCpus[]): number[] | null {
   const numa = node.info?.cpuTopology?.numa ?? [];
   const asked = vm.definition.cpus;
   const taken = new Set(held.flatMap(({ cpus }) => cpus));
@@ -53,7 +53,7 @@ export function chooseCpus(node: Node, vm: Vm, held: readonly Pinned[]): number[
   const left = free.reduce((sum, { cpus }) => sum + cpus.length, 0);
   if (left - asked < 1) return null;
   const whole = free
-    .filter(({ one, cpus }) => cpus.length >= asked && numaRoom(one, held) >= numaMemoryOf(vm))
+    .filter(({ one, cpus }) => cpus.length >= asked && numaFreeMib(one, held) >= numaMemoryMib(vm))
     .toSorted((a, b) => a.cpus.length - b.cpus.length || a.one.id - b.one.id);
   if (whole[0] !== undefined) return whole[0].cpus.slice(0, asked);
   if (vm.definition.cpuPinning?.numa === "one") return null;
@@ -64,7 +64,7 @@ export function chooseCpus(node: Node, vm: Vm, held: readonly Pinned[]): number[
 }
 
 /** Why the VM cannot have these CPUs for itself on the node; null if it can. */
-export function problemWithCpus(node: Node, vm: Vm, cpus: readonly number[], held: readonly Pinned[]): string | null {
+export function checkPinnedCpus(node: Node, vm: Vm, cpus: readonly number[], held: readonly PinnedCpus[]): string | null {
   const numa = node.info?.cpuTopology?.numa ?? [];
   const of = new Map(numa.flatMap((one) => one.cpus.map((cpu) => [cpu, one] as const)));
   if (cpus.length !== vm.definition.cpus || new Set(cpus).size !== cpus.length)
@@ -79,18 +79,18 @@ export function problemWithCpus(node: Node, vm: Vm, cpus: readonly number[], hel
   const homes = new Set(cpus.map((cpu) => of.get(cpu)!));
   if (homes.size > 1) return "the CPUs are of more than one NUMA node";
   const [home] = homes;
-  return home === undefined || numaRoom(home, held) >= numaMemoryOf(vm) ? null : `NUMA node ${home.id} has not enough memory`;
+  return home === undefined || numaFreeMib(home, held) >= numaMemoryMib(vm) ? null : `NUMA node ${home.id} has not enough memory`;
 }
 
 /** How many CPUs are free for a VM, for messages. */
-export function freeCpus(node: Node, held: readonly Pinned[]): { free: number; most: number; all: number } {
+export function countFreeCpus(node: Node, held: readonly PinnedCpus[]): { free: number; most: number; all: number } {
   const taken = new Set(held.flatMap(({ cpus }) => cpus));
   const counts = (node.info?.cpuTopology?.numa ?? []).map((one) => one.cpus.filter((cpu) => !taken.has(cpu)).length);
   const all = node.info?.cpuTopology?.numa.reduce((sum, one) => sum + one.cpus.length, 0) ?? 0;
   return { free: counts.reduce((sum, count) => sum + count, 0), most: Math.max(0, ...counts), all };
 }
 
-function numaRoom(one: NumaNode, held: readonly Pinned[]): number {
+function numaFreeMib(one: NumaNode, held: readonly PinnedCpus[]): number {
   const mine = new Set(one.cpus);
   return one.memoryMib - held.reduce((sum, { cpus, memoryMib }) => sum + (cpus.some((cpu) => mine.has(cpu)) ? memoryMib : 0), 0);
 }

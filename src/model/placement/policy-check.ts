@@ -4,31 +4,31 @@
  */
 import type { Violation } from "../../base/errors.ts";
 import { didYouMean } from "../../base/suggest.ts";
-import { isName, labelFaults, NAME_RULE } from "../definition.ts";
+import { isValidName, validateLabels, NAME_RULE } from "../definition.ts";
 import type { Policy } from "./policy.ts";
 import type { View } from "../view.ts";
 
 export const POLICY_LIMITS = { policies: 1_000, members: 1_000, targets: 1_000, weight: 1_000 } as const;
 
 /** Words that name zones by their role. So a policy cannot name a zone that is called like this. */
-const ROLES: readonly string[] = ["primary", "secondary"];
+const ZONE_ROLES: readonly string[] = ["primary", "secondary"];
 
 /** Returns every fault, with the field's name as in the API's Policy. The caller checks whether the policy's own name is taken. */
-export function policyFaults(policy: Policy, view: Pick<View, "vms" | "nodes" | "zoneRoles">): Violation[] {
+export function validatePolicy(policy: Policy, view: Pick<View, "vms" | "nodes" | "zoneRoles">): Violation[] {
   const faults: Violation[] = [];
   const add = (field: string, message: string): void => void faults.push({ field, message });
-  if (!isName(policy.name)) add("name", `expected ${NAME_RULE}`);
+  if (!isValidName(policy.name)) add("name", `expected ${NAME_RULE}`);
   if (!Number.isSafeInteger(policy.weight) || policy.weight < 0 || policy.weight > POLICY_LIMITS.weight)
     add("weight", `expected a whole number from 0 to ${POLICY_LIMITS.weight}, not ${policy.weight}`);
   if (policy.members.length > POLICY_LIMITS.members)
     add("members", `expected at most ${POLICY_LIMITS.members} VMs, not ${policy.members.length}; choose them by a label`);
   for (const [i, id] of policy.members.entries()) if (!view.vms.has(id)) add(`members[${i}]`, `there is no VM ${id}`);
-  faults.push(...labelFaults(policy.memberLabels ?? {}, "member_labels"));
-  targetFaults(policy, view, add);
+  faults.push(...validateLabels(policy.memberLabels ?? {}, "member_labels"));
+  validateTarget(policy, view, add);
   return faults;
 }
 
-function targetFaults(
+function validateTarget(
   { target, strength }: Policy,
   view: Pick<View, "nodes" | "zoneRoles">,
   add: (field: string, message: string) => void,
@@ -42,19 +42,19 @@ function targetFaults(
         const node = view.nodes.get(id);
         if (node === undefined || node.state === "removed") add(`nodes[${i}]`, `there is no node ${id}`);
       }
-      for (const { field, message } of labelFaults(target.labels ?? {}, "node_labels")) add(field, message);
+      for (const { field, message } of validateLabels(target.labels ?? {}, "node_labels")) add(field, message);
       if (target.nodeIds.length === 0 && Object.keys(target.labels ?? {}).length === 0) add("nodes", "expected at least one node or label");
       return;
     }
     case "zones": {
-      const known = zonesOf(view);
+      const known = listZones(view);
       if (target.zones.length === 0) add("zones", "expected at least one zone");
       for (const [i, zone] of target.zones.entries()) {
-        if (known.has(zone) || ROLES.includes(zone)) continue;
+        if (known.has(zone) || ZONE_ROLES.includes(zone)) continue;
         const names = [...known].toSorted();
         add(
           `zones[${i}]`,
-          `there is no zone ${JSON.stringify(zone)}${didYouMean(zone, names)}; there are ${[...names, ...ROLES].join(", ")}`,
+          `there is no zone ${JSON.stringify(zone)}${didYouMean(zone, names)}; there are ${[...names, ...ZONE_ROLES].join(", ")}`,
         );
       }
       return;
@@ -65,7 +65,7 @@ function targetFaults(
 }
 
 /** Names of the zones that have nodes or a role. */
-export function zonesOf(view: Pick<View, "nodes" | "zoneRoles">): Set<string> {
+export function listZones(view: Pick<View, "nodes" | "zoneRoles">): Set<string> {
   const zones = new Set(view.zoneRoles.keys());
   for (const node of view.nodes.values()) if (node.zone !== "" && node.state !== "removed") zones.add(node.zone);
   return zones;

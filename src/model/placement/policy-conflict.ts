@@ -2,42 +2,42 @@
  * Finds `must` policies that no placement can satisfy, whatever the sizes of the VMs (SCH-5). This needs no planning, so such policies are refused
  * when they are written. If it reports a conflict, there is one. If it reports none, VMs may still find no place.
  */
-import { agrees, isMust, membersOf } from "./policy.ts";
+import { satisfiesPolicy, isHardPolicy, listPolicyMembers } from "./policy.ts";
 import type { Policy } from "./policy.ts";
 import type { View } from "../view.ts";
 
 export type ConflictView = Pick<View, "vms" | "nodes" | "policies" | "zoneRoles">;
 
-export interface Conflict {
+export interface PolicyConflict {
   /** Each of them is needed for the conflict: without it the others can be satisfied, as far as this check sees. */
   policies: Policy[];
   /** What does not go together, for people. */
   why: string;
 }
 
-const NOWHERE: ReadonlySet<string> = new Set();
+const NO_NODES: ReadonlySet<string> = new Set();
 
 /**
  * The smallest set of conflicting `must` policies that contains `policy`, in the
  * order given; null if there is none. `others` are the other enabled policies.
  */
-export function conflictWith(view: ConflictView, policy: Policy, others: readonly Policy[]): Conflict | null {
-  if (!isMust(policy)) return null;
-  const related = relatedTo(view, policy, others.filter(isMust));
-  if (work(view, [...related, policy]) > WORK_MAX) return null;
+export function findPolicyConflict(view: ConflictView, policy: Policy, others: readonly Policy[]): PolicyConflict | null {
+  if (!isHardPolicy(policy)) return null;
+  const related = listRelatedPolicies(view, policy, others.filter(isHardPolicy));
+  if (estimateChecks(view, [...related, policy]) > MAX_CHECKS) return null;
   // A conflict that exists without this policy is not its fault.
-  if (contradiction(view, related) !== null) return null;
+  if (findContradiction(view, related) !== null) return null;
   const all = [...related, policy];
-  if (contradiction(view, all) === null) return null;
-  const least = minimal(all, (set) => contradiction(view, set) !== null);
-  return { policies: least, why: contradiction(view, least) ?? "" };
+  if (findContradiction(view, all) === null) return null;
+  const least = minimizeSet(all, (set) => findContradiction(view, set) !== null);
+  return { policies: least, why: findContradiction(view, least) ?? "" };
 }
 
 /**
  * Removes elements for as long as `holds` stays true. For the rest, `holds` is true, and false without any one of its elements. `holds(all)` must
  * be true. The list is gone through again until nothing more can be removed, because additional elements may also make `holds` false.
  */
-export function minimal<T>(all: readonly T[], holds: (set: readonly T[]) => boolean): T[] {
+export function minimizeSet<T>(all: readonly T[], holds: (set: readonly T[]) => boolean): T[] {
   let least = [...all];
   for (let before = -1; before !== least.length;) {
     before = least.length;
@@ -50,21 +50,21 @@ export function minimal<T>(all: readonly T[], holds: (set: readonly T[]) => bool
 }
 
 /** Most checks of a member on a node. If more are needed, nothing is reported, because commands must apply in milliseconds. */
-const WORK_MAX = 2_000_000;
+const MAX_CHECKS = 2_000_000;
 
-/** The most checks that one contradiction can take. `minimal` repeats them for each of its tries. */
-function work(view: ConflictView, policies: readonly Policy[]): number {
-  const members = policies.reduce((sum, policy) => sum + membersOf(view, policy).length, 0);
+/** The most checks that one contradiction can take. `minimizeSet` repeats them for each of its tries. */
+function estimateChecks(view: ConflictView, policies: readonly Policy[]): number {
+  const members = policies.reduce((sum, policy) => sum + listPolicyMembers(view, policy).length, 0);
   return members * view.nodes.size * policies.length;
 }
 
 /** The policies that share a VM with this policy, or with another one that does, and so on. */
-function relatedTo(view: ConflictView, policy: Policy, others: readonly Policy[]): Policy[] {
+function listRelatedPolicies(view: ConflictView, policy: Policy, others: readonly Policy[]): Policy[] {
   const byVm = new Map<string, Policy[]>();
-  const members = new Map(others.map((other) => [other, membersOf(view, other)]));
+  const members = new Map(others.map((other) => [other, listPolicyMembers(view, other)]));
   for (const [other, ids] of members) for (const id of ids) byVm.set(id, [...(byVm.get(id) ?? []), other]);
   const related = new Set<Policy>();
-  const reached = new Set(membersOf(view, policy));
+  const reached = new Set(listPolicyMembers(view, policy));
   // The set grows during this loop, and the loop visits the new elements too.
   for (const id of reached) {
     for (const other of byVm.get(id) ?? []) {
@@ -77,42 +77,42 @@ function relatedTo(view: ConflictView, policy: Policy, others: readonly Policy[]
 }
 
 /** Why no placement can satisfy all of these `must` policies; null if no such reason is found. */
-export function contradiction(view: ConflictView, policies: readonly Policy[]): string | null {
+export function findContradiction(view: ConflictView, policies: readonly Policy[]): string | null {
   const nodes = [...view.nodes.values()].filter((node) => node.state !== "removed");
-  const members = new Map(policies.map((policy) => [policy, membersOf(view, policy)]));
-  const groups = new Groups();
+  const members = new Map(policies.map((policy) => [policy, listPolicyMembers(view, policy)]));
+  const groups = new UnionFind();
   for (const [policy, ids] of members) {
-    if (policy.target.kind === "vms" && policy.target.rule === "same-node") for (const id of ids) groups.join(ids[0] ?? id, id);
+    if (policy.target.kind === "vms" && policy.target.rule === "same-node") for (const id of ids) groups.union(ids[0] ?? id, id);
   }
   const allowed = new Map<string, Set<string>>();
   const allowedOf = (vmId: string): Set<string> => {
-    const group = groups.of(vmId);
+    const group = groups.find(vmId);
     let found = allowed.get(group);
     if (found === undefined) allowed.set(group, (found = new Set(nodes.map((node) => node.id))));
     return found;
   };
   for (const [policy, ids] of members) {
     if (policy.target.kind === "vms") continue;
-    for (const node of nodes) if (!agrees(view, policy, node, NOWHERE)) for (const id of ids) allowedOf(id).delete(node.id);
+    for (const node of nodes) if (!satisfiesPolicy(view, policy, node, NO_NODES)) for (const id of ids) allowedOf(id).delete(node.id);
     const stuck = ids.find((id) => allowedOf(id).size === 0);
-    if (stuck !== undefined) return `no node is left for ${nameOf(view, stuck)}`;
+    if (stuck !== undefined) return `no node is left for ${vmName(view, stuck)}`;
   }
   for (const [policy, ids] of members) {
     if (policy.target.kind !== "vms" || policy.target.rule !== "different-nodes") continue;
     const seen = new Map<string, string>();
     for (const id of ids) {
-      const other = seen.get(groups.of(id));
-      if (other !== undefined) return `${nameOf(view, other)} and ${nameOf(view, id)} are to be on one node and on different ones`;
-      seen.set(groups.of(id), id);
+      const other = seen.get(groups.find(id));
+      if (other !== undefined) return `${vmName(view, other)} and ${vmName(view, id)} are to be on one node and on different ones`;
+      seen.set(groups.find(id), id);
     }
-    const left = unmatched(ids, allowedOf);
-    if (left !== null) return `there are not enough different nodes for ${ids.map((id) => nameOf(view, id)).join(", ")}`;
+    const left = findUnmatchedVm(ids, allowedOf);
+    if (left !== null) return `there are not enough different nodes for ${ids.map((id) => vmName(view, id)).join(", ")}`;
   }
   return null;
 }
 
 /** Gives each VM an allowed node that no other VM takes (augmenting paths). Returns a VM that gets none, or null if all get one. */
-function unmatched(ids: readonly string[], allowedOf: (id: string) => ReadonlySet<string>): string | null {
+function findUnmatchedVm(ids: readonly string[], allowedOf: (id: string) => ReadonlySet<string>): string | null {
   const takenBy = new Map<string, string>();
   const place = (id: string, tried: Set<string>): boolean => {
     for (const nodeId of allowedOf(id)) {
@@ -128,22 +128,22 @@ function unmatched(ids: readonly string[], allowedOf: (id: string) => ReadonlySe
   return ids.find((id) => !place(id, new Set())) ?? null;
 }
 
-function nameOf(view: ConflictView, vmId: string): string {
+function vmName(view: ConflictView, vmId: string): string {
   return view.vms.get(vmId)?.definition.name ?? vmId;
 }
 
 /** Groups of VMs that must be together, directly or through other VMs (union-find). */
-class Groups {
+class UnionFind {
   private readonly parent = new Map<string, string>();
 
-  of(id: string): string {
+  find(id: string): string {
     let at = id;
     for (let up = this.parent.get(at); up !== undefined; up = this.parent.get(at)) at = up;
     return at;
   }
 
-  join(a: string, b: string): void {
-    const [left, right] = [this.of(a), this.of(b)];
+  union(a: string, b: string): void {
+    const [left, right] = [this.find(a), this.find(b)];
     if (left !== right) this.parent.set(right, left);
   }
 }

@@ -2,8 +2,8 @@
  * Placement policies (SCH-2): what they are, and what they say about a VM on a node. A `must` excludes some
  * of the nodes that the hard checks left. A `prefer` only puts them in order.
  */
-import { flag, type FieldsOf, like, list, number, oneOf, optional, record, tagged, text } from "../../base/schema.ts";
-import { claimsOf } from "../claims.ts";
+import { flag, type FieldSchemas, objectSchema, list, number, oneOf, optional, record, tagged, text } from "../../base/schema.ts";
+import { listClaims } from "../claims.ts";
 import type { Node } from "../node.ts";
 import type { View } from "../view.ts";
 import type { Vm } from "../vm.ts";
@@ -51,47 +51,47 @@ const policyFields = {
     zones: { zones: list(text) },
     vms: { rule: oneOf("same-node", "different-nodes") },
   }),
-} satisfies FieldsOf<Omit<Policy, "revision" | "enabled">>;
-export const policyUpdateSchema = like<Omit<Policy, "revision" | "enabled">>(policyFields);
-export const newPolicySchema = like<Omit<Policy, "revision">>({ ...policyFields, enabled: flag });
+} satisfies FieldSchemas<Omit<Policy, "revision" | "enabled">>;
+export const policyUpdateSchema = objectSchema<Omit<Policy, "revision" | "enabled">>(policyFields);
+export const newPolicySchema = objectSchema<Omit<Policy, "revision">>({ ...policyFields, enabled: flag });
 
 type PolicyView = Pick<View, "vms" | "nodes" | "policies" | "zoneRoles">;
 
 /** Where VMs are, if that differs from the view: VM id → node id, null for a VM that has left. */
-export type Whereabouts = ReadonlyMap<string, string | null>;
+export type LocationOverrides = ReadonlyMap<string, string | null>;
 
 /** The enabled policies of which the VM is a member. Preferences are in order of weight. */
-export function policiesOf(view: PolicyView, vmId: string): Policy[] {
+export function listVmPolicies(view: PolicyView, vmId: string): Policy[] {
   const vm = view.vms.get(vmId);
   if (view.policies.size === 0 || vm === undefined) return [];
   return [...view.policies.values()]
-    .filter((policy) => policy.enabled && isMember(policy, vm))
+    .filter((policy) => policy.enabled && isPolicyMember(policy, vm))
     .sort((a, b) => b.weight - a.weight || (a.id < b.id ? -1 : 1));
 }
 
 /** True if the policy names the VM, or chooses it by its labels. */
-export function isMember(policy: Policy, vm: Vm): boolean {
-  return policy.members.includes(vm.id) || carries(vm.definition.labels, policy.memberLabels);
+export function isPolicyMember(policy: Policy, vm: Vm): boolean {
+  return policy.members.includes(vm.id) || matchesLabels(vm.definition.labels, policy.memberLabels);
 }
 
 /** Ids of all members that exist, the named ones first. O(VMs) if members are chosen by labels. */
-export function membersOf(view: Pick<View, "vms">, policy: Policy): string[] {
+export function listPolicyMembers(view: Pick<View, "vms">, policy: Policy): string[] {
   const named = policy.members.filter((id) => view.vms.has(id));
   if (isEmpty(policy.memberLabels)) return named;
   const known = new Set(named);
   const chosen: string[] = [];
-  for (const vm of view.vms.values()) if (!known.has(vm.id) && carries(vm.definition.labels, policy.memberLabels)) chosen.push(vm.id);
+  for (const vm of view.vms.values()) if (!known.has(vm.id) && matchesLabels(vm.definition.labels, policy.memberLabels)) chosen.push(vm.id);
   // Sort them, because their order in the table may change with a restart.
   return [...named, ...chosen.sort()];
 }
 
 /** True if the target names the node, or if the node carries the target's labels. */
 export function isTargetNode(target: PolicyTarget & { kind: "nodes" }, node: Node): boolean {
-  return target.nodeIds.includes(node.id) || carries(node.labels, target.labels);
+  return target.nodeIds.includes(node.id) || matchesLabels(node.labels, target.labels);
 }
 
 /** True if `labels` has everything in `wanted`. If nothing is wanted, no labels match. */
-function carries(labels: Readonly<Record<string, string>>, wanted: Readonly<Record<string, string>> | undefined): boolean {
+function matchesLabels(labels: Readonly<Record<string, string>>, wanted: Readonly<Record<string, string>> | undefined): boolean {
   if (isEmpty(wanted)) return false;
   return Object.entries(wanted ?? {}).every(([key, value]) => labels[key] === value);
 }
@@ -100,12 +100,12 @@ function isEmpty(labels: Readonly<Record<string, string>> | undefined): boolean 
   return labels === undefined || Object.keys(labels).length === 0;
 }
 
-export function isMust(policy: Policy): boolean {
+export function isHardPolicy(policy: Policy): boolean {
   return policy.strength === "must" || policy.strength === "must-not";
 }
 
 /** True if the answer changes with where other VMs are. */
-export function isBetweenVms(policy: Policy): boolean {
+export function isInterVmPolicy(policy: Policy): boolean {
   return policy.target.kind === "vms";
 }
 
@@ -113,7 +113,7 @@ export function isBetweenVms(policy: Policy): boolean {
  * True if the policy wants the VM on the node. `others` are the ready nodes on which other members are. Members on nodes that are not ready do not
  * count: they are about to move themselves, and waiting for them would keep both down.
  */
-export function agrees(view: PolicyView, policy: Policy, node: Node, others: ReadonlySet<string>): boolean {
+export function satisfiesPolicy(view: PolicyView, policy: Policy, node: Node, others: ReadonlySet<string>): boolean {
   const target = policy.target;
   switch (target.kind) {
     case "nodes":
@@ -126,25 +126,30 @@ export function agrees(view: PolicyView, policy: Policy, node: Node, others: Rea
 }
 
 /** The ready nodes on which other members are, for a policy between VMs. Empty for other policies. */
-export function nodesOfOthers(view: PolicyView, policy: Policy, vm: Vm, where?: Whereabouts): ReadonlySet<string> {
+export function otherMemberNodes(view: PolicyView, policy: Policy, vm: Vm, where?: LocationOverrides): ReadonlySet<string> {
   const nodes = new Set<string>();
-  if (!isBetweenVms(policy)) return nodes;
-  for (const id of membersOf(view, policy)) {
+  if (!isInterVmPolicy(policy)) return nodes;
+  for (const id of listPolicyMembers(view, policy)) {
     if (id === vm.id) continue;
     const moved = where?.get(id);
     const other = view.vms.get(id);
-    const held = moved === undefined ? (other === undefined ? [] : claimsOf(other).map((claim) => claim.nodeId)) : [moved];
+    const held = moved === undefined ? (other === undefined ? [] : listClaims(other).map((claim) => claim.nodeId)) : [moved];
     for (const nodeId of held) if (nodeId !== null && view.nodes.get(nodeId)?.state === "ready") nodes.add(nodeId);
   }
   return nodes;
 }
 
-const WISHES: Record<Policy["strength"], string> = { must: "must", "must-not": "must not", prefer: "should", "prefer-not": "should not" };
+const STRENGTH_LABELS: Record<Policy["strength"], string> = {
+  must: "must",
+  "must-not": "must not",
+  prefer: "should",
+  "prefer-not": "should not",
+};
 
 /** What the policy asks, for people: `policy apart: different nodes`. */
 export function describePolicy(view: PolicyView, policy: Policy): string {
   const target = policy.target;
-  const wish = WISHES[policy.strength];
+  const wish = STRENGTH_LABELS[policy.strength];
   switch (target.kind) {
     case "nodes":
       return `policy ${policy.name}: ${wish} be on ${describeNodes(view, target)}`;
@@ -166,11 +171,11 @@ export function isSecondary(view: PolicyView, node: Node): boolean {
 /** `n1, n2 or nodes with disk=ssd`. */
 export function describeNodes(view: Pick<View, "nodes">, target: PolicyTarget & { kind: "nodes" }): string {
   const named = target.nodeIds.map((id) => view.nodes.get(id)?.name ?? id).join(", ");
-  const labelled = isEmpty(target.labels) ? "" : `nodes with ${labelText(target.labels ?? {})}`;
+  const labelled = isEmpty(target.labels) ? "" : `nodes with ${formatLabelList(target.labels ?? {})}`;
   return [named, labelled].filter((part) => part !== "").join(" or ") || "no node";
 }
 
-export function labelText(labels: Readonly<Record<string, string>>): string {
+export function formatLabelList(labels: Readonly<Record<string, string>>): string {
   return Object.entries(labels)
     .map(([key, value]) => `${key}=${value}`)
     .join(",");

@@ -2,40 +2,42 @@
  * The small checker of N+k proofs (HA-16, BEY-4). It trusts nothing that the scheduler says, and shares no code with its planning. It goes through
  * every loss itself, and uses only the check that is used when a placement is applied (`checkPlacement`). O(losses × VMs lost).
  */
-import { limitsOf, nodeUsage, replaceVm, usageOf } from "./capacity.ts";
+import { getNodeLimits, nodeUsage, replaceVm, computeUsage } from "./capacity.ts";
 import type { Usage } from "./capacity.ts";
 import type { Node } from "../node.ts";
-import { awaitedHome } from "../outage.ts";
+import { getAwaitedHome } from "../outage.ts";
 import { isPinned } from "./pinning.ts";
-import { PLACEMENT_CHECKS, checkPlacement, localPool, poolsOf, settingsOf, nodeName } from "./placement.ts";
-import { isBetweenVms, isMust, policiesOf } from "./policy.ts";
-import { homelessVms, mortalNodes, mortalZones, smallerLossesCount, vmsAtRiskOn } from "./tolerance.ts";
-import type { Evidence, Losses, ToleranceProof } from "./tolerance.ts";
+import { PLACEMENT_CHECKS, checkPlacement, findLocalPool, listRequiredPools, getSettings, nodeName } from "./placement.ts";
+import { isInterVmPolicy, isHardPolicy, listVmPolicies } from "./policy.ts";
+import { listDisplacedVms, listLiveNodes, listLiveZones, mustCheckSubsets, listVmsAtRisk } from "./tolerance.ts";
+import type { Evidence, FailureSet, ToleranceProof } from "./tolerance.ts";
 import type { View } from "../view.ts";
-import { sizeOf, type Vm } from "../vm.ts";
+import { getVmSize, type Vm } from "../vm.ts";
 
 /** Everything that is wrong with the proof, in words. Empty if the proof holds for this view. */
-export function faultsOfProof(view: View, proof: ToleranceProof): string[] {
+export function validateToleranceProof(view: View, proof: ToleranceProof): string[] {
   if (proof.viewIndex !== view.index) return [`the proof is of revision ${proof.viewIndex}, this is ${view.index}`];
-  const faults = proof.evidence.flatMap((one) => (one.kind === "room" ? faultsOfRoom(view, one.losses) : faultsOfPlaces(view, one)));
-  for (const lost of everyLoss(view, proof.goal)) {
-    if (!proof.evidence.some((one) => covers(one, lost))) faults.push(`nothing is shown for the loss of ${named(view, lost)}`);
+  const faults = proof.evidence.flatMap((one) =>
+    one.kind === "room" ? validateCapacity(view, one.losses) : validatePlacements(view, one),
+  );
+  for (const lost of enumerateFailures(view, proof.goal)) {
+    if (!proof.evidence.some((one) => covers(one, lost))) faults.push(`nothing is shown for the loss of ${formatNodeNames(view, lost)}`);
   }
   return faults;
 }
 
 /** Every set of nodes whose loss the goal includes, as sorted ids. */
-export function* everyLoss(view: View, goal: ToleranceProof["goal"]): Generator<readonly string[]> {
-  const mortal = mortalNodes(view);
+export function* enumerateFailures(view: View, goal: ToleranceProof["goal"]): Generator<readonly string[]> {
+  const mortal = listLiveNodes(view);
   const most = Math.min(goal.nodes, mortal.length);
-  for (let size = smallerLossesCount(view) ? Math.min(1, most) : most; size <= most; size++)
-    if (size > 0) yield* choose(mortal, size, 0, []);
-  if (goal.zones) for (const nodeIds of mortalZones(view, mortal, goal).values()) yield nodeIds;
+  for (let size = mustCheckSubsets(view) ? Math.min(1, most) : most; size <= most; size++)
+    if (size > 0) yield* combinations(mortal, size, 0, []);
+  if (goal.zones) for (const nodeIds of listLiveZones(view, mortal, goal).values()) yield nodeIds;
 }
 
-function* choose(from: readonly string[], size: number, start: number, chosen: readonly string[]): Generator<readonly string[]> {
+function* combinations(from: readonly string[], size: number, start: number, chosen: readonly string[]): Generator<readonly string[]> {
   if (chosen.length === size) return yield chosen;
-  for (let i = start; i <= from.length - (size - chosen.length); i++) yield* choose(from, size, i + 1, [...chosen, from[i]!]);
+  for (let i = start; i <= from.length - (size - chosen.length); i++) yield* combinations(from, size, i + 1, [...chosen, from[i]!]);
 }
 
 function covers(evidence: Evidence, lost: readonly string[]): boolean {
@@ -45,15 +47,15 @@ function covers(evidence: Evidence, lost: readonly string[]): boolean {
   return lost.length - rest.length === all.length && rest.length <= more && rest.every((id) => among.includes(id));
 }
 
-function lostWith(view: View, lost: readonly string[]): Vm[] {
-  return [...homelessVms(view), ...lost.flatMap((id) => vmsAtRiskOn(view, id))];
+function listAffectedVms(view: View, lost: readonly string[]): Vm[] {
+  return [...listDisplacedVms(view), ...lost.flatMap((id) => listVmsAtRisk(view, id))];
 }
 
 /** Checks that each lost VM has one place, and that the VMs may be put there one after the other. */
-function faultsOfPlaces(view: View, { lost, moves }: Evidence & { kind: "places" }): string[] {
-  const where = `loss of ${named(view, lost)}`;
-  const after = afterLoss(view, lost);
-  const waiting = new Map(lostWith(view, lost).map((vm) => [vm.id, vm]));
+function validatePlacements(view: View, { lost, moves }: Evidence & { kind: "places" }): string[] {
+  const where = `loss of ${formatNodeNames(view, lost)}`;
+  const after = simulateFailure(view, lost);
+  const waiting = new Map(listAffectedVms(view, lost).map((vm) => [vm.id, vm]));
   const faults: string[] = [];
   for (const [vmId, nodeId] of moves) {
     const vm = after.view.vms.get(vmId);
@@ -71,12 +73,12 @@ function faultsOfPlaces(view: View, { lost, moves }: Evidence & { kind: "places"
 }
 
 /** The view without the lost nodes, with their VMs waiting; `put` gives a VM a claim in it. */
-function afterLoss(view: View, lost: readonly string[]): { view: View; usage: Usage; put(vm: Vm, node: Node): void } {
+function simulateFailure(view: View, lost: readonly string[]): { view: View; usage: Usage; put(vm: Vm, node: Node): void } {
   const vms = new Map(view.vms);
   const claimsByNode = new Map([...view.claimsByNode].map(([id, ids]) => [id, new Set(ids)]));
-  const sums = view.usage ?? usageOf(view);
+  const sums = view.usage ?? computeUsage(view);
   const usage: Usage = { totalCpus: sums.totalCpus, nodes: new Map([...sums.nodes].map(([id, row]) => [id, { ...row }])) };
-  for (const vm of lostWith(view, lost)) {
+  for (const vm of listAffectedVms(view, lost)) {
     if (vm.claim !== null) claimsByNode.get(vm.claim.nodeId)?.delete(vm.id);
     const waiting: Vm = { ...vm, claim: null, state: "recovering", desired: { ...vm.desired, nodeId: null } };
     vms.set(vm.id, waiting);
@@ -101,32 +103,32 @@ function afterLoss(view: View, lost: readonly string[]): { view: View; usage: Us
  * M in total, those that are full by vCPUs less than C. So the sum of min(a / M, b / C) over these nodes is below 2, or below 1 if vCPUs are not
  * limited. If the sum is not that low, every VM finds a place, in whatever order and wherever the others are put.
  */
-function faultsOfRoom(view: View, { all, among, more }: Losses): string[] {
+function validateCapacity(view: View, { all, among, more }: FailureSet): string[] {
   const where = `room after the loss of ${[...all.map((id) => nodeName(view, id)), `${more} of ${among.length} nodes`].join(", ")}`;
   if (all.some((id) => among.includes(id)) || new Set(among).size !== among.length) return [`${where}: a node is named twice`];
-  const settings = settingsOf(view);
+  const settings = getSettings(view);
   const limited = settings["scheduler.cpuRatio"] > 0;
-  const usage = view.usage ?? usageOf(view);
-  const onNode = new Map([...all, ...among].map((id) => [id, vmsAtRiskOn(view, id)]));
-  const certain = [...homelessVms(view), ...all.flatMap((id) => onNode.get(id)!)];
+  const usage = view.usage ?? computeUsage(view);
+  const onNode = new Map([...all, ...among].map((id) => [id, listVmsAtRisk(view, id)]));
+  const certain = [...listDisplacedVms(view), ...all.flatMap((id) => onNode.get(id)!)];
   const concerned = [...certain, ...among.flatMap((id) => onNode.get(id)!)];
   const bound = concerned.find(
-    (vm) => (limited && isPinned(vm)) || policiesOf(view, vm.id).some((policy) => isMust(policy) && isBetweenVms(policy)),
+    (vm) => (limited && isPinned(vm)) || listVmPolicies(view, vm.id).some((policy) => isHardPolicy(policy) && isInterVmPolicy(policy)),
   );
   if (bound !== undefined) return [`${where}: where ${bound.definition.name} may be depends on other VMs`];
-  const total = (vms: readonly Vm[], of: "memoryMib" | "cpus"): number => vms.reduce((sum, vm) => sum + sizeOf(vm)[of], 0);
+  const total = (vms: readonly Vm[], of: "memoryMib" | "cpus"): number => vms.reduce((sum, vm) => sum + getVmSize(vm)[of], 0);
   const worst = (of: "memoryMib" | "cpus"): number =>
     total(certain, of) +
-    top(
+    sumLargest(
       among.map((id) => total(onNode.get(id)!, of)),
       more,
     );
   const [memory, cpus] = [worst("memoryMib"), worst("cpus")];
   const dead = new Set(all);
-  for (const group of alike(view, concerned)) {
+  for (const group of groupByEligibleNodes(view, concerned)) {
     const share = (node: Node): number => {
       const { memoryMib, cpus: usedCpus, exclusiveCpus } = nodeUsage(usage, node.id);
-      const limits = limitsOf(node, settings, exclusiveCpus);
+      const limits = getNodeLimits(node, settings, exclusiveCpus);
       const a = limits.memoryMib - memoryMib - group.memoryMib + 1;
       const b = limits.cpus - usedCpus - group.cpus + 1;
       return a <= 0 || b <= 0 ? 0 : Math.min(a / memory, limited ? b / cpus : Infinity);
@@ -134,7 +136,7 @@ function faultsOfRoom(view: View, { all, among, more }: Losses): string[] {
     const shares = new Map(group.nodes.filter((node) => !dead.has(node.id)).map((node) => [node.id, share(node)]));
     const left =
       [...shares.values()].reduce((sum, one) => sum + one, 0) -
-      top(
+      sumLargest(
         among.map((id) => shares.get(id) ?? 0),
         more,
       );
@@ -144,14 +146,14 @@ function faultsOfRoom(view: View, { all, among, more }: Losses): string[] {
 }
 
 /** Groups VMs by the nodes that the checks of rows allow them. Each group has the most memory and the most vCPUs that one of its VMs needs. */
-function alike(view: View, vms: readonly Vm[]): { nodes: Node[]; memoryMib: number; cpus: number; example: Vm }[] {
-  const context = { view, settings: settingsOf(view) };
+function groupByEligibleNodes(view: View, vms: readonly Vm[]): { nodes: Node[]; memoryMib: number; cpus: number; example: Vm }[] {
+  const context = { view, settings: getSettings(view) };
   const fixed = PLACEMENT_CHECKS.filter(({ kind }) => kind === "fixed");
   const groups = new Map<string, { nodes: Node[]; memoryMib: number; cpus: number; example: Vm }>();
   const known = new Map<string, { nodes: Node[]; key: string }>();
   const nodesFor = (vm: Vm): { nodes: Node[]; key: string } => {
     const asked = { ...vm, desired: { ...vm.desired, nodeId: null } };
-    const facts = factsOf(view, asked);
+    const facts = constraintKey(view, asked);
     let found = known.get(facts);
     if (found === undefined) {
       const allows = (node: Node): boolean => node.state === "ready" && fixed.every((link) => link.check(context, asked, node) === null);
@@ -163,7 +165,7 @@ function alike(view: View, vms: readonly Vm[]): { nodes: Node[]; memoryMib: numb
   for (const vm of vms) {
     const { nodes, key } = nodesFor(vm);
     const group = groups.get(key) ?? { nodes, memoryMib: 0, cpus: 0, example: vm };
-    const { memoryMib, cpus } = sizeOf(vm);
+    const { memoryMib, cpus } = getVmSize(vm);
     groups.set(key, { ...group, memoryMib: Math.max(group.memoryMib, memoryMib), cpus: Math.max(group.cpus, cpus) });
   }
   return [...groups.values()];
@@ -173,25 +175,25 @@ function alike(view: View, vms: readonly Vm[]): { nodes: Node[]; memoryMib: numb
  * Everything on which the checks of rows can depend, except the node. What differs from VM to VM and decides nothing is left out, or each VM would be
  * checked on each node. A new field of the definition counts until it is named here.
  */
-function factsOf(view: View, vm: Vm): string {
+function constraintKey(view: View, vm: Vm): string {
   const { definition } = vm;
   const unused = { name: 0, memoryMib: 0, cpus: 0, description: 0, context: 0, labels: 0, disks: 0 };
   return JSON.stringify([
     { ...definition, ...unused, nics: definition.nics.map(({ bridge }) => bridge) },
-    poolsOf(definition),
-    localPool(view, definition) === null ? awaitedHome(view, vm) : [vm.homeNodeId, awaitedHome(view, vm)],
-    policiesOf(view, vm.id).map(({ id }) => id),
+    listRequiredPools(definition),
+    findLocalPool(view, definition) === null ? getAwaitedHome(view, vm) : [vm.homeNodeId, getAwaitedHome(view, vm)],
+    listVmPolicies(view, vm.id).map(({ id }) => id),
   ]);
 }
 
 /** Sum of the `count` largest. */
-function top(values: readonly number[], count: number): number {
+function sumLargest(values: readonly number[], count: number): number {
   return values
     .toSorted((a, b) => b - a)
     .slice(0, count)
     .reduce((sum, one) => sum + one, 0);
 }
 
-function named(view: View, ids: readonly string[]): string {
+function formatNodeNames(view: View, ids: readonly string[]): string {
   return ids.map((id) => nodeName(view, id)).join(", ");
 }

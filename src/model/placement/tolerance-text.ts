@@ -1,15 +1,15 @@
 /** Says in words what a failure would do, with the numbers. */
-import type { Impossible } from "./tolerance.ts";
+import type { Shortfall } from "./tolerance.ts";
 import type { View } from "../view.ts";
 
-const NAMED_MAX = 3;
+const MAX_LISTED = 3;
 
-type MayName = (vmId: string) => boolean;
+type VmVisibility = (vmId: string) => boolean;
 
 /** `if n1 died, 3 VMs (a, b, c) would need 6144 MiB, with 4096 MiB free for them`. `mayName` says which VMs the reader may know. */
-export function describeImpossible(view: Pick<View, "nodes" | "vms">, impossible: Impossible, mayName: MayName = () => true): string {
+export function describeShortfall(view: Pick<View, "nodes" | "vms">, impossible: Shortfall, mayName: VmVisibility = () => true): string {
   const { kind, vmIds, resource, needed, available, size } = impossible;
-  const loss = `if ${describeLoss(view, impossible)} died`;
+  const loss = `if ${describeFailure(view, impossible)} died`;
   const unit = resource === "cpus" ? "vCPUs" : "MiB";
   const who = describeVms(view, vmIds, mayName);
   switch (kind) {
@@ -26,14 +26,14 @@ export function describeImpossible(view: Pick<View, "nodes" | "vms">, impossible
   }
 }
 
-export function describeLoss(view: Pick<View, "nodes">, { lost, zone }: { lost: readonly string[]; zone: string | null }): string {
+export function describeFailure(view: Pick<View, "nodes">, { lost, zone }: { lost: readonly string[]; zone: string | null }): string {
   if (zone !== null) return `zone ${zone}`;
   const names = lost.map((id) => view.nodes.get(id)?.name ?? id);
   return names.length < 2 ? (names[0] ?? "nothing") : `${names.slice(0, -1).join(", ")} and ${names.at(-1)}`;
 }
 
-function describeVms(view: Pick<View, "vms">, ids: readonly string[], mayName: MayName): string {
-  const names = ids.slice(0, NAMED_MAX).map((id) => (mayName(id) ? (view.vms.get(id)?.definition.name ?? id) : "another vdc's VM"));
+function describeVms(view: Pick<View, "vms">, ids: readonly string[], mayName: VmVisibility): string {
+  const names = ids.slice(0, MAX_LISTED).map((id) => (mayName(id) ? (view.vms.get(id)?.definition.name ?? id) : "another vdc's VM"));
   if (ids.length === 1) return names[0]!;
-  return `${ids.length} VMs (${[...names, ...(ids.length > NAMED_MAX ? ["…"] : [])].join(", ")})`;
+  return `${ids.length} VMs (${[...names, ...(ids.length > MAX_LISTED ? ["…"] : [])].join(", ")})`;
 }

@@ -4,7 +4,7 @@
  * verifies it and trusts nothing (tolerance-check.ts). docs/design/013-admission.md.
  */
 import type { Node } from "../node.ts";
-import { localPool } from "./placement.ts";
+import { findLocalPool } from "./placement.ts";
 import type { Settings } from "../settings.ts";
 import type { View } from "../view.ts";
 import type { Vm } from "../vm.ts";
@@ -15,12 +15,12 @@ export interface ToleranceGoal {
   readonly zones: boolean;
 }
 
-export function goalOf(settings: Settings): ToleranceGoal {
+export function getToleranceGoal(settings: Settings): ToleranceGoal {
   return { nodes: settings["ha.tolerate"], zones: settings["ha.tolerateZones"] > 0 };
 }
 
 /** Stands for every loss of all nodes in `all` and of at most `more` nodes of `among`. Node ids. */
-export interface Losses {
+export interface FailureSet {
   readonly all: readonly string[];
   readonly among: readonly string[];
   readonly more: number;
@@ -28,7 +28,7 @@ export interface Losses {
 
 export type Evidence =
   /** Arithmetic: so much room is left that the lost VMs fit, in whatever order and wherever each of them is put. */
-  | { readonly kind: "room"; readonly losses: Losses }
+  | { readonly kind: "room"; readonly losses: FailureSet }
   /** A place for every VM that is lost with these nodes. */
   | { readonly kind: "places"; readonly lost: readonly string[]; readonly moves: readonly (readonly [vmId: string, nodeId: string])[] };
 
@@ -40,7 +40,7 @@ export interface ToleranceProof {
 }
 
 /** Why one loss cannot be survived. */
-export interface Impossible {
+export interface Shortfall {
   readonly lost: readonly string[];
   /** The zone's name, if the loss is that of a zone. */
   readonly zone: string | null;
@@ -63,15 +63,15 @@ export interface Impossible {
 }
 
 /** True if the node already counts as dead for this question. Its VMs need a new place anyway. */
-export function isAway(node: Node): boolean {
+export function isNodeDown(node: Node): boolean {
   return node.state === "unreachable" || node.state === "fenced";
 }
 
 /** Ids of the nodes that may still die, and whose death matters: VMs could be placed there, or VMs under HA run there. Sorted. */
-export function mortalNodes(view: Pick<View, "cluster" | "nodes" | "vms" | "claimsByNode" | "pools" | "poolIdByName">): string[] {
+export function listLiveNodes(view: Pick<View, "cluster" | "nodes" | "vms" | "claimsByNode" | "pools" | "poolIdByName">): string[] {
   const found: string[] = [];
   for (const node of view.nodes.values()) {
-    if (node.state === "removed" || node.state === "joining" || isAway(node)) continue;
+    if (node.state === "removed" || node.state === "joining" || isNodeDown(node)) continue;
     const holds = (): boolean => [...(view.claimsByNode.get(node.id) ?? [])].some((id) => isAtRisk(view, view.vms.get(id)));
     if ((node.state === "ready" && node.witness !== true) || holds()) found.push(node.id);
   }
@@ -84,18 +84,18 @@ export function mortalNodes(view: Pick<View, "cluster" | "nodes" | "vms" | "clai
  */
 export function isAtRisk(view: Pick<View, "cluster" | "pools" | "poolIdByName">, vm: Vm | undefined): vm is Vm {
   if (vm === undefined || !vm.underHa || vm.desired.power !== "on" || vm.desired.deleted || vm.state === "deleted") return false;
-  return localPool(view, vm.definition) === null;
+  return findLocalPool(view, vm.definition) === null;
 }
 
 /** VMs under HA that have no living node now. They need a place whatever dies next. */
-export function homelessVms(view: Pick<View, "cluster" | "nodes" | "vms" | "claimsByNode" | "pools" | "poolIdByName">): Vm[] {
+export function listDisplacedVms(view: Pick<View, "cluster" | "nodes" | "vms" | "claimsByNode" | "pools" | "poolIdByName">): Vm[] {
   const found: Vm[] = [];
   for (const vm of view.vms.values()) if (vm.state === "recovering" && vm.claim === null && isAtRisk(view, vm)) found.push(vm);
-  for (const node of view.nodes.values()) if (isAway(node)) found.push(...vmsAtRiskOn(view, node.id));
+  for (const node of view.nodes.values()) if (isNodeDown(node)) found.push(...listVmsAtRisk(view, node.id));
   return found;
 }
 
-export function vmsAtRiskOn(view: Pick<View, "cluster" | "vms" | "claimsByNode" | "pools" | "poolIdByName">, nodeId: string): Vm[] {
+export function listVmsAtRisk(view: Pick<View, "cluster" | "vms" | "claimsByNode" | "pools" | "poolIdByName">, nodeId: string): Vm[] {
   return [...(view.claimsByNode.get(nodeId) ?? [])].flatMap((id) => {
     const vm = view.vms.get(id);
     return isAtRisk(view, vm) && vm.claim?.nodeId === nodeId ? [vm] : [];
@@ -103,7 +103,7 @@ export function vmsAtRiskOn(view: Pick<View, "cluster" | "vms" | "claimsByNode" 
 }
 
 /** Zone name → its mortal nodes. Only named zones that have more of them than the goal allows to die anyway. */
-export function mortalZones(view: Pick<View, "nodes">, mortal: readonly string[], { nodes }: ToleranceGoal): Map<string, string[]> {
+export function listLiveZones(view: Pick<View, "nodes">, mortal: readonly string[], { nodes }: ToleranceGoal): Map<string, string[]> {
   const zones = Map.groupBy(mortal, (id) => view.nodes.get(id)?.zone ?? "");
   return new Map([...zones].filter(([zone, ids]) => zone !== "" && ids.length > nodes));
 }
@@ -112,7 +112,7 @@ export function mortalZones(view: Pick<View, "nodes">, mortal: readonly string[]
  * True if smaller losses must be checked too. Usually a cluster that survives a loss also survives a smaller one: fewer VMs are lost, and more room
  * is left. This is not so if a `must` policy ties VMs to one node, because a member that still lives leaves the others no choice.
  */
-export function smallerLossesCount(view: Pick<View, "policies">): boolean {
+export function mustCheckSubsets(view: Pick<View, "policies">): boolean {
   return [...view.policies.values()].some(
     ({ enabled, strength, target }) => enabled && strength === "must" && target.kind === "vms" && target.rule === "same-node",
   );

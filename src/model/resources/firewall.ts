@@ -1,6 +1,6 @@
 /** The resource kind `firewall`. */
 import type { Firewall__Output } from "../../gen/roost/v1/network.ts";
-import { type Firewall, firewallFaults, firewallSchema, isBehind } from "../network/firewall.ts";
+import { type Firewall, validateFirewall, firewallSchema, firewallAppliesTo } from "../network/firewall.ts";
 import { formatSelector } from "../resource-fields.ts";
 import type { ResourceKind } from "../resource.ts";
 
@@ -41,10 +41,10 @@ export const FIREWALL: ResourceKind<Firewall & { revision?: number }, Firewall__
   toSpec: ({ name, vms, labels, allow }) => ({ name, vms: vms.toSorted(), labels, allow }),
   toMessage(firewall, view) {
     const { name, vms, labels, allow, revision = 0 } = firewall;
-    const matched = [...view.vms.values()].filter(({ definition }) => isBehind(firewall, definition));
+    const matched = [...view.vms.values()].filter(({ definition }) => firewallAppliesTo(firewall, definition));
     return { name, vms, labels, allow, revision, matchedVms: matched.map(({ definition }) => definition.name).toSorted() };
   },
   warnings: ({ matchedVms }) => (matchedVms.length === 0 ? ["no VM matches this firewall yet"] : []),
-  validate: firewallFaults,
+  validate: validateFirewall,
   summarize: ({ allow }) => `allows ${allow.join(", ") || "nothing"}`,
 };

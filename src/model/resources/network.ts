@@ -1,28 +1,28 @@
 /** The resource kind `network`. */
 import { invalid, RoostError, type Violation } from "../../base/errors.ts";
 import type { Network__Output, NetworkNode__Output } from "../../gen/roost/v1/network.ts";
-import { blockOf, formatIp, parseIp } from "../network/address.ts";
-import { bridgeOf } from "../network/bridge.ts";
+import { cidrRange, formatIp, parseIp } from "../network/address.ts";
+import { networkBridgeName } from "../network/bridge.ts";
 import { checkNetworkConflicts } from "../network/conflicts.ts";
-import { networkFaults } from "../network/faults.ts";
+import { validateNetwork } from "../network/faults.ts";
 import {
   defaultNetwork,
   defaultRange,
-  DOMAIN,
+  DNS_DOMAIN,
   type FixedAddress,
   fixedRange,
-  gatewayOf,
+  getGateway,
   MTU,
   type Network,
-  networkNamed,
+  findNetworkByName,
   type NewNetwork,
   newNetworkSchema,
   nodeAddresses,
-  PREFIX,
-  prefixFor,
-  rangeOf,
-  subnetOf,
-  subnetText,
+  PREFIX_LENGTH,
+  computePrefixLength,
+  leaseRange,
+  subnetRange,
+  formatSubnet,
 } from "../network/network.ts";
 import { listResources, type ResourceKind } from "../resource.ts";
 import type { View } from "../view.ts";
@@ -104,20 +104,20 @@ export const NETWORK: ResourceKind<Network, Network__Output, NewNetwork> = {
   },
   toMessage(network, view) {
     const { number: _number, base: _base, prefix: _prefix, lan, ...fields } = network;
-    const { first, last } = rangeOf(network);
+    const { first, last } = leaseRange(network);
     return {
       ...fields,
       dns: network.dns ?? [],
-      subnet: subnetText(network),
+      subnet: formatSubnet(network),
       first: formatIp(first),
       last: formatIp(last),
-      gateway: gatewayOf(network) ?? "",
+      gateway: getGateway(network) ?? "",
       hostBridge: lan?.bridge ?? "",
       vlan: lan?.vlan,
-      domain: lan === undefined ? DOMAIN : "",
+      domain: lan === undefined ? DNS_DOMAIN : "",
       fixed: (network.fixed ?? []).map(({ ip, mac }) => (mac === undefined ? ip : `${ip}=${mac}`)),
       leased: [...view.leases.values()].filter(({ networkId }) => networkId === network.id).length,
-      bridge: bridgeOf(network),
+      bridge: networkBridgeName(network),
       nodes: listNetworkNodes(view, network),
     };
   },
@@ -128,7 +128,7 @@ export const NETWORK: ResourceKind<Network, Network__Output, NewNetwork> = {
       ? ["its VMs keep their DNS servers until they reboot; those with cloud-init also need `roost vm set VM --rerun`"]
       : []),
   ],
-  validate: networkFaults,
+  validate: validateNetwork,
   checkConflicts: checkNetworkConflicts,
   init(view) {
     const taken = new Set(listResources(NETWORK, view).map(({ number }) => number));
@@ -136,7 +136,7 @@ export const NETWORK: ResourceKind<Network, Network__Output, NewNetwork> = {
     while (taken.has(number)) number++;
     return { number };
   },
-  summarize: (network) => `${network.size} addresses in ${subnetText(network)}`,
+  summarize: (network) => `${network.size} addresses in ${formatSubnet(network)}`,
   usedBy: ({ id }, { leases, vms }) =>
     [...leases.values()].filter(({ networkId }) => networkId === id).map(({ vmId }) => `VM ${vms.get(vmId)?.definition.name ?? vmId}`),
 };
@@ -150,8 +150,9 @@ function readRange({ subnet, first, size, fixed, hostBridge }: Network__Output, 
   const list = fixed.length > 0 ? fixedRange(fixed.map(parseFixedAddress)) : null;
   if (subnet === "") {
     if (hostBridge !== "" || first !== "") throw invalid("subnet", "expected a subnet in CIDR notation, such as 192.168.1.0/24");
-    if (list !== null) return { ...list, prefix: prefixFor(rangeOf(list).first - 1, rangeOf(list).last - rangeOf(list).first + 1) };
-    const free = defaultRange(listResources(NETWORK, view).map(subnetOf));
+    if (list !== null)
+      return { ...list, prefix: computePrefixLength(leaseRange(list).first - 1, leaseRange(list).last - leaseRange(list).first + 1) };
+    const free = defaultRange(listResources(NETWORK, view).map(subnetRange));
     if (free === null) throw invalid("subnet", "all default subnets are in use", "choose one, such as --subnet 10.20.0.0/24");
     return { ...free, size: size || free.size };
   }
@@ -176,12 +177,12 @@ function readRange({ subnet, first, size, fixed, hostBridge }: Network__Output, 
 function parseSubnet(subnet: string): { prefix: number; block: { first: number; last: number } } {
   const [, address = "", bits] = /^(.*)\/(\d{1,2})$/.exec(subnet) ?? [];
   const [ip, prefix] = [parseIp(address), Number(bits)];
-  if (ip === null || prefix < PREFIX.shortest || prefix > PREFIX.longest)
+  if (ip === null || prefix < PREFIX_LENGTH.shortest || prefix > PREFIX_LENGTH.longest)
     throw invalid(
       "subnet",
       `expected an IPv4 subnet between /8 and /30, such as 192.168.50.0/24, not ${JSON.stringify(subnet.slice(0, 80))}`,
     );
-  const block = blockOf(ip, prefix);
+  const block = cidrRange(ip, prefix);
   if (block.first !== ip) throw invalid("subnet", `${subnet} has host bits set`, `did you mean ${formatIp(block.first)}/${prefix}?`);
   return { prefix, block };
 }
@@ -204,7 +205,7 @@ function resize({ size, fixed }: Network__Output, before: Network, updated: Read
 
 /** The MTU of the default network was measured between the nodes when the cluster was created. */
 function overlayMtu(view: View): number {
-  const standard = networkNamed(view, defaultNetwork(view) ?? "");
+  const standard = findNetworkByName(view, defaultNetwork(view) ?? "");
   return standard === null || standard.lan !== undefined ? MTU.usual : standard.mtu;
 }
 

@@ -2,16 +2,16 @@
 import { RoostError, type Violation, precondition } from "../../base/errors.ts";
 import { didYouMean } from "../../base/suggest.ts";
 import type { Policy__Output } from "../../gen/roost/v1/policy.ts";
-import { POLICY_LIMITS, policyFaults } from "../placement/policy-check.ts";
-import { conflictWith } from "../placement/policy-conflict.ts";
-import { membersOf, newPolicySchema, type Policy, type PolicyTarget } from "../placement/policy.ts";
+import { POLICY_LIMITS, validatePolicy } from "../placement/policy-check.ts";
+import { findPolicyConflict } from "../placement/policy-conflict.ts";
+import { listPolicyMembers, newPolicySchema, type Policy, type PolicyTarget } from "../placement/policy.ts";
 import { formatSelector, isUnset } from "../resource-fields.ts";
 import { listResources, type ResourceKind, type SpecContext } from "../resource.ts";
 
 type Spec = Omit<Policy, "revision">;
 
 const RULES = ["must", "must-not", "prefer", "prefer-not"] as const;
-const PLACES = ["different-nodes", "same-node"] as const;
+const AFFINITIES = ["different-nodes", "same-node"] as const;
 const NO_TARGET = { nodes: [], nodeLabels: {}, zones: [], place: "" };
 
 export const POLICY: ResourceKind<Policy, Policy__Output, Spec> = {
@@ -39,7 +39,7 @@ export const POLICY: ResourceKind<Policy, Policy__Output, Spec> = {
       example: "app=web",
     },
     rule: { type: "text", label: "Rule", help: "how strict it is; the negative rules need nodes", choices: RULES, required: true },
-    place: { type: "text", label: "Affinity", help: "keep the VMs apart or together", choices: PLACES },
+    place: { type: "text", label: "Affinity", help: "keep the VMs apart or together", choices: AFFINITIES },
     nodes: { type: "list", label: "Nodes", help: "instead of an affinity: nodes to use or avoid", example: "n1, n2" },
     nodeLabels: {
       type: "labels",
@@ -77,7 +77,7 @@ export const POLICY: ResourceKind<Policy, Policy__Output, Spec> = {
     }
     // A new target replaces the old one.
     const target = Object.entries(input).filter(([name, value]) => name in NO_TARGET && updated.has(name) && !isUnset(value));
-    const { policy, violations } = readPolicy(
+    const { policy, violations } = parsePolicy(
       target.length > 0 ? { ...input, ...NO_TARGET, ...Object.fromEntries(target) } : input,
       context,
     );
@@ -96,17 +96,17 @@ export const POLICY: ResourceKind<Policy, Policy__Output, Spec> = {
       nodeLabels: target.kind === "nodes" ? (target.labels ?? {}) : {},
       zones: target.kind === "zones" ? target.zones : [],
       place: target.kind === "vms" ? target.rule : "",
-      vms: membersOf(view, policy).map(vmName),
+      vms: listPolicyMembers(view, policy).map(vmName),
       violations: [],
     };
   },
   warnings: ({ enabled, violations }) =>
     (enabled === false ? [] : violations).map(({ vm, node, wish }) => `${vm} is running on ${node}, but ${wish}; it was not migrated`),
-  validate: (policy, view, before) => (before !== undefined && !policy.enabled ? [] : policyFaults({ ...policy, revision: 0 }, view)),
+  validate: (policy, view, before) => (before !== undefined && !policy.enabled ? [] : validatePolicy({ ...policy, revision: 0 }, view)),
   checkConflicts(policy, view) {
     if (!policy.enabled) return;
     const others = listResources(POLICY, view).filter((other) => other.enabled && other.id !== policy.id);
-    const conflict = conflictWith(view, { ...policy, revision: view.index }, others);
+    const conflict = findPolicyConflict(view, { ...policy, revision: view.index }, others);
     // A single policy may wait for nodes that join later. Policies that exclude each other would wait forever.
     if (conflict === null || conflict.policies.length < 2) return;
     throw precondition(
@@ -118,7 +118,7 @@ export const POLICY: ResourceKind<Policy, Policy__Output, Spec> = {
 };
 
 /** Converts a message to a spec and collects every validation error, so that the caller can fix them all at once. */
-export function readPolicy(input: Policy__Output, context: SpecContext<Policy>): { policy: Spec; violations: Violation[] } {
+export function parsePolicy(input: Policy__Output, context: SpecContext<Policy>): { policy: Spec; violations: Violation[] } {
   const violations: Violation[] = [];
   const choose = <const T extends string>(field: string, value: string, choices: readonly [T, ...T[]]): T => {
     const found = choices.find((choice) => choice === value);
@@ -146,7 +146,7 @@ export function readPolicy(input: Policy__Output, context: SpecContext<Policy>):
   let target: PolicyTarget = { kind: "vms", rule: "different-nodes" };
   if (hasNodes) target = { kind: "nodes", nodeIds: resolve("nodes", input.nodes, context.findNode), labels: sortKeys(input.nodeLabels) };
   else if (input.zones.length > 0) target = { kind: "zones", zones: [...new Set(input.zones)] };
-  else if (input.place !== "") target = { kind: "vms", rule: choose("place", input.place, PLACES) };
+  else if (input.place !== "") target = { kind: "vms", rule: choose("place", input.place, AFFINITIES) };
 
   const { name, enabled = true, weight = 1 } = input;
   const policy = {
@@ -162,7 +162,7 @@ export function readPolicy(input: Policy__Output, context: SpecContext<Policy>):
   // Names that were not found are already reported, as the user typed them.
   const reported = new Set(violations.map(({ field }) => field));
   const isNew = ({ field }: Violation): boolean => !reported.has(field) && !(field === "nodes" && reported.size > 0);
-  return { policy, violations: [...violations, ...policyFaults({ ...policy, revision: 0 }, context.view).filter(isNew)] };
+  return { policy, violations: [...violations, ...validatePolicy({ ...policy, revision: 0 }, context.view).filter(isNew)] };
 }
 
 function sortKeys(labels: Readonly<Record<string, string>>): Record<string, string> {

@@ -1,15 +1,15 @@
 /** The resource kind `pool`. Its driver validates the settings (src/api/resource-hooks.ts). */
 import { precondition } from "../../base/errors.ts";
-import { flag, like, oneOf, optional, record, text } from "../../base/schema.ts";
+import { flag, objectSchema, oneOf, optional, record, text } from "../../base/schema.ts";
 import { formatBytes } from "../../base/units.ts";
 import type { Pool__Output, PoolOnNode__Output } from "../../gen/roost/v1/pool.ts";
-import { poolsOf } from "../placement/placement.ts";
+import { listRequiredPools } from "../placement/placement.ts";
 import { formatLabels } from "../resource-fields.ts";
 import { listResources, type ResourceKind } from "../resource.ts";
 import { poolMountFindings } from "../storage/mount.ts";
-import { placeOf, type Pool, poolSecretPlace } from "../storage/pool.ts";
+import { poolLocation, type Pool, poolSecretPath } from "../storage/pool.ts";
 import type { View } from "../view.ts";
-import { definitionsOf } from "../vm.ts";
+import { listDefinitions } from "../vm.ts";
 
 export type PoolSpec = Omit<Pool, "proven" | "takeOver" | "createdAtMs" | "revision">;
 
@@ -48,7 +48,7 @@ export const POOL: ResourceKind<Pool, Pool__Output, PoolSpec> = {
   example: "vms --path /srv/vms --shared",
   deleteWarning: "roost will forget the pool and its images. The files will not be deleted.",
 
-  schema: like<PoolSpec>({
+  schema: objectSchema<PoolSpec>({
     id: text,
     name: text,
     kind: text,
@@ -85,9 +85,9 @@ export const POOL: ResourceKind<Pool, Pool__Output, PoolSpec> = {
   warnings: (pool) => [...listPoolProblems(pool), ...pool.findings.map((one) => `${one.nodes.join(", ")}: it ${one.message}; ${one.hint}`)],
   checkConflicts(pool, view) {
     const others = listResources(POOL, view).filter(({ id }) => id !== pool.id);
-    const twin = others.find((other) => other.kind === pool.kind && placeOf(other) === placeOf(pool));
+    const twin = others.find((other) => other.kind === pool.kind && poolLocation(other) === poolLocation(pool));
     if (twin !== undefined)
-      throw precondition(`${placeOf(pool)} is the ${pool.path === undefined ? "place" : "folder"} of pool ${twin.name} already`);
+      throw precondition(`${poolLocation(pool)} is the ${pool.path === undefined ? "place" : "folder"} of pool ${twin.name} already`);
     // The outer pool would list the inner pool's disks under a second name, with no owner.
     const nested = others.find((other) => isInside(other.path, pool.path) || isInside(pool.path, other.path));
     if (nested !== undefined)
@@ -96,15 +96,15 @@ export const POOL: ResourceKind<Pool, Pool__Output, PoolSpec> = {
         "give each pool a folder of its own",
       );
   },
-  summarize: (pool) => `${pool.kind} pool at ${placeOf(pool)}${pool.shared ? ", shared" : ""}`,
+  summarize: (pool) => `${pool.kind} pool at ${poolLocation(pool)}${pool.shared ? ", shared" : ""}`,
   usedBy: ({ name }, { vms }) =>
     [...vms.values()]
-      .filter((vm) => definitionsOf(vm).some((definition) => poolsOf(definition).includes(name)))
+      .filter((vm) => listDefinitions(vm).some((definition) => listRequiredPools(definition).includes(name)))
       .map(({ definition }) => `VM ${definition.name}`),
   mapSecrets(pool, replace) {
     if (pool.secrets === undefined) return pool;
     const secrets = Object.entries(pool.secrets).map(
-      ([key, value]) => [key, replace({ place: poolSecretPlace(pool.id, key), text: value })] as const,
+      ([key, value]) => [key, replace({ place: poolSecretPath(pool.id, key), text: value })] as const,
     );
     return { ...pool, secrets: Object.fromEntries(secrets) };
   },

@@ -1,13 +1,13 @@
 /** The resource kind `port-forward`: a port on every node that leads to a port of a VM, wherever the VM runs. */
 import { invalid, RoostError, precondition } from "../../base/errors.ts";
-import { like, oneOf, text, whole } from "../../base/schema.ts";
+import { objectSchema, oneOf, text, wholeNumber } from "../../base/schema.ts";
 import type { PortForward__Output } from "../../gen/roost/v1/network.ts";
-import { findPortConflict, type Forward, portText } from "../network/forward.ts";
+import { findPortConflict, type ForwardedPort, formatPort } from "../network/forward.ts";
 import type { Lease } from "../network/lease.ts";
 import { listResources, type ResourceKind, sortedRows, type SpecContext } from "../resource.ts";
 
 /** It is deleted with the lease of `ip`, so it never leads to the next VM that gets the address. */
-export interface PortForward extends Forward {
+export interface PortForward extends ForwardedPort {
   name: string;
   ip: string;
   vmId: string;
@@ -33,7 +33,7 @@ export const PORT_FORWARD: ResourceKind<PortForward, PortForward__Output, Spec> 
     network: { type: "text", label: "Network", help: "needed if the VM is in more than one routed network" },
   },
   columns: [
-    { label: "Port", cell: portText },
+    { label: "Port", cell: formatPort },
     { label: "VM", cell: ({ vm }) => vm },
     { label: "Destination", cell: ({ ip, vmPort }) => `${ip}:${vmPort}` },
     { label: "Network", cell: ({ network }) => network },
@@ -41,7 +41,7 @@ export const PORT_FORWARD: ResourceKind<PortForward, PortForward__Output, Spec> 
   example: "ssh-web1 --port 2222 --vm web1 --vm-port 22",
   deleteWarning: "The port will be closed. Established connections will continue.",
 
-  schema: like<Spec>({ name: text, protocol: oneOf("tcp", "udp"), port: whole, vmPort: whole, ip: text, vmId: text }),
+  schema: objectSchema<Spec>({ name: text, protocol: oneOf("tcp", "udp"), port: wholeNumber, vmPort: wholeNumber, ip: text, vmId: text }),
   toSpec(input, context) {
     const { name, protocol, port, vmPort } = input;
     if (!["", "tcp", "udp"].includes(protocol)) throw invalid("protocol", "expected tcp or udp");
@@ -63,10 +63,10 @@ export const PORT_FORWARD: ResourceKind<PortForward, PortForward__Output, Spec> 
   checkConflicts(forward, view) {
     if (view.leases.get(forward.ip)?.vmId !== forward.vmId)
       throw new RoostError({ kind: "conflict", reason: `the VM has just released the address ${forward.ip}` }, "try again");
-    const other = listResources(PORT_FORWARD, view).find((row) => row.name !== forward.name && portText(row) === portText(forward));
-    if (other !== undefined) throw precondition(`port forward ${other.name} already uses ${portText(forward)}`, "choose another port");
+    const other = listResources(PORT_FORWARD, view).find((row) => row.name !== forward.name && formatPort(row) === formatPort(forward));
+    if (other !== undefined) throw precondition(`port forward ${other.name} already uses ${formatPort(forward)}`, "choose another port");
   },
-  summarize: (forward, { vms }) => `${portText(forward)} leads to port ${forward.vmPort} of VM ${vms.get(forward.vmId)?.definition.name}`,
+  summarize: (forward, { vms }) => `${formatPort(forward)} leads to port ${forward.vmPort} of VM ${vms.get(forward.vmId)?.definition.name}`,
   // Level 4 stored port forwards in the leases, without names. The raise to level 5 moves them into the table.
   builtIn: ({ leases }) =>
     [...leases.values()].flatMap(({ ip, vmId, forwards = [] }) =>

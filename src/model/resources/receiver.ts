@@ -1,10 +1,10 @@
 /** The resource kind `receiver`: a webhook or a list of email addresses that is notified of alerts. */
 import { invalid } from "../../base/errors.ts";
-import { like, oneOf, optional, text, whole } from "../../base/schema.ts";
+import { objectSchema, oneOf, optional, text, wholeNumber } from "../../base/schema.ts";
 import { formatDurationExact } from "../../base/units.ts";
 import type { Receiver__Output } from "../../gen/roost/v1/alert.ts";
-import { deliverySchema, type Receiver, receiverFaults } from "../alert.ts";
-import { receiverPlace } from "../keyring.ts";
+import { deliverySchema, type Receiver, validateReceiver } from "../alert.ts";
+import { receiverSecretPath } from "../keyring.ts";
 import type { ResourceKind } from "../resource.ts";
 
 type Spec = Pick<Receiver, "name" | "by" | "secret" | "least" | "repeatMs">;
@@ -53,7 +53,13 @@ export const RECEIVER: ResourceKind<Receiver, Receiver__Output, Spec> = {
   example: "admins --to ann@example.org --from roost@example.org --server smtp://roost@mail.example.org:587 --password-file pw",
   deleteWarning: "It will no longer be notified of alerts, and its URL or password will be erased.",
 
-  schema: like<Spec>({ name: text, by: deliverySchema, secret: optional(text), least: oneOf("error", "warning"), repeatMs: whole }),
+  schema: objectSchema<Spec>({
+    name: text,
+    by: deliverySchema,
+    secret: optional(text),
+    least: oneOf("error", "warning"),
+    repeatMs: wholeNumber,
+  }),
   toSpec(input, { before }) {
     const { name, minSeverity, repeatMs = DAY_MS } = input;
     if (!["", "warning", "error"].includes(minSeverity))
@@ -75,10 +81,10 @@ export const RECEIVER: ResourceKind<Receiver, Receiver__Output, Spec> = {
     problem,
     revision,
   }),
-  validate: receiverFaults,
+  validate: validateReceiver,
   summarize: ({ by }) => `notified by ${by.kind === "mail" ? "email" : "webhook"}`,
   mapSecrets: (row, replace) =>
-    row.secret === undefined ? row : { ...row, secret: replace({ place: receiverPlace(row.name), text: row.secret }) },
+    row.secret === undefined ? row : { ...row, secret: replace({ place: receiverSecretPath(row.name), text: row.secret }) },
 };
 
 function readWebhook({ url }: Receiver__Output, before: Receiver | undefined): Pick<Spec, "by" | "secret"> {

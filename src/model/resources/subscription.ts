@@ -1,5 +1,5 @@
 /** The resource kind `subscription`: a cursor into the event stream. The cluster stores it, so a consumer can resume from any machine. */
-import { like, text } from "../../base/schema.ts";
+import { objectSchema, text } from "../../base/schema.ts";
 import type { Subscription__Output } from "../../gen/roost/v1/subscription.ts";
 import type { ResourceKind } from "../resource.ts";
 import type { View } from "../view.ts";
@@ -31,7 +31,7 @@ export const SUBSCRIPTION: ResourceKind<Subscription, Subscription__Output, Pick
   example: "billing",
   deleteWarning: "Its consumer will lose its position in the event stream.",
 
-  schema: like({ owner: text, name: text }),
+  schema: objectSchema({ owner: text, name: text }),
   toSpec: ({ name }, { owner, before }) => ({ owner: before?.owner ?? owner, name }),
   toMessage(subscription, view) {
     const { name, owner, acknowledged, acknowledgedAtMs, revision } = subscription;

@@ -1,8 +1,8 @@
 /** The resource kind `vdc`. Quotas are enforced in src/state/quotas.ts. */
-import { like, optional, text, whole } from "../../base/schema.ts";
+import { objectSchema, optional, text, wholeNumber } from "../../base/schema.ts";
 import type { Vdc__Output } from "../../gen/roost/v1/vdc.ts";
 import { type Column, type ResourceKind, sortedRows } from "../resource.ts";
-import { type Quota, USAGE_KEYS, USAGE_TEXTS, type Vdc, vdcOf } from "../vdc.ts";
+import { type Quota, USAGE_KEYS, USAGE_LABELS, type Vdc, getVdcName } from "../vdc.ts";
 import { DEFAULT_VDC } from "../vm.ts";
 
 type Spec = Pick<Vdc, "name" | "description" | "quota">;
@@ -20,7 +20,7 @@ export const QUOTA_FIELDS = {
 } as const satisfies Record<keyof Quota, keyof Vdc__Output>;
 
 function usageColumn(label: string, key: keyof Quota): Column<Vdc__Output> {
-  const format = USAGE_TEXTS[key].text;
+  const format = USAGE_LABELS[key].text;
   const cell = (vdc: Vdc__Output): string => {
     const limit = vdc[QUOTA_FIELDS[key]] ?? null;
     return `${format(vdc.used?.[key] ?? 0)}${limit === null ? "" : ` of ${format(limit)}`}`;
@@ -28,7 +28,7 @@ function usageColumn(label: string, key: keyof Quota): Column<Vdc__Output> {
   return { label, cell, numeric: true };
 }
 
-const limit = optional(whole);
+const limit = optional(wholeNumber);
 
 export const VDC: ResourceKind<Vdc, Vdc__Output, Spec> = {
   name: "vdc",
@@ -59,10 +59,10 @@ export const VDC: ResourceKind<Vdc, Vdc__Output, Spec> = {
   example: "shop --max-vms 20 --max-cpus 40 --max-memory 128GiB --max-disk 2TiB",
   deleteWarning: "Users will lose their roles in it.",
 
-  schema: like<Spec>({
+  schema: objectSchema<Spec>({
     name: text,
     description: optional(text),
-    quota: like<Quota>({ vms: limit, cpus: limit, memoryMib: limit, diskBytes: limit, ips: limit, definitionBytes: limit }),
+    quota: objectSchema<Quota>({ vms: limit, cpus: limit, memoryMib: limit, diskBytes: limit, ips: limit, definitionBytes: limit }),
   }),
   toSpec(input) {
     const limits = USAGE_KEYS.flatMap((key) => (input[QUOTA_FIELDS[key]] === undefined ? [] : [[key, input[QUOTA_FIELDS[key]]] as const]));
@@ -79,8 +79,8 @@ export const VDC: ResourceKind<Vdc, Vdc__Output, Spec> = {
     ...USAGE_KEYS.filter((key) => (quota[key] ?? 0) < 0).map((key) => ({ field: QUOTA_FIELDS[key], message: "expected 0 or more" })),
   ],
   usedBy({ name }, { vms, trash, volumes }) {
-    const live = sortedRows(vms).filter(({ definition }) => vdcOf(definition) === name);
-    const trashed = sortedRows(trash).filter(({ vm }) => vdcOf(vm.definition) === name);
+    const live = sortedRows(vms).filter(({ definition }) => getVdcName(definition) === name);
+    const trashed = sortedRows(trash).filter(({ vm }) => getVdcName(vm.definition) === name);
     const loose = sortedRows(volumes).filter(({ vdc, vmId, inPlace }) => vdc === name && vmId === null && inPlace !== true);
     return [
       ...live.map(({ definition }) => `VM ${definition.name}`),

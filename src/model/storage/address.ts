@@ -27,6 +27,6 @@ export interface NetworkAddress {
 }
 
 /** For people. */
-export function addressText(address: DiskAddress): string {
+export function formatDiskAddress(address: DiskAddress): string {
   return address.kind === "network" ? `${address.protocol}:${address.name}` : address.path;
 }

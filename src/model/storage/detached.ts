@@ -23,7 +23,7 @@ export function describeRescue(vmName: string, disks: readonly DetachedDisk[]): 
 }
 
 /** @throws RoostError `precondition` if there are any such disks */
-export function refuseIfDetached(vmName: string, disks: readonly DetachedDisk[]): void {
+export function requireNoDetached(vmName: string, disks: readonly DetachedDisk[]): void {
   if (disks.length === 0) return;
   throw new RoostError(
     { kind: "precondition", reason: `vm ${vmName}: ${describeDetached(disks)}` },

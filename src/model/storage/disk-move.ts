@@ -2,36 +2,36 @@
 import type { Task } from "../task/task.ts";
 import type { View } from "../view.ts";
 import type { DiskDefinition, VmDefinition } from "../vm.ts";
-import { formerNvramsOf } from "./nvram.ts";
+import { listPossibleNvramDisks } from "./nvram.ts";
 import { isOwnDisk } from "./written.ts";
 
 /** What has to be copied: the VM's own disks that lie elsewhere, and the files that its firmware and TPM may have beside them. */
-export function toMove({ disks }: Pick<VmDefinition, "disks">, pool: string): DiskDefinition[] {
-  return [...disks, ...formerNvramsOf(disks)].filter((disk) => isOwnDisk(disk) && disk.pool !== pool);
+export function listDisksToMove({ disks }: Pick<VmDefinition, "disks">, pool: string): DiskDefinition[] {
+  return [...disks, ...listPossibleNvramDisks(disks)].filter((disk) => isOwnDisk(disk) && disk.pool !== pool);
 }
 
 /** The definition after the move. Files that the VM uses in place stay where they are. */
-export function withDisksIn(definition: VmDefinition, pool: string): VmDefinition {
+export function withDisksInPool(definition: VmDefinition, pool: string): VmDefinition {
   return { ...definition, disks: definition.disks.map((disk) => (isOwnDisk(disk) ? { ...disk, pool } : disk)) };
 }
 
 /** The move among the unfinished tasks of a VM. */
-export function moveAmong(tasks: readonly (Task | undefined)[]): Task | undefined {
+export function findDiskMoveTask(tasks: readonly (Task | undefined)[]): Task | undefined {
   return tasks.find((task) => task?.action === "move-disks");
 }
 
 /** The command for people. A VM that runs has to be shut down first, and is started again. */
-export function moveCommands(name: string, pool: string, runs: boolean): string {
+export function formatDiskMoveCommand(name: string, pool: string, runs: boolean): string {
   const move = `roost vm move-disks ${name} --pool ${pool} --wait`;
   return runs ? `roost vm shutdown ${name} --wait && ${move} && roost vm start ${name}` : move;
 }
 
 /** What frees a VM that a local pool ties to its node, for people. */
-export function wayOut({ pools }: Pick<View, "pools">, { name, disks }: VmDefinition, runs: boolean): string {
+export function localPoolHint({ pools }: Pick<View, "pools">, { name, disks }: VmDefinition, runs: boolean): string {
   const shared = [...pools.values()].filter((pool) => pool.shared).map((pool) => pool.name);
   if (disks.every((disk) => !isOwnDisk(disk) || shared.includes(disk.pool)))
     return `${name} uses a file of that pool in place, such as a CD or a kernel: name a copy in a shared pool, or remove it (roost vm edit ${name})`;
   const [only = "POOL"] = shared.length === 1 ? shared : [];
   const first = shared.length === 0 ? "make a shared pool (roost pool create --shared), then " : "";
-  return `${first}move its disks to ${shared.length === 0 ? "it" : "a shared pool"}: ${moveCommands(name, only, runs)}`;
+  return `${first}move its disks to ${shared.length === 0 ? "it" : "a shared pool"}: ${formatDiskMoveCommand(name, only, runs)}`;
 }

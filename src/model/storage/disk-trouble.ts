@@ -2,26 +2,26 @@
  * Guests that their hypervisor paused because a disk could not be read or written (STO-13). Nothing is lost by this. The guest continues at the same
  * place, and repeats the same request. Pure.
  */
-import { like, list, oneOf, text } from "../../base/schema.ts";
+import { objectSchema, list, oneOf, text } from "../../base/schema.ts";
 import type { Vm } from "../vm.ts";
 
-export interface DiskTrouble {
+export interface DiskIoError {
   /** `io-error`: any problem except missing space, as far as the hypervisor knows. */
   cause: "no-space" | "io-error";
   /** Targets of the disks; empty: the hypervisor did not say. */
   disks: string[];
 }
 
-export const diskTroubleSchema = like<DiskTrouble>({ cause: oneOf("no-space", "io-error"), disks: list(text) });
+export const diskIoErrorSchema = objectSchema<DiskIoError>({ cause: oneOf("no-space", "io-error"), disks: list(text) });
 
-const FIRST_WAIT_MS = 5_000;
+const INITIAL_DELAY_MS = 5_000;
 /** If a guest is paused again sooner than this after it was let go on, that did not help. */
-const HELPED_MS = 60_000;
+const STABLE_AFTER_MS = 60_000;
 /** How many times in a row the guest is let go on automatically without success. */
-export const RESUME_TRIES = 5;
+export const MAX_RESUME_ATTEMPTS = 5;
 
 /** `pool local is full on n1: disk vda cannot be written`. */
-export function troubleText({ definition }: Pick<Vm, "definition">, { cause, disks }: DiskTrouble, node: string): string {
+export function formatDiskIoError({ definition }: Pick<Vm, "definition">, { cause, disks }: DiskIoError, node: string): string {
   const troubled = definition.disks.filter(({ target }) => disks.includes(target));
   const pools = [...new Set((troubled.length === 0 ? definition.disks : troubled).map(({ pool }) => pool))].join(", ");
   const which = disks.length === 0 ? "a disk" : `disk ${disks.join(", ")}`;
@@ -36,8 +36,8 @@ export function resumeAtMs({ history, stateSinceMs }: Pick<Vm, "history" | "stat
   for (let i = history.length - 1; i >= 2; i -= 2) {
     const [before, ran, stopped] = [history[i - 2], history[i - 1], history[i]];
     if (before?.state !== "paused" || ran?.state !== "running" || stopped?.state !== "paused") break;
-    if (stopped.atMs - ran.atMs >= HELPED_MS) break;
+    if (stopped.atMs - ran.atMs >= STABLE_AFTER_MS) break;
     tries++;
   }
-  return tries >= RESUME_TRIES ? null : stateSinceMs + FIRST_WAIT_MS * 2 ** tries;
+  return tries >= MAX_RESUME_ATTEMPTS ? null : stateSinceMs + INITIAL_DELAY_MS * 2 ** tries;
 }

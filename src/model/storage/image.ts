@@ -3,23 +3,23 @@
  * `image`, or several if nodes have copies in pools of their own. Pure.
  */
 import { RoostError } from "../../base/errors.ts";
-import { IMAGE_PREFIX, imageOf } from "../../base/image-name.ts";
+import { IMAGE_PREFIX, parseImageName } from "../../base/image-name.ts";
 import type { View } from "../view.ts";
-import { claimsOf } from "../claims.ts";
-import { isAnswering } from "../node.ts";
+import { listClaims } from "../claims.ts";
+import { isResponsive } from "../node.ts";
 import type { Vm } from "../vm.ts";
-import { roomOf } from "./room.ts";
-import { needsSource, nodesWith, referenceTo, type Volume } from "./volume.ts";
+import { getSpaceLevel } from "./room.ts";
+import { needsSource, listNodesWithPool, volumeReference, type Volume } from "./volume.ts";
 
 /** The copies of each image, by its name. They have the same `POOL/FILE`. */
-export function imagesIn({ volumes }: Pick<View, "volumes">): Map<string, Volume[]> {
+export function groupImageCopies({ volumes }: Pick<View, "volumes">): Map<string, Volume[]> {
   const copies = [...volumes.values()].filter(({ image }) => image !== undefined);
   return Map.groupBy(copies, ({ image }) => image!);
 }
 
 /** @throws RoostError `exists` if there is an image of that name */
-export function refuseTaken(view: Pick<View, "volumes">, name: string): void {
-  if (!imagesIn(view).has(name)) return;
+export function requireImageNameFree(view: Pick<View, "volumes">, name: string): void {
+  if (!groupImageCopies(view).has(name)) return;
   throw new RoostError({ kind: "exists", what: "image", name }, "roost image delete removes it; or choose another name");
 }
 
@@ -30,44 +30,44 @@ export function refuseTaken(view: Pick<View, "volumes">, name: string): void {
 export function imageSources(view: Pick<View, "volumes">, made: readonly (string | null)[] = []): Map<string, string> {
   const sources = new Map<string, string>();
   for (const source of made) {
-    const name = source === null ? null : imageOf(source);
+    const name = source === null ? null : parseImageName(source);
     if (source !== null && name !== null) sources.set(name, source);
   }
-  for (const [name, copies] of imagesIn(view)) {
+  for (const [name, copies] of groupImageCopies(view)) {
     const usable = copies.find(({ state }) => state !== "deleting");
-    if (usable !== undefined && !sources.has(name)) sources.set(name, referenceTo(usable));
+    if (usable !== undefined && !sources.has(name)) sources.set(name, volumeReference(usable));
   }
   return sources;
 }
 
 /** A node may be lost for good, so an image in pools of the nodes' own is kept on this many. */
-const KEPT_ON = 2;
+const MIN_IMAGE_COPIES = 2;
 
 /** What is to be copied to another node: images that VMs there are waiting for, and those that only one node has. */
-export function wantedCopies(view: View): { name: string; nodeId: string }[] {
-  const local = new Map([...imagesIn(view)].filter(([, copies]) => isLocal(copies)));
+export function listMissingCopies(view: View): { name: string; nodeId: string }[] {
+  const local = new Map([...groupImageCopies(view)].filter(([, copies]) => isLocal(copies)));
   if (local.size === 0) return [];
   const wanted = new Map<string, { name: string; nodeId: string }>();
   const want = (name: string, nodeId: string): void => void wanted.set(`${name} ${nodeId}`, { name, nodeId });
   const inUse = new Set<string>();
   for (const vm of view.vms.values())
-    for (const { nodeId } of claimsOf(vm))
-      for (const { name, here } of imagesFor(view, local, vm, nodeId)) {
+    for (const { nodeId } of listClaims(vm))
+      for (const { name, here } of listRequiredImages(view, local, vm, nodeId)) {
         inUse.add(name);
         if (here === undefined) want(name, nodeId);
       }
   const isReachable = ({ nodeId }: Volume): boolean => {
     const node = view.nodes.get(nodeId ?? "");
-    return node !== undefined && isAnswering(node);
+    return node !== undefined && isResponsive(node);
   };
   for (const [name, copies] of local) {
     const [first] = copies;
     const pool = view.pools.get(view.poolIdByName.get(first?.pool ?? "") ?? "");
     // The next failover needs a copy on a node that is up, so an image in use replaces the copies on failed nodes.
-    if (pool === undefined || (inUse.has(name) ? copies.filter(isReachable) : copies).length >= KEPT_ON) continue;
-    const other = nodesWith(view.nodes.values(), pool).find((id) => {
+    if (pool === undefined || (inUse.has(name) ? copies.filter(isReachable) : copies).length >= MIN_IMAGE_COPIES) continue;
+    const other = listNodesWithPool(view.nodes.values(), pool).find((id) => {
       const status = view.nodes.get(id)?.info?.pools.find(({ poolId }) => poolId === pool.id);
-      return status !== undefined && roomOf(status) === "enough" && copies.every(({ nodeId }) => nodeId !== id);
+      return status !== undefined && getSpaceLevel(status) === "enough" && copies.every(({ nodeId }) => nodeId !== id);
     });
     if (other !== undefined) want(name, other);
   }
@@ -80,7 +80,7 @@ function isLocal(copies: readonly Volume[]): boolean {
 }
 
 /** Images in pools of the nodes' own that the VM needs to start, or to get new disks and CDs while it runs, each with the copy that the node has. */
-export function imagesFor(
+export function listRequiredImages(
   view: Pick<View, "volumes">,
   images: ReadonlyMap<string, readonly Volume[]>,
   vm: Vm,
@@ -89,11 +89,11 @@ export function imagesFor(
   const needed = [...vm.definition.disks, ...(vm.plugging?.disks ?? [])].filter((disk) => needsSource(view, vm, disk));
   const sources = new Set(needed.map(({ source }) => source));
   return [...images]
-    .filter(([, copies]) => isLocal(copies) && copies.some((volume) => sources.has(referenceTo(volume))))
+    .filter(([, copies]) => isLocal(copies) && copies.some((volume) => sources.has(volumeReference(volume))))
     .map(([name, copies]) => ({ name, here: copies.find((volume) => volume.nodeId === nodeId) }));
 }
 
 /** The file of an image in its pool. */
-export function imageFile(name: string): string {
+export function imageFileName(name: string): string {
   return `${IMAGE_PREFIX}${name}`;
 }

@@ -2,7 +2,7 @@
  * What the file system of a shared pool means for HA (HA-20): how long the image locks of a dead node stay, and what is wrong with the mount. Pure.
  */
 
-import { poolOfReference } from "../placement/placement.ts";
+import { parsePoolName } from "../placement/placement.ts";
 import type { View } from "../view.ts";
 import type { VmDefinition } from "../vm.ts";
 import type { Pool } from "./pool.ts";
@@ -35,7 +35,7 @@ const SHORT_LEASE_MS = 15_000;
 const AFTER_LEASE_MS = 10_000;
 
 /** Other file systems that several hosts can mount, with what is known of them. */
-const REMOTE: Readonly<Record<string, string>> = {
+const NETWORK_FILESYSTEMS: Readonly<Record<string, string>> = {
   ceph: "CephFS",
   "fuse.glusterfs": "GlusterFS",
   cifs: "SMB",
@@ -47,7 +47,7 @@ const REMOTE: Readonly<Record<string, string>> = {
 };
 
 /** How long after a dead node's last heartbeat its disks there may still be locked, ms; Infinity: until it is back. */
-export function lockedForMs(mount: PoolMount): number {
+export function lockTimeoutMs(mount: PoolMount): number {
   if (isNfs3(mount)) return hasNoLocks(mount) ? 0 : Infinity;
   return mount.leaseMs === undefined ? 0 : mount.leaseMs + AFTER_LEASE_MS;
 }
@@ -55,7 +55,7 @@ export function lockedForMs(mount: PoolMount): number {
 /**
  * The pool whose locks on the VM's disks stay longest after this node's death, and until how long after its last heartbeat. Null: there are no locks.
  */
-export function lockLeftBy(
+export function findStaleLock(
   view: Pick<View, "nodes" | "poolIdByName">,
   definition: VmDefinition,
   nodeId: string,
@@ -63,9 +63,9 @@ export function lockLeftBy(
   const mounts = new Map(view.nodes.get(nodeId)?.info?.pools.map(({ poolId, mount }) => [poolId, mount]));
   const locked = definition.disks.filter((disk) => !disk.readonly && disk.shareable !== true);
   const locks = locked.flatMap((disk) => {
-    const pool = disk.source !== null && !disk.clone ? poolOfReference(disk.source) : disk.pool;
+    const pool = disk.source !== null && !disk.clone ? parsePoolName(disk.source) : disk.pool;
     const mount = mounts.get(view.poolIdByName.get(pool) ?? "");
-    return mount === undefined ? [] : [{ pool, ms: lockedForMs(mount) }];
+    return mount === undefined ? [] : [{ pool, ms: lockTimeoutMs(mount) }];
   });
   const ms = Math.max(0, ...locks.map((lock) => lock.ms));
   return ms === 0 ? null : (locks.find((lock) => lock.ms === ms) ?? null);
@@ -87,7 +87,7 @@ export function poolMountFindings(view: Pick<View, "nodes">, pool: Pool): (Mount
 
 /** What an operator should change, each with the command. */
 export function mountFindings(mount: PoolMount): MountFinding[] {
-  const name = REMOTE[mount.type];
+  const name = NETWORK_FILESYSTEMS[mount.type];
   if (name !== undefined) {
     return [
       {
@@ -103,41 +103,41 @@ export function mountFindings(mount: PoolMount): MountFinding[] {
     const what = hasNoLocks(mount)
       ? "is mounted without locks between nodes (NFS version 3, nolock): nothing at the disk prevents a second writer"
       : "is NFS version 3, which keeps a dead node's locks until that node is back: its VMs wait for it";
-    found.push({ severity: "error", what, do: mountLine(mount) });
+    found.push({ severity: "error", what, do: formatMountCommand(mount) });
   } else if (mount.leaseMs !== undefined && mount.leaseMs > SHORT_LEASE_MS) {
     found.push({
       severity: "warning",
       what: `keeps a dead node's locks for ${mount.leaseMs / 1_000} s (the NFS server's lease): its VMs start elsewhere only after that`,
-      do: `on ${serverOf(mount)}: put lease-time=10 and grace-time=10 under [nfsd] in /etc/nfs.conf, then: systemctl restart nfs-server`,
+      do: `on ${mountServer(mount)}: put lease-time=10 and grace-time=10 under [nfsd] in /etc/nfs.conf, then: systemctl restart nfs-server`,
     });
   }
-  if (optionsOf(mount).some((option) => option === "soft" || option === "softerr")) {
+  if (mountOptions(mount).some((option) => option === "soft" || option === "softerr")) {
     found.push({
       severity: "warning",
       what: "is mounted soft: when the server does not answer for a while, guests get I/O errors and are paused instead of waiting",
-      do: mountLine(mount),
+      do: formatMountCommand(mount),
     });
   }
   return found;
 }
 
-function optionsOf(mount: PoolMount): string[] {
+function mountOptions(mount: PoolMount): string[] {
   return mount.options.split(",");
 }
 
 function isNfs3(mount: PoolMount): boolean {
-  return mount.type === "nfs" && !optionsOf(mount).some((option) => option.startsWith("vers=4"));
+  return mount.type === "nfs" && !mountOptions(mount).some((option) => option.startsWith("vers=4"));
 }
 
 function hasNoLocks(mount: PoolMount): boolean {
-  return optionsOf(mount).some((option) => option === "nolock" || (option.startsWith("local_lock=") && option !== "local_lock=none"));
+  return mountOptions(mount).some((option) => option === "nolock" || (option.startsWith("local_lock=") && option !== "local_lock=none"));
 }
 
-function serverOf({ source }: PoolMount): string {
+function mountServer({ source }: PoolMount): string {
   return /^(\[[^\]]+\]|[^:]+):/.exec(source)?.[1] ?? "the server";
 }
 
 /** NFS takes these options only when it is mounted, not with a remount. */
-function mountLine({ source, at }: PoolMount): string {
+function formatMountCommand({ source, at }: PoolMount): string {
   return `stop its VMs on this node, umount ${at}, and mount it again; in /etc/fstab: ${source} ${at} nfs4 vers=4.2,hard,_netdev 0 0`;
 }

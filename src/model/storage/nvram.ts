@@ -9,28 +9,28 @@ import { isOwnDisk } from "./written.ts";
 type Machine = Pick<VmDefinition, "firmware" | "tpm" | "disks">;
 
 /** Each firmware has a volume of its own, because one that was made without secure boot has no keys for it. */
-const OF_FIRMWARE: Readonly<Record<Firmware, string>> = { uefi: "nvram", "uefi-secure": "nvramsecure" };
-const OF_TPM = "tpm";
+const FIRMWARE_TARGETS: Readonly<Record<Firmware, string>> = { uefi: "nvram", "uefi-secure": "nvramsecure" };
+const TPM_TARGET = "tpm";
 
 /** The volumes as disks of the VM. Empty: its machine needs none, or the VM has no disk of its own. */
-export function nvramsOf({ firmware, tpm, disks }: Machine): DiskDefinition[] {
-  return asDisks(disks, [...(firmware === undefined ? [] : [OF_FIRMWARE[firmware]]), ...(tpm === true ? [OF_TPM] : [])]);
+export function listNvramDisks({ firmware, tpm, disks }: Machine): DiskDefinition[] {
+  return toDisks(disks, [...(firmware === undefined ? [] : [FIRMWARE_TARGETS[firmware]]), ...(tpm === true ? [TPM_TARGET] : [])]);
 }
 
 /** All that the VM may have, also those of a firmware that it had before. */
-export function formerNvramsOf(disks: readonly DiskDefinition[]): DiskDefinition[] {
-  return asDisks(disks, [...Object.values(OF_FIRMWARE), OF_TPM]);
+export function listPossibleNvramDisks(disks: readonly DiskDefinition[]): DiskDefinition[] {
+  return toDisks(disks, [...Object.values(FIRMWARE_TARGETS), TPM_TARGET]);
 }
 
 export function isNvram({ target }: Pick<DiskDefinition, "target">): boolean {
-  return isOfTpm({ target }) || Object.values(OF_FIRMWARE).includes(target);
+  return isTpmState({ target }) || Object.values(FIRMWARE_TARGETS).includes(target);
 }
 
-export function isOfTpm({ target }: Pick<DiskDefinition, "target">): boolean {
-  return target === OF_TPM;
+export function isTpmState({ target }: Pick<DiskDefinition, "target">): boolean {
+  return target === TPM_TARGET;
 }
 
-function asDisks(disks: readonly DiskDefinition[], targets: readonly string[]): DiskDefinition[] {
+function toDisks(disks: readonly DiskDefinition[], targets: readonly string[]): DiskDefinition[] {
   const beside = disks.find((disk) => isOwnDisk(disk) && !disk.readonly);
   if (beside === undefined) return [];
   const rest = {

@@ -1,5 +1,5 @@
 /** A place where volumes are stored (STO-1). */
-import { flag, like, object, oneOf, optional, record, text, whole } from "../../base/schema.ts";
+import { flag, objectSchema, object, oneOf, optional, record, text, wholeNumber } from "../../base/schema.ts";
 
 export interface Pool {
   id: string;
@@ -32,7 +32,7 @@ export function defaultPool(id: string): Omit<Pool, "createdAtMs" | "revision"> 
 }
 
 /** The pool for disks and images whose owner names none: the shared one, because HA recovers VMs there; else `default`. Null if it is not clear which. */
-export function usualPool({ pools }: { pools: ReadonlyMap<string, Pool> }): string | null {
+export function preferredPool({ pools }: { pools: ReadonlyMap<string, Pool> }): string | null {
   const all = [...pools.values()];
   const shared = all.filter((pool) => pool.shared);
   if (shared.length > 0) return shared.length === 1 ? shared[0]!.name : null;
@@ -40,7 +40,7 @@ export function usualPool({ pools }: { pools: ReadonlyMap<string, Pool> }): stri
 }
 
 /** Binds an encrypted setting to its pool and key. */
-export function poolSecretPlace(poolId: string, key: string): string {
+export function poolSecretPath(poolId: string, key: string): string {
   return `pool/${poolId}/${key}`;
 }
 
@@ -50,14 +50,14 @@ export function poolSettings({ path, settings }: Pick<Pool, "path" | "settings">
 }
 
 /** Where the pool is, for people, and to distinguish pools of the same kind: the path of a folder, or `portal=san target=iqn.x`. */
-export function placeOf({ path, settings = {} }: Pick<Pool, "path" | "settings">): string {
+export function poolLocation({ path, settings = {} }: Pick<Pool, "path" | "settings">): string {
   const others = Object.keys(settings).toSorted();
   if (path === undefined && others.length === 0) return "each node's data folder";
   return [...(path === undefined ? [] : [path]), ...others.map((key) => `${key}=${settings[key]}`)].join(" ");
 }
 
 /** A pool as it is asked for. */
-export const newPoolSchema = like<Omit<Pool, "secrets" | "createdAtMs" | "revision">>({
+export const newPoolSchema = objectSchema<Omit<Pool, "secrets" | "createdAtMs" | "revision">>({
   id: text,
   name: text,
   kind: text,
@@ -66,5 +66,5 @@ export const newPoolSchema = like<Omit<Pool, "secrets" | "createdAtMs" | "revisi
   shared: flag,
   proven: optional(oneOf(true)),
   confined: optional(oneOf(true)),
-  takeOver: optional(object({ nodeId: text, index: whole })),
+  takeOver: optional(object({ nodeId: text, index: wholeNumber })),
 });

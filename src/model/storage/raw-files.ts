@@ -1,8 +1,8 @@
 /** Which files of a pool are raw according to the cluster's records. Pure. */
 import type { View } from "../view.ts";
-import { definitionsOf, type Vm } from "../vm.ts";
+import { listDefinitions, type Vm } from "../vm.ts";
 import type { Pool } from "./pool.ts";
-import { nodeOf } from "./volume.ts";
+import { volumeNodeId } from "./volume.ts";
 import { isOwnDisk } from "./written.ts";
 
 export interface RawFile {
@@ -24,12 +24,12 @@ export function listRawFiles(view: View, pool: Pick<Pool, "name" | "shared">, no
   for (const volume of view.volumes.values()) {
     // The row of a file that is used in place keeps the format of its first user, so those files are taken from the VMs below.
     if (volume.pool !== pool.name || volume.format !== "raw" || volume.inPlace === true || volume.file.endsWith(".raw")) continue;
-    if (isHere(nodeOf(view, volume))) files.push({ name: volume.file, isConfirmed: true });
+    if (isHere(volumeNodeId(view, volume))) files.push({ name: volume.file, isConfirmed: true });
   }
   const prefix = `${pool.name}/`;
   for (const vm of [...view.vms.values(), ...[...view.trash.values()].map((trashed) => trashed.vm)]) {
     if (!isHere(vm.claim?.nodeId ?? vm.homeNodeId)) continue;
-    for (const { disks } of definitionsOf(vm))
+    for (const { disks } of listDefinitions(vm))
       for (const disk of disks)
         if (!isOwnDisk(disk) && !disk.readonly && disk.format === "raw" && disk.source?.startsWith(prefix) === true)
           files.push({ name: disk.source.slice(prefix.length), isConfirmed: mayHaveRun(vm) });

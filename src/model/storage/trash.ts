@@ -12,9 +12,9 @@ export interface TrashedVm {
 }
 
 /** No more are kept, because their definitions are in memory. */
-export const TRASH_MAX = 10_000;
+export const MAX_TRASHED_VMS = 10_000;
 
 /** True if there is something to keep: disks of its own that were made. */
-export function isWorthKeeping({ definition, homeNodeId, claim }: Vm): boolean {
+export function hasDataToKeep({ definition, homeNodeId, claim }: Vm): boolean {
   return (claim !== null || homeNodeId !== null) && definition.disks.some(isOwnDisk);
 }

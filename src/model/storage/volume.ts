@@ -1,9 +1,9 @@
 /** Volumes: the data of disks, each a file of a pool (STO-3). Pure. */
 import { RoostError } from "../../base/errors.ts";
-import { like, nullable, oneOf, optional, text, whole } from "../../base/schema.ts";
+import { objectSchema, nullable, oneOf, optional, text, wholeNumber } from "../../base/schema.ts";
 import type { Node } from "../node.ts";
 import type { View } from "../view.ts";
-import { DEFAULT_VDC, definitionsOf, type DiskDefinition, type Vm, type VmDefinition } from "../vm.ts";
+import { DEFAULT_VDC, listDefinitions, type DiskDefinition, type Vm, type VmDefinition } from "../vm.ts";
 import type { Pool } from "./pool.ts";
 import { legacyVmId, legacyVolumeId, newVolumeFileName, vmFileName } from "./volume-names.ts";
 import { isOwnDisk, isWritten } from "./written.ts";
@@ -45,8 +45,8 @@ export interface Volume {
   /** `planned`: it is made when its VM starts. `making`: its data are being copied, and the row is deleted if this fails. */
   state: "planned" | "making" | "ready" | "deleting";
   /**
-   * The source of its data: `POOL/FILE`, a path on the node that copied it, an address (`isAddress`), an upload (`uploadOf`) or another volume
-   * (`capturedFrom`); empty: none.
+   * The source of its data: `POOL/FILE`, a path on the node that copied it, an address (`isUrlSource`), an upload (`parseUploadSource`) or another volume
+   * (`parseCaptureSource`); empty: none.
    */
   source: string;
   /**
@@ -59,39 +59,39 @@ export interface Volume {
 }
 
 /** Facts that only the node that made it knows. */
-export type VolumeFacts = Pick<Volume, "format" | "sizeBytes" | "checksum">;
+export type VolumeMetadata = Pick<Volume, "format" | "sizeBytes" | "checksum">;
 
-export const volumeFactsSchema = like<VolumeFacts>({
+export const volumeMetadataSchema = objectSchema<VolumeMetadata>({
   format: nullable(oneOf("raw", "qcow2")),
-  sizeBytes: nullable(whole),
+  sizeBytes: nullable(wholeNumber),
   checksum: optional(text),
 });
 
 /** The name that definitions use: `POOL/FILE`. */
-export function referenceTo({ pool, file }: Pick<Volume, "pool" | "file">): string {
+export function volumeReference({ pool, file }: Pick<Volume, "pool" | "file">): string {
   return `${pool}/${file}`;
 }
 
 /** True for a source that is downloaded. */
-export function isAddress(source: string): boolean {
+export function isUrlSource(source: string): boolean {
   return /^https?:\/\//i.test(source);
 }
 
 /** What a source `upload:NAME/BYTES` means; null if it is none. The size is there so that nothing half becomes a volume. */
-export function uploadOf(source: string): { name: string; bytes: number } | null {
+export function parseUploadSource(source: string): { name: string; bytes: number } | null {
   const [, name, bytes] = /^upload:([\w-]{1,64})\/(\d{1,15})$/.exec(source) ?? [];
   return name === undefined ? null : { name, bytes: Number(bytes) };
 }
 
 /** The `POOL/FILE` of the volume that a source `volume:POOL/FILE what it was` means, and what that was, for people; null if it is none. */
-export function capturedFrom(source: string): { reference: string; what: string } | null {
+export function parseCaptureSource(source: string): { reference: string; what: string } | null {
   const [, reference, what = ""] = /^volume:(\S+) (.+)$/.exec(source) ?? [];
   return reference === undefined ? null : { reference, what };
 }
 
 /** A source for people. */
-export function sourceText(source: string): string {
-  return capturedFrom(source)?.what ?? (uploadOf(source) === null ? source : "an upload");
+export function formatSource(source: string): string {
+  return parseCaptureSource(source)?.what ?? (parseUploadSource(source) === null ? source : "an upload");
 }
 
 export function diskVolumeId(vmId: string, { volumeId, target }: DiskDefinition): string {
@@ -106,7 +106,7 @@ export function findAttachedVolume({ volumes }: Pick<View, "volumes">, vmId: str
 
 /** Includes the volumes of disks that the VM is about to get or lose. */
 export function listAttachedVolumes(view: Pick<View, "volumes">, vm: Vm): Volume[] {
-  return [...new Set(definitionsOf(vm).flatMap(({ disks }) => disks.flatMap((disk) => findAttachedVolume(view, vm.id, disk) ?? [])))];
+  return [...new Set(listDefinitions(vm).flatMap(({ disks }) => disks.flatMap((disk) => findAttachedVolume(view, vm.id, disk) ?? [])))];
 }
 
 /**
@@ -140,7 +140,7 @@ export function inheritVolumeIds(wanted: VmDefinition, present: readonly DiskDef
 }
 
 /** The rows that the disks of a VM get if they have none yet. They are `planned` until the disks were made. */
-export function volumesOf(vm: Vm, atMs: number, revision: number): Volume[] {
+export function buildVmVolumes(vm: Vm, atMs: number, revision: number): Volume[] {
   const { definition, homeNodeId, id: vmId } = vm;
   return definition.disks.map((disk): Volume => {
     const { volumeId, source, sizeBytes, format } = disk;
@@ -166,7 +166,7 @@ export function volumesOf(vm: Vm, atMs: number, revision: number): Volume[] {
 }
 
 /** The node that has it on its own disk. Null: all nodes see it, or it is not made yet. */
-export function nodeOf(view: Pick<View, "vms" | "trash" | "pools" | "poolIdByName">, { pool, nodeId, vmId }: Volume): string | null {
+export function volumeNodeId(view: Pick<View, "vms" | "trash" | "pools" | "poolIdByName">, { pool, nodeId, vmId }: Volume): string | null {
   if (view.pools.get(view.poolIdByName.get(pool) ?? "")?.shared !== false) return null;
   const vm = view.vms.get(vmId ?? "") ?? view.trash.get(vmId ?? "")?.vm;
   return nodeId ?? vm?.claim?.nodeId ?? vm?.homeNodeId ?? null;
@@ -177,48 +177,48 @@ export function needsSource({ volumes }: Pick<View, "volumes">, vm: Vm, disk: Di
   return !isOwnDisk(disk) || !isWritten(vm, disk.target) || volumes.get(diskVolumeId(vm.id, disk))?.state === "planned";
 }
 
-type Using = Pick<View, "vms" | "trash" | "volumes" | "cluster">;
+type VolumeView = Pick<View, "vms" | "trash" | "volumes" | "cluster">;
 
 /** VMs that need the volume, as a disk or boot file, or because they will copy a disk from it. In order of their numbers. */
-export function usersOf(view: Using, volume: Volume): Vm[] {
+export function listVolumeUsers(view: VolumeView, volume: Volume): Vm[] {
   const owner = view.vms.get(volume.vmId ?? "");
-  return owner === undefined ? naming(view, volume) : [owner];
+  return owner === undefined ? listReferencingVms(view, volume) : [owner];
 }
 
 /** Disks of the VM that other VMs need. VMs that were deleted do not count, so that two of them cannot keep each other. */
-export function lentDisksOf(view: Using, vm: Vm): { volume: Volume; users: Vm[] }[] {
+export function listSharedDisks(view: VolumeView, vm: Vm): { volume: Volume; users: Vm[] }[] {
   return vm.definition.disks.flatMap((disk) => {
     const volume = findAttachedVolume(view, vm.id, disk);
     if (volume === undefined || volume.state === "planned") return [];
-    const users = naming(view, volume).filter(({ id, desired }) => id !== vm.id && view.vms.has(id) && !desired.deleted);
+    const users = listReferencingVms(view, volume).filter(({ id, desired }) => id !== vm.id && view.vms.has(id) && !desired.deleted);
     return users.length === 0 ? [] : [{ volume, users }];
   });
 }
 
-function naming(view: Using, volume: Volume): Vm[] {
-  const reference = referenceTo(volume);
+function listReferencingVms(view: VolumeView, volume: Volume): Vm[] {
+  const reference = volumeReference(volume);
   // Any node can get an image from the one that has it.
   const onlyOn = volume.image === undefined ? volume.nodeId : null;
   const needs = (vm: Vm): boolean =>
     (onlyOn === null || vm.homeNodeId === null || vm.homeNodeId === onlyOn) &&
-    definitionsOf(vm).some(
+    listDefinitions(vm).some(
       ({ boot, disks }) =>
         boot?.kernel === reference ||
         boot?.initrd === reference ||
         disks.some((disk) => disk.source === reference && needsSource(view, vm, disk)),
     );
-  return withTrashed(view)
+  return listVmsWithTrashed(view)
     .filter(needs)
     .toSorted((a, b) => a.number - b.number);
 }
 
 /** All VMs. One in the trash may come back. */
-export function withTrashed({ vms, trash }: Pick<View, "vms" | "trash">): Vm[] {
+export function listVmsWithTrashed({ vms, trash }: Pick<View, "vms" | "trash">): Vm[] {
   return [...vms.values(), ...[...(trash?.values() ?? [])].map(({ vm }) => vm)];
 }
 
 /** Nodes that reach the volume's pool now, in order of their peer ids. */
-export function nodesWith(nodes: Iterable<Node>, pool: Pool): string[] {
+export function listNodesWithPool(nodes: Iterable<Node>, pool: Pool): string[] {
   return [...nodes]
     .filter((node) => node.state === "ready" && node.info?.pools.some(({ poolId, available }) => poolId === pool.id && available) === true)
     .toSorted((a, b) => a.peerId - b.peerId)

@@ -10,7 +10,7 @@ export function isOwnDisk(disk: Pick<DiskDefinition, "source" | "clone">): boole
 }
 
 /** Own disks that a VM has before a change and not after it. */
-export function lostDisks(before: readonly DiskDefinition[], after: readonly DiskDefinition[]): DiskDefinition[] {
+export function listRemovedDisks(before: readonly DiskDefinition[], after: readonly DiskDefinition[]): DiskDefinition[] {
   return before.filter((disk) => isOwnDisk(disk) && !after.some(({ target }) => target === disk.target));
 }
 
@@ -20,14 +20,14 @@ export function isWritten(vm: Pick<Vm, "written" | "history">, target: string): 
 }
 
 /** Says it for each disk that the VM has now, so that a disk which is added later does not seem to have been written. */
-export function withKnownWritten(vm: Vm): Vm {
+export function initWritten(vm: Vm): Vm {
   if (vm.written !== undefined) return vm;
   const written = vm.definition.disks.filter((disk) => isOwnDisk(disk) && isWritten(vm, disk.target));
   return { ...vm, written: Object.fromEntries(written.map(({ target }) => [target, 0])) };
 }
 
 /** A guest of this generation is about to start, or to get these disks while it runs. */
-export function withWritten(vm: Vm, generation: number, disks: readonly DiskDefinition[] = vm.definition.disks): Vm {
+export function markWritten(vm: Vm, generation: number, disks: readonly DiskDefinition[] = vm.definition.disks): Vm {
   const { givenUp: _, ...row } = vm;
   const own = disks.filter(isOwnDisk);
   const since = (target: string): number => vm.written?.[target] ?? (isWritten(vm, target) ? 0 : generation);
@@ -35,20 +35,20 @@ export function withWritten(vm: Vm, generation: number, disks: readonly DiskDefi
 }
 
 /** The start of this generation was undone, and nothing of it ran. */
-export function withoutWritten(vm: Vm, generation: number): Vm {
+export function unmarkWritten(vm: Vm, generation: number): Vm {
   if (vm.written === undefined) return vm;
   return { ...vm, written: Object.fromEntries(Object.entries(vm.written).filter(([, since]) => since !== generation)) };
 }
 
 /** The VM does not have these disks any more. If it gets others with the same targets, they are made anew. */
-export function withoutDisks(vm: Vm, targets: readonly string[]): Vm {
+export function forgetDisks(vm: Vm, targets: readonly string[]): Vm {
   if (targets.length === 0) return vm;
   const written = Object.fromEntries(Object.entries(vm.written ?? {}).filter(([target]) => !targets.includes(target)));
   return { ...vm, written, givenUp: [...new Set([...(vm.givenUp ?? []), ...targets])].toSorted() };
 }
 
 /** The data of these disks are lost for good. If the volumes are still missing at the next start, they are made again. */
-export function withGivenUp(vm: Vm, targets: readonly string[]): Vm {
+export function markAbandoned(vm: Vm, targets: readonly string[]): Vm {
   const kept = vm.definition.disks.filter(({ target }) => isWritten(vm, target) && !targets.includes(target));
   const written = Object.fromEntries(kept.map(({ target }) => [target, vm.written?.[target] ?? 0]));
   return { ...vm, written, givenUp: [...new Set([...(vm.givenUp ?? []), ...targets])].toSorted() };

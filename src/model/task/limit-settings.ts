@@ -7,13 +7,13 @@ import type { Node } from "../node.ts";
 import { defaultSettings, parseSetting, SETTING_RULES, type SettingKey } from "../settings.ts";
 import type { PoolKind } from "./job-rule.ts";
 
-type Part = "size" | "byvdc" | "faststatechanges";
+type LimitField = "size" | "byvdc" | "faststatechanges";
 
-const BASE: Record<PoolKind, string> = { compute: "openSession", device: "device.openSession", backup: "backup.openSession" };
+const BASE_KEYS: Record<PoolKind, string> = { compute: "openSession", device: "device.openSession", backup: "backup.openSession" };
 
 /** The value for this kind, otherwise the general one. */
-export function limitSetting(cluster: Cluster | null, pool: PoolKind, driver: string, part: Part): string | number {
-  const base = part === "size" ? BASE[pool] : `${BASE[pool]}.${part}`;
+export function limitSetting(cluster: Cluster | null, pool: PoolKind, driver: string, part: LimitField): string | number {
+  const base = part === "size" ? BASE_KEYS[pool] : `${BASE_KEYS[pool]}.${part}`;
   const own = cluster?.limits?.[`${driver}.${base}`];
   return own ?? (cluster?.settings ?? defaultSettings())[base as SettingKey];
 }
@@ -21,7 +21,7 @@ export function limitSetting(cluster: Cluster | null, pool: PoolKind, driver: st
 const LIMIT_KEY = /^([a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?)\.((?:device\.|backup\.)?openSession(?:\.byvdc|\.faststatechanges)?)$/;
 
 /** The general key that a key with a prefix replaces, and the prefix; null for any other key. */
-export function limitKey(key: string): { kind: string; base: SettingKey } | null {
+export function parseLimitKey(key: string): { kind: string; base: SettingKey } | null {
   const found = LIMIT_KEY.exec(key);
   const [, kind, base] = found ?? [];
   if (kind === undefined || base === undefined || !Object.hasOwn(SETTING_RULES, base)) return null;
@@ -31,7 +31,7 @@ export function limitKey(key: string): { kind: string; base: SettingKey } | null
 
 /** The same as `parseSetting`, for a key with a prefix; null for any other key. */
 export function parseLimit(key: string, text: string): { ok: true; value: string | number } | { ok: false; expected: string } | null {
-  const known = limitKey(key);
+  const known = parseLimitKey(key);
   if (known === null) return null;
   const parsed = parseSetting(known.base, text);
   return parsed.ok ? { ok: true, value: parsed.value } : parsed;
@@ -42,7 +42,7 @@ export function ignoredLimits(cluster: Cluster | null, nodes: Iterable<Node>): {
   const infos = [...nodes].flatMap(({ info }) => (info === null ? [] : [info]));
   const found: { key: string; why: string }[] = [];
   for (const key of Object.keys(cluster?.limits ?? {}).toSorted()) {
-    const { kind, base } = limitKey(key) ?? { kind: "", base: key };
+    const { kind, base } = parseLimitKey(key) ?? { kind: "", base: key };
     const compute = infos.find((info) => info.driver === kind);
     if (base.startsWith("device.") && compute?.devices === true)
       found.push({

@@ -2,7 +2,7 @@
  * How many operations run at the same time on one connection (LIM-1): a node's hypervisor or a cloud endpoint, a network device, a backup manager. It
  * says which pool a job's slot comes from, and how large the pool is. The orchestrator, the appliers and `roost limits` use it.
  */
-import { placeOf } from "./task-flow.ts";
+import { findPlaceJob } from "./task-flow.ts";
 import type { Job, Task } from "./task.ts";
 import { JOBS } from "./task-definitions.ts";
 import type { PoolKind } from "./job-rule.ts";
@@ -36,37 +36,38 @@ export interface Connection {
 }
 
 /** The connection that a job on that node needs; null if the node does not have it. */
-export function connectionOf(task: Task, job: Job, node: Node): Connection | null {
+export function findJobConnection(task: Task, job: Job, node: Node): Connection | null {
   const { pool } = JOBS[job.name];
   if (pool === null) return null;
-  if (pool === "compute") return task.action === "recover" ? { ...computeOf(node), vdcs: false, recovery: true } : computeOf(node);
+  if (pool === "compute")
+    return task.action === "recover" ? { ...computeConnection(node), vdcs: false, recovery: true } : computeConnection(node);
   const found = node.info?.connections?.find((one) => one.pool === pool && one.name === task.connection);
   if (found === undefined) return null;
   // LIM-6: one endpoint, one pool.
-  if (pool === "device" && node.info?.devices === true && found.driver === node.info.driver) return computeOf(node);
+  if (pool === "device" && node.info?.devices === true && found.driver === node.info.driver) return computeConnection(node);
   return { pool, id: found.name, driver: found.driver, sessions: found.maxSessions, vdcs: found.vdcs };
 }
 
-export function computeOf(node: Node): Connection {
+export function computeConnection(node: Node): Connection {
   const { info } = node;
   const sessions = info === null ? null : Math.min(info.maxSessions ?? info.cpus, info.cpus);
   return { pool: "compute", id: node.id, driver: info?.driver ?? "", sessions, vdcs: info?.vdcs === true };
 }
 
 /** The slot that a job holds from when it is sent until it is answered; null: it needs none (LIM-4, LIM-5). */
-export function slotOf(cluster: Cluster | null, task: Task, job: Job, connection: Connection): Slot | null {
+export function getJobSlot(cluster: Cluster | null, task: Task, job: Job, connection: Connection): Slot | null {
   const { takes } = JOBS[job.name];
   if (takes === "none") return null;
-  const { key, size, fast } = poolOf(cluster, connection, task.vdc);
+  const { key, size, fast } = getSlotPool(cluster, connection, task.vdc);
   const deploys = `${key}/deploys`;
-  const isDeploy = placeOf(task) !== undefined;
+  const isDeploy = findPlaceJob(task) !== undefined;
   if (takes === "state-change" && fast) return isDeploy && job.name === "power-on" ? { key: deploys, size: null, deploys: null } : null;
   // Each power-on follows its configure at once. So the number of deploys must be limited when they begin (LIM-7 e).
   return { key, size, deploys: fast && isDeploy ? { key: deploys, size: 2 * size } : null };
 }
 
 /** The pool of a connection for a vdc. */
-export function poolOf(
+export function getSlotPool(
   cluster: Cluster | null,
   connection: Connection,
   vdc: string,
@@ -84,7 +85,7 @@ export function poolOf(
 }
 
 /** True if the slot is free. @param used slots in use by key */
-export function isFree(slot: Slot | null, used: (key: string) => number): boolean {
+export function isSlotFree(slot: Slot | null, used: (key: string) => number): boolean {
   if (slot === null || slot.size === null) return true;
   const taken = used(slot.key);
   return taken < slot.size && (slot.deploys === null || taken + used(slot.deploys.key) < slot.deploys.size);

@@ -8,7 +8,7 @@ const sequence = (...of: JobTree[]): JobTree => ({ kind: "sequence", of });
 
 const START = sequence(job("place"), job("configure"), job("power-on"));
 
-export const DEFINITIONS: Record<TaskAction, JobTree> = {
+export const TASK_DEFINITIONS: Record<TaskAction, JobTree> = {
   deploy: START,
   recover: START,
   shutdown: sequence(job("shutdown"), job("wait-for-power-off")),
@@ -30,22 +30,22 @@ export const DEFINITIONS: Record<TaskAction, JobTree> = {
 };
 
 /** The tree as the jobs of a new task, in the order in which it is written. */
-export function jobsOf(tree: JobTree): Job[] {
+export function flattenJobs(tree: JobTree): Job[] {
   const jobs: Job[] = [];
-  lay(tree, "", [], jobs);
+  appendJobs(tree, "", [], jobs);
   return jobs;
 }
 
 /** @returns the paths of the jobs for which the next one has to wait */
-function lay(tree: JobTree, path: string, after: readonly string[], jobs: Job[]): readonly string[] {
+function appendJobs(tree: JobTree, path: string, after: readonly string[], jobs: Job[]): readonly string[] {
   if (tree.kind === "job") {
     const own = path === "" ? "0" : path;
     jobs.push(newJob(own, tree.name, after));
     return [own];
   }
   const paths = tree.of.map((part, i) => ({ part, at: path === "" ? String(i) : `${path}.${i}` }));
-  if (tree.kind === "concurrent") return paths.flatMap(({ part, at }) => lay(part, at, after, jobs));
-  return paths.reduce((before, { part, at }) => lay(part, at, before, jobs), after);
+  if (tree.kind === "concurrent") return paths.flatMap(({ part, at }) => appendJobs(part, at, after, jobs));
+  return paths.reduce((before, { part, at }) => appendJobs(part, at, before, jobs), after);
 }
 
 function newJob(path: string, name: JobName, after: readonly string[]): Job {
@@ -138,6 +138,6 @@ export const JOBS: Record<JobName, JobRule> = {
   ...WORKER_JOBS,
 };
 
-export function isHypervisors(name: JobName): name is HypervisorJob {
+export function isHypervisorJob(name: JobName): name is HypervisorJob {
   return Object.hasOwn(JOBS, name) && JOBS[name].pool === "compute";
 }

@@ -1,40 +1,40 @@
 /** Which jobs of a task may be sent next, as far as the task itself decides. Pure functions of the row. */
-import { FINISHED, type Job, type JobName, type Task } from "./task.ts";
+import { FINISHED_STATES, type Job, type JobName, type Task } from "./task.ts";
 
 /** Jobs that are not sent to a worker. Their state follows from what is applied to the VM. */
-export const TOLD: ReadonlySet<JobName> = new Set<JobName>(["place", "migrate"]);
+export const WORKERLESS_JOBS: ReadonlySet<JobName> = new Set<JobName>(["place", "migrate"]);
 
-export interface Turn {
+export interface ReadyJob {
   job: Job;
   undo: boolean;
 }
 
 /** Jobs that could be sent to workers now. `retryAtMs`, slots and nodes are checked elsewhere. */
-export function sendable(task: Task): Turn[] {
-  if (FINISHED.has(task.state)) return [];
-  const turns: Turn[] = [];
+export function listReadyJobs(task: Task): ReadyJob[] {
+  if (FINISHED_STATES.has(task.state)) return [];
+  const turns: ReadyJob[] = [];
   for (const job of task.jobs) {
-    if (TOLD.has(job.name)) continue;
+    if (WORKERLESS_JOBS.has(job.name)) continue;
     if (task.state === "rolling-back") {
-      if (mayUndo(task, job)) turns.push({ job, undo: true });
-    } else if (mayStart(task, job)) turns.push({ job, undo: false });
+      if (canUndoJob(task, job)) turns.push({ job, undo: true });
+    } else if (canStartJob(task, job)) turns.push({ job, undo: false });
   }
   return turns;
 }
 
 /** After it, a domain of the claim's generation may run. */
-export function mayRun(job: Job, undo: boolean): boolean {
+export function canRunGuest(job: Job, undo: boolean): boolean {
   return job.name === "power-on" && !undo;
 }
 
 /** It waits, and all before it is done. */
-export function mayStart(task: Task, job: Job): boolean {
+export function canStartJob(task: Task, job: Job): boolean {
   if (job.state !== "waiting" || (task.state !== "waiting" && task.state !== "running")) return false;
-  return job.after.every((path) => jobAt(task, path)?.state === "done");
+  return job.after.every((path) => findJob(task, path)?.state === "done");
 }
 
 /** Jobs are undone in reverse order: nothing after this one is left to undo, or still needs an answer. */
-export function mayUndo(task: Task, job: Job): boolean {
+export function canUndoJob(task: Task, job: Job): boolean {
   if (job.state !== "undo-waiting" || task.state !== "rolling-back") return false;
   const later = new Set([job.path]);
   // Jobs are in the order of the tree, so the ones that follow are later in the list.
@@ -46,26 +46,26 @@ export function mayUndo(task: Task, job: Job): boolean {
   return true;
 }
 
-export function jobAt(task: Task, path: string): Job | undefined {
+export function findJob(task: Task, path: string): Job | undefined {
   return task.jobs.find((job) => job.path === path);
 }
 
 /** The job that the scheduler does; undefined for tasks without one. */
-export function placeOf(task: Task): Job | undefined {
+export function findPlaceJob(task: Task): Job | undefined {
   return task.jobs.find((job) => job.name === "place");
 }
 
 /** The job of a live migration; undefined for tasks without one. */
-export function migrationOf(task: Task): Job | undefined {
+export function findMigrationJob(task: Task): Job | undefined {
   return task.jobs.find((job) => job.name === "migrate");
 }
 
 /** A task that ends with the VM running. */
-export function isStart(task: Task): boolean {
+export function isStartTask(task: Task): boolean {
   return task.action === "deploy" || task.action === "recover";
 }
 
 /** A task that ends with the VM off, or gone. */
-export function isEnd(task: Task): boolean {
+export function isStopTask(task: Task): boolean {
   return task.action === "shutdown" || task.action === "force-shutdown" || task.action === "delete";
 }

@@ -1,7 +1,7 @@
 /** Whose turn it is. If tasks touch the same thing, and one of them changes it, the older one goes first. All others run at the same time. Pure. */
 import type { View } from "../view.ts";
 import { JOBS } from "./task-definitions.ts";
-import type { Task, Use } from "./task.ts";
+import type { Task, ResourceUse } from "./task.ts";
 
 /** The key of a VM's background lane in `View.tasksByObject`. Code that looks at the VM's own queue never sees these tasks. */
 export function backgroundQueue(vmId: string): string {
@@ -14,28 +14,28 @@ export function queueKey({ object, jobs }: Pick<Task, "object" | "jobs">): strin
 }
 
 /** Everything that a task touches: its queue, which it has for itself, and what it uses. */
-export function touchedBy(task: Task): readonly Use[] {
+export function listTaskUses(task: Task): readonly ResourceUse[] {
   return [{ kind: task.object.kind, id: queueKey(task), access: "exclusive" }, ...(task.uses ?? [])];
 }
 
 /** The key in `View.tasksByUse` for tasks that use a thing in one way. */
-export function useKey({ id, access }: Pick<Use, "id" | "access">): string {
+export function useKey({ id, access }: Pick<ResourceUse, "id" | "access">): string {
   return `${access} ${id}`;
 }
 
 type Queues = Pick<View, "tasksByObject" | "tasksByUse">;
 
 /** Unfinished tasks that cannot run at the same time as one that touches the thing in this way, including itself. */
-export function* rivalsFor({ id, access }: Use, { tasksByObject, tasksByUse }: Queues): Generator<string> {
+export function* conflictingTaskIds({ id, access }: ResourceUse, { tasksByObject, tasksByUse }: Queues): Generator<string> {
   yield* tasksByObject.get(id) ?? [];
   yield* tasksByUse.get(useKey({ id, access: "exclusive" })) ?? [];
   if (access === "exclusive") yield* tasksByUse.get(useKey({ id, access: "shared" })) ?? [];
 }
 
 /** An older task that must end before this one may begin; undefined: it is this task's turn. */
-export function taskBefore(view: Queues & { tasks: Pick<View["tasks"], "get"> }, task: Task): Task | undefined {
-  for (const use of touchedBy(task)) {
-    for (const id of rivalsFor(use, view)) {
+export function findBlockingTask(view: Queues & { tasks: Pick<View["tasks"], "get"> }, task: Task): Task | undefined {
+  for (const use of listTaskUses(task)) {
+    for (const id of conflictingTaskIds(use, view)) {
       const other = view.tasks.get(id);
       if (other !== undefined && other.number < task.number) return other;
     }

@@ -3,7 +3,7 @@
  * state, which is the queue (TSK-3); the leader's orchestrator sends jobs, agents do them and answer. What each action and
  * job is stands in task-definitions.ts.
  */
-import { like, nullable, number, oneOf, text } from "../../base/schema.ts";
+import { objectSchema, nullable, number, oneOf, text } from "../../base/schema.ts";
 import type { HistoryEntry } from "../vm.ts";
 import type { VmJob, WorkerJob } from "./worker-jobs.ts";
 
@@ -86,7 +86,7 @@ export interface Step {
   detail: string;
 }
 
-export const stepSchema = like<Step>({ atMs: number, name: text, detail: text });
+export const stepSchema = objectSchema<Step>({ atMs: number, name: text, detail: text });
 
 export interface JobProgress {
   what: string;
@@ -96,7 +96,7 @@ export interface JobProgress {
   unit: "bytes" | "percent";
 }
 
-export const jobProgressSchema = like<JobProgress>({
+export const jobProgressSchema = objectSchema<JobProgress>({
   what: text,
   done: number,
   total: nullable(number),
@@ -142,17 +142,17 @@ export interface TaskError {
   hint: string;
 }
 
-export const taskErrorSchema = like<TaskError>({ code: text, message: text, hint: text });
+export const taskErrorSchema = objectSchema<TaskError>({ code: text, message: text, hint: text });
 
 export type TaskState = "waiting" | "running" | "rolling-back" | "done" | "failed" | "cancelled" | "unknown";
 
-export const FINISHED: ReadonlySet<TaskState> = new Set<TaskState>(["done", "failed", "cancelled", "unknown"]);
+export const FINISHED_STATES: ReadonlySet<TaskState> = new Set<TaskState>(["done", "failed", "cancelled", "unknown"]);
 
 /** What a task can be about. */
 export type ObjectKind = "vm" | "volume" | "image" | "network" | "node";
 
 /** Something that a task needs beside its object: `shared` with other tasks that only read it, or `exclusive`. */
-export interface Use {
+export interface ResourceUse {
   kind: ObjectKind;
   id: string;
   access: "shared" | "exclusive";
@@ -166,7 +166,7 @@ export interface Task {
   /** What it changes. No two tasks change one object at the same time (task-turn.ts). */
   object: { kind: ObjectKind; id: string; name: string };
   /** Absent: nothing. */
-  uses?: readonly Use[];
+  uses?: readonly ResourceUse[];
   /** Whose share of the slots it takes (LIM-3, LIM-8). */
   vdc: string;
   state: TaskState;
@@ -217,6 +217,6 @@ export function isTaskId(id: string): boolean {
 }
 
 /** The worker has it: to be done, or to be undone. */
-export function isSent(job: Job): boolean {
+export function isDispatched(job: Job): boolean {
   return job.state === "sent" || job.state === "undo-sent";
 }

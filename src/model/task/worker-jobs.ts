@@ -2,13 +2,13 @@
  * Declares the jobs that a node's worker runs, with the schemas of their parameters and results. Each needs a handler in
  * src/agent/jobs/handlers.ts. See docs/checklists/new-job.md.
  */
-import { faultOf, type Form, list, object, oneOf, optional, text, type TypeOf, whole } from "../../base/schema.ts";
-import { volumeFactsSchema } from "../storage/volume.ts";
+import { validateSchema, type SchemaNode, list, object, oneOf, optional, text, type Infer, wholeNumber } from "../../base/schema.ts";
+import { volumeMetadataSchema } from "../storage/volume.ts";
 import type { JobRule } from "./job-rule.ts";
 
 interface JobDeclaration extends JobRule {
-  params: Form;
-  result: Form;
+  params: SchemaNode;
+  result: SchemaNode;
   /** A worker repeats its jobs after a crash. */
   repeatable: true;
 }
@@ -39,8 +39,8 @@ export const VM_JOBS = {
           target: text,
           volume: text,
           status: oneOf("ok", "not-created", "missing", "replaced"),
-          sizeBytes: whole,
-          allocatedBytes: whole,
+          sizeBytes: wholeNumber,
+          allocatedBytes: wholeNumber,
         }),
       ),
     }),
@@ -63,7 +63,7 @@ export const WORKER_JOBS = {
     ...DEFAULTS,
     limit: "volume.importTimeoutMs",
     undo: "delete the copy",
-    result: object({ volume: volumeFactsSchema }),
+    result: object({ volume: volumeMetadataSchema }),
   },
   "copy-disks": {
     ...DEFAULTS,
@@ -78,8 +78,8 @@ export const WORKER_JOBS = {
 
 export type VmJob = keyof typeof VM_JOBS;
 export type WorkerJob = keyof typeof WORKER_JOBS;
-export type JobParams<Name extends WorkerJob> = TypeOf<(typeof WORKER_JOBS)[Name]["params"]>;
-export type JobResult<Name extends WorkerJob> = TypeOf<(typeof WORKER_JOBS)[Name]["result"]>;
+export type JobParams<Name extends WorkerJob> = Infer<(typeof WORKER_JOBS)[Name]["params"]>;
+export type JobResult<Name extends WorkerJob> = Infer<(typeof WORKER_JOBS)[Name]["result"]>;
 
 export function isWorkerJob(name: string): name is WorkerJob {
   return Object.hasOwn(WORKER_JOBS, name);
@@ -96,7 +96,7 @@ export function mapVmJobs<T>(map: (name: VmJob, job: JobDeclaration & { descript
 }
 
 /** The schema of each parameter of a job, by name. */
-export function listParams({ params }: JobDeclaration): ReadonlyMap<string, Form> {
+export function listParams({ params }: JobDeclaration): ReadonlyMap<string, SchemaNode> {
   return new Map(params.kind === "object" ? params.fields : []);
 }
 
@@ -105,7 +105,7 @@ const MAX_JSON_LENGTH = 16_384;
 
 /** Returns why the value is not valid as the job's parameters or result, or null if it is. */
 export function validateJobData(name: WorkerJob, part: "params" | "result", value: object): string | null {
-  const problem = faultOf(WORKER_JOBS[name][part], value);
+  const problem = validateSchema(WORKER_JOBS[name][part], value);
   if (problem !== null) return `${part}${problem}`;
   return JSON.stringify(value).length > MAX_JSON_LENGTH ? `${part}: expected at most ${MAX_JSON_LENGTH} characters of JSON` : null;
 }

@@ -14,7 +14,7 @@ import { NONE } from "./types.ts";
  * @param lastIndex last index of the log, where new peers are probed first.
  */
 export function changeMembership(tracker: Tracker, lastIndex: number, change: ConfChange): Membership | string {
-  const draft = new Draft(tracker, tracker, lastIndex);
+  const draft = new Changer(tracker, tracker, lastIndex);
   if (leavesJoint(change)) return draft.leaveJoint();
   const joint = entersJoint(change);
   return joint === null ? draft.simple(change.changes) : draft.enterJoint(joint.autoLeave, change.changes);
@@ -36,17 +36,17 @@ export function restoreMembership(tracker: Tracker, lastIndex: number, state: Co
   const joint = state.outgoing.length > 0;
   const steps = joint ? state.outgoing.map(change("voter")) : incoming;
   let membership: Membership = tracker;
-  for (const step of steps) membership = mustBe(new Draft(tracker, membership, lastIndex).simple([step]), state);
-  if (joint) membership = mustBe(new Draft(tracker, membership, lastIndex).enterJoint(state.autoLeave, incoming), state);
+  for (const step of steps) membership = assertMembership(new Changer(tracker, membership, lastIndex).simple([step]), state);
+  if (joint) membership = assertMembership(new Changer(tracker, membership, lastIndex).enterJoint(state.autoLeave, incoming), state);
   return membership;
 }
 
-function mustBe(result: Membership | string, state: ConfState): Membership {
+function assertMembership(result: Membership | string, state: ConfState): Membership {
   if (typeof result === "string") throw new AssertionError(`membership ${JSON.stringify(state)} cannot be restored: ${result}`);
   return result;
 }
 
-class Draft {
+class Changer {
   private readonly tracker: Tracker;
   private readonly before: Membership;
   private readonly lastIndex: number;
@@ -72,7 +72,8 @@ class Draft {
     if (this.joint) return "a joint configuration takes no simple change";
     const fault = this.apply(changes);
     if (fault !== null) return fault;
-    if (difference(this.before.sets.incoming, this.sets.incoming) > 1) return "more than one voter changed without a joint configuration";
+    if (symmetricDiffSize(this.before.sets.incoming, this.sets.incoming) > 1)
+      return "more than one voter changed without a joint configuration";
     return this.finish();
   }
 
@@ -90,7 +91,7 @@ class Draft {
     if (!this.joint) return "the configuration is not joint";
     for (const id of this.sets.learnersNext) {
       this.sets.learners.add(id);
-      this.progressOf(id).isLearner = true;
+      this.getProgress(id).isLearner = true;
     }
     this.sets.learnersNext.clear();
     for (const id of this.sets.outgoing) {
@@ -163,7 +164,7 @@ class Draft {
     this.progress.set(id, progress);
   }
 
-  private progressOf(id: PeerId): Progress {
+  private getProgress(id: PeerId): Progress {
     const progress = this.progress.get(id);
     assert(progress !== undefined, `peer ${id} is not tracked`);
     return progress;
@@ -172,12 +173,12 @@ class Draft {
   private finish(): Membership {
     const { incoming, outgoing, learners, learnersNext, autoLeave } = this.sets;
     for (const id of [...incoming, ...outgoing]) {
-      this.progressOf(id);
+      this.getProgress(id);
       assert(!learners.has(id), `peer ${id} is voter and learner`);
     }
-    for (const id of learners) assert(this.progressOf(id).isLearner, `learner ${id} is not marked so`);
+    for (const id of learners) assert(this.getProgress(id).isLearner, `learner ${id} is not marked so`);
     for (const id of learnersNext) {
-      assert(outgoing.has(id) && !this.progressOf(id).isLearner, `peer ${id} cannot become a learner later`);
+      assert(outgoing.has(id) && !this.getProgress(id).isLearner, `peer ${id} cannot become a learner later`);
     }
     assert(this.joint || (learnersNext.size === 0 && !autoLeave), "a simple configuration has leftovers of a joint one");
     return { sets: this.sets, progress: this.progress };
@@ -185,7 +186,7 @@ class Draft {
 }
 
 /** Number of members that only one of the sets has. */
-function difference(a: ReadonlySet<PeerId>, b: ReadonlySet<PeerId>): number {
+function symmetricDiffSize(a: ReadonlySet<PeerId>, b: ReadonlySet<PeerId>): number {
   let count = 0;
   for (const id of a) if (!b.has(id)) count++;
   for (const id of b) if (!a.has(id)) count++;

@@ -80,7 +80,7 @@ function readFields(data: Uint8Array): Field[] {
   return fields;
 }
 
-function kindOf(value: number): ChangeKind {
+function toChangeKind(value: number): ChangeKind {
   const kind = KINDS[value];
   assert(kind !== undefined, "unknown kind of membership change");
   return kind;
@@ -99,7 +99,7 @@ export function decodeConfChange(entry: Entry): ConfChange {
   let context: Uint8Array | null = null;
   for (const field of readFields(entry.data)) {
     if (v1) {
-      if (field.number === 2) single.kind = kindOf(field.value);
+      if (field.number === 2) single.kind = toChangeKind(field.value);
       else if (field.number === 3) single.peer = field.value;
       else if (field.number === 4) context = field.bytes;
     } else if (field.number === 1) {
@@ -109,7 +109,7 @@ export function decodeConfChange(entry: Entry): ConfChange {
     } else if (field.number === 2 && field.bytes !== null) {
       const change = { kind: "voter" as ChangeKind, peer: 0 };
       for (const inner of readFields(field.bytes)) {
-        if (inner.number === 1) change.kind = kindOf(inner.value);
+        if (inner.number === 1) change.kind = toChangeKind(inner.value);
         else if (inner.number === 2) change.peer = inner.value;
       }
       changes.push(change);

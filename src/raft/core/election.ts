@@ -1,5 +1,5 @@
 /** Campaigns (paper section 5.2, thesis 3.10 and 9.6). */
-import { message } from "./message.ts";
+import { newMessage } from "./message.ts";
 import type { Raft } from "./raft.ts";
 import { type EntryId, NONE } from "./types.ts";
 
@@ -13,12 +13,12 @@ export const TRANSFER_CONTEXT = 1;
 export function maybeCampaign(raft: Raft, kind: CampaignKind): void {
   if (raft.role === "leader") return;
   if (!raft.promotable()) {
-    raft.say("warn", "cannot be elected and does not campaign");
+    raft.logEvent("warn", "cannot be elected and does not campaign");
     return;
   }
   // Otherwise two leaders could count votes by configurations that do not overlap (etcd 7625, 12359).
   if (hasUnappliedConfChange(raft)) {
-    raft.say("warn", "does not campaign before a committed membership change is applied");
+    raft.logEvent("warn", "does not campaign before a committed membership change is applied");
     return;
   }
   campaign(raft, kind);
@@ -32,13 +32,13 @@ export function campaign(raft: Raft, kind: CampaignKind): void {
   for (const id of raft.tracker.voters()) {
     if (id === raft.id) {
       // Our own vote counts once it is durable, like any other.
-      const own = message(replyTo(type), id);
+      const own = newMessage(voteReplyType(type), id);
       own.term = term;
       raft.send(own);
       continue;
     }
     const last = raft.log.lastEntryId();
-    const m = message(type, id);
+    const m = newMessage(type, id);
     m.term = term;
     m.index = last.index;
     m.logTerm = last.term;
@@ -47,7 +47,7 @@ export function campaign(raft: Raft, kind: CampaignKind): void {
   }
 }
 
-export function replyTo(type: "vote" | "pre-vote"): "vote-reply" | "pre-vote-reply" {
+export function voteReplyType(type: "vote" | "pre-vote"): "vote-reply" | "pre-vote-reply" {
   return type === "vote" ? "vote-reply" : "pre-vote-reply";
 }
 

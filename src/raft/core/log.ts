@@ -1,7 +1,7 @@
 import { assert, AssertionError } from "../../base/assert.ts";
 import { countWithin, entriesSize } from "./sizes.ts";
 import { NO_ENTRIES } from "./message.ts";
-import type { Checkpoint, Entry, EntryId, LogFault, LogReader } from "./types.ts";
+import type { Checkpoint, Entry, EntryId, LogError, LogReader } from "./types.ts";
 import { Unstable } from "./unstable.ts";
 
 /** The log as Raft sees it: the durable part in storage, the unstable tail after it, and how far it is committed and applied. */
@@ -35,7 +35,7 @@ export class RaftLog {
   }
 
   /** Term of the entry at `index`, also of the last compacted one. */
-  term(index: number): number | LogFault {
+  term(index: number): number | LogError {
     const unstable = this.unstable.term(index);
     if (unstable !== null) return unstable;
     if (index + 1 < this.firstIndex()) return "compacted";
@@ -182,7 +182,7 @@ export class RaftLog {
   }
 
   /** Entries from `index` to the end, as many as fit. */
-  entries(index: number, maxBytes: number): readonly Entry[] | LogFault {
+  entries(index: number, maxBytes: number): readonly Entry[] | LogError {
     const last = this.lastIndex();
     return index > last ? NO_ENTRIES : this.slice(index, last + 1, maxBytes);
   }
@@ -199,7 +199,7 @@ export class RaftLog {
   }
 
   /** Entries [from, to), as many as fit but at least one. */
-  slice(from: number, to: number, maxBytes: number): readonly Entry[] | LogFault {
+  slice(from: number, to: number, maxBytes: number): readonly Entry[] | LogError {
     if (from > to) throw new AssertionError(`slice [${from}, ${to})`);
     if (from < this.firstIndex()) return "compacted";
     if (to > this.lastIndex() + 1) throw new AssertionError(`slice [${from}, ${to}) is beyond the last entry ${this.lastIndex()}`);

@@ -2,7 +2,7 @@
 import { assert, AssertionError } from "../../base/assert.ts";
 import { changeMembership, restoreMembership } from "./confchange.ts";
 import type { Raft } from "./raft.ts";
-import { broadcastAppend, broadcastNews } from "./replicate.ts";
+import { broadcastAppend, broadcastUpdates } from "./replicate.ts";
 import type { Membership } from "./tracker.ts";
 import { Tracker } from "./tracker.ts";
 import { decodeConfChange } from "./confdata.ts";
@@ -12,8 +12,8 @@ import { NONE } from "./types.ts";
 /** Replaces the membership by the one described. */
 export function restoreConfState(raft: Raft, state: ConfState): void {
   raft.tracker = new Tracker(raft.settings.maxInflightMessages, raft.settings.maxInflightBytes);
-  const restored = switchTo(raft, restoreMembership(raft.tracker, raft.log.lastIndex(), state));
-  assert(sameConfState(restored, state), `membership ${JSON.stringify(state)} was restored as ${JSON.stringify(restored)}`);
+  const restored = switchToMembership(raft, restoreMembership(raft.tracker, raft.log.lastIndex(), state));
+  assert(isSameConfState(restored, state), `membership ${JSON.stringify(state)} was restored as ${JSON.stringify(restored)}`);
 }
 
 /**
@@ -25,7 +25,7 @@ export function applyConfChange(raft: Raft, change: ConfChange): ConfState {
   if (typeof membership === "string") {
     throw new AssertionError(`cannot apply membership change ${JSON.stringify(change.changes)}: ${membership}`);
   }
-  return switchTo(raft, membership);
+  return switchToMembership(raft, membership);
 }
 
 /** Returns the membership after a committed `conf` or `conf-v1` entry, for a node that follows the log without being a peer. */
@@ -38,7 +38,7 @@ export function confStateAfter(before: ConfState, entry: Entry): ConfState {
   return tracker.confState();
 }
 
-function switchTo(raft: Raft, membership: Membership): ConfState {
+function switchToMembership(raft: Raft, membership: Membership): ConfState {
   raft.tracker.adopt(membership);
   const state = raft.tracker.confState();
   const self = raft.tracker.progress.get(raft.id);
@@ -51,12 +51,12 @@ function switchTo(raft: Raft, membership: Membership): ConfState {
   if (state.voters.length === 0) return state;
   // A smaller quorum may have more entries committed already. A new peer should be probed at once.
   if (raft.maybeCommit()) broadcastAppend(raft);
-  else broadcastNews(raft);
+  else broadcastUpdates(raft);
   if (raft.transferee !== NONE && !raft.tracker.isVoter(raft.transferee)) raft.transferee = NONE;
   return state;
 }
 
-function sameConfState(a: ConfState, b: ConfState): boolean {
+function isSameConfState(a: ConfState, b: ConfState): boolean {
   const same = (x: readonly number[], y: readonly number[]): boolean => {
     const left = x.toSorted((p, q) => p - q);
     const right = y.toSorted((p, q) => p - q);

@@ -7,7 +7,7 @@ export const NO_ENTRIES: readonly Entry[] = [];
 const NO_MESSAGES: readonly Message[] = [];
 
 /** A message of the given type with every other field at its "unused" value. */
-export function message(type: MessageType, to: PeerId = NONE, from: PeerId = NONE): Message {
+export function newMessage(type: MessageType, to: PeerId = NONE, from: PeerId = NONE): Message {
   return {
     type,
     to,
@@ -27,7 +27,7 @@ export function message(type: MessageType, to: PeerId = NONE, from: PeerId = NON
 }
 
 /** Types that never come over the network. */
-const LOCAL: ReadonlySet<MessageType> = new Set<MessageType>([
+const LOCAL_TYPES: ReadonlySet<MessageType> = new Set<MessageType>([
   "campaign",
   "beat",
   "unreachable",
@@ -40,7 +40,7 @@ const LOCAL: ReadonlySet<MessageType> = new Set<MessageType>([
 ]);
 
 /** Replies, which are accepted only from tracked peers. */
-const REPLIES: ReadonlySet<MessageType> = new Set<MessageType>([
+const REPLY_TYPES: ReadonlySet<MessageType> = new Set<MessageType>([
   "append-reply",
   "vote-reply",
   "heartbeat-reply",
@@ -52,14 +52,14 @@ const REPLIES: ReadonlySet<MessageType> = new Set<MessageType>([
 ]);
 
 export function isLocal(type: MessageType): boolean {
-  return LOCAL.has(type);
+  return LOCAL_TYPES.has(type);
 }
 
 export function isReply(type: MessageType): boolean {
-  return REPLIES.has(type);
+  return REPLY_TYPES.has(type);
 }
 
 /** True for the addresses of the local storage threads. */
-export function isThread(id: PeerId): boolean {
+export function isLocalThread(id: PeerId): boolean {
   return id === APPEND_THREAD || id === APPLY_THREAD;
 }

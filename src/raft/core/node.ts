@@ -2,7 +2,7 @@ import { assert } from "../../base/assert.ts";
 import { decodeConfChange, encodeConfChange } from "./confdata.ts";
 import { learnCommitted } from "./election.ts";
 import { applyConfChange, restoreConfState } from "./membership.ts";
-import { isLocal, isReply, isThread, message, NO_DATA } from "./message.ts";
+import { isLocal, isReply, isLocalThread, newMessage, NO_DATA } from "./message.ts";
 import { Raft } from "./raft.ts";
 import { NO_HARD_STATE, storageAppend, storageAppendReply, storageApply, storageApplyReply } from "./ready.ts";
 import { entriesSize } from "./sizes.ts";
@@ -19,7 +19,7 @@ import type {
   RaftStatus,
   Ready,
   ReadState,
-  Refusal,
+  StepError,
   SoftState,
 } from "./types.ts";
 import { NONE } from "./types.ts";
@@ -74,25 +74,25 @@ export class RaftNode {
   }
 
   /** Starts an election now. */
-  campaign(): Refusal | null {
-    return step(this.raft, message("campaign"));
+  campaign(): StepError | null {
+    return step(this.raft, newMessage("campaign"));
   }
 
   /** Proposes one entry. null means that it was taken or passed on to the leader, not that it is committed. */
-  propose(data: Uint8Array): Refusal | null {
+  propose(data: Uint8Array): StepError | null {
     return this.proposeAll([data]);
   }
 
   /** Proposes entries that are appended together or not at all. */
-  proposeAll(data: readonly Uint8Array[]): Refusal | null {
-    const m = message("propose", NONE, this.raft.id);
+  proposeAll(data: readonly Uint8Array[]): StepError | null {
+    const m = newMessage("propose", NONE, this.raft.id);
     m.entries = data.map((bytes): Entry => ({ term: 0, index: 0, kind: "normal", data: bytes }));
     return step(this.raft, m);
   }
 
   /** Proposes a membership change; `null` leaves a joint configuration. If the leader refuses it, the log has a `refused` entry in its place. */
-  proposeConfChange(change: ConfChange | null): Refusal | null {
-    const m = message("propose");
+  proposeConfChange(change: ConfChange | null): StepError | null {
+    const m = newMessage("propose");
     m.entries = [
       {
         term: 0,
@@ -120,8 +120,8 @@ export class RaftNode {
   }
 
   /** Processes a message from a peer, or in asynchronous mode from the storage threads. */
-  step(m: Message): Refusal | null {
-    if (!isThread(m.from)) {
+  step(m: Message): StepError | null {
+    if (!isLocalThread(m.from)) {
       if (isLocal(m.type)) return "local-message";
       if (!this.raft.tracker.progress.has(m.from) && isReply(m.type)) return "unknown-peer";
     }
@@ -183,29 +183,29 @@ export class RaftNode {
 
   /** Asks for a read index (thesis 6.4); the answer comes in a later Ready as a ReadState with the same context, or never. */
   readIndex(context: Uint8Array): void {
-    const m = message("read-index");
+    const m = newMessage("read-index");
     m.entries = [{ term: 0, index: 0, kind: "normal", data: context }];
     step(this.raft, m);
   }
 
   /** Asks the leader (this or another peer) to hand over to `to`. */
   transferLeader(to: PeerId): void {
-    step(this.raft, message("transfer-leader", NONE, to));
+    step(this.raft, newMessage("transfer-leader", NONE, to));
   }
 
   /** Follower: forgets its leader, so that it may vote for another peer at once. */
   forgetLeader(): void {
-    step(this.raft, message("forget-leader"));
+    step(this.raft, newMessage("forget-leader"));
   }
 
   /** To be called when messages to `id` are being lost. */
   reportUnreachable(id: PeerId): void {
-    step(this.raft, message("unreachable", NONE, id));
+    step(this.raft, newMessage("unreachable", NONE, id));
   }
 
   /** Must be called once the checkpoint message to `id` has arrived or failed. Until then nothing more is sent to that peer. */
   reportCheckpoint(id: PeerId, arrived: boolean): void {
-    const m = message("checkpoint-status", NONE, id);
+    const m = newMessage("checkpoint-status", NONE, id);
     m.reject = !arrived;
     step(this.raft, m);
   }

@@ -1,6 +1,6 @@
 import { assert, AssertionError } from "../../base/assert.ts";
 import { RaftLog } from "./log.ts";
-import { message, NO_DATA } from "./message.ts";
+import { newMessage, NO_DATA } from "./message.ts";
 import { ReadQueue } from "./reads.ts";
 import { payloadSize } from "./sizes.ts";
 import { Tracker } from "./tracker.ts";
@@ -10,7 +10,7 @@ import { NO_LIMIT, NONE } from "./types.ts";
 /** The configuration with every default filled in and checked. */
 export type Settings = Required<Omit<RaftConfig, "log">> & Pick<RaftConfig, "log">;
 
-function settingsOf(config: RaftConfig): Settings {
+function resolveSettings(config: RaftConfig): Settings {
   const settings: Settings = {
     ...config,
     applied: config.applied ?? 0,
@@ -64,7 +64,7 @@ export class Raft {
   uncommittedSize = 0;
   reads = new ReadQueue();
   /** Leader: reads that came before the first commit of its term; it cannot know the commit index yet (thesis 6.4). */
-  earlyReads: Message[] = [];
+  pendingReads: Message[] = [];
 
   /** Ticks since the leader was last heard (follower), the last quorum check (leader), or the last campaign (candidate). */
   electionElapsed = 0;
@@ -73,7 +73,7 @@ export class Raft {
   randomizedElectionTicks = 0;
 
   constructor(config: RaftConfig) {
-    this.settings = settingsOf(config);
+    this.settings = resolveSettings(config);
     this.id = config.id;
     this.log = new RaftLog(config.storage, this.settings.maxCommittedSizePerReady);
     this.tracker = new Tracker(this.settings.maxInflightMessages, this.settings.maxInflightBytes);
@@ -103,7 +103,7 @@ export class Raft {
     return { lead: this.lead, role: this.role };
   }
 
-  say(level: "debug" | "info" | "warn", text: string): void {
+  logEvent(level: "debug" | "info" | "warn", text: string): void {
     this.settings.log?.(level, `raft ${this.id} (term ${this.term}): ${text}`);
   }
 
@@ -148,7 +148,7 @@ export class Raft {
     this.reset(term);
     this.lead = lead;
     this.role = "follower";
-    this.say("info", lead === NONE ? "follower, no leader known" : `follower of ${lead}`);
+    this.logEvent("info", lead === NONE ? "follower, no leader known" : `follower of ${lead}`);
   }
 
   becomeCandidate(): void {
@@ -156,7 +156,7 @@ export class Raft {
     this.reset(this.term + 1);
     this.vote = this.id;
     this.role = "candidate";
-    this.say("info", "candidate");
+    this.logEvent("info", "candidate");
   }
 
   /** Asks who would vote for us, without changing term or vote, so that the other peers are not disturbed (thesis 9.6). */
@@ -165,7 +165,7 @@ export class Raft {
     this.tracker.resetVotes();
     this.lead = NONE;
     this.role = "pre-candidate";
-    this.say("info", "pre-candidate");
+    this.logEvent("info", "pre-candidate");
   }
 
   becomeLeader(): void {
@@ -184,7 +184,7 @@ export class Raft {
     // empty entry.
     const accepted = this.appendEntries([{ term: 0, index: 0, kind: "empty", data: NO_DATA }]);
     assert(accepted, "the first entry of a term has no payload and cannot be over quota");
-    this.say("info", "leader");
+    this.logEvent("info", "leader");
   }
 
   /** Leader: adds entries to its log with its term and the next indexes; false if that would break the quota of uncommitted bytes. */
@@ -192,10 +192,10 @@ export class Raft {
     const last = this.log.lastIndex();
     const own = entries.map(({ kind, data }, i): Entry => ({ term: this.term, index: last + 1 + i, kind, data }));
     if (!this.growUncommitted(payloadSize(own))) {
-      this.say("warn", "too many uncommitted bytes: proposal dropped");
+      this.logEvent("warn", "too many uncommitted bytes: proposal dropped");
       return false;
     }
-    const reply = message("append-reply", this.id);
+    const reply = newMessage("append-reply", this.id);
     reply.index = this.log.append(own);
     this.send(reply);
     return true;

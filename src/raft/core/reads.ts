@@ -6,7 +6,7 @@ import { jointCommittedIndex } from "./quorum.ts";
 import type { PeerSets } from "./tracker.ts";
 import type { Message, PeerId } from "./types.ts";
 
-interface WaitingRead {
+interface PendingRead {
   readonly request: Message;
   /** Commit index when the read came. The read may be answered once the state has applied it. */
   readonly index: number;
@@ -14,7 +14,7 @@ interface WaitingRead {
 
 export class ReadQueue {
   private acks = new Map<PeerId, number>();
-  private waiting: WaitingRead[] = [];
+  private waiting: PendingRead[] = [];
   /** Position of the last confirmed read. */
   private confirmed = 0;
 
@@ -33,7 +33,7 @@ export class ReadQueue {
   }
 
   /** Takes out the reads that a quorum has confirmed, oldest first. */
-  takeConfirmed(sets: PeerSets): readonly WaitingRead[] {
+  takeConfirmed(sets: PeerSets): readonly PendingRead[] {
     const confirmed = jointCommittedIndex(sets.incoming, sets.outgoing, (id) => this.acks.get(id));
     if (confirmed <= this.confirmed) return [];
     const taken = this.waiting.splice(0, confirmed - this.confirmed);

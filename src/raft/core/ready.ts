@@ -1,5 +1,5 @@
 /** Builds what the driver receives: the Ready, and in asynchronous mode the messages with work for its storage threads. */
-import { message } from "./message.ts";
+import { newMessage } from "./message.ts";
 import type { Raft } from "./raft.ts";
 import type { HardState, Message, Ready } from "./types.ts";
 import { APPEND_THREAD, APPLY_THREAD } from "./types.ts";
@@ -9,7 +9,7 @@ export const NO_HARD_STATE: HardState = { term: 0, vote: 0, commit: 0 };
 /** Work for the append thread; null if this Ready has none. */
 export function storageAppend(raft: Raft, ready: Ready): Message | null {
   if (ready.entries.length === 0 && ready.hard === null && ready.checkpoint === null && raft.messagesAfterAppend.length === 0) return null;
-  const m = message("storage-append", APPEND_THREAD, raft.id);
+  const m = newMessage("storage-append", APPEND_THREAD, raft.id);
   m.entries = ready.entries;
   if (ready.hard !== null) {
     m.term = ready.hard.term;
@@ -32,7 +32,7 @@ export function storageAppend(raft: Raft, ready: Ready): Message | null {
 export function storageAppendReply(raft: Raft, ready: Ready): Message | null {
   const unstable = raft.log.unstable.entries.length > 0;
   if (!unstable && ready.checkpoint === null) return null;
-  const m = message("storage-append-reply", raft.id, APPEND_THREAD);
+  const m = newMessage("storage-append-reply", raft.id, APPEND_THREAD);
   m.term = raft.term;
   if (unstable) {
     const last = raft.log.lastEntryId();
@@ -47,7 +47,7 @@ export function storageAppendReply(raft: Raft, ready: Ready): Message | null {
 export function storageApply(raft: Raft, ready: Ready): Message | null {
   const reply = storageApplyReply(raft, ready);
   if (reply === null) return null;
-  const m = message("storage-apply", APPLY_THREAD, raft.id);
+  const m = newMessage("storage-apply", APPLY_THREAD, raft.id);
   m.entries = ready.committed;
   m.responses = [reply];
   return m;
@@ -56,7 +56,7 @@ export function storageApply(raft: Raft, ready: Ready): Message | null {
 /** The acknowledgement of applied entries. It carries no term, because committed entries stay committed. */
 export function storageApplyReply(raft: Raft, ready: Ready): Message | null {
   if (ready.committed.length === 0) return null;
-  const m = message("storage-apply-reply", raft.id, APPLY_THREAD);
+  const m = newMessage("storage-apply-reply", raft.id, APPLY_THREAD);
   m.entries = ready.committed;
   return m;
 }

@@ -1,6 +1,6 @@
 /** What a leader sends to bring others up to date: appends, checkpoints, heartbeats. */
 import { assert, AssertionError } from "../../base/assert.ts";
-import { message, NO_ENTRIES } from "./message.ts";
+import { newMessage, NO_ENTRIES } from "./message.ts";
 import type { Progress } from "./progress.ts";
 import type { Raft } from "./raft.ts";
 import { payloadSize } from "./sizes.ts";
@@ -26,7 +26,7 @@ export function sendAppend(raft: Raft, to: PeerId, evenIfEmpty: boolean): boolea
   if (typeof entries === "string") return sendCheckpoint(raft, to, progress);
   if (entries.length === 0 && !evenIfEmpty) return false;
 
-  const m = message("append", to);
+  const m = newMessage("append", to);
   m.index = previous;
   m.logTerm = previousTerm;
   m.entries = entries;
@@ -43,7 +43,7 @@ export function broadcastAppend(raft: Raft): void {
 }
 
 /** Sends an append to every other peer that has something new to learn. */
-export function broadcastNews(raft: Raft): void {
+export function broadcastUpdates(raft: Raft): void {
   for (const id of raft.tracker.peers()) if (id !== raft.id) sendAppend(raft, id, false);
 }
 
@@ -53,7 +53,7 @@ export function broadcastHeartbeat(raft: Raft): void {
   for (const id of raft.tracker.peers()) {
     if (id === raft.id) continue;
     const progress = raft.tracker.progress.get(id)!;
-    const m = message("heartbeat", id);
+    const m = newMessage("heartbeat", id);
     // Do not send a commit index beyond the entries that the peer is known to have: the rest of its log may differ from ours.
     m.commit = Math.min(progress.match, raft.log.committed);
     m.context = position;
@@ -64,7 +64,7 @@ export function broadcastHeartbeat(raft: Raft): void {
 
 /** Tells a peer to campaign at once (thesis 3.10). */
 export function sendTimeoutNow(raft: Raft, to: PeerId): void {
-  raft.send(message("timeout-now", to));
+  raft.send(newMessage("timeout-now", to));
 }
 
 function sendCheckpoint(raft: Raft, to: PeerId, progress: Progress): boolean {
@@ -73,9 +73,9 @@ function sendCheckpoint(raft: Raft, to: PeerId, progress: Progress): boolean {
   const checkpoint = raft.log.checkpoint();
   if (checkpoint === null) return false;
   assert(checkpoint.index > 0, "a peer needs compacted entries, but there is no checkpoint");
-  raft.say("info", `checkpoint at ${checkpoint.index} to ${to}, who is at ${progress.match}`);
+  raft.logEvent("info", `checkpoint at ${checkpoint.index} to ${to}, who is at ${progress.match}`);
   progress.becomeCheckpoint(checkpoint.index);
-  const m = message("checkpoint", to);
+  const m = newMessage("checkpoint", to);
   m.checkpoint = checkpoint;
   raft.send(m);
   return true;

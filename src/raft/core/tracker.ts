@@ -19,7 +19,7 @@ export interface Membership {
   readonly progress: Map<PeerId, Progress>;
 }
 
-function sorted(ids: Iterable<PeerId>): PeerId[] {
+function sortIds(ids: Iterable<PeerId>): PeerId[] {
   return [...ids].toSorted((a, b) => a - b);
 }
 
@@ -32,7 +32,7 @@ export class Tracker {
   private votes = new Map<PeerId, boolean>();
   /** Everybody tracked, ascending: messages go out in this order. */
   private ids: PeerId[] = [];
-  private readonly matchOf = (id: PeerId): number | undefined => this.progress.get(id)?.match;
+  private readonly matchIndex = (id: PeerId): number | undefined => this.progress.get(id)?.match;
 
   constructor(maxInflightMessages: number, maxInflightBytes: number) {
     this.maxInflightMessages = maxInflightMessages;
@@ -47,15 +47,15 @@ export class Tracker {
   adopt({ sets, progress }: Membership): void {
     this.sets = sets;
     this.progress = progress;
-    this.ids = sorted(progress.keys());
+    this.ids = sortIds(progress.keys());
   }
 
   confState(): ConfState {
     return {
-      voters: sorted(this.sets.incoming),
-      outgoing: sorted(this.sets.outgoing),
-      learners: sorted(this.sets.learners),
-      learnersNext: sorted(this.sets.learnersNext),
+      voters: sortIds(this.sets.incoming),
+      outgoing: sortIds(this.sets.outgoing),
+      learners: sortIds(this.sets.learners),
+      learnersNext: sortIds(this.sets.learnersNext),
       autoLeave: this.sets.autoLeave,
     };
   }
@@ -75,7 +75,7 @@ export class Tracker {
 
   /** Voters of both halves, ascending. */
   voters(): PeerId[] {
-    return sorted(new Set([...this.sets.incoming, ...this.sets.outgoing]));
+    return sortIds(new Set([...this.sets.incoming, ...this.sets.outgoing]));
   }
 
   /** Everybody tracked, ascending. */
@@ -85,7 +85,7 @@ export class Tracker {
 
   /** Highest index that is durable at a quorum. */
   committed(): number {
-    return jointCommittedIndex(this.sets.incoming, this.sets.outgoing, this.matchOf);
+    return jointCommittedIndex(this.sets.incoming, this.sets.outgoing, this.matchIndex);
   }
 
   /** True if a quorum was heard from since the flags were last cleared. */

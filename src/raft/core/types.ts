@@ -181,9 +181,9 @@ export interface Ready {
 }
 
 /** Why a message or call was refused. `proposal-dropped` may succeed later or at another peer. */
-export type Refusal = "proposal-dropped" | "local-message" | "unknown-peer";
+export type StepError = "proposal-dropped" | "local-message" | "unknown-peer";
 
-export type LogFault = "compacted" | "unavailable";
+export type LogError = "compacted" | "unavailable";
 
 /** The durable log as the core reads it. All calls are synchronous and must not wait for a disk. */
 export interface LogReader {
@@ -194,9 +194,9 @@ export interface LogReader {
   /** Index of the last durable entry, or of the checkpoint if there is none. */
   lastIndex(): number;
   /** Term of the entry at `index` in [firstIndex - 1, lastIndex]. */
-  term(index: number): number | LogFault;
+  term(index: number): number | LogError;
   /** Entries in [from, to), cut off where their encoded size exceeds `maxBytes`, but at least one. A fresh array. */
-  entries(from: number, to: number, maxBytes: number): readonly Entry[] | LogFault;
+  entries(from: number, to: number, maxBytes: number): readonly Entry[] | LogError;
   /** The newest checkpoint, to be sent to a peer that needs compacted entries; null: ask again later. */
   checkpoint(): Checkpoint | null;
 }

@@ -11,16 +11,16 @@ const BYTES = 12;
  * write that a crash cut short, and drops it silently. This file tells the two cases apart. It is not synced: after a power cut it may be
  * older than the log but never newer, so it raises no false alarm. A damaged file counts as none.
  */
-export class Acknowledged {
+export class AckMarkFile {
   /** The record that the file named when it was opened; 0: none. */
   readonly atOpen: number;
   private readonly file: FileHandle;
-  private noted: number;
+  private latest: number;
   private written: number;
   private timer: NodeJS.Timeout | null = null;
   private writing: Promise<void> | null = null;
 
-  static async open(path: string): Promise<Acknowledged> {
+  static async open(path: string): Promise<AckMarkFile> {
     const file = await open(path, "a+", 0o600).then(async (created) => {
       await created.close();
       return open(path, "r+");
@@ -29,20 +29,20 @@ export class Acknowledged {
     const { bytesRead } = await file.read(bytes, 0, BYTES, 0);
     const view = new DataView(bytes.buffer);
     const whole = bytesRead === BYTES && view.getUint32(0) === crc32(bytes.subarray(4));
-    return new Acknowledged(file, whole ? Number(view.getBigUint64(4)) : 0);
+    return new AckMarkFile(file, whole ? Number(view.getBigUint64(4)) : 0);
   }
 
   private constructor(file: FileHandle, atOpen: number) {
     this.file = file;
     this.atOpen = atOpen;
-    this.noted = atOpen;
+    this.latest = atOpen;
     this.written = atOpen;
   }
 
   /** Records up to `seq` are durable and will be acknowledged. */
-  note(seq: number): void {
-    this.noted = Math.max(this.noted, seq);
-    if (this.timer !== null || this.noted === this.written) return;
+  record(seq: number): void {
+    this.latest = Math.max(this.latest, seq);
+    if (this.timer !== null || this.latest === this.written) return;
     this.timer = setTimeout(() => {
       this.timer = null;
       this.writing = this.write();
@@ -54,12 +54,12 @@ export class Acknowledged {
     if (this.timer !== null) clearTimeout(this.timer);
     this.timer = null;
     await this.writing;
-    if (this.noted !== this.written) await this.write();
+    if (this.latest !== this.written) await this.write();
     await this.file.close();
   }
 
   private async write(): Promise<void> {
-    const seq = this.noted;
+    const seq = this.latest;
     const bytes = new Uint8Array(BYTES);
     const view = new DataView(bytes.buffer);
     view.setBigUint64(4, BigInt(seq));

@@ -5,11 +5,11 @@
  */
 import { readdirSync, statSync, truncateSync } from "node:fs";
 import { join } from "node:path";
-import { journalsOf } from "../../base/level.ts";
+import { listJournals } from "../../base/level.ts";
 import type { LogDatabase } from "./database.ts";
 
 /** Look for a new file after this much was written. */
-const LOOK_BYTES = 128 * 1024;
+const CHECK_INTERVAL_BYTES = 128 * 1024;
 
 /**
  * Returns the same database, whose files are `bytes` long from the beginning. It must be written by one batch at a time, and by nobody
@@ -17,12 +17,12 @@ const LOOK_BYTES = 128 * 1024;
  * @param path the database's folder.
  * @param bytes about as much as LevelDB writes to one file, which is its write buffer. Beyond it the file grows as it would without this.
  */
-export function writtenAhead(db: LogDatabase, path: string, bytes: number): LogDatabase {
+export function withPreallocation(db: LogDatabase, path: string, bytes: number): LogDatabase {
   let unseen = 0;
   const look = (): void => {
     unseen = 0;
     try {
-      const newest = journalsOf(readdirSync(path)).at(-1);
+      const newest = listJournals(readdirSync(path)).at(-1);
       if (newest === undefined) return;
       const file = join(path, newest);
       // No write is under way, so the file cannot have grown beyond the measured size, and this cannot cut anything off.
@@ -36,7 +36,7 @@ export function writtenAhead(db: LogDatabase, path: string, bytes: number): LogD
     async batch(operations, options) {
       await db.batch(operations, options);
       for (const one of operations) if (one.type === "put") unseen += one.value.length;
-      if (unseen >= LOOK_BYTES) look();
+      if (unseen >= CHECK_INTERVAL_BYTES) look();
     },
     iterator: () => db.iterator(),
     rewrite: () => db.rewrite(),

@@ -13,8 +13,8 @@ export interface LogDatabase {
 }
 
 /** Remembers, outside of the database, which record was acknowledged last; see acknowledged.ts. */
-export interface AcknowledgedMark {
+export interface AckMark {
   readonly atOpen: number;
-  note(seq: number): void;
+  record(seq: number): void;
   close(): Promise<void>;
 }

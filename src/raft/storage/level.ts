@@ -6,14 +6,14 @@
  */
 import { RoostError } from "../../base/errors.ts";
 import { AssertionError } from "../../base/assert.ts";
-import { compactFiles, levelCode, levelReason, REWRITES } from "../../base/level.ts";
+import { compactFiles, levelErrorCode, levelErrorMessage, COMPACTION_PASSES } from "../../base/level.ts";
 import { Level } from "level";
-import type { Checkpoint, ConfState, Entry, EntryId, HardState, LogFault, LogReader } from "../core/types.ts";
+import type { Checkpoint, ConfState, Entry, EntryId, HardState, LogError, LogReader } from "../core/types.ts";
 import { NO_DATA } from "../core/message.ts";
 import { MemoryLog } from "./memory.ts";
-import { Acknowledged } from "./acknowledged.ts";
-import { writtenAhead } from "./ahead.ts";
-import type { AcknowledgedMark, LogDatabase, LogOperation } from "./database.ts";
+import { AckMarkFile } from "./acknowledged.ts";
+import { withPreallocation } from "./ahead.ts";
+import type { AckMark, LogDatabase, LogOperation } from "./database.ts";
 import type { CheckpointMeta, LogState } from "./records.ts";
 import {
   CHECKPOINT_KEY,
@@ -31,8 +31,8 @@ import {
   START_KEY,
   STATE_KEY,
 } from "./records.ts";
-import type { Recovered, RecordRange } from "./recovery.ts";
-import { damagedLog, recover } from "./recovery.ts";
+import type { RecoveredLog, RecordRange } from "./recovery.ts";
+import { corruptLogError, recoverLog } from "./recovery.ts";
 
 /** One write: what a Ready or a `storage-append` message wants to be made durable. */
 export interface LogWrite {
@@ -54,7 +54,7 @@ export interface LevelLogOptions {
 }
 
 /** A change that waits for its turn. It adds operations to the batch, and changes the memory once the batch is durable. */
-interface Pending {
+interface PendingWrite {
   sync: boolean;
   prepare(batch: LogOperation[]): void;
   commit(): void;
@@ -73,7 +73,7 @@ export class LevelLog implements LogReader {
   private readonly db: LogDatabase;
   private readonly path: string;
   private readonly tail: MemoryLog;
-  private readonly acknowledged: AcknowledgedMark;
+  private readonly acknowledged: AckMark;
   private readonly checkpointSource: (() => Checkpoint | null) | undefined;
   private meta: CheckpointMeta;
   private state: LogState;
@@ -81,7 +81,7 @@ export class LevelLog implements LogReader {
   private start: number;
   /** Records on disk, oldest first. */
   private records: RecordRange[];
-  private queue: Pending[] = [];
+  private queue: PendingWrite[] = [];
   private flushing: Promise<void> | null = null;
   /** The first failed write. After it the disk's content is not known, and nothing more is written. */
   private failure: Error | null = null;
@@ -102,14 +102,14 @@ export class LevelLog implements LogReader {
     try {
       await db.open();
     } catch (error) {
-      throw openFault(path, error);
+      throw openError(path, error);
     }
-    let acknowledged: Acknowledged;
+    let acknowledged: AckMarkFile;
     try {
-      acknowledged = await Acknowledged.open(`${path}.acked`);
+      acknowledged = await AckMarkFile.open(`${path}.acked`);
     } catch (error) {
       await db.close();
-      throw openFault(path, error);
+      throw openError(path, error);
     }
     const opened: LogDatabase = {
       async batch(operations, writeOptions) {
@@ -121,29 +121,29 @@ export class LevelLog implements LogReader {
       rewrite: () => compactFiles(db, FIRST_KEY, LAST_KEY),
       close: () => db.close(),
     };
-    const ahead = writtenAhead(opened, path, WRITE_BUFFER_BYTES);
-    return await LevelLog.over(ahead, acknowledged, path, options);
+    const ahead = withPreallocation(opened, path, WRITE_BUFFER_BYTES);
+    return await LevelLog.fromDatabase(ahead, acknowledged, path, options);
   }
 
   /** Like `open`, on a database that is open already. `path` is for messages only. Closes `db` and `acknowledged` if the log cannot be trusted. */
-  static async over(db: LogDatabase, acknowledged: AcknowledgedMark, path: string, options: LevelLogOptions = {}): Promise<LevelLog> {
+  static async fromDatabase(db: LogDatabase, acknowledged: AckMark, path: string, options: LevelLogOptions = {}): Promise<LevelLog> {
     try {
-      const found = (await recover(db, path, acknowledged.atOpen)) ?? (await begin(db, options));
+      const found = (await recoverLog(db, path, acknowledged.atOpen)) ?? (await initLog(db, options));
       if (options.owner !== undefined && found.owner !== undefined && found.owner !== options.owner)
-        throw damagedLog(path, `it is of node ${found.owner}, this is ${options.owner}`);
+        throw corruptLogError(path, `it is of node ${found.owner}, this is ${options.owner}`);
       return new LevelLog(db, path, found, acknowledged, options.checkpointSource);
     } catch (error) {
       await acknowledged.close();
       await db.close();
-      throw error instanceof RoostError ? error : openFault(path, error);
+      throw error instanceof RoostError ? error : openError(path, error);
     }
   }
 
   private constructor(
     db: LogDatabase,
     path: string,
-    found: Recovered,
-    acknowledged: AcknowledgedMark,
+    found: RecoveredLog,
+    acknowledged: AckMark,
     checkpointSource: (() => Checkpoint | null) | undefined,
   ) {
     this.db = db;
@@ -175,7 +175,7 @@ export class LevelLog implements LogReader {
     return this.tail.lastIndex();
   }
 
-  term(index: number): number | LogFault {
+  term(index: number): number | LogError {
     return this.tail.term(index);
   }
 
@@ -189,7 +189,7 @@ export class LevelLog implements LogReader {
     return this.tail.indexBefore(bytes);
   }
 
-  entries(from: number, to: number, maxBytes: number): readonly Entry[] | LogFault {
+  entries(from: number, to: number, maxBytes: number): readonly Entry[] | LogError {
     return this.tail.entries(from, to, maxBytes);
   }
 
@@ -315,7 +315,7 @@ export class LevelLog implements LogReader {
 
   /** Removes from the disk what was compacted or overwritten before this call. Otherwise LevelDB keeps it in its files until it needs to tidy up. */
   async purge(): Promise<void> {
-    for (let pass = 0; pass < REWRITES; pass++) {
+    for (let pass = 0; pass < COMPACTION_PASSES; pass++) {
       await this.enqueue({
         sync: false,
         prepare: (batch) => void batch.push({ type: "del", key: FIRST_KEY }, { type: "del", key: LAST_KEY }),
@@ -345,7 +345,7 @@ export class LevelLog implements LogReader {
     batch.push({ type: "put", key: START_KEY, value: encodeStart({ index, term }) });
   }
 
-  private enqueue(change: Omit<Pending, "resolve" | "reject">): Promise<void> {
+  private enqueue(change: Omit<PendingWrite, "resolve" | "reject">): Promise<void> {
     if (this.closed) return Promise.reject(new RoostError({ kind: "unavailable", reason: "the Raft log is closed" }));
     if (this.failure !== null) return Promise.reject(this.failure);
     if (this.queue.length >= MAX_PENDING) {
@@ -366,11 +366,11 @@ export class LevelLog implements LogReader {
         for (const change of taken) change.prepare(batch);
         const sync = taken.some((change) => change.sync);
         // Always await here. Otherwise this function could end before `enqueue` has stored its promise, and no later write would start.
-        await (batch.length === 0 ? null : this.db.batch(lastWins(batch), { sync }));
-        if (sync) this.acknowledged.note(this.state.lastSeq);
+        await (batch.length === 0 ? null : this.db.batch(dedupeOperations(batch), { sync }));
+        if (sync) this.acknowledged.record(this.state.lastSeq);
         for (const change of taken) change.commit();
       } catch (error) {
-        const failure = error instanceof AssertionError ? error : writeFault(this.path, error);
+        const failure = error instanceof AssertionError ? error : writeError(this.path, error);
         this.failure = failure;
         for (const change of [...taken, ...this.queue]) change.reject(failure);
         this.queue = [];
@@ -383,7 +383,7 @@ export class LevelLog implements LogReader {
 }
 
 /** Joined writes store the state several times. Keeps only the last, because LevelDB would write them all. */
-function lastWins(batch: LogOperation[]): LogOperation[] {
+function dedupeOperations(batch: LogOperation[]): LogOperation[] {
   let found = false;
   const kept: LogOperation[] = [];
   for (let i = batch.length - 1; i >= 0; i--) {
@@ -398,7 +398,7 @@ function lastWins(batch: LogOperation[]): LogOperation[] {
 }
 
 /** Starts a new log, at the bootstrap's position if there is one. */
-async function begin(db: LogDatabase, { bootstrap, owner }: LevelLogOptions): Promise<Recovered> {
+async function initLog(db: LogDatabase, { bootstrap, owner }: LevelLogOptions): Promise<RecoveredLog> {
   const checkpoint: CheckpointMeta = bootstrap ?? {
     index: 0,
     term: 0,
@@ -421,8 +421,8 @@ async function begin(db: LogDatabase, { bootstrap, owner }: LevelLogOptions): Pr
   return { tail, checkpoint, state, records: [] };
 }
 
-function openFault(path: string, error: unknown): RoostError {
-  const code = levelCode(error);
+function openError(path: string, error: unknown): RoostError {
+  const code = levelErrorCode(error);
   if (code === "LEVEL_LOCKED") {
     return new RoostError(
       { kind: "unavailable", reason: `the Raft log in ${path} is in use by another process` },
@@ -430,17 +430,17 @@ function openFault(path: string, error: unknown): RoostError {
       { cause: error },
     );
   }
-  if (code === "LEVEL_CORRUPTION") return damagedLog(path, levelReason(error), error);
+  if (code === "LEVEL_CORRUPTION") return corruptLogError(path, levelErrorMessage(error), error);
   return new RoostError(
-    { kind: "unavailable", reason: `cannot open the Raft log in ${path}: ${levelReason(error)}` },
+    { kind: "unavailable", reason: `cannot open the Raft log in ${path}: ${levelErrorMessage(error)}` },
     "check that the folder exists, is writable, and that its disk is not full",
     { cause: error },
   );
 }
 
-function writeFault(path: string, error: unknown): RoostError {
+function writeError(path: string, error: unknown): RoostError {
   return new RoostError(
-    { kind: "unavailable", reason: `cannot write the Raft log in ${path}: ${levelReason(error)}` },
+    { kind: "unavailable", reason: `cannot write the Raft log in ${path}: ${levelErrorMessage(error)}` },
     "the agent stops, because it cannot know what reached the disk; free space or replace the disk, then start it again",
     { cause: error },
   );

@@ -1,7 +1,7 @@
 import { assert, AssertionError } from "../../base/assert.ts";
 import { NO_DATA } from "../core/message.ts";
 import { countWithin } from "../core/sizes.ts";
-import type { Checkpoint, ConfState, Entry, EntryId, HardState, LogFault, LogReader } from "../core/types.ts";
+import type { Checkpoint, ConfState, Entry, EntryId, HardState, LogError, LogReader } from "../core/types.ts";
 
 const NO_PEERS: ConfState = { voters: [], outgoing: [], learners: [], learnersNext: [], autoLeave: false };
 
@@ -31,13 +31,13 @@ export class MemoryLog implements LogReader {
     return this.before.index + this.list.length;
   }
 
-  term(index: number): number | LogFault {
+  term(index: number): number | LogError {
     if (index < this.before.index) return "compacted";
     if (index === this.before.index) return this.before.term;
     return this.list[index - this.before.index - 1]?.term ?? "unavailable";
   }
 
-  entries(from: number, to: number, maxBytes: number): readonly Entry[] | LogFault {
+  entries(from: number, to: number, maxBytes: number): readonly Entry[] | LogError {
     if (from <= this.before.index) return "compacted";
     if (to > this.lastIndex() + 1) throw new AssertionError(`entries up to ${to} asked for, the last is ${this.lastIndex()}`);
     if (this.list.length === 0) return "unavailable";

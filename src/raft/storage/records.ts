@@ -2,7 +2,7 @@
 import { crc32 } from "node:zlib";
 import { RoostError } from "../../base/errors.ts";
 import { ByteReader, ByteWriter } from "../bytes.ts";
-import { confStateBound, entriesBound, readConfState, readEntries, writeConfState, writeEntries } from "../codec.ts";
+import { maxConfStateSize, maxEntriesSize, readConfState, readEntries, writeConfState, writeEntries } from "../codec.ts";
 import type { ConfState, Entry, EntryId } from "../core/types.ts";
 
 /** First byte of every key. Never reuse a number. */
@@ -53,13 +53,13 @@ export function recordSeq(key: Uint8Array): number {
 }
 
 /** Puts the checksum of the rest into the first four bytes. */
-function seal(out: ByteWriter): Uint8Array {
+function addChecksum(out: ByteWriter): Uint8Array {
   const bytes = out.finish();
   new DataView(bytes.buffer, bytes.byteOffset).setUint32(0, crc32(bytes.subarray(CRC_BYTES)));
   return bytes;
 }
 
-function unseal(value: Uint8Array, what: string): ByteReader {
+function verifyChecksum(value: Uint8Array, what: string): ByteReader {
   if (value.length < CRC_BYTES) throw new RoostError({ kind: "damaged", what: `${what} (it is cut off)` });
   const body = value.subarray(CRC_BYTES);
   if (new DataView(value.buffer, value.byteOffset).getUint32(0) !== crc32(body)) {
@@ -71,12 +71,12 @@ function unseal(value: Uint8Array, what: string): ByteReader {
 export function encodeFormat(): Uint8Array {
   const out = new ByteWriter(VARINT, CRC_BYTES);
   out.varint(FORMAT);
-  return seal(out);
+  return addChecksum(out);
 }
 
 /** @throws RoostError `unsupported` for a log of a newer roost. */
 export function checkFormat(value: Uint8Array): void {
-  const input = unseal(value, "the format mark");
+  const input = verifyChecksum(value, "the format mark");
   const format = input.varint();
   input.end();
   if (format !== FORMAT)
@@ -89,11 +89,11 @@ export function encodeOwner(owner: string): Uint8Array {
   const out = new ByteWriter(VARINT + text.length, CRC_BYTES);
   out.varint(text.length);
   for (const byte of text) out.byte(byte);
-  return seal(out);
+  return addChecksum(out);
 }
 
 export function decodeOwner(value: Uint8Array): string {
-  const input = unseal(value, "the owner mark");
+  const input = verifyChecksum(value, "the owner mark");
   const text = new Uint8Array(input.varint());
   for (let i = 0; i < text.length; i++) text[i] = input.byte();
   input.end();
@@ -103,11 +103,11 @@ export function decodeOwner(value: Uint8Array): string {
 export function encodeState(state: LogState): Uint8Array {
   const out = new ByteWriter(6 * VARINT, CRC_BYTES);
   for (const value of [state.term, state.vote, state.commit, state.lastSeq, state.lastIndex, state.lastTerm]) out.varint(value);
-  return seal(out);
+  return addChecksum(out);
 }
 
 export function decodeState(value: Uint8Array): LogState {
-  const input = unseal(value, "the hard state");
+  const input = verifyChecksum(value, "the hard state");
   const state: LogState = {
     term: input.varint(),
     vote: input.varint(),
@@ -124,26 +124,26 @@ export function encodeStart({ index, term }: EntryId): Uint8Array {
   const out = new ByteWriter(2 * VARINT, CRC_BYTES);
   out.varint(index);
   out.varint(term);
-  return seal(out);
+  return addChecksum(out);
 }
 
 export function decodeStart(value: Uint8Array): EntryId {
-  const input = unseal(value, "the start of the log");
+  const input = verifyChecksum(value, "the start of the log");
   const start = { index: input.varint(), term: input.varint() };
   input.end();
   return start;
 }
 
 export function encodeCheckpointMeta({ index, term, confState }: CheckpointMeta): Uint8Array {
-  const out = new ByteWriter(2 * VARINT + confStateBound(confState), CRC_BYTES);
+  const out = new ByteWriter(2 * VARINT + maxConfStateSize(confState), CRC_BYTES);
   out.varint(index);
   out.varint(term);
   writeConfState(out, confState);
-  return seal(out);
+  return addChecksum(out);
 }
 
 export function decodeCheckpointMeta(value: Uint8Array): CheckpointMeta {
-  const input = unseal(value, "the checkpoint mark");
+  const input = verifyChecksum(value, "the checkpoint mark");
   const meta = { index: input.varint(), term: input.varint(), confState: readConfState(input) };
   input.end();
   return meta;
@@ -151,16 +151,16 @@ export function decodeCheckpointMeta(value: Uint8Array): CheckpointMeta {
 
 /** Encodes all entries of one write as one record, so that LevelDB journals one value instead of one per entry. */
 export function encodeRecord(seq: number, entries: readonly Entry[]): Uint8Array {
-  const out = new ByteWriter(VARINT + entriesBound(entries), CRC_BYTES);
+  const out = new ByteWriter(VARINT + maxEntriesSize(entries), CRC_BYTES);
   // The value repeats the record's number: a value under another record's key is damage, too.
   out.varint(seq);
   writeEntries(out, entries, 0, 0);
-  return seal(out);
+  return addChecksum(out);
 }
 
 export function decodeRecord(seq: number, value: Uint8Array): Entry[] {
-  const input = unseal(value, `record ${seq}`);
-  if (input.varint() !== seq) throw input.damaged("it belongs elsewhere");
+  const input = verifyChecksum(value, `record ${seq}`);
+  if (input.varint() !== seq) throw input.corruptionError("it belongs elsewhere");
   const entries = readEntries(input, 0, 0);
   input.end();
   return entries;

@@ -13,7 +13,7 @@ export interface RecordRange {
   readonly lastIndex: number;
 }
 
-export interface Recovered {
+export interface RecoveredLog {
   readonly tail: MemoryLog;
   readonly checkpoint: CheckpointMeta;
   readonly state: LogState;
@@ -23,7 +23,7 @@ export interface Recovered {
 }
 
 /** The error for a log that must not be trusted. */
-export function damagedLog(path: string, detail: string, cause?: unknown): RoostError {
+export function corruptLogError(path: string, detail: string, cause?: unknown): RoostError {
   return new RoostError(
     { kind: "damaged", what: `the Raft log in ${path} (${detail})` },
     "this node's copy cannot be trusted: remove the node from the cluster and join it again with an empty data folder, or restore a backup (roost state restore)",
@@ -36,30 +36,30 @@ export function damagedLog(path: string, detail: string, cause?: unknown): Roost
  * @param acknowledgedSeq number of the last record that is known to have been acknowledged to other peers.
  * @throws RoostError `damaged` or `unsupported`.
  */
-export async function recover(db: LogDatabase, path: string, acknowledgedSeq: number): Promise<Recovered | null> {
+export async function recoverLog(db: LogDatabase, path: string, acknowledgedSeq: number): Promise<RecoveredLog | null> {
   const found = await readAll(db, path);
   if (found === null) {
-    if (acknowledgedSeq > 0) throw damagedLog(path, "it is empty, but was not before");
+    if (acknowledgedSeq > 0) throw corruptLogError(path, "it is empty, but was not before");
     return null;
   }
   const { start, state, checkpoint, records, owner } = found;
   if (start.index > checkpoint.index)
-    throw damagedLog(path, `entries up to ${start.index} are gone, the checkpoint is at ${checkpoint.index}`);
-  const { entries, ranges } = join(path, start, records);
+    throw corruptLogError(path, `entries up to ${start.index} are gone, the checkpoint is at ${checkpoint.index}`);
+  const { entries, ranges } = mergeRecords(path, start, records);
   const tail = new MemoryLog();
   if (start.index > 0) tail.applyCheckpoint({ ...start, confState: checkpoint.confState, data: NO_DATA });
   tail.append(entries);
   const lastSeq = ranges.at(-1)?.seq;
-  if (lastSeq !== undefined && lastSeq !== state.lastSeq && reachBeyond(ranges, start))
-    throw damagedLog(path, `the last record is ${lastSeq}, should be ${state.lastSeq}`);
+  if (lastSeq !== undefined && lastSeq !== state.lastSeq && extendsBeyond(ranges, start))
+    throw corruptLogError(path, `the last record is ${lastSeq}, should be ${state.lastSeq}`);
   if (tail.lastIndex() !== state.lastIndex || tail.term(state.lastIndex) !== state.lastTerm) {
-    throw damagedLog(path, `the last entry is ${tail.lastIndex()}, should be ${state.lastIndex}`);
+    throw corruptLogError(path, `the last entry is ${tail.lastIndex()}, should be ${state.lastIndex}`);
   }
   if (state.lastSeq < acknowledgedSeq) {
-    throw damagedLog(path, `records after ${state.lastSeq} are gone that were acknowledged, up to ${acknowledgedSeq}`);
+    throw corruptLogError(path, `records after ${state.lastSeq} are gone that were acknowledged, up to ${acknowledgedSeq}`);
   }
   if (state.commit > state.lastIndex || state.commit < checkpoint.index || typeof tail.term(checkpoint.index) !== "number") {
-    throw damagedLog(
+    throw corruptLogError(
       path,
       `commit index ${state.commit}, checkpoint ${checkpoint.index} and log end ${state.lastIndex} contradict each other`,
     );
@@ -71,7 +71,7 @@ export async function recover(db: LogDatabase, path: string, acknowledgedSeq: nu
  * Joins the records. Each replaces existing entries from its own first one on. This must begin with the first record, even if its entries
  * are compacted already, because a compacted record may have cut off the end of an earlier one.
  */
-function join(path: string, start: EntryId, records: Found["records"]): { entries: Entry[]; ranges: RecordRange[] } {
+function mergeRecords(path: string, start: EntryId, records: StoredLog["records"]): { entries: Entry[]; ranges: RecordRange[] } {
   const joined: Entry[] = [];
   const ranges: RecordRange[] = [];
   for (const { seq, entries } of records) {
@@ -79,16 +79,16 @@ function join(path: string, start: EntryId, records: Found["records"]): { entrie
     if (previous !== undefined && seq !== previous.seq + 1) {
       // A power cut may lose one compaction and keep a later one. Then the records that the first one deleted are back, and all of them end
       // before the start.
-      if (reachBeyond(ranges, start)) throw damagedLog(path, `records ${previous.seq + 1} to ${seq - 1} are missing`);
+      if (extendsBeyond(ranges, start)) throw corruptLogError(path, `records ${previous.seq + 1} to ${seq - 1} are missing`);
       joined.length = 0;
     }
     const first = entries[0];
-    if (first === undefined) throw damagedLog(path, `record ${seq} is empty`);
+    if (first === undefined) throw corruptLogError(path, `record ${seq} is empty`);
     const end = (joined.at(-1)?.index ?? start.index) + 1;
-    if (first.index > end) throw damagedLog(path, `entries ${end} to ${first.index - 1} are missing`);
+    if (first.index > end) throw corruptLogError(path, `entries ${end} to ${first.index - 1} are missing`);
     if (joined[0] !== undefined) joined.length = Math.max(first.index - joined[0].index, 0);
     for (const [i, entry] of entries.entries()) {
-      if (entry.index !== first.index + i) throw damagedLog(path, `record ${seq} has a gap`);
+      if (entry.index !== first.index + i) throw corruptLogError(path, `record ${seq} has a gap`);
       joined.push(entry);
     }
     ranges.push({ seq, lastIndex: entries.at(-1)!.index });
@@ -98,11 +98,11 @@ function join(path: string, start: EntryId, records: Found["records"]): { entrie
 }
 
 /** Whether any record has entries that the checkpoint does not replace. */
-function reachBeyond(ranges: readonly RecordRange[], start: EntryId): boolean {
+function extendsBeyond(ranges: readonly RecordRange[], start: EntryId): boolean {
   return ranges.some(({ lastIndex }) => lastIndex > start.index);
 }
 
-interface Found {
+interface StoredLog {
   start: EntryId;
   state: LogState;
   checkpoint: CheckpointMeta;
@@ -110,13 +110,13 @@ interface Found {
   owner: string | undefined;
 }
 
-async function readAll(db: LogDatabase, path: string): Promise<Found | null> {
+async function readAll(db: LogDatabase, path: string): Promise<StoredLog | null> {
   let start: EntryId | undefined;
   let state: LogState | undefined;
   let checkpoint: CheckpointMeta | undefined;
   let owner: string | undefined;
   let format = false;
-  const records: Found["records"] = [];
+  const records: StoredLog["records"] = [];
   try {
     for await (const [key, value] of db.iterator()) {
       if (key[0] === Prefix.record && key.length === 9) {
@@ -124,7 +124,7 @@ async function readAll(db: LogDatabase, path: string): Promise<Found | null> {
         records.push({ seq, entries: decodeRecord(seq, value) });
         continue;
       }
-      if (key.length !== 1) throw damagedLog(path, "it has a key of unknown form");
+      if (key.length !== 1) throw corruptLogError(path, "it has a key of unknown form");
       if (key[0] === Prefix.format) {
         checkFormat(value);
         format = true;
@@ -132,16 +132,16 @@ async function readAll(db: LogDatabase, path: string): Promise<Found | null> {
       else if (key[0] === Prefix.checkpoint) checkpoint = decodeCheckpointMeta(value);
       else if (key[0] === Prefix.start) start = decodeStart(value);
       else if (key[0] === Prefix.owner) owner = decodeOwner(value);
-      else throw damagedLog(path, `it has a key of unknown kind ${key[0]}`);
+      else throw corruptLogError(path, `it has a key of unknown kind ${key[0]}`);
     }
   } catch (error) {
     if (error instanceof RoostError && error.fault.kind === "unsupported") throw error;
     if (error instanceof RoostError && error.fault.kind === "damaged" && error.hint !== undefined) throw error;
-    throw damagedLog(path, error instanceof RoostError && error.fault.kind === "damaged" ? error.fault.what : String(error), error);
+    throw corruptLogError(path, error instanceof RoostError && error.fault.kind === "damaged" ? error.fault.what : String(error), error);
   }
   if (!format && start === undefined && state === undefined && checkpoint === undefined && records.length === 0) return null;
   if (!format || start === undefined || state === undefined || checkpoint === undefined) {
-    throw damagedLog(path, "its hard state or one of its marks is missing");
+    throw corruptLogError(path, "its hard state or one of its marks is missing");
   }
   return { start, state, checkpoint, records, owner };
 }

@@ -5,12 +5,12 @@
 import { type FileHandle, mkdir, open, readdir, rename, rm, statfs } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { crc32 } from "node:zlib";
-import { syncFolder } from "../../base/durable-file.ts";
+import { syncDir } from "../../base/durable-file.ts";
 import { RoostError } from "../../base/errors.ts";
 import type { CheckpointChunk, CheckpointInbox } from "./links.ts";
 
 /** Limit of a chunk. A length from a wire or disk that is larger is not believed. */
-export const CHUNK_MAX_BYTES = 16 * 2 ** 20;
+export const MAX_CHUNK_BYTES = 16 * 2 ** 20;
 /** Sync after this much, so that the Raft log's fsyncs never wait behind more. */
 const SYNC_BYTES = 2 ** 20;
 const HEADER_BYTES = 8;
@@ -36,7 +36,7 @@ export class PartialCheckpoint {
     const partial = new PartialCheckpoint(path, file);
     try {
       for (let chunk = await readChunk(file, 0, 0); chunk?.bytes.length; chunk = await readChunk(file, partial.#end, partial.crc)) {
-        partial.#took(chunk);
+        partial.#recordChunk(chunk);
       }
       await file.truncate(partial.#end);
     } catch (thrown) {
@@ -60,11 +60,11 @@ export class PartialCheckpoint {
    * @throws RoostError `damaged` if it does not follow the last one; an Error with code ENOSPC if the disk is full.
    */
   async append(chunk: CheckpointChunk): Promise<void> {
-    if (chunk.bytes.length === 0 || chunk.bytes.length > CHUNK_MAX_BYTES || crc32(chunk.bytes, this.crc) !== chunk.crc) {
+    if (chunk.bytes.length === 0 || chunk.bytes.length > MAX_CHUNK_BYTES || crc32(chunk.bytes, this.crc) !== chunk.crc) {
       throw new RoostError({ kind: "damaged", what: `chunk ${this.chunks} of a checkpoint on its way` });
     }
     await writeAll(this.#file, [header(chunk.bytes.length, chunk.crc), chunk.bytes], this.#end);
-    this.#took(chunk);
+    this.#recordChunk(chunk);
     this.#unsynced += chunk.bytes.length;
     if (this.#unsynced < SYNC_BYTES) return;
     this.#unsynced = 0;
@@ -80,7 +80,7 @@ export class PartialCheckpoint {
     await this.#file.sync();
     await this.#file.close();
     await rename(this.#path, path);
-    await syncFolder(dirname(path));
+    await syncDir(dirname(path));
   }
 
   /** Closes the file, so that the transfer can go on another time. */
@@ -93,7 +93,7 @@ export class PartialCheckpoint {
     await rm(this.#path, { force: true });
   }
 
-  #took(chunk: CheckpointChunk): void {
+  #recordChunk(chunk: CheckpointChunk): void {
     this.chunks++;
     this.bytes += chunk.bytes.length;
     this.crc = chunk.crc;
@@ -110,7 +110,7 @@ async function isNearlyFull(folder: string): Promise<boolean> {
 }
 
 /** Deletes what was received into `folder` if its disk is nearly full. A checkpoint can be sent again, but without space nothing can be opened. */
-export async function makeRoom(folder: string): Promise<void> {
+export async function reclaimSpace(folder: string): Promise<void> {
   if (await isNearlyFull(dirname(folder))) await rm(folder, { recursive: true, force: true });
 }
 
@@ -150,7 +150,7 @@ export function checkpointInbox(folder: string): CheckpointInbox {
         discard: () => partial.discard(),
       };
     },
-    tidy: () => clean(),
+    clear: () => clean(),
   };
 }
 
@@ -183,7 +183,7 @@ async function readChunk(file: FileHandle, at: number, crcBefore: number): Promi
   const view = new DataView(head.buffer);
   const length = view.getUint32(0);
   const crc = view.getUint32(4);
-  if (length > CHUNK_MAX_BYTES) return null;
+  if (length > MAX_CHUNK_BYTES) return null;
   const bytes = await readAll(file, length, at + HEADER_BYTES);
   if (bytes === null || crc32(bytes, crcBefore) !== crc) return null;
   return { bytes, crc };

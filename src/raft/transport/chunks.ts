@@ -1,60 +1,69 @@
 /** Sends and receives a checkpoint's chunks over a gRPC stream, at the receiver's pace: neither side holds more than a few. */
 import type { ClientHttp2Session, ClientHttp2Stream, IncomingHttpHeaders, ServerHttp2Stream } from "node:http2";
 import { asRoostError, RoostError } from "../../base/errors.ts";
-import { beginResponse, type Call, CODE, frame, MessageReader, refuse, type Status, writeWithinQuota } from "../../base/rpc/grpc-call.ts";
+import {
+  beginResponse,
+  type Call,
+  CODE,
+  frameMessage,
+  MessageReader,
+  sendError,
+  type Status,
+  writeWithinQuota,
+} from "../../base/rpc/grpc-call.ts";
 import type { Logger } from "../../base/log.ts";
 import type { TlsIdentity } from "../../base/rpc/rpc.ts";
-import { CHUNK_MAX_BYTES } from "./checkpoint-file.ts";
-import { connectTo } from "./connection.ts";
+import { MAX_CHUNK_BYTES } from "./checkpoint-file.ts";
+import { connectToPeer } from "./connection.ts";
 import type { CheckpointRequest, Peer, WireChunk } from "./links.ts";
-import { chunkOf, readChunk, readRequest, requestOf } from "./wire.ts";
+import { encodeChunk, decodeChunk, decodeCheckpointRequest, encodeCheckpointRequest } from "./wire.ts";
 
 /** A receiver that takes nothing for this long is cut off. It may come back for the rest. */
-export const TAKE_LIMIT_MS = 10_000;
+export const STALL_TIMEOUT_MS = 10_000;
 
 export const CHECKPOINT_PATH = "/roost.internal.v1.Peer/Checkpoint";
 /** Limit of a message's bytes besides the chunk itself. */
-const CHUNK_HEAD_BYTES = 1_024;
+const CHUNK_OVERHEAD_BYTES = 1_024;
 
 /** Reads a peer's request and sends the chunks that `open` returns. Errors are logged and sent as the call's status. */
 export function sendChunks(
   stream: ServerHttp2Stream,
   call: Call,
   open: (request: CheckpointRequest) => AsyncIterable<WireChunk>,
-  { log, takeLimitMs = TAKE_LIMIT_MS }: { log: Logger; takeLimitMs?: number },
+  { log, takeLimitMs = STALL_TIMEOUT_MS }: { log: Logger; takeLimitMs?: number },
 ): void {
-  const reader = new MessageReader(CHUNK_HEAD_BYTES);
+  const reader = new MessageReader(CHUNK_OVERHEAD_BYTES);
   const send = async (request: Buffer): Promise<void> => {
     let status: Status | null = null;
     beginResponse(stream, () => status);
     try {
-      for await (const chunk of open(readRequest(request))) {
+      for await (const chunk of open(decodeCheckpointRequest(request))) {
         if (call.signal.aborted) break;
         const late = setTimeout(() => {
           // A stream with unsent data can take long to close, and the checkpoint is held until then.
           call.cancel();
           stream.destroy();
         }, takeLimitMs);
-        await writeWithinQuota(stream, frame(chunkOf(chunk)), call).finally(() => clearTimeout(late));
+        await writeWithinQuota(stream, frameMessage(encodeChunk(chunk)), call).finally(() => clearTimeout(late));
         if (call.signal.aborted) break;
       }
     } catch (thrown) {
       const error = asRoostError(thrown);
       log.info("a checkpoint is not sent", { error: error.message });
-      status = refusalOf(error);
+      status = toChunkStatus(error);
     }
     stream.end();
   };
   stream.on("data", (part: Buffer) => {
     if (stream.closed || stream.headersSent) return;
     const messages = reader.push(part);
-    if (!Array.isArray(messages)) refuse(stream, messages);
+    if (!Array.isArray(messages)) sendError(stream, messages);
     else if (messages[0] !== undefined) void send(messages[0]);
   });
-  stream.once("end", () => refuse(stream, { code: CODE.internal, details: "the request is incomplete" }));
+  stream.once("end", () => sendError(stream, { code: CODE.internal, details: "the request is incomplete" }));
 }
 
-export function refusalOf(error: RoostError): Status {
+export function toChunkStatus(error: RoostError): Status {
   return { code: CODES[error.fault.kind] ?? CODE.unavailable, details: error.message };
 }
 
@@ -77,10 +86,10 @@ export async function* receiveChunks(
   const { identity, headers, signal } = options;
   let why = "the link broke";
   const opened = Promise.withResolvers<ClientHttp2Session>();
-  const { end } = connectTo(peer, identity, {
-    open: opened.resolve,
-    connected: () => {},
-    over: (reason) => {
+  const { end } = connectToPeer(peer, identity, {
+    onOpen: opened.resolve,
+    onConnect: () => {},
+    onClose: (reason) => {
       why = reason;
       opened.reject(new Error(reason));
     },
@@ -96,13 +105,13 @@ export async function* receiveChunks(
     // Errors reach the loop below.
     stream.on("error", () => {});
     const closed = new Promise<void>((resolve) => void stream.once("close", resolve));
-    stream.end(frame(requestOf(request)));
-    for await (const message of messagesOf(stream, closed)) yield readChunk(message);
+    stream.end(frameMessage(encodeCheckpointRequest(request)));
+    for await (const message of readMessages(stream, closed)) yield decodeChunk(message);
     await closed;
     if (status !== null) checkStatus(status, request);
-    else throw unavailable(why);
+    else throw unavailableError(why);
   } catch (thrown) {
-    throw thrown instanceof RoostError ? thrown : unavailable(why, thrown);
+    throw thrown instanceof RoostError ? thrown : unavailableError(why, thrown);
   } finally {
     signal.removeEventListener("abort", stop);
     end("all of it is here, or nobody wants it");
@@ -113,8 +122,8 @@ export async function* receiveChunks(
  * Yields messages as they arrive, and reads no further than the caller takes them. Node's own iterator would first join all waiting data,
  * which copies everything once more.
  */
-async function* messagesOf(stream: ClientHttp2Stream, closed: Promise<void>): AsyncGenerator<Buffer> {
-  const reader = new MessageReader(CHUNK_MAX_BYTES + CHUNK_HEAD_BYTES);
+async function* readMessages(stream: ClientHttp2Stream, closed: Promise<void>): AsyncGenerator<Buffer> {
+  const reader = new MessageReader(MAX_CHUNK_BYTES + CHUNK_OVERHEAD_BYTES);
   let next = Promise.withResolvers<Buffer[] | Status>();
   stream.on("data", (part: Buffer) => {
     const messages = reader.push(part);
@@ -125,7 +134,7 @@ async function* messagesOf(stream: ClientHttp2Stream, closed: Promise<void>): As
   for (;;) {
     const messages = await Promise.race([next.promise, closed]);
     if (messages === undefined) return;
-    if (!Array.isArray(messages)) throw unavailable(messages.details);
+    if (!Array.isArray(messages)) throw unavailableError(messages.details);
     yield* messages;
     next = Promise.withResolvers();
     stream.resume();
@@ -139,9 +148,9 @@ function checkStatus(status: IncomingHttpHeaders, { id }: CheckpointRequest): vo
   const code = Number(status["grpc-status"]);
   if (code === CODE.ok) return;
   if (code === CODE.notFound) throw new RoostError({ kind: "not-found", what: "checkpoint", name: id });
-  throw unavailable(decodeURIComponent(String(status["grpc-message"] ?? `status ${code}`)));
+  throw unavailableError(decodeURIComponent(String(status["grpc-message"] ?? `status ${code}`)));
 }
 
-function unavailable(reason: string, cause?: unknown): RoostError {
+function unavailableError(reason: string, cause?: unknown): RoostError {
   return new RoostError({ kind: "unavailable", reason }, undefined, { cause });
 }

@@ -3,19 +3,19 @@ import http2 from "node:http2";
 import type { ClientHttp2Session } from "node:http2";
 import { Socket } from "node:net";
 import { connect as connectTls } from "node:tls";
-import { every, systemClock } from "../../base/clock.ts";
+import { runEvery, systemClock } from "../../base/clock.ts";
 import { asRoostError } from "../../base/errors.ts";
-import { nodeOfCertificate } from "../../base/rpc/node-certificate.ts";
+import { certificateNodeId } from "../../base/rpc/node-certificate.ts";
 import { splitListen } from "../../base/config.ts";
 import type { TlsIdentity } from "../../base/rpc/rpc.ts";
 import type { Peer } from "./links.ts";
 
 /** A cut link must be noticed soon. Otherwise TCP's own back-off delays the first frames after the link is back. */
-const PING_EVERY_MS = 1_000;
+const PING_INTERVAL_MS = 1_000;
 /** All connections of this thread are pinged together. */
-const RHYTHM_MS = systemClock.monotonicMs();
+const PING_PHASE_MS = systemClock.monotonicMs();
 /** Time limit for the answer to a ping, and for opening a connection. */
-const ANSWER_MS = 1_500;
+const PING_TIMEOUT_MS = 1_500;
 
 /** Memory that nghttp2 may use for one connection. More than the frames that may wait. */
 const SESSION_MIB = 256;
@@ -27,7 +27,7 @@ const WINDOW_BYTES = 2 ** 20;
  * How a connection ended. `silent`: the peer did not answer. `nobody-there`: its address refuses connections. `other-ca`: who answers has the
  * peer's name in a certificate of a CA that this node does not trust. `closed`: anything else, which says nothing about the peer.
  */
-export type Ending = "closed" | "silent" | "nobody-there" | "other-ca";
+export type CloseReason = "closed" | "silent" | "nobody-there" | "other-ca";
 
 export interface Connection {
   /** Ends the connection. `over` is called if it was not yet. */
@@ -38,33 +38,33 @@ export interface Connection {
 
 export interface ConnectionEvents {
   /** The address accepts connections. Requests are sent once the certificate has shown who it is. */
-  open(session: ClientHttp2Session): void;
+  onOpen(session: ClientHttp2Session): void;
   /** The peer has answered, so it accepts this node's certificate. A client of TLS 1.3 does not learn that earlier. */
-  connected(): void;
-  over(why: string, ending: Ending): void;
+  onConnect(): void;
+  onClose(why: string, ending: CloseReason): void;
 }
 
 /**
  * Opens a connection. TLS and HTTP/2 begin only after TCP is connected: a node that has lost a peer tries often, and needs its CPU for the
  * election then (docs/design/016-leader-gone.md).
  */
-export function connectTo(peer: Peer, identity: TlsIdentity, told: ConnectionEvents): Connection {
+export function connectToPeer(peer: Peer, identity: TlsIdentity, told: ConnectionEvents): Connection {
   const tcp = new Socket();
   let session: ClientHttp2Session | null = null;
   let stopPinging = (): void => {};
-  let late: NodeJS.Timeout | undefined = setTimeout(() => over("no connection in time", "silent"), ANSWER_MS);
+  let late: NodeJS.Timeout | undefined = setTimeout(() => over("no connection in time", "silent"), PING_TIMEOUT_MS);
   let isOver = false;
-  const over = (why: string, ending: Ending): void => {
+  const over = (why: string, ending: CloseReason): void => {
     if (isOver) return;
     isOver = true;
     clearTimeout(late);
     stopPinging();
     session?.destroy();
     tcp.destroy();
-    told.over(why, ending);
+    told.onClose(why, ending);
   };
   const end = (why: string): void => over(why, "closed");
-  const fail = (error: Error): void => over(error.message, isRefusal(error) ? "nobody-there" : "closed");
+  const fail = (error: Error): void => over(error.message, isConnectionRefused(error) ? "nobody-there" : "closed");
   tcp.on("error", fail);
   // The address and the node id come from other nodes, and Node throws synchronously for some values. That must only break this link.
   const failOnThrow = (step: () => void): void => {
@@ -76,7 +76,7 @@ export function connectTo(peer: Peer, identity: TlsIdentity, told: ConnectionEve
   };
   const startSession = (): void => {
     if (isOver) return;
-    const opened = speak(tcp, peer, identity, over);
+    const opened = openHttp2(tcp, peer, identity, over);
     session = opened;
     let heardBytes = 0;
     const waitForAnswer = (): void => {
@@ -86,7 +86,7 @@ export function connectTo(peer: Peer, identity: TlsIdentity, told: ConnectionEve
         // well.
         if ((opened.socket?.bytesRead ?? 0) > heardBytes) waitForAnswer();
         else over("no answer to a ping", "silent");
-      }, ANSWER_MS);
+      }, PING_TIMEOUT_MS);
     };
     const ping = (answered: () => void): void => {
       opened.ping((error) => {
@@ -96,7 +96,7 @@ export function connectTo(peer: Peer, identity: TlsIdentity, told: ConnectionEve
         answered();
       });
     };
-    stopPinging = every(systemClock, { rhythmMs: RHYTHM_MS, periodMs: () => PING_EVERY_MS }, () => {
+    stopPinging = runEvery(systemClock, { rhythmMs: PING_PHASE_MS, periodMs: () => PING_INTERVAL_MS }, () => {
       if (late !== undefined || opened.destroyed) return;
       waitForAnswer();
       ping(() => {});
@@ -104,25 +104,30 @@ export function connectTo(peer: Peer, identity: TlsIdentity, told: ConnectionEve
     opened.once("connect", () => {
       if (isOver) return;
       opened.setLocalWindowSize(WINDOW_BYTES);
-      ping(() => told.connected());
+      ping(() => told.onConnect());
     });
     opened.on("error", fail);
     opened.once("close", () => end("closed"));
     opened.once("goaway", () => end("the peer goes away"));
-    told.open(opened);
+    told.onOpen(opened);
   };
   tcp.once("connect", () => failOnThrow(startSession));
   failOnThrow(() => tcp.connect(splitListen(peer.address)));
   return { end, fail };
 }
 
-function speak(tcp: Socket, peer: Peer, { ca, cert, key }: TlsIdentity, over: (why: string, ending: Ending) => void): ClientHttp2Session {
+function openHttp2(
+  tcp: Socket,
+  peer: Peer,
+  { ca, cert, key }: TlsIdentity,
+  over: (why: string, ending: CloseReason) => void,
+): ClientHttp2Session {
   const socket = connectTls({ socket: tcp, ca, cert, key, servername: peer.nodeId, ALPNProtocols: ["h2"], rejectUnauthorized: false });
   // The certificate must be this very node's, whoever answers at its address. It may have ended (node-certificate.ts). This listener must
   // be added before HTTP/2's own, which reports nothing for a session that has ended by then.
   socket.once("secureConnect", () => {
     const certificate = socket.getPeerX509Certificate();
-    if (nodeOfCertificate(certificate, ca) === peer.nodeId) return;
+    if (certificateNodeId(certificate, ca) === peer.nodeId) return;
     over("the other side has no certificate of this node", certificate?.subject === `CN=node:${peer.nodeId}` ? "other-ca" : "closed");
   });
   return http2.connect(`https://${peer.address}`, {
@@ -133,7 +138,7 @@ function speak(tcp: Socket, peer: Peer, { ca, cert, key }: TlsIdentity, over: (w
 }
 
 /** Whether connections were refused at every address of the name. */
-function isRefusal(error: Error & { code?: unknown; errors?: unknown }): boolean {
+function isConnectionRefused(error: Error & { code?: unknown; errors?: unknown }): boolean {
   if (error.code !== "ECONNREFUSED") return false;
   return !Array.isArray(error.errors) || error.errors.every((one: { code?: unknown }) => one.code === "ECONNREFUSED");
 }

@@ -4,19 +4,19 @@
  */
 import { createSign, createVerify, X509Certificate } from "node:crypto";
 import type { IncomingHttpHeaders } from "node:http2";
-import { certificatesIn } from "../../base/rpc/node-certificate.ts";
+import { splitPem } from "../../base/rpc/node-certificate.ts";
 
 export const GENERATION_KEY = "roost-generation";
 const PROOF_KEY = "roost-generation-proof";
 
 /** A CA belongs to one cluster, so its signature also says which cluster is meant. No certificate begins like this text. */
-function signedText(generation: number): string {
+function generationStatement(generation: number): string {
   return `roost cluster generation ${generation}`;
 }
 
 /** Signs that the cluster was recovered or restored into this generation. @param caKeyPem PKCS#8 */
 export function proveGeneration(generation: number, caKeyPem: string): string {
-  return signWithCa(signedText(generation), caKeyPem);
+  return signWithCa(generationStatement(generation), caKeyPem);
 }
 
 /** @param text must begin with words that name its purpose, so that the signature is valid for nothing else */
@@ -25,19 +25,19 @@ export function signWithCa(text: string, caKeyPem: string): string {
 }
 
 /** @param casPem the trusted CAs, one certificate or several */
-export function isProofOf(generation: number, proof: string, casPem: string): boolean {
-  return isSignedByCa(signedText(generation), proof, casPem);
+export function verifyGenerationProof(generation: number, proof: string, casPem: string): boolean {
+  return isSignedByCa(generationStatement(generation), proof, casPem);
 }
 
 /** @param casPem the trusted CAs, one certificate or several */
 export function isSignedByCa(text: string, signature: string, casPem: string): boolean {
   const isSignedBy = (pem: string): boolean =>
     createVerify("sha256").update(text).verify(new X509Certificate(pem).publicKey, signature, "base64");
-  return certificatesIn(casPem).some(isSignedBy);
+  return splitPem(casPem).some(isSignedBy);
 }
 
 /** This node's generation, and what it can prove of it. */
-export class OwnGeneration {
+export class LocalGeneration {
   readonly number: number;
   #proof: string | undefined;
 
@@ -60,11 +60,11 @@ export class OwnGeneration {
    * then on.
    * @param casPem the trusted CAs
    */
-  hear(headers: IncomingHttpHeaders, casPem: string): { generation: number; isProven: boolean } {
+  parseRemote(headers: IncomingHttpHeaders, casPem: string): { generation: number; isProven: boolean } {
     const generation = Number(headers[GENERATION_KEY] ?? 1);
     const proof = headers[PROOF_KEY];
     const isNeeded = generation > this.number || (generation === this.number && this.#proof === undefined);
-    const isProven = isNeeded && typeof proof === "string" && isProofOf(generation, proof, casPem);
+    const isProven = isNeeded && typeof proof === "string" && verifyGenerationProof(generation, proof, casPem);
     if (isProven && generation === this.number) this.#proof = proof;
     return { generation, isProven };
   }

@@ -3,15 +3,15 @@ import type { IncomingHttpHeaders, ServerHttp2Stream } from "node:http2";
 import type { Logger } from "../../base/log.ts";
 import { splitHostPort } from "../../base/host-port.ts";
 import { RoostError } from "../../base/errors.ts";
-import { type Call, type CallInfo, CODE, MessageReader, QUOTA_EXCEEDED, refuse, type Status } from "../../base/rpc/grpc-call.ts";
+import { type Call, type CallInfo, CODE, MessageReader, QUOTA_EXCEEDED, sendError, type Status } from "../../base/rpc/grpc-call.ts";
 import { CallListener } from "../../base/rpc/call-listener.ts";
-import { SHARE } from "../../base/rpc/shares.ts";
+import { CALLER_QUOTA } from "../../base/rpc/shares.ts";
 import type { TlsIdentity } from "../../base/rpc/rpc.ts";
-import { CHECKPOINT_PATH, receiveChunks, refusalOf, sendChunks } from "./chunks.ts";
-import { OwnGeneration } from "./generation.ts";
-import type { LinkEvents, LinkPlace, Peer, PeerLinks } from "./links.ts";
+import { CHECKPOINT_PATH, receiveChunks, toChunkStatus, sendChunks } from "./chunks.ts";
+import { LocalGeneration } from "./generation.ts";
+import type { LinkEvents, LinkAddresses, Peer, PeerLinks } from "./links.ts";
 import { ADDRESS_KEY, SEND_PATH, Sender } from "./sender.ts";
-import { payloadOf } from "./wire.ts";
+import { decodeWireFrame } from "./wire.ts";
 
 /** Limit of a frame: an append has up to 1 MiB, or one entry as large as a request may be (4 MiB). A longer frame breaks the link. */
 const MAX_FRAME_BYTES = 8 * 2 ** 20;
@@ -19,44 +19,44 @@ const MAX_FRAME_BYTES = 8 * 2 ** 20;
 /** A link that carried nothing for this long (at most twice as long) is closed until it is needed again. */
 const IDLE_MS = 60_000;
 
-function nodeIdOf({ certificate }: CallInfo): string {
+function callerNodeId({ certificate }: CallInfo): string {
   return certificate?.name.replace(/^node:/, "") ?? "";
 }
 
 /** Passes each message to `receive`, until it returns a status. An incomplete message counts toward the sender's quota. */
-export function receiveFrames(stream: ServerHttp2Stream, { share }: Call, receive: (message: Buffer) => Status | null): void {
+export function receiveFrames(stream: ServerHttp2Stream, { quota }: Call, receive: (message: Buffer) => Status | null): void {
   const reader = new MessageReader(MAX_FRAME_BYTES);
   let held = 0;
-  stream.once("close", () => share.free(held));
+  stream.once("close", () => quota.release(held));
   stream.on("data", (chunk: Buffer) => {
     if (stream.closed) return;
     const messages = reader.push(chunk);
-    if (!Array.isArray(messages)) return refuse(stream, messages);
-    if (reader.coming !== held) {
-      share.free(held);
-      held = share.take(reader.coming) ? reader.coming : 0;
-      if (held !== reader.coming) return refuse(stream, QUOTA_EXCEEDED);
+    if (!Array.isArray(messages)) return sendError(stream, messages);
+    if (reader.pendingBytes !== held) {
+      quota.release(held);
+      held = quota.acquire(reader.pendingBytes) ? reader.pendingBytes : 0;
+      if (held !== reader.pendingBytes) return sendError(stream, QUOTA_EXCEEDED);
     }
     for (const message of messages) {
       const status = receive(message);
-      if (status !== null) return refuse(stream, status);
+      if (status !== null) return sendError(stream, status);
     }
   });
-  stream.once("end", () => refuse(stream, { code: CODE.ok, details: "" }));
+  stream.once("end", () => sendError(stream, { code: CODE.ok, details: "" }));
 }
 
-function wrongGeneration(theirs: number, ours: number): string {
+function describeGenerationMismatch(theirs: number, ours: number): string {
   return theirs < ours
     ? `this cluster was recovered or restored (generation ${ours}), and this node is of generation ${theirs}: it was left out and cannot come back as it was; see roost cluster rejoin --help`
     : `this node is of generation ${ours}, the caller of ${theirs}`;
 }
 
 /** Both nodes log this. Neither can know which of them was away. */
-const OTHER_CA =
+const CA_MISMATCH_MESSAGE =
   "this node and another do not trust each other's certificates: the cluster's CA was replaced while one of them was away. On the one that was away, type `roost join` with a new token (`roost token create --voter` for a voter, on a node that has a leader)";
 
 /** Whoever reads this decides, because the node cannot: a stolen node may say so, and so may one that was recovered without the recovery key. */
-const UNPROVEN =
+const UNPROVEN_MESSAGE =
   "a node says that the cluster was recovered or restored without this one, but has no proof, so this node goes on. If it is true, stop this agent now, and see roost cluster rejoin --help";
 
 export interface GrpcLinksOptions {
@@ -66,7 +66,7 @@ export interface GrpcLinksOptions {
   generationProof?: string;
   /** Believe a known node that tells of a later generation, without a proof. */
   isWordEnough?: boolean;
-  place: LinkPlace;
+  place: LinkAddresses;
   identity: TlsIdentity;
   log: Logger;
   events: LinkEvents;
@@ -74,7 +74,7 @@ export interface GrpcLinksOptions {
 
 export async function openGrpcLinks(options: GrpcLinksOptions): Promise<PeerLinks> {
   const { log, events, isWordEnough = false } = options;
-  const own = new OwnGeneration(options.generation, options.generationProof);
+  const own = new LocalGeneration(options.generation, options.generationProof);
   let { identity, place } = options;
   /** Opened by the first frame, and closed after a long silence: of a thousand nodes a voter talks to few. */
   const senders = new Map<string, Sender>();
@@ -87,20 +87,20 @@ export async function openGrpcLinks(options: GrpcLinksOptions): Promise<PeerLink
   const otherCa = ({ nodeId }: Peer): void => {
     if (ofOtherCa.has(nodeId)) return;
     ofOtherCa.add(nodeId);
-    log.warn(OTHER_CA, { node: nodeId });
+    log.warn(CA_MISMATCH_MESSAGE, { node: nodeId });
   };
 
   /** Ids of the nodes of which the log already says that they told of a later generation without a proof. */
   const unproven = new Set<string>();
   /** Returns the other node's generation. */
   const hearGeneration = (nodeId: string, headers: IncomingHttpHeaders): number => {
-    const { generation, isProven } = own.hear(headers, identity.ca);
+    const { generation, isProven } = own.parseRemote(headers, identity.ca);
     // News of a later one can make this node stay out for good, so do not take it from a node that was removed or is unknown.
     if (!(generation > own.number) || !byNodeId.has(nodeId) || removedIds.has(nodeId)) return generation;
     if (isProven || isWordEnough) events.outdated?.(generation);
     else if (!unproven.has(nodeId)) {
       unproven.add(nodeId);
-      log.warn(UNPROVEN, { node: nodeId, generation });
+      log.warn(UNPROVEN_MESSAGE, { node: nodeId, generation });
     }
     return generation;
   };
@@ -108,36 +108,36 @@ export async function openGrpcLinks(options: GrpcLinksOptions): Promise<PeerLink
   const server = new CallListener({
     nodesOnly: true,
     admit: (info, headers) => {
-      const from = nodeIdOf(info);
+      const from = callerNodeId(info);
       const theirs = hearGeneration(from, headers);
       if (theirs !== own.number)
-        return { code: CODE.failedPrecondition, details: wrongGeneration(theirs, own.number), trailers: own.headers() };
+        return { code: CODE.failedPrecondition, details: describeGenerationMismatch(theirs, own.number), trailers: own.headers() };
       const address = headers[ADDRESS_KEY];
-      if (typeof address === "string") events.isAt?.(from, address);
+      if (typeof address === "string") events.onAddress?.(from, address);
       return null;
     },
-    statusOf: refusalOf,
+    toStatus: toChunkStatus,
     isMember: (address) => [...byPeerId.values()].some((peer) => splitHostPort(peer.address).host === address),
     streamWindowBytes: MAX_FRAME_BYTES,
   });
-  server.route(SEND_PATH, SHARE.call, (stream, call) => {
-    const nodeId = nodeIdOf(call);
+  server.route(SEND_PATH, CALLER_QUOTA.call, (stream, call) => {
+    const nodeId = callerNodeId(call);
     receiveFrames(stream, call, (message) => {
       if (removedIds.has(nodeId)) return { code: CODE.permissionDenied, details: "this node was removed from the cluster" };
       // Look the peer up for each frame: it can be removed while its stream is open.
       const peer = byNodeId.get(nodeId);
-      const payload = peer === undefined ? null : payloadOf(message);
-      if (peer !== undefined && payload !== null) events.frame(peer, payload);
+      const payload = peer === undefined ? null : decodeWireFrame(message);
+      if (peer !== undefined && payload !== null) events.onFrame(peer, payload);
       return null;
     });
   });
-  server.route(CHECKPOINT_PATH, SHARE.call, (stream, call) =>
-    sendChunks(stream, call, (request) => events.checkpoint(nodeIdOf(call), request), { log }),
+  server.route(CHECKPOINT_PATH, CALLER_QUOTA.call, (stream, call) =>
+    sendChunks(stream, call, (request) => events.onCheckpointRequest(callerNodeId(call), request), { log }),
   );
   await server.listenTls(place.listen, identity);
   const sweep = setInterval(() => {
     for (const [key, sender] of senders) {
-      if (sender.saidAnything()) continue;
+      if (sender.takeActivity()) continue;
       sender.close();
       senders.delete(key);
     }
@@ -160,8 +160,8 @@ export async function openGrpcLinks(options: GrpcLinksOptions): Promise<PeerLink
           generation: own,
           address: place.address,
           log,
-          otherCa,
-          otherGeneration: ({ nodeId }, headers) => void hearGeneration(nodeId, headers),
+          onCaMismatch: otherCa,
+          onGenerationMismatch: ({ nodeId }, headers) => void hearGeneration(nodeId, headers),
           events,
         });
         senders.set(key, sender);

@@ -62,7 +62,7 @@ export interface CheckpointInbox {
   /** Opens what was received of this checkpoint so far, and deletes what was received of others. */
   open(id: string): Promise<ReceivedCheckpoint>;
   /** Deletes all files. */
-  tidy(): Promise<void>;
+  clear(): Promise<void>;
 }
 
 export interface PeerLinks {
@@ -83,11 +83,11 @@ export interface PeerLinks {
    * Listens at these addresses and no others, and tells other nodes the new address from now on.
    * @throws RoostError `precondition` if this node cannot listen there.
    */
-  place(place: LinkPlace): Promise<void>;
+  place(place: LinkAddresses): Promise<void>;
   close(): Promise<void>;
 }
 
-export interface LinkPlace {
+export interface LinkAddresses {
   /** Each is host:port. */
   listen: readonly string[];
   /** host:port under which others reach this node. */
@@ -95,23 +95,23 @@ export interface LinkPlace {
 }
 
 export interface LinkEvents {
-  frame(from: Peer, payload: Uint8Array): void;
+  onFrame(from: Peer, payload: Uint8Array): void;
   /**
    * A node asks for a checkpoint. The iteration ends early if the node goes away.
    * @throws RoostError to refuse.
    */
-  checkpoint(nodeId: string, request: CheckpointRequest): AsyncIterable<WireChunk>;
+  onCheckpointRequest(nodeId: string, request: CheckpointRequest): AsyncIterable<WireChunk>;
   /** A node tells its address. Called for each stream that it opens. */
-  isAt?(nodeId: string, address: string): void;
+  onAddress?(nodeId: string, address: string): void;
   /** A node proved that there is a later cluster generation: the cluster went on without this node (RAFT-6). */
   outdated?(generation: number): void;
   /** The stream to the peer broke. Frames on their way may be lost. */
-  broken(peer: Peer): void;
+  onBroken(peer: Peer): void;
   /**
    * The stream to the peer broke, and its address refuses connections now. So its process has ended, or something in between refuses in its
    * name. Called a few times at most for each broken stream, and never for a peer that is only silent.
    */
-  gone(peer: Peer): void;
+  onGone(peer: Peer): void;
   /** The peer says that this node was removed from the cluster. */
-  removed(peer: Peer): void;
+  onRemoved(peer: Peer): void;
 }

@@ -5,13 +5,13 @@
 import type { ClientHttp2Session, ClientHttp2Stream, IncomingHttpHeaders } from "node:http2";
 import type { Logger } from "../../base/log.ts";
 import type { TlsIdentity } from "../../base/rpc/rpc.ts";
-import { type Connection, connectTo } from "./connection.ts";
-import type { OwnGeneration } from "./generation.ts";
+import { type Connection, connectToPeer } from "./connection.ts";
+import type { LocalGeneration } from "./generation.ts";
 import type { Lane, LinkEvents, Peer } from "./links.ts";
-import { frameOf } from "./wire.ts";
+import { encodeWireFrame } from "./wire.ts";
 
 /** Limit of what waits for one peer on one lane. Beyond it frames are dropped, which Raft makes up for. */
-const QUEUE_MAX_BYTES = 64 * 2 ** 20;
+const MAX_QUEUE_BYTES = 64 * 2 ** 20;
 
 /**
  * Delays before a link is opened again. `first` is short: a refused connection shows that the peer's process has ended, and if that was the
@@ -26,7 +26,7 @@ const REQUEST = { ":method": "POST", ":path": SEND_PATH, "content-type": "applic
 /** Metadata of each stream: host:port at which its sender is reached, so that one that moved is found again. */
 export const ADDRESS_KEY = "roost-address";
 /** Delay after a refusal because of another cluster generation, or a removal: only a restart of the peer changes that. */
-const REFUSED_MS = 5_000;
+const REJECTED_RETRY_MS = 5_000;
 const FAILED_PRECONDITION = "9";
 /** gRPC status for a node that was removed from the cluster. */
 const PERMISSION_DENIED = "7";
@@ -34,15 +34,15 @@ const PERMISSION_DENIED = "7";
 export interface SenderOptions {
   /** Returns the present certificate. Called for each connection, because certificates are renewed. */
   identity: () => TlsIdentity;
-  generation: OwnGeneration;
+  generation: LocalGeneration;
   /** This node's own address, host:port. */
   address: string;
   log: Logger;
   /** Called each time when the peer shows a certificate of a CA that this node does not trust. */
-  otherCa: (peer: Peer) => void;
+  onCaMismatch: (peer: Peer) => void;
   /** Called with the headers of a refusal that may be because of another cluster generation. */
-  otherGeneration: (peer: Peer, headers: IncomingHttpHeaders) => void;
-  events: Pick<LinkEvents, "broken" | "gone" | "removed">;
+  onGenerationMismatch: (peer: Peer, headers: IncomingHttpHeaders) => void;
+  events: Pick<LinkEvents, "onBroken" | "onGone" | "onRemoved">;
 }
 
 export class Sender {
@@ -53,14 +53,14 @@ export class Sender {
   #stream: ClientHttp2Stream | null = null;
   #opening = false;
   /** Frames that came before the stream was open; the first one opens it. */
-  #first: Uint8Array[] = [];
+  #pending: Uint8Array[] = [];
   #queuedBytes = 0;
   #waitMs: number = RECONNECT_MS.first;
   #timer: ReturnType<typeof setTimeout> | null = null;
   /** A connection was open until a moment ago. So a refusal now is news. */
-  #missed = false;
+  #wasConnected = false;
   #closed = false;
-  #said = true;
+  #hasSent = true;
 
   constructor(peer: Peer, lane: Lane, options: SenderOptions) {
     this.peer = peer;
@@ -70,25 +70,25 @@ export class Sender {
   }
 
   /** Whether a frame was sent since the last call. */
-  saidAnything(): boolean {
-    const said = this.#said;
-    this.#said = false;
+  takeActivity(): boolean {
+    const said = this.#hasSent;
+    this.#hasSent = false;
     return said;
   }
 
   send(payload: Uint8Array): boolean {
-    this.#said = true;
+    this.#hasSent = true;
     if (!this.#opening && this.#stream === null) return false;
     // A frame larger than the limit must still pass if nothing else waits.
-    if (this.#queuedBytes > 0 && this.#queuedBytes + payload.length > QUEUE_MAX_BYTES) return false;
+    if (this.#queuedBytes > 0 && this.#queuedBytes + payload.length > MAX_QUEUE_BYTES) return false;
     this.#queuedBytes += payload.length;
-    if (this.#stream === null) this.#first.push(payload);
+    if (this.#stream === null) this.#pending.push(payload);
     else this.#write(this.#stream, payload);
     return true;
   }
 
   #write(stream: ClientHttp2Stream, payload: Uint8Array): void {
-    stream.write(frameOf(payload), () => {
+    stream.write(encodeWireFrame(payload), () => {
       // Called when the frame was handed on. Do not count frames of a stream that broke meanwhile.
       if (this.#stream === stream) this.#queuedBytes -= payload.length;
     });
@@ -104,34 +104,35 @@ export class Sender {
   #open(): void {
     this.#queuedBytes = 0;
     this.#opening = true;
-    const { events, identity, log, otherCa } = this.#options;
-    const connection = connectTo(this.peer, identity(), {
-      open: (session) => this.#speak(session, connection),
-      connected: () => {
+    const { events, identity, log, onCaMismatch } = this.#options;
+    const connection = connectToPeer(this.peer, identity(), {
+      onOpen: (session) => this.#openStream(session, connection),
+      onConnect: () => {
         this.#waitMs = RECONNECT_MS.first;
-        this.#missed = true;
+        this.#wasConnected = true;
       },
-      over: (why, ending) => {
+      onClose: (why, ending) => {
         if (this.#closed || this.#connection !== connection) return;
         this.#stream = null;
         this.#opening = false;
-        this.#first = [];
+        this.#pending = [];
         log.debug("peer link broken", { node: this.peer.nodeId, lane: this.#lane, why });
-        events.broken(this.peer);
-        if (ending === "other-ca") otherCa(this.peer);
+        events.onBroken(this.peer);
+        if (ending === "other-ca") onCaMismatch(this.peer);
         if (ending === "silent") this.#waitMs = Math.max(this.#waitMs, RECONNECT_MS.slow);
         // Report refusals only for a while: something may refuse only this node for ever, while other nodes reach the peer.
-        if (this.#waitMs >= RECONNECT_MS.last) this.#missed = false;
+        if (this.#waitMs >= RECONNECT_MS.last) this.#wasConnected = false;
         this.#timer = setTimeout(() => this.#open(), this.#waitMs);
-        this.#waitMs = this.#waitMs >= REFUSED_MS ? RECONNECT_MS.last : Math.min(RECONNECT_MS.last, this.#waitMs * RECONNECT_MS.factor);
-        if (ending === "nobody-there" && this.#missed) events.gone(this.peer);
+        this.#waitMs =
+          this.#waitMs >= REJECTED_RETRY_MS ? RECONNECT_MS.last : Math.min(RECONNECT_MS.last, this.#waitMs * RECONNECT_MS.factor);
+        if (ending === "nobody-there" && this.#wasConnected) events.onGone(this.peer);
       },
     });
     this.#connection = connection;
   }
 
-  #speak(session: ClientHttp2Session, { end, fail }: Connection): void {
-    const { events, generation, address, otherGeneration } = this.#options;
+  #openStream(session: ClientHttp2Session, { end, fail }: Connection): void {
+    const { events, generation, address, onGenerationMismatch } = this.#options;
     const headers = { ...REQUEST, ...generation.headers(), [ADDRESS_KEY]: address };
     const stream = session.request(headers, { endStream: false });
     stream.on("error", fail);
@@ -140,12 +141,12 @@ export class Sender {
       const status = headers["grpc-status"];
       if (status === undefined) return;
       if (status === FAILED_PRECONDITION) {
-        otherGeneration(this.peer, headers);
-        this.#waitMs = REFUSED_MS;
+        onGenerationMismatch(this.peer, headers);
+        this.#waitMs = REJECTED_RETRY_MS;
       }
       if (status === PERMISSION_DENIED) {
-        events.removed(this.peer);
-        this.#waitMs = REFUSED_MS;
+        events.onRemoved(this.peer);
+        this.#waitMs = REJECTED_RETRY_MS;
       }
       // The peer answers pings but refuses the stream: do not try again at once.
       this.#waitMs = Math.max(this.#waitMs, RECONNECT_MS.last);
@@ -157,6 +158,6 @@ export class Sender {
     stream.resume();
     this.#stream = stream;
     this.#opening = false;
-    for (const payload of this.#first.splice(0)) this.#write(stream, payload);
+    for (const payload of this.#pending.splice(0)) this.#write(stream, payload);
   }
 }

@@ -7,14 +7,14 @@ import { ByteReader, ByteWriter } from "../bytes.ts";
 import type { CheckpointRequest, WireChunk } from "./links.ts";
 
 /** gRPC's head of a message: one byte for "not compressed", four bytes of length. The field `payload` follows: its tag, then its length. */
-const GRPC_HEAD_BYTES = 5;
+const GRPC_HEADER_BYTES = 5;
 const PAYLOAD_TAG = 0x0a;
-const VARINT_MAX_BYTES = 5;
+const MAX_VARINT_BYTES = 5;
 
 /** Encodes a frame, with gRPC's head. */
-export function frameOf(payload: Uint8Array): Buffer {
-  const bytes = Buffer.allocUnsafe(GRPC_HEAD_BYTES + 1 + VARINT_MAX_BYTES + payload.length);
-  let at = GRPC_HEAD_BYTES;
+export function encodeWireFrame(payload: Uint8Array): Buffer {
+  const bytes = Buffer.allocUnsafe(GRPC_HEADER_BYTES + 1 + MAX_VARINT_BYTES + payload.length);
+  let at = GRPC_HEADER_BYTES;
   bytes[at++] = PAYLOAD_TAG;
   let length = payload.length;
   for (; length >= 0x80; length >>>= 7) bytes[at++] = (length & 0x7f) | 0x80;
@@ -22,7 +22,7 @@ export function frameOf(payload: Uint8Array): Buffer {
   bytes.set(payload, at);
   at += payload.length;
   bytes[0] = 0;
-  bytes.writeUInt32BE(at - GRPC_HEAD_BYTES, 1);
+  bytes.writeUInt32BE(at - GRPC_HEADER_BYTES, 1);
   return bytes.subarray(0, at);
 }
 
@@ -30,11 +30,11 @@ export function frameOf(payload: Uint8Array): Buffer {
  * Returns the payload of a message (without gRPC's head); null if it is no Frame. The payload is copied: entries stay in the log, and a
  * view would keep the whole received buffer in memory.
  */
-export function payloadOf(message: Uint8Array): Uint8Array | null {
+export function decodeWireFrame(message: Uint8Array): Uint8Array | null {
   if (message[0] !== PAYLOAD_TAG) return null;
   let at = 1;
   let length = 0;
-  for (let scale = 1; at <= VARINT_MAX_BYTES; scale *= 128) {
+  for (let scale = 1; at <= MAX_VARINT_BYTES; scale *= 128) {
     const byte = message[at++];
     if (byte === undefined) return null;
     length += (byte & 0x7f) * scale;
@@ -52,7 +52,7 @@ const REQUEST = { id: (1 << 3) | BYTES, fromChunk: (2 << 3) | VARINT };
 const CHUNK = { id: (1 << 3) | BYTES, number: (2 << 3) | VARINT, crc: (3 << 3) | FIXED32, payload: (4 << 3) | BYTES };
 const TAGS_AND_NUMBERS_BYTES = 32;
 
-export function requestOf({ id, fromChunk }: CheckpointRequest): Uint8Array {
+export function encodeCheckpointRequest({ id, fromChunk }: CheckpointRequest): Uint8Array {
   const name = Buffer.from(id);
   const out = new ByteWriter(TAGS_AND_NUMBERS_BYTES + name.length);
   out.byte(REQUEST.id);
@@ -63,12 +63,12 @@ export function requestOf({ id, fromChunk }: CheckpointRequest): Uint8Array {
 }
 
 /** @throws RoostError `damaged` */
-export function readRequest(message: Uint8Array): CheckpointRequest {
+export function decodeCheckpointRequest(message: Uint8Array): CheckpointRequest {
   const fields = readFields(message, "a request for a checkpoint");
-  return { id: textOf(fields.get(REQUEST.id)), fromChunk: numberOf(fields.get(REQUEST.fromChunk)) };
+  return { id: asString(fields.get(REQUEST.id)), fromChunk: asNumber(fields.get(REQUEST.fromChunk)) };
 }
 
-export function chunkOf({ id, number, crc, bytes }: WireChunk): Uint8Array {
+export function encodeChunk({ id, number, crc, bytes }: WireChunk): Uint8Array {
   const name = Buffer.from(id);
   const out = new ByteWriter(TAGS_AND_NUMBERS_BYTES + name.length + bytes.length);
   out.byte(CHUNK.id);
@@ -86,13 +86,13 @@ export function chunkOf({ id, number, crc, bytes }: WireChunk): Uint8Array {
  * Decodes a chunk. Its bytes are a view of the message.
  * @throws RoostError `damaged`
  */
-export function readChunk(message: Uint8Array): WireChunk {
+export function decodeChunk(message: Uint8Array): WireChunk {
   const fields = readFields(message, "a checkpoint's chunk");
   const payload = fields.get(CHUNK.payload);
   return {
-    id: textOf(fields.get(CHUNK.id)),
-    number: numberOf(fields.get(CHUNK.number)),
-    crc: numberOf(fields.get(CHUNK.crc)),
+    id: asString(fields.get(CHUNK.id)),
+    number: asNumber(fields.get(CHUNK.number)),
+    crc: asNumber(fields.get(CHUNK.crc)),
     bytes: payload instanceof Uint8Array ? (payload as Uint8Array<ArrayBuffer>) : new Uint8Array(0),
   };
 }
@@ -101,7 +101,7 @@ export function readChunk(message: Uint8Array): WireChunk {
 function readFields(message: Uint8Array, what: string): Map<number, number | Uint8Array> {
   const input = new ByteReader(message, what);
   const fields = new Map<number, number | Uint8Array>();
-  while (input.left > 0) {
+  while (input.remaining > 0) {
     const tag = input.varint();
     const type = tag & 7;
     if (type === VARINT) fields.set(tag, input.varint());
@@ -119,10 +119,10 @@ function fixed(input: ByteReader, bytes: number): number {
   return value;
 }
 
-function textOf(value: number | Uint8Array | undefined): string {
+function asString(value: number | Uint8Array | undefined): string {
   return value instanceof Uint8Array ? Buffer.from(value.buffer, value.byteOffset, value.length).toString() : "";
 }
 
-function numberOf(value: number | Uint8Array | undefined): number {
+function asNumber(value: number | Uint8Array | undefined): number {
   return typeof value === "number" ? value : 0;
 }

@@ -1,7 +1,7 @@
 /** Alerts, and who receives them (OBS-2). */
 import { RoostError } from "../../base/errors.ts";
 import { type Alert, ALERT_LIMITS, type Receiver } from "../../model/alert.ts";
-import { HARDENED_LEVEL } from "../../model/feature-level.ts";
+import { LEVEL_5 } from "../../model/feature-level.ts";
 import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
@@ -23,8 +23,8 @@ export function change(tx: Transaction, { begin, end }: Command<"alert.change">)
   return { ids: begin.map(({ id }) => id) };
 }
 
-export function sent(tx: Transaction, { receiver: name, alertIds, problem }: Command<"alert.sent">): CommandResult {
-  const receiver = needReceiver(tx, name);
+export function markSent(tx: Transaction, { receiver: name, alertIds, problem }: Command<"alert.sent">): CommandResult {
+  const receiver = requireReceiver(tx, name);
   if ((receiver.problem ?? null) !== problem) {
     const { problem: _, ...rest } = receiver;
     // Its revision stays, because nobody has changed its secret.
@@ -41,7 +41,7 @@ export function sent(tx: Transaction, { receiver: name, alertIds, problem }: Com
 }
 
 export function pause(tx: Transaction, { name, untilMs }: Command<"receiver.pause">): CommandResult {
-  const { pausedUntilMs: _, ...receiver } = needReceiver(tx, name);
+  const { pausedUntilMs: _, ...receiver } = requireReceiver(tx, name);
   tx.put("receivers", name, { ...receiver, ...(untilMs === null ? {} : { pausedUntilMs: untilMs }) });
   tx.emit("receiver.changed", name, name, untilMs === null ? "gets alerts again" : "gets no alerts for a while");
   return { ids: [name] };
@@ -55,10 +55,10 @@ export function forgetReceiver(tx: Transaction, { name }: Receiver): void {
   }
 }
 
-function needReceiver(tx: Transaction, name: string): Receiver {
+function requireReceiver(tx: Transaction, name: string): Receiver {
   const receiver = tx.get("receivers", name);
   // Level 4 stored this hint, although the command has since been renamed.
-  const hint = tx.hasLevel(HARDENED_LEVEL) ? "roost receiver list shows them" : "roost alert receivers shows them";
+  const hint = tx.hasLevel(LEVEL_5) ? "roost receiver list shows them" : "roost alert receivers shows them";
   if (receiver === undefined) throw new RoostError({ kind: "not-found", what: "receiver", name }, hint);
   return receiver;
 }

@@ -7,7 +7,7 @@ import type { Transaction } from "../transaction.ts";
 export function report(tx: Transaction, { nodeId, place, made, problem }: Command<"backup.report">): CommandResult {
   if (tx.envelope.origin !== nodeId)
     throw new RoostError({ kind: "denied", reason: `node ${tx.envelope.origin} cannot report backups of node ${nodeId}` });
-  const node = tx.needNode(nodeId);
+  const node = tx.requireNode(nodeId);
   const last = made === null ? tx.get("backups", nodeId)?.last : { atMs: tx.atMs, ...made };
   tx.put("backups", nodeId, {
     nodeId,

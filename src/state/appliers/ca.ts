@@ -1,14 +1,14 @@
 /** Replaces the cluster's CA while everything runs: first all nodes trust the next one, then it signs, then the one of before is forgotten (SEC-9). */
 import { RoostError } from "../../base/errors.ts";
-import { someOf } from "../../base/some-of.ts";
+import { formatList } from "../../base/some-of.ts";
 import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
 import { requireSealedText } from "./secrets.ts";
-import { grantsVote, spend } from "./token.ts";
+import { grantsVote, consumeToken } from "./token.ts";
 
 export function rotate(tx: Transaction, { certificate, key }: Command<"ca.rotate">): CommandResult {
-  const cluster = tx.needCluster();
+  const cluster = tx.requireCluster();
   if (cluster.nextCa !== undefined || cluster.formerCa !== undefined)
     throw new RoostError({ kind: "precondition", reason: "the CA is being replaced already" }, "`roost cluster show` says how far it is");
   requireSealedText(tx, key);
@@ -18,8 +18,8 @@ export function rotate(tx: Transaction, { certificate, key }: Command<"ca.rotate
 }
 
 export function issue(tx: Transaction, { certificate, key }: Command<"ca.issue">): CommandResult {
-  const { nextCa, ...cluster } = tx.needCluster();
-  if (nextCa?.certificate !== certificate) throw over();
+  const { nextCa, ...cluster } = tx.requireCluster();
+  if (nextCa?.certificate !== certificate) throw noRotationError();
   requireSealedText(tx, key);
   tx.put("cluster", "self", { ...cluster, caCertificate: certificate, caKey: key, formerCa: cluster.caCertificate });
   tx.emit("cluster.ca", cluster.id, cluster.name, "the new CA signs: all nodes get new certificates");
@@ -27,21 +27,21 @@ export function issue(tx: Transaction, { certificate, key }: Command<"ca.issue">
 }
 
 export function end(tx: Transaction, { certificate, without }: Command<"ca.end">): CommandResult {
-  const { formerCa, ...cluster } = tx.needCluster();
-  if (formerCa === undefined || cluster.caCertificate !== certificate) throw over();
+  const { formerCa, ...cluster } = tx.requireCluster();
+  if (formerCa === undefined || cluster.caCertificate !== certificate) throw noRotationError();
   tx.put("cluster", "self", cluster);
-  const left = without.map((id) => tx.needNode(id)).filter(({ state }) => state !== "removed");
+  const left = without.map((id) => tx.requireNode(id)).filter(({ state }) => state !== "removed");
   for (const node of left) tx.putNode({ ...node, lapsed: tx.atMs });
   const names = left.map(({ name }) => name);
-  const rest = names.length === 0 ? "" : `; ${someOf(names)} ${names.length === 1 ? "needs" : "need"} a join token to come back`;
+  const rest = names.length === 0 ? "" : `; ${formatList(names)} ${names.length === 1 ? "needs" : "need"} a join token to come back`;
   tx.emit("cluster.ca", cluster.id, cluster.name, `the CA of before is not trusted any more${rest}`);
   return { ids: [cluster.id] };
 }
 
 export function recertify(tx: Transaction, command: Command<"node.recertify">): CommandResult {
-  const { lapsed: _, ...node } = tx.needNode(command.nodeId);
+  const { lapsed: _, ...node } = tx.requireNode(command.nodeId);
   if (node.state === "removed") throw new RoostError({ kind: "precondition", reason: `node ${node.name} was removed` });
-  const token = spend(tx, command);
+  const token = consumeToken(tx, command);
   // The token alone yields this node's identity, and with it the node's vote.
   if (!grantsVote(tx, token) && (node.nonVoter !== true || node.role === "voter"))
     throw new RoostError(
@@ -53,6 +53,6 @@ export function recertify(tx: Transaction, command: Command<"node.recertify">): 
   return { ids: [node.id] };
 }
 
-function over(): RoostError {
+function noRotationError(): RoostError {
   return new RoostError({ kind: "conflict", reason: "the CA has changed meanwhile" }, "`roost cluster show` says how far it is");
 }

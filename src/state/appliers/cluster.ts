@@ -1,21 +1,21 @@
 /** The cluster's own row: made once, and then its settings. */
 import { invalid, RoostError } from "../../base/errors.ts";
-import { someOf } from "../../base/some-of.ts";
+import { formatList } from "../../base/some-of.ts";
 import { MIN_LEVEL } from "../../model/feature-level.ts";
 import { parseLimit } from "../../model/task/limit-settings.ts";
 import {
-  allSettings,
+  resolveSettings,
   defaultSettings,
   parseSetting,
   isUnsettable,
-  settingsConflict,
+  findSettingsConflict,
   storedDefaults,
-  vdcSettingFault,
+  validateVdcSetting,
   SETTING_KEYS,
   type Settings,
   type VdcSettings,
 } from "../../model/settings.ts";
-import { HARDENED_LEVEL, heldBackBy } from "../levels.ts";
+import { LEVEL_5, listNodesBelowLevel } from "../levels.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
 import { newNode } from "./node.ts";
@@ -26,7 +26,7 @@ import { reassessHa } from "./vm-moves.ts";
 import { bindLegacyDisks } from "./volume-attachments.ts";
 
 /** How many limits for single kinds of drivers are kept. This is far more than there are kinds. */
-const LIMITS_MAX = 256;
+const MAX_DRIVER_LIMITS = 256;
 
 export function init(tx: Transaction, command: Command<"cluster.init">): CommandResult {
   if (tx.cluster() !== undefined) throw new RoostError({ kind: "exists", what: "cluster", name: tx.cluster()?.name ?? "" });
@@ -57,39 +57,42 @@ export function init(tx: Transaction, command: Command<"cluster.init">): Command
 }
 
 export function updateSetting(tx: Transaction, command: Command<"setting.update">): CommandResult {
-  const cluster = tx.needCluster();
+  const cluster = tx.requireCluster();
   const limit = command.vdc === undefined ? parseLimit(command.key, String(command.value)) : null;
   if (limit !== null) {
     if (!limit.ok) throw invalid(command.key, `expected ${limit.expected}`);
     const before = cluster.limits?.[command.key];
-    if (before === undefined && Object.keys(cluster.limits ?? {}).length >= LIMITS_MAX)
-      throw new RoostError({ kind: "exhausted", reason: `${LIMITS_MAX} limits of single kinds are set` }, "take one away with --reset");
-    tx.put("cluster", "self", { ...cluster, limits: sorted({ ...cluster.limits, [command.key]: limit.value }) });
+    if (before === undefined && Object.keys(cluster.limits ?? {}).length >= MAX_DRIVER_LIMITS)
+      throw new RoostError(
+        { kind: "exhausted", reason: `${MAX_DRIVER_LIMITS} limits of single kinds are set` },
+        "take one away with --reset",
+      );
+    tx.put("cluster", "self", { ...cluster, limits: sortKeys({ ...cluster.limits, [command.key]: limit.value }) });
     tx.emit("cluster.setting", cluster.id, command.key, `${command.key}: ${before ?? "as the platform's"} → ${limit.value}`);
     return { ids: [command.key] };
   }
   const parsed = parseSetting(command.key, String(command.value), cluster.level);
   if (!parsed.ok) throw invalid(command.key, `expected ${parsed.expected}`);
   if (command.vdc !== undefined) {
-    const fault = vdcSettingFault(parsed.key, command.vdc);
+    const fault = validateVdcSetting(parsed.key, command.vdc);
     if (fault !== null) throw invalid(fault.field, fault.message);
     const before = cluster.vdcSettings?.[command.vdc];
     const own: VdcSettings = { ...before, [parsed.key]: parsed.value };
-    tx.put("cluster", "self", { ...cluster, vdcSettings: sorted({ ...cluster.vdcSettings, [command.vdc]: own }) });
+    tx.put("cluster", "self", { ...cluster, vdcSettings: sortKeys({ ...cluster.vdcSettings, [command.vdc]: own }) });
     tx.emit("cluster.setting", cluster.id, command.key, `${command.key} of vdc ${command.vdc}: ${parsed.value}`);
     return { ids: [command.key] };
   }
   if (parsed.key === "network.encryption" && parsed.value === "wireguard") requireWireguard(tx);
   const settings = { ...cluster.settings, [parsed.key]: parsed.value } as Settings;
-  const conflict = settingsConflict(settings);
+  const conflict = findSettingsConflict(settings);
   if (conflict !== null) throw invalid(command.key, conflict);
   tx.put("cluster", "self", { ...cluster, settings, longestClaimMs: Math.max(cluster.longestClaimMs, settings["ha.claimMs"]) });
-  tx.emit("cluster.setting", cluster.id, command.key, `${command.key}: ${allSettings(cluster)[parsed.key]} → ${parsed.value}`);
+  tx.emit("cluster.setting", cluster.id, command.key, `${command.key}: ${resolveSettings(cluster)[parsed.key]} → ${parsed.value}`);
   return { ids: [command.key] };
 }
 
 export function applyProfile(tx: Transaction, command: Command<"settings.profile">): CommandResult {
-  const cluster = tx.needCluster();
+  const cluster = tx.requireCluster();
   const settings: Settings = { ...cluster.settings };
   const changes: string[] = [];
   for (const [key, value] of Object.entries(command.values)) {
@@ -98,7 +101,7 @@ export function applyProfile(tx: Transaction, command: Command<"settings.profile
     if (settings[parsed.key] !== parsed.value) changes.push(`${key}: ${settings[parsed.key]} → ${parsed.value}`);
     Object.assign(settings, { [parsed.key]: parsed.value });
   }
-  const conflict = settingsConflict(settings);
+  const conflict = findSettingsConflict(settings);
   if (conflict !== null) throw invalid("profile", conflict);
   tx.put("cluster", "self", { ...cluster, settings, longestClaimMs: Math.max(cluster.longestClaimMs, settings["ha.claimMs"]) });
   tx.emit("cluster.setting", cluster.id, `profile ${command.profile}`, changes.join(", ") || "as it was");
@@ -106,14 +109,14 @@ export function applyProfile(tx: Transaction, command: Command<"settings.profile
 }
 
 export function resetSetting(tx: Transaction, command: Command<"setting.reset">): CommandResult {
-  const cluster = tx.needCluster();
+  const cluster = tx.requireCluster();
   const known = SETTING_KEYS.find((key) => key === command.key);
   if (command.vdc === "" && known !== undefined && isUnsettable(known)) {
     const { [known]: value, ...rest } = cluster.settings;
     if (value === undefined) return { ids: [known] };
     const next = { ...cluster, settings: rest as Settings };
     tx.put("cluster", "self", next);
-    tx.emit("cluster.setting", cluster.id, known, `${known}: ${value} → ${allSettings(next)[known]}, the default`);
+    tx.emit("cluster.setting", cluster.id, known, `${known}: ${value} → ${resolveSettings(next)[known]}, the default`);
     return { ids: [known] };
   }
   if (command.vdc === "") {
@@ -128,34 +131,34 @@ export function resetSetting(tx: Transaction, command: Command<"setting.reset">)
   const own = Object.fromEntries(Object.entries(before).filter(([key]) => key !== command.key)) as VdcSettings;
   const others = Object.entries(cluster.vdcSettings ?? {}).filter(([vdc]) => vdc !== command.vdc);
   const left = Object.keys(own).length === 0 ? others : [...others, [command.vdc, own] as const];
-  tx.put("cluster", "self", { ...cluster, vdcSettings: sorted(Object.fromEntries(left)) });
+  tx.put("cluster", "self", { ...cluster, vdcSettings: sortKeys(Object.fromEntries(left)) });
   tx.emit("cluster.setting", cluster.id, command.key, `${command.key} of vdc ${command.vdc}: as the cluster's`);
   return { ids: [command.key] };
 }
 
 /** The settings in a fixed order, so that equal rows have equal bytes. */
-function sorted<Row>(rows: Record<string, Row>): Record<string, Row> {
+function sortKeys<Row>(rows: Record<string, Row>): Record<string, Row> {
   return Object.fromEntries(Object.entries(rows).toSorted(([a], [b]) => (a < b ? -1 : 1)));
 }
 
 /** From now on commands of the level may be proposed. Checked again, because a node may have joined since the leader looked. */
 export function raiseLevel(tx: Transaction, command: Command<"level.raise">): CommandResult {
-  const cluster = tx.needCluster();
+  const cluster = tx.requireCluster();
   const { level } = cluster;
   if (command.level <= level) return { ids: [] };
-  const behind = heldBackBy(tx.state, command.level);
+  const behind = listNodesBelowLevel(tx.state, command.level);
   if (behind.length > 0)
     throw new RoostError({
       kind: "precondition",
-      reason: `${someOf(behind.map(({ name }) => name))} cannot apply level ${command.level}`,
+      reason: `${formatList(behind.map(({ name }) => name))} cannot apply level ${command.level}`,
     });
   tx.put("cluster", "self", { ...cluster, level: command.level });
-  if (level < HARDENED_LEVEL && command.level >= HARDENED_LEVEL) {
+  if (level < LEVEL_5 && command.level >= LEVEL_5) {
     bindLegacyDisks(tx);
     moveForwardsOutOfLeases(tx);
   }
   // Older levels never gave HA back to a running VM, and counted a read-only image as a local disk.
-  if (level < HARDENED_LEVEL && command.level >= HARDENED_LEVEL)
+  if (level < LEVEL_5 && command.level >= LEVEL_5)
     for (const vm of tx.rows("vms")) {
       const row = reassessHa(tx, vm);
       if (row.underHa !== vm.underHa || row.warnings.join() !== vm.warnings.join()) tx.putVm(row);
@@ -165,13 +168,13 @@ export function raiseLevel(tx: Transaction, command: Command<"level.raise">): Co
 }
 
 function emitLevel(tx: Transaction, from: number, to: number): void {
-  const { id, name } = tx.needCluster();
+  const { id, name } = tx.requireCluster();
   tx.emit("cluster.level", id, name, `level ${from} → ${to}: all nodes can apply it`);
 }
 
 /** The leader says that nothing is in force any more that was granted with an earlier, longer `ha.claimMs`. */
 export function shortenClaims(tx: Transaction, command: Command<"claims.shorten">): CommandResult {
-  const cluster = tx.needCluster();
+  const cluster = tx.requireCluster();
   if (tx.envelope.term !== tx.term)
     throw new RoostError({ kind: "conflict", reason: `decided in term ${tx.envelope.term}, not in ${tx.term}` });
   if (cluster.settings["ha.claimMs"] !== command.claimMs)
@@ -189,7 +192,7 @@ function requireWireguard(tx: Transaction): void {
   const without = connected.filter(({ info }) => info?.wireguardKey === undefined).map(({ name }) => name);
   if (without.length > 0)
     throw new RoostError(
-      { kind: "precondition", reason: `there is no WireGuard on ${someOf(without)}` },
+      { kind: "precondition", reason: `there is no WireGuard on ${formatList(without)}` },
       "apt install wireguard-tools there; a node notices it within 30 s",
     );
 }

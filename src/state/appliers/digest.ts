@@ -1,27 +1,27 @@
 /** Compares the replicas (STA-1). One node asks, all answer for the same index, and a difference is an event. */
-import { type DigestReported, differences } from "../../model/digest.ts";
+import { type DigestReport, diffDigests } from "../../model/digest.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
-import { ownNode } from "./node-moves.ts";
+import { requireOwnNode } from "./node-moves.ts";
 import type { Command } from "../commands.ts";
 
 /** The replica hashes its tables after this command, not here, because applying must stay short (src/cluster/persistence/digest.ts). */
-export function ask(tx: Transaction, command: Command<"digest.ask">): CommandResult {
-  tx.needCluster();
+export function requestDigest(tx: Transaction, command: Command<"digest.ask">): CommandResult {
+  tx.requireCluster();
   tx.put("digests", "asked", { kind: "asked", revision: tx.index, atMs: tx.atMs, why: command.why });
   return { index: tx.index };
 }
 
 export function report(tx: Transaction, command: Command<"digest.report">): CommandResult {
-  const node = ownNode(tx, command.nodeId);
+  const node = requireOwnNode(tx, command.nodeId);
   const asked = tx.get("digests", "asked");
   // There is a newer question meanwhile.
   if (asked?.kind !== "asked" || asked.revision !== command.index) return { ids: [] };
-  const row: DigestReported = { kind: "reported", nodeId: node.id, revision: command.index, tables: command.tables };
+  const row: DigestReport = { kind: "reported", nodeId: node.id, revision: command.index, tables: command.tables };
   tx.put("digests", node.id, row);
   for (const other of tx.rows("digests")) {
     if (other.kind !== "reported" || other.revision !== asked.revision || other.nodeId === node.id) continue;
-    const [first] = differences(row, other);
+    const [first] = diffDigests(row, other);
     if (first === undefined) continue;
     const name = tx.state.nodes.get(other.nodeId)?.name ?? other.nodeId;
     const where = first.first === "" ? "" : `, first at keys that begin with ${JSON.stringify(first.first)}`;

@@ -4,7 +4,7 @@
  * that came back meanwhile may run VMs again, whatever was seen before (docs/design/012-fencing.md).
  */
 import { RoostError } from "../../base/errors.ts";
-import { deviceFaults, type FenceAttempt, FENCING_LIMITS, type FenceStep, type Fencing } from "../../model/fencing.ts";
+import { validateFenceDevice, type FenceAttempt, FENCING_LIMITS, type FenceStep, type Fencing } from "../../model/fencing.ts";
 import type { Node } from "../../model/node.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
@@ -13,10 +13,10 @@ import { requireSealed } from "./secrets.ts";
 import type { Command } from "../commands.ts";
 
 export function set(tx: Transaction, command: Command<"fencing.set">): CommandResult {
-  const node = tx.needNode(command.nodeId);
+  const node = tx.requireNode(command.nodeId);
   if (node.state === "removed") throw new RoostError({ kind: "precondition", reason: `node ${node.name} was removed` });
   const { device } = command;
-  const faults = deviceFaults(device);
+  const faults = validateFenceDevice(device);
   if (faults.length > 0) throw new RoostError({ kind: "invalid", violations: faults });
   requireSealed(tx, device);
   const before = tx.get("fencing", node.id);
@@ -30,7 +30,7 @@ export function set(tx: Transaction, command: Command<"fencing.set">): CommandRe
 }
 
 export function unset(tx: Transaction, command: Command<"fencing.unset">): CommandResult {
-  const node = tx.needNode(command.nodeId);
+  const node = tx.requireNode(command.nodeId);
   const before = tx.get("fencing", node.id);
   const devices = (before?.devices ?? []).filter(({ name }) => command.device !== null && name !== command.device);
   if (before === undefined || before.devices.length === 0) {
@@ -52,7 +52,7 @@ export function unset(tx: Transaction, command: Command<"fencing.unset">): Comma
 }
 
 export function begin(tx: Transaction, command: Command<"fence.begin">): CommandResult {
-  const node = tx.needNode(command.nodeId);
+  const node = tx.requireNode(command.nodeId);
   const fencing = tx.get("fencing", node.id);
   if (command.auto) checkTerm(tx, tx.envelope.term);
   if (fencing?.attempt?.state === "open") return { ids: [String(fencing.attempt.id)] };
@@ -87,14 +87,14 @@ export function begin(tx: Transaction, command: Command<"fence.begin">): Command
   return { ids: [String(attempt.id)] };
 }
 
-export function startTry(tx: Transaction, command: Command<"fence.try">): CommandResult {
+export function startAttempt(tx: Transaction, command: Command<"fence.try">): CommandResult {
   checkTerm(tx, tx.envelope.term);
-  const { node, fencing, attempt } = openAttemptOf(tx, command);
-  const executor = tx.needNode(command.executorId);
+  const { node, fencing, attempt } = requireOpenAttempt(tx, command);
+  const executor = tx.requireNode(command.executorId);
   if (executor.id === node.id) throw new RoostError({ kind: "conflict", reason: `node ${node.name} cannot switch itself off` });
   const number = attempt.tries + 1;
   const before = attempt.current;
-  const steps = before === null || command.gaveUp === null ? attempt.steps : added(tx, attempt, before.executorId, command.gaveUp);
+  const steps = before === null || command.gaveUp === null ? attempt.steps : appendStep(tx, attempt, before.executorId, command.gaveUp);
   put(tx, {
     ...fencing,
     attempt: {
@@ -115,20 +115,20 @@ export function report(tx: Transaction, command: Command<"fence.report">): Comma
   if (tx.envelope.origin !== command.executorId) {
     throw new RoostError({ kind: "denied", reason: `node ${tx.envelope.origin} cannot report for node ${command.executorId}` });
   }
-  const { node, fencing, attempt } = openAttemptOf(tx, command);
+  const { node, fencing, attempt } = requireOpenAttempt(tx, command);
   const { current } = attempt;
   if (current === null || current.number !== command.try || current.executorId !== command.executorId) {
     throw new RoostError({ kind: "conflict", reason: `try ${command.try} of fencing ${node.name} is over` });
   }
   checkTerm(tx, current.term);
-  const executor = tx.needNode(command.executorId);
+  const executor = tx.requireNode(command.executorId);
   const { outcome } = command;
   if (!outcome.off) {
-    put(tx, { ...fencing, attempt: { ...attempt, current: null, steps: added(tx, attempt, executor.id, outcome.reason) } });
+    put(tx, { ...fencing, attempt: { ...attempt, current: null, steps: appendStep(tx, attempt, executor.id, outcome.reason) } });
     tx.emit("fence.failed", node.id, node.name, `${executor.name}: ${outcome.reason.slice(0, FENCING_LIMITS.stepLength)}`, executor.id);
     return { ids: [node.id] };
   }
-  const steps = added(tx, attempt, executor.id, `seen off: ${outcome.device}`);
+  const steps = appendStep(tx, attempt, executor.id, `seen off: ${outcome.device}`);
   put(tx, { ...fencing, attempt: { ...attempt, state: "done", current: null, steps } });
   tx.emit("fence.off", node.id, node.name, `seen off at ${outcome.device} by ${executor.name}`, executor.id);
   endClaims(
@@ -143,28 +143,28 @@ export function report(tx: Transaction, command: Command<"fence.report">): Comma
 
 export function end(tx: Transaction, command: Command<"fence.end">): CommandResult {
   checkTerm(tx, tx.envelope.term);
-  const { node, fencing, attempt } = openAttemptOf(tx, command);
+  const { node, fencing, attempt } = requireOpenAttempt(tx, command);
   finish(tx, node, fencing, attempt, command.state, command.why);
   return { ids: [node.id] };
 }
 
 /** The node was heard, so what was seen of its power before proves nothing any more. */
-export function noteLife(tx: Transaction, nodeId: string, why = "it answers again"): void {
+export function cancelFenceAttempt(tx: Transaction, nodeId: string, why = "it answers again"): void {
   const fencing = tx.get("fencing", nodeId);
   if (fencing?.attempt?.state !== "open") return;
-  finish(tx, tx.needNode(nodeId), fencing, fencing.attempt, "cancelled", why);
+  finish(tx, tx.requireNode(nodeId), fencing, fencing.attempt, "cancelled", why);
 }
 
 function finish(tx: Transaction, node: Node, fencing: Fencing, attempt: FenceAttempt, state: "failed" | "cancelled", why: string): void {
-  put(tx, { ...fencing, attempt: { ...attempt, state, current: null, steps: added(tx, attempt, null, why) } });
+  put(tx, { ...fencing, attempt: { ...attempt, state, current: null, steps: appendStep(tx, attempt, null, why) } });
   tx.emit(state === "failed" ? "fence.failed" : "fence.cancelled", node.id, node.name, why, node.id);
 }
 
-function openAttemptOf(
+function requireOpenAttempt(
   tx: Transaction,
   command: { nodeId: string; attempt: number },
 ): { node: Node; fencing: Fencing; attempt: FenceAttempt } {
-  const node = tx.needNode(command.nodeId);
+  const node = tx.requireNode(command.nodeId);
   const fencing = tx.get("fencing", node.id);
   const attempt = fencing?.attempt;
   if (fencing === undefined || attempt?.state !== "open" || attempt.id !== command.attempt) {
@@ -177,7 +177,7 @@ function checkTerm(tx: Transaction, term: number): void {
   if (term !== tx.term) throw new RoostError({ kind: "conflict", reason: `decided in term ${term}, not in ${tx.term}` });
 }
 
-function added(tx: Transaction, attempt: FenceAttempt, nodeId: string | null, text: string): FenceStep[] {
+function appendStep(tx: Transaction, attempt: FenceAttempt, nodeId: string | null, text: string): FenceStep[] {
   const step = { atMs: tx.atMs, nodeId, text: text.slice(0, FENCING_LIMITS.stepLength) };
   return [...attempt.steps, step].slice(-FENCING_LIMITS.steps);
 }

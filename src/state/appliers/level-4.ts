@@ -3,21 +3,21 @@
  * the checks must stay exactly as level 4 had them.
  */
 import { invalid, RoostError, type Violation } from "../../base/errors.ts";
-import { someOf } from "../../base/some-of.ts";
-import { receiverFaults } from "../../model/alert.ts";
-import { isName, NAME_RULE } from "../../model/definition.ts";
-import { HARDENED_LEVEL } from "../../model/feature-level.ts";
+import { formatList } from "../../base/some-of.ts";
+import { validateReceiver } from "../../model/alert.ts";
+import { isValidName, NAME_RULE } from "../../model/definition.ts";
+import { LEVEL_5 } from "../../model/feature-level.ts";
 import { checkNetworkConflicts } from "../../model/network/conflicts.ts";
-import { networkFaults } from "../../model/network/faults.ts";
-import { firewallFaults } from "../../model/network/firewall.ts";
-import { forwardFaults, portText } from "../../model/network/forward.ts";
+import { validateNetwork } from "../../model/network/faults.ts";
+import { validateFirewall } from "../../model/network/firewall.ts";
+import { validatePortForward, formatPort } from "../../model/network/forward.ts";
 import type { Lease } from "../../model/network/lease.ts";
-import { fixedRange, subnetText } from "../../model/network/network.ts";
-import { poolsOf } from "../../model/placement/placement.ts";
-import { type Vdc, withQuota } from "../../model/vdc.ts";
+import { fixedRange, formatSubnet } from "../../model/network/network.ts";
+import { listRequiredPools } from "../../model/placement/placement.ts";
+import { type Vdc, applyQuotaChanges } from "../../model/vdc.ts";
 import { POOL } from "../../model/resources/pool.ts";
 import { VDC } from "../../model/resources/vdc.ts";
-import { DEFAULT_VDC, definitionsOf } from "../../model/vm.ts";
+import { DEFAULT_VDC, listDefinitions } from "../../model/vm.ts";
 import type { Command } from "../commands.ts";
 import type { LEVEL_4_COMMANDS } from "../commands/level-4.ts";
 import type { CommandResult, EventKind } from "../outcome.ts";
@@ -33,9 +33,9 @@ import { revokeVdcRoles } from "./vdc.ts";
 export const LEVEL_4_APPLIERS: { [T in keyof typeof LEVEL_4_COMMANDS]: (tx: Transaction, command: Command<T>) => CommandResult } = {
   "firewall.set"(tx, { firewall }) {
     const { name, vms, labels, allow } = firewall;
-    check(firewallFaults(firewall));
+    throwIfInvalid(validateFirewall(firewall));
     if (!tx.state.firewalls.has(name) && tx.state.firewalls.size >= 1_000)
-      exhausted("there are 1000 firewalls: no more are kept", "one can be for many VMs, by a label");
+      throwExhausted("there are 1000 firewalls: no more are kept", "one can be for many VMs, by a label");
     tx.put("firewalls", name, { name, vms: vms.toSorted(), labels, allow });
     return done(tx, "firewall.changed", name, name, `allows ${allow.join(", ") || "nothing"}`);
   },
@@ -46,36 +46,38 @@ export const LEVEL_4_APPLIERS: { [T in keyof typeof LEVEL_4_COMMANDS]: (tx: Tran
 
   "forward.add"(tx, { networkId, vmId, forward }) {
     // The raise to level 5 has moved the port forwards out of the leases, so this one could never be deleted.
-    if (tx.hasLevel(HARDENED_LEVEL)) refuse("the cluster has just been upgraded", "use `roost port-forward create`");
-    const network = tx.get("networks", networkId) ?? missing("network", networkId);
+    if (tx.hasLevel(LEVEL_5)) throwPrecondition("the cluster has just been upgraded", "use `roost port-forward create`");
+    const network = tx.get("networks", networkId) ?? throwNotFound("network", networkId);
     const name = tx.get("vms", vmId)?.definition.name ?? vmId;
     const addresses = tx.rows("nodes").flatMap(({ apiAddress, peerAddress }) => [apiAddress, peerAddress]);
-    check(forwardFaults(forward, addresses));
+    throwIfInvalid(validatePortForward(forward, addresses));
     const [lease] = tx.rows("leases", (row) => row.vmId === vmId && row.networkId === networkId);
-    if (lease === undefined) refuse(`vm ${name} has no address in network ${network.name}`, "roost lease list shows its networks");
+    if (lease === undefined)
+      throwPrecondition(`vm ${name} has no address in network ${network.name}`, "roost lease list shows its networks");
     if (network.lan !== undefined)
-      refuse(
+      throwPrecondition(
         `network ${network.name} is on a LAN, which the nodes do not route`,
         `connect to ${lease.ip} itself, or forward the port at the LAN's router`,
       );
-    const port = portText(forward);
+    const port = formatPort(forward);
     const ports = tx.rows("leases").flatMap(listPorts);
     if (ports.includes(port))
       throw new RoostError(
         { kind: "exists", what: "forward", name: port },
         "choose another port; roost network forward list shows those that are taken",
       );
-    if (ports.length >= 1_000) exhausted("there are 1000 forwards: no more are kept", "remove some, or put the VMs on a LAN");
+    if (ports.length >= 1_000) throwExhausted("there are 1000 forwards: no more are kept", "remove some, or put the VMs on a LAN");
     tx.put("leases", lease.ip, { ...lease, forwards: [...(lease.forwards ?? []), forward] });
     tx.emit("network.forward", networkId, network.name, `${port} leads to port ${forward.vmPort} of vm ${name}`);
     return { ids: [lease.ip] };
   },
   "forward.remove"(tx, command) {
-    const network = tx.get("networks", command.networkId) ?? missing("network", command.networkId);
-    const port = portText(command);
+    const network = tx.get("networks", command.networkId) ?? throwNotFound("network", command.networkId);
+    const port = formatPort(command);
     const [lease] = tx.rows("leases", (row) => row.networkId === network.id && listPorts(row).includes(port));
-    const { forwards: before = [], ...rest } = lease ?? missing("forward", port, `roost network forward list ${network.name} shows them`);
-    const forwards = before.filter((forward) => portText(forward) !== port);
+    const { forwards: before = [], ...rest } =
+      lease ?? throwNotFound("forward", port, `roost network forward list ${network.name} shows them`);
+    const forwards = before.filter((forward) => formatPort(forward) !== port);
     tx.put("leases", rest.ip, forwards.length === 0 ? rest : { ...rest, forwards });
     tx.emit("network.forward", network.id, network.name, `${port} is no longer forwarded`);
     return { ids: [rest.ip] };
@@ -83,7 +85,7 @@ export const LEVEL_4_APPLIERS: { [T in keyof typeof LEVEL_4_COMMANDS]: (tx: Tran
 
   "network.create": (tx, { network }) => createResource(tx, { kind: "network", spec: network }),
   "network.change"(tx, { networkId, size, fixed, dns }) {
-    const before = tx.get("networks", networkId) ?? missing("network", networkId);
+    const before = tx.get("networks", networkId) ?? throwNotFound("network", networkId);
     if (size !== undefined && before.fixed !== undefined)
       throw invalid("size", `network ${before.name} has a list of addresses`, "give the whole new list: --fixed");
     if (fixed !== undefined && before.fixed === undefined)
@@ -92,36 +94,36 @@ export const LEVEL_4_APPLIERS: { [T in keyof typeof LEVEL_4_COMMANDS]: (tx: Tran
     const servers = dns ?? oldServers;
     const range = { size: size ?? kept.size, ...(fixed && fixedRange(fixed)) };
     const row = { ...kept, ...range, ...(servers.length > 0 && { dns: servers }), revision: tx.index };
-    check(networkFaults(row));
+    throwIfInvalid(validateNetwork(row));
     checkNetworkConflicts(row, tx.state, before);
     tx.put("networks", row.id, row);
-    const message = `${row.size} addresses in ${subnetText(row)}${servers.length === 0 ? "" : `, DNS ${servers.join(", ")}`}`;
+    const message = `${row.size} addresses in ${formatSubnet(row)}${servers.length === 0 ? "" : `, DNS ${servers.join(", ")}`}`;
     return done(tx, "network.changed", row.id, row.name, message);
   },
   "network.delete"(tx, { networkId }) {
     const { name } = take(tx, "networks", "network", networkId);
     const leases = tx.rows("leases", (lease) => lease.networkId === networkId);
     const users = new Set(leases.map(({ vmId }) => tx.get("vms", vmId)?.definition.name ?? vmId));
-    if (users.size > 0) refuse(`network ${name} is used by ${someOf([...users])}`, "delete these VMs first");
+    if (users.size > 0) throwPrecondition(`network ${name} is used by ${formatList([...users])}`, "delete these VMs first");
     return done(tx, "network.deleted", networkId, name, "deleted");
   },
 
   "policy.create"(tx, { policy }) {
-    tx.needCluster();
+    tx.requireCluster();
     if (tx.state.policies.has(policy.id)) throw new RoostError({ kind: "exists", what: "policy", name: policy.id });
-    if (tx.state.policies.size >= 1_000) exhausted("there are 1000 policies already", "delete some first");
+    if (tx.state.policies.size >= 1_000) throwExhausted("there are 1000 policies already", "delete some first");
     writePolicy(tx, { ...policy, revision: tx.index });
     return done(tx, "policy.created", policy.id, policy.name, policy.enabled ? "created, on" : "created, off");
   },
   "policy.update"(tx, { policy }) {
-    const { enabled } = tx.get("policies", policy.id) ?? missing("policy", policy.id);
+    const { enabled } = tx.get("policies", policy.id) ?? throwNotFound("policy", policy.id);
     writePolicy(tx, { ...policy, enabled, revision: tx.index });
     return done(tx, "policy.changed", policy.id, policy.name, "changed");
   },
   "policy.delete": (tx, { policyId }) => done(tx, "policy.deleted", policyId, take(tx, "policies", "policy", policyId).name, "deleted"),
 
   "pool.create"(tx, { pool }) {
-    tx.needCluster();
+    tx.requireCluster();
     if (tx.state.pools.has(pool.id)) throw new RoostError({ kind: "exists", what: "pool", name: pool.id });
     if (tx.state.poolIdByName.has(pool.name)) throw new RoostError({ kind: "exists", what: "pool", name: pool.name });
     const row = { ...pool, createdAtMs: tx.atMs, revision: tx.index };
@@ -130,19 +132,22 @@ export const LEVEL_4_APPLIERS: { [T in keyof typeof LEVEL_4_COMMANDS]: (tx: Tran
     return done(tx, "pool.created", pool.id, pool.name, POOL.summarize?.(row, tx.state) ?? "");
   },
   "pool.delete"(tx, { name }) {
-    const pool = take(tx, "pools", "pool", tx.state.poolIdByName.get(name) ?? missing("pool", name));
-    const vms = tx.rows("vms", (vm) => definitionsOf(vm).some((definition) => poolsOf(definition).includes(name)));
+    const pool = take(tx, "pools", "pool", tx.state.poolIdByName.get(name) ?? throwNotFound("pool", name));
+    const vms = tx.rows("vms", (vm) => listDefinitions(vm).some((definition) => listRequiredPools(definition).includes(name)));
     const users = vms.map(({ definition }) => definition.name);
     if (users.length > 0)
-      refuse(`pool ${name} is used by ${users.slice(0, 5).join(", ")}${users.length > 5 ? ", …" : ""}`, "delete these VMs first");
+      throwPrecondition(
+        `pool ${name} is used by ${users.slice(0, 5).join(", ")}${users.length > 5 ? ", …" : ""}`,
+        "delete these VMs first",
+      );
     forgetPoolVolumes(tx, pool);
     return done(tx, "pool.deleted", pool.id, name, "deleted; its files stay");
   },
 
   "receiver.set"(tx, { receiver }) {
-    check(receiverFaults(receiver));
+    throwIfInvalid(validateReceiver(receiver));
     if (receiver.secret !== undefined) requireSealedText(tx, receiver.secret);
-    if (!tx.state.receivers.has(receiver.name) && tx.state.receivers.size >= 20) exhausted("there are 20 receivers: no more are kept");
+    if (!tx.state.receivers.has(receiver.name) && tx.state.receivers.size >= 20) throwExhausted("there are 20 receivers: no more are kept");
     tx.put("receivers", receiver.name, { ...receiver, revision: tx.index });
     return done(tx, "receiver.changed", receiver.name, receiver.name, `gets alerts by ${receiver.by.kind}`);
   },
@@ -153,11 +158,11 @@ export const LEVEL_4_APPLIERS: { [T in keyof typeof LEVEL_4_COMMANDS]: (tx: Tran
 
   "subscription.create"(tx, { owner, name }) {
     const key = `${owner}/${name}`;
-    if (!isName(name)) throw invalid("name", `expected ${NAME_RULE}`);
+    if (!isValidName(name)) throw invalid("name", `expected ${NAME_RULE}`);
     if (tx.state.subscriptions.has(key))
       throw new RoostError({ kind: "exists", what: "subscription", name }, `roost events --subscription ${name} reads it`);
     if (tx.rows("subscriptions", (row) => row.owner === owner).length >= 32)
-      exhausted(`${owner} has 32 subscriptions`, "roost subscription delete removes one");
+      throwExhausted(`${owner} has 32 subscriptions`, "roost subscription delete removes one");
     tx.put("subscriptions", key, { owner, name, acknowledged: tx.index, acknowledgedAtMs: tx.atMs, revision: tx.index });
     return done(tx, "subscription.changed", key, name, "created");
   },
@@ -175,33 +180,42 @@ export const LEVEL_4_APPLIERS: { [T in keyof typeof LEVEL_4_COMMANDS]: (tx: Tran
   },
   "vdc.change"(tx, command) {
     const { name } = command;
-    putVdc(tx, tx.get("vdcs", name) ?? (name === DEFAULT_VDC ? undefined : missing("vdc", name, "roost vdc list shows them")), command);
+    putVdc(
+      tx,
+      tx.get("vdcs", name) ?? (name === DEFAULT_VDC ? undefined : throwNotFound("vdc", name, "roost vdc list shows them")),
+      command,
+    );
     return done(tx, "vdc.changed", name, name, "changed");
   },
   "vdc.delete"(tx, { name }) {
-    if (name === DEFAULT_VDC) refuse(`vdc ${name} is always there`, `roost vdc quota ${name} changes its limits`);
+    if (name === DEFAULT_VDC) throwPrecondition(`vdc ${name} is always there`, `roost vdc quota ${name} changes its limits`);
     const vdc = take(tx, "vdcs", "vdc", name, "roost vdc list shows them");
     const contents = VDC.usedBy?.(vdc, tx.state).map((user) => user.replace(/^VM/, "vm")) ?? [];
-    if (contents.length > 0) refuse(`vdc ${name} has ${someOf(contents)}`, "delete what is in it first");
+    if (contents.length > 0) throwPrecondition(`vdc ${name} has ${formatList(contents)}`, "delete what is in it first");
     revokeVdcRoles(tx, vdc);
     return done(tx, "vdc.deleted", name, name, "deleted");
   },
 };
 
 function putVdc(tx: Transaction, before: Vdc | undefined, { name, quota, ...command }: Omit<Command<"vdc.change">, "type">): void {
-  if (before === undefined && tx.state.vdcs.size >= 1_000) exhausted("there are 1000 vdcs already", "delete some first");
+  if (before === undefined && tx.state.vdcs.size >= 1_000) throwExhausted("there are 1000 vdcs already", "delete some first");
   const description = command.description ?? before?.description ?? "";
-  const row = { name, quota: withQuota(before?.quota ?? {}, quota), createdAtMs: before?.createdAtMs ?? tx.atMs, revision: tx.index };
+  const row = {
+    name,
+    quota: applyQuotaChanges(before?.quota ?? {}, quota),
+    createdAtMs: before?.createdAtMs ?? tx.atMs,
+    revision: tx.index,
+  };
   tx.put("vdcs", name, description === "" ? row : { ...row, description });
 }
 
 function listPorts({ forwards = [] }: Lease): string[] {
-  return forwards.map(portText);
+  return forwards.map(formatPort);
 }
 
 /** Deletes a row and returns it. */
 function take<T extends TableName>(tx: Transaction, table: T, what: string, key: string, hint?: string): Rows[T] {
-  const row = tx.get(table, key) ?? missing(what, key, hint);
+  const row = tx.get(table, key) ?? throwNotFound(what, key, hint);
   tx.put(table, key, null);
   return row;
 }
@@ -211,18 +225,18 @@ function done(tx: Transaction, event: EventKind, id: string, name: string, messa
   return { ids: [id] };
 }
 
-function check(violations: Violation[]): void {
+function throwIfInvalid(violations: Violation[]): void {
   if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
 }
 
-function missing(what: string, name: string, hint?: string): never {
+function throwNotFound(what: string, name: string, hint?: string): never {
   throw new RoostError({ kind: "not-found", what, name }, hint);
 }
 
-function refuse(reason: string, hint: string): never {
+function throwPrecondition(reason: string, hint: string): never {
   throw new RoostError({ kind: "precondition", reason }, hint);
 }
 
-function exhausted(reason: string, hint?: string): never {
+function throwExhausted(reason: string, hint?: string): never {
   throw new RoostError({ kind: "exhausted", reason }, hint);
 }

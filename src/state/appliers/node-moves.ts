@@ -1,12 +1,12 @@
 /** Changes of a node that several commands make: another state, and the end of its claims. */
 import { RoostError } from "../../base/errors.ts";
-import type { Node, NodeState, NotReady } from "../../model/node.ts";
+import type { Node, NodeState, NotReadyReason } from "../../model/node.ts";
 import type { Proof } from "../../model/proof.ts";
 import type { Transaction } from "../transaction.ts";
 import { endIncoming } from "./vm-migration.ts";
-import { afterRelease, loseSight, rehomeCleaning } from "./vm-moves.ts";
+import { releaseVm, markVmUnknown, reassignCleanup } from "./vm-moves.ts";
 
-export function moved(tx: Transaction, node: Node, to: NodeState, why: string): Node {
+export function transitionNode(tx: Transaction, node: Node, to: NodeState, why: string): Node {
   if (node.state === to) return { ...node, stateWhy: why };
   tx.emit("node.state", node.id, node.name, `${node.state} → ${to}: ${why}`);
   return { ...node, state: to, stateSinceMs: tx.atMs, stateWhy: why };
@@ -23,41 +23,41 @@ export function endClaims(
   if (proof.nodeId !== node.id) throw new RoostError({ kind: "conflict", reason: `the proof is of node ${proof.nodeId}` });
   const why = proof.kind === "expiry" ? `expired: ${proof.sinceAckMs} ms since the last acknowledgement` : `fenced by ${proof.kind}`;
   const { leftOut: _, ...known } = node;
-  tx.putNode({ ...moved(tx, known, "fenced", why), claimRevision: tx.index });
-  for (const vm of tx.vmsOn(node.id)) {
-    if (vm.claim?.nodeId === node.id && covers(vm.claim)) tx.putVm(afterRelease(tx, vm, { to: "recover", proof, ...times }));
+  tx.putNode({ ...transitionNode(tx, known, "fenced", why), claimRevision: tx.index });
+  for (const vm of tx.listNodeVms(node.id)) {
+    if (vm.claim?.nodeId === node.id && covers(vm.claim)) tx.putVm(releaseVm(tx, vm, { to: "recover", proof, ...times }));
     if (vm.migration?.claim.nodeId === node.id && covers(vm.migration.claim)) tx.putVm(endIncoming(tx, vm, proof));
   }
-  rehomeCleaning(tx);
+  reassignCleanup(tx);
 }
 
 /** What a node is when it answers. */
-export function servingState(node: Node): NodeState {
+export function reachableState(node: Node): NodeState {
   if (node.drain !== undefined) return node.drain.done ? "maintenance" : "draining";
   if (node.disabled === true || node.lapsed !== undefined) return "disabled";
-  return notReadyOf(node) === null ? "ready" : "not-ready";
+  return getNotReadyReason(node) === null ? "ready" : "not-ready";
 }
 
 /** Why no VM can be started there. */
-export function notReadyOf({ info }: Node): NotReady | null {
+export function getNotReadyReason({ info }: Node): NotReadyReason | null {
   return info?.notReady ?? null;
 }
 
 /** The hypervisor's daemon on that node does not answer. It is not known what its VMs do, but their processes exist. */
-export function loseSightWithoutDaemon(tx: Transaction, node: Node): void {
-  const notReady = notReadyOf(node);
+export function markVmsUnknown(tx: Transaction, node: Node): void {
+  const notReady = getNotReadyReason(node);
   if (notReady?.blind !== true) return;
   const why = `${notReady.why} on ${node.name}; its process is there`;
-  for (const vm of tx.vmsOn(node.id)) {
+  for (const vm of tx.listNodeVms(node.id)) {
     if (vm.claim?.nodeId !== node.id || vm.state === "boot") continue;
     // The VM is unknown since its node was silent. Now there is another reason.
-    tx.putVm(vm.state === "unknown" ? { ...vm, reason: why } : loseSight(tx, vm, why));
+    tx.putVm(vm.state === "unknown" ? { ...vm, reason: why } : markVmUnknown(tx, vm, why));
   }
 }
 
 /** A node can only report about itself (SEC-3). */
-export function ownNode(tx: Transaction, nodeId: string): Node {
-  const node = tx.needNode(nodeId);
+export function requireOwnNode(tx: Transaction, nodeId: string): Node {
+  const node = tx.requireNode(nodeId);
   if (tx.envelope.origin !== nodeId)
     throw new RoostError({ kind: "denied", reason: `node ${tx.envelope.origin} cannot speak for node ${nodeId}` });
   return node;

@@ -2,34 +2,34 @@
 import { canKeeperKill } from "../../model/claims.ts";
 import { invalid, RoostError } from "../../base/errors.ts";
 import { parseAddress } from "../../base/host-port.ts";
-import { someOf } from "../../base/some-of.ts";
-import { isName, labelFaults, NAME_RULE } from "../../model/definition.ts";
+import { formatList } from "../../base/some-of.ts";
+import { isValidName, validateLabels, NAME_RULE } from "../../model/definition.ts";
 import type { JoinToken } from "../../model/cluster.ts";
 import type { Membership } from "../../model/membership.ts";
-import { isAnswering, type Node, type NodeInfo, PARK_MAX_MS } from "../../model/node.ts";
+import { isResponsive, type Node, type NodeInfo, MAX_PARK_MS } from "../../model/node.ts";
 import { eligibleVoters, minimumVoters } from "../../model/voters.ts";
 import type { AfterRun, JoiningNode } from "../commands/node.ts";
 import type { CommandResult } from "../outcome.ts";
-import { HARDENED_LEVEL } from "../levels.ts";
+import { LEVEL_5 } from "../levels.ts";
 import type { Transaction } from "../transaction.ts";
-import { noteLife } from "./fencing.ts";
+import { cancelFenceAttempt } from "./fencing.ts";
 import { forgetNode } from "./policy.ts";
-import { prove } from "./pool.ts";
-import { backIn, noteRenewal, withLapse } from "./certificates.ts";
-import { endClaims, loseSightWithoutDaemon, moved, notReadyOf, ownNode, servingState } from "./node-moves.ts";
-import { grantsVote, requireToken, spend } from "./token.ts";
-import { loseSight, rehomeCleaning } from "./vm-moves.ts";
+import { confirmShared } from "./pool.ts";
+import { markReachable, recordRenewal, markIfLapsed } from "./certificates.ts";
+import { endClaims, markVmsUnknown, transitionNode, getNotReadyReason, requireOwnNode, reachableState } from "./node-moves.ts";
+import { grantsVote, requireToken, consumeToken } from "./token.ts";
+import { markVmUnknown, reassignCleanup } from "./vm-moves.ts";
 import { type Command } from "../commands.ts";
 
-const NAMED_MOST = 5;
+const MAX_LISTED = 5;
 /** Twice the longest `ha.claimMs`. Every failover waits for the time that a node claims to hold, so a node must not name any time it likes. */
-const HELD_MAX_MS = 1_200_000;
+const MAX_HOLD_MS = 1_200_000;
 
 /** Reported once, in the first hello after the reset. */
-function whyReset(tx: Transaction, before: Node, { bootId, resetFor = [] }: NodeInfo): string {
+function describeReset(tx: Transaction, before: Node, { bootId, resetFor = [] }: NodeInfo): string {
   if (resetFor.length === 0 || before.info?.bootId === bootId) return "";
   const names = resetFor.map((id) => tx.get("vms", id)?.definition.name ?? id);
-  return `; its guardian had reset the host, because VMs or their last writes could not be ended in time: ${someOf(names, NAMED_MOST)}`;
+  return `; its guardian had reset the host, because VMs or their last writes could not be ended in time: ${formatList(names, MAX_LISTED)}`;
 }
 
 export function newNode(tx: Transaction, joining: JoiningNode, peerId: number, tokenId: string | null): Node {
@@ -51,7 +51,7 @@ export function newNode(tx: Transaction, joining: JoiningNode, peerId: number, t
 }
 
 export function join(tx: Transaction, command: Command<"node.join">): CommandResult {
-  const cluster = tx.needCluster();
+  const cluster = tx.requireCluster();
   const { level } = cluster;
   // The node's id is made from its key and the token's secret. So if the same id asks again, it has not received the answer.
   const same = tx.get("nodes", command.node.id);
@@ -59,7 +59,7 @@ export function join(tx: Transaction, command: Command<"node.join">): CommandRes
     requireToken(tx.token(command.tokenId), command);
     return { ids: [same.id], peerId: same.peerId };
   }
-  const token = spend(tx, command);
+  const token = consumeToken(tx, command);
   if ((command.node.level ?? 1) < level) {
     throw new RoostError(
       { kind: "precondition", reason: `the cluster is at level ${level}, this roost can apply level ${command.node.level ?? 1} only` },
@@ -72,7 +72,7 @@ export function join(tx: Transaction, command: Command<"node.join">): CommandRes
     throw new RoostError({ kind: "exists", what: "node", name: command.node.name }, "choose another name with --name");
   }
   requireAddresses(tx, command.node);
-  refuseTaken(tx, command.node, "choose another with --listen or --advertise");
+  requireUniqueAddresses(tx, command.node, "choose another with --listen or --advertise");
   tx.put("cluster", "self", { ...cluster, nextPeerId: cluster.nextPeerId + 1 });
   tx.putNode(applyTokenScope(tx, token, newNode(tx, command.node, cluster.nextPeerId, token.id)));
   tx.emit("node.state", command.node.id, command.node.name, "joining");
@@ -104,19 +104,19 @@ function applyTokenScope(tx: Transaction, token: JoinToken, node: Node): Node {
 function requireAddresses(tx: Transaction, { apiAddress, peerAddress }: Pick<Node, "apiAddress" | "peerAddress">): void {
   if (![apiAddress, peerAddress].every((address) => /^(?!\.)[\w.:%[\]-]{0,300}$/.test(address)))
     throw invalid("address", "expected host:port");
-  if (tx.hasLevel(HARDENED_LEVEL) && [apiAddress, peerAddress].some((address) => parseAddress(address) === null))
+  if (tx.hasLevel(LEVEL_5) && [apiAddress, peerAddress].some((address) => parseAddress(address) === null))
     throw invalid("address", "expected host:port, with a port from 1 to 65535");
 }
 
 /** Two nodes at the same address would receive each other's messages. */
-function refuseTaken(tx: Transaction, { id, peerAddress }: Pick<Node, "id" | "peerAddress">, hint?: string): void {
+function requireUniqueAddresses(tx: Transaction, { id, peerAddress }: Pick<Node, "id" | "peerAddress">, hint?: string): void {
   const [other] = tx.rows("nodes", (node) => node.id !== id && node.state !== "removed" && node.peerAddress === peerAddress);
   if (other !== undefined)
     throw new RoostError({ kind: "precondition", reason: `${peerAddress} is the address of node ${other.name} already` }, hint);
 }
 
 export function confirmJoin(tx: Transaction, command: Command<"node.join-confirm">): CommandResult {
-  const node = tx.needNode(command.nodeId);
+  const node = tx.requireNode(command.nodeId);
   // Only confirmed nodes can become voters (src/cluster/membership.ts). If the node was left out, the confirmation means that it begins again without
   // its old log and state (roost cluster rejoin). Its hello may have come first.
   const isLeaving = node.state === "removed" || node.removing !== undefined;
@@ -139,11 +139,11 @@ export function abortJoin(tx: Transaction, command: Command<"node.join-abort">):
 }
 
 export function hello(tx: Transaction, command: Command<"node.hello">): CommandResult {
-  const node = ownNode(tx, command.nodeId);
+  const node = requireOwnNode(tx, command.nodeId);
   requireAddresses(tx, command);
   // A hello that was sent before the park may arrive after it. It does not name the park, so it does not end it.
   const parkedMs = command.parkRevision === node.parkRevision ? 0 : node.parkedMs;
-  const cluster = tx.needCluster();
+  const cluster = tx.requireCluster();
   const { level } = cluster;
   if ((command.info.level ?? 1) < level) {
     throw new RoostError(
@@ -155,32 +155,32 @@ export function hello(tx: Transaction, command: Command<"node.hello">): CommandR
     );
   }
   // The node has destroyed everything without a claim (HA-7), so it is known again what runs there.
-  const { leftOut, ...known } = withoutOrder(node, command.info);
+  const { leftOut, ...known } = clearGiveUp(node, command.info);
   // For this long the node may still use what earlier leaders have granted. Expiry waits for it (never-twice.md, rule 7).
-  const heldMs = leftOut === undefined ? 0 : Math.min(command.heldMs ?? 0, tx.hasLevel(HARDENED_LEVEL) ? HELD_MAX_MS : Infinity);
+  const heldMs = leftOut === undefined ? 0 : Math.min(command.heldMs ?? 0, tx.hasLevel(LEVEL_5) ? MAX_HOLD_MS : Infinity);
   if (heldMs > cluster.longestClaimMs) tx.put("cluster", "self", { ...cluster, longestClaimMs: heldMs });
-  const row = withLapse(tx, {
-    ...withRun(known, command),
-    info: withOwnKey(tx, node, command.info),
+  const row = markIfLapsed(tx, {
+    ...recordAgentRun(known, command),
+    info: withUniqueKey(tx, node, command.info),
     apiAddress: command.apiAddress,
     peerAddress: command.peerAddress,
     parkedMs,
   });
-  noteRenewal(tx, node, row);
-  tx.putNode(backIn(tx, node, row, `agent ${command.info.version} started${whyReset(tx, node, command.info)}`));
-  tellMoved(tx, node, command.apiAddress);
-  loseSightWithoutDaemon(tx, row);
-  prove(tx, node.id);
-  rehomeCleaning(tx);
+  recordRenewal(tx, node, row);
+  tx.putNode(markReachable(tx, node, row, `agent ${command.info.version} started${describeReset(tx, node, command.info)}`));
+  emitAddressChange(tx, node, command.apiAddress);
+  markVmsUnknown(tx, row);
+  confirmShared(tx, node.id);
+  reassignCleanup(tx);
   return { ids: [node.id] };
 }
 
-function tellMoved(tx: Transaction, { id, name, apiAddress }: Node, to: string, by = ""): void {
+function emitAddressChange(tx: Transaction, { id, name, apiAddress }: Node, to: string, by = ""): void {
   if (apiAddress !== to) tx.emit("node.edited", id, name, `address ${apiAddress} → ${to}${by}`, id);
 }
 
 /** How many earlier runs are remembered, so that their late reports are recognised. */
-const FORMER_RUNS = 8;
+const MAX_PREVIOUS_RUNS = 8;
 
 /**
  * The node, with this run of its agent as the last one that reported.
@@ -188,67 +188,68 @@ const FORMER_RUNS = 8;
  * @throws RoostError `precondition` for an earlier run, because the present one may have started again what the earlier one saw end; `conflict` for a
  * run that did not know the last one: it is over, or will look again
  */
-export function withRun(node: Node, { run, afterRun }: { run?: string; afterRun?: AfterRun }): Node {
+export function recordAgentRun(node: Node, { run, afterRun }: { run?: string; afterRun?: AfterRun }): Node {
   if (run === undefined || node.run === run) return node;
   if (node.formerRuns?.includes(run) === true)
     throw new RoostError({ kind: "precondition", reason: `run ${run} of the agent on node ${node.name} is over` });
   if (afterRun !== undefined && afterRun !== (node.run ?? null))
     throw new RoostError({ kind: "conflict", reason: `another run of the agent on node ${node.name} has spoken before run ${run}` });
   const former = node.run === undefined ? [] : [node.run];
-  return { ...node, run, formerRuns: [...(node.formerRuns ?? []), ...former].slice(-FORMER_RUNS) };
+  return { ...node, run, formerRuns: [...(node.formerRuns ?? []), ...former].slice(-MAX_PREVIOUS_RUNS) };
 }
 
 /** WireGuard knows its peers by their keys. A node that named the key of another one would cut that one off. */
-function withOwnKey(tx: Transaction, node: Node, info: NodeInfo): NodeInfo {
+function withUniqueKey(tx: Transaction, node: Node, info: NodeInfo): NodeInfo {
   const { wireguardKey: key, ...without } = info;
   if (key === undefined || key === node.info?.wireguardKey) return info;
   return tx.rows("nodes", (other) => other.state !== "removed" && other.info?.wireguardKey === key).length === 0 ? info : without;
 }
 
 export function report(tx: Transaction, command: Command<"node.info">): CommandResult {
-  const node = ownNode(tx, command.nodeId);
-  const row = withLapse(tx, { ...withoutOrder(node, command.info), info: withOwnKey(tx, node, command.info) });
-  noteRenewal(tx, node, row);
-  const isOther = row.lapsed !== node.lapsed || notReadyOf(row)?.why !== notReadyOf(node)?.why;
+  const node = requireOwnNode(tx, command.nodeId);
+  const row = markIfLapsed(tx, { ...clearGiveUp(node, command.info), info: withUniqueKey(tx, node, command.info) });
+  recordRenewal(tx, node, row);
+  const isOther = row.lapsed !== node.lapsed || getNotReadyReason(row)?.why !== getNotReadyReason(node)?.why;
   const why = row.lapsed === node.lapsed ? "VMs can be started again" : "its certificate is good";
-  tx.putNode(isOther && isAnswering(node) ? backIn(tx, node, row, why) : row);
-  loseSightWithoutDaemon(tx, row);
-  prove(tx, node.id);
+  tx.putNode(isOther && isResponsive(node) ? markReachable(tx, node, row, why) : row);
+  markVmsUnknown(tx, row);
+  confirmShared(tx, node.id);
   return { ids: [node.id] };
 }
 
 /** The hypervisor's daemon is back, so the node's VMs can move while they run. */
-function withoutOrder(node: Node, info: NodeInfo): Node {
-  if (node.givesUp === undefined || notReadyOf({ ...node, info })?.blind === true) return node;
+function clearGiveUp(node: Node, info: NodeInfo): Node {
+  if (node.givesUp === undefined || getNotReadyReason({ ...node, info })?.blind === true) return node;
   const { givesUp: _, ...rest } = node;
   return rest;
 }
 
 export function suspect(tx: Transaction, command: Command<"node.suspect">): CommandResult {
-  const node = tx.needNode(command.nodeId);
+  const node = tx.requireNode(command.nodeId);
   const { silentMs, claimsEndInMs = null } = command;
   const silence = { term: tx.term, sinceMs: tx.atMs - silentMs, claimsEndMs: claimsEndInMs === null ? null : tx.atMs + claimsEndInMs };
   // Another leader reports a silence that is known already.
   if (node.state === "unreachable") tx.putNode({ ...node, silence: { ...silence, sinceMs: node.silence?.sinceMs ?? silence.sinceMs } });
-  if (!isAnswering(node)) return { ids: [] };
-  tx.putNode({ ...moved(tx, node, "unreachable", `no heartbeat for ${silentMs} ms`), silence });
-  for (const vm of tx.vmsOn(node.id)) if (vm.claim?.nodeId === node.id) tx.putVm(loseSight(tx, vm, `node ${node.name} is unreachable`));
-  rehomeCleaning(tx);
+  if (!isResponsive(node)) return { ids: [] };
+  tx.putNode({ ...transitionNode(tx, node, "unreachable", `no heartbeat for ${silentMs} ms`), silence });
+  for (const vm of tx.listNodeVms(node.id))
+    if (vm.claim?.nodeId === node.id) tx.putVm(markVmUnknown(tx, vm, `node ${node.name} is unreachable`));
+  reassignCleanup(tx);
   return { ids: [node.id] };
 }
 
 export function alive(tx: Transaction, command: Command<"node.alive">): CommandResult {
-  const node = tx.needNode(command.nodeId);
+  const node = tx.requireNode(command.nodeId);
   if (node.state === "unreachable") {
-    tx.putNode(backIn(tx, node, withLapse(tx, node), "heartbeats again"));
-    rehomeCleaning(tx);
+    tx.putNode(markReachable(tx, node, markIfLapsed(tx, node), "heartbeats again"));
+    reassignCleanup(tx);
   }
-  noteLife(tx, node.id);
+  cancelFenceAttempt(tx, node.id);
   return { ids: [node.id] };
 }
 
 export function expire(tx: Transaction, command: Command<"node.expire">): CommandResult {
-  const node = tx.needNode(command.nodeId);
+  const node = tx.requireNode(command.nodeId);
   if (command.proof.nodeId !== node.id) throw new RoostError({ kind: "conflict", reason: `the proof is of node ${command.proof.nodeId}` });
   if (tx.envelope.term !== tx.term || command.proof.term !== tx.term) {
     throw new RoostError({
@@ -285,9 +286,9 @@ export function expire(tx: Transaction, command: Command<"node.expire">): Comman
 }
 
 export function fence(tx: Transaction, command: Command<"node.fence">): CommandResult {
-  const node = tx.needNode(command.nodeId);
+  const node = tx.requireNode(command.nodeId);
   // The node is not off, so its claims do not end by a person's word. It ends its VMs itself, and reports each.
-  if (isAnswering(node) && notReadyOf(node)?.blind === true) {
+  if (isResponsive(node) && getNotReadyReason(node)?.blind === true) {
     tx.putNode({ ...node, givesUp: true });
     tx.emit("node.state", node.id, node.name, `its VMs are ended there and start elsewhere, by ${tx.envelope.actor}`);
     return { ids: [node.id] };
@@ -310,9 +311,9 @@ export function fence(tx: Transaction, command: Command<"node.fence">): CommandR
 }
 
 export function park(tx: Transaction, command: Command<"node.park">): CommandResult {
-  const node = ownNode(tx, command.nodeId);
-  if (!(command.durationMs > 0 && command.durationMs <= PARK_MAX_MS)) {
-    throw invalid("park_ms", `expected more than 0 and at most ${PARK_MAX_MS} ms (one hour), not ${command.durationMs}`);
+  const node = requireOwnNode(tx, command.nodeId);
+  if (!(command.durationMs > 0 && command.durationMs <= MAX_PARK_MS)) {
+    throw invalid("park_ms", `expected more than 0 and at most ${MAX_PARK_MS} ms (one hour), not ${command.durationMs}`);
   }
   tx.putNode({ ...node, parkedMs: command.durationMs, parkedUntilMs: tx.atMs + command.durationMs, parkRevision: tx.index });
   tx.emit("node.state", node.id, node.name, `parked for ${Math.round(command.durationMs / 1000)} s: a planned restart`);
@@ -320,7 +321,7 @@ export function park(tx: Transaction, command: Command<"node.park">): CommandRes
 }
 
 export function enable(tx: Transaction, command: Command<"node.enable">): CommandResult {
-  const node = tx.needNode(command.nodeId);
+  const node = tx.requireNode(command.nodeId);
   if (node.state === "removed" || node.removing !== undefined)
     throw new RoostError({ kind: "precondition", reason: `node ${node.name} ${node.state === "removed" ? "was" : "is being"} removed` });
   const isDisabled = node.state === "disabled";
@@ -337,27 +338,29 @@ export function enable(tx: Transaction, command: Command<"node.enable">): Comman
     );
   }
   const row = { ...node, disabled: !command.enabled };
-  tx.putNode(moved(tx, row, servingState(row), (command.enabled ? notReadyOf(row)?.why : undefined) ?? tx.envelope.actor));
+  tx.putNode(
+    transitionNode(tx, row, reachableState(row), (command.enabled ? getNotReadyReason(row)?.why : undefined) ?? tx.envelope.actor),
+  );
   return { ids: [node.id] };
 }
 
 /** Labels, zone and partition count from the next placement on. VMs that run there stay. */
 export function edit(tx: Transaction, command: Command<"node.edit">): CommandResult {
-  const node = tx.needNode(command.nodeId);
+  const node = tx.requireNode(command.nodeId);
   if (node.state === "removed") throw new RoostError({ kind: "precondition", reason: `node ${node.name} was removed` });
   const changed = Object.entries({ ...node.labels, ...command.labels }).filter((entry): entry is [string, string] => entry[1] !== null);
   const labels = Object.fromEntries(changed.toSorted(([a], [b]) => (a < b ? -1 : 1)));
-  const faults = labelFaults(labels, "labels");
+  const faults = validateLabels(labels, "labels");
   for (const [field, value] of [
     ["zone", command.zone],
     ["partition", command.partition],
   ] as const) {
-    if (value !== null && value !== "" && !isName(value)) faults.push({ field, message: `expected ${NAME_RULE}` });
+    if (value !== null && value !== "" && !isValidName(value)) faults.push({ field, message: `expected ${NAME_RULE}` });
   }
   if (faults.length > 0) throw new RoostError({ kind: "invalid", violations: faults });
   const partition = command.partition ?? node.partition ?? "";
   const strangers = tx
-    .vmsOn(node.id)
+    .listNodeVms(node.id)
     .map((vm) => vm.definition)
     .filter((definition) => (definition.partition ?? "") !== partition)
     .map((definition) => definition.name);
@@ -367,7 +370,7 @@ export function edit(tx: Transaction, command: Command<"node.edit">): CommandRes
       "a VM of one partition never runs in another: move or stop them first",
     );
   }
-  const voter = tx.hasLevel(HARDENED_LEVEL) ? command.voter : undefined;
+  const voter = tx.hasLevel(LEVEL_5) ? command.voter : undefined;
   tx.putNode({
     ...(voter === undefined ? node : setVoterEligibility(tx, node, voter)),
     labels,
@@ -397,12 +400,12 @@ function setVoterEligibility(tx: Transaction, node: Node, mayVote: boolean): Nod
 }
 
 export function readdress(tx: Transaction, { nodeId, apiAddress, peerAddress, by }: Command<"node.readdress">): CommandResult {
-  const node = ownNode(tx, nodeId);
+  const node = requireOwnNode(tx, nodeId);
   requireAddresses(tx, { apiAddress, peerAddress });
-  refuseTaken(tx, { id: nodeId, peerAddress });
+  requireUniqueAddresses(tx, { id: nodeId, peerAddress });
   if (node.apiAddress === apiAddress && node.peerAddress === peerAddress) return { ids: [nodeId] };
   tx.putNode({ ...node, apiAddress, peerAddress });
-  tellMoved(tx, node, apiAddress, `, by ${by}`);
+  emitAddressChange(tx, node, apiAddress, `, by ${by}`);
   return { ids: [nodeId] };
 }
 

@@ -1,7 +1,7 @@
 /** Placement policies and the roles of zones. Their rows name other rows, so the names are checked here, too. */
 import { invalid, RoostError } from "../../base/errors.ts";
-import { isName, NAME_RULE } from "../../model/definition.ts";
-import { policyFaults } from "../../model/placement/policy-check.ts";
+import { isValidName, NAME_RULE } from "../../model/definition.ts";
+import { validatePolicy } from "../../model/placement/policy-check.ts";
 import type { Policy } from "../../model/placement/policy.ts";
 import { POLICY } from "../../model/resources/policy.ts";
 import type { CommandResult } from "../outcome.ts";
@@ -9,7 +9,7 @@ import type { Transaction } from "../transaction.ts";
 import type { Command } from "../commands.ts";
 
 export function enable(tx: Transaction, command: Command<"policy.enable">): CommandResult {
-  const before = needPolicy(tx, command.policyId);
+  const before = requirePolicy(tx, command.policyId);
   if (before.enabled === command.enabled) return { ids: [before.id] };
   const policy: Policy = { ...before, enabled: command.enabled, revision: tx.index };
   // It must always be possible to switch a policy off, even if what it names does not exist any more.
@@ -20,8 +20,8 @@ export function enable(tx: Transaction, command: Command<"policy.enable">): Comm
 }
 
 export function setZone(tx: Transaction, command: Command<"zone.set">): CommandResult {
-  tx.needCluster();
-  if (!isName(command.zone)) throw invalid("zone", `expected ${NAME_RULE}`);
+  tx.requireCluster();
+  if (!isValidName(command.zone)) throw invalid("zone", `expected ${NAME_RULE}`);
   const before = tx.get("zoneRoles", command.zone) ?? null;
   if (before === command.role) return { ids: [command.zone] };
   tx.put("zoneRoles", command.zone, command.role);
@@ -51,7 +51,7 @@ export function forgetNode(tx: Transaction, nodeId: string): void {
 }
 
 export function writePolicy(tx: Transaction, policy: Policy): void {
-  const violations = policyFaults(policy, tx.state);
+  const violations = validatePolicy(policy, tx.state);
   if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
   const named = tx.state.policyIdByName.get(policy.name);
   if (named !== undefined && named !== policy.id) throw new RoostError({ kind: "exists", what: "policy", name: policy.name });
@@ -59,7 +59,7 @@ export function writePolicy(tx: Transaction, policy: Policy): void {
   tx.put("policies", policy.id, policy);
 }
 
-function needPolicy(tx: Transaction, id: string): Policy {
+function requirePolicy(tx: Transaction, id: string): Policy {
   const policy = tx.get("policies", id);
   if (policy === undefined) throw new RoostError({ kind: "not-found", what: "policy", name: id });
   return policy;

@@ -1,18 +1,18 @@
 /** Pools: where volumes lie. */
 import { RoostError } from "../../base/errors.ts";
-import { isAnswering } from "../../model/node.ts";
-import { placeOf, type Pool } from "../../model/storage/pool.ts";
+import { isResponsive } from "../../model/node.ts";
+import { poolLocation, type Pool } from "../../model/storage/pool.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
-import { makerOf } from "./volume.ts";
+import { volumeTaskObject } from "./volume.ts";
 import type { Command } from "../commands.ts";
 
 /** The node has just reported this pool, and reports of two nodes prove that it is shared. */
-export function prove(tx: Transaction, nodeId: string): void {
+export function confirmShared(tx: Transaction, nodeId: string): void {
   const has = (id: string, poolId: string): boolean =>
     tx.get("nodes", id)?.info?.pools.some((status) => status.poolId === poolId && status.available) === true;
   for (const pool of tx.rows("pools", ({ shared, proven }) => shared && proven !== true)) {
-    if (!has(nodeId, pool.id) || !tx.rows("nodes", ({ id }) => id !== nodeId && has(id, pool.id)).some(isAnswering)) continue;
+    if (!has(nodeId, pool.id) || !tx.rows("nodes", ({ id }) => id !== nodeId && has(id, pool.id)).some(isResponsive)) continue;
     // Its revision stays, because nodes open a pool again when its revision changes.
     tx.put("pools", pool.id, { ...pool, proven: true });
   }
@@ -27,7 +27,7 @@ export function forgetPoolVolumes(tx: Transaction, { name }: Pool): void {
         { kind: "precondition", reason: `the disks of vm ${trashed} are in the trash there` },
         `roost trash empty ${trashed} deletes them now`,
       );
-    const [task] = tx.tasksOf(makerOf(volume));
+    const [task] = tx.listOpenTasks(volumeTaskObject(volume));
     if (task !== undefined)
       throw new RoostError(
         { kind: "precondition", reason: `${task.id} (${task.action} of ${task.object.name}) is not finished` },
@@ -41,10 +41,10 @@ export function forgetPoolVolumes(tx: Transaction, { name }: Pool): void {
 export function takeOver(tx: Transaction, { name, nodeId }: Command<"pool.take-over">): CommandResult {
   const pool = tx.get("pools", tx.state.poolIdByName.get(name) ?? "");
   if (pool === undefined) throw new RoostError({ kind: "not-found", what: "pool", name });
-  const node = tx.needNode(nodeId);
+  const node = tx.requireNode(nodeId);
   if (node.info?.pools.some((status) => status.poolId === pool.id && status.available) === true)
     throw new RoostError({ kind: "precondition", reason: `node ${node.name} has pool ${name}: there is nothing to take over` });
   tx.put("pools", pool.id, { ...pool, takeOver: { nodeId, index: tx.index } });
-  tx.emit("pool.taken-over", pool.id, name, `${node.name} is to use ${placeOf(pool)} as it is`, nodeId);
+  tx.emit("pool.taken-over", pool.id, name, `${node.name} is to use ${poolLocation(pool)} as it is`, nodeId);
   return { ids: [pool.id] };
 }

@@ -1,6 +1,6 @@
 /** The identity provider, and the users who log in there (USR-2). */
 import { RoostError } from "../../base/errors.ts";
-import { grantsText } from "../../model/access/rights.ts";
+import { formatGrants } from "../../model/access/rights.ts";
 import { isActive } from "../../model/access/user.ts";
 import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
@@ -10,7 +10,7 @@ import { create, update } from "./user.ts";
 import { requireVdcs } from "./vdc.ts";
 
 export function set(tx: Transaction, { provider }: Command<"provider.set">): CommandResult {
-  const { id } = tx.needCluster();
+  const { id } = tx.requireCluster();
   for (const { vdc, role } of provider.rules) if (vdc !== undefined) requireVdcs(tx, { vdcs: { [vdc]: role } });
   if (provider.secret !== undefined) requireSealedText(tx, provider.secret);
   tx.put("provider", "self", { ...provider, revision: tx.index });
@@ -22,11 +22,11 @@ export function unset(tx: Transaction): CommandResult {
   const provider = tx.get("provider", "self");
   if (provider === undefined) throw new RoostError({ kind: "precondition", reason: "no identity provider is set" });
   tx.put("provider", "self", null);
-  tx.emit("provider.changed", tx.needCluster().id, provider.issuer, `nobody logs in at ${provider.issuer} any more`);
+  tx.emit("provider.changed", tx.requireCluster().id, provider.issuer, `nobody logs in at ${provider.issuer} any more`);
   return {};
 }
 
-export function enter(tx: Transaction, { id, name, subject, grants }: Command<"provider.enter">): CommandResult {
+export function recordLogin(tx: Transaction, { id, name, subject, grants }: Command<"provider.enter">): CommandResult {
   const [known] = tx.rows("users", (user) => isActive(user) && user.subject === subject);
   if (known === undefined) {
     const made = create(tx, { type: "user.create", id, name, description: "", grants });
@@ -34,7 +34,7 @@ export function enter(tx: Transaction, { id, name, subject, grants }: Command<"p
     if (user !== undefined) tx.put("users", id, { ...user, subject });
     return made;
   }
-  if (grantsText(known.grants) === grantsText(grants)) return { ids: [known.id] };
+  if (formatGrants(known.grants) === formatGrants(grants)) return { ids: [known.id] };
   const none = Object.fromEntries(Object.keys(known.grants.vdcs ?? {}).map((vdc) => [vdc, "none" as const]));
   const { role = "none", vdcs = {} } = grants;
   return update(tx, { type: "user.update", userId: known.id, grants: { role, vdcs: { ...none, ...vdcs } } });

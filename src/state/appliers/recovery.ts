@@ -7,23 +7,23 @@
 import { invalid, RoostError } from "../../base/errors.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
-import { noteLife } from "./fencing.ts";
+import { cancelFenceAttempt } from "./fencing.ts";
 import { fence, newNode } from "./node.ts";
-import { loseSight } from "./vm-moves.ts";
+import { markVmUnknown } from "./vm-moves.ts";
 import type { Command } from "../commands.ts";
 
 /** Revisions begin at 2^36 times the generation. With this limit neither they nor the generations of VMs become too large for a safe integer. */
-const GENERATION_MAX = 2 ** 17 - 1;
+const MAX_GENERATION = 2 ** 17 - 1;
 
 export function recover(tx: Transaction, command: Command<"cluster.recover">): CommandResult {
-  const cluster = tx.needCluster();
+  const cluster = tx.requireCluster();
   const { keepNodeId, node: joining, generation, off, why } = command;
   if (generation <= cluster.generation)
     throw new RoostError({
       kind: "conflict",
       reason: `the cluster is in generation ${cluster.generation} already, not below ${generation}`,
     });
-  if (!Number.isSafeInteger(generation) || generation > GENERATION_MAX) throw invalid("generation", `expected at most ${GENERATION_MAX}`);
+  if (!Number.isSafeInteger(generation) || generation > MAX_GENERATION) throw invalid("generation", `expected at most ${MAX_GENERATION}`);
   const isNew = joining !== null && !tx.state.nodes.has(joining.id);
   if (isNew && tx.state.nodeIdByName.has(joining.name)) {
     throw new RoostError(
@@ -51,7 +51,8 @@ export function recover(tx: Transaction, command: Command<"cluster.recover">): C
     // Its keeper may know a claim set of the earlier generation. The first acknowledgement here replaces it (never-twice.md, rule 8).
     const ours = { claimRevision: tx.index, leftOut: generation, parkedMs: 0 };
     tx.putNode({ ...node, ...ours, state: "unreachable", stateSinceMs: tx.atMs, stateWhy: reason, role: "none" });
-    for (const vm of tx.vmsOn(node.id)) if (vm.claim?.nodeId === node.id) tx.putVm(loseSight(tx, vm, `node ${node.name} is unreachable`));
+    for (const vm of tx.listNodeVms(node.id))
+      if (vm.claim?.nodeId === node.id) tx.putVm(markVmUnknown(tx, vm, `node ${node.name} is unreachable`));
     if (off.includes(node.id)) {
       fence(tx, {
         type: "node.fence",
@@ -61,8 +62,8 @@ export function recover(tx: Transaction, command: Command<"cluster.recover">): C
     }
   }
   // No node works on the attempt any more, and it was meant for the earlier cluster.
-  for (const { nodeId } of tx.rows("fencing")) noteLife(tx, nodeId, `the cluster went on by ${why}`);
+  for (const { nodeId } of tx.rows("fencing")) cancelFenceAttempt(tx, nodeId, `the cluster went on by ${why}`);
   if (isNew) tx.putNode({ ...newNode(tx, joining, cluster.nextPeerId, null), role: "voter" });
   tx.emit("cluster.recovered", cluster.id, cluster.name, `generation ${cluster.generation} → ${generation}: ${why}`, keepNodeId);
-  return { ids: [keepNodeId], peerId: tx.needNode(keepNodeId).peerId };
+  return { ids: [keepNodeId], peerId: tx.requireNode(keepNodeId).peerId };
 }

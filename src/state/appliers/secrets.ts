@@ -3,14 +3,14 @@ import { RoostError } from "../../base/errors.ts";
 import type { Cluster } from "../../model/cluster.ts";
 import type { FenceDevice } from "../../model/fencing.ts";
 import {
-  clusterWith,
-  fencingWith,
+  mapClusterSecrets,
+  mapFencingSecrets,
   isSealedTo,
   type Keyring,
-  providerWith,
+  mapProviderSecrets,
   type Secret,
-  sealedPart,
-  userWith,
+  parseSealed,
+  mapUserSecrets,
 } from "../../model/keyring.ts";
 import { apiNames, resourceKey } from "../../model/resource.ts";
 import { listResourcesWithSecrets, type ResourceTable } from "../../model/resources.ts";
@@ -19,36 +19,36 @@ import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
 
 export function seal(tx: Transaction, command: Command<"secrets.seal">): CommandResult {
-  const cluster = tx.needCluster();
-  if ((cluster.keyring?.publicKey ?? null) !== command.before) throw changed();
+  const cluster = tx.requireCluster();
+  if ((cluster.keyring?.publicKey ?? null) !== command.before) throw keyChangedError();
   // Who seals them must be able to open them again, or perhaps nobody could.
-  if (command.keyring.copies[tx.envelope.origin] === undefined) throw changed();
+  if (command.keyring.copies[tx.envelope.origin] === undefined) throw keyChangedError();
   const { publicKey } = command.keyring;
   let wasClear = false;
   const sealed = ({ place, text }: Secret): string => {
     const found = Object.hasOwn(command.secrets, place) ? (command.secrets[place] ?? "") : "";
-    if (!isSealedTo(publicKey, found)) throw changed();
-    wasClear ||= sealedPart(text) === null;
+    if (!isSealedTo(publicKey, found)) throw keyChangedError();
+    wasClear ||= parseSealed(text) === null;
     return found;
   };
   for (const fencing of tx.rows("fencing", ({ devices }) => devices.some(({ secrets }) => Object.keys(secrets).length > 0))) {
     // A password that was set since then would be lost.
-    if (fencing.revision > command.revision) throw changed();
-    tx.put("fencing", fencing.nodeId, { ...fencingWith(fencing, sealed), revision: tx.index });
+    if (fencing.revision > command.revision) throw keyChangedError();
+    tx.put("fencing", fencing.nodeId, { ...mapFencingSecrets(fencing, sealed), revision: tx.index });
   }
   for (const user of tx.rows("users", ({ passwordHash }) => passwordHash !== undefined)) {
-    if (user.revision > command.revision) throw changed();
-    tx.put("users", user.id, { ...userWith(user, sealed), revision: tx.index });
+    if (user.revision > command.revision) throw keyChangedError();
+    tx.put("users", user.id, { ...mapUserSecrets(user, sealed), revision: tx.index });
   }
   for (const provider of tx.rows("provider", ({ secret }) => secret !== undefined)) {
-    if (provider.revision > command.revision) throw changed();
-    tx.put("provider", "self", { ...providerWith(provider, sealed), revision: tx.index });
+    if (provider.revision > command.revision) throw keyChangedError();
+    tx.put("provider", "self", { ...mapProviderSecrets(provider, sealed), revision: tx.index });
   }
   for (const { kind, row, mapSecrets } of listResourcesWithSecrets(tx.state)) {
-    if ((row.revision ?? 0) > command.revision) throw changed();
+    if ((row.revision ?? 0) > command.revision) throw keyChangedError();
     tx.put(apiNames(kind).table as ResourceTable, resourceKey(row), { ...mapSecrets(sealed), revision: tx.index } as never);
   }
-  const row = clusterWith(cluster, sealed);
+  const row = mapClusterSecrets(cluster, sealed);
   const clearUpTo = wasClear ? tx.index : cluster.keyring?.clearUpTo;
   const { clearUpTo: _, ...keyring } = command.keyring;
   tx.put("cluster", "self", { ...row, keyring: { ...keyring, ...(clearUpTo === undefined ? {} : { clearUpTo }) } });
@@ -57,7 +57,7 @@ export function seal(tx: Transaction, command: Command<"secrets.seal">): Command
 }
 
 export function share(tx: Transaction, command: Command<"secrets.share">): CommandResult {
-  const { cluster, keyring } = needKeyring(tx, command.publicKey);
+  const { cluster, keyring } = requireKeyring(tx, command.publicKey);
   // A node that has stopped voting meanwhile must not get the key.
   const copies = Object.entries(command.copies).filter(([nodeId]) => tx.get("nodes", nodeId)?.role === "voter");
   tx.put("cluster", "self", { ...cluster, keyring: { ...keyring, copies: { ...keyring.copies, ...Object.fromEntries(copies) } } });
@@ -65,7 +65,7 @@ export function share(tx: Transaction, command: Command<"secrets.share">): Comma
 }
 
 export function setRecovery(tx: Transaction, command: Command<"secrets.recovery">): CommandResult {
-  const { cluster, keyring } = needKeyring(tx, command.publicKey);
+  const { cluster, keyring } = requireKeyring(tx, command.publicKey);
   tx.put("cluster", "self", { ...cluster, keyring: { ...keyring, recovery: command.copy } });
   tx.emit("cluster.secrets", cluster.id, cluster.name, keyring.recovery === undefined ? "has a recovery key" : "has another recovery key");
   return { ids: [cluster.id] };
@@ -78,16 +78,16 @@ export function requireSealed(tx: Transaction, { secrets }: FenceDevice): void {
 
 export function requireSealedText(tx: Transaction, secret: string): void {
   const publicKey = tx.cluster()?.keyring?.publicKey;
-  if (publicKey !== undefined && !isSealedTo(publicKey, secret)) throw changed();
+  if (publicKey !== undefined && !isSealedTo(publicKey, secret)) throw keyChangedError();
 }
 
-function needKeyring(tx: Transaction, publicKey: string): { cluster: Cluster; keyring: Keyring } {
-  const cluster = tx.needCluster();
-  if (cluster.keyring?.publicKey !== publicKey) throw changed();
+function requireKeyring(tx: Transaction, publicKey: string): { cluster: Cluster; keyring: Keyring } {
+  const cluster = tx.requireCluster();
+  if (cluster.keyring?.publicKey !== publicKey) throw keyChangedError();
   return { cluster, keyring: cluster.keyring };
 }
 
-function changed(): RoostError {
+function keyChangedError(): RoostError {
   return new RoostError(
     { kind: "conflict", reason: "the key of the cluster's secrets, or one of them, has changed meanwhile" },
     "try again",

@@ -1,14 +1,14 @@
 /** Switches the cluster off and on. The wish and the progress are in its row, and the leader's service (placing/shutdown.ts) carries them out. */
 import { invalid, RoostError } from "../../base/errors.ts";
-import { someOf } from "../../base/some-of.ts";
+import { formatList } from "../../base/some-of.ts";
 import type { Cluster } from "../../model/cluster.ts";
-import { notBack } from "../../model/outage.ts";
-import { byPriority, type ClusterShutdown, isOff } from "../../model/shutdown.ts";
+import { listMissingNodes } from "../../model/outage.ts";
+import { sortByPriority, type ClusterShutdown, isVmInactive } from "../../model/shutdown.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
 import type { Command } from "../commands.ts";
 
-const LIMIT_MAX_MS = 3_600_000;
+const MAX_TIMEOUT_MS = 3_600_000;
 
 function put(tx: Transaction, cluster: Cluster, shutdown: ClusterShutdown, what: string): CommandResult {
   tx.put("cluster", "self", { ...cluster, shutdown });
@@ -17,9 +17,9 @@ function put(tx: Transaction, cluster: Cluster, shutdown: ClusterShutdown, what:
 }
 
 export function shutDown(tx: Transaction, { limitMs }: Command<"cluster.shut-down">): CommandResult {
-  const cluster = tx.needCluster();
-  if (!(limitMs > 0 && limitMs <= LIMIT_MAX_MS))
-    throw invalid("limit_ms", `expected more than 0 and at most ${LIMIT_MAX_MS} ms (one hour)`);
+  const cluster = tx.requireCluster();
+  if (!(limitMs > 0 && limitMs <= MAX_TIMEOUT_MS))
+    throw invalid("limit_ms", `expected more than 0 and at most ${MAX_TIMEOUT_MS} ms (one hour)`);
   const { phase, vms: before = [] } = cluster.shutdown ?? {};
   if (phase === "stopping" || phase === "off") return { ids: [cluster.id] };
   const { actor } = tx.envelope;
@@ -30,31 +30,36 @@ export function shutDown(tx: Transaction, { limitMs }: Command<"cluster.shut-dow
   return put(tx, cluster, shutdown, `shut down by ${actor}: ${vms.length} VMs are shut down first`);
 }
 
-export function off(tx: Transaction, _command: Command<"cluster.off">): CommandResult {
-  const cluster = tx.needCluster();
+export function markOff(tx: Transaction, _command: Command<"cluster.off">): CommandResult {
+  const cluster = tx.requireCluster();
   const { shutdown } = cluster;
   if (shutdown?.phase !== "stopping") throw new RoostError({ kind: "precondition", reason: "the cluster is not being shut down" });
-  const left = tx.rows("vms", (vm) => !isOff(tx.state, vm)).map((vm) => vm.definition.name);
+  const left = tx.rows("vms", (vm) => !isVmInactive(tx.state, vm)).map((vm) => vm.definition.name);
   if (left.length > 0) throw new RoostError({ kind: "precondition", reason: `${left[0]} is not off yet` });
   const nodes = tx.rows("nodes", (node) => node.state !== "removed");
   const runs = Object.fromEntries(nodes.flatMap(({ id, run }) => (run === undefined ? [] : [[id, run]])));
   return put(tx, cluster, { ...shutdown, phase: "off", runs }, "all VMs are off; all agents stop");
 }
 
-export function outage(tx: Transaction, { boots }: Command<"cluster.outage">): CommandResult {
-  const cluster = tx.needCluster();
+export function recordOutage(tx: Transaction, { boots }: Command<"cluster.outage">): CommandResult {
+  const cluster = tx.requireCluster();
   tx.put("cluster", "self", { ...cluster, outage: { sinceMs: tx.atMs, boots } });
   tx.emit("cluster.power", cluster.id, cluster.name, "all hosts were off: VMs wait for the nodes on which they ran");
   return { ids: [cluster.id] };
 }
 
 export function start(tx: Transaction, _command: Command<"cluster.start">): CommandResult {
-  const { outage: before, ...cluster } = tx.needCluster();
+  const { outage: before, ...cluster } = tx.requireCluster();
   const { shutdown } = cluster;
   if (before !== undefined) {
     tx.put("cluster", "self", cluster);
-    const away = notBack(tx.state, before).map(({ name }) => name);
-    tx.emit("cluster.power", cluster.id, cluster.name, away.length === 0 ? "all nodes are back" : `VMs wait no longer for ${someOf(away)}`);
+    const away = listMissingNodes(tx.state, before).map(({ name }) => name);
+    tx.emit(
+      "cluster.power",
+      cluster.id,
+      cluster.name,
+      away.length === 0 ? "all nodes are back" : `VMs wait no longer for ${formatList(away)}`,
+    );
     if (shutdown === undefined) return { ids: [cluster.id] };
   }
   if (shutdown === undefined) throw new RoostError({ kind: "precondition", reason: "the cluster was not shut down: it is on" });
@@ -62,12 +67,12 @@ export function start(tx: Transaction, _command: Command<"cluster.start">): Comm
   return put(tx, cluster, { ...shutdown, phase: "starting" }, `on again by ${tx.envelope.actor}: ${shutdown.vms.length} VMs are started`);
 }
 
-export function started(tx: Transaction, { vms }: Command<"cluster.started">): CommandResult {
-  const { shutdown, ...cluster } = tx.needCluster();
+export function markStarted(tx: Transaction, { vms }: Command<"cluster.started">): CommandResult {
+  const { shutdown, ...cluster } = tx.requireCluster();
   if (shutdown?.phase !== "starting") return { ids: [cluster.id] };
   const done = new Set(vms);
   const left = shutdown.vms.filter((id) => !done.has(id));
-  if (byPriority(tx.state, left).length > 0) tx.put("cluster", "self", { ...cluster, shutdown: { ...shutdown, vms: left } });
+  if (sortByPriority(tx.state, left).length > 0) tx.put("cluster", "self", { ...cluster, shutdown: { ...shutdown, vms: left } });
   else {
     tx.put("cluster", "self", cluster);
     tx.emit("cluster.power", cluster.id, cluster.name, "all VMs that ran before the shutdown are started");
@@ -76,7 +81,7 @@ export function started(tx: Transaction, { vms }: Command<"cluster.started">): C
 }
 
 /** A VM that started during the shutdown would lose its host without warning. */
-export function refuseWhileOff(tx: Transaction): void {
+export function requireNoShutdown(tx: Transaction): void {
   const phase = tx.cluster()?.shutdown?.phase;
   if (phase === "stopping" || phase === "off")
     throw new RoostError({ kind: "precondition", reason: "the cluster is shut down: no VM starts" }, "`roost cluster start` takes it back");

@@ -15,7 +15,7 @@ export function acknowledge(tx: Transaction, { key, revision }: Command<"subscri
   return { ids: [key] };
 }
 
-export function removeSubscriptionsOf(tx: Transaction, owner: string): void {
+export function removeUserSubscriptions(tx: Transaction, owner: string): void {
   for (const subscription of tx.rows("subscriptions", (row) => row.owner === owner))
     tx.put("subscriptions", resourceKey(subscription), null);
 }

@@ -2,25 +2,25 @@
 import { RoostError } from "../../base/errors.ts";
 import type { JoinToken } from "../../model/cluster.ts";
 import { lacksVoters } from "../../model/voters.ts";
-import { HARDENED_LEVEL } from "../levels.ts";
+import { LEVEL_5 } from "../levels.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
 import type { Command } from "../commands.ts";
 
-const TOKENS_MAX = 1_000;
+const MAX_TOKENS = 1_000;
 
 export function create(tx: Transaction, command: Command<"token.create">): CommandResult {
-  tx.needCluster();
+  tx.requireCluster();
   // Old tokens are deleted when a new one is made, so no timer is needed.
   let alive = 0;
   for (const token of tx.rows("tokens")) {
     if (token.expiresAtMs < tx.atMs || token.usesLeft <= 0) tx.put("tokens", token.id, null);
     else alive += 1;
   }
-  if (alive >= TOKENS_MAX) {
-    throw new RoostError({ kind: "exhausted", reason: `${TOKENS_MAX} join tokens exist` }, "revoke some with `roost token revoke ID`");
+  if (alive >= MAX_TOKENS) {
+    throw new RoostError({ kind: "exhausted", reason: `${MAX_TOKENS} join tokens exist` }, "revoke some with `roost token revoke ID`");
   }
-  const scope = tx.hasLevel(HARDENED_LEVEL) ? command.scope : undefined;
+  const scope = tx.hasLevel(LEVEL_5) ? command.scope : undefined;
   // A token that was created for a complete cluster must not gain a vote when a voter is removed later.
   const voter = scope === undefined || (scope.voter === "auto" && !lacksVoters(tx.state)) ? "no" : scope.voter;
   tx.put("tokens", command.id, {
@@ -44,13 +44,13 @@ export function revoke(tx: Transaction, command: Command<"token.revoke">): Comma
 }
 
 /** A token as somebody shows it. */
-export interface ShownToken {
+export interface PresentedToken {
   tokenId: string;
   secretHash: string;
 }
 
 /** Takes one use of a join token. */
-export function spend(tx: Transaction, shown: ShownToken): JoinToken {
+export function consumeToken(tx: Transaction, shown: PresentedToken): JoinToken {
   const token = requireUsable(tx.token(shown.tokenId), shown, tx.atMs);
   tx.put("tokens", token.id, { ...token, usesLeft: token.usesLeft - 1 });
   return token;
@@ -62,19 +62,19 @@ export function grantsVote(tx: Transaction, { scope }: JoinToken): boolean {
 }
 
 /** @throws RoostError `denied` if the token is not valid */
-export function requireUsable(known: JoinToken | undefined, shown: ShownToken, nowMs: number): JoinToken {
+export function requireUsable(known: JoinToken | undefined, shown: PresentedToken, nowMs: number): JoinToken {
   const token = requireToken(known, shown);
-  if (token.expiresAtMs < nowMs) throw denied("has expired");
-  if (token.usesLeft <= 0) throw denied("has been used");
+  if (token.expiresAtMs < nowMs) throw deniedError("has expired");
+  if (token.usesLeft <= 0) throw deniedError("has been used");
   return token;
 }
 
 /** The same answer for unknown and wrong tokens, so that nobody can find out which exist. */
-export function requireToken(token: JoinToken | undefined, { secretHash }: ShownToken): JoinToken {
-  if (token === undefined || token.secretHash !== secretHash) throw denied("is not known to the cluster");
+export function requireToken(token: JoinToken | undefined, { secretHash }: PresentedToken): JoinToken {
+  if (token === undefined || token.secretHash !== secretHash) throw deniedError("is not known to the cluster");
   return token;
 }
 
-function denied(why: string): RoostError {
+function deniedError(why: string): RoostError {
   return new RoostError({ kind: "denied", reason: `this join token ${why}` }, "make a new one with `roost token create`");
 }

@@ -3,36 +3,36 @@
  * the trash, so only one of them can happen. The final deletion is the same as for a VM that is off: a node that reaches its disks deletes them.
  */
 import { RoostError } from "../../base/errors.ts";
-import { someOf } from "../../base/some-of.ts";
+import { formatList } from "../../base/some-of.ts";
 import { isUnclaimed } from "../../model/claim.ts";
-import { cardsByMac } from "../../model/mac.ts";
+import { groupNicsByMac } from "../../model/mac.ts";
 import type { TrashedVm } from "../../model/storage/trash.ts";
 import { VM_LIMITS, type Vm } from "../../model/vm.ts";
 import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
-import { releaseLeases, withLeasesAgain } from "../leases.ts";
-import { HARDENED_LEVEL } from "../levels.ts";
-import { remove } from "../tasks/effects.ts";
-import { change, changeIfPossible, enqueue } from "../tasks/queue.ts";
+import { releaseLeases, reallocateLeases } from "../leases.ts";
+import { LEVEL_5 } from "../levels.ts";
+import { removeVm } from "../tasks/effects.ts";
+import { updateTask, tryUpdateTask, enqueue } from "../tasks/queue.ts";
 import { addVolumes } from "../tasks/vm-volumes.ts";
 import type { Transaction } from "../transaction.ts";
 import { forgetVm } from "./policy.ts";
-import { beginCleaning, reassessHa } from "./vm-moves.ts";
-import { whyDisksStay } from "./volume.ts";
+import { startCleanup, reassessHa } from "./vm-moves.ts";
+import { checkDisksDeletable } from "./volume.ts";
 
 /**
  * When the claim of a deleted VM has ended, for whatever reason, and only its disks are left, it goes into the trash, unless its owner wanted them
  * deleted.
  */
-export function collect(tx: Transaction): void {
-  for (const vm of tx.written("vms"))
-    if (vm.desired.keepDisks === true && vm.state === "epilog" && vm.claim === null && vm.migration === undefined) putAway(tx, vm);
+export function collectDeletedVms(tx: Transaction): void {
+  for (const vm of tx.writtenRows("vms"))
+    if (vm.desired.keepDisks === true && vm.state === "epilog" && vm.claim === null && vm.migration === undefined) moveToTrash(tx, vm);
 }
 
-function putAway(tx: Transaction, vm: Vm): void {
+function moveToTrash(tx: Transaction, vm: Vm): void {
   const { keepDisks: _, ...desired } = vm.desired;
-  const task = tx.tasksOf(vm.id).findLast(({ action }) => action === "delete");
-  for (const one of tx.tasksOf(vm.id)) changeIfPossible(tx, one, { kind: "already-off", cleaned: true });
+  const task = tx.listOpenTasks(vm.id).findLast(({ action }) => action === "delete");
+  for (const one of tx.listOpenTasks(vm.id)) tryUpdateTask(tx, one, { kind: "already-off", cleaned: true });
   const by = task?.actor ?? tx.envelope.actor;
   if (task !== undefined) {
     const end = { state: "deleted" as const, atMs: tx.atMs, nodeId: vm.homeNodeId, generation: vm.generation, why: `delete by ${by}` };
@@ -47,7 +47,7 @@ function putAway(tx: Transaction, vm: Vm): void {
 }
 
 /** The VM out of the trash, off. */
-function taken(tx: Transaction, vmId: string, why: string): TrashedVm {
+function takeFromTrash(tx: Transaction, vmId: string, why: string): TrashedVm {
   const row = tx.get("trash", vmId);
   if (row === undefined)
     throw new RoostError({ kind: "not-found", what: "deleted vm", name: vmId }, "roost trash list shows those that can be brought back");
@@ -60,25 +60,25 @@ function taken(tx: Transaction, vmId: string, why: string): TrashedVm {
 
 /** Brings the VM back, off, with its definition, disks, addresses and policies. */
 export function undelete(tx: Transaction, { vmId, name }: Command<"vm.undelete">): CommandResult {
-  const { vm, policyIds } = taken(tx, vmId, `brought back by ${tx.envelope.actor}`);
-  const definition = withLeasesAgain(tx, vmId, { ...vm.definition, name: name ?? vm.definition.name });
+  const { vm, policyIds } = takeFromTrash(tx, vmId, `brought back by ${tx.envelope.actor}`);
+  const definition = reallocateLeases(tx, vmId, { ...vm.definition, name: name ?? vm.definition.name });
   if (tx.state.vmIdByName.has(definition.name))
     throw new RoostError(
       { kind: "exists", what: "vm", name: definition.name },
       `bring it back under another name: roost vm undelete ${vmId} --name NAME`,
     );
   const present = [...tx.state.vms.values()].map((other) => other.definition);
-  const cards = cardsByMac([...present, definition]);
+  const cards = groupNicsByMac([...present, definition]);
   const rivals = definition.nics
     .flatMap(({ mac }) => (cards.get(mac) ?? []).map((card) => card.vm))
     .filter((other) => other !== definition.name);
   if (rivals.length > 0)
     throw new RoostError(
-      { kind: "precondition", reason: `${someOf(rivals)} has its MAC address by now` },
+      { kind: "precondition", reason: `${formatList(rivals)} has its MAC address by now` },
       "delete that VM first, or leave this one in the trash",
     );
   // It may have been deleted at a level with other rules for HA.
-  const row: Vm = tx.hasLevel(HARDENED_LEVEL) ? reassessHa(tx, { ...vm, definition }) : { ...vm, definition };
+  const row: Vm = tx.hasLevel(LEVEL_5) ? reassessHa(tx, { ...vm, definition }) : { ...vm, definition };
   tx.putVm(row);
   addVolumes(tx, row);
   for (const id of policyIds) {
@@ -95,25 +95,25 @@ export function purge(tx: Transaction, { vmIds, expired }: Command<"trash.purge"
   for (const vmId of vmIds) {
     const row = tx.get("trash", vmId);
     if (expired && (row === undefined || tx.atMs - row.atMs < tx.settings["trash.keepMs"])) continue;
-    const refusal = row === undefined ? null : whyDisksStay(tx, row.vm);
+    const refusal = row === undefined ? null : checkDisksDeletable(tx, row.vm);
     if (refusal !== null && expired) continue;
     if (refusal !== null) throw refusal;
-    taskIds.push(removeForGood(tx, taken(tx, vmId, "out of the trash").vm).id);
+    taskIds.push(enqueuePurge(tx, takeFromTrash(tx, vmId, "out of the trash").vm).id);
   }
   return { ids: [...vmIds], taskIds };
 }
 
-function removeForGood(tx: Transaction, vm: Vm): ReturnType<typeof enqueue> {
+function enqueuePurge(tx: Transaction, vm: Vm): ReturnType<typeof enqueue> {
   // The VM gets another name, because another VM may have its name, or take it while this one waits for a node.
   const definition = { ...vm.definition, name: `${vm.definition.name}-deleted-${vm.id.slice(0, 8)}` };
   const row: Vm = { ...vm, definition, desired: { ...vm.desired, power: "off", how: "force", deleted: true } };
   tx.putVm(row);
   const task = enqueue(tx, { action: "delete", vm: row, cause: "out of the trash" });
-  const cleaning = isUnclaimed(row) ? beginCleaning(tx, row) : null;
+  const cleaning = isUnclaimed(row) ? startCleanup(tx, row) : null;
   if (cleaning === null) {
-    remove(tx, row, task);
+    removeVm(tx, row, task);
     return task;
   }
   tx.putVm(cleaning);
-  return change(tx, task, { kind: "already-off", cleaned: false });
+  return updateTask(tx, task, { kind: "already-off", cleaned: false });
 }

@@ -1,18 +1,18 @@
 /** Users, their roles and their API tokens (USR-1). */
 import { RoostError } from "../../base/errors.ts";
-import { changed, grantsText, hasRole } from "../../model/access/rights.ts";
+import { applyGrantChanges, formatGrants, hasRole } from "../../model/access/rights.ts";
 import { isActive, USER_LIMITS, type User } from "../../model/access/user.ts";
 import { requireVdcs } from "./vdc.ts";
 import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
-import { removeSubscriptionsOf } from "./subscription.ts";
+import { removeUserSubscriptions } from "./subscription.ts";
 import { requireSealedText } from "./secrets.ts";
 
 /** No certificate is valid for longer. So after this time nothing of a deleted user is left. */
-const REMEMBERED_MS = 5 * 365 * 86_400_000;
+const REVOCATION_RETENTION_MS = 5 * 365 * 86_400_000;
 
-function needUser(tx: Transaction, id: string): User {
+function requireUser(tx: Transaction, id: string): User {
   const user = tx.get("users", id);
   if (user === undefined || !isActive(user)) throw new RoostError({ kind: "not-found", what: "user", name: user?.name ?? id });
   return user;
@@ -30,9 +30,9 @@ function requireAdmin(tx: Transaction, without: User, after: User | null): void 
 }
 
 export function create(tx: Transaction, { id, name, description, grants }: Command<"user.create">): CommandResult {
-  tx.needCluster();
+  tx.requireCluster();
   requireVdcs(tx, grants);
-  const forgotten = tx.rows("users", ({ deletedAtMs = Infinity }) => deletedAtMs + REMEMBERED_MS < tx.atMs);
+  const forgotten = tx.rows("users", ({ deletedAtMs = Infinity }) => deletedAtMs + REVOCATION_RETENTION_MS < tx.atMs);
   for (const { id: old } of forgotten) tx.put("users", old, null);
   if (tx.get("users", id) !== undefined) throw new RoostError({ kind: "exists", what: "user", name: id });
   const former = tx.get("users", tx.state.users.idByName.get(name) ?? "");
@@ -59,24 +59,24 @@ export function create(tx: Transaction, { id, name, description, grants }: Comma
     createdBy: tx.envelope.actor,
     revision: tx.index,
   });
-  tx.emit("user.created", id, name, grantsText(grants));
+  tx.emit("user.created", id, name, formatGrants(grants));
   return { ids: [id] };
 }
 
 export function update(tx: Transaction, { userId, description, grants }: Command<"user.update">): CommandResult {
-  const user = needUser(tx, userId);
+  const user = requireUser(tx, userId);
   requireVdcs(tx, grants ?? {});
   const { description: said = "", ...rest } = user;
   const text = description ?? said;
   const after: User = {
     ...rest,
     ...(text === "" ? {} : { description: text }),
-    grants: changed(user.grants, grants ?? {}),
+    grants: applyGrantChanges(user.grants, grants ?? {}),
     revision: tx.index,
   };
   requireAdmin(tx, user, after);
   tx.put("users", userId, after);
-  const [before, now] = [grantsText(user.grants), grantsText(after.grants)];
+  const [before, now] = [formatGrants(user.grants), formatGrants(after.grants)];
   tx.emit("user.changed", userId, user.name, before === now ? "described anew" : `${before} → ${now}`);
   return { ids: [userId] };
 }
@@ -101,14 +101,14 @@ export function endSession(tx: Transaction, { id, endsMs }: Command<"session.end
 }
 
 export function endSessions(tx: Transaction, { userId }: Command<"user.end-sessions">): CommandResult {
-  const user = needUser(tx, userId);
+  const user = requireUser(tx, userId);
   tx.put("users", userId, { ...user, sessionsSince: tx.index, revision: tx.index });
   tx.emit("user.changed", userId, user.name, "sessions ended");
   return { ids: [userId] };
 }
 
 export function setPassword(tx: Transaction, { userId, hash }: Command<"user.set-password">): CommandResult {
-  const { passwordHash: _, ...user } = needUser(tx, userId);
+  const { passwordHash: _, ...user } = requireUser(tx, userId);
   if (hash !== null) requireSealedText(tx, hash);
   const row = { ...user, ...(hash === null ? {} : { passwordHash: hash }), sessionsSince: tx.index, revision: tx.index };
   tx.put("users", userId, row);
@@ -117,14 +117,14 @@ export function setPassword(tx: Transaction, { userId, hash }: Command<"user.set
 }
 
 export function revoke(tx: Transaction, { userId }: Command<"user.revoke">): CommandResult {
-  const { passwordHash: _, revokedSerials: __, ...user } = needUser(tx, userId);
+  const { passwordHash: _, revokedSerials: __, ...user } = requireUser(tx, userId);
   tx.put("users", userId, { ...user, tokens: [], credentialsSince: tx.index, revision: tx.index });
   tx.emit("user.revoked", userId, user.name, "password, certificates, tokens and sessions of before are refused");
   return { ids: [userId] };
 }
 
 export function revokeCertificate(tx: Transaction, { userId, serial }: Command<"user.revoke-certificate">): CommandResult {
-  const user = needUser(tx, userId);
+  const user = requireUser(tx, userId);
   const revokedSerials = [...new Set([...(user.revokedSerials ?? []), serial])];
   if (revokedSerials.length > USER_LIMITS.revokedSerials)
     throw new RoostError(
@@ -137,18 +137,18 @@ export function revokeCertificate(tx: Transaction, { userId, serial }: Command<"
 }
 
 export function remove(tx: Transaction, { userId }: Command<"user.delete">): CommandResult {
-  const user = needUser(tx, userId);
+  const user = requireUser(tx, userId);
   requireAdmin(tx, user, null);
   const { id, name, createdAtMs, createdBy } = user;
   const past = { id, name, createdAtMs, createdBy, grants: {}, tokens: [], credentialsSince: tx.index, deletedAtMs: tx.atMs };
   tx.put("users", userId, { ...past, revision: tx.index });
-  removeSubscriptionsOf(tx, name);
+  removeUserSubscriptions(tx, name);
   tx.emit("user.deleted", userId, name, "deleted");
   return { ids: [userId] };
 }
 
 export function addToken(tx: Transaction, { userId, token }: Command<"user.add-token">): CommandResult {
-  const user = needUser(tx, userId);
+  const user = requireUser(tx, userId);
   const { name } = token;
   // Tokens that have ended are deleted when a new one is made, so no timer is needed.
   const tokens = user.tokens.filter(({ expiresAtMs }) => expiresAtMs > tx.atMs);
@@ -165,12 +165,12 @@ export function addToken(tx: Transaction, { userId, token }: Command<"user.add-t
     );
   }
   tx.put("users", userId, { ...user, tokens: [...tokens, token], revision: tx.index });
-  tx.emit("user.token", userId, user.name, `token ${name} made: ${grantsText(token.grants)}`);
+  tx.emit("user.token", userId, user.name, `token ${name} made: ${formatGrants(token.grants)}`);
   return { ids: [userId] };
 }
 
-export function dropToken(tx: Transaction, { userId, name }: Command<"user.drop-token">): CommandResult {
-  const user = needUser(tx, userId);
+export function removeToken(tx: Transaction, { userId, name }: Command<"user.drop-token">): CommandResult {
+  const user = requireUser(tx, userId);
   const tokens = user.tokens.filter((token) => token.name !== name);
   if (tokens.length === user.tokens.length) throw new RoostError({ kind: "not-found", what: `token of ${user.name}`, name });
   tx.put("users", userId, { ...user, tokens, revision: tx.index });

@@ -1,6 +1,6 @@
 /** Keeps roles in step with the vdcs that they name. */
 import { RoostError } from "../../base/errors.ts";
-import { changed, type GrantChanges } from "../../model/access/rights.ts";
+import { applyGrantChanges, type GrantChanges } from "../../model/access/rights.ts";
 import type { Vdc } from "../../model/vdc.ts";
 import { DEFAULT_VDC } from "../../model/vm.ts";
 import type { Transaction } from "../transaction.ts";
@@ -11,8 +11,8 @@ export function revokeVdcRoles(tx: Transaction, { name }: Vdc): void {
   for (const user of tx.rows("users", ({ grants, tokens }) =>
     [grants, ...tokens.map((one) => one.grants)].some(({ vdcs = {} }) => name in vdcs),
   )) {
-    const tokens = user.tokens.map((token) => ({ ...token, grants: changed(token.grants, none) }));
-    tx.put("users", user.id, { ...user, grants: changed(user.grants, none), tokens, revision: tx.index });
+    const tokens = user.tokens.map((token) => ({ ...token, grants: applyGrantChanges(token.grants, none) }));
+    tx.put("users", user.id, { ...user, grants: applyGrantChanges(user.grants, none), tokens, revision: tx.index });
   }
   for (const provider of tx.rows("provider", ({ rules }) => rules.some(({ vdc }) => vdc === name)))
     tx.put("provider", "self", { ...provider, rules: provider.rules.filter(({ vdc }) => vdc !== name), revision: tx.index });

@@ -1,29 +1,29 @@
 /** Users change what a VM is (VM-19). What a running VM cannot take at once waits in its row until its claim ends (`redefined` in vm-moves.ts). */
 import { invalid, RoostError, type Violation } from "../../base/errors.ts";
-import { someOf } from "../../base/some-of.ts";
+import { formatList } from "../../base/some-of.ts";
 import { formatBytes } from "../../base/units.ts";
-import { differences, takenAtOnce } from "../../model/definition.ts";
-import { checkPlacement, poolsOf } from "../../model/placement/placement.ts";
-import { moveCommands } from "../../model/storage/disk-move.ts";
-import { nvramsOf } from "../../model/storage/nvram.ts";
-import { diskVolumeId, referenceTo, usersOf, type Volume } from "../../model/storage/volume.ts";
-import { isOwnDisk, lostDisks, withKnownWritten } from "../../model/storage/written.ts";
-import { vdcOf } from "../../model/vdc.ts";
-import type { DiskDefinition, Shape, Vm, VmDefinition } from "../../model/vm.ts";
+import { diffDefinitions, applyLiveFields } from "../../model/definition.ts";
+import { checkPlacement, listRequiredPools } from "../../model/placement/placement.ts";
+import { formatDiskMoveCommand } from "../../model/storage/disk-move.ts";
+import { listNvramDisks } from "../../model/storage/nvram.ts";
+import { diskVolumeId, volumeReference, listVolumeUsers, type Volume } from "../../model/storage/volume.ts";
+import { isOwnDisk, listRemovedDisks, initWritten } from "../../model/storage/written.ts";
+import { getVdcName } from "../../model/vdc.ts";
+import type { DiskDefinition, VmSpec, Vm, VmDefinition } from "../../model/vm.ts";
 import type { Command } from "../commands.ts";
-import { withOwnLeases } from "../leases.ts";
-import { HARDENED_LEVEL } from "../levels.ts";
+import { updateLeases } from "../leases.ts";
+import { LEVEL_5 } from "../levels.ts";
 import type { CommandResult } from "../outcome.ts";
 import { addVolumes, resizeVolumes } from "../tasks/vm-volumes.ts";
 import type { Transaction } from "../transaction.ts";
-import { refuseWhileMoving, requireNamesFree } from "./disk-move.ts";
-import { renamed } from "./firewall.ts";
-import { askForDevices } from "./vm-devices.ts";
-import { redefined } from "./vm-moves.ts";
+import { requireNoDiskMove, requireNamesFree } from "./disk-move.ts";
+import { onVmRenamed } from "./firewall.ts";
+import { requestHotplug } from "./vm-devices.ts";
+import { redefineVm } from "./vm-moves.ts";
 import { bindDisks } from "./volume-attachments.ts";
 
 export function change(tx: Transaction, { vmId, definition: asked, revision }: Command<"vm.change">): CommandResult {
-  const vm = tx.needVm(vmId);
+  const vm = tx.requireVm(vmId);
   const { name } = vm.definition;
   if (vm.desired.deleted) throw new RoostError({ kind: "precondition", reason: `vm ${name} is being deleted` });
   if (revision !== undefined && revision < (vm.definitionRevision ?? 0)) {
@@ -31,43 +31,43 @@ export function change(tx: Transaction, { vmId, definition: asked, revision }: C
     throw new RoostError({ kind: "conflict", reason }, "look at it again, and repeat your change");
   }
   if (asked.name !== name && tx.state.vmIdByName.has(asked.name)) throw new RoostError({ kind: "exists", what: "vm", name: asked.name });
-  if (vdcOf(asked) !== vdcOf(vm.definition)) throw invalid("vdc", `expected ${vdcOf(vm.definition)}: a VM stays in its vdc`);
-  const missing = poolsOf(asked).find((pool) => !tx.state.poolIdByName.has(pool));
+  if (getVdcName(asked) !== getVdcName(vm.definition)) throw invalid("vdc", `expected ${getVdcName(vm.definition)}: a VM stays in its vdc`);
+  const missing = listRequiredPools(asked).find((pool) => !tx.state.poolIdByName.has(pool));
   if (missing !== undefined) throw invalid("disks", `no pool is named ${JSON.stringify(missing)}`, "`roost pool list` shows the pools");
   requireDisksKept(tx, vm, asked);
-  requireProtectedKept(vm, asked);
+  requireProtectionKept(vm, asked);
   requireNvramKept(vm, asked);
-  const { vm: bound, definition: wanted } = bindDisks(tx, vm, withOwnLeases(tx, vm.id, asked));
-  const changed = differences(vm.nextDefinition ?? vm.definition, wanted);
+  const { vm: bound, definition: wanted } = bindDisks(tx, vm, updateLeases(tx, vm.id, asked));
+  const changed = diffDefinitions(vm.nextDefinition ?? vm.definition, wanted);
   // The guest may let go of a device now that it did not let go of before.
-  if (changed.length === 0) return { ids: [vm.id], taskIds: askForDevices(tx, vm) };
-  refuseWhileMoving(tx, vm);
+  if (changed.length === 0) return { ids: [vm.id], taskIds: requestHotplug(tx, vm) };
+  requireNoDiskMove(tx, vm);
   requireNamesFree(tx, vm, wanted);
-  if (vm.claim !== null) requirePlace(tx, vm, wanted);
+  if (vm.claim !== null) requirePlaceable(tx, vm, wanted);
 
-  const now = vm.claim === null ? wanted : takenAtOnce(vm.definition, wanted);
+  const now = vm.claim === null ? wanted : applyLiveFields(vm.definition, wanted);
   // While its devices are being changed, the row says what they shall be in the end.
-  const isWhole = vm.plugging === undefined && differences(now, wanted).length === 0;
-  const shape: Shape = {
+  const isWhole = vm.plugging === undefined && diffDefinitions(now, wanted).length === 0;
+  const shape: VmSpec = {
     definition: now,
     ...(isWhole ? {} : { nextDefinition: wanted }),
     ...(vm.plugging === undefined ? {} : { plugging: vm.plugging }),
   };
-  const row = redefined(tx, { ...withKnownWritten(bound), definitionRevision: tx.index }, shape);
+  const row = redefineVm(tx, { ...initWritten(bound), definitionRevision: tx.index }, shape);
   tx.putVm(row);
   // Its new disks are made when it gets them.
   addVolumes(tx, { ...row, definition: wanted, homeNodeId: null });
   resizeVolumes(tx, { ...row, definition: wanted });
-  if (wanted.name !== name) renamed(tx, name, wanted.name);
-  const taskIds = askForDevices(tx, row);
-  const later = differences(now, wanted).filter((field) => taskIds.length === 0 || (field !== "disks" && field !== "nics"));
+  if (wanted.name !== name) onVmRenamed(tx, name, wanted.name);
+  const taskIds = requestHotplug(tx, row);
+  const later = diffDefinitions(now, wanted).filter((field) => taskIds.length === 0 || (field !== "disks" && field !== "nics"));
   const waits = later.length === 0 ? "" : `; waits for a restart: ${later.join(", ")}`;
   tx.emit("vm.changed", vm.id, wanted.name, `changed: ${changed.join(", ")}${waits}`, vm.claim?.nodeId ?? "");
   return { ids: [vm.id], taskIds };
 }
 
 export function protect(tx: Transaction, command: Command<"vm.protect">): CommandResult {
-  const vm = tx.needVm(command.vmId);
+  const vm = tx.requireVm(command.vmId);
   const { name, protected: before = false } = vm.definition;
   if (vm.desired.deleted) throw new RoostError({ kind: "precondition", reason: `vm ${name} is being deleted` });
   if (before === command.protected) return { ids: [vm.id] };
@@ -95,15 +95,15 @@ function requireDisksKept(tx: Transaction, vm: Vm, wanted: VmDefinition): void {
     const before = [...vm.definition.disks, ...(vm.plugging?.disks ?? [])].find((disk) => disk.target === target);
     const volume = tx.get("volumes", diskVolumeId(vm.id, before ?? after));
     if (before === undefined || !isOwnDisk(before)) {
-      if (tx.hasLevel(HARDENED_LEVEL)) return [];
+      if (tx.hasLevel(LEVEL_5)) return [];
       // At level 4 the row and the file of an own disk are named after its target. The row of a file that only this VM uses goes at once if the VM is off.
-      if (volume === undefined || volume.vmId === vm.id || !isOwnDisk(after) || isFreedAtOnce(tx, vm, wanted, volume)) return [];
+      if (volume === undefined || volume.vmId === vm.id || !isOwnDisk(after) || isFreedImmediately(tx, vm, wanted, volume)) return [];
       const whose = volume.removed === undefined ? "which is in use" : "which was removed and is in the trash";
-      return [{ field: `${field}.target`, message: `${target} is kept for ${referenceTo(volume)}, ${whose}: choose another target` }];
+      return [{ field: `${field}.target`, message: `${target} is kept for ${volumeReference(volume)}, ${whose}: choose another target` }];
     }
     if (vm.claim === null && volume?.state === "planned") return [];
     if (after.pool !== before.pool && data({ ...after, pool: before.pool }) === data(before)) {
-      const move = moveCommands(vm.definition.name, after.pool, vm.desired.power === "on");
+      const move = formatDiskMoveCommand(vm.definition.name, after.pool, vm.desired.power === "on");
       return [{ field, message: `${target} exists already in pool ${before.pool}: name that pool, or move the VM's disks first: ${move}` }];
     }
     if (data(after) !== data(before))
@@ -116,15 +116,15 @@ function requireDisksKept(tx: Transaction, vm: Vm, wanted: VmDefinition): void {
   if (faults.length > 0) throw new RoostError({ kind: "invalid", violations: faults }, "nothing was changed");
 }
 
-function isFreedAtOnce(tx: Transaction, vm: Vm, wanted: VmDefinition, volume: Volume): boolean {
-  if (vm.claim !== null || volume.inPlace !== true || wanted.disks.some(({ source }) => source === referenceTo(volume))) return false;
-  return usersOf(tx.state, volume).every(({ id }) => id === vm.id);
+function isFreedImmediately(tx: Transaction, vm: Vm, wanted: VmDefinition, volume: Volume): boolean {
+  if (vm.claim !== null || volume.inPlace !== true || wanted.disks.some(({ source }) => source === volumeReference(volume))) return false;
+  return listVolumeUsers(tx.state, volume).every(({ id }) => id === vm.id);
 }
 
 /** An old file has neither the protection nor the disks that came later. So the protection counts that the VM has before the change. */
-function requireProtectedKept(vm: Vm, wanted: VmDefinition): void {
+function requireProtectionKept(vm: Vm, wanted: VmDefinition): void {
   const { name, disks, protected: isProtected } = vm.nextDefinition ?? vm.definition;
-  const lost = lostDisks(disks, wanted.disks).map(({ target }) => target);
+  const lost = listRemovedDisks(disks, wanted.disks).map(({ target }) => target);
   if (isProtected !== true || lost.length === 0) return;
   throw new RoostError(
     { kind: "precondition", reason: `vm ${name} is protected, and would lose its disk ${lost.join(", ")}` },
@@ -135,8 +135,8 @@ function requireProtectedKept(vm: Vm, wanted: VmDefinition): void {
 /** The NVRAM lies beside the first own disk. If that were one in another pool, a running VM could not move, and the next start would find new settings. */
 function requireNvramKept(vm: Vm, wanted: VmDefinition): void {
   if (vm.homeNodeId === null) return;
-  const wish = nvramsOf(wanted);
-  const moved = nvramsOf(vm.nextDefinition ?? vm.definition).find(({ target, pool }) =>
+  const wish = listNvramDisks(wanted);
+  const moved = listNvramDisks(vm.nextDefinition ?? vm.definition).find(({ target, pool }) =>
     wish.some((after) => after.target === target && after.pool !== pool),
   );
   if (moved === undefined) return;
@@ -148,7 +148,7 @@ function requireNvramKept(vm: Vm, wanted: VmDefinition): void {
 }
 
 /** A change must not keep a running VM from starting again. If no node takes the VM as it is either, the change is not the reason. */
-function requirePlace(tx: Transaction, vm: Vm, wanted: VmDefinition): void {
+function requirePlaceable(tx: Transaction, vm: Vm, wanted: VmDefinition): void {
   const nodes = tx.rows("nodes", ({ state }) => state !== "removed");
   const refusals = (definition: VmDefinition): string[] => {
     const free: Vm = { ...vm, definition, desired: { ...vm.desired, nodeId: null } };
@@ -157,7 +157,7 @@ function requirePlace(tx: Transaction, vm: Vm, wanted: VmDefinition): void {
   const reasons = refusals(wanted);
   if (reasons.length < nodes.length || refusals(vm.definition).length === nodes.length) return;
   throw new RoostError(
-    { kind: "precondition", reason: `no node could start vm ${vm.definition.name} after this change: ${someOf(reasons)}` },
+    { kind: "precondition", reason: `no node could start vm ${vm.definition.name} after this change: ${formatList(reasons)}` },
     "nothing was changed; make room first, or ask for less",
   );
 }

@@ -1,10 +1,10 @@
 /** Divides the scheduler's certificate of a plan among the rows of its VMs (SCH-17). */
-import { type Certificate, VM_DECISIONS_KEPT, type VmDecision } from "../../model/placement/certificate.ts";
+import { type Certificate, MAX_VM_DECISIONS, type VmDecision } from "../../model/placement/certificate.ts";
 import type { Migration, Vm } from "../../model/vm.ts";
 import type { Transaction } from "../transaction.ts";
 
 /** What to change in each VM's row. VMs that the certificate does not name stay unchanged, and so do all without a certificate. */
-export function decisionsWith(tx: Transaction, certificate: Certificate | undefined): (vm: Vm) => Pick<Vm, "decisions"> {
+export function createDecisionRecorder(tx: Transaction, certificate: Certificate | undefined): (vm: Vm) => Pick<Vm, "decisions"> {
   if (certificate === undefined) return () => ({});
   tx.certificate = certificate;
   const { nodes, vms, viewIndex, method, proven } = certificate;
@@ -26,17 +26,17 @@ export function decisionsWith(tx: Transaction, certificate: Certificate | undefi
   }
   return (vm) => {
     const decision = found.get(vm.id);
-    return decision === undefined ? {} : withDecision(vm, decision);
+    return decision === undefined ? {} : appendDecision(vm, decision);
   };
 }
 
 /** A finished live migration is now the last decision about the VM. It was decided on the view before the command that began it. */
-export function movedBy(vm: Vm, nodeId: string, decided: NonNullable<Migration["decided"]>): Pick<Vm, "decisions"> {
+export function recordMigrationDecision(vm: Vm, nodeId: string, decided: NonNullable<Migration["decided"]>): Pick<Vm, "decisions"> {
   const { index, atMs } = decided;
   const none = { score: null, refused: {}, top: [], method: "", proven: false };
-  return withDecision(vm, { index, viewIndex: index - 1, atMs, nodeId, ...none, moved: decided.for });
+  return appendDecision(vm, { index, viewIndex: index - 1, atMs, nodeId, ...none, moved: decided.for });
 }
 
-function withDecision(vm: Vm, decision: VmDecision): Pick<Vm, "decisions"> {
-  return { decisions: [...(vm.decisions ?? []), decision].slice(-VM_DECISIONS_KEPT) };
+function appendDecision(vm: Vm, decision: VmDecision): Pick<Vm, "decisions"> {
+  return { decisions: [...(vm.decisions ?? []), decision].slice(-MAX_VM_DECISIONS) };
 }

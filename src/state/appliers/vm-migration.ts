@@ -5,57 +5,57 @@
  */
 import { formatGeneration } from "../../base/units.ts";
 import { RoostError } from "../../base/errors.ts";
-import { someOf } from "../../base/some-of.ts";
-import { getsDeadline } from "../../model/claims.ts";
+import { formatList } from "../../base/some-of.ts";
+import { hasDeadline } from "../../model/claims.ts";
 import { GENERATIONS_PER_CLUSTER_GENERATION } from "../../model/cluster.ts";
-import { leftOutNodes } from "../../model/node.ts";
-import { emigrationBlocker, guestBlocker } from "../../model/placement/migration.ts";
-import { checkPlaced } from "../../model/placement/placement.ts";
+import { listExcludedNodes } from "../../model/node.ts";
+import { findSourceBlocker, findTargetBlocker } from "../../model/placement/migration.ts";
+import { verifyPlacement } from "../../model/placement/placement.ts";
 import type { Proof } from "../../model/proof.ts";
 import type { Claim, Migration, Vm } from "../../model/vm.ts";
 import type { VmObservation } from "../commands/vm.ts";
-import { HARDENED_LEVEL } from "../levels.ts";
+import { LEVEL_5 } from "../levels.ts";
 import type { CommandResult } from "../outcome.ts";
-import { movedBy } from "./vm-decisions.ts";
+import { recordMigrationDecision } from "./vm-decisions.ts";
 import { JOBS } from "../../model/task/task-definitions.ts";
-import { isSent, type TaskError } from "../../model/task/task.ts";
-import { change } from "../tasks/queue.ts";
-import { migrationBegun, migrationCancelled, migrationHandedOver, migrationTask } from "../tasks/migration.ts";
+import { isDispatched, type TaskError } from "../../model/task/task.ts";
+import { updateTask } from "../tasks/queue.ts";
+import { startMigrationTask, cancelMigrationTask, recordHandover, findMigrationTask } from "../tasks/migration.ts";
 import type { Transaction } from "../transaction.ts";
-import { giveUpMigration, withoutMigration } from "./vm-moves.ts";
+import { abandonMigration, withoutMigration } from "./vm-moves.ts";
 import type { Command } from "../commands.ts";
 
 export function migrate(tx: Transaction, command: Command<"vm.migrate">): CommandResult {
-  const vm = tx.needVm(command.vmId);
-  const target = tx.needNode(command.nodeId);
+  const vm = tx.requireVm(command.vmId);
+  const target = tx.requireNode(command.nodeId);
   // The migration is under way or done. A repeated request must not fail.
-  if (vm.claim?.nodeId === target.id) return under(tx, vm);
-  if (vm.migration?.phase === "incoming" && vm.migration.claim.nodeId === target.id) return under(tx, vm);
-  const unknown = leftOutNodes(tx.state);
+  if (vm.claim?.nodeId === target.id) return migrationResult(tx, vm);
+  if (vm.migration?.phase === "incoming" && vm.migration.claim.nodeId === target.id) return migrationResult(tx, vm);
+  const unknown = listExcludedNodes(tx.state);
   if (unknown.length > 0) {
     throw new RoostError(
-      { kind: "precondition", reason: `nothing moves before it is known what runs on ${someOf(unknown.map(({ name }) => name))}` },
+      { kind: "precondition", reason: `nothing moves before it is known what runs on ${formatList(unknown.map(({ name }) => name))}` },
       "let each rejoin (roost cluster rejoin), or confirm that it is off (roost node fence)",
     );
   }
-  const blocker = emigrationBlocker(tx.state, vm);
+  const blocker = findSourceBlocker(tx.state, vm);
   if (blocker !== null || vm.claim === null) throw new RoostError({ kind: "precondition", reason: blocker?.detail ?? "" });
   if (vm.claim.generation !== command.generation)
     throw new RoostError({ kind: "conflict", reason: `vm ${vm.definition.name} was placed anew since this was decided` });
   // The state in which the migration begins decides whether the guest runs afterwards.
-  if (vm.state === "paused" && tx.tasksOf(vm.id).some(({ action }) => action === "pause" || action === "unpause"))
+  if (vm.state === "paused" && tx.listOpenTasks(vm.id).some(({ action }) => action === "pause" || action === "unpause"))
     throw new RoostError({ kind: "precondition", reason: `vm ${vm.definition.name} is being paused or unpaused` }, "try again in a moment");
   const { cpus } = command;
-  const force = command.force === true && tx.hasLevel(HARDENED_LEVEL) ? { force: true as const } : {};
+  const force = command.force === true && tx.hasLevel(LEVEL_5) ? { force: true as const } : {};
   const free: Vm = { ...vm, desired: { ...vm.desired, nodeId: null } };
-  const refusal = checkPlaced(tx.state, free, target, { cpus }, { usage: tx.state.usage }) ?? guestBlocker(tx.state, vm, target);
+  const refusal = verifyPlacement(tx.state, free, target, { cpus }, { usage: tx.state.usage }) ?? findTargetBlocker(tx.state, vm, target);
   if (refusal !== null) throw new RoostError({ kind: "precondition", reason: refusal.detail });
-  const floor = tx.needCluster().generation * GENERATIONS_PER_CLUSTER_GENERATION;
+  const floor = tx.requireCluster().generation * GENERATIONS_PER_CLUSTER_GENERATION;
   const generation = Math.max(vm.generation, floor) + 1;
   const claim: Claim = {
     nodeId: target.id,
     generation,
-    deadline: getsDeadline(tx.state, vm, command.nodeId),
+    deadline: hasDeadline(tx.state, vm, command.nodeId),
     sinceMs: tx.atMs,
     ...(cpus === undefined ? {} : { cpus }),
   };
@@ -69,7 +69,7 @@ export function migrate(tx: Transaction, command: Command<"vm.migrate">): Comman
     target.id,
   );
   tx.putVm(
-    tx.moved(
+    tx.transitionVm(
       {
         ...vm,
         generation,
@@ -80,33 +80,33 @@ export function migrate(tx: Transaction, command: Command<"vm.migrate">): Comman
     ),
   );
   tx.touchClaims(target.id);
-  const task = migrationBegun(tx, vm, vm.claim, claim, command.why === "" ? "asked" : command.why);
+  const task = startMigrationTask(tx, vm, vm.claim, claim, command.why === "" ? "asked" : command.why);
   return { ids: [vm.id], taskIds: [task.id] };
 }
 
-function under(tx: Transaction, vm: Vm): CommandResult {
-  const task = migrationTask(tx, vm.id);
+function migrationResult(tx: Transaction, vm: Vm): CommandResult {
+  const task = findMigrationTask(tx, vm.id);
   return { ids: [vm.id], taskIds: task === undefined ? [] : [task.id] };
 }
 
 export function abort(tx: Transaction, command: Command<"vm.migrate-abort">): CommandResult {
-  const vm = tx.needVm(command.vmId);
-  const { taskIds = [] } = under(tx, vm);
-  if (vm.migration?.phase === "incoming") callOff(tx, vm, command.why);
+  const vm = tx.requireVm(command.vmId);
+  const { taskIds = [] } = migrationResult(tx, vm);
+  if (vm.migration?.phase === "incoming") cancelMigration(tx, vm, command.why);
   return { ids: [vm.id], taskIds };
 }
 
 /** Somebody gives the migration up. This is possible until the hand-over. */
-export function callOff(tx: Transaction, vm: Vm, why: string): void {
-  migrationCancelled(tx, vm.id);
-  tx.putVm(giveUpMigration(tx, vm, why));
+export function cancelMigration(tx: Transaction, vm: Vm, why: string): void {
+  cancelMigrationTask(tx, vm.id);
+  tx.putVm(abandonMigration(tx, vm, why));
 }
 
 /**
  * The source hands the VM over: from now on the claim belongs to the target.
  * @param claim the source's; the caller has checked that the report comes from it
  */
-export function handedOver(tx: Transaction, vm: Vm, claim: Claim, generation: number): Vm {
+export function onHandover(tx: Transaction, vm: Vm, claim: Claim, generation: number): Vm {
   const { migration } = vm;
   if (migration?.phase !== "incoming" || migration.claim.generation !== generation) {
     throw new RoostError({ kind: "precondition", reason: `vm ${vm.definition.name}: this migration was given up before` });
@@ -116,32 +116,32 @@ export function handedOver(tx: Transaction, vm: Vm, claim: Claim, generation: nu
   tx.emit("vm.migration", vm.id, vm.definition.name, `handed over, goes on on ${name}`, target);
   tx.touchClaims(claim.nodeId);
   tx.touchClaims(target);
-  migrationHandedOver(tx, vm.id, claim, migration.claim);
+  recordHandover(tx, vm.id, claim, migration.claim);
   // The target now does the jobs that were sent to the source. A job that cannot be repeated ends here. The source may die before it answers, and
   // then the later tasks of the VM would wait for ever.
   const error: TaskError = { code: "lost", message: "the VM moved to another node before it was done", hint: "ask again" };
-  for (const task of tx.tasksOf(vm.id)) {
+  for (const task of tx.listOpenTasks(vm.id)) {
     for (const job of task.jobs) {
-      if (!isSent(job) || job.nodeId !== claim.nodeId) continue;
-      if (JOBS[job.name].repeatable) change(tx, task, { kind: "recalled", path: job.path });
-      else change(tx, task, { kind: "claim-ended", again: false, error });
+      if (!isDispatched(job) || job.nodeId !== claim.nodeId) continue;
+      if (JOBS[job.name].repeatable) updateTask(tx, task, { kind: "recalled", path: job.path });
+      else updateTask(tx, task, { kind: "claim-ended", again: false, error });
     }
   }
   // The VM is still migrating. It is paused until the target reports that it runs.
   const row = { ...withoutMigration(vm), claim: { ...migration.claim, sinceMs: tx.atMs }, homeNodeId: target, reason: null };
   const { decided } = migration;
-  return decided === undefined ? row : { ...row, ...movedBy(vm, target, decided) };
+  return decided === undefined ? row : { ...row, ...recordMigrationDecision(vm, target, decided) };
 }
 
 /** What the target reports about the arriving VM. */
 export function observeIncoming(tx: Transaction, vm: Vm, migration: Migration, observed: VmObservation): Vm {
   switch (observed.kind) {
     case "not-migrated":
-      return giveUpMigration(tx, vm, observed.detail);
+      return abandonMigration(tx, vm, observed.detail);
     case "incoming-gone": {
       const { nodeId, generation } = migration.claim;
       tx.touchClaims(nodeId);
-      return endIncoming(tx, giveUpMigration(tx, vm, observed.detail), { kind: "release", nodeId, generation });
+      return endIncoming(tx, abandonMigration(tx, vm, observed.detail), { kind: "release", nodeId, generation });
     }
     default:
       throw new RoostError({
@@ -153,7 +153,7 @@ export function observeIncoming(tx: Transaction, vm: Vm, migration: Migration, o
 
 /** Nothing of what was arriving runs, or ever will. If the VM has lost its source too, it may be placed again, by both proofs. */
 export function endIncoming(tx: Transaction, vm: Vm, proof: Proof): Vm {
-  const ended = withoutMigration(giveUpMigration(tx, vm, `${proof.kind} of its target`));
+  const ended = withoutMigration(abandonMigration(tx, vm, `${proof.kind} of its target`));
   if (ended.state !== "recovering" || ended.failover === null) return ended;
   return { ...ended, reason: null, failover: { ...ended.failover, incomingProof: proof } };
 }

@@ -1,44 +1,44 @@
 /** VMs: what users want, what the scheduler decides, and what agents report. */
-import { getsDeadline } from "../../model/claims.ts";
+import { hasDeadline } from "../../model/claims.ts";
 import { formatGeneration } from "../../base/units.ts";
 import { invalid, RoostError } from "../../base/errors.ts";
-import { someOf } from "../../base/some-of.ts";
-import { legalActions } from "../../model/lifecycle.ts";
-import { giveClaim, isUnclaimed } from "../../model/claim.ts";
+import { formatList } from "../../base/some-of.ts";
+import { allowedActions } from "../../model/lifecycle.ts";
+import { grantClaim, isUnclaimed } from "../../model/claim.ts";
 import { GENERATIONS_PER_CLUSTER_GENERATION } from "../../model/cluster.ts";
 import { newVm } from "../../model/new-vm.ts";
-import { leftOutNodes } from "../../model/node.ts";
-import { checkPlaced, checkPlacement, poolsOf } from "../../model/placement/placement.ts";
+import { listExcludedNodes } from "../../model/node.ts";
+import { verifyPlacement, checkPlacement, listRequiredPools } from "../../model/placement/placement.ts";
 import type { Reservation } from "../../model/placement/capacity.ts";
-import { wayOut } from "../../model/storage/disk-move.ts";
-import { isWorthKeeping, TRASH_MAX } from "../../model/storage/trash.ts";
-import { numaMemoryOf } from "../../model/placement/pinning.ts";
+import { localPoolHint } from "../../model/storage/disk-move.ts";
+import { hasDataToKeep, MAX_TRASHED_VMS } from "../../model/storage/trash.ts";
+import { numaMemoryMib } from "../../model/placement/pinning.ts";
 import type { Task } from "../../model/task/task.ts";
 import type { VmAction } from "../../model/lifecycle.ts";
 import { type Claim, type Vm } from "../../model/vm.ts";
-import { withLeases } from "../leases.ts";
-import { HARDENED_LEVEL } from "../levels.ts";
+import { allocateLeases } from "../leases.ts";
+import { LEVEL_5 } from "../levels.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
-import { cancelAll, remove, startOf } from "../tasks/effects.ts";
-import { change, enqueue } from "../tasks/queue.ts";
+import { cancelVmTasks, removeVm, findStartTask } from "../tasks/effects.ts";
+import { updateTask, enqueue } from "../tasks/queue.ts";
 import { addVolumes } from "../tasks/vm-volumes.ts";
-import { refuseWhileMoving } from "./disk-move.ts";
-import { withRun } from "./node.ts";
-import { refuseWhileOff } from "./shutdown.ts";
-import { decisionsWith } from "./vm-decisions.ts";
-import { beginCleaning, localPools } from "./vm-moves.ts";
+import { requireNoDiskMove } from "./disk-move.ts";
+import { recordAgentRun } from "./node.ts";
+import { requireNoShutdown } from "./shutdown.ts";
+import { createDecisionRecorder } from "./vm-decisions.ts";
+import { startCleanup, listLocalPools } from "./vm-moves.ts";
 import { observeIncoming } from "./vm-migration.ts";
-import { observe } from "./vm-report.ts";
+import { applyObservation } from "./vm-report.ts";
 import { bindDisks, keepVolumes } from "./volume-attachments.ts";
-import { whyDisksStay } from "./volume.ts";
+import { checkDisksDeletable } from "./volume.ts";
 import type { Command } from "../commands.ts";
 
-const ENDS: ReadonlySet<VmAction> = new Set<VmAction>(["shutdown", "force-shutdown", "delete"]);
+const STOP_ACTIONS: ReadonlySet<VmAction> = new Set<VmAction>(["shutdown", "force-shutdown", "delete"]);
 
 export function create(tx: Transaction, command: Command<"vm.create">): CommandResult {
-  const cluster = tx.needCluster();
-  if (command.vms.some(({ power }) => power === "on")) refuseWhileOff(tx);
+  const cluster = tx.requireCluster();
+  if (command.vms.some(({ power }) => power === "on")) requireNoShutdown(tx);
   const names = new Set<string>();
   let number = cluster.nextVmNumber;
   const taskIds: string[] = [];
@@ -50,11 +50,11 @@ export function create(tx: Transaction, command: Command<"vm.create">): CommandR
       throw new RoostError({ kind: "precondition", reason: `vm ${trashed} is in the trash` }, `roost vm undelete ${id} brings it back`);
     if (tx.state.vmIdByName.has(asked.name) || names.has(asked.name))
       throw new RoostError({ kind: "exists", what: "vm", name: asked.name });
-    if (nodeId !== null) tx.needNode(nodeId);
+    if (nodeId !== null) tx.requireNode(nodeId);
     names.add(asked.name);
-    const definition = withLeases(tx, id, asked);
-    const local = localPools(tx, { definition });
-    const missing = poolsOf(definition).find((name) => !tx.state.poolIdByName.has(name));
+    const definition = allocateLeases(tx, id, asked);
+    const local = listLocalPools(tx, { definition });
+    const missing = listRequiredPools(definition).find((name) => !tx.state.poolIdByName.has(name));
     if (missing !== undefined) throw invalid("disks", `no pool is named ${JSON.stringify(missing)}`, "`roost pool list` shows the pools");
     const by = { cluster, atMs: tx.atMs, index: tx.index, actor: tx.envelope.actor };
     const wish = { id, number: number++, definition, hold, nodeId, power, ...(hardware === undefined ? {} : { hardware }) };
@@ -67,21 +67,21 @@ export function create(tx: Transaction, command: Command<"vm.create">): CommandR
     tx.emit("vm.created", id, definition.name, `created, ${row.state}`);
     if (power === "on") taskIds.push(enqueue(tx, { action: "deploy", vm: row, cause: "asked" }).id);
   }
-  tx.put("cluster", "self", { ...tx.needCluster(), nextVmNumber: number });
+  tx.put("cluster", "self", { ...tx.requireCluster(), nextVmNumber: number });
   return { ids: command.vms.map((vm) => vm.id), taskIds };
 }
 
-export function desire(tx: Transaction, command: Command<"vm.desire">): CommandResult {
-  const vm = tx.needVm(command.vmId);
-  refuseUnlike(vm, command);
-  if (command.action === "start" || command.action === "deploy") refuseWhileOff(tx);
-  if (command.action === "delete" && command.keepVolumes === true && tx.hasLevel(HARDENED_LEVEL)) keepVolumes(tx, vm);
-  const legal = legalActions(vm.state);
+export function setDesired(tx: Transaction, command: Command<"vm.desire">): CommandResult {
+  const vm = tx.requireVm(command.vmId);
+  checkPreconditions(vm, command);
+  if (command.action === "start" || command.action === "deploy") requireNoShutdown(tx);
+  if (command.action === "delete" && command.keepVolumes === true && tx.hasLevel(LEVEL_5)) keepVolumes(tx, vm);
+  const legal = allowedActions(vm.state);
   if (!legal.includes(command.action)) {
     // If the wanted state is reached already, or on its way, this is no error, because scripts repeat requests.
-    if (isDoneAlready(vm, command.action)) {
-      if (!ENDS.has(command.action)) stayOn(tx, vm);
-      return { ids: [vm.id], taskIds: underWay(tx, vm) };
+    if (isNoOp(vm, command.action)) {
+      if (!STOP_ACTIONS.has(command.action)) cancelShutdown(tx, vm);
+      return { ids: [vm.id], taskIds: listActiveTaskIds(tx, vm) };
     }
     throw new RoostError({
       kind: "precondition",
@@ -89,19 +89,19 @@ export function desire(tx: Transaction, command: Command<"vm.desire">): CommandR
       legal: [...legal],
     });
   }
-  refuseWhileMoving(tx, vm);
-  if (vm.desired.deleted && command.action === "delete") return { ids: [vm.id], taskIds: underWay(tx, vm) };
+  requireNoDiskMove(tx, vm);
+  if (vm.desired.deleted && command.action === "delete") return { ids: [vm.id], taskIds: listActiveTaskIds(tx, vm) };
   if (vm.desired.deleted) throw new RoostError({ kind: "precondition", reason: `vm ${vm.definition.name} is being deleted`, legal: [] });
-  if (vm.desired.power === "off" && vm.claim !== null && !ENDS.has(command.action))
-    throw new RoostError({ kind: "precondition", reason: `vm ${vm.definition.name} is being shut down`, legal: [...ENDS] });
-  if (command.nodeId !== null) tx.needNode(command.nodeId);
+  if (vm.desired.power === "off" && vm.claim !== null && !STOP_ACTIONS.has(command.action))
+    throw new RoostError({ kind: "precondition", reason: `vm ${vm.definition.name} is being shut down`, legal: [...STOP_ACTIONS] });
+  if (command.nodeId !== null) tx.requireNode(command.nodeId);
   tx.emit("vm.desired", vm.id, vm.definition.name, command.action, vm.claim?.nodeId ?? "");
-  const task = asked(tx, vm, command);
+  const task = enqueueAction(tx, vm, command);
   return { ids: [vm.id], taskIds: [task.id] };
 }
 
 /** Checked here and not where it was asked, because somebody may have protected or changed the VM first (VM-20). */
-function refuseUnlike({ definition, desired, revision }: Vm, command: Command<"vm.desire">): void {
+function checkPreconditions({ definition, desired, revision }: Vm, command: Command<"vm.desire">): void {
   const { name } = definition;
   if (command.revision !== undefined && command.revision !== revision) {
     const reason = `vm ${name} has changed since it was looked at (revision ${command.revision}, now ${revision})`;
@@ -112,24 +112,24 @@ function refuseUnlike({ definition, desired, revision }: Vm, command: Command<"v
 }
 
 /** The node that was named for a VM that was created stopped or held, if this is its first start. */
-function createdFor(tx: Transaction, { desired, history }: Vm): string | null {
+function initialNodeId(tx: Transaction, { desired, history }: Vm): string | null {
   const isFirst = desired.hold || history.every(({ state }) => state === "stopped");
   return isFirst && tx.state.nodes.has(desired.nodeId ?? "") ? desired.nodeId : null;
 }
 
 /** @returns the task that does it. */
-function asked(tx: Transaction, vm: Vm, { action, nodeId, keepDisks = false }: Command<"vm.desire">): Task {
+function enqueueAction(tx: Transaction, vm: Vm, { action, nodeId, keepDisks = false }: Command<"vm.desire">): Task {
   const who = tx.envelope.actor;
-  const same = tx.tasksOf(vm.id).at(-1);
+  const same = tx.listOpenTasks(vm.id).at(-1);
   switch (action) {
     case "start":
     case "deploy": {
-      if (nodeId !== null) refuseElsewhere(tx, vm, nodeId);
-      const desired = { ...vm.desired, power: "on" as const, hold: false, nodeId: vm.definedOn ?? nodeId ?? createdFor(tx, vm) };
+      if (nodeId !== null) requireImportNode(tx, vm, nodeId);
+      const desired = { ...vm.desired, power: "on" as const, hold: false, nodeId: vm.definedOn ?? nodeId ?? initialNodeId(tx, vm) };
       const { endedSoon: _, ...before } = vm;
-      const row = tx.moved({ ...before, desired, failures: 0, retryAtMs: 0, pendingReasons: [] }, "pending", `${action} by ${who}`);
+      const row = tx.transitionVm({ ...before, desired, failures: 0, retryAtMs: 0, pendingReasons: [] }, "pending", `${action} by ${who}`);
       tx.putVm(row);
-      return startOf(tx, vm.id) ?? enqueue(tx, { action: "deploy", vm: row, cause: `${action} asked` });
+      return findStartTask(tx, vm.id) ?? enqueue(tx, { action: "deploy", vm: row, cause: `${action} asked` });
     }
     case "shutdown":
     case "force-shutdown": {
@@ -142,29 +142,29 @@ function asked(tx: Transaction, vm: Vm, { action, nodeId, keepDisks = false }: C
       if (isAsked) return same;
       const task = enqueue(tx, { action, vm: row, cause: "asked" });
       if (action === "shutdown" && vm.claim !== null) return task;
-      cancelAll(tx, vm.id, `${task.id} (${action} by ${who})`, task);
+      cancelVmTasks(tx, vm.id, `${task.id} (${action} by ${who})`, task);
       if (vm.claim !== null) return task;
-      tx.putVm(tx.moved({ ...row, pendingReasons: [] }, "stopped", `${action} by ${who}`));
-      return change(tx, task, { kind: "already-off", cleaned: false });
+      tx.putVm(tx.transitionVm({ ...row, pendingReasons: [] }, "stopped", `${action} by ${who}`));
+      return updateTask(tx, task, { kind: "already-off", cleaned: false });
     }
     case "delete": {
-      const keeps = keepDisks && tx.settings["trash.keepMs"] > 0 && isWorthKeeping(vm);
-      if (keeps) requirePlaceInTrash(tx);
-      const refusal = keeps ? null : whyDisksStay(tx, vm);
+      const keeps = keepDisks && tx.settings["trash.keepMs"] > 0 && hasDataToKeep(vm);
+      if (keeps) requireTrashSpace(tx);
+      const refusal = keeps ? null : checkDisksDeletable(tx, vm);
       if (refusal !== null) throw refusal;
       const desired = { ...vm.desired, power: "off" as const, how: "force" as const, deleted: true };
       const row: Vm = { ...vm, desired: keeps ? { ...desired, keepDisks: true } : desired };
       tx.putVm(row);
       const task = enqueue(tx, { action, vm: row, cause: "asked" });
-      cancelAll(tx, vm.id, `${task.id} (${action} by ${who})`, task);
+      cancelVmTasks(tx, vm.id, `${task.id} (${action} by ${who})`, task);
       if (!isUnclaimed(row)) return task;
-      const cleaning = beginCleaning(tx, row);
+      const cleaning = startCleanup(tx, row);
       if (cleaning === null) {
-        remove(tx, row, task);
+        removeVm(tx, row, task);
         return task;
       }
       tx.putVm(cleaning);
-      return change(tx, task, { kind: "already-off", cleaned: false });
+      return updateTask(tx, task, { kind: "already-off", cleaned: false });
     }
     case "pause":
     case "unpause":
@@ -172,10 +172,10 @@ function asked(tx: Transaction, vm: Vm, { action, nodeId, keepDisks = false }: C
       return enqueue(tx, { action, vm, cause: "asked" });
     case "restart":
     case "force-restart":
-      stayOn(tx, vm);
+      cancelShutdown(tx, vm);
       if (vm.nextDefinition === undefined) return enqueue(tx, { action, vm, cause: "asked" });
       // A guest that reboots keeps its hypervisor's process, and with it what the VM was started with.
-      tx.putVm({ ...tx.needVm(vm.id), renews: true });
+      tx.putVm({ ...tx.requireVm(vm.id), renews: true });
       return enqueue(tx, {
         action: action === "restart" ? "shutdown" : "force-shutdown",
         vm,
@@ -185,8 +185,8 @@ function asked(tx: Transaction, vm: Vm, { action, nodeId, keepDisks = false }: C
   }
 }
 
-function requirePlaceInTrash(tx: Transaction): void {
-  if (tx.state.trash.size < TRASH_MAX) return;
+function requireTrashSpace(tx: Transaction): void {
+  if (tx.state.trash.size < MAX_TRASHED_VMS) return;
   throw new RoostError(
     { kind: "exhausted", reason: `the trash has ${tx.state.trash.size} VMs: no more are kept` },
     "roost trash empty makes room; roost vm delete --now keeps nothing",
@@ -194,7 +194,7 @@ function requirePlaceInTrash(tx: Transaction): void {
 }
 
 /** An earlier request to shut down does not count any more, even if the guest still follows it. */
-function stayOn(tx: Transaction, vm: Vm): void {
+function cancelShutdown(tx: Transaction, vm: Vm): void {
   const { mayStillObey, renews, ...row } = vm;
   if (mayStillObey !== undefined || renews !== undefined) tx.putVm(row);
 }
@@ -204,15 +204,15 @@ export function place(tx: Transaction, command: Command<"vm.place">): CommandRes
   const refused: NonNullable<CommandResult["refused"]> = [];
   const inFlight = new Map<string, Reservation>();
   const touched = new Set<string>();
-  const decided = decisionsWith(tx, command.certificate);
-  const unknown = leftOutNodes(tx.state);
+  const decided = createDecisionRecorder(tx, command.certificate);
+  const unknown = listExcludedNodes(tx.state);
   if (command.placements.length > 0 && unknown.length > 0) {
     throw new RoostError(
-      { kind: "precondition", reason: `nothing is placed before it is known what runs on ${someOf(unknown.map(({ name }) => name))}` },
+      { kind: "precondition", reason: `nothing is placed before it is known what runs on ${formatList(unknown.map(({ name }) => name))}` },
       "let each rejoin (roost cluster rejoin), or confirm that it is off (roost node fence)",
     );
   }
-  const floor = tx.needCluster().generation * GENERATIONS_PER_CLUSTER_GENERATION;
+  const floor = tx.requireCluster().generation * GENERATIONS_PER_CLUSTER_GENERATION;
   for (const { vmId, nodeId, generation, cpus, unpinned } of command.placements) {
     const vm = tx.get("vms", vmId);
     const node = tx.get("nodes", nodeId);
@@ -230,7 +230,7 @@ export function place(tx: Transaction, command: Command<"vm.place">): CommandRes
       refused.push({ vmId, code: "node-unknown", detail: "the node is gone" });
       continue;
     }
-    const refusal = checkPlaced(tx.state, vm, node, { cpus, unpinned }, { usage: tx.state.usage, inFlight });
+    const refusal = verifyPlacement(tx.state, vm, node, { cpus, unpinned }, { usage: tx.state.usage, inFlight });
     if (refusal !== null) {
       refused.push({ vmId, code: refusal.code, detail: refusal.detail });
       continue;
@@ -239,7 +239,7 @@ export function place(tx: Transaction, command: Command<"vm.place">): CommandRes
     inFlight.set(nodeId, {
       memoryMib: held.memoryMib + vm.definition.memoryMib,
       cpus: held.cpus + vm.definition.cpus,
-      pinned: [...(held.pinned ?? []), ...(cpus === undefined ? [] : [{ cpus, memoryMib: numaMemoryOf(vm) }])],
+      pinned: [...(held.pinned ?? []), ...(cpus === undefined ? [] : [{ cpus, memoryMib: numaMemoryMib(vm) }])],
     });
     touched.add(nodeId);
     placed.push(vmId);
@@ -248,21 +248,21 @@ export function place(tx: Transaction, command: Command<"vm.place">): CommandRes
     const claim: Claim = {
       nodeId,
       generation: next,
-      deadline: getsDeadline(tx.state, vm, nodeId),
+      deadline: hasDeadline(tx.state, vm, nodeId),
       sinceMs: tx.atMs,
       ...(cpus === undefined ? {} : { cpus }),
       ...(unpinned === undefined ? {} : { unpinned }),
     };
     const failover =
       vm.state === "recovering" && vm.failover !== null ? { ...vm.failover, toNodeId: nodeId, plannedMs: tx.atMs } : vm.failover;
-    const row = giveClaim({ ...vm, ...decided(vm), homeNodeId: nodeId, pendingReasons: [], failover }, claim);
+    const row = grantClaim({ ...vm, ...decided(vm), homeNodeId: nodeId, pendingReasons: [], failover }, claim);
     if (vm.state === "recovering")
       tx.emit("failover.planned", vm.id, vm.definition.name, `to ${node.name}, generation ${formatGeneration(next)}`, nodeId);
     tx.emit("vm.placed", vm.id, vm.definition.name, `on ${node.name}, generation ${formatGeneration(next)}`, nodeId);
-    tx.putVm(tx.moved(row, "prolog", `placed on ${node.name}`));
+    tx.putVm(tx.transitionVm(row, "prolog", `placed on ${node.name}`));
     // Every waiting VM has a start task. A cluster that was written as a file has no tasks.
-    const start = startOf(tx, vmId) ?? enqueue(tx, { action: "deploy", vm: row, cause: "placed" });
-    change(tx, start, { kind: "placed", nodeId, generation: next, prepared: start.action === "recover" && hasRun(vm) });
+    const start = findStartTask(tx, vmId) ?? enqueue(tx, { action: "deploy", vm: row, cause: "placed" });
+    updateTask(tx, start, { kind: "placed", nodeId, generation: next, prepared: start.action === "recover" && hasRun(vm) });
   }
   for (const nodeId of touched) tx.touchClaims(nodeId);
   for (const { vmId, generation, reasons } of command.rejections) {
@@ -295,8 +295,8 @@ export function report(tx: Transaction, command: Command<"vm.report">): CommandR
     return { ids: [vm.id] };
   }
   const { observed } = command;
-  const node = tx.needNode(command.nodeId);
-  const present = withRun(node, command);
+  const node = tx.requireNode(command.nodeId);
+  const present = recordAgentRun(node, command);
   if (present !== node) tx.putNode(present);
   if (
     observed.kind === "incoming-gone" ||
@@ -309,48 +309,48 @@ export function report(tx: Transaction, command: Command<"vm.report">): CommandR
       reason: `vm ${vm.definition.name}: generation ${formatGeneration(command.generation)} on this node is not its claim (generation ${formatGeneration(vm.generation)})`,
     });
   }
-  tx.putVm(observe(tx, vm, vm.claim, observed));
+  tx.putVm(applyObservation(tx, vm, vm.claim, observed));
   if (observed.kind === "gone") tx.touchClaims(command.nodeId);
   return { ids: [vm.id] };
 }
 
 export function retry(tx: Transaction, command: Command<"vm.retry">): CommandResult {
-  const vm = tx.needVm(command.vmId);
+  const vm = tx.requireVm(command.vmId);
   if (vm.state === "pending" || vm.state === "recovering") tx.putVm({ ...vm, retryAtMs: 0 });
   return { ids: [vm.id] };
 }
 
 /** Only for a VM that is off. One that runs moves by live migration. */
 export function rehome(tx: Transaction, command: Command<"vm.rehome">): CommandResult {
-  const vm = tx.needVm(command.vmId);
-  const node = tx.needNode(command.nodeId);
+  const vm = tx.requireVm(command.vmId);
+  const node = tx.requireNode(command.nodeId);
   const { name } = vm.definition;
   if (vm.state !== "stopped" || vm.claim !== null) {
     throw new RoostError(
       {
         kind: "precondition",
         reason: `vm ${name} is ${vm.state}: only a stopped VM moves by cold migration`,
-        legal: [...legalActions(vm.state)],
+        legal: [...allowedActions(vm.state)],
       },
       "shut it down first",
     );
   }
   if (vm.homeNodeId === node.id) return { ids: [vm.id] };
-  refuseWhileMoving(tx, vm);
-  refuseElsewhere(tx, vm, node.id);
+  requireNoDiskMove(tx, vm);
+  requireImportNode(tx, vm, node.id);
   const refusal = checkPlacement(tx.state, { ...vm, desired: { ...vm.desired, nodeId: null } }, node, { usage: tx.state.usage });
-  if (refusal !== null) throw new RoostError({ kind: "precondition", reason: refusal.detail }, hintFor(tx, vm, refusal));
+  if (refusal !== null) throw new RoostError({ kind: "precondition", reason: refusal.detail }, rejectionHint(tx, vm, refusal));
   tx.putVm({ ...vm, homeNodeId: node.id });
   tx.emit("vm.rehomed", vm.id, name, `at home on ${node.name}`, node.id);
   return { ids: [vm.id] };
 }
 
-function hintFor(tx: Transaction, { definition }: Vm, { code }: { code: string }): string | undefined {
-  return code === "home-node" ? wayOut(tx.state, definition, false) : undefined;
+function rejectionHint(tx: Transaction, { definition }: Vm, { code }: { code: string }): string | undefined {
+  return code === "home-node" ? localPoolHint(tx.state, definition, false) : undefined;
 }
 
 /** If another node had the VM, the hypervisor that it is from could start it as well. */
-function refuseElsewhere(tx: Transaction, { definedOn, definition }: Vm, nodeId: string): void {
+function requireImportNode(tx: Transaction, { definedOn, definition }: Vm, nodeId: string): void {
   if (definedOn === undefined || definedOn === nodeId) return;
   const name = tx.get("nodes", definedOn)?.name ?? definedOn;
   throw new RoostError(
@@ -359,11 +359,11 @@ function refuseElsewhere(tx: Transaction, { definedOn, definition }: Vm, nodeId:
   );
 }
 
-function underWay(tx: Transaction, vm: Vm): string[] {
-  return tx.tasksOf(vm.id).map((task) => task.id);
+function listActiveTaskIds(tx: Transaction, vm: Vm): string[] {
+  return tx.listOpenTasks(vm.id).map((task) => task.id);
 }
 
-function isDoneAlready(vm: Vm, action: Command<"vm.desire">["action"]): boolean {
+function isNoOp(vm: Vm, action: Command<"vm.desire">["action"]): boolean {
   switch (action) {
     case "start":
     case "deploy":

@@ -1,14 +1,21 @@
 /** Binds the disks of a VM to volumes. A volume's row names at most one VM, and only the functions here give it one (docs/design/025-volumes.md). */
 import { invalid, RoostError } from "../../base/errors.ts";
-import { someOf } from "../../base/some-of.ts";
+import { formatList } from "../../base/some-of.ts";
 import { formatBytes } from "../../base/units.ts";
 import { legacyVmId, legacyVolumeId, vmFileName } from "../../model/storage/volume-names.ts";
-import { inheritVolumeIds, listAttachedVolumes, referenceTo, usersOf, type Volume, volumesOf } from "../../model/storage/volume.ts";
+import {
+  inheritVolumeIds,
+  listAttachedVolumes,
+  volumeReference,
+  listVolumeUsers,
+  type Volume,
+  buildVmVolumes,
+} from "../../model/storage/volume.ts";
 import { isOwnDisk } from "../../model/storage/written.ts";
-import { FINISHED } from "../../model/task/task.ts";
-import { vdcOf } from "../../model/vdc.ts";
-import { definitionsOf, type Devices, type DiskDefinition, type Vm, type VmDefinition } from "../../model/vm.ts";
-import { HARDENED_LEVEL, whyBelow } from "../levels.ts";
+import { FINISHED_STATES } from "../../model/task/task.ts";
+import { getVdcName } from "../../model/vdc.ts";
+import { listDefinitions, type Devices, type DiskDefinition, type Vm, type VmDefinition } from "../../model/vm.ts";
+import { LEVEL_5, checkFeatureLevel } from "../levels.ts";
 import { newVolumeId } from "../tasks/vm-volumes.ts";
 import type { Transaction } from "../transaction.ts";
 
@@ -17,18 +24,21 @@ import type { Transaction } from "../transaction.ts";
  * creates. The caller stores both results.
  */
 export function bindDisks(tx: Transaction, before: Vm, wanted: VmDefinition, isNew = false): { vm: Vm; definition: VmDefinition } {
-  if (!tx.hasLevel(HARDENED_LEVEL)) {
-    const notYet = wanted.disks.some((disk) => disk.volumeId !== undefined) ? whyBelow(tx.state, HARDENED_LEVEL, "disks.volume-id") : null;
+  if (!tx.hasLevel(LEVEL_5)) {
+    const notYet = wanted.disks.some((disk) => disk.volumeId !== undefined)
+      ? checkFeatureLevel(tx.state, LEVEL_5, "disks.volume-id")
+      : null;
     if (notYet !== null) throw notYet;
     return { vm: before, definition: wanted };
   }
   let vm = before;
-  const present = isNew ? [] : definitionsOf(vm).flatMap(({ disks }) => disks.filter(isOwnDisk));
+  const present = isNew ? [] : listDefinitions(vm).flatMap(({ disks }) => disks.filter(isOwnDisk));
   const disks = inheritVolumeIds(wanted, present).disks.map((disk, i): DiskDefinition => {
     const field = `disks[${i}].volume-id`;
     if (disk.volumeId === undefined) return isOwnDisk(disk) ? { ...disk, volumeId: newVolumeId(tx, `${vm.id}/${disk.target}`) } : disk;
     const volume = tx.get("volumes", disk.volumeId);
-    if (volume?.vdc !== vdcOf(wanted)) throw invalid(field, `vdc ${vdcOf(wanted)} has no volume ${disk.volumeId}`, "see roost volume list");
+    if (volume?.vdc !== getVdcName(wanted))
+      throw invalid(field, `vdc ${getVdcName(wanted)} has no volume ${disk.volumeId}`, "see roost volume list");
     const current = present.find(({ target }) => target === disk.target);
     if (current !== undefined && current.volumeId !== volume.id)
       throw invalid(field, `${disk.target} already has another volume`, "choose another target, or remove that disk first");
@@ -41,7 +51,7 @@ export function bindDisks(tx: Transaction, before: Vm, wanted: VmDefinition, isN
 
 /** The scheduler and the agents read the pool and the format from the disk, so it must agree with the row. */
 function requireMatch(disk: DiskDefinition, current: DiskDefinition | undefined, volume: Volume, field: string): void {
-  const name = `volume ${referenceTo(volume)}`;
+  const name = `volume ${volumeReference(volume)}`;
   if (disk.pool !== volume.pool) throw invalid(`${field}.pool`, `expected ${volume.pool}, the pool of ${name}`);
   if (disk.format !== volume.format) throw invalid(`${field}.format`, `expected ${volume.format ?? ""}, the format of ${name}`);
   if (!isOwnDisk(disk) || disk.source !== (current?.source ?? null)) throw invalid(`${field}.source`, `cannot be changed for ${name}`);
@@ -52,7 +62,10 @@ function requireMatch(disk: DiskDefinition, current: DiskDefinition | undefined,
 function attach(tx: Transaction, vm: Vm, { target }: DiskDefinition, volume: Volume): Vm {
   const obstacle = findObstacle(tx, vm, volume);
   if (obstacle !== null)
-    throw new RoostError({ kind: "precondition", reason: `cannot attach volume ${referenceTo(volume)}: ${obstacle.why}` }, obstacle.hint);
+    throw new RoostError(
+      { kind: "precondition", reason: `cannot attach volume ${volumeReference(volume)}: ${obstacle.why}` },
+      obstacle.hint,
+    );
   const { removed: _removed, copyOf: _copyOf, ...row } = volume;
   tx.put("volumes", row.id, { ...row, vmId: vm.id, standalone: true, generation: (row.generation ?? 1) + 1, revision: tx.index });
   // An earlier disk with this target may have been given up. That must not let a start replace this volume with an empty one.
@@ -76,14 +89,14 @@ function findObstacle(tx: Transaction, vm: Vm, volume: Volume): { why: string; h
   }
   if (volume.image !== undefined || volume.inPlace === true)
     return { why: "it is an image, or a file that roost does not manage", hint: "use it as the disk's source instead" };
-  const [task] = tx.rows("tasks", ({ state, uses }) => !FINISHED.has(state) && uses?.some(({ id }) => id === volume.id) === true);
+  const [task] = tx.rows("tasks", ({ state, uses }) => !FINISHED_STATES.has(state) && uses?.some(({ id }) => id === volume.id) === true);
   if (volume.state !== "ready" || task !== undefined)
     return { why: task === undefined ? `its state is ${volume.state}` : `task ${task.id} is using it`, hint: "see roost task list --open" };
-  const users = usersOf(tx.state, volume).map(({ definition }) => definition.name);
-  if (users.length > 0) return { why: `it is the source of a disk of ${someOf(users)}`, hint: "remove these disks first" };
+  const users = listVolumeUsers(tx.state, volume).map(({ definition }) => definition.name);
+  if (users.length > 0) return { why: `it is the source of a disk of ${formatList(users)}`, hint: "remove these disks first" };
   const vmNodeId = vm.claim?.nodeId ?? vm.homeNodeId ?? vm.desired.nodeId;
   if (volume.nodeId === null || ((vmNodeId ?? volume.nodeId) === volume.nodeId && vm.migration === undefined)) return null;
-  const node = tx.needNode(volume.nodeId).name;
+  const node = tx.requireNode(volume.nodeId).name;
   return { why: `it is local to node ${node}`, hint: `the VM must be on that node: roost vm migrate ${vm.definition.name} --node ${node}` };
 }
 
@@ -103,7 +116,7 @@ export function bindLegacyDisks(tx: Transaction): void {
     const lastVmId = legacyVmId(volume.file);
     if (lastVmId !== undefined) tx.put("volumes", volume.id, { ...volume, lastVmId });
   }
-  const hasOwnDisks = (vm: Vm): boolean => definitionsOf(vm).some(({ disks }) => disks.some(isOwnDisk));
+  const hasOwnDisks = (vm: Vm): boolean => listDefinitions(vm).some(({ disks }) => disks.some(isOwnDisk));
   for (const vm of tx.rows("vms", hasOwnDisks)) tx.putVm(withLegacyIds(tx, vm));
   for (const row of tx.rows("trash")) tx.put("trash", row.vm.id, { ...row, vm: withLegacyIds(tx, row.vm) });
 }
@@ -115,7 +128,7 @@ function withLegacyIds(tx: Transaction, vm: Vm): Vm {
     if (row?.vmId === vm.id && row.file === vmFileName(vm.id, disk) && row.pool === disk.pool) return legacyId;
     // Level 4 created no row for a disk whose id was taken by another file.
     const id = `${legacyId}-${disk.format}`;
-    for (const missing of volumesOf({ ...vm, definition: { ...vm.definition, disks: [disk] } }, tx.atMs, tx.index))
+    for (const missing of buildVmVolumes({ ...vm, definition: { ...vm.definition, disks: [disk] } }, tx.atMs, tx.index))
       tx.put("volumes", id, { ...missing, id });
     return id;
   };

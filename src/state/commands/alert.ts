@@ -1,5 +1,5 @@
 /** Alerts, and who receives them. */
-import { list, nullable, object, text, whole } from "../../base/schema.ts";
+import { list, nullable, object, text, wholeNumber } from "../../base/schema.ts";
 import { problemSchema } from "../../model/alert.ts";
 import { command } from "./declaration.ts";
 
@@ -9,5 +9,5 @@ export const ALERT_COMMANDS = {
   /** The leader has tried to send these alerts to a receiver. `problem`: why it failed; null: it did not. */
   "alert.sent": command({ receiver: text, alertIds: list(text), problem: nullable(text) }, { byLeader: true }),
   /** null: no pause any more. */
-  "receiver.pause": command({ name: text, untilMs: nullable(whole) }),
+  "receiver.pause": command({ name: text, untilMs: nullable(wholeNumber) }),
 };

@@ -1,13 +1,13 @@
 /** The cluster itself: how it is made, its level, settings and join tokens, and the comparison of its replicas. */
-import { either, like, list, nullable, number, oneOf, optional, record, text, whole } from "../../base/schema.ts";
+import { either, objectSchema, list, nullable, number, oneOf, optional, record, text, wholeNumber } from "../../base/schema.ts";
 import type { TokenScope } from "../../model/cluster.ts";
 import { tableDigestSchema } from "../../model/digest.ts";
 import { keyringSchema } from "../../model/keyring.ts";
 import { newNetworkSchema } from "../../model/network/network.ts";
 import { newPoolSchema } from "../../model/storage/pool.ts";
-import { someSettingsSchema } from "../../model/settings.ts";
+import { partialSettingsSchema } from "../../model/settings.ts";
 import { command } from "./declaration.ts";
-import { joiningNode } from "./node.ts";
+import { joiningNodeSchema } from "./node.ts";
 
 export const CLUSTER_COMMANDS = {
   "cluster.init": command({
@@ -17,9 +17,9 @@ export const CLUSTER_COMMANDS = {
     /** Sealed to the keyring's key, if there is one. */
     caKey: text,
     keyring: optional(keyringSchema),
-    node: joiningNode,
+    node: joiningNodeSchema,
     /** The level of the new cluster, which its first node can apply. A log without it is too old to replay. */
-    level: optional(whole),
+    level: optional(wholeNumber),
     /** The network of VMs that name none; absent: there is none. */
     network: optional(newNetworkSchema),
     /** The first pool, which is local to each node; absent: there is none. */
@@ -28,11 +28,11 @@ export const CLUSTER_COMMANDS = {
   /** The cluster continues from this state with one node. Made offline (src/offline), and never proposed. */
   "cluster.recover": command(
     {
-      generation: whole,
+      generation: wholeNumber,
       /** The one node that goes on. */
       keepNodeId: text,
       /** The node that continues, if it is new (a restore) or has new addresses; null if it has not changed. */
-      node: nullable(joiningNode),
+      node: nullable(joiningNodeSchema),
       /** Nodes that an operator has seen off. Their claims end. */
       off: list(text),
       /** `recover of n1`, `restore of a backup`. */
@@ -41,21 +41,21 @@ export const CLUSTER_COMMANDS = {
     { byLeader: true },
   ),
   /** Every node can apply what the level brings (RAFT-7). */
-  "level.raise": command({ level: whole }, { byLeader: true }),
+  "level.raise": command({ level: wholeNumber }, { byLeader: true }),
   /** Each replica hashes its tables as they are at this command's index (STA-1). */
   "digest.ask": command({
     /** Why: `verify`, `periodic`. */
     why: text,
   }),
   /** What the replica of a node had at the index that was asked about. */
-  "digest.report": command({ nodeId: text, index: whole, tables: list(tableDigestSchema) }),
+  "digest.report": command({ nodeId: text, index: wholeNumber, tables: list(tableDigestSchema) }),
   "token.create": command({
     id: text,
     secretHash: text,
     ttlMs: number,
-    uses: whole,
+    uses: wholeNumber,
     /** Since level 5. */
-    scope: optional(like<TokenScope>({ zone: text, voter: oneOf("yes", "no", "auto") })),
+    scope: optional(objectSchema<TokenScope>({ zone: text, voter: oneOf("yes", "no", "auto") })),
   }),
   "token.revoke": command({ id: text }),
   "setting.update": command({
@@ -66,7 +66,7 @@ export const CLUSTER_COMMANDS = {
     vdc: optional(text),
   }),
   /** Several of the cluster's settings as one change: checked together, all or none. */
-  "settings.profile": command({ profile: text, values: someSettingsSchema }),
+  "settings.profile": command({ profile: text, values: partialSettingsSchema }),
   /** A vdc uses the cluster's value again, or a kind of driver the general limit. */
   "setting.reset": command({
     key: text,

@@ -1,8 +1,8 @@
 /** How a command is declared: its fields, from which its type follows, who may propose it, and its level. */
-import { type Fields, object, type ObjectOf, type Schema } from "../../base/schema.ts";
+import { type Fields, object, type InferObject, type Schema } from "../../base/schema.ts";
 import { MIN_LEVEL } from "../../model/feature-level.ts";
 
-export interface Declaration<Content> {
+export interface CommandSpec<Content> {
   fields: Schema<Content>;
   /** The level that it came with. It is proposed only when all nodes have that level (src/state/levels.ts). */
   level: number;
@@ -13,6 +13,6 @@ export interface Declaration<Content> {
 export function command<const F extends Fields>(
   fields: F,
   { level = MIN_LEVEL, byLeader = false }: { level?: number; byLeader?: boolean } = {},
-): Declaration<ObjectOf<F>> {
+): CommandSpec<InferObject<F>> {
   return { fields: object(fields), level, byLeader };
 }

@@ -1,5 +1,5 @@
 /** Power devices, and the attempts to switch a node off with them. */
-import { either, flag, nullable, object, oneOf, text, whole } from "../../base/schema.ts";
+import { either, flag, nullable, object, oneOf, text, wholeNumber } from "../../base/schema.ts";
 import { fenceDeviceSchema } from "../../model/fencing.ts";
 import { command } from "./declaration.ts";
 
@@ -19,7 +19,7 @@ export const FENCING_COMMANDS = {
   "fence.try": command(
     {
       nodeId: text,
-      attempt: whole,
+      attempt: wholeNumber,
       executorId: text,
       /** Begins a new round, because all nodes that could try have tried. */
       newRound: flag,
@@ -31,11 +31,11 @@ export const FENCING_COMMANDS = {
   /** The result of a try, from the node that made it: the other node was seen off, which is the proof, or not. */
   "fence.report": command({
     nodeId: text,
-    attempt: whole,
-    try: whole,
+    attempt: wholeNumber,
+    try: wholeNumber,
     executorId: text,
     outcome: either(object({ off: oneOf(true), device: text }), object({ off: oneOf(false), reason: text })),
   }),
   /** The leader ends an attempt without success. */
-  "fence.end": command({ nodeId: text, attempt: whole, state: oneOf("failed", "cancelled"), why: text }, { byLeader: true }),
+  "fence.end": command({ nodeId: text, attempt: wholeNumber, state: oneOf("failed", "cancelled"), why: text }, { byLeader: true }),
 };

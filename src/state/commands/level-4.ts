@@ -1,8 +1,8 @@
 /** Commands that only level 4 proposes. The resource commands replace them. Delete this file when level 5 becomes the oldest supported level. */
-import { list, oneOf, optional, text, whole } from "../../base/schema.ts";
+import { list, oneOf, optional, text, wholeNumber } from "../../base/schema.ts";
 import { receiverSchema } from "../../model/alert.ts";
 import { firewallSchema } from "../../model/network/firewall.ts";
-import { forwardSchema } from "../../model/network/forward.ts";
+import { forwardedPortSchema } from "../../model/network/forward.ts";
 import { fixedAddressSchema, newNetworkSchema } from "../../model/network/network.ts";
 import { newPolicySchema, policyUpdateSchema } from "../../model/placement/policy.ts";
 import { newPoolSchema } from "../../model/storage/pool.ts";
@@ -12,12 +12,12 @@ import { command } from "./declaration.ts";
 export const LEVEL_4_COMMANDS = {
   "firewall.set": command({ firewall: firewallSchema }),
   "firewall.delete": command({ name: text }),
-  "forward.add": command({ networkId: text, vmId: text, forward: forwardSchema }),
-  "forward.remove": command({ networkId: text, protocol: oneOf("tcp", "udp"), port: whole }),
+  "forward.add": command({ networkId: text, vmId: text, forward: forwardedPortSchema }),
+  "forward.remove": command({ networkId: text, protocol: oneOf("tcp", "udp"), port: wholeNumber }),
   "network.create": command({ network: newNetworkSchema }),
   "network.change": command({
     networkId: text,
-    size: optional(whole),
+    size: optional(wholeNumber),
     fixed: optional(list(fixedAddressSchema)),
     dns: optional(list(text)),
   }),

@@ -1,11 +1,11 @@
 /** Nodes: joining, what they report, their silence and its end, drains, and leaving. */
-import { type TypeOf, flag, list, nullable, number, object, optional, record, text, whole } from "../../base/schema.ts";
+import { type Infer, flag, list, nullable, number, object, optional, record, text, wholeNumber } from "../../base/schema.ts";
 import { drainBlockSchema, nodeInfoSchema } from "../../model/node.ts";
 import { expiryProofSchema, operatorProofSchema } from "../../model/proof.ts";
 import { command } from "./declaration.ts";
 
 /** What a node reports about itself when it joins. */
-export const joiningNode = object({
+export const joiningNodeSchema = object({
   id: text,
   name: text,
   zone: text,
@@ -13,22 +13,22 @@ export const joiningNode = object({
   apiAddress: text,
   peerAddress: text,
   /** The level that its program can apply (RAFT-7); absent: 1. */
-  level: optional(whole),
+  level: optional(wholeNumber),
   /** It votes and runs no VMs. */
   witness: optional(flag),
 });
-export type JoiningNode = TypeOf<typeof joiningNode>;
+export type JoiningNode = Infer<typeof joiningNodeSchema>;
 
 /**
  * The run that had reported last when this report was made, as the state of the reporting node had it; null: none had. With it the cluster can tell
  * whether an unknown run comes next, or is over without having been heard in time.
  */
 export const afterRun = nullable(text);
-export type AfterRun = TypeOf<typeof afterRun>;
+export type AfterRun = Infer<typeof afterRun>;
 
 export const NODE_COMMANDS = {
   /** Uses the token once, and makes the node `joining`. The answer is its peer id. */
-  "node.join": command({ tokenId: text, secretHash: text, node: joiningNode }),
+  "node.join": command({ tokenId: text, secretHash: text, node: joiningNodeSchema }),
   /** The node serves with its certificate. From now on it may become a Raft peer. */
   "node.join-confirm": command({ nodeId: text }),
   /** Undoes a join that was not confirmed in time: deletes the row, and the token can be used once more. */
@@ -41,7 +41,7 @@ export const NODE_COMMANDS = {
     afterRun: optional(afterRun),
     info: nodeInfoSchema,
     /** `parkRevision` of the row that the agent saw when it gave up its park. */
-    parkRevision: whole,
+    parkRevision: wholeNumber,
     /** For a node that was left out: how long its keeper may still use what earlier leaders have granted, at most; ms. */
     heldMs: optional(number),
     apiAddress: text,
@@ -71,14 +71,14 @@ export const NODE_COMMANDS = {
       leaderChanged: flag,
       suspectMs: number,
       /** The node's last park that the leader knew. It is refused if there is a newer one, because the leader did not wait for that. */
-      parkRevision: optional(whole),
+      parkRevision: optional(wholeNumber),
     },
     { byLeader: true },
   ),
   /** The agent will restart. The node does not expire for this long (HA-9). */
   "node.park": command({ nodeId: text, durationMs: number }),
   /** The VMs of the node shall leave. A repeated command changes the options. */
-  "node.drain": command({ nodeId: text, limitMs: number, allowRestart: flag, parallel: whole }),
+  "node.drain": command({ nodeId: text, limitMs: number, allowRestart: flag, parallel: wholeNumber }),
   /** The node is as it was before. VMs that have not moved yet stay. */
   "node.undrain": command({ nodeId: text, why: text }),
   /** How far the leader has come with a drain. */

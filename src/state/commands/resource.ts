@@ -1,9 +1,9 @@
 /** The commands that all declared resource kinds share. */
-import { object, oneOf, optional, type Schema, text, whole } from "../../base/schema.ts";
-import { HARDENED_LEVEL } from "../../model/feature-level.ts";
+import { object, oneOf, optional, type Schema, text, wholeNumber } from "../../base/schema.ts";
+import { LEVEL_5 } from "../../model/feature-level.ts";
 import type { ResourceSpec } from "../../model/resource.ts";
 import { RESOURCE_KINDS } from "../../model/resources.ts";
-import { command, type Declaration } from "./declaration.ts";
+import { command, type CommandSpec } from "./declaration.ts";
 
 interface Write {
   kind: string;
@@ -12,15 +12,15 @@ interface Write {
   ifRevision?: number;
 }
 
-const ifRevision = optional(whole);
+const ifRevision = optional(wholeNumber);
 const members = new Map(RESOURCE_KINDS.map(({ name, schema }) => [name, object({ spec: schema, ifRevision })]));
-const write: Declaration<Write> = {
-  ...command({}, { level: HARDENED_LEVEL }),
+const write: CommandSpec<Write> = {
+  ...command({}, { level: LEVEL_5 }),
   fields: { kind: "tagged", tag: "kind", members } as Schema<Write>,
 };
 
 export const RESOURCE_COMMANDS = {
   "resource.create": write,
   "resource.update": write,
-  "resource.delete": command({ kind: oneOf<string>(...members.keys()), key: text, ifRevision }, { level: HARDENED_LEVEL }),
+  "resource.delete": command({ kind: oneOf<string>(...members.keys()), key: text, ifRevision }, { level: LEVEL_5 }),
 };

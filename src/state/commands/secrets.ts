@@ -1,5 +1,5 @@
 /** The key that opens the secrets in the state, and which nodes have it (docs/design/020-secrets.md). */
-import { list, nullable, record, text, whole } from "../../base/schema.ts";
+import { list, nullable, record, text, wholeNumber } from "../../base/schema.ts";
 import { keyCopySchema, keyringSchema } from "../../model/keyring.ts";
 import { command } from "./declaration.ts";
 
@@ -12,7 +12,7 @@ export const SECRETS_COMMANDS = {
     /** Every secret by its place, sealed with the new key. */
     secrets: record(text),
     /** Revision of the state that they were read from. */
-    revision: whole,
+    revision: wholeNumber,
     /** `n3 does not vote any more`. */
     why: text,
   }),

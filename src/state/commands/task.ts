@@ -1,11 +1,11 @@
 /** Tasks and their jobs. */
-import { type FieldsOf, either, flag, list, nullable, object, oneOf, optional, text, whole } from "../../base/schema.ts";
+import { type FieldSchemas, either, flag, list, nullable, object, oneOf, optional, text, wholeNumber } from "../../base/schema.ts";
 import { jobProgressSchema, stepSchema, taskErrorSchema, type JobKey } from "../../model/task/task.ts";
 import { command } from "./declaration.ts";
-import { volumeFactsSchema } from "../../model/storage/volume.ts";
+import { volumeMetadataSchema } from "../../model/storage/volume.ts";
 import { afterRun } from "./node.ts";
 
-const jobKey = { taskId: text, path: text, attempt: whole } satisfies FieldsOf<JobKey>;
+const jobKey = { taskId: text, path: text, attempt: wholeNumber } satisfies FieldSchemas<JobKey>;
 
 export const TASK_COMMANDS = {
   /** Queues one of `VM_JOBS` in the background lane of a VM. */
@@ -20,7 +20,7 @@ export const TASK_COMMANDS = {
           undo: flag,
           nodeId: text,
           /** The generation of the claim; for a VM without one (unconfigure) that of the VM. */
-          generation: whole,
+          generation: wholeNumber,
           /** The pool of its slot; null: it needs none. */
           slot: nullable(text),
         }),
@@ -35,7 +35,7 @@ export const TASK_COMMANDS = {
   "task.answer": command({
     ...jobKey,
     nodeId: text,
-    generation: whole,
+    generation: wholeNumber,
     outcome: either(object({ ok: oneOf(true) }), object({ ok: oneOf(false), error: taskErrorSchema })),
     steps: list(stepSchema),
     /** Validated against the job's declaration when it is applied. */
@@ -43,7 +43,7 @@ export const TASK_COMMANDS = {
     /** For `reconfigure`: targets of disks and MAC addresses of NICs that stayed as they were until the VM's next start. */
     left: optional(list(text)),
     /** At feature level 4, the fields of a result are sent here. */
-    volume: optional(volumeFactsSchema),
+    volume: optional(volumeMetadataSchema),
     copied: optional(list(text)),
   }),
 };

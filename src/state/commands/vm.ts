@@ -1,9 +1,9 @@
 /** VMs: what users want, where the scheduler places them, and what agents report about them. */
-import { flag, list, nullable, number, object, oneOf, optional, readonlyList, tagged, text, whole } from "../../base/schema.ts";
+import { flag, list, nullable, number, object, oneOf, optional, readonlyList, tagged, text, wholeNumber } from "../../base/schema.ts";
 import { vmActionSchema } from "../../model/lifecycle.ts";
 import { machineLayoutSchema } from "../../model/machine.ts";
 import { certificateSchema } from "../../model/placement/certificate.ts";
-import { type DiskTrouble, diskTroubleSchema } from "../../model/storage/disk-trouble.ts";
+import { type DiskIoError, diskIoErrorSchema } from "../../model/storage/disk-trouble.ts";
 import { pendingReasonSchema, vmDefinitionSchema } from "../../model/vm.ts";
 import { command } from "./declaration.ts";
 import { afterRun } from "./node.ts";
@@ -16,7 +16,7 @@ export type VmObservation =
    */
   | { kind: "running"; pause?: { endedMs: number; lastedMs: number } }
   /** `signal`: its process got SIGSTOP. */
-  | { kind: "paused"; trouble?: DiskTrouble; signal?: true }
+  | { kind: "paused"; trouble?: DiskIoError; signal?: true }
   /** Nothing of this generation runs here any more. This is a release. */
   | { kind: "gone"; cause: GoneCause; detail: string }
   /**
@@ -40,9 +40,9 @@ export type GoneCause = "shutdown" | "host" | "destroyed" | "crashed" | "failed"
 
 const vmObservation = tagged<VmObservation, "kind">("kind", {
   running: { pause: optional(object({ endedMs: number, lastedMs: number })) },
-  paused: { trouble: optional(diskTroubleSchema), signal: optional(oneOf(true)) },
+  paused: { trouble: optional(diskIoErrorSchema), signal: optional(oneOf(true)) },
   gone: { cause: oneOf("shutdown", "host", "destroyed", "crashed", "failed", "fenced", "never-started"), detail: text },
-  "handed-over": { generation: whole },
+  "handed-over": { generation: wholeNumber },
   "deadline-armed": {},
   "not-migrated": { detail: text },
   "incoming-gone": { detail: text },
@@ -69,7 +69,7 @@ export const VM_COMMANDS = {
     /** Only for start and deploy: run only on this node. */
     nodeId: nullable(text),
     /** Refused if the VM has changed since this revision; absent: not checked. */
-    revision: optional(whole),
+    revision: optional(wholeNumber),
     /** Only for delete: its disks go into the trash. */
     keepDisks: optional(flag),
     /** Only for delete: its volumes are detached and kept. Since level 5. */
@@ -83,7 +83,7 @@ export const VM_COMMANDS = {
    * The whole definition that the VM shall have from now on (VM-19). What it cannot take while it runs waits for its next start. `revision`: refused if
    * somebody has changed the definition since; absent: not checked.
    */
-  "vm.change": command({ vmId: text, definition: vmDefinitionSchema, revision: optional(whole) }),
+  "vm.change": command({ vmId: text, definition: vmDefinitionSchema, revision: optional(wholeNumber) }),
   /** A protected VM cannot be deleted (VM-20). */
   "vm.protect": command({ vmId: text, protected: flag }),
   /** A VM that is off gets its own disks in this pool (STO-9). */
@@ -95,9 +95,9 @@ export const VM_COMMANDS = {
     vmId: text,
     nodeId: text,
     /** The generation of the claim when it was decided. If the VM was placed since, the command is refused. */
-    generation: whole,
+    generation: wholeNumber,
     /** As in the claim: CPUs of the target that only this VM uses. */
-    cpus: optional(list(whole)),
+    cpus: optional(list(wholeNumber)),
     /** For people: `drain of n1`; empty if a user asked for it. */
     why: text,
     /** As in `Migration`. Since level 5. */
@@ -113,13 +113,13 @@ export const VM_COMMANDS = {
         object({
           vmId: text,
           nodeId: text,
-          generation: whole,
+          generation: wholeNumber,
           /** As in the claim: CPUs that only this VM uses, or why it gets none although it asked. */
-          cpus: optional(list(whole)),
+          cpus: optional(list(wholeNumber)),
           unpinned: optional(text),
         }),
       ),
-      rejections: list(object({ vmId: text, generation: whole, reasons: list(pendingReasonSchema) })),
+      rejections: list(object({ vmId: text, generation: wholeNumber, reasons: list(pendingReasonSchema) })),
       /** How the plan was made, to explain it later. A scheduler outside of the cluster does not give this. */
       certificate: optional(certificateSchema),
     },
@@ -129,7 +129,7 @@ export const VM_COMMANDS = {
   "vm.report": command({
     vmId: text,
     nodeId: text,
-    generation: whole,
+    generation: wholeNumber,
     /** The run of the agent. Reports of earlier runs are refused, because the present one may have started the VM again. */
     run: optional(text),
     afterRun: optional(afterRun),
@@ -137,17 +137,17 @@ export const VM_COMMANDS = {
   }),
   /** From the VM's node: the domain's layout, and the disks and NICs of the definition that it lacks. Ignored if the row has changed since `revision`. */
   "vm.devices": command(
-    { vmId: text, generation: whole, revision: whole, missing: readonlyList(text), layout: optional(machineLayoutSchema) },
+    { vmId: text, generation: wholeNumber, revision: wholeNumber, missing: readonlyList(text), layout: optional(machineLayoutSchema) },
     { level: 5 },
   ),
   /** From the VM's node: all devices that the guest has been asked to release, or is about to be, and still has. */
-  "vm.unplugs": command({ vmId: text, generation: whole, devices: readonlyList(text) }, { level: 5 }),
+  "vm.unplugs": command({ vmId: text, generation: wholeNumber, devices: readonlyList(text) }, { level: 5 }),
   /** From the VM's node: what the guest agent says. */
-  "guest.addresses": command({ vmId: text, generation: whole, addresses: list(object({ mac: text, ip: text })) }),
+  "guest.addresses": command({ vmId: text, generation: wholeNumber, addresses: list(object({ mac: text, ip: text })) }),
   /** The guest's file systems may stand still from now on. Whichever node has the VM after `forMs` lets them go on. */
-  "guest.quiesce": command({ vmId: text, forMs: whole }),
+  "guest.quiesce": command({ vmId: text, forMs: wholeNumber }),
   /** From the VM's node: they go on. `index`: of the command that had asked for it. */
-  "guest.unquiesced": command({ vmId: text, generation: whole, index: whole, why: oneOf("asked", "expired", "failed") }),
+  "guest.unquiesced": command({ vmId: text, generation: wholeNumber, index: wholeNumber, why: oneOf("asked", "expired", "failed") }),
   /** The pause before the VM's next start is over, or an operator wants it now. */
   "vm.retry": command({ vmId: text }),
   /** An operator says that the data of these disks, by target, are lost for good. The next start may make their volumes again. */

@@ -1,28 +1,28 @@
 /** Keeps background jobs with their VMs. It runs after every command, so no applier that moves or deletes a VM has to know about them. */
-import { targetOf } from "../../model/task/task-target.ts";
+import { getJobTarget } from "../../model/task/task-target.ts";
 import { backgroundQueue } from "../../model/task/task-turn.ts";
-import { isSent, type Task } from "../../model/task/task.ts";
+import { isDispatched, type Task } from "../../model/task/task.ts";
 import type { Vm } from "../../model/vm.ts";
 import type { Transaction } from "../transaction.ts";
-import { change, changeIfPossible } from "./queue.ts";
+import { updateTask, tryUpdateTask } from "./queue.ts";
 
 export function moveBackgroundJobs(tx: Transaction): void {
   for (const { table, key } of tx.changes()) {
     if (table !== "vms") continue;
-    for (const task of tx.tasksOf(backgroundQueue(key))) followVm(tx, task, tx.get("vms", key));
+    for (const task of tx.listOpenTasks(backgroundQueue(key))) followVm(tx, task, tx.get("vms", key));
   }
 }
 
 function followVm(tx: Transaction, task: Task, vm: Vm | undefined): void {
   if (vm === undefined) {
-    change(tx, task, { kind: "abandoned", error: { code: "lost", message: "the VM was deleted", hint: "" } });
+    updateTask(tx, task, { kind: "abandoned", error: { code: "lost", message: "the VM was deleted", hint: "" } });
     return;
   }
-  let current = vm.desired.deleted ? changeIfPossible(tx, task, { kind: "cancel", by: tx.envelope.actor }) : task;
-  for (const job of current.jobs.filter(isSent)) {
-    const target = targetOf(vm, current, job);
+  let current = vm.desired.deleted ? tryUpdateTask(tx, task, { kind: "cancel", by: tx.envelope.actor }) : task;
+  for (const job of current.jobs.filter(isDispatched)) {
+    const target = getJobTarget(vm, current, job);
     // The orchestrator sends it again as a new attempt, so a late answer from the old node is refused.
     if (target?.nodeId !== job.nodeId || target.generation !== job.generation)
-      current = change(tx, current, { kind: "recalled", path: job.path });
+      current = updateTask(tx, current, { kind: "recalled", path: job.path });
   }
 }

@@ -1,7 +1,7 @@
 /** Indexes of the tasks, so that no search needs all rows. They are updated with each write of a row. */
-import { FINISHED, isSent, type Task } from "../../model/task/task.ts";
-import { sendable } from "../../model/task/task-flow.ts";
-import { queueKey, rivalsFor, taskBefore, touchedBy, useKey } from "../../model/task/task-turn.ts";
+import { FINISHED_STATES, isDispatched, type Task } from "../../model/task/task.ts";
+import { listReadyJobs } from "../../model/task/task-flow.ts";
+import { queueKey, conflictingTaskIds, findBlockingTask, listTaskUses, useKey } from "../../model/task/task-turn.ts";
 import { Table } from "../table.ts";
 
 export class TaskRows extends Table<Task> {
@@ -42,12 +42,12 @@ export class TaskIndex {
     this.#count(after, 1);
     if (before !== null && before.endedRevision !== null) this.#drop(before);
     if (after !== null && after.endedRevision !== null) this.#append(after, after.endedRevision);
-    this.#queue(tasks, task, after !== null && !FINISHED.has(after.state) ? after : null);
+    this.#queue(tasks, task, after !== null && !FINISHED_STATES.has(after.state) ? after : null);
   }
 
   #count(task: Task | null, by: 1 | -1): void {
     for (const job of task?.jobs ?? []) {
-      if (!isSent(job) || job.nodeId === null || task === null) continue;
+      if (!isDispatched(job) || job.nodeId === null || task === null) continue;
       if (job.slot !== null) {
         const used = (this.slots.get(job.slot) ?? 0) + by;
         if (used === 0) this.slots.delete(job.slot);
@@ -76,11 +76,11 @@ export class TaskIndex {
     else this.byObject.set(key, queue);
     for (const use of task.uses ?? []) this.#use(useKey(use), task.id, open !== null);
     const rowOf = { get: (id: string): Task | undefined => (id === task.id ? (open ?? undefined) : tasks.get(id)) };
-    for (const id of [before, task.id, queue[0]]) if (id !== undefined) this.#judge(id, rowOf);
+    for (const id of [before, task.id, queue[0]]) if (id !== undefined) this.#updateDue(id, rowOf);
     // If a task appears or ends, the turn of others may change.
     if (this.byUse.size === 0 && task.uses === undefined) return;
     if ((open !== null) === at >= 0) return;
-    for (const use of touchedBy(task)) for (const id of rivalsFor(use, this.#queues)) this.#judge(id, rowOf);
+    for (const use of listTaskUses(task)) for (const id of conflictingTaskIds(use, this.#queues)) this.#updateDue(id, rowOf);
   }
 
   #use(key: string, taskId: string, isOpen: boolean): void {
@@ -92,11 +92,13 @@ export class TaskIndex {
   }
 
   /** Whether it is the task's turn, and it has a job to send. */
-  #judge(id: string, tasks: Pick<ReadonlyMap<string, Task>, "get">): void {
+  #updateDue(id: string, tasks: Pick<ReadonlyMap<string, Task>, "get">): void {
     const task = tasks.get(id);
     const isHead = task !== undefined && this.byObject.get(queueKey(task))?.[0] === id;
     const isDue =
-      isHead && sendable(task).length > 0 && (this.byUse.size === 0 || taskBefore({ tasks, ...this.#queues }, task) === undefined);
+      isHead &&
+      listReadyJobs(task).length > 0 &&
+      (this.byUse.size === 0 || findBlockingTask({ tasks, ...this.#queues }, task) === undefined);
     if (isDue) this.due.add(id);
     else this.due.delete(id);
   }
@@ -129,11 +131,11 @@ export class TaskIndex {
   }
 }
 
-interface Ended {
+interface FinishedTask {
   number: number;
   endedRevision: number;
 }
 
-function isBefore(a: Ended, b: Ended): boolean {
+function isBefore(a: FinishedTask, b: FinishedTask): boolean {
   return a.endedRevision < b.endedRevision || (a.endedRevision === b.endedRevision && a.number < b.number);
 }

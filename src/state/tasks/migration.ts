@@ -1,58 +1,58 @@
 /** The task of a live migration. The VM's row decides, and the task only records this, so no other task waits longer than necessary. */
-import { jobAt, migrationOf } from "../../model/task/task-flow.ts";
+import { findJob, findMigrationJob } from "../../model/task/task-flow.ts";
 import { STEPS } from "../../model/task/task-steps.ts";
 import type { Job, Task } from "../../model/task/task.ts";
 import type { Claim, Vm } from "../../model/vm.ts";
 import type { Transaction } from "../transaction.ts";
-import { change, changeIfPossible, enqueue } from "./queue.ts";
+import { updateTask, tryUpdateTask, enqueue } from "./queue.ts";
 
 /** The unfinished migration task of a VM. There is at most one, because the row has room for one migration. */
-export function migrationTask(tx: Transaction, vmId: string): Task | undefined {
-  return tx.tasksOf(vmId).find((task) => task.action === "migrate");
+export function findMigrationTask(tx: Transaction, vmId: string): Task | undefined {
+  return tx.listOpenTasks(vmId).find((task) => task.action === "migrate");
 }
 
 /**
  * Begins together with the migration in the row, even if an earlier task of the VM is not finished. The VM's node does that task's job before it
  * sends the guest.
  */
-export function migrationBegun(tx: Transaction, vm: Vm, from: Claim, to: Claim, cause: string): Task {
+export function startMigrationTask(tx: Transaction, vm: Vm, from: Claim, to: Claim, cause: string): Task {
   const task = enqueue(tx, { action: "migrate", vm, cause, targetNodeId: to.nodeId });
   const { nodeId, generation } = from;
-  return change(tx, task, { kind: "sent", path: "0", attempt: 1, undo: false, nodeId, generation, slot: null });
+  return updateTask(tx, task, { kind: "sent", path: "0", attempt: 1, undo: false, nodeId, generation, slot: null });
 }
 
 /** From now on the target lets the guest run. */
-export function migrationHandedOver(tx: Transaction, vmId: string, from: Claim, to: Claim): void {
-  const task = migrationTask(tx, vmId);
+export function recordHandover(tx: Transaction, vmId: string, from: Claim, to: Claim): void {
+  const task = findMigrationTask(tx, vmId);
   if (task === undefined) return;
   const { nodeId, generation } = to;
   const named = (id: string): string => tx.get("nodes", id)?.name ?? id;
   const detail = `by ${named(from.nodeId)} to ${named(nodeId)}, which lets it go on`;
-  change(tx, task, { kind: "handed-over", nodeId, generation, step: { atMs: tx.atMs, name: STEPS.handedOver, detail } });
+  updateTask(tx, task, { kind: "handed-over", nodeId, generation, step: { atMs: tx.atMs, name: STEPS.handedOver, detail } });
 }
 
 /** Its new node was heard of it. */
-export function migrationArrived(tx: Transaction, vm: Vm): void {
-  const [task, job] = sentOf(tx, vm.id);
+export function completeMigrationTask(tx: Transaction, vm: Vm): void {
+  const [task, job] = findDispatchedJob(tx, vm.id);
   if (task === undefined || vm.migration !== undefined) return;
-  change(tx, task, { kind: "answered", path: job.path, attempt: job.attempt, outcome: { ok: true }, steps: [] });
+  updateTask(tx, task, { kind: "answered", path: job.path, attempt: job.attempt, outcome: { ok: true }, steps: [] });
 }
 
 /** The VM stays where it was. If somebody has cancelled the migration, the task has ended before. */
-export function migrationGivenUp(tx: Transaction, vmId: string, message: string): void {
-  const [task, job] = sentOf(tx, vmId);
+export function failMigrationTask(tx: Transaction, vmId: string, message: string): void {
+  const [task, job] = findDispatchedJob(tx, vmId);
   if (task === undefined) return;
   const outcome = { ok: false as const, error: { code: "not-migrated", message, hint: "" } };
-  change(tx, task, { kind: "answered", path: job.path, attempt: job.attempt, outcome, steps: [] });
+  updateTask(tx, task, { kind: "answered", path: job.path, attempt: job.attempt, outcome, steps: [] });
 }
 
-export function migrationCancelled(tx: Transaction, vmId: string): void {
-  const task = migrationTask(tx, vmId);
-  if (task !== undefined) changeIfPossible(tx, task, { kind: "cancel", by: tx.envelope.actor });
+export function cancelMigrationTask(tx: Transaction, vmId: string): void {
+  const task = findMigrationTask(tx, vmId);
+  if (task !== undefined) tryUpdateTask(tx, task, { kind: "cancel", by: tx.envelope.actor });
 }
 
-function sentOf(tx: Transaction, vmId: string): [Task, Job] | [undefined, undefined] {
-  const task = migrationTask(tx, vmId);
-  const job = task === undefined ? undefined : jobAt(task, migrationOf(task)?.path ?? "");
+function findDispatchedJob(tx: Transaction, vmId: string): [Task, Job] | [undefined, undefined] {
+  const task = findMigrationTask(tx, vmId);
+  const job = task === undefined ? undefined : findJob(task, findMigrationJob(task)?.path ?? "");
   return task === undefined || job?.state !== "sent" ? [undefined, undefined] : [task, job];
 }

@@ -1,20 +1,29 @@
 /** The queue. Tasks are made here, and every change of a task's row goes through here. So each change passes the reducer and is reported. */
 import { RoostError } from "../../base/errors.ts";
-import { referenceTo, type Volume } from "../../model/storage/volume.ts";
-import { DEFINITIONS, JOBS, jobsOf } from "../../model/task/task-definitions.ts";
+import { volumeReference, type Volume } from "../../model/storage/volume.ts";
+import { TASK_DEFINITIONS, JOBS, flattenJobs } from "../../model/task/task-definitions.ts";
 import { queueKey } from "../../model/task/task-turn.ts";
-import { FINISHED, TASK_LIMITS, taskId, type Job, type JobState, type Task, type TaskAction, type Use } from "../../model/task/task.ts";
-import { vdcOf } from "../../model/vdc.ts";
+import {
+  FINISHED_STATES,
+  TASK_LIMITS,
+  taskId,
+  type Job,
+  type JobState,
+  type Task,
+  type TaskAction,
+  type ResourceUse,
+} from "../../model/task/task.ts";
+import { getVdcName } from "../../model/vdc.ts";
 import { type Vm } from "../../model/vm.ts";
 import type { EventKind } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
 import { reduce, type TaskEvent } from "./reduce.ts";
-import { moveEnded, volumeTaskEnded } from "./volumes.ts";
+import { onDiskMoveEnded, onVolumeTaskEnded } from "./volumes.ts";
 
 /** What a task can be about. A new kind of object is added here. */
-type About = { vm: Vm } | { volume: Volume };
+type TaskSubject = { vm: Vm } | { volume: Volume };
 
-export type NewTask = About & {
+export type NewTask = TaskSubject & {
   action: TaskAction;
   /** Why, for people. */
   cause: string;
@@ -29,26 +38,26 @@ export type NewTask = About & {
   /** The parameters of its jobs, already validated. */
   params?: object;
   /** What it needs beside its object. A start of a VM needs its images in any case. */
-  uses?: readonly Use[];
+  uses?: readonly ResourceUse[];
 };
 
-function objectOf(about: About): { object: Task["object"]; vdc: string } {
+function toTaskObject(about: TaskSubject): { object: Task["object"]; vdc: string } {
   if ("vm" in about) {
     const { id, definition } = about.vm;
-    return { object: { kind: "vm", id, name: definition.name }, vdc: vdcOf(definition) };
+    return { object: { kind: "vm", id, name: definition.name }, vdc: getVdcName(definition) };
   }
-  return { object: { kind: "volume", id: about.volume.id, name: referenceTo(about.volume) }, vdc: about.volume.vdc };
+  return { object: { kind: "volume", id: about.volume.id, name: volumeReference(about.volume) }, vdc: about.volume.vdc };
 }
 
 /** Volumes that a start of the VM reads. None of them is deleted meanwhile. */
-function sourcesOf(tx: Transaction, { definition }: Vm): Use[] {
+function listSourceUses(tx: Transaction, { definition }: Vm): ResourceUse[] {
   const references = new Set(definition.disks.flatMap(({ source }) => source ?? []));
   return [...references].flatMap((reference) =>
     tx.state.volumes
-      .named(reference)
+      .findByReference(reference)
       // Nobody waits for a copy that another node gets: that node may be dead.
       .filter(({ copy, state }) => copy !== true || state !== "making")
-      .map(({ id }): Use => ({ kind: "volume", id, access: "shared" })),
+      .map(({ id }): ResourceUse => ({ kind: "volume", id, access: "shared" })),
   );
 }
 
@@ -57,10 +66,10 @@ export function enqueue(
   tx: Transaction,
   { action, cause, restarts, connection, targetNodeId, targetPool, params, uses = [], ...about }: NewTask,
 ): Task {
-  const { object, vdc } = objectOf(about);
+  const { object, vdc } = toTaskObject(about);
   const { kind, name } = object;
-  const jobs = jobsOf(DEFINITIONS[action]).map((job): Job => (params === undefined ? job : { ...job, params }));
-  const before = tx.tasksOf(queueKey({ object, jobs })).filter((task) => task.cancel === null).length;
+  const jobs = flattenJobs(TASK_DEFINITIONS[action]).map((job): Job => (params === undefined ? job : { ...job, params }));
+  const before = tx.listOpenTasks(queueKey({ object, jobs })).filter((task) => task.cancel === null).length;
   if (before >= TASK_LIMITS.queuedPerObject) {
     throw new RoostError(
       { kind: "exhausted", reason: `${before} tasks of ${kind} ${name} are unfinished: no more are taken` },
@@ -69,8 +78,8 @@ export function enqueue(
         : "`roost task list --open` shows them, `roost task cancel` ends one",
     );
   }
-  const needs = "vm" in about && (action === "deploy" || action === "recover") ? sourcesOf(tx, about.vm) : uses;
-  const cluster = tx.needCluster();
+  const needs = "vm" in about && (action === "deploy" || action === "recover") ? listSourceUses(tx, about.vm) : uses;
+  const cluster = tx.requireCluster();
   const number = cluster.nextTaskNumber;
   tx.put("cluster", "self", { ...cluster, nextTaskNumber: number + 1 });
   const task: Task = {
@@ -96,53 +105,53 @@ export function enqueue(
     error: null,
   };
   tx.put("tasks", task.id, task);
-  tell(tx, "task.created", task, `${action} of ${name}: ${cause}`);
+  emitTaskEvent(tx, "task.created", task, `${action} of ${name}: ${cause}`);
   return task;
 }
 
 /** @throws RoostError `precondition` with the reason if the change is not possible now */
-export function change(tx: Transaction, task: Task, event: TaskEvent): Task {
+export function updateTask(tx: Transaction, task: Task, event: TaskEvent): Task {
   const reduced = reduce(task, event, { atMs: tx.atMs, revision: tx.index });
   if (!reduced.ok) throw new RoostError({ kind: "precondition", reason: reduced.why });
   const after = reduced.task;
   if (after === task) return task;
   tx.put("tasks", task.id, after);
-  tellChanges(tx, task, after);
-  if (after.object.kind === "volume" && FINISHED.has(after.state)) volumeTaskEnded(tx, after);
-  if (after.action === "move-disks" && FINISHED.has(after.state)) moveEnded(tx, after);
+  emitTaskChanges(tx, task, after);
+  if (after.object.kind === "volume" && FINISHED_STATES.has(after.state)) onVolumeTaskEnded(tx, after);
+  if (after.action === "move-disks" && FINISHED_STATES.has(after.state)) onDiskMoveEnded(tx, after);
   return after;
 }
 
-/** The same as `change`, but an event that comes too late is ignored. */
-export function changeIfPossible(tx: Transaction, task: Task, event: TaskEvent): Task {
+/** The same as `updateTask`, but an event that comes too late is ignored. */
+export function tryUpdateTask(tx: Transaction, task: Task, event: TaskEvent): Task {
   const { ok } = reduce(task, event, { atMs: tx.atMs, revision: tx.index });
-  return ok ? change(tx, task, event) : task;
+  return ok ? updateTask(tx, task, event) : task;
 }
 
-export function needTask(tx: Transaction, id: string): Task {
+export function requireTask(tx: Transaction, id: string): Task {
   const task = tx.get("tasks", id);
   if (task === undefined) throw new RoostError({ kind: "not-found", what: "task", name: id });
   return task;
 }
 
-function tellChanges(tx: Transaction, before: Task, after: Task): void {
+function emitTaskChanges(tx: Transaction, before: Task, after: Task): void {
   if (before.state === "waiting" && after.state !== "waiting" && after.startedAtMs !== null)
-    tell(tx, "task.started", after, `${after.action} of ${after.object.name}`);
+    emitTaskEvent(tx, "task.started", after, `${after.action} of ${after.object.name}`);
   const earlier = new Map(before.jobs.map((job) => [job.path, job]));
   for (const job of after.jobs) {
     const was = earlier.get(job.path);
     if (was === undefined || was.state === job.state) continue;
-    const [kind, message] = jobSaid(tx, job, was.state);
-    tell(tx, kind, after, message, job.nodeId ?? "");
+    const [kind, message] = describeJobChange(tx, job, was.state);
+    emitTaskEvent(tx, kind, after, message, job.nodeId ?? "");
   }
   if (before.state === after.state) return;
   const why = after.error === null ? "" : `: ${after.error.message}`;
   const text = `${after.action} of ${after.object.name}${why}`;
-  if (after.state === "rolling-back") tell(tx, "task.rolling-back", after, text);
-  else if (FINISHED.has(after.state)) tell(tx, `task.${after.state}` as EventKind, after, text);
+  if (after.state === "rolling-back") emitTaskEvent(tx, "task.rolling-back", after, text);
+  else if (FINISHED_STATES.has(after.state)) emitTaskEvent(tx, `task.${after.state}` as EventKind, after, text);
 }
 
-function jobSaid(tx: Transaction, job: Job, before: JobState): [EventKind, string] {
+function describeJobChange(tx: Transaction, job: Job, before: JobState): [EventKind, string] {
   const node = tx.get("nodes", job.nodeId ?? "")?.name ?? job.nodeId;
   const on = node === null ? "" : ` on ${node}`;
   const why = job.error === null ? "" : `: ${job.error.message}`;
@@ -169,6 +178,6 @@ function jobSaid(tx: Transaction, job: Job, before: JobState): [EventKind, strin
   }
 }
 
-function tell(tx: Transaction, kind: EventKind, task: Task, message: string, nodeId = ""): void {
+function emitTaskEvent(tx: Transaction, kind: EventKind, task: Task, message: string, nodeId = ""): void {
   tx.emit(kind, task.id, task.object.name, message, nodeId, task.object.id);
 }

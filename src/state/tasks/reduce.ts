@@ -2,10 +2,19 @@
  * The only way to change a task's row: from the row and an event it makes the new row, or says why this event is not possible. Pure. Whatever order
  * the events have, the row is always one that the table in docs/design/015-tasks.md allows.
  */
-import { FINISHED, isSent, TASK_LIMITS, type Job, type JobProgress, type JobState, type Step, type Task } from "../../model/task/task.ts";
+import {
+  FINISHED_STATES,
+  isDispatched,
+  TASK_LIMITS,
+  type Job,
+  type JobProgress,
+  type JobState,
+  type Step,
+  type Task,
+} from "../../model/task/task.ts";
 import type { TaskError } from "../../model/task/task.ts";
 import { JOBS } from "../../model/task/task-definitions.ts";
-import { isEnd, isStart, jobAt, mayStart, mayUndo, migrationOf, placeOf } from "../../model/task/task-flow.ts";
+import { isStopTask, isStartTask, findJob, canStartJob, canUndoJob, findMigrationJob, findPlaceJob } from "../../model/task/task-flow.ts";
 
 export type JobOutcome = { ok: true; result?: object } | { ok: false; error: TaskError };
 
@@ -30,52 +39,52 @@ export type TaskEvent =
   /** There is nothing left to turn off. */
   | { kind: "already-off"; cleaned: boolean };
 
-export interface At {
+export interface EventTime {
   atMs: number;
   revision: number;
 }
 
 /** The changed row, or why the event is not possible, for people. */
-export type Reduced = { ok: true; task: Task } | { ok: false; why: string };
+export type ReduceResult = { ok: true; task: Task } | { ok: false; why: string };
 
-const RETRY_FIRST_MS = 1_000;
-const RETRY_LAST_MS = 60_000;
+const RETRY_MIN_MS = 1_000;
+const RETRY_MAX_MS = 60_000;
 /** If a start takes longer than this until its guest is reported to run, the guest may have run and written for most of this time. */
-const RAN_UNTOLD_MS = 30_000;
+const UNREPORTED_RUN_MS = 30_000;
 
-export function reduce(task: Task, event: TaskEvent, at: At): Reduced {
-  if (FINISHED.has(task.state)) return refused(`task ${task.id} is ${task.state} already`);
+export function reduce(task: Task, event: TaskEvent, at: EventTime): ReduceResult {
+  if (FINISHED_STATES.has(task.state)) return reject(`task ${task.id} is ${task.state} already`);
   switch (event.kind) {
     case "placed":
-      return placed(task, event, at);
+      return onPlaced(task, event, at);
     case "released":
-      return released(task, at);
+      return onReleased(task, at);
     case "sent":
-      return sent(task, event, at);
+      return onSent(task, event, at);
     case "begun":
-      return begun(task, event, at);
+      return onBegun(task, event, at);
     case "progress":
-      return progressed(task, event);
+      return onProgress(task, event);
     case "answered":
-      return answered(task, event, at);
+      return onResult(task, event, at);
     case "cancel":
-      return cancelled(task, event.by, at);
+      return onCancelled(task, event.by, at);
     case "recalled":
-      return recalled(task, event.path, at);
+      return onRecalled(task, event.path, at);
     case "handed-over":
-      return handedOver(task, event);
+      return onHandover(task, event);
     case "claim-ended":
-      return claimEnded(task, event, at);
+      return onClaimEnded(task, event, at);
     case "abandoned":
-      return abandoned(task, event.error, at);
+      return onAbandoned(task, event.error, at);
     case "already-off":
-      return alreadyOff(task, event.cleaned, at);
+      return onAlreadyOff(task, event.cleaned, at);
   }
 }
 
-function placed(task: Task, { nodeId, generation, prepared }: TaskEvent & { kind: "placed" }, at: At): Reduced {
-  const place = placeOf(task);
-  if (place === undefined || !mayStart(task, place)) return refused(`task ${task.id} does not wait for a place`);
+function onPlaced(task: Task, { nodeId, generation, prepared }: TaskEvent & { kind: "placed" }, at: EventTime): ReduceResult {
+  const place = findPlaceJob(task);
+  if (place === undefined || !canStartJob(task, place)) return reject(`task ${task.id} does not wait for a place`);
   const done = (job: Job): Job => ({
     ...job,
     state: "done",
@@ -86,22 +95,22 @@ function placed(task: Task, { nodeId, generation, prepared }: TaskEvent & { kind
     endedAtMs: at.atMs,
   });
   const jobs = task.jobs.map((job) => (job === place || (prepared && job.name === "configure") ? done(job) : job));
-  return settled(started({ ...task, jobs }, at), at);
+  return finishIfDone(markStarted({ ...task, jobs }, at), at);
 }
 
-function released(task: Task, at: At): Reduced {
-  const place = placeOf(task);
-  if (place === undefined || !mayUndo(task, place)) return refused(`task ${task.id} has no claim to release now`);
-  return settled(put(task, { ...place, state: "undone", endedAtMs: at.atMs }), at);
+function onReleased(task: Task, at: EventTime): ReduceResult {
+  const place = findPlaceJob(task);
+  if (place === undefined || !canUndoJob(task, place)) return reject(`task ${task.id} has no claim to release now`);
+  return finishIfDone(replaceJob(task, { ...place, state: "undone", endedAtMs: at.atMs }), at);
 }
 
-function sent(task: Task, event: TaskEvent & { kind: "sent" }, at: At): Reduced {
+function onSent(task: Task, event: TaskEvent & { kind: "sent" }, at: EventTime): ReduceResult {
   const { path, attempt, undo, nodeId, generation, slot } = event;
-  const job = jobAt(task, path);
-  if (job === undefined || job.name === "place") return refused(`task ${task.id} has no job ${path} that can be sent`);
-  if (!(undo ? mayUndo(task, job) : mayStart(task, job)))
-    return refused(`${name(task, job)} is ${job.state}: not to be ${undo ? "undone" : "sent"} now`);
-  if (attempt !== job.attempt + 1) return refused(`attempt ${attempt} of ${name(task, job)}: ${job.attempt + 1} is next`);
+  const job = findJob(task, path);
+  if (job === undefined || job.name === "place") return reject(`task ${task.id} has no job ${path} that can be sent`);
+  if (!(undo ? canUndoJob(task, job) : canStartJob(task, job)))
+    return reject(`${jobLabel(task, job)} is ${job.state}: not to be ${undo ? "undone" : "sent"} now`);
+  if (attempt !== job.attempt + 1) return reject(`attempt ${attempt} of ${jobLabel(task, job)}: ${job.attempt + 1} is next`);
   const row: Job = {
     ...job,
     state: undo ? "undo-sent" : "sent",
@@ -118,67 +127,68 @@ function sent(task: Task, event: TaskEvent & { kind: "sent" }, at: At): Reduced 
     steps: undo ? job.steps : [],
     error: undo ? job.error : null,
   };
-  return { ok: true, task: started(put(task, row), at) };
+  return { ok: true, task: markStarted(replaceJob(task, row), at) };
 }
 
-function begun(task: Task, { path, attempt, run }: TaskEvent & { kind: "begun" }, at: At): Reduced {
-  const job = sentJob(task, path, attempt);
-  if (typeof job === "string") return refused(job);
-  if (job.state !== "sent") return refused(`${name(task, job)} is being undone`);
-  if (task.cancel !== null) return refused(`${name(task, job)} was cancelled by ${task.cancel.by}`);
+function onBegun(task: Task, { path, attempt, run }: TaskEvent & { kind: "begun" }, at: EventTime): ReduceResult {
+  const job = findDispatchedJob(task, path, attempt);
+  if (typeof job === "string") return reject(job);
+  if (job.state !== "sent") return reject(`${jobLabel(task, job)} is being undone`);
+  if (task.cancel !== null) return reject(`${jobLabel(task, job)} was cancelled by ${task.cancel.by}`);
   if (job.begunBy === run) return { ok: true, task };
-  if (job.begunBy !== null) return refused(`${name(task, job)} was begun already, by run ${job.begunBy}`);
-  return { ok: true, task: put(task, { ...job, begunBy: run, begunAtMs: at.atMs }) };
+  if (job.begunBy !== null) return reject(`${jobLabel(task, job)} was begun already, by run ${job.begunBy}`);
+  return { ok: true, task: replaceJob(task, { ...job, begunBy: run, begunAtMs: at.atMs }) };
 }
 
-function progressed(task: Task, { path, attempt, steps, progress }: TaskEvent & { kind: "progress" }): Reduced {
-  const job = sentJob(task, path, attempt);
-  if (typeof job === "string") return refused(job);
-  return { ok: true, task: put(task, { ...job, steps: withSteps(job, steps), progress }) };
+function onProgress(task: Task, { path, attempt, steps, progress }: TaskEvent & { kind: "progress" }): ReduceResult {
+  const job = findDispatchedJob(task, path, attempt);
+  if (typeof job === "string") return reject(job);
+  return { ok: true, task: replaceJob(task, { ...job, steps: mergeSteps(job, steps), progress }) };
 }
 
-function answered(task: Task, { path, attempt, outcome, steps }: TaskEvent & { kind: "answered" }, at: At): Reduced {
-  const job = sentJob(task, path, attempt);
-  if (typeof job === "string") return refused(job);
+function onResult(task: Task, { path, attempt, outcome, steps }: TaskEvent & { kind: "answered" }, at: EventTime): ReduceResult {
+  const job = findDispatchedJob(task, path, attempt);
+  if (typeof job === "string") return reject(job);
   const rule = JOBS[job.name];
-  const ended: Job = { ...job, steps: withSteps(job, steps), progress: null, slot: null, endedAtMs: at.atMs };
-  const retryAtMs = at.atMs + Math.min(RETRY_LAST_MS, RETRY_FIRST_MS * 2 ** Math.min(job.attempt - 1, 10));
+  const ended: Job = { ...job, steps: mergeSteps(job, steps), progress: null, slot: null, endedAtMs: at.atMs };
+  const retryAtMs = at.atMs + Math.min(RETRY_MAX_MS, RETRY_MIN_MS * 2 ** Math.min(job.attempt - 1, 10));
   if (job.state === "undo-sent") {
     const row: Job = outcome.ok ? { ...ended, state: "undone" } : { ...ended, state: "undo-waiting", error: outcome.error, retryAtMs };
-    return settled(put(task, row), at);
+    return finishIfDone(replaceJob(task, row), at);
   }
   if (task.state === "rolling-back") {
     const error = outcome.ok ? job.error : outcome.error;
     const state: JobState = rule.undo !== null ? "undo-waiting" : outcome.ok ? "done" : "failed";
-    const after = put(task, { ...ended, state, error });
+    const after = replaceJob(task, { ...ended, state, error });
     // Measured from begin to answer by the same node's clock. The leader's clock, which says when the job was sent, may differ by hours.
     const tookMs = at.atMs - (job.begunAtMs ?? job.sentAtMs ?? at.atMs);
-    const ranUntold = isStart(task) && job.name === "power-on" && outcome.ok && tookMs > RAN_UNTOLD_MS;
-    return settled(ranUntold ? withDisksKept(after) : after, at);
+    const ranUntold = isStartTask(task) && job.name === "power-on" && outcome.ok && tookMs > UNREPORTED_RUN_MS;
+    return finishIfDone(ranUntold ? keepDisks(after) : after, at);
   }
   if (outcome.ok) {
     const { result } = outcome;
-    return settled(put(task, { ...ended, state: "done", error: null, ...(result === undefined ? {} : { result }) }), at);
+    return finishIfDone(replaceJob(task, { ...ended, state: "done", error: null, ...(result === undefined ? {} : { result }) }), at);
   }
   const { error } = outcome;
   const failed: Task = { ...task, error: task.error ?? error };
-  if (error.code === "unknown" && !rule.repeatable) return settled(backwards(put(failed, { ...ended, state: "unknown", error }), at), at);
-  if (rule.onFailure === "retry") return settled(put(failed, { ...ended, state: "waiting", error, retryAtMs }), at);
+  if (error.code === "unknown" && !rule.repeatable)
+    return finishIfDone(startRollback(replaceJob(failed, { ...ended, state: "unknown", error }), at), at);
+  if (rule.onFailure === "retry") return finishIfDone(replaceJob(failed, { ...ended, state: "waiting", error, retryAtMs }), at);
   // A failed job may be half done, so its own undo comes first.
   const row: Job = { ...ended, state: rule.undo === null ? "failed" : "undo-waiting", error };
-  return settled(backwards(put(failed, row), at), at);
+  return finishIfDone(startRollback(replaceJob(failed, row), at), at);
 }
 
 /** The guest has run for as long as its agent was away. What it wrote stays, like for every VM that is shut down. */
-function withDisksKept(task: Task): Task {
+function keepDisks(task: Task): Task {
   const jobs = task.jobs.map((job): Job => (job.name === "configure" && job.state === "undo-waiting" ? { ...job, state: "done" } : job));
   return { ...task, jobs };
 }
 
-function cancelled(task: Task, by: string, at: At): Reduced {
+function onCancelled(task: Task, by: string, at: EventTime): ReduceResult {
   if (task.cancel !== null) return { ok: true, task };
   const committed = task.jobs.find((job) => JOBS[job.name].onFailure === "retry" && (job.attempt > 0 || job.state === "done"));
-  if (committed !== undefined) return refused(`task ${task.id} has no way back: ${committed.name} is under way or done`);
+  if (committed !== undefined) return reject(`task ${task.id} has no way back: ${committed.name} is under way or done`);
   const error: TaskError = { code: "cancelled", message: `cancelled by ${by}`, hint: "" };
   const jobs = task.jobs.map((job): Job => {
     if (job.state !== "sent") return job;
@@ -187,27 +197,30 @@ function cancelled(task: Task, by: string, at: At): Reduced {
     const recallable = rule.undo === null && (rule.repeatable || job.begunBy === null);
     return recallable ? { ...job, state: "failed", slot: null, progress: null, endedAtMs: at.atMs, error } : job;
   });
-  return settled(backwards({ ...task, jobs, cancel: { by, atMs: at.atMs }, error: task.error ?? error }, at), at);
+  return finishIfDone(startRollback({ ...task, jobs, cancel: { by, atMs: at.atMs }, error: task.error ?? error }, at), at);
 }
 
-function recalled(task: Task, path: string, at: At): Reduced {
-  const job = jobAt(task, path);
-  if (job === undefined || !isSent(job) || !JOBS[job.name].repeatable)
-    return refused(`task ${task.id} has no job ${path} that could be sent elsewhere`);
+function onRecalled(task: Task, path: string, at: EventTime): ReduceResult {
+  const job = findJob(task, path);
+  if (job === undefined || !isDispatched(job) || !JOBS[job.name].repeatable)
+    return reject(`task ${task.id} has no job ${path} that could be sent elsewhere`);
   // If the task is being undone, a job that was sent may have been done, and is undone there.
   const back: JobState = JOBS[job.name].undo === null ? "failed" : "undo-waiting";
-  return settled(put(task, { ...job, state: task.state === "rolling-back" ? back : "waiting", slot: null, progress: null }), at);
+  return finishIfDone(
+    replaceJob(task, { ...job, state: task.state === "rolling-back" ? back : "waiting", slot: null, progress: null }),
+    at,
+  );
 }
 
-function handedOver(task: Task, { nodeId, generation, step }: TaskEvent & { kind: "handed-over" }): Reduced {
-  const job = migrationOf(task);
-  if (job?.state !== "sent") return refused(`task ${task.id} has nothing that migrates`);
-  return { ok: true, task: put(task, { ...job, nodeId, generation, progress: null, steps: withSteps(job, [step]) }) };
+function onHandover(task: Task, { nodeId, generation, step }: TaskEvent & { kind: "handed-over" }): ReduceResult {
+  const job = findMigrationJob(task);
+  if (job?.state !== "sent") return reject(`task ${task.id} has nothing that migrates`);
+  return { ok: true, task: replaceJob(task, { ...job, nodeId, generation, progress: null, steps: mergeSteps(job, [step]) }) };
 }
 
-function claimEnded(task: Task, { again, error }: TaskEvent & { kind: "claim-ended" }, at: At): Reduced {
-  if (isStart(task)) {
-    if (placeOf(task)?.state === "waiting") return again ? { ok: true, task } : refused(`task ${task.id} has no claim that could end`);
+function onClaimEnded(task: Task, { again, error }: TaskEvent & { kind: "claim-ended" }, at: EventTime): ReduceResult {
+  if (isStartTask(task)) {
+    if (findPlaceJob(task)?.state === "waiting") return again ? { ok: true, task } : reject(`task ${task.id} has no claim that could end`);
     if (again && task.state !== "rolling-back") {
       // What was done under this claim needs no cleaning up that others cannot do.
       const jobs = task.jobs.map((job): Job => ({
@@ -215,10 +228,10 @@ function claimEnded(task: Task, { again, error }: TaskEvent & { kind: "claim-end
         state: "waiting",
         slot: null,
         progress: null,
-        error: job.error ?? (isSent(job) ? error : null),
+        error: job.error ?? (isDispatched(job) ? error : null),
         retryAtMs: 0,
       }));
-      return settled({ ...task, jobs }, at);
+      return finishIfDone({ ...task, jobs }, at);
     }
     const jobs = task.jobs.map((job): Job => ({
       ...job,
@@ -227,9 +240,9 @@ function claimEnded(task: Task, { again, error }: TaskEvent & { kind: "claim-end
       progress: null,
       endedAtMs: at.atMs,
     }));
-    return settled({ ...task, jobs, state: "rolling-back", error: task.error ?? error }, at);
+    return finishIfDone({ ...task, jobs, state: "rolling-back", error: task.error ?? error }, at);
   }
-  if (isEnd(task)) return alreadyOff(task, false, at);
+  if (isStopTask(task)) return onAlreadyOff(task, false, at);
   const jobs = task.jobs.map((job): Job => {
     const ended: Job = { ...job, slot: null, progress: null, endedAtMs: at.atMs, error: job.error ?? error };
     if (job.state === "sent" && job.begunBy !== null && !JOBS[job.name].repeatable) return { ...ended, state: "unknown" };
@@ -237,19 +250,19 @@ function claimEnded(task: Task, { again, error }: TaskEvent & { kind: "claim-end
     if (job.state === "undo-sent" || job.state === "undo-waiting") return { ...ended, state: "undone" };
     return job.state === "waiting" ? { ...job, state: "skipped" } : job;
   });
-  return settled({ ...task, jobs, state: "rolling-back", error: task.error ?? error }, at);
+  return finishIfDone({ ...task, jobs, state: "rolling-back", error: task.error ?? error }, at);
 }
 
-function abandoned(task: Task, error: TaskError, at: At): Reduced {
+function onAbandoned(task: Task, error: TaskError, at: EventTime): ReduceResult {
   const jobs = task.jobs.map((job): Job => {
-    if (job.state !== "waiting" && job.state !== "undo-waiting" && !isSent(job)) return job;
+    if (job.state !== "waiting" && job.state !== "undo-waiting" && !isDispatched(job)) return job;
     return { ...job, state: job.attempt === 0 ? "skipped" : "failed", slot: null, progress: null, endedAtMs: at.atMs, error };
   });
-  return settled({ ...task, jobs, state: "rolling-back", error: task.error ?? error }, at);
+  return finishIfDone({ ...task, jobs, state: "rolling-back", error: task.error ?? error }, at);
 }
 
-function alreadyOff(task: Task, cleaned: boolean, at: At): Reduced {
-  if (!isEnd(task)) return refused(`task ${task.id} does not turn anything off`);
+function onAlreadyOff(task: Task, cleaned: boolean, at: EventTime): ReduceResult {
+  if (!isStopTask(task)) return reject(`task ${task.id} does not turn anything off`);
   const jobs = task.jobs.map((job): Job => {
     if ((job.name === "unconfigure" && !cleaned) || (job.state !== "waiting" && job.state !== "sent")) return job;
     return {
@@ -265,12 +278,15 @@ function alreadyOff(task: Task, cleaned: boolean, at: At): Reduced {
   const cleaning = jobs.find((job) => job.name === "unconfigure");
   // The next jobs wait until these are done.
   if (cleaning?.state === "waiting")
-    return settled(started({ ...task, jobs: jobs.map((job) => (job.state === "skipped" ? { ...job, state: "done" } : job)) }, at), at);
-  return settled(started({ ...task, jobs }, at), at);
+    return finishIfDone(
+      markStarted({ ...task, jobs: jobs.map((job) => (job.state === "skipped" ? { ...job, state: "done" } : job)) }, at),
+      at,
+    );
+  return finishIfDone(markStarted({ ...task, jobs }, at), at);
 }
 
 /** No new job begins, and each job with an undo must be undone. */
-function backwards(task: Task, at: At): Task {
+function startRollback(task: Task, at: EventTime): Task {
   const jobs = task.jobs.map((job): Job => {
     const { undo, background } = JOBS[job.name];
     // A background job that is waiting for its VM's next node may be half done.
@@ -282,8 +298,8 @@ function backwards(task: Task, at: At): Task {
 }
 
 /** Ends the task if none of its jobs has anything left to do. */
-function settled(task: Task, at: At): Reduced {
-  const open = task.jobs.some((job) => job.state === "waiting" || job.state === "undo-waiting" || isSent(job));
+function finishIfDone(task: Task, at: EventTime): ReduceResult {
+  const open = task.jobs.some((job) => job.state === "waiting" || job.state === "undo-waiting" || isDispatched(job));
   if (open) return { ok: true, task };
   const has = (state: JobState): boolean => task.jobs.some((job) => job.state === state);
   const whole = task.jobs.every((job) => job.state === "done");
@@ -298,34 +314,34 @@ function settled(task: Task, at: At): Reduced {
   return { ok: true, task: { ...task, state, error, endedAtMs: at.atMs, endedRevision: at.revision } };
 }
 
-function started(task: Task, at: At): Task {
+function markStarted(task: Task, at: EventTime): Task {
   if (task.state !== "waiting") return task;
   return { ...task, state: "running", startedAtMs: at.atMs };
 }
 
-function sentJob(task: Task, path: string, attempt: number): Job | string {
-  const job = jobAt(task, path);
+function findDispatchedJob(task: Task, path: string, attempt: number): Job | string {
+  const job = findJob(task, path);
   if (job === undefined) return `task ${task.id} has no job ${path}`;
-  if (!isSent(job)) return `${name(task, job)} is ${job.state}: nobody is asked for it`;
-  return job.attempt === attempt ? job : `attempt ${attempt} of ${name(task, job)} is over: it is at ${job.attempt}`;
+  if (!isDispatched(job)) return `${jobLabel(task, job)} is ${job.state}: nobody is asked for it`;
+  return job.attempt === attempt ? job : `attempt ${attempt} of ${jobLabel(task, job)} is over: it is at ${job.attempt}`;
 }
 
 /** A step that is reported twice, because the first report may have been lost, is kept once. */
-function withSteps(job: Job, steps: readonly Step[]): Step[] {
+function mergeSteps(job: Job, steps: readonly Step[]): Step[] {
   const fresh = steps.filter(
     (step) => !job.steps.some(({ atMs, name: what, detail }) => atMs === step.atMs && what === step.name && detail === step.detail),
   );
   return fresh.length === 0 ? job.steps : [...job.steps, ...fresh].slice(-TASK_LIMITS.stepsPerJob);
 }
 
-function put(task: Task, job: Job): Task {
+function replaceJob(task: Task, job: Job): Task {
   return { ...task, jobs: task.jobs.map((other) => (other.path === job.path ? job : other)) };
 }
 
-function name(task: Task, job: Job): string {
+function jobLabel(task: Task, job: Job): string {
   return `job ${job.path} (${job.name}) of task ${task.id}`;
 }
 
-function refused(why: string): Reduced {
+function reject(why: string): ReduceResult {
   return { ok: false, why };
 }

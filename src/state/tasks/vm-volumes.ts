@@ -1,9 +1,9 @@
 /** Creates, detaches and deletes the rows of a VM's volumes as the VM changes. */
 import { deriveVolumeId } from "../../model/storage/volume-names.ts";
-import { diskVolumeId, nodeOf, referenceTo, volumesOf, type Volume } from "../../model/storage/volume.ts";
+import { diskVolumeId, volumeNodeId, volumeReference, buildVmVolumes, type Volume } from "../../model/storage/volume.ts";
 import { isWritten } from "../../model/storage/written.ts";
-import { definitionsOf, type Vm } from "../../model/vm.ts";
-import { HARDENED_LEVEL } from "../levels.ts";
+import { listDefinitions, type Vm } from "../../model/vm.ts";
+import { LEVEL_5 } from "../levels.ts";
 import type { Transaction } from "../transaction.ts";
 
 /** @param key distinguishes the volumes that one command creates */
@@ -13,22 +13,22 @@ export function newVolumeId(tx: Transaction, key: string): string {
 }
 
 export function addVolumes(tx: Transaction, vm: Vm): void {
-  for (const volume of volumesOf(vm, tx.atMs, tx.index)) {
+  for (const volume of buildVmVolumes(vm, tx.atMs, tx.index)) {
     const isTaken = tx.get("volumes", volume.id) !== undefined;
-    if (volume.inPlace === true) keepRemoved(tx, referenceTo(volume));
+    if (volume.inPlace === true) retainRemovedDisk(tx, volumeReference(volume));
     // If the file is known already, as an image or from another VM, it has a row.
-    if (volume.inPlace === true ? tx.state.volumes.named(referenceTo(volume)).length > 0 : isTaken) continue;
+    if (volume.inPlace === true ? tx.state.volumes.findByReference(volumeReference(volume)).length > 0 : isTaken) continue;
     // The VM had another file there, which other VMs use still.
     const freeId = isTaken ? `${volume.id}-${tx.index}` : volume.id;
-    const id = volume.inPlace === true && tx.hasLevel(HARDENED_LEVEL) ? newVolumeId(tx, volume.id) : freeId;
-    const [source] = volume.source === "" ? [] : tx.state.volumes.named(volume.source);
+    const id = volume.inPlace === true && tx.hasLevel(LEVEL_5) ? newVolumeId(tx, volume.id) : freeId;
+    const [source] = volume.source === "" ? [] : tx.state.volumes.findByReference(volume.source);
     tx.put("volumes", id, { ...volume, id, sizeBytes: volume.sizeBytes ?? source?.sizeBytes ?? null });
   }
 }
 
 /** A VM uses a disk that was removed from one. It is an ordinary volume again, and is not deleted by itself. */
-function keepRemoved(tx: Transaction, reference: string): void {
-  for (const { removed, ...volume } of tx.state.volumes.named(reference))
+function retainRemovedDisk(tx: Transaction, reference: string): void {
+  for (const { removed, ...volume } of tx.state.volumes.findByReference(reference))
     if (removed !== undefined) tx.put("volumes", volume.id, { ...volume, revision: tx.index });
 }
 
@@ -44,11 +44,11 @@ export function resizeVolumes(tx: Transaction, vm: Vm): void {
 
 /** The VM was changed. A disk of its own that it does not have any more is kept for a while, unless it was never made. */
 export function forgetVolumes(tx: Transaction, before: Vm, after: Vm): void {
-  const all = (vm: Vm): Volume[] => definitionsOf(vm).flatMap((definition) => volumesOf({ ...vm, definition }, tx.atMs, tx.index));
-  const kept = new Set(all(after).map(referenceTo));
+  const all = (vm: Vm): Volume[] => listDefinitions(vm).flatMap((definition) => buildVmVolumes({ ...vm, definition }, tx.atMs, tx.index));
+  const kept = new Set(all(after).map(volumeReference));
   for (const volume of all(before)) {
-    if (kept.has(referenceTo(volume))) continue;
-    if (volume.vmId === null) forget(tx, before, referenceTo(volume));
+    if (kept.has(volumeReference(volume))) continue;
+    if (volume.vmId === null) forgetVolume(tx, before, volumeReference(volume));
     else detach(tx, before, volume.id);
   }
 }
@@ -58,19 +58,19 @@ function detach(tx: Transaction, vm: Vm, volumeId: string): void {
   if (volume === undefined || volume.vmId !== vm.id) return;
   if (volume.state === "planned") return tx.put("volumes", volumeId, null);
   const { name } = vm.definition;
-  const nodeId = nodeOf(tx.state, { ...volume, vmId: vm.id });
-  const row: Volume = { ...volume, vmId: null, nodeId, ...(tx.hasLevel(HARDENED_LEVEL) ? { lastVmId: vm.id } : {}), revision: tx.index };
+  const nodeId = volumeNodeId(tx.state, { ...volume, vmId: vm.id });
+  const row: Volume = { ...volume, vmId: null, nodeId, ...(tx.hasLevel(LEVEL_5) ? { lastVmId: vm.id } : {}), revision: tx.index };
   if (volume.standalone !== true) {
     tx.put("volumes", volumeId, { ...row, removed: { vm: name, atMs: tx.atMs } });
-    return tx.emit("vm.disk", vm.id, name, `its disk ${referenceTo(volume)} was removed and is in the trash`);
+    return tx.emit("vm.disk", vm.id, name, `its disk ${volumeReference(volume)} was removed and is in the trash`);
   }
   const isLost = tx.get("nodes", nodeId ?? "")?.state === "removed";
   tx.put("volumes", volumeId, isLost ? null : row);
-  tx.emit("vm.disk", vm.id, name, `volume ${referenceTo(volume)} was ${isLost ? "lost with its node" : "detached"}`);
+  tx.emit("vm.disk", vm.id, name, `volume ${volumeReference(volume)} was ${isLost ? "lost with its node" : "detached"}`);
 }
 
 /** The VM's disks were prepared, or this was undone. Disks to which a guest may have written stay. */
-export function volumesPrepared(tx: Transaction, vm: Vm, areThere: boolean): void {
+export function setVolumesPrepared(tx: Transaction, vm: Vm, areThere: boolean): void {
   for (const disk of vm.definition.disks) {
     const volume = tx.get("volumes", diskVolumeId(vm.id, disk));
     if (volume === undefined || volume.vmId !== vm.id || volume.standalone === true) continue;
@@ -81,17 +81,17 @@ export function volumesPrepared(tx: Transaction, vm: Vm, areThere: boolean): voi
 
 /** The VM is deleted, with everything that was made for it. Files that it used in place are forgotten if no other VM uses them. */
 export function removeVolumes(tx: Transaction, vm: Vm): void {
-  for (const volume of volumesOf(vm, tx.atMs, tx.index)) {
+  for (const volume of buildVmVolumes(vm, tx.atMs, tx.index)) {
     const row = tx.get("volumes", volume.id);
-    if (volume.vmId !== vm.id) forget(tx, vm, referenceTo(volume));
+    if (volume.vmId !== vm.id) forgetVolume(tx, vm, volumeReference(volume));
     else if (row?.standalone === true) detach(tx, vm, row.id);
     else if (row !== undefined) tx.put("volumes", volume.id, null);
   }
 }
 
-function forget(tx: Transaction, { id: vmId }: Vm, reference: string): void {
+function forgetVolume(tx: Transaction, { id: vmId }: Vm, reference: string): void {
   const uses = (vm: Vm): boolean =>
-    vm.id !== vmId && definitionsOf(vm).some(({ disks }) => disks.some((disk) => !disk.clone && disk.source === reference));
+    vm.id !== vmId && listDefinitions(vm).some(({ disks }) => disks.some((disk) => !disk.clone && disk.source === reference));
   if ([...tx.state.vms.values()].some(uses)) return;
-  for (const volume of tx.state.volumes.named(reference)) if (volume.inPlace === true) tx.put("volumes", volume.id, null);
+  for (const volume of tx.state.volumes.findByReference(reference)) if (volume.inPlace === true) tx.put("volumes", volume.id, null);
 }

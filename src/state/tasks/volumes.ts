@@ -1,34 +1,35 @@
 /** How the progress of a volume's task changes the volume's row. */
-import { referenceTo, sourceText, type Volume, type VolumeFacts } from "../../model/storage/volume.ts";
+import { volumeReference, formatSource, type Volume, type VolumeMetadata } from "../../model/storage/volume.ts";
 import type { Task } from "../../model/task/task.ts";
 import type { Transaction } from "../transaction.ts";
 
 /** The node that has made the volume reports what it is. */
-export function volumeMade(tx: Transaction, { object }: Task, facts: VolumeFacts | undefined): void {
+export function onVolumeCreated(tx: Transaction, { object }: Task, facts: VolumeMetadata | undefined): void {
   const volume = tx.get("volumes", object.id);
   if (volume !== undefined && facts !== undefined) tx.put("volumes", volume.id, { ...volume, ...facts, revision: tx.index });
 }
 
 /** A volume without data has no row: neither if the data did not arrive, nor if they were deleted. */
-export function volumeTaskEnded(tx: Transaction, { action, state, object }: Task): void {
+export function onVolumeTaskEnded(tx: Transaction, { action, state, object }: Task): void {
   const volume = tx.get("volumes", object.id);
   if (volume === undefined) return;
   const isThere = (action !== "delete-volume") === (state === "done");
   if (isThere) {
     tx.put("volumes", volume.id, { ...volume, state: "ready", revision: tx.index });
-    if (action !== "delete-volume") tx.emit("volume.created", volume.id, referenceTo(volume), `copied from ${sourceText(volume.source)}`);
+    if (action !== "delete-volume")
+      tx.emit("volume.created", volume.id, volumeReference(volume), `copied from ${formatSource(volume.source)}`);
     return;
   }
   tx.put("volumes", volume.id, null);
-  if (action === "delete-volume") tx.emit("volume.deleted", volume.id, referenceTo(volume), "deleted");
+  if (action === "delete-volume") tx.emit("volume.deleted", volume.id, volumeReference(volume), "deleted");
 }
 
 /** The rows of the copies that a move of disks is making. */
-export function copiesOf(tx: Transaction, { uses = [] }: Task): Volume[] {
+export function listMoveCopies(tx: Transaction, { uses = [] }: Task): Volume[] {
   return uses.flatMap(({ id }) => tx.get("volumes", id) ?? []).filter(({ state }) => state === "making");
 }
 
 /** The copies are the VM's disks now, which have their rows; or they were deleted. */
-export function moveEnded(tx: Transaction, task: Task): void {
-  for (const { id } of copiesOf(tx, task)) tx.put("volumes", id, null);
+export function onDiskMoveEnded(tx: Transaction, task: Task): void {
+  for (const { id } of listMoveCopies(tx, task)) tx.put("volumes", id, null);
 }

@@ -1,10 +1,10 @@
 /** The connection of a console's window to its VM, wherever that runs. */
 import { signal } from "@preact/signals";
 import type { CreateConsoleTicketResponse__Output } from "../../gen/roost/v1/console.ts";
-import { Refusal, send } from "../api.ts";
+import { ApiError, send } from "../api.ts";
 
 /** What the window can do with a console, be it text or a screen. */
-export interface Guest {
+export interface ConsoleView {
   /** Types a text as keys. */
   paste(text: string): void;
   /** Combinations that a browser does not pass on, by what is printed on the keys. */
@@ -13,16 +13,16 @@ export interface Guest {
 }
 
 /** What roost says: where the VM is and who else looks at it, what it waits for, or why there is no console. */
-export const said = signal("");
+export const statusMessage = signal("");
 /** True: it is not connected again by itself. */
-export const isOver = signal(false);
+export const isClosed = signal(false);
 
 /** How the server ends a connection (docs/console.md). After all other codes it is worth another try. */
-const ENDED = 1000;
-const REFUSED = 4000;
-const AGAIN_MS = 2_000;
+const CLOSE_NORMAL = 1000;
+const CLOSE_REJECTED = 4000;
+const RECONNECT_MS = 2_000;
 
-interface Door {
+interface ConsoleTarget {
   vm: string;
   kind: "serial" | "vnc";
   /** Given when the window shows something else. */
@@ -35,14 +35,17 @@ interface Door {
  * Connects, and again after each loss, until the VM is off or the cluster refuses it.
  * @param use gets each connection before anything has come. It is told binary messages only.
  */
-export async function keepConnected({ vm, kind, signal, after = () => "" }: Door, use: (socket: WebSocket) => void): Promise<void> {
-  isOver.value = false;
+export async function keepConnected(
+  { vm, kind, signal, after = () => "" }: ConsoleTarget,
+  use: (socket: WebSocket) => void,
+): Promise<void> {
+  isClosed.value = false;
   while (!signal.aborted) {
     const end = await connectOnce();
     if (signal.aborted) return;
-    if (end.said !== "") said.value = end.said;
-    if (end.isOver) return void (isOver.value = true);
-    await new Promise((done) => setTimeout(done, AGAIN_MS));
+    if (end.said !== "") statusMessage.value = end.said;
+    if (end.isOver) return void (isClosed.value = true);
+    await new Promise((done) => setTimeout(done, RECONNECT_MS));
   }
 
   async function connectOnce(): Promise<{ said: string; isOver: boolean }> {
@@ -50,12 +53,12 @@ export async function keepConnected({ vm, kind, signal, after = () => "" }: Door
       const path = `/vms/${encodeURIComponent(vm)}/console-tickets`;
       const { ticket } = await send<CreateConsoleTicketResponse__Output>("POST", path, { kind, resumeAfter: after() });
       const { code, reason } = await closed(new WebSocket(`wss://${location.host}/v1/console?ticket=${ticket}`));
-      if (code === REFUSED) return { said: reason, isOver: true };
+      if (code === CLOSE_REJECTED) return { said: reason, isOver: true };
       // A serial console follows the VM by itself, so its end is that of the VM. A screen also ends when the VM moves.
-      if (code === ENDED) return { said: "", isOver: kind === "serial" };
+      if (code === CLOSE_NORMAL) return { said: "", isOver: kind === "serial" };
       return { said: `${reason || "the connection was lost"}: trying again`, isOver: false };
     } catch (error) {
-      if (!(error instanceof Refusal)) throw error;
+      if (!(error instanceof ApiError)) throw error;
       const isFinal = error.status >= 400 && error.status < 500;
       return { said: isFinal ? `${error.message} ${error.hint}` : `${error.message} Trying again`, isOver: isFinal };
     }
@@ -66,7 +69,7 @@ export async function keepConnected({ vm, kind, signal, after = () => "" }: Door
     socket.addEventListener("message", (event: MessageEvent<string | ArrayBuffer>) => {
       if (typeof event.data !== "string") return;
       event.stopImmediatePropagation();
-      said.value = (JSON.parse(event.data) as { status: string }).status;
+      statusMessage.value = (JSON.parse(event.data) as { status: string }).status;
     });
     const leave = (): void => socket.close();
     signal.addEventListener("abort", leave, { once: true });

@@ -3,7 +3,7 @@
 /** Titles and other strings, colours and moves of the cursor, short sequences, and single controls but for tab and the ends of lines (ECMA-48). */
 // oxlint-disable-next-line no-control-regex
 const CONTROLS = /\x1b[\]P][^\x07\x1b\n]*\x07?|\x1b\[[0-?]*[ -/]*[@-~]|\x1b[ -/]*[0-~]|[\x00-\x08\x0b\x0c\x0e-\x1f\x7f]/g;
-const MOST_COLUMNS = 240;
+const MAX_COLUMNS = 240;
 
 export function lastLines(printed: string, most: number): string {
   return printed
@@ -12,6 +12,6 @@ export function lastLines(printed: string, most: number): string {
     .map((line) => line.split("\r").findLast((part) => part.trim() !== "") ?? "")
     .filter((line) => line !== "")
     .slice(-most)
-    .map((line) => line.slice(0, MOST_COLUMNS))
+    .map((line) => line.slice(0, MAX_COLUMNS))
     .join("\n");
 }

@@ -1,7 +1,7 @@
 /** The VM's screen, with keyboard and pointer. */
 // @ts-expect-error: noVNC has no types. What is used of it is in `Screen`.
 import Rfb from "@novnc/novnc";
-import { type Guest, keepConnected, said } from "./connection.ts";
+import { type ConsoleView, keepConnected, statusMessage } from "./connection.ts";
 
 interface Screen {
   /** Fits the picture into the window. */
@@ -37,7 +37,7 @@ const SHIFTED = /[A-Z~!@#$%^&*()_+{}|:"<>?]/;
 /** A guest's keyboard remembers only 16 keys that were not read yet. */
 const KEY_MS = 20;
 
-export function open(place: HTMLElement, vm: string, signal: AbortSignal): Guest {
+export function open(place: HTMLElement, vm: string, signal: AbortSignal): ConsoleView {
   let screen: Screen | null = null;
   void keepConnected({ vm, kind: "vnc", signal }, (socket) => {
     screen = new RfbScreen(place, socket);
@@ -50,7 +50,7 @@ export function open(place: HTMLElement, vm: string, signal: AbortSignal): Guest
   };
   const type = async (text: string): Promise<void> => {
     const strange = new Set(text.match(/[^\r\n\t -~]/gu));
-    if (strange.size > 0) return void (said.value = `nothing was pasted: a US keyboard has no ${[...strange].join(" ")}`);
+    if (strange.size > 0) return void (statusMessage.value = `nothing was pasted: a US keyboard has no ${[...strange].join(" ")}`);
     for (const character of text.replaceAll("\r\n", "\n")) {
       if (signal.aborted) return;
       const key = character === "\n" ? KEY.Enter : character === "\t" ? KEY.Tab : character.charCodeAt(0);

@@ -2,15 +2,15 @@
 import { effect } from "@preact/signals";
 import { FitAddon } from "@xterm/addon-fit";
 import { Terminal } from "@xterm/xterm";
-import { type Guest, keepConnected, said } from "./connection.ts";
+import { type ConsoleView, keepConnected, statusMessage } from "./connection.ts";
 
 /** By so many of the last bytes the place is found again after a lost connection. */
-const PLACE_BYTES = 256;
+const RESUME_MARKER_BYTES = 256;
 /** The server takes messages of at most 256 KiB. */
 const MESSAGE_BYTES = 64 * 1024;
 const SCROLLBACK_LINES = 10_000;
 
-export function open(place: HTMLElement, vm: string, signal: AbortSignal): Guest {
+export function open(place: HTMLElement, vm: string, signal: AbortSignal): ConsoleView {
   const { color, backgroundColor, fontFamily } = getComputedStyle(place.parentElement ?? place);
   const terminal = new Terminal({
     theme: { foreground: color, background: backgroundColor, cursor: color },
@@ -26,7 +26,7 @@ export function open(place: HTMLElement, vm: string, signal: AbortSignal): Guest
   sizes.observe(place);
   // A program that draws on the whole window would not expect another line in it.
   const stop = effect(() => {
-    const line = said.value;
+    const line = statusMessage.value;
     if (line !== "" && terminal.buffer.active.type === "normal") terminal.write(`\r\n\u001b[2m── ${line} ──\u001b[0m\r\n`);
   });
   signal.addEventListener("abort", () => {
@@ -54,7 +54,7 @@ export function open(place: HTMLElement, vm: string, signal: AbortSignal): Guest
     socket = next;
     next.addEventListener("message", ({ data }: MessageEvent<ArrayBuffer>) => {
       const bytes = new Uint8Array(data);
-      last = [...last, ...bytes.subarray(-PLACE_BYTES)].slice(-PLACE_BYTES);
+      last = [...last, ...bytes.subarray(-RESUME_MARKER_BYTES)].slice(-RESUME_MARKER_BYTES);
       terminal.write(bytes);
     });
   });

@@ -2,7 +2,7 @@
 import type { CreateUserTokenResponse__Output, User__Output } from "../../gen/roost/v1/user.ts";
 import { roost } from "../shell.ts";
 import { caller } from "../store.ts";
-import { deletion, editedPairs, form, type Form, pairsIn, pairTexts } from "./form.ts";
+import { deleteForm, diffPairs, form, type Form, parsePairs, formatPairs } from "./form.ts";
 
 const ROLE = {
   label: "Role in the whole cluster",
@@ -20,10 +20,10 @@ export function createUser(isFirst: boolean): Form {
     call: ({ name, role, vdcs }) => ({
       method: "POST",
       path: "/users",
-      body: { name, grants: { role: role === "none" ? "" : role, vdcs: pairsIn("vdcs", vdcs) } },
+      body: { name, grants: { role: role === "none" ? "" : role, vdcs: parsePairs("vdcs", vdcs) } },
     }),
     command: ({ name, role, vdcs }) =>
-      roost(["user", "create", name], { role: role !== "none" && role, vdc: pairTexts(pairsIn("vdcs", vdcs)) }),
+      roost(["user", "create", name], { role: role !== "none" && role, vdc: formatPairs(parsePairs("vdcs", vdcs)) }),
     next: ({ user }: { user: User__Output }) => setPassword(user),
   });
 }
@@ -31,7 +31,7 @@ export function createUser(isFirst: boolean): Form {
 export function changeRoles({ id, name, grants }: User__Output): Form {
   const before = grants?.vdcs ?? {};
   const changed = (text: string): Record<string, string> => {
-    const { set, removed } = editedPairs("vdcs", before, text);
+    const { set, removed } = diffPairs("vdcs", before, text);
     return { ...set, ...Object.fromEntries(removed.map((vdc) => [vdc, "none"])) };
   };
   return form({
@@ -39,9 +39,9 @@ export function changeRoles({ id, name, grants }: User__Output): Form {
     about: "They hold from the user's next call on.",
     verb: "Change the roles",
     edits: true,
-    fields: { role: { ...ROLE, value: grants?.role || "none" }, vdcs: { ...VDCS, value: pairTexts(before).join(", ") } },
+    fields: { role: { ...ROLE, value: grants?.role || "none" }, vdcs: { ...VDCS, value: formatPairs(before).join(", ") } },
     call: ({ role, vdcs }) => ({ method: "PATCH", path: `/users/${id}`, body: { grants: { role, vdcs: changed(vdcs) } } }),
-    command: ({ role, vdcs }) => roost(["user", "set", name], { role, vdc: pairTexts(changed(vdcs)) }),
+    command: ({ role, vdcs }) => roost(["user", "set", name], { role, vdc: formatPairs(changed(vdcs)) }),
   });
 }
 
@@ -77,7 +77,7 @@ export function createToken(user: User__Output): Form {
     },
     call: ({ name, days }) => ({ method: "POST", path: `/users/${user.id}/tokens`, body: { name, ttlMs: Number(days) * DAY_MS } }),
     command: ({ name, days }) => roost(["user", "token", "create", name], { user: user.name, ttl: days !== "" && `${days}d` }),
-    shows: ({ token, info }: CreateUserTokenResponse__Output) => ({
+    oneTimeSecret: ({ token, info }: CreateUserTokenResponse__Output) => ({
       about: `It is shown only this once, and is good until ${new Date(info?.expiresAtMs ?? 0).toLocaleString("en-GB")}.`,
       text: token,
     }),
@@ -109,5 +109,9 @@ export function revokeAccess({ id, name, tokens }: User__Output): Form {
 }
 
 export function deleteUser({ id, name }: User__Output): Form {
-  return deletion(`user ${name}`, "The user's sessions, tokens and certificates end. VMs stay.", `/users/${id}`, ["user", "delete", name]);
+  return deleteForm(`user ${name}`, "The user's sessions, tokens and certificates end. VMs stay.", `/users/${id}`, [
+    "user",
+    "delete",
+    name,
+  ]);
 }

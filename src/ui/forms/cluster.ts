@@ -2,7 +2,7 @@
 import { formatSetting } from "../../base/units.ts";
 import type { Setting__Output } from "../../gen/roost/v1/cluster.ts";
 import { roost } from "../shell.ts";
-import { form, type Form, question } from "./form.ts";
+import { form, type Form, confirmForm } from "./form.ts";
 
 export function changeSetting({ key, value, description: about, expected }: Setting__Output): Form {
   return form({
@@ -18,10 +18,10 @@ export function changeSetting({ key, value, description: about, expected }: Sett
 
 export function resetSetting({ key, description: about, defaultValue }: Setting__Output): Form {
   const call = { method: "PATCH", path: `/settings/${encodeURIComponent(key)}`, body: { reset: true } };
-  return question(`Set ${key} back to ${formatSetting(key, defaultValue) || "its default"}`, about, call, ["settings", "reset", key]);
+  return confirmForm(`Set ${key} back to ${formatSetting(key, defaultValue) || "its default"}`, about, call, ["settings", "reset", key]);
 }
 
 export function cancelTask(id: string): Form {
   const call = { method: "POST", path: `/tasks/${id}/cancel`, body: {} };
-  return question(`Cancel and undo ${id}`, "What it has done so far is undone, the last step first.", call, ["task", "cancel", id]);
+  return confirmForm(`Cancel and undo ${id}`, "What it has done so far is undone, the last step first.", call, ["task", "cancel", id]);
 }

@@ -1,5 +1,5 @@
 /** What a form is: fields, and the call that their values make. parts/form-dialog.tsx draws it, with its plan, its faults and the same as text (WEB-9). */
-import { pairOf } from "../../base/pair.ts";
+import { parseKeyValue } from "../../base/pair.ts";
 import { roost } from "../shell.ts";
 
 export interface FormField {
@@ -49,11 +49,11 @@ export interface Form<Key extends string = string> {
   /** What stands in the fields at first, as if somebody had typed it. */
   typed?: Record<string, string>;
   /** A text of the answer that is shown only this once. */
-  shows?(answer: never): { about: string; text: string };
+  oneTimeSecret?(answer: never): { about: string; text: string };
   /** The form that is opened when it is done. */
   next?(answer: never): Form;
   /** The page that is opened when it is done. */
-  leadsTo?(values: Record<Key, string>): string;
+  redirectTo?(values: Record<Key, string>): string;
 }
 
 /** Only gives the values the keys of the fields. */
@@ -62,13 +62,13 @@ export function form<Key extends string>(whole: Form<Key>): Form {
 }
 
 /** A form without fields, whose title is also on its button. */
-export function question(title: string, about: string, call: Call, words: readonly string[]): Form {
+export function confirmForm(title: string, about: string, call: Call, words: readonly string[]): Form {
   return { title, about, verb: title, fields: {}, call: () => call, command: () => roost(words) };
 }
 
 /** @param what `image debian` */
-export function deletion(what: string, about: string, path: string, words: readonly string[]): Form {
-  return { ...question(`Delete ${what}`, about, { method: "DELETE", path }, words), isFinal: true };
+export function deleteForm(what: string, about: string, path: string, words: readonly string[]): Form {
+  return { ...confirmForm(`Delete ${what}`, about, { method: "DELETE", path }, words), isFinal: true };
 }
 
 export function choices(values: readonly string[]): Record<string, string> {
@@ -76,7 +76,7 @@ export function choices(values: readonly string[]): Record<string, string> {
 }
 
 /** `a, b` */
-export function listIn(text: string): string[] {
+export function parseList(text: string): string[] {
   return text
     .split(",")
     .map((one) => one.trim())
@@ -84,21 +84,21 @@ export function listIn(text: string): string[] {
 }
 
 /** `a=1, b=2`. A comma that is not followed by a key belongs to the value. */
-export function pairsIn(field: string, text: string): Record<string, string> {
-  return text === "" ? {} : Object.fromEntries(text.split(/\s*,\s*(?=[^\s,=]+=)/).map((pair) => pairOf(field, pair)));
+export function parsePairs(field: string, text: string): Record<string, string> {
+  return text === "" ? {} : Object.fromEntries(text.split(/\s*,\s*(?=[^\s,=]+=)/).map((pair) => parseKeyValue(field, pair)));
 }
 
-export function pairTexts(pairs: Readonly<Record<string, string>>): string[] {
+export function formatPairs(pairs: Readonly<Record<string, string>>): string[] {
   return Object.entries(pairs).map(([key, value]) => `${key}=${value}`);
 }
 
 /** What somebody has made of these pairs by editing their text. */
-export function editedPairs(
+export function diffPairs(
   field: string,
   before: Readonly<Record<string, string>>,
   text: string,
 ): { set: Record<string, string>; removed: string[] } {
-  const now = text === pairTexts(before).join(", ") ? before : pairsIn(field, text);
+  const now = text === formatPairs(before).join(", ") ? before : parsePairs(field, text);
   return {
     set: Object.fromEntries(Object.entries(now).filter(([key, value]) => before[key] !== value)),
     removed: Object.keys(before).filter((key) => !Object.hasOwn(now, key)),

@@ -3,11 +3,11 @@ import type { CreateTokenResponse__Output } from "../../gen/roost/v1/cluster.ts"
 import type { ListFencingResponse__Output } from "../../gen/roost/v1/node.ts";
 import type { AdoptVmResponse__Output } from "../../gen/roost/v1/vm.ts";
 import { read } from "../api.ts";
-import { isGone } from "../node-state.ts";
+import { isNodeDown } from "../node-state.ts";
 import { roost } from "../shell.ts";
 import type { Node } from "../store.ts";
-import { count, memory } from "../text.ts";
-import { editedPairs, form, type Form, pairTexts, question } from "./form.ts";
+import { pluralize, formatMemory } from "../text.ts";
+import { diffPairs, form, type Form, formatPairs, confirmForm } from "./form.ts";
 
 export function addNode(): Form {
   return form({
@@ -26,7 +26,7 @@ export function addNode(): Form {
     command: ({ zone, voter }) =>
       roost(["token", "create"], { zone: zone !== "" && zone, voter: voter === "yes", "no-voter": voter === "no" }),
     plan: null,
-    shows: ({ token, warnings }: CreateTokenResponse__Output) => ({
+    oneTimeSecret: ({ token, warnings }: CreateTokenResponse__Output) => ({
       about: ["Install roost on the new host, and type “roost join” there. It asks for this token.", ...warnings].join(" "),
       text: token,
     }),
@@ -42,11 +42,11 @@ export function changeNode(node: Node): Form {
     edits: true,
     fields: {
       zone: { label: "Zone", value: node.zone },
-      labels: { label: "Labels", value: pairTexts(node.labels).join(", "), placeholder: "rack=r1, disk=ssd", faults: /label/i },
+      labels: { label: "Labels", value: formatPairs(node.labels).join(", "), placeholder: "rack=r1, disk=ssd", faults: /label/i },
       voter: { label: "May vote", value: mayVote, options: { yes: "Yes", no: "No" } },
     },
     call({ zone, labels, voter }) {
-      const { set, removed } = editedPairs("labels", node.labels, labels);
+      const { set, removed } = diffPairs("labels", node.labels, labels);
       return {
         method: "PATCH",
         path: `/nodes/${node.id}`,
@@ -54,10 +54,10 @@ export function changeNode(node: Node): Form {
       };
     },
     command({ zone, labels, voter }) {
-      const { set, removed } = editedPairs("labels", node.labels, labels);
+      const { set, removed } = diffPairs("labels", node.labels, labels);
       return roost(["node", "set", node.name], {
         zone,
-        label: [...pairTexts(set), ...removed.map((key) => `${key}-`)],
+        label: [...formatPairs(set), ...removed.map((key) => `${key}-`)],
         ...(voter === mayVote ? {} : { voter: voter === "yes", "no-voter": voter === "no" }),
       });
     },
@@ -66,12 +66,12 @@ export function changeNode(node: Node): Form {
 
 export function enableNode(name: string): Form {
   const call = { method: "POST", path: `/nodes/${name}/enable`, body: {} };
-  return question(`Let ${name} take new VMs`, "VMs that wait may start there.", call, ["node", "enable", name]);
+  return confirmForm(`Let ${name} take new VMs`, "VMs that wait may start there.", call, ["node", "enable", name]);
 }
 
 export function undrainNode(name: string): Form {
   const call = { method: "POST", path: `/nodes/${name}/undrain`, body: {} };
-  return question(`Use ${name} again`, "Its drain ends. VMs that have left do not come back.", call, ["node", "undrain", name]);
+  return confirmForm(`Use ${name} again`, "Its drain ends. VMs that have left do not come back.", call, ["node", "undrain", name]);
 }
 
 export async function fenceNode({ id, name }: Node): Promise<Form> {
@@ -91,7 +91,7 @@ export async function fenceNode({ id, name }: Node): Promise<Form> {
 }
 
 export function removeNode(node: Node): Form {
-  const dead = isGone(node);
+  const dead = isNodeDown(node);
   const options = { kept: "Only if no VM loses anything", lost: "I have seen that the machine is off: give up what only it has" };
   return {
     title: `Remove ${node.name}`,
@@ -102,7 +102,7 @@ export function removeNode(node: Node): Form {
     fields: dead ? { vms: { label: "How", options, isWide: true } } : {},
     call: ({ vms }) => ({ method: "DELETE", path: `/nodes/${node.id}?dead=${dead}&confirmed=${vms === "lost"}` }),
     command: ({ vms }) => roost(["node", "remove", node.name], { dead, confirmed: vms === "lost" }),
-    leadsTo: () => "/nodes",
+    redirectTo: () => "/nodes",
   };
 }
 
@@ -117,8 +117,8 @@ export function adoptVm(node: Node, domain: string): Form {
     command: ({ name }) => roost(["vm", "adopt", domain], { node: node.name, name }),
     plan({ vm, notes }: AdoptVmResponse__Output) {
       const { cpus = 0, memoryMib = 0, disks = [] } = vm?.definition ?? {};
-      return [`It has ${count(cpus, "CPU")}, ${memory(memoryMib)} and ${count(disks.length, "disk")}.`, ...notes];
+      return [`It has ${pluralize(cpus, "CPU")}, ${formatMemory(memoryMib)} and ${pluralize(disks.length, "disk")}.`, ...notes];
     },
-    leadsTo: ({ name }) => `/vms?q=${encodeURIComponent(name)}`,
+    redirectTo: ({ name }) => `/vms?q=${encodeURIComponent(name)}`,
   });
 }

@@ -4,51 +4,51 @@ import type { Remedy__Output } from "../../gen/roost/v1/common.ts";
 import type { GetNodeResponse__Output } from "../../gen/roost/v1/node.ts";
 import type { GetVmResponse__Output, ListTrashResponse__Output } from "../../gen/roost/v1/vm.ts";
 import type { RemedyCommand } from "../../model/remedy.ts";
-import { read, Refusal } from "../api.ts";
+import { read, ApiError } from "../api.ts";
 import type { Node, Vm } from "../store.ts";
 import { cancelTask, changeSetting } from "./cluster.ts";
-import { type Form, pairTexts } from "./form.ts";
+import { type Form, formatPairs } from "./form.ts";
 import { addNode, changeNode, enableNode, fenceNode, removeNode, undrainNode } from "./node.ts";
 import { setPolicyEnabled } from "./policy.ts";
 import { createResource, deleteResource } from "./resource.ts";
 import { emptyTrash, moveVm, startVm, stopVm, unpauseVm } from "./vm-life.ts";
 import { changeVm, moveDisks, replaceDisk } from "./vm.ts";
 
-function there<Thing>(thing: Thing | null | undefined): Thing {
-  if (thing === null || thing === undefined) throw new Refusal(404, "What it is about is not there any more.", {});
+function required<Thing>(thing: Thing | null | undefined): Thing {
+  if (thing === null || thing === undefined) throw new ApiError(404, "What it is about is not there any more.", {});
   return thing;
 }
 
 type Opener = (name: string, remedy: Remedy__Output) => Form | Promise<Form>;
 
 /** The fields of these forms have the names of the command's options. */
-function ofVm(formOf: (vm: Vm) => Form | Promise<Form>): Opener {
+function vmOpener(formOf: (vm: Vm) => Form | Promise<Form>): Opener {
   return async (name, { options }) => ({
-    ...(await formOf(there((await read<GetVmResponse__Output>(`/vms/${name}`)).vm))),
+    ...(await formOf(required((await read<GetVmResponse__Output>(`/vms/${name}`)).vm))),
     typed: options,
   });
 }
 
-function ofNode(formOf: (node: Node, remedy: Remedy__Output) => Form | Promise<Form>): Opener {
-  return async (name, remedy) => formOf(there((await read<GetNodeResponse__Output>(`/nodes/${name}`)).node), remedy);
+function nodeOpener(formOf: (node: Node, remedy: Remedy__Output) => Form | Promise<Form>): Opener {
+  return async (name, remedy) => formOf(required((await read<GetNodeResponse__Output>(`/nodes/${name}`)).node), remedy);
 }
 
 const OPENERS: Readonly<Record<RemedyCommand, Opener>> = {
-  "vm start": ofVm(startVm),
-  "vm shutdown": ofVm(stopVm),
-  "vm unpause": ofVm(unpauseVm),
-  "vm migrate": ofVm(moveVm),
-  "vm move-disks": ofVm(moveDisks),
-  "vm set": ofVm(changeVm),
-  "vm replace-disk": ofVm(replaceDisk),
-  "node fence": ofNode(fenceNode),
-  "node remove": ofNode(removeNode),
+  "vm start": vmOpener(startVm),
+  "vm shutdown": vmOpener(stopVm),
+  "vm unpause": vmOpener(unpauseVm),
+  "vm migrate": vmOpener(moveVm),
+  "vm move-disks": vmOpener(moveDisks),
+  "vm set": vmOpener(changeVm),
+  "vm replace-disk": vmOpener(replaceDisk),
+  "node fence": nodeOpener(fenceNode),
+  "node remove": nodeOpener(removeNode),
   "node enable": enableNode,
   "node undrain": undrainNode,
   // Of two labels with one key, the last counts.
-  "node set": ofNode((node, { options }) => ({
+  "node set": nodeOpener((node, { options }) => ({
     ...changeNode(node),
-    typed: { labels: [...pairTexts(node.labels), options["label"]].join(", ") },
+    typed: { labels: [...formatPairs(node.labels), options["label"]].join(", ") },
   })),
   "pool create": () => createResource("pool"),
   "pool delete": (name) => deleteResource("pool", { name }),
@@ -58,12 +58,12 @@ const OPENERS: Readonly<Record<RemedyCommand, Opener>> = {
   async "trash empty"(_first, { arguments: ids }) {
     const vms = (await read<ListTrashResponse__Output>("/trash")).vms.filter(({ id }) => ids.includes(id));
     // Without a VM the call would empty all of the trash.
-    there(vms[0]);
+    required(vms[0]);
     return emptyTrash(vms);
   },
   async "settings set"(key, { arguments: [, value = ""] }) {
     const { settings } = await read<ListSettingsResponse__Output>("/settings");
-    return { ...changeSetting(there(settings.find((setting) => setting.key === key))), typed: { value } };
+    return { ...changeSetting(required(settings.find((setting) => setting.key === key))), typed: { value } };
   },
 };
 

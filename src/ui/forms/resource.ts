@@ -2,9 +2,9 @@
 import { formatField, listFields, type NamedField, parseField, type Values, writeManifest } from "../../model/resource-fields.ts";
 import { kindNoun, qualifiedName, resourceKey, type ResourceKind, type ResourceMessage } from "../../model/resource.ts";
 import { findKind } from "../../model/resources.ts";
-import { yamlOf } from "../definition.ts";
+import { toYaml } from "../definition.ts";
 import { roost } from "../shell.ts";
-import { choices, deletion, type Form, type FormField } from "./form.ts";
+import { choices, deleteForm, type Form, type FormField } from "./form.ts";
 
 type Texts = Record<string, string>;
 
@@ -20,7 +20,7 @@ export function createResource(kindName: string): Form {
     fields: { name: { label: "Name", isNeeded: true }, ...toFormFields(fields, getDefault) },
     call: (texts) => ({ method: "POST", path: `/${kind.plural}`, body: body(texts) }),
     command: (texts) => formatCommand([kind.name, "create", texts["name"] ?? ""], filled(texts), texts),
-    yaml: (texts) => ({ command: "roost apply --file -", text: yamlOf(writeManifest(kind, body(texts))) }),
+    yaml: (texts) => ({ command: "roost apply --file -", text: toYaml(writeManifest(kind, body(texts))) }),
     warnings: ({ warnings }: { warnings: string[] }) => warnings,
   };
 }
@@ -47,7 +47,7 @@ export function editResource(kindName: string, resource: ResourceMessage): Form 
 
 export function deleteResource(kindName: string, resource: { name: string; id?: string; owner?: string }): Form {
   const kind = findKind(kindName)!;
-  return deletion(`${kindNoun(kind)} ${resource.name}`, kind.deleteWarning, getPath(kind, resource), [
+  return deleteForm(`${kindNoun(kind)} ${resource.name}`, kind.deleteWarning, getPath(kind, resource), [
     kind.name,
     "delete",
     qualifiedName(resource),

@@ -5,8 +5,8 @@ import type { Volume__Output } from "../../gen/roost/v1/volume.ts";
 import { read } from "../api.ts";
 import { roost } from "../shell.ts";
 import { nodes } from "../store.ts";
-import { bytes } from "../text.ts";
-import { choices, deletion, form, type Form } from "./form.ts";
+import { formatSize } from "../text.ts";
+import { choices, deleteForm, form, type Form } from "./form.ts";
 
 export function takeOverPool(name: string, node: string): Form {
   return form({
@@ -41,13 +41,13 @@ export async function importVolume(): Promise<Form> {
 }
 
 export function deleteVolume({ id, name, node, sizeBytes }: Volume__Output): Form {
-  const about = `Its data${sizeBytes === 0 ? "" : `, up to ${bytes(sizeBytes)},`} are deleted for good. It may be their only copy.`;
+  const about = `Its data${sizeBytes === 0 ? "" : `, up to ${formatSize(sizeBytes)},`} are deleted for good. It may be their only copy.`;
   // Several nodes may have one of this name.
-  return deletion(name, about, `/volumes/${encodeURIComponent(id)}`, ["volume", "delete", node === "" ? name : id]);
+  return deleteForm(name, about, `/volumes/${encodeURIComponent(id)}`, ["volume", "delete", node === "" ? name : id]);
 }
 
 export function deleteImage({ name }: Image__Output): Form {
-  return deletion(`image ${name}`, "All its copies are deleted for good.", `/images/${encodeURIComponent(name)}`, [
+  return deleteForm(`image ${name}`, "All its copies are deleted for good.", `/images/${encodeURIComponent(name)}`, [
     "image",
     "delete",
     name,

@@ -1,37 +1,37 @@
 /** Forms that start, stop, move and delete a VM. */
 import type { TrashedVm__Output } from "../../gen/roost/v1/vm.ts";
 import { roost } from "../shell.ts";
-import { freeOf } from "../sizes.ts";
+import { freeMemoryMib } from "../sizes.ts";
 import { nodes, type Vm } from "../store.ts";
-import { names, room } from "../text.ts";
-import { form, type Form, question } from "./form.ts";
+import { formatNames, formatFree } from "../text.ts";
+import { form, type Form, confirmForm } from "./form.ts";
 
 function post({ id }: Vm, verb: string, body: object = {}) {
   return { method: "POST", path: `/vms/${id}/${verb}`, body };
 }
 
 export function startVm(vm: Vm): Form {
-  return question(`Start ${vm.name}`, "The scheduler chooses its node.", post(vm, "start"), ["vm", "start", vm.name]);
+  return confirmForm(`Start ${vm.name}`, "The scheduler chooses its node.", post(vm, "start"), ["vm", "start", vm.name]);
 }
 
 export function unpauseVm(vm: Vm): Form {
-  return question(`Let ${vm.name} continue`, "Its guest goes on where it was paused.", post(vm, "unpause"), ["vm", "unpause", vm.name]);
+  return confirmForm(`Let ${vm.name} continue`, "Its guest goes on where it was paused.", post(vm, "unpause"), ["vm", "unpause", vm.name]);
 }
 
 export function stopVm(vm: Vm): Form {
-  return question(`Stop ${vm.name}`, "Its guest is asked to shut down.", post(vm, "shutdown"), ["vm", "shutdown", vm.name]);
+  return confirmForm(`Stop ${vm.name}`, "Its guest is asked to shut down.", post(vm, "shutdown"), ["vm", "shutdown", vm.name]);
 }
 
-const UNASKED = "Its guest is not asked, and loses what it has not written yet.";
+const FORCE_WARNING = "Its guest is not asked, and loses what it has not written yet.";
 
 export function turnOffVm(vm: Vm): Form {
   const call = post(vm, "shutdown", { force: true });
-  return { ...question(`Turn ${vm.name} off at once`, UNASKED, call, ["vm", "force-shutdown", vm.name]), isFinal: true };
+  return { ...confirmForm(`Turn ${vm.name} off at once`, FORCE_WARNING, call, ["vm", "force-shutdown", vm.name]), isFinal: true };
 }
 
 export function resetVm(vm: Vm): Form {
   return {
-    ...question(`Reset ${vm.name}`, UNASKED, post(vm, "restart", { force: true }), ["vm", "force-restart", vm.name]),
+    ...confirmForm(`Reset ${vm.name}`, FORCE_WARNING, post(vm, "restart", { force: true }), ["vm", "force-restart", vm.name]),
     isFinal: true,
   };
 }
@@ -40,10 +40,10 @@ export function moveVm(vm: Vm): Form {
   const isOff = vm.state === "stopped";
   const others = nodes.value
     .filter(({ name, state, witness }) => name !== vm.node && state === "ready" && !witness)
-    .toSorted((a, b) => freeOf(b) - freeOf(a));
+    .toSorted((a, b) => freeMemoryMib(b) - freeMemoryMib(a));
   const options = {
     ...(isOff ? {} : { "": "the node that the scheduler chooses" }),
-    ...Object.fromEntries(others.map((node) => [node.name, `${node.name}, ${room(freeOf(node))} free`])),
+    ...Object.fromEntries(others.map((node) => [node.name, `${node.name}, ${formatFree(freeMemoryMib(node))} free`])),
   };
   return form({
     title: `Move ${vm.name}`,
@@ -64,7 +64,7 @@ export function moveVm(vm: Vm): Form {
 
 export function abortMove(vm: Vm): Form {
   const words = ["vm", "migrate", vm.name, "--abort"];
-  return question(`Give up the move of ${vm.name}`, "It goes on where it is.", post(vm, "abort-migration"), words);
+  return confirmForm(`Give up the move of ${vm.name}`, "It goes on where it is.", post(vm, "abort-migration"), words);
 }
 
 export function deleteVm(vm: Vm): Form {
@@ -76,7 +76,7 @@ export function deleteVm(vm: Vm): Form {
     fields: { disks: { label: "Its disks", options: { trash: "go into the trash", now: "are deleted for good" }, isWide: true } },
     call: ({ disks }) => ({ method: "DELETE", path: `/vms/${vm.id}${disks === "now" ? "?now=true" : ""}` }),
     command: ({ disks }) => roost(["vm", "delete", vm.name], { now: disks === "now" }),
-    leadsTo: () => "/vms",
+    redirectTo: () => "/vms",
   });
 }
 
@@ -88,17 +88,17 @@ export function undeleteVm(vm: TrashedVm__Output): Form {
     fields: { name: { label: "Name", value: vm.name, isNeeded: true } },
     call: ({ name }) => ({ method: "POST", path: `/trash/${vm.id}/undelete`, body: { name } }),
     command: ({ name }) => roost(["vm", "undelete", vm.id], { name }),
-    leadsTo: ({ name }) => `/vms?q=${encodeURIComponent(name)}`,
+    redirectTo: ({ name }) => `/vms?q=${encodeURIComponent(name)}`,
   });
 }
 
 /** It names each VM, so that none is deleted that came into the trash after somebody has looked. */
 export function emptyTrash(vms: readonly TrashedVm__Output[]): Form {
   const ids = vms.map(({ id }) => id);
-  const title = `Delete ${names(vms.map(({ name }) => name))} for good`;
+  const title = `Delete ${formatNames(vms.map(({ name }) => name))} for good`;
   const about = "The disks are deleted, and nothing brings them back. They may be the only copy of their data.";
   return {
-    ...question(title, about, { method: "POST", path: "/trash/empty", body: { vms: ids } }, ["trash", "empty", ...ids]),
+    ...confirmForm(title, about, { method: "POST", path: "/trash/empty", body: { vms: ids } }, ["trash", "empty", ...ids]),
     isFinal: true,
   };
 }

@@ -1,6 +1,6 @@
 /** Forms that change what a VM is and has. */
-import { changesOf, wantedOf } from "../../base/definition-changes.ts";
-import { type SetOptions, withOptions } from "../../base/definition-options.ts";
+import { describeChanges, desiredDefinition } from "../../base/definition-changes.ts";
+import { type SetOptions, applySetOptions } from "../../base/definition-options.ts";
 import { formatBytesExact } from "../../base/units.ts";
 import type { ListImagesResponse__Output } from "../../gen/roost/v1/image.ts";
 import type { ListNetworksResponse__Output, ListPoolsResponse__Output } from "../../gen/roost/v1/resource.ts";
@@ -9,10 +9,10 @@ import { read } from "../api.ts";
 import { definitionYaml } from "../definition.ts";
 import { roost, withInput } from "../shell.ts";
 import type { Vm } from "../store.ts";
-import { choices, editedPairs, form, type Form, type FormField, pairTexts } from "./form.ts";
+import { choices, diffPairs, form, type Form, type FormField, formatPairs } from "./form.ts";
 
 /** @param optionsOf gets only the values that were changed, so that the command says no more than that */
-function changing(
+function updateForm(
   vm: Vm,
   title: string,
   fields: Record<string, FormField>,
@@ -29,15 +29,15 @@ function changing(
     call: (values) => ({
       method: "PUT",
       path: `/vms/${vm.id}`,
-      body: { definition: withOptions(wantedOf(vm), options(values)), revision: vm.revision },
+      body: { definition: applySetOptions(desiredDefinition(vm), options(values)), revision: vm.revision },
     }),
     command: (values) => roost(["vm", "set", vm.name], { ...options(values), yes: options(values).removeDisk !== undefined }),
     // A file finds its VM by the name. With another name it would make a second VM.
     yaml: (values) =>
       options(values).name === undefined
-        ? { command: "roost vm apply --file -", text: definitionYaml(withOptions(wantedOf(vm), options(values))) }
+        ? { command: "roost vm apply --file -", text: definitionYaml(applySetOptions(desiredDefinition(vm), options(values))) }
         : null,
-    plan: (answer: UpdateVmResponse__Output) => [...changesOf(vm, answer.vm ?? vm), ...answer.warnings],
+    plan: (answer: UpdateVmResponse__Output) => [...describeChanges(vm, answer.vm ?? vm), ...answer.warnings],
   };
 }
 
@@ -53,14 +53,14 @@ export function changeVm(vm: Vm): Form {
     },
     priority: { label: "Priority then, the highest first", value: String(ha?.priority ?? 0) },
     name: { label: "Name", value: vm.name },
-    labels: { label: "Labels", value: pairTexts(labels).join(", "), placeholder: "tier=front, env=prod", faults: /label/ },
+    labels: { label: "Labels", value: formatPairs(labels).join(", "), placeholder: "tier=front, env=prod", faults: /label/ },
     // A field of one line would lose the others.
     ...(description.includes("\n") ? {} : { description: { label: "Description", value: description, isWide: true } }),
   };
-  return changing(vm, `Change ${vm.name}`, fields, ({ labels: text, ...plain }) => {
+  return updateForm(vm, `Change ${vm.name}`, fields, ({ labels: text, ...plain }) => {
     if (text === undefined) return plain;
-    const { set, removed } = editedPairs("labels", labels, text);
-    return { ...plain, label: pairTexts(set), removeLabel: removed };
+    const { set, removed } = diffPairs("labels", labels, text);
+    return { ...plain, label: formatPairs(set), removeLabel: removed };
   });
 }
 
@@ -86,9 +86,9 @@ export async function changeDevices(vm: Vm): Promise<Form> {
     removeNic: { label: "Remove a network card", value: "", options: oneOf(nics.map(({ ip, mac }) => ip || mac)) },
   };
   const listed = (value: string | undefined): string[] => (value === undefined ? [] : [value]);
-  return changing(vm, `Disks and network cards of ${vm.name}`, fields, ({ cdrom, addDisk, removeDisk, addNic, removeNic, ...grown }) => ({
+  return updateForm(vm, `Disks and network cards of ${vm.name}`, fields, ({ cdrom, addDisk, removeDisk, addNic, removeNic, ...grown }) => ({
     ...(cdrom === undefined ? {} : { cdrom }),
-    diskSize: pairTexts(grown),
+    diskSize: formatPairs(grown),
     addDisk: listed(addDisk),
     removeDisk: listed(removeDisk),
     addNic: listed(addNic),
@@ -104,7 +104,7 @@ export function captureImage(vm: Vm): Form {
     fields: { name: { label: "Name of the image", isNeeded: true } },
     call: ({ name }) => ({ method: "POST", path: "/images/capture", body: { name, vm: vm.id } }),
     command: ({ name }) => roost(["image", "import", name], { fromVm: vm.name }),
-    leadsTo: () => "/images",
+    redirectTo: () => "/images",
   });
 }
 
@@ -138,7 +138,7 @@ export async function moveDisks(vm: Vm): Promise<Form> {
   });
 }
 
-function account(vm: Vm): FormField {
+function accountField(vm: Vm): FormField {
   return { label: "Account in the guest", value: vm.definition?.context?.user ?? "", placeholder: "root", isNeeded: true };
 }
 
@@ -147,7 +147,7 @@ export function setGuestPassword(vm: Vm): Form {
     title: `Set a password in ${vm.name}`,
     about: "Its guest agent does that. The cluster does not keep the password.",
     verb: "Set the password",
-    fields: { user: account(vm), password: { label: "New password", isSecret: true, isNeeded: true } },
+    fields: { user: accountField(vm), password: { label: "New password", isSecret: true, isNeeded: true } },
     call: (body) => ({ method: "POST", path: `/vms/${vm.id}/password`, body }),
     command: ({ user }) => roost(["vm", "password", vm.name], { login: user }),
     plan: null,
@@ -160,7 +160,7 @@ export function changeGuestKey(vm: Vm): Form {
     about: "Its guest agent does that at once.",
     verb: "Change the keys",
     fields: {
-      user: account(vm),
+      user: accountField(vm),
       does: { label: "The key", options: { add: "may log in", remove: "may not log in any more" } },
       key: { label: "Public key", placeholder: "ssh-ed25519 AAAA… ada@laptop", isNeeded: true, isWide: true, faults: /key/i },
     },

@@ -2,33 +2,33 @@
 import { useSignal } from "@preact/signals";
 import type { JSX } from "preact";
 import type { ListAlertsResponse__Output, Receiver__Output } from "../../gen/roost/v1/alert.ts";
-import { Ask } from "../parts/ask.tsx";
+import { FormButton } from "../parts/ask.tsx";
 import { Action } from "../parts/basics.tsx";
-import { findingKey, FindingLine, problemsOf, useDoctor } from "../parts/finding.tsx";
-import { useSending } from "../parts/forms.tsx";
-import { Table, When } from "../parts/table.tsx";
-import { useReading } from "../store.ts";
-import { count, duration, names } from "../text.ts";
+import { findingKey, FindingLine, mergeProblems, useDoctor } from "../parts/finding.tsx";
+import { useSubmit } from "../parts/forms.tsx";
+import { Table, Timestamp } from "../parts/table.tsx";
+import { useQuery } from "../store.ts";
+import { pluralize, formatAge, formatNames } from "../text.ts";
 import { ResourceSection } from "./resources.tsx";
 
 export function Alerts(): JSX.Element {
-  const { value, refusal } = useReading<ListAlertsResponse__Output>("/alerts?all=true", ["alert"]).value;
+  const { value, error } = useQuery<ListAlertsResponse__Output>("/alerts?all=true", ["alert"]).value;
   const diagnosis = useDoctor(true).value.value;
   const over = value?.alerts.filter(({ endedAtMs }) => endedAtMs !== 0);
-  const problems = problemsOf(value?.alerts, diagnosis);
+  const problems = mergeProblems(value?.alerts, diagnosis);
   const all = problems.length;
   return (
     <>
       <h1 aria-live="polite">
-        {value === null ? "Alerts" : all === 0 ? "There is no alert." : `${count(all, "thing needs", "things need")} a hand.`}
+        {value === null ? "Alerts" : all === 0 ? "There is no alert." : `${pluralize(all, "thing needs", "things need")} a hand.`}
       </h1>
       <ul class="list" hidden={all === 0}>
         {problems.map((one) => (
           <FindingLine key={findingKey(one)} finding={one}>
             {"notified" in one && (
               <span class="soft">
-                Since <When ms={one.startedAtMs} />
-                {one.notified.length > 0 && `; sent to ${names(one.notified)}`}
+                Since <Timestamp ms={one.startedAtMs} />
+                {one.notified.length > 0 && `; sent to ${formatNames(one.notified)}`}
               </span>
             )}
           </FindingLine>
@@ -39,14 +39,14 @@ export function Alerts(): JSX.Element {
         <h2>Over</h2>
         <Table
           rows={over}
-          refusal={refusal}
-          keyOf={({ id }) => id}
-          textsOf={({ location: where, subject, message: what }) => [where, subject, what]}
+          refusal={error}
+          rowKey={({ id }) => id}
+          searchTerms={({ location: where, subject, message: what }) => [where, subject, what]}
           columns={[
-            ["Began", ({ startedAtMs: beganAtMs }) => <When ms={beganAtMs} />],
+            ["Began", ({ startedAtMs: beganAtMs }) => <Timestamp ms={beganAtMs} />],
             ["Where", ({ location: where }) => where, "lo"],
             ["What", ({ subject, message: what }) => `${subject}: ${what}`, "text"],
-            ["Lasted", ({ startedAtMs: beganAtMs, endedAtMs }) => duration(endedAtMs - beganAtMs), "n"],
+            ["Lasted", ({ startedAtMs: beganAtMs, endedAtMs }) => formatAge(endedAtMs - beganAtMs), "n"],
           ]}
         />
       </section>
@@ -55,11 +55,11 @@ export function Alerts(): JSX.Element {
 }
 
 function Receivers(): JSX.Element {
-  const { sending, refused } = useSending();
+  const { submit, refused } = useSubmit();
   const status = useSignal("");
   const test = async (name: string): Promise<void> => {
     status.value = `Sending a test message to ${name}.`;
-    const isAccepted = await sending(`${name} did not get the test message.`, "POST", `/receivers/${name}/test`, {});
+    const isAccepted = await submit(`${name} did not get the test message.`, "POST", `/receivers/${name}/test`, {});
     status.value = isAccepted ? `${name} has accepted the test message.` : "";
   };
   const actions = ({ name, pausedUntilMs }: Receiver__Output): JSX.Element => (
@@ -68,13 +68,13 @@ function Receivers(): JSX.Element {
         Test
       </Action>
       {pausedUntilMs > Date.now() ? (
-        <Action role="admin" onClick={() => void sending(`${name} is still paused.`, "POST", `/receivers/${name}/pause`, {})}>
+        <Action role="admin" onClick={() => void submit(`${name} is still paused.`, "POST", `/receivers/${name}/pause`, {})}>
           Resume
         </Action>
       ) : (
-        <Ask role="admin" form={(forms) => forms.pauseReceiver(name)}>
+        <FormButton role="admin" form={(forms) => forms.pauseReceiver(name)}>
           Pause
-        </Ask>
+        </FormButton>
       )}
     </>
   );

@@ -2,10 +2,10 @@
 import { useSignal } from "@preact/signals";
 import type { JSX } from "preact";
 import type { AuditEntry__Output, ListAuditEntriesResponse__Output } from "../../gen/roost/v1/audit.ts";
-import { State } from "../parts/basics.tsx";
-import { Table, When } from "../parts/table.tsx";
-import { useReading } from "../store.ts";
-import { names } from "../text.ts";
+import { StatusBadge } from "../parts/basics.tsx";
+import { Table, Timestamp } from "../parts/table.tsx";
+import { useQuery } from "../store.ts";
+import { formatNames } from "../text.ts";
 
 /** It does not follow the events: a refusal makes none, and each reading asks all nodes. */
 export function Audit(): JSX.Element {
@@ -27,20 +27,20 @@ export function Audit(): JSX.Element {
 }
 
 function Entries(): JSX.Element {
-  const { value, refusal } = useReading<ListAuditEntriesResponse__Output>("/audit/entries", []).value;
+  const { value, error } = useQuery<ListAuditEntriesResponse__Output>("/audit/entries", []).value;
   const silent = value?.unreachableNodes.map(({ node }) => node) ?? [];
   return (
     <>
       {silent.length > 0 && (
         <p class="note">
-          <b class="st wait">{names(silent)} did not answer.</b> Logins and refusals there are missing.
+          <b class="st wait">{formatNames(silent)} did not answer.</b> Logins and refusals there are missing.
         </p>
       )}
       <Table
         rows={value?.entries.map((entry, at) => ({ ...entry, at })).toReversed()}
-        refusal={refusal}
-        keyOf={({ at }) => String(at)}
-        textsOf={({ actor, from, action, subject, result: done, error: refused }) => [
+        refusal={error}
+        rowKey={({ at }) => String(at)}
+        searchTerms={({ actor, from, action, subject, result: done, error: refused }) => [
           actor,
           from,
           action,
@@ -49,21 +49,21 @@ function Entries(): JSX.Element {
           refused && `refused ${refused}`,
         ]}
         columns={[
-          ["When", ({ atMs }) => <When ms={atMs} />],
+          ["When", ({ atMs }) => <Timestamp ms={atMs} />],
           ["Who", ({ actor }) => actor.replace(/^user:/, "")],
           ["From", ({ from }) => from, "lo"],
           ["Action", ({ action }) => action, "lo"],
-          ["What", whatOf, "text"],
+          ["What", renderAction, "text"],
         ]}
       />
     </>
   );
 }
 
-function whatOf({ action, subject, result: done, error: refused }: AuditEntry__Output): JSX.Element {
+function renderAction({ action, subject, result: done, error: refused }: AuditEntry__Output): JSX.Element {
   return (
     <>
-      <b>{subject}</b> {refused === "" ? done === "done" ? action : done : <State shape="bad">refused: {refused}</State>}
+      <b>{subject}</b> {refused === "" ? done === "done" ? action : done : <StatusBadge shape="bad">refused: {refused}</StatusBadge>}
     </>
   );
 }

@@ -2,22 +2,22 @@
 import type { JSX } from "preact";
 import type { ListImagesResponse__Output } from "../../gen/roost/v1/image.ts";
 import { CapacityMap } from "../parts/capacity.tsx";
-import { Ask } from "../parts/ask.tsx";
-import { Code, State } from "../parts/basics.tsx";
-import { mayAnywhere, nodes, seesCluster, useReading } from "../store.ts";
-import { count, names } from "../text.ts";
+import { FormButton } from "../parts/ask.tsx";
+import { Code, StatusBadge } from "../parts/basics.tsx";
+import { hasRoleAnywhere, nodes, canViewCluster, useQuery } from "../store.ts";
+import { pluralize, formatNames } from "../text.ts";
 
-export function Begin(): JSX.Element {
-  if (!seesCluster()) return <YourFirst />;
+export function GettingStarted(): JSX.Element {
+  if (!canViewCluster()) return <FirstVmPrompt />;
   return <Steps />;
 }
 
 /** For whoever has nothing to do with nodes. */
-function YourFirst(): JSX.Element {
+function FirstVmPrompt(): JSX.Element {
   return (
     <>
       <h1>You have no VM yet.</h1>
-      {mayAnywhere("operator") && (
+      {hasRoleAnywhere("operator") && (
         <div class="acts">
           <a class="btn main" href="/create">
             Create a VM
@@ -29,25 +29,25 @@ function YourFirst(): JSX.Element {
 }
 
 function Steps(): JSX.Element {
-  const images = useReading<ListImagesResponse__Output>("/images", ["volume", "task"]).value.value?.images ?? [];
+  const images = useQuery<ListImagesResponse__Output>("/images", ["volume", "task"]).value.value?.images ?? [];
   return (
     <>
       <div>
-        <h1>{count(nodes.value.length, "node")} and no VM yet.</h1>
+        <h1>{pluralize(nodes.value.length, "node")} and no VM yet.</h1>
         <p class="soft">Three steps lead to the first one, in any order. The page follows what happens.</p>
       </div>
-      <CapacityMap nodes={nodes.value} vmsOf={new Map()} kept={new Map()} loss={null} />
+      <CapacityMap nodes={nodes.value} getVms={new Map()} reserved={new Map()} scenario={null} />
       <ol class="begin">
-        <Step number={1} title="Add a node" done={nodes.value.length > 1 ? names(nodes.value.map((node) => node.name)) : null}>
+        <Step number={1} title="Add a node" done={nodes.value.length > 1 ? formatNames(nodes.value.map((node) => node.name)) : null}>
           <p class="soft">One is enough to begin. With three, any one of them can die.</p>
           <div class="acts">
-            <Ask role="admin" form={(forms) => forms.addNode()}>
+            <FormButton role="admin" form={(forms) => forms.addNode()}>
               Add a node
-            </Ask>
+            </FormButton>
           </div>
           <Code text="roost token create" />
         </Step>
-        <Step number={2} title="Get an image" done={images.length > 0 ? names(images.map((image) => image.name)) : null}>
+        <Step number={2} title="Get an image" done={images.length > 0 ? formatNames(images.map((image) => image.name)) : null}>
           <p class="soft">It is copied to the nodes that need it.</p>
           <div class="acts">
             <a class="btn" href="/images">
@@ -84,7 +84,7 @@ function Step({ number, title, done, children }: StepProps): JSX.Element {
       <span class="soft">{number}</span>
       <div class="stack">
         <h2>{title}</h2>
-        {done === null ? children : <State shape="run">{done}</State>}
+        {done === null ? children : <StatusBadge shape="run">{done}</StatusBadge>}
       </div>
     </li>
   );

@@ -4,31 +4,31 @@ import type { JSX } from "preact";
 import { useEffect } from "preact/hooks";
 import type { ListImagesResponse__Output } from "../../gen/roost/v1/image.ts";
 import type { CreateVmResponse__Output, VmDefinition__Output } from "../../gen/roost/v1/vm.ts";
-import { Refusal, send } from "../api.ts";
+import { ApiError, send } from "../api.ts";
 import type * as Writer from "../definition.ts";
-import { definitionOf, type Draft, faultsIn } from "../new-vm.ts";
-import { Action, Code, Ghost, openTab, Refused, State, Tabs } from "../parts/basics.tsx";
+import { toDefinition, type Draft, fieldErrors } from "../new-vm.ts";
+import { Action, Code, Skeleton, activeTab, ErrorMessage, StatusBadge, Tabs } from "../parts/basics.tsx";
 import { NewVmFields } from "../parts/new-vm-fields.tsx";
-import { go, query } from "../place.ts";
-import { curl, withInput } from "../shell.ts";
-import { caller, may, useReading, vms } from "../store.ts";
+import { navigate, query } from "../place.ts";
+import { formatCurl, withInput } from "../shell.ts";
+import { caller, hasRole, useQuery, vms } from "../store.ts";
 
 /** The plan follows the form after this pause. */
 const PLACEHOLDER_NAME = "unnamed-dry-run";
-const PAUSE_MS = 250;
+const DEBOUNCE_MS = 250;
 /** The last key that was used stands in the form again. It is public. */
-const KEY = "ssh-key";
+const SSH_KEY_STORAGE = "ssh-key";
 
 const TABS = { yaml: "YAML", command: "Command", curl: "curl" };
 
 /** What the API says to the form: what would become of it or has, or the faults. */
-interface Answer {
+interface CreateResult {
   plan: CreateVmResponse__Output | null;
-  refusal: Refusal | null;
+  refusal: ApiError | null;
 }
 
 export function CreateVm(): JSX.Element {
-  const images = useReading<ListImagesResponse__Output>("/images", ["volume"]).value.value?.images;
+  const images = useQuery<ListImagesResponse__Output>("/images", ["volume"]).value.value?.images;
   const isKnown = images !== undefined;
   const draft = useSignal<Draft>({
     name: query.value.get("name") ?? "",
@@ -42,13 +42,13 @@ export function CreateVm(): JSX.Element {
     memoryGib: 2,
     diskGib: 20,
     network: "default",
-    vdc: vdcsToUse()[0] ?? "default",
-    sshKey: localStorage.getItem(KEY) ?? "",
+    vdc: selectableVdcs()[0] ?? "default",
+    sshKey: localStorage.getItem(SSH_KEY_STORAGE) ?? "",
     recovers: true,
   });
-  const answer = useSignal<Answer>({ plan: null, refusal: null });
-  const failed = useSignal<Refusal | null>(null);
-  const faults = useComputed(() => faultsIn(answer.value.refusal));
+  const answer = useSignal<CreateResult>({ plan: null, refusal: null });
+  const failed = useSignal<ApiError | null>(null);
+  const faults = useComputed(() => fieldErrors(answer.value.refusal));
   const say = (part: Partial<Draft>): void => void (draft.value = { ...draft.value, ...part });
 
   useEffect(() => {
@@ -64,7 +64,7 @@ export function CreateVm(): JSX.Element {
       const next = await create(isNamed ? draft.value : { ...draft.value, name: PLACEHOLDER_NAME }, true);
       if (!isOld) answer.value = isNamed ? next : { plan: next.plan, refusal: null };
     };
-    const timer = setTimeout(() => void plan(), PAUSE_MS);
+    const timer = setTimeout(() => void plan(), DEBOUNCE_MS);
     return () => {
       isOld = true;
       clearTimeout(timer);
@@ -74,10 +74,10 @@ export function CreateVm(): JSX.Element {
   const submit = async (): Promise<void> => {
     const { plan, refusal } = await create(draft.value, false);
     if (plan !== null) {
-      localStorage.setItem(KEY, draft.value.sshKey);
+      localStorage.setItem(SSH_KEY_STORAGE, draft.value.sshKey);
       // Its page opens before the event has told of it. If that was faster, it knows better.
       vms.value = new Map([...plan.vms.map((vm) => [vm.id, vm] as const), ...vms.value]);
-      return go(`/vms/${encodeURIComponent(draft.value.name)}`);
+      return navigate(`/vms/${encodeURIComponent(draft.value.name)}`);
     }
     failed.value = refusal?.fields.length === 0 ? refusal : null;
     answer.value = { plan: null, refusal };
@@ -106,13 +106,13 @@ export function CreateVm(): JSX.Element {
         >
           <NewVmFields
             draft={draft.value}
-            say={say}
+            onChange={say}
             images={images?.map((image) => ({ name: image.name, size: image.sizeBytes })) ?? []}
             plannedPool={planned?.disks[0]?.pool ?? ""}
             haVerdict={answer.value.plan?.vms[0]?.ha ?? null}
-            faults={faults.value}
+            errors={faults.value}
           />
-          <Refused what={`${name} was not created.`} refusal={failed.value} />
+          <ErrorMessage what={`${name} was not created.`} refusal={failed.value} />
           <div class="acts">
             <Action kind="main" vdc={draft.value.vdc} blocked={blocked} onClick={() => void submit()}>
               Create {name || "it"}
@@ -123,7 +123,7 @@ export function CreateVm(): JSX.Element {
         </form>
         <section class="stack gap">
           <Outcome name={name} answer={answer.value} />
-          <SameAsText draft={draft.value} planned={planned} />
+          <EquivalentTabs draft={draft.value} planned={planned} />
         </section>
       </div>
     </>
@@ -131,23 +131,23 @@ export function CreateVm(): JSX.Element {
 }
 
 /** Whoever has no role in the whole cluster chooses among his own vdcs. */
-function vdcsToUse(): string[] {
-  return may("operator", null) ? ["default"] : Object.keys(caller.value?.grants?.vdcs ?? {}).filter((vdc) => may("operator", vdc));
+function selectableVdcs(): string[] {
+  return hasRole("operator", null) ? ["default"] : Object.keys(caller.value?.grants?.vdcs ?? {}).filter((vdc) => hasRole("operator", vdc));
 }
 
-async function create(draft: Draft, plan: boolean): Promise<Answer> {
+async function create(draft: Draft, plan: boolean): Promise<CreateResult> {
   try {
     return {
-      plan: await send<CreateVmResponse__Output>("POST", "/vms", { definitions: [definitionOf(draft)], dryRun: plan }),
+      plan: await send<CreateVmResponse__Output>("POST", "/vms", { definitions: [toDefinition(draft)], dryRun: plan }),
       refusal: null,
     };
   } catch (error) {
-    if (!(error instanceof Refusal)) throw error;
+    if (!(error instanceof ApiError)) throw error;
     return { plan: null, refusal: error };
   }
 }
 
-function Outcome({ name, answer }: { name: string; answer: Answer }): JSX.Element {
+function Outcome({ name, answer }: { name: string; answer: CreateResult }): JSX.Element {
   const plan = name === "" ? null : answer.plan;
   const vm = plan?.vms[0];
   const notes = [...(vm?.warnings ?? []), ...(plan?.warnings ?? []), ...(plan?.skippedChecks ?? [])];
@@ -156,12 +156,12 @@ function Outcome({ name, answer }: { name: string; answer: Answer }): JSX.Elemen
       <h2>What would happen</h2>
       {name === "" && <p class="soft">Give it a name, and its place is planned here.</p>}
       {name !== "" && answer.refusal !== null && (
-        <State shape="bad">{answer.refusal.fields.length > 0 ? "Nothing yet: see the form." : answer.refusal.message}</State>
+        <StatusBadge shape="bad">{answer.refusal.fields.length > 0 ? "Nothing yet: see the form." : answer.refusal.message}</StatusBadge>
       )}
-      {name !== "" && answer.refusal === null && vm === undefined && <Ghost lines={1} />}
-      {vm !== undefined && vm.node !== "" && <State shape="go">Runs on {vm.node}</State>}
+      {name !== "" && answer.refusal === null && vm === undefined && <Skeleton lines={1} />}
+      {vm !== undefined && vm.node !== "" && <StatusBadge shape="go">Runs on {vm.node}</StatusBadge>}
       {vm !== undefined && vm.node === "" && (
-        <State shape="wait">Waits: {vm.pendingReasons.map(({ detail }) => detail).join("; ") || "no node takes it now"}</State>
+        <StatusBadge shape="wait">Waits: {vm.pendingReasons.map(({ detail }) => detail).join("; ") || "no node takes it now"}</StatusBadge>
       )}
       {notes.map((text) => (
         <p key={text} class="soft">
@@ -176,19 +176,19 @@ function Outcome({ name, answer }: { name: string; answer: Answer }): JSX.Elemen
  * The YAML is the plan's definition, so it has all that the API adds, as `roost vm export` prints it later. The command and the call say only what the
  * form says. So they can be used again for another VM, which gets its own addresses.
  */
-function SameAsText({ draft, planned }: { draft: Draft; planned: VmDefinition__Output | null }): JSX.Element {
+function EquivalentTabs({ draft, planned }: { draft: Draft; planned: VmDefinition__Output | null }): JSX.Element {
   const writer = useSignal<typeof Writer | null>(null);
   useEffect(() => void import("../definition.ts").then((loaded) => (writer.value = loaded)), []);
-  const tab = openTab(TABS);
+  const tab = activeTab(TABS);
   const textBy = ({ definitionYaml, EXPORT_NOTE }: typeof Writer): string => {
-    if (tab === "curl") return curl("POST", "/vms", { definitions: [definitionOf(draft)] });
-    if (tab === "command") return withInput("roost vm create --file -", definitionYaml(definitionOf(draft)));
-    return planned === null ? definitionYaml(definitionOf(draft)) : EXPORT_NOTE + definitionYaml(planned);
+    if (tab === "curl") return formatCurl("POST", "/vms", { definitions: [toDefinition(draft)] });
+    if (tab === "command") return withInput("roost vm create --file -", definitionYaml(toDefinition(draft)));
+    return planned === null ? definitionYaml(toDefinition(draft)) : EXPORT_NOTE + definitionYaml(planned);
   };
   return (
     <div class="stack">
       <Tabs label="The same as text" tabs={TABS} />
-      {writer.value === null ? <Ghost /> : <Code text={textBy(writer.value)} />}
+      {writer.value === null ? <Skeleton /> : <Code text={textBy(writer.value)} />}
       <p class="soft">
         {tab === "yaml" && planned !== null
           ? `This is what roost vm export ${planned.name} will print. If another VM takes the address first, this one gets the next.`

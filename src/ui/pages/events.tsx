@@ -2,36 +2,36 @@
 import { computed, useSignal } from "@preact/signals";
 import type { JSX } from "preact";
 import { useEffect } from "preact/hooks";
-import { Ghost } from "../parts/basics.tsx";
+import { Skeleton } from "../parts/basics.tsx";
 import { Filter, filter, matches } from "../parts/filter.tsx";
-import { query, refine } from "../place.ts";
-import { gathered, listen, nodes, vms } from "../store.ts";
+import { query, updateQuery } from "../place.ts";
+import { coalesce, listen, nodes, vms } from "../store.ts";
 import { type Event, eventsSince, latestRevision } from "../stream.ts";
-import { inGib, moment } from "../text.ts";
+import { convertToGib, formatTime } from "../text.ts";
 
 /** So many revisions back the page begins. */
-const BACK = 1_000;
-const MOST_ROWS = 100;
+const INITIAL_REVISIONS = 1_000;
+const MAX_ROWS = 100;
 /** Most events are of this kind, and say nothing that the others do not say. */
-const STEPS = /^(job\.(sent|done|skipped)|task\.(created|started|done))$/;
+const ROUTINE_EVENTS = /^(job\.(sent|done|skipped)|task\.(created|started|done))$/;
 /** Older ones are forgotten, so that the page can stay open for days. */
-const MOST_KEPT = 5_000;
+const MAX_EVENTS = 5_000;
 
-function keyOf({ revision, position }: Event): string {
+function eventKey({ revision, position }: Event): string {
   return `${revision}.${position}`;
 }
 
 /** The colour of an event that somebody should see. */
-function toneOf({ kind, message }: Event): string | undefined {
+function eventTone({ kind, message }: Event): string | undefined {
   if (/failed|unknown|diverged/.test(kind) || (kind.endsWith(".state") && /→ (failed|unknown|unreachable|fenced)/.test(message)))
     return "st bad";
   return /^(alert\.began|vm\.pending|vm\.frozen)$/.test(kind) ? "st wait" : undefined;
 }
 
 /** These messages are not clear without their kind, which a phone does not show. */
-function textOf({ kind, message }: Event): string {
+function formatEvent({ kind, message }: Event): string {
   const [, step] = /^(?:task|job|failover|fence)\.(.*)/.exec(kind) ?? [];
-  return `${step === undefined ? "" : `${step}: `}${kind === "vm.desired" ? "asked for: " : ""}${inGib(message)}`;
+  return `${step === undefined ? "" : `${step}: `}${kind === "vm.desired" ? "asked for: " : ""}${convertToGib(message)}`;
 }
 
 /** The page of what it is about, if that is still there. */
@@ -56,13 +56,13 @@ export function EventList(): JSX.Element {
     /** The oldest first. Null until the past is read. */
     let past: Event[] | null = null;
     const told: Event[] = [];
-    const draw = gathered(async () => {
+    const draw = coalesce(async () => {
       // Events that are no longer kept cannot be asked for: then all that are kept are read.
-      past ??= await eventsSince(Math.max(1, latestRevision() - BACK))
+      past ??= await eventsSince(Math.max(1, latestRevision() - INITIAL_REVISIONS))
         .catch(() => eventsSince(0))
         .catch(() => []);
       const last = past.at(-1)?.revision ?? 0;
-      past = past.concat(told.splice(0).filter(({ revision }) => revision > last)).slice(-MOST_KEPT);
+      past = past.concat(told.splice(0).filter(({ revision }) => revision > last)).slice(-MAX_EVENTS);
       events.value = past.toReversed();
     });
     draw();
@@ -73,7 +73,7 @@ export function EventList(): JSX.Element {
   }, []);
   const hasJobs = query.value.has("jobs");
   const shown = (held.value ?? events.value ?? []).filter(
-    (event) => (hasJobs || !STEPS.test(event.kind)) && matches([event.kind, event.subjectName, event.message, event.actor]),
+    (event) => (hasJobs || !ROUTINE_EVENTS.test(event.kind)) && matches([event.kind, event.subjectName, event.message, event.actor]),
   );
   return (
     <>
@@ -82,7 +82,7 @@ export function EventList(): JSX.Element {
         <div class="head">
           <Filter by="a name, vm.state, a user" />
           <label class="acts">
-            <input type="checkbox" checked={hasJobs} onChange={() => refine({ jobs: hasJobs ? null : "1" })} />
+            <input type="checkbox" checked={hasJobs} onChange={() => updateQuery({ jobs: hasJobs ? null : "1" })} />
             Each step of tasks
           </label>
           <label class="acts">
@@ -94,7 +94,7 @@ export function EventList(): JSX.Element {
             Hold still
           </label>
         </div>
-        {events.value === null && <Ghost />}
+        {events.value === null && <Skeleton />}
         {events.value !== null && shown.length === 0 && (
           <p>{filter.value === "" ? "Nothing has happened lately." : "None of the latest events matches this filter."}</p>
         )}
@@ -110,16 +110,16 @@ export function EventList(): JSX.Element {
               </tr>
             </thead>
             <tbody>
-              {shown.slice(0, MOST_ROWS).map((event) => (
-                <tr key={keyOf(event)}>
+              {shown.slice(0, MAX_ROWS).map((event) => (
+                <tr key={eventKey(event)}>
                   <td>
-                    <time class="soft">{event.atMs === 0 ? "–" : moment(event.atMs, "second")}</time>
+                    <time class="soft">{event.atMs === 0 ? "–" : formatTime(event.atMs, "second")}</time>
                   </td>
                   <td class="clip">
                     <Subject event={event} />
                   </td>
                   <td class="what">
-                    <span class={toneOf(event)}>{textOf(event)}</span>
+                    <span class={eventTone(event)}>{formatEvent(event)}</span>
                   </td>
                   <td class="lo soft">{event.kind}</td>
                   <td class="lo soft clip">{event.actor}</td>
@@ -128,9 +128,9 @@ export function EventList(): JSX.Element {
             </tbody>
           </table>
         )}
-        {shown.length > MOST_ROWS && (
+        {shown.length > MAX_ROWS && (
           <p class="soft">
-            The newest {MOST_ROWS}. The filter also finds older ones. All that are kept: <code>roost events --from 1</code>
+            The newest {MAX_ROWS}. The filter also finds older ones. All that are kept: <code>roost events --from 1</code>
           </p>
         )}
       </div>

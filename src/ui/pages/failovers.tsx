@@ -2,12 +2,20 @@
 import { Table } from "../parts/table.tsx";
 import type { JSX } from "preact";
 import type { ListFailoversResponse__Output } from "../../gen/roost/v1/cluster.ts";
-import { doneAfter, type Failover, type Loss, lossesOf, lossText, runningAfter, stepsOf } from "../failovers.ts";
-import { eachOf, useForecasts } from "../losses.ts";
-import { Ghost, NodeName, Refused, Since, State } from "../parts/basics.tsx";
+import {
+  recoveredAfterMs,
+  type Failover,
+  type NodeFailure,
+  groupFailovers,
+  describeRecovery,
+  runningAfterMs,
+  listSteps,
+} from "../failovers.ts";
+import { singleNodeScenarios, useForecasts } from "../losses.ts";
+import { Skeleton, NodeName, ErrorMessage, Since, StatusBadge } from "../parts/basics.tsx";
 import { type Lane, Lanes } from "../parts/lanes.tsx";
-import { type Node, nodes, useReading, vmsByNode } from "../store.ts";
-import { byName, moment, names, seconds } from "../text.ts";
+import { type Node, nodes, useQuery, vmsByNode } from "../store.ts";
+import { byName, formatTime, formatNames, formatSeconds } from "../text.ts";
 import { ProofSection } from "./proof.tsx";
 
 const PROOFS: Readonly<Record<string, string>> = {
@@ -18,9 +26,10 @@ const PROOFS: Readonly<Record<string, string>> = {
 };
 
 export function Failovers({ name }: { name: string }): JSX.Element {
-  const { value, refusal } = useReading<ListFailoversResponse__Output>("/failovers", ["vm", "node"]).value;
-  if (value === null) return refusal === null ? <Waiting /> : <Refused what="The failovers could not be read." refusal={refusal} />;
-  const losses = lossesOf(value.failovers);
+  const { value, error } = useQuery<ListFailoversResponse__Output>("/failovers", ["vm", "node"]).value;
+  if (value === null)
+    return error === null ? <PendingFailovers /> : <ErrorMessage what="The failovers could not be read." refusal={error} />;
+  const losses = groupFailovers(value.failovers);
   const isProven = (node: Node): boolean => losses.some((loss) => loss.node === node.name && loss.atMs + loss.proofMs >= node.stateSinceMs);
   const silent = nodes.value
     .filter((node) => node.state === "unreachable" && !isProven(node))
@@ -33,28 +42,34 @@ export function Failovers({ name }: { name: string }): JSX.Element {
       {others.length > 0 && (
         <p class="note" role="status">
           <b class="st wait">
-            {names(others)} {others.length === 1 ? "is" : "are"} silent.
+            {formatNames(others)} {others.length === 1 ? "is" : "are"} silent.
           </b>{" "}
           VMs start elsewhere as soon as it is proven that they do not run there any more.
         </p>
       )}
-      {drawn !== undefined ? <Silence node={drawn} /> : shown !== undefined ? <OneLoss loss={shown} /> : <Nothing isGone={name !== ""} />}
-      <Earlier losses={losses.filter((loss) => loss !== shown)} />
+      {drawn !== undefined ? (
+        <UnreachableNode node={drawn} />
+      ) : shown !== undefined ? (
+        <FailureDetails loss={shown} />
+      ) : (
+        <EmptyState isGone={name !== ""} />
+      )}
+      <PastFailures losses={losses.filter((loss) => loss !== shown)} />
       {name === "" && drawn === undefined && shown === undefined && <ProofSection />}
     </>
   );
 }
 
-function Waiting(): JSX.Element {
+function PendingFailovers(): JSX.Element {
   return (
     <div class="stack">
       <h1>Failovers</h1>
-      <Ghost />
+      <Skeleton />
     </div>
   );
 }
 
-function Nothing({ isGone }: { isGone: boolean }): JSX.Element {
+function EmptyState({ isGone }: { isGone: boolean }): JSX.Element {
   return (
     <div>
       <h1>{isGone ? "This failover is no longer known." : "No node has died."}</h1>
@@ -69,12 +84,12 @@ function Nothing({ isGone }: { isGone: boolean }): JSX.Element {
 }
 
 /** A node does not answer, and nothing proves yet that it is dead. The forecast says how it would go on. */
-function Silence({ node }: { node: Node }): JSX.Element {
-  const forecast = useForecasts(eachOf(node.name)).value?.[0];
+function UnreachableNode({ node }: { node: Node }): JSX.Element {
+  const forecast = useForecasts(singleNodeScenarios(node.name)).value?.[0];
   const fates = new Map(forecast?.vms.map((fate) => [fate.vm, fate]));
   const lanes = (vmsByNode.value.get(node.name) ?? []).toSorted(byName).map(({ name }) => {
     const { to = "", reason: why = "" } = fates.get(name) ?? {};
-    return { name, runningMs: null, state: <State shape="wait">{to === "" ? why || "waits" : `would start on ${to}`}</State> };
+    return { name, runningMs: null, state: <StatusBadge shape="wait">{to === "" ? why || "waits" : `would start on ${to}`}</StatusBadge> };
   });
   const atMs = node.unreachableSinceMs || node.stateSinceMs;
   return (
@@ -102,17 +117,17 @@ function Silence({ node }: { node: Node }): JSX.Element {
   );
 }
 
-function OneLoss({ loss }: { loss: Loss }): JSX.Element {
-  const done = doneAfter(loss);
+function FailureDetails({ loss }: { loss: NodeFailure }): JSX.Element {
+  const done = recoveredAfterMs(loss);
   const [first] = loss.vms;
   return (
     <>
       <div>
-        <h1 aria-live="polite">{lossText(loss)}</h1>
+        <h1 aria-live="polite">{describeRecovery(loss)}</h1>
         <p class="soft">
-          {moment(loss.atMs)}
-          {done === null ? "" : `, all were running ${seconds(done)} after the last sign of life`}
-          {loss.budgetMs > 0 ? `; the budget for requesting the starts is ${seconds(loss.budgetMs)}.` : "."}{" "}
+          {formatTime(loss.atMs)}
+          {done === null ? "" : `, all were running ${formatSeconds(done)} after the last sign of life`}
+          {loss.budgetMs > 0 ? `; the budget for requesting the starts is ${formatSeconds(loss.budgetMs)}.` : "."}{" "}
           <a href={`/failovers/${encodeURIComponent(loss.key)}`}>Link to this one</a>
         </p>
       </div>
@@ -120,25 +135,25 @@ function OneLoss({ loss }: { loss: Loss }): JSX.Element {
         {...loss}
         silentMs={first === undefined || first.proofKind === "release" ? 0 : first.suspectMs - loss.atMs}
         isProven
-        lanes={loss.vms.map(laneOf)}
+        lanes={loss.vms.map(toLane)}
       />
       <div class="two">
         <section class="stack">
           <h2>Why no VM ran twice</h2>
-          <p>{safety(loss)}</p>
+          <p>{describeSafety(loss)}</p>
           <dl>
             <dt>Proof</dt>
             <dd>{first?.proof}</dd>
             <dt>Last sign of life</dt>
-            <dd>{clock(loss.atMs)}</dd>
+            <dd>{formatClock(loss.atMs)}</dd>
             <dt>Proven</dt>
-            <dd>{clock(loss.atMs + loss.proofMs)}</dd>
+            <dd>{formatClock(loss.atMs + loss.proofMs)}</dd>
           </dl>
         </section>
         <section class="stack">
           <h2>Step by step</h2>
           <ol class="steps">
-            {stepsOf(loss).map(({ afterMs, text }, i) => (
+            {listSteps(loss).map(({ afterMs, text }, i) => (
               <li key={i}>
                 <span class="n soft">{(afterMs / 1000).toFixed(2)} s</span>
                 <span>{text}</span>
@@ -152,12 +167,12 @@ function OneLoss({ loss }: { loss: Loss }): JSX.Element {
 }
 
 /** The clock with milliseconds, as the logs have it. */
-function clock(ms: number): string {
+function formatClock(ms: number): string {
   const at = new Date(ms);
   return `${at.toLocaleTimeString("en-GB")}.${String(at.getMilliseconds()).padStart(3, "0")}`;
 }
 
-function safety({ node, vms }: Loss): string {
+function describeSafety({ node, vms }: NodeFailure): string {
   switch (vms[0]?.proofKind) {
     case "expiry":
       return `${node} may run VMs only for a short time after an answer of the leader. Then it stops them by itself. The others waited until that time was over.`;
@@ -170,40 +185,40 @@ function safety({ node, vms }: Loss): string {
   }
 }
 
-function laneOf(vm: Failover): Lane {
-  const runningMs = runningAfter(vm);
+function toLane(vm: Failover): Lane {
+  const runningMs = runningAfterMs(vm);
   const state =
     runningMs !== null ? (
-      <State shape="run">
-        runs on {vm.toNode} <span class="soft lo">after {seconds(runningMs)}</span>
-      </State>
+      <StatusBadge shape="run">
+        runs on {vm.toNode} <span class="soft lo">after {formatSeconds(runningMs)}</span>
+      </StatusBadge>
     ) : vm.toNode === "" ? (
       <a class="st wait" href={`/vms/${encodeURIComponent(vm.vmName)}?tab=where`}>
         waits for a place
       </a>
     ) : (
-      <State shape="go">starts on {vm.toNode}</State>
+      <StatusBadge shape="go">starts on {vm.toNode}</StatusBadge>
     );
   return { name: vm.vmName, runningMs, state };
 }
 
-function Earlier({ losses }: { losses: readonly Loss[] }): JSX.Element | null {
+function PastFailures({ losses }: { losses: readonly NodeFailure[] }): JSX.Element | null {
   if (losses.length === 0) return null;
-  const whatOf = ({ node, vms: [first] }: Loss): string =>
+  const whatOf = ({ node, vms: [first] }: NodeFailure): string =>
     first?.proofKind === "release" ? `${first.vmName} ended on ${node}` : `${node} died`;
-  const tookOf = (ms: number | null): string => (ms === null ? "–" : seconds(ms));
+  const tookOf = (ms: number | null): string => (ms === null ? "–" : formatSeconds(ms));
   return (
     <section class="stack">
       <h2>Others</h2>
       <Table
         rows={losses}
-        keyOf={(loss) => loss.key}
+        rowKey={(loss) => loss.key}
         columns={[
-          ["When", (loss) => moment(loss.atMs)],
+          ["When", (loss) => formatTime(loss.atMs)],
           ["What", (loss) => <a href={`/failovers/${encodeURIComponent(loss.key)}`}>{whatOf(loss)}</a>, "text"],
           ["Proof", (loss) => PROOFS[loss.vms[0]?.proofKind ?? ""], "lo text"],
           ["VMs", (loss) => loss.vms.length, "n"],
-          ["All running after", (loss) => tookOf(doneAfter(loss)), "n"],
+          ["All running after", (loss) => tookOf(recoveredAfterMs(loss)), "n"],
         ]}
       />
     </section>

@@ -1,58 +1,58 @@
 /** Images, from which VMs are made. */
 import { useSignal } from "@preact/signals";
 import type { JSX } from "preact";
-import { imageNameFrom } from "../../base/image-name.ts";
+import { deriveImageName } from "../../base/image-name.ts";
 import { KNOWN_IMAGES } from "../../base/known-images.ts";
-import { Speed } from "../../base/speed.ts";
+import { TransferRate } from "../../base/speed.ts";
 import type { Image__Output, ImportImageResponse__Output, ListImagesResponse__Output } from "../../gen/roost/v1/image.ts";
 import type { ListPoolsResponse__Output } from "../../gen/roost/v1/resource.ts";
 import type { GetTaskResponse__Output } from "../../gen/roost/v1/task.ts";
 import { send } from "../api.ts";
-import { Action, SameAsCommand, State } from "../parts/basics.tsx";
-import { FileField, type Sent } from "../parts/file-field.tsx";
-import { Field, TextField, useSending } from "../parts/forms.tsx";
-import { Deleting } from "../parts/ask.tsx";
+import { Action, EquivalentCommand, StatusBadge } from "../parts/basics.tsx";
+import { FileField, type UploadProgress } from "../parts/file-field.tsx";
+import { Field, TextField, useSubmit } from "../parts/forms.tsx";
+import { DeleteButton } from "../parts/ask.tsx";
 import { Table } from "../parts/table.tsx";
 import { TaskLine } from "../parts/tasks.tsx";
-import { curl, roost } from "../shell.ts";
-import { may, mayAnywhere, TIME, useReading } from "../store.ts";
-import { bytes, count, names } from "../text.ts";
+import { formatCurl, roost } from "../shell.ts";
+import { hasRole, hasRoleAnywhere, PERIODIC, useQuery } from "../store.ts";
+import { formatSize, pluralize, formatNames } from "../text.ts";
 import { upload } from "../upload.ts";
 
 const STATES = { making: ["go", "arrives"], ready: ["run", "ready"], deleting: ["go", "is deleted"] } as const;
 
-function stateOf({ state }: Image__Output): JSX.Element {
+function renderState({ state }: Image__Output): JSX.Element {
   const [shape, word] = STATES[state as keyof typeof STATES] ?? (["off", state] as const);
-  return <State shape={shape}>{word}</State>;
+  return <StatusBadge shape={shape}>{word}</StatusBadge>;
 }
 
 export function Images(): JSX.Element {
-  const { value, refusal } = useReading<ListImagesResponse__Output>("/images", ["volume", "task"]).value;
+  const { value, error } = useQuery<ListImagesResponse__Output>("/images", ["volume", "task"]).value;
   return (
     <>
       <h1>
-        {value === null ? "Images" : value.images.length === 0 ? "There is no image yet." : `${count(value.images.length, "image")}.`}
+        {value === null ? "Images" : value.images.length === 0 ? "There is no image yet." : `${pluralize(value.images.length, "image")}.`}
       </h1>
       <Table
         rows={value?.images}
-        refusal={refusal}
-        keyOf={({ name }) => name}
-        textsOf={({ name, pool }) => [name, pool]}
+        refusal={error}
+        rowKey={({ name }) => name}
+        searchTerms={({ name, pool }) => [name, pool]}
         columns={[
           ["Name", ({ name }) => name],
-          ["State", stateOf],
-          ["Where", ({ pool, nodes }) => (nodes.length === 0 ? pool : `${pool} on ${names(nodes)}`), "lo"],
-          ["Needed by", ({ usedBy }) => names(usedBy) || "–", "lo"],
-          ["Size", ({ sizeBytes }) => (sizeBytes === 0 ? "–" : bytes(sizeBytes)), "n"],
+          ["State", renderState],
+          ["Where", ({ pool, nodes }) => (nodes.length === 0 ? pool : `${pool} on ${formatNames(nodes)}`), "lo"],
+          ["Needed by", ({ usedBy }) => formatNames(usedBy) || "–", "lo"],
+          ["Size", ({ sizeBytes }) => (sizeBytes === 0 ? "–" : formatSize(sizeBytes)), "n"],
         ]}
         actions={(image) => (
           <>
-            {mayAnywhere("operator") && image.state === "ready" && (
+            {hasRoleAnywhere("operator") && image.state === "ready" && (
               <a class="btn" href={`/create?image=${encodeURIComponent(image.name)}`}>
                 Create a VM<span class="hear"> from {image.name}</span>
               </a>
             )}
-            <Deleting
+            <DeleteButton
               what={`image ${image.name}`}
               vdc={image.vdc === "default" ? null : image.vdc}
               form={(forms) => forms.deleteImage(image)}
@@ -60,7 +60,7 @@ export function Images(): JSX.Element {
           </>
         )}
       />
-      {may("admin", null) && <Import />}
+      {hasRole("admin", null) && <Import />}
     </>
   );
 }
@@ -70,28 +70,28 @@ function Import(): JSX.Element {
   const source = useSignal("");
   const checksum = useSignal("");
   const file = useSignal<File | null>(null);
-  const sent = useSignal<Sent | null>(null);
-  const pools = useReading<ListPoolsResponse__Output>("/pools", ["pool"]).value.value?.pools ?? [];
+  const sent = useSignal<UploadProgress | null>(null);
+  const pools = useQuery<ListPoolsResponse__Output>("/pools", ["pool"]).value.value?.pools ?? [];
   const pool = useSignal("");
   // An import that fails leaves no image. Only its task says why.
   const begun = useSignal({ taskId: "", verification: "" });
   const { taskId, verification: trust } = begun.value;
-  const task = useReading<GetTaskResponse__Output>(taskId && `/tasks/${taskId}`, [TIME, "task", "job"]).value.value?.task;
+  const task = useQuery<GetTaskResponse__Output>(taskId && `/tasks/${taskId}`, [PERIODIC, "task", "job"]).value.value?.task;
   const body = { name: name.value.trim(), source: source.value.trim(), checksum: checksum.value.trim(), pool: pool.value };
-  const { trying, refused } = useSending();
+  const { run, refused } = useSubmit();
   const sendFile = async (image: string, one: File): Promise<string> => {
-    const speed = new Speed();
+    const speed = new TransferRate();
     sent.value = { bytes: 0, speed: null };
     try {
       return await upload(one, { image, checksum: body.checksum, pool: body.pool }, (bytes) => {
-        sent.value = { bytes, speed: speed.of({ done: bytes, total: one.size }, Date.now()) };
+        sent.value = { bytes, speed: speed.estimate({ done: bytes, total: one.size }, Date.now()) };
       });
     } finally {
       sent.value = null;
     }
   };
   const submit = async (): Promise<void> => {
-    const isTaken = await trying(`${body.name} is not imported.`, async () => {
+    const isTaken = await run(`${body.name} is not imported.`, async () => {
       begun.value =
         file.value === null
           ? await send<ImportImageResponse__Output>("POST", "/images", body)
@@ -124,7 +124,7 @@ function Import(): JSX.Element {
           onFile={(one) => {
             file.value = one;
             source.value = "";
-            if (name.value === "") name.value = imageNameFrom(one.name);
+            if (name.value === "") name.value = deriveImageName(one.name);
           }}
         />
         <div class="even gapped">
@@ -174,13 +174,13 @@ function Import(): JSX.Element {
             {trust !== "" && <li class="soft">{trust}</li>}
           </ul>
         )}
-        <SameAsCommand
+        <EquivalentCommand
           texts={[
             roost(["image", "import", body.name, file.value === null ? body.source : `./${file.value.name}`], {
               checksum: body.checksum || false,
               pool: body.pool || false,
             }),
-            ...(file.value === null ? [curl("POST", "/images", body)] : []),
+            ...(file.value === null ? [formatCurl("POST", "/images", body)] : []),
           ]}
         />
       </form>

@@ -1,33 +1,33 @@
 /** All nodes: what each is doing, what it holds, and what its death would do. */
 import type { JSX } from "preact";
-import { eachOf, type Forecast, lossName, MOST_FORECASTS, useForecasts } from "../losses.ts";
-import { isGone, lookOfNode, roleOf } from "../node-state.ts";
-import { Ask } from "../parts/ask.tsx";
-import { State } from "../parts/basics.tsx";
+import { singleNodeScenarios, type Forecast, scenarioName, MAX_FORECASTS, useForecasts } from "../losses.ts";
+import { isNodeDown, nodeBadge, formatRole } from "../node-state.ts";
+import { FormButton } from "../parts/ask.tsx";
+import { StatusBadge } from "../parts/basics.tsx";
 import { Filter, filter, matches } from "../parts/filter.tsx";
-import { Rows } from "../parts/rows.tsx";
-import { capacityOf, freeOf, sizes } from "../sizes.ts";
+import { VirtualRows } from "../parts/rows.tsx";
+import { capacityMib, freeMemoryMib, sizeStyle } from "../sizes.ts";
 import { cluster, hasQuorum, type Node, nodes } from "../store.ts";
-import { count, figure, names, room, seconds } from "../text.ts";
+import { pluralize, formatNumber, formatNames, formatFree, formatSeconds } from "../text.ts";
 
-const FILTERED_FROM = 10;
+const FILTER_THRESHOLD = 10;
 
-function textsOf(node: Node): string[] {
+function searchTerms(node: Node): string[] {
   const labels = Object.entries(node.labels).map(([key, value]) => `${key}=${value}`);
-  return [node.name, lookOfNode(node).word, roleOf(node), `zone:${node.zone}`, node.apiAddress, ...labels];
+  return [node.name, nodeBadge(node).word, formatRole(node), `zone:${node.zone}`, node.apiAddress, ...labels];
 }
 
 export function NodeList(): JSX.Element {
   const all = nodes.value;
-  const isQuiet = (node: Node): number => Number(lookOfNode(node).shape === "run");
-  const shown = (filter.value === "" ? all : all.filter((node) => matches(textsOf(node)))).toSorted((a, b) => isQuiet(a) - isQuiet(b));
-  const hasFates = shown.length <= MOST_FORECASTS;
-  const living = shown.filter((node) => !isGone(node)).map(({ name }) => name);
-  const forecasts = useForecasts(all.length <= MOST_FORECASTS ? "" : hasFates ? eachOf(...living) : null).value;
-  const fates = new Map(forecasts?.map((forecast) => [lossName(forecast), forecast]));
-  const voters = all.filter((node) => roleOf(node) !== "does not vote").length;
+  const isQuiet = (node: Node): number => Number(nodeBadge(node).shape === "run");
+  const shown = (filter.value === "" ? all : all.filter((node) => matches(searchTerms(node)))).toSorted((a, b) => isQuiet(a) - isQuiet(b));
+  const hasFates = shown.length <= MAX_FORECASTS;
+  const living = shown.filter((node) => !isNodeDown(node)).map(({ name }) => name);
+  const forecasts = useForecasts(all.length <= MAX_FORECASTS ? "" : hasFates ? singleNodeScenarios(...living) : null).value;
+  const fates = new Map(forecasts?.map((forecast) => [scenarioName(forecast), forecast]));
+  const voters = all.filter((node) => formatRole(node) !== "does not vote").length;
   const others = all.filter((node) => node.state !== "ready");
-  const largest = Math.max(1, ...all.map(capacityOf));
+  const largest = Math.max(1, ...all.map(capacityMib));
   const hasZones = all.some(({ zone }) => zone !== "");
   return (
     <>
@@ -35,26 +35,26 @@ export function NodeList(): JSX.Element {
         <div>
           <h1 aria-live="polite">
             {others.length === 0
-              ? `${all.length === 1 ? "The node is" : `All ${figure(all.length)} nodes are`} ready.`
-              : `${names(others.map(({ name }) => name))} ${others.length === 1 ? "is" : "are"} not ready.`}
+              ? `${all.length === 1 ? "The node is" : `All ${formatNumber(all.length)} nodes are`} ready.`
+              : `${formatNames(others.map(({ name }) => name))} ${others.length === 1 ? "is" : "are"} not ready.`}
           </h1>
           <p class="soft">
             {voters === 1 ? "1 node votes" : `${voters} nodes vote`}.
-            {!hasFates && ` Filter for ${MOST_FORECASTS} nodes or fewer to see what the death of each would do.`}
+            {!hasFates && ` Filter for ${MAX_FORECASTS} nodes or fewer to see what the death of each would do.`}
           </p>
         </div>
-        <Ask kind="main" role="admin" form={(forms) => forms.addNode()}>
+        <FormButton kind="main" role="admin" form={(forms) => forms.addNode()}>
           Add a node
-        </Ask>
+        </FormButton>
       </div>
       <div class="stack">
-        {(all.length >= FILTERED_FROM || filter.value !== "") && <Filter by="a name, silent, zone:a, rack=7" />}
+        {(all.length >= FILTER_THRESHOLD || filter.value !== "") && <Filter by="a name, silent, zone:a, rack=7" />}
         {shown.length === 0 ? (
           <p>
             No node matches <code>{filter.value}</code>. <a href="/nodes">Show all {all.length}</a>
           </p>
         ) : (
-          <Rows
+          <VirtualRows
             label="Nodes"
             kind="nodes"
             items={shown}
@@ -79,20 +79,20 @@ export function NodeList(): JSX.Element {
                   </a>
                 </td>
                 <td class="clip">
-                  <State shape={lookOfNode(node).shape}>{lookOfNode(node).word}</State>
+                  <StatusBadge shape={nodeBadge(node).shape}>{nodeBadge(node).word}</StatusBadge>
                 </td>
                 {hasZones && <td class="clip lo">{node.zone || "–"}</td>}
-                <td class="clip lo">{roleOf(node)}</td>
+                <td class="clip lo">{formatRole(node)}</td>
                 <td class="n">{node.vms}</td>
                 <td class="used lo">
-                  <div class="bar" style={sizes({ "--max": largest, "--of": Math.max(1, capacityOf(node)) })}>
-                    <span class="old" style={sizes({ "--m": node.memoryUsedMib })} />
+                  <div class="bar" style={sizeStyle({ "--max": largest, "--of": Math.max(1, capacityMib(node)) })}>
+                    <span class="old" style={sizeStyle({ "--m": node.memoryUsedMib })} />
                   </div>
                 </td>
-                <td class="n" title={`of ${room(capacityOf(node))}`}>
-                  {isGone(node) ? "–" : room(freeOf(node))}
+                <td class="n" title={`of ${formatFree(capacityMib(node))}`}>
+                  {isNodeDown(node) ? "–" : formatFree(freeMemoryMib(node))}
                 </td>
-                {hasFates && <td class="fate clip lo">{fate(hasQuorum.value ? fates.get(node.name) : undefined)}</td>}
+                {hasFates && <td class="fate clip lo">{renderForecast(hasQuorum.value ? fates.get(node.name) : undefined)}</td>}
               </tr>
             )}
           />
@@ -112,12 +112,12 @@ export function NodeList(): JSX.Element {
   );
 }
 
-function fate(forecast: Forecast | undefined): JSX.Element | string {
+function renderForecast(forecast: Forecast | undefined): JSX.Element | string {
   if (forecast === undefined) return "–";
   const { quorum, vms, recoveredCount: recovers, budgetMs } = forecast;
-  if (!quorum) return <State shape="bad">no majority is left</State>;
+  if (!quorum) return <StatusBadge shape="bad">no majority is left</StatusBadge>;
   if (vms.length === 0) return "nothing runs there";
   const down = vms.length - recovers;
-  if (down === 0) return `${vms.length === 1 ? "its VM runs" : `all ${vms.length} VMs run`} again within ${seconds(budgetMs)}`;
-  return <State shape="wait">{`${down} of ${count(vms.length, "VM")} would not run again`}</State>;
+  if (down === 0) return `${vms.length === 1 ? "its VM runs" : `all ${vms.length} VMs run`} again within ${formatSeconds(budgetMs)}`;
+  return <StatusBadge shape="wait">{`${down} of ${pluralize(vms.length, "VM")} would not run again`}</StatusBadge>;
 }

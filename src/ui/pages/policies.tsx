@@ -1,14 +1,14 @@
 /** Placement policies, with the problems that the linter finds in them. */
 import type { JSX } from "preact";
 import type { LintPoliciesResponse__Output, Policy__Output } from "../../gen/roost/v1/policy.ts";
-import { Ask } from "../parts/ask.tsx";
-import { useReading } from "../store.ts";
+import { FormButton } from "../parts/ask.tsx";
+import { useQuery } from "../store.ts";
 import { ResourceSection } from "./resources.tsx";
 
 export function Policies(): JSX.Element {
-  const report = useReading<LintPoliciesResponse__Output>("/policies/lint", ["policy", "node", "vm.created"], {}).value.value;
+  const report = useQuery<LintPoliciesResponse__Output>("/policies/lint", ["policy", "node", "vm.created"], {}).value.value;
   const toggle = ({ name, enabled }: Policy__Output): JSX.Element => (
-    <Ask form={(forms) => forms.setPolicyEnabled(name, enabled === false)}>{enabled === false ? "Enable" : "Disable"}</Ask>
+    <FormButton form={(forms) => forms.setPolicyEnabled(name, enabled === false)}>{enabled === false ? "Enable" : "Disable"}</FormButton>
   );
   return (
     <ResourceSection kind="policy" isPage refreshOn={["vm.created", "vm.deleted"]} actions={toggle}>

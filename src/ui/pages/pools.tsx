@@ -2,15 +2,15 @@
 import type { JSX } from "preact";
 import type { Pool__Output, PoolOnNode__Output } from "../../gen/roost/v1/pool.ts";
 import type { ListPoolsResponse__Output } from "../../gen/roost/v1/resource.ts";
-import { isGone } from "../node-state.ts";
-import { Ask, Deleting } from "../parts/ask.tsx";
-import { Ghost, Refused, State } from "../parts/basics.tsx";
-import { nodes, useReading } from "../store.ts";
-import { bytes, count, names } from "../text.ts";
+import { isNodeDown } from "../node-state.ts";
+import { FormButton, DeleteButton } from "../parts/ask.tsx";
+import { Skeleton, ErrorMessage, StatusBadge } from "../parts/basics.tsx";
+import { nodes, useQuery } from "../store.ts";
+import { formatSize, pluralize, formatNames } from "../text.ts";
 
 /** What a node said before it fell silent does not hold any more. A shared pool does not need that node. */
-function asItIsNow(pool: Pool__Output): Pool__Output {
-  const gone = new Set(nodes.value.filter(isGone).map(({ name }) => name));
+function withoutStaleNodes(pool: Pool__Output): Pool__Output {
+  const gone = new Set(nodes.value.filter(isNodeDown).map(({ name }) => name));
   const now = pool.nodes.flatMap((one) =>
     !gone.has(one.node) ? [one] : pool.shared ? [] : [{ ...one, available: false, problem: "its node does not answer" }],
   );
@@ -18,8 +18,8 @@ function asItIsNow(pool: Pool__Output): Pool__Output {
 }
 
 export function Pools(): JSX.Element {
-  const { value, refusal } = useReading<ListPoolsResponse__Output>("/pools", ["pool", "node"]).value;
-  const pools = value?.pools.map(asItIsNow);
+  const { value, error } = useQuery<ListPoolsResponse__Output>("/pools", ["pool", "node"]).value;
+  const pools = value?.pools.map(withoutStaleNodes);
   const broken = pools?.filter((pool) => pool.nodes.some((node) => !node.available)) ?? [];
   return (
     <>
@@ -30,25 +30,25 @@ export function Pools(): JSX.Element {
             : value.pools.length === 0
               ? "There is no pool yet."
               : broken.length > 0
-                ? `${names(broken.map(({ name }) => name))} cannot be used everywhere.`
-                : `${count(value.pools.length, "pool")}, and ${value.pools.length === 1 ? "it" : "each"} can be used everywhere.`}
+                ? `${formatNames(broken.map(({ name }) => name))} cannot be used everywhere.`
+                : `${pluralize(value.pools.length, "pool")}, and ${value.pools.length === 1 ? "it" : "each"} can be used everywhere.`}
         </h1>
-        <Ask kind="main" role="admin" form={(forms) => forms.createResource("pool")}>
+        <FormButton kind="main" role="admin" form={(forms) => forms.createResource("pool")}>
           Create pool
-        </Ask>
+        </FormButton>
       </div>
-      <Refused what="The pools could not be read." refusal={refusal} />
-      {value === null && refusal === null && <Ghost />}
+      <ErrorMessage what="The pools could not be read." refusal={error} />
+      {value === null && error === null && <Skeleton />}
       {pools?.map((pool) => (
-        <OnePool key={pool.id} pool={pool} />
+        <PoolCard key={pool.id} pool={pool} />
       ))}
     </>
   );
 }
 
-const MOST_ROWS = 24;
+const MAX_ROWS = 24;
 
-function OnePool({ pool }: { pool: Pool__Output }): JSX.Element {
+function PoolCard({ pool }: { pool: Pool__Output }): JSX.Element {
   // All nodes see the same room of a shared pool.
   const working = pool.nodes.filter(({ available }) => available);
   const [first] = working;
@@ -58,9 +58,9 @@ function OnePool({ pool }: { pool: Pool__Output }): JSX.Element {
       : working;
   const all = [
     ...pool.nodes.filter(({ available }) => !available),
-    ...(alike.length > MOST_ROWS ? alike.toSorted((a, b) => a.freeBytes - b.freeBytes) : alike),
+    ...(alike.length > MAX_ROWS ? alike.toSorted((a, b) => a.freeBytes - b.freeBytes) : alike),
   ];
-  const rows = all.slice(0, MOST_ROWS);
+  const rows = all.slice(0, MAX_ROWS);
   return (
     <section class="stack">
       <div class="head">
@@ -70,7 +70,7 @@ function OnePool({ pool }: { pool: Pool__Output }): JSX.Element {
             {pool.shared ? "The same on all nodes" : "Each node has its own"}: {pool.path || pool.driver}
           </p>
         </div>
-        <Deleting what={`pool ${pool.name}`} role="admin" form={(forms) => forms.deleteResource("pool", pool)} />
+        <DeleteButton what={`pool ${pool.name}`} role="admin" form={(forms) => forms.deleteResource("pool", pool)} />
       </div>
       {pool.findings.map((finding) => (
         <p key={finding.message} class="note">
@@ -80,35 +80,41 @@ function OnePool({ pool }: { pool: Pool__Output }): JSX.Element {
       <table>
         <tbody>
           {rows.map((node) => (
-            <Room key={node.node} pool={pool.name} node={node} />
+            <SpaceBar key={node.node} pool={pool.name} node={node} />
           ))}
         </tbody>
       </table>
-      {rows.length < all.length && <p class="soft">and {count(all.length - rows.length, "more node")}, none of them with less room</p>}
+      {rows.length < all.length && <p class="soft">and {pluralize(all.length - rows.length, "more node")}, none of them with less room</p>}
     </section>
   );
 }
 
-function Room({ pool, node }: { pool: string; node: PoolOnNode__Output }): JSX.Element {
+function SpaceBar({ pool, node }: { pool: string; node: PoolOnNode__Output }): JSX.Element {
   return (
     <tr>
       <td class="clip">{node.node}</td>
-      <td>{node.available ? <State shape="run">can be used</State> : <State shape="bad">{node.problem || "is not there"}</State>}</td>
+      <td>
+        {node.available ? (
+          <StatusBadge shape="run">can be used</StatusBadge>
+        ) : (
+          <StatusBadge shape="bad">{node.problem || "is not there"}</StatusBadge>
+        )}
+      </td>
       <td class="n lo">
         {node.available && <meter aria-label={`Used on ${node.node}`} max={node.totalBytes} value={node.totalBytes - node.freeBytes} />}
       </td>
       <td class="n">
         {node.available ? (
-          `${bytes(node.freeBytes)} free of ${bytes(node.totalBytes)}`
-        ) : nodes.value.some((one) => one.name === node.node && !isGone(one)) ? (
-          <Ask role="admin" form={(forms) => forms.takeOverPool(pool, node.node)}>
+          `${formatSize(node.freeBytes)} free of ${formatSize(node.totalBytes)}`
+        ) : nodes.value.some((one) => one.name === node.node && !isNodeDown(one)) ? (
+          <FormButton role="admin" form={(forms) => forms.takeOverPool(pool, node.node)}>
             Take over
-          </Ask>
+          </FormButton>
         ) : (
           "–"
         )}
       </td>
-      <td class="n lo soft">{node.promisedBytes > 0 && `${bytes(node.promisedBytes)} promised to disks`}</td>
+      <td class="n lo soft">{node.promisedBytes > 0 && `${formatSize(node.promisedBytes)} promised to disks`}</td>
     </tr>
   );
 }

@@ -1,6 +1,6 @@
 /** The default table and page of every declared resource kind (src/model/resource.ts). */
 import type { ComponentChildren, JSX } from "preact";
-import { allPages } from "../../base/pages.ts";
+import { fetchAllPages } from "../../base/pages.ts";
 import { listFields } from "../../model/resource-fields.ts";
 import {
   apiNames,
@@ -13,10 +13,10 @@ import {
 } from "../../model/resource.ts";
 import { findKind, RESOURCE_KINDS } from "../../model/resources.ts";
 import { read } from "../api.ts";
-import { Ask, Deleting } from "../parts/ask.tsx";
+import { FormButton, DeleteButton } from "../parts/ask.tsx";
 import { Table } from "../parts/table.tsx";
-import { seesCluster, useLoading } from "../store.ts";
-import { moment } from "../text.ts";
+import { canViewCluster, useLoader } from "../store.ts";
+import { formatTime } from "../text.ts";
 
 interface SectionProps<Resource> {
   kind: string;
@@ -33,10 +33,10 @@ interface SectionProps<Resource> {
 export function ResourceSection<Resource extends ResourceMessage>(props: SectionProps<Resource>): JSX.Element {
   const { isPage, refreshOn = [], actions, children } = props;
   const kind = findKind(props.kind)!;
-  const { value, refusal } = useLoading(kind.plural, [kind.name, ...refreshOn], (signal) => loadAll<Resource>(kind, signal)).value;
+  const { value, error } = useLoader(kind.plural, [kind.name, ...refreshOn], (signal) => loadAll<Resource>(kind, signal)).value;
   const Heading = isPage ? "h1" : "h2";
   const permission = { role: kind.permissions.write, ...(kind.scope === "owner" && { reads: true }) };
-  const time = { nowMs: Date.now(), format: moment };
+  const time = { nowMs: Date.now(), format: formatTime };
   const columns = kind.columns.filter(({ wide }) => wide !== true);
   const isEditable = listFields(kind).some(({ immutable }) => immutable !== true);
   return (
@@ -46,16 +46,16 @@ export function ResourceSection<Resource extends ResourceMessage>(props: Section
           <Heading>{capitalize(kindPluralNoun(kind))}</Heading>
           <p class="soft">{kind.description}</p>
         </div>
-        <Ask {...permission} {...(isPage && { kind: "main" })} form={(forms) => forms.createResource(kind.name)}>
+        <FormButton {...permission} {...(isPage && { kind: "main" })} form={(forms) => forms.createResource(kind.name)}>
           Create {kindNoun(kind)}
-        </Ask>
+        </FormButton>
       </div>
       {children}
       <Table
         rows={value ?? undefined}
-        refusal={refusal}
-        keyOf={resourceKey}
-        {...(isPage && { textsOf: (resource: Resource) => [resource.name, ...columns.map(({ cell }) => cell(resource, time))] })}
+        refusal={error}
+        rowKey={resourceKey}
+        {...(isPage && { searchTerms: (resource: Resource) => [resource.name, ...columns.map(({ cell }) => cell(resource, time))] })}
         columns={[
           ["Name", ({ name }) => name, "clip"],
           // A phone shows only the first two columns.
@@ -68,11 +68,11 @@ export function ResourceSection<Resource extends ResourceMessage>(props: Section
           <>
             {actions?.(resource)}
             {isEditable && (
-              <Ask {...permission} form={(forms) => forms.editResource(kind.name, resource)}>
+              <FormButton {...permission} form={(forms) => forms.editResource(kind.name, resource)}>
                 Edit<span class="hear"> {`${kindNoun(kind)} ${resource.name}`}</span>
-              </Ask>
+              </FormButton>
             )}
-            <Deleting
+            <DeleteButton
               {...permission}
               what={`${kindNoun(kind)} ${resource.name}`}
               form={(forms) => forms.deleteResource(kind.name, resource)}
@@ -85,7 +85,7 @@ export function ResourceSection<Resource extends ResourceMessage>(props: Section
 }
 
 function loadAll<Resource>(kind: ResourceKind, signal: AbortSignal): Promise<Resource[]> {
-  return allPages(
+  return fetchAllPages(
     (pageToken) => read<Record<string, unknown> & { nextPageToken: string }>(`/${kind.plural}`, { pageToken }, signal),
     (page) => page[apiNames(kind).table] as Resource[],
   );
@@ -98,7 +98,7 @@ export function Resources({ name }: { name: string }): JSX.Element {
     <>
       <h1>All resources</h1>
       <ul class="list">
-        {RESOURCE_KINDS.filter(({ scope }) => scope !== "cluster" || seesCluster()).map((kind) => (
+        {RESOURCE_KINDS.filter(({ scope }) => scope !== "cluster" || canViewCluster()).map((kind) => (
           <li key={kind.name}>
             <a href={`/resources/${kind.plural}`}>{capitalize(kindPluralNoun(kind))}</a> <span class="soft">{kind.description}</span>
           </li>
@@ -112,8 +112,8 @@ export function Networks(): JSX.Element {
   return (
     <>
       <ResourceSection kind="network" isPage refreshOn={["node", "vm"]} />
-      {seesCluster() && <ResourceSection kind="port-forward" refreshOn={["vm"]} />}
-      {seesCluster() && <ResourceSection kind="firewall" />}
+      {canViewCluster() && <ResourceSection kind="port-forward" refreshOn={["vm"]} />}
+      {canViewCluster() && <ResourceSection kind="firewall" />}
     </>
   );
 }

@@ -4,12 +4,12 @@ import { useSignal } from "@preact/signals";
 import type { JSX } from "preact";
 import { formatSetting } from "../../base/units.ts";
 import type { ListSettingsResponse__Output, Setting__Output } from "../../gen/roost/v1/cluster.ts";
-import { Ask, ask } from "../parts/ask.tsx";
-import { Action, Ghost, Refused } from "../parts/basics.tsx";
-import { may, useReading } from "../store.ts";
+import { FormButton, showForm } from "../parts/ask.tsx";
+import { Action, Skeleton, ErrorMessage } from "../parts/basics.tsx";
+import { hasRole, useQuery } from "../store.ts";
 
 export function Settings(): JSX.Element {
-  const { value, refusal } = useReading<ListSettingsResponse__Output>("/settings", ["cluster.setting"]).value;
+  const { value, error } = useQuery<ListSettingsResponse__Output>("/settings", ["cluster.setting"]).value;
   const all = value?.settings ?? [];
   const changed = all.filter((setting) => setting.value !== setting.defaultValue);
   const shown = all
@@ -24,14 +24,14 @@ export function Settings(): JSX.Element {
             ? "All settings have their defaults."
             : `${changed.length} of ${all.length} settings were changed.`}
       </h1>
-      <Refused what="The settings could not be read." refusal={refusal} />
-      {value === null && refusal === null && <Ghost />}
+      <ErrorMessage what="The settings could not be read." refusal={error} />
+      {value === null && error === null && <Skeleton />}
       <div class="stack">
         <Filter by="ha, a word" />
         <table class="settings">
           <tbody>
             {shown.map((setting) => (
-              <One key={setting.key} setting={setting} />
+              <SettingRow key={setting.key} setting={setting} />
             ))}
           </tbody>
         </table>
@@ -46,13 +46,13 @@ export function Settings(): JSX.Element {
   );
 }
 
-function One({ setting }: { setting: Setting__Output }): JSX.Element {
+function SettingRow({ setting }: { setting: Setting__Output }): JSX.Element {
   const typed = useSignal<string | null>(null);
   const value = formatSetting(setting.key, setting.value);
   const change = (): void => {
     const text = typed.value ?? value;
     typed.value = null;
-    void ask((forms) => ({ ...forms.changeSetting(setting), typed: { value: text } }));
+    void showForm((forms) => ({ ...forms.changeSetting(setting), typed: { value: text } }));
   };
   const isChanged = setting.value !== setting.defaultValue;
   return (
@@ -63,7 +63,7 @@ function One({ setting }: { setting: Setting__Output }): JSX.Element {
         {setting.ignoredReason !== "" && <div class="soft">{setting.ignoredReason}</div>}
       </td>
       <td class="value">
-        {may("admin", null) ? (
+        {hasRole("admin", null) ? (
           <input
             aria-label={setting.key}
             value={typed.value ?? value}
@@ -80,9 +80,9 @@ function One({ setting }: { setting: Setting__Output }): JSX.Element {
           </Action>
         )}
         {isChanged && typed.value === null && (
-          <Ask role="admin" form={(forms) => forms.resetSetting(setting)}>
+          <FormButton role="admin" form={(forms) => forms.resetSetting(setting)}>
             Back to {formatSetting(setting.key, setting.defaultValue) || "the default"}
-          </Ask>
+          </FormButton>
         )}
       </td>
     </tr>

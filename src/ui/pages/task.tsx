@@ -1,13 +1,13 @@
 /** One task: each job with its steps and its undo, what it waits for, and what to do if it failed. */
 import type { JSX } from "preact";
 import type { GetTaskResponse__Output, Job__Output, Task__Output } from "../../gen/roost/v1/task.ts";
-import { Ask } from "../parts/ask.tsx";
-import { Ghost, Refused, type Shape, State } from "../parts/basics.tsx";
-import { isOpen, taskText } from "../parts/tasks.tsx";
-import { TIME, useReading } from "../store.ts";
-import { moment, seconds } from "../text.ts";
+import { FormButton } from "../parts/ask.tsx";
+import { Skeleton, ErrorMessage, type Shape, StatusBadge } from "../parts/basics.tsx";
+import { isOpen, describeTask } from "../parts/tasks.tsx";
+import { PERIODIC, useQuery } from "../store.ts";
+import { formatTime, formatSeconds } from "../text.ts";
 
-const JOBS: Readonly<Record<string, readonly [Shape, string]>> = {
+const JOB_BADGES: Readonly<Record<string, readonly [Shape, string]>> = {
   waiting: ["wait", "waits"],
   sent: ["go", "is done now"],
   done: ["run", "done"],
@@ -20,24 +20,24 @@ const JOBS: Readonly<Record<string, readonly [Shape, string]>> = {
 };
 
 export function TaskPage({ name }: { name: string }): JSX.Element {
-  const { value, refusal } = useReading<GetTaskResponse__Output>(`/tasks/${encodeURIComponent(name)}`, [TIME, "task", "job", "vm"]).value;
+  const { value, error } = useQuery<GetTaskResponse__Output>(`/tasks/${encodeURIComponent(name)}`, [PERIODIC, "task", "job", "vm"]).value;
   const task = value?.task;
   if (task === undefined || task === null)
     return (
       <div class="stack">
         <h1>Task {name}</h1>
-        {refusal === null ? <Ghost /> : <Refused what="It could not be read." refusal={refusal} />}
+        {error === null ? <Skeleton /> : <ErrorMessage what="It could not be read." refusal={error} />}
       </div>
     );
   return (
     <>
-      <Head task={task} />
+      <Header task={task} />
       {task.waits.length > 0 && (
         <section class="stack">
           <h2>What it waits for</h2>
           {task.waits.map(({ text }) => (
             <p key={text}>
-              <State shape="wait">{text}</State>
+              <StatusBadge shape="wait">{text}</StatusBadge>
             </p>
           ))}
         </section>
@@ -76,27 +76,27 @@ export function TaskPage({ name }: { name: string }): JSX.Element {
   );
 }
 
-function Head({ task }: { task: Task__Output }): JSX.Element {
+function Header({ task }: { task: Task__Output }): JSX.Element {
   return (
     <div class="stack">
       <div class="head">
         <div>
-          <h1 aria-live="polite">{taskText(task)}</h1>
+          <h1 aria-live="polite">{describeTask(task)}</h1>
           <p class="soft">
             {task.id}, {task.cause === "asked" || task.cause === "" ? `asked for by ${task.actor}` : `${task.cause}, by ${task.actor}`},{" "}
-            {moment(task.createdAtMs)}
-            {task.endedAtMs > 0 && `, took ${seconds(task.endedAtMs - task.createdAtMs)}`}
+            {formatTime(task.createdAtMs)}
+            {task.endedAtMs > 0 && `, took ${formatSeconds(task.endedAtMs - task.createdAtMs)}`}
           </p>
         </div>
         {isOpen(task) && (
           <div class="acts">
-            <Ask
+            <FormButton
               vdc={task.vdc || null}
               blocked={task.cancelledBy === "" ? null : `${task.cancelledBy} has cancelled it`}
               form={(forms) => forms.cancelTask(task.id)}
             >
               Cancel and undo
-            </Ask>
+            </FormButton>
           </div>
         )}
       </div>
@@ -110,7 +110,7 @@ function Head({ task }: { task: Task__Output }): JSX.Element {
 }
 
 function JobRow({ job }: { job: Job__Output }): JSX.Element {
-  const [shape, word] = JOBS[job.state] ?? (["off", job.state] as const);
+  const [shape, word] = JOB_BADGES[job.state] ?? (["off", job.state] as const);
   const last = job.steps.at(-1);
   return (
     <tr>
@@ -119,11 +119,11 @@ function JobRow({ job }: { job: Job__Output }): JSX.Element {
         {last !== undefined && <div class="soft">{[last.name, last.detail].filter(Boolean).join(": ")}</div>}
       </td>
       <td>
-        <State shape={shape}>{word}</State>
+        <StatusBadge shape={shape}>{word}</StatusBadge>
         {job.error !== null && <div class="soft">{job.error.message}</div>}
       </td>
       <td class="lo">{job.node || "–"}</td>
-      <td class="n">{job.sentAtMs > 0 && job.endedAtMs > 0 ? seconds(job.endedAtMs - job.sentAtMs) : "–"}</td>
+      <td class="n">{job.sentAtMs > 0 && job.endedAtMs > 0 ? formatSeconds(job.endedAtMs - job.sentAtMs) : "–"}</td>
       <td class="lo soft">{job.undo || "–"}</td>
     </tr>
   );

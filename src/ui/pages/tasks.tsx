@@ -1,30 +1,30 @@
 /** What is being done, what waits for its turn, and what was done. */
 import type { JSX } from "preact";
 import type { ListTasksResponse__Output } from "../../gen/roost/v1/task.ts";
-import { Ghost, Refused } from "../parts/basics.tsx";
-import { Table, When } from "../parts/table.tsx";
-import { ENDED, TaskLine, taskText } from "../parts/tasks.tsx";
-import { TIME, useReading } from "../store.ts";
-import { count, duration, seconds } from "../text.ts";
+import { Skeleton, ErrorMessage } from "../parts/basics.tsx";
+import { Table, Timestamp } from "../parts/table.tsx";
+import { FINISHED_QUERY, TaskLine, describeTask } from "../parts/tasks.tsx";
+import { PERIODIC, useQuery } from "../store.ts";
+import { pluralize, formatAge, formatSeconds } from "../text.ts";
 
-const MOST_OPEN = 50;
-const MOST_ENDED = 500;
+const MAX_OPEN = 50;
+const MAX_FINISHED = 500;
 const FIELDS = ["id", "action", "objectName", "state", "actor", "createdAtMs", "endedAtMs", "targetNode", "summary", "waits"];
 
 export function TaskList(): JSX.Element {
-  const { value, refusal } = useReading<ListTasksResponse__Output>(`/tasks?states=open&pageSize=${MOST_OPEN}`, [
-    TIME,
+  const { value, error } = useQuery<ListTasksResponse__Output>(`/tasks?states=open&pageSize=${MAX_OPEN}`, [
+    PERIODIC,
     "task",
     "job",
     "vm",
   ]).value;
   const open = value?.tasks ?? [];
-  const many = `${value?.nextPageToken ? "More than " : ""}${count(open.length, "task")} ${open.length === 1 ? "is" : "are"} open.`;
+  const many = `${value?.nextPageToken ? "More than " : ""}${pluralize(open.length, "task")} ${open.length === 1 ? "is" : "are"} open.`;
   return (
     <>
       <h1 aria-live="polite">{value === null ? "Tasks" : open.length === 0 ? "Nothing is being done." : many}</h1>
-      <Refused what="The tasks could not be read." refusal={refusal} />
-      {value === null && refusal === null && <Ghost />}
+      <ErrorMessage what="The tasks could not be read." refusal={error} />
+      {value === null && error === null && <Skeleton />}
       {open.length > 0 && (
         <ul class="list">
           {open.map((task) => (
@@ -32,31 +32,31 @@ export function TaskList(): JSX.Element {
           ))}
         </ul>
       )}
-      <Ended />
+      <FinishedTasks />
     </>
   );
 }
 
-function Ended(): JSX.Element | null {
-  const path = `/tasks?${ENDED}&pageSize=${MOST_ENDED}&fields=nextPageToken,${FIELDS.map((field) => `tasks.${field}`).join()}`;
-  const { value, refusal } = useReading<ListTasksResponse__Output>(path, ["task"]).value;
+function FinishedTasks(): JSX.Element | null {
+  const path = `/tasks?${FINISHED_QUERY}&pageSize=${MAX_FINISHED}&fields=nextPageToken,${FIELDS.map((field) => `tasks.${field}`).join()}`;
+  const { value, error } = useQuery<ListTasksResponse__Output>(path, ["task"]).value;
   if (value?.tasks.length === 0) return null;
   return (
     <section class="stack">
-      <h2>{value?.nextPageToken ? `The last ${MOST_ENDED} that ended` : "Ended"}</h2>
+      <h2>{value?.nextPageToken ? `The last ${MAX_FINISHED} that ended` : "Ended"}</h2>
       <Table
         rows={value?.tasks}
-        refusal={refusal}
-        keyOf={({ id }) => id}
-        textsOf={(task) => [task.id, taskText(task), task.state, task.actor]}
+        refusal={error}
+        rowKey={({ id }) => id}
+        searchTerms={(task) => [task.id, describeTask(task), task.state, task.actor]}
         columns={[
-          ["When", (task) => <When ms={task.endedAtMs || task.createdAtMs} />],
+          ["When", (task) => <Timestamp ms={task.endedAtMs || task.createdAtMs} />],
           [
             "What",
             (task) => (
               <>
                 <a class={task.state === "failed" || task.state === "unknown" ? "st bad" : undefined} href={`/tasks/${task.id}`}>
-                  {taskText(task)}
+                  {describeTask(task)}
                 </a>
                 {task.summary !== "" && <div class="soft">{task.summary}</div>}
               </>
@@ -64,13 +64,13 @@ function Ended(): JSX.Element | null {
             "text",
           ],
           ["By", ({ actor }) => actor, "lo"],
-          ["Took", ({ createdAtMs, endedAtMs }) => took(Math.max(0, endedAtMs - createdAtMs)), "n"],
+          ["Took", ({ createdAtMs, endedAtMs }) => formatElapsed(Math.max(0, endedAtMs - createdAtMs)), "n"],
         ]}
       />
     </section>
   );
 }
 
-function took(ms: number): string {
-  return ms < 10_000 ? seconds(ms) : duration(ms);
+function formatElapsed(ms: number): string {
+  return ms < 10_000 ? formatSeconds(ms) : formatAge(ms);
 }

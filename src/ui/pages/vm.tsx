@@ -4,34 +4,34 @@ import type { JSX } from "preact";
 import { useEffect, useRef } from "preact/hooks";
 import type { ListTasksResponse__Output } from "../../gen/roost/v1/task.ts";
 import type { GetVmResponse__Output } from "../../gen/roost/v1/vm.ts";
-import { eachOf, HA_EVENTS, useForecasts } from "../losses.ts";
-import { Ask } from "../parts/ask.tsx";
-import { Action, Ghost, NodeName, openTab, Pair, Refused, Since, State, Tabs } from "../parts/basics.tsx";
+import { singleNodeScenarios, HA_EVENTS, useForecasts } from "../losses.ts";
+import { FormButton } from "../parts/ask.tsx";
+import { Action, Skeleton, NodeName, activeTab, DetailRow, ErrorMessage, Since, StatusBadge, Tabs } from "../parts/basics.tsx";
 import { DefinitionTab } from "../parts/definition-tab.tsx";
-import { useSending } from "../parts/forms.tsx";
+import { useSubmit } from "../parts/forms.tsx";
 import { LastOutput } from "../parts/last-output.tsx";
 import { TaskLine } from "../parts/tasks.tsx";
 import { UsageCharts } from "../parts/usage-charts.tsx";
-import { Where } from "../parts/where.tsx";
-import { go } from "../place.ts";
+import { PlacementTab } from "../parts/where.tsx";
+import { navigate } from "../place.ts";
 import {
-  concernsVm,
+  eventVmId,
   hasQuorum,
-  may,
-  seesCluster,
-  TIME,
-  useLoading,
-  useReading,
+  hasRole,
+  canViewCluster,
+  PERIODIC,
+  useLoader,
+  useQuery,
   type Vm,
   type VmRow,
-  vdcOf,
+  getVdcName,
   vms,
   vmsByName,
-  wholeVm,
+  fetchVm,
 } from "../store.ts";
-import { memory, moment, names, seconds, sentence } from "../text.ts";
-import { act, blockedBy, VERBS, type VmVerb } from "../vm-actions.ts";
-import { addressesOf, isWaiting, lookOf, whyWaiting } from "../vm-state.ts";
+import { formatMemory, formatTime, formatNames, formatSeconds, toSentence } from "../text.ts";
+import { runVmAction, disabledReason, VM_ACTIONS, type VmActionSpec } from "../vm-actions.ts";
+import { vmAddresses, isPending, vmBadge, pendingReason } from "../vm-state.ts";
 
 const TABS = { summary: "Summary", where: "Where", definition: "Definition", history: "History" };
 
@@ -41,7 +41,7 @@ export function VmPage({ name }: { name: string }): JSX.Element {
   shownId.current = row?.id ?? "";
   // The address follows a VM that gets another name.
   useEffect(() => {
-    if (row !== undefined && row.name !== name) go(`/vms/${encodeURIComponent(row.name)}${location.search}`, true);
+    if (row !== undefined && row.name !== name) navigate(`/vms/${encodeURIComponent(row.name)}${location.search}`, true);
   }, [row?.name]);
   if (row === undefined)
     return (
@@ -52,40 +52,40 @@ export function VmPage({ name }: { name: string }): JSX.Element {
         </p>
       </div>
     );
-  return <Whole row={row} />;
+  return <VmDetails row={row} />;
 }
 
-function Whole({ row }: { row: VmRow }): JSX.Element {
-  const { value: vm, refusal } = useLoading(row.id, ["policy", (event) => concernsVm(event) === row.id], () => wholeVm(row)).value;
-  if (vm === null) return refusal === null ? <Ghost /> : <Refused what={`${row.name} could not be read.`} refusal={refusal} />;
+function VmDetails({ row }: { row: VmRow }): JSX.Element {
+  const { value: vm, error } = useLoader(row.id, ["policy", (event) => eventVmId(event) === row.id], () => fetchVm(row)).value;
+  if (vm === null) return error === null ? <Skeleton /> : <ErrorMessage what={`${row.name} could not be read.`} refusal={error} />;
   // Only who sees the nodes may be told where else a VM could run.
   const { where: _, ...others } = TABS;
-  const tabs = seesCluster() ? TABS : others;
-  const tab = openTab(tabs);
+  const tabs = canViewCluster() ? TABS : others;
+  const tab = activeTab(tabs);
   return (
     <>
       <div class="stack">
-        <Head vm={vm} />
+        <Header vm={vm} />
         <Tabs label={vm.name} tabs={tabs} />
       </div>
       {tab === "summary" && <Summary vm={vm} />}
-      {tab === "where" && <Where vm={vm} />}
+      {tab === "where" && <PlacementTab vm={vm} />}
       {tab === "definition" && <DefinitionTab vm={vm} />}
       {tab === "history" && <History vm={vm} />}
     </>
   );
 }
 
-function Head({ vm }: { vm: Vm }): JSX.Element {
-  const { trying, refused } = useSending();
+function Header({ vm }: { vm: Vm }): JSX.Element {
+  const { run, refused } = useSubmit();
   const hasMore = useSignal(false);
-  const { shape, word } = lookOf(vm);
-  const button = (verb: VmVerb, kind?: "main"): JSX.Element => (
+  const { shape, word } = vmBadge(vm);
+  const button = (verb: VmActionSpec, kind?: "main"): JSX.Element => (
     <Action
       kind={kind}
-      vdc={vdcOf(vm)}
-      blocked={blockedBy(vm, verb)}
-      onClick={() => void trying(`${vm.name} is not ${verb.done}.`, () => act(vm, verb))}
+      vdc={getVdcName(vm)}
+      blocked={disabledReason(vm, verb)}
+      onClick={() => void run(`${vm.name} is not ${verb.done}.`, () => runVmAction(vm, verb))}
     >
       {verb.name}
     </Action>
@@ -98,45 +98,48 @@ function Head({ vm }: { vm: Vm }): JSX.Element {
           <h1>{vm.name}</h1>
           <p aria-live="polite">
             {!hasQuorum.value && "Last known: "}
-            <State shape={shape}>{word}</State>
+            <StatusBadge shape={shape}>{word}</StatusBadge>
             {vm.node !== "" && (
               <>
                 {" "}
                 on <NodeName name={vm.node} />
               </>
             )}
-            {addressesOf(vm)[0] !== undefined && `, ${addressesOf(vm)[0]}`}, for <Since ms={vm.stateSinceMs} />
+            {vmAddresses(vm)[0] !== undefined && `, ${vmAddresses(vm)[0]}`}, for <Since ms={vm.stateSinceMs} />
           </p>
         </div>
         <div class="acts">
-          {!isOn && button(VERBS.start, "main")}
-          {vm.state === "paused" && button(VERBS.unpause, "main")}
-          <Action kind={isOn && vm.state === "running" ? "main" : undefined} vdc={vdcOf(vm)} onClick={() => openConsole(vm)}>
+          {!isOn && button(VM_ACTIONS.start, "main")}
+          {vm.state === "paused" && button(VM_ACTIONS.unpause, "main")}
+          <Action kind={isOn && vm.state === "running" ? "main" : undefined} vdc={getVdcName(vm)} onClick={() => openConsole(vm)}>
             Console
           </Action>
-          {isOn && button(VERBS.restart)}
-          {isOn && button(VERBS.stop)}
+          {isOn && button(VM_ACTIONS.restart)}
+          {isOn && button(VM_ACTIONS.stop)}
           {vm.state === "migrating" ? (
-            <Ask form={(forms) => forms.abortMove(vm)}>Give up the move</Ask>
+            <FormButton form={(forms) => forms.abortMove(vm)}>Give up the move</FormButton>
           ) : (
-            <Ask blocked={["running", "paused", "stopped"].includes(vm.state) ? null : `it ${word}`} form={(forms) => forms.moveVm(vm)}>
+            <FormButton
+              blocked={["running", "paused", "stopped"].includes(vm.state) ? null : `it ${word}`}
+              form={(forms) => forms.moveVm(vm)}
+            >
               Move
-            </Ask>
+            </FormButton>
           )}
-          <Ask vdc={vdcOf(vm)} form={(forms) => forms.changeVm(vm)}>
+          <FormButton vdc={getVdcName(vm)} form={(forms) => forms.changeVm(vm)}>
             Change
-          </Ask>
-          {may("operator", vdcOf(vm)) && (
+          </FormButton>
+          {hasRole("operator", getVdcName(vm)) && (
             <button type="button" aria-expanded={hasMore.value} onClick={() => (hasMore.value = !hasMore.value)}>
               More
             </button>
           )}
         </div>
       </div>
-      {hasMore.value && <More vm={vm} button={button} />}
-      {isWaiting(vm) && (
+      {hasMore.value && <MoreActions vm={vm} button={button} />}
+      {isPending(vm) && (
         <p class="note">
-          <b class="st wait">No node takes it now.</b> {whyWaiting(vm)}
+          <b class="st wait">No node takes it now.</b> {pendingReason(vm)}
         </p>
       )}
       {shape === "bad" && (
@@ -144,10 +147,10 @@ function Head({ vm }: { vm: Vm }): JSX.Element {
           <b class="st bad">
             {vm.state === "failed" ? "It has failed, and is not tried again by itself." : "Nobody knows whether it runs."}
           </b>{" "}
-          {sentence(vm.reason)} {vm.state === "unknown" && seesCluster() && <a href="/failovers">Follow the failover</a>}
+          {toSentence(vm.reason)} {vm.state === "unknown" && canViewCluster() && <a href="/failovers">Follow the failover</a>}
         </p>
       )}
-      {vm.restartPendingFields.length > 0 && <p class="soft">Changed from its next start on: {names(vm.restartPendingFields, 9)}.</p>}
+      {vm.restartPendingFields.length > 0 && <p class="soft">Changed from its next start on: {formatNames(vm.restartPendingFields, 9)}.</p>}
       {refused}
     </>
   );
@@ -159,33 +162,33 @@ function openConsole({ id, name }: Vm): void {
 }
 
 /** What is seldom needed, or cannot be taken back in a moment. It has a line of its own, so that the other buttons stay where they are. */
-function More({ vm, button }: { vm: Vm; button: (verb: VmVerb) => JSX.Element }): JSX.Element {
+function MoreActions({ vm, button }: { vm: Vm; button: (verb: VmActionSpec) => JSX.Element }): JSX.Element {
   const notRunning = vm.state === "running" ? null : "it does not run";
   return (
     <div class="acts more">
-      {button(VERBS.pause)}
-      <Ask vdc={vdcOf(vm)} blocked={blockedBy(vm, { action: "force-shutdown" })} form={(forms) => forms.turnOffVm(vm)}>
+      {button(VM_ACTIONS.pause)}
+      <FormButton vdc={getVdcName(vm)} blocked={disabledReason(vm, { action: "force-shutdown" })} form={(forms) => forms.turnOffVm(vm)}>
         Turn off at once
-      </Ask>
-      <Ask vdc={vdcOf(vm)} blocked={blockedBy(vm, { action: "force-restart" })} form={(forms) => forms.resetVm(vm)}>
+      </FormButton>
+      <FormButton vdc={getVdcName(vm)} blocked={disabledReason(vm, { action: "force-restart" })} form={(forms) => forms.resetVm(vm)}>
         Reset
-      </Ask>
-      <Ask vdc={vdcOf(vm)} blocked={notRunning} form={(forms) => forms.setGuestPassword(vm)}>
+      </FormButton>
+      <FormButton vdc={getVdcName(vm)} blocked={notRunning} form={(forms) => forms.setGuestPassword(vm)}>
         Set a password
-      </Ask>
-      <Ask vdc={vdcOf(vm)} blocked={notRunning} form={(forms) => forms.changeGuestKey(vm)}>
+      </FormButton>
+      <FormButton vdc={getVdcName(vm)} blocked={notRunning} form={(forms) => forms.changeGuestKey(vm)}>
         SSH key
-      </Ask>
-      <Ask vdc={vdcOf(vm)} form={(forms) => forms.captureImage(vm)}>
+      </FormButton>
+      <FormButton vdc={getVdcName(vm)} form={(forms) => forms.captureImage(vm)}>
         Make an image
-      </Ask>
-      <Ask vdc={vdcOf(vm)} blocked={vm.desired === "on" ? "it must be off" : null} form={(forms) => forms.moveDisks(vm)}>
+      </FormButton>
+      <FormButton vdc={getVdcName(vm)} blocked={vm.desired === "on" ? "it must be off" : null} form={(forms) => forms.moveDisks(vm)}>
         Move the disks
-      </Ask>
-      {button(vm.definition?.protected === true ? VERBS.unprotect : VERBS.protect)}
-      <Ask vdc={vdcOf(vm)} blocked={blockedBy(vm, { action: "delete" })} form={(forms) => forms.deleteVm(vm)}>
+      </FormButton>
+      {button(vm.definition?.protected === true ? VM_ACTIONS.unprotect : VM_ACTIONS.protect)}
+      <FormButton vdc={getVdcName(vm)} blocked={disabledReason(vm, { action: "delete" })} form={(forms) => forms.deleteVm(vm)}>
         Delete
-      </Ask>
+      </FormButton>
     </div>
   );
 }
@@ -194,8 +197,8 @@ function Summary({ vm }: { vm: Vm }): JSX.Element {
   const { definition } = vm;
   return (
     <div class="stack gap">
-      <Going vm={vm} />
-      {vm.state !== "unknown" && <IfItsNodeDied vm={vm} />}
+      <CurrentTask vm={vm} />
+      {vm.state !== "unknown" && <FailoverForecast vm={vm} />}
       <div class="two">
         <section class="stack">
           <h2>Details</h2>
@@ -203,34 +206,38 @@ function Summary({ vm }: { vm: Vm }): JSX.Element {
             <dt>CPUs</dt>
             <dd>{definition?.cpus}</dd>
             <dt>Memory</dt>
-            <dd>{memory(definition?.memoryMib ?? 0)}</dd>
+            <dd>{formatMemory(definition?.memoryMib ?? 0)}</dd>
             {definition?.disks.map((disk, i) => (
-              <Pair
+              <DetailRow
                 key={i}
                 name={`${disk.device === "cdrom" ? "CD" : "Disk"} ${disk.target || i + 1}`}
-                value={`${disk.sizeBytes > 0 ? `${memory(disk.sizeBytes / 2 ** 20)} ` : ""}in pool ${disk.pool}${disk.source && `, from ${disk.source}`}`}
+                value={`${disk.sizeBytes > 0 ? `${formatMemory(disk.sizeBytes / 2 ** 20)} ` : ""}in pool ${disk.pool}${disk.source && `, from ${disk.source}`}`}
               />
             ))}
             {definition?.nics.map((nic, i) => (
-              <Pair key={i} name="Network" value={[nic.network || nic.bridge || "default", nic.ip, nic.mac].filter(Boolean).join(", ")} />
+              <DetailRow
+                key={i}
+                name="Network"
+                value={[nic.network || nic.bridge || "default", nic.ip, nic.mac].filter(Boolean).join(", ")}
+              />
             ))}
-            {vm.haEnabled && <Pair name="Restart priority" value={String(definition?.ha?.priority ?? 0)} />}
-            {vm.policies.length > 0 && <Pair name="Policies" value={names(vm.policies, 9)} />}
+            {vm.haEnabled && <DetailRow name="Restart priority" value={String(definition?.ha?.priority ?? 0)} />}
+            {vm.policies.length > 0 && <DetailRow name="Policies" value={formatNames(vm.policies, 9)} />}
             {Object.keys(definition?.labels ?? {}).length > 0 && (
-              <Pair
+              <DetailRow
                 name="Labels"
                 value={Object.entries(definition?.labels ?? {})
                   .map(([key, value]) => `${key}=${value}`)
                   .join(", ")}
               />
             )}
-            {definition?.description && <Pair name="Description" value={definition.description} />}
-            {vm.warnings.length > 0 && <Pair name="Warnings" value={vm.warnings.join("; ")} />}
+            {definition?.description && <DetailRow name="Description" value={definition.description} />}
+            {vm.warnings.length > 0 && <DetailRow name="Warnings" value={vm.warnings.join("; ")} />}
           </dl>
           <div class="acts">
-            <Ask vdc={vdcOf(vm)} form={(forms) => forms.changeDevices(vm)}>
+            <FormButton vdc={getVdcName(vm)} form={(forms) => forms.changeDevices(vm)}>
               Change disks and network cards
-            </Ask>
+            </FormButton>
           </div>
         </section>
         <LastOutput vm={vm} />
@@ -241,9 +248,9 @@ function Summary({ vm }: { vm: Vm }): JSX.Element {
 }
 
 /** What is being done with it, and how far that is. Why it waits for a node is said above. */
-function Going({ vm }: { vm: Vm }): JSX.Element | null {
-  const path = vm.tasks.length === 0 || isWaiting(vm) ? "" : `/tasks?vm=${vm.id}&states=open`;
-  const tasks = useReading<ListTasksResponse__Output>(path, [TIME, (event) => concernsVm(event) === vm.id]).value.value?.tasks ?? [];
+function CurrentTask({ vm }: { vm: Vm }): JSX.Element | null {
+  const path = vm.tasks.length === 0 || isPending(vm) ? "" : `/tasks?vm=${vm.id}&states=open`;
+  const tasks = useQuery<ListTasksResponse__Output>(path, [PERIODIC, (event) => eventVmId(event) === vm.id]).value.value?.tasks ?? [];
   if (tasks.length === 0) return null;
   return (
     <ul class="list">
@@ -254,10 +261,11 @@ function Going({ vm }: { vm: Vm }): JSX.Element | null {
   );
 }
 
-function IfItsNodeDied({ vm }: { vm: Vm }): JSX.Element | null {
+function FailoverForecast({ vm }: { vm: Vm }): JSX.Element | null {
   const path = `/vms/${vm.id}?withHa=true`;
-  const verdict = useReading<GetVmResponse__Output>(path, HA_EVENTS).value.value?.vm?.ha ?? null;
-  const forecast = useForecasts(verdict?.code === "protected" && vm.node !== "" && seesCluster() ? eachOf(vm.node) : null).value?.[0];
+  const verdict = useQuery<GetVmResponse__Output>(path, HA_EVENTS).value.value?.vm?.ha ?? null;
+  const forecast = useForecasts(verdict?.code === "protected" && vm.node !== "" && canViewCluster() ? singleNodeScenarios(vm.node) : null)
+    .value?.[0];
   if (verdict === null || verdict.code === "not-running" || !hasQuorum.value) return null;
   if (verdict.code !== "protected")
     return (
@@ -269,7 +277,7 @@ function IfItsNodeDied({ vm }: { vm: Vm }): JSX.Element | null {
   return (
     <p>
       {vm.name} is HA-protected. If {vm.node} fails, it restarts on{" "}
-      {forecast === undefined || target === "" ? "another node" : `${target} within ${seconds(forecast.budgetMs)}`}.
+      {forecast === undefined || target === "" ? "another node" : `${target} within ${formatSeconds(forecast.budgetMs)}`}.
     </p>
   );
 }
@@ -280,7 +288,7 @@ function History({ vm }: { vm: Vm }): JSX.Element {
       {vm.history.toReversed().map((entry, i) => (
         <li key={i}>
           <time class="soft" title={new Date(entry.atMs).toLocaleString()}>
-            {moment(entry.atMs, "second")}
+            {formatTime(entry.atMs, "second")}
           </time>
           <span>
             {entry.state}

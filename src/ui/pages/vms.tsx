@@ -4,61 +4,61 @@ import type { JSX } from "preact";
 import { useMemo } from "preact/hooks";
 import type { ListUsageResponse__Output } from "../../gen/roost/v1/usage.ts";
 import { Filter, filter } from "../parts/filter.tsx";
-import { Rows } from "../parts/rows.tsx";
-import { Since, State } from "../parts/basics.tsx";
-import { ManyVms } from "../parts/many-vms.tsx";
-import { query, refine } from "../place.ts";
-import { mayAnywhere, nodes, seesCluster, TIME, useReading, type VmRow, vms } from "../store.ts";
-import { figure, memory } from "../text.ts";
-import { type Column, filterOf, ordered, readOrder } from "../vm-list.ts";
-import { addressesOf, isWaiting, lookOf, whyWaiting } from "../vm-state.ts";
+import { VirtualRows } from "../parts/rows.tsx";
+import { Since, StatusBadge } from "../parts/basics.tsx";
+import { BulkActions } from "../parts/many-vms.tsx";
+import { query, updateQuery } from "../place.ts";
+import { hasRoleAnywhere, nodes, canViewCluster, PERIODIC, useQuery, type VmRow, vms } from "../store.ts";
+import { formatNumber, formatMemory } from "../text.ts";
+import { type Column, parseFilter, sortVms, parseSortOrder } from "../vm-list.ts";
+import { vmAddresses, isPending, vmBadge, pendingReason } from "../vm-state.ts";
 
 /** Filters that are offered with their number of VMs, if there are any. */
 const CHIPS = { "": "all", "state:runs": "running", "needs:someone": "need someone", "state:stopped": "stopped" } as const;
 
 const chips = computed(() => {
   const all = [...vms.value.values()];
-  return Object.entries(CHIPS).map(([text, name]) => ({ text, name, count: all.filter(filterOf(text)).length }));
+  return Object.entries(CHIPS).map(([text, name]) => ({ text, name, count: all.filter(parseFilter(text)).length }));
 });
 
 /** Ids of the chosen VMs. They stay chosen while another page is open. */
-const chosen = signal<ReadonlySet<string>>(new Set());
+const selected = signal<ReadonlySet<string>>(new Set());
 
 /** A VM, or below it the reason why it waits or has failed. */
 type Line = { vm: VmRow; isReason: boolean };
 
 /** Each node is asked what its VMs use. So the list shows it only up to this number of nodes. */
-const MOST_MEASURED = 16;
+const MAX_MEASURED_NODES = 16;
 
 /** How busy the CPUs of each VM are, percent by its id. */
-function loadsOf(usage: ListUsageResponse__Output | null): Map<string, number> {
+function cpuLoadByVm(usage: ListUsageResponse__Output | null): Map<string, number> {
   return new Map(usage?.vms.flatMap(({ vmId, usage }) => (usage === null ? [] : [[vmId, usage.cpuPercent]])));
 }
 
-function linesOf(shown: readonly VmRow[]): Line[] {
+function toLines(shown: readonly VmRow[]): Line[] {
   const lines: Line[] = [];
   for (const vm of shown) {
     lines.push({ vm, isReason: false });
-    if (isWaiting(vm) || vm.state === "failed") lines.push({ vm, isReason: true });
+    if (isPending(vm) || vm.state === "failed") lines.push({ vm, isReason: true });
   }
   return lines;
 }
 
 export function VmList(): JSX.Element {
   const orderText = useComputed(() => query.value.get("order") ?? "");
-  const order = useComputed(() => readOrder(orderText.value));
-  const isMeasured = seesCluster() && nodes.value.length <= MOST_MEASURED;
-  const usage = useReading<ListUsageResponse__Output>(isMeasured ? "/usage?fields=vms.vmId,vms.usage.cpuPercent" : "", [TIME]);
-  const loads = useMemo(() => computed(() => (isMeasured ? loadsOf(usage.value.value) : null)), [usage]);
+  const order = useComputed(() => parseSortOrder(orderText.value));
+  const isMeasured = canViewCluster() && nodes.value.length <= MAX_MEASURED_NODES;
+  const usage = useQuery<ListUsageResponse__Output>(isMeasured ? "/usage?fields=vms.vmId,vms.usage.cpuPercent" : "", [PERIODIC]);
+  const loads = useMemo(() => computed(() => (isMeasured ? cpuLoadByVm(usage.value.value) : null)), [usage]);
   // The filter changes with each key, and the order seldom.
-  const all = useMemo(() => ordered([...vms.value.values()], order.value, loads.value), [vms.value, order.value, loads.value]);
-  const shown = all.filter(filterOf(filter.value));
-  const isAll = shown.length > 0 && shown.every((vm) => chosen.value.has(vm.id));
+  const all = useMemo(() => sortVms([...vms.value.values()], order.value, loads.value), [vms.value, order.value, loads.value]);
+  const shown = all.filter(parseFilter(filter.value));
+  const isAll = shown.length > 0 && shown.every((vm) => selected.value.has(vm.id));
   return (
     <>
       <div class="head">
         <h1>VMs</h1>
-        {mayAnywhere("operator") && (
+        {hasRoleAnywhere("operator") && (
           <a class="btn main" href="/create">
             Create a VM
           </a>
@@ -78,13 +78,13 @@ export function VmList(): JSX.Element {
                 No VM matches <code>{filter.value}</code>.
               </>
             )}{" "}
-            {vms.value.size > 0 && <a href="/vms">Show all {figure(vms.value.size)}</a>}
+            {vms.value.size > 0 && <a href="/vms">Show all {formatNumber(vms.value.size)}</a>}
           </p>
         ) : (
-          <Rows
+          <VirtualRows
             label="VMs"
             kind="vms"
-            items={linesOf(shown)}
+            items={toLines(shown)}
 
             head={
               <tr>
@@ -93,17 +93,17 @@ export function VmList(): JSX.Element {
                     type="checkbox"
                     aria-label="All that are listed"
                     checked={isAll}
-                    onChange={() => (chosen.value = new Set(isAll ? [] : shown.map((vm) => vm.id)))}
+                    onChange={() => (selected.value = new Set(isAll ? [] : shown.map((vm) => vm.id)))}
                   />
                 </th>
-                <Head column="name" text="Name" order={order.value} />
-                <Head column="state" text="State" order={order.value} />
-                <Head column="node" text="Node" order={order.value} />
+                <SortHeader column="name" text="Name" order={order.value} />
+                <SortHeader column="state" text="State" order={order.value} />
+                <SortHeader column="node" text="Node" order={order.value} />
                 <th class="address lo">Address</th>
-                <Head column="cpus" text="CPUs" order={order.value} kind="n lo" />
-                <Head column="memory" text="Memory" order={order.value} kind="n" />
-                {isMeasured && <Head column="load" text="CPU now" order={order.value} kind="n lo" />}
-                <Head column="since" text="For" order={order.value} kind="n lo" />
+                <SortHeader column="cpus" text="CPUs" order={order.value} kind="n lo" />
+                <SortHeader column="memory" text="Memory" order={order.value} kind="n" />
+                {isMeasured && <SortHeader column="load" text="CPU now" order={order.value} kind="n lo" />}
+                <SortHeader column="since" text="For" order={order.value} kind="n lo" />
               </tr>
             }
             row={(line, i) =>
@@ -116,7 +116,7 @@ export function VmList(): JSX.Element {
           />
         )}
       </div>
-      <ManyVms chosen={chosen} />
+      <BulkActions chosen={selected} />
     </>
   );
 }
@@ -133,7 +133,7 @@ function Chips(): JSX.Element {
               href={text === "" ? "/vms" : `/vms?q=${encodeURIComponent(text)}`}
               aria-current={text === filter.value ? "true" : undefined}
             >
-              {name} {figure(count)}
+              {name} {formatNumber(count)}
             </a>
           ),
       )}
@@ -141,7 +141,7 @@ function Chips(): JSX.Element {
   );
 }
 
-interface HeadProps {
+interface SortHeaderProps {
   column: Column;
   text: string;
   order: { column: Column; down: boolean };
@@ -150,13 +150,13 @@ interface HeadProps {
 
 const LARGEST_FIRST: readonly Column[] = ["cpus", "memory", "load"];
 
-function Head({ column, text, order, kind = "" }: HeadProps): JSX.Element {
+function SortHeader({ column, text, order, kind = "" }: SortHeaderProps): JSX.Element {
   const isThis = order.column === column;
   return (
     <th class={`${column} ${kind}`} aria-sort={isThis ? (order.down ? "descending" : "ascending") : undefined}>
       <button
         type="button"
-        onClick={() => refine({ order: (isThis ? !order.down : LARGEST_FIRST.includes(column)) ? `-${column}` : column })}
+        onClick={() => updateQuery({ order: (isThis ? !order.down : LARGEST_FIRST.includes(column)) ? `-${column}` : column })}
       >
         {text}
         {isThis ? (order.down ? " ↓" : " ↑") : ""}
@@ -167,11 +167,11 @@ function Head({ column, text, order, kind = "" }: HeadProps): JSX.Element {
 
 /** @param load undefined: not known of this VM; null: the list has no such column */
 function Row({ vm, index, load }: { vm: VmRow; index: number; load: number | undefined | null }): JSX.Element {
-  const { shape, word } = lookOf(vm);
+  const { shape, word } = vmBadge(vm);
   return (
     <tr class="line" aria-rowindex={index + 1}>
       <td>
-        <input type="checkbox" aria-label={vm.name} checked={chosen.value.has(vm.id)} onChange={() => choose(vm.id)} />
+        <input type="checkbox" aria-label={vm.name} checked={selected.value.has(vm.id)} onChange={() => toggleSelected(vm.id)} />
       </td>
       <td class="clip">
         <a href={`/vms/${encodeURIComponent(vm.name)}`} title={vm.name}>
@@ -179,12 +179,12 @@ function Row({ vm, index, load }: { vm: VmRow; index: number; load: number | und
         </a>
       </td>
       <td>
-        <State shape={shape}>{word}</State>
+        <StatusBadge shape={shape}>{word}</StatusBadge>
       </td>
       <td class="clip">{vm.node || "–"}</td>
-      <td class="clip lo">{addressesOf(vm)[0] ?? "–"}</td>
+      <td class="clip lo">{vmAddresses(vm)[0] ?? "–"}</td>
       <td class="n lo">{vm.definition?.cpus}</td>
-      <td class="n">{memory(vm.definition?.memoryMib ?? 0)}</td>
+      <td class="n">{formatMemory(vm.definition?.memoryMib ?? 0)}</td>
       {load !== null && (
         <td class="n lo">
           {load !== undefined && <meter value={load} max={100} aria-hidden="true" />}
@@ -199,14 +199,14 @@ function Row({ vm, index, load }: { vm: VmRow; index: number; load: number | und
 }
 
 function Reason({ vm }: { vm: VmRow }): JSX.Element {
-  const why = isWaiting(vm) ? whyWaiting(vm) : vm.reason;
+  const why = isPending(vm) ? pendingReason(vm) : vm.reason;
   return (
     <tr class="why">
       <td />
       <td class="soft">
         <div class="reason">
           <span title={why}>{why}</span>
-          {seesCluster() && isWaiting(vm) && (
+          {canViewCluster() && isPending(vm) && (
             <a href={`/vms/${encodeURIComponent(vm.name)}?tab=where`}>
               <u>
                 <span class="lo">Each node's </span>reason
@@ -219,8 +219,8 @@ function Reason({ vm }: { vm: VmRow }): JSX.Element {
   );
 }
 
-function choose(id: string): void {
-  const next = new Set(chosen.value);
+function toggleSelected(id: string): void {
+  const next = new Set(selected.value);
   if (!next.delete(id)) next.add(id);
-  chosen.value = next;
+  selected.value = next;
 }

@@ -2,34 +2,34 @@
 import type { JSX } from "preact";
 import { IMAGE_PREFIX } from "../../base/image-name.ts";
 import type { ListVolumesResponse__Output, Volume__Output } from "../../gen/roost/v1/volume.ts";
-import { type Shape, State } from "../parts/basics.tsx";
-import { Ask, Deleting } from "../parts/ask.tsx";
+import { type Shape, StatusBadge } from "../parts/basics.tsx";
+import { FormButton, DeleteButton } from "../parts/ask.tsx";
 import { Table } from "../parts/table.tsx";
-import { readAll, useLoading } from "../store.ts";
-import { bytes, count, names } from "../text.ts";
+import { readAll, useLoader } from "../store.ts";
+import { formatSize, pluralize, formatNames } from "../text.ts";
 
-const LOOKS: Readonly<Record<string, readonly [Shape, string]>> = {
+const BADGES: Readonly<Record<string, readonly [Shape, string]>> = {
   planned: ["off", "planned"],
   making: ["go", "is made"],
   trash: ["off", "in the trash"],
   deleting: ["go", "is deleted"],
 };
 
-function lookOf({ file, state, usedBy }: Volume__Output): readonly [Shape, string] {
-  return LOOKS[state] ?? (file.startsWith(IMAGE_PREFIX) ? ["run", "an image"] : usedBy.length > 0 ? ["run", "in use"] : ["off", "unused"]);
+function volumeBadge({ file, state, usedBy }: Volume__Output): readonly [Shape, string] {
+  return BADGES[state] ?? (file.startsWith(IMAGE_PREFIX) ? ["run", "an image"] : usedBy.length > 0 ? ["run", "in use"] : ["off", "unused"]);
 }
 
-function usersOf({ usedBy, vm }: Volume__Output): JSX.Element | string {
+function renderUsers({ usedBy, vm }: Volume__Output): JSX.Element | string {
   const [only = ""] = usedBy;
-  return usedBy.length === 1 ? <a href={`/vms/${encodeURIComponent(only)}`}>{only}</a> : names(usedBy) || vm || "–";
+  return usedBy.length === 1 ? <a href={`/vms/${encodeURIComponent(only)}`}>{only}</a> : formatNames(usedBy) || vm || "–";
 }
 
 export function Volumes(): JSX.Element {
-  const { value, refusal } = useLoading("volumes", ["volume", "task", "vm.changed", "vm.created", "vm.deleted"], () =>
+  const { value, error } = useLoader("volumes", ["volume", "task", "vm.changed", "vm.created", "vm.deleted"], () =>
     readAll("/volumes", (page: ListVolumesResponse__Output) => page.volumes),
   ).value;
   const rows = value?.rows;
-  const size = bytes(rows?.reduce((sum, { sizeBytes }) => sum + sizeBytes, 0) ?? 0);
+  const size = formatSize(rows?.reduce((sum, { sizeBytes }) => sum + sizeBytes, 0) ?? 0);
   return (
     <>
       <div class="head">
@@ -39,31 +39,31 @@ export function Volumes(): JSX.Element {
               ? "Volumes"
               : rows.length === 0
                 ? "There is no volume yet."
-                : `${count(rows.length, "volume")} with ${size}.`}
+                : `${pluralize(rows.length, "volume")} with ${size}.`}
           </h1>
           <p class="soft">The data of disks and images. A VM's page adds, grows and removes its disks.</p>
         </div>
-        <Ask role="admin" form={(forms) => forms.importVolume()}>
+        <FormButton role="admin" form={(forms) => forms.importVolume()}>
           Import a volume
-        </Ask>
+        </FormButton>
       </div>
       <Table
         rows={rows}
-        refusal={refusal}
-        keyOf={({ id }) => id}
-        textsOf={(volume) => [volume.name, volume.node, volume.vm, volume.vdc, lookOf(volume)[1], ...volume.usedBy]}
+        refusal={error}
+        rowKey={({ id }) => id}
+        searchTerms={(volume) => [volume.name, volume.node, volume.vm, volume.vdc, volumeBadge(volume)[1], ...volume.usedBy]}
         columns={[
           ["Name", ({ name }) => <span title={name}>{name.replace(/(?<=-[0-9a-f]{8})(-[0-9a-f]{4}){3}-[0-9a-f]{12}/, "…")}</span>, "text"],
-          ["VM", usersOf],
-          ["State", (volume) => <State shape={lookOf(volume)[0]}>{lookOf(volume)[1]}</State>, "lo"],
+          ["VM", renderUsers],
+          ["State", (volume) => <StatusBadge shape={volumeBadge(volume)[0]}>{volumeBadge(volume)[1]}</StatusBadge>, "lo"],
           ["Where", ({ node }) => node || "all nodes", "lo"],
-          ["Size", ({ sizeBytes }) => (sizeBytes === 0 ? "–" : bytes(sizeBytes)), "n size"],
+          ["Size", ({ sizeBytes }) => (sizeBytes === 0 ? "–" : formatSize(sizeBytes)), "n size"],
         ]}
         actions={(volume) =>
           volume.usedBy.length === 0 &&
           !volume.inPlace &&
           !volume.file.startsWith(IMAGE_PREFIX) && (
-            <Deleting what={volume.name} vdc={volume.vdc} form={(forms) => forms.deleteVolume(volume)} />
+            <DeleteButton what={volume.name} vdc={volume.vdc} form={(forms) => forms.deleteVolume(volume)} />
           )
         }
       />

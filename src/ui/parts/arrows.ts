@@ -3,10 +3,10 @@ import type { RefObject } from "preact";
 import { useLayoutEffect } from "preact/hooks";
 
 /** Left and right go to the next link, up and down to the nearest one above or below, Home and End to the first and the last. */
-export function useArrows(area: RefObject<HTMLElement | null>): void {
+export function useArrowKeys(area: RefObject<HTMLElement | null>): void {
   // After each time that it is drawn, because its links may be others then.
   useLayoutEffect(() => {
-    const links = linksIn(area);
+    const links = findLinks(area);
     const stop = links.find((link) => link === document.activeElement) ?? links.find((link) => link.tabIndex === 0) ?? links[0];
     for (const link of links) link.tabIndex = link === stop ? 0 : -1;
   });
@@ -14,7 +14,7 @@ export function useArrows(area: RefObject<HTMLElement | null>): void {
     const onKey = (event: KeyboardEvent): void => {
       const from = event.target;
       if (!(from instanceof HTMLAnchorElement) || event.ctrlKey || event.metaKey || event.altKey || event.shiftKey) return;
-      const to = targetOf(event.key, from, linksIn(area));
+      const to = nextLink(event.key, from, findLinks(area));
       if (to === undefined) return;
       event.preventDefault();
       from.tabIndex = -1;
@@ -27,11 +27,11 @@ export function useArrows(area: RefObject<HTMLElement | null>): void {
   }, []);
 }
 
-function linksIn({ current }: RefObject<HTMLElement | null>): HTMLAnchorElement[] {
+function findLinks({ current }: RefObject<HTMLElement | null>): HTMLAnchorElement[] {
   return [...(current?.querySelectorAll("a") ?? [])];
 }
 
-function targetOf(key: string, from: HTMLAnchorElement, links: readonly HTMLAnchorElement[]): HTMLAnchorElement | undefined {
+function nextLink(key: string, from: HTMLAnchorElement, links: readonly HTMLAnchorElement[]): HTMLAnchorElement | undefined {
   switch (key) {
     case "Home":
       return links[0];
@@ -51,18 +51,18 @@ function targetOf(key: string, from: HTMLAnchorElement, links: readonly HTMLAnch
 }
 
 /** What is in one row has its middle at the same height, give or take this, px. */
-const SAME_ROW = 4;
+const ROW_TOLERANCE_PX = 4;
 
 function nearest(from: Element, links: readonly HTMLAnchorElement[], direction: 1 | -1): HTMLAnchorElement | undefined {
   const at = from.getBoundingClientRect();
   const others = links
     .map((link) => ({ link, box: link.getBoundingClientRect() }))
-    .map(({ link, box }) => ({ link, down: direction * (middle(box) - middle(at)), aside: Math.abs(box.left - at.left) }))
-    .filter(({ down }) => down > SAME_ROW);
+    .map(({ link, box }) => ({ link, down: direction * (centerY(box) - centerY(at)), aside: Math.abs(box.left - at.left) }))
+    .filter(({ down }) => down > ROW_TOLERANCE_PX);
   const next = Math.min(...others.map(({ down }) => down));
-  return others.filter(({ down }) => down < next + SAME_ROW).toSorted((a, b) => a.aside - b.aside)[0]?.link;
+  return others.filter(({ down }) => down < next + ROW_TOLERANCE_PX).toSorted((a, b) => a.aside - b.aside)[0]?.link;
 }
 
-function middle({ top, bottom }: DOMRect): number {
+function centerY({ top, bottom }: DOMRect): number {
   return (top + bottom) / 2;
 }

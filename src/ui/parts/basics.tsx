@@ -2,16 +2,16 @@
 import { signal, useSignal } from "@preact/signals";
 import type { ComponentChildren, JSX } from "preact";
 import type { Role } from "../../model/access/rights.ts";
-import type { Refusal } from "../api.ts";
+import type { ApiError } from "../api.ts";
 import { query } from "../place.ts";
-import { hasQuorum, may, seesCluster } from "../store.ts";
-import { duration } from "../text.ts";
+import { hasQuorum, hasRole, canViewCluster } from "../store.ts";
+import { formatAge } from "../text.ts";
 
 /** run: all is well. go: on its way. wait: waits. off: off or left over. bad: broken. */
 export type Shape = "run" | "go" | "wait" | "off" | "bad";
 
 /** A shape with its word. The shape never stands alone. */
-export function State({ shape, children }: { shape: Shape; children: ComponentChildren }): JSX.Element {
+export function StatusBadge({ shape, children }: { shape: Shape; children: ComponentChildren }): JSX.Element {
   return <span class={`st ${shape}`}>{children}</span>;
 }
 
@@ -38,7 +38,7 @@ export function Action({
   role = "operator",
   vdc = null,
 }: ActionProps): JSX.Element | null {
-  if (!reads && !may(role, vdc)) return null;
+  if (!reads && !hasRole(role, vdc)) return null;
   const why = !reads && !hasQuorum.value ? "needs a majority of the voters" : blocked;
   return (
     <button
@@ -55,7 +55,7 @@ export function Action({
 }
 
 /** Says what did not happen, why, and the way out. */
-export function Refused({ what, refusal }: { what: string; refusal: Refusal | null }): JSX.Element | null {
+export function ErrorMessage({ what, refusal }: { what: string; refusal: ApiError | null }): JSX.Element | null {
   if (refusal === null) return null;
   return (
     <p class="note bad" role="alert">
@@ -67,7 +67,7 @@ export function Refused({ what, refusal }: { what: string; refusal: Refusal | nu
 
 /** A node's name, with a link for those who see its page. */
 export function NodeName({ name }: { name: string }): JSX.Element {
-  return seesCluster() ? <a href={`/nodes/${encodeURIComponent(name)}`}>{name}</a> : <>{name}</>;
+  return canViewCluster() ? <a href={`/nodes/${encodeURIComponent(name)}`}>{name}</a> : <>{name}</>;
 }
 
 /** The time now, each second, for what is told as an age. */
@@ -76,11 +76,11 @@ setInterval(() => (clock.value = Date.now()), 1_000);
 
 /** A screen reader does not read each new second out. */
 export function Since({ ms }: { ms: number }): JSX.Element {
-  return <span aria-live="off">{duration(clock.value - ms)}</span>;
+  return <span aria-live="off">{formatAge(clock.value - ms)}</span>;
 }
 
 /** One line of a `dl`. */
-export function Pair({ name, value }: { name: string; value: ComponentChildren }): JSX.Element {
+export function DetailRow({ name, value }: { name: string; value: ComponentChildren }): JSX.Element {
   return (
     <>
       <dt>{name}</dt>
@@ -90,7 +90,7 @@ export function Pair({ name, value }: { name: string; value: ComponentChildren }
 }
 
 /** Grey lines where the text will be. */
-export function Ghost({ lines = 3 }: { lines?: number }): JSX.Element {
+export function Skeleton({ lines = 3 }: { lines?: number }): JSX.Element {
   return (
     <div class="stack" aria-busy="true">
       {Array.from({ length: lines }, (_, line) => (
@@ -119,7 +119,7 @@ export function Code({ text }: { text: string }): JSX.Element {
 }
 
 /** What a form does, as lines for a shell. */
-export function SameAsCommand({ texts, hasYaml = false }: { texts: readonly string[]; hasYaml?: boolean }): JSX.Element {
+export function EquivalentCommand({ texts, hasYaml = false }: { texts: readonly string[]; hasYaml?: boolean }): JSX.Element {
   return (
     <details>
       <summary>The same as a command{hasYaml && " and as YAML"}</summary>
@@ -134,7 +134,7 @@ export function SameAsCommand({ texts, hasYaml = false }: { texts: readonly stri
 
 /** Tabs that stand in the address (`?tab=where`), so that a link opens the same one. The first is open without it. */
 export function Tabs({ label, tabs, name = "tab" }: { label: string; tabs: Record<string, string>; name?: string }): JSX.Element {
-  const open = openTab(tabs, name);
+  const open = activeTab(tabs, name);
   return (
     <nav class="tabs" aria-label={label}>
       {Object.entries(tabs).map(([key, text]) => (
@@ -146,7 +146,7 @@ export function Tabs({ label, tabs, name = "tab" }: { label: string; tabs: Recor
   );
 }
 
-export function openTab(tabs: Record<string, string>, name = "tab"): string {
+export function activeTab(tabs: Record<string, string>, name = "tab"): string {
   const asked = query.value.get(name) ?? "";
   return Object.hasOwn(tabs, asked) ? asked : (Object.keys(tabs)[0] ?? "");
 }

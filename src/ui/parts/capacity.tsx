@@ -1,45 +1,45 @@
 /** The capacity map: width is memory. A VM has the same width wherever it is drawn, so one sees whether it fits, and where it would go. */
 import type { ComponentChildren, JSX } from "preact";
 import { useRef } from "preact/hooks";
-import { isGone, lookOfNode } from "../node-state.ts";
-import { capacityOf, freeOf, memoryOf, memoryOfAll, sizes } from "../sizes.ts";
+import { isNodeDown, nodeBadge } from "../node-state.ts";
+import { capacityMib, freeMemoryMib, vmMemoryMib, totalMemoryMib, sizeStyle } from "../sizes.ts";
 import type { Node, VmRow } from "../store.ts";
-import { count, inOrder, memory, names, room } from "../text.ts";
-import { useArrows } from "./arrows.ts";
+import { pluralize, compareNames, formatMemory, formatNames, formatFree } from "../text.ts";
+import { useArrowKeys } from "./arrows.ts";
 
 interface CapacityMapProps {
   nodes: readonly Node[];
   /** VMs that hold memory, by name of their node. */
-  vmsOf: ReadonlyMap<string, readonly VmRow[]>;
-  kept: ReadonlyMap<string, number>;
+  getVms: ReadonlyMap<string, readonly VmRow[]>;
+  reserved: ReadonlyMap<string, number>;
   /** The loss that is shown: its nodes, and the VMs that would come to each other node. null: none. */
-  loss: { lost: readonly string[]; to: ReadonlyMap<string, readonly VmRow[]> } | null;
+  scenario: { lost: readonly string[]; to: ReadonlyMap<string, readonly VmRow[]> } | null;
   /** Further rows. */
   children?: ComponentChildren;
 }
 
 /** From this number of nodes on they stand in columns, zone after zone, without names of VMs. */
-const DENSE_FROM = 13;
+const DENSE_THRESHOLD = 13;
 /** Up to this number all nodes are drawn. Of more only a few are, so that what needs a hand stays in the window. */
-const MOST_NODES = 48;
+const MAX_NODES = 48;
 const FEW_NODES = 30;
 
-export function CapacityMap({ nodes, vmsOf, kept, loss, children }: CapacityMapProps): JSX.Element {
-  const largest = Math.max(1, ...nodes.map(capacityOf));
-  const isDense = nodes.length >= DENSE_FROM;
-  const shown = drawn(nodes, loss);
-  const scale = sizes({ "--max": largest, "--name": Math.max(5, ...shown.map(({ name }) => name.length)) });
+export function CapacityMap({ nodes, getVms, reserved, scenario, children }: CapacityMapProps): JSX.Element {
+  const largest = Math.max(1, ...nodes.map(capacityMib));
+  const isDense = nodes.length >= DENSE_THRESHOLD;
+  const shown = visibleNodes(nodes, scenario);
+  const scale = sizeStyle({ "--max": largest, "--name": Math.max(5, ...shown.map(({ name }) => name.length)) });
   const list = useRef<HTMLUListElement>(null);
-  useArrows(list);
+  useArrowKeys(list);
   return (
     <>
       <ul ref={list} aria-label="Memory of each node. Arrow keys move in it" class={isDense ? "map dense" : "map"} style={scale}>
         {shown.map((node) => {
-          const free = Math.max(0, freeOf(node));
-          const here = vmsOf.get(node.name) ?? [];
-          const coming = loss?.to.get(node.name) ?? [];
-          const isLost = loss?.lost.includes(node.name) === true || isGone(node);
-          const { shape, word } = lookOfNode(node);
+          const free = Math.max(0, freeMemoryMib(node));
+          const here = getVms.get(node.name) ?? [];
+          const coming = scenario?.to.get(node.name) ?? [];
+          const isLost = scenario?.lost.includes(node.name) === true || isNodeDown(node);
+          const { shape, word } = nodeBadge(node);
           return (
             <li key={node.id} class={isLost ? "gone" : undefined}>
               <a
@@ -49,17 +49,17 @@ export function CapacityMap({ nodes, vmsOf, kept, loss, children }: CapacityMapP
               >
                 {node.name}
               </a>
-              <div class="bar" style={sizes({ "--of": Math.max(1, capacityOf(node)) })}>
+              <div class="bar" style={sizeStyle({ "--of": Math.max(1, capacityMib(node)) })}>
                 <Tiles vms={here} smallest={largest / (isDense ? 64 : 100)} hasNames={!isDense} />
-                {loss === null && !isLost && <Kept mib={Math.min(free, kept.get(node.name) ?? 0)} />}
+                {scenario === null && !isLost && <ReservedTile mib={Math.min(free, reserved.get(node.name) ?? 0)} />}
                 {coming.map((vm) => (
-                  <b key={vm.id} class="new" style={sizes({ "--m": memoryOf(vm) })} title={titleOf(vm)}>
+                  <b key={vm.id} class="new" style={sizeStyle({ "--m": vmMemoryMib(vm) })} title={tileTitle(vm)}>
                     {isDense ? "" : vm.name}
                   </b>
                 ))}
               </div>
               <span class="n soft">
-                {isLost ? "–" : room(free - memoryOfAll(coming))}
+                {isLost ? "–" : formatFree(free - totalMemoryMib(coming))}
                 <span class="lo">{isLost ? "" : " free"}</span>
               </span>
             </li>
@@ -74,8 +74,8 @@ export function CapacityMap({ nodes, vmsOf, kept, loss, children }: CapacityMapP
       )}
       {shown.length < nodes.length && (
         <p class="soft">
-          {shown.length} of <a href="/nodes">{count(nodes.length, "node")}</a>: those{" "}
-          {loss === null ? "that are not ready" : "that the loss concerns"}, and the fullest.
+          {shown.length} of <a href="/nodes">{pluralize(nodes.length, "node")}</a>: those{" "}
+          {scenario === null ? "that are not ready" : "that the loss concerns"}, and the fullest.
         </p>
       )}
     </>
@@ -83,27 +83,29 @@ export function CapacityMap({ nodes, vmsOf, kept, loss, children }: CapacityMapP
 }
 
 /** @param nodes in the order of their names */
-function drawn(nodes: readonly Node[], loss: CapacityMapProps["loss"]): Node[] {
+function visibleNodes(nodes: readonly Node[], loss: CapacityMapProps["scenario"]): Node[] {
   const rank = ({ name, state }: Node): number => (loss?.lost.includes(name) ? 0 : loss?.to.has(name) ? 1 : state === "ready" ? 3 : 2);
   const first = new Set(
-    nodes.toSorted((a, b) => rank(a) - rank(b) || freeOf(a) - freeOf(b)).slice(0, nodes.length > MOST_NODES ? FEW_NODES : MOST_NODES),
+    nodes
+      .toSorted((a, b) => rank(a) - rank(b) || freeMemoryMib(a) - freeMemoryMib(b))
+      .slice(0, nodes.length > MAX_NODES ? FEW_NODES : MAX_NODES),
   );
-  return nodes.filter((node) => first.has(node)).sort((a, b) => inOrder(a.zone, b.zone));
+  return nodes.filter((node) => first.has(node)).sort((a, b) => compareNames(a.zone, b.zone));
 }
 
-function titleOf(vm: VmRow): string {
-  return `${vm.name}, ${memory(memoryOf(vm))}`;
+function tileTitle(vm: VmRow): string {
+  return `${vm.name}, ${formatMemory(vmMemoryMib(vm))}`;
 }
 
 /** The VMs of one bar. Those under `smallest` MiB would be a line only: several of them are drawn as one. */
 function Tiles({ vms, smallest, hasNames }: { vms: readonly VmRow[]; smallest: number; hasNames: boolean }): JSX.Element {
-  const small = vms.filter((vm) => memoryOf(vm) < smallest);
+  const small = vms.filter((vm) => vmMemoryMib(vm) < smallest);
   const joined = new Set(small.length > 1 ? small : []);
   return (
     <>
       {vms.map((vm) => {
         if (joined.has(vm)) return null;
-        const props = { style: sizes({ "--m": memoryOf(vm) }), title: titleOf(vm) };
+        const props = { style: sizeStyle({ "--m": vmMemoryMib(vm) }), title: tileTitle(vm) };
         return hasNames ? (
           <a key={vm.id} href={`/vms/${encodeURIComponent(vm.name)}`} {...props}>
             {vm.name}
@@ -115,11 +117,11 @@ function Tiles({ vms, smallest, hasNames }: { vms: readonly VmRow[]; smallest: n
       {joined.size > 0 && (
         <span
           class="old"
-          title={names(
+          title={formatNames(
             small.map(({ name }) => name),
             9,
           )}
-          style={sizes({ "--m": memoryOfAll(small) })}
+          style={sizeStyle({ "--m": totalMemoryMib(small) })}
         >
           {hasNames && `${small.length} small VMs`}
         </span>
@@ -128,22 +130,26 @@ function Tiles({ vms, smallest, hasNames }: { vms: readonly VmRow[]; smallest: n
   );
 }
 
-function Kept({ mib }: { mib: number }): JSX.Element | null {
-  return mib > 0 ? <span class="kept" title={`${room(mib)} reserved for failover`} style={sizes({ "--m": mib })} /> : null;
+function ReservedTile({ mib }: { mib: number }): JSX.Element | null {
+  return mib > 0 ? <span class="kept" title={`${formatFree(mib)} reserved for failover`} style={sizeStyle({ "--m": mib })} /> : null;
 }
 
 /** A VM that waits, in its true size. */
-export function WaitingRow({ vm, largest }: { vm: VmRow; largest: number }): JSX.Element {
+export function PendingRow({ vm, largest }: { vm: VmRow; largest: number }): JSX.Element {
   return (
     <li>
       <span class="wait">waits</span>
-      <div class="bar blank" style={sizes({ "--of": Math.max(1, largest) })}>
-        <a class="need" style={sizes({ "--m": Math.min(memoryOf(vm), largest) })} href={`/vms/${encodeURIComponent(vm.name)}?tab=where`}>
-          {vm.name}, {memory(memoryOf(vm))}
+      <div class="bar blank" style={sizeStyle({ "--of": Math.max(1, largest) })}>
+        <a
+          class="need"
+          style={sizeStyle({ "--m": Math.min(vmMemoryMib(vm), largest) })}
+          href={`/vms/${encodeURIComponent(vm.name)}?tab=where`}
+        >
+          {vm.name}, {formatMemory(vmMemoryMib(vm))}
         </a>
       </div>
       <span class="n soft">
-        <span class="lo">{memoryOf(vm) > largest ? "too large" : "fits nowhere"}</span>
+        <span class="lo">{vmMemoryMib(vm) > largest ? "too large" : "fits nowhere"}</span>
       </span>
     </li>
   );

@@ -3,26 +3,28 @@ import { useSignal } from "@preact/signals";
 import type { JSX } from "preact";
 import { useEffect } from "preact/hooks";
 import type { UpdateVmResponse__Output } from "../../gen/roost/v1/vm.ts";
-import { Refusal, send } from "../api.ts";
-import { type Vm, vdcOf } from "../store.ts";
-import { Action, Code, Ghost, Refused, State } from "./basics.tsx";
+import { ApiError, send } from "../api.ts";
+import { type Vm, getVdcName } from "../store.ts";
+import { Action, Code, Skeleton, ErrorMessage, StatusBadge } from "./basics.tsx";
 
 /** The plan follows the text after this pause. */
-const PAUSE_MS = 300;
+const DEBOUNCE_MS = 300;
 
 export function DefinitionTab({ vm }: { vm: Vm }): JSX.Element {
   const yaml = useSignal<string | null>(null);
   const isOpen = useSignal(false);
   useEffect(() => {
-    void import("../definition.ts").then(({ exportDefinition, wantedOf, yamlOf }) => (yaml.value = yamlOf(exportDefinition(wantedOf(vm)))));
+    void import("../definition.ts").then(
+      ({ exportDefinition, desiredDefinition, toYaml }) => (yaml.value = toYaml(exportDefinition(desiredDefinition(vm)))),
+    );
   }, [vm.revision]);
-  if (yaml.value === null) return <Ghost />;
+  if (yaml.value === null) return <Skeleton />;
   if (isOpen.value) return <Editor vm={vm} before={yaml.value} close={() => (isOpen.value = false)} />;
   return (
     <div class="stack">
       <Code text={yaml.value} />
       <div class="acts">
-        <Action vdc={vdcOf(vm)} onClick={() => (isOpen.value = true)}>
+        <Action vdc={getVdcName(vm)} onClick={() => (isOpen.value = true)}>
           Change it
         </Action>
         <span class="soft">The same as: roost vm export {vm.name}</span>
@@ -31,37 +33,37 @@ export function DefinitionTab({ vm }: { vm: Vm }): JSX.Element {
   );
 }
 
-interface Answer {
+interface DryRunState {
   plan: UpdateVmResponse__Output | null;
   /** `memory: 1GiB → 2GiB, after a restart`, one for each value that differs. */
   changes: string[];
-  refusal: Refusal | null;
+  refusal: ApiError | null;
 }
 
-const NOTHING: Answer = { plan: null, changes: [], refusal: null };
+const EMPTY_STATE: DryRunState = { plan: null, changes: [], refusal: null };
 
 function Editor({ vm, before, close }: { vm: Vm; before: string; close: () => void }): JSX.Element {
   const text = useSignal(before);
-  const answer = useSignal<Answer>(NOTHING);
+  const answer = useSignal<DryRunState>(EMPTY_STATE);
   // What the VM was when the text was opened: the API refuses the change if somebody else has changed it since.
   const revision = useSignal(vm.revision);
-  const change = async (plan: boolean): Promise<Answer> => {
-    const { changesOf, readText } = await import("../definition.ts");
-    const { input, violations } = readText(text.value);
-    if (violations.length > 0) return { ...NOTHING, refusal: new Refusal(400, "The text is wrong.", { violations }) };
+  const change = async (plan: boolean): Promise<DryRunState> => {
+    const { describeChanges, parseDefinitionYaml } = await import("../definition.ts");
+    const { input, violations } = parseDefinitionYaml(text.value);
+    if (violations.length > 0) return { ...EMPTY_STATE, refusal: new ApiError(400, "The text is wrong.", { violations }) };
     try {
       const body = { definition: input, revision: revision.value, dryRun: plan };
       const answer = await send<UpdateVmResponse__Output>("PUT", `/vms/${vm.id}`, body);
-      return { plan: answer, changes: answer.vm === null ? [] : changesOf(vm, answer.vm), refusal: null };
+      return { plan: answer, changes: answer.vm === null ? [] : describeChanges(vm, answer.vm), refusal: null };
     } catch (error) {
-      if (!(error instanceof Refusal)) throw error;
-      return { ...NOTHING, refusal: error };
+      if (!(error instanceof ApiError)) throw error;
+      return { ...EMPTY_STATE, refusal: error };
     }
   };
   useEffect(() => {
     if (text.value === before) return;
     let isOld = false;
-    const timer = setTimeout(() => void change(true).then((next) => isOld || (answer.value = next)), PAUSE_MS);
+    const timer = setTimeout(() => void change(true).then((next) => isOld || (answer.value = next)), DEBOUNCE_MS);
     return () => {
       isOld = true;
       clearTimeout(timer);
@@ -86,7 +88,7 @@ function Editor({ vm, before, close }: { vm: Vm; before: string; close: () => vo
           onInput={(event) => (text.value = event.currentTarget.value)}
         />
         <div class="acts">
-          <Action kind="main" vdc={vdcOf(vm)} blocked={blocked} onClick={() => void apply()}>
+          <Action kind="main" vdc={getVdcName(vm)} blocked={blocked} onClick={() => void apply()}>
             Change {vm.name}
           </Action>
           <button type="button" onClick={close}>
@@ -102,20 +104,20 @@ function Editor({ vm, before, close }: { vm: Vm; before: string; close: () => vo
   );
 }
 
-function Outcome({ answer: { plan, changes, refusal } }: { answer: Answer }): JSX.Element {
+function Outcome({ answer: { plan, changes, refusal } }: { answer: DryRunState }): JSX.Element {
   if (refusal !== null)
     return refusal.fields.length === 0 ? (
-      <Refused what="This is not possible." refusal={refusal} />
+      <ErrorMessage what="This is not possible." refusal={refusal} />
     ) : (
       <ul class="stack">
         {refusal.fields.map(({ field, message }) => (
           <li key={`${field} ${message}`}>
-            <State shape="bad">{field.replace(/^definition\.?/, "")}</State>: {message}
+            <StatusBadge shape="bad">{field.replace(/^definition\.?/, "")}</StatusBadge>: {message}
           </li>
         ))}
       </ul>
     );
-  if (plan === null) return <Ghost lines={1} />;
+  if (plan === null) return <Skeleton lines={1} />;
   return (
     <>
       {changes.length === 0 && <p>Nothing: the text says what the VM is already.</p>}

@@ -1,12 +1,12 @@
 /** Takes a file that is dropped or chosen, and shows how much of it was sent. */
 import { useSignal } from "@preact/signals";
 import type { JSX } from "preact";
-import type { Speed } from "../../base/speed.ts";
-import { duration, memory } from "../text.ts";
+import type { TransferRate } from "../../base/speed.ts";
+import { formatAge, formatMemory } from "../text.ts";
 
-export interface Sent {
+export interface UploadProgress {
   bytes: number;
-  speed: ReturnType<Speed["of"]>;
+  speed: ReturnType<TransferRate["estimate"]>;
 }
 
 interface FileFieldProps {
@@ -15,7 +15,7 @@ interface FileFieldProps {
   file: File | null;
   onFile: (file: File) => void;
   /** Null: it is not being sent. */
-  sent: Sent | null;
+  sent: UploadProgress | null;
 }
 
 export function FileField({ what, file, onFile, sent }: FileFieldProps): JSX.Element {
@@ -42,7 +42,7 @@ export function FileField({ what, file, onFile, sent }: FileFieldProps): JSX.Ele
         take(files);
       }}
     >
-      <label for="file">{file === null ? `Drop ${what} here, or choose one` : `${file.name}, ${size(file.size)}`}</label>
+      <label for="file">{file === null ? `Drop ${what} here, or choose one` : `${file.name}, ${formatFileSize(file.size)}`}</label>
       <input
         id="file"
         type="file"
@@ -56,18 +56,18 @@ export function FileField({ what, file, onFile, sent }: FileFieldProps): JSX.Ele
       {file !== null && sent !== null && (
         <>
           <progress value={sent.bytes} max={file.size} aria-label={`${file.name} is sent`} />
-          <span class="soft">{sentText(file.size, sent)}</span>
+          <span class="soft">{formatProgress(file.size, sent)}</span>
         </>
       )}
     </div>
   );
 }
 
-function sentText(total: number, { bytes, speed }: Sent): string {
-  const share = `${size(bytes)} of ${size(total)}`;
-  return speed === null ? share : `${share}, ${size(speed.bytesPerSecond)} per second, ${duration(speed.leftMs)} left`;
+function formatProgress(total: number, { bytes, speed }: UploadProgress): string {
+  const share = `${formatFileSize(bytes)} of ${formatFileSize(total)}`;
+  return speed === null ? share : `${share}, ${formatFileSize(speed.bytesPerSecond)} per second, ${formatAge(speed.leftMs)} left`;
 }
 
-function size(bytes: number): string {
-  return memory(bytes / 2 ** 20);
+function formatFileSize(bytes: number): string {
+  return formatMemory(bytes / 2 ** 20);
 }

@@ -1,7 +1,7 @@
 /** The field above a list. Its text is in the address, so that a filtered list can be linked. */
 import { computed } from "@preact/signals";
 import type { JSX } from "preact";
-import { query, refine } from "../place.ts";
+import { query, updateQuery } from "../place.ts";
 
 export const filter = computed(() => query.value.get("q") ?? "");
 
@@ -23,7 +23,7 @@ export function Filter({ by }: { by?: string }): JSX.Element {
       aria-label="Filter"
       placeholder={by === undefined ? "Filter" : `Filter: ${by}`}
       value={filter.value}
-      onInput={(event) => refine({ q: event.currentTarget.value })}
+      onInput={(event) => updateQuery({ q: event.currentTarget.value })}
     />
   );
 }

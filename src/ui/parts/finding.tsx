@@ -6,12 +6,12 @@ import type { Alert__Output } from "../../gen/roost/v1/alert.ts";
 import type { ObjectRef__Output } from "../../gen/roost/v1/common.ts";
 import type { DiagnoseResponse__Output, Finding__Output } from "../../gen/roost/v1/doctor.ts";
 import { read } from "../api.ts";
-import { type Reading, TIME, useLoading } from "../store.ts";
-import { State } from "./basics.tsx";
+import { type QueryResult, PERIODIC, useLoader } from "../store.ts";
+import { StatusBadge } from "./basics.tsx";
 import { RemedyButton } from "./remedy.tsx";
 
 /** Pools and networks have no page of their own. */
-function pathOf({ kind, name }: ObjectRef__Output): string {
+function subjectPath({ kind, name }: ObjectRef__Output): string {
   if (kind === "network") return "/networks";
   return kind === "pool" ? "/storage" : `/${kind}s/${encodeURIComponent(name)}`;
 }
@@ -24,16 +24,16 @@ export function FindingLine({ finding, children }: { finding: Finding__Output; c
   const { severity, location: where, subject, message: what, object: about, remedies } = finding;
   return (
     <li>
-      <State shape={severity === "error" ? "bad" : "wait"}>
+      <StatusBadge shape={severity === "error" ? "bad" : "wait"}>
         {[subject.includes(where) ? "" : where, subject, what].filter(Boolean).join(": ")}
-      </State>
+      </StatusBadge>
       <span class="soft">{finding.hint}</span>
       <span class="acts">
         {remedies.map((remedy, i) => (
           <RemedyButton key={i} remedy={remedy} />
         ))}
         {about !== null && (
-          <a class="btn" href={pathOf(about)}>
+          <a class="btn" href={subjectPath(about)}>
             <span class="clip">Open {about.name}</span>
           </a>
         )}
@@ -44,21 +44,21 @@ export function FindingLine({ finding, children }: { finding: Finding__Output; c
 }
 
 /** Runs the doctor after relevant events. While it finds problems it also runs every few seconds, because a fix on a host causes no event. */
-export function useDoctor(isWanted: boolean): ReadonlySignal<Reading<DiagnoseResponse__Output>> {
+export function useDoctor(isWanted: boolean): ReadonlySignal<QueryResult<DiagnoseResponse__Output>> {
   const last = useRef<DiagnoseResponse__Output | null>(null);
   const invalidate = ({ kind }: { kind: string }): boolean => {
     const isRelevant = kind.startsWith("node.state") || kind.startsWith("alert");
     if (isRelevant) last.current = null;
     return isRelevant;
   };
-  return useLoading(isWanted ? "/doctor" : "", [TIME, invalidate], async (left) => {
+  return useLoader(isWanted ? "/doctor" : "", [PERIODIC, invalidate], async (left) => {
     if (last.current?.findings.length === 0) return last.current;
     return (last.current = await read<DiagnoseResponse__Output>("/doctor", {}, left));
   });
 }
 
 /** The alerts that last, and what the doctor finds beside them, which becomes an alert if it lasts. Errors come first. */
-export function problemsOf(
+export function mergeProblems(
   alerts: readonly Alert__Output[] | undefined,
   diagnosis: DiagnoseResponse__Output | null,
 ): (Alert__Output | Finding__Output)[] {

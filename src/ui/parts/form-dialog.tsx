@@ -4,23 +4,23 @@ import type { JSX } from "preact";
 import { useEffect, useLayoutEffect, useRef } from "preact/hooks";
 import { RoostError } from "../../base/errors.ts";
 import type { DryRunResult } from "../../base/dry-run-result.ts";
-import { Refusal, send } from "../api.ts";
+import { ApiError, send } from "../api.ts";
 import type { Form, FormField } from "../forms/form.ts";
-import { go } from "../place.ts";
-import { curl, withInput } from "../shell.ts";
-import { names } from "../text.ts";
-import { ask } from "./ask.tsx";
-import { Action, Code, Ghost, Refused, SameAsCommand } from "./basics.tsx";
-import { Fault } from "./forms.tsx";
+import { navigate } from "../place.ts";
+import { formatCurl, withInput } from "../shell.ts";
+import { formatNames } from "../text.ts";
+import { showForm } from "./ask.tsx";
+import { Action, Code, Skeleton, ErrorMessage, EquivalentCommand } from "./basics.tsx";
+import { FieldError } from "./forms.tsx";
 
 /** The plan follows the form after this pause. */
-const PAUSE_MS = 200;
+const DEBOUNCE_MS = 200;
 /** Of effects and of events. */
-const MOST_LINES = 8;
+const MAX_LINES = 8;
 
 type Values = Record<string, string>;
 
-function valuesBy({ fields }: Form, valueOf: (field: FormField, key: string) => string): Values {
+function mapFields({ fields }: Form, valueOf: (field: FormField, key: string) => string): Values {
   return Object.fromEntries(Object.entries(fields).map(([key, field]) => [key, valueOf(field, key)]));
 }
 
@@ -30,8 +30,8 @@ async function attempt(form: Form, values: Values, plan: boolean): Promise<unkno
     const { method, path, body } = form.call(values);
     return await send(method, plan ? `/dry-run${path}` : path, body);
   } catch (error) {
-    if (error instanceof RoostError && error.fault.kind === "invalid") return new Refusal(400, error.message, error.fault);
-    if (error instanceof Refusal) return error;
+    if (error instanceof RoostError && error.fault.kind === "invalid") return new ApiError(400, error.message, error.fault);
+    if (error instanceof ApiError) return error;
     throw error;
   }
 }
@@ -47,11 +47,11 @@ export function FormDialog({ form, closed }: { form: Form; closed: () => void })
   // This way the browser gives the focus back to the button that opened it.
   const close = (): void => dialog.current?.close();
   const done = (answer: unknown, values: Values): void => {
-    shown.value = form.shows?.(answer as never) ?? null;
+    shown.value = form.oneTimeSecret?.(answer as never) ?? null;
     if (shown.value === null) close();
     const next = form.next?.(answer as never);
-    if (next !== undefined) void ask(() => next);
-    if (form.leadsTo !== undefined) go(form.leadsTo(values));
+    if (next !== undefined) void showForm(() => next);
+    if (form.redirectTo !== undefined) navigate(form.redirectTo(values));
   };
   return (
     <dialog ref={dialog} aria-labelledby="form-title" onClose={closed}>
@@ -61,7 +61,7 @@ export function FormDialog({ form, closed }: { form: Form; closed: () => void })
           <p class="soft">{shown.value?.about ?? form.about}</p>
         </div>
         {shown.value === null ? (
-          <Filling form={form} done={done} close={close} />
+          <FormBody form={form} done={done} close={close} />
         ) : (
           <>
             <Code text={shown.value.text} />
@@ -78,12 +78,12 @@ export function FormDialog({ form, closed }: { form: Form; closed: () => void })
 }
 
 /** What would happen, in sentences. The events are told where nothing else says it. */
-function linesOf(form: Form, { response, effects, events }: DryRunResult): string[] {
+function describeDryRun(form: Form, { response, effects, events }: DryRunResult): string[] {
   const some = (lines: string[]): string[] =>
-    lines.length > MOST_LINES ? [...lines.slice(0, MOST_LINES - 1), `And ${lines.length - MOST_LINES + 1} more.`] : lines;
+    lines.length > MAX_LINES ? [...lines.slice(0, MAX_LINES - 1), `And ${lines.length - MAX_LINES + 1} more.`] : lines;
   const said = [
     ...(form.plan?.(response as never) ?? []),
-    ...some(effects.map(({ vms, action }) => `${names(vms, 6)} would ${action}${action.endsWith(".") ? "" : "."}`)),
+    ...some(effects.map(({ vms, action }) => `${formatNames(vms, 6)} would ${action}${action.endsWith(".") ? "" : "."}`)),
   ];
   const warnings = (form.warnings?.(response as never) ?? []).map((warning) => `Warning: ${warning}`);
   if (said.length > 0) return [...said, ...warnings];
@@ -92,17 +92,17 @@ function linesOf(form: Form, { response, effects, events }: DryRunResult): strin
   return [...told, ...(events.some(({ kind }) => /^(vm|task|port-forward)\b/.test(kind)) ? [] : ["No VM is changed."]), ...warnings];
 }
 
-function Filling({ form, done, close }: { form: Form; done: (answer: unknown, values: Values) => void; close: () => void }): JSX.Element {
-  const initial = valuesBy(form, ({ value, options = {} }) => value ?? Object.keys(options)[0] ?? "");
+function FormBody({ form, done, close }: { form: Form; done: (answer: unknown, values: Values) => void; close: () => void }): JSX.Element {
+  const initial = mapFields(form, ({ value, options = {} }) => value ?? Object.keys(options)[0] ?? "");
   const typed = useSignal({ ...initial, ...form.typed });
   const confirmation = useSignal("");
   /** The plan or the refusal, with the values that it is for. */
-  const outcome = useSignal<{ of: Values; is: Refusal | string[] } | null>(null);
+  const outcome = useSignal<{ of: Values; is: ApiError | string[] } | null>(null);
   const isSent = useSignal(false);
   /** Counts what was typed and sent. A plan that was asked for before is not shown. */
   const turn = useRef(0);
   const fields = Object.entries(form.fields);
-  const values = valuesBy(form, ({ isSecret }, key) => (isSecret ? typed.value[key] : typed.value[key]?.trim()) ?? "");
+  const values = mapFields(form, ({ isSecret }, key) => (isSecret ? typed.value[key] : typed.value[key]?.trim()) ?? "");
   const missing = fields.filter(([key, { isNeeded }]) => isNeeded && values[key] === "").map(([, { label }]) => `“${label}”`);
   const isUnchanged = form.edits === true && fields.every(([key]) => values[key] === initial[key]?.trim());
   const hasPlan = form.plan !== null && missing.length === 0 && !isUnchanged;
@@ -111,9 +111,10 @@ function Filling({ form, done, close }: { form: Form; done: (answer: unknown, va
     const [own, of] = [turn.current, typed.value];
     const plan = async (): Promise<void> => {
       const answer = await attempt(form, values, true);
-      if (turn.current === own) outcome.value = { of, is: answer instanceof Refusal ? answer : linesOf(form, answer as DryRunResult) };
+      if (turn.current === own)
+        outcome.value = { of, is: answer instanceof ApiError ? answer : describeDryRun(form, answer as DryRunResult) };
     };
-    const timer = setTimeout(() => void plan(), own === 0 ? 0 : PAUSE_MS);
+    const timer = setTimeout(() => void plan(), own === 0 ? 0 : DEBOUNCE_MS);
     return () => clearTimeout(timer);
   }, [typed.value]);
   const say = (key: string, value: string): void => {
@@ -123,9 +124,9 @@ function Filling({ form, done, close }: { form: Form; done: (answer: unknown, va
   const isFresh = outcome.value?.of === typed.value;
   const obstacles: [is: boolean, why: string][] = [
     [isSent.value, "it is under way"],
-    [missing.length > 0, `fill in ${names(missing)}`],
+    [missing.length > 0, `fill in ${formatNames(missing)}`],
     [isUnchanged, "nothing is changed yet"],
-    [hasPlan && isFresh && outcome.value?.is instanceof Refusal && !outcome.value.is.mayPass, "it would be refused"],
+    [hasPlan && isFresh && outcome.value?.is instanceof ApiError && !outcome.value.is.isTransient, "it would be refused"],
     [form.isFinal === true && !isFresh, "the plan is not there yet"],
     [confirmation.value.trim() !== (form.confirms ?? ""), `type ${form.confirms}`],
   ];
@@ -135,12 +136,12 @@ function Filling({ form, done, close }: { form: Form; done: (answer: unknown, va
     isSent.value = true;
     const answer = await attempt(form, values, false);
     isSent.value = false;
-    if (answer instanceof Refusal) outcome.value = { of: typed.value, is: answer };
+    if (answer instanceof ApiError) outcome.value = { of: typed.value, is: answer };
     else done(answer, values);
   };
   // An old plan stays until the next one is there, so that nothing flickers.
   const shown = hasPlan || isFresh ? (outcome.value?.is ?? null) : null;
-  const refusal = shown instanceof Refusal ? shown : null;
+  const refusal = shown instanceof ApiError ? shown : null;
   const isTaken = refusal?.reason === "EXISTS" && Object.hasOwn(form.fields, "name");
   const faults = Map.groupBy(
     isTaken ? [{ field: "name", message: refusal.message }] : (refusal?.fields ?? []),
@@ -161,11 +162,11 @@ function Filling({ form, done, close }: { form: Form; done: (answer: unknown, va
             id={`form-${key}`}
             field={field}
             value={typed.value[key] ?? ""}
-            fault={faults
+            error={faults
               .get(key)
               ?.map(({ message }) => message)
               .join("; ")}
-            say={(value) => say(key, value)}
+            onChange={(value) => say(key, value)}
           />
         ))}
         {form.confirms !== undefined && (
@@ -173,8 +174,8 @@ function Filling({ form, done, close }: { form: Form; done: (answer: unknown, va
             id="form-confirmation"
             field={{ label: `Type ${form.confirms} to confirm` }}
             value={confirmation.value}
-            fault={undefined}
-            say={(value) => (confirmation.value = value)}
+            error={undefined}
+            onChange={(value) => (confirmation.value = value)}
           />
         )}
       </div>
@@ -192,21 +193,21 @@ function Filling({ form, done, close }: { form: Form; done: (answer: unknown, va
       {hasPlan && refusal === null && (
         <div role="status">
           <b>What would happen</b>
-          {Array.isArray(shown) ? shown.map((line) => <p key={line}>{line}</p>) : <Ghost lines={1} />}
+          {Array.isArray(shown) ? shown.map((line) => <p key={line}>{line}</p>) : <Skeleton lines={1} />}
         </div>
       )}
-      {(faults.size === 0 || faults.has(undefined)) && <Refused what="This is not possible." refusal={refusal} />}
-      <SameAsCommand texts={textsOf(form, values)} hasYaml={form.yaml !== undefined} />
+      {(faults.size === 0 || faults.has(undefined)) && <ErrorMessage what="This is not possible." refusal={refusal} />}
+      <EquivalentCommand texts={equivalentCommands(form, values)} hasYaml={form.yaml !== undefined} />
     </form>
   );
 }
 
-function textsOf(form: Form, values: Values): string[] {
-  const open = valuesBy(form, ({ isSecret }, key) => (isSecret && values[key] !== "" ? "SECRET" : (values[key] ?? "")));
+function equivalentCommands(form: Form, values: Values): string[] {
+  const open = mapFields(form, ({ isSecret }, key) => (isSecret && values[key] !== "" ? "SECRET" : (values[key] ?? "")));
   try {
     const { method, path, body } = form.call(open);
     const yaml = form.yaml?.(open) ?? null;
-    return [form.command(open), ...(yaml === null ? [] : [withInput(yaml.command, yaml.text)]), curl(method, path, body)];
+    return [form.command(open), ...(yaml === null ? [] : [withInput(yaml.command, yaml.text)]), formatCurl(method, path, body)];
   } catch (error) {
     if (error instanceof RoostError) return ["# Something in the form is not right yet."];
     throw error;
@@ -217,20 +218,20 @@ interface InputProps {
   id: string;
   field: FormField;
   value: string;
-  fault: string | undefined;
-  say: (value: string) => void;
+  error: string | undefined;
+  onChange: (value: string) => void;
 }
 
-function Input({ id, field: { label, options, placeholder, isSecret, isWide }, value, fault, say }: InputProps): JSX.Element {
-  const common = { id, value, "aria-invalid": fault !== undefined, "aria-describedby": fault && `${id}-fault` };
+function Input({ id, field: { label, options, placeholder, isSecret, isWide }, value, error, onChange }: InputProps): JSX.Element {
+  const common = { id, value, "aria-invalid": error !== undefined, "aria-describedby": error && `${id}-fault` };
   const kind = isSecret ? ({ type: "password", autocomplete: "new-password" } as const) : { autocomplete: "off" };
   return (
     <div class={isWide ? "field wide" : "field"}>
       <label for={id}>{label}</label>
       {options === undefined ? (
-        <input {...common} {...kind} placeholder={placeholder} onInput={(event) => say(event.currentTarget.value)} />
+        <input {...common} {...kind} placeholder={placeholder} onInput={(event) => onChange(event.currentTarget.value)} />
       ) : (
-        <select {...common} onChange={(event) => say(event.currentTarget.value)}>
+        <select {...common} onChange={(event) => onChange(event.currentTarget.value)}>
           {Object.entries(options).map(([key, text]) => (
             <option key={key} value={key}>
               {text}
@@ -238,7 +239,7 @@ function Input({ id, field: { label, options, placeholder, isSecret, isWide }, v
           ))}
         </select>
       )}
-      <Fault id={`${id}-fault`} text={fault} />
+      <FieldError id={`${id}-fault`} text={error} />
     </div>
   );
 }

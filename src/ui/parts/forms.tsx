@@ -1,11 +1,11 @@
 /** Fields of forms, and changes that are sent with their refusal beside them. */
 import { type Signal, useSignal } from "@preact/signals";
 import type { ComponentChildren, JSX } from "preact";
-import { Refusal, send } from "../api.ts";
-import { Refused } from "./basics.tsx";
+import { ApiError, send } from "../api.ts";
+import { ErrorMessage } from "./basics.tsx";
 
 /** What is wrong with a field stands below it. */
-export function Fault({ text, id }: { text: string | undefined; id?: string }): JSX.Element | null {
+export function FieldError({ text, id }: { text: string | undefined; id?: string }): JSX.Element | null {
   return text === undefined ? null : (
     <span class="st bad" id={id}>
       {text}
@@ -25,7 +25,7 @@ export function Field({ id, label, fault, children }: FieldProps): JSX.Element {
     <div class="field">
       <label for={id}>{label}</label>
       {children}
-      <Fault text={fault} />
+      <FieldError text={fault} />
     </div>
   );
 }
@@ -56,31 +56,31 @@ export function TextField({ id, label, fault, value, autocomplete = "off", isSec
   );
 }
 
-export interface Sending {
+export interface Submitter {
   /** Sends a change. Returns whether it was taken; if not, `refused` says why. */
-  sending: (failed: string, method: string, path: string, body?: object) => Promise<boolean>;
+  submit: (failed: string, method: string, path: string, body?: object) => Promise<boolean>;
   /** The same for what takes more than one request. */
-  trying: (failed: string, act: () => Promise<unknown>) => Promise<boolean>;
+  run: (failed: string, act: () => Promise<unknown>) => Promise<boolean>;
   /** Why the last change was not taken. */
   refused: JSX.Element | null;
 }
 
-export function useSending(): Sending {
-  const last = useSignal<{ failed: string; refusal: Refusal } | null>(null);
-  const trying: Sending["trying"] = async (failed, act) => {
+export function useSubmit(): Submitter {
+  const last = useSignal<{ failed: string; refusal: ApiError } | null>(null);
+  const trying: Submitter["run"] = async (failed, act) => {
     last.value = null;
     try {
       await act();
       return true;
     } catch (error) {
-      if (!(error instanceof Refusal)) throw error;
+      if (!(error instanceof ApiError)) throw error;
       last.value = { failed, refusal: error };
       return false;
     }
   };
   return {
-    trying,
-    sending: (failed, method, path, body) => trying(failed, () => send(method, path, body)),
-    refused: last.value === null ? null : <Refused what={last.value.failed} refusal={last.value.refusal} />,
+    run: trying,
+    submit: (failed, method, path, body) => trying(failed, () => send(method, path, body)),
+    refused: last.value === null ? null : <ErrorMessage what={last.value.failed} refusal={last.value.refusal} />,
   };
 }

@@ -1,19 +1,19 @@
 /** Inputs that look like what they choose, and one for a number. */
 import type { JSX } from "preact";
 import { useLayoutEffect, useRef } from "preact/hooks";
-import { Fault, Field, type FieldProps } from "./forms.tsx";
+import { FieldError, Field, type FieldProps } from "./forms.tsx";
 
-export function Choice({ label, fault, children }: Omit<FieldProps, "id">): JSX.Element {
+export function RadioGroup({ label, fault, children }: Omit<FieldProps, "id">): JSX.Element {
   return (
     <fieldset class="field">
       <legend class="small">{label}</legend>
       <div class="pick even">{children}</div>
-      <Fault text={fault} />
+      <FieldError text={fault} />
     </fieldset>
   );
 }
 
-export function Pick({
+export function RadioOption({
   group,
   checked,
   pick,
@@ -35,7 +35,7 @@ export function Pick({
   );
 }
 
-export function Count({
+export function NumberInput({
   id,
   label,
   value,

@@ -2,11 +2,11 @@
 import { useSignal } from "@preact/signals";
 import type { JSX } from "preact";
 import { useEffect } from "preact/hooks";
-import { seconds } from "../text.ts";
+import { formatSeconds } from "../text.ts";
 
 /** Room at the right end, as a share of the longest time. */
-const SPARE = 1.05;
-const MOST_LANES = 24;
+const SCALE_PADDING = 1.05;
+const MAX_LANES = 24;
 const TICK_MS = 50;
 
 export interface Lane {
@@ -31,7 +31,7 @@ interface LanesProps {
 }
 
 export function Lanes({ atMs, silentMs, proofMs, isProven, budgetMs, lanes }: LanesProps): JSX.Element {
-  const endMs = Math.max(budgetMs, proofMs, ...lanes.map(({ runningMs }) => runningMs ?? 0), 1) * SPARE;
+  const endMs = Math.max(budgetMs, proofMs, ...lanes.map(({ runningMs }) => runningMs ?? 0), 1) * SCALE_PADDING;
   const isOpen = lanes.some(({ runningMs }) => runningMs === null);
   const nowMs = useTimeSince(atMs, isOpen ? endMs : 0);
   // The browser's clock may differ from the cluster's. No lane shows more or less than is known.
@@ -53,14 +53,14 @@ export function Lanes({ atMs, silentMs, proofMs, isProven, budgetMs, lanes }: La
           <span />
           <div class="lane axis">
             {silentMs / endMs > 0.15 && mark("at first lo", 0, "last sign of life")}
-            {silentMs > 0 && (proofMs - silentMs) / endMs > 0.25 && mark("at first lo", silentMs, `${seconds(silentMs)}, silent`)}
-            {silentMs > 0 && proofMs / endMs > 0.3 && mark("at last lo", proofMs, `${seconds(proofMs)}, proof`)}
+            {silentMs > 0 && (proofMs - silentMs) / endMs > 0.25 && mark("at first lo", silentMs, `${formatSeconds(silentMs)}, silent`)}
+            {silentMs > 0 && proofMs / endMs > 0.3 && mark("at last lo", proofMs, `${formatSeconds(proofMs)}, proof`)}
             {budgetMs > 0 && mark("at", budgetMs, "budget")}
             {budget}
           </div>
           <span />
         </li>
-        {lanes.slice(-MOST_LANES).map(({ name, runningMs, state }) => (
+        {lanes.slice(-MAX_LANES).map(({ name, runningMs, state }) => (
           <li key={name}>
             <a class="clip" href={`/vms/${encodeURIComponent(name)}`} title={name}>
               {name}
@@ -75,9 +75,9 @@ export function Lanes({ atMs, silentMs, proofMs, isProven, budgetMs, lanes }: La
           </li>
         ))}
       </ul>
-      {lanes.length > MOST_LANES && (
+      {lanes.length > MAX_LANES && (
         <p class="soft">
-          The last {MOST_LANES} of {lanes.length} VMs.
+          The last {MAX_LANES} of {lanes.length} VMs.
         </p>
       )}
     </section>

@@ -3,7 +3,7 @@ import type { JSX } from "preact";
 import type { CreateConsoleTicketResponse__Output } from "../../gen/roost/v1/console.ts";
 import { send } from "../api.ts";
 import { lastLines } from "../console/lines.ts";
-import { hasQuorum, may, useLoading, vdcOf, type Vm } from "../store.ts";
+import { hasQuorum, hasRole, useLoader, getVdcName, type Vm } from "../store.ts";
 
 const LINES = 14;
 
@@ -20,8 +20,9 @@ async function readOutput({ id }: Vm, left: AbortSignal): Promise<string> {
 }
 
 export function LastOutput({ vm }: { vm: Vm }): JSX.Element | null {
-  const isReadable = hasQuorum.value && vm.state !== "unknown" && may("operator", vdcOf(vm)) && vm.history.some(({ node }) => node !== "");
-  const text = useLoading(isReadable ? `${vm.id} ${vm.state}` : "", [], (left) => readOutput(vm, left)).value.value;
+  const isReadable =
+    hasQuorum.value && vm.state !== "unknown" && hasRole("operator", getVdcName(vm)) && vm.history.some(({ node }) => node !== "");
+  const text = useLoader(isReadable ? `${vm.id} ${vm.state}` : "", [], (left) => readOutput(vm, left)).value.value;
   if (text === null || text === "") return null;
   return (
     <section class="stack">

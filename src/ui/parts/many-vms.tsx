@@ -1,27 +1,27 @@
 /** The bar at the bottom: how many VMs are chosen, what can be done with them, and what came of it for each. */
 import { type Signal, useSignal } from "@preact/signals";
 import type { JSX } from "preact";
-import { Refusal } from "../api.ts";
-import { type VmRow, vdcOf, vms } from "../store.ts";
-import { count, names } from "../text.ts";
-import { act, blockedBy, VERBS, type VmVerb } from "../vm-actions.ts";
+import { ApiError } from "../api.ts";
+import { type VmRow, getVdcName, vms } from "../store.ts";
+import { pluralize, formatNames } from "../text.ts";
+import { runVmAction, disabledReason, VM_ACTIONS, type VmActionSpec } from "../vm-actions.ts";
 import { Action } from "./basics.tsx";
 
 /** Calls at the same time. */
-const AT_ONCE = 8;
-const OFFERED = [VERBS.start, VERBS.stop, VERBS.restart] as const;
+const CONCURRENCY = 8;
+const BULK_ACTIONS = [VM_ACTIONS.start, VM_ACTIONS.stop, VM_ACTIONS.restart] as const;
 
 interface Result {
-  verb: VmVerb;
+  verb: VmActionSpec;
   done: string[];
   refused: { vm: VmRow; why: string }[];
 }
 
-export function ManyVms({ chosen }: { chosen: Signal<ReadonlySet<string>> }): JSX.Element | null {
+export function BulkActions({ chosen }: { chosen: Signal<ReadonlySet<string>> }): JSX.Element | null {
   const result = useSignal<Result | null>(null);
   const busy = useSignal(false);
   const all = [...chosen.value].flatMap((id) => vms.value.get(id) ?? []);
-  const run = async (verb: VmVerb, targets: readonly VmRow[]): Promise<void> => {
+  const run = async (verb: VmActionSpec, targets: readonly VmRow[]): Promise<void> => {
     busy.value = true;
     result.value = await actOnAll(verb, targets);
     busy.value = false;
@@ -32,11 +32,11 @@ export function ManyVms({ chosen }: { chosen: Signal<ReadonlySet<string>> }): JS
   return (
     <div class="float" role="region" aria-label="With the chosen VMs">
       <b>{all.length} chosen</b>
-      {OFFERED.map((verb) => {
-        const able = all.filter((vm) => blockedBy(vm, verb) === null);
+      {BULK_ACTIONS.map((verb) => {
+        const able = all.filter((vm) => disabledReason(vm, verb) === null);
         const why = busy.value ? "something else is under way" : able.length === 0 ? "none of them can do this now" : null;
         return (
-          <Action key={verb.name} vdc={oneVdc(all)} blocked={why} onClick={() => void run(verb, able)}>
+          <Action key={verb.name} vdc={commonVdc(all)} blocked={why} onClick={() => void run(verb, able)}>
             {verb.name}
             {able.length < all.length && able.length > 0 ? ` ${able.length}` : ""}
           </Action>
@@ -50,8 +50,8 @@ export function ManyVms({ chosen }: { chosen: Signal<ReadonlySet<string>> }): JS
 }
 
 /** The vdc that all of them are in; null: there are several. */
-function oneVdc(vms: readonly VmRow[]): string | null {
-  const [vdc = null, ...others] = new Set(vms.map(vdcOf));
+function commonVdc(vms: readonly VmRow[]): string | null {
+  const [vdc = null, ...others] = new Set(vms.map(getVdcName));
   return others.length === 0 ? vdc : null;
 }
 
@@ -61,7 +61,7 @@ function Outcome({
   close,
 }: {
   result: Result;
-  again: (verb: VmVerb, vms: VmRow[]) => Promise<void>;
+  again: (verb: VmActionSpec, vms: VmRow[]) => Promise<void>;
   close: () => void;
 }): JSX.Element {
   const { verb, done, refused } = result;
@@ -69,13 +69,13 @@ function Outcome({
   return (
     <div class="float" role="status">
       <span>
-        {done.length > 0 && `${done.length > 3 ? count(done.length, "VM") : names(done)} ${verbForm} ${verb.done}. `}
+        {done.length > 0 && `${done.length > 3 ? pluralize(done.length, "VM") : formatNames(done)} ${verbForm} ${verb.done}. `}
         {refused.slice(0, 3).map(({ vm, why }) => `${vm.name} is not: ${why}. `)}
         {refused.length > 3 && `${refused.length - 3} more are not. `}
       </span>
       {refused.length > 0 && (
         <Action
-          vdc={oneVdc(refused.map(({ vm }) => vm))}
+          vdc={commonVdc(refused.map(({ vm }) => vm))}
           onClick={() =>
             void again(
               verb,
@@ -93,20 +93,20 @@ function Outcome({
   );
 }
 
-async function actOnAll(verb: VmVerb, targets: readonly VmRow[]): Promise<Result> {
+async function actOnAll(verb: VmActionSpec, targets: readonly VmRow[]): Promise<Result> {
   const result: Result = { verb, done: [], refused: [] };
   const queue = [...targets];
   const lane = async (): Promise<void> => {
     for (let vm = queue.shift(); vm !== undefined; vm = queue.shift()) {
       try {
-        await act(vm, verb);
+        await runVmAction(vm, verb);
         result.done.push(vm.name);
       } catch (error) {
-        if (!(error instanceof Refusal)) throw error;
+        if (!(error instanceof ApiError)) throw error;
         result.refused.push({ vm, why: error.message });
       }
     }
   };
-  await Promise.all(Array.from({ length: AT_ONCE }, lane));
+  await Promise.all(Array.from({ length: CONCURRENCY }, lane));
   return result;
 }

@@ -3,9 +3,9 @@ import { useSignal } from "@preact/signals";
 import type { JSX } from "preact";
 import { useId } from "preact/hooks";
 
-const MOST = 50;
+const MAX_OPTIONS = 50;
 
-interface NamePickProps {
+interface NamePickerProps {
   /** For screen readers. */
   label: string;
   /** Stands in it while nothing is chosen. */
@@ -13,14 +13,14 @@ interface NamePickProps {
   names: readonly string[];
   /** Absent: it is empty again after each choice. */
   value?: string;
-  pick: (name: string) => void;
+  onPick: (name: string) => void;
 }
 
-export function NamePick({ label, empty, names, value = "", pick }: NamePickProps): JSX.Element | null {
+export function NamePicker({ label, empty, names, value = "", onPick }: NamePickerProps): JSX.Element | null {
   const id = useId();
   const typed = useSignal<string | null>(null);
   if (names.length === 0) return null;
-  if (names.length <= MOST)
+  if (names.length <= MAX_OPTIONS)
     return (
       <select
         aria-label={label}
@@ -28,7 +28,7 @@ export function NamePick({ label, empty, names, value = "", pick }: NamePickProp
         onChange={({ currentTarget: field }) => {
           const name = field.value;
           field.value = value;
-          pick(name);
+          onPick(name);
         }}
       >
         <option value="">{empty}</option>
@@ -48,14 +48,14 @@ export function NamePick({ label, empty, names, value = "", pick }: NamePickProp
         onInput={({ currentTarget: field }) => (typed.value = field.value)}
         onChange={({ currentTarget: field }) => {
           if (field.value !== "" && !names.includes(field.value)) return;
-          pick(field.value);
+          onPick(field.value);
           typed.value = null;
         }}
       />
       <datalist id={id}>
         {names
           .filter((name) => name.includes(typed.value ?? ""))
-          .slice(0, MOST)
+          .slice(0, MAX_OPTIONS)
           .map((name) => (
             <option key={name} value={name} />
           ))}

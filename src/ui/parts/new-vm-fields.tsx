@@ -4,79 +4,93 @@ import type { JSX } from "preact";
 import { useEffect, useRef } from "preact/hooks";
 import type { ListNetworksResponse__Output, ListPoolsResponse__Output, ListVdcsResponse__Output } from "../../gen/roost/v1/resource.ts";
 import type { HaVerdict__Output } from "../../gen/roost/v1/vm.ts";
-import { type Draft, forSystem, type Place, SIZES } from "../new-vm.ts";
-import { may, useReading } from "../store.ts";
-import { memory } from "../text.ts";
-import { Fault, Field } from "./forms.tsx";
-import { Choice, Count, Pick } from "./inputs.tsx";
+import { type Draft, osDefaults, type DraftField, SIZES } from "../new-vm.ts";
+import { hasRole, useQuery } from "../store.ts";
+import { formatMemory } from "../text.ts";
+import { FieldError, Field } from "./forms.tsx";
+import { RadioGroup, NumberInput, RadioOption } from "./inputs.tsx";
 
 interface FieldsProps {
   draft: Draft;
-  say: (part: Partial<Draft>) => void;
+  onChange: (part: Partial<Draft>) => void;
   /** Size in bytes; 0: not known yet. */
   images: readonly { name: string; size: number }[];
   /** Where the API would make the disk. Empty: that is not known. */
   plannedPool: string;
   /** From the dry run; null until it has answered. */
   haVerdict: HaVerdict__Output | null;
-  faults: ReadonlyMap<Place, string>;
+  errors: ReadonlyMap<DraftField, string>;
 }
 
-export function NewVmFields({ draft, say, images, plannedPool, haVerdict, faults }: FieldsProps): JSX.Element {
+export function NewVmFields({ draft, onChange, images, plannedPool, haVerdict, errors }: FieldsProps): JSX.Element {
   const isUnprotected = haVerdict !== null && !["protected", "not-running", "ha-off"].includes(haVerdict.code);
-  const pools = useReading<ListPoolsResponse__Output>("/pools", ["pool"]).value.value?.pools ?? [];
-  const networks = useReading<ListNetworksResponse__Output>("/networks", ["network"]).value.value?.networks ?? [];
-  const vdcs = useReading<ListVdcsResponse__Output>("/vdcs", ["vdc"]).value.value?.vdcs.filter(({ name }) => may("operator", name)) ?? [];
+  const pools = useQuery<ListPoolsResponse__Output>("/pools", ["pool"]).value.value?.pools ?? [];
+  const networks = useQuery<ListNetworksResponse__Output>("/networks", ["network"]).value.value?.networks ?? [];
+  const vdcs = useQuery<ListVdcsResponse__Output>("/vdcs", ["vdc"]).value.value?.vdcs.filter(({ name }) => hasRole("operator", name)) ?? [];
   const isListed = SIZES.some((size) => size.cpus === draft.cpus && size.memoryGib === draft.memoryGib);
   const isOther = useSignal(false);
   const first = useRef<HTMLInputElement>(null);
   useEffect(() => first.current?.focus(), []);
   return (
     <>
-      <Field id="name" label="Name" fault={faults.get("name")}>
-        <input ref={first} id="name" autocomplete="off" value={draft.name} onInput={(event) => say({ name: event.currentTarget.value })} />
+      <Field id="name" label="Name" fault={errors.get("name")}>
+        <input
+          ref={first}
+          id="name"
+          autocomplete="off"
+          value={draft.name}
+          onInput={(event) => onChange({ name: event.currentTarget.value })}
+        />
       </Field>
-      <Choice label="Image" fault={faults.get("image")}>
+      <RadioGroup label="Image" fault={errors.get("image")}>
         {images.map((image) => (
-          <Pick
+          <RadioOption
             key={image.name}
             group="image"
             checked={draft.image === image.name}
-            pick={() => say({ image: image.name })}
+            pick={() => onChange({ image: image.name })}
             text={image.name}
-            small={image.size === 0 ? "arrives" : memory(image.size / 2 ** 20)}
+            small={image.size === 0 ? "arrives" : formatMemory(image.size / 2 ** 20)}
           />
         ))}
-        <Pick group="image" checked={draft.image === ""} pick={() => say({ image: "" })} text="None" small="an empty disk" />
-      </Choice>
-      {draft.image === "" && <Cds draft={draft} say={say} images={images.map(({ name }) => name)} fault={faults.get("cd")} />}
-      <Choice label="Size" fault={faults.get("size")}>
+        <RadioOption group="image" checked={draft.image === ""} pick={() => onChange({ image: "" })} text="None" small="an empty disk" />
+      </RadioGroup>
+      {draft.image === "" && (
+        <CdromFields draft={draft} onChange={onChange} images={images.map(({ name }) => name)} fault={errors.get("cd")} />
+      )}
+      <RadioGroup label="Size" fault={errors.get("size")}>
         {SIZES.map((size) => (
-          <Pick
+          <RadioOption
             key={`${size.cpus} ${size.memoryGib}`}
             group="size"
             checked={!isOther.value && size.cpus === draft.cpus && size.memoryGib === draft.memoryGib}
             pick={() => {
               isOther.value = false;
-              say(size);
+              onChange(size);
             }}
             text={size.cpus === 1 ? "1 CPU" : `${size.cpus} CPUs`}
             small={`${size.memoryGib} GiB`}
           />
         ))}
-        <Pick group="size" checked={isOther.value || !isListed} pick={() => (isOther.value = true)} text="Other" small="" />
-      </Choice>
+        <RadioOption group="size" checked={isOther.value || !isListed} pick={() => (isOther.value = true)} text="Other" small="" />
+      </RadioGroup>
       {(isOther.value || !isListed) && (
         <div class="even gapped">
-          <Count id="cpus" label="CPUs" value={draft.cpus} say={(cpus) => say({ cpus })} />
-          <Count id="memory" label="Memory, GiB" value={draft.memoryGib} say={(memoryGib) => say({ memoryGib })} />
+          <NumberInput id="cpus" label="CPUs" value={draft.cpus} say={(cpus) => onChange({ cpus })} />
+          <NumberInput id="memory" label="Memory, GiB" value={draft.memoryGib} say={(memoryGib) => onChange({ memoryGib })} />
         </div>
       )}
       <div class="even gapped">
-        <Count id="disk" label="Disk, GiB" value={draft.diskGib} say={(diskGib) => say({ diskGib })} fault={faults.get("disk")} />
-        {(pools.length > 1 || faults.has("pool")) && (
-          <Field id="pool" label="In pool" fault={faults.get("pool")}>
-            <select id="pool" value={draft.pool} onChange={(event) => say({ pool: event.currentTarget.value })}>
+        <NumberInput
+          id="disk"
+          label="Disk, GiB"
+          value={draft.diskGib}
+          say={(diskGib) => onChange({ diskGib })}
+          fault={errors.get("disk")}
+        />
+        {(pools.length > 1 || errors.has("pool")) && (
+          <Field id="pool" label="In pool" fault={errors.get("pool")}>
+            <select id="pool" value={draft.pool} onChange={(event) => onChange({ pool: event.currentTarget.value })}>
               <option value="">the usual one{draft.pool === "" && plannedPool !== "" && `: ${plannedPool}`}</option>
               {pools.map(({ name, shared }) => (
                 <option key={name} value={name}>
@@ -86,8 +100,8 @@ export function NewVmFields({ draft, say, images, plannedPool, haVerdict, faults
             </select>
           </Field>
         )}
-        <Field id="network" label="Network" fault={faults.get("network")}>
-          <select id="network" value={draft.network} onChange={(event) => say({ network: event.currentTarget.value })}>
+        <Field id="network" label="Network" fault={errors.get("network")}>
+          <select id="network" value={draft.network} onChange={(event) => onChange({ network: event.currentTarget.value })}>
             {!networks.some((network) => network.name === "default") && <option>default</option>}
             {networks.map((network) => (
               <option key={network.id} value={network.name}>
@@ -98,7 +112,7 @@ export function NewVmFields({ draft, say, images, plannedPool, haVerdict, faults
         </Field>
         {vdcs.length > 1 && (
           <Field id="vdc" label="Virtual datacenter">
-            <select id="vdc" value={draft.vdc} onChange={(event) => say({ vdc: event.currentTarget.value })}>
+            <select id="vdc" value={draft.vdc} onChange={(event) => onChange({ vdc: event.currentTarget.value })}>
               {vdcs.map(({ name: vdc }) => (
                 <option key={vdc}>{vdc}</option>
               ))}
@@ -106,15 +120,15 @@ export function NewVmFields({ draft, say, images, plannedPool, haVerdict, faults
           </Field>
         )}
       </div>
-      <Machine draft={draft} say={say} fault={faults.get("machine")} />
+      <MachineFields draft={draft} onChange={onChange} fault={errors.get("machine")} />
       {draft.image !== "" && (
-        <Field id="key" label="SSH key that may log in" fault={faults.get("key")}>
+        <Field id="key" label="SSH key that may log in" fault={errors.get("key")}>
           <input
             id="key"
             autocomplete="off"
             placeholder="ssh-ed25519 AAAA… ada@laptop"
             value={draft.sshKey}
-            onInput={(event) => say({ sshKey: event.currentTarget.value })}
+            onInput={(event) => onChange({ sshKey: event.currentTarget.value })}
           />
         </Field>
       )}
@@ -123,20 +137,20 @@ export function NewVmFields({ draft, say, images, plannedPool, haVerdict, faults
           type="checkbox"
           checked={draft.recovers && !isUnprotected}
           disabled={isUnprotected}
-          onChange={(event) => say({ recovers: event.currentTarget.checked })}
+          onChange={(event) => onChange({ recovers: event.currentTarget.checked })}
         />{" "}
         Restart on another node if its node fails (HA)
       </label>
       {isUnprotected && <p class="soft">This VM would not be HA-protected: {haVerdict.reason}. HA takes effect once that is resolved.</p>}
-      {faults.has("other") && <Fault text={faults.get("other")} />}
+      {errors.has("other") && <FieldError text={errors.get("other")} />}
     </>
   );
 }
 
-type PartProps = Pick<FieldsProps, "draft" | "say"> & { fault: string | undefined };
+type PartProps = Pick<FieldsProps, "draft" | "onChange"> & { fault: string | undefined };
 
 /** An installer and, for Windows, its drivers. */
-function Cds({ draft, say, images, fault }: PartProps & { images: readonly string[] }): JSX.Element {
+function CdromFields({ draft, onChange, images, fault }: PartProps & { images: readonly string[] }): JSX.Element {
   const drives = ["Installs from the CD", "Second CD, such as drivers"];
   return (
     <div class="even gapped">
@@ -145,7 +159,7 @@ function Cds({ draft, say, images, fault }: PartProps & { images: readonly strin
           <select
             id={`cd${i}`}
             value={draft.cds[i] ?? ""}
-            onChange={(event) => say({ cds: drives.map((_, k) => (k === i ? event.currentTarget.value : (draft.cds[k] ?? ""))) })}
+            onChange={(event) => onChange({ cds: drives.map((_, k) => (k === i ? event.currentTarget.value : (draft.cds[k] ?? ""))) })}
           >
             <option value="">None</option>
             {images.map((image) => (
@@ -160,14 +174,14 @@ function Cds({ draft, say, images, fault }: PartProps & { images: readonly strin
 
 const FIRMWARES = { bios: "BIOS", uefi: "UEFI", "uefi-secure": "UEFI with secure boot" } as const;
 
-function Machine({ draft, say, fault }: PartProps): JSX.Element {
+function MachineFields({ draft, onChange, fault }: PartProps): JSX.Element {
   return (
     <div class="even gapped">
       <Field id="system" label="System">
         <select
           id="system"
           value={draft.isWindows ? "windows" : "other"}
-          onChange={(event) => say(forSystem(draft, event.currentTarget.value === "windows"))}
+          onChange={(event) => onChange(osDefaults(draft, event.currentTarget.value === "windows"))}
         >
           <option value="other">Linux and others</option>
           <option value="windows">Windows</option>
@@ -177,7 +191,7 @@ function Machine({ draft, say, fault }: PartProps): JSX.Element {
         <select
           id="firmware"
           value={draft.firmware}
-          onChange={(event) => say({ firmware: event.currentTarget.value as Draft["firmware"] })}
+          onChange={(event) => onChange({ firmware: event.currentTarget.value as Draft["firmware"] })}
         >
           {Object.entries(FIRMWARES).map(([firmware, text]) => (
             <option key={firmware} value={firmware}>
@@ -187,7 +201,7 @@ function Machine({ draft, say, fault }: PartProps): JSX.Element {
         </select>
       </Field>
       <label class="acts">
-        <input type="checkbox" checked={draft.tpm} onChange={(event) => say({ tpm: event.currentTarget.checked })} /> TPM 2.0
+        <input type="checkbox" checked={draft.tpm} onChange={(event) => onChange({ tpm: event.currentTarget.checked })} /> TPM 2.0
       </label>
     </div>
   );

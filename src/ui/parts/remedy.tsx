@@ -2,10 +2,10 @@
 import type { JSX } from "preact";
 import type { Remedy__Output } from "../../gen/roost/v1/common.ts";
 import type { RemedyCommand } from "../../model/remedy.ts";
-import { Ask } from "./ask.tsx";
+import { FormButton } from "./ask.tsx";
 
 /** `%` stands for the first argument. */
-const TEXTS: Readonly<Record<RemedyCommand, string>> = {
+const LABELS: Readonly<Record<RemedyCommand, string>> = {
   "vm start": "Start %",
   "vm shutdown": "Stop %",
   "vm unpause": "Let % continue",
@@ -29,11 +29,11 @@ const TEXTS: Readonly<Record<RemedyCommand, string>> = {
 
 export function RemedyButton({ remedy }: { remedy: Remedy__Output | null }): JSX.Element | null {
   // A newer node may name one that this page does not know.
-  if (remedy === null || !Object.hasOwn(TEXTS, remedy.command)) return null;
-  const text = TEXTS[remedy.command as RemedyCommand].split("%").join(remedy.arguments[0]);
+  if (remedy === null || !Object.hasOwn(LABELS, remedy.command)) return null;
+  const text = LABELS[remedy.command as RemedyCommand].split("%").join(remedy.arguments[0]);
   return (
-    <Ask role={/^(vm|task|trash|policy) /.test(remedy.command) ? "operator" : "admin"} form={(forms) => forms.formOfRemedy(remedy)}>
+    <FormButton role={/^(vm|task|trash|policy) /.test(remedy.command) ? "operator" : "admin"} form={(forms) => forms.formOfRemedy(remedy)}>
       <span class="clip">{text}</span>
-    </Ask>
+    </FormButton>
   );
 }

@@ -4,10 +4,10 @@ import type { ComponentChildren, JSX } from "preact";
 import { useLayoutEffect, useRef } from "preact/hooks";
 
 /** Rows above and below the window that are drawn, too. */
-const SPARE = 8;
-const FIRST = 32;
+const OVERSCAN = 8;
+const INITIAL_ROWS = 32;
 
-interface RowsProps<Item> {
+interface VirtualRowsProps<Item> {
   items: readonly Item[];
   /** The `tr` of an item. It needs a key, and `aria-rowindex` with its number from 1. */
   row: (item: Item, index: number) => JSX.Element;
@@ -18,16 +18,16 @@ interface RowsProps<Item> {
   kind: string;
 }
 
-export function Rows<Item>({ items, row, head, label, kind }: RowsProps<Item>): JSX.Element {
+export function VirtualRows<Item>({ items, row, head, label, kind }: VirtualRowsProps<Item>): JSX.Element {
   const body = useRef<HTMLTableSectionElement>(null);
-  const seen = useSignal({ from: 0, to: FIRST, height: 0 });
+  const seen = useSignal({ from: 0, to: INITIAL_ROWS, height: 0 });
   const look = (): void => {
     const [first] = body.current?.getElementsByClassName("line") ?? [];
     const height = first?.getBoundingClientRect().height ?? 0;
     if (body.current === null || height === 0) return;
     const above = -body.current.getBoundingClientRect().top;
-    const from = Math.max(0, Math.floor(above / height) - SPARE);
-    const to = Math.ceil((above + innerHeight) / height) + SPARE;
+    const from = Math.max(0, Math.floor(above / height) - OVERSCAN);
+    const to = Math.ceil((above + innerHeight) / height) + OVERSCAN;
     if (from !== seen.value.from || to !== seen.value.to || height !== seen.value.height) seen.value = { from, to, height };
   };
   useLayoutEffect(() => {
@@ -46,15 +46,15 @@ export function Rows<Item>({ items, row, head, label, kind }: RowsProps<Item>): 
     <table class={`rows long ${kind}`} aria-label={label} aria-rowcount={items.length}>
       <thead>{head}</thead>
       <tbody ref={body}>
-        {from > 0 && <Space height={from * height} />}
+        {from > 0 && <Spacer height={from * height} />}
         {items.slice(from, to).map((item, i) => row(item, from + i))}
-        {to < items.length && <Space height={(items.length - to) * height} />}
+        {to < items.length && <Spacer height={(items.length - to) * height} />}
       </tbody>
     </table>
   );
 }
 
-function Space({ height }: { height: number }): JSX.Element {
+function Spacer({ height }: { height: number }): JSX.Element {
   return (
     <tr class="space" aria-hidden="true">
       <td style={{ height: `${height}px` }} />

@@ -2,12 +2,12 @@
 import type { JSX } from "preact";
 import type { Task__Output } from "../../gen/roost/v1/task.ts";
 import { vms } from "../store.ts";
-import { moment } from "../text.ts";
-import { isWaiting, whyWaiting } from "../vm-state.ts";
+import { formatTime } from "../text.ts";
+import { isPending, pendingReason } from "../vm-state.ts";
 import { Since } from "./basics.tsx";
 
 /** What a task does, has done, or could not do, for the actions that people ask for. */
-const WORDS: Readonly<Record<string, readonly [doing: string, done: string]>> = {
+const ACTION_LABELS: Readonly<Record<string, readonly [doing: string, done: string]>> = {
   deploy: ["starts", "started"],
   recover: ["is recovered", "was recovered"],
   shutdown: ["is shut down", "was shut down"],
@@ -25,17 +25,17 @@ const WORDS: Readonly<Record<string, readonly [doing: string, done: string]>> = 
   "delete-volume": ["is deleted", "was deleted"],
 };
 
-const OPEN: ReadonlySet<string> = new Set(["waiting", "running", "rolling-back"]);
+const OPEN_STATES: ReadonlySet<string> = new Set(["waiting", "running", "rolling-back"]);
 
 /** For the query of a list: all other states. */
-export const ENDED = "states=done&states=failed&states=cancelled&states=unknown";
+export const FINISHED_QUERY = "states=done&states=failed&states=cancelled&states=unknown";
 
 export function isOpen(task: Task__Output): boolean {
-  return OPEN.has(task.state);
+  return OPEN_STATES.has(task.state);
 }
 
-export function taskText(task: Task__Output): string {
-  const [doing, done] = WORDS[task.action] ?? [`${task.action} goes on`, `${task.action} is done`];
+export function describeTask(task: Task__Output): string {
+  const [doing, done] = ACTION_LABELS[task.action] ?? [`${task.action} goes on`, `${task.action} is done`];
   const to = (task.action === "migrate" || task.action === "copy-image") && task.targetNode !== "" ? ` to ${task.targetNode}` : "";
   if (task.waits[0]?.kind === "scheduler") return `${task.objectName} waits for a node`;
   if (isOpen(task)) return `${task.objectName} ${doing}${to}`;
@@ -43,27 +43,27 @@ export function taskText(task: Task__Output): string {
 }
 
 /** The job that can say how far it is; null if none can. */
-function progressOf(task: Task__Output): { percent: number; what: string } | null {
+function taskProgress(task: Task__Output): { percent: number; what: string } | null {
   const progress = task.jobs.find(({ state }) => state === "sent")?.progress;
   if (progress === null || progress === undefined || progress.total === 0) return null;
   return { percent: Math.round((progress.done / progress.total) * 100), what: progress.description };
 }
 
 /** Why an open task does not get on; empty if it does. */
-function waitOf({ waits: [wait], objectId }: Task__Output): string {
+function waitReason({ waits: [wait], objectId }: Task__Output): string {
   const vm = wait?.kind === "scheduler" ? vms.value.get(objectId) : undefined;
-  return vm !== undefined && isWaiting(vm) ? whyWaiting(vm) : (wait?.text ?? "");
+  return vm !== undefined && isPending(vm) ? pendingReason(vm) : (wait?.text ?? "");
 }
 
 export function TaskLine({ task }: { task: Task__Output }): JSX.Element {
-  const progress = progressOf(task);
+  const progress = taskProgress(task);
   const isBad = task.state === "failed" || task.state === "unknown";
-  const why = isBad ? task.summary : isOpen(task) && progress === null ? waitOf(task) : "";
+  const why = isBad ? task.summary : isOpen(task) && progress === null ? waitReason(task) : "";
   return (
     <li>
       <span class="head line">
         <a class={isBad ? "st bad" : isOpen(task) ? "st go" : undefined} href={`/tasks/${task.id}`}>
-          {taskText(task)}
+          {describeTask(task)}
         </a>
         {progress === null ? (
           <time class="soft">
@@ -72,7 +72,7 @@ export function TaskLine({ task }: { task: Task__Output }): JSX.Element {
                 for <Since ms={task.createdAtMs} />
               </>
             ) : (
-              moment(task.endedAtMs || task.createdAtMs)
+              formatTime(task.endedAtMs || task.createdAtMs)
             )}
           </time>
         ) : (
@@ -80,7 +80,7 @@ export function TaskLine({ task }: { task: Task__Output }): JSX.Element {
         )}
       </span>
       {why !== "" && <span class="soft">{why}</span>}
-      {progress !== null && <progress value={progress.percent} max={100} aria-label={`${taskText(task)}: ${progress.what}`} />}
+      {progress !== null && <progress value={progress.percent} max={100} aria-label={`${describeTask(task)}: ${progress.what}`} />}
     </li>
   );
 }

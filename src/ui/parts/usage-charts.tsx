@@ -3,8 +3,8 @@ import { type Signal, useSignal } from "@preact/signals";
 import type { JSX } from "preact";
 import type { GetUsageHistoryResponse__Output, Usage__Output } from "../../gen/roost/v1/usage.ts";
 import { query } from "../place.ts";
-import { TIME, useReading } from "../store.ts";
-import { memory, moment } from "../text.ts";
+import { PERIODIC, useQuery } from "../store.ts";
+import { formatMemory, formatTime } from "../text.ts";
 import { hrefWith } from "./basics.tsx";
 
 const WIDTH = 300;
@@ -14,23 +14,23 @@ const HEADROOM = 1.1;
 /** A gap between two points of more than this many steps is not drawn over. */
 const GAP_STEPS = 2.5;
 
-interface Line {
+interface Series {
   title: string;
-  of: (usage: Usage__Output) => number;
-  text: (value: number) => string;
+  value: (usage: Usage__Output) => number;
+  format: (value: number) => string;
   /** The ceiling; absent: above the peak. */
   most?: number;
 }
 
-const linesOf = (memoryMib: number): Line[] => [
-  { title: "CPU", of: (usage) => usage.cpuPercent, text: (value) => `${Math.round(value)} %`, most: 100 },
-  { title: "Memory", of: (usage) => usage.memoryBytes / 2 ** 20, text: memory, most: memoryMib },
-  { title: "Disk", of: (usage) => usage.diskReadRate + usage.diskWriteRate, text: rate },
-  { title: "Network", of: (usage) => usage.netRxRate + usage.netTxRate, text: rate },
+const chartSeries = (memoryMib: number): Series[] => [
+  { title: "CPU", value: (usage) => usage.cpuPercent, format: (value) => `${Math.round(value)} %`, most: 100 },
+  { title: "Memory", value: (usage) => usage.memoryBytes / 2 ** 20, format: formatMemory, most: memoryMib },
+  { title: "Disk", value: (usage) => usage.diskReadRate + usage.diskWriteRate, format: formatRate },
+  { title: "Network", value: (usage) => usage.netRxRate + usage.netTxRate, format: formatRate },
 ];
 
 /** `21 MiB/s`. */
-function rate(bytes: number): string {
+function formatRate(bytes: number): string {
   if (bytes < 1024) return `${Math.round(bytes)} B/s`;
   const [value, unit] = bytes < 1024 ** 2 ? [bytes / 1024, "KiB/s"] : [bytes / 1024 ** 2, "MiB/s"];
   return `${value < 10 ? value.toFixed(1) : Math.round(value)} ${unit}`;
@@ -42,7 +42,7 @@ export function UsageCharts({ of, memoryMib }: { of: { vm: string } | { node: st
   const last = query.value.get("last") === "day" ? "day" : "hour";
   const other = last === "day" ? "hour" : "day";
   const asked = new URLSearchParams({ ...of, windowMs: String(WINDOWS[last]) });
-  const { value } = useReading<GetUsageHistoryResponse__Output>(`/usage/history?${asked.toString()}`, [TIME]).value;
+  const { value } = useQuery<GetUsageHistoryResponse__Output>(`/usage/history?${asked.toString()}`, [PERIODIC]).value;
   // The time under the pointer. All four show it, so that one sees what happened together.
   const cursorMs = useSignal<number | null>(null);
   const isEmpty = value === null || value.points.length < 2;
@@ -54,7 +54,7 @@ export function UsageCharts({ of, memoryMib }: { of: { vm: string } | { node: st
         <a href={hrefWith("last", other)}>Show the last {other}</a>
       </div>
       <div class="four">
-        {!isEmpty && linesOf(memoryMib).map((line) => <Chart key={line.title} line={line} history={value} cursorMs={cursorMs} />)}
+        {!isEmpty && chartSeries(memoryMib).map((line) => <Chart key={line.title} line={line} history={value} cursorMs={cursorMs} />)}
         {isEmpty && value !== null && <p class="soft">Too little was measured so far.</p>}
       </div>
     </section>
@@ -62,13 +62,13 @@ export function UsageCharts({ of, memoryMib }: { of: { vm: string } | { node: st
 }
 
 interface ChartProps {
-  line: Line;
+  line: Series;
   history: GetUsageHistoryResponse__Output;
   cursorMs: Signal<number | null>;
 }
 
 function Chart({ line, history: { points, stepMs }, cursorMs }: ChartProps): JSX.Element {
-  const values = points.flatMap(({ atMs, usage }) => (usage === null ? [] : [{ atMs, value: line.of(usage) }]));
+  const values = points.flatMap(({ atMs, usage }) => (usage === null ? [] : [{ atMs, value: line.value(usage) }]));
   const [first, last] = [values[0], values.at(-1)];
   const beginMs = first?.atMs ?? 0;
   const lengthMs = Math.max(1, (last?.atMs ?? 0) - beginMs);
@@ -81,20 +81,20 @@ function Chart({ line, history: { points, stepMs }, cursorMs }: ChartProps): JSX
       return `${isCut ? "M" : "L"}${xOf(atMs)} ${(HEIGHT - 1 - (value / most) * (HEIGHT - 3)).toFixed(1)}`;
     })
     .join("");
-  const now = line.text(last?.value ?? 0);
+  const now = line.format(last?.value ?? 0);
   const pointedMs = cursorMs.value;
   const pointed = pointedMs === null ? undefined : values.find(({ atMs }) => atMs >= pointedMs - stepMs / 2);
   return (
     <figure class="chart">
       <figcaption class="head">
         <span>{line.title}</span>
-        <b>{pointed === undefined ? now : line.text(pointed.value)}</b>
+        <b>{pointed === undefined ? now : line.format(pointed.value)}</b>
       </figcaption>
       <svg
         viewBox={`0 0 ${WIDTH} ${HEIGHT}`}
         preserveAspectRatio="none"
         role="img"
-        aria-label={`${line.title} since ${moment(beginMs)}, now ${now}, at most ${line.text(peak)}`}
+        aria-label={`${line.title} since ${formatTime(beginMs)}, now ${now}, at most ${line.format(peak)}`}
         onPointerMove={({ clientX, currentTarget }) => {
           const { left, width } = currentTarget.getBoundingClientRect();
           cursorMs.value = beginMs + ((clientX - left) / width) * lengthMs;
@@ -107,8 +107,8 @@ function Chart({ line, history: { points, stepMs }, cursorMs }: ChartProps): JSX
         {pointed !== undefined && <line class="cursor" x1={xOf(pointed.atMs)} x2={xOf(pointed.atMs)} y1="2" y2={HEIGHT} />}
       </svg>
       <span class="small head">
-        <span>{pointed === undefined ? `${moment(beginMs)} to now` : `at ${moment(pointed.atMs, "second")}`}</span>
-        <span>peak {line.text(peak)}</span>
+        <span>{pointed === undefined ? `${formatTime(beginMs)} to now` : `at ${formatTime(pointed.atMs, "second")}`}</span>
+        <span>peak {line.format(peak)}</span>
       </span>
     </figure>
   );

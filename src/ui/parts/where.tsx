@@ -2,45 +2,45 @@
 import { Table } from "./table.tsx";
 import type { JSX } from "preact";
 import type { ExplainVmResponse__Output, NodeVerdict__Output, WhyNot__Output } from "../../gen/roost/v1/scheduler.ts";
-import { lookOfNode } from "../node-state.ts";
-import { type Node, nodes, useReading, type VmRow } from "../store.ts";
-import { count, figure, inGib, lack, moment, room } from "../text.ts";
-import { isWaiting } from "../vm-state.ts";
-import { Ghost, Refused } from "./basics.tsx";
+import { nodeBadge } from "../node-state.ts";
+import { type Node, nodes, useQuery, type VmRow } from "../store.ts";
+import { pluralize, formatNumber, convertToGib, formatShortfall, formatTime, formatFree } from "../text.ts";
+import { isPending } from "../vm-state.ts";
+import { Skeleton, ErrorMessage } from "./basics.tsx";
 import { RemedyButton } from "./remedy.tsx";
-import { capacityOf, freeOf, memoryOf, sizes } from "../sizes.ts";
+import { capacityMib, freeMemoryMib, vmMemoryMib, sizeStyle } from "../sizes.ts";
 
 /** More than these are not drawn: the ones that are nearest to taking it are. */
-const MOST_NODES = 12;
+const MAX_NODES = 12;
 
-export function Where({ vm }: { vm: VmRow }): JSX.Element {
-  const { value, refusal } = useReading<ExplainVmResponse__Output>(`/vms/${vm.id}/explain?whyNot=all`, [
+export function PlacementTab({ vm }: { vm: VmRow }): JSX.Element {
+  const { value, error } = useQuery<ExplainVmResponse__Output>(`/vms/${vm.id}/explain?whyNot=all`, [
     "node",
     "vm",
     "policy",
     "cluster.setting",
   ]).value;
-  if (value === null) return refusal === null ? <Ghost /> : <Refused what="Nobody can say why." refusal={refusal} />;
+  if (value === null) return error === null ? <Skeleton /> : <ErrorMessage what="Nobody can say why." refusal={error} />;
   const answers = value.whyNot;
   const easiest = answers.find((answer) => !answer.fits && answer.possible);
-  const verdicts = isWaiting(vm) ? value.verdictsNow : value.verdicts;
+  const verdicts = isPending(vm) ? value.verdictsNow : value.verdicts;
   return (
     <div class="stack gap">
       <section class="stack">
-        <h2>{isWaiting(vm) ? "Where it could run" : "If it had to move now"}</h2>
-        <Drawn vm={vm} answers={answers} verdicts={value.verdictsNow} />
+        <h2>{isPending(vm) ? "Where it could run" : "If it had to move now"}</h2>
+        <PlacementChart vm={vm} answers={answers} verdicts={value.verdictsNow} />
       </section>
       <div class="two">
         {verdicts.length > 0 && <Decision vm={vm} answer={value} verdicts={verdicts} />}
-        {easiest !== undefined && (isWaiting(vm) || answers.every((answer) => !answer.fits || answer.node === vm.node)) && (
-          <Change answer={easiest} />
+        {easiest !== undefined && (isPending(vm) || answers.every((answer) => !answer.fits || answer.node === vm.node)) && (
+          <SuggestedChange answer={easiest} />
         )}
       </div>
     </div>
   );
 }
 
-function Drawn({
+function PlacementChart({
   vm,
   answers,
   verdicts,
@@ -54,23 +54,25 @@ function Drawn({
     const node = byName.get(answer.node);
     return node === undefined || node.witness ? [] : [{ answer, node }];
   });
-  const fitting = all.filter(({ answer, node }) => answer.fits && node.name !== vm.node).sort((a, b) => freeOf(b.node) - freeOf(a.node));
+  const fitting = all
+    .filter(({ answer, node }) => answer.fits && node.name !== vm.node)
+    .sort((a, b) => freeMemoryMib(b.node) - freeMemoryMib(a.node));
   const here = all.filter(({ node }) => node.name === vm.node);
-  const rows = [...here, ...fitting, ...all.filter(({ answer }) => !answer.fits)].slice(0, MOST_NODES);
-  const largest = Math.max(1, ...rows.map(({ node }) => capacityOf(node)));
+  const rows = [...here, ...fitting, ...all.filter(({ answer }) => !answer.fits)].slice(0, MAX_NODES);
+  const largest = Math.max(1, ...rows.map(({ node }) => capacityMib(node)));
   // The bars leave as much room at their end as the VM would stick out.
-  const longest = Math.max(largest, ...rows.map(({ node }) => busyOf(node, vm) + memoryOf(vm)));
+  const longest = Math.max(largest, ...rows.map(({ node }) => otherVmsMib(node, vm) + vmMemoryMib(vm)));
   return (
     <>
-      <ul class="map over" style={sizes({ "--max": largest, "--fit": `${Math.floor((largest / longest) * 98)}%` })}>
+      <ul class="map over" style={sizeStyle({ "--max": largest, "--fit": `${Math.floor((largest / longest) * 98)}%` })}>
         {rows.map(({ answer, node }) => (
-          <Place key={node.id} vm={vm} node={node} answer={answer} verdict={verdicts.find((verdict) => verdict.nodeId === node.id)} />
+          <NodeFit key={node.id} vm={vm} node={node} answer={answer} verdict={verdicts.find((verdict) => verdict.nodeId === node.id)} />
         ))}
       </ul>
-      {all.length > MOST_NODES && (
+      {all.length > MAX_NODES && (
         <p class="soft">
-          {MOST_NODES} of {all.length} nodes:{" "}
-          {fitting.length < MOST_NODES ? "those nearest to taking it" : `it fits on ${fitting.length}, and these have most room`}.
+          {MAX_NODES} of {all.length} nodes:{" "}
+          {fitting.length < MAX_NODES ? "those nearest to taking it" : `it fits on ${fitting.length}, and these have most room`}.
         </p>
       )}
     </>
@@ -78,45 +80,45 @@ function Drawn({
 }
 
 /** Memory of a node that other VMs have, MiB. */
-function busyOf(node: Node, vm: VmRow): number {
-  return Math.max(0, node.memoryUsedMib - (vm.node === node.name ? memoryOf(vm) : 0));
+function otherVmsMib(node: Node, vm: VmRow): number {
+  return Math.max(0, node.memoryUsedMib - (vm.node === node.name ? vmMemoryMib(vm) : 0));
 }
 
-interface PlaceProps {
+interface NodeFitProps {
   vm: VmRow;
   node: Node;
   answer: WhyNot__Output;
   verdict: NodeVerdict__Output | undefined;
 }
 
-function Place({ vm, node, answer, verdict }: PlaceProps): JSX.Element {
-  const size = memoryOf(vm);
+function NodeFit({ vm, node, answer, verdict }: NodeFitProps): JSX.Element {
+  const size = vmMemoryMib(vm);
   const isHere = vm.node === node.name;
-  const busy = busyOf(node, vm);
-  const free = capacityOf(node) - busy;
+  const busy = otherVmsMib(node, vm);
+  const free = capacityMib(node) - busy;
   const kind = isHere ? "old" : answer.fits ? "new" : "need";
   const shortMib = size - free;
   const why =
-    verdict?.refusals.map(({ detail }) => withoutNode(detail, node.name))[0] ??
+    verdict?.refusals.map(({ detail }) => stripNodePrefix(detail, node.name))[0] ??
     answer.changes[0]?.text ??
     (answer.exact ? "no change that is known would help" : "a rule keeps it away");
   const [word, detail] = isHere
     ? ["here", "now"]
     : answer.fits
-      ? ["fits", `${room(free)} free`]
+      ? ["fits", `${formatFree(free)} free`]
       : node.state !== "ready"
-        ? [lookOfNode(node).word, ""]
+        ? [nodeBadge(node).word, ""]
         : shortMib > 0
-          ? ["too full", `${room(free)} free, ${lack(shortMib)} short`]
-          : ["refuses:", inGib(why)];
+          ? ["too full", `${formatFree(free)} free, ${formatShortfall(shortMib)} short`]
+          : ["refuses:", convertToGib(why)];
   return (
     <li>
       <a class="clip" href={`/nodes/${encodeURIComponent(node.name)}`} title={node.name}>
         {node.name}
       </a>
-      <div class="bar" style={sizes({ "--of": Math.max(1, capacityOf(node)) })}>
-        <span class="busy" style={sizes({ "--m": busy })} />
-        <span class={kind} style={sizes({ "--m": size })}>
+      <div class="bar" style={sizeStyle({ "--of": Math.max(1, capacityMib(node)) })}>
+        <span class="busy" style={sizeStyle({ "--m": busy })} />
+        <span class={kind} style={sizeStyle({ "--m": size })}>
           {vm.name}
         </span>
       </div>
@@ -140,21 +142,21 @@ function Decision({
   const hasScores = verdicts.some((verdict) => typeof verdict.score === "number" && verdict.refusals.length === 0);
   type Verdict = (typeof verdicts)[number];
   const verdictOf = ({ chosen, refusals, node }: Verdict): JSX.Element | string =>
-    chosen ? <b>chosen</b> : refusals.map(({ detail }) => withoutNode(detail, node)).join("; ") || "fitted";
+    chosen ? <b>chosen</b> : refusals.map(({ detail }) => stripNodePrefix(detail, node)).join("; ") || "fitted";
   const score = ["Score", (verdict: Verdict) => (verdict.refusals.length === 0 ? verdict.score?.toFixed(2) : "–"), "n"] as const;
   return (
     <section class="stack">
       <div>
-        <h2>{isWaiting(vm) ? "Each node's reason" : `Why it came to ${answer.decision?.node || answer.node}`}</h2>
+        <h2>{isPending(vm) ? "Each node's reason" : `Why it came to ${answer.decision?.node || answer.node}`}</h2>
         <p class="soft">
-          {figure(fitted)} of {count(verdicts.length, "node")} {isWaiting(vm) ? "fit" : "fitted"}
+          {formatNumber(fitted)} of {pluralize(verdicts.length, "node")} {isPending(vm) ? "fit" : "fitted"}
           {hasScores ? "; the lowest score won" : ""}
-          {isWaiting(vm) || answer.decision === null ? "" : `, ${moment(answer.decision.atMs)}`}.
+          {isPending(vm) || answer.decision === null ? "" : `, ${formatTime(answer.decision.atMs)}`}.
         </p>
       </div>
       <Table
-        rows={verdicts.slice(0, MOST_NODES)}
-        keyOf={(verdict) => verdict.nodeId}
+        rows={verdicts.slice(0, MAX_NODES)}
+        rowKey={(verdict) => verdict.nodeId}
         columns={[["Node", (verdict) => verdict.node], ["Verdict", verdictOf, "text"], ...(hasScores ? [score] : [])]}
       />
     </section>
@@ -162,11 +164,11 @@ function Decision({
 }
 
 /** `n1: needs …` in the row of n1. */
-function withoutNode(text: string, node: string): string {
-  return inGib(text.startsWith(`${node}: `) ? text.slice(node.length + 2) : text);
+function stripNodePrefix(text: string, node: string): string {
+  return convertToGib(text.startsWith(`${node}: `) ? text.slice(node.length + 2) : text);
 }
 
-function Change({ answer }: { answer: WhyNot__Output }): JSX.Element {
+function SuggestedChange({ answer }: { answer: WhyNot__Output }): JSX.Element {
   return (
     <section class="stack">
       <div>
@@ -179,7 +181,7 @@ function Change({ answer }: { answer: WhyNot__Output }): JSX.Element {
             <li key={`${i} ${text}`} class="head">
               <span class={i === 0 ? undefined : "soft"}>
                 {k > 0 ? "And: " : i > 0 && "Or: "}
-                {inGib(text)}
+                {convertToGib(text)}
               </span>
               <RemedyButton remedy={remedy} />
             </li>

@@ -1,10 +1,10 @@
 /** A node and the agent of its guest, which may be absent, slow or hostile (NET-11). test/e2e/debian.long.test.ts has a real one. */
 import { setImmediate } from "node:timers/promises";
 import t from "tap";
-import { Guests } from "../../../src/agent/guests/guests.ts";
+import { GuestManager } from "../../../src/agent/guests/guests.ts";
 import { silentLogger } from "../../../src/base/log.ts";
 import { GuestAgentError, type GuestAgents } from "../../../src/hypervisor/guest-agents.ts";
-import { type GuestAddress, shownAddresses } from "../../../src/model/guest.ts";
+import { type GuestAddress, listDisplayAddresses } from "../../../src/model/guest.ts";
 import { PROGRAM_LEVEL } from "../../../src/state/levels.ts";
 import { CommandLog } from "../../state/log.ts";
 import { ManualClock } from "../../support/manual-clock.ts";
@@ -14,7 +14,7 @@ const mac = "52:54:00:00:00:01";
 class World {
   readonly log = CommandLog.withNodes(2, { level: PROGRAM_LEVEL, bridges: ["br0"] });
   readonly clock = new ManualClock();
-  guests: Guests;
+  guests: GuestManager;
   trouble: GuestAgentError["trouble"] | null = null;
   says = (): GuestAddress[] => [];
   hasQuorum = true;
@@ -28,7 +28,7 @@ class World {
     this.guests = this.start();
   }
 
-  start(): Guests {
+  start(): GuestManager {
     const answer = async <T>(work: () => T): Promise<T> => {
       if (this.trouble !== null) throw new GuestAgentError(this.trouble);
       return work();
@@ -46,7 +46,7 @@ class World {
           return was;
         }),
     };
-    const guests = new Guests("n1", {
+    const guests = new GuestManager("n1", {
       agents,
       view: () => this.log.state,
       propose: async (command) => {
@@ -61,13 +61,13 @@ class World {
     return guests;
   }
 
-  get guest(): ReturnType<Guests["of"]> {
-    return this.guests.of(this.log.vm("web"));
+  get guest(): ReturnType<GuestManager["get"]> {
+    return this.guests.get(this.log.vm("web"));
   }
 
   async pass(seconds: number): Promise<void> {
     for (let i = 0; i < seconds; i++) {
-      this.clock.pass(1_000);
+      this.clock.advance(1_000);
       await setImmediate();
     }
   }
@@ -86,11 +86,11 @@ t.test("a few addresses of its own cards are kept, as long as the VM runs", asyn
   await world.pass(600);
   const { guest, generation } = world.log.vm("web");
   t.same(
-    shownAddresses([{ mac }], guest),
+    listDisplayAddresses([{ mac }], guest),
     many.slice(0, 4).map((ip) => ({ mac, ip, source: "guest" })),
   );
-  t.same(shownAddresses([{ mac, ip: "10.0.0.2" }], guest), [{ mac, ip: "10.0.0.2", source: "confirmed" }]);
-  t.same(shownAddresses([{ mac, ip: "10.9.9.9" }], guest), [{ mac, ip: "10.9.9.9", source: "lease" }], "a lease counts more");
+  t.same(listDisplayAddresses([{ mac, ip: "10.0.0.2" }], guest), [{ mac, ip: "10.0.0.2", source: "confirmed" }]);
+  t.same(listDisplayAddresses([{ mac, ip: "10.9.9.9" }], guest), [{ mac, ip: "10.9.9.9", source: "lease" }], "a lease counts more");
   t.equal(world.proposals, 1, "the same is told once");
   t.ok(world.log.refused({ type: "guest.addresses", vmId: "web", generation, addresses: [] }, { origin: "n2" }), "by its own node only");
   world.log.report("web", { kind: "gone", cause: "shutdown", detail: "" });

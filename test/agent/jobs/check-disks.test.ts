@@ -1,6 +1,6 @@
 /** `check-disks` from the command to its stored result, through the real orchestrator and worker on virtual time. */
 import t from "tap";
-import { FINISHED, type Task } from "../../../src/model/task/task.ts";
+import { FINISHED_STATES, type Task } from "../../../src/model/task/task.ts";
 import { bring, during } from "../../faults/cases.ts";
 import { World } from "../../faults/world.ts";
 
@@ -17,7 +17,7 @@ async function check(params: object): Promise<Task> {
     requested.then(() => {}),
   );
   const [id = ""] = (await requested).taskIds ?? [];
-  await world.clock.until(() => FINISHED.has(world.state.tasks.get(id)?.state ?? "waiting"), 60_000);
+  await world.clock.until(() => FINISHED_STATES.has(world.state.tasks.get(id)?.state ?? "waiting"), 60_000);
   return world.state.tasks.get(id)!;
 }
 

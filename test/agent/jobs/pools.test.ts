@@ -4,10 +4,10 @@ import t from "tap";
 import { systemClock } from "../../../src/base/clock.ts";
 import { silentLogger } from "../../../src/base/log.ts";
 import { KnownPools } from "../../../src/agent/jobs/known-pools.ts";
-import { OpenPools } from "../../../src/agent/jobs/pools.ts";
+import { PoolManager } from "../../../src/agent/jobs/pools.ts";
 import { diagnose } from "../../../src/model/doctor.ts";
 import type { PoolStatus } from "../../../src/model/node.ts";
-import { withWritten } from "../../../src/model/storage/written.ts";
+import { markWritten } from "../../../src/model/storage/written.ts";
 import { PROGRAM_LEVEL } from "../../../src/state/levels.ts";
 import { diskIn } from "../../state/log.ts";
 import { nodeInfo, testCluster } from "../../support/api.ts";
@@ -25,13 +25,13 @@ t.test("a shared pool comes up when its folder does, and is marked until two nod
   const { store, nodeIds } = await testCluster(2);
   const root = t.testdir();
   const folder = join(root, "share");
-  const pools = await Promise.all(nodeIds.map(async (id) => new OpenPools(id, store, await effects(join(root, id)))));
+  const pools = await Promise.all(nodeIds.map(async (id) => new PoolManager(id, store, await effects(join(root, id)))));
   const pool = { id: "p", name: "shared", kind: "dir" as const, path: folder, shared: true };
   store.nowMs = Date.now() - 120_000; // not a new one any more
   await store.propose({ type: "pool.create", pool }, { actor: "test" });
   /** What a node sees, as it reports it. */
   const look = async (i: number): Promise<PoolStatus | undefined> => {
-    const statuses = await Promise.all((await pools[i]!.opened()).map((one) => one.status()));
+    const statuses = await Promise.all((await pools[i]!.listOpen()).map((one) => one.status()));
     const nodeId = (store.origin = nodeIds[i] ?? "");
     await store.propose({ type: "node.info", nodeId, info: nodeInfo({ pools: statuses }) }, { actor: "test" });
     return statuses[0];
@@ -39,7 +39,7 @@ t.test("a shared pool comes up when its folder does, and is marked until two nod
   const isProven = (): boolean => store.view().pools.get("p")?.proven === true;
 
   t.match(await look(0), { available: false, problem: /does not exist on this node: make it, or mount the share there/ });
-  t.equal(await pools[0]!.lookAgainMs(), 5_000);
+  t.equal(await pools[0]!.retryDelayMs(), 5_000);
   await mkdir(folder);
   t.match(await look(1), { available: false, problem: /no marker/ }, "one node marks it");
   t.match(await look(0), { available: true });
@@ -51,7 +51,7 @@ t.test("a shared pool comes up when its folder does, and is marked until two nod
   t.match(await look(0), { available: true }, "marked again");
   t.match(await look(1), { available: true });
   t.ok(isProven(), "the same folder on both");
-  t.equal(await pools[0]!.lookAgainMs(), null);
+  t.equal(await pools[0]!.retryDelayMs(), null);
 
   // The mount is gone, on all nodes at once.
   await rm(folder, { recursive: true });
@@ -69,7 +69,7 @@ t.test("a shared pool with an image is not marked again, also if only one node h
   await store.propose({ type: "pool.create", pool }, { actor: "test" });
   const image = { id: "i", pool: "shared", file: "image-debian", nodeId: null, sizeBytes: 1, format: "raw", vdc: "default" } as const;
   store.state.write({ table: "volumes", key: "i", row: { ...image, vmId: null, state: "ready", source: "", createdAtMs: 0, revision: 1 } });
-  const pools = new OpenPools(nodeIds[0] ?? "", store, await effects(join(root, "data")));
+  const pools = new PoolManager(nodeIds[0] ?? "", store, await effects(join(root, "data")));
   t.match(await pools.statuses(), [{ available: false, problem: /no marker/ }]);
 });
 
@@ -78,7 +78,7 @@ t.test("the format of a disk that is used in place comes from the VM's record", 
   const root = t.testdir({ share: { "one.img": Buffer.alloc(1_024), "two.img": Buffer.alloc(1_024) } });
   const path = join(root, "share");
   await store.propose({ type: "pool.create", pool: { id: "p", name: "shared", kind: "dir", path, shared: true } }, { actor: "test" });
-  const pool = (await new OpenPools(nodeIds[0] ?? "", store, await effects(join(root, "data"))).current()).get("shared")!;
+  const pool = (await new PoolManager(nodeIds[0] ?? "", store, await effects(join(root, "data"))).current()).get("shared")!;
   const vm = testVm("one", { disks: [{ ...diskIn("shared"), source: "shared/one.img", clone: false, format: "raw", sizeBytes: null }] });
   store.state.write({ table: "vms", key: vm.id, row: vm });
   // A qcow2 header whose backing file is two.img: the name is at offset 72 and has 7 bytes.
@@ -91,7 +91,7 @@ t.test("the format of a disk that is used in place comes from the VM's record", 
   const attach = (name: string) => pool.attach(name, { format: "raw", exclusive: true });
   await t.resolves(attach("two.img"), "the neighbour starts");
   await t.rejects(attach("one.img"), { message: /is qcow2, not raw/ }, "before the first start, the definition is what is wrong");
-  store.state.write({ table: "vms", key: vm.id, row: withWritten(vm, 1) });
+  store.state.write({ table: "vms", key: vm.id, row: markWritten(vm, 1) });
   await t.resolves(attach("one.img"), "afterwards the guest may have written the header");
 });
 
@@ -104,7 +104,7 @@ t.test("a local pool's empty folder is marked once, and by an operator's word", 
   await store.propose({ type: "pool.create", pool: { id: "p", name: "ssd", kind: "dir", path: folder, shared: false } }, { actor: "test" });
   /** What an agent that has just started sees. */
   const look = async (nodeId: string): Promise<PoolStatus | undefined> => {
-    const [pool] = await new OpenPools(nodeId, store, await effects(join(root, nodeId))).opened();
+    const [pool] = await new PoolManager(nodeId, store, await effects(join(root, nodeId))).listOpen();
     return await pool?.status();
   };
   t.match(await look(owner), { available: true }, "made and marked");
@@ -142,7 +142,7 @@ t.test("a pool is only where the node's own options allow it, and an older one s
   const { store, nodeIds } = await testCluster(1);
   const root = t.testdir({ allowed: {}, elsewhere: {} });
   const [nodeId = ""] = nodeIds;
-  const pools = new OpenPools(nodeId, store, await effects(join(root, "data"), [join(root, "allowed")]));
+  const pools = new PoolManager(nodeId, store, await effects(join(root, "data"), [join(root, "allowed")]));
   const add = (name: string, path: string, confined?: true): Promise<unknown> => {
     const pool = { id: name, name, kind: "dir", path, shared: false, ...(confined === undefined ? {} : { confined }) };
     return store.propose({ type: "pool.create", pool }, { actor: "test" });
@@ -168,7 +168,7 @@ t.test("a pool is only where the node's own options allow it, and an older one s
 t.test("a disk that was full for a moment does not close the pools for good", async (t) => {
   const { store, nodeIds } = await testCluster(1);
   const root = t.testdir({ known: {}, disks: {} });
-  const pools = new OpenPools(nodeIds[0] ?? "", store, await effects(join(root, "known")));
+  const pools = new PoolManager(nodeIds[0] ?? "", store, await effects(join(root, "known")));
   const pool = { id: "p", name: "disks", kind: "dir" as const, path: join(root, "disks"), shared: false };
   await store.propose({ type: "pool.create", pool }, { actor: "test" });
   // What the node remembers of its pools cannot be written.

@@ -45,7 +45,7 @@ async function setUp(t: Test) {
       step: (step) => void steps.push(step),
       pools: new Map([["p", pool]]),
       view: () => view,
-      imageAt: () => Promise.reject(new Error("it is no file of the node")),
+      openHostImage: () => Promise.reject(new Error("it is no file of the node")),
       readImage: read,
     });
     return { facts: (result as JobResult<"copy-image"> | undefined)?.volume, steps };

@@ -28,9 +28,9 @@ async function served(settings: Record<string, string | number> = {}) {
     after: (delayMs, run) => (timers.push({ atMs: nowMs + delayMs, run }), () => {}),
   };
   const none = {
-    hypervisor: { inSession: () => Promise.reject(new Error("no hypervisor here")) },
+    hypervisor: { withSession: () => Promise.reject(new Error("no hypervisor here")) },
     pools: () => Promise.resolve(new Map()),
-    imageAt: () => Promise.reject(new Error("no images here")),
+    openHostImage: () => Promise.reject(new Error("no images here")),
     readImage: () => {
       throw new Error("none");
     },

@@ -24,7 +24,7 @@ class Device {
     this.#path = join(folder, "device");
     writeFileSync(this.#path, "");
     const log = { ...silentLogger, error: (message: string) => void this.errors.push(message) };
-    const options = { feedPath: join(folder, "feed"), bootId: "b", roomMs: 3_250, inherited, sysPath, nowMs: () => this.#nowMs, log };
+    const options = { feedPath: join(folder, "feed"), bootId: "b", maxTimeoutMs: 3_250, inherited, sysPath, nowMs: () => this.#nowMs, log };
     this.guardian = openGuardian({ kind: "watchdog", device: this.#path }, options);
   }
 

@@ -6,7 +6,7 @@ import { join } from "node:path";
 import t from "tap";
 import { parseFeed, parseGuardian, formatFeed } from "../../../src/agent/keeper/guardian.ts";
 import { openBootClock } from "../../../src/agent/keeper/boot-clock.ts";
-import { startTicks } from "../../../src/base/process/start-ticks.ts";
+import { readStartTicks } from "../../../src/base/process/start-ticks.ts";
 import { KeeperClient } from "../../../src/agent/keeper/client.ts";
 import { ensureKeeper, keeperPaths } from "../../../src/agent/keeper/process.ts";
 import { readRecords } from "../../../src/agent/runs/log.ts";
@@ -42,7 +42,7 @@ function setUp(
   return {
     dataDir,
     client,
-    start: () => ensureKeeper({ dataDir, command: [process.execPath, ...words(dataDir)], limitMs: 15_000, log: silentLogger }),
+    start: () => ensureKeeper({ dataDir, command: [process.execPath, ...words(dataDir)], timeoutMs: 15_000, log: silentLogger }),
   };
 }
 
@@ -66,7 +66,7 @@ t.test("the clock and the feed's form", async (t) => {
   const clock = openBootClock();
   t.ok(clock.nowMs() > 0);
   t.match(clock.bootId, /^[0-9a-f-]{36}:\d+$/);
-  t.equal(startTicks(2 ** 22 + 1), null);
+  t.equal(readStartTicks(2 ** 22 + 1), null);
   t.strictSame(parseFeed(formatFeed("b:1", { armed: true, deadlineMs: 1234.7 }), "b:1"), { armed: true, deadlineMs: 1234 });
   t.strictSame(parseFeed(formatFeed("b:1", { armed: false }), "b:1"), { armed: false });
   t.equal(parseFeed(formatFeed("b:1", { armed: true, deadlineMs: 1 }), "b:2"), null, "another boot");

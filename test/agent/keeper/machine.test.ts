@@ -1,34 +1,34 @@
 import t from "tap";
 import { REVISIONS_PER_GENERATION } from "../../../src/model/heartbeat.ts";
-import { deadlineMs, startKeeper, step, wakeAtMs } from "../../../src/agent/keeper/machine.ts";
+import { deadlineMs, initialKeeperState, step, wakeAtMs } from "../../../src/agent/keeper/machine.ts";
 import type { Feed, KeeperEffect, KeeperInput, KeeperState } from "../../../src/agent/keeper/machine.ts";
-import type { KeeperAnswer, KeeperRequest } from "../../../src/agent/keeper/protocol.ts";
+import type { KeeperResponse, KeeperRequest } from "../../../src/agent/keeper/protocol.ts";
 
 /** A keeper that is talked to at chosen times; killLead 500. */
 class Talk {
   state: KeeperState;
   effects: KeeperEffect[] = [];
   constructor(feed: Feed | null = null) {
-    this.state = startKeeper({ bootId: "b", nonce: "n", killLeadMs: 500, feed });
+    this.state = initialKeeperState({ bootId: "b", nonce: "n", killLeadMs: 500, feed });
   }
-  at(nowMs: number, input: KeeperInput = { kind: "tick" }): KeeperAnswer | null {
+  at(nowMs: number, input: KeeperInput = { kind: "tick" }): KeeperResponse | null {
     const result = step(this.state, input, nowMs);
     this.state = result.state;
     this.effects = result.effects;
     return result.answer;
   }
-  ask(nowMs: number, request: KeeperRequest): KeeperAnswer {
+  ask(nowMs: number, request: KeeperRequest): KeeperResponse {
     return this.at(nowMs, { kind: "request", request }) ?? { ok: true };
   }
   beat(nowMs: number): number {
     const answer = this.ask(nowMs, { op: "beat" });
     return "beat" in answer ? answer.beat.seq : -1;
   }
-  ack(nowMs: number, seq: number, claims: [string, number][] | null = null, claimRevision = 0, grantedMs = 4_000): KeeperAnswer {
+  ack(nowMs: number, seq: number, claims: [string, number][] | null = null, claimRevision = 0, grantedMs = 4_000): KeeperResponse {
     const items = claims?.map(([vmId, generation]) => ({ vmId, generation })) ?? null;
     return this.ask(nowMs, { op: "ack", bootId: "b", nonce: "n", seq, grantedMs, claimRevision, claims: items });
   }
-  register(nowMs: number, vmId: string, generation = 1, revision = 1, deadline = true): KeeperAnswer {
+  register(nowMs: number, vmId: string, generation = 1, revision = 1, deadline = true): KeeperResponse {
     return this.ask(nowMs, {
       op: "register",
       vmId,
@@ -44,7 +44,7 @@ class Talk {
     );
   }
 }
-const reason = (answer: KeeperAnswer): string => (answer.ok ? "ok" : answer.reason);
+const reason = (answer: KeeperResponse): string => (answer.ok ? "ok" : answer.reason);
 
 t.test("each heartbeat says which acknowledgement was taken last", async (t) => {
   const k = new Talk();

@@ -6,7 +6,7 @@ import { build } from "esbuild";
 import t from "tap";
 import { unpackKernel } from "../../../scripts/guest.ts";
 import { cpioArchive } from "../../../scripts/guest/cpio.ts";
-import { baseSystem, fileEntry, kernelIn, withLibraries } from "../../../scripts/machine/files.ts";
+import { baseSystem, fileEntry, findKernel, withLibraries } from "../../../scripts/machine/files.ts";
 import { Machine } from "../../../scripts/machine/machine.ts";
 import type { Seen, Trial } from "./fixtures/watchdog-trial.ts";
 
@@ -43,7 +43,7 @@ async function boot(work: string): Promise<Machine> {
   await writeFile(initrdPath, cpioArchive([...(await baseSystem(tree, ["softdog"])), ...node, await fileEntry("trial.mjs", outfile)]));
   return await Machine.boot({
     name: "host",
-    kernelPath: await kernelIn(tree),
+    kernelPath: await findKernel(tree),
     initrdPath,
     cmdline: "loglevel=1",
     memoryMib: 768,

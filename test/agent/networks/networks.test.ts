@@ -1,10 +1,10 @@
 /** A node's networks follow the cluster's state, and what is wrong with them is told. */
 import t from "tap";
-import { Networks } from "../../../src/agent/networks/networks.ts";
-import { describeIgnoredForwards, wantedNetworks } from "../../../src/agent/networks/reconcile.ts";
+import { NetworkReconciler } from "../../../src/agent/networks/networks.ts";
+import { describeIgnoredForwards, desiredNetworks } from "../../../src/agent/networks/reconcile.ts";
 import { silentLogger } from "../../../src/base/log.ts";
 import { listInfrastructureHosts, MAX_FOLLOWER_HOSTS } from "../../../src/model/network/infrastructure.ts";
-import { type Fabric, type NodeNetworks, outgoingFabric } from "../../../src/network/fabric.ts";
+import { type Fabric, type NodeNetworks, outboundOnlyFabric } from "../../../src/network/fabric.ts";
 import { PROGRAM_LEVEL } from "../../../src/state/levels.ts";
 import { CommandLog, joining } from "../../state/log.ts";
 import { MemoryStore } from "../../support/memory-store.ts";
@@ -18,7 +18,7 @@ t.test("what a node shall have", async (t) => {
   log.ok({ type: "network.create", network: lan });
   log.running("here", "n1", { nics: [onLan] });
   log.running("there", "n2", { nics: [onLan] });
-  const wanted = wantedNetworks(log.state, "n1");
+  const wanted = desiredNetworks(log.state, "n1");
   t.match(wanted, {
     networks: [
       {
@@ -40,16 +40,16 @@ t.test("what a node shall have", async (t) => {
     "rules for its own VMs only",
   );
   log.ok({ type: "firewall.set", firewall: { name: "x", vms: ["here"], labels: {}, allow: ["tcp/80@app=web"] } });
-  const from = () => wantedNetworks(log.state, "n1").nics[0]?.allow?.[0]?.from;
+  const from = () => desiredNetworks(log.state, "n1").nics[0]?.allow?.[0]?.from;
   t.same(from(), [], "nobody has the label yet");
   log.running("client", "n2", { nics: [onLan], labels: { app: "web" } });
   t.same(from(), ["10.0.0.3"], "a label stands for the VMs that have it");
   log.ok({ type: "vdc.create", name: "other", quota: {} });
   log.create("intruder", { nics: [onLan], labels: { app: "web" }, vdc: "other" }, "off");
   t.same(from(), ["10.0.0.3"], "but not for those of another tenant, who can give them any label");
-  t.same(wantedNetworks(log.state, "gone").networks, [], "a node that is no part of the cluster has none");
+  t.same(desiredNetworks(log.state, "gone").networks, [], "a node that is no part of the cluster has none");
   log.ok({ type: "network.create", network: { ...lan, id: "office", name: "office", base: "10.1.0.0", lan: { bridge: "br0" } } });
-  const problems = await outgoingFabric.apply(wantedNetworks(log.state, "n1"), true);
+  const problems = await outboundOnlyFabric.apply(desiredNetworks(log.state, "n1"), true);
   t.match([...problems], [["office", /may make no bridges/]], "a node without rights does not pretend to be on a LAN");
 });
 
@@ -59,9 +59,9 @@ t.test("an existing port forward on the web port is ignored and reported", async
   log.running("web", "n1", { nics: [onLan] });
   Object.assign(log.state.nodes.get("n1")!, { apiAddress: "n1:7710" });
   log.ok({ type: "forward.add", networkId: lan.id, vmId: "web", forward: { protocol: "tcp", port: 7_712, vmPort: 443 } });
-  t.equal(wantedNetworks(log.state, "n1").networks[0]?.forwards, undefined);
+  t.equal(desiredNetworks(log.state, "n1").networks[0]?.forwards, undefined);
   t.match(describeIgnoredForwards(log.state, "n1").get(lan.id), "roost port-forward delete tcp-7712");
-  t.match(wantedNetworks(log.state, "n2").networks[0]?.forwards, [{ port: 7_712 }], "one node's ports do not disable it on the others");
+  t.match(desiredNetworks(log.state, "n2").networks[0]?.forwards, [{ port: 7_712 }], "one node's ports do not disable it on the others");
 });
 
 t.test("pool servers are found in mounts, and text that is not a host never reaches the rules", async (t) => {
@@ -119,7 +119,7 @@ t.test("networks follow the state, and a fault is told and tried again", async (
     },
   };
   const lookUp = (): Promise<string[]> => Promise.resolve(["192.0.2.1", "192.0.2.2"]);
-  const networks = new Networks({ nodeId: "n1", store, fabric, resolve: lookUp, clock, log: silentLogger });
+  const networks = new NetworkReconciler({ nodeId: "n1", store, fabric, resolve: lookUp, clock, log: silentLogger });
   let changes = 0;
   let heard = (): void => {};
   networks.onChange(() => {

@@ -2,7 +2,7 @@
 import { chmod, readFile } from "node:fs/promises";
 import { join } from "node:path";
 import t from "tap";
-import { scriptsIn } from "../../../src/agent/networks/nic-scripts.ts";
+import { createNicUpHook } from "../../../src/agent/networks/nic-scripts.ts";
 import { CommandLog } from "../../state/log.ts";
 
 t.test("only programs of the folder run, with the facts of the NIC", async (t) => {
@@ -14,7 +14,8 @@ t.test("only programs of the folder run, with the facts of the NIC", async (t) =
   log.create("web");
   const nic = { bridge: "br0", mac: "52:54:00:00:00:01", model: "virtio" } as const;
   const devices = async () => ({ disks: [], nics: [{ ...nic, port: "vnet7" }] });
-  const up = (script: string) => scriptsIn(join(base, "in"))(log.vm("web"), [{ ...nic, script }], devices, new AbortController().signal);
+  const up = (script: string) =>
+    createNicUpHook(join(base, "in"))(log.vm("web"), [{ ...nic, script }], devices, new AbortController().signal);
   await up("tell");
   t.equal(await readFile(join(base, "in/told"), "utf8"), `web vnet7 br0 ${nic.mac}\n`);
   for (const name of ["../outside", "missing", "tell; id"]) await t.rejects(up(name), /there is no such file/, name);

@@ -1,5 +1,5 @@
 import t from "tap";
-import { Hello } from "../../../src/agent/node/hello.ts";
+import { NodeReporter } from "../../../src/agent/node/hello.ts";
 import type { Keeper } from "../../../src/agent/keeper/client.ts";
 import { RoostError } from "../../../src/base/errors.ts";
 import { silentLogger } from "../../../src/base/log.ts";
@@ -13,7 +13,7 @@ t.test("a park that cannot be given up holds back the hello, but not of a node t
     unpark: () => Promise.resolve({ ok: false, reason: "expired", detail: "" }),
     list: () => Promise.resolve({ deadlineMs: 9_000.5, nowMs: 2_000 }),
   } as unknown as Keeper;
-  const hello = new Hello(
+  const hello = new NodeReporter(
     { nodeId: "n1", run: "r", apiAddress: "n1:1", peerAddress: "n1:2" },
     {
       keeper,
@@ -22,16 +22,16 @@ t.test("a park that cannot be given up holds back the hello, but not of a node t
       log: silentLogger,
     },
   );
-  t.equal(await hello.say(node), false);
+  t.equal(await hello.sendHello(node), false);
   t.ok(hello.isDue);
   t.same(said, []);
-  t.equal(await hello.say({ ...node, leftOut: 2 }), true);
+  t.equal(await hello.sendHello({ ...node, leftOut: 2 }), true);
   t.match(said, [{ type: "node.hello", heldMs: 7_001 }]);
 });
 
 t.test("a park that may still take effect after its caller gave up is taken back by another hello", async (t) => {
   const lost = new RoostError({ kind: "unavailable", reason: "it may still take effect" });
-  const hello = new Hello(
+  const hello = new NodeReporter(
     { nodeId: "n1", run: "r", apiAddress: "n1:1", peerAddress: "n1:2" },
     {
       keeper: { beat: () => Promise.resolve({ seq: 1 }), unpark: () => Promise.resolve({ ok: true }) } as unknown as Keeper,
@@ -40,7 +40,7 @@ t.test("a park that may still take effect after its caller gave up is taken back
       log: silentLogger,
     },
   );
-  await hello.say(CommandLog.withNodes(1).state.nodes.get("n1")!);
+  await hello.sendHello(CommandLog.withNodes(1).state.nodes.get("n1")!);
   t.notOk(hello.isDue);
   await t.rejects(hello.park(600_000), lost);
   t.ok(hello.isDue);

@@ -29,6 +29,6 @@ await t.test("bridges", async (t) => {
   const netFolder = join(root, "net");
   for (const name of ["br1/bridge", "br0/bridge", "eth0/statistics", "lo"]) await mkdir(join(netFolder, name), { recursive: true });
   await writeFile(join(netFolder, "bonding_masters"), "");
-  t.match(await probeNode({ reserveMib: null, memoryMib: null, netFolder }), { bridges: ["br0", "br1"] });
-  t.match(await probeNode({ reserveMib: null, memoryMib: null, netFolder: join(root, "none") }), { bridges: [] });
+  t.match(await probeNode({ reserveMib: null, memoryMib: null, netDir: netFolder }), { bridges: ["br0", "br1"] });
+  t.match(await probeNode({ reserveMib: null, memoryMib: null, netDir: join(root, "none") }), { bridges: [] });
 });

@@ -3,8 +3,8 @@ import { chmod, mkdtemp, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import t from "tap";
-import { LoadMeter, stepped } from "../../../src/agent/node/load.ts";
-import { Probes, runProbes } from "../../../src/agent/node/probes.ts";
+import { LoadMeter, quantize } from "../../../src/agent/node/load.ts";
+import { ProbeRunner, runProbes } from "../../../src/agent/node/probes.ts";
 import { systemClock } from "../../../src/base/clock.ts";
 import { silentLogger } from "../../../src/base/log.ts";
 
@@ -68,7 +68,7 @@ t.test("each change is told", async (t) => {
   let tell: () => void = () => {};
   let told = 0;
   const next = (): Promise<void> => new Promise((resolve) => (tell = resolve));
-  const probes = new Probes(folder, { clock, log: silentLogger, changed: () => (told++, tell()) });
+  const probes = new ProbeRunner(folder, { clock, log: silentLogger, changed: () => (told++, tell()) });
   const first = next();
   probes.start();
   await first;
@@ -83,9 +83,9 @@ t.test("each change is told", async (t) => {
 });
 
 t.test("load moves in whole steps", async (t) => {
-  t.equal(stepped(14, 10, undefined), 10);
-  t.equal(stepped(19, 10, 10), 10, "nine away is not a step");
-  t.equal(stepped(21, 10, 10), 20);
+  t.equal(quantize(14, 10, undefined), 10);
+  t.equal(quantize(19, 10, 10), 10, "nine away is not a step");
+  t.equal(quantize(21, 10, 10), 20);
   const folder = await folderOf(t, {});
   await writeFile(join(folder, "meminfo"), "MemTotal:       16777216 kB\nMemAvailable:    8000000 kB\n");
   // 8,000,000 kB are 7812.5 MiB; a step of 16 GiB is 1 GiB: 8 of them.

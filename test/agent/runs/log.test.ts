@@ -26,7 +26,7 @@ function setUp(t: { teardown(end: () => void): void }, more: Partial<RunLogOptio
 await t.test("what is synced is in the file, in order, and a new log goes on with it", async (t) => {
   const { path, open } = setUp(t);
   const log = open();
-  log.note(record(1));
+  log.record(record(1));
   await Promise.all([log.sync(record(2)), log.sync(record(3))]);
   t.equal(
     readFileSync(path, "utf8")

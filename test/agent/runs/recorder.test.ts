@@ -46,7 +46,7 @@ async function setUp(t: { teardown(end: () => void): void }): Promise<{
       wallMs: () => 5_000_000 + bootMs,
       log: silentLogger,
     });
-    return { recorder, driver: recorder.over(inner) };
+    return { recorder, driver: recorder.wrap(inner) };
   };
   const bare = (): Driver =>
     new SimulatedDriver({ clusterId: "c", cpus: 4, numaNodes: 1, memoryMib: 1_024 }, { clock: systemClock, log: silentLogger, store });

@@ -1,6 +1,6 @@
 /** Runs read back from what agent and keeper wrote down. Boot clocks and wall clocks differ by 1,000,000 in boot a, 2,000,000 in boot b. */
 import t from "tap";
-import { parseRecord, resetForWhom, type RunRecord, runsOf, type Stamp } from "../../../src/agent/runs/records.ts";
+import { parseRecord, listResetCauses, type RunRecord, buildRuns, type Stamp } from "../../../src/agent/runs/records.ts";
 
 const OFFSET: Record<string, number> = { a: 1_000_000, b: 2_000_000, c: 3_000_000 };
 const at = (bootMs: number, bootId = "b"): Stamp => ({ bootId, bootMs, wallMs: bootMs + OFFSET[bootId]! });
@@ -22,7 +22,7 @@ const NOBODY = new Map<string, number>();
 const wall = (bootMs: number): number => bootMs + 2_000_000;
 
 await t.test("begun, seen, ended", async (t) => {
-  const { runs, sinceMs } = runsOf(
+  const { runs, sinceMs } = buildRuns(
     [[{ op: "agent", ...at(5) }, of("begin", 10), of("runs", 30), end(100, "ended by the agent", 90)]],
     at(500),
     NOBODY,
@@ -47,54 +47,58 @@ await t.test("begun, seen, ended", async (t) => {
 });
 
 await t.test("it runs: until when it was last seen, for certain", async (t) => {
-  const [run] = runsOf([[of("begin", 10), of("runs", 30)]], at(500), new Map([["v 1", 480]])).runs;
+  const [run] = buildRuns([[of("begin", 10), of("runs", 30)]], at(500), new Map([["v 1", 480]])).runs;
   t.match(run, { toMs: null, sureToMs: wall(480), ended: "" });
 });
 
 await t.test("the keeper saw the end while the agent stood still", async (t) => {
   const agent = [of("begin", 10), of("runs", 30), end(900, "found gone", 30)];
-  const [run] = runsOf([agent, [end(400, "ended by the keeper")]], at(1_000), NOBODY).runs;
+  const [run] = buildRuns([agent, [end(400, "ended by the keeper")]], at(1_000), NOBODY).runs;
   t.match(run, { toMs: wall(410), ended: "ended by the keeper", sureToMs: wall(30) });
-  const [wrong] = runsOf([[...agent, of("runs", 600)], [end(400, "ended by the keeper")]], at(1_000), NOBODY).runs;
+  const [wrong] = buildRuns([[...agent, of("runs", 600)], [end(400, "ended by the keeper")]], at(1_000), NOBODY).runs;
   t.match(wrong, { toMs: wall(910), ended: "found gone" }, "whoever still saw it later was right");
 });
 
 await t.test("pushed away; taken back, that was no end", async (t) => {
   const moved: RunRecord = { ...end(100, "moved on", 90), movedTo: 2 } as RunRecord;
   const began = [of("begin", 10), of("runs", 30), moved];
-  t.match(runsOf([began], at(500), NOBODY).runs, [{ toMs: wall(110), movedTo: 2, arrived: false }]);
+  t.match(buildRuns([began], at(500), NOBODY).runs, [{ toMs: wall(110), movedTo: 2, arrived: false }]);
   // The agent died before it saw the guest run again.
-  t.match(runsOf([[...began, of("begin", 120)]], at(500), NOBODY).runs, [{ toMs: null, movedTo: null }]);
+  t.match(buildRuns([[...began, of("begin", 120)]], at(500), NOBODY).runs, [{ toMs: null, movedTo: null }]);
   const crashed = [...began, of("begin", 120), end(300, "crashed")];
-  t.match(runsOf([crashed], at(500), NOBODY).runs, [{ toMs: wall(310), movedTo: null }]);
-  t.match(runsOf([[{ ...of("begin", 10), arrived: true } as RunRecord]], at(500), NOBODY).runs, [{ arrived: true }]);
+  t.match(buildRuns([crashed], at(500), NOBODY).runs, [{ toMs: wall(310), movedTo: null }]);
+  t.match(buildRuns([[{ ...of("begin", 10), arrived: true } as RunRecord]], at(500), NOBODY).runs, [{ arrived: true }]);
 });
 
 await t.test("ended while it was paused: nothing executed since", async (t) => {
-  const [run] = runsOf([[of("begin", 10), of("runs", 30), of("paused", 50), end(900, "ended by the agent", 30)]], at(1_000), NOBODY).runs;
+  const [run] = buildRuns(
+    [[of("begin", 10), of("runs", 30), of("paused", 50), end(900, "ended by the agent", 30)]],
+    at(1_000),
+    NOBODY,
+  ).runs;
   t.equal(run?.toMs, wall(60));
-  const [on] = runsOf([[of("begin", 10), of("runs", 30), of("paused", 50), of("runs", 70), end(900, "ended")]], at(1_000), NOBODY).runs;
+  const [on] = buildRuns([[of("begin", 10), of("runs", 30), of("paused", 50), of("runs", 70), end(900, "ended")]], at(1_000), NOBODY).runs;
   t.equal(on?.toMs, wall(910), "it went on");
 });
 
 await t.test("its host went down: over at the latest when the next boot began", async (t) => {
   // Boot a's clock ends somewhere after 40; boot b's first record is of wall time 2,000,005.
-  const [run] = runsOf([[of("begin", 10, 1, "a"), of("runs", 40, 1, "a"), { op: "agent", ...at(5) }]], at(500), NOBODY).runs;
+  const [run] = buildRuns([[of("begin", 10, 1, "a"), of("runs", 40, 1, "a"), { op: "agent", ...at(5) }]], at(500), NOBODY).runs;
   t.match(run, { fromMs: 1_000_010, sureToMs: 1_000_040, toMs: 2_000_005, ended: "its host went down", hostWentDown: true });
 });
 
 await t.test("a run whose beginning nobody wrote down says so", async (t) => {
-  t.match(runsOf([[of("runs", 30)]], at(500), NOBODY).runs, [{ sawBegin: false, fromMs: wall(30) }]);
-  t.same(runsOf([[end(30, "found gone")]], at(500), NOBODY).runs, [], "and the end of what is not known is none");
+  t.match(buildRuns([[of("runs", 30)]], at(500), NOBODY).runs, [{ sawBegin: false, fromMs: wall(30) }]);
+  t.same(buildRuns([[end(30, "found gone")]], at(500), NOBODY).runs, [], "and the end of what is not known is none");
 });
 
 await t.test("by the boot's own clock, however often the wall clock was set", async (t) => {
   const early: RunRecord = { ...of("begin", 10), wallMs: 77 };
-  t.equal(runsOf([[early]], at(500), NOBODY).runs[0]?.fromMs, wall(10));
+  t.equal(buildRuns([[early]], at(500), NOBODY).runs[0]?.fromMs, wall(10));
 });
 
 await t.test("lost records are counted, and lines that were cut short are none", async (t) => {
-  t.equal(runsOf([[{ op: "lost", count: 3, ...at(1) }]], at(2), NOBODY).lost, 3);
+  t.equal(buildRuns([[{ op: "lost", count: 3, ...at(1) }]], at(2), NOBODY).lost, 3);
   t.equal(parseRecord('{"op":"begin","vmId":"v","gen'), null);
   t.equal(parseRecord("{}"), null);
   t.same(parseRecord(JSON.stringify(of("begin", 1))), of("begin", 1));
@@ -107,7 +111,7 @@ await t.test("for whom the guardian reset the host: what could not be ended in t
     { op: "agent", ...at(1, "b") },
   ];
   const keeper = [overdue("v"), overdue("w"), { ...end(20, "ended by the keeper"), ...at(20, "a") }];
-  t.same(resetForWhom(agent, keeper, "b"), ["w"]);
-  t.same(resetForWhom(agent, keeper, "a"), [], "of this boot it says nothing");
-  t.same(resetForWhom([...agent, { op: "agent", ...at(1, "c") }], keeper, "c"), [], "nor of those before the last");
+  t.same(listResetCauses(agent, keeper, "b"), ["w"]);
+  t.same(listResetCauses(agent, keeper, "a"), [], "of this boot it says nothing");
+  t.same(listResetCauses([...agent, { op: "agent", ...at(1, "c") }], keeper, "c"), [], "nor of those before the last");
 });

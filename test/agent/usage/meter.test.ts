@@ -1,6 +1,6 @@
 /** What a node measures of itself and of its VMs. */
 import t from "tap";
-import { type HostCounters, readHost } from "../../../src/agent/usage/host.ts";
+import { type HostCounters, readHostCounters } from "../../../src/agent/usage/host.ts";
 import { UsageMeter } from "../../../src/agent/usage/meter.ts";
 import { silentLogger } from "../../../src/base/log.ts";
 import type { DomainSpec } from "../../../src/hypervisor/driver.ts";
@@ -34,13 +34,13 @@ const host: HostCounters = {
 t.test("rates of node and VMs, and their past after a VM has ended", async (t) => {
   const clock = new ManualClock();
   const driver = new SimulatedDriver({ clusterId: "c" }, { clock, log: silentLogger });
-  const meter = new UsageMeter({ driver, readHost: async () => host, everyMs: () => 5_000, clock, log: silentLogger });
+  const meter = new UsageMeter({ driver, readHost: async () => host, intervalMs: () => 5_000, clock, log: silentLogger });
   const session = await driver.login();
   await session.define(spec);
   await session.start(spec, { paused: false });
   await meter.measure();
   t.match(meter.vms(), [{ total: { vmId: VM, generation: 1, cpus: 2 }, rates: null }], "one reading has no rate");
-  clock.pass(5_000);
+  clock.advance(5_000);
   await meter.measure();
   // The simulated guest uses all of its CPUs.
   t.match(meter.vms(), [{ rates: { cpuPercent: 100, memoryBytes: 64 * 2 ** 20 } }]);
@@ -48,18 +48,18 @@ t.test("rates of node and VMs, and their past after a VM has ended", async (t) =
   await session.destroy(spec);
   await session.define({ ...spec, generation: 2 });
   await session.start({ ...spec, generation: 2 }, { paused: false });
-  clock.pass(5_000);
+  clock.advance(5_000);
   await meter.measure();
   t.match(meter.vms(), [{ total: { generation: 2 }, rates: null }], "another run of the VM counts from 0");
   await session.destroy({ ...spec, generation: 2 });
-  clock.pass(5_000);
+  clock.advance(5_000);
   await meter.measure();
   t.match(meter.vms(), [{ total: { generation: 2 } }], "it may only have been busy");
-  clock.pass(10_000);
+  clock.advance(10_000);
   await meter.measure();
   t.strictSame(meter.vms(), []);
   t.equal(meter.since(VM, 0).length, 1);
-  clock.pass(86_400_001);
+  clock.advance(86_400_001);
   await meter.measure();
   t.strictSame(meter.since(VM, 0), [], "after a day it is forgotten");
   await session.logout();
@@ -71,10 +71,10 @@ t.test("the cluster says how often to measure", async (t) => {
   const clock = new ManualClock();
   let [everyMs, measured] = [1_000, 0];
   const readHost = async (): Promise<HostCounters> => (measured++, host);
-  const meter = new UsageMeter({ driver: null, readHost, everyMs: () => everyMs, clock, log: silentLogger });
+  const meter = new UsageMeter({ driver: null, readHost, intervalMs: () => everyMs, clock, log: silentLogger });
   const pass = async (seconds: number): Promise<void> => {
     for (let i = 0; i <= seconds; i++) {
-      if (i > 0) clock.pass(1_000);
+      if (i > 0) clock.advance(1_000);
       await new Promise((resolve) => setImmediate(resolve));
     }
   };
@@ -92,7 +92,7 @@ t.test("a hypervisor that does not answer hides nothing of the node", async (t) 
   const clock = new ManualClock();
   const driver = new SimulatedDriver({ clusterId: "c" }, { clock, log: silentLogger });
   await driver.close();
-  const meter = new UsageMeter({ driver, readHost: async () => host, everyMs: () => 5_000, clock, log: silentLogger });
+  const meter = new UsageMeter({ driver, readHost: async () => host, intervalMs: () => 5_000, clock, log: silentLogger });
   await meter.measure();
   t.strictSame(meter.vms(), []);
   t.equal(meter.node()?.total.cpus, 4);
@@ -104,9 +104,9 @@ t.test("a session that comes too late is closed", async (t) => {
   let arrive = (): void => {};
   const gate = new Promise<void>((resolve) => (arrive = resolve));
   const slow = { login: async () => (await gate, await driver.login()) };
-  const meter = new UsageMeter({ driver: slow, readHost: async () => host, everyMs: () => 5_000, clock, log: silentLogger });
+  const meter = new UsageMeter({ driver: slow, readHost: async () => host, intervalMs: () => 5_000, clock, log: silentLogger });
   const measured = meter.measure();
-  clock.pass(4_000);
+  clock.advance(4_000);
   await measured;
   arrive();
   await new Promise((resolve) => setImmediate(resolve));
@@ -138,7 +138,7 @@ t.test("only real disks and network cards of the host count", async (t) => {
       },
     },
   });
-  t.match(await readHost(root), {
+  t.match(await readHostCounters(root), {
     memoryBytes: 600 * 1024,
     memoryTotalBytes: 1000 * 1024,
     diskReadBytes: 11 * 512,

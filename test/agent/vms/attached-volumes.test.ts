@@ -2,8 +2,8 @@
 import { rm, stat } from "node:fs/promises";
 import { join } from "node:path";
 import t from "tap";
-import { clean, DiskLost, type Pools, prepare, takeBack } from "../../../src/agent/vms/disks.ts";
-import { type Volume, volumesOf } from "../../../src/model/storage/volume.ts";
+import { cleanDisks, DiskLostError, type Pools, prepareDisks, rollbackPrepare } from "../../../src/agent/vms/disks.ts";
+import { type Volume, buildVmVolumes } from "../../../src/model/storage/volume.ts";
 import type { Vm } from "../../../src/model/vm.ts";
 import { openPool } from "../../../src/storage/open.ts";
 import { diskIn } from "../../state/log.ts";
@@ -21,20 +21,20 @@ t.test("a volume that moved to another VM keeps its file, and a node with the ol
     new Map([["p", await openPool(poolRow(directory), { nodeId, mayInitialise: true })]]);
   const [a, b] = [await open("a"), await open("b")];
   const first = vm("first", 5);
-  const [row] = volumesOf(first, 0, 0);
+  const [row] = buildVmVolumes(first, 0, 0);
   const rows = (changes: Partial<Volume>) => ({ volumes: new Map([["data", { ...row!, ...changes }]]) });
   const [stale, current] = [rows({}), rows({ vmId: "second", standalone: true, generation: 2 })];
   const path = join(directory, "vol-data.raw");
 
-  await prepare(stale, first, a);
-  t.match(await prepare(current, vm("second", 1), b), { disks: [{ source: { path } }] });
-  t.match(await faultOf(prepare(current, first, a)), { reason: /no longer attached/ });
-  for (const act of [prepare, takeBack, clean])
+  await prepareDisks(stale, first, a);
+  t.match(await prepareDisks(current, vm("second", 1), b), { disks: [{ source: { path } }] });
+  t.match(await faultOf(prepareDisks(current, first, a)), { reason: /no longer attached/ });
+  for (const act of [prepareDisks, rollbackPrepare, cleanDisks])
     t.match(await faultOf(act(stale, first, a)), { reason: /generation 2 of volume-data/ }, act.name);
-  await clean(current, first, a);
-  await prepare(current, vm("second", 2), a);
-  await clean(current, vm("second", 2), a);
+  await cleanDisks(current, first, a);
+  await prepareDisks(current, vm("second", 2), a);
+  await cleanDisks(current, vm("second", 2), a);
   t.equal((await stat(path)).size, 4_096, "it outlives both VMs");
   await rm(path);
-  t.type(await errorOf(prepare(current, vm("second", 3), b)), DiskLost, "a missing file is not replaced with an empty one");
+  t.type(await errorOf(prepareDisks(current, vm("second", 3), b)), DiskLostError, "a missing file is not replaced with an empty one");
 });

@@ -1,8 +1,8 @@
 /** Where a VM's vCPUs may run: the pinned ones on their own, the others on what is left. */
 import t from "tap";
 import { Hypervisor } from "../../../src/agent/hypervisor.ts";
-import { Confiner } from "../../../src/agent/vms/confiner.ts";
-import { cpuPlacementOf } from "../../../src/agent/vms/cpu-placement.ts";
+import { CpuConfiner } from "../../../src/agent/vms/confiner.ts";
+import { computeCpuPlacement } from "../../../src/agent/vms/cpu-placement.ts";
 import { systemClock } from "../../../src/base/clock.ts";
 import { RoostError } from "../../../src/base/errors.ts";
 import { silentLogger } from "../../../src/base/log.ts";
@@ -24,17 +24,17 @@ function onN1(id: string, cpus: number[] | null, pinning: "any" | "one" = "any")
 t.test("pinned and shared", async (t) => {
   const [pinned, one, shared] = [onN1("a", [2, 4]), onN1("b", [5, 6], "one"), onN1("c", null)];
   const view = testView([node], [pinned, one, shared]);
-  t.same(cpuPlacementOf(view, pinned, "n1"), { kind: "pinned", cpus: [2, 4], numaNode: null });
-  t.same(cpuPlacementOf(view, one, "n1"), { kind: "pinned", cpus: [5, 6], numaNode: 1 });
-  t.same(cpuPlacementOf(view, shared, "n1"), { kind: "shared", cpus: [0, 1, 3, 7] });
+  t.same(computeCpuPlacement(view, pinned, "n1"), { kind: "pinned", cpus: [2, 4], numaNode: null });
+  t.same(computeCpuPlacement(view, one, "n1"), { kind: "pinned", cpus: [5, 6], numaNode: 1 });
+  t.same(computeCpuPlacement(view, shared, "n1"), { kind: "shared", cpus: [0, 1, 3, 7] });
 });
 
 t.test("nobody is confined where nobody is pinned, or where nothing would be left", async (t) => {
   const shared = onN1("c", null);
-  t.equal(cpuPlacementOf(testView([node], [shared]), shared, "n1"), null);
+  t.equal(computeCpuPlacement(testView([node], [shared]), shared, "n1"), null);
   const all = [onN1("a", [0, 1, 2, 3]), onN1("b", [4, 5, 6, 7])];
-  t.equal(cpuPlacementOf(testView([node], [shared, ...all]), shared, "n1"), null);
-  t.equal(cpuPlacementOf(testView([testNode("n1", {})], [shared, ...all]), shared, "n1"), null, "no topology");
+  t.equal(computeCpuPlacement(testView([node], [shared, ...all]), shared, "n1"), null);
+  t.equal(computeCpuPlacement(testView([testNode("n1", {})], [shared, ...all]), shared, "n1"), null, "no topology");
 });
 
 const uuid = (last: number): string => `11111111-2222-4333-8444-00000000000${last}`;
@@ -55,26 +55,26 @@ t.test("VMs that run are kept off the CPUs of a pinned one that comes, and let b
   const pinned = onN1("p", [2, 3, 6]);
   let logins = 0;
   const counted = { login: () => (logins++, driver.login()), check: () => Promise.resolve(null) };
-  const hypervisor = new Hypervisor({ driver: counted, clock: systemClock, changed: () => {} });
-  const confiner = new Confiner({ nodeId: "n1", hypervisor, log: silentLogger });
+  const hypervisor = new Hypervisor({ driver: counted, clock: systemClock, onChange: () => {} });
+  const confiner = new CpuConfiner({ nodeId: "n1", hypervisor, log: silentLogger });
   /** What is done in the background is done when this many are confined so. */
   const until = async (cpus: number[], ids: string[]): Promise<void> => {
     while (!ids.every((id) => driver.confined.get(id)?.join() === cpus.join())) await new Promise((resolve) => setImmediate(resolve));
   };
-  confiner.follow(testView([node], shared));
+  confiner.update(testView([node], shared));
   t.equal(logins, 0, "without pinned VMs nobody is asked about");
-  driver.order({ operation: "confine", vmId: b, fail: new RoostError({ kind: "unavailable", reason: "busy" }) });
-  confiner.follow(testView([node], [...shared, pinned]));
+  driver.injectFault({ operation: "confine", vmId: b, fail: new RoostError({ kind: "unavailable", reason: "busy" }) });
+  confiner.update(testView([node], [...shared, pinned]));
   await until([0, 1, 4, 5, 7], [a]);
   t.notOk(driver.confined.has(b), "that one failed");
   // The look under way ends first; the next one does what is left.
   while (!driver.confined.has(b)) {
-    confiner.follow(testView([node], [...shared, pinned]));
+    confiner.update(testView([node], [...shared, pinned]));
     await new Promise((resolve) => setImmediate(resolve));
   }
   t.same(driver.confined.get(b), [0, 1, 4, 5, 7]);
   while (driver.confined.get(a)?.length !== 8 || driver.confined.get(b)?.length !== 8) {
-    confiner.follow(testView([node], shared));
+    confiner.update(testView([node], shared));
     await new Promise((resolve) => setImmediate(resolve));
   }
   t.same(driver.confined.get(a), [0, 1, 2, 3, 4, 5, 6, 7]);

@@ -3,9 +3,9 @@ import { mkdir, readdir, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import t from "tap";
 import { checkDisks } from "../../../src/agent/vms/disk-check.ts";
-import { checkDefinition } from "../../../src/model/definition.ts";
+import { validateDefinition } from "../../../src/model/definition.ts";
 import type { VmDefinition } from "../../../src/model/vm.ts";
-import { received } from "../../support/received.ts";
+import { asReceived } from "../../support/received.ts";
 import { openPool } from "../../../src/storage/open.ts";
 import type { StoragePool } from "../../../src/storage/pool.ts";
 import { errorOf, poolRow } from "../../storage/support.ts";
@@ -13,7 +13,7 @@ import { errorOf, poolRow } from "../../storage/support.ts";
 const MIB = 2 ** 20;
 
 function definition(disks: object[], boot: object | null = null): VmDefinition {
-  const checked = checkDefinition(received({ name: "web", cpus: 1, memoryMib: 64, disks, boot }), { vmId: "v", arch: "x86_64" });
+  const checked = validateDefinition(asReceived({ name: "web", cpus: 1, memoryMib: 64, disks, boot }), { vmId: "v", arch: "x86_64" });
   if (!checked.ok) throw new Error(JSON.stringify(checked.violations));
   return checked.definition;
 }

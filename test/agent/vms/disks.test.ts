@@ -2,11 +2,11 @@
 import { mkdir, readdir, readFile, rm, stat, utimes, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import t, { type Test } from "tap";
-import { clean, DiskLost, type Pools, prepare, takeBack } from "../../../src/agent/vms/disks.ts";
+import { cleanDisks, DiskLostError, type Pools, prepareDisks, rollbackPrepare } from "../../../src/agent/vms/disks.ts";
 import { vmFileName } from "../../../src/model/storage/volume-names.ts";
-import { DiskHeld } from "../../../src/agent/vms/pool-access.ts";
+import { DiskLockedError } from "../../../src/agent/vms/pool-access.ts";
 import { RoostError } from "../../../src/base/errors.ts";
-import { hasTpms } from "../../../src/hypervisor/tpm.ts";
+import { hasSwtpm } from "../../../src/hypervisor/tpm.ts";
 import { FIRMWARE_FILES, installedFirmwares } from "../../../src/hypervisor/firmware.ts";
 import type { BootDefinition, DiskDefinition, Firmware, Vm } from "../../../src/model/vm.ts";
 import { openPool } from "../../../src/storage/open.ts";
@@ -109,7 +109,7 @@ async function ours(folder: string): Promise<string[]> {
 await t.test("a disk grows when its VM starts, with its data, and never shrinks", async (t) => {
   const { folder, a } = await twoNodes(t);
   const at = async (generation: number, sizeBytes: number): Promise<Buffer> => {
-    await prepare(NO_ROWS, vm(generation, [disk({ source: null, sizeBytes })]), a);
+    await prepareDisks(NO_ROWS, vm(generation, [disk({ source: null, sizeBytes })]), a);
     return await readFile(join(folder, `vm-${ID}-vda.raw`));
   };
   t.equal((await at(1, 8 * KIB)).length, 8 * KIB);
@@ -127,7 +127,7 @@ await t.test("the settings of a VM's firmware are wherever its disk is, and go w
     const row = vm(generation, [disk(), disk({ target: "vdb", pool: "q" })]);
     return firmware === undefined ? row : { ...row, definition: { ...row.definition, firmware } };
   };
-  const first = await prepare(NO_ROWS, withFirmware(1, "uefi"), a);
+  const first = await prepareDisks(NO_ROWS, withFirmware(1, "uefi"), a);
   const nvramPath = join(folder, `vm-${ID}-nvram.raw`);
   t.same(first.firmware, { kind: "uefi", nvramPath });
   t.same(
@@ -139,24 +139,24 @@ await t.test("the settings of a VM's firmware are wherever its disk is, and go w
 
   await writeFile(nvramPath, "boot Windows");
   const row = { ...withFirmware(2, "uefi"), claim: { nodeId: "b", generation: 2, deadline: true, sinceMs: 0 } };
-  await prepare(NO_ROWS, row, b);
-  await prepare(NO_ROWS, row, b, { only: "vdb" });
+  await prepareDisks(NO_ROWS, row, b);
+  await prepareDisks(NO_ROWS, row, b, { only: "vdb" });
   t.equal(await readFile(nvramPath, "utf8"), "boot Windows", "another node finds them");
-  await takeBack(NO_ROWS, row, b);
+  await rollbackPrepare(NO_ROWS, row, b);
   t.equal(await readFile(nvramPath, "utf8"), "boot Windows", "a start that is undone did not make them");
 
   await rm(nvramPath);
-  await prepare(NO_ROWS, withFirmware(3, "uefi"), a);
+  await prepareDisks(NO_ROWS, withFirmware(3, "uefi"), a);
   t.same(await readFile(nvramPath), await readFile(FIRMWARE_FILES.uefi.settings), "a firmware without its settings gets new ones");
-  await prepare(NO_ROWS, withFirmware(4, "uefi-secure"), a);
+  await prepareDisks(NO_ROWS, withFirmware(4, "uefi-secure"), a);
   t.same(await readFile(join(folder, `vm-${ID}-nvramsecure.raw`)), await readFile(FIRMWARE_FILES["uefi-secure"].settings));
-  await clean(NO_ROWS, withFirmware(4), a);
+  await cleanDisks(NO_ROWS, withFirmware(4), a);
   t.same(await ours(folder), [], "also those of firmware that it had before");
 });
 
 await t.test(
   "a TPM is made once, and a lost one is never replaced in silence",
-  { skip: hasTpms() ? false : "needs Debian's package swtpm-tools" },
+  { skip: hasSwtpm() ? false : "needs Debian's package swtpm-tools" },
   async (t) => {
     const { folder, a } = await twoNodes(t);
     const withTpm = (generation: number, tpm: { tpm?: true } = { tpm: true }): Vm => {
@@ -164,17 +164,17 @@ await t.test(
       return { ...row, definition: { ...row.definition, ...tpm } };
     };
     const statePath = join(folder, `vm-${ID}-tpm.raw`);
-    t.same((await prepare(NO_ROWS, withTpm(1), a)).tpm, { statePath });
+    t.same((await prepareDisks(NO_ROWS, withTpm(1), a)).tpm, { statePath });
     const state = await readFile(statePath);
-    await prepare(NO_ROWS, withTpm(2), a);
+    await prepareDisks(NO_ROWS, withTpm(2), a);
     t.same(await readFile(statePath), state);
 
     await rm(statePath);
-    await t.rejects(prepare(NO_ROWS, withTpm(3), a), { message: /disk tpm of VM web is lost/, hint: /start the VM once without tpm/ });
-    await prepare(NO_ROWS, withTpm(4, {}), a);
-    await prepare(NO_ROWS, withTpm(5), a);
+    await t.rejects(prepareDisks(NO_ROWS, withTpm(3), a), { message: /disk tpm of VM web is lost/, hint: /start the VM once without tpm/ });
+    await prepareDisks(NO_ROWS, withTpm(4, {}), a);
+    await prepareDisks(NO_ROWS, withTpm(5), a);
     t.notSame(await readFile(statePath), state, "as the hint says");
-    await clean(NO_ROWS, withTpm(5), a);
+    await cleanDisks(NO_ROWS, withTpm(5), a);
     t.same(await ours(folder), []);
   },
 );
@@ -192,7 +192,7 @@ await t.test("copies, empty disks and sources in place", async (t) => {
     ],
     { kernel: "p/boot/vmlinuz", initrd: "p/boot/initrd", cmdline: "quiet" },
   );
-  const prepared = await prepare(NO_ROWS, row, a);
+  const prepared = await prepareDisks(NO_ROWS, row, a);
   t.same(prepared, {
     boot: { kernelPath: join(folder, "boot/vmlinuz"), initrdPath: join(folder, "boot/initrd"), cmdline: "quiet" },
     disks: [
@@ -234,21 +234,21 @@ await t.test("copies, empty disks and sources in place", async (t) => {
   t.equal((await stat(join(other, `vm-${ID}-vdb.raw`))).size, 8 * KIB);
   t.equal(await readFile(join(other, `vm-${ID}-vdc.raw`), "utf8"), "b".repeat(4 * KIB) + "\0".repeat(12 * KIB), "grown after the copy");
   t.same(await ours(folder), [`vm-${ID}-vda.raw`, `vm-${ID}.generation-1`]);
-  t.same(await prepare(NO_ROWS, row, a), prepared, "twice is once");
+  t.same(await prepareDisks(NO_ROWS, row, a), prepared, "twice is once");
 
-  await clean(NO_ROWS, row, a);
+  await cleanDisks(NO_ROWS, row, a);
   t.same(await ours(folder), []);
   t.same(await ours(other), []);
   t.same((await readdir(folder)).sort(), [".roost-pool", "base.raw", "boot"], "sources stay");
-  await clean(NO_ROWS, row, a);
+  await cleanDisks(NO_ROWS, row, a);
 });
 
 await t.test("another node finds the disks as they were left", async (t) => {
   const { folder, a, b } = await twoNodes(t);
-  await prepare(NO_ROWS, vm(1, [disk()]), a);
+  await prepareDisks(NO_ROWS, vm(1, [disk()]), a);
   await writeFile(join(folder, `vm-${ID}-vda.raw`), Buffer.alloc(4 * KIB, "w"));
   await rm(join(folder, "base.raw"));
-  await prepare(NO_ROWS, vm(2, [disk()]), b);
+  await prepareDisks(NO_ROWS, vm(2, [disk()]), b);
   t.equal(
     await readFile(join(folder, `vm-${ID}-vda.raw`), "utf8"),
     "w".repeat(4 * KIB),
@@ -261,31 +261,31 @@ await t.test("another node finds the disks as they were left", async (t) => {
   );
 
   const stale = { kind: "conflict", reason: /generation 2 of vm-.* is marked in pool "p"; this node still works on generation 1/ };
-  t.match(await faultOf(prepare(NO_ROWS, vm(1, [disk()]), a)), stale, "the node before is stale");
-  t.match(await faultOf(clean(NO_ROWS, vm(1, [disk()]), a)), stale, "and deletes nothing");
+  t.match(await faultOf(prepareDisks(NO_ROWS, vm(1, [disk()]), a)), stale, "the node before is stale");
+  t.match(await faultOf(cleanDisks(NO_ROWS, vm(1, [disk()]), a)), stale, "and deletes nothing");
   t.equal(await readFile(join(folder, `vm-${ID}-vda.raw`), "utf8"), "w".repeat(4 * KIB));
   t.match(
-    await faultOf(prepare(NO_ROWS, vm(2, [disk()]), a)),
+    await faultOf(prepareDisks(NO_ROWS, vm(2, [disk()]), a)),
     { kind: "conflict", reason: /generation 2 .* is marked by node b/ },
     "one generation, one node",
   );
-  await clean(NO_ROWS, vm(2, [disk()]), b);
+  await cleanDisks(NO_ROWS, vm(2, [disk()]), b);
   t.same(await ours(folder), []);
 });
 
 await t.test("a source in place is marked too, and never deleted", async (t) => {
   const { folder, a, b } = await twoNodes(t);
   const row = (generation: number): Vm => vm(generation, [disk({ clone: false, pool: "q" })]);
-  t.match(await prepare(NO_ROWS, row(3), a), { disks: [{ source: { path: join(folder, "base.raw") } }] });
-  t.match(await faultOf(prepare(NO_ROWS, row(2), b)), { kind: "conflict" });
-  await clean(NO_ROWS, row(3), a);
+  t.match(await prepareDisks(NO_ROWS, row(3), a), { disks: [{ source: { path: join(folder, "base.raw") } }] });
+  t.match(await faultOf(prepareDisks(NO_ROWS, row(2), b)), { kind: "conflict" });
+  await cleanDisks(NO_ROWS, row(3), a);
   t.same(await ours(folder), []);
   t.equal((await stat(join(folder, "base.raw"))).size, 4 * KIB);
 });
 
 await t.test("a volume that was lost is not made anew", async (t) => {
   const { folder, a, b } = await twoNodes(t);
-  await prepare(NO_ROWS, vm(1, [disk()]), a);
+  await prepareDisks(NO_ROWS, vm(1, [disk()]), a);
   await rm(join(folder, `vm-${ID}-vda.raw`));
   for (const [generation, node] of [
     [1, a],
@@ -293,56 +293,59 @@ await t.test("a volume that was lost is not made anew", async (t) => {
     [2, b],
     [3, b],
   ] as const) {
-    const error = await errorOf(prepare(NO_ROWS, vm(generation, [disk()]), node));
-    t.ok(error instanceof DiskLost);
+    const error = await errorOf(prepareDisks(NO_ROWS, vm(generation, [disk()]), node));
+    t.ok(error instanceof DiskLostError);
     t.equal(error.message, `disk vda of VM web is lost: its volume ${folder}/vm-${ID}-vda.raw does not exist any more`);
     t.match(error.hint, /restore that file, then: roost vm start web\. .*: roost vm replace-disk web vda/);
     // The start is undone, as after any failure: that must not make the pool forget. Generation 1 ran, and is not undone.
-    if (generation > 1) await takeBack(NO_ROWS, vm(generation, [disk()]), node);
+    if (generation > 1) await rollbackPrepare(NO_ROWS, vm(generation, [disk()]), node);
   }
   t.same(
     (await ours(folder)).filter((name) => name.endsWith(".raw")),
     [],
   );
-  await clean(NO_ROWS, vm(3, [disk()]), b);
+  await cleanDisks(NO_ROWS, vm(3, [disk()]), b);
   t.same(await ours(folder), [], "deleting such a VM still works");
-  await prepare(NO_ROWS, vm(4, [disk()]), b);
+  await prepareDisks(NO_ROWS, vm(4, [disk()]), b);
 });
 
 await t.test("a mark that went with its folder is not the only memory, and only an operator's word goes above both", async (t) => {
   const { folder, a } = await twoNodes(t);
   const raw = join(folder, `vm-${ID}-vda.raw`);
   const written = { ...vm(1, [disk()]), written: { vda: 1 } };
-  t.ok((await errorOf(prepare(NO_ROWS, written, a))) instanceof DiskLost, "nothing in the pool tells of it");
+  t.ok((await errorOf(prepareDisks(NO_ROWS, written, a))) instanceof DiskLostError, "nothing in the pool tells of it");
   const before = { state: "running" as const, atMs: 0, nodeId: "a", generation: 1, why: "" };
-  t.ok((await errorOf(prepare(NO_ROWS, { ...vm(2, [disk()]), history: [before] }, a))) instanceof DiskLost, "a row of before level 3");
+  t.ok(
+    (await errorOf(prepareDisks(NO_ROWS, { ...vm(2, [disk()]), history: [before] }, a))) instanceof DiskLostError,
+    "a row of before level 3",
+  );
 
-  await prepare(NO_ROWS, vm(3, [disk()]), a);
+  await prepareDisks(NO_ROWS, vm(3, [disk()]), a);
   await rm(raw);
   const givenUp = { ...vm(4, [disk()]), written: {}, givenUp: ["vda"] };
-  await prepare(NO_ROWS, givenUp, a);
+  await prepareDisks(NO_ROWS, givenUp, a);
   t.equal(await readFile(raw, "utf8"), "b".repeat(4 * KIB), "made anew from its source");
-  await takeBack(NO_ROWS, givenUp, a);
+  await rollbackPrepare(NO_ROWS, givenUp, a);
   t.notOk((await ours(folder)).includes(`vm-${ID}-vda.raw`));
-  await prepare(NO_ROWS, { ...vm(5, [disk()]), written: {} }, a);
+  await prepareDisks(NO_ROWS, { ...vm(5, [disk()]), written: {} }, a);
 });
 
 await t.test("a volume is not opened while its newest data are in a snapshot that others made", async (t) => {
   const { folder, a, b } = await twoNodes(t);
-  await prepare(NO_ROWS, vm(1, [disk()]), a);
+  await prepareDisks(NO_ROWS, vm(1, [disk()]), a);
   const raw = join(folder, `vm-${ID}-vda.raw`);
   const snapshot = join(folder, `vm-${ID}-vda.1797991629`);
   for (const backing of [raw, `vm-${ID}-vda.raw`]) {
     await writeFile(snapshot, qcow2On(backing));
     await utimes(raw, 1000, 1000);
-    const error = await errorOf(prepare(NO_ROWS, vm(2, [disk()]), b));
-    t.ok(error instanceof DiskLost, "no other node and no other try would do better");
+    const error = await errorOf(prepareDisks(NO_ROWS, vm(2, [disk()]), b));
+    t.ok(error instanceof DiskLostError, "no other node and no other try would do better");
     t.match(error.message, `the newest data are not in ${raw}, but in ${snapshot}`);
     t.match(error.hint, `qemu-img convert -f qcow2 -O raw ${snapshot} NEW_FILE`);
     t.notMatch(error.hint, /commit|\brm\b/, "the header may be forged, so the advice destroys nothing");
   }
   await utimes(snapshot, 999, 999);
-  await prepare(NO_ROWS, vm(3, [disk()]), b);
+  await prepareDisks(NO_ROWS, vm(3, [disk()]), b);
   t.pass("one that was merged and left behind is in nobody's way");
 });
 
@@ -359,23 +362,23 @@ function qcow2On(backing: string): Buffer {
 await t.test("what was written, or put there, since a start made its disks is not taken back", async (t) => {
   const { folder, a } = await twoNodes(t);
   const raw = join(folder, `vm-${ID}-vda.raw`);
-  await prepare(NO_ROWS, vm(1, [disk()]), a);
+  await prepareDisks(NO_ROWS, vm(1, [disk()]), a);
   await writeFile(raw, Buffer.alloc(4 * KIB, "w"));
-  await takeBack(NO_ROWS, vm(1, [disk()]), a);
+  await rollbackPrepare(NO_ROWS, vm(1, [disk()]), a);
   t.equal(await readFile(raw, "utf8"), "w".repeat(4 * KIB), "its guest ran, though nobody knows");
   await rm(raw);
-  t.ok((await errorOf(prepare(NO_ROWS, vm(2, [disk()]), a))) instanceof DiskLost, "and is remembered");
+  t.ok((await errorOf(prepareDisks(NO_ROWS, vm(2, [disk()]), a))) instanceof DiskLostError, "and is remembered");
 
   await writeFile(raw, Buffer.alloc(4 * KIB, "r"));
-  await takeBack(NO_ROWS, vm(2, [disk()]), a);
+  await rollbackPrepare(NO_ROWS, vm(2, [disk()]), a);
   t.equal(await readFile(raw, "utf8"), "r".repeat(4 * KIB), "brought back from a backup while the start that missed it was undone");
-  await prepare(NO_ROWS, vm(3, [disk()]), a);
+  await prepareDisks(NO_ROWS, vm(3, [disk()]), a);
   t.equal(await readFile(raw, "utf8"), "r".repeat(4 * KIB));
 });
 
 await t.test("a disk that is still open elsewhere is told with who had it", async (t) => {
   const { a, b } = await twoNodes(t);
-  await prepare(NO_ROWS, vm(1, [disk()]), a);
+  await prepareDisks(NO_ROWS, vm(1, [disk()]), a);
   const pool = b.get("p");
   if (pool === undefined) return t.fail("no pool");
   const held = new Map(b).set(
@@ -385,11 +388,11 @@ await t.test("a disk that is still open elsewhere is told with who had it", asyn
       throw new RoostError({ kind: "conflict", reason: `${name} is held` }, "wait");
     }),
   );
-  const error = await errorOf(prepare(NO_ROWS, vm(2, [disk()]), held));
-  t.ok(error instanceof DiskHeld, "told apart from other conflicts: it is no failure of the VM");
+  const error = await errorOf(prepareDisks(NO_ROWS, vm(2, [disk()]), held));
+  t.ok(error instanceof DiskLockedError, "told apart from other conflicts: it is no failure of the VM");
   t.match(error.fault, { kind: "conflict", reason: `vm-${ID}-vda.raw is held; before, node a had it (generation 0.1)` });
   t.equal(error.hint, "wait");
-  await prepare(NO_ROWS, vm(2, [disk()]), b);
+  await prepareDisks(NO_ROWS, vm(2, [disk()]), b);
 });
 
 await t.test("only a shareable source may be open elsewhere", async (t) => {
@@ -405,10 +408,10 @@ await t.test("only a shareable source may be open elsewhere", async (t) => {
     }),
   );
   const inPlace = { clone: false, source: "p/base.raw" } as const;
-  await prepare(NO_ROWS, vm(1, [disk(inPlace)]), noting);
+  await prepareDisks(NO_ROWS, vm(1, [disk(inPlace)]), noting);
   t.ok(asked.includes(true), "another writer of a disk of one's own is looked for");
   asked.length = 0;
-  t.match(await prepare(NO_ROWS, vm(1, [disk({ ...inPlace, shareable: true })]), noting), { disks: [{ shareable: true }] });
+  t.match(await prepareDisks(NO_ROWS, vm(1, [disk({ ...inPlace, shareable: true })]), noting), { disks: [{ shareable: true }] });
   t.notOk(asked.includes(true), "of a shareable one nobody is");
 });
 
@@ -420,12 +423,15 @@ await t.test("a node that became stale in the middle of a copy does not publish 
   const between = new Map(a).set(
     "p",
     replaced(slow, "clone", async (...args) => {
-      await prepare(NO_ROWS, vm(2, [disk()]), b);
-      await clean(NO_ROWS, vm(2, [disk()]), b);
+      await prepareDisks(NO_ROWS, vm(2, [disk()]), b);
+      await cleanDisks(NO_ROWS, vm(2, [disk()]), b);
       return await slow.clone(...args);
     }),
   );
-  t.match(await faultOf(prepare(NO_ROWS, vm(1, [disk()]), between)), { kind: "conflict", reason: /generation 1 .* is no longer marked/ });
+  t.match(await faultOf(prepareDisks(NO_ROWS, vm(1, [disk()]), between)), {
+    kind: "conflict",
+    reason: /generation 1 .* is no longer marked/,
+  });
   t.same(await ours(folder), []);
 });
 
@@ -443,7 +449,7 @@ await t.test("everything wrong is told at once, and nothing is made", async (t) 
     disk({ target: "vdh", clone: false, sizeBytes: 8 * KIB }),
     disk({ target: "vdi", pool: "nopool" }),
   ];
-  const error = await errorOf(prepare(NO_ROWS, vm(1, disks, { kernel: "p/none", initrd: "p/.roost-pool", cmdline: "" }), a));
+  const error = await errorOf(prepareDisks(NO_ROWS, vm(1, disks, { kernel: "p/none", initrd: "p/.roost-pool", cmdline: "" }), a));
   t.match(error.fault, { kind: "invalid" });
   const told = error.fault.kind === "invalid" ? error.fault.violations.map((v) => `${v.field}: ${v.message}`) : [];
   t.same(told, [
@@ -462,7 +468,7 @@ await t.test("everything wrong is told at once, and nothing is made", async (t) 
   t.same(await ours(folder), []);
   t.same(await ours(other), []);
 
-  const tooSmall = await errorOf(prepare(NO_ROWS, vm(1, [disk({ sizeBytes: 512 })]), a));
+  const tooSmall = await errorOf(prepareDisks(NO_ROWS, vm(1, [disk({ sizeBytes: 512 })]), a));
   t.match(tooSmall.fault, {
     kind: "invalid",
     violations: [{ field: "disks[0].size", message: /512 is smaller than the source .*base\.raw, which has 4096/ }],
@@ -472,10 +478,10 @@ await t.test("everything wrong is told at once, and nothing is made", async (t) 
 await t.test("a pool that is not there is a matter of time, not of the definition", async (t) => {
   const { folder, a } = await twoNodes(t);
   await rm(join(folder, ".roost-pool"));
-  t.match(await faultOf(prepare(NO_ROWS, vm(1, [disk()]), a)), { kind: "unavailable", reason: /holds no marker of pool "p"/ });
-  t.match(await faultOf(clean(NO_ROWS, vm(1, [disk()]), a)), { kind: "unavailable" });
-  t.match(await faultOf(prepare(NO_ROWS, { ...vm(1, []), claim: null }, a)), { kind: "precondition" });
-  t.same(await prepare(NO_ROWS, vm(1, []), new Map()), { boot: null, disks: [] }, "a VM without disks needs no pool");
+  t.match(await faultOf(prepareDisks(NO_ROWS, vm(1, [disk()]), a)), { kind: "unavailable", reason: /holds no marker of pool "p"/ });
+  t.match(await faultOf(cleanDisks(NO_ROWS, vm(1, [disk()]), a)), { kind: "unavailable" });
+  t.match(await faultOf(prepareDisks(NO_ROWS, { ...vm(1, []), claim: null }, a)), { kind: "precondition" });
+  t.same(await prepareDisks(NO_ROWS, vm(1, []), new Map()), { boot: null, disks: [] }, "a VM without disks needs no pool");
 });
 
 await t.test("what a start made is taken back, what was there before stays", async (t) => {
@@ -485,8 +491,8 @@ await t.test("what a start made is taken back, what was there before stays", asy
   const steps: string[] = [];
   const step = (name: string, detail: string): void => void steps.push(`${name}: ${detail}`);
 
-  await prepare(NO_ROWS, vm(1, [disk(), second]), a, { step });
-  await takeBack(NO_ROWS, vm(1, [disk(), second]), a, { step });
+  await prepareDisks(NO_ROWS, vm(1, [disk(), second]), a, { step });
+  await rollbackPrepare(NO_ROWS, vm(1, [disk(), second]), a, { step });
   t.same(await ours(folder), []);
   t.same(await ours(other), []);
   t.same(steps, [
@@ -496,18 +502,18 @@ await t.test("what a start made is taken back, what was there before stays", asy
     `disk deleted: p/${raw}`,
     `disk deleted: q/vm-${ID}-vdb.raw`,
   ]);
-  await takeBack(NO_ROWS, vm(1, [disk(), second]), a);
+  await rollbackPrepare(NO_ROWS, vm(1, [disk(), second]), a);
 
-  await prepare(NO_ROWS, vm(2, [disk()]), a);
+  await prepareDisks(NO_ROWS, vm(2, [disk()]), a);
   await writeFile(join(folder, raw), Buffer.alloc(4 * KIB, "w"));
-  await prepare(NO_ROWS, vm(3, [disk(), second]), b);
-  await takeBack(NO_ROWS, vm(3, [disk(), second]), b);
+  await prepareDisks(NO_ROWS, vm(3, [disk(), second]), b);
+  await rollbackPrepare(NO_ROWS, vm(3, [disk(), second]), b);
   t.equal(await readFile(join(folder, raw), "utf8"), "w".repeat(4 * KIB), "an older generation's");
   t.same(await ours(other), [], "its own");
-  t.match(await faultOf(takeBack(NO_ROWS, vm(2, [disk()]), a)), { kind: "conflict" }, "a stale node takes nothing back");
+  t.match(await faultOf(rollbackPrepare(NO_ROWS, vm(2, [disk()]), a)), { kind: "conflict" }, "a stale node takes nothing back");
   t.equal((await stat(join(folder, raw))).size, 4 * KIB);
   t.match(
-    await prepare(NO_ROWS, vm(4, [disk(), second]), b),
+    await prepareDisks(NO_ROWS, vm(4, [disk(), second]), b),
     { disks: [{ target: "vda" }, { target: "vdb" }] },
     "and it can be tried again",
   );
@@ -548,11 +554,11 @@ await t.test("a crash at any moment of making and taking back leaves what can be
       const pool = a.get("p");
       if (pool === undefined) return t.fail("no pool");
       if (before) {
-        await prepare(NO_ROWS, vm(1, [disk()]), a);
+        await prepareDisks(NO_ROWS, vm(1, [disk()]), a);
         await writeFile(join(folder, raw), Buffer.alloc(4 * KIB, "w"));
       }
-      if (first === "takeBack") await prepare(NO_ROWS, vm(2, [disk()]), a);
-      const broke = await (first === "prepare" ? prepare : takeBack)(
+      if (first === "takeBack") await prepareDisks(NO_ROWS, vm(2, [disk()]), a);
+      const broke = await (first === "prepare" ? prepareDisks : rollbackPrepare)(
         NO_ROWS,
         vm(2, [disk()]),
         new Map(a).set("p", dying(pool, at, after)),
@@ -560,10 +566,10 @@ await t.test("a crash at any moment of making and taking back leaves what can be
         () => false,
         (error: unknown) => error === broken,
       );
-      await takeBack(NO_ROWS, vm(2, [disk()]), a);
+      await rollbackPrepare(NO_ROWS, vm(2, [disk()]), a);
       const label = `${first} died ${after ? "after" : "before"} change ${at}`;
       t.equal((await ours(folder)).includes(raw), before, `${label}: only an older generation's disk is left`);
-      await prepare(NO_ROWS, vm(3, [disk()]), a);
+      await prepareDisks(NO_ROWS, vm(3, [disk()]), a);
       t.equal(await readFile(join(folder, raw), "utf8"), (before ? "w" : "b").repeat(4 * KIB), `${label}: the next start finds it`);
       if (!broke) break;
     }
@@ -572,7 +578,7 @@ await t.test("a crash at any moment of making and taking back leaves what can be
 
 await t.test("runs at the same time end with one volume", async (t) => {
   const { folder, a } = await twoNodes(t);
-  const all = await Promise.allSettled(Array.from({ length: 8 }, () => prepare(NO_ROWS, vm(1, [disk()]), a)));
+  const all = await Promise.allSettled(Array.from({ length: 8 }, () => prepareDisks(NO_ROWS, vm(1, [disk()]), a)));
   t.ok(all.some((one) => one.status === "fulfilled"));
   for (const one of all) {
     // They look at each other's locks while they look: told as a conflict, which is tried again.

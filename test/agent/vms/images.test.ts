@@ -1,6 +1,6 @@
 /** A start waits until the node has the image. */
 import t from "tap";
-import { imagesArrived } from "../../../src/agent/vms/images.ts";
+import { waitForImages } from "../../../src/agent/vms/images.ts";
 import { PROGRAM_LEVEL } from "../../../src/state/levels.ts";
 import { faultOf } from "../../storage/support.ts";
 import { CommandLog, diskIn, pool } from "../../state/log.ts";
@@ -31,7 +31,7 @@ function waiting() {
     log.ok({ type: "image.copy", volumeId: "i2", name: "debian", nodeId: "n2" });
     changed();
   };
-  return { log, vm, copy, changed, listeners, arrived: (nodeId: string, signal?: AbortSignal) => imagesArrived(store, nodeId, vm, signal) };
+  return { log, vm, copy, changed, listeners, arrived: (nodeId: string, signal?: AbortSignal) => waitForImages(store, nodeId, vm, signal) };
 }
 
 t.test("the node that has it does not wait, another one until it is there", async (t) => {

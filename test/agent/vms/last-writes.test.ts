@@ -1,5 +1,5 @@
 import t from "tap";
-import { lastWritesEnded, sharedDisks } from "../../../src/agent/vms/last-writes.ts";
+import { waitForPendingWrites, sharedDiskPaths } from "../../../src/agent/vms/last-writes.ts";
 import { diskIn } from "../../state/log.ts";
 import { testPool, testView, testVm } from "../../support/world.ts";
 
@@ -14,11 +14,11 @@ t.test("which disks another node may write to next", async (t) => {
     // Used in place: it lies where its source does, whatever pool the disk names.
     { ...diskIn("local"), target: "vdd", source: "nfs/data/db.raw", clone: false },
   ];
-  t.same(sharedDisks(view, testVm("v", { disks })), [`${folder}/vm-v-${own.target}.${own.format}`, `${folder}/data/db.raw`]);
+  t.same(sharedDiskPaths(view, testVm("v", { disks })), [`${folder}/vm-v-${own.target}.${own.format}`, `${folder}/data/db.raw`]);
 });
 
 t.test("a disk that cannot be asked proves nothing", async (t) => {
   const folder = t.testdir({ disk: "x" });
-  await lastWritesEnded([`${folder}/disk`, `${folder}/gone`]);
-  await t.rejects(lastWritesEnded([`${folder}/disk`, `${folder}/disk/below`]), /ENOTDIR/);
+  await waitForPendingWrites([`${folder}/disk`, `${folder}/gone`]);
+  await t.rejects(waitForPendingWrites([`${folder}/disk`, `${folder}/disk/below`]), /ENOTDIR/);
 });

@@ -1,6 +1,6 @@
 /** What a running VM must get and lose: from its row, and from what its domain has. */
 import t from "tap";
-import { deviceChanges, planUnplugs } from "../../../src/agent/vms/plugging.ts";
+import { diffDevices, planUnplugs } from "../../../src/agent/vms/plugging.ts";
 import type { DomainDevices } from "../../../src/hypervisor/driver.ts";
 import type { Devices, NicDefinition } from "../../../src/model/vm.ts";
 import { definition, diskIn } from "../../state/log.ts";
@@ -27,7 +27,7 @@ function changes(before: Partial<Devices>, asked: Partial<Devices>, has: { disks
     nics: (has.nics ?? []).map((text) => ({ mac: text.split(" ")[0]!, bridge: text.split(" ")[1]! })),
   };
   const vm = { definition: definition("v", before), plugging: { disks: [], nics: [], ...asked } };
-  return deviceChanges(vm, devices, ({ mac, bridge, model }) => ({ mac, bridge, model }));
+  return diffDevices(vm, devices, ({ mac, bridge, model }) => ({ mac, bridge, model }));
 }
 
 t.test("disks", async (t) => {

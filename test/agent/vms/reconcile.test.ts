@@ -1,6 +1,6 @@
 import t from "tap";
 import { isStillWanted, isUnguarded, planCancel, reconcile } from "../../../src/agent/vms/reconcile.ts";
-import type { Action, JobMemory, Plan, ReconcileInput, SentJob, VmMemory } from "../../../src/agent/vms/reconcile.ts";
+import type { Action, JobCacheEntry, Plan, ReconcileInput, DispatchedJob, VmCacheEntry } from "../../../src/agent/vms/reconcile.ts";
 import type { RegisteredVm } from "../../../src/agent/keeper/protocol.ts";
 import type { DomainState, DomainStatus } from "../../../src/hypervisor/driver.ts";
 import type { HypervisorJob } from "../../../src/model/task/task.ts";
@@ -24,7 +24,7 @@ const kept = (phase: RegisteredVm["phase"] = "live", generation = 1, why: Regist
   why: phase === "live" ? "" : why,
 });
 const claimed = (state: VmState): Vm => testVm("v", {}, { claim: ME, state });
-const memory = (wish: Partial<VmMemory>): VmMemory => ({
+const memory = (wish: Partial<VmCacheEntry>): VmCacheEntry => ({
   generation: 1,
   gone: null,
   shutdownAskedMs: null,
@@ -34,7 +34,7 @@ const memory = (wish: Partial<VmMemory>): VmMemory => ({
   ended: false,
   ...wish,
 });
-const job = (name: HypervisorJob, wish: Partial<SentJob> = {}): SentJob => ({
+const job = (name: HypervisorJob, wish: Partial<DispatchedJob> = {}): DispatchedJob => ({
   key: { taskId: "t1", path: "0", attempt: 1 },
   name,
   undo: false,
@@ -46,16 +46,16 @@ const job = (name: HypervisorJob, wish: Partial<SentJob> = {}): SentJob => ({
   ...wish,
 });
 /** As it is remembered of the job above. */
-const worked = (wish: Partial<JobMemory> = {}): VmMemory =>
+const worked = (wish: Partial<JobCacheEntry> = {}): VmCacheEntry =>
   memory({ job: { id: "t1 0 1", sinceMs: NOW - 1_000, acted: false, failed: null, lastProblem: "", ...wish } });
 const OVERDUE = worked({ sinceMs: NOW - 60_000 });
 
 interface World {
   vm?: Vm | null;
-  job?: SentJob;
+  job?: DispatchedJob;
   domain?: DomainStatus | undefined;
   kept?: RegisteredVm | undefined;
-  memory?: VmMemory;
+  memory?: VmCacheEntry;
   fresh?: boolean;
   notReady?: string;
   givenUp?: boolean;
@@ -177,7 +177,7 @@ t.test("without a job: a claim with its domain", async (t) => {
 });
 
 t.test("jobs without a domain", async (t) => {
-  const none = (name: HypervisorJob, state: VmState, wish: Partial<SentJob> = {}, past?: VmMemory): string =>
+  const none = (name: HypervisorJob, state: VmState, wish: Partial<DispatchedJob> = {}, past?: VmCacheEntry): string =>
     plan({ vm: claimed(state), job: job(name, wish), ...(past === undefined ? {} : { memory: past }) });
   t.equal(none("configure", "prolog"), "job: prepare-disks, answer ok");
   t.equal(none("configure", "prolog", { undo: true }), "job: clean-made, answer ok");
@@ -203,7 +203,7 @@ t.test("jobs without a domain", async (t) => {
 });
 
 t.test("jobs with their domain", async (t) => {
-  const on = (name: HypervisorJob, at: DomainState, wish: Partial<SentJob> = {}, past?: VmMemory): string =>
+  const on = (name: HypervisorJob, at: DomainState, wish: Partial<DispatchedJob> = {}, past?: VmCacheEntry): string =>
     plan({
       vm: claimed("running"),
       job: job(name, wish),
@@ -211,7 +211,7 @@ t.test("jobs with their domain", async (t) => {
       kept: kept(),
       ...(past === undefined ? {} : { memory: past }),
     });
-  const rows: [HypervisorJob, Partial<SentJob>, running: string, paused: string, shuttingDown: string][] = [
+  const rows: [HypervisorJob, Partial<DispatchedJob>, running: string, paused: string, shuttingDown: string][] = [
     ["configure", {}, "answer ok", "answer ok", "answer ok"],
     ["configure", { undo: true }, ...same(`${UNDO}, clean-made, answer ok`)],
     ["power-on", {}, "answer ok", "confirm, resume, answer ok", "answer ok"],
@@ -254,7 +254,7 @@ function same(actions: string): [string, string, string] {
 }
 
 t.test("a guest is asked to power off until its time is up", async (t) => {
-  const wait = (at: DomainState, past: Partial<VmMemory>, wish: Partial<SentJob> = {}): string =>
+  const wait = (at: DomainState, past: Partial<VmCacheEntry>, wish: Partial<DispatchedJob> = {}): string =>
     plan({
       vm: claimed("shutdown"),
       job: job("wait-for-power-off", wish),
@@ -284,7 +284,7 @@ t.test("what failed for good is only answered, what took too long names its sett
     "job: prepare-disks, answer ok",
     "another job's",
   );
-  const answerOf = (past: VmMemory): Action | undefined =>
+  const answerOf = (past: VmCacheEntry): Action | undefined =>
     reconcile({
       clusterId: "c",
       nodeId: ME,
@@ -343,7 +343,7 @@ t.test("disks are cleaned by the node that was told to, when nobody holds the VM
 
 t.test("a new keeper does not know all before the last writes of what it never knew have ended", async (t) => {
   const ending: Plan = { vmId: "v", generation: 1, goal: "end", job: null, actions: [{ op: "destroy" }] };
-  const isUnguardedWith = (kept: RegisteredVm[], wish: Partial<VmMemory>): boolean =>
+  const isUnguardedWith = (kept: RegisteredVm[], wish: Partial<VmCacheEntry>): boolean =>
     isUnguarded(ending, { registered: new Map(kept.map((one) => [one.vmId, one])), memory: new Map([["v", memory(wish)]]) });
   t.ok(isUnguardedWith([], {}));
   t.notOk(isUnguardedWith([kept("live")], {}), "the keeper waits for them itself");
@@ -371,7 +371,7 @@ t.test("where nothing can be started, a start is given back at once, and everyth
 
 t.test("of a VM whose hypervisor's daemon does not answer only the process is known: it can be ended, and nothing else", async (t) => {
   const there = { domain: domain("unseen"), kept: kept(), notReady: "libvirtd does not answer" };
-  const blind = (state: VmState, sent?: SentJob, past?: VmMemory): string =>
+  const blind = (state: VmState, sent?: DispatchedJob, past?: VmCacheEntry): string =>
     plan({ ...there, vm: claimed(state), ...(sent === undefined ? {} : { job: sent }), ...(past === undefined ? {} : { memory: past }) });
   t.equal(blind("unknown"), "nothing", "it goes on");
   t.equal(plan({ ...there, vm: claimed("unknown"), kept: undefined }), "adopt: register", "a new keeper hears of it");

@@ -1,7 +1,7 @@
 /** What cloud-init is told of a VM (NET-4). */
 import { readFile } from "node:fs/promises";
 import t from "tap";
-import { seedFiles, Seeds } from "../../../src/agent/vms/seed.ts";
+import { seedFiles, SeedStore } from "../../../src/agent/vms/seed.ts";
 import type { VmDefinition } from "../../../src/model/vm.ts";
 import { PROGRAM_LEVEL } from "../../../src/state/levels.ts";
 import { CommandLog } from "../../state/log.ts";
@@ -70,8 +70,8 @@ t.test("a running VM's seed follows its NICs", async (t) => {
   const nic = { bridge: "br0", mac: "52:54:00:00:00:01", model: "virtio" } as const;
   log.running("web1", "n1", { nics: [nic], context: {} });
   const [vm, directory] = [log.vm("web1"), t.testdir()];
-  const seeds = new Seeds(directory);
-  await seeds.make(log.state, "n1", vm);
+  const seeds = new SeedStore(directory);
+  await seeds.create(log.state, "n1", vm);
   await seeds.refresh(log.state, "n1", { ...vm, definition: { ...vm.definition, nics: [{ ...nic, mac: "52:54:00:00:00:02" }] } });
   t.match(await readFile(`${directory}/web1.iso`, "latin1"), "52:54:00:00:00:02");
 });

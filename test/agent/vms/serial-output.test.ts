@@ -3,8 +3,8 @@ import { appendFile, mkdtemp, rename, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import t from "tap";
-import { BACKLOG_BYTES, lastOutput, serialOutput } from "../../../src/agent/vms/serial-output.ts";
-import { cutFile } from "../../../src/base/cut-file.ts";
+import { BACKLOG_BYTES, readBacklog, streamSerialOutput } from "../../../src/agent/vms/serial-output.ts";
+import { rotateFile } from "../../../src/base/cut-file.ts";
 
 type Test = Pick<typeof t, "teardown">;
 
@@ -17,7 +17,7 @@ async function logPath(test: Test): Promise<string> {
 /** A reader that stays. `until` resolves when it has got a text that ends so, and returns all of it. */
 function reader(test: Test, path: string, after = ""): { until(end: string): Promise<string> } {
   const leave = new AbortController();
-  const output = serialOutput(path, { follow: true, after: Buffer.from(after) }, leave.signal);
+  const output = streamSerialOutput(path, { follow: true, after: Buffer.from(after) }, leave.signal);
   test.teardown(async () => {
     leave.abort();
     await output.return(undefined);
@@ -66,7 +66,7 @@ t.test("nothing is lost or doubled when the log is replaced, and none of it twic
   // As the agent does it where there is no virtlogd.
   await appendFile(path, "x".repeat(100));
   await output.until("x".repeat(100));
-  await cutFile(path, 10);
+  await rotateFile(path, 10);
   await appendFile(path, "y\n");
   t.equal(await output.until("xy\n"), `old\nlast\nnew\n${"x".repeat(100)}y\n`);
 });
@@ -76,7 +76,7 @@ t.test("a reader begins with the last 256 KiB, at the beginning of a line, also 
   const lines = Array.from({ length: 40_000 }, (_, i) => `line ${String(i).padStart(5, "0")}\n`);
   await writeFile(`${path}.0`, lines.slice(0, 30_000).join(""));
   await writeFile(path, lines.slice(30_000).join(""));
-  const last = (await lastOutput(path)).toString();
+  const last = (await readBacklog(path)).toString();
   t.ok(last.length <= BACKLOG_BYTES && last.length > BACKLOG_BYTES - 12, `${last.length} bytes`);
   t.ok(lines.join("").endsWith(last));
   t.match(last, /^line \d{5}\n/);

@@ -1,7 +1,7 @@
 /** How an agent sets V8 up, asked of V8 itself. */
 import { constants, type PerformanceEntry, PerformanceObserver } from "node:perf_hooks";
 import t from "tap";
-import { collectAll, runForLong } from "../../../src/base/process/collect.ts";
+import { collectGarbage, tuneV8ForDaemon } from "../../../src/base/process/collect.ts";
 
 /** V8 looks at an idle process this long after it last collected everything, and a little later. */
 const IDLE_MS = 13_000;
@@ -9,8 +9,8 @@ const IDLE_MS = 13_000;
 const BEGUN_MS = 2_000;
 
 t.test("V8 collects nothing on its own when there is nothing to do: compiled code would go with it", async (t) => {
-  runForLong();
-  collectAll();
+  tuneV8ForDaemon();
+  collectGarbage();
   const majors: number[] = [];
   const observer = new PerformanceObserver((list) => {
     for (const entry of list.getEntries() as (PerformanceEntry & { detail: { kind: number } })[])

@@ -2,7 +2,7 @@
 import { setFlagsFromString } from "node:v8";
 import { runInThisContext } from "node:vm";
 import t from "tap";
-import { compileLater } from "../../../src/base/process/compilers.ts";
+import { deferOptimization } from "../../../src/base/process/compilers.ts";
 import { ManualClock } from "../../support/manual-clock.ts";
 
 setFlagsFromString("--allow-natives-syntax");
@@ -28,17 +28,17 @@ t.test("nothing is optimized for a while, and what is hot soon after", async (t)
   const [before, meanwhile] = [newSum(31), newSum(37)];
   while (!isOptimized(before)) await use(before);
 
-  compileLater(clock, 500);
+  deferOptimization(clock, 500);
   await use(meanwhile);
   t.notOk(isOptimized(meanwhile));
   t.ok(isOptimized(before), "what was fast stays so");
 
-  clock.pass(400);
-  compileLater(clock, 500);
-  clock.pass(499);
+  clock.advance(400);
+  deferOptimization(clock, 500);
+  clock.advance(499);
   await use(meanwhile);
   t.notOk(isOptimized(meanwhile), "the second time counts from then on");
-  clock.pass(1);
+  clock.advance(1);
   while (!isOptimized(meanwhile)) await use(meanwhile);
   t.pass("optimized");
 });

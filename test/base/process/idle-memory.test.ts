@@ -56,82 +56,82 @@ function process(): {
 t.test("what a start has left is collected once it is idle, again a second later, and then no more", async (t) => {
   const made = process();
   made.busy = 0.5;
-  made.clock.pass(60_000);
+  made.clock.advance(60_000);
   t.same(made.collectedAt, [], "it works");
   made.spentMs = 0.5 * 60_000;
   made.busy = 0;
-  made.clock.pass(4_000);
+  made.clock.advance(4_000);
   t.same(made.collectedAt, [64]);
-  made.clock.pass(1_000);
+  made.clock.advance(1_000);
   t.same(made.collectedAt, [64, 65], "what the first has only found dead");
-  made.clock.pass(3_600_000);
+  made.clock.advance(3_600_000);
   t.same(made.collectedAt, [64, 65], "nothing has gathered since");
   made.residentMib = 111;
-  made.clock.pass(8_000);
+  made.clock.advance(8_000);
   t.equal(made.collectedAt.length, 2, "11 MiB are not worth it");
   made.residentMib = 113;
-  made.clock.pass(2_000);
+  made.clock.advance(2_000);
   t.equal(made.collectedAt.length, 4);
 });
 
 t.test("at first nodes join, and a quarter as much is worth it", async (t) => {
   const made = process();
-  made.clock.pass(8_000);
+  made.clock.advance(8_000);
   made.residentMib = 102;
-  made.clock.pass(10_000);
+  made.clock.advance(10_000);
   t.same(made.collectedAt, [4, 5]);
   made.residentMib = 103;
-  made.clock.pass(2_000);
+  made.clock.advance(2_000);
   t.same(made.collectedAt, [4, 5, 19, 20]);
   made.residentMib = 106;
-  made.clock.pass(10_000);
+  made.clock.advance(10_000);
   t.same(made.collectedAt, [4, 5, 19, 20], "by now it may be in use, and its compiled code is worth more");
 });
 
 t.test("a pause between requests is no reason to collect a little: compiled code goes with it", async (t) => {
   const made = process();
-  made.clock.pass(100_500);
+  made.clock.advance(100_500);
   made.collectedAt.length = 0;
   made.spentMs += 1_000;
   made.residentMib = 112;
-  made.clock.pass(60_000);
+  made.clock.advance(60_000);
   t.same(made.collectedAt, [], "it worked until the look at 101 s; 12 MiB wait for a minute");
-  made.clock.pass(2_000);
+  made.clock.advance(2_000);
   t.same(made.collectedAt, [161, 162]);
-  made.clock.pass(7_000);
+  made.clock.advance(7_000);
   made.spentMs += 1_000;
   made.residentMib = 280;
-  made.clock.pass(5_000);
+  made.clock.advance(5_000);
   t.same(made.collectedAt, [161, 162, 174], "180 MiB wait for 4 s after the look at 170 s");
 });
 
 t.test("the second time waits for a calm second", async (t) => {
   const made = process();
-  made.clock.pass(4_000);
+  made.clock.advance(4_000);
   t.same(made.collectedAt, [4]);
   made.spentMs += 150;
-  made.clock.pass(1_000);
+  made.clock.advance(1_000);
   t.same(made.collectedAt, [4]);
-  made.clock.pass(1_000);
+  made.clock.advance(1_000);
   t.same(made.collectedAt, [4, 6]);
 });
 
 t.test("collecting takes a fiftieth of the time at most", async (t) => {
   const made = process();
   made.tookMs = 200;
-  made.clock.pass(5_000);
+  made.clock.advance(5_000);
   t.same(made.collectedAt, [4, 5]);
   // Twice 200 ms are a fiftieth of 20 s: not before 5 + 20 s, whatever gathers.
   made.residentMib = 200;
-  made.clock.pass(19_000);
+  made.clock.advance(19_000);
   t.same(made.collectedAt, [4, 5]);
-  made.clock.pass(1_000);
+  made.clock.advance(1_000);
   t.same(made.collectedAt, [4, 5, 25]);
 });
 
 t.test("threads that may keep nobody waiting follow a second later, or when the host has a core for it", async (t) => {
   const made = process();
-  made.clock.pass(10_000);
+  made.clock.advance(10_000);
   t.same(
     [made.collectedAt, made.othersAt],
     [
@@ -141,20 +141,20 @@ t.test("threads that may keep nobody waiting follow a second later, or when the 
   );
   const crowded = process();
   crowded.free = 0.8;
-  crowded.clock.pass(30_000);
+  crowded.clock.advance(30_000);
   t.same([crowded.collectedAt, crowded.othersAt], [[4, 5], []]);
   crowded.free = 0.95;
-  crowded.clock.pass(3_000);
+  crowded.clock.advance(3_000);
   t.same(crowded.othersAt, [31]);
 });
 
 t.test("a heap that would take long is left to V8, and nothing happens after the end", async (t) => {
   const made = process();
   made.heapMib = 300;
-  made.clock.pass(60_000);
+  made.clock.advance(60_000);
   t.same(made.collectedAt, []);
   made.stop();
   made.heapMib = 40;
-  made.clock.pass(60_000);
+  made.clock.advance(60_000);
   t.same(made.collectedAt, []);
 });

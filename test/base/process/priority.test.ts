@@ -1,7 +1,7 @@
 import { readdirSync, readFileSync } from "node:fs";
 import { getPriority } from "node:os";
 import t from "tap";
-import { helpersLast } from "../../../src/base/process/priority.ts";
+import { lowerHelperPriority } from "../../../src/base/process/priority.ts";
 
 const LOWEST = 19;
 
@@ -13,7 +13,7 @@ function helpers(): number[] {
 t.test("V8's helpers come after the thread that asks for it", (t) => {
   const own = getPriority(0);
   t.ok(helpers().length > 0, "Node names them so");
-  helpersLast();
+  lowerHelperPriority();
   t.same(new Set(helpers()), new Set([Math.min(own + 5, LOWEST)]));
   t.equal(getPriority(0), own);
   t.end();

@@ -4,7 +4,7 @@ import { join } from "node:path";
 import t from "tap";
 import { asRoostError } from "../../../src/base/errors.ts";
 import { ProgramError, type RunOptions, runProgram } from "../../../src/base/process/run.ts";
-import { gone } from "../../support/processes.ts";
+import { waitForProcessExit } from "../../support/processes.ts";
 
 const timeoutMs = 60_000;
 const sh = (script: string, options: RunOptions = {}) => runProgram("sh", ["-c", script], { timeoutMs, ...options });
@@ -37,7 +37,7 @@ t.test("errors say the program, how it ended, and its last words", async (t) => 
   const failed = await failureOf(sh("echo one >&2; echo two >&2; exit 3"));
   t.match(failed, { message: "sh ended with exit code 3: two", exit: 3, stderr: "one\ntwo\n", fault: { kind: "unavailable" } });
   t.match(await failureOf(sh("kill -9 $$", { what: "copying" })), { message: "copying was ended by SIGKILL", exit: "SIGKILL" });
-  t.match(await sh("echo out; exit 3", { answers: [0, 3] }), { code: 3, stdout: "out\n" }, "an exit code can be an answer");
+  t.match(await sh("echo out; exit 3", { okExitCodes: [0, 3] }), { code: 3, stdout: "out\n" }, "an exit code can be an answer");
   const told = await failureOf(sh("echo wrong password hunter2 >&2; exit 1", { secrets: ["hunter2", ""] }));
   t.match(told, { message: "sh ended with exit code 1: wrong password ***", stderr: "wrong password ***\n" });
 });
@@ -55,7 +55,7 @@ t.test("at its limit a program ends with all that it started", async (t) => {
   const inner = join(t.testdir(), "inner");
   const late = await failureOf(runProgram("sh", ["-c", `sleep 1000 & echo $! > ${inner}; wait`], { timeoutMs: 300 }));
   t.match(late.fault, { kind: "timeout", what: "sh", afterMs: 300 });
-  await gone(Number(readFileSync(inner, "utf8")));
+  await waitForProcessExit(Number(readFileSync(inner, "utf8")));
   t.match(await failureOf(sh("while :; do echo AAAAAAAAAAAAAAAA; done", { maxBytes: 4_096 })), {
     message: "sh printed more than 4096 bytes",
   });

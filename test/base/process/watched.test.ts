@@ -4,9 +4,9 @@ import { join } from "node:path";
 import t, { type Test } from "tap";
 import { systemClock } from "../../../src/base/clock.ts";
 import { silentLogger } from "../../../src/base/log.ts";
-import { startTicks } from "../../../src/base/process/start-ticks.ts";
-import { WatchedProgram } from "../../../src/base/process/watched.ts";
-import { gone } from "../../support/processes.ts";
+import { readStartTicks } from "../../../src/base/process/start-ticks.ts";
+import { SupervisedProcess } from "../../../src/base/process/watched.ts";
+import { waitForProcessExit } from "../../support/processes.ts";
 
 /** Resolves when `holds`, which something outside of this process brings about. */
 async function until(holds: () => boolean): Promise<void> {
@@ -27,7 +27,7 @@ function watch(t: Test, script: string, folder: string) {
   };
   const pidPath = join(folder, "run", "program.pid");
   const options = { what: "the test's program", program: "sh", args: ["-c", script], pidPath };
-  const program = new WatchedProgram(options, { clock, log: silentLogger });
+  const program = new SupervisedProcess(options, { clock, log: silentLogger });
   t.teardown(() => program.stop());
   return { program, delays, pidPath, pass: () => next(), pid: () => Number(readFileSync(pidPath, "utf8").split(" ")[0]) };
 }
@@ -57,12 +57,12 @@ t.test("it reads its files again when told, and ends with all it started", async
   await until(() => existsSync(join(folder, "again")));
   const both = [pid(), Number(readFileSync(join(folder, "inner"), "utf8"))];
   t.notSame(
-    both.map((one) => startTicks(one)),
+    both.map((one) => readStartTicks(one)),
     [null, null],
   );
   await program.stop();
-  t.equal(startTicks(both[0]!), null);
-  await gone(both[1]!);
+  t.equal(readStartTicks(both[0]!), null);
+  await waitForProcessExit(both[1]!);
   t.notOk(existsSync(pidPath));
 });
 
@@ -74,7 +74,7 @@ t.test("what a killed agent has left running is ended first; a stranger with its
   const next = watch(t, "exec sleep 1000", join(folder, "a"));
   await next.program.start();
   t.notSame(next.pid(), former);
-  t.equal(startTicks(former), null);
+  t.equal(readStartTicks(former), null);
 
   const stranger = watch(t, "exec sleep 1000", join(folder, "b"));
   await stranger.program.start();
@@ -83,5 +83,5 @@ t.test("what a killed agent has left running is ended first; a stranger with its
   await other.program.stop();
   writeFileSync(other.pidPath, `${stranger.pid()} 1\n`);
   await other.program.start();
-  t.not(startTicks(stranger.pid()), null);
+  t.not(readStartTicks(stranger.pid()), null);
 });

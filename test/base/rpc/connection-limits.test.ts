@@ -38,7 +38,7 @@ function setUp() {
   let port = 0;
   const come = (address: string, count = 1): FakeSocket[] => {
     const sockets = Array.from({ length: count }, () => new FakeSocket(address, ++port));
-    for (const socket of sockets) limits.take(socket as unknown as Socket, () => void served.push(socket));
+    for (const socket of sockets) limits.accept(socket as unknown as Socket, () => void served.push(socket));
     return sockets;
   };
   return { served, clock, limits, come };
@@ -75,12 +75,12 @@ t.test("many addresses have a limit, too, and the line has an end", (t) => {
 
 t.test("a flood from many addresses does not lock out members, recent users or a newcomer", (t) => {
   const { served, clock, limits, come } = setUp();
-  limits.authenticated(come("10.8.0.1")[0]!);
+  limits.markAuthenticated(come("10.8.0.1")[0]!);
   for (let i = 0; i < 100; i++) come(`10.1.0.${i}`, 40);
   t.ok(served.includes(come(`::ffff:${MEMBER}`)[0]!), "a member is served at once");
   t.ok(served.includes(come("10.8.0.1")[0]!), "so is an address from which someone authenticated");
   const [newcomer] = come("10.7.0.1");
-  clock.pass(UNAUTHENTICATED.yieldMs + 500);
+  clock.advance(UNAUTHENTICATED.yieldMs + 500);
   t.ok(served.includes(newcomer!), "anyone else waits one turn, not behind the whole queue");
   limits.close();
   t.end();
@@ -91,11 +91,11 @@ t.test("who has had his time makes room for who waits", (t) => {
   const [first] = come("10.0.0.1", UNAUTHENTICATED.perAddress);
   const [alone] = come("10.0.0.2");
   const [late] = come("10.0.0.1");
-  clock.pass(UNAUTHENTICATED.yieldMs + 500);
+  clock.advance(UNAUTHENTICATED.yieldMs + 500);
   t.ok(first!.destroyed);
   t.ok(served.includes(late!));
   t.notOk(alone!.destroyed, "nobody waits for that place");
-  clock.pass(UNAUTHENTICATED.stayMs);
+  clock.advance(UNAUTHENTICATED.stayMs);
   t.ok(alone!.destroyed);
   t.end();
 });
@@ -115,7 +115,7 @@ t.test("half a message keeps no more than its own bytes", (t) => {
 
 t.test("a stranger has few calls at a time, a user many", async (t) => {
   const cluster = await testCluster(1);
-  const server = new CallListener({ admit: () => null, statusOf: () => ({ code: 13, details: "" }) });
+  const server = new CallListener({ admit: () => null, toStatus: () => ({ code: 13, details: "" }) });
   const calls = new EventEmitter();
   server.route("/x/Take", 0, () => calls.emit("call"));
   const port = await server.listenTls(["127.0.0.1:0"], await cluster.identity({ kind: "node", nodeId: cluster.nodeIds[0]! }));
@@ -143,7 +143,7 @@ t.test("a stranger has few calls at a time, a user many", async (t) => {
 t.test("the gRPC server renews its certificate and replaces its CA without a restart", { timeout: 20_000 }, async (t) => {
   const [before, after] = [await testCluster(1), await testCluster(1)];
   const nodeIdentity = (cluster: typeof before) => cluster.identity({ kind: "node", nodeId: cluster.nodeIds[0]! });
-  const server = new GrpcServer({ admit: () => null, statusOf: () => ({ code: 13, details: "" }) });
+  const server = new GrpcServer({ admit: () => null, toStatus: () => ({ code: 13, details: "" }) });
   const codec = { decode: () => null, encode: (name: unknown) => Buffer.from(String(name)) };
   server.add("/x/Who", { kind: "unary", ...codec, call: async (_request, { certificate }) => certificate?.name ?? "nobody" });
   const port = await server.listenTls(["127.0.0.1:0"], await nodeIdentity(before));
@@ -175,7 +175,7 @@ t.test("the gRPC server renews its certificate and replaces its CA without a res
 t.test("the peer port closes connections of a CA that is no longer trusted", { timeout: 20_000 }, async (t) => {
   const nodeIdentity = async () => (await testCluster(1)).identity({ kind: "node", nodeId: "n" });
   const [before, after] = [await nodeIdentity(), await nodeIdentity()];
-  const server = new CallListener({ nodesOnly: true, admit: () => null, statusOf: () => ({ code: 13, details: "" }) });
+  const server = new CallListener({ nodesOnly: true, admit: () => null, toStatus: () => ({ code: 13, details: "" }) });
   const port = await server.listenTls(["127.0.0.1:0"], before);
   t.teardown(() => server.close(0));
   const session = http2.connect(`https://127.0.0.1:${port}`, before).on("error", () => {});

@@ -10,7 +10,7 @@ import grpc from "@grpc/grpc-js";
 import t from "tap";
 import { RoostError } from "../../../src/base/errors.ts";
 import { silentLogger } from "../../../src/base/log.ts";
-import { type CallInfo, frame, MAX_REQUEST_BYTES } from "../../../src/base/rpc/grpc-call.ts";
+import { type CallInfo, frameMessage, MAX_REQUEST_BYTES } from "../../../src/base/rpc/grpc-call.ts";
 import { GrpcServer } from "../../../src/base/rpc/grpc-server.ts";
 import { sendChunks } from "../../../src/raft/transport/chunks.ts";
 import { receiveFrames } from "../../../src/raft/transport/grpc.ts";
@@ -29,7 +29,7 @@ async function serving(test: Test): Promise<{ server: GrpcServer; socket: string
   const server = new GrpcServer({
     admit: ({ path }, headers) =>
       path === "/x/Closed" || headers["who"] === "stranger" ? { code: 16, details: "not you", trailers: { ours: "5" } } : null,
-    statusOf: (error) => ({ code: 9, details: error.message, trailers: { "why-bin": Buffer.from("because").toString("base64") } }),
+    toStatus: (error) => ({ code: 9, details: error.message, trailers: { "why-bin": Buffer.from("because").toString("base64") } }),
   });
   server.add("/x/Echo", { kind: "unary", ...raw, call: async (request, info) => (calls.push(info), request) });
   server.add("/x/Closed", { kind: "unary", ...raw, call: async (request) => request });
@@ -377,10 +377,10 @@ t.test("grpc-js answers, and input that it would mishandle never reaches it", as
   const { server, socket } = await serving(t);
   const session = http2.connect("http://x", { createConnection: () => connect(socket) });
   t.teardown(() => session.destroy());
-  const [echo, talk, message] = [{ ":path": "/x/Echo" }, { ":path": "/x/Talk" }, frame(Buffer.from("a"))];
+  const [echo, talk, message] = [{ ":path": "/x/Echo" }, { ":path": "/x/Talk" }, frameMessage(Buffer.from("a"))];
   t.match(await send(session, echo, message), { "grpc-status": "0", "content-type": "application/grpc+proto" });
   t.match(await send(session, { ...talk, "grpc-encoding": "gzip" }, Buffer.from([1, 0, 0, 0, 0])), { "grpc-status": "12" }, "compression");
-  t.match(await send(session, talk, frame(Buffer.alloc(300_000))), { "grpc-status": "8" }, "a large duplex message");
+  t.match(await send(session, talk, frameMessage(Buffer.alloc(300_000))), { "grpc-status": "8" }, "a large duplex message");
   t.match(await send(session, echo, Buffer.concat([message, Buffer.from([0, 0, 1])])), { "grpc-status": "12" }, "part of a second request");
 
   server.add("/x/Slow", { kind: "unary", ...raw, call: (request) => new Promise((resolve) => setTimeout(resolve, 20, request)) });

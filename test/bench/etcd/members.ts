@@ -7,10 +7,10 @@ import { promisify } from "node:util";
 import { parse } from "yaml";
 import { roostCommand } from "../../../scripts/lab/agent.ts";
 import { waitFor } from "../../../scripts/lab/wait.ts";
-import { environmentForLong } from "../../../src/base/process/environment.ts";
+import { daemonEnvironment } from "../../../src/base/process/environment.ts";
 import { newSecret } from "../../../src/base/ids.ts";
 import { createClient } from "../../../src/base/rpc/rpc-client.ts";
-import { type Ca, chainOf, createCa, createKeyAndRequest, issue } from "../../../src/cluster/joining/certificates.ts";
+import { type Ca, buildChain, createCa, createKeyAndRequest, issueCertificate } from "../../../src/cluster/joining/certificates.ts";
 
 const run = promisify(execFile);
 const START_MS = 60_000;
@@ -98,14 +98,14 @@ async function etcdTls(folder: string): Promise<{ ca: string; cert: string; key:
   const nowMs = Date.now();
   const ca: Ca = await createCa({ clusterId: "etcd", nowMs, serial: newSecret(16) });
   const { keyPem, requestPem } = await createKeyAndRequest();
-  const leaf = await issue(ca, requestPem, {
+  const leaf = await issueCertificate(ca, requestPem, {
     subject: { kind: "node", nodeId: "00000000-0000-4000-8000-000000000001" },
     names: ["127.0.0.1", "localhost"],
     nowMs,
     ttlMs: DAY_MS,
     serial: newSecret(16),
   });
-  return writeTls(folder, ca.certificatePem, chainOf(leaf, ca.certificatePem), keyPem);
+  return writeTls(folder, ca.certificatePem, buildChain(leaf, ca.certificatePem), keyPem);
 }
 
 export async function startEtcd(root: string, timing: Timing): Promise<Members> {
@@ -220,7 +220,7 @@ export async function startRoost(
         [program, ...(options.nodeFlags ?? []), ...before, ...words, ...options_, ...tick],
         join(root, `roost-${name}.log`),
         // As `roost up` starts it without --foreground.
-        environmentForLong({ ROOST_ETC: join(root, "etc"), ...env }),
+        daemonEnvironment({ ROOST_ETC: join(root, "etc"), ...env }),
       ),
     );
   };

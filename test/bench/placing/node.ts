@@ -21,7 +21,7 @@ import { runWhileLeading } from "../../../src/cluster/leadership.ts";
 import { Replica } from "../../../src/cluster/replica.ts";
 import { StateDb } from "../../../src/cluster/persistence/state-db.ts";
 import { defaultSettings } from "../../../src/model/settings.ts";
-import { placingService } from "../../../src/placing/loop.ts";
+import { placementService } from "../../../src/placing/loop.ts";
 import { readCheckpointFile } from "../../../src/raft/transport/checkpoint-file.ts";
 import type { Peer } from "../../../src/raft/transport/links.ts";
 import { testNode } from "../../support/world.ts";
@@ -138,7 +138,7 @@ const measured = Object.assign(Object.create(replica) as Replica, {
     return result;
   },
 });
-runWhileLeading(replica, [placingService(measured, { clock: systemClock, newId })], { clock: systemClock, log: silentLogger });
+runWhileLeading(replica, [placementService(measured, { clock: systemClock, newId })], { clock: systemClock, log: silentLogger });
 await startApi(
   {
     store: replica,
@@ -149,7 +149,7 @@ await startApi(
     newSecret,
     vault: new Vault(config.id, newKeyPair()),
     log: silentLogger,
-    notes: { add: () => {}, read: () => Promise.resolve([]) },
+    localAudit: { add: () => {}, read: () => Promise.resolve([]) },
     hooks: { ...IDLE_HOOKS, lastEntry: async () => ({ lastIndex: replica.view().index, lastTerm: replica.view().term }) },
   },
   { socketPath: config.socket, tls: null },

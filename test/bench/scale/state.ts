@@ -1,8 +1,8 @@
 /** The state of a large cluster, made by the product's own commands and written as a backup. */
 import { randomUUID } from "node:crypto";
 import { writeFile } from "node:fs/promises";
-import { backupOf, readBackup } from "../../../src/cluster/persistence/backup.ts";
-import { freeze } from "../../../src/cluster/persistence/digest.ts";
+import { encodeStateBackup, readStateBackup } from "../../../src/cluster/persistence/backup.ts";
+import { snapshotTables } from "../../../src/cluster/persistence/digest.ts";
 import { PROGRAM_LEVEL } from "../../../src/state/levels.ts";
 import { CommandLog } from "../../state/log.ts";
 
@@ -19,7 +19,7 @@ export interface Size {
  * @returns how many rows each table has.
  */
 export async function enlarge(from: string, to: string, { nodes, vms, rows }: Size): Promise<Record<string, number>> {
-  const { head, state } = await readBackup(from);
+  const { head, state } = await readStateBackup(from);
   const log = new CommandLog();
   log.state = state;
   log.term = head.term;
@@ -46,9 +46,9 @@ export async function enlarge(from: string, to: string, { nodes, vms, rows }: Si
     log.ok({ type: "bench.put", key: `row-${i}`, value: Buffer.alloc(100, i) });
     log.entries.length = 0;
   }
-  const tables = freeze(log.state);
+  const tables = snapshotTables(log.state);
   const pieces: Uint8Array[] = [];
-  for (const piece of backupOf({ ...head, index: log.state.index }, tables)) pieces.push(piece.slice());
+  for (const piece of encodeStateBackup({ ...head, index: log.state.index }, tables)) pieces.push(piece.slice());
   await writeFile(to, Buffer.concat(pieces));
   return Object.fromEntries(tables.map(({ table, keys }) => [table, keys.length]));
 }

@@ -1,6 +1,6 @@
 /** Which heartbeats are acknowledged, and when (HA-2, HA-4, HA-5): rule 2 and 6 of docs/never-twice.md. */
 import t from "tap";
-import { Acks } from "../../../src/cluster/consensus/acks.ts";
+import { AckTracker } from "../../../src/cluster/consensus/acks.ts";
 import type { Acknowledgement, Heartbeat } from "../../../src/model/heartbeat.ts";
 
 function setUp() {
@@ -10,9 +10,9 @@ function setUp() {
   let waiting: (() => void)[] = [];
   let underWay: (() => void)[] = [];
   let minted = 0;
-  const acks = new Acks({
+  const acks = new AckTracker({
     nowMs: () => world.nowMs,
-    mayAcknowledge: () => world.may,
+    canAcknowledge: () => world.may,
     term: () => world.term,
     afterQuorumRound: (end) => void waiting.push(end),
     send: (nodeId, ack) => void sent.push({ nodeId, ack }),

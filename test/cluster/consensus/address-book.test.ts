@@ -6,10 +6,10 @@ const n2 = { peerId: 2, nodeId: "n2", address: "old:1" };
 t.test("a node is where it says, until the state has another address of it than the one it spoke against", (t) => {
   const book = new AddressBook([{ nodeId: "n3", address: "new:3", insteadOf: "old:3" }]);
   t.equal(book.find(n2), n2);
-  book.hear(n2, "new:1");
+  book.learn(n2, "new:1");
   t.match(book.find(n2), { peerId: 2, address: "new:1" });
   t.equal(book.find({ ...n2, address: "newest:1" }).address, "newest:1", "the state has heard of it, and of more");
-  book.hear(n2, "old:1");
+  book.learn(n2, "old:1");
   t.equal(book.find(n2), n2, "it is back");
   t.equal(book.find({ peerId: 3, nodeId: "n3", address: "old:3" }).address, "new:3", "an operator said so");
   t.end();
@@ -19,14 +19,14 @@ t.test(
   "who is not reached where it is said to be is looked for where it was, too: a copy of its data folder may have spoken for it",
   (t) => {
     const book = new AddressBook([]);
-    t.notOk(book.miss("n2"), "there is one address only");
-    book.hear(n2, "copy:1");
-    t.ok(book.miss("n2"));
+    t.notOk(book.markUnreachable("n2"), "there is one address only");
+    book.learn(n2, "copy:1");
+    t.ok(book.markUnreachable("n2"));
     t.equal(book.find(n2), n2);
-    t.ok(book.miss("n2"));
+    t.ok(book.markUnreachable("n2"));
     t.equal(book.find(n2).address, "copy:1", "it had moved in truth, and was away");
-    book.miss("n2");
-    book.hear(n2, "new:1");
+    book.markUnreachable("n2");
+    book.learn(n2, "new:1");
     t.equal(book.find(n2).address, "new:1", "what it says anew is tried first");
     t.end();
   },

@@ -1,39 +1,39 @@
 /** What a peer hands to the state, and what it does not any more once it has ceased to be one. */
 import t from "tap";
-import { Applying } from "../../../src/cluster/consensus/applying.ts";
-import { Lifetime } from "../../../src/cluster/consensus/effects.ts";
+import { ApplyPipeline } from "../../../src/cluster/consensus/applying.ts";
+import { TimerGroup } from "../../../src/cluster/consensus/effects.ts";
 import { ApplyQueue } from "../../../src/cluster/consensus/apply-queue.ts";
 import type { FromConsensus } from "../../../src/cluster/consensus/protocol.ts";
-import { firstMembership } from "../../../src/model/membership.ts";
-import { message, NO_DATA } from "../../../src/raft/core/message.ts";
+import { initialMembership } from "../../../src/model/membership.ts";
+import { newMessage, NO_DATA } from "../../../src/raft/core/message.ts";
 import { ManualClock } from "../../support/manual-clock.ts";
 
 t.test("a change of membership waits for the disk; if the peer is none any more by then, the stream has brought it", async (t) => {
   for (const ceases of [false, true]) {
     const posted: FromConsensus[] = [];
-    const applying = new Applying({ index: 4, term: 1, membership: firstMembership(1) }, (post) => void posted.push(post));
+    const applying = new ApplyPipeline({ index: 4, term: 1, membership: initialMembership(1) }, (post) => void posted.push(post));
     let written = (): void => {};
     const clock = new ManualClock();
-    const lifetime = new Lifetime(clock);
+    const lifetime = new TimerGroup(clock);
     const applyQueue = new ApplyQueue({
-      node: { applyConfEntry: () => firstMembership(2) },
+      node: { applyConfEntry: () => initialMembership(2) },
       applying,
       lifetime,
       nowMs: () => clock.monotonicMs(),
-      inHurry: () => true,
+      isUrgent: () => true,
       commitTo: () => new Promise((resolve) => (written = resolve)),
-      membershipAt: () => {},
-      applied: () => {},
-      failed: (thrown) => t.fail(String(thrown)),
+      onMembership: () => {},
+      onApplied: () => {},
+      onError: (thrown) => t.fail(String(thrown)),
     });
-    const committed = message("storage-apply", 0, 1);
+    const committed = newMessage("storage-apply", 0, 1);
     committed.entries = [{ index: 5, term: 1, kind: "conf", data: NO_DATA }];
     applyQueue.add(committed);
     t.same(posted, [], "not before the disk has it");
-    if (ceases) lifetime.end();
+    if (ceases) lifetime.stop();
     // As a follower it got the same entries, and more, while the disk hung.
     if (ceases) {
-      applying.handOut(
+      applying.deliver(
         [5, 6].map((index) => ({ index, term: 1, data: NO_DATA, membership: null })),
         () => {},
       );
@@ -48,39 +48,39 @@ t.test("a change of membership waits for the disk; if the peer is none any more 
 t.test("where nobody waits, what is committed goes at once after a pause, then every 50 ms; where somebody does, at once", async (t) => {
   const clock = new ManualClock();
   const posted: number[][] = [];
-  const applying = new Applying({ index: 4, term: 1, membership: firstMembership(1) }, (post) => {
+  const applying = new ApplyPipeline({ index: 4, term: 1, membership: initialMembership(1) }, (post) => {
     if (post.kind === "apply") posted.push(post.entries.map(({ index }) => index));
   });
   const applied: number[] = [];
   const applyQueue = new ApplyQueue({
-    node: { applyConfEntry: () => firstMembership(2) },
+    node: { applyConfEntry: () => initialMembership(2) },
     applying,
-    lifetime: new Lifetime(clock),
+    lifetime: new TimerGroup(clock),
     nowMs: () => clock.monotonicMs(),
-    inHurry: () => false,
+    isUrgent: () => false,
     commitTo: () => Promise.resolve(),
-    membershipAt: () => {},
-    applied: (messages) => applied.push(...messages.flatMap(({ entries }) => entries.map(({ index }) => index))),
-    failed: (thrown) => t.fail(String(thrown)),
+    onMembership: () => {},
+    onApplied: (messages) => applied.push(...messages.flatMap(({ entries }) => entries.map(({ index }) => index))),
+    onError: (thrown) => t.fail(String(thrown)),
   });
   const add = (index: number, data = NO_DATA): void => {
-    const committed = message("storage-apply", 0, 1);
+    const committed = newMessage("storage-apply", 0, 1);
     committed.entries = [{ index, term: 1, kind: "normal", data }];
     applyQueue.add(committed);
   };
   const settled = (): Promise<void> => new Promise((resolve) => void setImmediate(resolve));
-  clock.pass(1_000);
+  clock.advance(1_000);
   add(5);
   t.same(posted, [[5]], "the first after a pause");
   add(6);
   add(7);
-  clock.pass(49);
+  clock.advance(49);
   await settled();
   t.same(posted, [[5]]);
-  clock.pass(1);
+  clock.advance(1);
   await settled();
   t.same(posted, [[5], [6, 7]], "one batch");
-  applying.applied(2);
+  applying.onApplied(2);
   t.same(applied, [5, 6, 7]);
 
   add(8);
@@ -89,15 +89,15 @@ t.test("where nobody waits, what is committed goes at once after a pause, then e
   t.same(posted.at(-1), [8, 9], "much does not wait");
 
   add(10);
-  applyQueue.asked();
+  applyQueue.markUrgent();
   await settled();
   t.same(posted.at(-1), [10], "who asks ends the wait");
   add(11);
   t.same(posted.at(-1), [11], "and for a while there is none");
-  clock.pass(45);
+  clock.advance(45);
   add(12);
   t.same(posted.at(-1), [12]);
-  clock.pass(6);
+  clock.advance(6);
   add(13);
   await settled();
   t.same(posted.at(-1), [12]);

@@ -3,14 +3,14 @@ import { crc32 } from "node:zlib";
 import t from "tap";
 import { RoostError } from "../../../src/base/errors.ts";
 import { silentLogger } from "../../../src/base/log.ts";
-import { Lifetime } from "../../../src/cluster/consensus/effects.ts";
+import { TimerGroup } from "../../../src/cluster/consensus/effects.ts";
 import { CheckpointReceiver } from "../../../src/cluster/consensus/checkpoint-receiver.ts";
 import type { CheckpointChunk, CheckpointInbox } from "../../../src/raft/transport/links.ts";
 import { MemoryInbox } from "../../support/inbox.ts";
 import { ManualClock } from "../../support/manual-clock.ts";
 
 t.test("it ends although a fetch under way breaks off with an error when it is called off", async (t) => {
-  const lifetime = new Lifetime(new ManualClock());
+  const lifetime = new TimerGroup(new ManualClock());
   let begun = (): void => {};
   const underWay = new Promise<void>((resolve) => (begun = resolve));
   const checkpointReceiver = new CheckpointReceiver({
@@ -28,7 +28,7 @@ t.test("it ends although a fetch under way breaks off with an error when it is c
   checkpointReceiver.offer(1, "one", () => t.fail("nothing has arrived"));
   await underWay;
   // In this order the driver ends: no timer runs any more.
-  lifetime.end();
+  lifetime.stop();
   let ended = false;
   void checkpointReceiver.stop().then(() => (ended = true));
   // All that is left to do needs no time.
@@ -46,11 +46,11 @@ t.test("what was begun of a checkpoint is closed, however its transfer ends", as
       open.push(id);
       return Object.assign(partial, { close: async () => void open.splice(open.indexOf(id), 1) });
     },
-    tidy: () => inbox.tidy(),
+    clear: () => inbox.clear(),
   };
   const checkpointReceiver = new CheckpointReceiver({
     log: silentLogger,
-    lifetime: new Lifetime(new ManualClock()),
+    lifetime: new TimerGroup(new ManualClock()),
     inbox: counted,
     async *fetch() {
       t.same(open, ["one"]);
@@ -72,14 +72,14 @@ t.test("what a full disk has not taken whole is deleted: it would be in the way 
   const chunk = { id: "one", bytes: new Uint8Array(10), crc: crc32(new Uint8Array(10)) };
   const checkpointReceiver = new CheckpointReceiver({
     log: silentLogger,
-    lifetime: new Lifetime(new ManualClock()),
+    lifetime: new TimerGroup(new ManualClock()),
     inbox: {
       async open(id) {
         const partial = await inbox.open(id);
         const append = partial.append.bind(partial);
         return Object.assign(partial, { append: (one: CheckpointChunk) => (partial.chunks === 0 ? append(one) : Promise.reject(full)) });
       },
-      tidy: () => inbox.tidy(),
+      clear: () => inbox.clear(),
     },
     async *fetch() {
       yield { ...chunk, number: 0 };

@@ -2,7 +2,7 @@
 import t from "tap";
 import { silentLogger } from "../../../src/base/log.ts";
 import type { CheckpointSource } from "../../../src/cluster/consensus/checkpoint-source.ts";
-import { Lifetime } from "../../../src/cluster/consensus/effects.ts";
+import { TimerGroup } from "../../../src/cluster/consensus/effects.ts";
 import { CheckpointSender } from "../../../src/cluster/consensus/checkpoint-sender.ts";
 import { ManualClock } from "../../support/manual-clock.ts";
 
@@ -11,16 +11,16 @@ t.test("an offer that was lost, or that nobody came for, is reported as failed",
   const reports: [number, boolean][] = [];
   const checkpointSender = new CheckpointSender({
     clock,
-    lifetime: new Lifetime(clock),
+    lifetime: new TimerGroup(clock),
     log: silentLogger,
     source: {} as CheckpointSource,
     report: (peerId, arrived) => void reports.push([peerId, arrived]),
   });
-  checkpointSender.offered(2, true);
-  checkpointSender.offered(3, false);
-  clock.pass(1_000);
+  checkpointSender.onOffered(2, true);
+  checkpointSender.onOffered(3, false);
+  clock.advance(1_000);
   t.same(reports, [[3, false]], "the link has refused it");
-  clock.pass(10_000);
+  clock.advance(10_000);
   t.same(reports, [
     [3, false],
     [2, false],

@@ -1,14 +1,14 @@
 /** When a disk that does not answer costs the leadership. */
 import t from "tap";
-import { type DiskStep, DiskWatch } from "../../../src/cluster/consensus/disk-watch.ts";
+import { type DiskAction, DiskMonitor } from "../../../src/cluster/consensus/disk-watch.ts";
 import { ManualClock } from "../../support/manual-clock.ts";
 
-function after(electionMs: number, waitedMs: number, leads: boolean): DiskStep {
+function after(electionMs: number, waitedMs: number, leads: boolean): DiskAction {
   const clock = new ManualClock();
-  const disk = new DiskWatch(() => clock.monotonicMs(), electionMs);
-  disk.begun();
+  const disk = new DiskMonitor(() => clock.monotonicMs(), electionMs);
+  disk.onWriteStart();
   for (let passed = 0; passed < waitedMs; passed++) {
-    clock.pass(1);
+    clock.advance(1);
     disk.tick();
   }
   return disk.step(leads);
@@ -16,14 +16,14 @@ function after(electionMs: number, waitedMs: number, leads: boolean): DiskStep {
 
 t.test("a process that stood still does not blame the disk", (t) => {
   const clock = new ManualClock();
-  const disk = new DiskWatch(() => clock.monotonicMs(), 1_000);
-  disk.begun();
-  clock.pass(8_000);
+  const disk = new DiskMonitor(() => clock.monotonicMs(), 1_000);
+  disk.onWriteStart();
+  clock.advance(8_000);
   t.equal(disk.step(true), "work", "before its next tick");
   disk.tick();
   t.equal(disk.step(true), "work");
   for (let passed = 0; passed < 801; passed++) {
-    clock.pass(1);
+    clock.advance(1);
     disk.tick();
   }
   t.equal(disk.step(true), "hand-over", "one that has not answered since, it does");

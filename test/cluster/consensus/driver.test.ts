@@ -1,10 +1,10 @@
 /** The loop around the Raft core, several in one process (group.ts). The core itself: test/raft and test/sim. */
 import t from "tap";
-import { message } from "../../../src/raft/core/message.ts";
+import { newMessage } from "../../../src/raft/core/message.ts";
 import type { Message } from "../../../src/raft/core/types.ts";
 import { encodeValue } from "../../../src/base/values.ts";
 import { decodeFrame } from "../../../src/cluster/consensus/frames.ts";
-import { COMMAND_MAX_BYTES, decodeEnvelope } from "../../../src/state/codec.ts";
+import { MAX_COMMAND_BYTES, decodeEnvelope } from "../../../src/state/codec.ts";
 import { envelope, Group, type GroupPeer, until } from "./group.ts";
 
 const group = await Group.create(3);
@@ -38,7 +38,7 @@ t.test("a peer proposes for itself only, sends under its own name only, and its 
   const [from] = followers() as [GroupPeer];
   const to = leader();
   const proposal = (data: Uint8Array, kind: "normal" | "conf" = "normal", as = from.peer.peerId): Message => ({
-    ...message("propose", to.peer.peerId, as),
+    ...newMessage("propose", to.peer.peerId, as),
     entries: [{ term: 0, index: 0, kind, data }],
   });
   const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
@@ -56,7 +56,7 @@ t.test("a peer proposes for itself only, sends under its own name only, and its 
   const head = `"requestId":"deep","origin":"${from.peer.nodeId}","actor":"a","atMs":1,"term":1`;
   from.say(to, { kind: "raft", message: proposal(bytes(`{${head},"command":{"type":"bench.put","key":"k","value":${deep}}}`)) });
   // No frame would hold it together with what goes along: its leader could never tell others of it.
-  const long = { type: "bench.put" as const, key: "k", value: "x".repeat(COMMAND_MAX_BYTES) };
+  const long = { type: "bench.put" as const, key: "k", value: "x".repeat(MAX_COMMAND_BYTES) };
   from.say(to, { kind: "raft", message: proposal(encodeValue({ ...decodeEnvelope(envelope("long", from.peer.nodeId)), command: long })) });
   from.say(to, bytes("\u0007{}"));
   from.say(to, bytes('\u0007{"committed":{"index":1000000,"term":9},"membership":{"voters":[1,2,3]},"voters":[null]}'));
@@ -66,7 +66,7 @@ t.test("a peer proposes for itself only, sends under its own name only, and its 
   // A question is anybody's, also who is no peer; with a term it would raise all others' for good.
   const { term } = to.status!;
   const question = (type: "propose" | "read-index", fields: Partial<Message>): Message => ({
-    ...message(type, 0, from.peer.peerId),
+    ...newMessage(type, 0, from.peer.peerId),
     ...fields,
   });
   const entries = [{ term: 0, index: 0, kind: "normal" as const, data: envelope("of-a-term", from.peer.nodeId) }];
@@ -95,7 +95,7 @@ t.test("a proposal that reaches a node that no longer leads is not passed on in 
     return false;
   };
   const entries = [{ term: 0, index: 0, kind: "normal" as const, data: envelope("late", from.peer.nodeId) }];
-  from.say(former, { kind: "raft", message: { ...message("propose", former.peer.peerId, from.peer.peerId), entries } });
+  from.say(former, { kind: "raft", message: { ...newMessage("propose", former.peer.peerId, from.peer.peerId), entries } });
   former.propose("own");
   await until(allHave("own"), "its own");
   group.drop = null;
@@ -323,8 +323,8 @@ t.test("stopped and opened again, a peer goes on where its state was", async (t)
 
 t.test("that this node was removed is believed of voters only", async (t) => {
   const [one, two] = followers() as [GroupPeer, GroupPeer];
-  one.events?.removed({ nodeId: "worker", peerId: 99, address: "" });
-  one.events?.removed(two.peer);
+  one.events?.onRemoved({ nodeId: "worker", peerId: 99, address: "" });
+  one.events?.onRemoved(two.peer);
   const told = (): unknown[] => one.posted.filter(({ kind }) => kind === "removed");
   await until(() => told().length > 0, "told by the voter");
   t.match(told(), [{ by: two.peer.nodeId }]);

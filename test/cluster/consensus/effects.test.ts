@@ -1,27 +1,27 @@
 /** Regular work of a thread happens together, whenever it was begun, and once each time. */
 import t from "tap";
 import type { Clock } from "../../../src/base/clock.ts";
-import { Lifetime } from "../../../src/cluster/consensus/effects.ts";
+import { TimerGroup } from "../../../src/cluster/consensus/effects.ts";
 import { ManualClock } from "../../support/manual-clock.ts";
 
 t.test("what was begun at different times runs at the same moments", async (t) => {
   const clock = new ManualClock();
-  clock.pass(12_345.678);
-  const lifetime = new Lifetime(clock);
+  clock.advance(12_345.678);
+  const lifetime = new TimerGroup(clock);
   const ran: string[] = [];
   const note = (what: string): void => void ran.push(`${what} ${Math.round(clock.monotonicMs() - lifetime.rhythmMs)}`);
   lifetime.every(100, () => note("tick"));
-  clock.pass(37);
-  const seat = new Lifetime(clock, lifetime.rhythmMs);
+  clock.advance(37);
+  const seat = new TimerGroup(clock, lifetime.rhythmMs);
   seat.every(100, () => note("seat"));
   let periodMs = 200;
   lifetime.every(
     () => periodMs,
     () => note("beat"),
   );
-  clock.pass(200);
+  clock.advance(200);
   periodMs = 300;
-  clock.pass(400);
+  clock.advance(400);
   t.same(
     ran.filter((line) => line.startsWith("tick")),
     [100, 200, 300, 400, 500, 600].map((ms) => `tick ${ms}`),
@@ -35,9 +35,9 @@ t.test("what was begun at different times runs at the same moments", async (t) =
     ["beat 200", "beat 400", "beat 600"],
     "a new period counts from the next time on",
   );
-  lifetime.end();
-  seat.end();
-  clock.pass(1_000);
+  lifetime.stop();
+  seat.stop();
+  clock.advance(1_000);
   t.equal(ran.length, 15);
 });
 
@@ -59,7 +59,7 @@ t.test("a timer that comes a little early does not run twice, and one that comes
     run();
     return nowMs + pending!.delayMs;
   };
-  new Lifetime(clock).every(100, () => ran++);
+  new TimerGroup(clock).every(100, () => ran++);
   t.equal(fire(99.4), 200);
   t.equal(fire(1_234), 1_300);
   t.equal(ran, 2);

@@ -5,7 +5,7 @@
 import t, { type Test } from "tap";
 import type { Clock } from "../../../src/base/clock.ts";
 import { type Random, seededRandom } from "../../../src/base/random.ts";
-import { Lifetime } from "../../../src/cluster/consensus/effects.ts";
+import { TimerGroup } from "../../../src/cluster/consensus/effects.ts";
 import { FastElection } from "../../../src/cluster/consensus/fast-election.ts";
 import type { Message, PeerId } from "../../../src/raft/core/types.ts";
 import { SimPeer, type World } from "../../sim/core-peer.ts";
@@ -75,13 +75,13 @@ class Voters implements World {
       const fastElection = new FastElection({
         peerId: id,
         clock,
-        lifetime: new Lifetime(clock),
+        lifetime: new TimerGroup(clock),
         gapMs: TICK_MS,
         electionMs: ELECTION_MS,
         node: peer.node!,
         voters: () => ids,
-        mayLead: () => this.at(id).mayLead,
-        hurry: () => this.hurried.push(id),
+        canLead: () => this.at(id).mayLead,
+        onLeaderLost: () => this.hurried.push(id),
         pump: () => peer.pump(),
       });
       this.all.push({ peer, fastElection, alive: true, mayLead: true });
@@ -118,7 +118,7 @@ class Voters implements World {
   }
 
   hearsOfDeath(id: PeerId, gone: PeerId): void {
-    this.at(id).fastElection.gone(gone);
+    this.at(id).fastElection.onPeerGone(gone);
     this.at(id).peer.pump();
   }
 
@@ -138,7 +138,7 @@ class Voters implements World {
   }
 
   send(m: Message): void {
-    if (this.at(m.from).alive) this.at(m.from).fastElection.says(m);
+    if (this.at(m.from).alive) this.at(m.from).fastElection.onSend(m);
     if (m.type === "pre-vote") this.asked++;
     if (this.lose(m)) return;
     const way = `${m.from}>${m.to}`;
@@ -146,7 +146,7 @@ class Voters implements World {
     this.#lastMs.set(way, atMs);
     this.queue.after(atMs - this.queue.now, () => {
       const to = this.at(m.to);
-      if (to.alive && to.fastElection.hears(m)) to.peer.step(m);
+      if (to.alive && to.fastElection.onReceive(m)) to.peer.step(m);
     });
   }
 
@@ -159,9 +159,9 @@ class Voters implements World {
     });
   }
 
-  leads(): void {}
-  applies(): void {}
-  reads(): void {}
+  onLeader(): void {}
+  onApply(): void {}
+  onRead(): void {}
 }
 
 interface Tally {

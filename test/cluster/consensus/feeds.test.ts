@@ -1,11 +1,11 @@
 /** What a voter tells its followers while its own log is not yet that of its state. */
 import t from "tap";
 import { systemClock } from "../../../src/base/clock.ts";
-import { Feeds } from "../../../src/cluster/consensus/feeds.ts";
+import { FollowerFeeds } from "../../../src/cluster/consensus/feeds.ts";
 import type { PeerFrame } from "../../../src/cluster/consensus/frames.ts";
 import type { Entry } from "../../../src/raft/core/types.ts";
 import { MemoryLog } from "../../../src/raft/storage/memory.ts";
-import { NO_MEMBERSHIP } from "../../../src/model/membership.ts";
+import { EMPTY_MEMBERSHIP } from "../../../src/model/membership.ts";
 
 const entry = (index: number, term: number): Entry => ({ index, term, kind: "normal", data: new Uint8Array(1) });
 const follower = { peerId: 9, nodeId: "follower", address: "" };
@@ -17,13 +17,13 @@ t.test("an uncommitted tail below a checkpoint that was taken over is not fed to
   log.append([3, 4, 5, 6].map((index) => entry(index, 2)));
   const applying = { handed: { index: 5, term: 3 } };
   const fed: number[] = [];
-  const feeds = new Feeds({
+  const feeds = new FollowerFeeds({
     peerId: 1,
     clock: systemClock,
     log,
     applying,
     silenceMs: 1_000,
-    news: () => ({ leader: null, term: 3, heardMs: null }) as never,
+    leaderInfo: () => ({ leader: null, term: 3, heardMs: null }) as never,
     send: (_to, _lane, frame: PeerFrame) => {
       if (frame.kind === "feed") fed.push(...frame.feed.append.entries.map(({ term }) => term));
       return true;
@@ -40,7 +40,7 @@ t.test("an uncommitted tail below a checkpoint that was taken over is not fed to
   t.same(fed, []);
 
   // The log begins anew at the checkpoint, and goes on.
-  log.applyCheckpoint({ index: 5, term: 3, confState: NO_MEMBERSHIP, data: new Uint8Array(0) });
+  log.applyCheckpoint({ index: 5, term: 3, confState: EMPTY_MEMBERSHIP, data: new Uint8Array(0) });
   log.append([entry(6, 3)]);
   applying.handed = { index: 6, term: 3 };
   feeds.pump();

@@ -1,13 +1,13 @@
 /** Whom a follower follows, by the clock: a seat with nothing around it. */
 import t from "tap";
 import { createLogger } from "../../../src/base/log.ts";
-import type { Applying } from "../../../src/cluster/consensus/applying.ts";
+import type { ApplyPipeline } from "../../../src/cluster/consensus/applying.ts";
 import type { CheckpointReceiver } from "../../../src/cluster/consensus/checkpoint-receiver.ts";
 import { Follower } from "../../../src/cluster/consensus/follower.ts";
-import { Status } from "../../../src/cluster/consensus/status.ts";
+import { StatusPublisher } from "../../../src/cluster/consensus/status.ts";
 import { VoterTrust } from "../../../src/cluster/consensus/voter-trust.ts";
-import { NO_MEMBERSHIP } from "../../../src/model/membership.ts";
-import { message } from "../../../src/raft/core/message.ts";
+import { EMPTY_MEMBERSHIP } from "../../../src/model/membership.ts";
+import { newMessage } from "../../../src/raft/core/message.ts";
 import type { Peer } from "../../../src/raft/transport/links.ts";
 import { ManualClock } from "../../support/manual-clock.ts";
 
@@ -43,22 +43,22 @@ function seat(install: () => Promise<void> = async () => {}): {
     handed: { index: 0, term: 0 },
     appliedIndex: 0,
     appliedTerm: 0,
-    membership: { ...NO_MEMBERSHIP, voters: [1, 2] },
+    membership: { ...EMPTY_MEMBERSHIP, voters: [1, 2] },
     install,
   };
   const log = createLogger({ level: "error", nowMs: () => 0, write: () => {} }, "test", {});
   const follower = new Follower({ peerId: 4, tickMs: 10, electionTicks: ELECTION_MS / 10 }, 0, {
     log,
     clock,
-    applying: applying as unknown as Applying,
+    applying: applying as unknown as ApplyPipeline,
     checkpointReceiver: {
       offer(_peerId: number, id: string, arrived: (path: string) => void) {
         offered.push(id);
         arrive = () => arrived("path");
       },
     } as unknown as CheckpointReceiver,
-    status: new Status({ clock, leadsAloneMs: 2_000, post: () => {} }),
-    trust: new VoterTrust({ log, clock, generation: 1, applying, isSignedByCa: () => false, meet: () => {} }),
+    status: new StatusPublisher({ clock, leadsAloneMs: 2_000, post: () => {} }),
+    trust: new VoterTrust({ log, clock, generation: 1, applying, isSignedByCa: () => false, addDiscovered: () => {} }),
     rhythmMs: 0,
     random: () => 0,
     send(to, _lane, frame) {
@@ -69,21 +69,21 @@ function seat(install: () => Promise<void> = async () => {}): {
     },
     peers: () => [peer(1), peer(2)],
     zone: () => "",
-    meet: () => {},
-    leaderIs: () => {},
-    chosen: () => {},
+    addDiscovered: () => {},
+    onLeaderChange: () => {},
+    onPromoted: () => {},
     fatal: (error) => t.fail(String(error)),
   });
   follower.start();
   const lead = peer(follows[0]!);
   const hear = (): void => {
-    const append = message("append", 0, lead.peerId);
+    const append = newMessage("append", 0, lead.peerId);
     follower.onFeed(lead, { leader: lead, term: TERM, heardAgoMs: 0, session, append });
   };
-  const checkpoint = { index: 1_000, term: TERM, confState: NO_MEMBERSHIP, data: new TextEncoder().encode("large") };
+  const checkpoint = { index: 1_000, term: TERM, confState: EMPTY_MEMBERSHIP, data: new TextEncoder().encode("large") };
   const offer = (): void => {
     hear();
-    follower.step(lead, { ...message("checkpoint", 4, lead.peerId), term: TERM, checkpoint });
+    follower.step(lead, { ...newMessage("checkpoint", 4, lead.peerId), term: TERM, checkpoint });
   };
   const asked = (): number[] => {
     const all = [...new Set(follows)];
@@ -92,13 +92,13 @@ function seat(install: () => Promise<void> = async () => {}): {
   };
   const offerAlone = (): void => {
     offer();
-    clock.pass(2 * ELECTION_MS);
+    clock.advance(2 * ELECTION_MS);
     asked();
     offer();
   };
   const confirm = (index: number): void => {
     const request = { term: 0, index: 0, kind: "normal" as const, data: new Uint8Array(8) };
-    follower.step(lead, { ...message("read-index-reply", 4, lead.peerId), term: TERM, index, entries: [request] });
+    follower.step(lead, { ...newMessage("read-index-reply", 4, lead.peerId), term: TERM, index, entries: [request] });
   };
   const applied = (index: number): void => void (applying.appliedIndex = index);
   const handed = (index: number): void => void (applying.handed = { index, term: TERM });
@@ -108,7 +108,7 @@ function seat(install: () => Promise<void> = async () => {}): {
 function go(clock: ManualClock, hear: () => void, ms: number): void {
   for (let passed = 0; passed < ms; passed += 25) {
     hear();
-    clock.pass(25);
+    clock.advance(25);
   }
 }
 
@@ -127,7 +127,7 @@ t.test("a checkpoint is another voter's to give, and the leader's only if the ot
   offer();
   t.same(offered, []);
   t.same(asked(), [other]);
-  clock.pass(2 * ELECTION_MS);
+  clock.advance(2 * ELECTION_MS);
   t.same(asked(), [other, 3 - other]);
   offer();
   t.same(offered, ["large"]);

@@ -3,7 +3,7 @@ import t from "tap";
 import { decodeFrame } from "../../../src/cluster/consensus/frames.ts";
 import type { ToConsensus } from "../../../src/cluster/consensus/protocol.ts";
 import { voterStatement } from "../../../src/cluster/consensus/voter-trust.ts";
-import { message } from "../../../src/raft/core/message.ts";
+import { newMessage } from "../../../src/raft/core/message.ts";
 import { envelope, Group, type GroupPeer, until } from "./group.ts";
 
 const VOTERS = 3;
@@ -284,7 +284,7 @@ t.test("who is no peer cannot raise the term, vote or lead (SEC-3)", async (t) =
   for (const to of group.peers.slice(0, VOTERS)) {
     for (const type of types) {
       const forged = {
-        ...message(type, to.peer.peerId, stranger.peer.peerId),
+        ...newMessage(type, to.peer.peerId, stranger.peer.peerId),
         term: term + 1_000,
         logTerm: term + 1_000,
         index: 1_000_000,
@@ -314,7 +314,7 @@ t.test("a node that does not vote cannot pose as the leader to one that has lost
     if (frame.kind === "beat") beats += 1;
     if (frame.kind !== "follow") return true;
     const { session, cursor } = frame.follow;
-    const append = { ...message("append", 0, bad.peer.peerId), index: cursor.index, logTerm: cursor.term };
+    const append = { ...newMessage("append", 0, bad.peer.peerId), index: cursor.index, logTerm: cursor.term };
     append.entries = [{ term: 99, index: cursor.index + 1, kind: "normal", data: envelope("invented", bad.peer.nodeId) }];
     setImmediate(() => {
       bad.say(victim, { kind: "feed", feed: { leader: bad.peer, term: 99, heardAgoMs: 0, session, append } });

@@ -1,5 +1,5 @@
 import t from "tap";
-import type { Hint } from "../../../src/cluster/consensus/follow-frames.ts";
+import type { LeaderHint } from "../../../src/cluster/consensus/follow-frames.ts";
 import { decodeFrame, encodeFrame, type PeerFrame } from "../../../src/cluster/consensus/frames.ts";
 import { seededRandom } from "../../../src/base/random.ts";
 import { faultOf } from "../../state/log.ts";
@@ -24,10 +24,10 @@ const hint = {
   changedAt: null,
   membership: { voters: [1, 5], outgoing: [], learners: [], learnersNext: [], autoLeave: false },
   voters: [{ peerId: 1, nodeId: "n1", address: "[fd00::1]:1" }],
-} satisfies Hint;
+} satisfies LeaderHint;
 
 t.test("a hint that is none is damaged: its nodes are going to be called, and what is thrown there would end the process", (t) => {
-  const frameOf = (value: unknown): Uint8Array => encodeFrame({ kind: "hint", hint: value as Hint });
+  const frameOf = (value: unknown): Uint8Array => encodeFrame({ kind: "hint", hint: value as LeaderHint });
   t.same(decodeFrame(frameOf(hint)), { kind: "hint", hint });
   const { leader } = hint;
   for (const wrong of [

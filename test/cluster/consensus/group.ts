@@ -15,7 +15,7 @@ import { ConsensusDriver } from "../../../src/cluster/consensus/driver.ts";
 import type { KeeperLink } from "../../../src/cluster/consensus/effects.ts";
 import type { Acknowledgement } from "../../../src/model/heartbeat.ts";
 import { encodeFrame, type PeerFrame } from "../../../src/cluster/consensus/frames.ts";
-import { openLogFor } from "../../../src/cluster/consensus/open-log.ts";
+import { openRaftLog } from "../../../src/cluster/consensus/open-log.ts";
 import type {
   CommittedEntry,
   ConsensusConfig,
@@ -24,7 +24,7 @@ import type {
   MembershipChange,
   ToConsensus,
 } from "../../../src/cluster/consensus/protocol.ts";
-import { firstMembership, type Membership } from "../../../src/model/membership.ts";
+import { initialMembership, type Membership } from "../../../src/model/membership.ts";
 import { LevelLog } from "../../../src/raft/storage/level.ts";
 import type { CheckpointRequest, LinkEvents, Peer, WireChunk } from "../../../src/raft/transport/links.ts";
 import { decodeEnvelope, encodeEnvelope } from "../../../src/state/codec.ts";
@@ -69,14 +69,14 @@ export class GroupPeer {
     this.#group = group;
     this.peer = peer;
     this.membership =
-      peer.peerId === 1 ? firstMembership(1) : { voters: [], outgoing: [], learners: [], learnersNext: [], autoLeave: false };
+      peer.peerId === 1 ? initialMembership(1) : { voters: [], outgoing: [], learners: [], learnersNext: [], autoLeave: false };
     if (peer.peerId !== 1) this.index = this.term = 0;
   }
 
   async open(first: boolean, more: Partial<ConsensusConfig> = {}): Promise<void> {
     const { peerId, nodeId } = this.peer;
     const position = { index: this.index, term: this.term, membership: this.membership };
-    this.log = await openLogFor({ peerId, position, bootstrap: first && peerId === 1 }, (options) =>
+    this.log = await openRaftLog({ peerId, position, bootstrap: first && peerId === 1 }, (options) =>
       LevelLog.open(join(this.#group.root, nodeId), options),
     );
     const config: ConsensusConfig = {
@@ -151,7 +151,7 @@ export class GroupPeer {
 
   /** Says something to another peer, through its own certificate, whatever it is. */
   say(to: GroupPeer, frame: PeerFrame | Uint8Array): void {
-    to.events?.frame(this.peer, frame instanceof Uint8Array ? frame : encodeFrame(frame));
+    to.events?.onFrame(this.peer, frame instanceof Uint8Array ? frame : encodeFrame(frame));
   }
 
   #onPost(message: FromConsensus): void {
@@ -270,7 +270,7 @@ export class Group {
     )
       return false;
     const bytes = payload.slice();
-    setImmediate(() => isLinked(target, from) && target.events?.frame(from.peer, bytes));
+    setImmediate(() => isLinked(target, from) && target.events?.onFrame(from.peer, bytes));
     return true;
   }
 
@@ -283,7 +283,7 @@ export class Group {
     this.fetches.push({ by: by.peer.nodeId, fromChunk: request.fromChunk });
     const source = this.peers.find((peer) => peer.peer.peerId === from);
     let sent = 0;
-    for await (const chunk of source?.events?.checkpoint(by.peer.nodeId, request) ?? []) {
+    for await (const chunk of source?.events?.onCheckpointRequest(by.peer.nodeId, request) ?? []) {
       if (this.cut.has(`${from}>${by.peer.peerId}`)) throw new RoostError({ kind: "unavailable", reason: "cut" });
       if (this.breakAfter !== null && sent++ >= this.breakAfter) throw new RoostError({ kind: "unavailable", reason: "broken" });
       yield chunk;
@@ -293,7 +293,7 @@ export class Group {
   /** Its process ends, and the others are told what their links find: nobody listens there. */
   async kill(peer: GroupPeer): Promise<void> {
     await peer.driver.stop();
-    for (const other of this.peers) if (other !== peer) other.events?.gone(peer.peer);
+    for (const other of this.peers) if (other !== peer) other.events?.onGone(peer.peer);
   }
 
   isolate(peer: GroupPeer, isolated: boolean): void {

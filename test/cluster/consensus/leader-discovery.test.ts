@@ -1,11 +1,11 @@
 /** Which nodes a peer that has lost its leader accepts as voters, and what it learns from their hints. */
 import t from "tap";
 import { silentLogger } from "../../../src/base/log.ts";
-import type { Hint, VoterProof } from "../../../src/cluster/consensus/follow-frames.ts";
+import type { LeaderHint, VoterProof } from "../../../src/cluster/consensus/follow-frames.ts";
 import { LeaderDiscovery } from "../../../src/cluster/consensus/leader-discovery.ts";
 import { VoterTrust, voterStatement } from "../../../src/cluster/consensus/voter-trust.ts";
-import { NO_MEMBERSHIP } from "../../../src/model/membership.ts";
-import { message } from "../../../src/raft/core/message.ts";
+import { EMPTY_MEMBERSHIP } from "../../../src/model/membership.ts";
+import { newMessage } from "../../../src/raft/core/message.ts";
 import { type Message, NONE } from "../../../src/raft/core/types.ts";
 import type { Peer } from "../../../src/raft/transport/links.ts";
 
@@ -19,7 +19,7 @@ class AbsentPeer {
   readonly outAt: number[] = [];
   readonly warnings: string[] = [];
   readonly applying = {
-    membership: { ...NO_MEMBERSHIP, voters: [1, 2, 3], learners: [LEARNER] },
+    membership: { ...EMPTY_MEMBERSHIP, voters: [1, 2, 3], learners: [LEARNER] },
     appliedIndex: 325,
     handed: { index: 325, term: 5 },
   };
@@ -31,7 +31,7 @@ class AbsentPeer {
     generation: 2,
     applying: this.applying,
     isSignedByCa: (text, signature) => signature === `signed ${text}`,
-    meet: (peers) => void this.met.push(...peers.map(({ peerId }) => peerId)),
+    addDiscovered: (peers) => void this.met.push(...peers.map(({ peerId }) => peerId)),
   });
   readonly #discovery = new LeaderDiscovery({
     peerId: 3,
@@ -40,30 +40,30 @@ class AbsentPeer {
     applying: this.applying,
     trust: this.#trust,
     peers: () => [1, 2, 3].map(peerOf),
-    ask: () => {},
+    query: () => {},
     learnCommitted: () => {},
-    out: (index) => void this.outAt.push(index),
+    onRemoved: (index) => void this.outAt.push(index),
   });
 
   constructor() {
-    this.#discovery.look(NONE, null);
+    this.#discovery.tick(NONE, null);
     this.nowMs += 3_600_000;
   }
 
   accepts(from: number, type: Message["type"] = "append"): boolean {
-    return this.#discovery.accepts(peerOf(from), message(type, 3, from));
+    return this.#discovery.accepts(peerOf(from), newMessage(type, 3, from));
   }
 
   /** Delivers a hint that says that 5 and 6 vote, 5 leads and 8 is a learner. */
   hint(from: number, index: number, proof?: VoterProof): void {
-    const hint: Hint = {
+    const hint: LeaderHint = {
       leader: peerOf(5),
       term: 6,
       heardAgoMs: 0,
       refusal: null,
       committed: { index, term: 6 },
       changedAt: null,
-      membership: { ...NO_MEMBERSHIP, voters: [5, 6], learners: [8] },
+      membership: { ...EMPTY_MEMBERSHIP, voters: [5, 6], learners: [8] },
       voters: [peerOf(6)],
       ...(proof === undefined ? {} : { proof }),
     };

@@ -78,7 +78,7 @@ t.test("a follower whose links are refused, though the leader lives, disturbs no
   const { term } = leader.status!;
   for (let i = 0; i < 5; i++) {
     await until(() => misled.status?.leaderPeerId === leader.peer.peerId, "it follows");
-    misled.events!.gone(leader.peer);
+    misled.events!.onGone(leader.peer);
     await until(
       () => misled.posted.some((post) => post.kind === "status" && post.status.leaderPeerId === 0),
       "it believes what it was told",

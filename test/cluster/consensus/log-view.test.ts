@@ -2,7 +2,7 @@
 import t from "tap";
 import type { CheckpointSource } from "../../../src/cluster/consensus/checkpoint-source.ts";
 import { LogView } from "../../../src/cluster/consensus/log-view.ts";
-import { NO_MEMBERSHIP } from "../../../src/model/membership.ts";
+import { EMPTY_MEMBERSHIP } from "../../../src/model/membership.ts";
 import { MemoryLog } from "../../../src/raft/storage/memory.ts";
 import type { LevelLog } from "../../../src/raft/storage/level.ts";
 
@@ -19,16 +19,16 @@ t.test("what gathered while a checkpoint was held is cut in parts, each of which
   });
   let held: number | null = 3;
   let asked = 0;
-  const position = { index: 100, term: 1, membership: NO_MEMBERSHIP };
+  const position = { index: 100, term: 1, membership: EMPTY_MEMBERSHIP };
   const view = new LogView(raftLog as unknown as LevelLog, position, {
-    source: { heldIndex: () => held } as unknown as CheckpointSource,
+    source: { retainedIndex: () => held } as unknown as CheckpointSource,
     post: () => void asked++,
     limits: { maxEntries: 20, keepEntries: 5, maxBytes: 1_000, keepBytes: 1, holdBytes: 1_000, cutEntries: 30 },
   });
   const look = async (): Promise<void> => {
     const before = asked;
-    view.keepShort(100);
-    if (asked > before) await view.cut(position, position.index);
+    view.maybeCompact(100);
+    if (asked > before) await view.compact(position, position.index);
   };
   await look();
   t.same(cuts, [3], "up to the checkpoint that somebody is being given");
@@ -45,14 +45,14 @@ t.test("what gathered while a checkpoint was held is cut in parts, each of which
 t.test("what the core has not heard to be applied stays: it reads it before it campaigns", async (t) => {
   const log = Object.assign(new MemoryLog(), { saveCheckpoint: async () => {} });
   log.append(Array.from({ length: 100 }, (_, i) => ({ index: i + 1, term: 1, kind: "normal" as const, data: new Uint8Array(1) })));
-  const position = { index: 100, term: 1, membership: NO_MEMBERSHIP };
+  const position = { index: 100, term: 1, membership: EMPTY_MEMBERSHIP };
   const view = new LogView(log as unknown as LevelLog, position, {
-    source: { heldIndex: () => null } as unknown as CheckpointSource,
+    source: { retainedIndex: () => null } as unknown as CheckpointSource,
     post: () => {},
     limits: { maxEntries: 20, keepEntries: 5, maxBytes: 1_000, keepBytes: 1, holdBytes: 1_000, cutEntries: 1_000 },
   });
-  await view.cut(position, 40);
+  await view.compact(position, 40);
   t.equal(log.firstIndex(), 41);
-  await view.cut(position, 100);
+  await view.compact(position, 100);
   t.equal(log.firstIndex(), 100);
 });

@@ -1,15 +1,15 @@
 /** Appends that nobody waits for: news of commits, and entries for voters that no majority needs. */
 import t from "tap";
-import { Lifetime } from "../../../src/cluster/consensus/effects.ts";
+import { TimerGroup } from "../../../src/cluster/consensus/effects.ts";
 import { Outbox } from "../../../src/cluster/consensus/outbox.ts";
-import { message } from "../../../src/raft/core/message.ts";
+import { newMessage } from "../../../src/raft/core/message.ts";
 import type { Message } from "../../../src/raft/core/types.ts";
 import { ManualClock } from "../../support/manual-clock.ts";
 
 /** A leader's log, sent to the peers 2 and 3 as the core does; `sent` has "peer: entries after index, commit". */
 class Leader {
   readonly clock = new ManualClock();
-  readonly lifetime = new Lifetime(this.clock);
+  readonly lifetime = new TimerGroup(this.clock);
   readonly sent: string[] = [];
   readonly outbox: Outbox;
   lastIndex = 10;
@@ -21,13 +21,13 @@ class Leader {
     this.outbox = new Outbox({
       lifetime: this.lifetime,
       nowMs: () => this.clock.monotonicMs(),
-      without: () => this.slow,
+      laggingPeers: () => this.slow,
       send: ({ to, index, entries, commit }) => void this.sent.push(`${to}: ${entries.length} after ${index}, ${commit}`),
     });
   }
 
   append(to: number, entries = 0, { index = this.lastIndex, bytes = 1, term = 1 } = {}): void {
-    const m: Message = message("append", to, 1);
+    const m: Message = newMessage("append", to, 1);
     m.term = term;
     m.index = index;
     m.commit = this.committed;
@@ -49,7 +49,7 @@ class Leader {
   /** All that was written, and both are told. */
   commit(): void {
     this.committed = this.lastIndex;
-    this.outbox.committed(this.committed);
+    this.outbox.onCommit(this.committed);
     for (const to of [2, 3]) this.append(to);
   }
 
@@ -72,7 +72,7 @@ function sparing(): Leader {
 t.test("a lone write and the news of its commit leave at once", (t) => {
   const leader = new Leader();
   leader.write();
-  leader.clock.pass(2);
+  leader.clock.advance(2);
   leader.commit();
   t.same(leader.left(), ["2: 1 after 10, 10", "3: 1 after 10, 10", "2: 0 after 11, 11", "3: 0 after 11, 11"]);
   t.end();
@@ -88,9 +88,9 @@ t.test("later news go with the next entries, or by themselves after 50 ms", (t) 
   t.same(leader.left(), []);
   leader.append(2, 1);
   t.same(leader.left(), ["2: 1 after 12, 12"]);
-  leader.clock.pass(49);
+  leader.clock.advance(49);
   t.same(leader.left(), []);
-  leader.clock.pass(1);
+  leader.clock.advance(1);
   t.same(leader.left(), ["3: 0 after 12, 12"]);
   t.end();
 });
@@ -99,14 +99,14 @@ t.test("a voter that no majority needs gets a stream of entries in one append ev
   const leader = sparing();
   for (let i = 0; i < 5; i++) {
     leader.write();
-    leader.clock.pass(2);
+    leader.clock.advance(2);
     leader.commit();
   }
   t.same(
     leader.left(),
     [0, 1, 2, 3, 4].map((i) => `2: 1 after ${11 + i}, ${11 + i}`),
   );
-  leader.clock.pass(40);
+  leader.clock.advance(40);
   t.same(leader.left(), ["2: 0 after 16, 16", "3: 5 after 11, 16"]);
   t.end();
 });
@@ -114,9 +114,9 @@ t.test("a voter that no majority needs gets a stream of entries in one append ev
 t.test("entries that are not committed in time leave for all, and the next commit tells who is quick now", (t) => {
   const leader = sparing();
   leader.write();
-  leader.clock.pass(9);
+  leader.clock.advance(9);
   t.same(leader.left(), ["2: 1 after 11, 11"]);
-  leader.clock.pass(1);
+  leader.clock.advance(1);
   t.same(leader.left(), ["3: 1 after 11, 11"]);
   leader.slow = [2];
   leader.commit();
@@ -133,9 +133,9 @@ t.test("who is quick is asked anew after a second", (t) => {
   const leader = sparing();
   for (let ms = 0; ms < 1_000; ms += 10) {
     leader.write();
-    leader.clock.pass(1);
+    leader.clock.advance(1);
     leader.commit();
-    leader.clock.pass(9);
+    leader.clock.advance(9);
   }
   leader.slow = [2];
   leader.write();
@@ -165,13 +165,13 @@ t.test("nothing waits while another node asks, and what waited goes at once", (t
   leader.write();
   leader.commit();
   leader.left();
-  leader.outbox.asked();
+  leader.outbox.markUrgent();
   t.same(leader.left(), ["2: 0 after 12, 12", "3: 1 after 11, 12"]);
-  leader.clock.pass(49);
+  leader.clock.advance(49);
   leader.write();
   leader.commit();
   t.same(leader.left().length, 4);
-  leader.clock.pass(1);
+  leader.clock.advance(1);
   leader.write();
   t.same(leader.left(), ["2: 1 after 13, 13"]);
   t.end();
@@ -185,7 +185,7 @@ t.test("an append that begins elsewhere, or is of another term, comes after what
   t.same(leader.left(), ["3: 1 after 11, 11"]);
   leader.append(3, 1, { index: 6, term: 2 });
   t.same(leader.left(), ["3: 1 after 5, 11"]);
-  leader.clock.pass(10);
+  leader.clock.advance(10);
   t.same(leader.left(), ["3: 1 after 6, 11"]);
   t.end();
 });
@@ -194,8 +194,8 @@ t.test("a room that is over sends nothing", (t) => {
   const leader = sparing();
   leader.write();
   leader.left();
-  leader.lifetime.end();
-  leader.clock.pass(100);
+  leader.lifetime.stop();
+  leader.clock.advance(100);
   t.same(leader.left(), []);
   t.end();
 });

@@ -4,7 +4,7 @@ import { once } from "node:events";
 import t from "tap";
 import { consensusPort, mainPort } from "../../../src/cluster/consensus/port.ts";
 import type { CommittedEntry, FromConsensus, ToConsensus } from "../../../src/cluster/consensus/protocol.ts";
-import { firstMembership } from "../../../src/model/membership.ts";
+import { initialMembership } from "../../../src/model/membership.ts";
 
 function channel(test: Pick<typeof t, "teardown">): {
   main: ReturnType<typeof consensusPort>;
@@ -25,7 +25,7 @@ t.test("committed entries arrive whole and in order", async (t) => {
     { index: 7, term: 2, data: slab.subarray(10, 20), membership: null },
     { index: 8, term: 3, data: null, membership: null },
     { index: 9, term: 3, data: new Uint8Array(0), membership: null },
-    { index: 10, term: 3, data: null, membership: firstMembership(4) },
+    { index: 10, term: 3, data: null, membership: initialMembership(4) },
     { index: 11, term: 3, data: slab.subarray(99), membership: null },
   ];
   const leaderHeard = new SharedArrayBuffer(8);

@@ -1,14 +1,14 @@
 import t from "tap";
-import { Rounds } from "../../../src/cluster/consensus/rounds.ts";
+import { QuorumRounds } from "../../../src/cluster/consensus/rounds.ts";
 import { faultOf } from "../../state/log.ts";
 
 /** Rounds whose contexts are kept, as Raft would get them. */
 function setUp(salt = 7) {
   const begun: Uint8Array[] = [];
   const ended: string[] = [];
-  const rounds = new Rounds((context) => void begun.push(context), salt);
+  const rounds = new QuorumRounds((context) => void begun.push(context), salt);
   const join = (name: string, nowMs = 0): void => rounds.join(nowMs, (index) => void ended.push(`${name}@${index}`));
-  const confirm = (at: number, index: number, nowMs = 0): void => rounds.confirmed(nowMs, begun[at]!, index);
+  const confirm = (at: number, index: number, nowMs = 0): void => rounds.onConfirmed(nowMs, begun[at]!, index);
   return { rounds, begun, ended, join, confirm };
 }
 
@@ -37,9 +37,9 @@ t.test("an answer counts once, and for its own round only", (t) => {
   confirm(0, 10);
   join("b");
   confirm(0, 10);
-  rounds.confirmed(0, new Uint8Array(8), 11);
-  rounds.confirmed(0, new Uint8Array(3), 11);
-  rounds.confirmed(0, new Uint8Array(), 11);
+  rounds.onConfirmed(0, new Uint8Array(8), 11);
+  rounds.onConfirmed(0, new Uint8Array(3), 11);
+  rounds.onConfirmed(0, new Uint8Array(), 11);
   t.same(ended, ["a@10"]);
   confirm(1, 12);
   confirm(1, 12);
@@ -86,7 +86,7 @@ t.test("after a restart an answer to what was asked before is not taken", (t) =>
   before.join("a");
   const after = setUp(8);
   after.join("b");
-  after.rounds.confirmed(0, before.begun[0]!, 10);
+  after.rounds.onConfirmed(0, before.begun[0]!, 10);
   t.same(after.ended, []);
   t.end();
 });

@@ -1,28 +1,28 @@
 /** In which order Raft's writes reach the disk, and when others hear of them. */
 import t from "tap";
-import { DiskWatch } from "../../../src/cluster/consensus/disk-watch.ts";
-import { Writing } from "../../../src/cluster/consensus/writing.ts";
-import { message } from "../../../src/raft/core/message.ts";
-import { NO_MEMBERSHIP } from "../../../src/model/membership.ts";
+import { DiskMonitor } from "../../../src/cluster/consensus/disk-watch.ts";
+import { LogWriter } from "../../../src/cluster/consensus/writing.ts";
+import { newMessage } from "../../../src/raft/core/message.ts";
+import { EMPTY_MEMBERSHIP } from "../../../src/model/membership.ts";
 
 t.test(
   "a checkpoint is recorded, and promised, only once the state has it: else a crash leaves a log that begins after the state",
   async (t) => {
     const done: string[] = [];
     let installed = (): void => {};
-    const writing = new Writing({
+    const writing = new LogWriter({
       raftLog: {
-        initialState: () => ({ hardState: { term: 1, vote: 0, commit: 0 }, confState: NO_MEMBERSHIP }),
+        initialState: () => ({ hardState: { term: 1, vote: 0, commit: 0 }, confState: EMPTY_MEMBERSHIP }),
         append: async ({ checkpoint }) => void done.push(checkpoint === null ? "entries" : "checkpoint"),
       },
-      disk: new DiskWatch(() => 0, 1_000),
+      disk: new DiskMonitor(() => 0, 1_000),
       install: () => new Promise((resolve) => (installed = resolve)),
-      written: () => void done.push("promised"),
-      failed: (thrown) => t.fail(String(thrown)),
-      over: () => false,
+      onWritten: () => void done.push("promised"),
+      onError: (thrown) => t.fail(String(thrown)),
+      isStopped: () => false,
     });
-    const append = message("storage-append", 0, 1);
-    writing.add({ ...append, checkpoint: { index: 9, term: 1, confState: NO_MEMBERSHIP, data: new Uint8Array(0) } }, true);
+    const append = newMessage("storage-append", 0, 1);
+    writing.add({ ...append, checkpoint: { index: 9, term: 1, confState: EMPTY_MEMBERSHIP, data: new Uint8Array(0) } }, true);
     writing.add(append, true);
     await new Promise(setImmediate);
     t.same(done, []);

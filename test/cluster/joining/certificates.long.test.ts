@@ -6,9 +6,9 @@ import { connect as connectTls } from "node:tls";
 import t from "tap";
 import { newSecret } from "../../../src/base/ids.ts";
 import { parseAddress } from "../../../src/base/host-port.ts";
-import { type Ca, chainOf, createKeyAndRequest, issue } from "../../../src/cluster/joining/certificates.ts";
+import { type Ca, buildChain, createKeyAndRequest, issueCertificate } from "../../../src/cluster/joining/certificates.ts";
 import { type Identity, saveIdentity } from "../../../src/cluster/joining/identity.ts";
-import { caOf } from "../../support/ca-of.ts";
+import { readClusterCa } from "../../support/ca-of.ts";
 import { type Host, Hosts } from "../../support/hosts.ts";
 
 const LIFE_MS = 20_000;
@@ -61,8 +61,8 @@ async function shorten(host: Host, ca: Ca): Promise<void> {
   const identity = await identityOf(host);
   const { keyPem, requestPem } = await createKeyAndRequest();
   const subject = { kind: "node", nodeId: identity.nodeId } as const;
-  const leaf = await issue(ca, requestPem, { subject, nowMs: Date.now(), ttlMs: 2 * LIFE_MS, serial: newSecret(16) });
-  await saveIdentity(host.data, { ...identity, tls: { ca: ca.certificatePem, cert: chainOf(leaf, ca.certificatePem), key: keyPem } });
+  const leaf = await issueCertificate(ca, requestPem, { subject, nowMs: Date.now(), ttlMs: 2 * LIFE_MS, serial: newSecret(16) });
+  await saveIdentity(host.data, { ...identity, tls: { ca: ca.certificatePem, cert: buildChain(leaf, ca.certificatePem), key: keyPem } });
 }
 
 t.test("certificates of twenty seconds", async (t) => {
@@ -77,7 +77,7 @@ t.test("certificates of twenty seconds", async (t) => {
   await n1.must("settings", "set", "node.certificateMs", `${LIFE_MS}`);
   // The first ones are good for a year: others in their place, as if that were nearly over.
   await Promise.all(hosts.all.map((host) => host.kill()));
-  const ca = await caOf(n1);
+  const ca = await readClusterCa(n1);
   await Promise.all(
     hosts.all.map(async (host) => {
       await shorten(host, ca);

@@ -2,8 +2,8 @@ import { once } from "node:events";
 import type { AddressInfo } from "node:net";
 import { createServer } from "node:tls";
 import t from "tap";
-import { createCa, createKeyAndRequest, issue, NODE_TTL_MS } from "../../../src/cluster/joining/certificates.ts";
-import { refuseCopy } from "../../../src/cluster/joining/copied.ts";
+import { createCa, createKeyAndRequest, issueCertificate, NODE_TTL_MS } from "../../../src/cluster/joining/certificates.ts";
+import { requireNotCloned } from "../../../src/cluster/joining/copied.ts";
 import type { Identity } from "../../../src/cluster/joining/identity.ts";
 
 await t.test("a copy of a node's data folder is refused while that node runs on another host", async (t) => {
@@ -12,7 +12,7 @@ await t.test("a copy of a node's data folder is refused while that node runs on 
   const tlsOf = async (nodeId: string): Promise<Identity["tls"]> => {
     const { keyPem, requestPem } = await createKeyAndRequest();
     const subject = { kind: "node", nodeId } as const;
-    const cert = await issue(ca, requestPem, { subject, nowMs, ttlMs: NODE_TTL_MS, serial: new Uint8Array([2]) });
+    const cert = await issueCertificate(ca, requestPem, { subject, nowMs, ttlMs: NODE_TTL_MS, serial: new Uint8Array([2]) });
     return { ca: ca.certificatePem, cert, key: keyPem };
   };
   // As on another host: answers, and is no address of any interface here.
@@ -24,12 +24,12 @@ await t.test("a copy of a node's data folder is refused while that node runs on 
   const { port } = server.address() as AddressInfo;
   const identity = { name: "n3", nodeId: "n3", apiAddress: `${host}:${port}`, tls } as Identity;
 
-  await t.rejects(refuseCopy(identity, "/data"), {
+  await t.rejects(requireNotCloned(identity, "/data"), {
     message: `node n3 runs on another host, at ${host}:${port}: /data is a copy of its data folder`,
   });
-  await refuseCopy({ ...identity, nodeId: "n4", tls: await tlsOf("n4") }, "/data");
+  await requireNotCloned({ ...identity, nodeId: "n4", tls: await tlsOf("n4") }, "/data");
   t.pass("another node has that address by now");
   server.close();
-  await refuseCopy(identity, "/data");
+  await requireNotCloned(identity, "/data");
   t.pass("nobody is there: it moved");
 });

@@ -9,32 +9,32 @@ import { newKeyPair } from "../../../src/base/sealed.ts";
 import type { TlsIdentity } from "../../../src/base/rpc/rpc.ts";
 import {
   type Ca,
-  chainOf,
+  buildChain,
   createCa,
   createKeyAndRequest,
   fingerprint,
   fingerprints,
-  issue,
-  issuerOf,
+  issueCertificate,
+  issuerFingerprint,
 } from "../../../src/cluster/joining/certificates.ts";
-import { foundCluster } from "../../../src/cluster/joining/found.ts";
+import { bootstrapCluster } from "../../../src/cluster/joining/found.ts";
 import { loadIdentity, saveIdentity } from "../../../src/cluster/joining/identity.ts";
-import { OwnCertificate } from "../../../src/cluster/joining/own-certificate.ts";
+import { NodeCertificate } from "../../../src/cluster/joining/own-certificate.ts";
 import { testCluster } from "../../support/api.ts";
 
 t.test("both CAs are trusted until the end, and users see the old certificate until then", async (t) => {
   const data = await mkdtemp(join(tmpdir(), "roost-own-"));
   t.teardown(() => rm(data, { recursive: true, force: true }));
   const config = resolveConfig({ env: {}, flags: { data, name: "n1", listen: "127.0.0.1:7710" } }).values;
-  const identity = await foundCluster(config, null, Date.now(), { keyOf: () => Promise.resolve(newKeyPair()) });
+  const identity = await bootstrapCluster(config, null, Date.now(), { keyOf: () => Promise.resolve(newKeyPair()) });
   await saveIdentity(data, identity);
   const signedBy = async (ca: Ca): Promise<TlsIdentity> => {
     const { keyPem, requestPem } = await createKeyAndRequest();
     const subject = { kind: "node" as const, nodeId: identity.nodeId };
-    const cert = await issue(ca, requestPem, { subject, nowMs: Date.now(), ttlMs: 3_600_000, serial: newSecret(16) });
-    return { ca: ca.certificatePem, cert: chainOf(cert, ca.certificatePem), key: keyPem };
+    const cert = await issueCertificate(ca, requestPem, { subject, nowMs: Date.now(), ttlMs: 3_600_000, serial: newSecret(16) });
+    return { ca: ca.certificatePem, cert: buildChain(cert, ca.certificatePem), key: keyPem };
   };
-  const own = new OwnCertificate(data, identity);
+  const own = new NodeCertificate(data, identity);
   const old = identity.tls.ca;
   const next = await createCa({ clusterId: identity.clusterId, nowMs: Date.now(), serial: newSecret(16) });
   const [oldMark, nextMark] = [fingerprint(old), fingerprint(next.certificatePem)];
@@ -44,11 +44,11 @@ t.test("both CAs are trusted until the end, and users see the old certificate un
   t.same(fingerprints(own.tls.ca), [oldMark, nextMark]);
   const issuing = { ...before, caCertificate: next.certificatePem, formerCa: old };
   await own.replace(await signedBy(next), issuing);
-  t.same([issuerOf(own.tls), issuerOf(own.shown)], [nextMark, oldMark]);
-  const again = new OwnCertificate(data, (await loadIdentity(data))!);
-  t.same([issuerOf(again.tls), issuerOf(again.shown)], [nextMark, oldMark], "after a restart, too");
+  t.same([issuerFingerprint(own.tls), issuerFingerprint(own.served)], [nextMark, oldMark]);
+  const again = new NodeCertificate(data, (await loadIdentity(data))!);
+  t.same([issuerFingerprint(again.tls), issuerFingerprint(again.served)], [nextMark, oldMark], "after a restart, too");
   await own.replace(null, before);
   t.ok(fingerprints(own.tls.ca).includes(nextMark), "a state that is behind takes away no CA that the node needs to hear more");
   await own.replace(null, { ...before, caCertificate: next.certificatePem });
-  t.same([fingerprints(own.tls.ca), issuerOf(own.shown)], [[nextMark], nextMark]);
+  t.same([fingerprints(own.tls.ca), issuerFingerprint(own.served)], [[nextMark], nextMark]);
 });

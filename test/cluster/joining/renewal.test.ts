@@ -8,14 +8,14 @@ import t from "tap";
 import { resolveConfig } from "../../../src/base/config.ts";
 import { newSecret } from "../../../src/base/ids.ts";
 import { silentLogger } from "../../../src/base/log.ts";
-import { nodeOfCertificate } from "../../../src/base/rpc/node-certificate.ts";
+import { certificateNodeId } from "../../../src/base/rpc/node-certificate.ts";
 import type { TlsIdentity } from "../../../src/base/rpc/rpc.ts";
 import { expiresAtMs } from "../../../src/cluster/joining/certificates.ts";
 import { newKeyPair } from "../../../src/base/sealed.ts";
 import { Vault } from "../../../src/cluster/secrets/vault.ts";
-import { foundCluster } from "../../../src/cluster/joining/found.ts";
-import { changeIdentity, loadIdentity, saveIdentity } from "../../../src/cluster/joining/identity.ts";
-import { certificateFindings, Renewal, renewAtMs } from "../../../src/cluster/joining/renewal.ts";
+import { bootstrapCluster } from "../../../src/cluster/joining/found.ts";
+import { updateIdentity, loadIdentity, saveIdentity } from "../../../src/cluster/joining/identity.ts";
+import { certificateFindings, CertificateRenewer, renewAtMs } from "../../../src/cluster/joining/renewal.ts";
 import { nodeInfo, testCluster } from "../../support/api.ts";
 import { ManualClock } from "../../support/manual-clock.ts";
 
@@ -38,12 +38,12 @@ async function renewing(t: { teardown: (end: () => void) => void }) {
   /** A look is over when it has asked for the next. */
   let waits = false;
   const disk = { full: false };
-  const renewal = new Renewal({
+  const renewal = new CertificateRenewer({
     nodeId,
     store,
     vault: new Vault(nodeId, newKeyPair()),
     identity: () => tls,
-    take: (renewed) => {
+    install: (renewed) => {
       tries++;
       if (disk.full) return Promise.reject(new Error("no space left"));
       taken.push((tls = renewed));
@@ -72,7 +72,7 @@ async function renewing(t: { teardown: (end: () => void) => void }) {
   /** An hour at the most between two looks. */
   const pass = async (ms: number): Promise<void> => {
     for (let left = ms; left > 0; left -= 3_600_000) {
-      clock.pass(Math.min(left, 3_600_000));
+      clock.advance(Math.min(left, 3_600_000));
       await looked();
     }
   };
@@ -108,7 +108,7 @@ t.test("once it is due, and not before; the new one is this node's, with a new k
   await pass(3 * 3_600_000);
   t.equal(taken.length, 1);
   const { ca, cert, key } = taken[0]!;
-  t.equal(nodeOfCertificate(new X509Certificate(cert), ca), nodeId);
+  t.equal(certificateNodeId(new X509Certificate(cert), ca), nodeId);
   t.ok(new X509Certificate(cert).checkPrivateKey(createPrivateKey(key)));
   t.not(key, before.key);
   t.match(new X509Certificate(cert).subjectAltName, /DNS:roost, .*IP Address:10\.0\.0\.1, DNS:n1/);
@@ -188,14 +188,14 @@ t.test("kill -9 at any moment leaves a whole pair", async (t) => {
   const data = await mkdtemp(join(tmpdir(), "roost-renewal-"));
   t.teardown(() => rm(data, { recursive: true, force: true }));
   const { values } = resolveConfig({ env: {}, flags: { data, name: "n1" } });
-  const pairs = await Promise.all([1, 2, 3].map(() => foundCluster(values, null, Date.now(), KEYS)));
+  const pairs = await Promise.all([1, 2, 3].map(() => bootstrapCluster(values, null, Date.now(), KEYS)));
   await saveIdentity(data, pairs[0]!);
   // Writes one pair after the other until it is killed.
   const program = `
-    import { changeIdentity } from ${JSON.stringify(join(import.meta.dirname, "../../../src/cluster/joining/identity.ts"))};
+    import { updateIdentity } from ${JSON.stringify(join(import.meta.dirname, "../../../src/cluster/joining/identity.ts"))};
     const pairs = ${JSON.stringify(pairs.map(({ tls }) => tls))};
     for (let i = 0; ; i++) {
-      await changeIdentity(${JSON.stringify(data)}, { tls: pairs[i % 3] });
+      await updateIdentity(${JSON.stringify(data)}, { tls: pairs[i % 3] });
       if (i === 0) process.stdout.write("writes");
     }`;
   const seen = new Set<string>();
@@ -213,6 +213,6 @@ t.test("kill -9 at any moment leaves a whole pair", async (t) => {
     seen.add(key);
   }
   t.ok(seen.size > 1, `${seen.size} of the pairs were met`);
-  await changeIdentity(data, { joining: null });
+  await updateIdentity(data, { joining: null });
   t.match(await loadIdentity(data), { nodeId: pairs[0]!.nodeId, joining: null }, "and the next write goes through");
 });

@@ -5,12 +5,12 @@ import { join } from "node:path";
 import { Level } from "level";
 import t from "tap";
 import { seededRandom } from "../../../src/base/random.ts";
-import type { FrozenState } from "../../../src/cluster/persistence/frozen-state.ts";
+import type { StateSnapshot } from "../../../src/cluster/persistence/frozen-state.ts";
 import { StateDb } from "../../../src/cluster/persistence/state-db.ts";
-import { firstMembership } from "../../../src/model/membership.ts";
+import { initialMembership } from "../../../src/model/membership.ts";
 import { checkpointInbox, readCheckpointFile } from "../../../src/raft/transport/checkpoint-file.ts";
 import { apply } from "../../../src/state/apply.ts";
-import { decodeCheckpointHead, decodeCheckpointRows, decodeEnvelope } from "../../../src/state/codec.ts";
+import { decodeCheckpointHeader, decodeCheckpointRows, decodeEnvelope } from "../../../src/state/codec.ts";
 import { type Position, type RowChange, State } from "../../../src/state/state.ts";
 import { checkpointText, CommandLog } from "../../state/log.ts";
 
@@ -21,7 +21,7 @@ const root = await mkdtemp(join(tmpdir(), "roost-frozen-"));
 t.teardown(() => rm(root, { recursive: true, force: true }));
 let folders = 0;
 const folder = (): string => join(root, `${++folders}`);
-const at = (index: number): Position => ({ index, term: 1, membership: firstMembership(1) });
+const at = (index: number): Position => ({ index, term: 1, membership: initialMembership(1) });
 
 /** So many tokens of about 2 KiB: several chunks. */
 function longLog(tokens: number): CommandLog {
@@ -68,9 +68,9 @@ t.test(
     const again = await StateDb.open(path);
     await again.load();
     const read = async (): Promise<number | string> => {
-      let frozen: FrozenState | null = null;
+      let frozen: StateSnapshot | null = null;
       try {
-        frozen = await again.freeze();
+        frozen = await again.snapshot();
         let rows = 0;
         for (let number = 1, chunk = await frozen.chunk(0); chunk !== null; number++) {
           chunk = await frozen.chunk(number);
@@ -108,7 +108,7 @@ t.test(
 t.test("what was frozen is read as it was, whatever is written meanwhile, and any chunk again", async (t) => {
   const log = longLog(400);
   const { db, state } = await opened(log);
-  const frozen = await db.freeze();
+  const frozen = await db.snapshot();
   const text = checkpointText(log.state);
   const index = log.state.index;
 
@@ -123,7 +123,7 @@ t.test("what was frozen is read as it was, whatever is written meanwhile, and an
     await db.sync(at(log.state.index));
   }
   t.ok(chunks.length >= 4, `${chunks.length} chunks`);
-  t.same(decodeCheckpointHead(chunks[0]!), at(index));
+  t.same(decodeCheckpointHeader(chunks[0]!), at(index));
   const rebuilt = new State();
   for (const chunk of chunks.slice(1)) for (const row of decodeCheckpointRows(chunk)) rebuilt.write(row);
   rebuilt.index = index;
@@ -147,7 +147,7 @@ t.test("a row that is not what was written does not spread", async (t) => {
   await raw.put("a!14!t1", row);
   await raw.close();
   const again = await StateDb.open(path);
-  const frozen = await again.freeze();
+  const frozen = await again.snapshot();
   await frozen.chunk(0);
   t.match(await frozen.chunk(1).catch((error: unknown) => error), {
     fault: { kind: "damaged" },
@@ -161,7 +161,7 @@ t.test("a row that is not what was written does not spread", async (t) => {
 t.test("received, broken off, gone on with after a restart, taken over", async (t) => {
   const log = longLog(600);
   const { db } = await opened(log);
-  const frozen = await db.freeze();
+  const frozen = await db.snapshot();
   const inboxPath = folder();
   let partial = await checkpointInbox(inboxPath).open("one");
   for (let number = 0; ; number++) {
@@ -207,7 +207,7 @@ t.test("received, broken off, gone on with after a restart, taken over", async (
 
 t.test("a checkpoint's file with any bit changed, or cut anywhere, is refused", async (t) => {
   const { db } = await opened(longLog(3));
-  const frozen = await db.freeze();
+  const frozen = await db.snapshot();
   const inboxPath = folder();
   const partial = await checkpointInbox(inboxPath).open("c");
   for (let number = 0; ; number++) {

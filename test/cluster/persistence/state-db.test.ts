@@ -6,12 +6,12 @@ import { Level } from "level";
 import t, { type Test } from "tap";
 import { systemClock } from "../../../src/base/clock.ts";
 import { encodeValue } from "../../../src/base/values.ts";
-import { journalsOf } from "../../../src/base/level.ts";
-import { type Operation, overLevel, type StateDatabase } from "../../../src/cluster/persistence/state-database.ts";
+import { listJournals } from "../../../src/base/level.ts";
+import { type Operation, wrapLevelDb, type StateDatabase } from "../../../src/cluster/persistence/state-database.ts";
 import { StateDb } from "../../../src/cluster/persistence/state-db.ts";
-import { seal } from "../../../src/cluster/persistence/state-rows.ts";
-import { rowsTakenOver } from "../../../src/cluster/persistence/taking-over.ts";
-import { firstMembership } from "../../../src/model/membership.ts";
+import { addChecksum } from "../../../src/cluster/persistence/state-rows.ts";
+import { loadCheckpointRows } from "../../../src/cluster/persistence/taking-over.ts";
+import { initialMembership } from "../../../src/model/membership.ts";
 import { apply } from "../../../src/state/apply.ts";
 import { decodeCheckpointRows, decodeEnvelope, RowsWriter } from "../../../src/state/codec.ts";
 import { type Position, type RowChange, State } from "../../../src/state/state.ts";
@@ -21,7 +21,7 @@ const root = await mkdtemp(join(tmpdir(), "roost-state-db-"));
 t.teardown(() => rm(root, { recursive: true, force: true }));
 let folders = 0;
 const folder = (): string => join(root, `${++folders}`);
-const at = (index: number): Position => ({ index, term: 1, membership: firstMembership(1) });
+const at = (index: number): Position => ({ index, term: 1, membership: initialMembership(1) });
 const row = (index: number): RowChange => ({ table: "bench", key: `k${index}`, row: { value: new Uint8Array(index), index } });
 
 /** Applies the log's entries to a database's state in batches of a size, as a replica does. */
@@ -226,7 +226,7 @@ t.test("killed before its first checkpoint was whole, a new node begins anew", a
 });
 
 t.test("a full disk, on which such a node cannot clear away what it left, is not called damaged", async (t) => {
-  const level = overLevel(new Level(await unfinished(t), { valueEncoding: "view" }));
+  const level = wrapLevelDb(new Level(await unfinished(t), { valueEncoding: "view" }));
   const db = new StateDb({ ...level, clear: () => Promise.reject(new Error("no space left on device")) }, "state");
   t.match(await db.load().catch((error: unknown) => error), {
     fault: { kind: "unavailable", reason: /cannot write the state in state: .*no space/ },
@@ -237,7 +237,7 @@ t.test("a full disk, on which such a node cannot clear away what it left, is not
 
 t.test("a disk that cannot be read just now is not called damaged", async (t) => {
   const tooMany = Object.assign(new Error("IO error: 000005.ldb: Too many open files"), { code: "LEVEL_IO_ERROR" });
-  const level = overLevel(new Level(folder(), { valueEncoding: "view" }));
+  const level = wrapLevelDb(new Level(folder(), { valueEncoding: "view" }));
   const iterator = (): never => {
     throw tooMany;
   };
@@ -259,7 +259,7 @@ t.test("what a newer roost has written is refused, and not called damaged", asyn
   t.match(await db.load().catch((error: unknown) => error), expected(/the state in .* of level 9, was written by a newer roost/));
   await db.close();
   db = await StateDb.open(path);
-  const checkpoint = rowsTakenOver(
+  const checkpoint = loadCheckpointRows(
     (async function* () {
       const writer = new RowsWriter();
       for (const { table, key, row } of rows(9)) writer.add(table, key, encodeValue(row));
@@ -276,7 +276,7 @@ t.test("what a newer roost has written is refused, and not called damaged", asyn
 
   // No table of this program has this prefix.
   const level = new Level<string, Uint8Array>(path, { valueEncoding: "view" });
-  await level.put("a!79!x", seal("79!x", { new: true }));
+  await level.put("a!79!x", addChecksum("79!x", { new: true }));
   await level.close();
   db = await StateDb.open(path);
   t.match(await db.load().catch((error: unknown) => error), expected(/with a table/));
@@ -385,8 +385,8 @@ t.test("LevelDB leaves no journal before the end of it is synced: a power cut wo
     const level = new Level<string, Uint8Array>(path, { valueEncoding: "view" });
     await level.open();
     let isSynced = false;
-    const db = overLevel(level, async () => void (isSynced = true));
-    const journals = async (): Promise<string[]> => journalsOf(await readdir(path));
+    const db = wrapLevelDb(level, async () => void (isSynced = true));
+    const journals = async (): Promise<string[]> => listJournals(await readdir(path));
     const [first] = await journals();
     let unsynced = 0;
     for (let turn = 0; (await journals()).at(-1) === first; turn++) {
@@ -408,7 +408,7 @@ t.test("what is promised to be on the disk includes LevelDB's older journals", a
   const level = new Level<string, Uint8Array>(path, { valueEncoding: "view" });
   await level.open();
   const done: string[] = [];
-  const db = overLevel(level, async (synced) => void done.push(`sync ${synced === path}`));
+  const db = wrapLevelDb(level, async (synced) => void done.push(`sync ${synced === path}`));
   for (const sync of [false, true]) {
     const put = { type: "put" as const, key: "k", value: new Uint8Array(1) };
     const operations = function* (): Generator<Operation> {

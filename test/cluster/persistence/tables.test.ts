@@ -4,14 +4,14 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import t, { type Test } from "tap";
 import { systemClock } from "../../../src/base/clock.ts";
-import { backupOf, readBackup } from "../../../src/cluster/persistence/backup.ts";
-import { digestOf, freeze } from "../../../src/cluster/persistence/digest.ts";
+import { encodeStateBackup, readStateBackup } from "../../../src/cluster/persistence/backup.ts";
+import { computeDigests, snapshotTables } from "../../../src/cluster/persistence/digest.ts";
 import { StateDb } from "../../../src/cluster/persistence/state-db.ts";
-import { firstMembership } from "../../../src/model/membership.ts";
+import { initialMembership } from "../../../src/model/membership.ts";
 import { decodeCheckpointRows } from "../../../src/state/codec.ts";
 import { PROGRAM_LEVEL } from "../../../src/state/levels.ts";
 import { type RowChange, State } from "../../../src/state/state.ts";
-import { TABLE_NAMES, type TableName, TABLES, tablesAt } from "../../../src/state/tables.ts";
+import { TABLE_NAMES, type TableName, TABLES, tablesAtLevel } from "../../../src/state/tables.ts";
 import { CommandLog } from "../../state/log.ts";
 
 const root = await mkdtemp(join(tmpdir(), "roost-tables-"));
@@ -34,14 +34,14 @@ function full(): State {
 }
 
 const state = full();
-const position = { index: state.index, term: state.term, membership: firstMembership(1) };
+const position = { index: state.index, term: state.term, membership: initialMembership(1) };
 
 function sameTables(test: Test, copy: State, where: string): void {
   for (const table of TABLE_NAMES) test.same(textOf(copy, table), textOf(state, table), `${where}: ${table}`);
 }
 
 function textOf(of: State, table: TableName): string[] {
-  const { keys, row } = of.table(table).frozen();
+  const { keys, row } = of.table(table).snapshot();
   return keys.map((key, at) => `${key} ${JSON.stringify(row(at))}`).toSorted();
 }
 
@@ -53,13 +53,13 @@ t.test("a restart and a checkpoint have all of them", async (t) => {
   db.write([...state.rows()], position);
   await db.sync(position);
 
-  const frozen = await db.freeze();
+  const frozen = await db.snapshot();
   const received = new State();
   for (let number = 1, chunk = await frozen.chunk(0); chunk !== null; number++) {
     if (number > 1) for (const row of decodeCheckpointRows(chunk.bytes)) received.write(row);
     chunk = await frozen.chunk(number);
   }
-  received.moveTo(position);
+  received.setPosition(position);
   sameTables(t, received, "checkpoint");
   await frozen.close();
   await db.close();
@@ -72,16 +72,16 @@ t.test("a restart and a checkpoint have all of them", async (t) => {
 t.test("a backup has all of them", async (t) => {
   const path = join(root, "backup");
   const head = { clusterId: "c", name: "lab", generation: 1, level: PROGRAM_LEVEL, createdAtMs: 1, version: "1", ...position };
-  await writeFile(path, Buffer.concat([...backupOf(head, freeze(state))]));
-  sameTables(t, (await readBackup(path)).state, "backup");
+  await writeFile(path, Buffer.concat([...encodeStateBackup(head, snapshotTables(state))]));
+  sameTables(t, (await readStateBackup(path)).state, "backup");
 });
 
 t.test("a digest tells a change in any of them", async (t) => {
-  const digest = async () => (await digestOf(freeze(state), systemClock, new AbortController().signal)) ?? [];
+  const digest = async () => (await computeDigests(snapshotTables(state), systemClock, new AbortController().signal)) ?? [];
   let before = await digest();
   for (const table of TABLE_NAMES) {
     const rows = state.table(table);
-    const [first = ""] = rows.inOrder();
+    const [first = ""] = rows.orderedKeys();
     rows.write(first, null);
     const after = await digest();
     const changed = after.filter(({ hash }, i) => hash !== before[i]?.hash);
@@ -96,8 +96,8 @@ t.test("a digest tells a change in any of them", async (t) => {
 t.test("programs of level 4 name these tables in their digests, in this order", (t) => {
   const known =
     "cluster nodes vms tasks pools policies zoneRoles fencing tokens requests callers events history digests bench volumes trash networks leases firewalls users vdcs provider audit alerts receivers backups subscriptions";
-  t.equal(tablesAt(4).join(" "), known, "a new table has a level, and comes last");
-  t.same(tablesAt(PROGRAM_LEVEL), TABLE_NAMES);
+  t.equal(tablesAtLevel(4).join(" "), known, "a new table has a level, and comes last");
+  t.same(tablesAtLevel(PROGRAM_LEVEL), TABLE_NAMES);
   t.equal(new Set(TABLE_NAMES.map((table) => TABLES[table].prefix)).size, TABLE_NAMES.length, "no prefix twice");
   t.end();
 });

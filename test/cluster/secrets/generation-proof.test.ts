@@ -3,10 +3,10 @@ import t from "tap";
 import { newSecret } from "../../../src/base/ids.ts";
 import { newKeyPair } from "../../../src/base/sealed.ts";
 import { createCa } from "../../../src/cluster/joining/certificates.ts";
-import { generationProof, onceProven } from "../../../src/cluster/secrets/generation-proof.ts";
-import { copyFor, newKeyring, sealedSecret, Vault } from "../../../src/cluster/secrets/vault.ts";
+import { signGeneration, whenProofAvailable } from "../../../src/cluster/secrets/generation-proof.ts";
+import { wrapClusterKey, newKeyring, sealSecret, Vault } from "../../../src/cluster/secrets/vault.ts";
 import { CA_KEY } from "../../../src/model/keyring.ts";
-import { isProofOf } from "../../../src/raft/transport/generation.ts";
+import { verifyGenerationProof } from "../../../src/raft/transport/generation.ts";
 import { PROGRAM_LEVEL } from "../../../src/state/levels.ts";
 import { MemoryStore } from "../../support/memory-store.ts";
 import { CommandLog } from "../../state/log.ts";
@@ -16,7 +16,7 @@ t.test("a voter proves the generation, a worker cannot; before the first recover
   const [voter, worker] = ["n1", "n2"].map((id) => new Vault(id, newKeyPair())) as [Vault, Vault];
   const [ca, other] = [await newCa(), await newCa()];
   const { keyring } = newKeyring("c", new Map([["n1", voter.own.publicKey]]), undefined);
-  const caKey = sealedSecret({ keyring }, { place: CA_KEY, text: ca.keyPem });
+  const caKey = sealSecret({ keyring }, { place: CA_KEY, text: ca.keyPem });
   const inGeneration = (generation: number): void =>
     state.write({
       table: "cluster",
@@ -25,15 +25,15 @@ t.test("a voter proves the generation, a worker cannot; before the first recover
     });
 
   inGeneration(1);
-  t.equal(generationProof(state, voter), undefined);
+  t.equal(signGeneration(state, voter), undefined);
   inGeneration(7);
-  t.equal(generationProof(state, worker), undefined);
-  const proof = generationProof(state, voter) ?? "";
-  t.ok(isProofOf(7, proof, ca.certificatePem));
-  t.ok(isProofOf(7, proof, other.certificatePem + ca.certificatePem), "while the CA is replaced, two are trusted");
-  t.notOk(isProofOf(99, proof, ca.certificatePem), "of another generation");
-  t.notOk(isProofOf(7, proof, other.certificatePem), "of another cluster");
-  for (const wrong of ["", "?", proof.slice(4)]) t.notOk(isProofOf(7, wrong, ca.certificatePem));
+  t.equal(signGeneration(state, worker), undefined);
+  const proof = signGeneration(state, voter) ?? "";
+  t.ok(verifyGenerationProof(7, proof, ca.certificatePem));
+  t.ok(verifyGenerationProof(7, proof, other.certificatePem + ca.certificatePem), "while the CA is replaced, two are trusted");
+  t.notOk(verifyGenerationProof(99, proof, ca.certificatePem), "of another generation");
+  t.notOk(verifyGenerationProof(7, proof, other.certificatePem), "of another cluster");
+  for (const wrong of ["", "?", proof.slice(4)]) t.notOk(verifyGenerationProof(7, wrong, ca.certificatePem));
 });
 
 t.test("who gets the key while it runs proves the generation from then on", async (t) => {
@@ -43,9 +43,9 @@ t.test("who gets the key while it runs proves the generation from then on", asyn
   const store = new MemoryStore("n1", state);
   await store.propose({ type: "level.raise", level: PROGRAM_LEVEL }, { actor: "leader" });
   const told: string[] = [];
-  t.teardown(onceProven(store, vault, (proof) => void told.push(proof)));
+  t.teardown(whenProofAvailable(store, vault, (proof) => void told.push(proof)));
   const { pair, keyring } = newKeyring("c", new Map(), undefined);
-  const caKey = sealedSecret({ keyring }, { place: CA_KEY, text: ca.keyPem });
+  const caKey = sealSecret({ keyring }, { place: CA_KEY, text: ca.keyPem });
   state.write({
     table: "cluster",
     key: "self",
@@ -54,11 +54,11 @@ t.test("who gets the key while it runs proves the generation from then on", asyn
   const change = { type: "token.create" as const, secretHash: "hash", ttlMs: 60_000, uses: 1 };
   await store.propose({ ...change, id: "t1" }, { actor: "test" });
   t.same(told, []);
-  const copies = { n1: copyFor(vault.own.publicKey, pair, "c") };
+  const copies = { n1: wrapClusterKey(vault.own.publicKey, pair, "c") };
   await store.propose({ type: "secrets.share", publicKey: keyring.publicKey, copies }, { actor: "leader" });
   await store.propose({ ...change, id: "t2" }, { actor: "test" });
   t.equal(told.length, 1);
-  t.ok(isProofOf(7, told[0] ?? "", ca.certificatePem));
+  t.ok(verifyGenerationProof(7, told[0] ?? "", ca.certificatePem));
 });
 
 function newCa() {

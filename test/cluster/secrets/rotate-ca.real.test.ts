@@ -2,13 +2,13 @@
 import { readFile, writeFile } from "node:fs/promises";
 import t from "tap";
 import { loadIdentity } from "../../../src/cluster/joining/identity.ts";
-import { issuerOf } from "../../../src/cluster/joining/certificates.ts";
+import { issuerFingerprint } from "../../../src/cluster/joining/certificates.ts";
 import { type Host, Hosts } from "../../support/hosts.ts";
 
 t.setTimeout(600_000);
 
 async function caOf({ data }: Host): Promise<string> {
-  return issuerOf((await loadIdentity(data))!.tls);
+  return issuerFingerprint((await loadIdentity(data))!.tls);
 }
 
 t.test("nodes and users change over while all runs; who was away needs a token", async (t) => {
@@ -51,7 +51,7 @@ t.test("nodes and users change over while all runs; who was away needs a token",
   await n1.must("cluster", "rotate-ca", "--finish", "--yes");
   const token = `${hosts.root}/token`;
   await writeFile(token, await n1.must("token", "create", "--voter"), { mode: 0o600 });
-  await n3.joinAgain("--token-file", token);
+  await n3.rejoin("--token-file", token);
   await n3.until("back", async () => (await n3.roost("node", "list")).code === 0);
   t.equal(await caOf(n3), await caOf(n1));
   t.match(await n1.must("node", "list"), /n3 +ready/);

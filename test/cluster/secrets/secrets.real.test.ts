@@ -2,8 +2,8 @@
 import { createPrivateKey } from "node:crypto";
 import { writeFile } from "node:fs/promises";
 import t from "tap";
-import { caOf } from "../../support/ca-of.ts";
-import { filesWith } from "../../support/clear-text.ts";
+import { readClusterCa } from "../../support/ca-of.ts";
+import { findFilesContaining } from "../../support/clear-text.ts";
 import { type Host, Hosts } from "../../support/hosts.ts";
 
 t.setTimeout(600_000);
@@ -12,7 +12,7 @@ const PASSWORD = "correct horse battery staple";
 
 /** The secret number in the CA's key. */
 async function caKeyOn(host: Host): Promise<Uint8Array> {
-  const { d = "" } = createPrivateKey((await caOf(host)).keyPem).export({ format: "jwk" });
+  const { d = "" } = createPrivateKey((await readClusterCa(host)).keyPem).export({ format: "jwk" });
   return Buffer.from(d, "base64url");
 }
 
@@ -32,7 +32,7 @@ t.test("no secret lies in a data folder or a backup, from the first moment on", 
   await n1.must("state", "backup", backup);
   await n1.kill();
   await n2.kill();
-  t.same(await filesWith(hosts.root, await caKeyOn(n1)), []);
-  t.same(await filesWith(hosts.root, Buffer.from(PASSWORD)), [`${n1.data}.secret`], "only where the operator wrote it");
+  t.same(await findFilesContaining(hosts.root, await caKeyOn(n1)), []);
+  t.same(await findFilesContaining(hosts.root, Buffer.from(PASSWORD)), [`${n1.data}.secret`], "only where the operator wrote it");
   await t.rejects(caKeyOn(n2), /only voters can read the cluster's secrets/);
 });

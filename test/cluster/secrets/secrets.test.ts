@@ -5,8 +5,8 @@ import { newKeyPair } from "../../../src/base/sealed.ts";
 import { newRecoveryKey, openRecovery } from "../../../src/cluster/secrets/recovery-key.ts";
 import { secretsFindings } from "../../../src/cluster/secrets/findings.ts";
 import { secretsService } from "../../../src/cluster/secrets/service.ts";
-import { copyFor, sealAnew, sealedDevice, sealedSecret, Vault } from "../../../src/cluster/secrets/vault.ts";
-import { passwordPlace, PROVIDER_SECRET, receiverPlace } from "../../../src/model/keyring.ts";
+import { wrapClusterKey, buildResealCommand, sealDevice, sealSecret, Vault } from "../../../src/cluster/secrets/vault.ts";
+import { passwordSecretPath, PROVIDER_SECRET, receiverSecretPath } from "../../../src/model/keyring.ts";
 import type { FenceDevice } from "../../../src/model/fencing.ts";
 import { applyMembership } from "../../../src/state/apply.ts";
 import { PROGRAM_LEVEL } from "../../../src/state/levels.ts";
@@ -63,7 +63,7 @@ t.test("clear text of older programs is sealed; only voters read it", async (t) 
   t.equal(password("n1"), "hunter2");
   t.throws(() => password("n2"), /node n2 does not vote, and only voters can read/);
   t.match(log.refused({ type: "fencing.set", nodeId: "n2", device: bmc }), { kind: "conflict" }, "nothing comes in clear text any more");
-  log.ok({ type: "fencing.set", nodeId: "n2", device: sealedDevice(state, "n2", bmc) });
+  log.ok({ type: "fencing.set", nodeId: "n2", device: sealDevice(state, "n2", bmc) });
 });
 
 t.test("who begins to vote gets the key; who ceases to loses it, and it is replaced", async (t) => {
@@ -71,7 +71,7 @@ t.test("who begins to vote gets the key; who ceases to loses it, and it is repla
   vote(3);
   await look();
   t.same(["n1", "n2", "n3"].map(password), ["hunter2", "hunter2", "hunter2"]);
-  const before = vault("n3").needKey(state);
+  const before = vault("n3").requireKey(state);
   vote(2);
   await look();
   t.same(["n1", "n2"].map(password), ["hunter2", "hunter2"]);
@@ -105,7 +105,7 @@ t.test("the only voter has not said its key yet, as after a restore: the key is 
   vote(1);
   await look();
   t.equal(password("n1"), "hunter2");
-  const nobody = sealAnew(state, (secret) => vault("n1").open(state, secret), new Map(), "test");
+  const nobody = buildResealCommand(state, (secret) => vault("n1").open(state, secret), new Map(), "test");
   t.match(log.refused(nobody), { kind: "conflict" });
   state.write({ table: "nodes", key: "n1", row: { ...row, info } });
   tell("n1");
@@ -117,10 +117,10 @@ t.test("the only voter has not said its key yet, as after a restore: the key is 
 t.test("a password that is set while all secrets are sealed anew is not lost", async (t) => {
   const { log, state, vault, look, password } = await cluster();
   const holders = new Map([["n1", vault("n1").own.publicKey]]);
-  const late = sealAnew(state, (secret) => vault("n1").open(state, secret), holders, "test");
-  log.ok({ type: "fencing.set", nodeId: "n3", device: sealedDevice(state, "n3", { ...bmc, secrets: { password: "newer" } }) });
+  const late = buildResealCommand(state, (secret) => vault("n1").open(state, secret), holders, "test");
+  log.ok({ type: "fencing.set", nodeId: "n3", device: sealDevice(state, "n3", { ...bmc, secrets: { password: "newer" } }) });
   t.match(log.refused(late), { kind: "conflict" });
-  log.ok({ type: "fencing.set", nodeId: "n2", device: sealedDevice(state, "n2", bmc) });
+  log.ok({ type: "fencing.set", nodeId: "n2", device: sealDevice(state, "n2", bmc) });
   t.match(log.refused({ ...late, revision: state.index }), { kind: "conflict" }, "nor one of which it knows nothing");
   await look();
   t.equal(password("n1"), "newer");
@@ -132,13 +132,13 @@ t.test("the recovery key opens what no voter can, until it is replaced", async (
   t.match(recovery.text, /^(?:[0-9a-f]{8}-){7}[0-9a-f]{8}$/);
   const set = (publicKey: string): void => {
     const { keyring, id } = state.cluster!;
-    log.ok({ type: "secrets.recovery", publicKey: keyring!.publicKey, copy: copyFor(publicKey, vault("n1").needKey(state), id) });
+    log.ok({ type: "secrets.recovery", publicKey: keyring!.publicKey, copy: wrapClusterKey(publicKey, vault("n1").requireKey(state), id) });
   };
   set(recovery.publicKey);
-  t.same(openRecovery(state.cluster!, ` ${recovery.text.toUpperCase().replaceAll("-", " ")}\n`), vault("n1").needKey(state));
+  t.same(openRecovery(state.cluster!, ` ${recovery.text.toUpperCase().replaceAll("-", " ")}\n`), vault("n1").requireKey(state));
   vote(1);
   await look();
-  t.same(openRecovery(state.cluster!, recovery.text), vault("n1").needKey(state), "also after the key was replaced");
+  t.same(openRecovery(state.cluster!, recovery.text), vault("n1").requireKey(state), "also after the key was replaced");
   t.throws(() => openRecovery(state.cluster!, recovery.text.slice(1)), /expected 64 digits/);
   set(newRecoveryKey().publicKey);
   t.throws(() => openRecovery(state.cluster!, recovery.text), /another key/);
@@ -146,24 +146,24 @@ t.test("the recovery key opens what no voter can, until it is replaced", async (
 
 t.test("password hashes, and the secrets of the identity provider and of receivers of alerts are sealed, too", async (t) => {
   const { log, state, vault, vote, look } = await cluster();
-  const seal = (place: string, text: string): string => sealedSecret(state.cluster, { place, text });
+  const seal = (place: string, text: string): string => sealSecret(state.cluster, { place, text });
   log.ok({ type: "user.create", id: "ann", name: "ann", description: "", grants: { role: "admin" } });
   const set = (hash: string) => ({ type: "user.set-password", userId: "ann", hash }) as const;
   t.match(log.refused(set("$argon2id$…")), { kind: "conflict" });
-  log.ok(set(seal(passwordPlace("ann"), "$argon2id$…")));
+  log.ok(set(seal(passwordSecretPath("ann"), "$argon2id$…")));
   const provider = { issuer: "https://id.example.org", clientId: "roost", scope: "openid", nameClaim: "email", rules: [] };
   t.match(log.refused({ type: "provider.set", provider: { ...provider, secret: "hunter3" } }), { kind: "conflict" });
   log.ok({ type: "provider.set", provider: { ...provider, secret: seal(PROVIDER_SECRET, "hunter3") } });
   const hook = { name: "ops", by: { kind: "webhook", host: "x.org" }, least: "error", repeatMs: 0 } as const;
   t.match(log.refused({ type: "receiver.set", receiver: { ...hook, secret: "https://x.org/hunter4" } }), { kind: "conflict" });
-  log.ok({ type: "receiver.set", receiver: { ...hook, secret: seal(receiverPlace("ops"), "https://x.org/hunter4") } });
+  log.ok({ type: "receiver.set", receiver: { ...hook, secret: seal(receiverSecretPath("ops"), "https://x.org/hunter4") } });
   // The key is replaced as a node ceases to vote.
   vote(2);
   await look();
   vote(1);
   await look();
   const open = (place: string, text = ""): string => vault("n1").open(state, { place, text });
-  t.equal(open(passwordPlace("ann"), state.users.get("ann")?.passwordHash), "$argon2id$…");
+  t.equal(open(passwordSecretPath("ann"), state.users.get("ann")?.passwordHash), "$argon2id$…");
   t.equal(open(PROVIDER_SECRET, state.provider.get("self")?.secret), "hunter3");
-  t.equal(open(receiverPlace("ops"), state.receivers.get("ops")?.secret), "https://x.org/hunter4");
+  t.equal(open(receiverSecretPath("ops"), state.receivers.get("ops")?.secret), "https://x.org/hunter4");
 });

@@ -3,10 +3,10 @@ import { readFile, rm } from "node:fs/promises";
 import { join } from "node:path";
 import t, { type Test } from "tap";
 import { silentLogger } from "../../../src/base/log.ts";
-import { nodeKey, sealNodeKey } from "../../../src/cluster/secrets/node-key.ts";
+import { loadOrCreateNodeKey, sealNodeKey } from "../../../src/cluster/secrets/node-key.ts";
 import { Tpm } from "../../../src/cluster/secrets/tpm.ts";
 import { Vault } from "../../../src/cluster/secrets/vault.ts";
-import { keepOwnKey } from "../../../src/daemon/parts/secrets.ts";
+import { maintainNodeKey } from "../../../src/daemon/parts/secrets.ts";
 import type { View } from "../../../src/model/view.ts";
 
 /** Opens only what it has sealed itself. */
@@ -42,7 +42,7 @@ async function host(t: Test) {
   const folder = t.testdir({ run: {} });
   const env = { ROOST_ETC: join(folder, "etc") };
   const tpm = new TpmOfTest(join(folder, "run"));
-  const key = await nodeKey("n1", env, tpm);
+  const key = await loadOrCreateNodeKey("n1", env, tpm);
   const onDisk = (): Promise<string> => readFile(join(folder, "etc", "keys", "n1"), "utf8");
   return { folder, env, tpm, key, onDisk };
 }
@@ -52,7 +52,7 @@ t.test("a sealed key is not on the disk, and the node still has it", async (t) =
   t.match(await onDisk(), key.privateKey);
   t.equal(await sealNodeKey("n1", env, tpm), true);
   t.notMatch(await onDisk(), key.privateKey);
-  t.same(await nodeKey("n1", env, tpm), key);
+  t.same(await loadOrCreateNodeKey("n1", env, tpm), key);
   t.equal(await sealNodeKey("n1", env, tpm), false, "it is sealed once");
 });
 
@@ -60,11 +60,11 @@ t.test("the TPM is asked once after each start of the host", async (t) => {
   const { folder, env, tpm, key } = await host(t);
   await sealNodeKey("n1", env, tpm);
   const before = tpm.opened;
-  t.same(await nodeKey("n1", env, tpm), key);
+  t.same(await loadOrCreateNodeKey("n1", env, tpm), key);
   t.equal(tpm.opened, before);
   await rm(join(folder, "run"), { recursive: true });
-  t.same(await nodeKey("n1", env, tpm), key);
-  t.same(await nodeKey("n1", env, tpm), key);
+  t.same(await loadOrCreateNodeKey("n1", env, tpm), key);
+  t.same(await loadOrCreateNodeKey("n1", env, tpm), key);
   t.equal(tpm.opened, before + 1);
 });
 
@@ -81,7 +81,10 @@ t.test("after another TPM was put in, the agent says what to type and keeps the 
   await sealNodeKey("n1", env, tpm);
   const sealed = await onDisk();
   const other = new TpmOfTest(join(folder, "run-of-next-start"));
-  await t.rejects(nodeKey("n1", env, other), { message: /does not open the node's key .*n1: integrity/, hint: /move the file away/ });
+  await t.rejects(loadOrCreateNodeKey("n1", env, other), {
+    message: /does not open the node's key .*n1: integrity/,
+    hint: /move the file away/,
+  });
   t.equal(await onDisk(), sealed);
 });
 
@@ -104,8 +107,8 @@ async function voter(t: Test, keyring: { recovery?: object }) {
     },
   };
   const renewed = Promise.withResolvers<void>();
-  const context = { identity: { nodeId: "n1" }, vault: new Vault("n1", key), stopping: { atEnd() {} }, log: silentLogger };
-  keepOwnKey({ ...context, fatal: renewed.reject }, store, renewed.resolve, tpm);
+  const context = { identity: { nodeId: "n1" }, vault: new Vault("n1", key), stopping: { onStop() {} }, log: silentLogger };
+  maintainNodeKey({ ...context, fatal: renewed.reject }, store, renewed.resolve, tpm);
   const leave = async (): Promise<void> => {
     look(viewOf("worker", {}));
     await renewed.promise;

@@ -4,7 +4,7 @@
  * Maps names and nothing else: the behaviour is src/raft/core's, the log is src/raft/storage/memory.ts.
  */
 import { decodeConfChange, encodeConfChange } from "../../../src/raft/core/confdata.ts";
-import { message, NO_DATA } from "../../../src/raft/core/message.ts";
+import { newMessage, NO_DATA } from "../../../src/raft/core/message.ts";
 import { RaftNode } from "../../../src/raft/core/node.ts";
 import type {
   ChangeKind,
@@ -18,7 +18,7 @@ import type {
   MessageType,
   PeerId,
   ProgressState,
-  Refusal,
+  StepError,
   Role,
 } from "../../../src/raft/core/types.ts";
 import { APPEND_THREAD, APPLY_THREAD, NO_LIMIT } from "../../../src/raft/core/types.ts";
@@ -186,7 +186,7 @@ const TRANSITIONS = new Map<string | number | undefined, ConfChange["transition"
   ["ConfChangeTransitionJointImplicit", "implicit"],
   ["ConfChangeTransitionJointExplicit", "explicit"],
 ]);
-const REFUSALS: Record<Refusal, string> = {
+const REFUSALS: Record<StepError, string> = {
   "proposal-dropped": "raft proposal dropped",
   "local-message": "raft: cannot step raft local message",
   "unknown-peer": "raft: cannot step as peer not found",
@@ -304,7 +304,7 @@ function messageOut(m: Message): WireMessage {
 function messageIn(wire: WireMessage): Message {
   const type = TYPES_BACK.get(wire.type);
   if (type === undefined) throw new Error(`unknown message type ${wire.type}`);
-  const m = message(type, idIn(wire.to), idIn(wire.from));
+  const m = newMessage(type, idIn(wire.to), idIn(wire.from));
   m.term = wire.term ?? 0;
   m.logTerm = wire.logTerm ?? 0;
   m.index = wire.index ?? 0;
@@ -319,7 +319,7 @@ function messageIn(wire: WireMessage): Message {
   return m;
 }
 
-function check(refusal: Refusal | null): void {
+function check(refusal: StepError | null): void {
   if (refusal !== null) throw new WireError(REFUSALS[refusal]);
 }
 

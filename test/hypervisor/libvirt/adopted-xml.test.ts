@@ -1,7 +1,7 @@
 /** What becomes of a domain's definition when roost takes it over, and later when the VM is changed. */
 import t from "tap";
 import type { DomainSpec } from "../../../src/hypervisor/driver.ts";
-import { adoptedXml, readForeign } from "../../../src/hypervisor/libvirt/adopted-xml.ts";
+import { buildAdoptedXml, parseUnmanagedXml } from "../../../src/hypervisor/libvirt/adopted-xml.ts";
 
 const OPTIONS = { kvm: true, emulatorPath: "/usr/bin/qemu-system-x86_64", arch: "x86_64" };
 const XML = `<domain type='kvm' xmlns:qemu='http://libvirt.org/schemas/domain/qemu/1.0'>
@@ -28,7 +28,7 @@ const disk = (target: string, path: string): DomainSpec["disks"][number] => ({
 });
 
 t.test("a definition in roost's words, with what binds it to its host", async (t) => {
-  const found = await readForeign(XML, (network) => Promise.resolve(network === "default" ? "virbr0" : null));
+  const found = await parseUnmanagedXml(XML, (network) => Promise.resolve(network === "default" ? "virbr0" : null));
   t.match(found, {
     name: "win",
     cpus: 4,
@@ -42,16 +42,16 @@ t.test("a definition in roost's words, with what binds it to its host", async (t
   const odd = XML.replace("<nvram>/var/lib/libvirt/qemu/nvram/win_VARS.fd</nvram>", "")
     .replace("type='qcow2' discard", "type='vmdk' discard")
     .replace("type='virtio'", "type='rtl8139'");
-  t.match((await readForeign(odd, () => Promise.resolve("virbr0"))).faults, [
+  t.match((await parseUnmanagedXml(odd, () => Promise.resolve("virbr0"))).faults, [
     /firmware has no file for its settings yet/,
     /disk sda has format vmdk/,
     /network card 52:54:00:00:00:07 is a rtl8139/,
   ]);
   // All nodes keep the definition.
   const screen = (type: string): string => XML.replace("<graphics type='vnc'/>", `<graphics type='${type}' passwd='s3cret'/>`);
-  t.notMatch((await readForeign(screen("vnc"), () => Promise.resolve("virbr0"))).hardware, /s3cret/);
-  t.match((await readForeign(screen("spice"), () => Promise.resolve("virbr0"))).faults, [/its spice screen has a password/]);
-  t.match((await readForeign(XML, () => Promise.resolve(null))).faults, [/libvirt's network default is off/]);
+  t.notMatch((await parseUnmanagedXml(screen("vnc"), () => Promise.resolve("virbr0"))).hardware, /s3cret/);
+  t.match((await parseUnmanagedXml(screen("spice"), () => Promise.resolve("virbr0"))).faults, [/its spice screen has a password/]);
+  t.match((await parseUnmanagedXml(XML, () => Promise.resolve(null))).faults, [/libvirt's network default is off/]);
 });
 
 t.test("the guest finds the same machine, and what the VM's row says", (t) => {
@@ -67,7 +67,7 @@ t.test("the guest finds the same machine, and what the VM's row says", (t) => {
     nics: [{ mac: "52:54:00:00:00:07", bridge: "br1", model: "virtio" }],
     serialLogPath: null,
   };
-  const xml = adoptedXml(XML, spec, OPTIONS).replaceAll(/\s+/g, " ");
+  const xml = buildAdoptedXml(XML, spec, OPTIONS).replaceAll(/\s+/g, " ");
   for (const kept of [
     "pc-q35-7.2",
     "win_VARS.fd",
@@ -94,7 +94,7 @@ t.test("the guest finds the same machine, and what the VM's row says", (t) => {
   const channels = `<channel type='spicevmc'><target type='virtio' name='com.redhat.spice.0'/></channel>
     <channel type='unix'><source mode='bind' path='/old/agent'/><target type='virtio' name='org.qemu.guest_agent.0'/><address type='virtio-serial' port='2'/></channel>`;
   const agents = (definition: string): string[] =>
-    adoptedXml(definition, spec, OPTIONS).match(/<channel type="unix">[^]*?<\/channel>/g) ?? [];
+    buildAdoptedXml(definition, spec, OPTIONS).match(/<channel type="unix">[^]*?<\/channel>/g) ?? [];
   t.equal(agents(XML).length, 1, "the guest's agent can be asked from now on");
   const [kept = "", ...others] = agents(XML.replace("<graphics", `${channels}<graphics`));
   t.same(others, []);

@@ -6,7 +6,7 @@ import { silentLogger } from "../../../src/base/log.ts";
 import type { DomainSpec } from "../../../src/hypervisor/driver.ts";
 import { LibvirtDriver } from "../../../src/hypervisor/libvirt/driver.ts";
 import { guestDisk } from "../../support/guest.ts";
-import { guestFolder, startLibvirtd } from "../../support/libvirtd.ts";
+import { createGuestDir, startLibvirtd } from "../../support/libvirtd.ts";
 
 const ID = "6f1c1d8e-9b1a-4a35-8a53-2f8c5f1f7a01";
 const MAC = "52:54:00:aa:bb:01";
@@ -27,7 +27,7 @@ t.test("an adopted domain keeps its machine", async (t) => {
   const libvirtd = await startLibvirtd();
   if ("skip" in libvirtd) return t.plan(0, libvirtd.skip);
   t.teardown(() => libvirtd.stop());
-  const folder = await guestFolder("adopted");
+  const folder = await createGuestDir("adopted");
   t.teardown(() => rmSync(folder, { recursive: true, force: true }));
   const path = join(folder, "old.raw");
   writeFileSync(path, guestDisk());
@@ -43,12 +43,12 @@ t.test("an adopted domain keeps its machine", async (t) => {
   const session = await driver.login();
   t.teardown(() => session.logout());
 
-  t.same(await session.foreign(), [{ id: ID, name: "Old_Server", isRunning: false, memoryMib: 32, cpus: 1 }]);
+  t.same(await session.listUnmanaged(), [{ id: ID, name: "Old_Server", isRunning: false, memoryMib: 32, cpus: 1 }]);
   t.same(await session.list(), [], "it is none of roost's");
   libvirtd.virsh("start", "Old_Server");
-  await t.rejects(session.describe("Old_Server"), { message: /runs, and can only be adopted while it is off/ });
+  await t.rejects(session.describeUnmanaged("Old_Server"), { message: /runs, and can only be adopted while it is off/ });
   libvirtd.virsh("destroy", "Old_Server");
-  const found = await session.describe("Old_Server");
+  const found = await session.describeUnmanaged("Old_Server");
   t.match(found, {
     id: ID,
     cpus: 1,
@@ -89,7 +89,7 @@ t.test("an adopted domain keeps its machine", async (t) => {
   t.ok(xml.includes(addressBefore), "its network card is where the guest knows it");
   t.match(xml, /<rng model='virtio'>/);
   t.match(xml, /<vcpu[^>]*>2<\/vcpu>/, "what the VM's definition says counts");
-  t.same((await session.foreign()).length, 0);
+  t.same((await session.listUnmanaged()).length, 0);
   await session.destroy(next);
   t.equal(libvirtd.virsh("list", "--all", "--name").trim(), "", "only roost starts it from now on");
 });

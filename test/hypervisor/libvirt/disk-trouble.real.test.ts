@@ -7,7 +7,7 @@ import { ensureGuest, guestCmdline } from "../../../scripts/guest.ts";
 import { silentLogger } from "../../../src/base/log.ts";
 import type { DomainSpec } from "../../../src/hypervisor/driver.ts";
 import { LibvirtDriver } from "../../../src/hypervisor/libvirt/driver.ts";
-import { guestFolder, startLibvirtd } from "../../support/libvirtd.ts";
+import { createGuestDir, startLibvirtd } from "../../support/libvirtd.ts";
 
 const CLUSTER = "aaaaaaaa-0000-4000-8000-00000000d15c";
 const MIB = 1024 * 1024;
@@ -15,7 +15,7 @@ const MIB = 1024 * 1024;
 t.test("a guest that writes to a full pool", { timeout: 120_000 }, async (t) => {
   if (process.getuid?.() !== 0) return t.plan(0, "mounting needs root");
   const guest = await ensureGuest(() => {});
-  const root = await guestFolder("full");
+  const root = await createGuestDir("full");
   const [kernelPath, initrdPath] = [join(root, "kernel"), join(root, "initrd")];
   copyFileSync(guest.kernelPath, kernelPath);
   copyFileSync(guest.initrdPath, initrdPath);

@@ -2,9 +2,9 @@ import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import t from "tap";
 import type { DomainSpec } from "../../../src/hypervisor/driver.ts";
-import { buildDomainXml, cpuList, readMark } from "../../../src/hypervisor/libvirt/domain-xml.ts";
+import { buildDomainXml, formatCpuList, readMark } from "../../../src/hypervisor/libvirt/domain-xml.ts";
 import type { DiskAddress } from "../../../src/model/storage/address.ts";
-import { domainName, nameHasMark, processMark, uuidBytes, uuidText } from "../../../src/hypervisor/libvirt/mark.ts";
+import { domainName, nameHasMark, processMark, uuidBytes, formatUuid } from "../../../src/hypervisor/libvirt/mark.ts";
 
 const GOLDEN = join(import.meta.dirname, "../../golden/domain-xml");
 const TCG = { kvm: false, emulatorPath: "/usr/bin/qemu-system-x86_64", arch: "x86_64" };
@@ -164,14 +164,14 @@ void t.test("names carry the generation, and a process mark fits one domain only
     t.notOk(nameHasMark(domainName({ ...ref, generation }, "web-1"), mark), `generation ${generation}`);
     t.notOk(`guest=${domainName({ ...ref, generation }, "web-1")},debug-threads=on`.includes(mark), `generation ${generation}`);
   }
-  t.equal(uuidText(uuidBytes(ref.vmId)), ref.vmId);
+  t.equal(formatUuid(uuidBytes(ref.vmId)), ref.vmId);
   t.end();
 });
 
 void t.test("lists of CPUs as libvirt writes them", (t) => {
-  t.equal(cpuList([3, 1, 2, 8]), "1-3,8");
-  t.equal(cpuList([5]), "5");
-  t.equal(cpuList([0, 2, 4]), "0,2,4");
+  t.equal(formatCpuList([3, 1, 2, 8]), "1-3,8");
+  t.equal(formatCpuList([5]), "5");
+  t.equal(formatCpuList([0, 2, 4]), "0,2,4");
   t.end();
 });
 

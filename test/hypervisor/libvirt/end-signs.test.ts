@@ -1,5 +1,5 @@
 import t from "tap";
-import { EndSigns } from "../../../src/hypervisor/libvirt/end-signs.ts";
+import { ExitTracker } from "../../../src/hypervisor/libvirt/end-signs.ts";
 import { constants } from "../../../src/hypervisor/libvirt/protocol.gen.ts";
 
 const VM = "11111111-2222-4333-8444-555555555555";
@@ -7,10 +7,10 @@ const { VIR_DOMAIN_EVENT_STOPPED_SHUTDOWN: SHUTDOWN, VIR_DOMAIN_EVENT_STOPPED_FA
 
 t.test("who pressed the power button decides who wanted the guest off", async (t) => {
   let nowMs = 0;
-  const signs = new EndSigns(() => nowMs);
-  const end = (): string => signs.endOf(VM, SHUTDOWN).cause;
-  const press = (): Promise<void> => signs.press(VM, () => Promise.resolve());
-  const pressed = (): void => signs.monitor(VM, "POWERDOWN");
+  const signs = new ExitTracker(() => nowMs);
+  const end = (): string => signs.classifyExit(VM, SHUTDOWN).cause;
+  const press = (): Promise<void> => signs.pressPowerButton(VM, () => Promise.resolve());
+  const pressed = (): void => signs.onMonitorEvent(VM, "POWERDOWN");
 
   t.equal(end(), "shutdown", "nobody: the guest itself");
   await press();
@@ -29,11 +29,11 @@ t.test("who pressed the power button decides who wanted the guest off", async (t
   pressed();
   t.equal(end(), "shutdown", "roost after somebody else");
 
-  await t.rejects(signs.press(VM, () => Promise.reject(new Error("no such domain"))));
+  await t.rejects(signs.pressPowerButton(VM, () => Promise.reject(new Error("no such domain"))));
   pressed();
   t.equal(end(), "host", "roost's own press did not come about");
   await press();
-  signs.disconnected();
+  signs.onDisconnect();
   pressed();
   t.equal(end(), "host", "roost's own press was told while nobody listened");
 
@@ -43,13 +43,13 @@ t.test("who pressed the power button decides who wanted the guest off", async (t
 });
 
 t.test("a signal to QEMU, and a watchdog that ran out", (t) => {
-  const signs = new EndSigns(() => 0);
-  signs.shuttingDown(VM, constants.VIR_DOMAIN_EVENT_SHUTDOWN_GUEST);
-  t.equal(signs.endOf(VM, SHUTDOWN).cause, "shutdown");
-  signs.shuttingDown(VM, constants.VIR_DOMAIN_EVENT_SHUTDOWN_HOST);
-  t.equal(signs.endOf(VM, SHUTDOWN).cause, "host");
-  t.match(signs.endOf(VM, FAILED), { cause: "crashed", detail: "the hypervisor's process ended" });
-  signs.monitor(VM, "WATCHDOG");
-  t.match(signs.endOf(VM, FAILED), { cause: "crashed", detail: "the guest's watchdog ran out" });
+  const signs = new ExitTracker(() => 0);
+  signs.onShutdown(VM, constants.VIR_DOMAIN_EVENT_SHUTDOWN_GUEST);
+  t.equal(signs.classifyExit(VM, SHUTDOWN).cause, "shutdown");
+  signs.onShutdown(VM, constants.VIR_DOMAIN_EVENT_SHUTDOWN_HOST);
+  t.equal(signs.classifyExit(VM, SHUTDOWN).cause, "host");
+  t.match(signs.classifyExit(VM, FAILED), { cause: "crashed", detail: "the hypervisor's process ended" });
+  signs.onMonitorEvent(VM, "WATCHDOG");
+  t.match(signs.classifyExit(VM, FAILED), { cause: "crashed", detail: "the guest's watchdog ran out" });
   t.end();
 });

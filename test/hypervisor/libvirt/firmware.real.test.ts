@@ -6,16 +6,16 @@ import { silentLogger } from "../../../src/base/log.ts";
 import type { DomainSpec } from "../../../src/hypervisor/driver.ts";
 import { FIRMWARE_FILES, installedFirmwares } from "../../../src/hypervisor/firmware.ts";
 import { LibvirtDriver } from "../../../src/hypervisor/libvirt/driver.ts";
-import { hasTpms, withNewTpm } from "../../../src/hypervisor/tpm.ts";
-import { guestFolder, startLibvirtd } from "../../support/libvirtd.ts";
+import { hasSwtpm, withNewTpm } from "../../../src/hypervisor/tpm.ts";
+import { createGuestDir, startLibvirtd } from "../../support/libvirtd.ts";
 
-const skip = installedFirmwares().length === 2 && hasTpms() ? false : "needs Debian's packages ovmf and swtpm-tools";
+const skip = installedFirmwares().length === 2 && hasSwtpm() ? false : "needs Debian's packages ovmf and swtpm-tools";
 
 t.test("secure boot and a TPM", { skip }, async (t) => {
   const libvirtd = await startLibvirtd();
   if ("skip" in libvirtd) return t.plan(0, libvirtd.skip);
   t.teardown(() => libvirtd.stop());
-  const folder = await guestFolder("firmware");
+  const folder = await createGuestDir("firmware");
   t.teardown(() => rmSync(folder, { recursive: true, force: true }));
   const [nvramPath, statePath] = [join(folder, "nvram.raw"), join(folder, "tpm.raw")];
   copyFileSync(FIRMWARE_FILES["uefi-secure"].settings, nvramPath);
@@ -31,7 +31,7 @@ t.test("secure boot and a TPM", { skip }, async (t) => {
 
   const clusterId = "aaaaaaaa-0000-4000-8000-00000000f1f1";
   const client = { socketPaths: [libvirtd.socketPath] };
-  const driver = new LibvirtDriver({ clusterId, acceleration: "tcg", client, migrationFolder: folder }, { log: silentLogger });
+  const driver = new LibvirtDriver({ clusterId, acceleration: "tcg", client, migrationDir: folder }, { log: silentLogger });
   t.teardown(() => driver.close());
   const session = await driver.login();
   t.teardown(() => session.logout());

@@ -16,7 +16,7 @@ import { GUEST_UP, guestDisk } from "../../support/guest.ts";
 import { startLibvirtd } from "../../support/libvirtd.ts";
 
 const CLUSTER = "aaaaaaaa-0000-4000-8000-00000000f4ee";
-const LIMITS = { limitMs: 10_000, log: silentLogger };
+const LIMITS = { timeoutMs: 10_000, log: silentLogger };
 
 t.test("a guest that is frozen and thawed", { timeout: 120_000 }, async (t) => {
   const libvirtd = await startLibvirtd();
@@ -104,5 +104,5 @@ t.test("a guest that is frozen and thawed", { timeout: 120_000 }, async (t) => {
   libvirtd.virsh("backup-begin", spec.vmId, scratch);
   t.strictSame(await freeze(recipe, LIMITS), { outcome: "frozen", ran: true }, "a backup that somebody runs is ended first");
   t.notOk(isLocked());
-  await t.resolves(kill(recipe, { libvirtTimeoutMs: 200, limitMs: 5_000, log: silentLogger }), "a frozen one can be killed");
+  await t.resolves(kill(recipe, { libvirtTimeoutMs: 200, timeoutMs: 5_000, log: silentLogger }), "a frozen one can be killed");
 });

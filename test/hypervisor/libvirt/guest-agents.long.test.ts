@@ -12,7 +12,7 @@ import { LibvirtDriver } from "../../../src/hypervisor/libvirt/driver.ts";
 import { startLibvirtd } from "../../support/libvirtd.ts";
 
 const clusterId = "aaaaaaaa-0000-4000-8000-0000000000a9";
-const LIMITS = { limitMs: 10_000, log };
+const LIMITS = { timeoutMs: 10_000, log };
 /** libvirtd has 20 threads. */
 const CALLS = 40;
 
@@ -59,7 +59,7 @@ t.test("a guest agent that hangs", { timeout: 600_000 }, async (t) => {
   t.match(await freeze(recipe, LIMITS), { outcome: "frozen" });
   await thaw(recipe, true, LIMITS);
   t.equal(ended, 0, "it was frozen and thawed while all calls waited");
-  await t.resolves(kill(recipe, { libvirtTimeoutMs: 200, limitMs: 1_000, log }), "and is killed");
+  await t.resolves(kill(recipe, { libvirtTimeoutMs: 200, timeoutMs: 1_000, log }), "and is killed");
   await Promise.all(calls);
   t.equal(ended, CALLS);
 });

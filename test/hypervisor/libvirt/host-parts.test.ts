@@ -1,6 +1,6 @@
 /** Which machines other hosts may start, although one node alone has told what they are. */
 import t from "tap";
-import { hostParts } from "../../../src/hypervisor/libvirt/host-parts.ts";
+import { findHostDependencies } from "../../../src/hypervisor/libvirt/host-parts.ts";
 
 /** As virt-install writes it. */
 const machine = (devices = "", parts = ""): string => `<domain type='kvm'>
@@ -22,7 +22,7 @@ const machine = (devices = "", parts = ""): string => `<domain type='kvm'>
   </devices>${parts}
 </domain>`;
 
-t.test("a plain machine can start on any host", async (t) => t.same(hostParts(machine()), []));
+t.test("a plain machine can start on any host", async (t) => t.same(findHostDependencies(machine()), []));
 
 const BOUND: Readonly<Record<string, readonly [devices: string, parts?: string]>> = {
   hostdev: ["<hostdev mode='subsystem' type='usb'/>"],
@@ -39,10 +39,10 @@ const BOUND: Readonly<Record<string, readonly [devices: string, parts?: string]>
 };
 
 for (const [part, [devices, parts]] of Object.entries(BOUND))
-  t.test(`${part} stays on its host`, async (t) => t.same(hostParts(machine(devices, parts)), [part]));
+  t.test(`${part} stays on its host`, async (t) => t.same(findHostDependencies(machine(devices, parts)), [part]));
 
 t.test("so does a machine with a firmware or kernel of its host", async (t) => {
-  t.same(hostParts(machine().replace("<boot dev='hd'/>", "<loader type='pflash'>/x</loader><kernel>/y</kernel>")), [
+  t.same(findHostDependencies(machine().replace("<boot dev='hd'/>", "<loader type='pflash'>/x</loader><kernel>/y</kernel>")), [
     "os loader",
     "os kernel",
     "os",
@@ -50,5 +50,8 @@ t.test("so does a machine with a firmware or kernel of its host", async (t) => {
 });
 
 t.test("nothing hides in a second list of devices, which libvirt reads too", async (t) => {
-  t.same(hostParts(machine("", "<devices><hostdev mode='subsystem' type='usb'/></devices><devices/>")).includes("a second devices"), true);
+  t.same(
+    findHostDependencies(machine("", "<devices><hostdev mode='subsystem' type='usb'/></devices><devices/>")).includes("a second devices"),
+    true,
+  );
 });

@@ -11,7 +11,7 @@ import { LibvirtDriver } from "../../../src/hypervisor/libvirt/driver.ts";
 import { isValidLayout, type MachineLayout } from "../../../src/model/machine.ts";
 import { PROGRAM_LEVEL } from "../../../src/state/levels.ts";
 import { CommandLog, diskIn, pool } from "../../state/log.ts";
-import { guestFolder, startLibvirtd } from "../../support/libvirtd.ts";
+import { createGuestDir, startLibvirtd } from "../../support/libvirtd.ts";
 
 const CLUSTER = "aaaaaaaa-0000-4000-8000-00000000c9a6";
 const nic = (n: number): NicAttachment => ({ mac: `02:00:00:00:00:0${n}`, bridge: null, model: "virtio" });
@@ -21,7 +21,7 @@ t.test("devices keep their PCI addresses", async (t) => {
   const libvirtd = await startLibvirtd();
   if ("skip" in libvirtd) return t.plan(0, libvirtd.skip);
   t.teardown(() => libvirtd.stop());
-  const folder = await guestFolder("layout");
+  const folder = await createGuestDir("layout");
   t.teardown(() => rmSync(folder, { recursive: true, force: true }));
   const options = { clusterId: CLUSTER, acceleration: "tcg" } as const;
   const driver = new LibvirtDriver({ ...options, client: { socketPaths: [libvirtd.socketPath] } }, { log: silentLogger });
@@ -45,20 +45,20 @@ t.test("devices keep their PCI addresses", async (t) => {
     let reported = Promise.withResolvers<void>();
     const watcher = new DeviceWatcher({
       nodeId: "n1",
-      hypervisor: { inSession: (run) => run((_what, call) => call(session)) },
+      hypervisor: { withSession: (run) => run((_what, call) => call(session)) },
       view: () => log.state,
       propose: async (command) => {
         log.ok(command, { origin: "n1" });
         reported.resolve();
       },
-      checkIn: () => {},
+      scheduleCheck: () => {},
       clock: systemClock,
       log: silentLogger,
     });
     await session.define(spec);
     await session.start(spec, { paused: false });
     const stop = driver.watch((event) => {
-      watcher.notice(event);
+      watcher.onEvent(event);
       watcher.check();
     });
     watcher.check();

@@ -1,7 +1,7 @@
 import t from "tap";
 import type { DomainSpec } from "../../../src/hypervisor/driver.ts";
 import { buildDomainXml, readMark } from "../../../src/hypervisor/libvirt/domain-xml.ts";
-import { migratedXml } from "../../../src/hypervisor/libvirt/migrated-xml.ts";
+import { buildMigratedXml } from "../../../src/hypervisor/libvirt/migrated-xml.ts";
 
 const OPTIONS = { kvm: false, emulatorPath: "/usr/bin/qemu-system-x86_64", arch: "x86_64" };
 
@@ -38,7 +38,7 @@ function fromSource(spec: DomainSpec, tpmSocket?: string): string {
 void t.test("the source's machine with this node's mark, files and CPUs", (t) => {
   const there: DomainSpec = { ...specOn("n2", 8), cpuPlacement: { kind: "pinned", cpus: [4, 6], numaNode: 0 } };
   const here: DomainSpec = { ...specOn("n1", 7), screen: true, cpuPlacement: { kind: "shared", cpus: [0, 1] } };
-  const xml = migratedXml(fromSource(here), there, OPTIONS);
+  const xml = buildMigratedXml(fromSource(here), there, OPTIONS);
   t.equal(readMark(xml)?.generation, 8);
   t.equal(readMark(xml)?.name, "web <1>");
   t.notMatch(xml, "/n1/", "no path of the source's is left");
@@ -49,7 +49,7 @@ void t.test("the source's machine with this node's mark, files and CPUs", (t) =>
   t.match(xml, /<vcpupin vcpu="1" cpuset="6"/);
   t.notMatch(xml, "0-1");
   t.match(xml, /nodeset="0"/);
-  const plain = migratedXml(fromSource(there), { ...specOn("n2", 8), serialLogPath: null }, OPTIONS);
+  const plain = buildMigratedXml(fromSource(there), { ...specOn("n2", 8), serialLogPath: null }, OPTIONS);
   t.notMatch(plain, /cputune|numatune|<log/);
   t.end();
 });
@@ -59,7 +59,7 @@ void t.test("the firmware finds its settings where this node has them, and the g
     const firmware = { kind: "uefi-secure", nvramPath: `/${node}/nvram.raw` } as const;
     return { ...specOn(node, generation), boot: null, firmware, tpm: { statePath: `/${node}/tpm.raw` } };
   };
-  const xml = migratedXml(fromSource(on("n1", 7), "/n1/tpm.sock"), on("n2", 8), { ...OPTIONS, tpmSocket: "/n2/tpm.sock" });
+  const xml = buildMigratedXml(fromSource(on("n1", 7), "/n1/tpm.sock"), on("n2", 8), { ...OPTIONS, tpmSocket: "/n2/tpm.sock" });
   t.match(xml, "<nvram>/n2/nvram.raw</nvram>");
   t.match(xml, '<source type="unix" mode="connect" path="/n2/tpm.sock"/>');
   t.notMatch(xml, "/n1/");
@@ -79,7 +79,7 @@ void t.test("a disk across the network is reached as this node reaches it", (t) 
     const initiator = `iqn.y:web.gen${generation}`;
     return { ...spec, disks: [{ ...spec.disks[0]!, source: { ...source, hosts: [...source.hosts], initiator } }, spec.disks[1]!] };
   };
-  const xml = migratedXml(fromSource(on("n1", 7)), on("n2", 8), OPTIONS);
+  const xml = buildMigratedXml(fromSource(on("n1", 7)), on("n2", 8), OPTIONS);
   t.match(xml, '<iqn name="iqn.y:web.gen8"/>');
   t.notMatch(xml, "gen7", "the generation before is shut out by its name");
   t.end();
@@ -88,16 +88,16 @@ void t.test("a disk across the network is reached as this node reaches it", (t) 
 void t.test("a VM that is defined otherwise by now is refused", (t) => {
   const there = specOn("n2", 8);
   const source = fromSource(specOn("n1", 7));
-  t.throws(() => migratedXml(source, { ...there, disks: there.disks.slice(0, 1) }, OPTIONS), /a disk vdb that is not defined here/);
+  t.throws(() => buildMigratedXml(source, { ...there, disks: there.disks.slice(0, 1) }, OPTIONS), /a disk vdb that is not defined here/);
   const third = { ...there.disks[0]!, target: "vdc" };
-  t.throws(() => migratedXml(source, { ...there, disks: [...there.disks, third] }, OPTIONS), /has no disk vdc/);
-  t.throws(() => migratedXml(source, { ...there, vmId: "99999999-2222-4333-8444-555555555555" }, OPTIONS), /comes as 1111/);
+  t.throws(() => buildMigratedXml(source, { ...there, disks: [...there.disks, third] }, OPTIONS), /has no disk vdc/);
+  t.throws(() => buildMigratedXml(source, { ...there, vmId: "99999999-2222-4333-8444-555555555555" }, OPTIONS), /comes as 1111/);
   t.end();
 });
 
 void t.test("a guest that writes to a snapshot which others made gets no older disk under it", (t) => {
   const source = fromSource(specOn("n1", 7)).replace("/n1/vda.qcow2", "/n1/vda.1797991629");
-  t.throws(() => migratedXml(source, specOn("n2", 8), OPTIONS), /disk vda is \/n1\/vda\.1797991629 now/);
+  t.throws(() => buildMigratedXml(source, specOn("n2", 8), OPTIONS), /disk vda is \/n1\/vda\.1797991629 now/);
   t.end();
 });
 
@@ -125,13 +125,13 @@ void t.test("a stolen source gets no program, file, device or network of this ho
     const source = fromSource(specOn("n1", 7)).replace(at, forged);
     t.match(source, /evil/);
     try {
-      t.notOk(migratedXml(source, specOn("n2", 8), OPTIONS).includes("evil"), forged);
+      t.notOk(buildMigratedXml(source, specOn("n2", 8), OPTIONS).includes("evil"), forged);
     } catch (thrown) {
       t.match(thrown, { fault: { kind: "invalid" } }, forged);
     }
   }
   const here = specOn("n2", 8);
-  const xml = migratedXml(
+  const xml = buildMigratedXml(
     fromSource(specOn("n1", 7)),
     { ...here, disks: here.disks.map((disk) => ({ ...disk, readonly: true })) },
     OPTIONS,

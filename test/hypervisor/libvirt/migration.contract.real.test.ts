@@ -6,7 +6,7 @@ import { LibvirtDriver } from "../../../src/hypervisor/libvirt/driver.ts";
 import { migrationContract } from "../../contract/migration.ts";
 import type { MigrationHarness } from "../../contract/migration.ts";
 import { GUEST_UP, guestDisk } from "../../support/guest.ts";
-import { guestFolder, startLibvirtd } from "../../support/libvirtd.ts";
+import { createGuestDir, startLibvirtd } from "../../support/libvirtd.ts";
 import type { PrivateLibvirtd } from "../../support/libvirtd.ts";
 
 t.setTimeout(600_000);
@@ -22,14 +22,14 @@ async function harness(): Promise<MigrationHarness | { skip: string }> {
     return first !== undefined && "skip" in first ? first : { skip: "no second libvirtd" };
   }
   const libvirtds = { source: first, target: second };
-  const shared = await guestFolder("shared");
+  const shared = await createGuestDir("shared");
   const make = (libvirtd: PrivateLibvirtd): LibvirtDriver => {
     mkdirSync(join(libvirtd.folder, "m"), { recursive: true });
     return new LibvirtDriver(
       {
         clusterId: CLUSTER,
         acceleration: "tcg",
-        migrationFolder: join(libvirtd.folder, "m"),
+        migrationDir: join(libvirtd.folder, "m"),
         client: { socketPaths: [libvirtd.socketPath], callTimeoutMs: 10_000, keepalive: { intervalMs: 1_000, count: 5 } },
       },
       { log: silentLogger },

@@ -7,7 +7,7 @@ import { silentLogger } from "../../../src/base/log.ts";
 import type { DomainSpec } from "../../../src/hypervisor/driver.ts";
 import { LibvirtDriver } from "../../../src/hypervisor/libvirt/driver.ts";
 import { guestDisk } from "../../support/guest.ts";
-import { guestFolder, startLibvirtd } from "../../support/libvirtd.ts";
+import { createGuestDir, startLibvirtd } from "../../support/libvirtd.ts";
 
 const CLUSTER = "aaaaaaaa-0000-4000-8000-00000000c9a5";
 
@@ -15,7 +15,7 @@ t.test("topology is found, and pinned, shared and chosen CPUs are taken", async 
   const libvirtd = await startLibvirtd();
   if ("skip" in libvirtd) return t.plan(0, libvirtd.skip);
   t.teardown(() => libvirtd.stop());
-  const folder = await guestFolder("pinning");
+  const folder = await createGuestDir("pinning");
   t.teardown(() => rmSync(folder, { recursive: true, force: true }));
   const driver = new LibvirtDriver(
     { clusterId: CLUSTER, acceleration: "tcg", client: { socketPaths: [libvirtd.socketPath] } },

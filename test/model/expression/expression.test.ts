@@ -1,6 +1,6 @@
 import t from "tap";
-import { checkRank, checkRequirements, printFault } from "../../../src/model/expression/check.ts";
-import { holds, nodeValue, rankOf } from "../../../src/model/expression/evaluate.ts";
+import { checkRank, checkRequirements, formatExpressionError } from "../../../src/model/expression/check.ts";
+import { evaluateCondition, nodeValue, evaluateRank } from "../../../src/model/expression/evaluate.ts";
 import { parseExpression } from "../../../src/model/expression/parse.ts";
 import { testNode } from "../../support/world.ts";
 
@@ -42,7 +42,7 @@ t.test("requirements on a node with 8 CPUs, 4096 MiB, zone a, labels disk=ssd ti
   ];
   for (const [text, expected] of rows) {
     const checked = checkRequirements(text);
-    t.equal(checked.ok && holds(checked.expression, (name) => nodeValue(node, name)), expected, text);
+    t.equal(checked.ok && evaluateCondition(checked.expression, (name) => nodeValue(node, name)), expected, text);
   }
 });
 
@@ -58,7 +58,7 @@ t.test("rank", async (t) => {
   ];
   for (const [text, expected] of rows) {
     const checked = checkRank(text);
-    t.equal(checked.ok && rankOf(checked.expression, load), expected, text);
+    t.equal(checked.ok && evaluateRank(checked.expression, load), expected, text);
   }
 });
 
@@ -84,7 +84,7 @@ t.test("mistakes are told with their place", async (t) => {
   ];
   for (const [check, text, fault] of rows) {
     const checked = check(text);
-    t.match(checked.ok ? "taken" : printFault(text, checked.fault), fault, text);
+    t.match(checked.ok ? "taken" : formatExpressionError(text, checked.fault), fault, text);
   }
 });
 

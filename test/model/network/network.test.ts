@@ -1,22 +1,22 @@
 /** Virtual networks: which addresses are whose. */
 import t from "tap";
-import { formatIp, overlap, parseBlock, parseIp } from "../../../src/model/network/address.ts";
-import { networkFaults } from "../../../src/model/network/faults.ts";
+import { formatIp, rangesOverlap, parseCidr, parseIp } from "../../../src/model/network/address.ts";
+import { validateNetwork } from "../../../src/model/network/faults.ts";
 import {
   defaultRange,
-  gatewayOf,
-  ipOfMac,
-  macOf,
+  getGateway,
+  macToIp,
+  ipToMac,
   type Network,
   nodeAddresses,
-  prefixFor,
-  rangeOf,
-  subnetOf,
-  subnetText,
+  computePrefixLength,
+  leaseRange,
+  subnetRange,
+  formatSubnet,
 } from "../../../src/model/network/network.ts";
 
 const lan: Network = { id: "n", name: "lan", number: 1, base: "10.0.0.0", size: 250, prefix: 23, mtu: 1_450, createdAtMs: 0, revision: 0 };
-const block = (text: string) => parseBlock(text) ?? { first: -1, last: -1 };
+const block = (text: string) => parseCidr(text) ?? { first: -1, last: -1 };
 
 t.test("addresses are read and written; what is none is refused", async (t) => {
   for (const ip of ["0.0.0.0", "10.0.0.7", "192.168.255.1", "255.255.255.255"]) t.equal(formatIp(parseIp(ip) ?? -1), ip);
@@ -24,12 +24,12 @@ t.test("addresses are read and written; what is none is refused", async (t) => {
 });
 
 t.test("a range of 250 from 10.0.0.0 is .1 to .250; nodes and gateway are at the subnet's end", async (t) => {
-  const { first, last } = rangeOf(lan);
+  const { first, last } = leaseRange(lan);
   t.same([formatIp(first), formatIp(last)], ["10.0.0.1", "10.0.0.250"]);
   // 250 addresses, 254 nodes, and 3 others are 507: 512 is the next power of two.
-  t.equal(prefixFor(parseIp("10.0.0.0") ?? 0, 250), 23);
-  t.equal(subnetText(lan), "10.0.0.0/23");
-  t.equal(gatewayOf(lan), "10.0.1.254");
+  t.equal(computePrefixLength(parseIp("10.0.0.0") ?? 0, 250), 23);
+  t.equal(formatSubnet(lan), "10.0.0.0/23");
+  t.equal(getGateway(lan), "10.0.1.254");
 });
 
 t.test("nodes keep their addresses when others come and go, and no two have the same", async (t) => {
@@ -53,9 +53,9 @@ t.test("nodes keep their addresses when others come and go, and no two have the 
 });
 
 t.test("an address and its MAC address tell each other", async (t) => {
-  t.equal(macOf("10.200.0.1"), "02:00:0a:c8:00:01");
-  t.equal(ipOfMac("02:00:0a:c8:00:01"), "10.200.0.1");
-  t.equal(ipOfMac("52:54:00:12:34:56"), null);
+  t.equal(ipToMac("10.200.0.1"), "02:00:0a:c8:00:01");
+  t.equal(macToIp("02:00:0a:c8:00:01"), "10.200.0.1");
+  t.equal(macToIp("52:54:00:12:34:56"), null);
 });
 
 t.test("the network default is where nothing else is", async (t) => {
@@ -64,15 +64,15 @@ t.test("the network default is where nothing else is", async (t) => {
   t.match(defaultRange([block("10.0.0.0/8")]), { base: "172.16.0.0" });
   t.equal(defaultRange([block("0.0.0.0/0")]), null);
   const range = defaultRange([]);
-  t.ok(range !== null && networkFaults({ id: "", name: "default", mtu: 1_450, ...range }).length === 0);
-  t.notOk(overlap(subnetOf(lan), block("10.0.2.0/24")));
+  t.ok(range !== null && validateNetwork({ id: "", name: "default", mtu: 1_450, ...range }).length === 0);
+  t.notOk(rangesOverlap(subnetRange(lan), block("10.0.2.0/24")));
 });
 
 t.test("everything that is wrong with a network is told at once", async (t) => {
   const wrong = { id: "", name: "A", base: "10", size: 0, prefix: 31, mtu: 1 };
   t.same(
-    networkFaults(wrong).map(({ field }) => field),
+    validateNetwork(wrong).map(({ field }) => field),
     ["name", "base", "size", "prefix", "mtu"],
   );
-  t.match(networkFaults({ ...lan, prefix: 24, size: 253 }), [{ field: "size", message: /has room for 252/ }]);
+  t.match(validateNetwork({ ...lan, prefix: 24, size: 253 }), [{ field: "size", message: /has room for 252/ }]);
 });

@@ -1,6 +1,15 @@
 import t from "tap";
 import { seededRandom } from "../../../src/base/random.ts";
-import { addVm, claimedOn, emptyUsage, fits, limitsOf, nodeUsage, replaceVm, usageOf } from "../../../src/model/placement/capacity.ts";
+import {
+  addVm,
+  sumClaims,
+  emptyUsage,
+  fits,
+  getNodeLimits,
+  nodeUsage,
+  replaceVm,
+  computeUsage,
+} from "../../../src/model/placement/capacity.ts";
 import { defaultSettings } from "../../../src/model/settings.ts";
 import type { Vm } from "../../../src/model/vm.ts";
 import { testNode, testVm, testView } from "../../support/world.ts";
@@ -40,7 +49,7 @@ t.test("kept step by step, the sums are those of the whole view", async (t) => {
     if (after === null) rows.delete(id);
     else rows.set(id, after);
     replaceVm(usage, before, after);
-    const fresh = usageOf({ vms: rows });
+    const fresh = computeUsage({ vms: rows });
     if (!t.equal(usage.totalCpus, fresh.totalCpus)) t.bailout(`step ${step}`);
     for (let n = 0; n < 5; n++) if (!t.same(nodeUsage(usage, `n${n}`), nodeUsage(fresh, `n${n}`))) t.bailout(`step ${step}`);
   }
@@ -66,10 +75,10 @@ t.test("limits of a node", async (t) => {
   ];
   for (const [memoryMib, reserveMib, cpus, memoryRatio, cpuRatio, memory, vcpus] of rows) {
     const settings = { ...defaultSettings(), "scheduler.memoryRatio": memoryRatio, "scheduler.cpuRatio": cpuRatio };
-    t.same(limitsOf(testNode("n", { memoryMib, reserveMib, cpus }), settings), { memoryMib: memory, cpus: vcpus });
+    t.same(getNodeLimits(testNode("n", { memoryMib, reserveMib, cpus }), settings), { memoryMib: memory, cpus: vcpus });
   }
   t.same(
-    limitsOf({ ...testNode("n", {}), info: null }, defaultSettings()),
+    getNodeLimits({ ...testNode("n", {}), info: null }, defaultSettings()),
     { memoryMib: 0, cpus: 0 },
     "a node that said nothing has nothing",
   );
@@ -82,6 +91,6 @@ t.test("claims by the view's index", async (t) => {
     [testNode("n1", {})],
     [testVm("a", { memoryMib: 7, cpus: 2 }, { claim: "n1" }), testVm("b", { memoryMib: 9, cpus: 3 }, { home: "n1", state: "stopped" })],
   );
-  t.same(claimedOn(view, "n1"), { memoryMib: 7, cpus: 2 });
-  t.same(claimedOn(view, "n2"), { memoryMib: 0, cpus: 0 });
+  t.same(sumClaims(view, "n1"), { memoryMib: 7, cpus: 2 });
+  t.same(sumClaims(view, "n2"), { memoryMib: 0, cpus: 0 });
 });

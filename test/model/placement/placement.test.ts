@@ -1,8 +1,8 @@
 import t from "tap";
-import { usageOf } from "../../../src/model/placement/capacity.ts";
-import { PLACEMENT_CHECKS, checkPlacement, localPool, poolsOf } from "../../../src/model/placement/placement.ts";
+import { computeUsage } from "../../../src/model/placement/capacity.ts";
+import { PLACEMENT_CHECKS, checkPlacement, findLocalPool, listRequiredPools } from "../../../src/model/placement/placement.ts";
 import type { DiskDefinition } from "../../../src/model/vm.ts";
-import { seenPool, testNode, testPool, testView, testVm } from "../../support/world.ts";
+import { poolStatus, testNode, testPool, testView, testVm } from "../../support/world.ts";
 
 const disk = (pool: string, source: string | null = null): DiskDefinition => ({
   pool,
@@ -20,7 +20,13 @@ const nic = (bridge: string) => ({ bridge, mac: "52:54:00:00:00:01", model: "vir
 
 t.test("one reason each, in the order of the chain", async (t) => {
   const pools = [testPool("shared", true), testPool("local", false)];
-  const info = { pools: [seenPool("shared", true), seenPool("local", true)], bridges: ["br0"], memoryMib: 2048, reserveMib: 48, cpus: 2 };
+  const info = {
+    pools: [poolStatus("shared", true), poolStatus("local", true)],
+    bridges: ["br0"],
+    memoryMib: 2048,
+    reserveMib: 48,
+    cpus: 2,
+  };
   const good = testNode("n1", info);
   const rows: [what: string, vm: ReturnType<typeof testVm>, node: ReturnType<typeof testNode>, code: string | null, detail?: string][] = [
     ["nothing against it", testVm("v", { disks: [disk("shared")], nics: [nic("br0")] }), good, null],
@@ -51,7 +57,7 @@ t.test("one reason each, in the order of the chain", async (t) => {
     [
       "pool not available",
       testVm("v", { disks: [disk("shared")] }),
-      testNode("n1", { pools: [seenPool("shared", false)] }),
+      testNode("n1", { pools: [poolStatus("shared", false)] }),
       "pool",
       "n1: pool shared is not available: not mounted",
     ],
@@ -92,7 +98,7 @@ t.test("capacity: claims + in flight + asked, without the VM itself", async (t) 
   const off = testVm("b", { memoryMib: 600, cpus: 3 }, { home: "n1", state: "stopped" });
   const view = testView([node], [running, off], [], { "scheduler.cpuRatio": 1.5 });
   const asked = (memoryMib: number, cpus: number) => testVm("new", { memoryMib, cpus });
-  for (const options of [{}, { usage: usageOf(view) }]) {
+  for (const options of [{}, { usage: computeUsage(view) }]) {
     t.equal(checkPlacement(view, asked(400, 1), node, options), null, "600 + 400 = 1000; the stopped VM reserves nothing");
     t.match(checkPlacement(view, asked(401, 1), node, options), {
       code: "memory",
@@ -113,12 +119,12 @@ t.test("pools of a definition", async (t) => {
     disks: [{ ...disk("a", "b/i.qcow2"), clone: false }, disk("a")],
     boot: { kernel: "c/k", initrd: "d/i", cmdline: "" },
   });
-  t.same(poolsOf(vm.definition), ["a", "b", "c", "d"]);
+  t.same(listRequiredPools(vm.definition), ["a", "b", "c", "d"]);
   const view = testView([], [], [testPool("a", true), testPool("b", false)]);
-  t.equal(localPool(view, vm.definition), "b");
-  t.equal(localPool(view, testVm("v", { disks: [disk("a")] }).definition), null);
+  t.equal(findLocalPool(view, vm.definition), "b");
+  t.equal(findLocalPool(view, testVm("v", { disks: [disk("a")] }).definition), null);
   const copied = testVm("v", { disks: [disk("a", "b/image-debian")] }).definition;
   const inPlace = testVm("v", { disks: [{ ...disk("a", "b/image-debian"), clone: false }] }).definition;
-  t.equal(localPool(view, copied), null, "a copy in a shared pool needs its source no more");
-  t.equal(localPool(view, inPlace), "b");
+  t.equal(findLocalPool(view, copied), null, "a copy in a shared pool needs its source no more");
+  t.equal(findLocalPool(view, inPlace), "b");
 });

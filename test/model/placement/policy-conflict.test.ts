@@ -1,8 +1,8 @@
 /** Conflicts of must policies: what is called impossible is, and what is named cannot be made smaller. */
 import t from "tap";
 import { seededRandom } from "../../../src/base/random.ts";
-import { conflictWith, contradiction, minimal } from "../../../src/model/placement/policy-conflict.ts";
-import { agrees, isBetweenVms, membersOf } from "../../../src/model/placement/policy.ts";
+import { findPolicyConflict, findContradiction, minimizeSet } from "../../../src/model/placement/policy-conflict.ts";
+import { satisfiesPolicy, isInterVmPolicy, listPolicyMembers } from "../../../src/model/placement/policy.ts";
 import type { Policy, PolicyTarget } from "../../../src/model/placement/policy.ts";
 import type { View } from "../../../src/model/view.ts";
 import { testNode, testView, testVm } from "../../support/world.ts";
@@ -58,7 +58,7 @@ const CASES: { name: string; policies: Policy[]; least: string[] | null }[] = [
 
 t.test("conflicts and the smallest set of them", async (t) => {
   for (const { name, policies, least } of CASES) {
-    const found = conflictWith(view, policies.at(-1)!, policies.slice(0, -1));
+    const found = findPolicyConflict(view, policies.at(-1)!, policies.slice(0, -1));
     t.same(found?.policies.map((one) => one.id) ?? null, least, name);
   }
 });
@@ -69,12 +69,12 @@ function satisfiable(policies: readonly Policy[]): boolean {
   for (let code = 0; code < NODES.length ** vms.length; code++) {
     const at = new Map(vms.map((id, i) => [id, NODES[Math.floor(code / NODES.length ** i) % NODES.length]!]));
     const good = policies.every((one) =>
-      membersOf(view, one).every((id) => {
-        const others = new Set(isBetweenVms(one) ? one.members.filter((other) => other !== id).map((other) => at.get(other)!) : []);
+      listPolicyMembers(view, one).every((id) => {
+        const others = new Set(isInterVmPolicy(one) ? one.members.filter((other) => other !== id).map((other) => at.get(other)!) : []);
         const node = view.nodes.get(at.get(id)!)!;
         // For same-node the others must all be there, not only one of them.
         if (one.target.kind === "vms" && one.target.rule === "same-node") return [...others].every((other) => other === node.id);
-        return agrees(view, one, node, others);
+        return satisfiesPolicy(view, one, node, others);
       }),
     );
     if (good) return true;
@@ -97,14 +97,14 @@ t.test("random policies: sound against trying everything, and minimal", async (t
       if (kind === 2) return policy(`p${k}`, members, on(...some(NODES)), "must-not");
       return policy(`p${k}`, members, on(NODES[random.below(3)]!, ...some(NODES)));
     });
-    if (contradiction(view, policies) === null) continue;
+    if (findContradiction(view, policies) === null) continue;
     conflicts++;
     if (satisfiable(policies)) t.fail(`called impossible, but is not: ${JSON.stringify(policies)}`);
-    const least = minimal(policies, (set) => contradiction(view, set) !== null);
-    if (contradiction(view, least) === null) t.fail("the smallest set does not conflict");
+    const least = minimizeSet(policies, (set) => findContradiction(view, set) !== null);
+    if (findContradiction(view, least) === null) t.fail("the smallest set does not conflict");
     for (const one of least) {
       if (
-        contradiction(
+        findContradiction(
           view,
           least.filter((other) => other !== one),
         ) !== null

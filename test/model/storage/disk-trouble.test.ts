@@ -1,6 +1,6 @@
 import t from "tap";
-import { RESUME_TRIES, resumeAtMs, troubleText } from "../../../src/model/storage/disk-trouble.ts";
-import { roomOf, roomText } from "../../../src/model/storage/room.ts";
+import { MAX_RESUME_ATTEMPTS, resumeAtMs, formatDiskIoError } from "../../../src/model/storage/disk-trouble.ts";
+import { getSpaceLevel, formatPoolSpace } from "../../../src/model/storage/room.ts";
 import type { VmState } from "../../../src/model/vm.ts";
 import { testVm } from "../../support/world.ts";
 
@@ -24,7 +24,7 @@ t.test("a guest that a disk stopped goes on by itself, later each time that it d
   t.equal(resume("running 9, paused 9, running 1, paused"), 10, "once without help");
   t.equal(resume("running 9, paused 9, running 1, paused 20, running 2, paused"), 20);
   t.equal(resume("running 9, paused 9, running 60, paused"), 5, "it ran for a minute: that was help");
-  t.equal(resume(`running 9, paused 9${", running 1, paused 9".repeat(RESUME_TRIES)}`), null);
+  t.equal(resume(`running 9, paused 9${", running 1, paused 9".repeat(MAX_RESUME_ATTEMPTS)}`), null);
   t.equal(resume("running 9, unknown 1, running 1, paused"), 5, "what came before was something else");
   t.end();
 });
@@ -46,14 +46,14 @@ t.test("what an operator reads", (t) => {
       { ...disk, pool: "hdd", target: "vdb" },
     ],
   });
-  t.equal(troubleText(vm, { cause: "no-space", disks: ["vdb"] }, "n1"), "pool hdd is full on n1: disk vdb cannot be written");
-  t.equal(troubleText(vm, { cause: "io-error", disks: [] }, "n1"), "I/O error of a disk in pool ssd, hdd on n1");
+  t.equal(formatDiskIoError(vm, { cause: "no-space", disks: ["vdb"] }, "n1"), "pool hdd is full on n1: disk vdb cannot be written");
+  t.equal(formatDiskIoError(vm, { cause: "io-error", disks: [] }, "n1"), "I/O error of a disk in pool ssd, hdd on n1");
   t.end();
 });
 
 t.test("room: low from 80 %, full from 95 %", (t) => {
-  const rooms = [21, 20, 6, 5, 0].map((freeMib) => roomOf({ totalBytes: 100 * MIB, freeBytes: freeMib * MIB }));
+  const rooms = [21, 20, 6, 5, 0].map((freeMib) => getSpaceLevel({ totalBytes: 100 * MIB, freeBytes: freeMib * MIB }));
   t.same(rooms, ["enough", "low", "low", "full", "full"]);
-  t.equal(roomText({ totalBytes: 100 * MIB, freeBytes: 5 * MIB }), "95 % full, 5MiB free of 100MiB");
+  t.equal(formatPoolSpace({ totalBytes: 100 * MIB, freeBytes: 5 * MIB }), "95 % full, 5MiB free of 100MiB");
   t.end();
 });

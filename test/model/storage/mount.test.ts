@@ -1,5 +1,5 @@
 import t from "tap";
-import { lockedForMs, lockLeftBy, mountFindings, poolMountFindings } from "../../../src/model/storage/mount.ts";
+import { lockTimeoutMs, findStaleLock, mountFindings, poolMountFindings } from "../../../src/model/storage/mount.ts";
 import type { PoolMount } from "../../../src/model/storage/mount.ts";
 import { diskIn } from "../../state/log.ts";
 import { testNode, testPool, testView, testVm } from "../../support/world.ts";
@@ -10,19 +10,19 @@ const says = (mount: PoolMount): string[] => mountFindings(mount).map(({ severit
 
 t.test("NFS version 4: the server's lease is how long a dead node's locks last", async (t) => {
   t.same(says(NFS4), []);
-  t.equal(lockedForMs(NFS4), 20_000); // lease 10 s + 10 s until the next try has started the VM
+  t.equal(lockTimeoutMs(NFS4), 20_000); // lease 10 s + 10 s until the next try has started the VM
   const slow = { ...NFS4, leaseMs: 90_000 };
   t.match(says(slow), [/^warning: keeps a dead node's locks for 90 s/]);
   t.match(mountFindings(slow)[0]?.do, /^on san: .*lease-time=10.*systemctl restart nfs-server/);
-  t.equal(lockedForMs(slow), 100_000);
+  t.equal(lockTimeoutMs(slow), 100_000);
 });
 
 t.test("what HA cannot trust, and what hurts guests", async (t) => {
   t.match(says(NFS3), [/^error: is NFS version 3, which keeps a dead node's locks until that node is back/]);
-  t.equal(lockedForMs(NFS3), Infinity);
+  t.equal(lockTimeoutMs(NFS3), Infinity);
   const noLocks = { ...NFS3, options: "rw,vers=3,nolock,local_lock=all" };
   t.match(says(noLocks), [/^error: is mounted without locks between nodes/]);
-  t.equal(lockedForMs(noLocks), 0);
+  t.equal(lockTimeoutMs(noLocks), 0);
   t.match(mountFindings(noLocks)[0]?.do, /san:\/vms \/mnt\/vms nfs4 vers=4.2,hard,_netdev 0 0$/, "a line for fstab");
   t.match(says({ ...NFS4, options: "rw,vers=4.2,softerr,timeo=10" }), [/^warning: is mounted soft/]);
   t.match(says({ type: "ceph", source: "mon:/", at: "/mnt", options: "rw" }), [/^warning: is on CephFS, where nobody has tried/]);
@@ -43,8 +43,8 @@ t.test("each thing once, with the nodes that have it", async (t) => {
 t.test("the lock that a VM would have to wait for", async (t) => {
   const view = testView([mounted("n1", NFS4), mounted("n2", NFS3)], [], [pool, testPool("other", true)]);
   const definition = (...disks: ReturnType<typeof diskIn>[]) => testVm("v", { disks }).definition;
-  t.same(lockLeftBy(view, definition(diskIn("other"), diskIn("nfs")), "n1"), { pool: "nfs", ms: 20_000 });
-  t.same(lockLeftBy(view, definition(diskIn("nfs")), "n2"), { pool: "nfs", ms: Infinity });
-  t.equal(lockLeftBy(view, definition(diskIn("other")), "n1"), null);
-  t.equal(lockLeftBy(view, definition({ ...diskIn("nfs"), readonly: true }), "n1"), null, "a disk that is only read is not waited for");
+  t.same(findStaleLock(view, definition(diskIn("other"), diskIn("nfs")), "n1"), { pool: "nfs", ms: 20_000 });
+  t.same(findStaleLock(view, definition(diskIn("nfs")), "n2"), { pool: "nfs", ms: Infinity });
+  t.equal(findStaleLock(view, definition(diskIn("other")), "n1"), null);
+  t.equal(findStaleLock(view, definition({ ...diskIn("nfs"), readonly: true }), "n1"), null, "a disk that is only read is not waited for");
 });

@@ -4,7 +4,7 @@ import { decodeConfChange } from "../../../src/raft/core/confdata.ts";
 import type { Raft } from "../../../src/raft/core/raft.ts";
 import type { Checkpoint, ConfState, Entry, Message, MessageType, PeerId, RaftConfig, Ready } from "../../../src/raft/core/types.ts";
 import { MemoryLog } from "../../../src/raft/storage/memory.ts";
-import { message } from "../../../src/raft/core/message.ts";
+import { newMessage } from "../../../src/raft/core/message.ts";
 
 const decoder = new TextDecoder();
 
@@ -69,7 +69,7 @@ export function turn(of: Member): Message[] {
 
 /** A message to `to` with the given fields. */
 export function receive(to: Member, type: MessageType, from: PeerId, fields: Partial<Message>): Message[] {
-  to.node.step({ ...message(type, to.id, from), ...fields });
+  to.node.step({ ...newMessage(type, to.id, from), ...fields });
   return turn(to);
 }
 

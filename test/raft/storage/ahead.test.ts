@@ -3,7 +3,7 @@ import { cpSync, mkdirSync, readdirSync, readFileSync, statSync, writeFileSync }
 import { join } from "node:path";
 import t from "tap";
 import type { Entry } from "../../../src/raft/core/types.ts";
-import { writtenAhead } from "../../../src/raft/storage/ahead.ts";
+import { withPreallocation } from "../../../src/raft/storage/ahead.ts";
 import type { LogDatabase, LogOperation } from "../../../src/raft/storage/database.ts";
 import { LevelLog } from "../../../src/raft/storage/level.ts";
 
@@ -49,7 +49,7 @@ t.test("a file that is longer already stays as it is, and only the newest is tou
     rewrite: () => Promise.resolve(),
     close: () => Promise.resolve(),
   };
-  const ahead = writtenAhead(db, dir, 200);
+  const ahead = withPreallocation(db, dir, 200);
   t.equal(readFileSync(join(dir, "000010.log"), "utf8"), "n".repeat(300));
   t.equal(readFileSync(join(dir, "000009.log"), "utf8"), "old");
   writeFileSync(join(dir, "1000000.log"), "newest");

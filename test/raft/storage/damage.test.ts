@@ -6,11 +6,11 @@ import { spawnSync } from "node:child_process";
 import { cpSync, existsSync, readdirSync, readFileSync, renameSync, rmSync, truncateSync, writeFileSync } from "node:fs";
 import { basename, dirname, join } from "node:path";
 import t, { type Test } from "tap";
-import { type Fault, RoostError } from "../../../src/base/errors.ts";
+import { type ErrorInfo, RoostError } from "../../../src/base/errors.ts";
 import { seededRandom } from "../../../src/base/random.ts";
 import { alignLog } from "../../../src/cluster/consensus/open-log.ts";
 import { StateDb } from "../../../src/cluster/persistence/state-db.ts";
-import { firstMembership } from "../../../src/model/membership.ts";
+import { initialMembership } from "../../../src/model/membership.ts";
 import type { Entry } from "../../../src/raft/core/types.ts";
 import { LevelLog } from "../../../src/raft/storage/level.ts";
 import { apply } from "../../../src/state/apply.ts";
@@ -22,7 +22,7 @@ import { writtenBytes } from "../../support/journal.ts";
 const seed = Number(process.env["ROOST_SEED"] ?? 1);
 console.log(`# seed ${seed}`);
 const random = seededRandom(seed);
-const at = (index: number): Position => ({ index, term: 1, membership: firstMembership(1) });
+const at = (index: number): Position => ({ index, term: 1, membership: initialMembership(1) });
 
 /** The state's folder, closed; rows in sorted tables as well as in the journal. */
 async function stateFolder(path: string): Promise<CommandLog> {
@@ -65,7 +65,7 @@ function entries(from: number, to: number): Entry[] {
 }
 
 async function logFolder(path: string, owner = "n1"): Promise<void> {
-  let log = await LevelLog.open(path, { owner, bootstrap: { index: 1, term: 1, confState: firstMembership(1) } });
+  let log = await LevelLog.open(path, { owner, bootstrap: { index: 1, term: 1, confState: initialMembership(1) } });
   for (let i = 2; i <= 20; i++)
     await log.append({ entries: entries(i, i), hardState: { term: 1, vote: 1, commit: i - 1 }, checkpoint: null }, true);
   await log.close();
@@ -143,7 +143,7 @@ function faultElsewhere(kind: "state" | "log", path: string): RoostError | null 
   if (status !== 0 && !/Assertion/.test(stderr)) throw new Error(stderr);
   if (status !== 0) return new RoostError({ kind: "damaged", what: path }, "LevelDB has ended the process by itself");
   if (stdout.startsWith("OPENED")) return null;
-  const { fault, hint } = JSON.parse(stdout.slice("REFUSED ".length)) as { fault: Fault; hint?: string };
+  const { fault, hint } = JSON.parse(stdout.slice("REFUSED ".length)) as { fault: ErrorInfo; hint?: string };
   return new RoostError(fault, hint);
 }
 
@@ -212,7 +212,7 @@ t.test("a state that lags behind the beginning of its log, or is of another node
   const path = join(t.testdir(), "raft");
   await logFolder(path);
   const log = await LevelLog.open(path);
-  await log.saveCheckpoint(30, firstMembership(1));
+  await log.saveCheckpoint(30, initialMembership(1));
   await log.compact(30);
   t.match(await alignLog(log, at(20)).catch((error: unknown) => error), {
     fault: { kind: "damaged", what: /state at index 20 of term 1, log from 31 to 40/ },

@@ -9,10 +9,10 @@ import { join } from "node:path";
 import t, { type Test } from "tap";
 import { RoostError } from "../../../src/base/errors.ts";
 import { StateDb } from "../../../src/cluster/persistence/state-db.ts";
-import { firstMembership } from "../../../src/model/membership.ts";
+import { initialMembership } from "../../../src/model/membership.ts";
 import type { Entry } from "../../../src/raft/core/types.ts";
 import { LevelLog } from "../../../src/raft/storage/level.ts";
-import { checkpointInbox, makeRoom, PartialCheckpoint } from "../../../src/raft/transport/checkpoint-file.ts";
+import { checkpointInbox, reclaimSpace, PartialCheckpoint } from "../../../src/raft/transport/checkpoint-file.ts";
 import { crc32 } from "node:zlib";
 
 function smallDisk(t: Test, mib = 24): string {
@@ -104,8 +104,8 @@ t.test("under the state", async (t) => {
   while (fault === null) {
     index++;
     const row = { key: `k${index}`, value: "x".repeat(5_000), index } as never;
-    db.write([{ table: "bench", key: `k${index}`, row }], { index, term: 1, membership: firstMembership(1) });
-    await db.sync({ index, term: 1, membership: firstMembership(1) }).then(
+    db.write([{ table: "bench", key: `k${index}`, row }], { index, term: 1, membership: initialMembership(1) });
+    await db.sync({ index, term: 1, membership: initialMembership(1) }).then(
       () => (synced = index),
       (thrown: unknown) => (fault = thrown),
     );
@@ -146,6 +146,6 @@ t.test("a checkpoint leaves room for log and state; and one that did not is gone
   t.ok(free() > 60 * 2 ** 20, `${free()} bytes are free`);
   await partial.close();
   fill(disk, 0);
-  await makeRoom(folder);
+  await reclaimSpace(folder);
   t.ok(free() > 30 * 2 ** 20, `${free()} bytes are free`);
 });

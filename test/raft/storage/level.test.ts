@@ -322,8 +322,8 @@ t.test("a power cut may take a compaction and leave a later one: what the first 
       rewrite: () => Promise.resolve(),
       close: async () => {},
     };
-    const mark = { atOpen: 0, note: () => {}, close: async () => {} };
-    const log = await LevelLog.over(disk, mark, "raft");
+    const mark = { atOpen: 0, record: () => {}, close: async () => {} };
+    const log = await LevelLog.fromDatabase(disk, mark, "raft");
     for (let index = 1; index <= 20; index++) await put(log, run(1, index, index), { term: 1, vote: 1, commit: index });
     isLost = true;
     await log.saveCheckpoint(10, peers);
@@ -337,11 +337,11 @@ t.test("a power cut may take a compaction and leave a later one: what the first 
       await log.compact(15);
     }
     const expected = [log.firstIndex(), log.lastIndex()];
-    const again = await LevelLog.over(disk, mark, "raft");
+    const again = await LevelLog.fromDatabase(disk, mark, "raft");
     t.same([again.firstIndex(), again.lastIndex()], expected, later);
     t.same(all(again), all(log));
     await put(again, run(2, again.lastIndex() + 1, again.lastIndex() + 3), { term: 2, vote: 1, commit: 15 });
-    t.same(all(await LevelLog.over(disk, mark, "raft")), all(again), "and it goes on");
+    t.same(all(await LevelLog.fromDatabase(disk, mark, "raft")), all(again), "and it goes on");
   }
 });
 

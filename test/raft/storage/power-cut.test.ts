@@ -4,7 +4,7 @@ import type { Entry, HardState } from "../../../src/raft/core/types.ts";
 import type { LogDatabase, LogOperation } from "../../../src/raft/storage/database.ts";
 import { LevelLog } from "../../../src/raft/storage/level.ts";
 
-const MARK = { atOpen: 0, note: () => {}, close: () => Promise.resolve() };
+const MARK = { atOpen: 0, record: () => {}, close: () => Promise.resolve() };
 
 /** LevelDB's promises in memory; a write ends when `held` does. */
 class Disk {
@@ -30,7 +30,7 @@ class Disk {
       rewrite: () => Promise.resolve(),
       close: () => Promise.resolve(),
     };
-    return LevelLog.over(db, MARK, "in memory", {});
+    return LevelLog.fromDatabase(db, MARK, "in memory", {});
   }
 
   async *#rows(): AsyncGenerator<[Uint8Array, Uint8Array]> {

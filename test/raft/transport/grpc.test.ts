@@ -6,7 +6,14 @@ import t, { type Test } from "tap";
 import { newSecret } from "../../../src/base/ids.ts";
 import { silentLogger } from "../../../src/base/log.ts";
 import type { TlsIdentity } from "../../../src/base/rpc/rpc.ts";
-import { type Ca, chainOf, createCa, createKeyAndRequest, issue, NODE_TTL_MS } from "../../../src/cluster/joining/certificates.ts";
+import {
+  type Ca,
+  buildChain,
+  createCa,
+  createKeyAndRequest,
+  issueCertificate,
+  NODE_TTL_MS,
+} from "../../../src/cluster/joining/certificates.ts";
 import { proveGeneration } from "../../../src/raft/transport/generation.ts";
 import { openGrpcLinks } from "../../../src/raft/transport/grpc.ts";
 import type { CheckpointRequest, Peer, PeerLinks, WireChunk } from "../../../src/raft/transport/links.ts";
@@ -21,14 +28,14 @@ const YEAR_MS = 365 * 86_400_000;
 /** `by`: another CA than these links trust. `agoMs`: it was made so long ago, by a clock that was right or not. */
 async function identityOf(nodeId: string, { user = false, by = ca, agoMs = 0 } = {}): Promise<TlsIdentity> {
   const { keyPem, requestPem } = await createKeyAndRequest();
-  const leaf = await issue(by, requestPem, {
+  const leaf = await issueCertificate(by, requestPem, {
     subject: user ? { kind: "user", name: nodeId } : { kind: "node", nodeId },
     names: ["127.0.0.1"],
     nowMs: Date.now() - agoMs,
     ttlMs: NODE_TTL_MS,
     serial: newSecret(16),
   });
-  return { ca: ca.certificatePem, cert: chainOf(leaf, by.certificatePem), key: keyPem };
+  return { ca: ca.certificatePem, cert: buildChain(leaf, by.certificatePem), key: keyPem };
 }
 
 /** Between a caller and a port. A direction that is cut swallows bytes, as a firewall would. */
@@ -112,12 +119,12 @@ async function two(
       isWordEnough,
       log: { ...silentLogger, warn: (message) => void end.warnings.push(message) },
       events: {
-        frame: (_from, payload) => void end.frames.push(new TextDecoder().decode(payload)),
-        broken: () => void end.broken++,
-        gone: () => void end.gone++,
-        removed: () => undefined,
+        onFrame: (_from, payload) => void end.frames.push(new TextDecoder().decode(payload)),
+        onBroken: () => void end.broken++,
+        onGone: () => void end.gone++,
+        onRemoved: () => undefined,
         outdated: (generation) => void end.outdated.push(generation),
-        checkpoint: (_nodeId, request) => end.chunks(request),
+        onCheckpointRequest: (_nodeId, request) => end.chunks(request),
       },
     });
     ends.push(end);
@@ -237,7 +244,7 @@ t.test("a peer that refuses this node's certificate is not called again and agai
   // It trusts another CA; a client of TLS 1.3 is connected before it hears so.
   const other = await createCa({ clusterId: "other", nowMs: Date.now(), serial: newSecret(16) });
   const { ca: _ca, ...own } = await identityOf("b");
-  const events = { frame: () => {}, broken: () => {}, gone: () => {}, removed: () => {}, checkpoint: () => [] as never };
+  const events = { onFrame: () => {}, onBroken: () => {}, onGone: () => {}, onRemoved: () => {}, onCheckpointRequest: () => [] as never };
   const options = { place: { listen: [b.peer.address], address: b.peer.address }, generation: 1, log: silentLogger, events };
   const stranger = await openGrpcLinks({ ...options, identity: { ...own, ca: other.certificatePem } });
   t.teardown(() => stranger.close());
@@ -396,7 +403,13 @@ t.test("two nodes with certificates of different CAs say in their logs that one 
   const warnings: string[] = [];
   const log = { ...silentLogger, warn: (message: string) => void warnings.push(message) };
   let broken = 0;
-  const events = { frame: () => {}, broken: () => void broken++, gone: () => {}, removed: () => {}, checkpoint: () => [] as never };
+  const events = {
+    onFrame: () => {},
+    onBroken: () => void broken++,
+    onGone: () => {},
+    onRemoved: () => {},
+    onCheckpointRequest: () => [] as never,
+  };
   const place = { listen: [a.peer.address], address: a.peer.address };
   const identity = { ...(await identityOf("a", { by: other })), ca: other.certificatePem };
   const away = await openGrpcLinks({ place, identity, generation: 1, log, events });

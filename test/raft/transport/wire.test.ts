@@ -1,7 +1,14 @@
 /** Frames as bytes: what goes in comes out, in memory of its own, and is protobuf's own Frame. */
 import t from "tap";
 import { serviceDefinition } from "../../../src/base/rpc/rpc.ts";
-import { chunkOf, frameOf, payloadOf, readChunk, readRequest, requestOf } from "../../../src/raft/transport/wire.ts";
+import {
+  encodeChunk,
+  encodeWireFrame,
+  decodeWireFrame,
+  decodeChunk,
+  decodeCheckpointRequest,
+  encodeCheckpointRequest,
+} from "../../../src/raft/transport/wire.ts";
 
 const { requestDeserialize, requestSerialize } = serviceDefinition("roost.internal.v1.Peer")["Send"]!;
 const checkpoint = serviceDefinition("roost.internal.v1.Peer")["Checkpoint"]!;
@@ -10,20 +17,20 @@ t.test("frames of all lengths of a length", async (t) => {
   // A varint takes another byte at 2^7, 2^14, 2^21.
   for (const size of [0, 1, 127, 128, 16_383, 16_384, 2 ** 21 - 1, 2 ** 21]) {
     const payload = new Uint8Array(size).fill(size % 251);
-    const framed = frameOf(payload);
+    const framed = encodeWireFrame(payload);
     t.equal(framed.readUInt32BE(1), framed.length - 5, "gRPC's head");
     const message = framed.subarray(5);
     t.ok(Buffer.from((requestDeserialize(message) as { payload: Uint8Array }).payload).equals(payload), `${size} bytes, read by protobuf`);
-    const own = payloadOf(message);
+    const own = decodeWireFrame(message);
     t.ok(own !== null && Buffer.from(own).equals(payload), `${size} bytes, read here`);
     t.equal(own?.buffer.byteLength, size, "nothing else is kept with it");
-    if (size > 0) t.ok(payloadOf(requestSerialize({ payload: Buffer.from(payload) }))?.length === size, "written by protobuf");
+    if (size > 0) t.ok(decodeWireFrame(requestSerialize({ payload: Buffer.from(payload) }))?.length === size, "written by protobuf");
   }
 });
 
 t.test("what is no frame is none", async (t) => {
   for (const bytes of [[], [0x0a], [0x0a, 0x80], [0x0a, 2, 1], [0x0a, 1, 1, 1], [0x12, 1, 1], [0x0a, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff]])
-    t.equal(payloadOf(Uint8Array.from(bytes)), null, Buffer.from(bytes).toString("hex"));
+    t.equal(decodeWireFrame(Uint8Array.from(bytes)), null, Buffer.from(bytes).toString("hex"));
 });
 
 t.test("a checkpoint's messages are protobuf's own, both ways", async (t) => {
@@ -31,8 +38,8 @@ t.test("a checkpoint's messages are protobuf's own, both ways", async (t) => {
     { id: "", fromChunk: 0 },
     { id: "0190-é", fromChunk: 2 ** 32 - 1 },
   ]) {
-    t.match(checkpoint.requestDeserialize(Buffer.from(requestOf(request))), request);
-    t.same(readRequest(checkpoint.requestSerialize(request)), request);
+    t.match(checkpoint.requestDeserialize(Buffer.from(encodeCheckpointRequest(request))), request);
+    t.same(decodeCheckpointRequest(checkpoint.requestSerialize(request)), request);
   }
   for (const [number, crc, size] of [
     [0, 0, 0],
@@ -40,10 +47,10 @@ t.test("a checkpoint's messages are protobuf's own, both ways", async (t) => {
     [300, 0x80000001, 300_000],
   ] as const) {
     const chunk = { id: "one", number, crc, bytes: new Uint8Array(size).fill(7) };
-    const read = checkpoint.responseDeserialize(Buffer.from(chunkOf(chunk)));
+    const read = checkpoint.responseDeserialize(Buffer.from(encodeChunk(chunk)));
     t.match(read, { id: "one", number, crc });
     t.ok(read.payload.equals(chunk.bytes));
-    const found = readChunk(checkpoint.responseSerialize({ ...chunk, payload: Buffer.from(chunk.bytes) }));
+    const found = decodeChunk(checkpoint.responseSerialize({ ...chunk, payload: Buffer.from(chunk.bytes) }));
     t.same({ ...found, bytes: new Uint8Array(found.bytes) }, chunk);
   }
 });
@@ -51,7 +58,7 @@ t.test("a checkpoint's messages are protobuf's own, both ways", async (t) => {
 t.test("fields of a later program are passed over, what is cut off is damage", async (t) => {
   // Field 9: a varint, bytes, 4 bytes, 8 bytes; then from_chunk = 5.
   const more = [0x48, 0x80, 1, 0x4a, 1, 9, 0x4d, 1, 2, 3, 4, 0x49, 1, 2, 3, 4, 5, 6, 7, 8, 0x10, 5];
-  t.same(readRequest(Uint8Array.from(more)), { id: "", fromChunk: 5 });
+  t.same(decodeCheckpointRequest(Uint8Array.from(more)), { id: "", fromChunk: 5 });
   for (const bytes of [[0x0a], [0x0a, 2, 1], [0x10], [0x4d, 1, 2], [0x4b]])
-    t.throws(() => readRequest(Uint8Array.from(bytes)), /damaged/, Buffer.from(bytes).toString("hex"));
+    t.throws(() => decodeCheckpointRequest(Uint8Array.from(bytes)), /damaged/, Buffer.from(bytes).toString("hex"));
 });

@@ -2,7 +2,7 @@ import { createHash } from "node:crypto";
 import { chmodSync, existsSync, lstatSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import t from "tap";
-import { addonError, addonFolder, extractAddon } from "../../../scripts/bundle/addon.ts";
+import { addonError, addonDir, extractAddon } from "../../../scripts/bundle/addon.ts";
 
 const CONTENT = new TextEncoder().encode("not really an addon");
 const HASH = createHash("sha256").update(CONTENT).digest("hex");
@@ -53,9 +53,9 @@ t.test("a folder others may write to, or a link to one, is refused", (t) => {
 });
 
 t.test("addons live in the data folder when it is known", (t) => {
-  t.equal(addonFolder({ ROOST_DATA: "/var/lib/roost" }), "/var/lib/roost/addons");
-  t.match(addonFolder({}), /roost-addons-\d+$/);
-  t.match(addonFolder({ ROOST_DATA: "" }), /roost-addons-\d+$/);
+  t.equal(addonDir({ ROOST_DATA: "/var/lib/roost" }), "/var/lib/roost/addons");
+  t.match(addonDir({}), /roost-addons-\d+$/);
+  t.match(addonDir({ ROOST_DATA: "" }), /roost-addons-\d+$/);
   t.end();
 });
 

@@ -5,7 +5,7 @@ import type { Command } from "../../../src/state/commands.ts";
 import { PROGRAM_LEVEL } from "../../../src/state/levels.ts";
 import { enqueue } from "../../../src/state/tasks/queue.ts";
 import { Transaction } from "../../../src/state/transaction.ts";
-import { candidates } from "../../../src/tasks/candidates.ts";
+import { listJobCandidates } from "../../../src/tasks/candidates.ts";
 import { CommandLog } from "../log.ts";
 
 const connections = [{ pool: "backup" as const, name: "vault", driver: "simulated", maxSessions: null, vdcs: false }];
@@ -27,7 +27,7 @@ function setUp() {
   const job = (): Job => task().jobs[0]!;
   /** Dispatches the background jobs that are ready, and returns their nodes. */
   const dispatch = (): string[] => {
-    const sends = [...candidates(log.state, log.nowMs)].filter((one) => one.task.action === "backup").map(({ send }) => send);
+    const sends = [...listJobCandidates(log.state, log.nowMs)].filter((one) => one.task.action === "backup").map(({ send }) => send);
     t.same(log.ok({ type: "task.dispatch", sends }, { term: log.term, actor: "orchestrator" }), {});
     return sends.map(({ nodeId }) => nodeId);
   };

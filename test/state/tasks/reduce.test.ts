@@ -1,14 +1,22 @@
 /** The reducer against a naive model, over random histories legal and not; and each rule of its own by name. */
 import t from "tap";
 import { seededRandom, type Random } from "../../../src/base/random.ts";
-import { DEFINITIONS, JOBS, jobsOf } from "../../../src/model/task/task-definitions.ts";
-import { jobAt, sendable } from "../../../src/model/task/task-flow.ts";
-import { FINISHED, isSent, type Job, type JobTree, type Task, type TaskAction, type TaskError } from "../../../src/model/task/task.ts";
+import { TASK_DEFINITIONS, JOBS, flattenJobs } from "../../../src/model/task/task-definitions.ts";
+import { findJob, listReadyJobs } from "../../../src/model/task/task-flow.ts";
+import {
+  FINISHED_STATES,
+  isDispatched,
+  type Job,
+  type JobTree,
+  type Task,
+  type TaskAction,
+  type TaskError,
+} from "../../../src/model/task/task.ts";
 import { reduce, type TaskEvent } from "../../../src/state/tasks/reduce.ts";
 
 const BROKEN: TaskError = { code: "broken", message: "it broke", hint: "" };
 
-function task(action: TaskAction, tree: JobTree = DEFINITIONS[action]): Task {
+function task(action: TaskAction, tree: JobTree = TASK_DEFINITIONS[action]): Task {
   return {
     id: "t1",
     number: 1,
@@ -24,7 +32,7 @@ function task(action: TaskAction, tree: JobTree = DEFINITIONS[action]): Task {
     endedRevision: null,
     targetNodeId: null,
     connection: null,
-    jobs: jobsOf(tree),
+    jobs: flattenJobs(tree),
     cancel: null,
     error: null,
   };
@@ -94,7 +102,7 @@ t.test("a start, job by job", (t) => {
 t.test("a start whose disks are there goes on with power-on, and goes back as any other", (t) => {
   let row = after(task("recover"), { ...PLACED, prepared: true });
   t.equal(states(row), "running: done, done, waiting");
-  t.match(jobAt(row, "1"), { nodeId: "n1", generation: 1, attempt: 1 });
+  t.match(findJob(row, "1"), { nodeId: "n1", generation: 1, attempt: 1 });
   row = after(row, sent("2"), fails("2"));
   t.equal(states(row), "rolling-back: undo-waiting, undo-waiting, undo-waiting");
   row = after(row, sent("2", 2, true), ok("2", 2), sent("1", 2, true), ok("1", 2), { kind: "released" });
@@ -108,7 +116,7 @@ t.test("a failure is undone in reverse, the failed job first", (t) => {
   t.match(refusalOf(row, sent("1", 2, true)), /not to be undone now/, "configure is undone after power-on");
   t.match(refusalOf(row, { kind: "released" }), /no claim to release now/);
   row = after(row, sent("2", 2, true), fails("2", 2));
-  t.match(jobAt(row, "2"), { state: "undo-waiting", error: BROKEN, retryAtMs: nowMs + 2_000 }, "an undo that fails is tried again");
+  t.match(findJob(row, "2"), { state: "undo-waiting", error: BROKEN, retryAtMs: nowMs + 2_000 }, "an undo that fails is tried again");
   row = after(row, sent("2", 3, true), ok("2", 3), sent("1", 2, true), ok("1", 2));
   t.equal(states(row), "rolling-back: undo-waiting, undone, undone");
   row = after(row, { kind: "released" });
@@ -120,7 +128,7 @@ t.test("a failure is undone in reverse, the failed job first", (t) => {
 t.test("what has no way back is tried again", (t) => {
   const row = after(task("force-shutdown"), sent("0"), fails("0"));
   t.equal(states(row), "running: waiting");
-  t.equal(jobAt(row, "0")?.retryAtMs, nowMs + 1_000);
+  t.equal(findJob(row, "0")?.retryAtMs, nowMs + 1_000);
   t.match(refusalOf(row, CANCEL), /no way back/);
   t.equal(states(after(row, sent("0", 2))), "running: sent");
   t.end();
@@ -211,19 +219,19 @@ t.test("a tree: concurrent jobs at once, what follows after all of them, undone 
     ],
   );
   t.same(
-    sendable(row).map(({ job }) => job.path),
+    listReadyJobs(row).map(({ job }) => job.path),
     ["1.0", "1.1.0"],
   );
   row = after(row, sent("1.0"), sent("1.1.0"), ok("1.1.0"), sent("1.1.1"), fails("1.1.1"));
   t.equal(states(row), "rolling-back: undo-waiting, sent, undo-waiting, failed, skipped");
   t.same(
-    sendable(row).map(({ job }) => job.path),
+    listReadyJobs(row).map(({ job }) => job.path),
     ["1.1.0"],
     "not the first, while a job after it is out",
   );
   row = after(row, ok("1.0"));
   t.same(
-    sendable(row).map(({ job }) => job.path),
+    listReadyJobs(row).map(({ job }) => job.path),
     ["1.0", "1.1.0"],
   );
   t.end();
@@ -248,8 +256,8 @@ class Model {
   }
 
   faults(row: Task): string[] {
-    if (!FINISHED.has(row.state)) return [];
-    const left = [...this.#done].filter(([path]) => JOBS[jobAt(row, path)?.name ?? "place"].undo !== null);
+    if (!FINISHED_STATES.has(row.state)) return [];
+    const left = [...this.#done].filter(([path]) => JOBS[findJob(row, path)?.name ?? "place"].undo !== null);
     const faults = [...this.#out].map((path) => `${path} is out`);
     if (row.state === "failed" || row.state === "cancelled") faults.push(...left.map(([path]) => `${path} was not undone`));
     if (row.state === "done" && row.jobs.some(({ path }) => this.#done.get(path) !== true)) faults.push("not all was done");
@@ -274,7 +282,7 @@ t.test("random histories of random trees against the naive model", (t) => {
     let row = task("migrate", anyTree(random));
     const model = new Model();
     let [atMs, cancelled] = [0, false];
-    for (let i = 0; i < 200 && !FINISHED.has(row.state); i++) {
+    for (let i = 0; i < 200 && !FINISHED_STATES.has(row.state); i++) {
       atMs += 120_000;
       const job = row.jobs[random.below(row.jobs.length)] as Job;
       const attempt = job.attempt + (random.below(10) === 0 ? random.below(3) - 1 : 0);
@@ -302,7 +310,7 @@ t.test("random histories of random trees against the naive model", (t) => {
       else cancelled = true;
       // What is called off at once is out no more, and had no effect that could be undone.
       for (const { path: other, state } of reduced.task.jobs)
-        if (event.kind === "cancel" && state === "failed" && isSentAt(row, other)) model.note(jobAt(row, other) as Job, fails(other));
+        if (event.kind === "cancel" && state === "failed" && isSentAt(row, other)) model.note(findJob(row, other) as Job, fails(other));
       row = reduced.task;
     }
     const faults = model.faults(row);
@@ -316,13 +324,13 @@ t.test("random histories of random trees against the naive model", (t) => {
 });
 
 function isSentAt(row: Task, path: string): boolean {
-  const job = jobAt(row, path);
-  return job !== undefined && isSent(job);
+  const job = findJob(row, path);
+  return job !== undefined && isDispatched(job);
 }
 
 /** What may follow, said anew and plainly. */
 function legal(row: Task, job: Job, event: TaskEvent, attempt: number): boolean {
-  const before = (path: string): Job => jobAt(row, path) as Job;
+  const before = (path: string): Job => findJob(row, path) as Job;
   switch (event.kind) {
     case "sent": {
       if (attempt !== job.attempt) return false;
@@ -334,7 +342,7 @@ function legal(row: Task, job: Job, event: TaskEvent, attempt: number): boolean 
       );
     }
     case "answered":
-      return isSent(job) && attempt === job.attempt;
+      return isDispatched(job) && attempt === job.attempt;
     case "begun":
       return job.state === "sent" && attempt === job.attempt && row.cancel === null && (job.begunBy === null || job.begunBy === event.run);
     case "cancel":

@@ -7,7 +7,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { type Random, seededRandom } from "../../../src/base/random.ts";
 import { type LabNode, waitFor } from "../../../scripts/lab/lab.ts";
 import { readSerialRuns } from "../runs.ts";
-import type { DrillCluster, Sight } from "./cluster.ts";
+import type { DrillCluster, VmLocation } from "./cluster.ts";
 import type { DrillOptions } from "./drill.ts";
 import { type DrillResult, Judge } from "./judge.ts";
 
@@ -33,20 +33,20 @@ const BLIPS = [NO_NETWORK, NO_NETWORK, NO_AGENTS, ONE_CUT_OFF] as const;
 /** Says what fails in a trial, and for how long. */
 type Schedule = (random: Random, trial: number) => Blip & { lastsMs: number };
 
-export const atRandom: Schedule = (random) => {
+export const randomSchedule: Schedule = (random) => {
   const blip = BLIPS[random.below(BLIPS.length)]!;
   const [least, most] = blip.isOfOneNode === true || random.below(2) === 0 ? AROUND_DEADLINE_MS : LONGER_MS;
   return { ...blip, lastsMs: least + random.below(most - least) };
 };
 
 /** In 50 trials the moment of healing passes the freeze, the deadline, and the start on another node. */
-export const stepByStep: Schedule = (_random, trial) => ({ ...ONE_CUT_OFF, lastsMs: AROUND_DEADLINE_MS[0] + trial * STEP_MS });
+export const sweepSchedule: Schedule = (_random, trial) => ({ ...ONE_CUT_OFF, lastsMs: AROUND_DEADLINE_MS[0] + trial * STEP_MS });
 
 /** The times are from the end of the failure until each VM's process goes on. */
 export async function runBlips(cluster: DrillCluster, schedule: Schedule, options: Omit<DrillOptions, "kind">): Promise<DrillResult> {
   const random = seededRandom(options.seed);
-  let before = await cluster.whole();
-  const judge = await Judge.of(cluster);
+  let before = await cluster.waitForHealthy();
+  const judge = await Judge.create(cluster);
   const { result } = judge;
   while (result.trials < options.trials && options.signal?.aborted !== true) {
     const { what, isOfOneNode = false, begin, end, lastsMs } = schedule(random, result.trials);
@@ -58,16 +58,16 @@ export async function runBlips(cluster: DrillCluster, schedule: Schedule, option
     const healedMs = performance.now();
     await Promise.all(struck.map(end));
     const timesMs = await goneOn(cluster, before, healedMs);
-    const after = await cluster.whole();
+    const after = await cluster.waitForHealthy();
     const mayMove = isOfOneNode ? [...before].filter(([, { node }]) => node === struck[0]?.name) : [];
-    judge.moved(before, after, new Set(mayMove.map(([name]) => name)));
+    judge.recordMoves(before, after, new Set(mayMove.map(([name]) => name)));
     before = after;
     result.trials += 1;
     result.loads.push(loadavg()[0]!);
     result.timesMs.push(...timesMs);
-    await judge.look();
+    await judge.check();
     result.overlaps.push(...(await lostMarks(cluster, before)));
-    options.say(
+    options.log(
       `${String(result.trials).padStart(4)}  load ${loadavg()[0]!.toFixed(1)}  ${what} for ${(lastsMs / 1_000).toFixed(2)} s, ${frozen} VMs frozen; ` +
         `${timesMs.length === 0 ? "" : `they went on after ${timesMs.map((ms) => (ms / 1_000).toFixed(2)).join(" ")} s  `}(overlaps ${result.overlaps.length}, restarts ${result.falseFailovers.length})`,
     );
@@ -77,12 +77,12 @@ export async function runBlips(cluster: DrillCluster, schedule: Schedule, option
 }
 
 /** Pids of VMs whose process is stopped. */
-function stillIn({ lab }: DrillCluster, sights: ReadonlyMap<string, Sight>): number[] {
+function stillIn({ lab }: DrillCluster, sights: ReadonlyMap<string, VmLocation>): number[] {
   const stopped = new Set(lab.nodes.flatMap((node) => node.qemuProcesses().flatMap(({ pid, state }) => (state === "T" ? [pid] : []))));
   return [...sights.values()].flatMap(({ pid }) => (stopped.has(pid) ? [pid] : []));
 }
 
-async function goneOn(cluster: DrillCluster, sights: ReadonlyMap<string, Sight>, healedMs: number): Promise<number[]> {
+async function goneOn(cluster: DrillCluster, sights: ReadonlyMap<string, VmLocation>, healedMs: number): Promise<number[]> {
   const waiting = new Set(stillIn(cluster, sights));
   const timesMs: number[] = [];
   await waitFor(
@@ -100,7 +100,7 @@ async function goneOn(cluster: DrillCluster, sights: ReadonlyMap<string, Sight>,
 }
 
 /** Each run's marks in its serial log, which must be without gaps and without repetition. */
-async function lostMarks({ lab }: DrillCluster, sights: ReadonlyMap<string, Sight>): Promise<string[]> {
+async function lostMarks({ lab }: DrillCluster, sights: ReadonlyMap<string, VmLocation>): Promise<string[]> {
   const found: string[] = [];
   for (const [name, { node }] of sights)
     for (const { nonce, marks } of readSerialRuns(node, await lab.node(node).serialLog(name)))

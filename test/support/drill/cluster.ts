@@ -31,7 +31,7 @@ export interface DrillFailover {
 }
 
 /** Where a VM runs: another pid or generation is another run. */
-export interface Sight {
+export interface VmLocation {
   node: string;
   generation: number;
   pid: number;
@@ -51,7 +51,7 @@ export interface DrillLabOptions {
   profile?: string;
   /** An emulator that the nodes use instead of the host's; empty for the host's. */
   qemu?: string;
-  say: (line: string) => void;
+  log: (line: string) => void;
 }
 
 const CALL_MS = 3_000;
@@ -79,10 +79,10 @@ export class DrillCluster {
   }
 
   static async up(options: DrillLabOptions): Promise<DrillCluster> {
-    const { base, nodes, settings, profile = "", qemu = "", say } = options;
+    const { base, nodes, settings, profile = "", qemu = "", log } = options;
     // An election must fit into the shorter claim.
     const agentArgs = profile === "aggressive" ? ["--raft-tick-ms", "50"] : [];
-    const lab = await Lab.up({ base, nodes, ground: "namespaces", agentArgs, progress: say });
+    const lab = await Lab.up({ base, nodes, ground: "namespaces", agentArgs, progress: log });
     const mounts: string[] = [];
     const names = Array.from({ length: options.nodes * options.vmsPerNode }, (_, i) => `d${String(i + 1).padStart(2, "0")}`);
     const cluster = new DrillCluster(lab, names, mounts);
@@ -91,13 +91,13 @@ export class DrillCluster {
       if (options.ownStorage === true) await cluster.#separateStorage();
       // Each node has mounts of its own.
       if (qemu !== "") for (const node of lab.nodes) await node.exec(["mount", "--bind", qemu, "/usr/bin/qemu-system-x86_64"]);
-      await formCluster(lab, say);
+      await formCluster(lab, log);
       if (profile !== "") await roostOn(lab.node(1), ["settings", "profile", profile]);
       for (const setting of settings) await roostOn(lab.node(1), ["settings", "set", ...setting.split("=", 2)]);
       // Longer claims than now are over, and forgotten, only then: twice the default, and a little.
       if (profile !== "" || settings.length > 0) await sleep(10_000);
       await cluster.#createVms();
-      await cluster.whole();
+      await cluster.waitForHealthy();
       cluster.sampler.start();
       return cluster;
     } catch (error) {
@@ -137,7 +137,7 @@ export class DrillCluster {
   }
 
   /** Until each of these VMs has its finished failover from the node beside it. */
-  recovered(hit: ReadonlyMap<string, string>, sinceMs: number): Promise<DrillFailover[]> {
+  waitForRecovery(hit: ReadonlyMap<string, string>, sinceMs: number): Promise<DrillFailover[]> {
     return waitFor(
       `${[...hit.keys()].join(", ")} to run elsewhere`,
       async (saw) => {
@@ -171,7 +171,7 @@ export class DrillCluster {
   }
 
   /** Until every node is ready and its agent answers, every VM runs once, where the list says, and its guest leaves marks. */
-  async whole(): Promise<Map<string, Sight>> {
+  async waitForHealthy(): Promise<Map<string, VmLocation>> {
     let sights = await this.#allRun();
     for (;;) {
       // A node that was struck is called ready until it is missed, and its VMs may end meanwhile.
@@ -182,7 +182,7 @@ export class DrillCluster {
     }
   }
 
-  #allRun(): Promise<Map<string, Sight>> {
+  #allRun(): Promise<Map<string, VmLocation>> {
     return waitFor(
       "the cluster to be whole",
       async (saw) => {
@@ -266,9 +266,9 @@ export class DrillCluster {
   }
 
   /** The VMs that run exactly once, where the list says. */
-  #look(vms: readonly DrillVm[]): Map<string, Sight> {
+  #look(vms: readonly DrillVm[]): Map<string, VmLocation> {
     const processes = this.lab.nodes.flatMap((node) => node.qemuProcesses().map((qemu) => ({ node: node.name, ...qemu })));
-    const seen = new Map<string, Sight>();
+    const seen = new Map<string, VmLocation>();
     for (const vm of vms) {
       const [only, ...more] = processes.filter((qemu) => qemu.uuid === vm.id);
       if (vm.state === "running" && only?.node === vm.node && only !== undefined && more.length === 0)

@@ -6,33 +6,33 @@ import { loadavg } from "node:os";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { LabNode } from "../../../scripts/lab/node.ts";
 import { type Random, seededRandom } from "../../../src/base/random.ts";
-import type { DrillCluster, Sight } from "./cluster.ts";
-import { type Fault, faultOf, heal, type Kind, wasReset } from "./faults.ts";
+import type { DrillCluster, VmLocation } from "./cluster.ts";
+import { type Fault, createFault, heal, type Kind, wasReset } from "./faults.ts";
 import { type DrillResult, Judge } from "./judge.ts";
 
 export interface DrillOptions {
   kind: Kind;
   trials: number;
   seed: number;
-  say: (line: string) => void;
+  log: (line: string) => void;
   /** No further trial begins after it. */
   signal?: AbortSignal;
 }
 
 export async function runDrill(cluster: DrillCluster, options: DrillOptions): Promise<DrillResult> {
   const random = seededRandom(options.seed);
-  let before = await cluster.whole();
-  const judge = await Judge.of(cluster);
+  let before = await cluster.waitForHealthy();
+  const judge = await Judge.create(cluster);
   const { result } = judge;
   while (result.trials < options.trials && options.signal?.aborted !== true) {
     const beganMs = performance.now();
-    const fault = faultOf(options.kind, random);
+    const fault = createFault(options.kind, random);
     const leader = await cluster.leader();
     const able = cluster.lab.nodes.filter((node) => (fault.victim === "leader") === (node.name === leader.name));
     if (able.every((node) => vmsOn(before, node).length === 0)) {
       // Its death would show nothing.
       await cluster.migrate(pick([...before.keys()], random), pick(able, random).name);
-      before = await cluster.whole();
+      before = await cluster.waitForHealthy();
     }
     const victim = pick(
       able.filter((node) => vmsOn(before, node).length > 0),
@@ -40,19 +40,19 @@ export async function runDrill(cluster: DrillCluster, options: DrillOptions): Pr
     );
     const took = await oneTrial(cluster, fault, victim, before);
     // What the fault may have moved, it did not move without a reason.
-    judge.moved(before, took.after, new Set(fault.expect === "nothing" ? [] : vmsOn(before, victim)));
+    judge.recordMoves(before, took.after, new Set(fault.expect === "nothing" ? [] : vmsOn(before, victim)));
     before = took.after;
     result.trials += 1;
     result.loads.push(loadavg()[0]!);
     result.timesMs.push(...took.timesMs);
-    await judge.look();
+    await judge.check();
     const times = took.timesMs.length === 0 ? "" : `: ${took.timesMs.map((ms) => `${(ms / 1_000).toFixed(2)}`).join(" ")} s`;
     const who = `${victim.name}${victim.name === leader.name ? ", the leader," : ""} ${fault.what}${took.reset ? ", reset by its guardian" : ""}`;
-    options.say(
+    options.log(
       `${String(result.trials).padStart(4)}  load ${loadavg()[0]!.toFixed(1)}  ${who}${times}` +
         `  (overlaps ${result.overlaps.length}, false failovers ${result.falseFailovers.length}; took ${((performance.now() - beganMs) / 1_000).toFixed(1)} s)`,
     );
-    for (const text of took.waiting) options.say(`      meanwhile ${text}`);
+    for (const text of took.waiting) options.log(`      meanwhile ${text}`);
   }
   await judge.end();
   return result;
@@ -64,8 +64,8 @@ export async function runSoak(
   options: Omit<DrillOptions, "kind" | "trials"> & { minutes: number },
 ): Promise<DrillResult> {
   const random = seededRandom(options.seed);
-  let before = await cluster.whole();
-  const judge = await Judge.of(cluster);
+  let before = await cluster.waitForHealthy();
+  const judge = await Judge.create(cluster);
   const { result } = judge;
   const endMs = performance.now() + options.minutes * 60_000;
   while (performance.now() < endMs && options.signal?.aborted !== true) {
@@ -78,17 +78,17 @@ export async function runSoak(
     result.trials += 1;
     result.loads.push(loadavg()[0]!);
     const moved = result.falseFailovers.length;
-    const after = await cluster.whole();
-    judge.moved(before, after, new Set());
+    const after = await cluster.waitForHealthy();
+    judge.recordMoves(before, after, new Set());
     before = after;
     if (result.trials % 10 === 0 || result.falseFailovers.length > moved)
-      options.say(`${result.trials} stalls, load ${loadavg()[0]!.toFixed(1)}, false failovers ${result.falseFailovers.length}`);
+      options.log(`${result.trials} stalls, load ${loadavg()[0]!.toFixed(1)}, false failovers ${result.falseFailovers.length}`);
   }
   await judge.end();
   return result;
 }
 
-const vmsOn = (sights: ReadonlyMap<string, Sight>, node: LabNode): string[] =>
+const vmsOn = (sights: ReadonlyMap<string, VmLocation>, node: LabNode): string[] =>
   [...sights].filter(([, sight]) => sight.node === node.name).map(([name]) => name);
 
 function pick<T>(among: readonly T[], random: Random): T {
@@ -100,18 +100,18 @@ interface Took {
   reset: boolean;
   waiting: string[];
   /** Where all VMs run when all is whole again. */
-  after: Map<string, Sight>;
+  after: Map<string, VmLocation>;
 }
 
-async function oneTrial(cluster: DrillCluster, fault: Fault, victim: LabNode, before: ReadonlyMap<string, Sight>): Promise<Took> {
+async function oneTrial(cluster: DrillCluster, fault: Fault, victim: LabNode, before: ReadonlyMap<string, VmLocation>): Promise<Took> {
   const hit = vmsOn(before, victim);
   const struckMs = Date.now();
-  await fault.strike(victim);
+  await fault.inject(victim);
   let timesMs: number[] = [];
   let waiting: string[] = [];
   try {
     if (fault.expect === "failover") {
-      const moved = await cluster.recovered(new Map(hit.map((name) => [name, victim.name])), struckMs);
+      const moved = await cluster.waitForRecovery(new Map(hit.map((name) => [name, victim.name])), struckMs);
       timesMs = moved.map((failover) => failover.runningMs - struckMs);
     } else {
       await sleep(fault.holdMs);
@@ -124,7 +124,7 @@ async function oneTrial(cluster: DrillCluster, fault: Fault, victim: LabNode, be
   }
   const reset = wasReset(victim);
   await heal(victim, fault.stops);
-  return { timesMs, reset, waiting, after: await cluster.whole() };
+  return { timesMs, reset, waiting, after: await cluster.waitForHealthy() };
 }
 
 /** What the cluster says of the VMs that run nowhere just before the fault ends. */

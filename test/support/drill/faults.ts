@@ -11,7 +11,7 @@ export interface Fault {
   /** After the node's name. */
   what: string;
   victim: "leader" | "follower";
-  strike(node: LabNode): Promise<void>;
+  inject(node: LabNode): Promise<void>;
   /** What it stops by a signal, so that `heal` lets this continue, and nothing else. */
   stops?: PauseTarget;
   /**
@@ -25,7 +25,7 @@ export interface Fault {
 const CLAIMS_OVER_MS = 9_000;
 
 /** The fault of one trial. */
-export function faultOf(kind: Kind, random: Random): Fault {
+export function createFault(kind: Kind, random: Random): Fault {
   const pick = <T>(among: readonly T[]): T => among[random.below(among.length)]!;
   switch (kind) {
     case "kill":
@@ -34,12 +34,12 @@ export function faultOf(kind: Kind, random: Random): Fault {
       return killed("leader");
     case "leader-cut":
       // As by a power cut: no kernel is left that would refuse the others' connections, so the election waits for its time.
-      return { what: "is cut off", victim: "leader", strike: (node) => node.cut("both"), expect: "failover", holdMs: 0 };
+      return { what: "is cut off", victim: "leader", inject: (node) => node.cut("both"), expect: "failover", holdMs: 0 };
     case "partition": {
       // A link that is dead both ways is what most failures of networks look like.
       const direction = pick(["both", "both", "in", "out"] as const);
       const what = { both: "is cut off", in: "hears nobody", out: "reaches nobody" }[direction];
-      return { what, victim: "follower", strike: (node) => node.cut(direction), expect: "failover", holdMs: 0 };
+      return { what, victim: "follower", inject: (node) => node.cut(direction), expect: "failover", holdMs: 0 };
     }
     case "pause":
       return pick([
@@ -51,7 +51,7 @@ export function faultOf(kind: Kind, random: Random): Fault {
         paused("all", "agent and keeper stand still for 2 s", "nothing", 2_000),
       ]);
     case "disk-full":
-      return { what: "has a full disk", victim: pick(["follower", "leader"]), strike: fill, expect: "either", holdMs: 12_000 };
+      return { what: "has a full disk", victim: pick(["follower", "leader"]), inject: fill, expect: "either", holdMs: 12_000 };
     case "libvirtd":
       return pick([
         paused("libvirtd", "its libvirtd hangs", "nothing", 6_000),
@@ -59,7 +59,7 @@ export function faultOf(kind: Kind, random: Random): Fault {
           what: "its libvirtd hangs and it is cut off",
           victim: "follower",
           stops: "libvirtd",
-          strike: async (node) => {
+          inject: async (node) => {
             await node.pause("libvirtd");
             await node.cut();
           },
@@ -97,14 +97,14 @@ function killed(victim: Fault["victim"]): Fault {
   return {
     what: "dies with all that runs on it",
     victim,
-    strike: async (node) => void (await node.kill("all")),
+    inject: async (node) => void (await node.kill("all")),
     expect: "failover",
     holdMs: 0,
   };
 }
 
 function paused(target: PauseTarget, what: string, expect: Fault["expect"], holdMs: number): Fault {
-  return { what, victim: "follower", strike: async (node) => void (await node.pause(target)), stops: target, expect, holdMs };
+  return { what, victim: "follower", inject: async (node) => void (await node.pause(target)), stops: target, expect, holdMs };
 }
 
 const filler = (node: LabNode): string => join(node.dataDir, "filled");

@@ -1,5 +1,5 @@
 /** What a kind of drill comes to: times, and whether anything ran twice or moved without a reason, by the guests' own records (runs.ts). */
-import type { DrillCluster, Sight } from "./cluster.ts";
+import type { DrillCluster, VmLocation } from "./cluster.ts";
 
 export interface DrillResult {
   trials: number;
@@ -25,18 +25,18 @@ export class Judge {
     this.#cluster = cluster;
   }
 
-  static async of(cluster: DrillCluster): Promise<Judge> {
+  static async create(cluster: DrillCluster): Promise<Judge> {
     const judge = new Judge(cluster);
-    for (const look of [() => judge.look(), () => judge.end()]) {
+    for (const look of [() => judge.check(), () => judge.end()]) {
       await look();
       for (const text of [...judge.result.overlaps, ...judge.result.unclear]) judge.#old.add(text);
     }
-    await judge.look();
+    await judge.check();
     return judge;
   }
 
   /** What the guests and the process table say now; of the whole time, so it replaces what was said before. */
-  async look(): Promise<void> {
+  async check(): Promise<void> {
     const overlaps = [...this.#cluster.sampler.violations];
     const unclear: string[] = [];
     for (const [name, verdict] of await this.#cluster.judge()) {
@@ -49,7 +49,7 @@ export class Judge {
 
   /** The product's own audit, which shares nothing with the judge, must come to the same, and know of every run that left a mark. */
   async end(): Promise<void> {
-    await this.look();
+    await this.check();
     const audit = await this.#cluster.audit();
     const unclear = audit.unknown.map((text) => `roost audit runs does not know: ${text}`);
     for (const [name, { runs }] of await this.#cluster.judge())
@@ -60,7 +60,7 @@ export class Judge {
   }
 
   /** @param excused VMs that had a reason. */
-  moved(before: ReadonlyMap<string, Sight>, after: ReadonlyMap<string, Sight>, excused: ReadonlySet<string>): void {
+  recordMoves(before: ReadonlyMap<string, VmLocation>, after: ReadonlyMap<string, VmLocation>, excused: ReadonlySet<string>): void {
     for (const [name, was] of before) {
       const now = after.get(name);
       if (excused.has(name) || now === undefined || (now.pid === was.pid && now.generation === was.generation)) continue;

@@ -6,7 +6,7 @@ import { loadavg } from "node:os";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { LabNode } from "../../../scripts/lab/node.ts";
 import { seededRandom } from "../../../src/base/random.ts";
-import type { DrillCluster, Sight } from "./cluster.ts";
+import type { DrillCluster, VmLocation } from "./cluster.ts";
 import type { DrillOptions } from "./drill.ts";
 import { heal } from "./faults.ts";
 import { type DrillResult, Judge } from "./judge.ts";
@@ -21,12 +21,12 @@ const AWAY_MS = 7_000;
 export async function runMigrations(cluster: DrillCluster, options: Omit<DrillOptions, "kind">): Promise<DrillResult> {
   const random = seededRandom(options.seed);
   const pick = <T>(among: readonly T[]): T => among[random.below(among.length)]!;
-  let before = await cluster.whole();
-  const judge = await Judge.of(cluster);
+  let before = await cluster.waitForHealthy();
+  const judge = await Judge.create(cluster);
   const { result } = judge;
   const ended = { moved: 0, stayed: 0, recovered: 0 };
   const tookMs = await undisturbed(cluster, before);
-  before = await cluster.whole();
+  before = await cluster.waitForHealthy();
   while (result.trials < options.trials && options.signal?.aborted !== true) {
     const [name, { node: from }] = pick([...before]);
     const to = pick(othersThan(cluster, from)).name;
@@ -45,33 +45,33 @@ export async function runMigrations(cluster: DrillCluster, options: Omit<DrillOp
     const died = part === "qemu" ? killQemu(struck, id) : await struck.kill(part);
     await sleep(awayMs);
     await heal(struck);
-    const after = await cluster.whole();
+    const after = await cluster.waitForHealthy();
     cluster.sampler.migrating.delete(id);
     // What ran beside it on the node that was struck had a reason to move.
     const excused = [...before].filter(([, sight]) => sight.node === struck.name).map(([vm]) => vm);
-    judge.moved(before, after, new Set([name, ...excused]));
+    judge.recordMoves(before, after, new Set([name, ...excused]));
     const now = after.get(name);
     const fate = now?.pid === before.get(name)?.pid ? "stayed" : cameLive(cluster, now) ? "moved" : "recovered";
     ended[fate] += 1;
     before = after;
     result.trials += 1;
     result.loads.push(loadavg()[0]!);
-    await judge.look();
+    await judge.check();
     const what = died === 0 ? `nothing (no ${part})` : part === "all" ? "all of it" : part;
-    options.say(
+    options.log(
       `${String(result.trials).padStart(4)}  load ${loadavg()[0]!.toFixed(1)}  ${name} ${from} → ${to}, after ${delayMs} ms, ${stage}: killed ${what} at the ${side} ${struck.name}; ` +
         `${name} ${fate}${fate === "recovered" ? ` on ${now?.node}` : ""}  (overlaps ${result.overlaps.length}, false failovers ${result.falseFailovers.length})`,
     );
   }
   await judge.end();
-  options.say(`${ended.moved} moved, ${ended.stayed} stayed, ${ended.recovered} were recovered`);
+  options.log(`${ended.moved} moved, ${ended.stayed} stayed, ${ended.recovered} were recovered`);
   return result;
 }
 
 const othersThan = (cluster: DrillCluster, node: string): LabNode[] => cluster.lab.nodes.filter((one) => one.name !== node);
 
 /** How long one migration takes when nobody dies, ms. */
-async function undisturbed(cluster: DrillCluster, sights: ReadonlyMap<string, Sight>): Promise<number> {
+async function undisturbed(cluster: DrillCluster, sights: ReadonlyMap<string, VmLocation>): Promise<number> {
   const [name, sight] = [...sights][0]!;
   const beganMs = performance.now();
   await cluster.migrate(name, othersThan(cluster, sight.node)[0]!.name);
@@ -79,7 +79,7 @@ async function undisturbed(cluster: DrillCluster, sights: ReadonlyMap<string, Si
 }
 
 /** True if its process took in a guest that ran elsewhere; false if it was started. */
-function cameLive(cluster: DrillCluster, sight: Sight | undefined): boolean {
+function cameLive(cluster: DrillCluster, sight: VmLocation | undefined): boolean {
   const processes = sight === undefined ? [] : cluster.lab.node(sight.node).qemuProcesses();
   return processes.some(({ pid, argv }) => pid === sight?.pid && argv.includes("-incoming"));
 }

@@ -19,8 +19,8 @@ const LOOK_MS = 500;
 export async function runStorage(cluster: DrillCluster, options: Omit<DrillOptions, "kind">): Promise<DrillResult> {
   const random = seededRandom(options.seed);
   const { nodes, sharedDir } = cluster.lab;
-  await cluster.whole();
-  const judge = await Judge.of(cluster);
+  await cluster.waitForHealthy();
+  const judge = await Judge.create(cluster);
   const { result } = judge;
   while (result.trials < options.trials && options.signal?.aborted !== true) {
     const lastsMs = LEAST_MS + random.below(MOST_MS - LEAST_MS);
@@ -38,8 +38,8 @@ export async function runStorage(cluster: DrillCluster, options: Omit<DrillOptio
     result.trials += 1;
     result.loads.push(loadavg()[0]!);
     result.timesMs.push(performance.now() - healedMs);
-    await judge.look();
-    options.say(
+    await judge.check();
+    options.log(
       `${String(result.trials).padStart(4)}  load ${loadavg()[0]!.toFixed(1)}  no network and no storage for ${(lastsMs / 1_000).toFixed(2)} s, ` +
         `${resets} nodes reset; all ran after ${(result.timesMs.at(-1)! / 1_000).toFixed(1)} s  (overlaps ${result.overlaps.length})`,
     );
@@ -51,7 +51,7 @@ export async function runStorage(cluster: DrillCluster, options: Omit<DrillOptio
 /** Returns how many hosts their guardians had reset. Such a host may go off only now that its last processes can end. */
 async function wholeAgain(cluster: DrillCluster): Promise<number> {
   let resets = 0;
-  const whole = cluster.whole();
+  const whole = cluster.waitForHealthy();
   do {
     for (const node of cluster.lab.nodes) {
       if (node.isOn()) continue;

@@ -11,27 +11,27 @@ export async function runZones(cluster: DrillCluster, options: Omit<DrillOptions
   const east = nodes.slice(0, Math.floor((nodes.length - 1) / 2));
   const isEast = (name: string): boolean => east.some((node) => node.name === name);
   await cluster.zones(east);
-  let before = await cluster.whole();
-  const judge = await Judge.of(cluster);
+  let before = await cluster.waitForHealthy();
+  const judge = await Judge.create(cluster);
   const { result } = judge;
   while (result.trials < options.trials && options.signal?.aborted !== true) {
     // Back from where the trial before has left them.
     let next = 0;
     for (const [name, { node }] of before) if (!isEast(node)) await cluster.migrate(name, east[next++ % east.length]!.name);
-    before = await cluster.whole();
+    before = await cluster.waitForHealthy();
     const leader = (await cluster.leader()).name;
     const struckMs = Date.now();
     await Promise.all(east.map((node) => node.kill("all")));
-    const moved = await cluster.recovered(new Map([...before].map(([name, { node }]) => [name, node])), struckMs);
+    const moved = await cluster.waitForRecovery(new Map([...before].map(([name, { node }]) => [name, node])), struckMs);
     const timesMs = moved.map(({ runningMs }) => runningMs - struckMs);
     await Promise.all(east.map((node) => heal(node)));
-    before = await cluster.whole();
+    before = await cluster.waitForHealthy();
     result.trials += 1;
     result.loads.push(loadavg()[0]!);
     result.timesMs.push(...timesMs);
-    await judge.look();
+    await judge.check();
     const times = timesMs.map((ms) => (ms / 1_000).toFixed(2)).join(" ");
-    options.say(
+    options.log(
       `${String(result.trials).padStart(4)}  load ${loadavg()[0]!.toFixed(1)}  zone of ${east.map(({ name }) => name).join(", ")}` +
         `${isEast(leader) ? `, ${leader} the leader,` : ""} dies: ${times} s  (overlaps ${result.overlaps.length})`,
     );

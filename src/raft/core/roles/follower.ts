@@ -1,27 +1,27 @@
-import { message } from "../message.ts";
+import { newMessage } from "../message.ts";
 import { maybeCampaign } from "../election.ts";
 import { restoreConfState } from "../membership.ts";
 import type { Raft } from "../raft.ts";
-import type { Checkpoint, Message, Refusal } from "../types.ts";
+import type { Checkpoint, Message, StepError } from "../types.ts";
 import { NONE } from "../types.ts";
 
-export function stepFollower(raft: Raft, m: Message): Refusal | null {
+export function stepFollower(raft: Raft, m: Message): StepError | null {
   switch (m.type) {
     case "propose":
       if (raft.lead === NONE || raft.settings.disableProposalForwarding) return "proposal-dropped";
       forward(raft, m);
       return null;
     case "append":
-      hearLeader(raft, m);
-      takeAppend(raft, m);
+      recordLeaderContact(raft, m);
+      handleAppend(raft, m);
       return null;
     case "heartbeat":
-      hearLeader(raft, m);
-      takeHeartbeat(raft, m);
+      recordLeaderContact(raft, m);
+      handleHeartbeat(raft, m);
       return null;
     case "checkpoint":
-      hearLeader(raft, m);
-      takeCheckpoint(raft, m);
+      recordLeaderContact(raft, m);
+      handleCheckpoint(raft, m);
       return null;
     case "transfer-leader":
     case "read-index":
@@ -30,7 +30,7 @@ export function stepFollower(raft: Raft, m: Message): Refusal | null {
       return null;
     case "forget-leader":
       // A leader's lease is only safe if its followers do not forget it.
-      if (raft.settings.reads === "lease") raft.say("warn", "cannot forget the leader while reads trust its lease");
+      if (raft.settings.reads === "lease") raft.logEvent("warn", "cannot forget the leader while reads trust its lease");
       else raft.lead = NONE;
       return null;
     case "timeout-now":
@@ -48,8 +48,8 @@ export function stepFollower(raft: Raft, m: Message): Refusal | null {
 }
 
 /** Paper section 5.3, receiver of AppendEntries. */
-export function takeAppend(raft: Raft, m: Message): void {
-  const reply = message("append-reply", m.from);
+export function handleAppend(raft: Raft, m: Message): void {
+  const reply = newMessage("append-reply", m.from);
   if (m.index < raft.log.committed) {
     // An old message. Our committed entries certainly match the leader's log.
     reply.index = raft.log.committed;
@@ -71,22 +71,22 @@ export function takeAppend(raft: Raft, m: Message): void {
   raft.send(reply);
 }
 
-export function takeHeartbeat(raft: Raft, m: Message): void {
+export function handleHeartbeat(raft: Raft, m: Message): void {
   raft.log.commitTo(m.commit);
-  const reply = message("heartbeat-reply", m.from);
+  const reply = newMessage("heartbeat-reply", m.from);
   reply.context = m.context;
   raft.send(reply);
 }
 
 /** Paper section 7, receiver of InstallSnapshot. */
-export function takeCheckpoint(raft: Raft, m: Message): void {
+export function handleCheckpoint(raft: Raft, m: Message): void {
   const restored = m.checkpoint !== null && restore(raft, m.checkpoint);
-  const reply = message("append-reply", m.from);
+  const reply = newMessage("append-reply", m.from);
   reply.index = restored ? raft.log.lastIndex() : raft.log.committed;
   raft.send(reply);
 }
 
-function hearLeader(raft: Raft, m: Message): void {
+function recordLeaderContact(raft: Raft, m: Message): void {
   raft.electionElapsed = 0;
   raft.lead = m.from;
 }
@@ -101,13 +101,13 @@ function restore(raft: Raft, checkpoint: Checkpoint): boolean {
   if (raft.role !== "follower") {
     // This cannot happen: a peer that receives a checkpoint has become a follower before. If it ever does, having no leader is better than
     // having a wrong one.
-    raft.say("warn", "was sent a checkpoint in a role that takes none; steps down");
+    raft.logEvent("warn", "was sent a checkpoint in a role that takes none; steps down");
     raft.becomeFollower(raft.term + 1, NONE);
     return false;
   }
   const { voters, outgoing, learners } = checkpoint.confState;
   if (!voters.includes(raft.id) && !outgoing.includes(raft.id) && !learners.includes(raft.id)) {
-    raft.say("warn", "was sent a checkpoint of a group that it is not in; ignored");
+    raft.logEvent("warn", "was sent a checkpoint of a group that it is not in; ignored");
     return false;
   }
   if (raft.log.matches(checkpoint.index, checkpoint.term)) {
@@ -117,6 +117,6 @@ function restore(raft: Raft, checkpoint: Checkpoint): boolean {
   }
   raft.log.restore(checkpoint);
   restoreConfState(raft, checkpoint.confState);
-  raft.say("info", `starts again from the checkpoint at ${checkpoint.index}`);
+  raft.logEvent("info", `starts again from the checkpoint at ${checkpoint.index}`);
   return true;
 }

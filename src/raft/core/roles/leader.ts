@@ -1,13 +1,13 @@
 import { assert } from "../../../base/assert.ts";
 import { decodeConfChange } from "../confdata.ts";
-import { message, NO_DATA } from "../message.ts";
+import { newMessage, NO_DATA } from "../message.ts";
 import type { Progress } from "../progress.ts";
 import type { Raft } from "../raft.ts";
 import { broadcastAppend, broadcastHeartbeat, sendAppend, sendTimeoutNow } from "../replicate.ts";
-import type { Entry, Message, Refusal } from "../types.ts";
+import type { Entry, Message, StepError } from "../types.ts";
 import { NONE } from "../types.ts";
 
-export function stepLeader(raft: Raft, m: Message): Refusal | null {
+export function stepLeader(raft: Raft, m: Message): StepError | null {
   switch (m.type) {
     case "beat":
       broadcastHeartbeat(raft);
@@ -18,7 +18,7 @@ export function stepLeader(raft: Raft, m: Message): Refusal | null {
     case "propose":
       return propose(raft, m);
     case "read-index":
-      takeRead(raft, m);
+      handleReadIndex(raft, m);
       return null;
     default:
   }
@@ -27,11 +27,11 @@ export function stepLeader(raft: Raft, m: Message): Refusal | null {
   switch (m.type) {
     case "append-reply":
       progress.recentActive = true;
-      if (m.reject) takeRefusedAppend(raft, m, progress);
-      else takeAcceptedAppend(raft, m, progress);
+      if (m.reject) handleAppendRejected(raft, m, progress);
+      else handleAppendAccepted(raft, m, progress);
       return null;
     case "heartbeat-reply":
-      takeHeartbeatReply(raft, m, progress);
+      handleHeartbeatReply(raft, m, progress);
       return null;
     case "checkpoint-status":
       if (progress.state !== "checkpoint") return null;
@@ -57,13 +57,13 @@ export function stepLeader(raft: Raft, m: Message): Refusal | null {
 /** A leader that does not hear a quorum steps down, so that its clients look for another (thesis 6.2). */
 function checkQuorum(raft: Raft): void {
   if (!raft.tracker.quorumActive()) {
-    raft.say("warn", "has not heard from a quorum for an election time; steps down");
+    raft.logEvent("warn", "has not heard from a quorum for an election time; steps down");
     raft.becomeFollower(raft.term, NONE);
   }
   for (const [id, progress] of raft.tracker.progress) if (id !== raft.id) progress.recentActive = false;
 }
 
-function propose(raft: Raft, m: Message): Refusal | null {
+function propose(raft: Raft, m: Message): StepError | null {
   assert(m.entries.length > 0, "a proposal without entries");
   // This leader was removed from the membership: its own copy of an entry would not count.
   if (!raft.tracker.progress.has(raft.id)) return "proposal-dropped";
@@ -87,7 +87,7 @@ function checkMembershipChange(raft: Raft, entry: Entry, index: number): Entry {
   else if (joint && !leaves) fault = "the joint configuration must be left first";
   else if (!joint && leaves) fault = "there is no joint configuration to leave";
   if (fault !== null && !raft.settings.disableConfChangeValidation) {
-    raft.say("info", `membership change refused: ${fault}`);
+    raft.logEvent("info", `membership change refused: ${fault}`);
     return { term: 0, index: 0, kind: "refused", data: NO_DATA };
   }
   raft.pendingConfIndex = index;
@@ -95,7 +95,7 @@ function checkMembershipChange(raft: Raft, entry: Entry, index: number): Entry {
 }
 
 /** The peer refused an append: go back to where the logs may agree, and try again from there (paper section 5.3). */
-function takeRefusedAppend(raft: Raft, m: Message, progress: Progress): void {
+function handleAppendRejected(raft: Raft, m: Message, progress: Progress): void {
   let hint = m.rejectHint;
   // The peer told its term at that index. Our own entries with a higher term cannot match either.
   if (m.logTerm > 0) hint = raft.log.findConflictByTerm(m.rejectHint, m.logTerm).index;
@@ -104,7 +104,7 @@ function takeRefusedAppend(raft: Raft, m: Message, progress: Progress): void {
   sendAppend(raft, m.from, true);
 }
 
-function takeAcceptedAppend(raft: Raft, m: Message, progress: Progress): void {
+function handleAppendAccepted(raft: Raft, m: Message, progress: Progress): void {
   // A successful probe ends the probing, even if it confirms only what we knew already.
   if (!progress.maybeUpdate(m.index) && !(progress.match === m.index && progress.state === "probe")) return;
   if (progress.state === "probe") {
@@ -121,7 +121,7 @@ function takeAcceptedAppend(raft: Raft, m: Message, progress: Progress): void {
 
   const toOther = m.from !== raft.id;
   if (raft.maybeCommit()) {
-    releaseEarlyReads(raft);
+    releasePendingReads(raft);
     broadcastAppend(raft);
   } else if (toOther && progress.canBumpCommit(raft.log.committed)) {
     sendAppend(raft, m.from, true);
@@ -131,14 +131,14 @@ function takeAcceptedAppend(raft: Raft, m: Message, progress: Progress): void {
   if (m.from === raft.transferee && progress.match === raft.log.lastIndex()) sendTimeoutNow(raft, m.from);
 }
 
-function takeHeartbeatReply(raft: Raft, m: Message, progress: Progress): void {
+function handleHeartbeatReply(raft: Raft, m: Message, progress: Progress): void {
   progress.recentActive = true;
   progress.flowPaused = false;
   // Appends in flight may be lost; sending one now shows it. In probe state, send one even if the peer seems to have everything.
   if (progress.match < raft.log.lastIndex() || progress.state === "probe") sendAppend(raft, m.from, true);
   if (raft.settings.reads !== "safe" || m.context === 0) return;
   raft.reads.acknowledge(m.from, m.context);
-  for (const { request, index } of raft.reads.takeConfirmed(raft.tracker.sets)) answerRead(raft, request, index);
+  for (const { request, index } of raft.reads.takeConfirmed(raft.tracker.sets)) respondToRead(raft, request, index);
 }
 
 function startTransfer(raft: Raft, m: Message, progress: Progress): void {
@@ -148,7 +148,7 @@ function startTransfer(raft: Raft, m: Message, progress: Progress): void {
   // A new transfer replaces the old one, even if it names this leader itself.
   raft.transferee = NONE;
   if (to === raft.id) return;
-  raft.say("info", `hands the leadership over to ${to}`);
+  raft.logEvent("info", `hands the leadership over to ${to}`);
   // The transfer gets a whole election time.
   raft.electionElapsed = 0;
   raft.transferee = to;
@@ -156,11 +156,11 @@ function startTransfer(raft: Raft, m: Message, progress: Progress): void {
   else sendAppend(raft, to, true);
 }
 
-function takeRead(raft: Raft, m: Message): void {
-  if (raft.tracker.isSingleton() && raft.settings.hastySingleReads) answerRead(raft, m, raft.log.committed);
+function handleReadIndex(raft: Raft, m: Message): void {
+  if (raft.tracker.isSingleton() && raft.settings.hastySingleReads) respondToRead(raft, m, raft.log.committed);
   // Until an entry of our own term is committed, our commit index may be lower than one that an earlier leader gave to a reader (thesis
   // 6.4).
-  else if (!raft.hasCommittedInTerm()) raft.earlyReads.push(m);
+  else if (!raft.hasCommittedInTerm()) raft.pendingReads.push(m);
   else startRead(raft, m);
 }
 
@@ -168,7 +168,7 @@ function startRead(raft: Raft, m: Message): void {
   // The only voter is a quorum by itself, and gets no heartbeat-reply that could confirm the read.
   const alone = raft.tracker.isSingleton() && raft.tracker.isVoter(raft.id) && !raft.settings.hastySingleReads;
   if (alone || raft.settings.reads === "lease") {
-    answerRead(raft, m, raft.log.committed);
+    respondToRead(raft, m, raft.log.committed);
     return;
   }
   raft.reads.add(m, raft.log.committed);
@@ -176,19 +176,19 @@ function startRead(raft: Raft, m: Message): void {
   broadcastHeartbeat(raft);
 }
 
-function releaseEarlyReads(raft: Raft): void {
-  if (raft.earlyReads.length === 0 || !raft.hasCommittedInTerm()) return;
-  const reads = raft.earlyReads;
-  raft.earlyReads = [];
+function releasePendingReads(raft: Raft): void {
+  if (raft.pendingReads.length === 0 || !raft.hasCommittedInTerm()) return;
+  const reads = raft.pendingReads;
+  raft.pendingReads = [];
   for (const m of reads) startRead(raft, m);
 }
 
-function answerRead(raft: Raft, request: Message, index: number): void {
+function respondToRead(raft: Raft, request: Message, index: number): void {
   if (request.from === NONE || request.from === raft.id) {
     raft.readStates.push({ index, context: request.entries[0]?.data ?? NO_DATA });
     return;
   }
-  const reply = message("read-index-reply", request.from);
+  const reply = newMessage("read-index-reply", request.from);
   reply.index = index;
   reply.entries = request.entries;
   raft.send(reply);

@@ -13,8 +13,8 @@ async function grpcServer(): Promise<void> {
     import("../../../../src/api/standard.ts"),
   ]);
   const adapter: Adapter<{ signal: AbortSignal }> = {
-    contextOf: ({ signal }) => ({ signal }),
-    statusOf: (error) => ({ code: grpc.status.INTERNAL, details: error.message, metadata: new grpc.Metadata() }),
+    createContext: ({ signal }) => ({ signal }),
+    toStatus: (error) => ({ code: grpc.status.INTERNAL, details: error.message, metadata: new grpc.Metadata() }),
   };
   const server = createServer(adapter);
   const health = new Health();
